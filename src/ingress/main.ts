@@ -77,6 +77,7 @@ const planeOptions: PlaneOptions = {
 const threads = new WorkerThreads(workers, engine, planeOptions)
 let hasToldLoaded = false
 
+const loop = new NetLoop(systemClock)
 const ingress = new Ingress(
   {
     ...planeOptions,
@@ -91,7 +92,7 @@ const ingress = new Ingress(
     engine: `${engine} (${because})`,
   },
   {
-    tryPlace: placeTrier({ loop: new NetLoop(systemClock), datagrams: new NetDatagrams() }),
+    tryPlace: placeTrier({ loop, datagrams: new NetDatagrams(loop) }),
     localAddresses,
     clock: systemClock,
     log,

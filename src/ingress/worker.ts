@@ -33,7 +33,7 @@ const { engine, loop, refusal } = workerLoopOf(chosen, systemClock, {
 process.once('exit', () => loop.stop())
 const plane = new Plane(options, {
   loop,
-  datagrams: new NetDatagrams(),
+  datagrams: new NetDatagrams(loop),
   channels: channelsOf(engine, loop, systemClock),
   clock: systemClock,
   random: systemRandom,

@@ -3,11 +3,11 @@ import type { Calls } from './calls.ts'
 import { mapAnonymous, type Mapping } from './mapping.ts'
 import { slotOf, successorOf } from './slab-number.ts'
 
-export const slabBytes = 64 * 1024
+/** What a slab holds lies behind this: whoever passes it on may put something ahead of it. */
+export const headroom = 512
+export const slabBytes = headroom + 64 * 1024
 /** For streams: what is done once for each slab is done less often. */
-export const largeSlabBytes = 256 * 1024
-/** What is received lies behind this: whoever passes it on may put something ahead of it. */
-export const receivedAt = 512
+export const largeSlabBytes = headroom + 256 * 1024
 const dontNeed = 4
 const nobody = -1
 

@@ -31,6 +31,12 @@ export function map(
   return { address, buffer: calls.view(address, length) }
 }
 
+/** As the kernel and C read it: two words, the lower one first. */
+export function writePointer(words: Int32Array, at: number, address: number): void {
+  words[at] = address | 0
+  words[at + 1] = Math.floor(address / 2 ** 32)
+}
+
 /** What lies there is let go of; the addresses stay, for whoever still looks at them. */
 export function empty(calls: Calls, { address, buffer }: Mapping): void {
   const flags = privateAnonymous | fixed

@@ -82,8 +82,8 @@ export const nativeFunctions = {
     BIO_s_mem: { return: 'pointer', arguments: [] },
     BIO_new: { return: 'pointer', arguments: ['pointer'] },
     BIO_free: { return: 'int32', arguments: ['pointer'] },
-    /** A `size_t`, of which we keep far less than 4 GB. */
-    BIO_ctrl_pending: { return: 'uint32', arguments: ['pointer'] },
+    BIO_new_mem_buf: { return: 'pointer', arguments: ['pointer', 'int32'] },
+    BIO_ctrl: { return: 'int64', arguments: ['pointer', 'int32', 'int64', 'pointer'] },
     BIO_read: { return: 'int32', arguments: ['pointer', 'pointer', 'int32'] },
     BIO_write: { return: 'int32', arguments: ['pointer', 'pointer', 'int32'] },
     PEM_read_bio_X509: {
@@ -98,6 +98,8 @@ export const nativeFunctions = {
     X509_free: { return: 'void', arguments: ['pointer'] },
     EVP_PKEY_free: { return: 'void', arguments: ['pointer'] },
     ERR_get_error: { return: 'uint64', arguments: [] },
+    /** An `unsigned long`, of which OpenSSL uses 32 bits. */
+    ERR_peek_error: { return: 'uint32', arguments: [] },
     ERR_clear_error: { return: 'void', arguments: [] },
     ERR_reason_error_string: { return: 'pointer', arguments: ['uint64'] },
   },

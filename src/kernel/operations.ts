@@ -4,6 +4,7 @@ export const getEvents = 1
 /** What one asks of a ring, in the kernel's numbers. */
 export const operation = {
   pollAdd: 6,
+  sendMessage: 9,
   timeout: 11,
   accept: 13,
   cancel: 14,
@@ -23,3 +24,5 @@ export const readable = 1
 export const writable = 4
 /** MSG_DONTWAIT, MSG_NOSIGNAL, and MSG_WAITALL: to take a part only is a failure, and told. */
 export const sendFlags = 0x4140
+/** MSG_MORE. */
+export const moreFollows = 0x8000

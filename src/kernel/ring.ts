@@ -3,11 +3,13 @@ import { Arena, type SlabCounts } from './arena.ts'
 import { Bell } from './bell.ts'
 import { KernelError, nativeCalls, nonBlockingOnExec, type Calls } from './calls.ts'
 import { kind } from './done-queue.ts'
-import { mapAnonymous, type Mapping } from './mapping.ts'
+import { Gathering } from './gathering.ts'
+import { mapAnonymous, writePointer, type Mapping } from './mapping.ts'
 import { heldLarge, heldSmall, largeGroup, Offers, smallGroup } from './offers.ts'
 import {
   enterNumber,
   getEvents,
+  moreFollows,
   operation,
   pollFirst,
   readable,
@@ -34,6 +36,9 @@ const slotMask = 2 ** 20 - 1
 
 /** How long the ring waits for more before Node sleeps: its timers are late by as much. */
 const tickNs = 4_000_000n
+/** After a tick in which so much was done: a round of Node's loop costs as much as a few requests. */
+const busy = { completions: 16, tickNs: 20_000_000n } as const
+const timespecBytes = 16
 /** EINTR, EAGAIN, EBUSY: the kernel takes the rest the next time. */
 const passing: readonly number[] = [4, 11, 16]
 
@@ -42,12 +47,6 @@ export interface Target {
   readonly fd: number
   readonly slot: number
   readonly generation: number
-}
-
-export interface SlabPart {
-  readonly slab: number
-  readonly offset: number
-  readonly length: number
 }
 
 /** Of what one receive follows another. */
@@ -69,6 +68,8 @@ export type NextTurn = 'now' | 'after-node' | 'when-woken'
 export class Ring {
   readonly arena: Arena
   readonly calls: Calls
+  /** What the next `send` sends. */
+  readonly gathering: Gathering
   readonly #events: RingEvents
   readonly #memory: RingMemory
   readonly #words: Int32Array
@@ -77,8 +78,8 @@ export class Ring {
   readonly #largeOffers: Offers
   readonly #completion: Completion = { value: 0, hasMore: false, slab: -1, isNonEmpty: false }
   readonly #bell: Bell
-  /** How long a tick is, for the kernel to read. */
-  readonly #tick: Mapping
+  /** Where the kernel reads how long a tick is: the short one, then the long one. */
+  readonly #ticks: number
   #tail = 0
   #queued = 0
   /** The kernel has more to tell of what was begun. */
@@ -86,6 +87,7 @@ export class Ring {
   #isAwake = false
   #isNodeWatched = false
   #isTicking = false
+  #takenAtTick = 0
   /** Since the last tick. */
   #hasWorked = false
   #isClosed = false
@@ -99,6 +101,7 @@ export class Ring {
     this.#words = this.#memory.words
     this.#entries = this.#memory.entries
     this.arena = new Arena(calls, slabs)
+    this.gathering = new Gathering(calls, this.arena)
     this.#offers = new Offers(calls, this.arena, { count: heldSmall, isLarge: false })
     this.#largeOffers = new Offers(calls, this.arena, { count: heldLarge, isLarge: true })
     const room = mapAnonymous(calls, 4096)
@@ -107,8 +110,8 @@ export class Ring {
     this.#bell = new Bell(calls, room, () => events.onWake())
     new Int32Array(room.buffer, 0, 1)[0] = this.#bell.fd
     this.#register(registerEventFd, room.address)
-    new BigUint64Array(room.buffer, 0, 2).set([0n, tickNs])
-    this.#tick = room
+    new BigUint64Array(room.buffer, 0, 4).set([0n, tickNs, 0n, busy.tickNs])
+    this.#ticks = Number(room.address)
   }
 
   /** What other rings of this process know it by. */
@@ -159,14 +162,17 @@ export class Ring {
   /**
    * What the kernel takes at once; -EAGAIN when nothing. Of a short one it says nothing when it took
    * all, which it has once `isHandedOver`; behind a long one more waits, and the next turn is due.
+   * Where FIN is next, the last bytes wait for it and share its packet.
    */
-  send(target: Target, part: SlabPart): void {
-    const address = this.arena.address(part.slab, part.offset, part.length)
-    const silence = part.length < longBytes ? silentSuccess : 0
-    const entry = this.#entry(operation.send | silence, target, kind.send)
-    this.#point(entry, address)
-    this.#entries[entry + 6] = part.length
-    this.#entries[entry + 7] = sendFlags
+  send(target: Target, isFinNext = false): void {
+    const { count, bytes } = this.gathering
+    assert(count > 0, 'something was gathered')
+    const silence = bytes < longBytes ? silentSuccess : 0
+    const word = count === 1 ? operation.send : operation.sendMessage
+    const entry = this.#entry(word | silence, target, kind.send)
+    this.gathering.finish(this.#entries, entry + 4)
+    this.#entries[entry + 6] = count === 1 ? bytes : 1
+    this.#entries[entry + 7] = isFinNext ? sendFlags | moreFollows : sendFlags
   }
 
   whenWritable(target: Target): void {
@@ -182,7 +188,7 @@ export class Ring {
 
   /** After everything that was asked for before. */
   closeDescriptor(fd: number): void {
-    this.#entry(operation.close | silentSuccess, { ...noTarget, fd }, kind.ignored)
+    this.#entry(operation.close | silentSuccess, { fd, slot: 0, generation: 0 }, kind.ignored)
     this.calls.estate?.closed(fd)
   }
 
@@ -253,7 +259,10 @@ export class Ring {
     }
     if (!this.#isTicking) {
       const entry = this.#entry(operation.timeout, noTarget, kind.tick)
-      this.#point(entry, Number(this.#tick.address))
+      const { taken } = this.#memory.done
+      const isBusy = ((taken - this.#takenAtTick) | 0) >= busy.completions
+      this.#takenAtTick = taken
+      writePointer(this.#entries, entry + 4, this.#ticks + (isBusy ? timespecBytes : 0))
       this.#entries[entry + 6] = 1
       this.#isTicking = true
     }
@@ -267,6 +276,7 @@ export class Ring {
     const taken = this.calls.enter(enterNumber, this.#memory.fd, count, least, getEvents, 0n, 0n)
     if (taken >= 0) {
       this.#queued = count - taken
+      if (this.#queued === 0) this.gathering.rewind()
       return
     }
     const errno = this.calls.errno()
@@ -276,7 +286,7 @@ export class Ring {
   /** How much was done of what others asked for. */
   #reap(): number {
     const { done, flagsAt } = this.#memory
-    this.#isBehind = (Atomics.load(this.#words, flagsAt) & hasOverflow) !== 0
+    this.#isBehind = ((this.#words[flagsAt] ?? 0) & hasOverflow) !== 0
     const { end } = done
     let count = 0
     // Whoever closes the ring on hearing of something has taken the rest.
@@ -336,11 +346,6 @@ export class Ring {
     this.#words[this.#memory.tailAt] = this.#tail
     this.#queued += 1
     return at
-  }
-
-  #point(entry: number, address: number): void {
-    this.#entries[entry + 4] = address | 0
-    this.#entries[entry + 5] = Math.floor(address / 2 ** 32)
   }
 
   #offersLike(slab: number): Offers {

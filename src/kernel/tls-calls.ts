@@ -1,3 +1,4 @@
+import { assert } from '../../mesh/base/assert.ts'
 import { nativeCalls } from './calls.ts'
 import type { TlsType } from './estate.ts'
 import { native, type Native } from './native.ts'
@@ -20,6 +21,13 @@ function bindCalls(from: Native) {
     kernel?.estate?.freed(type, address)
     openssl[`${type}_free`](address)
   }
+  // The same few slabs come again and again, and to ask Node costs more than the call they are for.
+  const addresses = new WeakMap<Uint8Array, bigint>()
+  const locate = (bytes: Uint8Array): bigint => {
+    const address = memory.getRawPointer(bytes)
+    addresses.set(bytes, address)
+    return address
+  }
   return {
     ...openssl,
     SSL_CTX_new: (method: bigint): bigint => made('SSL_CTX', openssl.SSL_CTX_new(method)),
@@ -28,8 +36,14 @@ function bindCalls(from: Native) {
     SSL_free: (session: bigint): void => free('SSL', session),
     text: (address: bigint): string => memory.toString(address) ?? '',
     read,
-    /** Whoever calls it keeps the bytes for as long as the address is used. */
-    address: (bytes: Uint8Array): bigint => memory.getRawPointer(bytes),
+    view: (address: bigint, length: number): ArrayBuffer =>
+      memory.toArrayBuffer(address, length, false),
+    /** Of a part of these bytes. Whoever calls it keeps them for as long as the address is used. */
+    address: (bytes: Uint8Array, offset: number, length: number): bigint => {
+      assert(offset >= 0 && length >= 0 && offset + length <= bytes.length, 'a part lies within')
+      const first = addresses.get(bytes) ?? locate(bytes)
+      return offset === 0 ? first : BigInt.asUintN(64, first + BigInt(offset))
+    },
     /** For `SSL_CTX_set_cert_verify_callback`: who it is, is asked once hands are shaken. */
     takeAnyCertificate: from.callback('verifyCertificate', () => 1),
     /** For `SSL_CTX_set_alpn_select_cb`, whose last argument is the one name that is spoken. */

@@ -38,7 +38,11 @@ export class TlsContext {
     calls.SSL_CTX_set_verify(context, askForCertificate, 0n)
     calls.SSL_CTX_set_cert_verify_callback(context, calls.takeAnyCertificate, 0n)
     calls.SSL_CTX_set_alpn_protos(context, name, name.length)
-    calls.SSL_CTX_set_alpn_select_cb(context, calls.chooseProtocol, calls.address(name))
+    calls.SSL_CTX_set_alpn_select_cb(
+      context,
+      calls.chooseProtocol,
+      calls.address(name, 0, name.length),
+    )
     this.#useCertificates(context, certificatesPem)
     this.#useKey(context, keyPem)
   }

@@ -1,6 +1,7 @@
 import { assert } from '../../mesh/base/assert.ts'
 import type { TlsCalls } from './tls-calls.ts'
 import { lastError, type TlsContext } from './tls-context.ts'
+import { TlsInlet } from './tls-inlet.ts'
 
 /** Of `SSL_get_error`. */
 const outcome = { wantsMore: 2, farewell: 6 } as const
@@ -16,7 +17,7 @@ export class TlsSession {
   fault: string | null = null
   readonly #calls: TlsCalls
   readonly #isServer: boolean
-  readonly #incoming: bigint
+  readonly #incoming: TlsInlet
   readonly #outgoing: bigint
   /** Null once it is freed. */
   #session: bigint | null
@@ -27,29 +28,30 @@ export class TlsSession {
     this.#calls = calls
     this.#isServer = isServer
     this.#session = session
-    this.#incoming = calls.BIO_new(calls.BIO_s_mem())
+    this.#incoming = new TlsInlet(calls)
     this.#outgoing = calls.BIO_new(calls.BIO_s_mem())
     // Both are freed with the session.
-    calls.SSL_set_bio(session, this.#incoming, this.#outgoing)
+    calls.SSL_set_bio(session, this.#incoming.bio, this.#outgoing)
     if (isServer) calls.SSL_set_accept_state(session)
     else calls.SSL_set_connect_state(session)
   }
 
-  /** What the peer has sent. */
-  feed(sealed: Uint8Array): void {
-    assert(this.#session !== null, 'a session is used until it is freed')
-    this.#calls.BIO_write(this.#incoming, sealed, sealed.length)
+  /** What the peer has sent. It is not copied: it stays as it is until `read` has no more. */
+  feed(sealed: Uint8Array, offset: number, length: number): void {
+    this.#use()
+    this.#incoming.lend(sealed, offset, length)
   }
 
-  /** Takes what is to be sent to the peer; 0 when there is nothing more. */
-  takeSealed(into: Uint8Array): number {
-    assert(this.#session !== null, 'a session is used until it is freed')
-    return Math.max(0, this.#calls.BIO_read(this.#outgoing, into, into.length))
+  /** Takes at most so much of what is to be sent to the peer; 0 when there is nothing more. */
+  takeSealed(into: Uint8Array, offset: number, most: number): number {
+    this.#use()
+    const room = this.#calls.address(into, offset, most)
+    return Math.max(0, this.#calls.BIO_read(this.#outgoing, room, most))
   }
 
   /** True once hands are shaken; until then, and after a fault, false. */
   shakeHands(): boolean {
-    const session = this.#use()
+    const session = this.#useAfresh()
     const result = this.#calls.SSL_do_handshake(session)
     if (result !== 1) this.#judge(session, result)
     return result === 1
@@ -57,26 +59,27 @@ export class TlsSession {
 
   /** Fills it as far as there is something to read; how far. */
   read(into: Uint8Array): number {
-    const session = this.#use()
+    const session = this.#useAfresh()
     let length = 0
     while (length < into.length) {
-      const room = length === 0 ? into : into.subarray(length)
-      const count = this.#calls.SSL_read(session, room, room.length)
+      const room = into.length - length
+      const count = this.#calls.SSL_read(session, this.#calls.address(into, length, room), room)
       if (count <= 0) {
         this.#judge(session, count)
         break
       }
       length += count
       // Else it would look for the next record, find none and say so at length.
-      if (this.#calls.BIO_ctrl_pending(this.#incoming) === 0) break
+      if (this.#incoming.isEmpty) break
     }
     return length
   }
 
-  write(bytes: Uint8Array): void {
+  write(bytes: Uint8Array, offset: number, length: number): void {
     const session = this.#use()
-    const count = this.#calls.SSL_write(session, bytes, bytes.length)
-    if (count !== bytes.length) this.#judge(session, count)
+    const count = this.#calls.SSL_write(session, this.#calls.address(bytes, offset, length), length)
+    // Memory takes all: there is nothing to wait for.
+    if (count !== length) this.fault ??= lastError(this.#calls)
   }
 
   /** Whether the peer asked for the protocol that is spoken inside. */
@@ -109,16 +112,21 @@ export class TlsSession {
     this.#session = null
   }
 
-  /** For a call whose outcome is asked for: Node's own errors must not be taken for it. */
   #use(): bigint {
     assert(this.#session !== null, 'a session is used until it is freed')
-    this.#calls.ERR_clear_error()
     return this.#session
+  }
+
+  /** For a call whose outcome is asked for: Node's own errors must not be taken for it. */
+  #useAfresh(): bigint {
+    // To look costs a fifth of what it costs to clear.
+    if (this.#calls.ERR_peek_error() !== 0) this.#calls.ERR_clear_error()
+    return this.#use()
   }
 
   #judge(session: bigint, result: number): void {
     const found = this.#calls.SSL_get_error(session, result)
-    if (found === outcome.wantsMore) return
+    if (found === outcome.wantsMore && this.#incoming.isEmpty) return
     this.fault ??= found === outcome.farewell ? 'closed by the peer' : lastError(this.#calls)
   }
 

@@ -1,4 +1,5 @@
 import { MeshError } from '../../mesh/base/mesh-error.ts'
+import { copyBytes } from './copy-bytes.ts'
 import { hostBytes, hostText } from './proxy-protocol.ts'
 
 /**
@@ -26,12 +27,18 @@ export const frameType = {
 
 export type FrameType = (typeof frameType)[keyof typeof frameType]
 
+/** It, and all in it, is valid until whoever is told of it returns. */
 export interface Frame {
   readonly stream: number
   readonly type: FrameType
-  /** Valid until whoever is told of it returns. */
-  readonly payload: Uint8Array
+  /** Where its payload lies. */
+  readonly bytes: Uint8Array
+  readonly offset: number
+  readonly length: number
 }
+
+export const payloadOf = ({ bytes, offset, length }: Frame): Uint8Array =>
+  bytes.subarray(offset, offset + length)
 
 /** A connection, or a flow of datagrams, that wants to reach one task of the peer. */
 export interface OpenPayload {
@@ -61,83 +68,90 @@ const payloadLengths: Readonly<Record<FrameType, readonly [number, number]>> = {
   [frameType.datagram]: [0, framePayloadLimit],
 }
 
-const connectionTypes: ReadonlySet<number> = new Set([
-  frameType.ping,
-  frameType.pong,
-  frameType.drain,
-  frameType.dropped,
-])
+const isOfConnection = (type: number): boolean =>
+  type >= frameType.ping && type <= frameType.dropped
 
 /** Of DATA, so much is worth telling before the rest is there. */
 const partBytes = 4 * 1024
+const noPayload: Uint8Array = new Uint8Array(0)
 
 /**
- * Cuts a stream of chunks into frames; long DATA is told in parts, as it comes. Holds back at most
- * one frame, joined once, however small the chunks are in which it comes, and no chunk itself: its
- * memory is somebody else's. Throws `tunnel/malformed`.
+ * Cuts a stream of chunks into frames; long DATA is told in parts, as it comes. Holds back a copy of
+ * at most one frame, however small the chunks are in which it comes, and no chunk itself: its memory
+ * is somebody else's. Makes no objects. Throws `tunnel/malformed`.
  */
 export class FrameDecoder {
-  #held: Uint8Array[] = []
-  #heldBytes = 0
-  /** What must be there before it is worth looking. */
-  #neededBytes = frameHeaderBytes
-  /** What is still to come of DATA that has been told in part. */
-  #restStream = 0
+  readonly #onFrame: (frame: Frame) => void
+  readonly #frame = {
+    stream: 0,
+    type: frameType.data as FrameType,
+    bytes: noPayload,
+    offset: 0,
+    length: 0,
+  }
+  /** What is still to come of that frame; with none, a header is next. */
   #restBytes = 0
+  /** What must be there, in one piece, before it is worth looking. */
+  #neededBytes = frameHeaderBytes
+  #held = noPayload
+  #heldBytes = 0
 
-  push(chunk: Uint8Array, onFrame: (frame: Frame) => void): void {
-    this.#heldBytes += chunk.length
-    if (this.#restBytes === 0 && this.#heldBytes < this.#neededBytes) {
-      this.#held.push(new Uint8Array(chunk))
-      return
-    }
-    const bytes = this.#held.length === 0 ? chunk : Buffer.concat([...this.#held, chunk])
-    this.#neededBytes = frameHeaderBytes
-    let at = this.#tellRest(bytes, 0, onFrame)
-    while (bytes.length - at >= frameHeaderBytes) {
-      const { stream, type, length } = decodeHeader(bytes, at)
-      const from = at + frameHeaderBytes
-      const least = type === frameType.data ? Math.min(length, partBytes) : length
-      if (bytes.length < from + least) {
-        this.#neededBytes = frameHeaderBytes + least
-        break
-      }
-      if (type === frameType.data) {
-        this.#restStream = stream
-        this.#restBytes = length
-        at = this.#tellRest(bytes, from, onFrame)
-        continue
-      }
-      at = from + length
-      onFrame({ stream, type, payload: bytes.subarray(from, at) })
-    }
-    this.#held = at === bytes.length ? [] : [new Uint8Array(bytes.subarray(at))]
-    this.#heldBytes = bytes.length - at
+  constructor(onFrame: (frame: Frame) => void) {
+    this.#onFrame = onFrame
   }
 
-  /** As far as it is there; where it ends. */
-  #tellRest(bytes: Uint8Array, from: number, onFrame: (frame: Frame) => void): number {
-    const end = Math.min(from + this.#restBytes, bytes.length)
-    if (end === from) return from
-    this.#restBytes -= end - from
-    const payload = bytes.subarray(from, end)
-    onFrame({ stream: this.#restStream, type: frameType.data, payload })
-    return end
+  /** So many bytes at its beginning. */
+  push(chunk: Uint8Array, length = chunk.length): void {
+    for (let at = 0; at < length;) {
+      const isEnough = this.#heldBytes === 0 && length - at >= this.#neededBytes
+      at += isEnough ? this.#read(chunk, at, length) : this.#hold(chunk, at, length)
+    }
+  }
+
+  /** How much it has taken. */
+  #hold(chunk: Uint8Array, from: number, to: number): number {
+    const needed = this.#neededBytes
+    if (this.#held.length < needed) this.#held = new Uint8Array(needed)
+    const length = Math.min(needed - this.#heldBytes, to - from)
+    copyBytes(chunk, from, from + length, this.#held, this.#heldBytes)
+    this.#heldBytes += length
+    if (this.#heldBytes < needed) return length
+    this.#heldBytes = 0
+    this.#read(this.#held, 0, needed)
+    return length
+  }
+
+  /** Likewise. */
+  #read(bytes: Uint8Array, from: number, to: number): number {
+    if (this.#restBytes > 0) return this.#tell(bytes, from, Math.min(this.#restBytes, to - from))
+    const stream = readWord(bytes, from)
+    const length = readWord(bytes, from + 4) & 0xffffff
+    const type = checkedType(bytes[from + 4] ?? 0, stream, length)
+    this.#frame.stream = stream
+    this.#frame.type = type
+    this.#restBytes = length
+    this.#neededBytes = type === frameType.data ? Math.min(length, partBytes) : length
+    if (length === 0) this.#tell(bytes, from, 0)
+    return frameHeaderBytes
+  }
+
+  #tell(bytes: Uint8Array, offset: number, length: number): number {
+    this.#restBytes -= length
+    this.#neededBytes = this.#restBytes === 0 ? frameHeaderBytes : 1
+    this.#frame.bytes = bytes
+    this.#frame.offset = offset
+    this.#frame.length = length
+    this.#onFrame(this.#frame)
+    return length
   }
 }
 
-function decodeHeader(
-  bytes: Uint8Array,
-  at: number,
-): { readonly stream: number; readonly type: FrameType; readonly length: number } {
-  const stream = readWord(bytes, at)
-  const type = bytes[at + 4] ?? 0
-  const length = readWord(bytes, at + 4) & 0xffffff
+function checkedType(type: number, stream: number, length: number): FrameType {
   const limits = payloadLengths[type as FrameType] as readonly [number, number] | undefined
   if (limits === undefined) throw malformed(`unknown type ${type}`)
   if (length < limits[0] || length > limits[1]) throw malformed(`type ${type} of ${length} bytes`)
-  if ((stream === 0) !== connectionTypes.has(type)) throw malformed(`type ${type} on ${stream}`)
-  return { stream, type: type as FrameType, length }
+  if ((stream === 0) !== isOfConnection(type)) throw malformed(`type ${type} on ${stream}`)
+  return type as FrameType
 }
 
 export function writeHeader(
@@ -174,17 +188,15 @@ export function encodeTunnelFrame(
   return bytes
 }
 
-const noPayload = new Uint8Array(0)
-
 /** Payload of CREDIT, PING and PONG. */
 export function encodeCount(count: number): Uint8Array {
   const bytes = new Uint8Array(4)
-  new DataView(bytes.buffer).setUint32(0, count)
+  writeWord(bytes, 0, count)
   return bytes
 }
 
 export function decodeCount(payload: Uint8Array): number {
-  return new DataView(payload.buffer, payload.byteOffset, 4).getUint32(0)
+  return readWord(payload, 0)
 }
 
 /** Payload of DRAIN and DROPPED. */

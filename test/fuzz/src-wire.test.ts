@@ -25,11 +25,9 @@ import {
   encodeCount,
   encodeOpen,
   encodeTunnelFrame,
-  FrameDecoder,
   frameHeaderBytes,
   framePayloadLimit,
   frameType,
-  type Frame,
   type OpenPayload,
 } from '../../src/wire/tunnel-frame.ts'
 import {
@@ -40,6 +38,7 @@ import {
   fuzzSeed,
   type FuzzTarget,
 } from '../support/fuzz.ts'
+import { keepingDecoder, type KeptFrame } from '../support/tunnel-frames.ts'
 
 /** A decoder that throws: its own refusal is fine, anything else is not. Null when it refused. */
 function unless<T>(code: string, decode: () => T): T | null {
@@ -93,10 +92,9 @@ const frameCorpus = [
   ]),
 ]
 
-function framesIn(chunks: readonly Uint8Array[]): { frames: Frame[]; isRefused: boolean } {
-  const decoder = new FrameDecoder()
-  const frames: Frame[] = []
-  const take = (frame: Frame): void => {
+function framesIn(chunks: readonly Uint8Array[]): { frames: KeptFrame[]; isRefused: boolean } {
+  const frames: KeptFrame[] = []
+  const take = (frame: KeptFrame): void => {
     assert.ok(frame.payload.length <= framePayloadLimit)
     if (frame.type === frameType.credit) decodeCount(frame.payload)
     if (frame.type === frameType.open) unless('tunnel/malformed', () => decodeOpen(frame.payload))
@@ -107,7 +105,8 @@ function framesIn(chunks: readonly Uint8Array[]): { frames: Frame[]; isRefused: 
     frames.push({ ...frame, payload: Buffer.concat([before ?? Buffer.alloc(0), frame.payload]) })
   }
   const ended = unless('tunnel/malformed', () => {
-    for (const chunk of chunks) decoder.push(chunk, take)
+    const decoder = keepingDecoder(take)
+    for (const chunk of chunks) decoder.push(chunk)
     return true
   })
   return { frames, isRefused: ended === null }

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import type { Loop } from '../../src/ingress/loop/loop.ts'
+import { headroom } from '../../src/kernel/arena.ts'
 import { loopEndingsContract } from './loop-endings-contract.ts'
 import { loopLimitsContract } from './loop-limits-contract.ts'
 import { closeAll, freePort, listen, readAll, Recorder, sendText, turn } from './loop-recorder.ts'
@@ -148,18 +149,23 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       assert.equal(answer.toString(), 'goodbye')
     })
 
-    test('a copy is sent as it was, however short, whatever becomes of its source', async () => {
-      for (const length of [1, 300, 200_000]) {
-        const { port, accepted } = await listen(loop)
-        const socket = client(port)
-        const end = await accepted
-        const bytes = new Uint8Array(200_000).fill(0x61)
-        loop.send(end.conn, loop.copyOf({ bytes, length }), 0, length)
-        bytes.fill(0x62)
-        loop.close(end.conn)
-        const answer = await readAll(socket)
-        assert.equal(answer.toString(), 'a'.repeat(length))
+    test('slabs of the loop and of others leave in order, and their owners hear of each', async () => {
+      const { port, accepted } = await listen(loop)
+      const socket = client(port)
+      const { conn } = await accepted
+      const lengths = [1, 300, 65_536, 200_000, 16_384, ...Array.from({ length: 80 }, () => 2000)]
+      const pieces = lengths.map((length, at) => Buffer.alloc(length, at))
+      const freed: number[] = []
+      const owner = { onFreed: (bytes: number) => void freed.push(bytes) }
+      for (const [at, piece] of pieces.entries()) {
+        const isOurs = at !== 70
+        const slab = isOurs ? loop.allocate(piece.length, owner) : loop.slabOf(piece, owner)
+        if (isOurs) loop.memory(slab).set(piece, headroom)
+        loop.send(conn, slab, isOurs ? headroom : 0, piece.length)
       }
+      loop.close(conn)
+      assert.ok((await readAll(socket)).equals(Buffer.concat(pieces)))
+      assert.deepEqual(freed, lengths)
     })
 
     test('a slab given back twice is a bug, also once its memory is another one', () => {

@@ -1,21 +1,15 @@
-import { assert } from '../../../mesh/base/assert.ts'
 import type { End } from '../end.ts'
 import type { Loop, Slab } from '../loop/loop.ts'
-import { empty } from './empty.ts'
+import { PieceQueue } from '../loop/piece-queue.ts'
 import type { Piece } from './upstream.ts'
 
 const bytesMax = 1024 * 1024
-/** Slab, offset and length of a piece. */
-const fields = 3
 
 /** What a client has sent ahead of its turn. Makes no objects: most of it is taken at once. */
 export class HeldPieces {
-  #bytes = 0
   #isResting = false
   readonly #loop: Loop
-  readonly #numbers: number[] = []
-  /** Where the first piece lies in there. */
-  #first = 0
+  readonly #pieces = new PieceQueue()
   readonly #taken = { slab: 0 as Slab, offset: 0, length: 0 }
 
   constructor(loop: Loop) {
@@ -23,25 +17,18 @@ export class HeldPieces {
   }
 
   get isEmpty(): boolean {
-    return this.#first === this.#numbers.length
+    return this.#pieces.isEmpty
   }
 
   /** False when it is too much by now: a client that is paused stops soon, if not at once. */
   push(slab: Slab, offset: number, length: number): boolean {
-    if (this.isEmpty) this.#forget()
-    this.#numbers.push(slab, offset, length)
-    this.#bytes += length
-    return this.#bytes <= bytesMax
+    this.#pieces.push(slab, offset, length)
+    return this.#pieces.bytes <= bytesMax
   }
 
   /** What is left of the piece that was taken last. */
   putBack({ slab, offset, length }: Piece): void {
-    assert(this.#first >= fields, 'a piece was taken')
-    this.#first -= fields
-    this.#numbers[this.#first] = slab
-    this.#numbers[this.#first + 1] = offset
-    this.#numbers[this.#first + 2] = length
-    this.#bytes += length
+    this.#pieces.putBack(slab, offset, length)
   }
 
   /** Nothing is taken before the next turn of the loop, which is told of. */
@@ -65,24 +52,15 @@ export class HeldPieces {
   }
 
   drop(): void {
-    for (let piece = this.#next(); piece !== null; piece = this.#next()) {
-      this.#loop.release(piece.slab)
-    }
+    this.#pieces.releaseAll(this.#loop)
   }
 
   #next(): Piece | null {
     if (this.isEmpty) return null
     const piece = this.#taken
-    piece.slab = (this.#numbers[this.#first] ?? 0) as Slab
-    piece.offset = this.#numbers[this.#first + 1] ?? 0
-    piece.length = this.#numbers[this.#first + 2] ?? 0
-    this.#first += fields
-    this.#bytes -= piece.length
+    piece.offset = this.#pieces.offset(0)
+    piece.length = this.#pieces.length(0)
+    piece.slab = this.#pieces.shift()
     return piece
-  }
-
-  #forget(): void {
-    empty(this.#numbers)
-    this.#first = 0
   }
 }

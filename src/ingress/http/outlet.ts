@@ -1,3 +1,4 @@
+import { headroom } from '../../kernel/arena.ts'
 import type { End } from '../end.ts'
 import { copyFilled, type Filled } from '../loop/filled.ts'
 import type { Loop, Slab } from '../loop/loop.ts'
@@ -28,7 +29,9 @@ export class Outlet {
     const head = this.#head
     if (head === null) return true
     this.#head = null
-    return this.#end.send(this.#loop.copyOf(head), 0, head.length)
+    const slab = this.#loop.allocate(head.length)
+    copyFilled(head, this.#loop.memory(slab), headroom)
+    return this.#end.send(slab, headroom, head.length)
   }
 
   /** Must not change any more. */

@@ -5,38 +5,38 @@ import { crowd, loopLimits } from './limits.ts'
 import type { Conn, ConnectionHandler } from './loop.ts'
 import { RingConnection } from './ring-connection.ts'
 import type { Shares } from './shares.ts'
-import type { SlabBook } from './slab-book.ts'
 
 /** The connections of a ring by slot; a slot's next owner has another number. */
 export class ConnectionTable {
   readonly #connections: (RingConnection | null)[] = []
   /** What the next ones are called. */
   readonly #free: Conn[] = []
-  readonly #book: SlabBook
   readonly #shares: Shares | null
 
-  constructor(book: SlabBook, shares: Shares | null) {
-    this.#book = book
+  constructor(shares: Shares | null) {
     this.#shares = shares
   }
 
   get isFull(): boolean {
-    return this.#count >= loopLimits.connections
+    return this.#count() >= loopLimits.connections
   }
 
   get isCrowded(): boolean {
-    return this.#count > crowd
+    return this.#count() > crowd
   }
 
-  get #count(): number {
+  #count(): number {
     return this.#connections.length - this.#free.length
   }
 
   add(fd: number, handler: ConnectionHandler): RingConnection {
     const conn = this.#free.pop() ?? firstOf(this.#connections.length)
     const slot = slotOf(conn)
-    const of = { conn, handler, book: this.#book }
-    const connection = new RingConnection(of, { fd, slot, generation: generationOf(conn) })
+    const connection = new RingConnection(conn, handler, {
+      fd,
+      slot,
+      generation: generationOf(conn),
+    })
     this.#connections[slot] = connection
     return connection
   }

@@ -1,12 +1,13 @@
+import { copyBytes } from '../../wire/copy-bytes.ts'
+
 /** Memory, and how much of it is filled from its beginning. */
 export interface Filled {
   readonly bytes: Uint8Array
   readonly length: number
 }
 
-/** Byte by byte: for what is short that takes less than a view of it, which `set` would need. */
 export function copyFilled({ bytes, length }: Filled, into: Uint8Array, at: number): void {
-  for (let from = 0; from < length; from++) into[at + from] = bytes[from] ?? 0
+  copyBytes(bytes, 0, length, into, at)
 }
 
 /** Not by `slice`: that of a Buffer is no copy. */

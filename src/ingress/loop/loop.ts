@@ -1,4 +1,3 @@
-import type { Filled } from './filled.ts'
 import type { Shortage } from './shortage.ts'
 
 /**
@@ -25,8 +24,11 @@ export interface Loop {
    * owner hears when they are needed no more: released, or taken by the kernel.
    */
   slabOf(bytes: Uint8Array, owner?: SlabOwner): Slab
-  /** A slab that begins with a copy of so many bytes. */
-  copyOf(from: Filled): Slab
+  /**
+   * A slab with room for so many bytes behind `headroom`, to be filled at once: the loop sends it as
+   * it lies. It is not cleared. The owner hears of that many bytes, as for `slabOf`.
+   */
+  allocate(length: number, owner?: SlabOwner): Slab
   /**
    * Takes the slab over and sends a part of it. False when so much waits that the source should
    * pause until `onDrained`; whoever goes on regardless has the connection reset (`overflow`).
@@ -60,6 +62,11 @@ export interface Loop {
   localAddress(conn: Conn): Address
   /** Runs once, when every event of this turn has been delivered: the place to flush. */
   atTurnEnd(action: () => void): void
+  /**
+   * A handler has left something for Node's own loop to do, which a ring lets run only now and then:
+   * it runs after this turn.
+   */
+  yieldToNode(): void
   /** Resets every connection and closes every listener. */
   stop(): void
 }
@@ -130,8 +137,8 @@ export function parseAddress(text: string): Address | null {
 }
 
 /** An IPv4 client of a dual-stack listener is an IPv4 client. */
-export function plainHost(host: string | undefined): string {
-  return (host ?? '').replace(/^::ffff:(?=\d+\.)/, '')
+export function plainHost(host = ''): string {
+  return host.startsWith(':') ? host.replace(/^::ffff:(?=\d+\.)/, '') : host
 }
 
 export function plainAddress(address: Address | null): Address {

@@ -1,12 +1,12 @@
-import { Socket } from 'node:net'
 import type { CloseCause, Conn, ConnectionHandler } from './loop.ts'
+import { PatientSocket } from './patient-socket.ts'
 
 /** What the loop over `node:net` knows of one connection. */
 export interface Connection {
   readonly conn: Conn
   /** Where a client came in; 0: it is none. */
   entryPort: number
-  socket: Socket
+  socket: PatientSocket
   /** Where its next read goes. */
   room: Uint8Array
   handler: ConnectionHandler
@@ -24,7 +24,7 @@ export interface Connection {
 }
 
 /** Of a connection that has none yet. */
-const none = new Socket()
+const none = new PatientSocket()
 
 export const newConnection = (
   conn: Conn,

@@ -1,12 +1,12 @@
 import { Socket, type OnReadOpts } from 'node:net'
 import type { Clock } from '../../../mesh/base/clock.ts'
+import { headroom, slabBytes } from '../../kernel/arena.ts'
 import { Agenda } from './agenda.ts'
 import type { ClientEntry } from './client-entry.ts'
 import type { ClientSharing } from './client-sharing.ts'
 import { causeOf, unheard } from './close-cause.ts'
 import { giveUpOnceTaken, limitClosing } from './closing-limit.ts'
 import { firstOf, slotOf, successorOf } from './conn-number.ts'
-import { copyOf, type Filled } from './filled.ts'
 import { loopLimits } from './limits.ts'
 import type {
   Acceptor,
@@ -22,17 +22,15 @@ import type {
 import { plainHost } from './loop.ts'
 import { newConnection, type Connection } from './net-connection.ts'
 import { NetListeners } from './net-listeners.ts'
-import {
-  hasSentAll,
-  keepAliveDelayMs,
-  resetSocket,
-  takenBytes,
-  type Handle,
-} from './node-socket.ts'
+import { hasSentAll, keepAliveDelayMs, resetSocket, type Handle } from './node-socket.ts'
 import { PatientSocket } from './patient-socket.ts'
 import { ReadRooms } from './read-rooms.ts'
+import { Rooms } from './rooms.ts'
 import { Unsettled } from './unsettled.ts'
 import { SlabTable } from './slab-table.ts'
+
+/** `node:tls` tells of each record by itself. */
+const recordBytes = 16 * 1024
 
 /** The loop over `node:net`: works everywhere, and costs a stream per connection. */
 export class NetLoop implements Loop {
@@ -46,6 +44,8 @@ export class NetLoop implements Loop {
   readonly #listeners: NetListeners
   readonly #unsettled: Unsettled
   readonly #rooms = new ReadRooms()
+  /** For `allocate`: 4 MB at most. */
+  readonly #spare = new Rooms(slabBytes, 64)
   /** The slab that lies where the next read will. */
   #landed: Slab | null = null
   readonly #turnEnd = new Agenda()
@@ -103,20 +103,25 @@ export class NetLoop implements Loop {
   }
 
   memory(slab: Slab): Uint8Array {
-    return this.#slabs.memory(slab)
+    return this.#slabs.of(slab).memory
   }
 
   release(slab: Slab): void {
     if (slab === this.#landed) this.#landed = null
-    this.#slabs.release(slab)
+    this.#slabs.release(this.#slabs.of(slab))
   }
 
   slabOf(bytes: Uint8Array, owner?: SlabOwner): Slab {
-    return this.#slabs.add(bytes, owner)
+    return this.#slabs.add(bytes, owner, bytes.length).slab
   }
 
-  copyOf(from: Filled): Slab {
-    return this.slabOf(copyOf(from))
+  allocate(length: number, owner?: SlabOwner): Slab {
+    const room = this.#spare.take(headroom + length)
+    const onFreed = (): void => {
+      this.#spare.giveBack(room)
+      owner?.onFreed(length)
+    }
+    return this.slabOf(room, { onFreed })
   }
 
   send(conn: Conn, slab: Slab, offset: number, length: number): boolean {
@@ -127,11 +132,19 @@ export class NetLoop implements Loop {
       if (connection !== null) this.#overflow(connection)
       return true
     }
-    if (slab === this.#landed) this.#moveOut(slab, offset + length)
     const { socket } = connection
-    const hasRoom = socket.write(this.memory(slab).subarray(offset, offset + length))
+    const { memory, owner } = this.#slabs.of(slab)
+    if (owner !== undefined && length >= recordBytes / 2 && length <= recordBytes)
+      this.#collect(socket)
+    const taken = socket.tryWrite(memory, offset, length)
+    if (taken === length) {
+      this.release(slab)
+      return true
+    }
+    if (slab === this.#landed) this.#moveOut(slab, offset + length)
+    const hasRoom = socket.write(this.memory(slab).subarray(offset + taken, offset + length))
     // Only an owner minds how long the bytes wait.
-    if (socket.writableLength === 0 || !this.#slabs.isOwned(slab)) this.release(slab)
+    if (socket.writableLength === 0 || owner === undefined) this.release(slab)
     else socket.write(nothing, () => this.release(slab))
     if (hasRoom) return true
     connection.isDrainAwaited = true
@@ -175,7 +188,7 @@ export class NetLoop implements Loop {
     const { socket } = connection
     connection.isSilent = true
     connection.cancelTimeout = giveUpOnceTaken(this.#clock, {
-      takenBytes: () => takenBytes(socket),
+      takenBytes: () => socket.takenBytes,
       hasAll: () => hasSentAll(socket),
       giveUp: () => resetSocket(socket),
     })
@@ -188,14 +201,13 @@ export class NetLoop implements Loop {
     connection.isSilent = true
     socket.destroySoon()
     connection.cancelTimeout = limitClosing(this.#clock, {
-      takenBytes: () => takenBytes(socket),
+      takenBytes: () => socket.takenBytes,
       giveUp: () => socket.destroy(),
     })
   }
 
   takenBytes(conn: Conn): number {
-    const connection = this.#find(conn)
-    return connection === null ? 0 : takenBytes(connection.socket)
+    return this.#find(conn)?.socket.takenBytes ?? 0
   }
 
   remoteAddress(conn: Conn): Address {
@@ -212,6 +224,8 @@ export class NetLoop implements Loop {
     if (this.#turnEnd.isEmpty) setImmediate(() => this.#turnEnd.run())
     this.#turnEnd.add(action)
   }
+
+  yieldToNode(): void {}
 
   stop(): void {
     this.#listeners.closeAll()
@@ -250,6 +264,13 @@ export class NetLoop implements Loop {
     else connection.handler = handler
   }
 
+  /** More of a long stream comes in the same turn, and leaves with it. */
+  #collect(socket: Socket): void {
+    if (socket.writableCorked > 0) return
+    socket.cork()
+    this.atTurnEnd(() => socket.uncork())
+  }
+
   #add(handler: ConnectionHandler): Connection {
     const conn = this.#free.pop() ?? firstOf(this.#connections.length)
     const connection = newConnection(conn, handler, this.#rooms.enter())
@@ -283,7 +304,7 @@ export class NetLoop implements Loop {
   }
 
   #moveOut(slab: Slab, length: number): void {
-    this.#slabs.move(slab, this.#rooms.landing.slice(0, length))
+    this.#slabs.of(slab).memory = this.#rooms.landing.slice(0, length)
     this.#landed = null
   }
 

@@ -12,17 +12,15 @@ export type Handle = BoundSocket & { readonly fd: number }
 /** Undefined until somebody asks; null where the kernel cannot be asked. */
 let asked: Sockets | null | undefined
 
-/** What Node's sockets do not say: how much the peer has taken; else how much the kernel has. */
-export function takenBytes(socket: Socket): number {
-  const kernel = askable()
+/** Null once it is closed. */
+export function handleOf(socket: Socket): Handle | null {
   const { _handle: handle } = socket as unknown as { readonly _handle: Handle | null }
-  if (kernel === null || handle === null) return socket.bytesWritten - socket.writableLength
-  return kernel.takenBytes(handle.fd)
+  return handle
 }
 
 /** The peer has got all that Node has sent it; where the kernel cannot be asked, it has left. */
 export function hasSentAll(socket: Socket): boolean {
-  const { _handle: handle } = socket as unknown as { readonly _handle: Handle | null }
+  const handle = handleOf(socket)
   if (socket.writableLength > 0) return false
   return handle === null || (askable()?.hasSentAll(handle.fd) ?? true)
 }

@@ -29,12 +29,12 @@ export class ReadRooms {
 
   /** As much of it as the next read may fill. */
   partOf(room: Uint8Array): Uint8Array {
-    return room === this.landing ? this.#open : room
+    return room === this.landing ? this.#open() : room
   }
 
   /** For the read after one of this length: one that fills all there is will be followed by others. */
   next(length: number): Uint8Array {
-    if (length < this.#open.length) return this.landing
+    if (length < this.#open().length) return this.landing
     const free = this.#free.pop()
     if (free !== undefined) return free
     if (this.#made === roomsMax) return this.landing
@@ -46,7 +46,7 @@ export class ReadRooms {
     if (room !== this.landing) this.#free.push(room)
   }
 
-  get #open(): Uint8Array {
+  #open(): Uint8Array {
     return this.#connections > crowd ? this.#corner : this.landing
   }
 }

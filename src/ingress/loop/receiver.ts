@@ -1,4 +1,4 @@
-import { receivedAt, slabBytes } from '../../kernel/arena.ts'
+import { headroom, slabBytes } from '../../kernel/arena.ts'
 import type { Ring } from '../../kernel/ring.ts'
 import type { Completion } from '../../kernel/ring-events.ts'
 import type { ConnectionTable } from './connection-table.ts'
@@ -72,7 +72,7 @@ export class Receiver {
   #takeIn(connection: RingConnection, place: number, length: number): void {
     const { isCrowded } = this.#deps.connections
     const isFlowing = connection.isBulk || isCrowded
-    connection.isBulk = length >= (isFlowing ? crowdReadBytes : slabBytes - receivedAt)
+    connection.isBulk = length >= (isFlowing ? crowdReadBytes : slabBytes - headroom)
     if (connection.isSilent) return
     const slab = this.#deps.book.received(place, length)
     const isHeld = connection.isPaused || connection.held.length > 0
@@ -82,7 +82,7 @@ export class Receiver {
       connection.isReceivingAll = false
       this.#deps.ring.stopReceiving(connection)
     }
-    if (!isHeld) connection.handler.onReceive(connection.conn, slab, receivedAt, length)
+    if (!isHeld) connection.handler.onReceive(connection.conn, slab, headroom, length)
   }
 
   #deliverLater(connection: RingConnection): void {
@@ -99,7 +99,7 @@ export class Receiver {
       const [first, ...others] = connection.held
       if (first === undefined) break
       connection.held = others
-      connection.handler.onReceive(connection.conn, first.slab, receivedAt, first.length)
+      connection.handler.onReceive(connection.conn, first.slab, headroom, first.length)
     }
     this.proceed(connection)
   }

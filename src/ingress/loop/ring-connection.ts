@@ -1,8 +1,7 @@
 import type { Pipe } from '../../kernel/pipe.ts'
 import type { Target } from '../../kernel/ring.ts'
 import type { Address, Conn, ConnectionHandler, Slab } from './loop.ts'
-import { Outgoing } from './outgoing.ts'
-import type { SlabBook } from './slab-book.ts'
+import { PieceQueue } from './piece-queue.ts'
 
 /** Received, and not told yet. */
 interface Held {
@@ -68,7 +67,7 @@ export class RingConnection implements Target {
   isCutShort = false
   /** Received while paused. */
   held: readonly Held[] = none
-  readonly outgoing: Outgoing
+  readonly outgoing = new PieceQueue()
   /** The slab that the kernel sends from, when it holds copies; else -1. */
   sendingCopy = -1
   /** What the kernel was last given. */
@@ -79,13 +78,9 @@ export class RingConnection implements Target {
   feeder: RingConnection | null = null
   cancelTimeout = nothing
 
-  constructor(
-    of: { readonly conn: Conn; readonly handler: ConnectionHandler; readonly book: SlabBook },
-    { fd, slot, generation }: Target,
-  ) {
-    this.conn = of.conn
-    this.handler = of.handler
-    this.outgoing = new Outgoing(of.book)
+  constructor(conn: Conn, handler: ConnectionHandler, { fd, slot, generation }: Target) {
+    this.conn = conn
+    this.handler = handler
     this.fd = fd
     this.slot = slot
     this.generation = generation
@@ -103,11 +98,10 @@ export class RingConnection implements Target {
     return isOpen && !this.isPaused && !this.isReceiving && this.held.length === 0
   }
 
-  /** Something follows what the kernel was last given, or waits for it to have left. */
-  get isSendAwaited(): boolean {
-    if (!this.isSending || this.isGone) return false
+  /** Something follows what the kernel was last given. */
+  get isSendFollowed(): boolean {
     if (this.isDrainAwaited || this.isFinDue || this.isCloseDue || this.feeder !== null) return true
-    return this.outgoing.bytes > this.sendingBytes || this.outgoing.isAwaited
+    return this.outgoing.bytes > this.sendingBytes
   }
 
   get isFinOwed(): boolean {

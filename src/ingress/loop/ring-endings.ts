@@ -33,6 +33,17 @@ export class RingEndings {
     this.#deps = deps
   }
 
+  limitDial(connection: RingConnection, timeoutMs: number): void {
+    if (connection.isConnected || connection.isSilent) return
+    const { clock, turns } = this.#deps
+    connection.cancelTimeout = clock.after(timeoutMs, () => {
+      // After a busy while, the kernel has more to say than the clock.
+      turns.atEnd(() => {
+        if (!connection.isConnected) this.fail(connection, 'timed-out')
+      })
+    })
+  }
+
   close(connection: RingConnection): void {
     const { clock, sockets, flushLater } = this.#deps
     connection.isSilent = true
@@ -111,7 +122,8 @@ export class RingEndings {
     stopPassing(connection)
     for (const { slab } of connection.held) release(slab)
     connection.held = []
-    connection.outgoing.drop(connection.isSending && connection.sendingCopy < 0)
+    // Else the kernel is still to read it.
+    if (!connection.isSending) connection.outgoing.releaseAll(this.#deps)
     if (connection.fd >= 0) this.giveUp(connection.fd)
     if (!connection.isBusy) turns.soon(() => this.freeIfOver(connection))
   }
@@ -119,7 +131,7 @@ export class RingEndings {
   /** The kernel has said its last word. */
   freeIfOver(connection: RingConnection): void {
     if (!connection.isGone || connection.isBusy) return
-    if (this.#deps.connections.remove(connection)) connection.outgoing.drop(false)
+    if (this.#deps.connections.remove(connection)) connection.outgoing.releaseAll(this.#deps)
   }
 
   /** Also to whoever has paused: a peer that is gone sends no more than what lies here. */

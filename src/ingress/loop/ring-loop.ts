@@ -6,7 +6,6 @@ import type { Completion, RingEvents } from '../../kernel/ring-events.ts'
 import { Sockets } from '../../kernel/sockets.ts'
 import type { ClientEntry } from './client-entry.ts'
 import { causeOf } from './close-cause.ts'
-import type { Filled } from './filled.ts'
 import { loopLimits } from './limits.ts'
 import {
   plainAddress,
@@ -22,6 +21,7 @@ import {
 } from './loop.ts'
 import { StarvedLine } from './starved-line.ts'
 import type { RingConnection } from './ring-connection.ts'
+import { Packer } from './packer.ts'
 import { Passer } from './passer.ts'
 import { Receiver } from './receiver.ts'
 import { RingEndings } from './ring-endings.ts'
@@ -37,12 +37,12 @@ const slabs = { small: 1024, large: 32 }
 
 /** The loop over io_uring: all that one turn of many connections needs in one call. */
 export class RingLoop implements Loop, RingEvents {
-  readonly #clock: Clock
   readonly #ring: Ring
   readonly #sockets: Sockets
   readonly #book: SlabBook
   readonly #connections: ConnectionTable
   readonly #listeners: RingListeners
+  readonly #packer: Packer
   readonly #sender: Sender
   readonly #passer: Passer
   readonly #receiver: Receiver
@@ -53,7 +53,6 @@ export class RingLoop implements Loop, RingEvents {
 
   /** With shares, it shares clients with the rings of other threads. */
   constructor(clock: Clock, shares: Shares | null = null) {
-    this.#clock = clock
     this.#unsettled = new Unsettled(clock, (conn) => this.#keepAlive(conn))
     this.#ring = new Ring(slabs, this)
     this.#turns = new Turns({
@@ -62,13 +61,15 @@ export class RingLoop implements Loop, RingEvents {
     })
     this.#sockets = new Sockets(this.#ring.calls)
     this.#book = new SlabBook(this.#ring.arena)
-    this.#connections = new ConnectionTable(this.#book, shares)
+    this.#connections = new ConnectionTable(shares)
+    this.#packer = new Packer(this.#book, this.#ring.gathering)
     const onSendFailed = (connection: RingConnection, value: number): void =>
       this.#endings.sendingFailed(connection, value)
     const onReceiveFailed = (connection: RingConnection, value: number): void =>
       this.#endings.receivingFailed(connection, value)
     this.#sender = new Sender({
       ring: this.#ring,
+      packer: this.#packer,
       sockets: this.#sockets,
       turns: this.#turns,
       starved: this.#starved,
@@ -150,12 +151,8 @@ export class RingLoop implements Loop, RingEvents {
       this.#turns.soon(() => this.#endings.fail(connection, causeOf(opened.code, false)))
       return connection.conn
     }
-    connection.cancelTimeout = this.#clock.after(timeoutMs, () => {
-      // After a busy while, the kernel has more to say than the clock.
-      this.#turns.atEnd(() => {
-        if (!connection.isConnected) this.#endings.fail(connection, 'timed-out')
-      })
-    })
+    // A task of this machine has answered by then, and costs no timer.
+    this.#turns.soon(() => this.#turns.atEnd(() => this.#endings.limitDial(connection, timeoutMs)))
     this.#unsettled.add(connection.conn)
     connection.mayDelay = true
     this.#sender.awaitRoom(connection)
@@ -175,8 +172,8 @@ export class RingLoop implements Loop, RingEvents {
     return this.#book.slabOf(bytes, owner)
   }
 
-  copyOf(from: Filled): Slab {
-    return this.#book.copyOf(from)
+  allocate(length: number, owner?: SlabOwner): Slab {
+    return this.#book.allocate(length, owner)
   }
 
   send(conn: Conn, slab: Slab, offset: number, length: number): boolean {
@@ -192,7 +189,7 @@ export class RingLoop implements Loop, RingEvents {
       this.#turns.soon(() => this.#endings.fail(connection, 'overflow'))
       return true
     }
-    outgoing.push(slab, offset, length)
+    this.#packer.push(outgoing, slab, offset, length)
     if (!connection.isStalled) this.#sender.flushLater(connection)
     if (outgoing.bytes < loopLimits.highWaterBytes) return true
     connection.isDrainAwaited = true
@@ -260,6 +257,10 @@ export class RingLoop implements Loop, RingEvents {
 
   atTurnEnd(action: () => void): void {
     this.#turns.atEnd(action)
+  }
+
+  yieldToNode(): void {
+    this.#turns.yieldToNode()
   }
 
   stop(): void {

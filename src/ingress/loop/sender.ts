@@ -1,6 +1,7 @@
 import { tryAgain } from '../../kernel/calls.ts'
 import type { Ring } from '../../kernel/ring.ts'
 import type { Sockets } from '../../kernel/sockets.ts'
+import type { Packer } from './packer.ts'
 import type { RingConnection } from './ring-connection.ts'
 import type { StarvedLine } from './starved-line.ts'
 import type { Turns } from './turns.ts'
@@ -11,6 +12,7 @@ const shortBytes = 1200
 
 export interface SenderDeps {
   readonly ring: Ring
+  readonly packer: Packer
   readonly sockets: Sockets
   readonly turns: Turns
   readonly starved: StarvedLine
@@ -56,7 +58,9 @@ export class Sender {
     if (this.#flushCount > 0) return true
     if (this.isSending && !this.#deps.starved.isEmpty) return true
     for (let at = 0; at < this.#sendingCount; at++) {
-      if (this.#sending[at]?.isSendAwaited === true) return true
+      const each = this.#sending[at]
+      if (each === undefined || !each.isSending || each.isGone) continue
+      if (each.isSendFollowed || this.#deps.packer.isAwaited(each.outgoing)) return true
     }
     return false
   }
@@ -95,7 +99,7 @@ export class Sender {
     connection.isSending = false
     if (sendingCopy >= 0) this.#deps.ring.arena.give(sendingCopy)
     if (connection.isGone) return
-    if (value > 0) outgoing.sent(value)
+    if (value > 0) this.#deps.packer.sent(outgoing, value)
     if (value === tryAgain) return this.awaitRoom(connection)
     if (value < 0) return this.#deps.onFailed(connection, value)
     if (!outgoing.isEmpty || connection.isFinDue || connection.isCloseDue) {
@@ -116,20 +120,18 @@ export class Sender {
     if (connection.isGone || connection.isSending || connection.isStalled) return
     if (!connection.isConnected) return
     if (connection.outgoing.isEmpty) return this.#sendFin(connection)
-    const part = connection.outgoing.next()
-    if (part === null) return this.#deps.starved.add(connection)
+    if (!this.#deps.packer.pack(connection)) return this.#deps.starved.add(connection)
     connection.isSending = true
-    connection.sendingCopy = part.isCopy ? part.slab : -1
     // A short question is not kept back, being the first: most connections are saved a call.
-    if (connection.mayDelay && (connection.hasSent || part.length > shortBytes)) {
+    if (connection.mayDelay && (connection.hasSent || connection.sendingBytes > shortBytes)) {
       connection.mayDelay = false
       this.#deps.sockets.sendAtOnce(connection.fd)
     }
     connection.hasSent = true
-    connection.sendingBytes = part.length
     this.#sending[this.#sendingCount] = connection
     this.#sendingCount += 1
-    this.#deps.ring.send(connection, part)
+    const isLast = connection.sendingBytes === connection.outgoing.bytes
+    this.#deps.ring.send(connection, isLast && connection.isFinOwed)
     this.#deps.turns.want()
   }
 

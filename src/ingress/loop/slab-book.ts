@@ -1,10 +1,8 @@
-import { receivedAt, slabBytes, type Arena } from '../../kernel/arena.ts'
+import { headroom, slabBytes, type Arena } from '../../kernel/arena.ts'
 import { slotOf } from '../../kernel/slab-number.ts'
-import { copyFilled, copyOf, type Filled } from './filled.ts'
+import { copyBytes } from '../../wire/copy-bytes.ts'
 import type { Slab, SlabOwner } from './loop.ts'
-import { SlabTable } from './slab-table.ts'
-
-const nowhere = -1
+import { nowhere, SlabTable, type SlabEntry } from './slab-table.ts'
 
 interface Piece {
   readonly slab: Slab
@@ -20,66 +18,61 @@ interface Piece {
 export class SlabBook {
   readonly arena: Arena
   readonly #table = new SlabTable()
-  /** By slot of the slab: the arena's own number for where it lies. */
-  readonly #places: number[] = []
-  /** By slot of the arena: the slab, how far it is filled, and the turn in which it was. */
+  /** By slot of the arena: the slab that lies there. */
   readonly #slabs: Int32Array
-  readonly #filled: Int32Array
-  readonly #cameIn: Int32Array
   #turn = 0
 
   constructor(arena: Arena) {
     this.arena = arena
     this.#slabs = new Int32Array(arena.count).fill(nowhere)
-    this.#filled = new Int32Array(arena.count)
-    this.#cameIn = new Int32Array(arena.count)
   }
 
   /** Where in the arena it lies; negative when it does not. */
   placeOf(slab: Slab): number {
-    return this.#places[slotOf(slab)] ?? nowhere
+    return this.#table.of(slab).place
   }
 
   memory(slab: Slab): Uint8Array {
-    return this.#table.memory(slab)
+    return this.#table.of(slab).memory
   }
 
+  /** Its owner goes on only once it is given back. */
   isAwaited(slab: Slab): boolean {
-    return this.#table.isAwaited(slab)
+    return this.#table.of(slab).owner?.isWaiting === true
   }
 
   release(slab: Slab): void {
-    const place = this.placeOf(slab)
-    this.#table.release(slab)
-    if (place !== nowhere) this.#leave(place)
+    const entry = this.#table.of(slab)
+    if (entry.place !== nowhere) this.#leave(entry)
+    this.#table.release(entry)
   }
 
   slabOf(bytes: Uint8Array, owner?: SlabOwner): Slab {
-    return this.#add(bytes, nowhere, owner)
+    return this.#table.add(bytes, owner, bytes.length).slab
   }
 
-  /** In the arena, where there is a place: from there it can be sent as it is. */
-  copyOf(from: Filled): Slab {
-    const place = from.length > slabBytes ? null : this.arena.take()
-    if (place === null) return this.slabOf(copyOf(from))
-    copyFilled(from, this.arena.view(place), 0)
-    return this.#hold(place, from.length)
+  /** In the arena, while that has room to spare. */
+  allocate(length: number, owner?: SlabOwner): Slab {
+    const fits = headroom + length <= slabBytes && !this.#isScarce()
+    const place = fits ? this.arena.take() : null
+    if (place !== null) return this.#hold(place, length, owner)
+    return this.#table.add(new Uint8Array(headroom + length), owner, length).slab
   }
 
   /** What the kernel has put into this place. */
   received(place: number, length: number): Slab {
-    return this.#hold(place, receivedAt + length)
+    return this.#hold(place, length, undefined)
   }
 
   /** Puts a short piece behind what another slab holds up to `end`; false where there is no room. */
   join(target: Slab, end: number, { slab, offset, length }: Piece): boolean {
-    const place = this.placeOf(target)
-    // Who owns other bytes wants to hear when they have left.
-    if (place === nowhere || this.placeOf(slab) === nowhere) return false
-    const memory = this.memory(target)
-    if (end + length > memory.length) return false
-    memory.set(this.memory(slab).subarray(offset, offset + length), end)
-    this.#filled[slotOf(place)] = end + length
+    const to = this.#table.of(target)
+    const from = this.#table.of(slab)
+    // Who owns it wants to hear when it has left.
+    if (to.place === nowhere || from.owner !== undefined) return false
+    if (end + length > to.memory.length) return false
+    copyBytes(from.memory, offset, offset + length, to.memory, end)
+    to.filled = end + length
     this.release(slab)
     return true
   }
@@ -89,35 +82,34 @@ export class SlabBook {
    * slabs stay where they are: nobody needs one, and so all that waits in them has a bound.
    */
   makeRoom(): void {
-    this.#turn = (this.#turn + 1) | 0
-    if (this.arena.free >= this.arena.count / 4) return
+    const lastTurn = this.#turn
+    this.#turn = (lastTurn + 1) | 0
+    if (!this.#isScarce()) return
     for (let slot = 0; !this.arena.isLarge(slot); slot++) {
       const slab = (this.#slabs[slot] ?? nowhere) as Slab
-      if (slab === nowhere || this.#cameIn[slot] === this.#turn - 1) continue
-      this.#table.move(slab, this.memory(slab).slice(0, this.#filled[slot]))
-      const place = this.placeOf(slab)
-      this.#places[slotOf(slab)] = nowhere
-      this.#leave(place)
+      const entry = slab === nowhere ? null : this.#table.of(slab)
+      if (entry === null || entry.cameIn === lastTurn) continue
+      entry.memory = entry.memory.slice(0, entry.filled)
+      this.#leave(entry)
     }
   }
 
-  #leave(place: number): void {
-    this.#slabs[slotOf(place)] = nowhere
-    this.arena.give(place)
+  #isScarce(): boolean {
+    return 4 * this.arena.free < this.arena.count
   }
 
-  #hold(place: number, filled: number): Slab {
-    const slab = this.#add(this.arena.view(place), place)
-    const slot = slotOf(place)
-    this.#slabs[slot] = slab
-    this.#filled[slot] = filled
-    this.#cameIn[slot] = this.#turn
-    return slab
+  #leave(entry: SlabEntry): void {
+    this.#slabs[slotOf(entry.place)] = nowhere
+    this.arena.give(entry.place)
+    entry.place = nowhere
   }
 
-  #add(bytes: Uint8Array, place: number, owner?: SlabOwner): Slab {
-    const slab = this.#table.add(bytes, owner)
-    this.#places[slotOf(slab)] = place
-    return slab
+  #hold(place: number, length: number, owner: SlabOwner | undefined): Slab {
+    const entry = this.#table.add(this.arena.view(place), owner, length)
+    entry.place = place
+    entry.filled = headroom + length
+    entry.cameIn = this.#turn
+    this.#slabs[slotOf(place)] = entry.slab
+    return entry.slab
   }
 }

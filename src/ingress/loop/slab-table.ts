@@ -2,58 +2,62 @@ import { assert } from '../../../mesh/base/assert.ts'
 import { slabSlots, slotOf, successorOf } from '../../kernel/slab-number.ts'
 import type { Slab, SlabOwner } from './loop.ts'
 
+export const nowhere = -1
+const nothing: Uint8Array = new Uint8Array(0)
+
+/** All that is known of a slab, side by side; it serves the next one of its slot, too. */
+export class SlabEntry {
+  slab: Slab
+  isHeld = false
+  memory = nothing
+  /** Wants to hear when it is given back, and of so many bytes. */
+  owner: SlabOwner | undefined = undefined
+  ownedBytes = 0
+  /** Of a ring: the arena's number for where it lies, how far it is filled, and in which turn. */
+  place = nowhere
+  filled = 0
+  cameIn = 0
+
+  constructor(slot: number) {
+    this.slab = slot as Slab
+  }
+}
+
 /** The slabs of a loop by number, wherever their bytes lie. */
 export class SlabTable {
-  /** By slot: the last slab there, and what it holds until it is given back. */
-  readonly #slabs: Slab[] = []
-  readonly #memories: (Uint8Array | null)[] = []
-  readonly #owners: (SlabOwner | undefined)[] = []
-  /** What the next ones there are called. */
-  readonly #free: number[] = []
+  /** By slot. */
+  readonly #entries: SlabEntry[] = []
+  readonly #free: SlabEntry[] = []
 
-  add(bytes: Uint8Array, owner?: SlabOwner): Slab {
-    const slab = (this.#free.pop() ?? this.#newSlot()) as Slab
-    const slot = slotOf(slab)
-    this.#slabs[slot] = slab
-    this.#memories[slot] = bytes
-    this.#owners[slot] = owner
-    return slab
+  add(memory: Uint8Array, owner: SlabOwner | undefined, ownedBytes: number): SlabEntry {
+    const entry = this.#free.pop() ?? this.#newEntry()
+    entry.isHeld = true
+    entry.memory = memory
+    entry.owner = owner
+    entry.ownedBytes = ownedBytes
+    return entry
   }
 
-  memory(slab: Slab): Uint8Array {
-    const slot = slotOf(slab)
-    const bytes = this.#slabs[slot] === slab ? this.#memories[slot] : null
-    assert(bytes !== null && bytes !== undefined, 'a slab is not used after it was given back')
-    return bytes
+  of(slab: Slab): SlabEntry {
+    const entry = this.#entries[slotOf(slab)]
+    assert(entry?.slab === slab && entry.isHeld, 'a slab is not used after it was given back')
+    return entry
   }
 
-  /** Somebody wants to hear when it is given back. */
-  isOwned(slab: Slab): boolean {
-    return this.#owners[slotOf(slab)] !== undefined
+  release(entry: SlabEntry): void {
+    const { owner } = entry
+    entry.slab = successorOf(entry.slab) as Slab
+    entry.isHeld = false
+    entry.memory = nothing
+    entry.owner = undefined
+    this.#free.push(entry)
+    owner?.onFreed(entry.ownedBytes)
   }
 
-  /** Its owner goes on only once it is given back. */
-  isAwaited(slab: Slab): boolean {
-    return this.#owners[slotOf(slab)]?.isWaiting === true
-  }
-
-  /** Its bytes lie elsewhere from here on. */
-  move(slab: Slab, bytes: Uint8Array): void {
-    this.#memories[slotOf(slab)] = bytes
-  }
-
-  release(slab: Slab): void {
-    const { length } = this.memory(slab)
-    const slot = slotOf(slab)
-    const owner = this.#owners[slot]
-    this.#memories[slot] = null
-    this.#owners[slot] = undefined
-    this.#free.push(successorOf(slab))
-    owner?.onFreed(length)
-  }
-
-  #newSlot(): number {
-    assert(this.#slabs.length < slabSlots, 'no loop has as many slabs at once')
-    return this.#slabs.length
+  #newEntry(): SlabEntry {
+    assert(this.#entries.length < slabSlots, 'no loop has as many slabs at once')
+    const entry = new SlabEntry(this.#entries.length)
+    this.#entries.push(entry)
+    return entry
   }
 }

@@ -21,6 +21,7 @@ export class Turns {
   #isDue = false
   /** Since the last turn began. */
   #isAsked = false
+  #isNodeDue = false
   isStopped = false
 
   constructor(work: TurnWork) {
@@ -46,12 +47,17 @@ export class Turns {
     this.want()
   }
 
+  yieldToNode(): void {
+    this.#isNodeDue = true
+  }
+
   run(): void {
     this.#isDue = true
+    this.#isNodeDue = false
     let next: NextTurn = 'now'
-    while (next === 'now' && !this.isStopped) next = this.#turn()
+    while (next === 'now' && !this.isStopped && !this.#isNodeDue) next = this.#turn()
     this.#isDue = false
-    if (next === 'after-node' || this.#isAsked) this.want()
+    if (next !== 'when-woken' || this.#isAsked) this.want()
   }
 
   #turn(): NextTurn {

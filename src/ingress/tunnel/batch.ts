@@ -1,7 +1,9 @@
+import { copyBytes } from '../../wire/copy-bytes.ts'
 import { frameHeaderBytes, writeHeader, type FrameType } from '../../wire/tunnel-frame.ts'
 import type { Loop, Slab } from '../loop/loop.ts'
-import { Rooms } from './rooms.ts'
-import type { Collector } from './tunnel-stream.ts'
+import { PieceQueue } from '../loop/piece-queue.ts'
+import { Rooms } from '../loop/rooms.ts'
+import type { Collector } from './carried.ts'
 
 /** Enough for a usual turn. */
 const smallBytes = 16 * 1024
@@ -11,45 +13,47 @@ const smallRooms = new Rooms(smallBytes, 64)
 const largeRooms = new Rooms(largeBytes, 8)
 const nothing: Uint8Array = new Uint8Array(0)
 
-/** The frames of one write, each copied to where it leaves from. */
+/** The frames of one write, each copied to where it leaves from; then those of the next one. */
 export class Batch implements Collector {
   bytes = 0
   readonly #loop: Loop
-  readonly #slabs: Slab[] = []
+  readonly #slabs = new PieceQueue()
   #room: Uint8Array = nothing
 
   constructor(loop: Loop) {
     this.#loop = loop
   }
 
-  /** Whole frames. */
-  add(frames: Uint8Array): void {
-    this.#makeRoom(frames.length)
-    this.#room.set(frames, this.bytes)
-    this.bytes += frames.length
+  /** Where they lie, from its beginning. */
+  get memory(): Uint8Array {
+    return this.#room
   }
 
-  frame(stream: number, type: FrameType, payload: Uint8Array): void {
-    const { length } = payload
+  header(stream: number, type: FrameType, length: number): void {
     this.#makeRoom(frameHeaderBytes + length)
     writeHeader(this.#room, this.bytes, { stream, type, length })
-    this.#room.set(payload, this.bytes + frameHeaderBytes)
-    this.bytes += frameHeaderBytes + length
+    this.bytes += frameHeaderBytes
+  }
+
+  add(bytes: Uint8Array, offset: number, length: number): void {
+    this.#makeRoom(length)
+    copyBytes(bytes, offset, offset + length, this.#room, this.bytes)
+    this.bytes += length
   }
 
   releaseLater(slab: Slab): void {
-    this.#slabs.push(slab)
+    this.#slabs.push(slab, 0, 0)
   }
 
   /** The slabs go back. */
-  finish(): Uint8Array {
-    for (const slab of this.#slabs) this.#loop.release(slab)
-    return this.#room.subarray(0, this.bytes)
+  finish(): void {
+    this.#slabs.releaseAll(this.#loop)
   }
 
   /** It was written: nobody looks at the bytes any more. */
   free(): void {
     giveBack(this.#room)
+    this.bytes = 0
     this.#room = nothing
   }
 
@@ -67,7 +71,7 @@ export class Batch implements Collector {
     const rooms = needed <= smallBytes ? smallRooms : largeRooms
     this.#room = rooms.take(Math.max(needed, 2 * room.length))
     if (this.bytes === 0) return
-    this.#room.set(room.subarray(0, this.bytes))
+    copyBytes(room, 0, this.bytes, this.#room, 0)
     giveBack(room)
   }
 }

@@ -1,8 +1,8 @@
 import type { SlabOwner } from '../loop/loop.ts'
-import { Rooms } from './rooms.ts'
+import { Rooms } from '../loop/rooms.ts'
 
 /** Shorter payloads get memory of their own length. */
-export const crumbBytes = 4 * 1024
+const crumbBytes = 4 * 1024
 /** Pieces that wait are joined beyond so many: of one byte each they would cost far more than that. */
 export const piecesMax = 64
 /** Of this thread: 4 MB at most. */

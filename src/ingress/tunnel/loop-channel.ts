@@ -1,14 +1,14 @@
+import { headroom, slabBytes } from '../../kernel/arena.ts'
 import type { TlsSession } from '../../kernel/tls-session.ts'
-import type { CloseCause, Conn, ConnectionHandler, Loop, Slab } from '../loop/loop.ts'
-import type { SealedRooms, Writer } from './sealed-rooms.ts'
+import type { CloseCause, Conn, ConnectionHandler, Loop, Slab, SlabOwner } from '../loop/loop.ts'
 import type { ChannelHandler, SecureChannel } from './secure-channel.ts'
 
-/** What the channels of a thread share. */
-export interface ChannelRooms {
-  readonly sealed: SealedRooms
-  /** For what is read, until its handler returns. */
-  readonly plain: Uint8Array
-}
+/** More than TLS adds to the records of one slab: 22 bytes to each. */
+const sealBytes = 128
+/** Sealed at a time: it fills a slab, and is still in the processor's cache when it is put there. */
+const portionBytes = slabBytes - headroom - sealBytes
+/** What one side usually says at once to shake hands. */
+const handshakeBytes = 4096
 
 export interface ChannelWatcher {
   /** Hands are shaken; who the peer is, is for the watcher to ask. */
@@ -18,10 +18,10 @@ export interface ChannelWatcher {
 }
 
 /** A connection of the loop with TLS in it. */
-export class LoopChannel implements SecureChannel, ConnectionHandler, Writer {
+export class LoopChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   readonly session: TlsSession
   readonly #loop: Loop
-  readonly #rooms: ChannelRooms
+  readonly #plain: Uint8Array
   readonly #watcher: ChannelWatcher
   #handler: ChannelHandler
   #conn: Conn | null = null
@@ -30,7 +30,8 @@ export class LoopChannel implements SecureChannel, ConnectionHandler, Writer {
   #isOver = false
   /** Somebody waits to hear that it has left. */
   #isWriting = false
-  #unsentRooms = 0
+  /** Slabs on their way, and the write that is making more of them. */
+  #unsent = 0
   readonly #tellWritten = (): void => {
     if (!this.#isOver) this.#handler.onWritten()
   }
@@ -39,14 +40,15 @@ export class LoopChannel implements SecureChannel, ConnectionHandler, Writer {
     given: {
       readonly loop: Loop
       readonly session: TlsSession
-      readonly rooms: ChannelRooms
+      /** For what is read, until its handler returns: the channels of a thread share it. */
+      readonly plain: Uint8Array
       readonly handler: ChannelHandler
     },
     watcher: ChannelWatcher,
   ) {
     this.#loop = given.loop
     this.session = given.session
-    this.#rooms = given.rooms
+    this.#plain = given.plain
     this.#handler = given.handler
     this.#watcher = watcher
   }
@@ -60,13 +62,17 @@ export class LoopChannel implements SecureChannel, ConnectionHandler, Writer {
     this.#conn = conn
   }
 
-  write(bytes: Uint8Array): void {
+  write(bytes: Uint8Array, length: number): void {
     if (this.#isOver) return
     this.#isWriting = true
-    this.session.write(bytes)
-    this.#flush()
-    const { fault } = this.session
-    if (fault !== null) this.#loop.atTurnEnd(() => this.giveUp(fault))
+    this.#unsent += 1
+    for (let at = 0; at < length; at += portionBytes) {
+      const portion = Math.min(portionBytes, length - at)
+      this.session.write(bytes, at, portion)
+      this.#flush(portion)
+    }
+    this.onFreed()
+    if (this.session.fault !== null) this.#giveUpLater(this.session.fault)
   }
 
   pause(): void {
@@ -99,12 +105,10 @@ export class LoopChannel implements SecureChannel, ConnectionHandler, Writer {
   }
 
   onReceive(_conn: Conn, slab: Slab, offset: number, length: number): void {
-    if (!this.#isOver) {
-      this.session.feed(this.#loop.memory(slab).subarray(offset, offset + length))
-    }
-    this.#loop.release(slab)
+    if (!this.#isOver) this.session.feed(this.#loop.memory(slab), offset, length)
     if (!this.#isOver && !this.#isShaken) this.#shakeHands()
     if (this.#isShaken) this.#read()
+    this.#loop.release(slab)
   }
 
   onEnd(): void {
@@ -119,46 +123,49 @@ export class LoopChannel implements SecureChannel, ConnectionHandler, Writer {
   }
 
   get isWaiting(): boolean {
-    return this.#isWriting && !this.#isOver && this.#handler.isWaiting
+    return this.#isWriting && !this.#isOver && this.#handler.isWaiting()
   }
 
-  onLeft(): void {
-    this.#unsentRooms -= 1
-    if (this.#unsentRooms > 0 || !this.#isWriting) return
+  onFreed(): void {
+    this.#unsent -= 1
+    if (this.#unsent > 0 || !this.#isWriting) return
     this.#isWriting = false
     // Whatever else this turn brings leaves with the next write.
     this.#loop.atTurnEnd(this.#tellWritten)
   }
 
+  #giveUpLater(because: string): void {
+    this.#loop.atTurnEnd(() => this.giveUp(because))
+  }
+
   #shakeHands(): void {
     this.#isShaken = this.session.shakeHands()
     // Also when it failed: the peer is told why.
-    this.#flush()
+    this.#flush(handshakeBytes)
     if (this.session.fault !== null) this.giveUp(this.session.fault)
     else if (this.#isShaken) this.#watcher.onShaken()
   }
 
   #read(): void {
-    const { plain } = this.#rooms
+    const plain = this.#plain
     while (!this.#isOver) {
       const length = this.session.read(plain)
-      if (length > 0) this.#handler.onBytes(plain.subarray(0, length))
+      if (length > 0) this.#handler.onBytes(plain, length)
       if (length < plain.length) break
     }
     if (!this.#isOver && this.session.fault !== null) this.giveUp(this.session.fault)
   }
 
-  #flush(): void {
+  /** Sends all that is sealed, which is about so much. */
+  #flush(bytes: number): void {
     const conn = this.#conn
     if (conn === null) return
-    for (;;) {
-      const room = this.#rooms.sealed.take(this)
-      this.#unsentRooms += 1
-      const length = this.session.takeSealed(room.bytes)
-      if (length === 0) return room.onFreed()
-      const slab = this.#loop.slabOf(room.bytes.subarray(0, length), room)
-      this.#loop.send(conn, slab, 0, length)
-      if (length < room.bytes.length) return
+    const room = bytes + sealBytes
+    for (let length = room; length === room;) {
+      const slab = this.#loop.allocate(room, this)
+      this.#unsent += 1
+      length = this.session.takeSealed(this.#loop.memory(slab), headroom, room)
+      this.#loop.send(conn, slab, headroom, length)
     }
   }
 

@@ -9,8 +9,7 @@ import { TlsContext } from '../../kernel/tls-context.ts'
 import { TlsSession } from '../../kernel/tls-session.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import type { Address, Conn, ConnectionHandler, Listening, ListenSpec, Loop } from '../loop/loop.ts'
-import { LoopChannel, type ChannelRooms } from './loop-channel.ts'
-import { SealedRooms } from './sealed-rooms.ts'
+import { LoopChannel } from './loop-channel.ts'
 import {
   acceptTimeoutMs,
   connectionsLimit,
@@ -29,10 +28,7 @@ const plainBytes = 128 * 1024
 export class LoopChannels implements SecureChannels {
   readonly #loop: Loop
   readonly #clock: Clock
-  readonly #rooms: ChannelRooms = {
-    sealed: new SealedRooms(),
-    plain: new Uint8Array(plainBytes),
-  }
+  readonly #plain = new Uint8Array(plainBytes)
   #identity: TunnelIdentity | null = null
   #context: TlsContext | null = null
   #listening: Listening | null = null
@@ -94,7 +90,7 @@ export class LoopChannels implements SecureChannels {
       onOpen: () => {},
       onBytes: () => {},
       onWritten: () => {},
-      isWaiting: false,
+      isWaiting: () => false,
       onClosed: (because) => acceptor.onRefused(remote, `no handshake: ${because}`),
     }
     const channel = this.#open(stranger, {
@@ -123,7 +119,7 @@ export class LoopChannels implements SecureChannels {
   ): LoopChannel {
     assert(this.#context !== null, 'channels need an identity')
     const session = new TlsSession(this.#context, of.isServer)
-    const given = { loop: this.#loop, session, rooms: this.#rooms, handler }
+    const given = { loop: this.#loop, session, plain: this.#plain, handler }
     const channel = new LoopChannel(given, {
       onShaken: () => {
         cancelTimeout()

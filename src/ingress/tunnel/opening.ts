@@ -1,6 +1,6 @@
 import { encodeTunnelFrame, frameType, type FrameType } from '../../wire/tunnel-frame.ts'
 import type { DialFailure } from '../end.ts'
-import type { StreamHost } from './tunnel-stream.ts'
+import type { StreamHost } from './carried.ts'
 
 /** What becomes of a dial: exactly one of the two is called, unless it is given up first. */
 interface Dial<Carried> {

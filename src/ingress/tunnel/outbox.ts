@@ -1,71 +1,56 @@
 import { framePayloadLimit, frameType } from '../../wire/tunnel-frame.ts'
 import type { Loop, Slab } from '../loop/loop.ts'
+import { PieceQueue } from '../loop/piece-queue.ts'
 import { piecesMax } from './inbox.ts'
-import type { Collector } from './tunnel-stream.ts'
+import type { Collector } from './carried.ts'
 
 /** Not worth being cut, nor a frame of its own. */
 const crumbBytes = 4 * 1024
 
-interface Piece {
-  slab: Slab
-  offset: number
-  length: number
-}
-
 /** What waits to leave on a stream. */
 export class Outbox {
-  bytes = 0
   readonly #loop: Loop
-  readonly #pieces: Piece[] = []
+  readonly #pieces = new PieceQueue()
 
   constructor(loop: Loop) {
     this.#loop = loop
   }
 
+  get bytes(): number {
+    return this.#pieces.bytes
+  }
+
   push(slab: Slab, offset: number, length: number): void {
-    this.bytes += length
-    this.#pieces.push({ slab, offset, length })
-    if (this.#pieces.length > piecesMax) this.#join()
+    this.#pieces.push(slab, offset, length)
+    if (this.#pieces.count > piecesMax) this.#join()
   }
 
   /** Puts at most so many bytes into a write; how many. */
   collect(into: Collector, stream: number, most: number): number {
+    const pieces = this.#pieces
     let left = most
-    while (left > 0) {
-      const piece = this.#pieces[0]
+    while (left > 0 && !pieces.isEmpty) {
+      const whole = pieces.length(0)
       // The crumb of a longer piece leaves with the rest.
-      if (piece === undefined || (left < crumbBytes && left < most && left < piece.length)) break
-      left -= this.#collectPiece(into, stream, Math.min(piece.length, left))
+      if (left < crumbBytes && left < most && left < whole) break
+      const length = Math.min(whole, left, framePayloadLimit)
+      into.header(stream, frameType.data, length)
+      into.add(this.#loop.memory(pieces.slab(0)), pieces.offset(0), length)
+      if (length < whole) pieces.skip(length)
+      else into.releaseLater(pieces.shift())
+      left -= length
     }
-    this.bytes -= most - left
     return most - left
   }
 
   clear(): void {
-    this.bytes = 0
-    for (const { slab } of this.#pieces.splice(0)) this.#loop.release(slab)
+    this.#pieces.releaseAll(this.#loop)
   }
 
   #join(): void {
-    const parts = this.#pieces.map(({ slab, offset, length }) =>
-      this.#loop.memory(slab).subarray(offset, offset + length),
-    )
-    const joined = Buffer.concat(parts)
-    for (const { slab } of this.#pieces.splice(0)) this.#loop.release(slab)
-    this.#pieces.push({ slab: this.#loop.slabOf(joined), offset: 0, length: joined.length })
-  }
-
-  #collectPiece(into: Collector, stream: number, wanted: number): number {
-    const piece = this.#pieces[0]
-    if (piece === undefined) return 0
-    const length = Math.min(wanted, framePayloadLimit)
-    const memory = this.#loop.memory(piece.slab)
-    into.frame(stream, frameType.data, memory.subarray(piece.offset, piece.offset + length))
-    piece.offset += length
-    piece.length -= length
-    if (piece.length > 0) return length
-    this.#pieces.shift()
-    into.releaseLater(piece.slab)
-    return length
+    const joined = new Uint8Array(this.bytes)
+    this.#pieces.copyInto(joined, this.#loop)
+    this.clear()
+    this.#pieces.push(this.#loop.slabOf(joined), 0, joined.length)
   }
 }

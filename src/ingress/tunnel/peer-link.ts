@@ -30,8 +30,8 @@ const pingPeriodMs = 1000
 /** Silent for longer it has lost its open streams; when membership calls it dead, without delay. */
 const deadAfterMs = 10_000
 const tunnelsPerPeer = 2
-/** A connection that carries this much is helped by a second one. */
-const busyStreams = 16
+/** A connection that carries this much is helped by a second one; sooner, both would write crumbs. */
+const busyStreams = 256
 const busyBytes = 64 * 1024
 const firstRedialMs = 200
 /** Clients may wait for it, and a peer that is back meets only one of our threads. */
@@ -172,11 +172,9 @@ export class PeerLink {
         )
         this.#ping(line)
       },
-      onBytes: (bytes) => line.tunnel?.receive(bytes),
+      onBytes: (bytes, length) => line.tunnel?.receive(bytes, length),
       onWritten: () => line.tunnel?.written(),
-      get isWaiting() {
-        return line.tunnel?.isWaiting === true
-      },
+      isWaiting: () => line.tunnel?.isWaiting === true,
       onClosed: (because) => {
         if (line.tunnel === null) this.#lost(line, because)
         else line.tunnel.lost(because)

@@ -17,7 +17,7 @@ export const connectionsLimit = 8192
  */
 export interface SecureChannel {
   /** One at a time: the next after `onWritten`. The bytes must not change before that. */
-  write(bytes: Uint8Array): void
+  write(bytes: Uint8Array, length: number): void
   pause(): void
   resume(): void
   /** At once; no event follows. */
@@ -27,11 +27,11 @@ export interface SecureChannel {
 export interface ChannelHandler {
   /** The peer is who it should be. Comes first, for a channel that was dialled. */
   onOpen(peer: PeerIdentity): void
-  /** Valid until it returns. */
-  onBytes(bytes: Uint8Array): void
+  /** All of them, or so many at their beginning. Valid until it returns. */
+  onBytes(bytes: Uint8Array, length?: number): void
   onWritten(): void
   /** There is something to write as soon as what was written has left. */
-  readonly isWaiting: boolean
+  isWaiting(): boolean
   /** The last event; also when it never opened. */
   onClosed(because: string): void
 }

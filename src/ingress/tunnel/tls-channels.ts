@@ -144,8 +144,8 @@ class TlsChannel implements SecureChannel {
     })
   }
 
-  write(bytes: Uint8Array): void {
-    this.#socket.write(bytes, (error) => {
+  write(bytes: Uint8Array, length: number): void {
+    this.#socket.write(bytes.subarray(0, length), (error) => {
       if (!error) this.#handler?.onWritten()
     })
   }

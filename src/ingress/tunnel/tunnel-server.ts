@@ -123,11 +123,9 @@ export class TunnelServer implements ChannelAcceptor {
     this.#entries.add(entry)
     return {
       onOpen: () => {},
-      onBytes: (bytes) => tunnel.receive(bytes),
+      onBytes: (bytes, length) => tunnel.receive(bytes, length),
       onWritten: () => tunnel.written(),
-      get isWaiting() {
-        return tunnel.isWaiting
-      },
+      isWaiting: () => tunnel.isWaiting,
       onClosed: (reason) => tunnel.lost(reason),
     }
   }

@@ -1,59 +1,22 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
+import { headroom } from '../../kernel/arena.ts'
+import { copyBytes } from '../../wire/copy-bytes.ts'
 import {
   decodeCount,
   encodeCount,
   encodeTunnelFrame,
   frameType,
+  payloadOf,
   type Frame,
-  type FrameType,
 } from '../../wire/tunnel-frame.ts'
 import type { DialFailure, DialHandler, End, EndHandler } from '../end.ts'
 import { limitClosing } from '../loop/closing-limit.ts'
-import type { CloseCause, Loop, Slab, SlabOwner } from '../loop/loop.ts'
-import { crumbBytes, Inbox } from './inbox.ts'
+import type { CloseCause, Slab, SlabOwner } from '../loop/loop.ts'
+import type { Carried, Collector, StreamHost } from './carried.ts'
+import { Inbox } from './inbox.ts'
 import { Opening } from './opening.ts'
 import { Outbox } from './outbox.ts'
 import { ReceiveWindow } from './receive-window.ts'
 import { longestWindowBytes } from './window-pool.ts'
-
-/** What a stream asks of the tunnel that carries it. */
-export interface StreamHost {
-  readonly loop: Loop
-  readonly clock: Clock
-  /** What a stream may have under way either way, and may hold of it here. */
-  readonly windowBytes: number
-  /** Sends a frame ahead of all data. */
-  control(frame: Uint8Array): void
-  /** An OPEN of the peer was answered, with READY or with GONE. */
-  answered(isAccepted: boolean): void
-  /** The stream has something to collect. */
-  markReady(stream: Carried): void
-  forget(stream: Carried): void
-}
-
-/** What a tunnel carries under a number: a stream of bytes, or a flow of datagrams. */
-export interface Carried {
-  readonly id: number
-  /** The tunnel's own: it stands in the line of those that have something to send. */
-  isReady: boolean
-  readonly queuedBytes: number
-  /** Null when the frame was fine; else how the peer broke the rules. */
-  receive(frame: Frame): string | null
-  /** It is over without a word to the peer, who said so itself or is gone. */
-  abandon(cause: CloseCause): void
-  /** Puts so many bytes into the write, or a little more; true when others could follow in the next one. */
-  collect(into: Collector, share: number): boolean
-  /** After the write was handed over: only now may handlers send again. */
-  collected(): void
-}
-
-/** Gathers what leaves in one write. */
-export interface Collector {
-  /** The payload is copied. */
-  frame(stream: number, type: FrameType, payload: Uint8Array): void
-  /** Its last bytes have been copied; who owns them may act on that once the write has left. */
-  releaseLater(slab: Slab): void
-}
 
 /** Less than any window: below it the peer always gives more, once it has got rid of what it holds. */
 const leastCreditBytes = 128
@@ -63,7 +26,6 @@ const queuedBytesLimit = 1024 * 1024
 /** While so many wait behind us the next ones wait here, where small ones are joined. */
 const lentPieces = 16
 
-const nothing = new Uint8Array(0)
 const nobodyWaits = (): void => {}
 
 /** One client's connection inside a tunnel. Credit bounds what either side can hold of it. */
@@ -192,11 +154,11 @@ export class TunnelStream implements End, Carried, SlabOwner {
   receive(frame: Frame): string | null {
     switch (frame.type) {
       case frameType.data:
-        return this.#receiveData(frame.payload)
+        return this.#receiveData(frame)
       case frameType.fin:
         return this.#receiveFin()
       case frameType.credit:
-        return this.#receiveCreditFrame(decodeCount(frame.payload))
+        return this.#receiveCreditFrame(decodeCount(payloadOf(frame)))
       case frameType.ready:
         return this.#opening.receiveReady(this)
       case frameType.gone:
@@ -247,11 +209,11 @@ export class TunnelStream implements End, Carried, SlabOwner {
   #collectEnd(into: Collector): void {
     if (this.#isFinAsked && !this.#isFinSent) {
       this.#isFinSent = true
-      into.frame(this.id, frameType.fin, nothing)
+      into.header(this.id, frameType.fin, 0)
     }
     if (!this.#isResetAsked) return
     this.#isResetSent = true
-    into.frame(this.id, frameType.reset, nothing)
+    into.header(this.id, frameType.reset, 0)
   }
 
   #readAheadBytes(): number {
@@ -269,15 +231,29 @@ export class TunnelStream implements End, Carried, SlabOwner {
     return !this.#opening.isOpen && !this.#opening.isDead
   }
 
-  #receiveData(payload: Uint8Array): string | null {
+  #receiveData(frame: Frame): string | null {
     if (this.#isAwaited()) return 'DATA before READY'
     if (this.#isFinReceived) return 'DATA after FIN'
-    if (!this.#window.receive(payload.length)) return 'more DATA than there was credit for'
-    this.#inbox.push(payload)
-    // More of a long answer comes in the same turn, and goes on with it.
-    if (payload.length < crumbBytes) this.#deliver()
-    else this.#deliverLater()
+    if (!this.#window.receive(frame.length)) return 'more DATA than there was credit for'
+    const handler = this.#inbox.isEmpty ? this.#taker() : null
+    if (handler === null) this.#inbox.push(payloadOf(frame))
+    else this.#passOn(frame, handler)
     return null
+  }
+
+  /** What need not wait is copied once, to where the loop sends it from. */
+  #passOn({ bytes, offset, length }: Frame, handler: EndHandler): void {
+    const { loop } = this.#host
+    const slab = loop.allocate(length, this)
+    copyBytes(bytes, offset, offset + length, loop.memory(slab), headroom)
+    this.#lent += 1
+    handler.onReceive(this, slab, headroom, length)
+  }
+
+  /** Null while nobody is to be given more. */
+  #taker(): EndHandler | null {
+    const mayLend = this.#lent < lentPieces || this.#isPeerGone
+    return mayLend && !this.#isPaused && this.#opening.isOpen ? this.#handler : null
   }
 
   #receiveFin(): string | null {
@@ -322,13 +298,12 @@ export class TunnelStream implements End, Carried, SlabOwner {
   #deliver(): void {
     if (this.#isDelivering) return
     this.#isDelivering = true
-    while (!this.#isPaused && this.#opening.isOpen && this.#handler !== null) {
-      const mayLend = this.#lent < lentPieces || this.#isPeerGone
-      const piece = mayLend ? this.#inbox.take() : undefined
+    for (let handler = this.#taker(); handler !== null; handler = this.#taker()) {
+      const piece = this.#inbox.take()
       if (piece === undefined) break
       this.#lent += 1
       const { bytes } = piece
-      this.#handler.onReceive(this, this.#host.loop.slabOf(bytes, piece), 0, bytes.length)
+      handler.onReceive(this, this.#host.loop.slabOf(bytes, piece), 0, bytes.length)
     }
     this.#isDelivering = false
     this.#deliverEnd()

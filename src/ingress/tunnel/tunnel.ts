@@ -11,31 +11,28 @@ import {
   encodeTunnelFrame,
   FrameDecoder,
   frameType,
+  payloadOf,
   type Frame,
 } from '../../wire/tunnel-frame.ts'
 import type { CancelDial, DialRequest } from '../dial-task.ts'
 import type { DialHandler } from '../end.ts'
 import type { Loop } from '../loop/loop.ts'
-import { Batch } from './batch.ts'
+import type { Carried, StreamHost } from './carried.ts'
 import { LastHeard } from './last-heard.ts'
 import type { SecureChannel } from './secure-channel.ts'
 import type { PeerTraffic } from '../counts/traffic.ts'
-import { TunnelStream, type Carried, type StreamHost } from './tunnel-stream.ts'
+import { TunnelStream } from './tunnel-stream.ts'
+import { TunnelWriter, type WriterLimits } from './tunnel-writer.ts'
 import type { WindowPool } from './window-pool.ts'
 import type { FlowDialHandler } from '../udp/flow-end.ts'
 import { TunnelFlow } from '../udp/tunnel-flow.ts'
 
-export interface TunnelLimits {
+export interface TunnelLimits extends WriterLimits {
   readonly streams: number
   /** Of datagrams: a sender may invent as many as it likes, and streams must not suffer. */
   readonly flows: number
   /** So many OPENs for nothing, and none in between that was accepted, are no accident. */
   readonly refusals: number
-  /** Of data in one write: small enough that a PING does not wait long behind it. */
-  readonly turnBytes: number
-  /** Waiting control frames at which reading stops, and at which the peer is given up. */
-  readonly controlBytes: number
-  readonly controlBytesLimit: number
 }
 
 export const tunnelLimits: TunnelLimits = {
@@ -46,9 +43,6 @@ export const tunnelLimits: TunnelLimits = {
   controlBytes: 256 * 1024,
   controlBytesLimit: 2 * 1024 * 1024,
 }
-
-/** Of a write, for each stream in it. */
-const leastShareBytes = 64 * 1024
 
 export interface TunnelListener {
   /** The peer wants a task of this node; answered through the stream. Never called on a dialler. */
@@ -63,10 +57,7 @@ export interface TunnelListener {
   onGone(because: string, isViolation: boolean): void
 }
 
-/**
- * Many connections in one secure channel. Frames of one loop turn leave in one write; while a write
- * is on its way the next one collects. One side dials streams, the other one is offered them.
- */
+/** Many connections in one secure channel. One side dials streams, the other one is offered them. */
 export class Tunnel implements StreamHost {
   readonly loop: Loop
   readonly clock: Clock
@@ -77,19 +68,12 @@ export class Tunnel implements StreamHost {
   readonly #isDialler: boolean
   readonly #traffic: PeerTraffic
   readonly #windows: WindowPool
-  readonly #decoder = new FrameDecoder()
+  readonly #decoder = new FrameDecoder((frame) => this.#receiveFrame(frame))
+  readonly #writer: TunnelWriter
   readonly #carried = new Map<number, Carried>()
   #flows = 0
   #refusals = 0
   #lastStream = 0
-  #control: Uint8Array[] = []
-  #controlBytes = 0
-  /** Whoever has something to send, and some who had. */
-  #ready: Carried[] = []
-  /** On its way to the peer. */
-  #leaving: Batch | null = null
-  #isFlushPlanned = false
-  #isReadingHeld = false
   #isGone = false
 
   constructor(
@@ -112,6 +96,7 @@ export class Tunnel implements StreamHost {
     this.#traffic = given.traffic
     this.#windows = given.windows.ofTunnel()
     this.#limits = given.limits ?? tunnelLimits
+    this.#writer = new TunnelWriter(this.#limits, given)
     this.#listener = listener
     this.lastHeard = new LastHeard(given.clock)
   }
@@ -138,9 +123,7 @@ export class Tunnel implements StreamHost {
 
   /** What waits here to be written: how busy this connection is. */
   get queuedBytes(): number {
-    let bytes = this.#controlBytes
-    for (const stream of this.#ready) if (stream.isReady) bytes += stream.queuedBytes
-    return bytes
+    return this.#writer.queuedBytes
   }
 
   /** Only while `hasRoom`. */
@@ -171,13 +154,13 @@ export class Tunnel implements StreamHost {
     this.control(encodeTunnelFrame(0, frameType.drain, encodeTask(task)))
   }
 
-  /** Bytes of the channel. */
-  receive(bytes: Uint8Array): void {
+  /** So many bytes of the channel. */
+  receive(bytes: Uint8Array, length = bytes.length): void {
     if (this.#isGone) return
     this.lastHeard.hasSpoken = true
-    this.#traffic.bytesIn += bytes.length
+    this.#traffic.bytesIn += length
     try {
-      this.#decoder.push(bytes, (frame) => this.#receiveFrame(frame))
+      this.#decoder.push(bytes, length)
     } catch (error) {
       if (!isFault(error, 'tunnel/malformed')) throw error
       this.#breakOff(error.message)
@@ -186,14 +169,12 @@ export class Tunnel implements StreamHost {
 
   /** There is more to write. */
   get isWaiting(): boolean {
-    return this.#controlBytes > 0 || this.#ready.length > 0
+    return this.#writer.isWaiting
   }
 
   /** The channel has written what it was given. */
   written(): void {
-    this.#leaving?.free()
-    this.#leaving = null
-    this.#flush()
+    this.#writer.written()
   }
 
   /** The channel is gone. */
@@ -209,17 +190,7 @@ export class Tunnel implements StreamHost {
 
   control(frame: Uint8Array): void {
     if (this.#isGone) return
-    this.#control.push(frame)
-    this.#controlBytes += frame.length
-    if (this.#controlBytes > this.#limits.controlBytesLimit) {
-      this.#breakOff('the peer sends, but does not read')
-      return
-    }
-    if (this.#controlBytes > this.#limits.controlBytes && !this.#isReadingHeld) {
-      this.#isReadingHeld = true
-      this.#channel.pause()
-    }
-    this.#planFlush()
+    if (!this.#writer.control(frame)) this.#breakOff('the peer sends, but does not read')
   }
 
   /**
@@ -232,9 +203,7 @@ export class Tunnel implements StreamHost {
   }
 
   markReady(stream: Carried): void {
-    if (!stream.isReady) this.#ready.push(stream)
-    stream.isReady = true
-    this.#planFlush()
+    this.#writer.markReady(stream)
   }
 
   forget(stream: Carried): void {
@@ -257,14 +226,14 @@ export class Tunnel implements StreamHost {
     if (this.#isGone) return
     switch (frame.type) {
       case frameType.ping:
-        return this.control(encodeTunnelFrame(0, frameType.pong, frame.payload))
+        return this.control(encodeTunnelFrame(0, frameType.pong, payloadOf(frame)))
       case frameType.pong:
-        return this.#listener.onPong(decodeCount(frame.payload))
+        return this.#listener.onPong(decodeCount(payloadOf(frame)))
       case frameType.drain:
         return this.#receiveDrain(frame)
       case frameType.dropped:
         if (this.#isDialler) return this.#breakOff('DROPPED from the side that drains')
-        return this.#listener.onDropped(decodeTask(frame.payload))
+        return this.#listener.onDropped(decodeTask(payloadOf(frame)))
       case frameType.open:
         return this.#receiveOpen(frame)
       case frameType.data:
@@ -286,8 +255,8 @@ export class Tunnel implements StreamHost {
       this.#breakOff('DRAIN from the side that dials')
       return
     }
-    this.#listener.onDrain(decodeTask(frame.payload))
-    this.control(encodeTunnelFrame(0, frameType.dropped, frame.payload))
+    this.#listener.onDrain(decodeTask(payloadOf(frame)))
+    this.control(encodeTunnelFrame(0, frameType.dropped, payloadOf(frame)))
   }
 
   #receiveOpen(frame: Frame): void {
@@ -296,7 +265,7 @@ export class Tunnel implements StreamHost {
       return
     }
     this.#lastStream = frame.stream
-    const request = decodeOpen(frame.payload)
+    const request = decodeOpen(payloadOf(frame))
     const isFlow = request.protocol === 'udp'
     if (isFlow ? !this.hasRoomForFlow : !this.hasRoom) {
       this.control(encodeTunnelFrame(frame.stream, frameType.reset))
@@ -333,57 +302,8 @@ export class Tunnel implements StreamHost {
   #end(because: string, isViolation: boolean): void {
     if (this.#isGone) return
     this.#isGone = true
-    this.#leaving?.abandon()
-    this.#leaving = null
+    this.#writer.stop()
     for (const stream of this.#carried.values()) stream.abandon('reset')
     this.#listener.onGone(because, isViolation)
-  }
-
-  #planFlush(): void {
-    if (this.#isFlushPlanned || this.#leaving !== null) return
-    this.#isFlushPlanned = true
-    this.loop.atTurnEnd(() => {
-      this.#isFlushPlanned = false
-      this.#flush()
-    })
-  }
-
-  #flush(): void {
-    if (this.#leaving !== null || this.#isGone) return
-    const batch = new Batch(this.loop)
-    for (const frame of this.#control) batch.add(frame)
-    this.#control = []
-    this.#controlBytes = 0
-    const collected = this.#collectStreams(batch)
-    if (batch.bytes === 0) return
-    this.#leaving = batch
-    this.#traffic.bytesOut += batch.bytes
-    this.#channel.write(batch.finish())
-    if (this.#isReadingHeld) {
-      this.#isReadingHeld = false
-      this.#channel.resume()
-    }
-    for (const stream of collected) stream.collected()
-  }
-
-  /** Streams take turns: whoever has more to send goes to the end of the line. */
-  #collectStreams(batch: Batch): Carried[] {
-    const line = this.#ready
-    // No stream fills a write alone that others wait for.
-    const share = Math.max(leastShareBytes, Math.floor(this.#limits.turnBytes / line.length))
-    const collected: Carried[] = []
-    const again: Carried[] = []
-    let reached = 0
-    for (const stream of line) {
-      if (batch.bytes >= this.#limits.turnBytes) break
-      reached += 1
-      if (!stream.isReady) continue
-      stream.isReady = false
-      if (stream.collect(batch, share)) again.push(stream)
-      collected.push(stream)
-    }
-    this.#ready = reached === line.length ? again : [...line.slice(reached), ...again]
-    for (const stream of again) stream.isReady = true
-    return collected
   }
 }

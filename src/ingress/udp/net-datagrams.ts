@@ -1,6 +1,6 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
-import { plainHost, type Address, type ListenSpec } from '../loop/loop.ts'
+import { plainHost, type Address, type ListenSpec, type Loop } from '../loop/loop.ts'
 import { askable } from '../loop/node-socket.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 
@@ -9,9 +9,17 @@ const queuedBytesLimit = 256 * 1024
 /** Faults of one datagram, or of one answer that could not be delivered: the socket is as good as ever. */
 const passing: ReadonlySet<string> = new Set(['EMSGSIZE', 'EPERM', 'EHOSTUNREACH', 'ENETUNREACH'])
 
-/** UDP over `node:dgram`, beside a `NetLoop`. */
+/** Node connects and sends only once whoever asked for it has returned. */
+type Beside = Pick<Loop, 'yieldToNode'>
+
+/** UDP over `node:dgram`, beside either loop. */
 export class NetDatagrams implements DatagramLoop {
   readonly #sockets = new Set<NetDatagramSocket>()
+  readonly #beside: Beside
+
+  constructor(beside: Beside) {
+    this.#beside = beside
+  }
 
   bind(spec: ListenSpec, handler: DatagramHandler): DatagramSocket {
     const socket = this.#open(spec.host, { reusePort: spec.shared })
@@ -30,6 +38,7 @@ export class NetDatagrams implements DatagramLoop {
     const made = this.#keep(socket, handler, true)
     socket.once('connect', () => made.connected())
     socket.connect(to.port, to.host)
+    this.#beside.yieldToNode()
     return made
   }
 
@@ -43,7 +52,7 @@ export class NetDatagrams implements DatagramLoop {
   }
 
   #keep(socket: Socket, handler: DatagramHandler, isConnecting: boolean): NetDatagramSocket {
-    const made = new NetDatagramSocket(socket, handler, isConnecting)
+    const made = new NetDatagramSocket({ socket, beside: this.#beside }, handler, isConnecting)
     this.#sockets.add(made)
     socket.once('close', () => this.#sockets.delete(made))
     return made
@@ -52,13 +61,19 @@ export class NetDatagrams implements DatagramLoop {
 
 class NetDatagramSocket implements DatagramSocket {
   readonly #socket: Socket
+  readonly #beside: Beside
   /** What was sent before the connection stood, which takes a turn; null once it does. */
   #early: Uint8Array[] | null
   #earlyBytes = 0
   isClosed = false
 
-  constructor(socket: Socket, handler: DatagramHandler, isConnecting: boolean) {
+  constructor(
+    { socket, beside }: { readonly socket: Socket; readonly beside: Beside },
+    handler: DatagramHandler,
+    isConnecting: boolean,
+  ) {
     this.#socket = socket
+    this.#beside = beside
     this.#early = isConnecting ? [] : null
     socket.on('message', (bytes, { address, port }) => {
       if (!this.isClosed) handler.onDatagram(bytes, { host: plainHost(address), port })
@@ -81,9 +96,12 @@ class NetDatagramSocket implements DatagramSocket {
     if (this.isClosed) return false
     if (this.#early !== null) return this.#keep(this.#early, bytes)
     if (this.#socket.getSendQueueSize() + bytes.length > queuedBytesLimit) return false
-    // Without a callback a failed send would be an error of the socket.
     if (to === undefined) this.#socket.send(bytes)
-    else this.#socket.send(bytes, to.port, to.host, () => {})
+    else {
+      // Without a callback a failed send would be an error of the socket.
+      this.#socket.send(bytes, to.port, to.host, () => {})
+      this.#beside.yieldToNode()
+    }
     return true
   }
 

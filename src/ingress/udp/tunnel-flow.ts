@@ -1,8 +1,8 @@
-import { frameHeaderBytes, frameType, type Frame } from '../../wire/tunnel-frame.ts'
+import { frameHeaderBytes, frameType, payloadOf, type Frame } from '../../wire/tunnel-frame.ts'
 import type { DialFailure } from '../end.ts'
 import type { CloseCause } from '../loop/loop.ts'
 import { Opening } from '../tunnel/opening.ts'
-import type { Carried, Collector, StreamHost } from '../tunnel/tunnel-stream.ts'
+import type { Carried, Collector, StreamHost } from '../tunnel/carried.ts'
 import type { FlowDialHandler, FlowEnd, FlowHandler } from './flow-end.ts'
 
 /** What may wait here for the tunnel; datagrams beyond it are dropped, as in any full queue. */
@@ -76,7 +76,7 @@ export class TunnelFlow implements FlowEnd, Carried {
     switch (frame.type) {
       case frameType.datagram:
         if (!this.#opening.isOpen) return 'DATAGRAM before READY'
-        this.#handler?.onDatagram(new Uint8Array(frame.payload))
+        this.#handler?.onDatagram(new Uint8Array(payloadOf(frame)))
         return null
       case frameType.ready:
         return this.#opening.receiveReady(this)
@@ -114,7 +114,8 @@ export class TunnelFlow implements FlowEnd, Carried {
     while (left > 0) {
       const bytes = this.#queue.shift()
       if (bytes === undefined) break
-      into.frame(this.id, frameType.datagram, bytes)
+      into.header(this.id, frameType.datagram, bytes.length)
+      into.add(bytes, 0, bytes.length)
       left -= bytes.length + frameHeaderBytes
       this.#queuedBytes -= bytes.length
     }

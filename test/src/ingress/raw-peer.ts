@@ -6,20 +6,21 @@ import {
   encodeOpen,
   encodeTask,
   encodeTunnelFrame,
-  FrameDecoder,
   frameType,
-  type Frame,
   type FrameType,
 } from '../../../src/wire/tunnel-frame.ts'
 import { eventually } from '../../support/eventually.ts'
 import { targetPort, type TestNode } from './test-node.ts'
+import { keepingDecoder, type KeptFrame } from '../../support/tunnel-frames.ts'
 
 /** A peer's tunnel, in the hands of the test. */
 export class RawPeer {
   readonly #socket: TLSSocket
-  readonly #decoder = new FrameDecoder()
+  readonly #decoder = keepingDecoder((frame) => {
+    if (frame.type !== frameType.pong) this.frames.push(frame)
+  })
   /** The frames that came, in order, but for PONG; answers to nothing. */
-  readonly frames: Frame[] = []
+  readonly frames: KeptFrame[] = []
   isClosed = false
 
   private constructor(socket: TLSSocket) {
@@ -27,9 +28,7 @@ export class RawPeer {
     socket.on('error', () => {})
     socket.on('close', () => (this.isClosed = true))
     socket.on('data', (bytes: Buffer) => {
-      this.#decoder.push(bytes, (frame) => {
-        if (frame.type !== frameType.pong) this.frames.push(frame)
-      })
+      this.#decoder.push(bytes)
     })
   }
 

@@ -92,7 +92,7 @@ export class TestNode {
       },
       {
         loop,
-        datagrams: new NetDatagrams(),
+        datagrams: new NetDatagrams(loop),
         channels: channelsOf(engine, loop, systemClock),
         clock,
         random: systemRandom,

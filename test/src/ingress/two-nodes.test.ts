@@ -8,6 +8,8 @@ import { clientTlsOptions } from '../../../mesh/identity/tls-options.ts'
 import { decodeProxyHeader } from '../../../src/wire/proxy-protocol.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
+import { testEngine } from '../../support/test-loop.ts'
+import { garbagePerRequest } from './garbage.ts'
 import { endpointOf, TestNode, taskAt, type TableFacts } from './test-node.ts'
 import { ask, failure, freePort, readAll, TestTasks } from './test-tasks.ts'
 import { openTwoNodes, reachEachOther } from './two-nodes.ts'
@@ -45,6 +47,18 @@ test('a client of one node reaches a task of another, both ways, to both ends', 
   await routeToSecond(await tasks.echo())
   assert.equal(await ask(tasks.client(entry, port), 'hello'), 'hello')
 })
+
+// Node's own sockets make objects for every read and write.
+if (testEngine === 'ring') {
+  test('a question and its answer cross a tunnel, and leave next to no garbage', async () => {
+    await routeToSecond(await tasks.echo())
+    const clients = Array.from({ length: 100 }, () => tasks.client(entry, port))
+    // What calls of OpenSSL and of the kernel take, once a turn.
+    const bytesMax = 100
+    const bytes = await garbagePerRequest(clients, 'question '.repeat(100), bytesMax)
+    assert.ok(bytes <= bytesMax, `${Math.round(bytes)} bytes a request`)
+  })
+}
 
 test("a stopped task's node is asked once, says GONE, and the client gets another task", async () => {
   await routeToSecond(await tasks.echo())

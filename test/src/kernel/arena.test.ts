@@ -64,7 +64,7 @@ describe('Arena', { skip: calls === null }, () => {
     const starts = all.map((slab) => arena.address(slab, 0, 1)).toSorted((a, b) => a - b)
     assert.deepEqual(
       starts.map((start) => start - (starts[0] ?? 0)),
-      [0, 1, 2, 3, 4, 8].map((at) => at * slabBytes),
+      [...[0, 1, 2, 3, 4].map((at) => at * slabBytes), 4 * slabBytes + largeSlabBytes],
     )
     for (const slab of all) arena.give(slab)
     assert.equal(arena.taken, 0)

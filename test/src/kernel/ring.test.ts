@@ -29,7 +29,8 @@ test(
     const ring = new Ring(slabs, { ...unheard, onSent })
     const slab = ring.arena.takeLarge() ?? -1
     for (const length of [1000, 100_000, 2000]) {
-      ring.send({ fd, slot: 0, generation: 1 }, { slab, offset: 0, length })
+      ring.gathering.add(slab, 0, length)
+      ring.send({ fd, slot: 0, generation: 1 })
       ring.turn()
       assert.equal(ring.isHandedOver, true)
     }
@@ -105,7 +106,8 @@ test('all is handed over once that is told, too, for which the queue had no room
   const ring = new Ring(slabs, { ...unheard, onSent })
   const nowhere = { fd: -1, slot: 0, generation: 0 }
   for (let at = 0; at < completions; at++) ring.whenWritable(nowhere)
-  ring.send(nowhere, { slab: ring.arena.take() ?? -1, offset: 0, length: 1000 })
+  ring.gathering.add(ring.arena.take() ?? -1, 0, 1000)
+  ring.send(nowhere)
   let turns = 0
   do ring.turn()
   while (!ring.isHandedOver && ++turns < 10)

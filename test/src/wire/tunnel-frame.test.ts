@@ -7,13 +7,12 @@ import {
   encodeCount,
   encodeOpen,
   encodeTunnelFrame,
-  FrameDecoder,
   frameHeaderBytes,
   framePayloadLimit,
   frameType,
-  type Frame,
   type OpenPayload,
 } from '../../../src/wire/tunnel-frame.ts'
+import { decodeAll, keepingDecoder, type KeptFrame } from '../../support/tunnel-frames.ts'
 
 const open: OpenPayload = {
   task: 'kq1x3r8v5m2n7p4s6t9w0y1z2',
@@ -103,14 +102,7 @@ test('no bytes make the decoder or OPEN fail in another way', () => {
   )
 })
 
-function decodeAll(chunks: readonly Uint8Array[]): Frame[] {
-  const decoder = new FrameDecoder()
-  const frames: Frame[] = []
-  for (const chunk of chunks) decoder.push(chunk, (frame) => frames.push(frame))
-  return frames
-}
-
-const plain = (frame: Frame): unknown => ({ ...frame, payload: [...frame.payload] })
+const plain = (frame: KeptFrame): unknown => ({ ...frame, payload: [...frame.payload] })
 
 function header(stream: number, type: number, length: number): Uint8Array {
   const bytes = Buffer.alloc(8)
@@ -122,17 +114,13 @@ function header(stream: number, type: number, length: number): Uint8Array {
 
 const isMalformed = (error: unknown): boolean => isFault(error, 'tunnel/malformed')
 
-test('a frame that comes in single bytes is copied once, not once for every byte', (t) => {
+test('a frame that comes in single bytes is gathered, whatever becomes of their memory', () => {
   const frame = encodeTunnelFrame(1, frameType.data, new Uint8Array(framePayloadLimit).fill(7))
-  const decoder = new FrameDecoder()
-  const copies = t.mock.method(Buffer, 'concat')
   const payloads: Uint8Array[] = []
-  for (let at = 0; at < frame.length; at++) {
-    decoder.push(frame.subarray(at, at + 1), (found) =>
-      payloads.push(Uint8Array.from(found.payload)),
-    )
-  }
-  assert.ok(copies.mock.callCount() <= 2, `${copies.mock.callCount()} copies`)
+  const decoder = keepingDecoder(({ payload }) => payloads.push(payload))
+  const chunk = new Uint8Array(2)
+  for (const byte of frame) decoder.push(chunk.fill(byte), 1)
+  assert.equal(payloads[0]?.length, 4096)
   assert.ok(Buffer.concat(payloads).equals(Buffer.alloc(framePayloadLimit, 7)))
 })
 

@@ -45,7 +45,7 @@ export class TestEntrance {
     })
     const dialer = new TaskDialer({
       loop,
-      datagrams: new NetDatagrams(),
+      datagrams: new NetDatagrams(loop),
       flowsMost: 0,
       routes,
       traffic: this.traffic,

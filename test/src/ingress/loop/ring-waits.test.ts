@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test, type TestContext } from 'node:test'
 import type { Conn, Slab } from '../../../../src/ingress/loop/loop.ts'
 import { RingLoop } from '../../../../src/ingress/loop/ring-loop.ts'
+import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
 import { nativeCalls } from '../../../../src/kernel/calls.ts'
 import { ringRefusal } from '../../../../src/kernel/ring-refusal.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
@@ -106,4 +107,20 @@ test('nor does the end of a connection behind its last bytes', { skip }, async (
     loop.close(conn)
   })
   assert.equal(waits, 0)
+})
+
+test('nor a datagram out of a tunnel, to a new task or back to its client', { skip }, async (t) => {
+  const datagrams = new NetDatagrams(loop)
+  t.after(() => datagrams.stop())
+  const deaf = { onBound: () => {}, onDatagram: () => {}, onFailed: () => {} }
+  const nobody = { host: '127.0.0.1', port: 9 }
+  const bound = datagrams.bind({ ...nobody, port: 0, shared: false }, deaf)
+  for (const act of [() => datagrams.connect(nobody, deaf), () => bound.send(bytes, nobody)]) {
+    const waits = await waitsUntil(t, (_conn, over) => {
+      act()
+      // Node does either of them only then.
+      process.nextTick(over)
+    })
+    assert.equal(waits, 0)
+  }
 })

@@ -13,14 +13,10 @@ import type {
 } from '../../../../src/ingress/tunnel/secure-channel.ts'
 import { WindowPool } from '../../../../src/ingress/tunnel/window-pool.ts'
 import { PeerBook, type PeerTraffic } from '../../../../src/ingress/counts/traffic.ts'
-import {
-  encodeCount,
-  encodeTunnelFrame,
-  FrameDecoder,
-  frameType,
-} from '../../../../src/wire/tunnel-frame.ts'
+import { encodeCount, encodeTunnelFrame, frameType } from '../../../../src/wire/tunnel-frame.ts'
 import { FakeClock } from '../../../support/fake-clock.ts'
 import { testLoop } from '../../../support/test-loop.ts'
+import { keepingDecoder } from '../../../support/tunnel-frames.ts'
 
 const peer: PeerIdentity = {
   nodeId: nodeId('1'.repeat(25)),
@@ -47,7 +43,12 @@ const deaf = { onOpen: () => {}, onFailed: () => {} }
 /** A channel whose peer answers PING for as long as it is well. */
 class FakeChannel implements SecureChannel {
   readonly handler: ChannelHandler
-  readonly #decoder = new FrameDecoder()
+  readonly #decoder = keepingDecoder((frame) => {
+    if (frame.type === frameType.open) this.opens += 1
+    if (frame.type !== frameType.ping || !this.#isWell()) return
+    const pong = encodeTunnelFrame(0, frameType.pong, frame.payload)
+    setImmediate(() => this.handler.onBytes(pong))
+  })
   readonly #isWell: () => boolean
   opens = 0
   isDestroyed = false
@@ -57,13 +58,8 @@ class FakeChannel implements SecureChannel {
     this.#isWell = isWell
   }
 
-  write(bytes: Uint8Array): void {
-    this.#decoder.push(bytes, (frame) => {
-      if (frame.type === frameType.open) this.opens += 1
-      if (frame.type !== frameType.ping || !this.#isWell()) return
-      const pong = encodeTunnelFrame(0, frameType.pong, frame.payload)
-      setImmediate(() => this.handler.onBytes(pong))
-    })
+  write(bytes: Uint8Array, length: number): void {
+    this.#decoder.push(bytes, length)
     setImmediate(() => this.handler.onWritten())
   }
 
@@ -284,7 +280,9 @@ test('a peer that comes to us is dialled at once, and often until it listens', a
 
 test('a busy connection gets a second one beside it, and the least queued takes the next stream', async () => {
   await open(0)
-  for (let at = 0; at < 20; at++) link.dial(request, deaf)
+  for (let at = 0; at < 256; at++) link.dial(request, deaf)
+  assert.equal(channels.channels.length, 1)
+  link.dial(request, deaf)
   assert.equal(channels.channels.length, 2)
   await open(1)
   for (let at = 0; at < 10; at++) {

@@ -29,13 +29,13 @@ const self = nodeId('0'.repeat(25))
 const peerNode = nodeId('1'.repeat(25))
 
 class FakeChannel implements SecureChannel {
-  readonly #decoder = new FrameDecoder()
+  readonly #decoder = new FrameDecoder((frame) => this.heard.push(frame.type))
   readonly heard: FrameType[] = []
   isDestroyed = false
   handler: ChannelHandler | null = null
 
-  write(bytes: Uint8Array): void {
-    this.#decoder.push(bytes, (frame) => this.heard.push(frame.type))
+  write(bytes: Uint8Array, length: number): void {
+    this.#decoder.push(bytes, length)
     setImmediate(() => this.handler?.onWritten())
   }
 
@@ -71,7 +71,7 @@ beforeEach(() => {
     peers: new PeerBook(),
     windows: WindowPool.ofWorker(),
     dialer: new TaskDialer({
-      ...{ loop, datagrams: new NetDatagrams(), routes, traffic, onShortage },
+      ...{ loop, datagrams: new NetDatagrams(loop), routes, traffic, onShortage },
       flowsMost: 0,
     }),
     onListening: () => {},

@@ -20,14 +20,13 @@ import {
   encodeOpen,
   encodeTask,
   encodeTunnelFrame,
-  FrameDecoder,
   framePayloadLimit,
   frameType,
-  type Frame,
   type FrameType,
 } from '../../../../src/wire/tunnel-frame.ts'
 import { FakeClock } from '../../../support/fake-clock.ts'
 import { testLoop } from '../../../support/test-loop.ts'
+import { decodeAll, type KeptFrame } from '../../../support/tunnel-frames.ts'
 
 const request: DialRequest = {
   task: 'task-a',
@@ -678,9 +677,9 @@ class PairedChannel implements SecureChannel {
     this.#other = other
   }
 
-  write(bytes: Uint8Array): void {
+  write(bytes: Uint8Array, length: number): void {
     setImmediate(() => {
-      this.#other().receive(Uint8Array.from(bytes))
+      this.#other().receive(bytes.slice(0, length))
       this.#own().written()
     })
   }
@@ -698,15 +697,12 @@ class HeldChannel implements SecureChannel {
   isDestroyed = false
   isPaused = false
 
-  frames(): Frame[] {
-    const decoder = new FrameDecoder()
-    const frames: Frame[] = []
-    for (const bytes of this.writes) decoder.push(bytes, (frame) => frames.push(frame))
-    return frames
+  frames(): KeptFrame[] {
+    return decodeAll(this.writes)
   }
 
-  write(bytes: Uint8Array): void {
-    this.writes.push(Uint8Array.from(bytes))
+  write(bytes: Uint8Array, length: number): void {
+    this.writes.push(bytes.slice(0, length))
   }
 
   pause(): void {

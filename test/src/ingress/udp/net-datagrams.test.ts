@@ -8,15 +8,16 @@ import { datagramContract } from '../../../support/datagram-contract.ts'
 
 const host = '127.0.0.1'
 const kernel = askable()
+const beside = { yieldToNode: (): void => {} }
 const skip = kernel === null
 
-datagramContract('NetDatagrams', () => new NetDatagrams())
+datagramContract('NetDatagrams', () => new NetDatagrams(beside))
 
 test('reads what has waited in a held socket, whose place nobody shares', { skip }, async (t) => {
   const opened = kernel?.bindDatagrams({ host, port: 0 })
   assert.ok(opened !== undefined && 'fd' in opened)
   const port = kernel?.localAddress(opened.fd)?.port ?? 0
-  const loop = new NetDatagrams()
+  const loop = new NetDatagrams(beside)
   const peer = createSocket('udp4')
   const other = createSocket({ type: 'udp4', reuseAddr: true })
   t.after(() => {

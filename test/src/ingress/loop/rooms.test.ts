@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Rooms } from '../../../../src/ingress/tunnel/rooms.ts'
+import { Rooms } from '../../../../src/ingress/loop/rooms.ts'
 
 test('rooms are used again, and beyond their number nobody gets more than is needed', () => {
   const rooms = new Rooms(1000, 2)

@@ -1,0 +1,51 @@
+import type { Socket } from 'node:net'
+import { allocationsOf } from '../../support/allocations.ts'
+
+/** Of all clients together. */
+const perRound = 4000
+
+/**
+ * Bytes of objects that our sources make for a request that each client asks again and again: the
+ * least of some rounds, which end once it is down to `enough`.
+ */
+export async function garbagePerRequest(
+  clients: readonly Socket[],
+  request: string,
+  enough: number,
+): Promise<number> {
+  const askAll = async (): Promise<void> => {
+    await Promise.all(
+      clients.map((socket) => askInTurn(socket, request, perRound / clients.length)),
+    )
+  }
+  let least = Number.POSITIVE_INFINITY
+  // Code that has not run often yet makes more objects than it says.
+  for (let round = 0; round < 30 && least > enough; round++) {
+    least = Math.min(least, bytesOfOurs(await allocationsOf(askAll)) / perRound)
+  }
+  return least
+}
+
+function askInTurn(socket: Socket, request: string, times: number): Promise<void> {
+  return new Promise((resolve) => {
+    let left = times
+    const onAnswer = (): void => {
+      left -= 1
+      if (left > 0) {
+        socket.write(request)
+        return
+      }
+      socket.off('data', onAnswer)
+      resolve()
+    }
+    socket.on('data', onAnswer)
+    socket.write(request)
+  })
+}
+
+function bytesOfOurs(allocations: ReadonlyMap<string, number>): number {
+  const sources = import.meta.resolve('../../../src/')
+  let bytes = 0
+  for (const [place, made] of allocations) if (place.startsWith(sources)) bytes += made
+  return bytes
+}
