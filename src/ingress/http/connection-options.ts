@@ -46,11 +46,11 @@ export class ConnectionOptions {
     cursor.start(head, index)
     while (cursor.next()) {
       const { from, to } = cursor
-      if (!cursor.isToken) return false
       if (head.says(from, to, closeWord)) this.hasClose = true
       else if (head.says(from, to, keepAliveWord)) this.hasKeepAlive = true
       else if (head.says(from, to, upgradeWord)) this.hasUpgrade = true
-      else this.#named.push(from, to)
+      else if (cursor.isToken) this.#named.push(from, to)
+      else return false
     }
     return true
   }

@@ -120,7 +120,7 @@ export class Exchange implements Asker, Finder {
     if (this.#upstream === null) return 'task'
     if (this.isClientFull) return 'client'
     if (this.isUpstreamFull) return 'room'
-    if (!this.body.isDone && !this.#isBodyHeldBack) return 'body'
+    if (!this.body.isDone && !this.#isBodyHeldBack()) return 'body'
     return this.isAnswered ? 'answer-body' : 'answer'
   }
 
@@ -265,7 +265,7 @@ export class Exchange implements Asker, Finder {
     } else this.#refuse(cause === 'malformed' ? refusals.malformed : refusals.lost)
   }
 
-  get #isBodyHeldBack(): boolean {
+  #isBodyHeldBack(): boolean {
     return this.#awaitsContinue && this.body.dataBytes === 0
   }
 

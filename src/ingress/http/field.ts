@@ -97,7 +97,8 @@ export function fieldCode(bytes: Uint8Array, from: number, to: number): number {
 /** Null when it is another name; 0 or `confusable` when it is this one. */
 function matchFolded(bytes: Uint8Array, from: number, name: Uint8Array): number | null {
   let flag = 0
-  for (let at = 0; at < name.length; at++) {
+  // From the end: names of one length often begin alike.
+  for (let at = name.length - 1; at >= 0; at--) {
     const byte = bytes[from + at] ?? 0
     if (foldedByte[byte] !== name[at]) return null
     if (byte === 0x5f) flag = confusable

@@ -1,5 +1,16 @@
 import { fieldCode } from './field.ts'
-import { colon, cr, isBlank, isTextByte, isTokenByte, lf } from './octets.ts'
+import {
+  colon,
+  cr,
+  isBlank,
+  isTextByte,
+  isTokenByte,
+  lf,
+  skip,
+  skipPrintable,
+  space,
+  wordsOf,
+} from './octets.ts'
 
 /** `wrong` and `too-large` are final. */
 export type HeadProgress = 'more' | 'whole' | 'wrong' | 'too-large'
@@ -10,7 +21,7 @@ const marksPerField = 4
 const emptyLinesMax = 2
 
 /**
- * Reads the head of a message, or its trailers, byte by byte and strictly: lines end in CRLF, no
+ * Reads the head of a message, or its trailers, strictly: lines end in CRLF, no
  * folding, no control characters, no space before a colon. Keeps positions only, counted from the
  * head's first byte, so that a head which arrives in pieces can be gathered elsewhere meanwhile.
  * Reused from message to message; makes no objects.
@@ -23,6 +34,8 @@ export class HeadParser {
   startFrom = 0
   startTo = 0
   fieldCount = 0
+  /** As nearly all are: one space behind every colon, and no blank at the end of any line. */
+  isCanonical = true
   /** How many bytes the head takes, the empty line included, once it is whole. */
   length = 0
   readonly #codes = new Uint8Array(fieldsMax)
@@ -42,6 +55,7 @@ export class HeadParser {
     this.startFrom = 0
     this.startTo = 0
     this.fieldCount = 0
+    this.isCanonical = true
     this.length = 0
   }
 
@@ -56,9 +70,9 @@ export class HeadParser {
     this.bytes = bytes
     this.base = from
     const end = Math.min(to, from + this.#limitBytes)
+    const words = wordsOf(bytes)
     for (;;) {
-      let at = from + this.#scanned
-      while (at < end && isTextByte[bytes[at] ?? 0] === 1) at++
+      const at = skip(isTextByte, bytes, skipPrintable(words, from + this.#scanned, end), end)
       this.#scanned = at - from
       if (at < end && bytes[at] !== cr) return 'wrong'
       if (at + 1 >= end) return end - from < this.#limitBytes ? 'more' : 'too-large'
@@ -118,14 +132,15 @@ export class HeadParser {
 
   #fieldLine(from: number, to: number): HeadProgress {
     const { bytes, base } = this
-    let nameTo = base + from
-    while (isTokenByte[bytes[nameTo] ?? 0] === 1) nameTo++
+    const nameTo = skip(isTokenByte, bytes, base + from, base + to)
     if (nameTo === base + from || bytes[nameTo] !== colon) return 'wrong'
     if (this.fieldCount === fieldsMax) return 'too-large'
     let valueFrom = nameTo + 1
     let valueTo = base + to
     while (valueFrom < valueTo && isBlank(bytes[valueFrom])) valueFrom++
     while (valueTo > valueFrom && isBlank(bytes[valueTo - 1])) valueTo--
+    this.isCanonical &&=
+      valueFrom === nameTo + 2 && bytes[nameTo + 1] === space && valueTo === base + to
     const index = this.fieldCount++
     this.#codes[index] = fieldCode(bytes, base + from, nameTo)
     const at = index * marksPerField

@@ -1,4 +1,5 @@
 import { assert } from '../../../mesh/base/assert.ts'
+import { copyBytes } from '../../wire/copy-bytes.ts'
 import type { Filled } from '../loop/filled.ts'
 import type { HeadParser } from './head-parser.ts'
 import { colon, comma, cr, lf, space } from './octets.ts'
@@ -16,29 +17,22 @@ export class HeadWriter implements Filled {
     return this
   }
 
-  /** Byte by byte: heads are made of short pieces, for which `set` takes longer. */
   copy(bytes: Uint8Array, from: number, to: number): this {
-    assert(this.length + to - from <= scratchBytes, 'a head fits what heads are limited to')
-    const scratch = this.bytes
-    let into = this.length
-    for (let at = from; at < to; at++) scratch[into++] = bytes[at] ?? 0
-    this.length = into
+    copyBytes(bytes, from, to, this.bytes, this.#take(to - from))
     return this
   }
 
   put(words: Uint8Array): this {
-    return this.copy(words, 0, words.length)
+    this.bytes.set(words, this.#take(words.length))
+    return this
   }
 
   /** A whole number that is not negative, in decimal or hexadecimal digits. */
   number(value: number, base: 10 | 16 = 10): this {
-    let place = 1
-    while (place * base <= value) place *= base
-    for (let rest = value; place >= 1; place /= base) {
-      const digit = Math.floor(rest / place)
-      rest -= digit * place
-      this.byte(digit < 10 ? 0x30 + digit : 0x57 + digit)
-    }
+    const higher = Math.floor(value / base)
+    if (higher > 0) this.number(higher, base)
+    const digit = value - higher * base
+    this.byte(digit < 10 ? 0x30 + digit : 0x57 + digit)
     return this
   }
 
@@ -51,17 +45,16 @@ export class HeadWriter implements Filled {
     return this.byte(cr).byte(lf)
   }
 
-  /** A field as it was, but for blanks around its value. */
-  field(head: HeadParser, index: number): this {
+  /** The fields from one index up to another as they were, but for blanks around their values. */
+  fields(head: HeadParser, from: number, to: number): this {
+    if (from === to) return this
     const { bytes } = head
-    const nameFrom = head.nameFrom(index)
-    const nameTo = head.nameTo(index)
-    const valueFrom = head.valueFrom(index)
-    const valueTo = head.valueTo(index)
-    // As most are written: one blank behind the colon, and none at the end.
-    const isUsual = valueFrom === nameTo + 2 && bytes[nameTo + 1] === space && bytes[valueTo] === cr
-    if (isUsual) return this.copy(bytes, nameFrom, valueTo + 2)
-    return this.copy(bytes, nameFrom, nameTo).byte(colon).byte(space).value(head, index).endLine()
+    if (head.isCanonical) return this.copy(bytes, head.nameFrom(from), head.valueTo(to - 1) + 2)
+    for (let index = from; index < to; index++) {
+      this.copy(bytes, head.nameFrom(index), head.nameTo(index))
+      this.byte(colon).byte(space).value(head, index).endLine()
+    }
+    return this
   }
 
   value(head: HeadParser, index: number): this {
@@ -75,5 +68,13 @@ export class HeadWriter implements Filled {
   /** Valid until the next head begins. */
   end(): Filled {
     return this.endLine()
+  }
+
+  /** Room for so many bytes; where it begins. */
+  #take(length: number): number {
+    const at = this.length
+    assert(at + length <= scratchBytes, 'a head fits what heads are limited to')
+    this.length = at + length
+    return at
   }
 }

@@ -1,5 +1,5 @@
 import type { HeadParser } from './head-parser.ts'
-import { comma, isBlank, isTokenByte } from './octets.ts'
+import { comma, isBlank, isTokenByte, skip } from './octets.ts'
 
 /** Walks over the members of a field that is a list; empty ones are skipped. Reused. */
 export class ListCursor {
@@ -29,9 +29,6 @@ export class ListCursor {
   }
 
   get isToken(): boolean {
-    for (let at = this.from; at < this.to; at++) {
-      if (isTokenByte[this.#bytes[at] ?? 0] !== 1) return false
-    }
-    return true
+    return skip(isTokenByte, this.#bytes, this.from, this.to) === this.to
   }
 }

@@ -34,6 +34,38 @@ export const hexValue: Uint8Array = Uint8Array.from({ length: 256 }, (_, byte) =
 
 export const isBlank = (byte: number | undefined): boolean => byte === space || byte === tab
 
+/** Where the first byte stands that a table does not allow; `to` when there is none. */
+export function skip(allowed: Uint8Array, bytes: Uint8Array, from: number, to: number): number {
+  let at = from
+  while (at < to && allowed[bytes[at] ?? 0] === 1) at++
+  return at
+}
+
+/** The same few slabs come again and again. */
+const wordViews = new WeakMap<Uint8Array, DataView>()
+
+/** The same bytes, to be read four at a time. */
+export function wordsOf(bytes: Uint8Array): DataView {
+  const known = wordViews.get(bytes)
+  if (known !== undefined) return known
+  const words = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+  wordViews.set(bytes, words)
+  return words
+}
+
+/**
+ * Passes over printable ASCII, four bytes at a time, and may stop short of its end. The high bit of
+ * a byte below 0x20 is set by the subtraction, that of 0x7f by the addition.
+ */
+export function skipPrintable(words: DataView, from: number, to: number): number {
+  let at = from
+  for (; at + 4 <= to; at += 4) {
+    const word = words.getInt32(at, true)
+    if ((((word - 0x20202020) | (word + 0x01010101) | word) & 0x80808080) !== 0) break
+  }
+  return at
+}
+
 export const ascii = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text, 'latin1'))
 
 function tableOf(pattern: RegExp): Uint8Array {

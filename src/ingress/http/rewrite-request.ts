@@ -59,9 +59,13 @@ export function rewriteRequest(
   writer.put(words.version)
   writeHost(head, hop, writer)
   writer.endLine()
+  let from = 0
   for (let index = 0; index < fields.fieldCount; index++) {
-    if (passes(head, hop, index)) writer.field(fields, index)
+    if (passes(head, hop, index)) continue
+    writer.fields(fields, from, index)
+    from = index + 1
   }
+  writer.fields(fields, from, fields.fieldCount)
   writeFraming(head.framing, writer)
   writeForThisHop(head, writer)
   writeForwarded(head, hop, writer)

@@ -54,9 +54,13 @@ function writeStart(head: ResponseHead, writer: HeadWriter): void {
 
 function writeFields(head: ResponseHead, writer: HeadWriter): void {
   const { fields } = head
+  let from = 0
   for (let index = 0; index < fields.fieldCount; index++) {
-    if (passes(head, index)) writer.field(fields, index)
+    if (passes(head, index)) continue
+    writer.fields(fields, from, index)
+    from = index + 1
   }
+  writer.fields(fields, from, fields.fieldCount)
 }
 
 function passes(head: ResponseHead, index: number): boolean {
