@@ -20,6 +20,8 @@ export interface EntranceDeps extends RelayDeps, HttpDeps {
 }
 
 const defaultIdleMs = 3_600_000
+/** A key that is put together anew is hashed anew, too. */
+const entryIds = new WeakMap<Listener, string>()
 
 /** One published TCP port, on whatever addresses it listens, and everyone who came in through it. */
 export class Entrance {
@@ -72,7 +74,11 @@ export class Entrance {
     const isProxy = this.#trust.has(host)
     const visitor = isProxy ? null : this.#admit(host, listener)
     if (!isProxy && visitor === null) return null
-    const client = new ClientEnd(loop, conn, ports.of(entryId(listener)))
+    const client = new ClientEnd(
+      loop,
+      conn,
+      ports.of(entryIds.getOrInsertComputed(listener, entryId)),
+    )
     // One turn later: the loop hears of the handler first.
     if (visitor === null) this.#greet(client, listener)
     else loop.atTurnEnd(() => this.#begin(client, visitor, listener))

@@ -8,6 +8,8 @@ export class Routes {
   #listeners = { tcp: new Map<number, Listener>(), udp: new Map<number, Listener>() }
   #tasks: ReadonlyMap<string, LocalTask> = new Map()
   #peers: ReadonlyMap<string, Peer> = new Map()
+  /** Of the tasks here, as far as they were dialled. */
+  readonly #addresses = new Map<string, Address | null>()
   /** Where the tasks run that clients may be sent to. */
   #nodes: ReadonlyMap<string, string> = new Map()
   /** Tasks here and elsewhere of which an order said that they drain, before a table did. */
@@ -21,6 +23,7 @@ export class Routes {
   /** Tables replace each other whole. */
   replace(table: RouteTable): void {
     this.#table = table
+    this.#addresses.clear()
     this.#listeners = { tcp: new Map(), udp: new Map() }
     for (const listener of table.listeners) {
       this.#listeners[listener.protocol].set(listener.port, listener)
@@ -73,7 +76,7 @@ export class Routes {
     const local = this.#tasks.get(task)
     if (local === undefined || local.draining || this.isDraining(task)) return null
     if (local.generation !== generation) return null
-    return parseAddress(local.targets[targetPort] ?? '')
+    return this.#addresses.getOrInsertComputed(local.targets[targetPort] ?? '', parseAddress)
   }
 
   /** Calls once, at the next change; the returned function takes it back. */
