@@ -1,9 +1,9 @@
 import type { Engine } from '../src/ingress/loop/engine.ts'
-import { sleep } from '../test/support/daemon.ts'
+import { eventually, sleep } from '../test/support/daemon.ts'
 import { describeSpread, quantile, ratiosOf, rounded, type Figure } from './figure.ts'
 import { able, cpuOf, tellSettings, type Contender } from './ingress/contender.ts'
 import { checkAnswers, lineUp } from './ingress/line-up.ts'
-import { costOf, load } from './ingress/load.ts'
+import { costOf, underLoad } from './ingress/load.ts'
 import { bytesOf, takenBy } from './ingress/nginx.ts'
 import type { Row } from './ingress/rows.ts'
 import { Stage } from './ingress/stage.ts'
@@ -34,7 +34,8 @@ export async function measureIngress(options: IngressBenchOptions): Promise<Figu
     const isWarmUp = round === 0
     for (const row of rows) {
       for (const contender of able(contenders, row.path)) {
-        const sample = await measure({ row, backend }, contender, isWarmUp ? warmSeconds : seconds)
+        const isLong = isWarmUp && contender.compilesAsItRuns === true
+        const sample = await measure({ row, backend }, contender, isLong ? warmSeconds : seconds)
         if (!isWarmUp) ledger.add(row, contender, sample)
       }
     }
@@ -54,21 +55,36 @@ interface Place {
   readonly backend: string
 }
 
-/** Until all connections are there: what they cost is a row of its own. */
-const openingMs = ({ connections }: Row): number => 500 + connections / 4
+/** Of each connection on average, before anything counts. */
+const firstRequests = 20
+
+/**
+ * Until all connections are there: what they cost is a row of its own. Time alone does not say so: a
+ * pair of HAProxies shakes hands for each, which for 256 takes seconds on a slow machine.
+ */
+async function opened({ row, backend }: Place): Promise<void> {
+  const before = await takenBy(backend)
+  await sleep(500 + row.connections / 4)
+  if (row.unit !== 'µs per request') return
+  await eventually('all connections are in use', 60_000, async () => {
+    return (await takenBy(backend)).requests - before.requests >= firstRequests * row.connections
+  })
+}
 
 async function measure(place: Place, contender: Contender, seconds: number): Promise<Sample> {
   const { row, backend } = place
   const address = contender.addresses[row.path]
   if (address === undefined) throw new Error(`${contender.name} does not do ${row.path}`)
-  const loaded = load(row, address, seconds + Math.ceil((openingMs(row) + 250) / 1000))
-  await sleep(openingMs(row))
-  const [cpu, taken, startedMs] = [cpuOf(contender), await takenBy(backend), performance.now()]
-  await sleep(seconds * 1000)
-  const used = cpuOf(contender) - cpu
-  const requests = (await takenBy(backend)).requests - taken.requests - 1
-  const tookMs = performance.now() - startedMs
-  const { failed, medianUs } = await loaded
+  const { used, requests, tookMs, failed, medianUs } = await underLoad(row, address, async () => {
+    await opened(place)
+    const [taken, cpu, startedMs] = [await takenBy(backend), cpuOf(contender), performance.now()]
+    await sleep(seconds * 1000)
+    return {
+      requests: (await takenBy(backend)).requests - taken.requests - 1,
+      used: cpuOf(contender) - cpu,
+      tookMs: performance.now() - startedMs,
+    }
+  })
   return {
     cost: costOf(row, { requests, bytes: requests * bytesOf[row.file], medianUs }, used),
     perSecond: (requests / tookMs) * 1000,

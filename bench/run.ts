@@ -25,8 +25,8 @@ const benches: Readonly<Record<string, (given: Given) => Promise<Figure[]>>> = {
   'lost-daemon': measureLostDaemon,
   ingress: (given) =>
     measureIngress({ rounds: 7, seconds: 2, warmSeconds: 10, ...given, morePorts: [] }),
-  growth: (given) => measureGrowth({ rounds: 3, seconds: 1, warmSeconds: 1, ...given }),
-  'open-loop': (given) => measureOpenLoop({ rounds: 3, seconds: 2, warmSeconds: 5, ...given }),
+  growth: (given) => measureGrowth({ rounds: 7, seconds: 1, warmSeconds: 5, ...given }),
+  'open-loop': (given) => measureOpenLoop({ rounds: 7, seconds: 2, warmSeconds: 5, ...given }),
   'idle-connections': (given) => measureIdleConnections({ rounds: 7, ...given }),
 }
 

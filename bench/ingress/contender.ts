@@ -8,6 +8,8 @@ export interface Contender {
   readonly pids: readonly number[]
   readonly addresses: Readonly<Partial<Record<Path, string>>>
   readonly settings: string
+  /** It takes a while until it is as fast as it will be. */
+  readonly compilesAsItRuns?: true
 }
 
 export const able = (contenders: readonly Contender[], path: Path): Contender[] =>

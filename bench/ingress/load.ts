@@ -1,6 +1,7 @@
+import { execFile } from 'node:child_process'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import * as z from 'zod'
-import { runProgram } from '../../test/support/daemon.ts'
 import type { Row } from './rows.ts'
 
 const summary = z.object({ failed: z.int(), medianUs: z.int() })
@@ -15,21 +16,29 @@ export interface Work {
 
 const script = join(import.meta.dirname, 'summary.lua')
 
-/** As much as goes, by wrk: every connection asks again as soon as it has its answer. */
-export async function load(
+/** Should nobody end it. */
+const secondsMost = 150
+
+/**
+ * As much as goes, by wrk, for as long as `meanwhile` takes: every connection asks again as soon as
+ * it has its answer.
+ */
+export async function underLoad<Found>(
   row: Row,
   address: string,
-  seconds: number,
-): Promise<z.infer<typeof summary>> {
-  const limits = ['-t1', `-c${row.connections}`, `-d${seconds}s`, '--timeout', '10s']
+  meanwhile: () => Promise<Found>,
+): Promise<Found & z.infer<typeof summary>> {
+  const limits = ['-t1', `-c${row.connections}`, `-d${secondsMost}s`, '--timeout', '10s']
   const closing = row.closes === true ? ['-H', 'Connection: close'] : []
   const args = [...limits, ...closing, '-s', script, `http://${address}/${row.file}`]
-  const { code, stdout, stderr } = await runProgram('wrk', args, {
-    timeoutMs: seconds * 1000 + 15_000,
-  })
+  const wrk = promisify(execFile)('wrk', args)
+  const end = (): void => void wrk.child.kill('SIGINT')
+  process.once('exit', end)
+  const [{ stdout }, found] = await Promise.all([wrk, meanwhile().finally(end)])
+  process.off('exit', end)
   const line = stdout.split('\n').find((each) => each.startsWith('{'))
-  if (code !== 0 || line === undefined) throw new Error(`wrk ended with ${code}: ${stderr}`)
-  return summary.parse(JSON.parse(line))
+  if (line === undefined) throw new Error(`wrk gave no summary: ${stdout}`)
+  return { ...found, ...summary.parse(JSON.parse(line)) }
 }
 
 const million = 1_000_000

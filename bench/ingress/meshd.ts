@@ -27,5 +27,6 @@ export async function startOurs(
     pids: [entry.pid, far.pid],
     addresses: addressesAt(entryHost, facts.paths),
     settings: `engine ${engine}, a worker per core, default labels`,
+    compilesAsItRuns: true,
   }
 }

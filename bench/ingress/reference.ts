@@ -37,5 +37,6 @@ function startPackage(stage: Stage, backend: string): Contender {
     pids: [pid],
     addresses: { http },
     settings: 'the npm package in one process, with an agent that keeps connections',
+    compilesAsItRuns: true,
   }
 }
