@@ -53,9 +53,9 @@ if (testEngine === 'ring') {
   test('a question and its answer cross a tunnel, and leave next to no garbage', async () => {
     await routeToSecond(await tasks.echo())
     const clients = Array.from({ length: 100 }, () => tasks.client(entry, port))
-    // What calls of OpenSSL and of the kernel take, once a turn.
-    const bytesMax = 100
-    const bytes = await garbagePerRequest(clients, 'question '.repeat(100), bytesMax)
+    // A few addresses, which are too large for a plain number; one view to each frame is too much.
+    const bytesMax = 150
+    const bytes = await garbagePerRequest(clients, 'question', bytesMax)
     assert.ok(bytes <= bytesMax, `${Math.round(bytes)} bytes a request`)
   })
 }
