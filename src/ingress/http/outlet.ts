@@ -42,6 +42,10 @@ export class Outlet {
 
   /** Sends what passes of a slab, and takes the slab. False: wait until drained. */
   forward(slab: Slab, { passing, tail }: BodyReader): boolean {
+    if (passing.length === 0 && tail === null) {
+      this.#loop.release(slab)
+      return this.flush()
+    }
     if (passing.length !== 2 || tail !== null) return this.#join(slab, passing, tail)
     const from = passing[0] ?? 0
     const to = passing[1] ?? 0
@@ -69,7 +73,7 @@ export class Outlet {
     this.#head = null
     const joined = parts.length === 1 ? Uint8Array.from(parts[0] ?? []) : Buffer.concat(parts)
     this.#loop.release(slab)
-    return joined.length === 0 || this.#send(joined)
+    return this.#send(joined)
   }
 
   #send(bytes: Uint8Array): boolean {

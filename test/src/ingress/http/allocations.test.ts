@@ -9,13 +9,18 @@ const clients = 8
 /** A few numbers with fractions; one closure, view or list more to each request is too much. */
 const bytesMax = 100
 const request = get().replace('Connection: close\r\n', '')
+const answers = {
+  'an answer of known length': ok,
+  'one in chunks': 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n',
+  'one without a body': 'HTTP/1.1 304 Not Modified\r\n\r\n',
+}
 
 /** Node's own sockets make objects for every read and write. */
-if (testEngine === 'ring') {
-  test('a request over connections that stay leaves next to no garbage', async () => {
+for (const [what, answer] of testEngine === 'ring' ? Object.entries(answers) : []) {
+  test(`a request over connections that stay leaves next to no garbage: ${what}`, async () => {
     const entrance = await TestEntrance.open()
     const serve = (): Promise<string> =>
-      entrance.tasks.serve((socket) => socket.on('data', () => socket.write(ok)))
+      entrance.tasks.serve((socket) => socket.on('data', () => socket.write(answer)))
     entrance.route({ a: await serve(), b: await serve(), c: await serve() })
     const sockets = Array.from({ length: clients }, () => entrance.client())
     const least = await garbagePerRequest(sockets, request, bytesMax)
