@@ -6,7 +6,7 @@ import type { RouteTable } from '../routing/route-table.ts'
 import type { IngressCounts } from '../wire/ingress-counts.ts'
 import type { Facts, TunnelIdentity } from '../wire/ingress-message.ts'
 import type { AccessBatch } from './http/access-log.ts'
-import type { Place } from './place.ts'
+import { placeKey, type Place, type PlaceChange } from './place.ts'
 import { Tally } from './counts/tally.ts'
 import type { FromWorker, RoutesMessage, ToWorker } from './worker-message.ts'
 
@@ -86,7 +86,7 @@ export class Crew {
   readonly #tally = new Tally()
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
-  #ports: Extract<ToWorker, { kind: 'ports' }> = { kind: 'ports', places: [], dataPath: null }
+  readonly #places = new Map<string, Place>()
   readonly #draining = new Set<string>()
   readonly #peerStatus = new Map<NodeId, boolean>()
   #isFinishing = false
@@ -137,9 +137,10 @@ export class Crew {
     this.#tellAll(message)
   }
 
-  setPlaces(places: readonly Place[], dataPath: Place | null): void {
-    this.#ports = { kind: 'ports', places, dataPath }
-    this.#tellAll(this.#ports)
+  changePlaces(change: PlaceChange): void {
+    for (const place of change.closed) this.#places.delete(placeKey(place))
+    for (const place of change.opened) this.#places.set(placeKey(place), place)
+    this.#tellAll({ kind: 'ports', ...change })
   }
 
   drain(task: string): void {
@@ -193,7 +194,7 @@ export class Crew {
     if (this.#identity !== null) member.handle.post({ kind: 'identity', identity: this.#identity })
     if (this.#table !== null) member.handle.post({ kind: 'routes', table: this.#table })
     for (const task of this.#draining) member.handle.post({ kind: 'drain', task })
-    member.handle.post(this.#ports)
+    member.handle.post({ kind: 'ports', closed: [], opened: [...this.#places.values()] })
   }
 
   /** Meanwhile clients go to the others; where there are none, they wait. */

@@ -1,5 +1,4 @@
 import type { Listener, ListenerOptions } from '../routing/route-table.ts'
-import { entryId } from '../wire/ingress-counts.ts'
 import type { Census, Visitor } from './census.ts'
 import { HttpEntrance } from './http/http-entrance.ts'
 import type { HttpDeps, HttpPort } from './http/http-port.ts'
@@ -8,7 +7,7 @@ import type { Conn, ConnectionHandler } from './loop/loop.ts'
 import { ProxyGreeting } from './proxy-greeting.ts'
 import { Relay, type RelayDeps } from './relay.ts'
 import { ClientEnd } from './socket-end.ts'
-import type { TrafficBook } from './counts/traffic.ts'
+import { entryIdOf, type TrafficBook } from './counts/traffic.ts'
 import { TrustList } from './trust-list.ts'
 
 export interface EntranceDeps extends RelayDeps, HttpDeps {
@@ -20,8 +19,6 @@ export interface EntranceDeps extends RelayDeps, HttpDeps {
 }
 
 const defaultIdleMs = 3_600_000
-/** A key that is put together anew is hashed anew, too. */
-const entryIds = new WeakMap<Listener, string>()
 
 /** One published TCP port, on whatever addresses it listens, and everyone who came in through it. */
 export class Entrance {
@@ -74,11 +71,7 @@ export class Entrance {
     const isProxy = this.#trust.has(host)
     const visitor = isProxy ? null : this.#admit(host, listener)
     if (!isProxy && visitor === null) return null
-    const client = new ClientEnd(
-      loop,
-      conn,
-      ports.of(entryIds.getOrInsertComputed(listener, entryId)),
-    )
+    const client = new ClientEnd(loop, conn, ports.of(entryIdOf(listener)))
     // One turn later: the loop hears of the handler first.
     if (visitor === null) this.#greet(client, listener)
     else loop.atTurnEnd(() => this.#begin(client, visitor, listener))
@@ -107,7 +100,7 @@ export class Entrance {
     const ofSource = this.#trust.has(source) ? null : maxConnectionsPerSource
     const limits = { maxConnections, maxConnectionsPerSource: ofSource }
     if (this.#deps.census.enter(visitor, limits)) return visitor
-    this.#deps.ports.of(entryId(listener)).failed += 1
+    this.#deps.ports.of(entryIdOf(listener)).failed += 1
     return null
   }
 

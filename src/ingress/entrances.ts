@@ -1,5 +1,6 @@
 import { Entrance, type EntranceDeps } from './entrance.ts'
 import type { Acceptor, Listening } from './loop/loop.ts'
+import { PortUse } from './loop/port-use.ts'
 import type { Shortage } from './loop/shortage.ts'
 import { placeKey, type Place } from './place.ts'
 import type { HttpCountOf } from '../wire/ingress-counts.ts'
@@ -21,6 +22,7 @@ export class Entrances {
   readonly #deps: EntranceDeps
   readonly #options: EntrancesOptions
   readonly #listeners = new Map<string, Listener>()
+  readonly #ports = new PortUse()
   /** By port; those that were closed stay for as long as somebody is inside. */
   readonly #entrances = new Map<number, Entrance>()
 
@@ -35,16 +37,34 @@ export class Entrances {
     return open
   }
 
-  /** Listens in exactly these places; connections of a closed one live on. */
-  setPlaces(places: readonly Place[]): void {
-    const wanted = new Map(places.map((place) => [placeKey(place), place]))
-    for (const [key, { listening }] of this.#listeners) {
-      if (wanted.has(key)) continue
-      this.#listeners.delete(key)
-      this.#deps.loop.unlisten(listening)
+  open(place: Place): void {
+    const key = placeKey(place)
+    if (this.#listeners.has(key)) return
+    this.#ports.enter(place.port)
+    const { port } = place
+    const entrance = this.#entrances.get(port) ?? new Entrance(port, this.#deps)
+    this.#entrances.set(port, entrance)
+    const acceptor: Acceptor = {
+      onListening: () => {},
+      onListenFailed: (code) => {
+        this.close(place)
+        this.#options.onListenFailed(place, code)
+      },
+      onAccept: (conn) => entrance.accept(conn),
+      onShortage: this.#options.onShortage,
     }
-    this.#forgetClosed()
-    for (const [key, place] of wanted) if (!this.#listeners.has(key)) this.#listen(key, place)
+    const spec = { ...place, shared: this.#options.isShared }
+    this.#listeners.set(key, { place, listening: this.#deps.loop.listen(spec, acceptor) })
+  }
+
+  /** Its connections live on. */
+  close(place: Place): void {
+    const key = placeKey(place)
+    const listener = this.#listeners.get(key)
+    if (listener === undefined) return
+    this.#listeners.delete(key)
+    this.#deps.loop.unlisten(listener.listening)
+    if (this.#ports.leave(place.port)) this.#forgetIfOver(place.port)
   }
 
   /** What was asked over HTTP, by port, and by task behind it. */
@@ -57,12 +77,13 @@ export class Entrances {
   }
 
   routesChanged(): void {
+    for (const port of this.#entrances.keys()) this.#forgetIfOver(port)
     for (const entrance of this.#entrances.values()) entrance.routesChanged()
   }
 
   /** Nobody comes in any more, and whoever asks one thing after the other is told to leave. */
   finish(): void {
-    this.setPlaces([])
+    for (const { place } of this.#listeners.values()) this.close(place)
     for (const entrance of this.#entrances.values()) entrance.finish()
   }
 
@@ -71,29 +92,10 @@ export class Entrances {
     for (const entrance of this.#entrances.values()) entrance.stop()
   }
 
-  #listen(key: string, place: Place): void {
-    const { port } = place
-    const entrance = this.#entrances.get(port) ?? new Entrance(port, this.#deps)
-    this.#entrances.set(port, entrance)
-    const acceptor: Acceptor = {
-      onListening: () => {},
-      onListenFailed: (code) => {
-        this.#listeners.delete(key)
-        this.#options.onListenFailed(place, code)
-      },
-      onAccept: (conn) => entrance.accept(conn),
-      onShortage: this.#options.onShortage,
-    }
-    const spec = { ...place, shared: this.#options.isShared }
-    this.#listeners.set(key, { place, listening: this.#deps.loop.listen(spec, acceptor) })
-  }
-
-  #forgetClosed(): void {
-    const open = new Set([...this.#listeners.values()].map(({ place }) => place.port))
-    for (const [port, entrance] of this.#entrances) {
-      if (open.has(port) || entrance.openConnections > 0) continue
-      this.#entrances.delete(port)
-      entrance.stop()
-    }
+  #forgetIfOver(port: number): void {
+    const entrance = this.#entrances.get(port)
+    if (entrance === undefined || this.#ports.has(port) || entrance.openConnections > 0) return
+    this.#entrances.delete(port)
+    entrance.stop()
   }
 }

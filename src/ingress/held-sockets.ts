@@ -22,16 +22,13 @@ export class HeldSockets {
     this.#isShared = isShared
   }
 
-  /** In exactly these places; where it holds none, the worker opens its own. */
-  hold(places: readonly Place[]): Place[] {
-    this.keepOnly(places)
-    return places.map((place) => (this.#canHold(place) ? this.#bind(place) : place))
+  /** Where it can hold none, the worker opens its own. */
+  hold(place: Place): Place {
+    return this.#canHold(place) ? this.#bind(place) : place
   }
 
-  /** Whoever waits elsewhere is refused. */
-  keepOnly(places: readonly Place[]): void {
-    const wanted = new Set(places.map(placeKey))
-    for (const key of this.#held.keys()) if (!wanted.has(key)) this.#giveUp(key)
+  giveUpAll(): void {
+    for (const key of this.#held.keys()) this.#giveUp(key)
   }
 
   /** Whoever waits there is refused, and may come again. */

@@ -9,7 +9,7 @@ import type { LastingSettings } from '../wire/ingress-settings.ts'
 import type { ControlServer } from './control-server.ts'
 import { Crew, type WorkerEvents, type WorkerHandle } from './crew.ts'
 import type { AccessBatch } from './http/access-log.ts'
-import { placeKey, placesOf, type Place } from './place.ts'
+import { dataPathOf, placesOf } from './place.ts'
 import { PortKeeper, type TryPlace } from './port-keeper.ts'
 import type { RoutesMessage } from './worker-message.ts'
 
@@ -75,7 +75,7 @@ export class Ingress {
       clock,
       log,
       isOwn: (host) => host === options.listenAddress || host === '::',
-      onFree: (places) => this.#placesChanged(places),
+      onChanged: (change) => this.#crew.changePlaces(change),
       onConflicts: (ports) => this.#tell({ kind: 'port-conflicts', ports }),
     })
     this.#crew = new Crew({
@@ -207,21 +207,7 @@ export class Ingress {
     const isDualStack = listenAddress === '0.0.0.0' && local.some(isIPv6)
     const listen = isDualStack ? '::' : listenAddress
     const published = placesOf(this.#table?.listeners ?? [], { listen, local })
-    this.#keeper.setWanted([this.#dataPathPlace, ...published])
-  }
-
-  get #dataPathPlace(): Place {
-    const { listenAddress, dataPathPort } = this.#options
-    return { protocol: 'tcp', host: listenAddress, port: dataPathPort }
-  }
-
-  #placesChanged(free: readonly Place[]): void {
-    const dataPathKey = placeKey(this.#dataPathPlace)
-    const dataPath = free.find((place) => placeKey(place) === dataPathKey) ?? null
-    this.#crew.setPlaces(
-      free.filter((place) => place !== dataPath),
-      dataPath,
-    )
+    this.#keeper.setWanted([dataPathOf(this.#options), ...published])
   }
 
   /** Ports open and close in crowds: each change by itself would tell of all the others again. */

@@ -8,7 +8,19 @@ export interface Place extends Address {
   readonly held?: number
 }
 
+/** Of thousands of places, few change at once. Those that close go first. */
+export interface PlaceChange {
+  readonly closed: readonly Place[]
+  readonly opened: readonly Place[]
+}
+
 export const placeKey = ({ protocol, host, port }: Place): string => `${protocol} ${host} ${port}`
+
+/** Where a node listens for its peers. */
+export const dataPathOf = (node: {
+  readonly listenAddress: string
+  readonly dataPathPort: number
+}): Place => ({ protocol: 'tcp', host: node.listenAddress, port: node.dataPathPort })
 
 /** As people call a published port; TCP goes without saying. */
 export const portName = ({ protocol, port }: Pick<Place, 'protocol' | 'port'>): string =>

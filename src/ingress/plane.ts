@@ -3,7 +3,6 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import { changed } from '../routing/route-change.ts'
 import type { Endpoint, RouteTable } from '../routing/route-table.ts'
-import { entryId } from '../wire/ingress-counts.ts'
 import type { TunnelIdentity } from '../wire/ingress-message.ts'
 import type { Census } from './census.ts'
 import { DialGuard } from './dial-guard.ts'
@@ -20,13 +19,13 @@ import { Load } from './load.ts'
 import { AccessLog } from './http/access-log.ts'
 import type { Loop } from './loop/loop.ts'
 import { explained, type Shortage } from './loop/shortage.ts'
-import { placeKey, type Place } from './place.ts'
+import { dataPathOf, placeKey, type Place, type PlaceChange } from './place.ts'
 import type { Dialer } from './relay.ts'
 import { Reminder } from './reminder.ts'
 import { Routes } from './routes.ts'
 import { TaskPicker } from './task-picker.ts'
 import type { SecureChannels } from './tunnel/secure-channel.ts'
-import { PeerBook, TrafficBook } from './counts/traffic.ts'
+import { entryIdOf, PeerBook, TrafficBook } from './counts/traffic.ts'
 import { TunnelPool } from './tunnel/tunnel-pool.ts'
 import { TunnelServer } from './tunnel/tunnel-server.ts'
 import { WindowPool } from './tunnel/window-pool.ts'
@@ -110,7 +109,7 @@ export class Plane implements Dialer, FlowDialer {
       peers: this.#peers,
       windows,
       onListening: () => {},
-      onListenFailed: (code) => this.#listenFailed(this.#dataPathPlace, code),
+      onListenFailed: (code) => this.#listenFailed(dataPathOf(this.#options), code),
       onRefused: (remote, because) => this.#warn('refused on the data path', remote, because),
       onMet: (peer) => this.#pool.met(peer),
     })
@@ -156,7 +155,7 @@ export class Plane implements Dialer, FlowDialer {
       case 'routes-changed':
         return this.#setRoutes(changed(this.#routes.table, message.change))
       case 'ports':
-        return this.#setPorts(message)
+        return this.#changePlaces(message)
       case 'drain':
         this.#routes.drain(message.task)
         this.#tasksChanged()
@@ -208,7 +207,7 @@ export class Plane implements Dialer, FlowDialer {
     this.#endCounters()
     this.#drains.stop()
     this.#entrances.resetAll()
-    this.#udpEntrances.setPlaces([])
+    this.#udpEntrances.closeAll()
     this.#pool.stop()
     this.#server.destroyAll()
     this.#deps.channels.unlisten()
@@ -227,7 +226,7 @@ export class Plane implements Dialer, FlowDialer {
 
   #setRoutes(table: RouteTable): void {
     this.#routes.replace(table)
-    this.#ports.keepOnly(new Set(table.listeners.map(entryId)))
+    this.#ports.keepOnly(new Set(table.listeners.map(entryIdOf)))
     this.#tasks.keepOnly(new Set(table.localTasks.map((task) => task.task)))
     this.#peers.keepOnly(new Set(table.peers.map((peer) => peer.node)))
     this.#tasksChanged()
@@ -241,17 +240,26 @@ export class Plane implements Dialer, FlowDialer {
     this.#udpEntrances.routesChanged()
   }
 
-  #setPorts(message: Extract<ToWorker, { kind: 'ports' }>): void {
+  #changePlaces({ closed, opened }: PlaceChange): void {
     if (this.#isFinishing) return
-    this.#dataPath = message.dataPath
-    this.#listen(message.places)
-    if (message.dataPath !== null) this.#listenForPeers()
-    else this.#stopListeningForPeers()
+    for (const place of closed) {
+      if (this.#isDataPath(place)) this.#setDataPath(null)
+      else this.#entrancesOf(place).close(place)
+    }
+    for (const place of opened) {
+      if (this.#isDataPath(place)) this.#setDataPath(place)
+      else this.#entrancesOf(place).open(place)
+    }
   }
 
-  #listen(places: readonly Place[]): void {
-    this.#entrances.setPlaces(places.filter(({ protocol }) => protocol === 'tcp'))
-    this.#udpEntrances.setPlaces(places.filter(({ protocol }) => protocol === 'udp'))
+  #entrancesOf({ protocol }: Place): Entrances | UdpEntrances {
+    return protocol === 'tcp' ? this.#entrances : this.#udpEntrances
+  }
+
+  #setDataPath(place: Place | null): void {
+    this.#dataPath = place
+    if (place !== null) this.#listenForPeers()
+    else this.#stopListeningForPeers()
   }
 
   #listenForPeers(): void {
@@ -271,13 +279,12 @@ export class Plane implements Dialer, FlowDialer {
     if (this.#identity !== null && table !== null) this.#pool.setPeers(table.peers)
   }
 
-  get #dataPathPlace(): Place {
-    const { listenAddress, dataPathPort } = this.#options
-    return { protocol: 'tcp', host: listenAddress, port: dataPathPort }
+  #isDataPath(place: Place): boolean {
+    return placeKey(place) === placeKey(dataPathOf(this.#options))
   }
 
   #listenFailed(place: Place, code: string): void {
-    if (placeKey(place) === placeKey(this.#dataPathPlace)) this.#isListeningForPeers = false
+    if (this.#isDataPath(place)) this.#isListeningForPeers = false
     this.#deps.tell({ kind: 'listen-failed', place, code })
   }
 
@@ -295,7 +302,7 @@ export class Plane implements Dialer, FlowDialer {
   #finish(): void {
     this.#isFinishing = true
     this.#entrances.finish()
-    this.#udpEntrances.setPlaces([])
+    this.#udpEntrances.closeAll()
     this.#server.finish()
     this.#stopListeningForPeers()
     const endLooking = this.#deps.clock.every(finishLookMs, () => {

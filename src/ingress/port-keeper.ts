@@ -2,10 +2,10 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { PlaceState } from '../wire/ingress-message.ts'
 import { explained, shortages, type Shortage } from './loop/shortage.ts'
-import { placeKey, portName, type Place } from './place.ts'
+import { placeKey, portName, type Place, type PlaceChange } from './place.ts'
 import { Reminder } from './reminder.ts'
 
-/** Tries to listen for a moment, alone; the returned function gives it up. */
+/** Tries to listen for a moment, alone, and tells in a later turn; the returned function gives it up. */
 export type TryPlace = (place: Place, outcome: TryOutcome) => () => void
 
 export interface TryOutcome {
@@ -20,12 +20,14 @@ export interface PortKeeperOptions {
   /** Whether a node must have this address; others may be of one node alone, or come and go. */
   isOwn(host: string): boolean
   /** The places that are ours to listen in have changed. */
-  onFree(places: readonly Place[]): void
+  onChanged(change: PlaceChange): void
   /** The ports that somebody else holds, here or there, have changed. */
   onConflicts(ports: readonly string[]): void
 }
 
 const retryMs = 250
+/** Between two rounds this thread hears signals, and its daemon. */
+const probesAtOnce = 32
 
 /**
  * Finds out whether a place is free before the workers share it: with SO_REUSEPORT alone, another
@@ -39,6 +41,9 @@ export class PortKeeper {
   /** At addresses that this node does not have, now. */
   readonly #absent = new Map<string, Place>()
   readonly #probes = new Map<string, () => void>()
+  /** For their probe. */
+  readonly #waiting = new Map<string, Place>()
+  #hasOtherConflicts = false
   readonly #reminder: Reminder
   readonly #endRetries: () => void
 
@@ -62,24 +67,27 @@ export class PortKeeper {
   setWanted(places: readonly Place[]): void {
     this.#wanted = new Map(places.map((place) => [placeKey(place), place]))
     const isUnwanted = (key: string): boolean => !this.#wanted.has(key)
-    if (deleteWhere(this.#free, isUnwanted)) this.#tellFree()
+    this.#close(deleteWhere(this.#free, isUnwanted))
     deleteWhere(this.#absent, isUnwanted)
-    if (deleteWhere(this.#conflicts, isUnwanted)) this.#options.onConflicts(this.conflicts)
-    for (const [key, place] of this.#wanted) if (!this.#isKnown(key)) this.#probe(key, place)
+    deleteWhere(this.#waiting, isUnwanted)
+    if (deleteWhere(this.#conflicts, isUnwanted).length > 0) this.#hasOtherConflicts = true
+    this.#probeWhere((key) => !this.#isKnown(key))
   }
 
   /** A worker could not listen after all: somebody was quicker. */
   lost(place: Place, code: string): void {
     const key = placeKey(place)
     if (!this.#free.delete(key)) return
-    this.#tellFree()
+    this.#close([place])
     this.#taken(key, place, code)
+    this.#proceed()
   }
 
   stop(): void {
     this.#endRetries()
     for (const giveUp of this.#probes.values()) giveUp()
     this.#probes.clear()
+    this.#waiting.clear()
   }
 
   #stateOf(key: string): PlaceState['state'] {
@@ -93,38 +101,54 @@ export class PortKeeper {
   }
 
   #retry(): void {
-    for (const [key, place] of this.#wanted) if (!this.#free.has(key)) this.#probe(key, place)
+    if (this.#probes.size === 0) this.#probeWhere((key) => !this.#free.has(key))
+  }
+
+  #probeWhere(isDue: (key: string) => boolean): void {
+    for (const [key, place] of this.#wanted) {
+      if (isDue(key) && !this.#probes.has(key)) this.#waiting.set(key, place)
+    }
+    this.#proceed()
+  }
+
+  /** Once a round of probes is over: the next one, or what all of them have found. */
+  #proceed(): void {
+    if (this.#probes.size > 0) return
+    for (const [key, place] of this.#waiting) {
+      if (this.#probes.size === probesAtOnce) break
+      this.#waiting.delete(key)
+      this.#probe(key, place)
+    }
+    if (this.#probes.size > 0 || !this.#hasOtherConflicts) return
+    this.#hasOtherConflicts = false
+    this.#options.onConflicts(this.conflicts)
   }
 
   #probe(key: string, place: Place): void {
-    if (this.#probes.has(key)) return
+    const answered = (note: () => void): void => {
+      if (this.#probes.delete(key) && this.#wanted.has(key)) note()
+      this.#proceed()
+    }
     const giveUp = this.#options.tryPlace(place, {
-      onFree: () => {
-        this.#probes.delete(key)
-        this.#isFree(key, place)
-      },
-      onTaken: (code) => {
-        this.#probes.delete(key)
-        if (this.#wanted.has(key)) this.#taken(key, place, code)
-      },
+      onFree: () => answered(() => this.#isFree(key, place)),
+      onTaken: (code) => answered(() => this.#taken(key, place, code)),
     })
     this.#probes.set(key, giveUp)
   }
 
   #isFree(key: string, place: Place): void {
-    if (!this.#wanted.has(key)) return
     this.#absent.delete(key)
     this.#free.set(key, place)
-    this.#tellFree()
+    this.#options.onChanged({ closed: [], opened: [place] })
     if (!this.#conflicts.delete(key)) return
     this.#options.log.info(factsOf(place), 'port is free again')
-    this.#options.onConflicts(this.conflicts)
+    this.#hasOtherConflicts = true
   }
 
   #taken(key: string, place: Place, code: string): void {
     if (code === 'EADDRNOTAVAIL' && !this.#options.isOwn(place.host)) {
       this.#absent.set(key, place)
-      if (this.#conflicts.delete(key)) this.#options.onConflicts(this.conflicts)
+      if (this.#conflicts.delete(key)) this.#hasOtherConflicts = true
       return
     }
     this.#absent.delete(key)
@@ -135,7 +159,7 @@ export class PortKeeper {
     this.#conflicts.set(key, place)
     const facts = { ...factsOf(place), code }
     this.#options.log.warn(facts, 'cannot listen on port; trying again and again')
-    this.#options.onConflicts(this.conflicts)
+    this.#hasOtherConflicts = true
   }
 
   /** Nobody else has it: it is opened as soon as there is something to open it with. */
@@ -145,16 +169,16 @@ export class PortKeeper {
     this.#options.log.warn(facts, 'cannot listen on port yet')
   }
 
-  #tellFree(): void {
-    this.#options.onFree([...this.#free.values()])
+  #close(closed: readonly Place[]): void {
+    if (closed.length > 0) this.#options.onChanged({ closed, opened: [] })
   }
 }
 
 const factsOf = (place: Place) => ({ port: portName(place), address: place.host })
 
-/** Whether there was one. */
-function deleteWhere(places: Map<string, Place>, isUnwanted: (key: string) => boolean): boolean {
-  const unwanted = [...places.keys()].filter(isUnwanted)
-  for (const key of unwanted) places.delete(key)
-  return unwanted.length > 0
+/** Those that went. */
+function deleteWhere(places: Map<string, Place>, isUnwanted: (key: string) => boolean): Place[] {
+  const unwanted = [...places].filter(([key]) => isUnwanted(key))
+  for (const [key] of unwanted) places.delete(key)
+  return unwanted.map(([, place]) => place)
 }

@@ -10,8 +10,8 @@ export class Routes {
   #peers: ReadonlyMap<string, Peer> = new Map()
   /** Of the tasks here, as far as they were dialled. */
   readonly #addresses = new Map<string, Address | null>()
-  /** Where the tasks run that clients may be sent to. */
-  #nodes: ReadonlyMap<string, string> = new Map()
+  /** Where the tasks run that clients may be sent to; null until somebody asks. */
+  #nodes: Map<string, string> | null = null
   /** Tasks here and elsewhere of which an order said that they drain, before a table did. */
   readonly #draining = new Set<string>()
   readonly #waiting = new Set<() => void>()
@@ -30,10 +30,9 @@ export class Routes {
     }
     this.#tasks = new Map(table.localTasks.map((task) => [task.task, task]))
     this.#peers = new Map(table.peers.map((peer) => [peer.node, peer]))
-    const endpoints = table.listeners.flatMap((listener) => listener.endpoints)
-    this.#nodes = new Map(endpoints.map((endpoint) => [endpoint.task, endpoint.node]))
+    this.#nodes = null
     for (const task of this.#draining) {
-      if (!this.#tasks.has(task) && !this.#nodes.has(task)) this.#draining.delete(task)
+      if (!this.#tasks.has(task) && this.#nodeOf(task) === undefined) this.#draining.delete(task)
     }
     this.wake()
   }
@@ -64,7 +63,7 @@ export class Routes {
 
   /** Another node says it of one of its own. */
   drainRemote(node: string, task: string): void {
-    if (this.#nodes.get(task) === node) this.#draining.add(task)
+    if (this.#nodeOf(task) === node) this.#draining.add(task)
   }
 
   isDraining(task: string): boolean {
@@ -83,5 +82,14 @@ export class Routes {
   onceChanged(tell: () => void): () => void {
     this.#waiting.add(tell)
     return () => void this.#waiting.delete(tell)
+  }
+
+  #nodeOf(task: string): string | undefined {
+    if (this.#nodes !== null) return this.#nodes.get(task)
+    this.#nodes = new Map()
+    for (const { endpoints } of this.#table?.listeners ?? []) {
+      for (const endpoint of endpoints) this.#nodes.set(endpoint.task, endpoint.node)
+    }
+    return this.#nodes.get(task)
   }
 }

@@ -8,10 +8,14 @@ export function placeTrier(on: {
   readonly loop: Loop
   readonly datagrams: DatagramLoop
 }): TryPlace {
-  return (place, outcome) =>
-    place.protocol === 'tcp'
-      ? tryTcp(on.loop, place, outcome)
-      : tryUdp(on.datagrams, place, outcome)
+  return (place, { onFree, onTaken }) => {
+    const outcome: TryOutcome = {
+      onFree: () => on.loop.atTurnEnd(onFree),
+      onTaken: (code) => on.loop.atTurnEnd(() => onTaken(code)),
+    }
+    if (place.protocol === 'tcp') return tryTcp(on.loop, place, outcome)
+    return tryUdp(on.datagrams, place, outcome)
+  }
 }
 
 function tryTcp(loop: Loop, place: Place, { onFree, onTaken }: TryOutcome): () => void {
@@ -20,7 +24,7 @@ function tryTcp(loop: Loop, place: Place, { onFree, onTaken }: TryOutcome): () =
     {
       onListening: () => {
         loop.unlisten(listening)
-        loop.atTurnEnd(onFree)
+        onFree()
       },
       onListenFailed: onTaken,
       onAccept: () => null,

@@ -2,7 +2,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Guest } from './loop/client-sharing.ts'
 import type { Engine } from './loop/engine.ts'
 import type { AccessBatch } from './http/access-log.ts'
-import type { Place } from './place.ts'
+import type { Place, PlaceChange } from './place.ts'
 import type { IngressCounts } from '../wire/ingress-counts.ts'
 import type { Facts, ToIngress, TunnelIdentity } from '../wire/ingress-message.ts'
 
@@ -13,8 +13,8 @@ export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-change
 export type ToWorker =
   | { readonly kind: 'identity'; readonly identity: TunnelIdentity }
   | RoutesMessage
-  /** Where published ports are free to listen on, and where the data path's is; null: it is not. */
-  | { readonly kind: 'ports'; readonly places: readonly Place[]; readonly dataPath: Place | null }
+  /** Where it is free to listen: for published ports, and for the data path. */
+  | ({ readonly kind: 'ports' } & PlaceChange)
   | { readonly kind: 'drain'; readonly task: string }
   /** Accept nothing more; say `finished` once the last connection is gone. */
   | { readonly kind: 'finish' }

@@ -11,7 +11,7 @@ import { HeldSockets } from './held-sockets.ts'
 import type { Guest } from './loop/client-sharing.ts'
 import type { Engine } from './loop/engine.ts'
 import { Shares } from './loop/shares.ts'
-import type { Place } from './place.ts'
+import { dataPathOf } from './place.ts'
 import type { FromThread, PlaneOptions, ToThread, ToWorker, WorkerData } from './worker-message.ts'
 
 /**
@@ -66,7 +66,7 @@ export class WorkerThreads {
     const worker = this.#start(seat.at)
     if (worker === null) {
       events.onGone('the machine has no thread left for it')
-      return { post: (message) => this.#withdraw(message), terminate: () => {} }
+      return { post: (message) => withdraw(message, this.#free), terminate: () => {} }
     }
     this.#free.pop()
     let because = 'it ended'
@@ -86,9 +86,9 @@ export class WorkerThreads {
     })
     return {
       post: (message) => {
-        this.#withdraw(message)
+        withdraw(message, this.#free)
         // Its seat may be another's by now.
-        if (!hasEnded) worker.postMessage(this.#withSockets(message, seat.sockets), [])
+        if (!hasEnded) worker.postMessage(withSockets(message, seat), [])
       },
       terminate: () => void worker.terminate(),
     }
@@ -125,7 +125,7 @@ export class WorkerThreads {
     new Int32Array(this.#memories[seat.at] ?? Census.memory()).fill(0)
     new Shares(this.#shares, seat.at, systemClock).clear()
     this.#free.push(seat)
-    if (!this.#handsPeersOn) seat.sockets.giveUp(this.#dataPath)
+    if (!this.#handsPeersOn) seat.sockets.giveUp(dataPathOf(this.#options))
     for (const orphan of this.#settle(seat.estate)) this.#place(orphan)
     this.#standIn()
   }
@@ -179,29 +179,22 @@ export class WorkerThreads {
     worker?.postMessage(message, [])
   }
 
-  /** Who is dead cannot leave a port: its sockets are closed for it. */
-  #withdraw(message: ToWorker): void {
-    if (message.kind !== 'ports' && message.kind !== 'finish') return
-    const places = message.kind === 'ports' ? [message.dataPath ?? [], message.places].flat() : []
-    for (const { sockets } of this.#free) sockets.keepOnly(places)
-  }
-
-  #withSockets(message: ToWorker, sockets: HeldSockets): ToWorker {
-    if (message.kind === 'finish') sockets.hold([])
-    if (message.kind !== 'ports') return message
-    const { places, dataPath } = message
-    if (dataPath === null) return { ...message, places: sockets.hold(places) }
-    const [first = dataPath, ...others] = sockets.hold([dataPath, ...places])
-    return { ...message, dataPath: first, places: others }
-  }
-
   /** Node's own server of tunnels takes no clients of others: peers dial again, and reach those. */
   get #handsPeersOn(): boolean {
     return this.#engine === 'ring' || !this.#options.isShared
   }
+}
 
-  get #dataPath(): Place {
-    const { listenAddress, dataPathPort } = this.#options
-    return { protocol: 'tcp', host: listenAddress, port: dataPathPort }
+/** Who is dead, or busy, cannot leave a port: its sockets are closed for it. */
+function withdraw(message: ToWorker, seats: readonly Seat[]): void {
+  for (const { sockets } of seats) {
+    if (message.kind === 'finish') sockets.giveUpAll()
+    if (message.kind === 'ports') for (const place of message.closed) sockets.giveUp(place)
   }
+}
+
+function withSockets(message: ToWorker, seat: Seat): ToWorker {
+  withdraw(message, [seat])
+  if (message.kind !== 'ports') return message
+  return { ...message, opened: message.opened.map((place) => seat.sockets.hold(place)) }
 }

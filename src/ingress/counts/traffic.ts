@@ -1,4 +1,11 @@
-import type { PeerCount, TrafficCount } from '../../wire/ingress-counts.ts'
+import type { Listener } from '../../routing/route-table.ts'
+import { entryId, type PeerCount, type TrafficCount } from '../../wire/ingress-counts.ts'
+
+const entryIds = new WeakMap<Listener, string>()
+
+/** Under which its traffic is counted. A key that is put together anew is hashed anew, too. */
+export const entryIdOf = (listener: Listener): string =>
+  entryIds.getOrInsertComputed(listener, entryId)
 
 /** What has passed through an entry here, or into a task that runs here. */
 export class Traffic implements TrafficCount {

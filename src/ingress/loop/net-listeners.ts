@@ -13,6 +13,8 @@ interface Listener extends ClientEntry {
 /** Whom servers of Node's accept for. Their numbers are never used again. */
 export class NetListeners {
   readonly #listeners = new Map<Listening, Listener>()
+  /** Those that do listen. */
+  readonly #byPort = new Map<number, readonly Listener[]>()
   /** Null: this thread is alone. */
   readonly #sharing: ClientSharing | null
   readonly #onClient: (handle: Handle, through: ClientEntry) => void
@@ -31,6 +33,7 @@ export class NetListeners {
     const server = serve(spec, {
       onListening: (at) => {
         listener.port = at.port
+        this.#byPort.set(at.port, [...(this.#byPort.get(at.port) ?? []), listener])
         this.#sharing?.shares.open(at.port)
         acceptor.onListening(at)
       },
@@ -51,14 +54,17 @@ export class NetListeners {
     if (listener === undefined) return
     this.#listeners.delete(listening)
     listener.server.close()
-    if (this.at(listener.port) === undefined) this.#sharing?.shares.close(listener.port)
+    const others = this.#byPort.get(listener.port)?.filter((each) => each !== listener) ?? []
+    if (others.length > 0) return void this.#byPort.set(listener.port, others)
+    this.#byPort.delete(listener.port)
+    this.#sharing?.shares.close(listener.port)
   }
 
   closeAll(): void {
     for (const listening of this.#listeners.keys()) this.close(listening)
   }
 
-  at(port: number | undefined): ClientEntry | undefined {
-    return [...this.#listeners.values()].find((each) => each.port === port)
+  at(port = 0): ClientEntry | undefined {
+    return this.#byPort.get(port)?.[0]
   }
 }

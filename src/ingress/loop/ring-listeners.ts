@@ -5,6 +5,7 @@ import type { Sockets } from '../../kernel/sockets.ts'
 import type { ClientEntry } from './client-entry.ts'
 import { acceptBacklog } from './limits.ts'
 import { plainHost, type Acceptor, type Address, type Listening, type ListenSpec } from './loop.ts'
+import { PortUse } from './port-use.ts'
 import type { Shares } from './shares.ts'
 import { shortages } from './shortage.ts'
 
@@ -42,6 +43,7 @@ export class RingListeners {
   readonly #deps: RingListenersDeps
   readonly #listeners = new Map<Listening, Listener>()
   readonly #byAddress = new Map<string, Listener>()
+  readonly #ports = new PortUse()
   #next = 1
 
   constructor(deps: RingListenersDeps) {
@@ -63,6 +65,7 @@ export class RingListeners {
     const isHeld = held !== undefined
     const listener = { fd: opened.fd, port: at.port, listening, acceptor, address, isHeld }
     this.#listeners.set(listening, listener)
+    this.#ports.enter(at.port)
     this.#byAddress.set(address, listener)
     soon(() => {
       if (!this.#listeners.has(listening)) return
@@ -79,8 +82,7 @@ export class RingListeners {
     if (this.#byAddress.get(listener.address) === listener) {
       this.#byAddress.delete(listener.address)
     }
-    const isLast = ![...this.#listeners.values()].some(({ port }) => port === listener.port)
-    if (isLast) this.#deps.shares?.close(listener.port)
+    if (this.#ports.leave(listener.port)) this.#deps.shares?.close(listener.port)
     if (listener.isHeld) this.#deps.disarm(listener.fd, listener.listening)
     else this.#deps.sockets.shutdown(listener.fd)
     this.#deps.giveUp(listener.fd)

@@ -1,3 +1,4 @@
+import { PortUse } from '../loop/port-use.ts'
 import { placeKey, type Place } from '../place.ts'
 import type { DatagramLoop } from './datagram-loop.ts'
 import { UdpEntrance, type Door, type UdpEntranceDeps } from './udp-entrance.ts'
@@ -14,6 +15,7 @@ export class UdpEntrances {
   readonly #deps: UdpEntranceDeps
   readonly #options: UdpEntrancesOptions
   readonly #bound = new Map<string, Door>()
+  readonly #ports = new PortUse()
   readonly #entrances = new Map<number, UdpEntrance>()
 
   constructor(deps: UdpEntranceDeps, options: UdpEntrancesOptions) {
@@ -21,30 +23,10 @@ export class UdpEntrances {
     this.#options = options
   }
 
-  /** Listens in exactly these places. Flows end with the last place of their port. */
-  setPlaces(places: readonly Place[]): void {
-    const wanted = new Map(places.map((place) => [placeKey(place), place]))
-    for (const [key, { place, socket }] of this.#bound) {
-      if (wanted.has(key)) continue
-      this.#bound.delete(key)
-      this.#entrances.get(place.port)?.closeDoor(place)
-      socket.close()
-    }
-    const ports = new Set(places.map((place) => place.port))
-    for (const [port, entrance] of this.#entrances) {
-      if (ports.has(port)) continue
-      this.#entrances.delete(port)
-      entrance.stop()
-    }
-    for (const [key, place] of wanted) if (!this.#bound.has(key)) this.#bind(key, place)
-  }
-
-  /** Also when a task begins to drain: its flows move at once. */
-  routesChanged(): void {
-    for (const entrance of this.#entrances.values()) entrance.routesChanged()
-  }
-
-  #bind(key: string, place: Place): void {
+  open(place: Place): void {
+    const key = placeKey(place)
+    if (this.#bound.has(key)) return
+    this.#ports.enter(place.port)
     const { port } = place
     const entrance = this.#entrances.get(port) ?? new UdpEntrance(port, this.#deps)
     this.#entrances.set(port, entrance)
@@ -55,12 +37,34 @@ export class UdpEntrances {
         onBound: () => {},
         onDatagram: (bytes, from) => entrance.receive(bytes, from, { place, socket }),
         onFailed: (code) => {
-          this.#bound.delete(key)
-          entrance.closeDoor(place)
+          this.close(place)
           this.#options.onListenFailed(place, code)
         },
       },
     )
     this.#bound.set(key, { place, socket })
+  }
+
+  /** Flows end with the last place of their port. */
+  close(place: Place): void {
+    const key = placeKey(place)
+    const door = this.#bound.get(key)
+    if (door === undefined) return
+    this.#bound.delete(key)
+    const entrance = this.#entrances.get(place.port)
+    entrance?.closeDoor(door.place)
+    door.socket.close()
+    if (!this.#ports.leave(place.port)) return
+    this.#entrances.delete(place.port)
+    entrance?.stop()
+  }
+
+  closeAll(): void {
+    for (const { place } of this.#bound.values()) this.close(place)
+  }
+
+  /** Also when a task begins to drain: its flows move at once. */
+  routesChanged(): void {
+    for (const entrance of this.#entrances.values()) entrance.routesChanged()
   }
 }

@@ -99,13 +99,15 @@ test('a table counts as applied once every worker follows it', () => {
 test('a worker that dies is replaced, and its successor hears everything', () => {
   const table = tableOf(self, { port: 80, localTasks: [taskAt('a', '127.0.0.1:1')] })
   crew.setRoutes(table)
-  crew.setPlaces([web], peers)
+  const gone = { ...web, port: 81 }
+  crew.changePlaces({ closed: [], opened: [web, gone] })
+  crew.changePlaces({ closed: [gone], opened: [peers] })
   crew.drain('a')
   worker(0).events.onGone('a bug')
   assert.equal(workers.length, 2)
   clock.advance(50)
   assert.deepEqual(worker(2).kinds(), ['routes', 'drain', 'ports'])
-  assert.deepEqual(worker(2).heard[2], { kind: 'ports', places: [web], dataPath: peers })
+  assert.deepEqual(worker(2).heard[2], { kind: 'ports', closed: [], opened: [web, peers] })
 })
 
 test('a worker that dies at once every time is replaced ever more slowly, to once a second', () => {

@@ -5,7 +5,7 @@ import { silentLog, type LogFacts } from '../../../mesh/base/log.ts'
 import type { ControlServer } from '../../../src/ingress/control-server.ts'
 import type { WorkerEvents } from '../../../src/ingress/crew.ts'
 import { aloneLimitMs, Ingress } from '../../../src/ingress/ingress.ts'
-import { portName } from '../../../src/ingress/place.ts'
+import { portName, type Place } from '../../../src/ingress/place.ts'
 import type { TryPlace } from '../../../src/ingress/port-keeper.ts'
 import type { ToWorker } from '../../../src/ingress/worker-message.ts'
 import { defaultIngressOptions } from '../../../src/model/ingress-options.ts'
@@ -23,12 +23,15 @@ const settings = { listenAddr: '127.0.0.1', dataPathPort, workers: null, engine:
 let taken: Set<number>
 /** Why those cannot be listened on. */
 let takenCode: string
+let probes = 0
 
-const tryPlace: TryPlace = (place, { onFree, onTaken }) =>
-  clock.after(0, () => {
+const tryPlace: TryPlace = (place, { onFree, onTaken }) => {
+  probes += 1
+  return clock.after(0, () => {
     if (taken.has(place.port)) onTaken(takenCode)
     else onFree()
   })
+}
 
 let clock: FakeClock
 let local: string[]
@@ -89,13 +92,19 @@ function create(listenAddress: string): void {
 
 afterEach(() => ingress.receive({ kind: 'shutdown', graceful: false }))
 
-/** Where the workers were last told to listen, once the probes that are under way have answered. */
+/** Where the workers were told to listen, once the probes that are under way have answered. */
 function places(): { listening: string[]; dataPath: boolean } {
   clock.advance(0)
-  const last = heard.findLast((message) => message.kind === 'ports')
-  const listening = (last?.places ?? []).map(({ host, ...place }) => `${host} ${portName(place)}`)
-  return { listening, dataPath: last?.dataPath?.port === dataPathPort }
+  const open = new Set<string>()
+  for (const { closed, opened } of heard.filter((message) => message.kind === 'ports')) {
+    for (const place of closed) open.delete(nameOf(place))
+    for (const place of opened) open.add(nameOf(place))
+  }
+  const listening = [...open].filter((name) => !name.endsWith(` ${dataPathPort}`))
+  return { listening, dataPath: listening.length < open.size }
 }
+
+const nameOf = (place: Place): string => `${place.host} ${portName(place)}`
 
 /** One service on these ports. */
 function publish(...listeners: Partial<Listener>[]): void {
@@ -129,6 +138,25 @@ test('workers listen on what is free, and on the rest as soon as it is', () => {
   assert.deepEqual(places().listening, ['127.0.0.1 80', '127.0.0.1 81'])
   publish()
   assert.deepEqual(places(), { listening: [], dataPath: true })
+})
+
+test('thousands of ports are tried a few at a time, and each is told of once', () => {
+  places()
+  const ports = Array.from({ length: 2000 }, (_, at) => 10_000 + at)
+  taken = new Set(ports.slice(1500))
+  heard = []
+  probes = 0
+  publish(...ports.map((port) => ({ port })))
+  assert.ok(probes <= 32, `${probes} at once`)
+  assert.equal(places().listening.length, 1500)
+  publish(...ports.slice(1).map((port) => ({ port })))
+  const changes = heard.filter((message) => message.kind === 'ports')
+  assert.equal(changes.flatMap(({ closed, opened }) => [...closed, ...opened]).length, 1501)
+  const conflicts = told.filter((message) => message.kind === 'port-conflicts')
+  assert.deepEqual(
+    conflicts.map((each) => each.ports.length),
+    [500],
+  )
 })
 
 test('workers hear what has changed, and one that comes later the whole table', () => {

@@ -4,7 +4,7 @@ import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import { defaultIngressOptions, type IngressOptions } from '../../../src/model/ingress-options.ts'
 import { Census } from '../../../src/ingress/census.ts'
 import { loopOf, type Engine } from '../../../src/ingress/loop/engine.ts'
-import type { Place } from '../../../src/ingress/place.ts'
+import { placeKey, type Place } from '../../../src/ingress/place.ts'
 import { Plane } from '../../../src/ingress/plane.ts'
 import { channelsOf } from '../../../src/ingress/tunnel/channels-of.ts'
 import { NetDatagrams } from '../../../src/ingress/udp/net-datagrams.ts'
@@ -72,6 +72,7 @@ export class TestNode {
   readonly dataPathPort: number
   readonly said: FromWorker[] = []
   readonly plane: Plane
+  #places: readonly Place[] = []
 
   constructor(
     identity: NodeIdentity,
@@ -120,7 +121,10 @@ export class TestNode {
 
   listen(places: readonly Place[]): void {
     const dataPath = { protocol: 'tcp', host: this.address, port: this.dataPathPort } as const
-    this.plane.receive({ kind: 'ports', places, dataPath })
+    const wanted = new Set(places.map(placeKey))
+    const closed = this.#places.filter((place) => !wanted.has(placeKey(place)))
+    this.#places = places
+    this.plane.receive({ kind: 'ports', closed, opened: [...places, dataPath] })
   }
 
   /** What it last said of a peer; undefined when nothing yet. */

@@ -95,7 +95,7 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
   crew.complete()
   const localTasks = [taskAt('a', await task)]
   // In this order: whoever follows the table listens already.
-  crew.setPlaces([{ protocol: 'tcp', host, port }], null)
+  crew.changePlaces({ closed: [], opened: [{ protocol: 'tcp', host, port }] })
   crew.setRoutes(tableOf(self, { port, endpoints: [endpointOf('a', self)], localTasks }))
   await eventually(async () => {
     assert.ok(applied > 0)
@@ -115,7 +115,7 @@ test('datagrams wait for the successor of the only worker, too', async () => {
   await start(1)
   const { address } = await tasks.datagramEcho('u')
   const listener = { port, protocol: 'udp', endpoints: [endpointOf('u', self)] } as const
-  crew.setPlaces([{ protocol: 'udp', host, port }], null)
+  crew.changePlaces({ closed: [], opened: [{ protocol: 'udp', host, port }] })
   crew.setRoutes(tableOf(self, { ...listener, localTasks: [taskAt('u', address)] }))
   const client = new UdpClient(await tasks.datagramSocket(host), { host, port })
   assert.equal(await client.ask('before'), 'u')
@@ -179,7 +179,7 @@ for (const size of [1, 2]) {
     isReplaced = false
     handles[0]?.terminate()
     await gone.promise
-    crew.setPlaces([], null)
+    crew.changePlaces({ closed: [{ protocol: 'tcp', host, port }], opened: [] })
     await eventually(async () => {
       const other = createServer().listen(port, host)
       await once(other, 'listening')

@@ -21,9 +21,9 @@ import { freePort } from './test-tasks.ts'
 const skip = ringRefusal() ?? false
 const host = '127.0.0.1'
 
-const dataOf = (estates: SharedArrayBuffer): WorkerData => ({
+const dataOf = (estates: SharedArrayBuffer, dataPathPort = 0): WorkerData => ({
   engine: 'ring',
-  options: { listenAddress: host, dataPathPort: 0, isShared: false, flowsMost: 100 },
+  options: { listenAddress: host, dataPathPort, isShared: false, flowsMost: 100 },
   census: { memories: [Census.memory()], own: 0, seed: 0 },
   shares: Shares.memory(1),
   estates,
@@ -83,13 +83,13 @@ test(
     const estates = Estate.memory(1)
     for (const [how, end] of Object.entries(ends)) {
       const worker = new Worker(new URL('counted-worker.ts', import.meta.url), {
-        workerData: { ...dataOf(estates), held },
+        workerData: { ...dataOf(estates, at.dataPathPort), held },
         resourceLimits: { maxOldGenerationSizeMb: 64 },
       })
       t.after(() => worker.terminate())
       worker.postMessage({ kind: 'identity', identity: own }, [])
       worker.postMessage({ kind: 'routes', table: tableOf(own.nodeId, { port: 1, peers }) }, [])
-      worker.postMessage({ kind: 'ports', places: [], dataPath }, [])
+      worker.postMessage({ kind: 'ports', closed: [], opened: [dataPath] }, [])
       const brief = await RawPeer.dial({ identity: peer }, at)
       const known = await RawPeer.dial({ identity: peer }, at)
       t.after(() => known.hangUp())
