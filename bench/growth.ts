@@ -1,7 +1,7 @@
 import type { Figure } from './figure.ts'
 import { measureIngress, type IngressBenchOptions } from './ingress.ts'
 import type { Row } from './ingress/rows.ts'
-import { measureRouteChange } from './route-change.ts'
+import { measureRouteChanges } from './route-change.ts'
 
 const crowds = [1, 8, 64, 512, 8000]
 /** Beside the one that every row needs: 2,000 in all. */
@@ -15,7 +15,8 @@ export async function measureGrowth(
   const figures = await measureIngress({ ...options, rows, morePorts: [] })
   const amongMany = [rowOf(64, 1 + morePorts.length)]
   figures.push(...(await measureIngress({ ...options, rows: amongMany, morePorts })))
-  for (const engine of options.engines) figures.push(await measureRouteChange(engine, morePorts))
+  for (const engine of options.engines)
+    figures.push(...(await measureRouteChanges(engine, morePorts)))
   return figures
 }
 

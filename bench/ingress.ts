@@ -2,9 +2,9 @@ import type { Engine } from '../src/ingress/loop/engine.ts'
 import { eventually, sleep } from '../test/support/daemon.ts'
 import { describeSpread, quantile, ratiosOf, rounded, type Figure } from './figure.ts'
 import { able, cpuOf, tellSettings, type Contender } from './ingress/contender.ts'
-import { checkAnswers, lineUp } from './ingress/line-up.ts'
+import { checkAnswer, checkAnswers, lineUp } from './ingress/line-up.ts'
 import { costOf, underLoad } from './ingress/load.ts'
-import { bytesOf, takenBy } from './ingress/nginx.ts'
+import { bytesOf, takenBy, type Taken } from './ingress/nginx.ts'
 import type { Row } from './ingress/rows.ts'
 import { Stage } from './ingress/stage.ts'
 
@@ -62,12 +62,15 @@ const firstRequests = 20
  * Until all connections are there: what they cost is a row of its own. Time alone does not say so: a
  * pair of HAProxies shakes hands for each, which for 256 takes seconds on a slow machine.
  */
-async function opened({ row, backend }: Place): Promise<void> {
-  const before = await takenBy(backend)
+async function opened({ row, backend }: Place, before: Taken): Promise<void> {
   await sleep(500 + row.connections / 4)
   if (row.unit !== 'µs per request') return
   await eventually('all connections are in use', 60_000, async () => {
-    return (await takenBy(backend)).requests - before.requests >= firstRequests * row.connections
+    const { connections, requests } = await takenBy(backend)
+    // Over HTTP, clients share connections to the backend.
+    const areThere =
+      row.path.endsWith('http') || connections - before.connections >= row.connections
+    return areThere && requests - before.requests >= firstRequests * row.connections
   })
 }
 
@@ -75,8 +78,10 @@ async function measure(place: Place, contender: Contender, seconds: number): Pro
   const { row, backend } = place
   const address = contender.addresses[row.path]
   if (address === undefined) throw new Error(`${contender.name} does not do ${row.path}`)
+  const before = await takenBy(backend)
   const { used, requests, tookMs, failed, medianUs } = await underLoad(row, address, async () => {
-    await opened(place)
+    await opened(place, before)
+    await checkAnswer(address, backend, row.file)
     const [taken, cpu, startedMs] = [await takenBy(backend), cpuOf(contender), performance.now()]
     await sleep(seconds * 1000)
     return {

@@ -2,7 +2,7 @@ import { describeSpread, quantile, ratiosOf, type Figure } from './figure.ts'
 import type { IngressBenchOptions } from './ingress.ts'
 import { tellSettings } from './ingress/contender.ts'
 import { lineUp } from './ingress/line-up.ts'
-import { ask, type Answers } from './ingress/requests.ts'
+import { ask, type Answers, type Asking } from './ingress/requests.ts'
 import { Stage } from './ingress/stage.ts'
 
 type Options = Omit<IngressBenchOptions, 'rows' | 'morePorts'>
@@ -17,6 +17,8 @@ interface Round {
 }
 
 const paths = ['http', 'far-http'] as const
+/** A pair of HAProxies shakes hands for each connection. */
+const openingMsOf = { http: 500, 'far-http': 4000 } as const
 const share = 0.7
 
 /** How long clients wait who do not ask less because answers are late. */
@@ -30,17 +32,22 @@ export async function measureOpenLoop(options: Options): Promise<Figure[]> {
       contenders.find((each) => each.name === name)?.addresses[path] ?? ''
     for (const engine of options.engines) {
       const pair = [addressOf(`meshd ${engine}`), addressOf('HAProxy')] as const
-      figures.push(...describe(`${path}, ${engine}`, await compare(stage, pair, options)))
+      const rounds = await compare(stage, pair, { ...options, openingMs: openingMsOf[path] })
+      figures.push(...describe(`${path}, ${engine}`, rounds))
     }
   }
   return figures
 }
 
-async function compare(stage: Stage, pair: Pair<string>, options: Options): Promise<Round[]> {
-  const { rounds, seconds, warmSeconds } = options
-  const askBoth = async (how: Parameters<typeof ask>[2]): Promise<Pair<Answers>> => [
-    await ask(stage, pair[0], how),
-    await ask(stage, pair[1], how),
+async function compare(
+  stage: Stage,
+  pair: Pair<string>,
+  options: Options & Pick<Asking, 'openingMs'>,
+): Promise<Round[]> {
+  const { rounds, seconds, warmSeconds, openingMs } = options
+  const askBoth = async (how: Omit<Asking, 'openingMs'>): Promise<Pair<Answers>> => [
+    await ask(stage, pair[0], { ...how, openingMs }),
+    await ask(stage, pair[1], { ...how, openingMs }),
   ]
   await askBoth({ seconds: warmSeconds })
   const found: Round[] = []
@@ -59,7 +66,7 @@ function describe(where: string, rounds: readonly Round[]): Figure[] {
   return [
     ratio(`requests/s, ${where}`, full, ({ perSecond }) => perSecond),
     ratio(
-      `99 % of the answers at ${share * 100} % of what the slower one can do, ms, ${where}`,
+      `99 % of the answers at ${share * 100} % of what the slower one can do, ms from being sent, ${where}`,
       paced,
       ({ p99Ms }) => p99Ms,
     ),

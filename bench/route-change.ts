@@ -1,6 +1,7 @@
 import type { Engine } from '../src/ingress/loop/engine.ts'
-import type { RouteTable } from '../src/routing/route-table.ts'
+import type { Listener } from '../src/routing/route-table.ts'
 import { TestCluster } from '../test/mesh/identity/test-cluster.ts'
+import { sleep } from '../test/support/daemon.ts'
 import { threadSeconds } from '../test/support/process-cost.ts'
 import { rounded, type Figure } from './figure.ts'
 import { startIngress, type LedIngress } from './ingress/led-ingress.ts'
@@ -10,28 +11,59 @@ import { tablesOf } from './ingress/tables.ts'
 const hosts = ['127.0.57.11', '127.0.57.12'] as const
 const warmUpChanges = 100
 const changes = 300
+/** A new port is tried before the workers hear of it. */
+const probeMs = 10
 
-/** The CPU that a worker spends on following a table in which one endpoint of many is another. */
-export async function measureRouteChange(
+/** The listeners of each version. */
+const kinds: Readonly<Record<string, (all: readonly Listener[], version: number) => Listener[]>> = {
+  'a task is replaced': (all, generation) =>
+    all.map((listener, at) => {
+      if (at > 0) return listener
+      return { ...listener, endpoints: listener.endpoints.map((each) => ({ ...each, generation })) }
+    }),
+  'a service comes or goes': (all, version) => all.slice(version % 2),
+}
+
+/** The CPU that a worker spends on following a table in which one service of many is another. */
+export async function measureRouteChanges(
   engine: Engine,
   morePorts: readonly number[],
-): Promise<Figure> {
+): Promise<Figure[]> {
   using stage = new Stage()
   const cluster = new TestCluster()
   const [entry, far] = [await cluster.member(), await cluster.member()]
   const backend = '127.0.57.9:8080'
   const { entry: table } = tablesOf({ entry, far, backend, paths: ['tcp'], morePorts }, hosts)
   const ingress = await startIngress(stage, entry, { host: hosts[0], engine })
-  await ingress.follow(table)
-  const warm = await change(ingress, table, warmUpChanges)
-  const before = secondsOf(ingress)
-  await change(ingress, warm, changes)
-  const after = secondsOf(ingress)
+  const figures: Figure[] = []
+  let { version } = table
+  for (const [what, listenersAt] of Object.entries(kinds)) {
+    const change = async (times: number): Promise<void> => {
+      for (let done = 0; done < times; done++) {
+        version += 1
+        await ingress.follow({
+          ...table,
+          version,
+          listeners: listenersAt(table.listeners, version),
+        })
+        await sleep(probeMs)
+      }
+    }
+    await change(warmUpChanges)
+    const before = secondsOf(ingress)
+    await change(changes)
+    const where = `${table.listeners.length} services (${what}), the busiest worker, ${engine}`
+    figures.push(figureOf(where, before, secondsOf(ingress)))
+  }
+  return figures
+}
+
+function figureOf(where: string, before: readonly number[], after: readonly number[]): Figure {
   const [main = Number.NaN, ...workers] = after.map(
     (seconds, at) => ((seconds - (before[at] ?? 0)) * 1000) / changes,
   )
   return {
-    what: `a route change with ${table.listeners.length} services, the busiest worker, ${engine}`,
+    what: `a route change with ${where}`,
     value: Math.max(...workers),
     unit: 'ms of CPU',
     must: { atMost: 5 },
@@ -43,23 +75,3 @@ const secondsOf = ({ pid }: LedIngress): number[] => [
   ...threadSeconds(pid, 'node-MainThread'),
   ...threadSeconds(pid, 'WorkerThread'),
 ]
-
-/** One after the other, as if a task had been replaced each time. */
-async function change(ingress: LedIngress, first: RouteTable, times: number): Promise<RouteTable> {
-  let table = first
-  for (let done = 0; done < times; done++) {
-    const version = table.version + 1
-    const changed = version % table.listeners.length
-    const listeners = table.listeners.map((listener, at) =>
-      at === changed
-        ? {
-            ...listener,
-            endpoints: listener.endpoints.map((each) => ({ ...each, generation: version })),
-          }
-        : listener,
-    )
-    table = { ...table, version, listeners }
-    await ingress.follow(table)
-  }
-  return table
-}

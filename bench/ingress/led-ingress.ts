@@ -38,19 +38,19 @@ export async function startIngress(
   ingress.serve()
   const link = await connectTo(dataDir)
   stage.atEnd(() => link.close())
-  let awaited = { version: 0, resolve: (): void => {} }
+  let awaited = { version: 0, resolve: (): void => {}, reject: (_error: Error): void => {} }
   link.listen({
     onMessage: (message) => {
       if (message.kind === 'applied' && message.version >= awaited.version) awaited.resolve()
     },
-    onClosed: () => {},
+    onClosed: () => awaited.reject(new Error(`the ingress at ${host} has ended, or hangs`)),
   })
   link.send({ kind: 'identity', identity })
   return {
     pid: link.pid,
     follow: (table) =>
-      new Promise((resolve) => {
-        awaited = { version: table.version, resolve }
+      new Promise((resolve, reject) => {
+        awaited = { version: table.version, resolve, reject }
         link.sendRoutes(table)
       }),
   }

@@ -64,26 +64,28 @@ async function startAll(
   ]
 }
 
-/** Whoever answers anything else than the backend does has no place in the table. */
+/** By all their paths, as soon as they serve. */
 export async function checkAnswers({ backend, contenders }: LineUp, file: File): Promise<void> {
-  let expected = ''
-  await eventually('the backend answers', 10_000, async () => {
-    expected = await digestOf(`http://${backend}/${file}`)
-    return true
-  })
-  for (const { name, addresses } of contenders) {
-    for (const [path, address] of Object.entries(addresses)) {
-      await eventually(`${name} answers by ${path}`, 20_000, async () => {
-        const found = await digestOf(`http://${address}/${file}`)
-        if (found !== expected) throw new Error(`not the same bytes: ${found}`)
-        return true
-      })
-    }
+  for (const address of contenders.flatMap(({ addresses }) => Object.values(addresses))) {
+    await eventually(`${address} answers`, 20_000, async () =>
+      (await digestOf(`http://${address}/small`)).startsWith('200 '),
+    )
+    await checkAnswer(address, backend, file)
   }
 }
 
+/** Whoever answers anything else than the backend does, even once, has no place in the table. */
+export async function checkAnswer(address: string, backend: string, file: File): Promise<void> {
+  const expected = await digestOf(`http://${backend}/${file}`)
+  const found = await digestOf(`http://${address}/${file}`)
+  if (found !== expected) throw new Error(`${address}/${file} is ${found}, not ${expected}`)
+}
+
 async function digestOf(url: string): Promise<string> {
-  const response = await fetch(url, { signal: AbortSignal.timeout(10_000) })
+  const response = await fetch(url, {
+    headers: { connection: 'close' },
+    signal: AbortSignal.timeout(30_000),
+  })
   const bytes = new Uint8Array(await response.arrayBuffer())
   const digest = createHash('sha256').update(bytes).digest('hex')
   return `${response.status} ${bytes.length} ${digest}`

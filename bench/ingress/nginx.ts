@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto'
 import { ports, type Contender } from './contender.ts'
 import type { PairFacts } from './haproxy.ts'
 import type { Stage } from './stage.ts'
@@ -11,8 +12,8 @@ const connectionsLimit = 18_000
 
 /** What all of them proxy for: files out of memory, by sendfile. Its CPU counts for nobody. */
 export function startBackend(stage: Stage): string {
-  stage.write('small', Buffer.alloc(bytesOf.small, 'small '))
-  stage.write('bulk', Buffer.alloc(bytesOf.bulk, 'some bytes of many; '))
+  stage.write('small', randomBytes(bytesOf.small))
+  stage.write('bulk', randomBytes(bytesOf.bulk))
   startNginx(
     stage,
     'backend',
@@ -30,10 +31,13 @@ http {
   return `${backendHost}:8080`
 }
 
+export interface Taken {
+  readonly connections: number
+  readonly requests: number
+}
+
 /** What the backend has taken so far, this question included. */
-export async function takenBy(
-  backend: string,
-): Promise<{ readonly connections: number; readonly requests: number }> {
+export async function takenBy(backend: string): Promise<Taken> {
   const response = await fetch(`http://${backend}/count`, { signal: AbortSignal.timeout(10_000) })
   const [, connections, requests] =
     /^ (\d+) (\d+) (\d+)/m.exec(await response.text())?.slice(1) ?? []

@@ -15,25 +15,31 @@ export interface Answers {
  * nobody counts that: there are so many that each asks a few dozen times a second only.
  */
 const connections = 512
-/** Until they are there, answers take longer: that counts elsewhere. */
-const openingMs = 500
+
+export interface Asking {
+  /** Until all connections are there, answers take longer: that counts elsewhere. */
+  readonly openingMs: number
+  readonly seconds: number
+  readonly perSecond?: number
+}
 
 /** By h2load: so many requests a second, whether the answers keep up or not; else as many as go. */
 export async function ask(
   stage: Stage,
   address: string,
-  { seconds, perSecond }: { readonly seconds: number; readonly perSecond?: number },
+  { openingMs, seconds, perSecond }: Asking,
 ): Promise<Answers> {
   const log = join(stage.folder, 'requests.log')
   const lastsMs = openingMs + seconds * 1000
   const pace = perSecond === undefined ? ['-D', `${lastsMs}ms`] : paced(perSecond, lastsMs)
   const args = ['--h1', `-c${connections}`, `--log-file=${log}`, ...pace, `http://${address}/small`]
-  const { code, stderr } = await runProgram('h2load', args, { timeoutMs: lastsMs + 30_000 })
+  const { code, stdout, stderr } = await runProgram('h2load', args, { timeoutMs: lastsMs + 30_000 })
   if (code !== 0) throw new Error(`h2load ended with ${code}: ${stderr}`)
-  const answers = summarize(readFileSync(log, 'utf8'))
+  const answers = summarize(readFileSync(log, 'utf8'), openingMs)
   // It would go on with the same file.
   rmSync(log)
-  return answers
+  // Its log has no line for a request that was cut off.
+  return { ...answers, failed: Number(/ (\d+) failed,/.exec(stdout)?.[1]) }
 }
 
 /** Connections come one after the other, as their requests shall: else all would ask at once. */
@@ -44,7 +50,7 @@ function paced(perSecond: number, lastsMs: number): string[] {
 }
 
 /** A line a request: when it began, its status and how long it took, in microseconds. */
-function summarize(log: string): Answers {
+function summarize(log: string, openingMs: number): Omit<Answers, 'failed'> {
   const lines = log.trimEnd().split('\n')
   const all = lines.map((line) => line.split('\t').map(Number))
   const fromUs = (all[0]?.[0] ?? 0) + openingMs * 1000
@@ -54,6 +60,5 @@ function summarize(log: string): Answers {
   return {
     perSecond: (requests.length / (lastUs - fromUs)) * 1e6,
     p99Ms: quantile(tookMs, 0.99),
-    failed: all.filter(([, status]) => status !== 200).length,
   }
 }

@@ -28,7 +28,7 @@ export function tablesOf(
             path.startsWith('far') ? there : here,
           ),
         ),
-        ...morePorts.map((port) => listenerOf(port, 'tcp', here)),
+        ...morePorts.map((port) => listenerOf(port, 'tcp', { ...there, task: `task-${port}` })),
       ],
       peers: [peerOf(far.nodeId, farHost)],
       localTasks: [taskOf('here', backend)],
