@@ -30,24 +30,28 @@ async function createWeb(node: Daemon, replicas: number): Promise<void> {
   assert.equal(created.code, 0, created.stderr)
 }
 
+/** Times are those of `performance.now()`. */
 interface Shot {
-  readonly atMs: number
+  readonly beganMs: number
+  readonly endedMs: number
   readonly error: string | null
+}
+
+async function shoot(node: Daemon): Promise<Shot> {
+  const beganMs = performance.now()
+  const error = await get(url(node)).then(
+    ({ status }) => (status === 200 ? null : `status ${status}`),
+    String,
+  )
+  return { beganMs, endedMs: performance.now(), error }
 }
 
 /** One request every 20 ms, each on its own connection, to the given nodes in turn. */
 async function shootFor(nodes: readonly Daemon[], durationMs: number): Promise<Shot[]> {
-  const startedMs = performance.now()
+  const untilMs = performance.now() + durationMs
   const shots: Promise<Shot>[] = []
-  while (performance.now() - startedMs < durationMs) {
-    const atMs = performance.now() - startedMs
-    const target = url(nodes[shots.length % nodes.length] as Daemon)
-    shots.push(
-      get(target).then(
-        ({ status }) => ({ atMs, error: status === 200 ? null : `status ${status}` }),
-        (error: unknown) => ({ atMs, error: String(error) }),
-      ),
-    )
+  while (performance.now() < untilMs) {
+    shots.push(shoot(nodes[shots.length % nodes.length] as Daemon))
     await sleep(20)
   }
   return Promise.all(shots)
@@ -63,7 +67,7 @@ test('a killed node costs no request after three seconds, and its tasks run else
 
   const shooting = shootFor(others, 12_000)
   await sleep(2000)
-  const killedMs = 2000
+  const killedMs = performance.now()
   await victim.killNode()
   await eventually('six tasks run on the others', 8000, async () => {
     const filter = ['--filter', 'desired-state=running', '--format', '{{.Node}} {{.CurrentState}}']
@@ -73,12 +77,13 @@ test('a killed node costs no request after three seconds, and its tasks run else
   })
   const shots = await shooting
   assert.ok(shots.length >= 300, `only ${shots.length} requests were made`)
-  assert.deepEqual(
-    shots.filter(({ atMs, error }) => error !== null && atMs < killedMs),
-    [],
+  const failed = shots.filter(({ error }) => error !== null)
+  // A request that the victim had in its hands dies with it, though it began before.
+  const early = failed.filter(
+    ({ beganMs, endedMs }) => endedMs < killedMs || beganMs < killedMs - 1000,
   )
-  const late = shots.filter(({ atMs, error }) => error !== null && atMs > killedMs + 3000)
-  assert.deepEqual(late, [])
+  const late = failed.filter(({ beganMs }) => beganMs > killedMs + 3000)
+  assert.deepEqual({ early, late }, { early: [], late: [] })
 })
 
 test('a killed leader is followed within three seconds, and no acknowledged write is lost', async () => {
