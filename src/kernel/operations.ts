@@ -22,6 +22,10 @@ export const repeatedReceive = 1 << 17
 export const readable = 1
 /** The event of a socket that has room, and no error. */
 export const writable = 4
+/** POLLRDHUP: the peer has half-closed. A ring tells of it whether it was asked for or not. */
+export const halfClosed = 0x2000
+/** In the length of a poll: it tells of every change, until it is cancelled. */
+export const repeatedPoll = 1
 /** MSG_DONTWAIT, MSG_NOSIGNAL, and MSG_WAITALL: to take a part only is a failure, and told. */
 export const sendFlags = 0x4140
 /** MSG_MORE. */

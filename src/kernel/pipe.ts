@@ -24,7 +24,7 @@ export class Pipe {
     calls.estate?.opened(of.in)
   }
 
-  /** Takes what a socket has; 0 at its end, negative: an errno. */
+  /** Takes what a socket has; 0 at its end or at an urgent byte, negative: an errno. */
   fill(fd: number): number {
     const taken = this.#splice(fd, this.#in, this.#room)
     if (taken > 0) this.bytes += taken

@@ -42,7 +42,7 @@ function isServed(): boolean {
   const told: number[] = []
   const onWritable = (slot: number): number => told.push(slot)
   const ring = new Ring({ small: heldSmall, large: heldLarge }, { ...unheard, onWritable })
-  for (const slot of [1, 2]) ring.whenWritable({ fd: -1, slot, generation: 0 })
+  for (const slot of [1, 2]) ring.whenConnected({ fd: -1, slot, generation: 0 })
   ring.turn()
   ring.close()
   return told.join() === '1,2'

@@ -9,11 +9,13 @@ import { heldLarge, heldSmall, largeGroup, Offers, smallGroup } from './offers.t
 import {
   enterNumber,
   getEvents,
+  halfClosed,
   moreFollows,
   operation,
   pollFirst,
   readable,
   repeatedAccept,
+  repeatedPoll,
   repeatedReceive,
   selectBuffer,
   sendFlags,
@@ -154,9 +156,7 @@ export class Ring {
 
   /** Ends `receiveAll`, or `accept`, which says so. */
   stopReceiving(target: Target, what: 'receive' | 'accept' = 'receive'): void {
-    const entry = this.#entry(operation.cancel, noTarget, kind.ignored)
-    this.#entries[entry + 4] = target.slot | (kind[what] << 20)
-    this.#entries[entry + 5] = target.generation
+    this.#cancel(target.slot | (kind[what] << 20), target.generation)
   }
 
   /**
@@ -175,15 +175,22 @@ export class Ring {
     this.#entries[entry + 7] = isFinNext ? sendFlags | moreFollows : sendFlags
   }
 
-  whenWritable(target: Target): void {
-    const entry = this.#entry(operation.pollAdd, target, kind.writable)
-    this.#entries[entry + 7] = writable
+  /** Or has failed to: `onWritable` is told the socket's events. */
+  whenConnected(target: Target): void {
+    this.#poll(target, kind.writable, writable)
   }
 
-  /** For `readable` or `writable`; the descriptor may be that of another one. */
-  whenReady(target: Target, events: number): void {
-    const entry = this.#entry(operation.pollAdd, target, kind.ready)
-    this.#entries[entry + 7] = events
+  /**
+   * Or has failed. Of a peer that has half-closed a single poll would tell at once, each time: so this
+   * one stays until there is more to say, is cancelled then, and its end is what is told.
+   */
+  whenWritable(target: Target, toldAs: 'writable' | 'ready'): void {
+    this.#entries[this.#poll(target, kind[toldAs], writable) + 6] = repeatedPoll
+  }
+
+  /** Or has ended; told by `onReady`. */
+  whenReadable(target: Target): void {
+    this.#poll(target, kind.ready, readable)
   }
 
   /** After everything that was asked for before. */
@@ -253,8 +260,7 @@ export class Ring {
     const { poller } = this.#bell
     if (poller === null) return false
     if (!this.#isNodeWatched) {
-      const entry = this.#entry(operation.pollAdd, { ...noTarget, fd: poller }, kind.node)
-      this.#entries[entry + 7] = readable
+      this.#poll({ ...noTarget, fd: poller }, kind.node, readable)
       this.#isNodeWatched = true
     }
     if (!this.#isTicking) {
@@ -315,18 +321,35 @@ export class Ring {
     const slot = tag & slotMask
     const what = tag >>> 20
     if (what === kind.send) return this.#events.onSent(slot, generation, value)
+    const hasMore = (flags & 2) !== 0
+    if (hasMore && (what === kind.writable || what === kind.ready)) {
+      if (value !== halfClosed) this.#cancel(tag, generation)
+      return
+    }
     if (what === kind.writable) return this.#events.onWritable(slot, generation, value)
     if (what === kind.ready) return this.#events.onReady(slot, generation)
     if (what === kind.guest) return this.#events.onGuest(value, true)
     // The other ring is gone.
     if (what === kind.stranded) return this.#events.onGuest(generation, false)
     completion.value = value
-    completion.hasMore = (flags & 2) !== 0
+    completion.hasMore = hasMore
     completion.isNonEmpty = (flags & 4) !== 0
     completion.slab = (flags & 1) === 0 ? -1 : this.arena.heldIn(flags >>> 16)
     if (completion.slab >= 0) this.#offersLike(completion.slab).taken()
     if (what === kind.receive) this.#events.onReceived(slot, generation, completion)
     else this.#events.onAccepted(generation, completion)
+  }
+
+  #poll(target: Target, what: number, events: number): number {
+    const entry = this.#entry(operation.pollAdd, target, what)
+    this.#entries[entry + 7] = events
+    return entry
+  }
+
+  #cancel(tag: number, generation: number): void {
+    const entry = this.#entry(operation.cancel, noTarget, kind.ignored)
+    this.#entries[entry + 4] = tag
+    this.#entries[entry + 5] = generation
   }
 
   #entry(word: number, { fd, slot, generation }: Target, what: number): number {

@@ -1,5 +1,4 @@
 import { tryAgain } from '../../kernel/calls.ts'
-import { readable, writable } from '../../kernel/operations.ts'
 import type { Pipe } from '../../kernel/pipe.ts'
 import type { Ring } from '../../kernel/ring.ts'
 import type { Sockets } from '../../kernel/sockets.ts'
@@ -19,7 +18,7 @@ export interface PasserDeps {
   /** With the negative errno: nothing more comes of the one, or goes to the other. */
   readonly onSourceFailed: (source: RingConnection, value: number) => void
   readonly onTargetFailed: (target: RingConnection, value: number) => void
-  /** It receives by itself from here on, or has ended. */
+  /** It receives by itself from here on. */
   readonly onOver: (connection: RingConnection) => void
 }
 
@@ -40,7 +39,7 @@ export class Passer {
     const { target } = passage
     // What was received before goes first.
     if (!target.outgoing.isEmpty || target.isSending) target.feeder = source
-    else this.#await(source, source.fd, readable)
+    else this.#await(source)
     return true
   }
 
@@ -70,12 +69,13 @@ export class Passer {
     for (let round = 0; round < roundsLimit; round++) {
       if (pipe.bytes === 0) {
         const taken = pipe.fill(source.fd)
+        // At an urgent byte splice finds nothing, or an end that is none. Only a receive gets past it.
+        if (taken === 0 || (taken === tryAgain && round === 0)) return this.#end(source)
         if (taken === tryAgain) break
         if (taken < 0) return this.#deps.onSourceFailed(source, taken)
-        if (taken === 0) source.hasEnded = true
         if (taken < streamBytes) passage.isLast = true
       }
-      const given = pipe.bytes === 0 ? 0 : pipe.empty(target.fd)
+      const given = pipe.empty(target.fd)
       if (given === tryAgain) break
       if (given < 0) {
         this.#deps.onTargetFailed(target, given)
@@ -84,9 +84,9 @@ export class Passer {
       if (given > 0) passage.onPassed(given)
       if (passage.isLast && pipe.bytes === 0) return this.#end(source)
     }
-    if (pipe.bytes > 0) return this.#await(source, target.fd, writable)
+    if (pipe.bytes > 0) return this.#await(source, target)
     this.#giveBack(passage)
-    this.#await(source, source.fd, readable)
+    this.#await(source)
   }
 
   #end(source: RingConnection): void {
@@ -102,10 +102,12 @@ export class Passer {
     else pipe?.close()
   }
 
-  #await(source: RingConnection, fd: number, events: number): void {
+  /** For room in the one that is full; without one, for more. */
+  #await(source: RingConnection, full?: RingConnection): void {
     const { slot, generation } = source
     source.isReceiving = true
-    this.#deps.ring.whenReady({ fd, slot, generation }, events)
+    if (full === undefined) this.#deps.ring.whenReadable(source)
+    else this.#deps.ring.whenWritable({ fd: full.fd, slot, generation }, 'ready')
     this.#deps.turns.want()
   }
 }

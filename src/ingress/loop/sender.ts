@@ -90,7 +90,8 @@ export class Sender {
   /** The kernel says when it takes more, or that it is connected. */
   awaitRoom(connection: RingConnection): void {
     connection.isStalled = true
-    this.#deps.ring.whenWritable(connection)
+    if (connection.isConnected) this.#deps.ring.whenWritable(connection, 'writable')
+    else this.#deps.ring.whenConnected(connection)
     this.#deps.turns.want()
   }
 

@@ -13,7 +13,7 @@ const ring = new Ring({ small: 512, large: 16 }, unheard)
 const clients = [0, 1].map(() => openSync('/dev/null', 'r'))
 for (const client of clients) {
   ring.handOver(client, -1)
-  for (let at = 0; at < completions; at++) ring.whenWritable({ fd: -1, slot: 0, generation: 0 })
+  for (let at = 0; at < completions; at++) ring.whenConnected({ fd: -1, slot: 0, generation: 0 })
 }
 parentPort?.postMessage(clients, [])
 if (isClosed) ring.close()

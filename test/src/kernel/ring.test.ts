@@ -59,7 +59,7 @@ test('Linux 6.1 does each thing that it is asked for, not the first again', { sk
   useOldKernel(t)
   const heard: number[] = []
   const ring = new Ring(slabs, { ...unheard, onWritable: (slot) => heard.push(slot) })
-  for (const slot of [1, 2, 3]) ring.whenWritable({ fd: -1, slot, generation: 0 })
+  for (const slot of [1, 2, 3]) ring.whenConnected({ fd: -1, slot, generation: 0 })
   ring.turn()
   ring.close()
   assert.deepEqual(heard, [1, 2, 3])
@@ -85,7 +85,7 @@ test(
     assert.ok(keptRings() > before)
     ring.close()
     assert.equal(keptRings(), before)
-    ring.whenWritable({ fd: -1, slot: 1, generation: 0 })
+    ring.whenConnected({ fd: -1, slot: 1, generation: 0 })
     assert.equal(ring.turn(), 'when-woken')
   },
 )
@@ -105,7 +105,7 @@ test('all is handed over once that is told, too, for which the queue had no room
   const onSent = (_slot: number, _generation: number, value: number): number => sent.push(value)
   const ring = new Ring(slabs, { ...unheard, onSent })
   const nowhere = { fd: -1, slot: 0, generation: 0 }
-  for (let at = 0; at < completions; at++) ring.whenWritable(nowhere)
+  for (let at = 0; at < completions; at++) ring.whenConnected(nowhere)
   ring.gathering.add(ring.arena.take() ?? -1, 0, 1000)
   ring.send(nowhere)
   let turns = 0
@@ -129,7 +129,7 @@ test('so is one of whom the kernel could not tell, as nobody had taken the rest'
   const nowhere = { fd: -1, slot: 0, generation: 0 }
   for (const client of clients) {
     ring.handOver(client, -1)
-    for (let at = 0; at < completions; at++) ring.whenWritable(nowhere)
+    for (let at = 0; at < completions; at++) ring.whenConnected(nowhere)
   }
   ring.close()
   for (const client of clients) assert.throws(() => fstatSync(client), { code: 'EBADF' })

@@ -1,0 +1,108 @@
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { dlopen } from 'node:ffi'
+import type { Socket } from 'node:net'
+import { afterEach, beforeEach, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { handleOf } from '../../../src/ingress/loop/node-socket.ts'
+import { TestCluster } from '../../mesh/identity/test-cluster.ts'
+import { eventually } from '../../support/eventually.ts'
+import { endpointOf, taskAt, type TestNode } from './test-node.ts'
+import { readAll, TestTasks } from './test-tasks.ts'
+import { openTwoNodes, reachEachOther } from './two-nodes.ts'
+
+/** What TCP allows and few do. The task runs on the second node. */
+const cluster = new TestCluster()
+/** More than the kernel holds on the way. */
+const long = randomBytes(24 * 2 ** 20)
+let tasks: TestTasks
+let first: TestNode
+let second: TestNode
+let port: number
+
+beforeEach(async () => {
+  tasks = new TestTasks()
+  ;({ first, second, port } = await openTwoNodes(cluster, ['127.0.50.171', '127.0.50.172']))
+})
+
+afterEach(() => {
+  tasks.close()
+  first.plane.stop()
+  second.plane.stop()
+})
+
+async function serve(protocol: 'tcp' | 'http', onSocket: (socket: Socket) => void): Promise<void> {
+  const localTasks = [taskAt('b', await tasks.serve(onSocket))]
+  const facts = { port, options: { protocol }, endpoints: [endpointOf('b', second.id)] }
+  second.route({ ...facts, peers: [first.peer], localTasks })
+  first.route({ ...facts, peers: [second.peer] })
+  await reachEachOther({ first, second })
+}
+
+/** A thread that spins never sleeps in Node's loop, however little of the machine it gets. */
+async function comeToRest(): Promise<void> {
+  await eventually(async () => {
+    const before = performance.eventLoopUtilization()
+    await sleep(200)
+    const { utilization } = performance.eventLoopUtilization(before)
+    assert.ok(utilization < 0.5, `busy for ${utilization} of the time`)
+  })
+}
+
+for (const protocol of ['tcp', 'http'] as const) {
+  test(`${protocol}: a client that has half-closed and does not read costs nothing`, async () => {
+    await serve(protocol, (socket) => {
+      socket.once('data', () => {
+        socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${long.length}\r\n\r\n`)
+        socket.end(long)
+      })
+    })
+    for (const node of [second, first]) {
+      const client = tasks.client(node.address, port)
+      client.write('GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n')
+      await comeToRest()
+      client.end()
+      await comeToRest()
+      assert.ok((await readAll(client)).subarray(-long.length).equals(long))
+    }
+  })
+}
+
+test('nor does such a task, and its end is heard', async () => {
+  const accepted = Promise.withResolvers<Socket>()
+  await serve('tcp', (socket) => accepted.resolve(socket.end()))
+  const client = tasks.client(second.address, port).end(long)
+  const task = await accepted.promise
+  await comeToRest()
+  task.resetAndDestroy()
+  await eventually(() => assert.ok(client.destroyed))
+  await comeToRest()
+})
+
+const libc = dlopen(null, {
+  send: { return: 'int32', arguments: ['int32', 'string', 'uint64', 'int32'] },
+})
+/** MSG_OOB. */
+const outOfBand = 1
+
+/** Behind these bytes, as telnet and FTP interrupt. Who does not ask for it does not see it. */
+async function sendUrgent(client: Socket, ahead: Uint8Array): Promise<void> {
+  await new Promise((resolve) => client.write(ahead, resolve))
+  const fd = handleOf(client)?.fd ?? -1
+  await eventually(() => assert.equal(libc.functions.send(fd, '!', 1n, outOfBand), 1))
+}
+
+for (const next of ['write', 'end'] as const) {
+  test(`a long stream goes on behind an urgent byte, followed by ${next}`, async () => {
+    let heardBytes = 0
+    await serve('tcp', (socket) => socket.on('data', ({ length }) => (heardBytes += length)))
+    for (const aheadBytes of [100, 2 ** 20, 2 ** 22, 2 ** 23, long.length]) {
+      heardBytes = 0
+      const client = tasks.client(second.address, port)
+      await sendUrgent(client, long.subarray(0, aheadBytes))
+      client[next]('behind')
+      await eventually(() => assert.equal(heardBytes, aheadBytes + 'behind'.length))
+    }
+    await comeToRest()
+  })
+}
