@@ -3,6 +3,8 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 const ports = 2 ** 16
 /** Who stays for less is not worth handing over. */
 const briefMs = 100
+/** No more than a pool that is closed to be opened anew; to hand so few over costs little. */
+const fewLeavers = 64
 
 /**
  * How many clients of each port each thread has, for all of them to see. The kernel spreads clients
@@ -66,12 +68,12 @@ export class Shares {
   /**
    * The thread that has the fewest clients of the port, and had better take a new one; null: this one
    * has no more than its share. An eighth more is no reason: to hand a client over costs a little, too.
-   * Where more have left lately than are here, this one will not stay either.
+   * Where many have left lately, more than are here, this one will not stay either.
    */
   fewest(port: number): number | null {
     const first = port * this.#threads
     const own = this.#clients[first + this.#own] ?? 0
-    if (this.#leftLately(port, this.#clock.monotonicMs()) > own) return null
+    if (this.#leftLately(port, this.#clock.monotonicMs()) > Math.max(own, fewLeavers)) return null
     let least = own - (own >> 3)
     let to = null
     for (let thread = 0; thread < this.#threads; thread++) {

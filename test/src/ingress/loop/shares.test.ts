@@ -158,3 +158,16 @@ test('clients that do not stay are not handed over', () => {
   const handedOver = replaceClients(10_000, 0.5, () => {})
   assert.ok(handedOver < 100, `${handedOver} of 10,000`)
 })
+
+test('a pool of 64 that is closed and opened at once is spread anew', () => {
+  const clock = new FakeClock()
+  const shared = Shares.memory(2)
+  const both = [new Shares(shared, 0, clock), new Shares(shared, 1, clock)] as const
+  for (const each of both) {
+    each.open(80)
+    for (let at = 0; at < 32; at++) each.came(80)
+    for (let at = 0; at < 32; at++) each.left(80)
+  }
+  both[0].came(80)
+  assert.equal(both[0].fewest(80), 1)
+})
