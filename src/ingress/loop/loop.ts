@@ -101,7 +101,7 @@ export interface Acceptor {
   onListenFailed(code: string): void
   /** The connection starts paused. Null refuses it with a reset. */
   onAccept(conn: Conn): ConnectionHandler | null
-  /** Clients are there, and nothing to accept them with. Node does not say so. */
+  /** Clients are there, and nothing to accept them with. On a ring they wait, else they are reset. */
   onShortage?(of: Shortage): void
 }
 

@@ -1,3 +1,4 @@
+import { causeOf } from './close-cause.ts'
 import type { CloseCause, Conn, ConnectionHandler } from './loop.ts'
 import { PatientSocket } from './patient-socket.ts'
 
@@ -45,3 +46,51 @@ export const newConnection = (
   cause: null,
   cancelTimeout: () => {},
 })
+
+/** From here on its handler hears of all that happens to the socket but bytes, and its closing. */
+export function attach(connection: Connection, socket: PatientSocket): void {
+  connection.socket = socket
+  socket.pause()
+  socket.onPeerGone = (code) => hearOut(connection, code)
+  socket.on('end', () => {
+    // After a reset it only looks like one, unless the peer had said so before.
+    connection.isEndHeld = connection.fault !== 'ECONNRESET'
+    if (!connection.isPaused) tellEnd(connection)
+    if (connection.fault !== null) socket.destroy()
+  })
+  socket.on('drain', () => drained(connection))
+  socket.on('error', (error: NodeJS.ErrnoException) => {
+    connection.cause ??= causeOf(error.code, connection.isConnected)
+  })
+}
+
+/** Also to whoever has paused: a peer that is gone sends no more than what lies here. */
+function hearOut(connection: Connection, code: string): void {
+  const { socket } = connection
+  if (connection.isSilent) return
+  connection.fault = code
+  connection.cause ??= 'reset'
+  connection.isPaused = false
+  if (socket.readableEnded) socket.destroy()
+  else socket.resume()
+}
+
+export function tellEnd(connection: Connection): void {
+  if (!connection.isEndHeld || connection.isPaused || connection.isSilent) return
+  connection.isEndHeld = false
+  connection.handler.onEnd(connection.conn)
+}
+
+export function sendFin(connection: Connection): void {
+  const { socket } = connection
+  if (!socket.readableEnded) return void socket.end()
+  // Both have ended: to close it says the same, for less.
+  connection.cause ??= 'ended'
+  socket.destroy()
+}
+
+function drained(connection: Connection): void {
+  if (!connection.isDrainAwaited || connection.isSilent) return
+  connection.isDrainAwaited = false
+  connection.handler.onDrained(connection.conn)
+}

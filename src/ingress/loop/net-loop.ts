@@ -4,13 +4,15 @@ import { headroom, slabBytes } from '../../kernel/arena.ts'
 import { Agenda } from './agenda.ts'
 import type { ClientEntry } from './client-entry.ts'
 import type { ClientSharing } from './client-sharing.ts'
-import { causeOf, unheard } from './close-cause.ts'
+import { unheard } from './close-cause.ts'
 import { giveUpOnceTaken, limitClosing } from './closing-limit.ts'
 import { firstOf, slotOf, successorOf } from './conn-number.ts'
+import { descriptorLimit } from './descriptor-limit.ts'
 import { loopLimits } from './limits.ts'
 import type {
   Acceptor,
   Address,
+  CloseCause,
   Conn,
   ConnectionHandler,
   Listening,
@@ -20,9 +22,9 @@ import type {
   SlabOwner,
 } from './loop.ts'
 import { plainHost } from './loop.ts'
-import { newConnection, type Connection } from './net-connection.ts'
+import { attach, newConnection, sendFin, tellEnd, type Connection } from './net-connection.ts'
 import { NetListeners } from './net-listeners.ts'
-import { hasSentAll, keepAliveDelayMs, resetSocket, type Handle } from './node-socket.ts'
+import { handleOf, hasSentAll, keepAliveDelayMs, resetSocket, type Handle } from './node-socket.ts'
 import { PatientSocket } from './patient-socket.ts'
 import { ReadRooms } from './read-rooms.ts'
 import { Rooms } from './rooms.ts'
@@ -31,6 +33,11 @@ import { SlabTable } from './slab-table.ts'
 
 /** `node:tls` tells of each record by itself. */
 const recordBytes = 16 * 1024
+/**
+ * No connection keeps one of these. Without any, libuv frees a spare one to refuse clients; when another
+ * thread takes that, it tries to accept without pause and without a word.
+ */
+const reservedDescriptors = 32
 
 /** The loop over `node:net`: works everywhere, and costs a stream per connection. */
 export class NetLoop implements Loop {
@@ -49,6 +56,7 @@ export class NetLoop implements Loop {
   /** The slab that lies where the next read will. */
   #landed: Slab | null = null
   readonly #turnEnd = new Agenda()
+  readonly #descriptors = descriptorLimit()
 
   constructor(clock: Clock, sharing: ClientSharing | null = null) {
     this.#clock = clock
@@ -86,15 +94,18 @@ export class NetLoop implements Loop {
     this.#adopt(connection, socket)
     socket.connect(to.port, to.host)
     this.#unsettled.add(connection.conn)
+    const fail = (cause: CloseCause): void => {
+      connection.cause = cause
+      socket.destroy()
+    }
     connection.cancelTimeout = this.#clock.after(timeoutMs, () => {
       // After a busy while, the kernel has more to say than the clock.
       this.atTurnEnd(() => {
-        if (connection.isConnected || socket.destroyed) return
-        connection.cause = 'timed-out'
-        socket.destroy()
+        if (!connection.isConnected && !socket.destroyed) fail('timed-out')
       })
     })
     socket.once('connect', () => {
+      if (this.#isOfReserve(socket)) return fail('no-descriptors')
       connection.cancelTimeout()
       connection.isConnected = true
       if (!connection.isSilent) connection.handler.onConnected(connection.conn)
@@ -163,7 +174,7 @@ export class NetLoop implements Loop {
     if (connection === null) return
     connection.isPaused = false
     connection.socket.resume()
-    if (connection.isEndHeld) setImmediate(() => this.#tellEnd(connection))
+    if (connection.isEndHeld) setImmediate(() => tellEnd(connection))
   }
 
   shutdown(conn: Conn): void {
@@ -171,8 +182,8 @@ export class NetLoop implements Loop {
     if (connection === null) return
     const { socket } = connection
     // FIN only once everything has left: libuv cannot reset what it is still shutting down.
-    if (socket.writableLength === 0) this.#sendFin(connection)
-    else socket.write(nothing, () => this.#sendFin(connection))
+    if (socket.writableLength === 0) sendFin(connection)
+    else socket.write(nothing, () => sendFin(connection))
   }
 
   reset(conn: Conn): void {
@@ -257,6 +268,10 @@ export class NetLoop implements Loop {
     if (entry === undefined || socket.remoteAddress === undefined) {
       return this.reset(connection.conn)
     }
+    if (this.#isOfReserve(socket)) {
+      entry.acceptor.onShortage?.('no-descriptors')
+      return this.reset(connection.conn)
+    }
     connection.entryPort = entry.port
     this.#sharing?.shares.came(entry.port)
     const handler = entry.acceptor.onAccept(connection.conn)
@@ -309,51 +324,13 @@ export class NetLoop implements Loop {
   }
 
   #adopt(connection: Connection, socket: PatientSocket): void {
-    connection.socket = socket
-    socket.pause()
-    socket.onPeerGone = (code) => this.#hearOut(connection, code)
-    socket.on('end', () => {
-      // After a reset it only looks like one, unless the peer had said so before.
-      connection.isEndHeld = connection.fault !== 'ECONNRESET'
-      if (!connection.isPaused) this.#tellEnd(connection)
-      if (connection.fault !== null) socket.destroy()
-    })
-    socket.on('drain', () => this.#drained(connection))
-    socket.on('error', (error: NodeJS.ErrnoException) => {
-      connection.cause ??= causeOf(error.code, connection.isConnected)
-    })
+    attach(connection, socket)
     socket.on('close', () => this.#closed(connection))
   }
 
-  /** Also to whoever has paused: a peer that is gone sends no more than what lies here. */
-  #hearOut(connection: Connection, code: string): void {
-    const { socket } = connection
-    if (connection.isSilent) return
-    connection.fault = code
-    connection.cause ??= 'reset'
-    connection.isPaused = false
-    if (socket.readableEnded) socket.destroy()
-    else socket.resume()
-  }
-
-  #tellEnd(connection: Connection): void {
-    if (!connection.isEndHeld || connection.isPaused || connection.isSilent) return
-    connection.isEndHeld = false
-    connection.handler.onEnd(connection.conn)
-  }
-
-  #sendFin(connection: Connection): void {
-    const { socket } = connection
-    if (!socket.readableEnded) return void socket.end()
-    // Both have ended: to close it says the same, for less.
-    connection.cause ??= 'ended'
-    socket.destroy()
-  }
-
-  #drained(connection: Connection): void {
-    if (!connection.isDrainAwaited || connection.isSilent) return
-    connection.isDrainAwaited = false
-    connection.handler.onDrained(connection.conn)
+  /** A new descriptor has the lowest number that is free. */
+  #isOfReserve(socket: Socket): boolean {
+    return (handleOf(socket)?.fd ?? 0) >= this.#descriptors - reservedDescriptors
   }
 
   #closed(connection: Connection): void {
@@ -364,7 +341,7 @@ export class NetLoop implements Loop {
     if (connection.entryPort !== 0) this.#sharing?.shares.left(connection.entryPort)
     if (connection.isSilent) return
     connection.isPaused = false
-    this.#tellEnd(connection)
+    tellEnd(connection)
     connection.isSilent = true
     const isOrderly = connection.socket.readableEnded && connection.socket.writableFinished
     connection.handler.onClosed(

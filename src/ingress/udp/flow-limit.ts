@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { descriptorLimit } from '../loop/descriptor-limit.ts'
 
 const most = 8192
 
@@ -8,11 +8,4 @@ const most = 8192
  */
 export function flowLimit(workers: number, descriptors = descriptorLimit()): number {
   return Math.min(most, Math.floor(descriptors / 2 / workers))
-}
-
-/** What `ulimit -n` says; Node has raised it as far as it may. */
-function descriptorLimit(): number {
-  if (process.platform !== 'linux') return Infinity
-  const [, limit] = /^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8')) ?? []
-  return limit === undefined ? Infinity : Number(limit)
 }

@@ -98,7 +98,7 @@ test('a client waits while the node of the task has no descriptor', { skip }, as
   assert.equal(await answer, 'hello')
 })
 
-/** Node's own sockets refuse whom they cannot accept, and say nothing. */
+/** Node's own sockets refuse whom they cannot accept. */
 if (testEngine === 'ring') {
   test('a client that cannot be accepted waits, too', async () => {
     // The ring keeps the limit that there was when it began to listen.

@@ -1,5 +1,45 @@
+import assert from 'node:assert/strict'
+import { closeSync, openSync } from 'node:fs'
+import { test } from 'node:test'
+import { unheard } from '../../../../src/ingress/loop/close-cause.ts'
 import { NetLoop } from '../../../../src/ingress/loop/net-loop.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
+import { DescriptorLimit } from '../../../support/descriptor-limit.ts'
 import { loopContract } from '../../../support/loop-contract.ts'
+import { Recorder, turn } from '../../../support/loop-recorder.ts'
 
 loopContract('NetLoop', () => new NetLoop(systemClock))
+
+const skip = process.platform !== 'linux'
+
+test(
+  'the last descriptors are left to Node, and who is refused for it is told of',
+  { skip },
+  async (t) => {
+    await using limit = await DescriptorLimit.lower(100)
+    const loop = new NetLoop(systemClock)
+    t.after(() => loop.stop())
+    const host = '127.0.0.1'
+    const shortages = new Set<string>()
+    const port = await new Promise<number>((resolve) => {
+      loop.listen(
+        { host, port: 0, shared: false },
+        {
+          onListening: (at) => resolve(at.port),
+          onListenFailed: assert.fail,
+          onAccept: () => unheard,
+          onShortage: (of) => shortages.add(of),
+        },
+      )
+    })
+    for (let at = 0; at < 100; at++) {
+      const end = new Recorder(loop)
+      loop.connect({ host, port }, end, 5000)
+      await Promise.race([end.connected, end.closed])
+      await turn()
+    }
+    closeSync(openSync('/dev/null', 'r'))
+    await limit.restore()
+    assert.deepEqual([...shortages], ['no-descriptors'])
+  },
+)
