@@ -19,8 +19,7 @@ export function keepEstate(estate: Estate | null): void {
 
 function bindCalls(from: Native) {
   const libc = from.functionsOf('libc')
-  const view = (address: bigint, length: number): ArrayBuffer =>
-    from.memory.toArrayBuffer(address, length, false)
+  const { view } = from
   const errno = new Int32Array(view(libc['__errno_location'](), 4))
   const calls = {
     ...libc,

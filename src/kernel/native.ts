@@ -23,6 +23,10 @@ export class Native {
     return this.memory.dlopen(null, nativeFunctions[whose]).functions
   }
 
+  /** The memory itself, no copy: good for as long as its owner keeps it. */
+  readonly view = (address: bigint, length: number): ArrayBuffer =>
+    this.memory.toArrayBuffer(address, length, false)
+
   callback<Name extends keyof CallbackTable>(
     name: Name,
     run: CallbackFunctionFromSignature<CallbackTable[Name]>,

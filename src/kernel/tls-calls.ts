@@ -8,7 +8,7 @@ export type TlsCalls = ReturnType<typeof bindCalls>
 export const tlsCalls: () => TlsCalls | null = native(bindCalls)
 
 function bindCalls(from: Native) {
-  const { memory } = from
+  const { memory, view } = from
   const read = (address: bigint, length: number): Buffer =>
     Buffer.from(memory.toArrayBuffer(address, length))
   const openssl = from.functionsOf('openssl')
@@ -36,8 +36,7 @@ function bindCalls(from: Native) {
     SSL_free: (session: bigint): void => free('SSL', session),
     text: (address: bigint): string => memory.toString(address) ?? '',
     read,
-    view: (address: bigint, length: number): ArrayBuffer =>
-      memory.toArrayBuffer(address, length, false),
+    view,
     /** Of a part of these bytes. Whoever calls it keeps them for as long as the address is used. */
     address: (bytes: Uint8Array, offset: number, length: number): bigint => {
       assert(offset >= 0 && length >= 0 && offset + length <= bytes.length, 'a part lies within')
