@@ -55,8 +55,8 @@ interface Place {
   readonly backend: string
 }
 
-/** Of each connection on average, before anything counts. */
-const firstRequests = 20
+/** Of each connection on average, before anything counts; more where the backend cannot count them. */
+const firstRequests = { counted: 2, shared: 20 } as const
 
 /**
  * Until all connections are there: what they cost is a row of its own. Time alone does not say so: a
@@ -68,9 +68,10 @@ async function opened({ row, backend }: Place, before: Taken): Promise<void> {
   await eventually('all connections are in use', 60_000, async () => {
     const { connections, requests } = await takenBy(backend)
     // Over HTTP, clients share connections to the backend.
-    const areThere =
-      row.path.endsWith('http') || connections - before.connections >= row.connections
-    return areThere && requests - before.requests >= firstRequests * row.connections
+    const isShared = row.path.endsWith('http')
+    const asked = (requests - before.requests) / row.connections
+    if (isShared) return asked >= firstRequests.shared
+    return connections - before.connections >= row.connections && asked >= firstRequests.counted
   })
 }
 
