@@ -34,6 +34,8 @@ export const nativeFunctions = {
     },
     madvise: { return: 'int32', arguments: ['pointer', 'uint64', 'int32'] },
     munmap: { return: 'int32', arguments: ['pointer', 'uint64'] },
+    sched_getscheduler: { return: 'int32', arguments: ['int32'] },
+    sched_setscheduler: { return: 'int32', arguments: ['int32', 'int32', 'pointer'] },
     __errno_location: { return: 'pointer', arguments: [] },
   },
 

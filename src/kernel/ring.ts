@@ -22,6 +22,7 @@ import {
   silentSuccess,
   writable,
 } from './operations.ts'
+import { Pace } from './pace.ts'
 import type { Completion, RingEvents } from './ring-events.ts'
 import { giveBack, setUpRing, submissions, type RingMemory } from './ring-setup.ts'
 
@@ -36,11 +37,6 @@ const bellDisabled = 1
 const longBytes = 96 * 1024
 const slotMask = 2 ** 20 - 1
 
-/** How long the ring waits for more before Node sleeps: its timers are late by as much. */
-const tickNs = 4_000_000n
-/** After a tick in which so much was done: a round of Node's loop costs as much as a few requests. */
-const busy = { completions: 16, tickNs: 20_000_000n } as const
-const timespecBytes = 16
 /** EINTR, EAGAIN, EBUSY: the kernel takes the rest the next time. */
 const passing: readonly number[] = [4, 11, 16]
 
@@ -80,8 +76,7 @@ export class Ring {
   readonly #largeOffers: Offers
   readonly #completion: Completion = { value: 0, hasMore: false, slab: -1, isNonEmpty: false }
   readonly #bell: Bell
-  /** Where the kernel reads how long a tick is: the short one, then the long one. */
-  readonly #ticks: number
+  readonly #pace: Pace
   #tail = 0
   #queued = 0
   /** The kernel has more to tell of what was begun. */
@@ -89,7 +84,6 @@ export class Ring {
   #isAwake = false
   #isNodeWatched = false
   #isTicking = false
-  #takenAtTick = 0
   /** Since the last tick. */
   #hasWorked = false
   #isClosed = false
@@ -112,8 +106,7 @@ export class Ring {
     this.#bell = new Bell(calls, room, () => events.onWake())
     new Int32Array(room.buffer, 0, 1)[0] = this.#bell.fd
     this.#register(registerEventFd, room.address)
-    new BigUint64Array(room.buffer, 0, 4).set([0n, tickNs, 0n, busy.tickNs])
-    this.#ticks = Number(room.address)
+    this.#pace = new Pace(calls)
   }
 
   /** What other rings of this process know it by. */
@@ -229,6 +222,7 @@ export class Ring {
     if (this.#isClosed) return
     this.#enter(0)
     this.#isClosed = true
+    this.#pace.rest()
     this.#bell.destroy()
     this.arena.empty()
     // Whoever settles the estate finds clients in there of whom nobody has heard, and closes it.
@@ -241,6 +235,7 @@ export class Ring {
 
   /** False when something came before the bell could ring for it. */
   #fallAsleep(): boolean {
+    this.#pace.rest()
     this.#setAwake(false)
     this.#enter(0)
     const { done } = this.#memory
@@ -265,10 +260,7 @@ export class Ring {
     }
     if (!this.#isTicking) {
       const entry = this.#entry(operation.timeout, noTarget, kind.tick)
-      const { taken } = this.#memory.done
-      const isBusy = ((taken - this.#takenAtTick) | 0) >= busy.completions
-      this.#takenAtTick = taken
-      writePointer(this.#entries, entry + 4, this.#ticks + (isBusy ? timespecBytes : 0))
+      writePointer(this.#entries, entry + 4, this.#pace.tick())
       this.#entries[entry + 6] = 1
       this.#isTicking = true
     }
@@ -309,6 +301,7 @@ export class Ring {
       else if (tag >>> 20 === kind.tick) this.#isTicking = false
     }
     done.free()
+    this.#pace.countTurn(count)
     return count
   }
 
