@@ -10,15 +10,7 @@ export const heldLarge = 8
 export const smallGroup = 0
 export const largeGroup = 1
 
-const heldLeast = 8
-/** After so many were filled it is asked again how many are needed. */
-const period = 1024
-
-/**
- * The slabs of one size that the kernel may receive into, in a ring that both sides see. It fills
- * them in turn, so each one more pushes something out of the processor's cache: it holds twice as
- * many as a turn has needed lately, and all as soon as it runs out.
- */
+/** The slabs of one size that the kernel may receive into, in a ring that both sides see. */
 export class Offers {
   readonly address: bigint
   /** How many the kernel holds at most. */
@@ -29,11 +21,6 @@ export class Offers {
   readonly #words: Uint16Array
   #tail = 0
   #held = 0
-  #wanted: number
-  /** Since the last refill, the most of that in this period, and all in this period. */
-  #takenInTurn = 0
-  #takenMost = 0
-  #takenInPeriod = 0
 
   /** The count is a power of two. */
   constructor(
@@ -44,7 +31,6 @@ export class Offers {
     const { address, buffer } = mapAnonymous(calls, of.count * 16)
     this.address = address
     this.count = of.count
-    this.#wanted = of.count
     this.#arena = arena
     this.#isLarge = of.isLarge
     this.#entries = new Int32Array(buffer)
@@ -58,13 +44,11 @@ export class Offers {
   /** The kernel has filled one, which is its receiver's now. */
   taken(): void {
     this.#held -= 1
-    this.#takenInTurn += 1
   }
 
   /** As far as there are any. */
   refill(): void {
-    if (this.#takenInTurn > 0) this.#adapt()
-    while (this.#held < this.#wanted) {
+    while (this.#held < this.count) {
       const slab = this.#isLarge ? this.#arena.takeLarge() : this.#arena.take()
       if (slab === null) break
       const length = this.#arena.view(slab).length - headroom
@@ -77,18 +61,5 @@ export class Offers {
       this.#words[7] = this.#tail
       this.#held += 1
     }
-  }
-
-  #adapt(): void {
-    // Nobody knows how many more it would have taken.
-    this.#takenMost = Math.max(this.#takenMost, this.#held === 0 ? this.count : this.#takenInTurn)
-    this.#takenInPeriod += this.#takenInTurn
-    this.#takenInTurn = 0
-    const needed = Math.min(this.count, Math.max(heldLeast, 2 * this.#takenMost))
-    this.#wanted = Math.max(this.#wanted, needed)
-    if (this.#takenInPeriod < period) return
-    this.#wanted = needed
-    this.#takenMost = 0
-    this.#takenInPeriod = 0
   }
 }
