@@ -1,7 +1,7 @@
 import { createServer, type Server } from 'node:net'
 import { assert } from '../../../mesh/base/assert.ts'
 import type { Address, ListenSpec } from './loop.ts'
-import { keepAliveDelayMs, listenOptions, type Handle } from './node-socket.ts'
+import { keepAliveDelayMs, listenOn, type Handle } from './node-socket.ts'
 
 export interface Reception {
   onListening(at: Address): void
@@ -36,7 +36,7 @@ export function serve(spec: ListenSpec, reception: Reception): Server {
   server.on('error', (error: NodeJS.ErrnoException) => {
     if (!server.listening) reception.onListenFailed(error.code ?? error.message)
   })
-  return server.listen(listenOptions(spec))
+  return listenOn(server, spec)
 }
 
 function addressOf(server: Server): Address {

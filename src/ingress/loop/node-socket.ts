@@ -1,4 +1,4 @@
-import { Socket, type BoundSocket, type ListenOptions } from 'node:net'
+import { Socket, type BoundSocket, type Server } from 'node:net'
 import { nativeCalls } from '../../kernel/calls.ts'
 import { Sockets } from '../../kernel/sockets.ts'
 import { acceptBacklog } from './limits.ts'
@@ -25,13 +25,12 @@ export function hasSentAll(socket: Socket): boolean {
   return handle === null || (askable()?.hasSentAll(handle.fd) ?? true)
 }
 
-/** For a server of Node's. */
-export function listenOptions(spec: ListenSpec): ListenOptions & { readonly fd?: number } {
+export function listenOn(server: Server, spec: ListenSpec): Server {
   const { host, port, shared, isV6Only = false, held } = spec
-  const options = { exclusive: true, backlog: acceptBacklog }
   const fd = held === undefined ? null : (askable()?.join(held, port) ?? null)
-  if (fd !== null) return { ...options, fd }
-  return { ...options, host, port, reusePort: shared, ipv6Only: isV6Only }
+  const where = fd === null ? { host, port, reusePort: shared, ipv6Only: isV6Only } : { fd }
+  // Beside a descriptor, Node overlooks a backlog among the options.
+  return server.listen({ ...where, exclusive: true }, acceptBacklog)
 }
 
 /** Its socket by a descriptor that Node does not close; null when there is none, and all is as before. */

@@ -1,3 +1,4 @@
+import type { Socket } from 'node:net'
 import { connect, createServer, type Server, type TLSSocket } from 'node:tls'
 import { assert } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
@@ -13,8 +14,9 @@ import {
 } from '../../../mesh/identity/tls-options.ts'
 import type { PeerRefused } from '../../../mesh/identity/verify-peer.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
+import { DescriptorReserve } from '../loop/descriptor-limit.ts'
 import type { Address, ListenSpec } from '../loop/loop.ts'
-import { listenOptions } from '../loop/node-socket.ts'
+import { listenOn } from '../loop/node-socket.ts'
 import {
   connectionsLimit,
   openTimeoutMs,
@@ -31,6 +33,7 @@ const keepAliveDelayMs = 15_000
 /** Secure channels over `node:tls`, beside a `NetLoop`. */
 export class TlsChannels implements SecureChannels {
   readonly #clock: Clock
+  readonly #reserve = new DescriptorReserve()
   #identity: NodeIdentity | null = null
   #server: Server | null = null
 
@@ -55,13 +58,16 @@ export class TlsChannels implements SecureChannels {
       this.#server = null
       acceptor.onListenFailed(error.code ?? error.message)
     })
+    server.on('connection', (socket: Socket) => {
+      if (this.#reserve.has(socket)) socket.destroy()
+    })
     server.on('secureConnection', (socket) => this.#accept(socket, acceptor))
     server.on('tlsClientError', (error, socket) => {
       const because = `no handshake: ${handshakeFault(error)}`
       acceptor.onRefused(socket.remoteAddress ?? 'unknown', because)
       socket.destroy()
     })
-    server.listen(listenOptions(spec))
+    listenOn(server, spec)
   }
 
   unlisten(): void {

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
+import { TlsChannels } from '../../../src/ingress/tunnel/tls-channels.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { DescriptorLimit } from '../../support/descriptor-limit.ts'
 import { eventually } from '../../support/eventually.ts'
@@ -111,6 +112,22 @@ if (testEngine === 'ring') {
     for (const fd of taken) closeSync(fd)
     await limit.restore()
     assert.equal(await answer, 'hello')
+  })
+}
+
+if (testEngine === 'net') {
+  test('strangers at the data path leave the last descriptors, too', { skip }, async (t) => {
+    await using limit = await DescriptorLimit.lower(20)
+    const channels = new TlsChannels(clock)
+    await limit.restore()
+    t.after(() => channels.unlisten())
+    channels.setIdentity(await cluster.member())
+    await new Promise<void>((onListening) => {
+      const acceptor = { onListening, onListenFailed: assert.fail, onRefused: () => {} }
+      channels.listen({ host: entry, port, shared: false }, { ...acceptor, onAccept: () => null })
+    })
+    // A handshake would be waited for longer.
+    await once(tasks.client(entry, port).resume(), 'end', { signal: AbortSignal.timeout(3000) })
   })
 }
 

@@ -1,12 +1,14 @@
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
+import { BoundSocket } from 'node:net'
 import { test } from 'node:test'
 import { unheard } from '../../../../src/ingress/loop/close-cause.ts'
 import { NetLoop } from '../../../../src/ingress/loop/net-loop.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { DescriptorLimit } from '../../../support/descriptor-limit.ts'
 import { loopContract } from '../../../support/loop-contract.ts'
-import { Recorder, turn } from '../../../support/loop-recorder.ts'
+import { freePort, listen, Recorder, turn } from '../../../support/loop-recorder.ts'
 
 loopContract('NetLoop', () => new NetLoop(systemClock))
 
@@ -43,3 +45,18 @@ test(
     assert.deepEqual([...shortages], ['no-descriptors'])
   },
 )
+
+test('as many clients may wait in a held socket as in any other', { skip }, async (t) => {
+  const loop = new NetLoop(systemClock)
+  t.after(() => loop.stop())
+  const at = { host: '127.0.0.1', port: await freePort() }
+  const held = new BoundSocket(at)
+  t.after(() => held.close())
+  const acceptor = { onListening: () => {}, onListenFailed: assert.fail, onAccept: () => null }
+  loop.listen({ ...at, shared: false, held: held.fd() }, acceptor)
+  const { port } = await listen(loop)
+  assert.equal(backlogAt(at.port), backlogAt(port))
+})
+
+const backlogAt = (port: number): string | undefined =>
+  execFileSync('ss', ['-Hltn', `src 127.0.0.1:${port}`], { encoding: 'utf8' }).split(/\s+/)[2]
