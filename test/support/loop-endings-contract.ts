@@ -1,11 +1,17 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { readdirSync } from 'node:fs'
 import { connect, createServer, type AddressInfo, type Server, type Socket } from 'node:net'
 import { afterEach, beforeEach, describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Conn, Loop } from '../../src/ingress/loop/loop.ts'
+import { askable, hasSentAll } from '../../src/ingress/loop/node-socket.ts'
+import { nativeCalls } from '../../src/kernel/calls.ts'
+import { eventually } from './eventually.ts'
 import { closeAll, listen, Recorder, sendText, turn } from './loop-recorder.ts'
 
 const host = '127.0.0.1'
+const skip = process.platform !== 'linux'
 
 /** The third part of the loop's contract: what was said before a reset counts, either way. */
 export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
@@ -83,6 +89,38 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
       assert.equal(end.text(), 'answer')
     })
 
+    /** It has said more than is told past a pause, and our kernel has it all. */
+    const dialTalker = async (): Promise<{ end: Recorder; conn: Conn; saidBytes: number }> => {
+      const { port, accepted } = await listen(loop, { isPaused: true })
+      const socket = connect({ host, port })
+      opened.push(socket)
+      const end = await accepted
+      widen(port)
+      const saidBytes = 450_000
+      socket.write(Buffer.alloc(saidBytes))
+      await eventually(() => assert.ok(hasSentAll(socket)))
+      socket.resetAndDestroy()
+      await sendInVain(end.conn)
+      await sleep(100)
+      return { end, conn: end.conn, saidBytes }
+    }
+
+    test('long last words wait for whoever has paused', { skip }, async () => {
+      const { end, conn, saidBytes } = await dialTalker()
+      assert.ok(end.length < saidBytes && !end.isClosed)
+      loop.resume(conn)
+      assert.equal(await end.closed, 'reset')
+      assert.equal(end.length, saidBytes)
+    })
+
+    test('meanwhile nobody sends into the void for ever', { skip }, async () => {
+      const { conn } = await dialTalker()
+      const bytes = new Uint8Array(2 ** 19)
+      const send = (): boolean => loop.send(conn, loop.slabOf(bytes), 0, bytes.length)
+      const hadRoom = Array.from({ length: 100 }, send)
+      assert.deepEqual([hadRoom[0], hadRoom.at(-1)], [true, false])
+    })
+
     for (const who of ['a client', 'a client that has said its last']) {
       test(`${who} hears the end that was said before a reset`, async () => {
         const { port, accepted } = await listen(loop)
@@ -128,4 +166,18 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
       assert.equal(end.isClosed, false)
     })
   })
+}
+
+/**
+ * The sockets of a port hold a megabyte, as after a while of quick reading. Linux makes room for what
+ * SO_RCVLOWAT asks, without the rights that SO_RCVBUF would need, and leaves it there.
+ */
+function widen(port: number): void {
+  const [levelSocket, lowWater] = [1, 18]
+  for (const fd of readdirSync('/proc/self/fd').map(Number)) {
+    if (askable()?.localAddress(fd)?.port !== port) continue
+    for (const bytes of [2 ** 20, 1]) {
+      nativeCalls()?.setsockopt(fd, levelSocket, lowWater, Int32Array.of(bytes), 4)
+    }
+  }
 }

@@ -39,7 +39,7 @@ export interface Loop {
    * nobody else sends, by itself; `onReceive` is called again once it is no long stream any more.
    */
   pass?(from: Conn, to: Conn, onPassed: (bytes: number) => void): void
-  /** Nothing more is received, but the last words of a peer that turns out to be gone. */
+  /** Nothing more is received, but the first of the `LastWords` of a peer that is gone. */
   pause(conn: Conn): void
   resume(conn: Conn): void
   /** Half-close: FIN once everything queued has left; receiving goes on. */

@@ -1,4 +1,7 @@
+import type { Clock } from '../../../mesh/base/clock.ts'
 import { causeOf } from './close-cause.ts'
+import { limitClosing } from './closing-limit.ts'
+import { LastWords } from './last-words.ts'
 import type { CloseCause, Conn, ConnectionHandler } from './loop.ts'
 import { PatientSocket } from './patient-socket.ts'
 
@@ -20,6 +23,7 @@ export interface Connection {
   isEndHeld: boolean
   /** It is gone, and heard out: as a code, why nothing can be sent to it. */
   fault: string | null
+  lastWords: LastWords | null
   cause: CloseCause | null
   cancelTimeout: () => void
 }
@@ -43,15 +47,16 @@ export const newConnection = (
   isPaused: true,
   isEndHeld: false,
   fault: null,
+  lastWords: null,
   cause: null,
   cancelTimeout: () => {},
 })
 
 /** From here on its handler hears of all that happens to the socket but bytes, and its closing. */
-export function attach(connection: Connection, socket: PatientSocket): void {
+export function attach(connection: Connection, socket: PatientSocket, clock: Clock): void {
   connection.socket = socket
   socket.pause()
-  socket.onPeerGone = (code) => hearOut(connection, code)
+  socket.onPeerGone = (code) => hearOut(connection, code, clock)
   socket.on('end', () => {
     // After a reset it only looks like one, unless the peer had said so before.
     connection.isEndHeld = connection.fault !== 'ECONNRESET'
@@ -64,15 +69,19 @@ export function attach(connection: Connection, socket: PatientSocket): void {
   })
 }
 
-/** Also to whoever has paused: a peer that is gone sends no more than what lies here. */
-function hearOut(connection: Connection, code: string): void {
+function hearOut(connection: Connection, code: string, clock: Clock): void {
   const { socket } = connection
   if (connection.isSilent) return
   connection.fault = code
   connection.cause ??= 'reset'
-  connection.isPaused = false
-  if (socket.readableEnded) socket.destroy()
-  else socket.resume()
+  if (socket.readableEnded) return void socket.destroy()
+  const lastWords = new LastWords()
+  connection.lastWords = lastWords
+  connection.cancelTimeout = limitClosing(clock, {
+    takenBytes: () => lastWords.toldBytes,
+    giveUp: () => socket.destroy(),
+  })
+  socket.resume()
 }
 
 export function tellEnd(connection: Connection): void {

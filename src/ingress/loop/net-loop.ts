@@ -7,7 +7,8 @@ import type { ClientSharing } from './client-sharing.ts'
 import { unheard } from './close-cause.ts'
 import { giveUpOnceTaken, limitClosing } from './closing-limit.ts'
 import { firstOf, slotOf, successorOf } from './conn-number.ts'
-import { descriptorLimit } from './descriptor-limit.ts'
+import { DescriptorReserve } from './descriptor-limit.ts'
+import { isHeldBack } from './last-words.ts'
 import { loopLimits } from './limits.ts'
 import type {
   Acceptor,
@@ -24,7 +25,7 @@ import type {
 import { plainHost } from './loop.ts'
 import { attach, newConnection, sendFin, tellEnd, type Connection } from './net-connection.ts'
 import { NetListeners } from './net-listeners.ts'
-import { handleOf, hasSentAll, keepAliveDelayMs, resetSocket, type Handle } from './node-socket.ts'
+import { hasSentAll, keepAliveDelayMs, resetSocket, type Handle } from './node-socket.ts'
 import { PatientSocket } from './patient-socket.ts'
 import { ReadRooms } from './read-rooms.ts'
 import { Rooms } from './rooms.ts'
@@ -33,11 +34,6 @@ import { SlabTable } from './slab-table.ts'
 
 /** `node:tls` tells of each record by itself. */
 const recordBytes = 16 * 1024
-/**
- * No connection keeps one of these. Without any, libuv frees a spare one to refuse clients; when another
- * thread takes that, it tries to accept without pause and without a word.
- */
-const reservedDescriptors = 32
 
 /** The loop over `node:net`: works everywhere, and costs a stream per connection. */
 export class NetLoop implements Loop {
@@ -56,7 +52,7 @@ export class NetLoop implements Loop {
   /** The slab that lies where the next read will. */
   #landed: Slab | null = null
   readonly #turnEnd = new Agenda()
-  readonly #descriptors = descriptorLimit()
+  readonly #reserve = new DescriptorReserve()
 
   constructor(clock: Clock, sharing: ClientSharing | null = null) {
     this.#clock = clock
@@ -105,7 +101,7 @@ export class NetLoop implements Loop {
       })
     })
     socket.once('connect', () => {
-      if (this.#isOfReserve(socket)) return fail('no-descriptors')
+      if (this.#reserve.has(socket)) return fail('no-descriptors')
       connection.cancelTimeout()
       connection.isConnected = true
       if (!connection.isSilent) connection.handler.onConnected(connection.conn)
@@ -137,13 +133,16 @@ export class NetLoop implements Loop {
 
   send(conn: Conn, slab: Slab, offset: number, length: number): boolean {
     const connection = this.#find(conn)
-    const isOverflow = (connection?.socket.writableLength ?? 0) + length > loopLimits.queuedBytes
-    if (connection === null || isOverflow) {
+    if (connection === null || connection.lastWords !== null) {
       this.release(slab)
-      if (connection !== null) this.#overflow(connection)
-      return true
+      return connection?.lastWords?.drop(length) ?? true
     }
     const { socket } = connection
+    if (socket.writableLength + length > loopLimits.queuedBytes) {
+      this.release(slab)
+      this.#overflow(connection)
+      return true
+    }
     const { memory, owner } = this.#slabs.of(slab)
     if (owner !== undefined && length >= recordBytes / 2 && length <= recordBytes)
       this.#collect(socket)
@@ -164,9 +163,9 @@ export class NetLoop implements Loop {
 
   pause(conn: Conn): void {
     const connection = this.#find(conn)
-    if (connection === null || connection.fault !== null) return
+    if (connection === null) return
     connection.isPaused = true
-    connection.socket.pause()
+    if (isHeldBack(connection)) connection.socket.pause()
   }
 
   resume(conn: Conn): void {
@@ -198,6 +197,7 @@ export class NetLoop implements Loop {
     if (connection === null) return
     const { socket } = connection
     connection.isSilent = true
+    connection.cancelTimeout()
     connection.cancelTimeout = giveUpOnceTaken(this.#clock, {
       takenBytes: () => socket.takenBytes,
       hasAll: () => hasSentAll(socket),
@@ -211,6 +211,7 @@ export class NetLoop implements Loop {
     const { socket } = connection
     connection.isSilent = true
     socket.destroySoon()
+    connection.cancelTimeout()
     connection.cancelTimeout = limitClosing(this.#clock, {
       takenBytes: () => socket.takenBytes,
       giveUp: () => socket.destroy(),
@@ -268,7 +269,7 @@ export class NetLoop implements Loop {
     if (entry === undefined || socket.remoteAddress === undefined) {
       return this.reset(connection.conn)
     }
-    if (this.#isOfReserve(socket)) {
+    if (this.#reserve.has(socket)) {
       entry.acceptor.onShortage?.('no-descriptors')
       return this.reset(connection.conn)
     }
@@ -297,7 +298,8 @@ export class NetLoop implements Loop {
     return {
       buffer: () => this.#rooms.partOf(connection.room),
       callback: (length) => {
-        const { room } = connection
+        const { room, lastWords } = connection
+        if (lastWords !== null) lastWords.toldBytes += length
         connection.room = this.#rooms.next(length)
         if (connection.isSilent) this.#rooms.giveBack(room)
         else if (room === this.#rooms.landing) this.#receiveLanded(connection, length)
@@ -305,7 +307,7 @@ export class NetLoop implements Loop {
           const slab = this.slabOf(room, { onFreed: () => this.#rooms.giveBack(room) })
           connection.handler.onReceive(connection.conn, slab, 0, length)
         }
-        return !connection.isPaused
+        return !isHeldBack(connection)
       },
     }
   }
@@ -324,13 +326,8 @@ export class NetLoop implements Loop {
   }
 
   #adopt(connection: Connection, socket: PatientSocket): void {
-    attach(connection, socket)
+    attach(connection, socket, this.#clock)
     socket.on('close', () => this.#closed(connection))
-  }
-
-  /** A new descriptor has the lowest number that is free. */
-  #isOfReserve(socket: Socket): boolean {
-    return (handleOf(socket)?.fd ?? 0) >= this.#descriptors - reservedDescriptors
   }
 
   #closed(connection: Connection): void {

@@ -2,7 +2,9 @@ import { headroom, slabBytes } from '../../kernel/arena.ts'
 import type { Ring } from '../../kernel/ring.ts'
 import type { Completion } from '../../kernel/ring-events.ts'
 import type { ConnectionTable } from './connection-table.ts'
+import { isHeldBack } from './last-words.ts'
 import { crowdReadBytes } from './limits.ts'
+import type { Slab } from './loop.ts'
 import type { Passer } from './passer.ts'
 import type { RingConnection } from './ring-connection.ts'
 import type { SlabBook } from './slab-book.ts'
@@ -75,14 +77,19 @@ export class Receiver {
     connection.isBulk = length >= (isFlowing ? crowdReadBytes : slabBytes - headroom)
     if (connection.isSilent) return
     const slab = this.#deps.book.received(place, length)
-    const isHeld = connection.isPaused || connection.held.length > 0
+    const isHeld = isHeldBack(connection) || connection.held.length > 0
     if (isHeld) connection.held = [...connection.held, { slab, length }]
     const isOver = isHeld || isCrowded || connection.isBulk
     if (connection.isReceiving && connection.isReceivingAll && isOver) {
       connection.isReceivingAll = false
       this.#deps.ring.stopReceiving(connection)
     }
-    if (!isHeld) connection.handler.onReceive(connection.conn, slab, headroom, length)
+    if (!isHeld) this.#tell(connection, slab, length)
+  }
+
+  #tell({ conn, handler, lastWords }: RingConnection, slab: Slab, length: number): void {
+    if (lastWords !== null) lastWords.toldBytes += length
+    handler.onReceive(conn, slab, headroom, length)
   }
 
   #deliverLater(connection: RingConnection): void {
@@ -95,18 +102,18 @@ export class Receiver {
   }
 
   #deliver(connection: RingConnection): void {
-    while (!connection.isPaused && !connection.isSilent) {
+    while (!isHeldBack(connection) && !connection.isSilent) {
       const [first, ...others] = connection.held
       if (first === undefined) break
       connection.held = others
-      connection.handler.onReceive(connection.conn, first.slab, headroom, first.length)
+      this.#tell(connection, first.slab, first.length)
     }
     this.proceed(connection)
   }
 
   /** Bytes are followed by more, or by the end. */
   proceed(connection: RingConnection): void {
-    if (connection.isSilent || connection.isPaused || connection.held.length > 0) return
+    if (connection.isSilent || isHeldBack(connection) || connection.held.length > 0) return
     if (!connection.hasEnded) {
       if (!connection.isReceiving && !connection.isStarved) this.receive(connection)
       return

@@ -1,5 +1,6 @@
 import type { Pipe } from '../../kernel/pipe.ts'
 import type { Target } from '../../kernel/ring.ts'
+import { isHeldBack, type LastWords } from './last-words.ts'
 import type { Address, Conn, ConnectionHandler, Slab } from './loop.ts'
 import { PieceQueue } from './piece-queue.ts'
 
@@ -63,6 +64,7 @@ export class RingConnection implements Target {
   hasToldEnd = false
   /** Why the kernel sends it nothing more, as a negative errno: it is heard out, then gone. */
   fault = 0
+  lastWords: LastWords | null = null
   /** Then what looks like its end is none. */
   isCutShort = false
   /** Received while paused. */
@@ -95,7 +97,7 @@ export class RingConnection implements Target {
   /** Wants bytes, and none are on their way to it or lie here for it. */
   get canReceive(): boolean {
     const isOpen = this.isConnected && !this.hasEnded && !this.isGone
-    return isOpen && !this.isPaused && !this.isReceiving && this.held.length === 0
+    return isOpen && !isHeldBack(this) && !this.isReceiving && this.held.length === 0
   }
 
   /** Something follows what the kernel was last given. */

@@ -5,6 +5,7 @@ import type { Sockets } from '../../kernel/sockets.ts'
 import { causeOf } from './close-cause.ts'
 import { giveUpOnceTaken, limitClosing } from './closing-limit.ts'
 import type { ConnectionTable } from './connection-table.ts'
+import { LastWords } from './last-words.ts'
 import type { CloseCause, Slab } from './loop.ts'
 import type { RingConnection } from './ring-connection.ts'
 import type { Turns } from './turns.ts'
@@ -134,23 +135,27 @@ export class RingEndings {
     if (this.#deps.connections.remove(connection)) connection.outgoing.releaseAll(this.#deps)
   }
 
-  /** Also to whoever has paused: a peer that is gone sends no more than what lies here. */
   #hearOut(connection: RingConnection, errno: number): void {
     if (connection.isSilent) return this.failed(connection, errno)
     connection.fault = errno
     // After FIN a reset is told as a broken pipe: then the end is one.
     connection.isCutShort = errno !== brokenPipe
-    connection.isPaused = false
+    connection.lastWords ??= new LastWords()
     this.#limitHearing(connection, errno)
     this.#deps.listen(connection)
+    if (!connection.isDrainAwaited) return
+    connection.isDrainAwaited = false
+    connection.handler.onDrained(connection.conn)
   }
 
-  /** What passes by itself is heard only as fast as the other side takes it, who may never do so. */
+  /** It is heard only as fast as the other side takes it, who may never do so. */
   #limitHearing(connection: RingConnection, errno: number): void {
     const { clock, sockets } = this.#deps
     connection.endTimeout()
     connection.cancelTimeout = limitClosing(clock, {
-      takenBytes: () => sockets.takenBytes(connection.passage?.target.fd ?? -1),
+      takenBytes: () =>
+        (connection.lastWords?.toldBytes ?? 0) +
+        sockets.takenBytes(connection.passage?.target.fd ?? -1),
       giveUp: () => this.failed(connection, errno),
     })
   }

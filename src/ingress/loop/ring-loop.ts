@@ -181,7 +181,7 @@ export class RingLoop implements Loop, RingEvents {
     const connection = this.#connections.find(conn)
     if (connection === null || connection.fault !== 0 || length === 0) {
       this.release(slab)
-      return true
+      return connection?.lastWords?.drop(length) ?? true
     }
     const { outgoing } = connection
     if (outgoing.bytes + length > loopLimits.queuedBytes) {
@@ -206,7 +206,7 @@ export class RingLoop implements Loop, RingEvents {
 
   pause(conn: Conn): void {
     const connection = this.#connections.find(conn)
-    if (connection !== null && connection.fault === 0) connection.isPaused = true
+    if (connection !== null) connection.isPaused = true
   }
 
   resume(conn: Conn): void {
