@@ -15,6 +15,7 @@ export const nativeFunctions = {
     },
     bind: { return: 'int32', arguments: ['int32', 'pointer', 'uint32'] },
     listen: { return: 'int32', arguments: ['int32', 'int32'] },
+    accept4: { return: 'int32', arguments: ['int32', 'pointer', 'pointer', 'int32'] },
     connect: { return: 'int32', arguments: ['int32', 'pointer', 'uint32'] },
     getsockname: { return: 'int32', arguments: ['int32', 'pointer', 'pointer'] },
     getpeername: { return: 'int32', arguments: ['int32', 'pointer', 'pointer'] },

@@ -118,6 +118,12 @@ export class Sockets {
     return another < 0 ? null : another
   }
 
+  /** For Node, which closes it; null when nobody waits, or there is no descriptor. */
+  accept(listener: number): number | null {
+    const client = this.#calls.accept4(listener, 0n, 0n, nonBlockingOnExec)
+    return client < 0 ? null : client
+  }
+
   /** Nobody else binds to its address, whatever they ask for. */
   keepAlone(fd: number): void {
     this.#set(fd, levelSocket, option.reuseAddress, 0)

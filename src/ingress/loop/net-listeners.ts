@@ -3,7 +3,17 @@ import type { ClientEntry } from './client-entry.ts'
 import type { ClientSharing } from './client-sharing.ts'
 import type { Acceptor, Listening, ListenSpec } from './loop.ts'
 import { serve } from './node-server.ts'
-import type { Handle } from './node-socket.ts'
+import { askable, handleOf, type Handle } from './node-socket.ts'
+
+/** Of one listener, in one turn. */
+const acceptsMost = 256
+
+export type NewClient = { readonly handle: Handle } | { readonly fd: number }
+
+export interface ClientHost {
+  onClient(client: NewClient, through: ClientEntry): void
+  isCrowded(): boolean
+}
 
 interface Listener extends ClientEntry {
   readonly server: Server
@@ -17,15 +27,12 @@ export class NetListeners {
   readonly #byPort = new Map<number, readonly Listener[]>()
   /** Null: this thread is alone. */
   readonly #sharing: ClientSharing | null
-  readonly #onClient: (handle: Handle, through: ClientEntry) => void
+  readonly #host: ClientHost
   #next = 1
 
-  constructor(
-    sharing: ClientSharing | null,
-    onClient: (handle: Handle, through: ClientEntry) => void,
-  ) {
+  constructor(sharing: ClientSharing | null, host: ClientHost) {
     this.#sharing = sharing
-    this.#onClient = onClient
+    this.#host = host
   }
 
   open(spec: ListenSpec, acceptor: Acceptor): Listening {
@@ -41,7 +48,8 @@ export class NetListeners {
         if (this.#listeners.delete(listening)) acceptor.onListenFailed(code)
       },
       onClient: (handle) => {
-        if (!this.#sharing?.gives(handle, listener.port)) this.#onClient(handle, listener)
+        if (!this.#sharing?.gives(handle, listener.port)) this.#host.onClient({ handle }, listener)
+        if (this.#host.isCrowded()) this.#acceptOthers(listener)
       },
     })
     const listener: Listener = { server, acceptor, port: spec.port }
@@ -66,5 +74,14 @@ export class NetListeners {
 
   at(port = 0): ClientEntry | undefined {
     return this.#byPort.get(port)?.[0]
+  }
+
+  /** libuv accepts one client a turn, and a turn of thousands of busy ones takes a tenth of a second. */
+  #acceptOthers(listener: Listener): void {
+    for (let count = 0; count < acceptsMost; count++) {
+      const fd = askable()?.accept(handleOf(listener.server)?.fd ?? -1) ?? null
+      if (fd === null) return
+      this.#host.onClient({ fd }, listener)
+    }
   }
 }

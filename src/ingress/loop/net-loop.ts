@@ -9,7 +9,7 @@ import { giveUpOnceTaken, limitClosing } from './closing-limit.ts'
 import { firstOf, slotOf, successorOf } from './conn-number.ts'
 import { DescriptorReserve } from './descriptor-limit.ts'
 import { isHeldBack } from './last-words.ts'
-import { loopLimits } from './limits.ts'
+import { crowd, loopLimits } from './limits.ts'
 import type {
   Acceptor,
   Address,
@@ -24,8 +24,8 @@ import type {
 } from './loop.ts'
 import { plainHost } from './loop.ts'
 import { attach, newConnection, sendFin, tellEnd, type Connection } from './net-connection.ts'
-import { NetListeners } from './net-listeners.ts'
-import { hasSentAll, keepAliveDelayMs, resetSocket, type Handle } from './node-socket.ts'
+import { NetListeners, type NewClient } from './net-listeners.ts'
+import { hasSentAll, keepAliveDelayMs, resetSocket } from './node-socket.ts'
 import { PatientSocket } from './patient-socket.ts'
 import { ReadRooms } from './read-rooms.ts'
 import { Rooms } from './rooms.ts'
@@ -57,9 +57,10 @@ export class NetLoop implements Loop {
   constructor(clock: Clock, sharing: ClientSharing | null = null) {
     this.#clock = clock
     this.#sharing = sharing
-    this.#listeners = new NetListeners(sharing, (handle, through) =>
-      this.#accept({ handle }, through),
-    )
+    this.#listeners = new NetListeners(sharing, {
+      onClient: (client, through) => this.#accept(client, through),
+      isCrowded: () => this.#count > crowd,
+    })
     this.#unsettled = new Unsettled(clock, (conn) => {
       this.#find(conn)?.socket.setKeepAlive(true, keepAliveDelayMs)
     })
@@ -248,9 +249,13 @@ export class NetLoop implements Loop {
     }
   }
 
+  get #count(): number {
+    return this.#connections.length - this.#free.length
+  }
+
   /** Where it came in, its socket says if nobody else does. */
-  #accept(client: { handle: Handle } | { fd: number }, known: ClientEntry | null): void {
-    if (this.#connections.length - this.#free.length >= loopLimits.connections) {
+  #accept(client: NewClient, known: ClientEntry | null): void {
+    if (this.#count >= loopLimits.connections) {
       new Socket(client).resetAndDestroy()
       return
     }

@@ -13,7 +13,7 @@ export type Handle = BoundSocket & { readonly fd: number }
 let asked: Sockets | null | undefined
 
 /** Null once it is closed. */
-export function handleOf(socket: Socket): Handle | null {
+export function handleOf(socket: Socket | Server): Handle | null {
   const { _handle: handle } = socket as unknown as { readonly _handle: Handle | null }
   return handle
 }

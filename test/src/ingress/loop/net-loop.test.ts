@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
-import { BoundSocket } from 'node:net'
+import { BoundSocket, connect } from 'node:net'
 import { test } from 'node:test'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { unheard } from '../../../../src/ingress/loop/close-cause.ts'
+import { crowd } from '../../../../src/ingress/loop/limits.ts'
 import { NetLoop } from '../../../../src/ingress/loop/net-loop.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { DescriptorLimit } from '../../../support/descriptor-limit.ts'
@@ -60,3 +62,21 @@ test('as many clients may wait in a held socket as in any other', { skip }, asyn
 
 const backlogAt = (port: number): string | undefined =>
   execFileSync('ss', ['-Hltn', `src 127.0.0.1:${port}`], { encoding: 'utf8' }).split(/\s+/)[2]
+
+test('in a crowd, whose turns are long, a turn lets in more than one', { skip }, async (t) => {
+  const loop = new NetLoop(systemClock)
+  t.after(() => loop.stop())
+  const at = { host: '127.0.0.1', port: await freePort() }
+  let accepted = 0
+  const onAccept = (): typeof unheard => {
+    accepted += 1
+    return unheard
+  }
+  await new Promise((onListening) => {
+    loop.listen({ ...at, shared: false }, { onListening, onListenFailed: assert.fail, onAccept })
+  })
+  const clients = crowd + 200
+  for (let each = 0; each < clients; each++) connect(at).on('error', () => {})
+  for (let turns = 0; turns < crowd + 100; turns++) await nextTurn()
+  assert.equal(accepted, clients)
+})
