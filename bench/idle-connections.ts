@@ -22,7 +22,7 @@ const atMost: Readonly<Record<Engine, number>> = { ring: 1, net: 4.5 }
 export async function measureIdleConnections(options: IdleConnectionsOptions): Promise<Figure[]> {
   const samples = new Map<string, number[]>()
   for (let round = 0; round < options.rounds; round++) {
-    using stage = new Stage()
+    await using stage = new Stage()
     const { backend, contenders } = await lineUp(stage, options.engines, {
       paths: ['tcp'],
       morePorts: [],

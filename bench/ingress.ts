@@ -22,7 +22,7 @@ export interface IngressBenchOptions {
 
 /** CPU of all processes that proxy, per unit of work, beside others that do the same now. */
 export async function measureIngress(options: IngressBenchOptions): Promise<Figure[]> {
-  using stage = new Stage()
+  await using stage = new Stage()
   const { rounds, seconds, warmSeconds, rows, engines, morePorts } = options
   const paths = [...new Set(rows.map(({ path }) => path))]
   const all = await lineUp(stage, engines, { paths, morePorts })
@@ -62,10 +62,10 @@ const firstRequests = { counted: 2, shared: 20 } as const
  * Until all connections are there: what they cost is a row of its own. Time alone does not say so: a
  * pair of HAProxies shakes hands for each, which for 256 takes seconds on a slow machine.
  */
-async function opened({ row, backend }: Place, before: Taken): Promise<void> {
+async function opened({ row, backend }: Place, { name }: Contender, before: Taken): Promise<void> {
   await sleep(500 + row.connections / 4)
   if (row.unit !== 'µs per request') return
-  await eventually('all connections are in use', 60_000, async () => {
+  await eventually(`${name} has all connections in use (${row.what})`, 60_000, async () => {
     const { connections, requests } = await takenBy(backend)
     // Over HTTP, clients share connections to the backend.
     const isShared = row.path.endsWith('http')
@@ -81,7 +81,7 @@ async function measure(place: Place, contender: Contender, seconds: number): Pro
   if (address === undefined) throw new Error(`${contender.name} does not do ${row.path}`)
   const before = await takenBy(backend)
   const { used, requests, tookMs, failed, medianUs } = await underLoad(row, address, async () => {
-    await opened(place, before)
+    await opened(place, contender, before)
     await checkAnswer(address, backend, row.file)
     const [taken, cpu, startedMs] = [await takenBy(backend), cpuOf(contender), performance.now()]
     await sleep(seconds * 1000)

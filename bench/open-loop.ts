@@ -2,7 +2,7 @@ import { describeSpread, quantile, ratiosOf, type Figure } from './figure.ts'
 import type { IngressBenchOptions } from './ingress.ts'
 import { tellSettings } from './ingress/contender.ts'
 import { lineUp } from './ingress/line-up.ts'
-import { ask, type Answers, type Asking } from './ingress/requests.ts'
+import { ask, type Answers, type Asking, type Clients } from './ingress/requests.ts'
 import { Stage } from './ingress/stage.ts'
 
 type Options = Omit<IngressBenchOptions, 'rows' | 'morePorts'>
@@ -17,13 +17,16 @@ interface Round {
 }
 
 const paths = ['http', 'far-http'] as const
-/** A pair of HAProxies shakes hands for each connection. */
-const openingMsOf = { http: 500, 'far-http': 4000 } as const
+/** A pair of HAProxies shakes hands for each connection, on a slow machine a hundred a second. */
+const clientsOf = {
+  http: { connections: 512, openingMs: 500 },
+  'far-http': { connections: 128, openingMs: 3000 },
+} as const
 const share = 0.7
 
 /** How long clients wait who do not ask less because answers are late. */
 export async function measureOpenLoop(options: Options): Promise<Figure[]> {
-  using stage = new Stage()
+  await using stage = new Stage()
   const { contenders } = await lineUp(stage, options.engines, { paths, morePorts: [] })
   tellSettings(contenders)
   const figures: Figure[] = []
@@ -32,7 +35,7 @@ export async function measureOpenLoop(options: Options): Promise<Figure[]> {
       contenders.find((each) => each.name === name)?.addresses[path] ?? ''
     for (const engine of options.engines) {
       const pair = [addressOf(`meshd ${engine}`), addressOf('HAProxy')] as const
-      const rounds = await compare(stage, pair, { ...options, openingMs: openingMsOf[path] })
+      const rounds = await compare(stage, pair, { ...options, clients: clientsOf[path] })
       figures.push(...describe(`${path}, ${engine}`, rounds))
     }
   }
@@ -42,12 +45,12 @@ export async function measureOpenLoop(options: Options): Promise<Figure[]> {
 async function compare(
   stage: Stage,
   pair: Pair<string>,
-  options: Options & Pick<Asking, 'openingMs'>,
+  options: Options & { readonly clients: Clients },
 ): Promise<Round[]> {
-  const { rounds, seconds, warmSeconds, openingMs } = options
-  const askBoth = async (how: Omit<Asking, 'openingMs'>): Promise<Pair<Answers>> => [
-    await ask(stage, pair[0], { ...how, openingMs }),
-    await ask(stage, pair[1], { ...how, openingMs }),
+  const { rounds, seconds, warmSeconds, clients } = options
+  const askBoth = async (how: Asking): Promise<Pair<Answers>> => [
+    await ask(stage, pair[0], { ...how, ...clients }),
+    await ask(stage, pair[1], { ...how, ...clients }),
   ]
   await askBoth({ seconds: warmSeconds })
   const found: Round[] = []

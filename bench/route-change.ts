@@ -29,7 +29,7 @@ export async function measureRouteChanges(
   engine: Engine,
   morePorts: readonly number[],
 ): Promise<Figure[]> {
-  using stage = new Stage()
+  await using stage = new Stage()
   const cluster = new TestCluster()
   const [entry, far] = [await cluster.member(), await cluster.member()]
   const backend = '127.0.57.9:8080'

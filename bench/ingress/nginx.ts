@@ -18,7 +18,7 @@ export function startBackend(stage: Stage): string {
     stage,
     'backend',
     `worker_processes 1;
-events { worker_connections ${connectionsLimit}; }
+events { worker_connections ${connectionsLimit}; multi_accept on; }
 http {
   access_log off; sendfile on; keepalive_requests 1000000000;
   open_file_cache max=10;

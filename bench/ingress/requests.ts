@@ -10,15 +10,17 @@ export interface Answers {
   readonly failed: number
 }
 
-/**
- * With one request at a time on each, one that is due may have to wait for the answer before it, and
- * nobody counts that: there are so many that each asks a few dozen times a second only.
- */
-const connections = 512
-
-export interface Asking {
+export interface Clients {
+  /**
+   * With one request at a time on each, one that is due may have to wait for the answer before it, and
+   * nobody counts that: there are to be so many that each asks a few dozen times a second only.
+   */
+  readonly connections: number
   /** Until all connections are there, answers take longer: that counts elsewhere. */
   readonly openingMs: number
+}
+
+export interface Asking {
   readonly seconds: number
   readonly perSecond?: number
 }
@@ -27,11 +29,12 @@ export interface Asking {
 export async function ask(
   stage: Stage,
   address: string,
-  { openingMs, seconds, perSecond }: Asking,
+  { connections, openingMs, seconds, perSecond }: Clients & Asking,
 ): Promise<Answers> {
   const log = join(stage.folder, 'requests.log')
   const lastsMs = openingMs + seconds * 1000
-  const pace = perSecond === undefined ? ['-D', `${lastsMs}ms`] : paced(perSecond, lastsMs)
+  const pace =
+    perSecond === undefined ? ['-D', `${lastsMs}ms`] : paced(connections, perSecond, lastsMs)
   const args = ['--h1', `-c${connections}`, `--log-file=${log}`, ...pace, `http://${address}/small`]
   const { code, stdout, stderr } = await runProgram('h2load', args, { timeoutMs: lastsMs + 30_000 })
   if (code !== 0) throw new Error(`h2load ended with ${code}: ${stderr}`)
@@ -43,7 +46,7 @@ export async function ask(
 }
 
 /** Connections come one after the other, as their requests shall: else all would ask at once. */
-function paced(perSecond: number, lastsMs: number): string[] {
+function paced(connections: number, perSecond: number, lastsMs: number): string[] {
   const total = Math.ceil((perSecond * lastsMs) / 1000)
   const opened = ['-r', String(Math.ceil(perSecond / 1000)), '--rate-period=1ms']
   return ['-n', String(total), '--rps', (perSecond / connections).toFixed(3), ...opened]
@@ -55,6 +58,7 @@ function summarize(log: string, openingMs: number): Omit<Answers, 'failed'> {
   const all = lines.map((line) => line.split('\t').map(Number))
   const fromUs = (all[0]?.[0] ?? 0) + openingMs * 1000
   const requests = all.filter(([beganUs = 0]) => beganUs >= fromUs)
+  if (requests.length === 0) throw new Error(`no answers after ${openingMs} ms for connecting`)
   const lastUs = requests.at(-1)?.[0] ?? 0
   const tookMs = requests.map(([, , tookUs = Number.NaN]) => tookUs / 1000)
   return {

@@ -1,13 +1,21 @@
 import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { chmodSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+const exitLimitMs = 10_000
 
 /** A folder and processes that are gone when the bench ends, however it ends. */
 export class Stage {
   readonly folder = mkdtempSync(join(tmpdir(), 'meshd-bench-'))
   readonly #ends: (() => void)[] = []
-  readonly #clear = (): void => this[Symbol.dispose]()
+  readonly #exits: Promise<unknown>[] = []
+  readonly #clear = (): void => {
+    this.#endAll()
+    removeAll(this.folder)
+  }
 
   constructor() {
     // nginx reads as another user when it was started by root.
@@ -36,6 +44,7 @@ export class Stage {
     if (child.pid === undefined) throw new Error(`${command} does not start`)
     const { pid } = child
     this.atEnd(() => end(pid))
+    this.#exits.push(once(child, 'exit'))
     return pid
   }
 
@@ -43,12 +52,18 @@ export class Stage {
     this.#ends.push(end)
   }
 
-  [Symbol.dispose](): void {
+  /** The next stage has the same addresses. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#endAll()
+    await Promise.race([Promise.all(this.#exits), sleep(exitLimitMs, null, { ref: false })])
     process.off('exit', this.#clear)
     process.off('SIGTERM', exitNow)
     process.off('SIGINT', exitNow)
-    for (const each of this.#ends.splice(0)) each()
     removeAll(this.folder)
+  }
+
+  #endAll(): void {
+    for (const each of this.#ends.splice(0)) each()
   }
 }
 
