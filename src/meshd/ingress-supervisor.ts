@@ -78,11 +78,14 @@ export class IngressSupervisor {
     this.#spare = new IngressSpare(options)
   }
 
-  /** Resolves once an ingress is ready; rejects with `ingress/not-started`. */
+  /** Resolves once an ingress can serve; rejects with `ingress/not-started`. */
   static async start(options: IngressSupervisorOptions): Promise<IngressSupervisor> {
     const supervisor = new IngressSupervisor(options)
     supervisor.#wasRunning = await supervisor.#adopt()
-    if (!supervisor.#wasRunning) await supervisor.#spawn()
+    if (supervisor.#wasRunning) return supervisor
+    // It would speak to us before its workers have loaded, and the node get tasks that nobody reaches.
+    await supervisor.#spare.load(startLimitMs)
+    await supervisor.#spawn()
     return supervisor
   }
 

@@ -15,6 +15,7 @@ import {
 import { finishLimitMs } from '../../../src/wire/ingress-message.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
+import { cpuSeconds } from '../../support/process-cost.ts'
 import { endpointOf, tableOf, taskAt } from '../ingress/test-node.ts'
 import { ask, dialled, freePort, TestTasks, UdpClient } from '../ingress/test-tasks.ts'
 import { supervisorOptions } from './supervisor-options.ts'
@@ -243,6 +244,17 @@ test('who dies again and again is replaced ever more slowly', async () => {
     const tookMs = await killedFor(supervisor)
     assert.ok(tookMs >= leastMs, `back after ${tookMs} ms`)
   }
+})
+
+test('an ingress that is started has loaded: little is left to do for its first client', async () => {
+  const supervisor = await start({ workers: 1 })
+  const { pid } = supervisor
+  assert.ok(pid !== null)
+  const before = cpuSeconds(pid)
+  routeTo(supervisor, await tasks.echo())
+  await answers('first')
+  const after = cpuSeconds(pid) - before
+  assert.ok(after < 0.4 * before, `${before} CPU seconds to start, ${after} more to answer`)
 })
 
 test('a spare that dies is replaced, and none is left behind', async () => {
