@@ -16,6 +16,7 @@ const crashAfter: ReadonlyMap<string, number> = new Map([
   ['append', 1],
   ['snapshot', 20],
   ['cut', 150],
+  ['shortening', 900],
 ])
 const perMille = 1000
 

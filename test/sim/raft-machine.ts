@@ -24,7 +24,7 @@ export interface MachineDeps {
   /** Where the others are. */
   readonly peers: () => readonly NodeId[]
   /** A part of its log is void now, and what voids it is on its disk. */
-  readonly onCut: (machine: RaftMachine) => void
+  readonly onCut: (machine: RaftMachine, cut: Cut) => void
   /** The process ended by itself. */
   readonly onEnded: (machine: RaftMachine) => void
 }
@@ -99,7 +99,7 @@ export class RaftMachine {
     if (found !== undefined) await found(storage, id)
     if (boot !== this.#boot) return
     checker.started(name, storage)
-    watchSaves(storage, { name, checker, onCut: () => this.#deps.onCut(this) })
+    watchSaves(storage, { name, checker, onCut: (cut) => this.#deps.onCut(this, cut) })
     // Whoever still held a connection to the process before this one learns that it is gone.
     network.transport(id)?.breakLinks()
     const { transport } = network.attach(id, name)
@@ -212,20 +212,24 @@ export const targetOf = (
   address: node,
 })
 
+/** `shortening`: fewer entries came than went, so that the disk holds some beyond the log's end. */
+type Cut = 'cut' | 'shortening'
+
 interface SaveWatch {
   readonly name: string
   readonly checker: RaftChecker
-  readonly onCut: () => void
+  readonly onCut: (cut: Cut) => void
 }
 
 /** Lets the checker see every save; the storage itself knows nothing of it. */
 function watchSaves(storage: RaftStorage, { name, checker, onCut }: SaveWatch): void {
   const save = storage.save.bind(storage)
   storage.save = async (turn) => {
-    const isCut = (turn.entries[0]?.index ?? Infinity) <= storage.lastIndex()
+    const lastBefore = storage.lastIndex()
+    const isCut = (turn.entries[0]?.index ?? Infinity) <= lastBefore
     checker.saves(name, turn)
     await save(turn)
     checker.saved(name, turn)
-    if (isCut) onCut()
+    if (isCut) onCut(storage.lastIndex() < lastBefore ? 'shortening' : 'cut')
   }
 }

@@ -88,7 +88,7 @@ export class RaftWorld {
           snapshotEveryEntries: setting.snapshotEveryEntries,
           segmentBytes: setting.segmentBytes,
           peers: () => this.machines.map(({ id }) => id),
-          onCut: (machine) => this.onSent(machine, 'cut'),
+          onCut: (machine, cut) => this.onSent(machine, cut),
           onEnded: (machine) => this.onEnded(machine),
         }),
     )
