@@ -8,6 +8,7 @@ import { globSync } from 'node:fs'
 import { basename, join, relative } from 'node:path'
 import { run } from 'node:test'
 import { spec } from 'node:test/reporters'
+import { inspect } from 'node:util'
 import { chooseEngine, type Engine } from '../src/ingress/loop/engine.ts'
 import { runOnLeftovers } from './support/leftover-run.ts'
 
@@ -74,6 +75,8 @@ function select(): string[] {
 const count = { passed: 0, failed: 0, skipped: 0 }
 /** What is still to be done, and says so in its test. */
 const known: string[] = []
+/** Told once more in the end: of a long output, often only that is kept. */
+const failures: string[] = []
 const seconds = new Map<string, number>()
 
 async function runFiles(files: string[], concurrency: number, loop: Engine): Promise<void> {
@@ -92,8 +95,10 @@ async function runFiles(files: string[], concurrency: number, loop: Engine): Pro
     else count.passed++
   })
   stream.on('test:fail', (event) => {
-    if (event.todo !== undefined) known.push(event.name)
-    else if (event.details.type !== 'suite') count.failed++
+    if (event.todo !== undefined) return void known.push(event.name)
+    const { type, error } = event.details
+    if (type !== 'suite') count.failed++
+    failures.push(`${event.name} (${loop})\n${inspect(error.cause ?? error).slice(0, 2000)}`)
   })
   stream.on('test:summary', ({ file, duration_ms: durationMs }) => {
     if (file === undefined) return
@@ -128,6 +133,7 @@ count.skipped += computed.skipped
 
 const slowest = [...seconds].toSorted(([, a], [, b]) => b - a).slice(0, 15)
 for (const [file, took] of slowest) console.log(`${took.toFixed(1).padStart(7)} s  ${file}`)
+for (const failure of failures) console.log(`failed: ${failure}`)
 for (const name of known) console.log(`still to be done: ${name}`)
 console.log(`${count.passed} passed, ${count.failed} failed, ${count.skipped} skipped`)
 process.exit(count.failed > 0 || count.passed === 0 ? 1 : 0)
