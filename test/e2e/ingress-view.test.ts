@@ -79,6 +79,10 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
     await eventually('both tasks are ready', 30_000, async () => {
       return (await listIngress(at(0))).every(({ Tasks }) => Tasks === '2')
     })
+    // Each ingress tells where it listens once a second, by a clock of its own.
+    await eventually('the others have told', 5000, async () => {
+      return (await listIngress(at(0))).filter(({ Bound }) => Bound === 'yes').length >= 2
+    })
     const told = (await listIngress(at(0))).map((line) => [
       ...[line.Node, line.Port, line.Mode, line.Service, line.Bound, line.Listening],
     ])
