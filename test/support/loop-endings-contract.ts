@@ -5,7 +5,8 @@ import { connect, createServer, type AddressInfo, type Server, type Socket } fro
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Conn, Loop } from '../../src/ingress/loop/loop.ts'
-import { askable, hasSentAll } from '../../src/ingress/loop/node-socket.ts'
+import { askable } from '../../src/ingress/loop/node-socket.ts'
+import { handleOf } from '../../src/ingress/loop/tcp-handle.ts'
 import { nativeCalls } from '../../src/kernel/calls.ts'
 import { eventually } from './eventually.ts'
 import { closeAll, listen, Recorder, sendText, turn } from './loop-recorder.ts'
@@ -97,8 +98,8 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
       const end = await accepted
       widen(port)
       const saidBytes = 450_000
-      socket.write(Buffer.alloc(saidBytes))
-      await eventually(() => assert.ok(hasSentAll(socket)))
+      await new Promise((resolve) => void socket.write(Buffer.alloc(saidBytes), resolve))
+      await eventually(() => assert.ok(askable()?.hasSentAll(handleOf(socket)?.fd ?? -1)))
       socket.resetAndDestroy()
       await sendInVain(end.conn)
       await sleep(100)

@@ -1,5 +1,6 @@
-import { detach, type Handle } from './node-socket.ts'
+import { detach } from './node-socket.ts'
 import type { Shares } from './shares.ts'
+import type { TcpHandle } from './tcp-handle.ts'
 
 /** A client on its way to another thread, which counts it for the port already. */
 export interface Guest {
@@ -20,7 +21,7 @@ export class ClientSharing {
   }
 
   /** Whether a new client is another thread's from here on. */
-  gives(handle: Handle, port: number): boolean {
+  gives(handle: TcpHandle, port: number): boolean {
     const to = this.shares.fewest(port)
     const client = to === null ? null : detach(handle)
     if (to === null || client === null) return false

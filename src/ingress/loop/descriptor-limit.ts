@@ -1,6 +1,4 @@
 import { readFileSync } from 'node:fs'
-import type { Socket } from 'node:net'
-import { handleOf } from './node-socket.ts'
 
 const reservedDescriptors = 32
 
@@ -19,7 +17,7 @@ export class DescriptorReserve {
   readonly #first = descriptorLimit() - reservedDescriptors
 
   /** A new descriptor has the lowest number that is free. */
-  has(socket: Socket): boolean {
-    return (handleOf(socket)?.fd ?? 0) >= this.#first
+  has(fd: number): boolean {
+    return fd >= this.#first
   }
 }

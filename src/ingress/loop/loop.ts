@@ -2,7 +2,7 @@ import type { Shortage } from './shortage.ts'
 
 /**
  * The kernel as the ingress sees it. Relay, HTTP and tunnel are written once over this interface;
- * `NetLoop` implements it over `node:net`, a ring over io_uring fits under it too. Hence:
+ * `NetLoop` implements it over the sockets of Node, `RingLoop` over io_uring. Hence:
  * connections are numbers with a generation in them, so that a late event of a closed connection
  * can never touch its successor; received bytes lie in slabs that belong to the loop, and every
  * slab is given back exactly once, by `send` or by `release`. No method calls a handler before it

@@ -3,15 +3,14 @@ import type { ClientEntry } from './client-entry.ts'
 import type { ClientSharing } from './client-sharing.ts'
 import type { Acceptor, Listening, ListenSpec } from './loop.ts'
 import { serve } from './node-server.ts'
-import { askable, handleOf, type Handle } from './node-socket.ts'
+import { askable } from './node-socket.ts'
+import { handleOf, handleOn, type TcpHandle } from './tcp-handle.ts'
 
 /** Of one listener, in one turn. */
 const acceptsMost = 256
 
-export type NewClient = { readonly handle: Handle } | { readonly fd: number }
-
 export interface ClientHost {
-  onClient(client: NewClient, through: ClientEntry): void
+  onClient(client: TcpHandle, through: ClientEntry): void
   isCrowded(): boolean
 }
 
@@ -48,7 +47,7 @@ export class NetListeners {
         if (this.#listeners.delete(listening)) acceptor.onListenFailed(code)
       },
       onClient: (handle) => {
-        if (!this.#sharing?.gives(handle, listener.port)) this.#host.onClient({ handle }, listener)
+        if (!this.#sharing?.gives(handle, listener.port)) this.#host.onClient(handle, listener)
         if (this.#host.isCrowded()) this.#acceptOthers(listener)
       },
     })
@@ -81,7 +80,7 @@ export class NetListeners {
     for (let count = 0; count < acceptsMost; count++) {
       const fd = askable()?.accept(handleOf(listener.server)?.fd ?? -1) ?? null
       if (fd === null) return
-      this.#host.onClient({ fd }, listener)
+      this.#host.onClient(handleOn(fd), listener)
     }
   }
 }

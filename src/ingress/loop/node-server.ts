@@ -1,32 +1,30 @@
 import { createServer, type Server } from 'node:net'
 import { assert } from '../../../mesh/base/assert.ts'
 import type { Address, ListenSpec } from './loop.ts'
-import { keepAliveDelayMs, listenOn, type Handle } from './node-socket.ts'
+import { keepAliveSeconds, listenOn } from './node-socket.ts'
+import type { TcpHandle } from './tcp-handle.ts'
 
 export interface Reception {
   onListening(at: Address): void
   onListenFailed(code: string): void
-  onClient(client: Handle): void
+  onClient(client: TcpHandle): void
 }
 
 /** What a server of Node's stands on. */
 interface Listener {
   setNoDelay(isOn: boolean): void
   setKeepAlive(isOn: boolean, delaySeconds: number): void
-  onconnection: (errno: number | undefined, client: Handle) => void
+  onconnection: (errno: number | undefined, client: TcpHandle) => void
 }
 
-/**
- * A server that gives its clients away before it makes a `Socket` of each: only who makes one says
- * where it reads to, and a second one would cost as much as the first.
- */
+/** A server that gives its clients away before it makes a `Socket` of each. */
 export function serve(spec: ListenSpec, reception: Reception): Server {
   const server = createServer()
   server.on('listening', () => {
     const { _handle: listener } = server as unknown as { readonly _handle: Listener }
     // Clients inherit both: else each would cost five calls into the kernel.
     listener.setNoDelay(true)
-    listener.setKeepAlive(true, keepAliveDelayMs / 1000)
+    listener.setKeepAlive(true, keepAliveSeconds)
     listener.onconnection = (errno, client) => {
       if (!errno) reception.onClient(client)
     }

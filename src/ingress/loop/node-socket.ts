@@ -1,29 +1,14 @@
-import { Socket, type BoundSocket, type Server } from 'node:net'
+import type { Server } from 'node:net'
 import { nativeCalls } from '../../kernel/calls.ts'
 import { Sockets } from '../../kernel/sockets.ts'
 import { acceptBacklog } from './limits.ts'
 import type { ListenSpec } from './loop.ts'
+import type { TcpHandle } from './tcp-handle.ts'
 
-export const keepAliveDelayMs = 15_000
-
-/** What a `Socket` stands on. */
-export type Handle = BoundSocket & { readonly fd: number }
+export const keepAliveSeconds = 15
 
 /** Undefined until somebody asks; null where the kernel cannot be asked. */
 let asked: Sockets | null | undefined
-
-/** Null once it is closed. */
-export function handleOf(socket: Socket | Server): Handle | null {
-  const { _handle: handle } = socket as unknown as { readonly _handle: Handle | null }
-  return handle
-}
-
-/** The peer has got all that Node has sent it; where the kernel cannot be asked, it has left. */
-export function hasSentAll(socket: Socket): boolean {
-  const handle = handleOf(socket)
-  if (socket.writableLength > 0) return false
-  return handle === null || (askable()?.hasSentAll(handle.fd) ?? true)
-}
 
 export function listenOn(server: Server, spec: ListenSpec): Server {
   const { host, port, shared, isV6Only = false, held } = spec
@@ -34,7 +19,7 @@ export function listenOn(server: Server, spec: ListenSpec): Server {
 }
 
 /** Its socket by a descriptor that Node does not close; null when there is none, and all is as before. */
-export function detach(handle: Handle): number | null {
+export function detach(handle: TcpHandle): number | null {
   const fd = askable()?.duplicate(handle.fd) ?? null
   if (fd !== null) handle.close()
   return fd
@@ -51,13 +36,4 @@ export function askable(): Sockets | null {
   const calls = process.platform === 'linux' ? nativeCalls() : null
   asked = calls === null ? null : new Sockets(calls)
   return asked
-}
-
-/**
- * Between FIN and its confirmation libuv refuses to reset, and Node would keep the descriptor for
- * ever. All has left by then, so that an orderly end cuts nothing short.
- */
-export function resetSocket(socket: Socket): void {
-  if (socket.writableEnded && !socket.writableFinished) socket.destroy()
-  else socket.resetAndDestroy()
 }

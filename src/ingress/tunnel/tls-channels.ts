@@ -16,7 +16,8 @@ import type { PeerRefused } from '../../../mesh/identity/verify-peer.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import { DescriptorReserve } from '../loop/descriptor-limit.ts'
 import type { Address, ListenSpec } from '../loop/loop.ts'
-import { listenOn } from '../loop/node-socket.ts'
+import { keepAliveSeconds, listenOn } from '../loop/node-socket.ts'
+import { handleOf } from '../loop/tcp-handle.ts'
 import {
   connectionsLimit,
   openTimeoutMs,
@@ -28,7 +29,6 @@ import {
 } from './secure-channel.ts'
 
 const alpn = [tunnelProtocol]
-const keepAliveDelayMs = 15_000
 
 /** Secure channels over `node:tls`, beside a `NetLoop`. */
 export class TlsChannels implements SecureChannels {
@@ -59,7 +59,7 @@ export class TlsChannels implements SecureChannels {
       acceptor.onListenFailed(error.code ?? error.message)
     })
     server.on('connection', (socket: Socket) => {
-      if (this.#reserve.has(socket)) socket.destroy()
+      if (this.#reserve.has(handleOf(socket)?.fd ?? 0)) socket.destroy()
     })
     server.on('secureConnection', (socket) => this.#accept(socket, acceptor))
     server.on('tlsClientError', (error, socket) => {
@@ -133,7 +133,7 @@ class TlsChannel implements SecureChannel {
   constructor(socket: TLSSocket) {
     this.#socket = socket
     socket.setNoDelay(true)
-    socket.setKeepAlive(true, keepAliveDelayMs)
+    socket.setKeepAlive(true, keepAliveSeconds * 1000)
   }
 
   start(handler: ChannelHandler): void {
