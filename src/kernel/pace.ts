@@ -1,5 +1,6 @@
 import type { Calls } from './calls.ts'
 import { mapAnonymous } from './mapping.ts'
+import { isFiltered, threadStatus } from './proc.ts'
 
 /** How long the ring waits for more before Node sleeps: its timers are late by as much. */
 const tickNs = 4_000_000n
@@ -30,14 +31,14 @@ export class Pace {
   #completions = 0
   #turns = 0
 
-  constructor(calls: Calls) {
+  constructor(calls: Calls, status: string = threadStatus()) {
     const { address, buffer } = mapAnonymous(calls, 4096)
     new BigUint64Array(buffer).set([0n, tickNs, 0n, busy.tickNs])
     this.#calls = calls
     this.#ticks = Number(address)
     this.#priority = address + BigInt(2 * timespecBytes)
-    // A filter that forbids it shows at the start, not with the first crowd.
-    if (calls.sched_getscheduler(thisThread) === policy.usual) this.#set(policy.usual)
+    // A filter may kill for the attempt: `SystemCallFilter=~@resources` of systemd does.
+    if (!isFiltered(status)) this.#policy = policy.usual
   }
 
   countTurn(completions: number): void {

@@ -1,7 +1,7 @@
-import { readFileSync } from 'node:fs'
 import { release } from 'node:os'
 import { KernelError } from './calls.ts'
 import { heldLarge, heldSmall } from './offers.ts'
+import { isFiltered, textOf, threadStatus } from './proc.ts'
 import { Ring } from './ring.ts'
 import { unheard } from './ring-events.ts'
 
@@ -62,7 +62,7 @@ export function explain(code: string, { release, disabled, status }: RingFacts):
   if (code !== 'EPERM' && isOld(release)) {
     return `Linux ${release} is too old; ${firstMajor}.${firstMinor} or newer has what we need`
   }
-  if (/^Seccomp:\s*2$/m.test(status) && ['EPERM', 'EINVAL', 'ENOSYS'].includes(code)) {
+  if (isFiltered(status) && ['EPERM', 'EINVAL', 'ENOSYS'].includes(code)) {
     return 'a seccomp filter forbids io_uring, as that of containers does; allow io_uring_setup, io_uring_enter and io_uring_register in its profile'
   }
   return 'the kernel refuses'
@@ -82,14 +82,6 @@ function facts(): RingFacts {
   return {
     release: release(),
     disabled: textOf(`/proc/sys/${switchName.replace('.', '/')}`)?.trim() ?? null,
-    status: textOf('/proc/thread-self/status') ?? '',
-  }
-}
-
-function textOf(path: string): string | null {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return null
+    status: threadStatus(),
   }
 }

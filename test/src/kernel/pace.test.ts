@@ -18,7 +18,7 @@ function paced(policy: number) {
       return 0
     },
   }
-  const pace = new Pace(Object.assign({ ...calls }, scheduler))
+  const pace = new Pace(Object.assign({ ...calls }, scheduler), 'Seccomp:\t0\n')
   const policyAfter = (turns: number, completionsEach: number): number => {
     for (let turn = 0; turn < turns; turn++) pace.countTurn(completionsEach)
     pace.tick()

@@ -6,7 +6,8 @@ import { explain, ringRefusal } from '../../../src/kernel/ring-refusal.ts'
 import { runProgram } from '../../support/daemon.ts'
 
 const skip = ringRefusal() ?? false
-const script = fileURLToPath(new URL('without-ring.ts', import.meta.url))
+const script = fileURLToPath(new URL('filtered.ts', import.meta.url))
+const calls = { ringSetup: '425', setScheduler: process.arch === 'arm64' ? '119' : '144' }
 
 async function choice(...args: readonly string[]): Promise<EngineChoice> {
   const { code, stdout, stderr } = await runProgram(process.execPath, args, { timeoutMs: 60_000 })
@@ -23,13 +24,17 @@ for (const [errno, because] of [
     `a kernel that answers ${because} leaves the ingress to Node's sockets`,
     { skip },
     async () => {
-      const { because: told, ...taken } = await choice(script, errno)
+      const { because: told, ...taken } = await choice(script, calls.ringSetup, errno)
       assert.deepEqual(taken, { engine: 'net', isInstead: true })
       assert.match(told, /^no ring: a seccomp filter forbids io_uring/)
       assert.ok(told.endsWith(`(io_uring_setup: ${because})`))
     },
   )
 }
+
+test('a filter that kills whoever chooses how it is scheduled kills nobody', { skip }, async () => {
+  assert.equal((await choice(script, calls.setScheduler, 'kill')).engine, 'ring')
+})
 
 const root = 'CapEff:\t000001ffffffffff\nSeccomp:\t0\n'
 const user = 'CapEff:\t0000000000000000\nSeccomp:\t0\n'

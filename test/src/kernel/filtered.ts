@@ -1,21 +1,21 @@
 /**
- * `without-ring.ts ERRNO`: says which engine the ingress takes where the kernel answers
- * `io_uring_setup` with that, as a container's seccomp filter does.
+ * `filtered.ts CALL ERRNO|kill`: says which engine the ingress takes where a seccomp filter answers the
+ * call of that number so: with an error as a container's does, or with death as systemd's.
  */
 import { dlopen, getRawPointer } from 'node:ffi'
 import { chooseEngine } from '../../../src/ingress/loop/engine.ts'
 
-const [errno] = process.argv.slice(2)
+const [call, answer] = process.argv.slice(2)
 const { prctl } = dlopen(null, {
   prctl: { return: 'int32', arguments: ['int32', 'uint64', 'uint64', 'uint64', 'uint64'] },
 }).functions
 const [noNewPrivileges, setSeccomp, filterMode] = [38, 22, 2n]
 
-/** The call's number; is it `io_uring_setup`? Then the error; else go on. */
+/** The call's number; is it that one? Then the answer; else go on. */
 const filter = new Uint32Array([
   ...[0x20, 0],
-  ...[0x0100_0015, 425],
-  ...[0x06, 0x0005_0000 | Number(errno)],
+  ...[0x0100_0015, Number(call)],
+  ...[0x06, answer === 'kill' ? 0x8000_0000 : 0x0005_0000 | Number(answer)],
   ...[0x06, 0x7fff_0000],
 ])
 const program = new BigUint64Array([BigInt(filter.length / 2), getRawPointer(filter)])
