@@ -49,7 +49,7 @@ const jobs: readonly SoakJob[] = [
   },
   {
     name: 'ring',
-    files: ['test/src/ingress/loop/ring-chaos.test.ts', 'test/e2e/ring-soak.test.ts'],
+    files: ['test/src/ingress/loop/chaos.test.ts', 'test/e2e/ring-soak.test.ts'],
     env: { MESH_RING_CLIENTS: '300000', MESH_RING_SECONDS: '600' },
   },
   {

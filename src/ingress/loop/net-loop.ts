@@ -66,6 +66,11 @@ export class NetLoop implements Loop {
     this.#unsettled = new Unsettled(clock, (conn) => this.#find(conn)?.keepAlive())
   }
 
+  /** None, once everything that came has been sent on or released. */
+  get slabsInUse(): number {
+    return this.#slabs.held
+  }
+
   listen(spec: ListenSpec, acceptor: Acceptor): Listening {
     return this.#listeners.open(spec, acceptor)
   }

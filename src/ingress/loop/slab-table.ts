@@ -29,6 +29,10 @@ export class SlabTable {
   readonly #entries: SlabEntry[] = []
   readonly #free: SlabEntry[] = []
 
+  get held(): number {
+    return this.#entries.length - this.#free.length
+  }
+
   add(memory: Uint8Array, owner: SlabOwner | undefined, ownedBytes: number): SlabEntry {
     const entry = this.#free.pop() ?? this.#newEntry()
     entry.isHeld = true

@@ -7,7 +7,8 @@ import { Worker } from 'node:worker_threads'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
 import { Traffic } from '../../../../src/ingress/counts/traffic.ts'
 import { Junction } from '../../../../src/ingress/junction.ts'
-import type { Conn } from '../../../../src/ingress/loop/loop.ts'
+import type { Conn, Loop } from '../../../../src/ingress/loop/loop.ts'
+import { NetLoop } from '../../../../src/ingress/loop/net-loop.ts'
 import { sparePipes } from '../../../../src/ingress/loop/passer.ts'
 import { RingLoop } from '../../../../src/ingress/loop/ring-loop.ts'
 import { ClientEnd, TaskEnd } from '../../../../src/ingress/socket-end.ts'
@@ -36,7 +37,7 @@ function isPipe(fd: string): boolean {
 }
 
 /** Joins every client of the loop with a connection to the task. */
-function relay(loop: RingLoop, taskPort: number, traffic = new Traffic()): Promise<number> {
+function relay(loop: Loop, taskPort: number, traffic = new Traffic()): Promise<number> {
   const address = { host, port: taskPort }
   const onShortage = assert.fail
   const given = { address, timeoutMs: 5000, preface: null, traffic: new Traffic(), onShortage }
@@ -61,48 +62,50 @@ function relay(loop: RingLoop, taskPort: number, traffic = new Traffic()): Promi
   })
 }
 
-test(
-  'whatever clients do, bytes are right, and slabs and descriptors come back',
-  { skip },
-  async () => {
-    const task = createServer({ allowHalfOpen: true }, (socket) => {
-      socket.on('error', () => {})
-      if (random.below(20) === 0) socket.resetAndDestroy()
-      else socket.pipe(socket)
-    })
-    task.listen(0, host)
-    await once(task, 'listening')
-    const loop = new RingLoop(systemClock)
-    const port = await relay(loop, (task.address() as AddressInfo).port)
-    const pipes = countPipes()
-    const before = descriptors() - pipes
-    let served = 0
-    const one = async (): Promise<void> => {
-      const socket = connect({ host, port, allowHalfOpen: true }).on('error', () => {})
-      if (random.below(3) === 0) return misbehave(socket, random)
-      try {
-        await behave(socket, { random, waitMs: 100 })
-        served += 1
-      } catch (error) {
-        // The task resets some.
-        const { code = '' } = error as NodeJS.ErrnoException
-        assert.match(code, /^(ECONNRESET|ERR_STREAM_PREMATURE_CLOSE)$/)
+for (const AnyLoop of [RingLoop, NetLoop]) {
+  test(
+    `${AnyLoop.name}: whatever clients do, bytes are right, and slabs and descriptors come back`,
+    { skip: AnyLoop === RingLoop && skip },
+    async () => {
+      const task = createServer({ allowHalfOpen: true }, (socket) => {
+        socket.on('error', () => {})
+        if (random.below(20) === 0) socket.resetAndDestroy()
+        else socket.pipe(socket)
+      })
+      task.listen(0, host)
+      await once(task, 'listening')
+      const loop = new AnyLoop(systemClock)
+      const port = await relay(loop, (task.address() as AddressInfo).port)
+      const pipes = countPipes()
+      const before = descriptors() - pipes
+      let served = 0
+      const one = async (): Promise<void> => {
+        const socket = connect({ host, port, allowHalfOpen: true }).on('error', () => {})
+        if (random.below(3) === 0) return misbehave(socket, random)
+        try {
+          await behave(socket, { random, waitMs: 100 })
+          served += 1
+        } catch (error) {
+          // The task resets some.
+          const { code = '' } = error as NodeJS.ErrnoException
+          assert.match(code, /^(ECONNRESET|ERR_STREAM_PREMATURE_CLOSE)$/)
+        }
       }
-    }
-    const lane = async (): Promise<void> => {
-      for (let at = 0; at < clients / atOnce; at++) await one()
-    }
-    await Promise.all(Array.from({ length: atOnce }, lane))
-    assert.ok(served > clients / 3, `${served} of ${clients} were served`)
-    await eventually(() => {
-      assert.deepEqual([loop.slabsInUse, descriptors() - countPipes()], [0, before])
-    })
-    assert.ok(countPipes() <= pipes + 2 * sparePipes)
-    loop.stop()
-    assert.equal(countPipes(), pipes)
-    task.close()
-  },
-)
+      const lane = async (): Promise<void> => {
+        for (let at = 0; at < clients / atOnce; at++) await one()
+      }
+      await Promise.all(Array.from({ length: atOnce }, lane))
+      assert.ok(served > clients / 3, `${served} of ${clients} were served`)
+      await eventually(() => {
+        assert.deepEqual([loop.slabsInUse, descriptors() - countPipes()], [0, before])
+      })
+      assert.ok(countPipes() <= pipes + 2 * sparePipes)
+      loop.stop()
+      assert.equal(countPipes(), pipes)
+      task.close()
+    },
+  )
+}
 
 /** How much of what comes to each connection passes through our hands. */
 function watchCopies(loop: RingLoop): Map<Conn, number> {
