@@ -37,6 +37,7 @@ export class ClientConnection implements EndHandler, ExchangeHost, Seated {
   readonly client: ClientEnd
   readonly out: Outlet
   asker = ''
+  isClientEnded = false
   /** When something is to happen if nothing else does. */
   deadlineMs = Number.POSITIVE_INFINITY
   readonly #port: HttpPort
@@ -57,7 +58,6 @@ export class ClientConnection implements EndHandler, ExchangeHost, Seated {
   #discardedBytes = 0
   #isReading = false
   #isPumping = false
-  #isClientEnded = false
   /** When its head began, or its lingering. */
   #startedMs = 0
 
@@ -112,7 +112,7 @@ export class ClientConnection implements EndHandler, ExchangeHost, Seated {
   }
 
   onEnd(): void {
-    this.#isClientEnded = true
+    this.isClientEnded = true
     this.#settle()
   }
 
@@ -165,7 +165,7 @@ export class ClientConnection implements EndHandler, ExchangeHost, Seated {
     if (rest !== null) this.client.send(rest.slab, rest.offset, rest.length)
     this.#held.sendTo(upstream)
     this.#junction.start()
-    if (this.#isClientEnded) upstream.shutdown()
+    if (this.isClientEnded) upstream.shutdown()
     this.#arm()
   }
 
@@ -200,7 +200,7 @@ export class ClientConnection implements EndHandler, ExchangeHost, Seated {
       this.#read(piece)
     }
     this.#isPumping = false
-    if (this.#isClientEnded && this.#held.isEmpty) this.#afterClientEnd()
+    if (this.isClientEnded && this.#held.isEmpty) this.#afterClientEnd()
     if (this.#phase === 'over' || this.#phase === 'joined') return
     this.#regulate()
     this.#arm()
@@ -323,6 +323,7 @@ export class ClientConnection implements EndHandler, ExchangeHost, Seated {
       case 'body':
         return this.#giveUp(verdicts.slowBody, 'client-timeout')
       case 'client':
+      case 'answer-body-in-doubt':
         this.#exchange.abort('client-timeout')
         return this.reset()
       case 'room':
@@ -342,7 +343,7 @@ export class ClientConnection implements EndHandler, ExchangeHost, Seated {
   }
 
   #answer({ status, because }: Verdict, mayStay: boolean): void {
-    const isWanted = this.#persistence.staysOpen && !this.#isClientEnded
+    const isWanted = this.#persistence.staysOpen && !this.isClientEnded
     const stays = mayStay && isWanted && !this.#port.isEnding
     const connection = stays ? this.#port.keepAlive(this.#listener.options) : closeField
     const answer = { status, because, requestId: this.#port.requestIdOf(this.#request), connection }

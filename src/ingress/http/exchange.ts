@@ -29,6 +29,8 @@ export interface ExchangeHost {
   readonly out: Outlet
   /** Whose request it is, as far as proxies are believed. */
   readonly asker: string
+  /** Its FIN has come. */
+  readonly isClientEnded: boolean
   /** What the head of this answer has to say about the client's connection. */
   clientSide(head: ResponseHead): ClientSide
   /** The request's body may come, or come on. */
@@ -121,7 +123,8 @@ export class Exchange implements Asker, Finder {
     if (this.isClientFull) return 'client'
     if (this.isUpstreamFull) return 'room'
     if (!this.body.isDone && !this.#isBodyHeldBack()) return 'body'
-    return this.isAnswered ? 'answer-body' : 'answer'
+    if (!this.isAnswered) return 'answer'
+    return this.#host.isClientEnded ? 'answer-body-in-doubt' : 'answer-body'
   }
 
   /** Whoever takes what waits for it is there, however slowly it does. */

@@ -1,7 +1,17 @@
 import type { ListenerOptions } from '../../routing/route-table.ts'
 
-/** What a request on its way may wait for. */
-export type WaitingFor = 'task' | 'body' | 'room' | 'answer' | 'client' | 'answer-body'
+/**
+ * What a request on its way may wait for. `answer-body-in-doubt`: for a client whose FIN has come. It
+ * may listen or be gone, as most who leave a stream of events are: only bytes for it would tell.
+ */
+export type WaitingFor =
+  | 'task'
+  | 'body'
+  | 'room'
+  | 'answer'
+  | 'client'
+  | 'answer-body'
+  | 'answer-body-in-doubt'
 
 /** Beyond what `Keep-Alive` promises: a request that is on its way meets an open connection. */
 const keepAliveGraceMs = 2000
@@ -47,5 +57,7 @@ export function exchangeWaitMs(options: ListenerOptions, waitsFor: WaitingFor): 
       return options.answerTimeoutMs
     case 'answer-body':
       return joinedWaitMs(options)
+    case 'answer-body-in-doubt':
+      return Math.min(options.answerTimeoutMs, joinedWaitMs(options))
   }
 }

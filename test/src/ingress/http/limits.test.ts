@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
+import { failureKinds } from '../../../../src/wire/ingress-counts.ts'
 import { eventually } from '../../../support/eventually.ts'
 import { allOf, get, ok, RawTask, say, statusOf } from './raw-task.ts'
 import { TestEntrance, until } from './test-entrance.ts'
@@ -118,6 +119,25 @@ test('a client that has said its last waits for its answer as long as any other'
   const socket = entrance.client()
   socket.end('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
   assert.equal(statusOf(await allOf(socket)), 200)
+})
+
+test('answer-timeout: who may be gone does not keep a quiet stream, and no task is blamed', async () => {
+  const task = await routeWith({ answerTimeoutMs: 300 }, (socket) => {
+    socket.write('HTTP/1.1 200 OK\r\n\r\nfirst event')
+  })
+  const [stays, leaves] = [entrance.client(), entrance.client()]
+  for (const socket of [stays, leaves]) {
+    socket.write(get())
+    await once(socket, 'data')
+  }
+  leaves.end()
+  await eventually(() => assert.ok(task.sockets[1]?.closed))
+  assert.equal(entrance.entrance.openConnections, 1)
+  const { failures } = entrance.entrance.port.counters.count()
+  assert.deepEqual(
+    failureKinds.filter((_, at) => failures[at] !== 0),
+    ['client-timeout'],
+  )
 })
 
 test('answer-timeout: a task that does not begin is given up, 504', async () => {
