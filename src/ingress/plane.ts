@@ -307,6 +307,8 @@ export class Plane implements Dialer, FlowDialer {
     this.#stopListeningForPeers()
     const endLooking = this.#deps.clock.every(finishLookMs, () => {
       if (this.#entrances.openConnections + this.#server.openStreams > 0) return
+      // An answer counts as given once the loop has it.
+      if (this.#deps.loop.hasUnsent()) return
       endLooking()
       this.#accessLog.flush()
       this.#deps.tell({ kind: 'finished' })

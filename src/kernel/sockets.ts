@@ -15,6 +15,7 @@ const option = {
   type: 3,
   error: 4,
   keepAlive: 9,
+  linger: 13,
   reusePort: 15,
   peerCredentials: 17,
 } as const
@@ -153,6 +154,13 @@ export class Sockets {
     this.#set(fd, levelTcp, tcpOption.keepIdle, keepAliveSeconds)
     this.#set(fd, levelTcp, tcpOption.keepInterval, keepAliveIntervalSeconds)
     this.#set(fd, levelTcp, tcpOption.keepCount, keepAliveCount)
+  }
+
+  /** Whoever closes it sends RST instead of FIN, and what has not left is lost. */
+  resetOnClose(fd: number, isOn: boolean): void {
+    // `struct linger`: on, for no time.
+    this.#words.set([Number(isOn), 0])
+    this.#calls.setsockopt(fd, levelSocket, option.linger, this.#value, 8)
   }
 
   /** The error that waits on a socket, as a code; null when it is well. */

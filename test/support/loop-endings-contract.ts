@@ -9,7 +9,7 @@ import { askable } from '../../src/ingress/loop/node-socket.ts'
 import { handleOf } from '../../src/ingress/loop/tcp-handle.ts'
 import { nativeCalls } from '../../src/kernel/calls.ts'
 import { eventually } from './eventually.ts'
-import { closeAll, listen, Recorder, sendText, turn } from './loop-recorder.ts'
+import { closeAll, isStalled, listen, Recorder, sendText, turn } from './loop-recorder.ts'
 
 const host = '127.0.0.1'
 const skip = process.platform !== 'linux'
@@ -138,6 +138,23 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
         loop.resetOnceSent(end.conn)
         // Rejects on an error.
         await once(socket, 'end')
+      })
+    }
+
+    for (const how of ['close', 'resetOnceSent'] as const) {
+      test(`after ${how} there is something unsent until the peer has read on`, async () => {
+        const { port, accepted } = await listen(loop)
+        const socket = connect({ host, port }).on('error', () => {})
+        opened.push(socket.pause())
+        const { conn } = await accepted
+        assert.equal(loop.hasUnsent(), false)
+        const bytes = new Uint8Array(64 * 1024)
+        while (!(await isStalled(loop))) loop.send(conn, loop.slabOf(bytes), 0, bytes.length)
+        loop[how](conn)
+        await turn()
+        assert.equal(loop.hasUnsent(), true)
+        socket.resume()
+        await eventually(() => assert.equal(loop.hasUnsent(), false))
       })
     }
 

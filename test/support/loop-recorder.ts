@@ -152,6 +152,12 @@ export async function freePort(): Promise<number> {
 
 export const turn = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 2))
 
+/** The kernel takes no more, also when the last acknowledgements have made it room. */
+export async function isStalled(loop: Loop): Promise<boolean> {
+  for (let look = 0; look < 150 && loop.hasUnsent(); look++) await turn()
+  return loop.hasUnsent()
+}
+
 /** What a test has opened; the list is empty then. */
 export function closeAll(opened: (Socket | Server)[]): void {
   for (const each of opened.splice(0)) {

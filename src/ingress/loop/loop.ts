@@ -58,6 +58,8 @@ export interface Loop {
    * does not read at all, long before there is room again. Asks the kernel.
    */
   takenBytes(conn: Conn): number
+  /** Somebody has yet to get what was sent to it, and would not if this thread ended. Asks all. */
+  hasUnsent(): boolean
   remoteAddress(conn: Conn): Address
   localAddress(conn: Conn): Address
   /** Runs once, when every event of this turn has been delivered: the place to flush. */

@@ -51,6 +51,7 @@ export class NetConnection implements Reader {
   #isCloseDue = false
   #isDrainAwaited = false
   #isDue = false
+  #resetsOnClose = false
   /** The peer is gone, and the end of what it said was no FIN. */
   #isCutShort = false
   /** Null while its handle is open. */
@@ -77,6 +78,11 @@ export class NetConnection implements Reader {
 
   get queuedBytes(): number {
     return this.#sender.queuedBytes
+  }
+
+  /** Whoever was left is kept only until it has got all. */
+  get hasUnsent(): boolean {
+    return this.#cause === null && (this.isSilent || this.queuedBytes > 0)
   }
 
   /** What the peer has taken; where the kernel cannot be asked, what that has. */
@@ -113,8 +119,14 @@ export class NetConnection implements Reader {
     this.#limit(this.#host.clock.after(timeoutMs, () => this.#host.atTurnEnd(giveUp)))
   }
 
-  keepAlive(): void {
-    if (this.#cause === null) this.#handle.setKeepAlive(true, keepAliveSeconds)
+  /**
+   * It lasts, and is worth a few calls. Node closes what a thread leaves that hung or ran out of memory:
+   * with FIN, that would tell the peer that it had heard all.
+   */
+  settle(): void {
+    if (this.#cause !== null) return
+    this.#handle.setKeepAlive(true, keepAliveSeconds)
+    this.#resetOnClose(this.#fin === 'unasked' || this.#fin === 'due')
   }
 
   /** Gives the kernel what it takes at once, unless other bytes wait; how many need not be queued. */
@@ -218,7 +230,14 @@ export class NetConnection implements Reader {
     if (!this.isSilent) this.handler.onDrained(this.conn)
   }
 
+  #resetOnClose(isOn: boolean): void {
+    if (isOn === this.#resetsOnClose) return
+    this.#resetsOnClose = isOn
+    askable()?.resetOnClose(this.#handle.fd, isOn)
+  }
+
   #sendFin(): void {
+    this.#resetOnClose(false)
     // Both have ended: to close it says the same, for less.
     if (this.#hasEnded) return this.#end()
     this.#fin = 'leaving'

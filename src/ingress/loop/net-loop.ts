@@ -63,7 +63,7 @@ export class NetLoop implements Loop {
       onClient: (client, through) => this.#accept(client, through),
       isCrowded: () => this.#count > crowd,
     })
-    this.#unsettled = new Unsettled(clock, (conn) => this.#find(conn)?.keepAlive())
+    this.#unsettled = new Unsettled(clock, (conn) => this.#find(conn)?.settle())
   }
 
   /** None, once everything that came has been sent on or released. */
@@ -91,7 +91,6 @@ export class NetLoop implements Loop {
     if (failure !== null) connection.fail(causeOf(failure, false))
     // A task of this machine has answered by then, and costs no timer.
     this.atTurnEnd(() => connection.limitDial(timeoutMs))
-    this.#unsettled.add(connection.conn)
     return connection.conn
   }
 
@@ -169,6 +168,10 @@ export class NetLoop implements Loop {
     return this.#find(conn)?.takenBytes ?? 0
   }
 
+  hasUnsent(): boolean {
+    return this.#connections.some((each) => each?.hasUnsent === true)
+  }
+
   remoteAddress(conn: Conn): Address {
     return this.#find(conn)?.remoteAddress ?? plainAddress(null)
   }
@@ -241,6 +244,7 @@ export class NetLoop implements Loop {
     const conn = this.#free.pop() ?? firstOf(this.#connections.length)
     const connection = new NetConnection({ conn, handle, handler }, this.#host)
     this.#connections[slotOf(conn)] = connection
+    this.#unsettled.add(conn)
     return connection
   }
 

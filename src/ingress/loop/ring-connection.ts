@@ -115,6 +115,11 @@ export class RingConnection implements Target {
     return this.hasEnded && this.held.length === 0
   }
 
+  /** Whoever was left is kept only until it has got all. */
+  get hasUnsent(): boolean {
+    return !this.isGone && (this.isSilent || !this.outgoing.isEmpty)
+  }
+
   get isBusy(): boolean {
     return this.isReceiving || this.isSending || this.isStalled
   }

@@ -244,6 +244,10 @@ export class RingLoop implements Loop, RingEvents {
     return this.#sockets.takenBytes(this.#connections.find(conn)?.fd ?? -1)
   }
 
+  hasUnsent(): boolean {
+    return this.#connections.all().some((each) => each.hasUnsent)
+  }
+
   remoteAddress(conn: Conn): Address {
     const connection = this.#connections.find(conn)
     if (connection === null) return plainAddress(null)

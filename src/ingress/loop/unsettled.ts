@@ -4,7 +4,7 @@ import type { Conn } from './loop.ts'
 const settledMs = 1000
 
 /**
- * Connections that were just dialled. Most are over before anybody has to ask whether their other
+ * Connections that were just made. Most are over before anybody has to ask whether their other
  * side is still there: who lasts is told, within the next second, and costs the kernel its timer.
  */
 export class Unsettled {

@@ -4,6 +4,7 @@ import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import { defaultIngressOptions, type IngressOptions } from '../../../src/model/ingress-options.ts'
 import { Census } from '../../../src/ingress/census.ts'
 import { loopOf, type Engine } from '../../../src/ingress/loop/engine.ts'
+import type { Loop } from '../../../src/ingress/loop/loop.ts'
 import { placeKey, type Place } from '../../../src/ingress/place.ts'
 import { Plane } from '../../../src/ingress/plane.ts'
 import { channelsOf } from '../../../src/ingress/tunnel/channels-of.ts'
@@ -72,6 +73,7 @@ export class TestNode {
   readonly dataPathPort: number
   readonly said: FromWorker[] = []
   readonly plane: Plane
+  readonly loop: Loop
   #places: readonly Place[] = []
 
   constructor(
@@ -84,6 +86,7 @@ export class TestNode {
     this.dataPathPort = at.port
     const { engine = testEngine } = at
     const loop = loopOf(engine, systemClock)
+    this.loop = loop
     this.plane = new Plane(
       {
         listenAddress: at.address,

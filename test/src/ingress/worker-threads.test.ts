@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { nodeId } from '../../../mesh/base/ids.ts'
 import { silentLog } from '../../../mesh/base/log.ts'
 import { Crew, type WorkerHandle } from '../../../src/ingress/crew.ts'
@@ -144,6 +145,17 @@ test('a worker that ends without a word, as without memory, leaves no client han
   await gone.promise
   const clients = Array.from({ length: 40 }, () => ask(tasks.client(host, port), ''))
   assert.deepEqual(new Set(await Promise.all(clients)), new Set(['a']))
+})
+
+test('a stream that a worker leaves without a word is reset: an end would say that it was all', async () => {
+  await start(1, tasks.echo())
+  const client = tasks.client(host, port)
+  client.write('x')
+  await once(client, 'data')
+  // Of `net`, only those who have lasted for a second.
+  await sleep(2500)
+  handles[0]?.terminate()
+  await assert.rejects(once(client, 'end'), { code: 'ECONNRESET' })
 })
 
 test('whoever comes while a worker ends without a word is served or refused', async () => {

@@ -1,0 +1,50 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import type { Socket } from 'node:net'
+import { test } from 'node:test'
+import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
+import { eventually } from '../../../support/eventually.ts'
+import { FakeClock } from '../../../support/fake-clock.ts'
+import { isStalled, readAll, turn } from '../../../support/loop-recorder.ts'
+import { endpointOf, taskAt, TestNode } from '../test-node.ts'
+import { freePort, TestTasks } from '../test-tasks.ts'
+
+const address = '127.0.49.1'
+
+test('an ingress that ends waits until a slow client has the last of its answer', async (t) => {
+  const clock = new FakeClock()
+  const tasks = new TestTasks()
+  const member = await new TestCluster().member()
+  const node = new TestNode(member, { address, port: await freePort() }, clock)
+  t.after(() => {
+    tasks.close()
+    node.plane.stop()
+  })
+  const asked = Promise.withResolvers<Socket>()
+  const localTasks = [taskAt('a', await tasks.serve(asked.resolve))]
+  const endpoints = [endpointOf('a', node.id)]
+  const port = await freePort()
+  node.route({ port, endpoints, localTasks, options: { protocol: 'http' } })
+  await turn()
+  const client = tasks.client(address, port).pause()
+  client.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
+
+  // A little more than the kernel takes: the task is done with it, the client is not.
+  const task = (await asked.promise).resume()
+  task.write('HTTP/1.1 200 OK\r\n\r\n')
+  while (!(await isStalled(node.loop))) {
+    task.write('x'.repeat(32_768))
+    await turn()
+  }
+  await once(task.end('the last'), 'close')
+
+  node.plane.receive({ kind: 'finish' })
+  const hasFinished = async (): Promise<boolean> => {
+    clock.advance(1000)
+    await turn()
+    return node.said.some(({ kind }) => kind === 'finished')
+  }
+  for (let second = 0; second < 20; second++) assert.equal(await hasFinished(), false)
+  assert.ok((await readAll(client)).toString().endsWith('the last'))
+  await eventually(async () => assert.ok(await hasFinished()))
+})
