@@ -48,7 +48,7 @@ async function acknowledgedBy(daemon: Daemon, signal: AbortSignal): Promise<stri
   return names
 }
 
-test('one manager of three goes on alone, and is the same cluster to everybody', async () => {
+test('one manager of three goes on alone, and is the same cluster to everybody', async (t) => {
   await using cluster = new Cluster('127.0.47')
   const [n1, n2, n3] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined && n3 !== undefined)
@@ -85,6 +85,7 @@ test('one manager of three goes on alone, and is the same cluster to everybody',
   n2.start()
   n3.start()
   const writing = new AbortController()
+  t.after(() => writing.abort())
   const written = [n2, n3].map((lost) => acknowledgedBy(lost, writing.signal))
   for (const lost of [n2, n3]) {
     await eventually('a lost manager comes back as a worker', 60_000, async () => {

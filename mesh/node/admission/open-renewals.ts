@@ -35,6 +35,7 @@ export function openRenewals(deps: OpenRenewalsDeps): Renewals {
   standing.onIdentity(() => {
     renewAtMs = drawTime()
   })
+  const nextManager = managersInTurn(deps)
   return new Renewals({
     ...deps,
     log: deps.log.child('renewal'),
@@ -42,7 +43,7 @@ export function openRenewals(deps: OpenRenewalsDeps): Renewals {
     hasOtherRole: () => hasOtherRole(deps),
     hasOtherIssuer: otherIssuerCheck(deps),
     isInTouch: () => standing.isInTouch,
-    ask: (reason) => ask(reason, deps),
+    ask: (reason) => ask(reason, nextManager, deps),
     take: (reply) => standing.take(reply),
   })
 }
@@ -78,7 +79,11 @@ function otherIssuerCheck({ standing, policy }: OpenRenewalsDeps): () => boolean
   }
 }
 
-function ask(reason: RenewalReason, deps: OpenRenewalsDeps): Promise<RenewalReply | null> {
+function ask(
+  reason: RenewalReason,
+  nextManager: () => MemberAddress | undefined,
+  deps: OpenRenewalsDeps,
+): Promise<RenewalReply | null> {
   const { identity } = deps.standing
   const request: RenewalRequest = {
     version: 1,
@@ -86,16 +91,16 @@ function ask(reason: RenewalReason, deps: OpenRenewalsDeps): Promise<RenewalRepl
     certificateRequest: createCertificateRequest(identity),
   }
   const isOwnBusiness = ownReasons.has(reason) && deps.standing.role === 'manager'
-  return isOwnBusiness ? deps.answer(request) : askOther(request, deps)
+  return isOwnBusiness ? deps.answer(request) : askOther(nextManager(), request, deps)
 }
 
 async function askOther(
+  manager: MemberAddress | undefined,
   request: RenewalRequest,
   deps: OpenRenewalsDeps,
 ): Promise<RenewalReply | null> {
-  const { standing, clock, random } = deps
+  const { standing, clock } = deps
   const { identity } = standing
-  const manager = pick(otherManagers(deps), random)
   if (manager === undefined) return null
   const { node, controlAddress, keyDigest = null } = manager
   try {
@@ -114,8 +119,17 @@ async function askOther(
   }
 }
 
-const otherManagers = ({ roster, standing }: OpenRenewalsDeps): readonly MemberAddress[] =>
-  roster.members.filter(({ node, role }) => role === 'manager' && node !== standing.identity.nodeId)
-
-const pick = <T>(items: readonly T[], random: Random): T | undefined =>
-  items.length === 0 ? undefined : items[random.below(items.length)]
+/**
+ * The other managers, one after the other, from any of them on. Perhaps only one can answer, and the
+ * pauses double: drawn anew each time, it may not be asked for minutes.
+ */
+function managersInTurn(deps: OpenRenewalsDeps): () => MemberAddress | undefined {
+  const { roster, standing, random } = deps
+  let turn = random.below(2 ** 16)
+  return () => {
+    const self = standing.identity.nodeId
+    const others = roster.members.filter(({ node, role }) => role === 'manager' && node !== self)
+    turn += 1
+    return others[turn % others.length]
+  }
+}
