@@ -1,4 +1,5 @@
 import { request } from 'node:http'
+import { text } from 'node:stream/consumers'
 import type { MeshClient } from '../client/mesh-client.ts'
 
 export const demoPort = 8080
@@ -17,16 +18,20 @@ export async function createDemo(client: MeshClient, nodes: number): Promise<voi
   })
 }
 
-/** Whether the demo's port answers on that node. */
-export function isAnswering(address: string): Promise<boolean> {
+/** Which task answers at the demo's port of that node; null when none does. */
+export function answeringTask(address: string): Promise<string | null> {
   return new Promise((resolve) => {
     const options = { host: address, port: demoPort, timeout: 2000, agent: false } as const
     const asked = request(options, (response) => {
-      response.resume()
-      response.once('end', () => resolve(response.statusCode === 200))
+      text(response).then(
+        (body) => resolve(taskOf(body)),
+        () => resolve(null),
+      )
     })
     asked.once('timeout', () => asked.destroy())
-    asked.once('error', () => resolve(false))
+    asked.once('error', () => resolve(null))
     asked.end()
   })
 }
+
+const taskOf = (answer: string): string | null => /^task: (.+)$/m.exec(answer)?.[1] ?? null

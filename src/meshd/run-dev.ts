@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { MeshClient } from '../client/mesh-client.ts'
 import { firstSignal } from '../runtime/signals.ts'
-import { createDemo, demoPort, isAnswering } from './demo-service.ts'
+import { answeringTask, createDemo, demoPort } from './demo-service.ts'
 import { DevNode } from './dev-node.ts'
 import { checkPorts, type WantedPort } from './port-check.ts'
 
@@ -72,11 +72,17 @@ async function startAll(count: number, around: Surroundings, nodes: DevNode[]): 
   await until(first, 'all are ready', async (asked) => (await readyNodes(asked)) === count)
   await createDemo(client, count)
   say('the demo service starts ...')
-  await Promise.all(
-    nodes.map((node) =>
-      until(node, `${node.address}:${demoPort} answers`, () => isAnswering(node.address)),
-    ),
-  )
+  await Promise.all(nodes.map((node) => untilAllAnswer(node, count)))
+}
+
+/** Whoever tries it is to see the mesh at work, not the one task that was quickest to start. */
+function untilAllAnswer(node: DevNode, tasks: number): Promise<void> {
+  const heard = new Set<string>()
+  return until(node, `all tasks answer at ${node.address}:${demoPort}`, async () => {
+    const task = await answeringTask(node.address)
+    if (task !== null) heard.add(task)
+    return heard.size >= tasks
+  })
 }
 
 async function startOne(
