@@ -42,7 +42,13 @@ export const updateStories: readonly Story[] = [
   ),
   changed(
     'updated after it finished',
-    { replicas: 2, command: finishes, restart: { on: 'none' } },
+    // All at once: an end is a failure, and one after the other it races with the next replacement.
+    {
+      replicas: 2,
+      command: finishes,
+      restart: { on: 'none' },
+      update: { parallelism: 0, monitorMs: slowly.monitorMs },
+    },
     { version: 2 },
   ),
 
