@@ -32,7 +32,8 @@ const pipeBytes = 1024 * 1024
 /** Where a user has too many large ones. */
 const defaultPipeBytes = 65_536
 const noSuchFamily = 97
-const keepAliveSeconds = 15
+/** Of silence, before the kernel asks whether a peer is still there. */
+export const keepAliveSeconds = 15
 /** Tasks are dialled again and again. */
 const knownHosts = 1024
 const keepAliveIntervalSeconds = 1

@@ -1,11 +1,12 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
+import { keepAliveSeconds } from '../../kernel/sockets.ts'
 import { causeOf } from './close-cause.ts'
 import { giveUpOnceTaken, limitClosing } from './closing-limit.ts'
 import { isHeldBack, LastWords } from './last-words.ts'
 import { loopLimits } from './limits.ts'
 import type { Address, CloseCause, Conn, ConnectionHandler, Slab } from './loop.ts'
 import { NetSender } from './net-sender.ts'
-import { askable, keepAliveSeconds } from './node-socket.ts'
+import { askable } from './node-socket.ts'
 import type { ReadRooms } from './read-rooms.ts'
 import { addressOf, readInto, shutDown, type Reader, type TcpHandle } from './tcp-handle.ts'
 

@@ -1,8 +1,9 @@
 import { createServer, type Server } from 'node:net'
 import { assert } from '../../../mesh/base/assert.ts'
+import { keepAliveSeconds } from '../../kernel/sockets.ts'
 import type { Address, ListenSpec } from './loop.ts'
-import { keepAliveSeconds, listenOn } from './node-socket.ts'
-import type { TcpHandle } from './tcp-handle.ts'
+import { listenOn } from './node-socket.ts'
+import { handleOf, type TcpHandle } from './tcp-handle.ts'
 
 export interface Reception {
   onListening(at: Address): void
@@ -10,18 +11,12 @@ export interface Reception {
   onClient(client: TcpHandle): void
 }
 
-/** What a server of Node's stands on. */
-interface Listener {
-  setNoDelay(isOn: boolean): void
-  setKeepAlive(isOn: boolean, delaySeconds: number): void
-  onconnection: (errno: number | undefined, client: TcpHandle) => void
-}
-
 /** A server that gives its clients away before it makes a `Socket` of each. */
 export function serve(spec: ListenSpec, reception: Reception): Server {
   const server = createServer()
   server.on('listening', () => {
-    const { _handle: listener } = server as unknown as { readonly _handle: Listener }
+    const listener = handleOf(server)
+    assert(listener !== null, 'a server that listens has a handle')
     // Clients inherit both: else each would cost five calls into the kernel.
     listener.setNoDelay(true)
     listener.setKeepAlive(true, keepAliveSeconds)

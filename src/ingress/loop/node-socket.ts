@@ -5,8 +5,6 @@ import { acceptBacklog } from './limits.ts'
 import type { ListenSpec } from './loop.ts'
 import type { TcpHandle } from './tcp-handle.ts'
 
-export const keepAliveSeconds = 15
-
 /** Undefined until somebody asks; null where the kernel cannot be asked. */
 let asked: Sockets | null | undefined
 

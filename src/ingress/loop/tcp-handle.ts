@@ -5,7 +5,7 @@ import { plainHost, type Address } from './loop.ts'
 /**
  * What a `Socket` of `node:net` stands on: a TCP stream of libuv, without the stream of Node's around
  * it, which costs a short connection more than the kernel does. Node promises nothing of it: all that
- * we count on stands here, the version is pinned, and the contract of the loop tries every line.
+ * we count on stands here, the version is pinned, and the contract of the loop tries it.
  * Results are 0, or a negative errno.
  */
 export interface TcpHandle {
@@ -15,6 +15,8 @@ export interface TcpHandle {
   readonly writeQueueSize: number
   reader: Reader
   onread: (this: TcpHandle) => Uint8Array | undefined
+  /** Of a server's. */
+  onconnection: (errno: number | undefined, client: TcpHandle) => void
   open(fd: number): number
   connect(request: Request, host: string, port: number): number
   connect6(request: Request, host: string, port: number): number

@@ -13,10 +13,11 @@ import {
   trustOf,
 } from '../../../mesh/identity/tls-options.ts'
 import type { PeerRefused } from '../../../mesh/identity/verify-peer.ts'
+import { keepAliveSeconds } from '../../kernel/sockets.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import { DescriptorReserve } from '../loop/descriptor-limit.ts'
 import type { Address, ListenSpec } from '../loop/loop.ts'
-import { keepAliveSeconds, listenOn } from '../loop/node-socket.ts'
+import { listenOn } from '../loop/node-socket.ts'
 import { handleOf } from '../loop/tcp-handle.ts'
 import {
   connectionsLimit,
