@@ -1,4 +1,5 @@
-import Docker, { type ContainerInspectInfo } from 'dockerode'
+import type Docker from 'dockerode'
+import type { ContainerInspectInfo } from 'dockerode'
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type {
@@ -11,6 +12,7 @@ import type {
 } from './container-engine.ts'
 import type { LogLine, LogQuery } from '../model/log-line.ts'
 import { DockerCalls } from './docker-calls.ts'
+import { DockerClient } from './docker-client.ts'
 import { DockerEvents } from './docker-events.ts'
 import { DockerImages } from './docker-images.ts'
 import { openDockerLog } from './docker-log.ts'
@@ -22,7 +24,7 @@ import {
   ownerLabels,
   stateOf,
 } from './docker-state.ts'
-import { apiNeeds, minorOf } from './docker-api-needs.ts'
+import { apiNeeds } from './docker-api-needs.ts'
 import { createOptions } from './docker-create.ts'
 import { engineFault, isUnreachable } from './engine-fault.ts'
 import { lastLineOf } from './last-line.ts'
@@ -59,6 +61,7 @@ export class DockerEngine implements ContainerEngine {
   readonly #owner: Owner
   readonly #hostAddress: string
   readonly #nowMs: () => number
+  readonly #client: DockerClient
   readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #images: DockerImages
@@ -74,11 +77,12 @@ export class DockerEngine implements ContainerEngine {
     this.#owner = { cluster, node }
     this.#hostAddress = hostAddress
     this.#nowMs = () => clock.nowMs()
-    this.#docker = new Docker({ socketPath })
+    this.#client = new DockerClient(socketPath)
+    this.#docker = this.#client.docker
     this.#calls = new DockerCalls(clock)
     this.#images = new DockerImages(this.#docker, this.#calls, { clock, log })
     this.#events = new DockerEvents({
-      docker: this.#docker,
+      client: this.#client,
       labels: ownerFilter(this.#owner),
       clock,
       log,
@@ -224,10 +228,10 @@ export class DockerEngine implements ContainerEngine {
   async #mustKnow({ settings }: ContainerRequest): Promise<void> {
     const needs = apiNeeds(settings)
     if (needs.length === 0) return
-    const { Version, ApiVersion } = await this.#calls.run(() => this.#docker.version())
-    const missing = needs.find(({ minor }) => minor > minorOf(ApiVersion))
+    const api = await this.#calls.run((signal) => this.#client.negotiate(signal))
+    const missing = needs.find(({ minor }) => minor > api.minor)
     if (missing === undefined) return
-    const because = `Docker ${Version} with its API ${ApiVersion} would ignore it`
+    const because = `Docker ${api.engineVersion} with its API 1.${api.minor} would ignore it`
     const { field, minor } = missing
     throw engineFault('engine/refused', `${field} needs Docker's API 1.${minor}: ${because}`)
   }

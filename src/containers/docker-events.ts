@@ -1,11 +1,11 @@
-import type Docker from 'dockerode'
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { Log } from '../../mesh/base/log.ts'
+import type { DockerClient } from './docker-client.ts'
 import { becauseOf } from './engine-fault.ts'
 import { readJsonLines } from './json-lines.ts'
 
 export interface DockerEventsOptions {
-  readonly docker: Docker
+  readonly client: DockerClient
   readonly labels: readonly string[]
   readonly clock: Clock
   readonly log: Log
@@ -50,21 +50,25 @@ export class DockerEvents {
         if (!this.#isClosed) this.#options.log.debug({ because }, 'docker events broke off')
       }
       if (this.#isClosed) return
+      // With socket activation, the end of this stream is the only sign of an engine restart.
+      this.#options.client.forgetVersion()
       await this.#pause(retryMs)
       retryMs = Math.min(2 * retryMs, maxRetryMs)
     }
   }
 
   async #follow(opened: () => void): Promise<void> {
-    const { docker, labels, happened, resumed } = this.#options
-    const stream = await docker.getEvents({
+    const { client, labels, happened, resumed } = this.#options
+    const stream = await client.docker.getEvents({
       filters: { type: ['container'], label: [...labels] },
       abortSignal: this.#controller.signal,
     })
     opened()
     resumed()
     for await (const event of readJsonLines(stream as AsyncIterable<Buffer>)) {
-      const { id, Action } = event
+      // The top-level `id` is gone from API 1.52; every supported version has `Actor.ID`.
+      const { Actor, Action } = event as { Actor?: { ID?: unknown }; Action?: unknown }
+      const id = Actor?.ID
       // Health checks are executions, three events each; what comes of them is an event of its own.
       const isExecution = typeof Action === 'string' && Action.startsWith('exec_')
       if (typeof id === 'string' && !isExecution) happened(id)
