@@ -47,7 +47,7 @@ export class ProcessHealth {
   close(): void {
     this.#isClosed = true
     this.#cancel()
-    this.#child?.kill('SIGKILL')
+    this.#kill()
   }
 
   get #isInStartPeriod(): boolean {
@@ -66,15 +66,15 @@ export class ProcessHealth {
   }
 
   #run(): void {
-    const { check, env, cwd } = this.#options
+    const { check, env, cwd, clock } = this.#options
     const [program = '', ...args] = commandOf(check)
-    const timeout = (check.Timeout || defaultIntervalNs) / nsPerMs
-    const limits = { env: { ...env }, cwd, timeout, maxBuffer: maxOutputBytes } as const
+    const limits = { env: { ...env }, cwd, maxBuffer: maxOutputBytes } as const
     this.#child = execFile(
       program,
       args,
       { ...limits, killSignal: 'SIGKILL' },
       (error, out, err) => {
+        this.#cancel()
         this.#child = null
         if (this.#isClosed) return
         this.#output = lastLineOf(`${out}${err}`)
@@ -82,6 +82,15 @@ export class ProcessHealth {
         this.#schedule()
       },
     )
+    // The `timeout` option of execFile takes only whole milliseconds below 2^31.
+    this.#cancel = clock.after((check.Timeout || defaultIntervalNs) / nsPerMs, () => this.#kill())
+  }
+
+  /** Also closes the pipes, which a child of the check may still hold open. */
+  #kill(): void {
+    this.#child?.stdout?.destroy()
+    this.#child?.stderr?.destroy()
+    this.#child?.kill('SIGKILL')
   }
 
   #judge(isGood: boolean): void {

@@ -1,29 +1,51 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 
-/** The machine's own time. Timers keep the process alive: whoever starts one ends it. */
+/** `setTimeout` replaces a longer delay (24.8 days) by 1 ms. */
+const maxTimeoutMs = 2 ** 31 - 1
+/** Upper bound of what alignment adds to one period. */
+const maxAlignStepMs = 100
+
+/** The machine's own time. A timer keeps the process alive until it fires or is cancelled. */
 export const systemClock: Clock = {
   nowMs: () => Date.now(),
   monotonicMs: () => performance.now(),
-  after(delayMs, action) {
-    const timer = setTimeout(action, delayMs)
-    return () => clearTimeout(timer)
-  },
+  after,
   every(periodMs, action) {
-    const beat = (): void => {
-      timer = setTimeout(beat, beatDelayMs(periodMs, performance.now()))
+    const wholeMs = Math.max(1, Math.ceil(periodMs))
+    let dueMs = Math.ceil(performance.now()) + wholeMs
+    const tick = (): void => {
+      const nowMs = performance.now()
+      dueMs = nextTickMs(wholeMs, dueMs, nowMs)
+      cancel = after(Math.ceil(dueMs - nowMs), tick)
       action()
     }
-    let timer = setTimeout(beat, beatDelayMs(periodMs, performance.now()))
-    return () => clearTimeout(timer)
+    let cancel = after(wholeMs, tick)
+    return () => cancel()
   },
 }
 
+function after(delayMs: number, action: () => void): () => void {
+  let timer: NodeJS.Timeout
+  const wait = (leftMs: number): void => {
+    timer =
+      leftMs > maxTimeoutMs
+        ? setTimeout(() => wait(leftMs - maxTimeoutMs), maxTimeoutMs)
+        : setTimeout(action, Math.max(0, leftMs))
+  }
+  wait(delayMs)
+  return () => clearTimeout(timer)
+}
+
 /**
- * Periods count from the start of the process, not from when each was asked for: what comes every
- * 100 ms and what comes every second then wake an idle process together. A beat that came a little
- * early is not followed by another one at once.
+ * When a periodic timer fires next, after the tick that was due at `dueMs` and ran at `nowMs`.
+ *
+ * Ticks move towards multiples of the period, by at most a tenth of it each, so that the timers of
+ * an idle process wake it together. Ticks that were missed are skipped, not made up for.
  */
-export function beatDelayMs(periodMs: number, nowMs: number): number {
-  const leftMs = periodMs - (nowMs % periodMs)
-  return Math.ceil(leftMs < periodMs / 4 ? leftMs + periodMs : leftMs)
+export function nextTickMs(periodMs: number, dueMs: number, nowMs: number): number {
+  const toMultipleMs = (periodMs - (dueMs % periodMs)) % periodMs
+  const nextMs =
+    dueMs + periodMs + Math.min(toMultipleMs, Math.floor(periodMs / 10), maxAlignStepMs)
+  const missed = Math.max(0, Math.ceil((nowMs + periodMs / 4 - nextMs) / periodMs))
+  return nextMs + missed * periodMs
 }

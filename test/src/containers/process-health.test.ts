@@ -91,3 +91,19 @@ test('a folder that does not exist is a fault that names it', async (t) => {
   const { id } = await engine.create(containerRequest('d1', { args: ['true'], settings }))
   await assert.rejects(engine.start(id), /\/no\/such\/folder/)
 })
+
+test('a check timeout may exceed 32 bits of milliseconds or be a fraction of one', async (t) => {
+  const { engine } = open(t)
+  const cases = [
+    { Test: ['CMD', 'sleep', '0.05'], Timeout: 720 * 3_600_000 * ms, health: 'healthy' },
+    { Test: ['CMD-SHELL', 'sleep 2; true'], Timeout: 1.5 * ms, health: 'unhealthy' },
+  ]
+  for (const { health, ...check } of cases) {
+    const settings = { Healthcheck: { ...check, Interval: 10 * ms, Retries: 1 } }
+    const { id } = await engine.create(
+      containerRequest(health, { args: ['sleep', '60'], settings }),
+    )
+    await engine.start(id)
+    await eventually(async () => assert.equal((await engine.inspect(id))?.health, health))
+  }
+})
