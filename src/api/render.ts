@@ -79,9 +79,9 @@ export function renderTask(found: Found<Task>, view: ClusterView): object {
 
 /** How a state comes on, such as a transfer, is said between nodes and never written down. */
 function liveWords({ id, body }: Found<Task>, { observed }: ClusterView): Partial<TaskStatus> {
-  const seen = observed.tasks.get(id)
-  if (seen === undefined || seen.node !== body.NodeID) return {}
-  const { state, generation, message, err } = seen.record
+  const record = observed.tasks.get(nodeId(body.NodeID ?? ''))?.get(id)
+  if (record === undefined) return {}
+  const { state, generation, message, err } = record
   if (generation !== body.Generation || state !== body.Status.State) return {}
   return { Message: message, ...(err !== '' && { Err: err }) }
 }

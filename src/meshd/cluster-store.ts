@@ -16,7 +16,7 @@ const taskPrefix = 'task/'
 export class ClusterStore implements Disposable {
   readonly #catalog = new CatalogView()
   readonly #members = new Map<NodeId, Member>()
-  readonly #tasks = new Map<string, { readonly node: NodeId; readonly record: TaskRecord }>()
+  readonly #tasks = new Map<NodeId, Map<string, TaskRecord>>()
   readonly #nodes = new Map<NodeId, NodeRecord>()
   readonly #dataPath = new Map<NodeId, boolean>()
   readonly #contacts = new Map<NodeId, Contact>()
@@ -82,9 +82,11 @@ export class ClusterStore implements Disposable {
     if (!record.key.startsWith(taskPrefix)) return
     const taskId = record.key.slice(taskPrefix.length)
     const decoded = record.value === null ? null : decodeTaskRecord(record.value)
-    if (decoded !== null) this.#tasks.set(taskId, { node: record.node, record: decoded })
-    // Only who said it may take it back: another node's tombstone says nothing of this one.
-    else if (this.#tasks.get(taskId)?.node === record.node) this.#tasks.delete(taskId)
+    const ofNode = this.#tasks.get(record.node) ?? new Map<string, TaskRecord>()
+    if (decoded === null) ofNode.delete(taskId)
+    else ofNode.set(taskId, decoded)
+    if (ofNode.size === 0) this.#tasks.delete(record.node)
+    else this.#tasks.set(record.node, ofNode)
   }
 
   #takeNodeRecord(record: DiscoveryRecord): void {

@@ -6,8 +6,11 @@ import type { NodeRecord, TaskRecord } from './docker.ts'
 /** What is said by the nodes themselves or found out about them; nothing of it went through Raft. */
 export interface Observed {
   readonly members: ReadonlyMap<NodeId, Member>
-  /** By task id; `node` is who says it. */
-  readonly tasks: ReadonlyMap<string, { readonly node: NodeId; readonly record: TaskRecord }>
+  /**
+   * Task records by the node that published them, then by task id. A node can publish a record
+   * for any id: only that of the task's own node counts (see `taskRecordOf`).
+   */
+  readonly tasks: ReadonlyMap<NodeId, ReadonlyMap<string, TaskRecord>>
   readonly nodes: ReadonlyMap<NodeId, NodeRecord>
   /** Whether this node's ingress reaches that node's data path; absent when it never tried. */
   readonly dataPath: ReadonlyMap<NodeId, boolean>
@@ -27,4 +30,12 @@ export interface Contact {
 export interface ClusterView {
   readonly catalog: CatalogReader
   readonly observed: Observed
+}
+
+/** The record of a task from the node that the catalog assigns it to; undefined if there is none. */
+export function taskRecordOf(
+  observed: Observed,
+  task: { readonly id: string; readonly node: NodeId | null },
+): TaskRecord | undefined {
+  return task.node === null ? undefined : observed.tasks.get(task.node)?.get(task.id)
 }

@@ -1,5 +1,5 @@
 import type { HostPort, PortConfig, TaskRecord, TaskStatus } from '../model/docker.ts'
-import type { Observed } from '../model/observed.ts'
+import { taskRecordOf, type Observed } from '../model/observed.ts'
 import { rfc3339 } from '../model/rfc3339.ts'
 import { compareTaskStates, hasEnded } from '../model/task-state.ts'
 import type { TaskView } from '../model/task-view.ts'
@@ -10,10 +10,9 @@ import type { Worksheet } from './worksheet.ts'
  * was given to, about that assignment: a record may be old, or of a node that nobody asked.
  */
 export function adoptObservedStatus(sheet: Worksheet, observed: Observed): void {
-  for (const [id, { node, record }] of observed.tasks) {
-    const task = sheet.task(id)
-    if (task === undefined || task.hasEnded) continue
-    if (task.node !== node || task.generation !== record.generation) continue
+  for (const task of sheet.tasks()) {
+    const record = task.hasEnded ? undefined : taskRecordOf(observed, task)
+    if (record === undefined || task.generation !== record.generation) continue
     if (compareTaskStates(record.state, task.state) <= 0) continue
     sheet.patchTask(task, {
       Status: statusFrom(record, task),

@@ -72,6 +72,9 @@ function servingByService(
 ): Map<string, ServingTask[]> {
   const serving = new Map<string, ServingTask[]>()
   const tasks = [...view.observed.tasks]
+    .flatMap(([node, records]) =>
+      [...records].map(([id, record]) => [id, { node, record }] as const),
+    )
     .filter(([, { record }]) => record.serving && !record.draining && isDialled(record))
     .sort(([left], [right]) => (left < right ? -1 : 1))
   for (const [id, { node, record }] of tasks) {
@@ -106,8 +109,8 @@ function peersOf({ catalog, observed }: ClusterView, self: NodeId): Peer[] {
 /** What this node's agent says is all there is: an OPEN is judged by the node that runs the task. */
 function localTasksOf(observed: Observed, self: NodeId): LocalTask[] {
   const local: LocalTask[] = []
-  for (const [task, { node, record }] of observed.tasks) {
-    if (node !== self || hasEnded(record.state)) continue
+  for (const [task, record] of observed.tasks.get(self) ?? []) {
+    if (hasEnded(record.state)) continue
     if (!record.serving && !record.draining) continue
     const { generation, draining, targets } = record
     local.push({ task, generation, draining, targets })

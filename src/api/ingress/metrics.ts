@@ -41,7 +41,7 @@ function gaugesOf(context: ApiContext): Metric[] {
     gauge(
       'meshd_task_records',
       'Tasks of which this node knows what their nodes say.',
-      observed.tasks.size,
+      [...observed.tasks.values()].reduce((sum, records) => sum + records.size, 0),
     ),
   ]
 }

@@ -1,5 +1,5 @@
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import type { ClusterView } from '../../model/observed.ts'
+import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
 import { hasEnded } from '../../model/task-state.ts'
 import { nodeById } from '../../model/node-view.ts'
 import { taskById } from '../../model/task-view.ts'
@@ -90,6 +90,6 @@ function reasonOf(error: unknown): string {
 export function hasTaskEnded({ catalog, observed }: ClusterView, id: string): boolean {
   const task = taskById(catalog, id)
   if (task === undefined || task.hasEnded) return true
-  const said = observed.tasks.get(id)
-  return said !== undefined && said.node === task.node && hasEnded(said.record.state)
+  const record = taskRecordOf(observed, task)
+  return record !== undefined && hasEnded(record.state)
 }

@@ -3,7 +3,7 @@ import { nodeById } from '../../model/node-view.ts'
 import type { TaskSpec } from '../../model/docker.ts'
 import { compareTaskStates } from '../../model/task-state.ts'
 import { taskById, tasksOf, type TaskView } from '../../model/task-view.ts'
-import type { ClusterView } from '../../model/observed.ts'
+import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
 import type { ApiContext } from '../api-context.ts'
 import { isSet, type Exchange } from '../exchange.ts'
 import { LocalLog } from './local-log.ts'
@@ -168,7 +168,7 @@ class LogReader {
 
 /** Before it starts a container has nothing to say. */
 function mayHavePrinted(task: TaskView, { observed }: ClusterView): boolean {
-  const said = observed.tasks.get(task.id)?.record.state ?? task.state
+  const said = taskRecordOf(observed, task)?.state ?? task.state
   const state = compareTaskStates(said, task.state) > 0 ? said : task.state
   return compareTaskStates(state, 'starting') >= 0
 }

@@ -58,7 +58,11 @@ export class ClusterTwin {
   }
 
   get view(): ClusterView {
-    const { catalog, members, records: tasks, nodeRecords: nodes, dataPath, contacts } = this
+    const { catalog, members, nodeRecords: nodes, dataPath, contacts } = this
+    const tasks = new Map<NodeId, Map<string, TaskRecord>>()
+    for (const [id, { node, record }] of this.records) {
+      tasks.set(node, (tasks.get(node) ?? new Map<string, TaskRecord>()).set(id, record))
+    }
     return { catalog, observed: { members, tasks, nodes, dataPath, contacts } }
   }
 
