@@ -277,7 +277,7 @@ export class LocalMeshNode implements MeshNode {
     if (keys === null || keys.join() === this.#gossipKeys.join()) return false
     this.#gossipKeys = keys
     this.#parts.datagrams.useKeys(keys.map((key) => Buffer.from(key, 'base64')))
-    this.#deps.log.info({ keys: keys.length }, 'the keys of the gossip changed')
+    this.#deps.log.info({ count: keys.length }, 'the keys of the gossip changed')
     return true
   }
 

@@ -136,6 +136,11 @@ export class Ingress {
     }
   }
 
+  /** The routes in use; null before the first table. */
+  get table(): RouteTable | null {
+    return this.#table
+  }
+
   /** Nobody leads: the last table stays, for ten minutes. */
   alone(): void {
     if (this.#isFinishing) return

@@ -4,6 +4,7 @@ import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import * as z from 'zod'
+import { namesIn, type RouteTable } from '../routing/route-table.ts'
 import { createLog } from '../runtime/logger.ts'
 import { StreamedLog } from '../runtime/streamed-log.ts'
 import { firstSignal } from '../runtime/signals.ts'
@@ -51,10 +52,18 @@ const settings = z
   })
   .parse(values)
 
+const namesByTable = new WeakMap<RouteTable, ReadonlyMap<string, string>>()
 const logOptions = {
   format: settings['log-format'],
   level: settings['log-level'],
   name: settings['log-name'],
+  nameOf: (id: string): string | undefined => {
+    const { table } = ingress
+    if (table === null) return undefined
+    return namesByTable
+      .getOrInsertComputed(table, () => namesIn(table, settings['log-name']))
+      .get(id)
+  },
 }
 const log = createLog(logOptions).child('ingress')
 const accessLog = new StreamedLog({ ...logOptions, area: 'access', message: 'request' })

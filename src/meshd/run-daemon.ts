@@ -7,6 +7,7 @@ import { NodeDisk } from '../../mesh/storage/node-disk.ts'
 import { Vault } from '../../mesh/storage/vault.ts'
 import { formatHostPort } from '../../mesh/transport/host-address.ts'
 import { Leader } from '../leader/leader.ts'
+import { LogNames } from '../model/log-names.ts'
 import { meshPolicy } from '../model/mesh-policy.ts'
 import { lockDataDir } from '../runtime/data-lock.ts'
 import { createLog } from '../runtime/logger.ts'
@@ -53,7 +54,9 @@ export async function runDaemon(config: Config): Promise<void> {
   process.channel?.unref()
 
   const name = config.name ?? hostname()
-  const log = createLog({ format: config.logFormat, level: config.logLevel, name })
+  const names = new LogNames()
+  const nameOf = (id: string): string | undefined => names.of(id)
+  const log = createLog({ format: config.logFormat, level: config.logLevel, name, nameOf })
   await using scope = new AsyncDisposableStack()
   scope.use(await lockDataDir(config.dataDir))
   scope.use(await writePidFile(join(config.dataDir, 'meshd.pid')))
@@ -97,6 +100,7 @@ export async function runDaemon(config: Config): Promise<void> {
   )
   scope.defer(() => node.stop())
   void node.removed.then(() => stopped.resolve({ leaveRunning: false, membership: 'removed' }))
+  scope.defer(node.watchCatalog((delta) => names.apply(delta)))
   tellDemotion(node, name, log)
   const store = scope.use(new ClusterStore(node))
   scope.defer(node.watchContacts((contacts) => store.setContacts(contacts)))

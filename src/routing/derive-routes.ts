@@ -85,8 +85,14 @@ function servingByService(
     if (task.generation !== record.generation) continue
     const trust = trustIn(node)
     if (trust === 'gone') continue
-    const { generation } = task
-    const endpoint = { task: id, node, generation, preferred: trust === 'good' }
+    const { generation, slot } = task
+    const endpoint = {
+      task: id,
+      node,
+      generation,
+      preferred: trust === 'good',
+      ...(slot > 0 && { slot }),
+    }
     const targets = new Set(Object.keys(record.targets))
     serving.set(task.serviceId, [...(serving.get(task.serviceId) ?? []), { endpoint, targets }])
   }
@@ -101,7 +107,7 @@ function peersOf({ catalog, observed }: ClusterView, self: NodeId): Peer[] {
       const member = observed.members.get(node.id)
       const isDead = member?.state === 'dead' || member?.state === 'left'
       const address = member?.meta.dataPathAddress || node.mesh.DataPathAddress
-      return { node: node.id, address, ...(isDead && { isDead }) }
+      return { node: node.id, hostname: node.hostname, address, ...(isDead && { isDead }) }
     })
     .sort((left, right) => (left.node < right.node ? -1 : 1))
 }

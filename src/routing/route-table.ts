@@ -33,10 +33,14 @@ export interface Endpoint {
   readonly targetPort: number
   /** False while its node is suspect, or dead with a data path that still answers. */
   readonly preferred: boolean
+  /** For its name in logs; absent for a task of a global service. */
+  readonly slot?: number
 }
 
 export interface Peer {
   readonly node: NodeId
+  /** For logs. */
+  readonly hostname?: string
   /** `host:port` of its data path. */
   readonly address: string
   /** Membership calls it dead: one that does not answer either has lost its open connections. */
@@ -50,4 +54,17 @@ export interface LocalTask {
   readonly draining: boolean
   /** Target port → `host:port`. */
   readonly targets: Readonly<Record<string, string>>
+}
+
+/** Names of the peers, services and tasks of a table by id, for logs. */
+export function namesIn(table: RouteTable, ownName: string): ReadonlyMap<string, string> {
+  const names = new Map<string, string>([[table.self, ownName || table.self]])
+  for (const { node, hostname } of table.peers) if (hostname) names.set(node, hostname)
+  for (const { serviceId, serviceName, endpoints } of table.listeners) {
+    names.set(serviceId, serviceName)
+    for (const { task, slot, node } of endpoints) {
+      names.set(task, `${serviceName}.${slot ?? names.get(node) ?? node}`)
+    }
+  }
+  return names
 }

@@ -1,17 +1,19 @@
 import { pino, type Logger } from 'pino'
-import type { Log } from '../../mesh/base/log.ts'
+import { isId } from '../../mesh/base/ids.ts'
+import type { Log, LogFacts } from '../../mesh/base/log.ts'
 import { prettyLine } from './pretty-line.ts'
+import { redactFacts } from './redact.ts'
 
 export interface LogOptions {
   readonly format: 'json' | 'pretty'
   readonly level: 'debug' | 'info' | 'warn' | 'error'
   /** Names the node in every line when several share a terminal; empty otherwise. */
   readonly name: string
+  readonly nameOf?: NameOf
 }
 
-/** Facts by these names never reach a log, wherever they stand. */
-const secretFacts = ['token', 'secret', 'key', 'caKeyPem', 'tlsKeyPem', 'gossipKeys', 'joinSecrets']
-const redact = secretFacts.flatMap((fact) => [fact, `*.${fact}`])
+/** The name of the node, service or task that has this id; undefined for any other text. */
+export type NameOf = (id: string) => string | undefined
 
 /**
  * Logs to standard error, synchronously: the line before a crash is the one that matters. A reader
@@ -24,8 +26,22 @@ export function createLog(options: LogOptions): Log {
   const write = (line: string): void => {
     process.stderr.write(options.format === 'json' ? line : prettyLine(line))
   }
-  const base = options.name === '' ? {} : { node: options.name }
-  return adapt(pino({ level: options.level, base, redact }, { write }))
+  const base = options.name === '' ? {} : { hostname: options.name }
+  const formatters = { log: (facts: LogFacts) => withNames(redactFacts(facts), options.nameOf) }
+  // Errors were serialised when they were redacted.
+  const serializers = { err: (error: unknown) => error }
+  return adapt(pino({ level: options.level, base, formatters, serializers }, { write }))
+}
+
+/** Adds `<field>Name` after each field that holds the id of something with a name. */
+export function withNames(facts: LogFacts, nameOf: NameOf | undefined): LogFacts {
+  const named: Record<string, unknown> = {}
+  for (const [field, value] of Object.entries(facts)) {
+    named[field] = value
+    const name = typeof value === 'string' && isId(value) ? nameOf?.(value) : undefined
+    if (name !== undefined) named[`${field}Name`] = name
+  }
+  return named
 }
 
 const ignore = (): void => {}

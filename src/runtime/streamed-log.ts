@@ -3,12 +3,14 @@ import { promisify } from 'node:util'
 import { pino } from 'pino'
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { LogFacts } from '../../mesh/base/log.ts'
+import { withNames, type NameOf } from './logger.ts'
 import { prettyLine } from './pretty-line.ts'
 
 export interface StreamedLogOptions {
   readonly format: 'json' | 'pretty'
   /** As in `LogOptions`. */
   readonly name: string
+  readonly nameOf?: NameOf
   readonly area: string
   /** The same for all lines. */
   readonly message: string
@@ -40,9 +42,9 @@ export class StreamedLog {
 
   /** Resolves once they are written, or nobody would take them. */
   write(lines: readonly LogFacts[]): Promise<void> {
-    const { name, area, message, format } = this.#options
-    const base = name === '' ? { area } : { node: name, area }
-    for (const facts of lines) this.#logger.info({ ...base, ...facts }, message)
+    const { name, area, message, format, nameOf } = this.#options
+    const base = name === '' ? { area } : { hostname: name, area }
+    for (const facts of lines) this.#logger.info({ ...base, ...withNames(facts, nameOf) }, message)
     const texts = this.#lines.map((line) => (format === 'json' ? line : prettyLine(line)))
     this.#lines = []
     this.#written = this.#written.then(() => this.#writeAll(texts))

@@ -110,6 +110,7 @@ const endpoint = z.object({
   generation: count,
   targetPort: port,
   preferred: z.boolean(),
+  slot: count.exactOptional(),
 })
 
 const protocol = z.enum(['tcp', 'udp'])
@@ -127,7 +128,14 @@ const table = z.object({
       endpoints: z.array(endpoint),
     }),
   ),
-  peers: z.array(z.object({ node, address: z.string(), isDead: z.boolean().exactOptional() })),
+  peers: z.array(
+    z.object({
+      node,
+      hostname: z.string().exactOptional(),
+      address: z.string(),
+      isDead: z.boolean().exactOptional(),
+    }),
+  ),
   localTasks: z.array(
     z.object({
       task: z.string(),

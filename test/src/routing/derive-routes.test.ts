@@ -5,7 +5,7 @@ import { meshPolicy } from '../../../src/model/mesh-policy.ts'
 import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
 import { defaultIngressOptions } from '../../../src/model/ingress-options.ts'
 import { deriveRoutes } from '../../../src/routing/derive-routes.ts'
-import type { Endpoint, RouteTable } from '../../../src/routing/route-table.ts'
+import { namesIn, type Endpoint, type RouteTable } from '../../../src/routing/route-table.ts'
 import { ClusterTwin, idOf } from '../orchestrator/cluster-twin.ts'
 
 /** Three nodes, one task of `web` on each. */
@@ -161,8 +161,8 @@ test('peers are all other nodes, at the address that they say of themselves', ()
   twin.members.set(idOf('n2'), { ...member, meta })
   twin.members.delete(idOf('n3'))
   assert.deepEqual(routes(twin).peers, [
-    { node: idOf('n2'), address: '10.9.9.9:4789' },
-    { node: idOf('n3'), address: '10.0.0.2:4789' },
+    { node: idOf('n2'), hostname: 'n2', address: '10.9.9.9:4789' },
+    { node: idOf('n3'), hostname: 'n3', address: '10.0.0.2:4789' },
   ])
 })
 
@@ -199,4 +199,12 @@ test('the order in which news came does not show', () => {
   twin.records.clear()
   for (const [id, entry] of reversed) twin.records.set(id, entry)
   assert.deepEqual(routes(twin), before)
+})
+
+test('a table gives the names of its nodes, services and tasks', () => {
+  const twin = cluster()
+  twin.addService('api', { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 9090 }] } })
+  twin.settle()
+  const names = [...namesIn(routes(twin), 'n1').values()].sort()
+  assert.deepEqual(names, ['api', 'api.1', 'n1', 'n2', 'n3', 'web', 'web.n1', 'web.n2', 'web.n3'])
 })

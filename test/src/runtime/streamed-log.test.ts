@@ -31,7 +31,7 @@ test('lines have the shape of the log, each a JSON object', async () => {
   const lines = readFileSync(path, 'utf8').trimEnd().split('\n')
   const parsed = lines.map((line) => JSON.parse(line) as Record<string, unknown>)
   assert.deepEqual(
-    parsed.map(({ node, area, msg, path: asked }) => [node, area, msg, asked]),
+    parsed.map(({ hostname, area, msg, path: asked }) => [hostname, area, msg, asked]),
     [
       ['n1', 'access', 'request', '/a'],
       ['n1', 'access', 'request', '/b\n'],

@@ -1,0 +1,21 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { LogNames } from '../../../src/model/log-names.ts'
+import { project } from '../../../src/model/projection.ts'
+import { ClusterTwin, idOf } from '../orchestrator/cluster-twin.ts'
+
+test('a worker knows the names of nodes, services and tasks, also after their removal', () => {
+  const twin = new ClusterTwin()
+  for (const name of ['n1', 'n2']) twin.addNode(name)
+  twin.addService('web', { Mode: { Replicated: { Replicas: 2 } } })
+  twin.addService('agent', { Mode: { Global: {} } })
+  twin.settle()
+  const upserts = project(twin.view.catalog, idOf('n2'))
+  const names = new LogNames()
+  const all = (): string[] => upserts.flatMap(({ id }) => names.of(id) ?? []).sort()
+  const expected = ['agent', 'agent.n1', 'agent.n2', 'n1', 'n2', 'web', 'web.1', 'web.2']
+  names.apply({ index: 1, reset: true, upserts, removals: [] })
+  assert.deepEqual(all(), expected)
+  names.apply({ index: 2, reset: false, upserts: [], removals: upserts })
+  assert.deepEqual(all(), expected)
+})
