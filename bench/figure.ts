@@ -45,3 +45,11 @@ export function rounded(value: number): string {
   const digits = Math.abs(value) >= 100 ? 0 : Math.abs(value) >= 10 ? 1 : 2
   return value.toFixed(digits)
 }
+
+/** Our own median, without a limit: what is left of a ratio when HAProxy is not installed. */
+export const withoutPeer = (what: string, ours: readonly number[], unit: string): Figure => ({
+  what,
+  value: quantile(ours, 0.5),
+  unit: `${unit} (no ratio without HAProxy)`,
+  spread: describeSpread(ours),
+})

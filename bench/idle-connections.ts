@@ -1,7 +1,7 @@
 import type { Engine } from '../src/ingress/loop/engine.ts'
 import { eventually, sleep } from '../test/support/daemon.ts'
 import { privateBytes } from '../test/support/process-cost.ts'
-import { describeSpread, quantile, ratiosOf, type Figure } from './figure.ts'
+import { describeSpread, quantile, ratiosOf, withoutPeer, type Figure } from './figure.ts'
 import { able, tellSettings, type Contender } from './ingress/contender.ts'
 import { Crowd } from './ingress/crowd.ts'
 import { lineUp } from './ingress/line-up.ts'
@@ -37,8 +37,10 @@ export async function measureIdleConnections(options: IdleConnectionsOptions): P
   const theirs = samples.get('HAProxy') ?? []
   return options.engines.map((engine) => {
     const ours = samples.get(`meshd ${engine}`) ?? []
+    const what = `8,000 idle connections: memory they add, ${engine}`
+    if (theirs.length === 0) return withoutPeer(what, ours, 'kB per connection')
     return {
-      what: `8,000 idle connections: memory they add, ${engine}`,
+      what,
       value: quantile(ratiosOf(ours, theirs), 0.5),
       unit: 'of that of HAProxy',
       must: { atMost: atMost[engine] },

@@ -1,6 +1,6 @@
 import type { Engine } from '../src/ingress/loop/engine.ts'
 import { eventually, sleep } from '../test/support/daemon.ts'
-import { describeSpread, quantile, ratiosOf, rounded, type Figure } from './figure.ts'
+import { describeSpread, quantile, ratiosOf, rounded, withoutPeer, type Figure } from './figure.ts'
 import { able, cpuOf, tellSettings, type Contender } from './ingress/contender.ts'
 import { checkAnswer, checkAnswers, lineUp } from './ingress/line-up.ts'
 import { costOf, underLoad } from './ingress/load.ts'
@@ -114,8 +114,13 @@ class Ledger {
     const ratios = ratiosOf(costsOf(`meshd ${engine}`), costsOf('HAProxy'))
     const atMost = row.atMost[engine]
     const costs = [...ofRow].map(([name, samples]) => `${name} ${describeCosts(samples)}`)
+    const what = `${row.what}, ${engine}`
+    if (!ofRow.has('HAProxy')) {
+      const spread = `${row.unit}: ${costs.join(', ')}`
+      return { ...withoutPeer(what, costsOf(`meshd ${engine}`), row.unit), spread }
+    }
     return {
-      what: `${row.what}, ${engine}`,
+      what,
       value: quantile(ratios, 0.5),
       unit: row.unit === 'µs to an answer' ? 'of that of HAProxy' : 'of the CPU of HAProxy',
       spread: `${describeSpread(ratios)}; ${row.unit}: ${costs.join(', ')}`,

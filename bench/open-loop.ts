@@ -1,13 +1,14 @@
-import { describeSpread, quantile, ratiosOf, type Figure } from './figure.ts'
+import { describeSpread, quantile, ratiosOf, withoutPeer, type Figure } from './figure.ts'
 import type { IngressBenchOptions } from './ingress.ts'
 import { tellSettings } from './ingress/contender.ts'
 import { lineUp } from './ingress/line-up.ts'
+import { isInstalled } from './ingress/programs.ts'
 import { ask, type Answers, type Asking, type Clients } from './ingress/requests.ts'
 import { Stage } from './ingress/stage.ts'
 
 type Options = Omit<IngressBenchOptions, 'rows' | 'morePorts'>
-/** Of ours, and of HAProxy. */
-type Pair<Each> = readonly [Each, Each]
+/** Of ours, and of HAProxy if it is installed. */
+type Pair<Each> = readonly [Each, ...Each[]]
 
 interface Round {
   /** As many requests as go. */
@@ -29,12 +30,13 @@ export async function measureOpenLoop(options: Options): Promise<Figure[]> {
   await using stage = new Stage()
   const { contenders } = await lineUp(stage, options.engines, { paths, morePorts: [] })
   tellSettings(contenders)
+  const peers = isInstalled('haproxy') ? ['HAProxy'] : []
   const figures: Figure[] = []
   for (const path of paths) {
     const addressOf = (name: string): string =>
       contenders.find((each) => each.name === name)?.addresses[path] ?? ''
     for (const engine of options.engines) {
-      const pair = [addressOf(`meshd ${engine}`), addressOf('HAProxy')] as const
+      const pair = [addressOf(`meshd ${engine}`), ...peers.map(addressOf)] as const
       const rounds = await compare(stage, pair, { ...options, clients: clientsOf[path] })
       figures.push(...describe(`${path}, ${engine}`, rounds))
     }
@@ -50,7 +52,7 @@ async function compare(
   const { rounds, seconds, warmSeconds, clients } = options
   const askBoth = async (how: Asking): Promise<Pair<Answers>> => [
     await ask(stage, pair[0], { ...how, ...clients }),
-    await ask(stage, pair[1], { ...how, ...clients }),
+    ...(pair[1] === undefined ? [] : [await ask(stage, pair[1], { ...how, ...clients })]),
   ]
   await askBoth({ seconds: warmSeconds })
   const found: Round[] = []
@@ -83,7 +85,8 @@ function ratio(
   valueOf: (answers: Answers) => number,
 ): Figure {
   const ours = pairs.map(([each]) => valueOf(each))
-  const theirs = pairs.map(([, each]) => valueOf(each))
+  const theirs = pairs.flatMap(([, ...peers]) => peers.map(valueOf))
+  if (theirs.length === 0) return withoutPeer(what, ours, 'by meshd')
   return {
     what,
     value: quantile(ratiosOf(ours, theirs), 0.5),

@@ -10,6 +10,7 @@ import { measureGrowth } from './growth.ts'
 import { measureIdleConnections } from './idle-connections.ts'
 import { measureIdle } from './idle.ts'
 import { measureIngress } from './ingress.ts'
+import { missingPrograms } from './ingress/programs.ts'
 import { measureLostDaemon, measureLostNode, measureSilentNode } from './lost-node.ts'
 import { measureOpenLoop } from './open-loop.ts'
 import { measureProposals } from './proposals.ts'
@@ -36,6 +37,9 @@ for (const [name, measure] of Object.entries(benches)) {
   if (names.length > 0 && !names.includes(name)) continue
   const load = loadavg().map((each) => each.toFixed(1))
   console.log(`${name} (load average before: ${load.join(' ')})`)
+  const { notes, canRun } = missingPrograms(name)
+  for (const note of notes) console.log(`  ${note}`)
+  if (!canRun) continue
   for (const figure of await measure(given)) {
     console.log(`  ${describeFigure(figure)}`)
     if (isMissed(figure)) missed.push(figure)

@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto'
-import { existsSync } from 'node:fs'
 import type { Engine } from '../../src/ingress/loop/engine.ts'
 import { TestCluster } from '../../test/mesh/identity/test-cluster.ts'
 import { eventually } from '../../test/support/daemon.ts'
@@ -7,6 +6,7 @@ import { childrenOf, type Contender } from './contender.ts'
 import { startPair, startSplicing, type PairFacts } from './haproxy.ts'
 import { startOurs } from './meshd.ts'
 import { startBackend, startProxy, type File } from './nginx.ts'
+import { isInstalled } from './programs.ts'
 import { startReferences } from './reference.ts'
 import type { Stage } from './stage.ts'
 
@@ -16,27 +16,12 @@ export interface LineUp {
   readonly contenders: readonly Contender[]
 }
 
-/** Debian's packages, by what we take of them. */
-const needed = {
-  '/usr/sbin/haproxy': 'haproxy',
-  '/usr/sbin/nginx': 'nginx-light',
-  '/usr/lib/nginx/modules/ngx_stream_module.so': 'libnginx-mod-stream',
-  '/usr/bin/caddy': 'caddy',
-  '/usr/bin/wrk': 'wrk',
-  '/usr/bin/h2load': 'nghttp2-client',
-}
-
 /** All who proxy, started anew, each known to answer as the backend does. */
 export async function lineUp(
   stage: Stage,
   engines: readonly Engine[],
   services: Pick<PairFacts, 'paths' | 'morePorts'>,
 ): Promise<LineUp> {
-  const missing = Object.entries(needed).filter(([path]) => !existsSync(path))
-  if (missing.length > 0) {
-    const [paths, packages] = [0, 1].map((at) => missing.map((each) => each[at]))
-    throw new Error(`there is no ${paths?.join(', ')}: apt-get install ${packages?.join(' ')}`)
-  }
   const backend = startBackend(stage)
   const cluster = new TestCluster()
   const [entry, far] = [await cluster.member(), await cluster.member()]
@@ -51,17 +36,17 @@ async function startAll(
   facts: PairFacts,
   engines: readonly Engine[],
 ): Promise<Contender[]> {
-  const nginx = startProxy(stage, facts)
-  const ours: Contender[] = []
-  for (const engine of engines) ours.push(await startOurs(stage, facts, engine))
-  await eventually('nginx has its workers', 10_000, () => childrenOf(nginx.main).length > 0)
-  return [
-    ...ours,
-    startPair(stage, facts),
-    startSplicing(stage, facts.backend),
-    { ...nginx, pids: [nginx.main, ...childrenOf(nginx.main)] },
-    ...startReferences(stage, facts.backend),
-  ]
+  const contenders: Contender[] = []
+  for (const engine of engines) contenders.push(await startOurs(stage, facts, engine))
+  if (isInstalled('haproxy')) {
+    contenders.push(startPair(stage, facts), startSplicing(stage, facts.backend))
+  }
+  if (isInstalled('nginx stream module')) {
+    const nginx = startProxy(stage, facts)
+    await eventually('nginx has its workers', 10_000, () => childrenOf(nginx.main).length > 0)
+    contenders.push({ ...nginx, pids: [nginx.main, ...childrenOf(nginx.main)] })
+  }
+  return [...contenders, ...startReferences(stage, facts.backend)]
 }
 
 /** By all their paths, as soon as they serve. */

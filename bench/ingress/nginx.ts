@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { ports, type Contender } from './contender.ts'
 import type { PairFacts } from './haproxy.ts'
+import { streamModule } from './programs.ts'
 import type { Stage } from './stage.ts'
 
 export const bytesOf = { small: 1024, bulk: 16 * 1024 * 1024 } as const
@@ -53,7 +54,7 @@ export function startProxy(
   const more =
     morePorts.length === 0 ? '' : `listen ${proxyHost}:${morePorts[0]}-${morePorts.at(-1)};`
   const settings = `worker_processes auto;
-load_module /usr/lib/nginx/modules/ngx_stream_module.so;
+load_module ${streamModule};
 events { worker_connections ${connectionsLimit}; }
 stream { server { listen ${tcp}; ${more} proxy_pass ${backend}; } }
 http {

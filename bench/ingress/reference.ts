@@ -1,5 +1,6 @@
 import { join } from 'node:path'
 import { ports, type Contender } from './contender.ts'
+import { isInstalled } from './programs.ts'
 import type { Stage } from './stage.ts'
 
 const caddyHost = '127.0.57.8'
@@ -7,7 +8,8 @@ const packageHost = '127.0.57.10'
 
 /** Nobody whom we must beat: what people know, and what they write themselves. HTTP only. */
 export function startReferences(stage: Stage, backend: string): Contender[] {
-  return [startCaddy(stage, backend), startPackage(stage, backend)]
+  const caddy = isInstalled('caddy') ? [startCaddy(stage, backend)] : []
+  return [...caddy, startPackage(stage, backend)]
 }
 
 function startCaddy(stage: Stage, backend: string): Contender {

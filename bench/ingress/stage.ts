@@ -4,6 +4,7 @@ import { chmodSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } 
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { pathOf } from './programs.ts'
 
 const exitLimitMs = 10_000
 
@@ -39,7 +40,9 @@ export class Stage {
 
   /** It says on our standard error why it does not start. */
   start(command: string, args: readonly string[]): number {
-    const child = spawn(command, args, { stdio: ['ignore', 'ignore', 'inherit'] })
+    const child = spawn(pathOf(command) ?? command, args, {
+      stdio: ['ignore', 'ignore', 'inherit'],
+    })
     child.once('error', (error) => console.error(`${command}: ${error.message}`))
     if (child.pid === undefined) throw new Error(`${command} does not start`)
     const { pid } = child
