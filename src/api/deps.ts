@@ -31,6 +31,8 @@ export interface ApiDeps {
   readonly events: EventLog
   /** This node's own container engine; the socket is null when its runtime is `process`. */
   readonly engine: { readonly runtime: 'docker' | 'process'; readonly socketPath: string | null }
+  /** `deny`: services may run only the built-in image, because tasks are processes of the host. */
+  readonly hostCommands: 'allow' | 'deny'
   /** What a task of this node printed, as its engine has it. */
   readonly taskLogs: (task: string, query: LogQuery, signal: AbortSignal) => AsyncIterable<LogLine>
   readonly version: string

@@ -1,7 +1,7 @@
 import type Docker from 'dockerode'
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { Log } from '../../mesh/base/log.ts'
-import { isWhoami } from './builtin-image.ts'
+import { isWhoami } from '../model/builtin-image.ts'
 import type { CreateWatch } from './container-engine.ts'
 import type { DockerCalls } from './docker-calls.ts'
 import { becauseOf, engineFault, isUnreachable } from './engine-fault.ts'

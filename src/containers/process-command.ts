@@ -1,6 +1,6 @@
 import { join } from 'node:path'
-import { beyondProcess } from '../model/process-limits.ts'
-import { isWhoami } from './builtin-image.ts'
+import { beyondProcess, hostCommandOf } from '../model/process-limits.ts'
+import { isWhoami } from '../model/builtin-image.ts'
 import type { ContainerRequest } from './container-engine.ts'
 import { engineFault } from './engine-fault.ts'
 import { findProgram } from './find-program.ts'
@@ -12,6 +12,22 @@ export function processRefusal(request: ContainerRequest): string | null {
   }
   const setting = beyondProcess(request.settings, request.logDriver)
   return setting === null ? null : `the process runtime has no ${setting}`
+}
+
+/**
+ * The request as it may run where host commands are denied. It loses its environment: the built-in
+ * image reads none of it, and NODE_OPTIONS or LD_PRELOAD would run other code.
+ *
+ * @throws MeshError `engine/refused` if the task is more than the built-in image.
+ */
+export function builtinOnly(request: ContainerRequest): ContainerRequest {
+  const denied = hostCommandOf({
+    image: request.image,
+    words: [...request.command, ...request.args],
+    healthTest: request.settings.Healthcheck?.Test ?? [],
+  })
+  if (denied === null) return { ...request, env: [] }
+  throw engineFault('engine/refused', `this node runs only the built-in image, not ${denied}`)
 }
 
 /** The program and its arguments; the program as a path, so that a wrong name is told by name. */

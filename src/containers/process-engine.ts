@@ -13,7 +13,7 @@ import type {
 } from './container-engine.ts'
 import type { LogLine, LogQuery } from '../model/log-line.ts'
 import { engineFault } from './engine-fault.ts'
-import { commandLine, processRefusal, taskEnvironment } from './process-command.ts'
+import { builtinOnly, commandLine, processRefusal, taskEnvironment } from './process-command.ts'
 import { findFreePort } from './free-port.ts'
 import { hasCheck, ProcessHealth } from './process-health.ts'
 import { OneATurn } from './one-a-turn.ts'
@@ -28,6 +28,8 @@ export interface ProcessEngineDeps {
   readonly environment: Readonly<Record<string, string | undefined>>
   /** The node's own address, for tasks with host-mode ports; all addresses when it is absent. */
   readonly hostAddress?: string
+  /** `deny`: only the built-in image runs. */
+  readonly hostCommands?: 'allow' | 'deny'
 }
 
 interface Entry {
@@ -85,9 +87,10 @@ export class ProcessEngine implements ContainerEngine {
     })
   }
 
-  create(request: ContainerRequest): Promise<ContainerHandle> {
+  async create(given: ContainerRequest): Promise<ContainerHandle> {
+    const request = this.#deps.hostCommands === 'deny' ? builtinOnly(given) : given
     const because = processRefusal(request)
-    if (because !== null) return Promise.reject(engineFault('engine/refused', because))
+    if (because !== null) throw engineFault('engine/refused', because)
     const id = containerId(request.taskId)
     if (!this.#entries.has(id)) {
       this.#entries.set(id, {
@@ -103,7 +106,7 @@ export class ProcessEngine implements ContainerEngine {
         exitCode: null,
       })
     }
-    return Promise.resolve({ id })
+    return { id }
   }
 
   async start(id: string): Promise<void> {

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { Readable } from 'node:stream'
 import type Docker from 'dockerode'
-import { whoamiImage } from './builtin-image.ts'
+import { whoamiImage } from '../model/builtin-image.ts'
 import { type ArchiveFile, ustar } from './ustar.ts'
 
 const sources = ['whoami.ts', 'proxy-preface.ts']

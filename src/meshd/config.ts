@@ -22,6 +22,8 @@ export interface Config {
   readonly metricsAddr: ListenAddress | null
   /** Null: docker when its engine answers, else a refusal. */
   readonly runtime: 'docker' | 'process' | null
+  /** `deny`: the `process` runtime runs only the built-in image. */
+  readonly hostCommands: 'allow' | 'deny'
   readonly dockerSocket: string
   readonly labels: Readonly<Record<string, string>>
   /** Null: one per core. */
@@ -75,6 +77,7 @@ const settings = z.strictObject({
   dataPathPort: port.default(4789),
   metricsAddr: z.string().transform(readMetricsAddr).nullable().default(null),
   runtime: z.enum(['docker', 'process']).nullable().default(null),
+  hostCommands: z.enum(['allow', 'deny']).default('allow'),
   dockerSocket: z.string().min(1).default('/var/run/docker.sock'),
   label: z.array(label).max(100).default([]),
   ingressWorkers: number(1, 256).nullable().default(null),
@@ -126,6 +129,7 @@ export function parseConfig(sources: Sources): Config {
     dataPathPort: given.dataPathPort,
     metricsAddr: given.metricsAddr,
     runtime: given.runtime,
+    hostCommands: given.hostCommands,
     dockerSocket: given.dockerSocket,
     labels: parseLabels(given),
     ingressWorkers: given.ingressWorkers,

@@ -6,6 +6,7 @@ export interface DevNodeOptions {
   readonly index: number
   readonly baseDir: string
   readonly runtime: string
+  readonly hostCommands: 'allow' | 'deny'
   readonly dockerSocket: string
   readonly join: string | null
   readonly isVerbose: boolean
@@ -54,6 +55,7 @@ function start(node: DevNode, dir: string, options: DevNodeOptions): ChildProces
   const flags = ['up', '--name', node.name, '--data-dir', dir, '--socket', node.socketPath]
   flags.push('--listen-addr', node.address, '--runtime', options.runtime)
   flags.push('--docker-socket', options.dockerSocket, '--ingress-workers', '1')
+  flags.push('--host-commands', options.hostCommands)
   const log = openSync(node.logPath, 'a', 0o600)
   const main = join(import.meta.dirname, 'main.ts')
   // The token in the environment: arguments can be read by everybody on the machine.

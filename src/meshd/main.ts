@@ -56,6 +56,11 @@ program
     once,
   )
   .option('--runtime <docker|process>', 'what runs tasks (default: docker)', once)
+  .option(
+    '--host-commands <allow|deny>',
+    'with --runtime process, deny runs only the built-in image (default: allow)',
+    once,
+  )
   .option('--docker-socket <path>', "the engine's socket (default: /var/run/docker.sock)")
   .option('--label <key=value>', 'engine label, may be repeated', collect)
   .option('--ingress-workers <n>', 'threads of the data plane (default: one per core)', once)
@@ -79,6 +84,10 @@ program
       .default('process'),
   )
   .option('--docker-socket <path>', "the engine's socket", '/var/run/docker.sock')
+  .option(
+    '--allow-host-commands',
+    'let services run their commands on this machine, as you and without isolation',
+  )
   .option('--verbose', 'show the logs of the nodes')
   .action(runDev)
 

@@ -14,6 +14,7 @@ export interface DevFlags {
   readonly nodes: string
   readonly runtime: 'docker' | 'process'
   readonly dockerSocket: string
+  readonly allowHostCommands?: true
   readonly verbose?: true
 }
 
@@ -88,11 +89,13 @@ function untilAllAnswer(node: DevNode, tasks: number): Promise<void> {
 async function startOne(
   index: number,
   joinLine: string | null,
-  { baseDir, runtime, dockerSocket, verbose }: Surroundings,
+  { baseDir, runtime, dockerSocket, verbose, allowHostCommands }: Surroundings,
   nodes: DevNode[],
 ): Promise<DevNode> {
   const isVerbose = verbose === true
-  const node = new DevNode({ index, baseDir, runtime, dockerSocket, join: joinLine, isVerbose })
+  const hostCommands = allowHostCommands === true ? 'allow' : 'deny'
+  const options = { index, baseDir, runtime, hostCommands, dockerSocket, isVerbose } as const
+  const node = new DevNode({ ...options, join: joinLine })
   nodes.push(node)
   say(`${node.name} starts on ${node.address} ...`)
   await until(node, 'it is a member', (client) => isMember(client))
@@ -132,18 +135,18 @@ async function until(
 
 function whatToTry(nodes: readonly DevNode[]): string {
   const [first] = nodes as [DevNode]
-  const meshctl = `bin/meshctl -H unix://${first.socketPath}`
   return [
     '',
     `${nodes.length} nodes are up; the service "demo" answers on every one of them:`,
     ...nodes.map((node) => `  http://${node.address}:${demoPort}`),
     '',
     'Worth trying in another terminal:',
+    `  export MESH_HOST=unix://${first.socketPath}`,
     `  curl http://${first.address}:${demoPort}`,
-    `  ${meshctl} node ls`,
-    `  ${meshctl} service ps demo`,
-    `  ${meshctl} service scale demo=9`,
-    `  docker -H unix://${first.socketPath} service ls`,
+    '  bin/meshctl node ls',
+    '  bin/meshctl service ps demo',
+    '  bin/meshctl service scale demo=9',
+    '  docker -H "$MESH_HOST" service ls',
     '',
   ].join('\n')
 }

@@ -103,7 +103,8 @@ function createEngine({ config, runtime, node }: StartAgentOptions, deps: Deps):
   const log = deps.log.child(runtime)
   const hostAddress = config.listenAddr
   if (runtime === 'process') {
-    return new ProcessEngine({ clock: deps.clock, log, environment: process.env, hostAddress })
+    const { hostCommands } = config
+    return new ProcessEngine({ ...deps, log, environment: process.env, hostAddress, hostCommands })
   }
   return new DockerEngine(
     { socketPath: config.dockerSocket, hostAddress, cluster: node.clusterId, node: node.self },

@@ -63,6 +63,7 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
     watchView,
     events,
     engine: { runtime, socketPath: runtime === 'docker' ? config.dockerSocket : null },
+    hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,
     version,
     advertiseAddress: options.advertiseAddr,

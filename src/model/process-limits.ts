@@ -1,3 +1,4 @@
+import { isWhoami } from './builtin-image.ts'
 import type { ContainerSettings, Driver } from './container-spec.ts'
 
 type Setting = keyof ContainerSettings
@@ -33,4 +34,18 @@ export function beyondProcess(
 function asksForSomething(value: unknown): boolean {
   if (value === undefined || value === '' || value === 0 || value === false) return false
   return typeof value !== 'object' || value === null || Object.values(value).some(asksForSomething)
+}
+
+export interface TaskProgram {
+  readonly image: string
+  /** Command and arguments together. */
+  readonly words: readonly string[]
+  readonly healthTest: readonly string[]
+}
+
+/** What of a task the `process` runtime would run on the host, other than the built-in image. */
+export function hostCommandOf({ image, words, healthTest }: TaskProgram): string | null {
+  if (words.length > 0) return 'a command'
+  if (!isWhoami(image)) return `image ${image}`
+  return ['CMD', 'CMD-SHELL'].includes(healthTest[0] ?? '') ? 'a health check command' : null
 }

@@ -4,7 +4,7 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSyn
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { eventually } from '../support/daemon.ts'
+import { eventually, runProgram } from '../support/daemon.ts'
 import { get, isRefused } from '../support/http.ts'
 
 const root = join(import.meta.dirname, '../..')
@@ -29,6 +29,7 @@ test('npm start answers on three addresses, says what to try, and leaves nothing
       return output.includes('Ctrl-C')
     })
     await answersAreTrue(output)
+    await assertHostCommandsDenied(output)
   } finally {
     process.kill(-(child.pid as number), 'SIGINT')
     await exited
@@ -53,6 +54,15 @@ async function answersAreTrue(output: string): Promise<void> {
   for (const url of urls) assert.ok(output.includes(url.slice(0, -1)), `${url} is not named`)
   const commands = output.split('\n').filter((line) => /^\s+(?:\S*meshctl|curl|docker) /.test(line))
   assert.ok(commands.length >= 3, `three commands worth trying:\n${output}`)
+}
+
+async function assertHostCommandsDenied(output: string): Promise<void> {
+  const hosts = [...output.matchAll(/^\s*export MESH_HOST=(\S+)$/gm)].map(([, host]) => host ?? '')
+  assert.equal(hosts.length, 1, output)
+  const create = ['-H', ...hosts, 'service', 'create', '-d', 'alpine', 'sh', '-c', 'true']
+  const { code, stderr } = await runProgram(join(root, 'bin/meshctl'), create)
+  assert.equal(code, 1)
+  assert.match(stderr, /--allow-host-commands/)
 }
 
 /** Processes that have a file of that folder open as their standard output. */

@@ -47,6 +47,7 @@ export async function startApi(
     events,
     taskLogs: async function* () {},
     engine: { runtime: 'process', socketPath: null },
+    hostCommands: 'allow',
     version: '0.1.0',
     eventLoopDelayMs: () => 12.5,
     ingressMetrics: () => [],

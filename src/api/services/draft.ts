@@ -1,8 +1,10 @@
 import type { Json } from '../../../mesh/base/json.ts'
+import { whoamiImage } from '../../model/builtin-image.ts'
 import { nameProblem, serviceClaims } from '../../model/claims.ts'
 import type { EndpointSpec, PortConfig, Service, ServiceSpec } from '../../model/docker.ts'
 import { parseMeshLabels, uselessLabel } from '../../model/ingress-labels.ts'
 import type { ClusterView } from '../../model/observed.ts'
+import { hostCommandOf } from '../../model/process-limits.ts'
 import { publishPorts } from '../../model/published-ports.ts'
 import { rfc3339 } from '../../model/rfc3339.ts'
 import { rollBack } from '../../model/rollback.ts'
@@ -22,7 +24,7 @@ export interface ServiceDraft {
 
 interface Surroundings {
   readonly view: ClusterView
-  readonly deps: Pick<ApiDeps, 'clock' | 'random'>
+  readonly deps: Pick<ApiDeps, 'clock' | 'random' | 'hostCommands'>
 }
 
 /** What a service object shall be; everything that is wrong with the spec is said here. */
@@ -73,6 +75,7 @@ export function rollBackService(old: Found<Service>, around: Surroundings): Serv
 function draft(spec: ServiceSpec, current: Service | null, around: Surroundings): ServiceDraft {
   refuseSize(spec)
   refusePlacement(spec)
+  if (around.deps.hostCommands === 'deny') refuseHostCommand(spec)
   const ports = portsOf(spec, current, around)
   refuseLabels(spec, ports)
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
@@ -114,6 +117,22 @@ function refusePlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec
   ]
   const problem = problems.find((found) => found !== null)
   if (problem !== undefined) throw badRequest(`invalid service spec: ${problem}`)
+}
+
+function refuseHostCommand({ TaskTemplate: { ContainerSpec: container } }: ServiceSpec): void {
+  const denied = hostCommandOf({
+    image: container.Image,
+    words: [...(container.Command ?? []), ...(container.Args ?? [])],
+    healthTest: container.Healthcheck?.Test ?? [],
+  })
+  if (denied === null) return
+  throw complain({
+    status: 403,
+    code: 'api/host-commands-denied',
+    what: `this cluster runs only the built-in image ${whoamiImage}, not ${denied}`,
+    why: "it has no containers: a task's commands would run directly on this machine, as the user who started meshd",
+    hint: 'start `meshd dev` with --runtime docker for containers, or with --allow-host-commands',
+  })
 }
 
 /** In Swarm they are fixed too. */

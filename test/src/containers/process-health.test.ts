@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
@@ -106,4 +106,21 @@ test('a check timeout may exceed 32 bits of milliseconds or be a fraction of one
     await engine.start(id)
     await eventually(async () => assert.equal((await engine.inspect(id))?.health, health))
   }
+})
+
+test('where host commands are denied, no command, check or environment of a task runs', async (t) => {
+  const deps = { clock: systemClock, log: silentLog, environment: {} }
+  const engine = new ProcessEngine({ ...deps, hostCommands: 'deny' })
+  t.after(() => engine.close())
+  const builtin = { image: 'meshd/whoami', command: [], args: [] }
+  const settings = { Healthcheck: { Test: ['CMD', 'true'] } }
+  for (const denied of [{ args: ['true'] }, { command: ['true'] }, { settings }]) {
+    const request = containerRequest('denied', { ...builtin, ...denied })
+    await assert.rejects(engine.create(request), /only the built-in image/)
+  }
+  const env = ['NODE_OPTIONS=--require=/injected.js']
+  const { id } = await engine.create(containerRequest('allowed', { ...builtin, env }))
+  await engine.start(id)
+  const variables = readFileSync(`/proc/${(await engine.inspect(id))?.pid}/environ`, 'utf8')
+  assert.doesNotMatch(variables, /injected/)
 })

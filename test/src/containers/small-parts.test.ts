@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isWhoami } from '../../../src/containers/builtin-image.ts'
+import { isWhoami } from '../../../src/model/builtin-image.ts'
 import { apiNeeds, minorOf } from '../../../src/containers/docker-api-needs.ts'
 import { readDockerLog } from '../../../src/containers/docker-log-stream.ts'
 import { lastLineOfLog } from '../../../src/containers/docker-state.ts'

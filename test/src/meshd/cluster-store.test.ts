@@ -19,7 +19,7 @@ for (const order of ['before', 'after'] as const) {
     const real = twin.records.get(task?.id ?? '')?.record
     assert.ok(task !== undefined && real !== undefined)
 
-    let receive = (_records: readonly DiscoveryRecord[]): void => {}
+    let receive: ((records: readonly DiscoveryRecord[]) => void) | undefined
     using store = new ClusterStore({
       watchCatalog: () => () => {},
       watchMembers: () => () => {},
@@ -29,7 +29,7 @@ for (const order of ['before', 'after'] as const) {
       },
     })
     const publish = (node: NodeId, value: unknown): void =>
-      receive([{ node, epoch: 1, version: 1, key: `task/${task.id}`, value: value as Json }])
+      receive?.([{ node, epoch: 1, version: 1, key: `task/${task.id}`, value: value as Json }])
     const assertUnharmed = (): void => {
       const observed = { ...twin.view.observed, tasks: store.view.observed.tasks }
       const view: ClusterView = { catalog: twin.view.catalog, observed }
