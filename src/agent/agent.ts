@@ -3,7 +3,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { StoredObject } from '../../mesh/catalog/types.ts'
-import type { ContainerEngine, ContainerState } from '../containers/container-engine.ts'
+import type { ContainerEngine, ContainerSummary } from '../containers/container-engine.ts'
 import { taskView } from '../model/task-view.ts'
 import { containerRequest } from './container-request.ts'
 import { EngineLink } from './engine-link.ts'
@@ -50,14 +50,15 @@ export class Agent {
   readonly #link: EngineLink
   readonly #status: NodeStatus
   readonly #runners = new Map<string, TaskRunner>()
-  /** Found in the engine, by task id, and no runner's: adopted by its task, or an orphan. */
-  readonly #unclaimed = new Map<string, ContainerState>()
+  /** Listed containers without a runner, by task id: adopted later, or orphans. Null until listed. */
+  #unclaimed: Map<string, ContainerSummary> | null = null
+  /** Ids of the orphans that are being removed. */
+  readonly #removing = new Set<string>()
   /** Null until the catalog has spoken: before, every container would look like an orphan. */
   #tasks: readonly StoredObject[] | null = null
   #unwatch = (): void => {}
   #isStopping = false
   #isRetiring = false
-  #orphansGoing = 0
   #awaited: { readonly isSo: () => boolean; readonly resolve: () => void } | null = null
 
   constructor(options: AgentOptions, deps: AgentDeps) {
@@ -65,10 +66,7 @@ export class Agent {
     this.#deps = deps
     this.#status = new NodeStatus({ ...options, runtime: deps.engine.kind }, deps.publish)
     this.#link = new EngineLink(deps, {
-      read: (description, containers) => {
-        this.#status.engineAnswers(description)
-        this.#engineRead(containers)
-      },
+      described: (description) => this.#status.engineAnswers(description),
       lost: (because) => this.#status.engineLost(because),
       listed: (containers) => this.#engineListed(containers),
     })
@@ -76,12 +74,11 @@ export class Agent {
 
   /** Resolves after the first attempt to reach the engine, even if that failed. */
   async start(): Promise<void> {
-    this.#unwatch = this.#deps.engine.watch((id) => this.#happened(id))
+    this.#unwatch = this.#deps.engine.watch(
+      (id) => this.#happened(id),
+      () => this.#link.resync(),
+    )
     await this.#link.open()
-  }
-
-  get isEngineReady(): boolean {
-    return this.#link.isReady
   }
 
   /**
@@ -138,7 +135,7 @@ export class Agent {
     this.#status.stops()
     this.update([])
     this.#isStopping = true
-    await this.#when(() => this.#runners.size === 0 && this.#orphansGoing === 0)
+    await this.#when(() => this.#runners.size === 0 && this.#removing.size === 0)
   }
 
   #updateTask(object: StoredObject): void {
@@ -166,7 +163,9 @@ export class Agent {
       moved: (moved) => this.#moved(moved),
     })
     this.#runners.set(task.id, runner)
-    if (this.#link.isReady) this.#introduce(runner)
+    if (this.#unclaimed === null || !this.#link.isReady) return
+    runner.listed(this.#unclaimed.get(task.id) ?? null)
+    this.#unclaimed.delete(task.id)
   }
 
   /** Of a node that leaves, its last words stay: who replaces its tasks has to know that they ended. */
@@ -174,43 +173,37 @@ export class Agent {
     if (value !== null || !this.#isRetiring) this.#deps.publish(key, value)
   }
 
-  #engineRead(containers: readonly ContainerState[]): void {
-    this.#unclaimed.clear()
-    for (const container of containers) this.#unclaimed.set(container.taskId, container)
-    for (const runner of this.#runners.values()) this.#introduce(runner)
-    if (this.#tasks !== null) this.#removeOrphans()
-  }
-
-  /** An engine may still do what a daemon asked of it that is gone, or that gave up waiting. */
-  #engineListed(containers: readonly ContainerState[]): void {
-    if (this.#tasks === null || this.#isStopping) return
-    for (const container of containers) {
-      if (!this.#runners.has(container.taskId)) void this.#removeOrphan(container)
+  /**
+   * Corrects every task from a listing. This also finds containers that the engine created after
+   * the request for them had timed out, or after the requesting daemon had ended.
+   */
+  #engineListed(containers: readonly ContainerSummary[]): void {
+    const byId = new Map(containers.map((container) => [container.id, container]))
+    const byTask = new Map(containers.map((container) => [container.taskId, container]))
+    for (const runner of this.#runners.values()) {
+      runner.listed(byId.get(runner.containerId ?? '') ?? byTask.get(runner.id) ?? null)
+      byTask.delete(runner.id)
     }
-  }
-
-  #introduce(runner: TaskRunner): void {
-    const container = this.#unclaimed.get(runner.id) ?? null
-    this.#unclaimed.delete(runner.id)
-    // The list may be older than what the runner did meanwhile: it asks for its own container.
-    void runner.engineRead(container?.id ?? null)
+    this.#unclaimed = byTask
+    if (this.#tasks !== null && (this.#isRetiring || !this.#isStopping)) this.#removeOrphans()
   }
 
   #removeOrphans(): void {
-    for (const container of this.#unclaimed.values()) void this.#removeOrphan(container)
-    this.#unclaimed.clear()
+    for (const container of this.#unclaimed?.values() ?? []) void this.#removeOrphan(container)
+    this.#unclaimed?.clear()
   }
 
-  async #removeOrphan({ id, taskId }: ContainerState): Promise<void> {
+  async #removeOrphan({ id, taskId }: ContainerSummary): Promise<void> {
+    if (this.#removing.has(id)) return
     this.#deps.log.info({ task: taskId, container: id }, 'removing what no task owns any more')
-    this.#orphansGoing++
+    this.#removing.add(id)
     const answer = await this.#link.call(async (engine) => {
       await engine.stop(id, { signal: null, graceMs: orphanGraceMs })
       await engine.remove(id)
     })
-    this.#orphansGoing--
+    this.#removing.delete(id)
     this.#tellAwaited()
-    // Found again at the next reading of the engine, or the next start.
+    // The next listing finds it again.
     if (answer.kind === 'failed') this.#deps.log.warn({ task: taskId, ...answer }, 'cannot remove')
   }
 

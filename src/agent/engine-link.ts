@@ -2,7 +2,7 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type {
   ContainerEngine,
-  ContainerState,
+  ContainerSummary,
   EngineDescription,
 } from '../containers/container-engine.ts'
 import { becauseOf, isUnreachable, mayPass } from '../containers/engine-fault.ts'
@@ -14,31 +14,43 @@ export interface EngineLinkDeps {
 }
 
 export interface EngineLinkEvents {
-  /** It answers, for the first time or again: everything is read anew. */
-  read(description: EngineDescription, containers: readonly ContainerState[]): void
+  /** A health check succeeded. */
+  described(description: EngineDescription): void
+  /** A health check failed. */
   lost(because: string): void
-  /** What it has now, every minute. */
-  listed(containers: readonly ContainerState[]): void
+  /** The node's containers: periodically, after an outage, and after `resync`. */
+  listed(containers: readonly ContainerSummary[]): void
 }
 
-const firstRetryMs = 250
-const maxRetryMs = 5_000
-/** How long an engine may be dead while nobody calls it. */
-const checkPeriodMs = 5_000
-/** One check in so many reads the containers, too. */
-const checksAList = 12
+type CallResult<T> =
+  | { readonly kind: 'done'; readonly value: T }
+  | { readonly kind: 'failed'; readonly because: string; readonly mayPass: boolean }
+  /** A timeout or a connection error: the engine may or may not have acted on the request. */
+  | { readonly kind: 'no-response'; readonly because: string }
 
-/** Whether the engine answers, and the way to call it: the one who finds it silent tells all. */
+const initialRetryMs = 250
+const maxRetryMs = 5_000
+const checkPeriodMs = 5_000
+/** Upper bound of the time for which a lost event leaves a task's state wrong. */
+const listPeriodMs = 10_000
+
+/**
+ * Monitors the engine's health and lists its containers.
+ *
+ * Only `describe` decides about health. Any other request can block on one container, for example
+ * on a volume that is slow to mount, so its failure merely brings the next health check forward.
+ */
 export class EngineLink {
   readonly #deps: EngineLinkDeps
   readonly #events: EngineLinkEvents
-  #isReady = false
+  #health: 'unknown' | 'ready' | 'lost' = 'unknown'
   #isClosed = false
-  #isConnecting = false
-  #isRetrying = false
-  #retryMs = firstRetryMs
-  #checks = 0
-  #cancel = (): void => {}
+  #isChecking = false
+  #isListing = false
+  #mustListAgain = false
+  #retryMs = initialRetryMs
+  #cancelCheck = (): void => {}
+  #cancelList = (): void => {}
 
   constructor(deps: EngineLinkDeps, events: EngineLinkEvents) {
     this.#deps = deps
@@ -46,89 +58,78 @@ export class EngineLink {
   }
 
   get isReady(): boolean {
-    return this.#isReady
+    return this.#health === 'ready'
   }
 
-  /** Resolves when the first attempt has ended, one way or the other. */
+  /** Resolves after the first health check and, if that succeeded, the first listing. */
   open(): Promise<void> {
-    return this.#connect()
+    return this.#check()
   }
 
   close(): void {
     this.#isClosed = true
-    this.#cancel()
+    this.#cancelCheck()
+    this.#cancelList()
   }
 
-  /** `lost` when it did not answer: whoever waits will be told by `read` how things are. */
-  async call<T>(
-    action: (engine: ContainerEngine) => Promise<T>,
-  ): Promise<
-    | { readonly kind: 'done'; readonly value: T }
-    | { readonly kind: 'failed'; readonly because: string; readonly mayPass: boolean }
-    | { readonly kind: 'lost' }
-  > {
+  /** Runs a request and classifies its outcome. Never rejects. */
+  async call<T>(action: (engine: ContainerEngine) => Promise<T>): Promise<CallResult<T>> {
     try {
       return { kind: 'done', value: await action(this.#deps.engine) }
     } catch (error) {
-      if (!isUnreachable(error)) {
-        return { kind: 'failed', because: becauseOf(error), mayPass: mayPass(error) }
-      }
-      this.#lose(becauseOf(error))
-      return { kind: 'lost' }
+      const because = becauseOf(error)
+      if (!isUnreachable(error)) return { kind: 'failed', because, mayPass: mayPass(error) }
+      if (this.isReady) void this.#check()
+      return { kind: 'no-response', because }
     }
   }
 
-  async #connect(): Promise<void> {
-    if (this.#isClosed || this.#isConnecting) return
-    this.#isConnecting = true
-    this.#isRetrying = false
-    try {
-      const description = await this.#deps.engine.describe()
-      const containers = await this.#deps.engine.list()
-      this.#isConnecting = false
-      this.#connected(description, containers)
-    } catch (error) {
-      this.#isConnecting = false
-      this.#lose(becauseOf(error))
-    }
-  }
-
-  #connected(description: EngineDescription, containers: readonly ContainerState[]): void {
-    if (this.#isClosed) return
-    this.#isReady = true
-    this.#retryMs = firstRetryMs
-    this.#schedule(checkPeriodMs, () => this.#check())
-    this.#deps.log.info({ containers: containers.length }, 'container engine answers')
-    this.#events.read(description, containers)
+  /** Lists the containers now, because events may have been missed. */
+  resync(): void {
+    void (this.isReady ? this.#list() : this.#check())
   }
 
   async #check(): Promise<void> {
-    const answer = await this.call((engine) => engine.describe())
-    if (answer.kind === 'failed') this.#lose(answer.because)
-    if (++this.#checks % checksAList === 0 && this.#isReady) await this.#list()
-    if (answer.kind === 'done' && this.#isReady) this.#schedule(checkPeriodMs, () => this.#check())
+    if (this.#isClosed || this.#isChecking) return
+    this.#cancelCheck()
+    this.#isChecking = true
+    const result = await this.call((engine) => engine.describe())
+    this.#isChecking = false
+    if (this.#isClosed) return
+    if (result.kind !== 'done') return this.#lose(result.because)
+    const wasReady = this.isReady
+    this.#health = 'ready'
+    this.#retryMs = initialRetryMs
+    this.#cancelCheck = this.#deps.clock.after(checkPeriodMs, () => void this.#check())
+    this.#events.described(result.value)
+    if (wasReady) return
+    this.#deps.log.info({ version: result.value.version }, 'container engine answers')
+    await this.#list()
   }
 
-  async #list(): Promise<void> {
-    const answer = await this.call((engine) => engine.list())
-    if (answer.kind === 'done' && !this.#isClosed) this.#events.listed(answer.value)
-  }
-
-  /** Of many calls that fail together only the first one counts. */
   #lose(because: string): void {
-    if (this.#isClosed || this.#isConnecting || this.#isRetrying) return
-    const isNews = this.#isReady || this.#retryMs === firstRetryMs
-    this.#isReady = false
-    this.#isRetrying = true
-    this.#schedule(this.#retryMs, () => this.#connect())
+    if (this.#health !== 'lost') {
+      this.#deps.log.warn({ because }, 'container engine does not answer')
+    }
+    this.#health = 'lost'
+    this.#cancelCheck = this.#deps.clock.after(this.#retryMs, () => void this.#check())
     this.#retryMs = Math.min(2 * this.#retryMs, maxRetryMs)
-    if (isNews) this.#deps.log.warn({ because }, 'container engine does not answer')
     this.#events.lost(because)
   }
 
-  #schedule(delayMs: number, action: () => Promise<void>): void {
-    this.#cancel()
+  /** One listing at a time. The cycle ends while the engine is lost; `#check` restarts it. */
+  async #list(): Promise<void> {
+    if (this.#isClosed || !this.isReady) return
+    this.#mustListAgain = this.#isListing
+    if (this.#isListing) return
+    this.#cancelList()
+    this.#isListing = true
+    const result = await this.call((engine) => engine.list())
+    this.#isListing = false
     if (this.#isClosed) return
-    this.#cancel = this.#deps.clock.after(delayMs, () => void action())
+    const delayMs = this.#mustListAgain ? 0 : listPeriodMs
+    this.#cancelList = this.#deps.clock.after(delayMs, () => void this.#list())
+    if (result.kind === 'done') this.#events.listed(result.value)
+    else this.#deps.log.warn({ reason: result.because }, 'cannot list containers')
   }
 }

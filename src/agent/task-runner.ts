@@ -2,7 +2,7 @@ import { unreachable } from '../../mesh/base/assert.ts'
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Log } from '../../mesh/base/log.ts'
-import type { ContainerState } from '../containers/container-engine.ts'
+import type { ContainerState, ContainerSummary } from '../containers/container-engine.ts'
 import type { DesiredState, TaskRecord } from '../model/docker.ts'
 import { rfc3339 } from '../model/rfc3339.ts'
 import type { TaskView } from '../model/task-view.ts'
@@ -34,8 +34,10 @@ export interface TaskRunnerDeps {
 const defaultDrainMs = 10_000
 const drainMarginMs = 5_000
 const probePeriodMs = 100
-/** An engine that refuses to stop or remove a container is asked again, for as long as it is there. */
+/** Delay before a request is repeated. Repeats go on for as long as the task exists. */
 const retryMs = 2_000
+/** After this time in `start`, the task's message says what it waits for. */
+const slowStartMs = 15_000
 /** Every word of progress is a record that all nodes get. */
 const progressPeriodMs = 1_000
 
@@ -46,6 +48,10 @@ export class TaskRunner {
   readonly #deps: TaskRunnerDeps
   readonly #machine: TaskMachine
   #containerId: string | null = null
+  /** Revision of the last inspection; null if it found no container. */
+  #revision: string | null = null
+  #isListed = false
+  #lastRetryReason = ''
   #last: TaskRecord | null = null
   #isGone = false
   #isClosed = false
@@ -98,11 +104,17 @@ export class TaskRunner {
     this.#step({ kind: 'daemon-stops' })
   }
 
-  /** The engine answers (again). `found` is the task's container in it, by the task's label. */
-  async engineRead(found: string | null): Promise<void> {
-    this.#containerId ??= found
-    const container = await this.#inspect()
-    if (container !== 'unknown') this.#step({ kind: 'engine-read', container })
+  /**
+   * Compares the task with its entry in a listing, or with null if it has none. The first call
+   * starts the task's machine. A listing can be older than the last inspection, so a difference
+   * only causes a new inspection.
+   */
+  listed(container: ContainerSummary | null): void {
+    this.#containerId ??= container?.id ?? null
+    if (!this.#isListed) {
+      this.#isListed = true
+      void this.#inspect('engine-read')
+    } else if ((container?.revision ?? null) !== this.#revision) void this.look()
   }
 
   /** Something happened to its container. Events that come while it looks are one more look. */
@@ -114,8 +126,7 @@ export class TaskRunner {
     this.#isLooking = true
     do {
       this.#mustLookAgain = false
-      const container = await this.#inspect()
-      if (container !== 'unknown') this.#step({ kind: 'container-seen', container })
+      await this.#inspect('container-seen')
     } while (this.#mustLookAgain && !this.#isClosed)
     this.#isLooking = false
   }
@@ -184,11 +195,10 @@ export class TaskRunner {
     const { signal } = this.#creation
     const watch = { signal, progress: (text: string) => this.#progress(text) }
     const answer = await this.#deps.link.call((engine) => engine.create(made.request, watch))
-    if (answer.kind === 'lost') return
+    if (answer.kind === 'no-response') return this.#again(answer.because)
     if (answer.kind === 'failed') return this.#createFailed(answer.because, answer.mayPass)
     this.#containerId = answer.value.id
-    const container = await this.#inspect()
-    if (container !== 'unknown') this.#step({ kind: 'created', container })
+    await this.#inspect('created')
   }
 
   #createFailed(said: string, mayPass: boolean): void {
@@ -209,13 +219,15 @@ export class TaskRunner {
   }
 
   async #start(containerId: string): Promise<void> {
+    const slow = this.#timer(slowStartMs)
+    void slow.passed.then(() => this.#step({ kind: 'start-slow' }))
     const answer = await this.#deps.link.call((engine) => engine.start(containerId))
-    if (answer.kind === 'lost') return
+    slow.cancel()
+    if (answer.kind === 'no-response') return this.#again(answer.because)
     if (answer.kind === 'failed') {
       return this.#step({ kind: 'start-failed', because: answer.because })
     }
-    const container = await this.#inspect()
-    if (container !== 'unknown') this.#step({ kind: 'started', container })
+    await this.#inspect('started')
   }
 
   /** One loop at a time, however often it is asked for; it ends when the machine has its answer. */
@@ -249,32 +261,50 @@ export class TaskRunner {
     const answer = await this.#deps.link.call((engine) =>
       engine.stop(containerId, { signal, graceMs }),
     )
-    if (answer.kind === 'lost') return
-    if (answer.kind === 'failed') return this.#again(answer.because)
-    const container = await this.#inspect()
-    if (container !== 'unknown') this.#step({ kind: 'stopped', container })
+    if (answer.kind !== 'done') return this.#again(answer.because)
+    await this.#inspect('stopped')
   }
 
   async #remove(containerId: string): Promise<void> {
     const answer = await this.#deps.link.call((engine) => engine.remove(containerId))
     if (answer.kind === 'done') this.#step({ kind: 'removed' })
-    if (answer.kind === 'failed') await this.#again(answer.because)
+    else await this.#again(answer.because)
   }
 
   /** The machine repeats what was under way, unless it finds it done. */
   async #again(because: string): Promise<void> {
-    this.#deps.log.warn({ task: this.id, because }, 'the engine refused, asking again')
-    await this.#pause(retryMs)
-    await this.engineRead(null)
+    await this.#backOff(because)
+    await this.#inspect('engine-read')
   }
 
-  /** `unknown` when the engine was lost: `engineRead` will tell. */
-  async #inspect(): Promise<ContainerState | null | 'unknown'> {
+  /** Inspects the container until the engine responds, and passes the result to the machine. */
+  async #inspect(
+    kind: 'engine-read' | 'container-seen' | 'created' | 'started' | 'stopped',
+  ): Promise<void> {
     const id = this.#containerId
-    if (id === null) return null
-    const answer = await this.#deps.link.call((engine) => engine.inspect(id))
-    if (answer.kind !== 'done') return 'unknown'
-    return answer.value
+    let container: ContainerState | null = null
+    if (id !== null) {
+      const request = () => this.#deps.link.call((engine) => engine.inspect(id))
+      let result = await request()
+      while (result.kind !== 'done') {
+        await this.#backOff(result.because)
+        result = await request()
+      }
+      container = result.value
+    }
+    this.#revision = container?.revision ?? null
+    this.#step({ kind, container })
+  }
+
+  /** Waits before a request is repeated, and then for as long as the whole engine is down. */
+  async #backOff(reason: string): Promise<void> {
+    const { link, log } = this.#deps
+    await this.#pause(retryMs)
+    if (link.isReady && reason !== this.#lastRetryReason) {
+      log.warn({ task: this.id, reason }, 'engine request for a task failed, retrying')
+      this.#lastRetryReason = reason
+    }
+    while (!link.isReady) await this.#pause(retryMs)
   }
 
   #pause(ms: number): Promise<void> {
@@ -284,6 +314,7 @@ export class TaskRunner {
   /** Never passes once the runner is closed. */
   #timer(ms: number): { readonly passed: Promise<void>; readonly cancel: () => void } {
     const { promise: passed, resolve } = Promise.withResolvers<void>()
+    if (this.#isClosed) return { passed, cancel: () => {} }
     const stop = this.#deps.clock.after(ms, () => {
       this.#timers.delete(cancel)
       resolve()

@@ -23,15 +23,24 @@ export interface ContainerEngine {
   remove(id: string): Promise<void>
   /** Null when there is no such container. */
   inspect(id: string): Promise<ContainerState | null>
-  /** Containers of this node's tasks, running or not: what a restarted daemon adopts. */
-  list(): Promise<readonly ContainerState[]>
+  /**
+   * Lists the containers of this node's tasks, running or not. It is one request, and a container
+   * that is blocked in the engine does not delay it.
+   */
+  list(): Promise<readonly ContainerSummary[]>
   /**
    * What the container of a task printed, oldest first; nothing when there is none, or when it never
    * ran. Followed, it ends with the container. Faults as all the others do.
    */
   logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncIterable<LogLine>
-  /** Calls `listener` with a container's id when something happened to it (start, die, remove …). */
-  watch(listener: (id: string) => void): () => void
+  /**
+   * Subscribes to the engine's events, which are hints and can be lost.
+   *
+   * @param listener - Called with the id of a container that may have changed.
+   * @param resumed - Called when the event stream (re)connects: any container may have changed.
+   * @returns A function that ends the subscription.
+   */
+  watch(listener: (id: string) => void, resumed?: () => void): () => void
   close(): Promise<void>
 }
 
@@ -86,6 +95,15 @@ export interface ContainerHandle {
   readonly id: string
 }
 
-export interface ContainerState extends ContainerFacts {
+/** A container as a listing shows it. */
+export interface ContainerSummary {
+  readonly id: string
   readonly taskId: string
+  /**
+   * An opaque value that changes with the container's run state, health or network attachment.
+   * `list` and `inspect` give the same value for the same state.
+   */
+  readonly revision: string
 }
+
+export interface ContainerState extends ContainerFacts, ContainerSummary {}

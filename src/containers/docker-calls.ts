@@ -63,6 +63,12 @@ export function faultOf(error: unknown): Error {
   return engineFault('engine/refused', because, error)
 }
 
+/** Returns the HTTP status behind a fault of `DockerCalls`, if the engine responded. */
+export const statusOf = (error: unknown): number | undefined =>
+  isEngineFault(error)
+    ? (error.cause as { statusCode?: number } | undefined)?.statusCode
+    : undefined
+
 function messageIn(json: unknown): string | null {
   if (typeof json !== 'object' || json === null || !('message' in json)) return null
   return String(json.message)

@@ -7,11 +7,12 @@ import type {
   ContainerHandle,
   ContainerRequest,
   ContainerState,
+  ContainerSummary,
   CreateWatch,
   EngineDescription,
 } from './container-engine.ts'
 import type { LogLine, LogQuery } from '../model/log-line.ts'
-import { DockerCalls } from './docker-calls.ts'
+import { DockerCalls, statusOf } from './docker-calls.ts'
 import { DockerClient } from './docker-client.ts'
 import { DockerEvents } from './docker-events.ts'
 import { DockerImages } from './docker-images.ts'
@@ -23,6 +24,7 @@ import {
   ownerFilter,
   ownerLabels,
   stateOf,
+  summaryOf,
 } from './docker-state.ts'
 import { apiNeeds } from './docker-api-needs.ts'
 import { createOptions } from './docker-create.ts'
@@ -42,13 +44,14 @@ export interface DockerEngineDeps {
 
 /** What Docker may take to end a container, beyond the grace that it was given. */
 const stopMarginMs = 15_000
-const createTimeoutMs = 60_000
+/** Create and start mount volumes, which can take minutes. Aborting a start can make it fail. */
+const mountTimeoutMs = 600_000
+/** The last log line is only a diagnosis: a blocked log driver must not hold back the exit. */
+const lastLineTimeoutMs = 3_000
 /** It is asked for this all the time: how soon everybody knows that it hangs. */
 const describeTimeoutMs = 5_000
 /** Docker may write down what both streams said in another order than it was said. */
 const lastLines = 5
-/** Inspections at a time when all containers are listed. */
-const listWidth = 8
 
 const unwatched: CreateWatch = { progress: () => {}, signal: new AbortController().signal }
 
@@ -66,9 +69,7 @@ export class DockerEngine implements ContainerEngine {
   readonly #calls: DockerCalls
   readonly #images: DockerImages
   readonly #events: DockerEvents
-  readonly #listeners = new Set<(id: string) => void>()
-  /** Ids to look at again when events may have been missed. */
-  readonly #known = new Set<string>()
+  readonly #watchers = new Set<Watcher>()
 
   constructor(
     { socketPath, hostAddress = '', cluster, node }: DockerEngineOptions,
@@ -86,10 +87,8 @@ export class DockerEngine implements ContainerEngine {
       labels: ownerFilter(this.#owner),
       clock,
       log,
-      happened: (id) => this.#notify(id),
-      resumed: () => {
-        for (const id of this.#known) this.#notify(id)
-      },
+      happened: (id) => this.#watchers.forEach(({ listener }) => listener(id)),
+      resumed: () => this.#watchers.forEach(({ resumed }) => resumed?.()),
     })
   }
 
@@ -118,21 +117,28 @@ export class DockerEngine implements ContainerEngine {
       const options = createOptions(request, { labels, hostAddress: this.#hostAddress })
       const container = await this.#calls.run(
         (abortSignal) => this.#docker.createContainer({ ...options, abortSignal }),
-        createTimeoutMs,
+        mountTimeoutMs,
       )
-      this.#known.add(container.id)
       return { id: container.id }
     } catch (error) {
       // An earlier call, which we had given up, got through after all.
       const made = isUnreachable(error) ? null : await this.#ofTask(request)
       if (made !== null) return made
+      // The engine reserves the name first: without a container of that name, it is still at work.
+      if (isNameConflict(error) && (await this.#inspectAny(request.name)) === null) {
+        throw engineFault('engine/unreachable', 'an earlier request is still creating it', error)
+      }
       throw error
     }
   }
 
   async start(id: string): Promise<void> {
-    await this.#own(id)
-    await this.#calls.run((abortSignal) => this.#docker.getContainer(id).start({ abortSignal }))
+    // A task runs once, also if a start that timed out has succeeded since.
+    if (stateOf(await this.#own(id), null).started) return
+    await this.#calls.run(
+      (abortSignal) => this.#docker.getContainer(id).start({ abortSignal }),
+      mountTimeoutMs,
+    )
   }
 
   async stop(
@@ -156,7 +162,6 @@ export class DockerEngine implements ContainerEngine {
         this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
       )
     }
-    this.#known.delete(id)
   }
 
   async inspect(id: string): Promise<ContainerState | null> {
@@ -166,19 +171,12 @@ export class DockerEngine implements ContainerEngine {
     return stateOf(info, hasFailed ? await this.#lastLine(id, info.Config.Tty) : null)
   }
 
-  async list(): Promise<readonly ContainerState[]> {
+  async list(): Promise<readonly ContainerSummary[]> {
     const filters = { label: ownerFilter(this.#owner) }
     const found = await this.#calls.run((abortSignal) =>
       this.#docker.listContainers({ all: true, filters, abortSignal }),
     )
-    const states: ContainerState[] = []
-    for (let at = 0; at < found.length; at += listWidth) {
-      const some = found.slice(at, at + listWidth).map(({ Id }) => this.#find(Id))
-      for (const info of await Promise.all(some))
-        if (info !== null) states.push(stateOf(info, null))
-    }
-    for (const { id } of states) this.#known.add(id)
-    return states
+    return found.map(summaryOf)
   }
 
   async *logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncGenerator<LogLine> {
@@ -194,27 +192,28 @@ export class DockerEngine implements ContainerEngine {
     yield* openDockerLog(source, query)
   }
 
-  watch(listener: (id: string) => void): () => void {
-    this.#listeners.add(listener)
-    return () => void this.#listeners.delete(listener)
+  watch(listener: (id: string) => void, resumed?: () => void): () => void {
+    const watcher = { listener, resumed }
+    this.#watchers.add(watcher)
+    return () => void this.#watchers.delete(watcher)
   }
 
   /** Containers live on. */
   close(): Promise<void> {
-    this.#listeners.clear()
+    this.#watchers.clear()
     this.#events.close()
     return Promise.resolve()
   }
 
-  #notify(id: string): void {
-    for (const listener of this.#listeners) listener(id)
+  #inspectAny(idOrName: string): Promise<ContainerInspectInfo | null> {
+    return this.#calls.find((abortSignal) =>
+      this.#docker.getContainer(idOrName).inspect({ abortSignal }),
+    )
   }
 
   /** Null when there is none, or when it is not ours: what is not ours does not exist for us. */
   async #find(idOrName: string): Promise<ContainerInspectInfo | null> {
-    const info = await this.#calls.find((abortSignal) =>
-      this.#docker.getContainer(idOrName).inspect({ abortSignal }),
-    )
+    const info = await this.#inspectAny(idOrName)
     return info !== null && isOwn(info, this.#owner) ? info : null
   }
 
@@ -239,7 +238,6 @@ export class DockerEngine implements ContainerEngine {
   async #ofTask({ name, taskId }: ContainerRequest): Promise<ContainerHandle | null> {
     const info = await this.#find(name)
     if (info === null || info.Config.Labels['mesh.task'] !== taskId) return null
-    this.#known.add(info.Id)
     return { id: info.Id }
   }
 
@@ -279,16 +277,23 @@ export class DockerEngine implements ContainerEngine {
   async #lastLine(id: string, hasTty: boolean): Promise<string | null> {
     try {
       const options = { stdout: true, stderr: true, tail: lastLines, follow: false } as const
-      const log = await this.#calls.run((abortSignal) =>
-        this.#docker.getContainer(id).logs({ ...options, abortSignal }),
+      const log = await this.#calls.run(
+        (abortSignal) => this.#docker.getContainer(id).logs({ ...options, abortSignal }),
+        lastLineTimeoutMs,
       )
       return hasTty ? lastLineOf(log.toString('utf8')) : lastLineOfLog(log)
-    } catch (error) {
-      if (isUnreachable(error)) throw error
+    } catch {
       return null
     }
   }
 }
+
+interface Watcher {
+  readonly listener: (id: string) => void
+  readonly resumed: (() => void) | undefined
+}
+
+const isNameConflict = (error: unknown): boolean => statusOf(error) === 409
 
 interface EngineInfo {
   readonly ServerVersion: string

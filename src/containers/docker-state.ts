@@ -1,6 +1,6 @@
-import type { ContainerInspectInfo } from 'dockerode'
+import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import type { HostPort } from '../model/docker.ts'
-import type { ContainerRequest, ContainerState } from './container-engine.ts'
+import type { ContainerRequest, ContainerState, ContainerSummary } from './container-engine.ts'
 import { lastLineOf } from './last-line.ts'
 
 /** Whose containers an engine may touch. */
@@ -38,6 +38,7 @@ export function stateOf(info: ContainerInspectInfo, lastLine: string | null): Co
   return {
     id: info.Id,
     taskId: info.Config.Labels?.['mesh.task'] ?? '',
+    revision: revisionOf(State.Status, State.Health?.Status, info.NetworkSettings.Networks),
     running: State.Running,
     ...(State.Paused && { paused: true }),
     ...(State.StartedAt !== neverStarted && { startedAt: State.StartedAt }),
@@ -52,6 +53,27 @@ export function stateOf(info: ContainerInspectInfo, lastLine: string | null): Co
     ...(State.Running && hostPortsOf(info)),
     ...(lastLine !== null && { lastLine }),
   }
+}
+
+/** Converts an entry of `GET /containers/json`, which has the health only in its status text. */
+export function summaryOf(info: ContainerInfo): ContainerSummary {
+  const health = /\((?:health: )?(starting|healthy|unhealthy)\)/.exec(info.Status)?.[1]
+  return {
+    id: info.Id,
+    taskId: info.Labels['mesh.task'] ?? '',
+    revision: revisionOf(info.State, health, info.NetworkSettings?.Networks),
+  }
+}
+
+/** Endpoint ids are new at every start and every `network connect`, so they reveal both. */
+function revisionOf(
+  status: string,
+  health: string | undefined,
+  networks: Readonly<Record<string, { readonly EndpointID: string }>> | undefined,
+): string {
+  if (status !== 'running') return status
+  const endpoints = Object.values(networks ?? {}).map(({ EndpointID }) => EndpointID)
+  return [status, healthOf(health), ...endpoints.sort()].join(' ')
 }
 
 function healthOf(status: string | undefined): ContainerState['health'] {

@@ -2,7 +2,7 @@ import { type Fault, MeshError } from '../../mesh/base/mesh-error.ts'
 
 export interface EngineFault extends Fault {
   readonly code:
-    /** It does not answer; nothing is wrong with the task. */
+    /** The request got no response: the engine is down, or blocked on this one container. */
     | 'engine/unreachable'
     | 'engine/no-such-container'
     | 'engine/no-such-command'

@@ -240,6 +240,7 @@ export class ProcessEngine implements ContainerEngine {
     return {
       id,
       taskId: request.taskId,
+      revision: `${startedAt} ${exitCode} ${health?.status}`,
       running: child !== null,
       started: child !== null || exitCode !== null,
       ...(startedAt !== '' && { startedAt }),

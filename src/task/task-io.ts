@@ -7,7 +7,7 @@ export type TaskInput =
   | { readonly kind: 'forgotten' }
   /** The daemon stops, and its tasks with it. */
   | { readonly kind: 'daemon-stops' }
-  /** The engine was read from the start: at ours, and at its return. Unfinished effects are lost. */
+  /** The first inspection, or one after a failed request. An unfinished effect is repeated. */
   | { readonly kind: 'engine-read'; readonly container: ContainerFacts | null }
   /** Something happened to the container; null when there is none. */
   | { readonly kind: 'container-seen'; readonly container: ContainerFacts | null }
@@ -18,6 +18,8 @@ export type TaskInput =
   | { readonly kind: 'create-failed'; readonly because: string; readonly mayPass: boolean }
   | { readonly kind: 'retry-due' }
   | { readonly kind: 'started'; readonly container: ContainerFacts | null }
+  /** The engine has been starting the container for unusually long. */
+  | { readonly kind: 'start-slow' }
   | { readonly kind: 'start-failed'; readonly because: string }
   /** One of its target ports accepted a connection. */
   | { readonly kind: 'port-accepted' }

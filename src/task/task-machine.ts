@@ -27,6 +27,7 @@ export interface TaskMachineOptions {
 }
 
 const pausedMessage = 'paused by hand'
+const slowStartMessage = 'the engine is still starting the container; a volume may be slow to mount'
 
 /** A program that listens late, or never, is not held back for ever. */
 const settlingLimitMs = 30_000
@@ -103,6 +104,8 @@ export class TaskMachine {
         return this.#phase.kind === 'backing-off' ? this.#create() : []
       case 'started':
         return this.#phase.kind === 'starting' ? this.#started(input.container, nowMs) : []
+      case 'start-slow':
+        return this.#phase.kind === 'starting' ? this.#tell('starting', slowStartMessage) : []
       case 'start-failed':
         return this.#phase.kind === 'starting' ? this.#over(failed(input.because)) : []
       case 'port-accepted':

@@ -22,9 +22,16 @@ export class FakeEngine implements ContainerEngine {
   /** What tasks printed, by id. */
   readonly printed = new Map<string, readonly LogLine[]>()
   isUp = true
+  /** While true, no events are emitted. */
+  isDroppingEvents = false
+  /** Ids of containers for which every request times out, as during a slow mount. */
+  readonly blocked = new Set<string>()
+  /** Ids passed to `inspect`, in order. */
+  readonly inspected: string[] = []
   /** Why the next creations fail. */
   createFault: string | null = null
   readonly #listeners = new Set<(id: string) => void>()
+  readonly #resumeListeners = new Set<() => void>()
   #drawn = 0
 
   constructor(kind: 'docker' | 'process' = 'docker') {
@@ -55,11 +62,11 @@ export class FakeEngine implements ContainerEngine {
   }
 
   async start(id: string): Promise<void> {
-    await this.#answer()
+    await this.#answer(id)
     const { request } = this.#find(id)
     this.calls.push(`start ${id}`)
     const targets = request.targetPorts.map((port) => [port, `10.0.0.1:${port}`])
-    this.#change(id, {
+    this.change(id, {
       running: true,
       started: true,
       pid: 7,
@@ -68,20 +75,21 @@ export class FakeEngine implements ContainerEngine {
   }
 
   async stop(id: string, options: { signal: string | null; graceMs: number }): Promise<void> {
-    await this.#answer()
+    await this.#answer(id)
     if (this.containers.get(id)?.state.running !== true) return
     this.calls.push(`stop ${id} ${options.signal ?? 'default'} ${options.graceMs}`)
     this.exit(id, 0)
   }
 
   async remove(id: string): Promise<void> {
-    await this.#answer()
+    await this.#answer(id)
     if (this.containers.delete(id)) this.calls.push(`remove ${id}`)
     this.#notify(id)
   }
 
   async inspect(id: string): Promise<ContainerState | null> {
-    await this.#answer()
+    this.inspected.push(id)
+    await this.#answer(id)
     return this.containers.get(id)?.state ?? null
   }
 
@@ -95,9 +103,19 @@ export class FakeEngine implements ContainerEngine {
     yield* this.printed.get(taskId) ?? []
   }
 
-  watch(listener: (id: string) => void): () => void {
+  watch(listener: (id: string) => void, resumed = (): void => {}): () => void {
     this.#listeners.add(listener)
-    return () => void this.#listeners.delete(listener)
+    this.#resumeListeners.add(resumed)
+    return () => {
+      this.#listeners.delete(listener)
+      this.#resumeListeners.delete(resumed)
+    }
+  }
+
+  /** Simulates an event stream that has reconnected. */
+  resumeEvents(): void {
+    this.isDroppingEvents = false
+    for (const resumed of this.#resumeListeners) resumed()
   }
 
   close(): Promise<void> {
@@ -107,7 +125,7 @@ export class FakeEngine implements ContainerEngine {
   /** Its program ends by itself. */
   exit(id: string, exitCode: number, lastLine?: string): void {
     const end = { running: false, pid: 0, exitCode, targets: {} }
-    this.#change(id, { ...end, ...(lastLine !== undefined && { lastLine }) })
+    this.change(id, { ...end, ...(lastLine !== undefined && { lastLine }) })
   }
 
   /** Somebody says `docker rm -f`. */
@@ -117,7 +135,7 @@ export class FakeEngine implements ContainerEngine {
   }
 
   setHealth(id: string, health: ContainerState['health']): void {
-    this.#change(id, { health })
+    this.change(id, { health })
   }
 
   ofTask(taskId: string): string | null {
@@ -131,23 +149,28 @@ export class FakeEngine implements ContainerEngine {
     return container
   }
 
-  #change(id: string, fields: Partial<ContainerState>): void {
+  /** Changes a container's state, and emits an event. */
+  change(id: string, fields: Partial<ContainerState>): void {
     const container = this.#find(id)
-    container.state = { ...container.state, ...fields }
+    const revision = String(Number(container.state.revision) + 1)
+    container.state = { ...container.state, ...fields, revision }
     this.#notify(id)
   }
 
   #notify(id: string): void {
-    for (const listener of this.#listeners) if (this.isUp) listener(id)
+    if (!this.isUp || this.isDroppingEvents) return
+    for (const listener of this.#listeners) listener(id)
   }
 
-  async #answer(): Promise<void> {
+  async #answer(id = ''): Promise<void> {
     await Promise.resolve()
     if (!this.isUp) throw engineFault('engine/unreachable', 'connection refused')
+    if (this.blocked.has(id)) throw engineFault('engine/unreachable', 'no answer within 15 s')
   }
 }
 
 const fresh: Omit<ContainerState, 'id' | 'taskId'> = {
+  revision: '0',
   running: false,
   started: false,
   pid: 0,

@@ -61,6 +61,11 @@ export class RoughEngine {
     this.#fake.isUp = trouble !== 'down'
   }
 
+  /** One event in twenty is lost even while the engine works. */
+  deliversEvent(): boolean {
+    return this.trouble === 'none' && this.#deps.random.below(20) > 0
+  }
+
   /** Its containers run on meanwhile. */
   restart(): void {
     this.setTrouble('down')
@@ -190,7 +195,7 @@ export class EngineSession implements ContainerEngine {
 
   watch(listener: (id: string) => void): () => void {
     return this.#fake.watch((id) => {
-      if (!this.#isOver && this.#engine.trouble === 'none') listener(id)
+      if (!this.#isOver && this.#engine.deliversEvent()) listener(id)
     })
   }
 

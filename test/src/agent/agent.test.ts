@@ -269,6 +269,109 @@ test('an engine that does not answer is shown, and read again when it does', asy
   assert.equal(world.task('t2')?.state, 'running')
 })
 
+const unreportedChanges: Record<string, [(engine: FakeEngine) => void, Partial<TaskRecord>]> = {
+  'an exit': [(engine) => engine.exit('c1', 3), { state: 'failed', exitCode: 3 }],
+  'a removal': [(engine) => engine.removeByHand('c1'), { state: 'failed' }],
+  'a failed health check': [(engine) => engine.setHealth('c1', 'unhealthy'), { draining: true }],
+  'a pause': [(engine) => engine.change('c1', { paused: true }), { serving: false }],
+  'a new address': [
+    (engine) => engine.change('c1', { targets: { '80': '10.0.0.9:80' } }),
+    { targets: { '80': '10.0.0.9:80' } },
+  ],
+}
+
+for (const [name, [change, expected]] of Object.entries(unreportedChanges)) {
+  test(`the periodic listing finds ${name} whose event was lost`, async () => {
+    const world = await started()
+    await world.assign('t1')
+    world.engine.isDroppingEvents = true
+    change(world.engine)
+    await world.settle()
+    assert.equal(world.task('t1')?.serving, true)
+    await world.clock.run(10_000)
+    assert.partialDeepStrictEqual(world.task('t1'), expected)
+  })
+}
+
+test('a reconnected event stream causes a listing, and only changed containers are inspected', async () => {
+  const world = await started()
+  for (const Slot of [1, 2, 3]) await world.assign(`t${Slot}`, { Slot })
+  world.engine.inspected.length = 0
+  await world.clock.run(61_000)
+  world.engine.isDroppingEvents = true
+  world.engine.exit('c2', 1)
+  world.engine.resumeEvents()
+  await world.settle()
+  assert.equal(world.task('t2')?.state, 'failed')
+  await world.clock.run(60_000)
+  assert.deepEqual(world.engine.inspected, ['c2'])
+})
+
+test('timeouts of one container delay only its task, which goes on afterwards', async () => {
+  const world = await started()
+  const whileBlocked = async (other: string, act: () => Promise<void>): Promise<void> => {
+    world.engine.blocked.add('c1')
+    await act()
+    for (let second = 0; second < 60; second++) {
+      assert.equal(world.node()?.engineReady, true)
+      await world.clock.run(1_000)
+    }
+    await world.assign(other)
+    assert.equal(world.task(other)?.state, 'running')
+    world.engine.blocked.clear()
+    await world.clock.run(2_000)
+  }
+  await whileBlocked('t2', () => world.assign('t1', { DesiredState: 'ready' }))
+  assert.equal(world.task('t1')?.state, 'ready')
+  await whileBlocked('t3', () => world.assign('t1'))
+  assert.equal(world.task('t1')?.state, 'running')
+  await whileBlocked('t4', () => world.assign('t1', { DesiredState: 'shutdown' }))
+  assert.equal(world.task('t1')?.state, 'shutdown')
+  await whileBlocked('t5', () => world.withdraw('t1'))
+  const calls = world.engine.calls.filter((call) => call.includes('c1'))
+  assert.deepEqual(calls, ['start c1', 'stop c1 default 3000', 'remove c1'])
+})
+
+test('a task whose start takes long says so, and is not started twice', async () => {
+  const engine = new FakeEngine()
+  const mounted = Promise.withResolvers<void>()
+  const start = engine.start.bind(engine)
+  engine.start = (id) => mounted.promise.then(() => start(id))
+  const world = await started(engine)
+  await world.assign('t1')
+  await world.clock.run(60_000)
+  assert.match(world.task('t1')?.message ?? '', /a volume may be slow to mount/)
+  engine.isUp = false
+  await world.clock.run(6_000)
+  engine.isUp = true
+  await world.clock.run(6_000)
+  mounted.resolve()
+  await world.settle()
+  assert.equal(world.task('t1')?.state, 'running')
+  assert.deepEqual(engine.calls, ['create t1', 'start c1'])
+})
+
+test('an engine whose listing times out stays ready, and runs new tasks', async () => {
+  const world = await started()
+  world.engine.list = () => Promise.reject(engineFault('engine/unreachable', 'no answer'))
+  await world.clock.run(60_000)
+  await world.assign('t1')
+  assert.deepEqual([world.node()?.engineReady, world.task('t1')?.state], [true, 'running'])
+})
+
+test('a container that appears after its task was rejected is removed with the task', async () => {
+  const world = await started()
+  await world.assign('t1')
+  world.engine.createFault = 'refused'
+  await world.assign('t2', { Slot: 2 })
+  const { request } = world.engine.containers.get('c1') ?? assert.fail()
+  world.engine.createFault = null
+  await world.engine.create({ ...request, taskId: 't2' })
+  await world.clock.run(10_000)
+  await world.withdraw('t2')
+  assert.deepEqual([...world.engine.containers.keys()], ['c1'])
+})
+
 test('an engine that is not there at the start is waited for', async () => {
   const world = new World()
   world.engine.isUp = false

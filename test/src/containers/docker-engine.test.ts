@@ -113,11 +113,14 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     await engine.remove(id)
   })
 
-  test('events go on after the engine was restarted, and what ended meanwhile is told', async (t) => {
+  test('reports that the event stream resumed after an engine restart, and delivers events again', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())
     const heard: string[] = []
-    engine.watch((id) => heard.push(id))
+    engine.watch(
+      (id) => heard.push(id),
+      () => heard.push('resumed'),
+    )
     const { id } = await engine.create(
       containerRequest('e1', { name: 'e.1.e1', image, args: ['sleep', '60'] }),
     )
@@ -126,9 +129,11 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     await assert.rejects(engine.describe(), isUnreachable)
     heard.length = 0
     await dockerd.restart()
-    await eventually(() => assert.ok(heard.includes(id)))
+    await eventually(() => assert.ok(heard.includes('resumed')))
     await eventually(async () => assert.equal((await engine.inspect(id))?.running, false))
+    heard.length = 0
     await engine.remove(id)
+    await eventually(() => assert.ok(heard.includes(id)))
     assert.equal(await engine.inspect(id), null)
   })
 })

@@ -118,6 +118,28 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       await subject.engine.stop(id, { signal: 'SIGKILL', graceMs: 1_000 })
     })
 
+    test('a listing and an inspection agree on a revision that follows the state', async () => {
+      const Healthcheck = { Test: ['CMD', 'true'], Interval: 1e8 }
+      const { id } = await subject.engine.create(
+        shell('exec sleep 60', { settings: { Healthcheck } }),
+      )
+      const revisions = new Set<string>()
+      const agreeOn = (isReached: (state: ContainerState) => boolean): Promise<void> =>
+        eventually(async () => {
+          const state = await subject.engine.inspect(id)
+          assert.ok(state !== null && isReached(state))
+          const listed = (await subject.engine.list()).find((summary) => summary.id === id)
+          assert.equal(listed?.revision, state.revision)
+          revisions.add(state.revision)
+        })
+      await agreeOn(({ started }) => !started)
+      await subject.engine.start(id)
+      await agreeOn(({ health }) => health === 'healthy')
+      await subject.engine.stop(id, { signal: 'SIGKILL', graceMs: 1_000 })
+      await agreeOn(({ running }) => !running)
+      assert.equal(revisions.size, 3)
+    })
+
     test('arguments and environment arrive as they are', async () => {
       const script = `[ "$1|$2|$COLOUR|$MESH_SLOT|$MESH_SERVICE" = 'a  b|$c|dark red|1|web' ] || exit 9`
       const id = await run(
