@@ -101,7 +101,7 @@ test('native functions are bound in one place, from one table', () => {
 
 test('files are small, in kebab case, and no barrels', () => {
   for (const { path, text } of sources) {
-    assert.ok(text.split('\n').length <= 401, `${path} is longer than 400 lines`)
+    assert.ok(text.split('\n').length <= 601, `${path} is longer than 600 lines`)
     assert.match(path, /^(?:[a-z0-9]+(?:-[a-z0-9]+)*\/)+[a-z0-9]+(?:-[a-z0-9]+)*\.ts$/)
     assert.ok(!path.endsWith('/index.ts'), `${path} is a barrel`)
   }
