@@ -29,13 +29,11 @@ import { joinAlpn, renewAlpn } from './control-protocol.ts'
 import { MemberConnections } from './member-connections.ts'
 import { QuestionServer, type QuestionServerDeps } from './question-server.ts'
 import { RefusalLog } from './refusal-log.ts'
-import { Attendance } from './stranger-limits.ts'
+import { Attendance, handshakeLimits } from '../base/admission-limits.ts'
 
 const apiAlpn = 'http/1.1'
 /** Of all kinds together: a flood of strangers must not take every descriptor. */
 const maxConnections = 1024
-/** Whoever has not proved to be a member: from the first packet to the end of its one question. */
-const strangersAtOnce = { whole: 512, perAddress: 128 }
 
 export interface ControlListenerOptions {
   readonly identity: NodeIdentity
@@ -67,7 +65,8 @@ export class ControlListener {
   readonly #refusals: RefusalLog
   readonly #members: MemberConnections
   readonly #sockets = new Set<TLSSocket>()
-  readonly #strangers = new Attendance(strangersAtOnce)
+  /** Counted from the first packet to the end of the one request of a non-member. */
+  readonly #strangers = new Attendance(handshakeLimits)
   /** What ends the stay of each, by its address and port. */
   readonly #leaving = new Map<string, () => void>()
   #identity: NodeIdentity

@@ -1,15 +1,12 @@
 import type { MessageStream, MultiaddrConnection } from '@libp2p/interface'
+import { Attendance, handshakeLimits } from '../base/admission-limits.ts'
 import { plainHost } from './host-address.ts'
 import type { RefusalLog } from './refusal-log.ts'
-import { Attendance } from './stranger-limits.ts'
-
-/** Half-done upgrades. Members that start together may all sit behind one address. */
-const upgradesAtOnce = { whole: 512, perAddress: 128 }
 
 /** Lets connections of strangers in, so many at once, until they have proved to be members. */
 export class InboundGuard {
   readonly #refusals: RefusalLog
-  readonly #attendance = new Attendance(upgradesAtOnce)
+  readonly #attendance = new Attendance(handshakeLimits)
   /** Keyed by the one object that libp2p hands on from a raw connection to a finished one. */
   readonly #leaving = new WeakMap<object, () => void>()
 

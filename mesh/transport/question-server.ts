@@ -4,7 +4,7 @@ import type { Clock } from '../base/clock.ts'
 import type { Log } from '../base/log.ts'
 import { isFault, MeshError } from '../base/mesh-error.ts'
 import { controlFrame, readControlMessage } from './control-protocol.ts'
-import { AskingRate, Attendance } from './stranger-limits.ts'
+import { AskingRate, Attendance } from '../base/admission-limits.ts'
 
 const headStartMs = 10_000
 const lingerMs = 5000

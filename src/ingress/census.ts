@@ -1,3 +1,4 @@
+import { sourceKeyOf } from '../../mesh/base/ip-address.ts'
 import type { Place } from './place.ts'
 
 /** How many clients of a port may be in at once, on this node; null: as many as come. */
@@ -8,6 +9,7 @@ export interface CensusLimits {
 
 /** Whom to count. */
 export interface Visitor extends Pick<Place, 'protocol' | 'port'> {
+  /** The client's address. All addresses of an IPv6 /64 count as one source. */
   readonly source: string
 }
 
@@ -41,23 +43,23 @@ export class Census {
   /** False when it is one too many. Whoever comes in must leave. */
   enter(visitor: Visitor, limits: CensusLimits): boolean {
     // Counted before it is judged: of two that come at once, in two threads, none slips in unseen.
-    this.#count(visitor, 1)
+    const hash = this.#hashOf(visitor)
+    this.#count(visitor, hash, 1)
     const { maxConnections, maxConnectionsPerSource } = limits
     const isFull = maxConnections !== null && this.#ofPort(visitor) > maxConnections
     const isGreedy =
-      maxConnectionsPerSource !== null && this.#ofSource(visitor) > maxConnectionsPerSource
+      maxConnectionsPerSource !== null && this.#ofSource(hash) > maxConnectionsPerSource
     if (!isFull && !isGreedy) return true
-    this.#count(visitor, -1)
+    this.#count(visitor, hash, -1)
     return false
   }
 
   leave(visitor: Visitor): void {
-    this.#count(visitor, -1)
+    this.#count(visitor, this.#hashOf(visitor), -1)
   }
 
-  #count(visitor: Visitor, change: 1 | -1): void {
+  #count(visitor: Visitor, hash: number, change: 1 | -1): void {
     Atomics.add(this.#own, portCell(visitor), change)
-    const hash = this.#hashOf(visitor)
     for (let row = 0; row < rows; row++) Atomics.add(this.#own, cellOf(hash, row), change)
   }
 
@@ -65,8 +67,7 @@ export class Census {
     return this.#sum(portCell(visitor))
   }
 
-  #ofSource(visitor: Visitor): number {
-    const hash = this.#hashOf(visitor)
+  #ofSource(hash: number): number {
     let least = Number.POSITIVE_INFINITY
     for (let row = 0; row < rows; row++) least = Math.min(least, this.#sum(cellOf(hash, row)))
     return least
@@ -77,7 +78,7 @@ export class Census {
   }
 
   #hashOf({ protocol, port, source }: Visitor): number {
-    return hashOf(source, this.#seed ^ port ^ (protocol === 'udp' ? 0x10000 : 0))
+    return hashOf(sourceKeyOf(source), this.#seed ^ port ^ (protocol === 'udp' ? 0x10000 : 0))
   }
 }
 

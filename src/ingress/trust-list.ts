@@ -1,21 +1,20 @@
-import { BlockList, isIPv6 } from 'node:net'
+import { isInRanges, parseIpRange, type IpRange } from '../../mesh/base/ip-address.ts'
+import { MeshError } from '../../mesh/base/mesh-error.ts'
 
-/** Addresses and networks (`10.0.0.7`, `10.0.0.0/8`, `fd00::/8`) that are believed. */
+/** The proxies of a `trust` label: addresses and networks (`10.0.0.7`, `10.0.0.0/8`, `fd00::/8`). */
 export class TrustList {
-  readonly #list = new BlockList()
-  readonly #isEmpty: boolean
+  readonly #ranges: readonly IpRange[]
 
+  /** @throws MeshError `ingress/invalid-trust` if an entry is neither an address nor a network. */
   constructor(networks: readonly string[]) {
-    this.#isEmpty = networks.length === 0
-    for (const network of networks) {
-      const [address = '', prefix] = network.split('/')
-      const family = isIPv6(address) ? 'ipv6' : 'ipv4'
-      if (prefix === undefined) this.#list.addAddress(address, family)
-      else this.#list.addSubnet(address, Number(prefix), family)
-    }
+    this.#ranges = networks.map((network) => {
+      const range = parseIpRange(network)
+      if (range === null) throw new MeshError({ code: 'ingress/invalid-trust', network })
+      return range
+    })
   }
 
   has(address: string): boolean {
-    return !this.#isEmpty && this.#list.check(address, isIPv6(address) ? 'ipv6' : 'ipv4')
+    return this.#ranges.length > 0 && isInRanges(address, this.#ranges)
   }
 }

@@ -1,6 +1,6 @@
+import { canonicalIp, isBindableIp, parseIpRange } from '../../mesh/base/ip-address.ts'
 import { parseByteSize } from './byte-size.ts'
 import { parseGoDuration } from './go-duration.ts'
-import { isIpAddress, isIpRange } from './ip-range.ts'
 
 /** What the labels `mesh.ingress.<published>.<option>` of a service ask for one of its ports. */
 export interface IngressOptions {
@@ -22,7 +22,7 @@ export interface IngressOptions {
   readonly idleTimeoutMs: number | null
   /** Open at once on one node; null: no limit. */
   readonly maxConnections: number | null
-  /** Of one client address, likewise. */
+  /** Of one IPv4 address or one IPv6 /64, likewise. */
   readonly maxConnectionsPerSource: number | null
   /** A request's head must have arrived whole within this. */
   readonly headTimeoutMs: number
@@ -78,8 +78,16 @@ export const ingressOptions: Readonly<Record<string, IngressOption>> = {
     'source-hash': { balance: 'source-hash' },
   }),
   'proxy-protocol': word({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' } }),
-  listen: list(isIpAddress, 'IP addresses such as 10.0.0.7,fd00::7', (listen) => ({ listen })),
-  trust: list(isIpRange, 'addresses or CIDRs such as 10.0.0.0/8,192.0.2.7', (trust) => ({ trust })),
+  listen: list(
+    (item) => (isBindableIp(item) ? canonicalIp(item) : null),
+    'IP addresses such as 10.0.0.7,fd00::7 (unicast; no leading zeros, no IPv6 link-local)',
+    (listen) => ({ listen }),
+  ),
+  trust: list(
+    (item) => (parseIpRange(item) === null ? null : item),
+    'addresses or CIDRs such as 10.0.0.0/8,192.0.2.7 (no leading zeros)',
+    (trust) => ({ trust }),
+  ),
   'connect-timeout': duration((connectTimeoutMs) => ({ connectTimeoutMs }), null),
   'idle-timeout': duration((idleTimeoutMs) => ({ idleTimeoutMs }), null),
   'max-connections': amount((maxConnections) => ({ maxConnections })),
@@ -102,15 +110,17 @@ function word(values: Readonly<Record<string, Partial<IngressOptions>>>): Ingres
 }
 
 function list(
-  isOne: (text: string) => boolean,
+  readItem: (text: string) => string | null,
   values: string,
   set: (items: readonly string[]) => Partial<IngressOptions>,
 ): IngressOption {
   const most = 64
   return {
     read: (value) => {
-      const items = value.split(',').map((item) => item.trim())
-      return items.length <= most && items.every(isOne) ? set([...new Set(items)]) : null
+      const items = value.split(',')
+      if (items.length > most) return null
+      const read = items.map((item) => readItem(item.trim()))
+      return read.every((item) => item !== null) ? set([...new Set(read)]) : null
     },
     values,
     only: null,

@@ -1,5 +1,5 @@
+import { isInRanges, parseIpRange } from '../../mesh/base/ip-address.ts'
 import type { NodeView } from '../model/node-view.ts'
-import { isInRange } from '../model/ip-range.ts'
 
 /** Swarm's grammar: `key==value` or `key!=value`; the key is matched whatever its case. */
 export interface Constraint {
@@ -34,6 +34,11 @@ export function satisfies(node: NodeView, { key, isNegated, value }: Constraint)
   if (actual === undefined) return false
   const wanted = isSame(key, 'node.platform.arch') ? normalArchitecture(value) : value
   return (actual !== null && isSame(actual, wanted)) !== isNegated
+}
+
+function isInRange(address: string, text: string): boolean {
+  const range = parseIpRange(text)
+  return range !== null && isInRanges(address, [range])
 }
 
 /** `x86_64` and `amd64` are one, as are `aarch64` and `arm64`. */

@@ -67,3 +67,6 @@ export const pureFolders: readonly string[] = [
   'src/task',
   'src/routing',
 ]
+
+/** Packages that pure folders may import: synchronous, with no I/O, clock or randomness. */
+export const purePackages: readonly string[] = ['ipaddr.js']

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { test } from 'node:test'
-import { importTable, pureFolders, seesEverything } from './import-table.ts'
+import { importTable, pureFolders, purePackages, seesEverything } from './import-table.ts'
 
 const root = join(import.meta.dirname, '../..')
 
@@ -71,11 +71,12 @@ test('the table has no edge that nobody uses', () => {
   )
 })
 
-test('pure folders import nothing but pure folders', () => {
+test('pure folders import nothing but pure folders and pure packages', () => {
   const offences = sources
     .filter((file) => pureFolders.includes(file.folder))
     .flatMap((file) =>
       importsOf(file)
+        .filter((name) => !purePackages.includes(name))
         .filter((name) => !name.startsWith('.') || !pureFolders.includes(folderOf(file, name)))
         .map((name) => `${file.path} imports ${name}`),
     )

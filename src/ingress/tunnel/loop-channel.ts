@@ -57,8 +57,8 @@ export class LoopChannel implements SecureChannel, ConnectionHandler, SlabOwner 
     this.#handler = handler
   }
 
-  /** Until it is connected there is nothing to do. */
-  dialled(conn: Conn): void {
+  /** Sets the connection, so that it can be closed before `onConnected` starts the handshake. */
+  attach(conn: Conn): void {
     this.#conn = conn
   }
 
@@ -98,6 +98,7 @@ export class LoopChannel implements SecureChannel, ConnectionHandler, SlabOwner 
   }
 
   onConnected(conn: Conn): void {
+    if (this.#isOver) return
     this.#conn = conn
     this.#isConnected = true
     this.#shakeHands()

@@ -1,4 +1,5 @@
 import { X509Certificate } from 'node:crypto'
+import { Attendance, handshakeLimits } from '../../../mesh/base/admission-limits.ts'
 import { assert } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
@@ -13,6 +14,7 @@ import { LoopChannel } from './loop-channel.ts'
 import {
   acceptTimeoutMs,
   connectionsLimit,
+  handshakeRefusals,
   openTimeoutMs,
   tunnelProtocol,
   type ChannelAcceptor,
@@ -29,6 +31,7 @@ export class LoopChannels implements SecureChannels {
   readonly #loop: Loop
   readonly #clock: Clock
   readonly #plain = new Uint8Array(plainBytes)
+  readonly #handshakes = new Attendance(handshakeLimits)
   #identity: TunnelIdentity | null = null
   #context: TlsContext | null = null
   #listening: Listening | null = null
@@ -78,14 +81,22 @@ export class LoopChannels implements SecureChannels {
         else handler.onOpen(peer)
       },
     })
-    channel.dialled(this.#loop.connect(to, channel, openTimeoutMs))
+    channel.attach(this.#loop.connect(to, channel, openTimeoutMs))
     return channel
   }
 
   #accept(conn: Conn, acceptor: ChannelAcceptor): ConnectionHandler | null {
     if (this.#accepted === connectionsLimit) return null
-    this.#accepted += 1
     const remote = this.#loop.remoteAddress(conn).host
+    const endHandshake = this.#handshakes.enter(remote, () => {
+      channel.giveUp(handshakeRefusals.evicted)
+      return true
+    })
+    if (endHandshake === null) {
+      acceptor.onRefused(remote, handshakeRefusals.full)
+      return null
+    }
+    this.#accepted += 1
     const stranger: ChannelHandler = {
       onOpen: () => {},
       onBytes: () => {},
@@ -96,14 +107,19 @@ export class LoopChannels implements SecureChannels {
     const channel = this.#open(stranger, {
       isServer: true,
       timeoutMs: acceptTimeoutMs,
-      onOver: () => void (this.#accepted -= 1),
+      onOver: () => {
+        endHandshake()
+        this.#accepted -= 1
+      },
       onPeer: (peer) => {
+        endHandshake()
         if ('refused' in peer) acceptor.onRefused(remote, peer.refused)
         const handler = 'refused' in peer ? null : acceptor.onAccept(channel, peer)
         if (handler === null) channel.destroy()
         else channel.setHandler(handler)
       },
     })
+    channel.attach(conn)
     this.#loop.atTurnEnd(() => channel.onConnected(conn))
     return channel
   }

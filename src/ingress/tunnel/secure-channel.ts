@@ -8,8 +8,14 @@ export const tunnelProtocol = 'mesh-tunnel/3'
 /** For whoever dials, and for whoever is dialled. */
 export const openTimeoutMs = 2000
 export const acceptTimeoutMs = 5000
-/** Strangers included: nobody can make us hold more handshakes than this. */
+/** Inbound connections of one worker. Unauthenticated peers get only `handshakeLimits` of them. */
 export const connectionsLimit = 8192
+
+/** Why `handshakeLimits` ended a connection, for the log. */
+export const handshakeRefusals = {
+  full: 'too many unauthenticated connections',
+  evicted: 'evicted for a connection from another address',
+} as const
 
 /**
  * A connection between two nodes of the cluster: mutual TLS 1.3, the peer's certificate verified by

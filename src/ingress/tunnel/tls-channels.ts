@@ -1,5 +1,6 @@
 import type { Socket } from 'node:net'
 import { connect, createServer, type Server, type TLSSocket } from 'node:tls'
+import { Attendance, handshakeLimits } from '../../../mesh/base/admission-limits.ts'
 import { assert } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
@@ -16,11 +17,13 @@ import type { PeerRefused } from '../../../mesh/identity/verify-peer.ts'
 import { keepAliveSeconds } from '../../kernel/sockets.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import { DescriptorReserve } from '../loop/descriptor-limit.ts'
-import type { Address, ListenSpec } from '../loop/loop.ts'
+import { plainHost, type Address, type ListenSpec } from '../loop/loop.ts'
 import { listenOn } from '../loop/node-socket.ts'
 import { handleOf } from '../loop/tcp-handle.ts'
 import {
+  acceptTimeoutMs,
   connectionsLimit,
+  handshakeRefusals,
   openTimeoutMs,
   tunnelProtocol,
   type ChannelAcceptor,
@@ -35,6 +38,9 @@ const alpn = [tunnelProtocol]
 export class TlsChannels implements SecureChannels {
   readonly #clock: Clock
   readonly #reserve = new DescriptorReserve()
+  readonly #handshakes = new Attendance(handshakeLimits)
+  /** Ends the handshake phase of a connection, by `connectionKey`. */
+  readonly #endHandshake = new Map<string, () => void>()
   #identity: NodeIdentity | null = null
   #server: Server | null = null
 
@@ -61,6 +67,7 @@ export class TlsChannels implements SecureChannels {
     })
     server.on('connection', (socket: Socket) => {
       if (this.#reserve.has(handleOf(socket)?.fd ?? 0)) socket.destroy()
+      else this.#admit(socket, acceptor)
     })
     server.on('secureConnection', (socket) => this.#accept(socket, acceptor))
     server.on('tlsClientError', (error, socket) => {
@@ -95,7 +102,33 @@ export class TlsChannels implements SecureChannels {
     return channel
   }
 
+  /** Counts a connection against `handshakeLimits` until its handshake ends. */
+  #admit(socket: Socket, acceptor: ChannelAcceptor): void {
+    const remote = plainHost(socket.remoteAddress)
+    const refuse = (reason: string): true => {
+      acceptor.onRefused(remote, reason)
+      socket.destroy()
+      return true
+    }
+    const leave = this.#handshakes.enter(remote, () =>
+      refuse(`no handshake: ${handshakeRefusals.evicted}`),
+    )
+    if (leave === null) return void refuse(handshakeRefusals.full)
+    const cancelTimeout = this.#clock.after(acceptTimeoutMs, () =>
+      refuse('no handshake: no answer in time'),
+    )
+    const key = connectionKey(socket)
+    const end = (): void => {
+      leave()
+      cancelTimeout()
+      if (this.#endHandshake.get(key) === end) this.#endHandshake.delete(key)
+    }
+    this.#endHandshake.set(key, end)
+    socket.once('close', end)
+  }
+
   #accept(socket: TLSSocket, acceptor: ChannelAcceptor): void {
+    this.#endHandshake.get(connectionKey(socket))?.()
     socket.on('error', () => {})
     const remote = socket.remoteAddress ?? 'unknown'
     const peer = this.#authenticate(socket)
@@ -125,6 +158,10 @@ export class TlsChannels implements SecureChannels {
     return this.#identity
   }
 }
+
+/** Identifies a connection: Node has no public link from a `TLSSocket` to the socket that it wraps. */
+const connectionKey = ({ remoteAddress, remotePort, localAddress }: Socket): string =>
+  `${remoteAddress} ${remotePort} ${localAddress}`
 
 class TlsChannel implements SecureChannel {
   readonly #socket: TLSSocket

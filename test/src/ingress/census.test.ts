@@ -64,3 +64,16 @@ test('what a dead thread had counted is gone once its memory is wiped', () => {
   new Int32Array(memories[0]).fill(0)
   assert.equal(other.enter(from('192.0.2.2'), limits), true)
 })
+
+for (const protocol of ['tcp', 'udp'] as const) {
+  test(`counts all addresses of an IPv6 /64 as one ${protocol} source`, () => {
+    const [one, two] = threads(2) as [Census, Census]
+    const limits = { ...unlimited, maxConnectionsPerSource: 2 }
+    assert.equal(one.enter(from('2001:db8::1', 80, protocol), limits), true)
+    assert.equal(two.enter(from('2001:DB8:0:0:a:b:c:d', 80, protocol), limits), true)
+    assert.equal(one.enter(from('2001:db8::3', 80, protocol), limits), false)
+    assert.equal(one.enter(from('2001:db8:0:1::1', 80, protocol), limits), true)
+    one.leave(from('2001:db8::1', 80, protocol))
+    assert.equal(one.enter(from('2001:db8::3', 80, protocol), limits), true)
+  })
+}

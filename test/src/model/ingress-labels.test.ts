@@ -24,7 +24,7 @@ test('options are read per published port, and the drain time', () => {
 
 test('addresses, networks, time-outs and limits are read', () => {
   const { ingress, problems } = parseMeshLabels({
-    'mesh.ingress.80.listen': '10.0.0.1, ::1,10.0.0.1',
+    'mesh.ingress.80.listen': '10.0.0.1, ::1,10.0.0.1,0:0::1,::ffff:10.0.0.1',
     'mesh.ingress.80.trust': '10.0.0.0/8,fd00::/8,192.0.2.7',
     'mesh.ingress.80.connect-timeout': '1.5s',
     'mesh.ingress.80.idle-timeout': '5m',
@@ -85,6 +85,10 @@ const wrong = [
   ['mesh.ingress.80.protocol', 'TCP', 'malformed', 'tcp'],
   ['mesh.ingress.80.balance', 'rr', 'malformed', 'least or round-robin or source-hash'],
   ['mesh.ingress.80.trust', '10.0.0.0/33', 'malformed', 'addresses or CIDRs'],
+  ['mesh.ingress.80.trust', '010.0.0.1', 'malformed', 'no leading zeros'],
+  ['mesh.ingress.80.listen', '10.0.0.07', 'malformed', 'no leading zeros'],
+  ['mesh.ingress.80.listen', 'fe80::1', 'malformed', 'link-local'],
+  ['mesh.ingress.80.listen', '224.0.0.1', 'malformed', 'unicast'],
   ['mesh.ingress.80.trust', '', 'malformed', 'addresses or CIDRs'],
   ['mesh.ingress.80.head-timeout', '0s', 'malformed', 'a duration such as 10s'],
   ['mesh.ingress.80.head-timout', '5s', 'unknown', 'mesh.ingress.80.head-timeout?'],

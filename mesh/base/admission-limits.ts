@@ -1,11 +1,17 @@
-import { isIPv6 } from 'node:net'
-import type { Clock } from '../base/clock.ts'
+import type { Clock } from './clock.ts'
+import { sourceKeyOf } from './ip-address.ts'
 
 export interface Limits {
   readonly whole: number
   /** Less than the whole: one address must not shut the others out. */
   readonly perAddress: number
 }
+
+/**
+ * Concurrent connections of unauthenticated peers on a cluster port (2377, 7946, 4789). The limit per
+ * address is high because members that start together may share one address behind a NAT.
+ */
+export const handshakeLimits: Limits = { whole: 512, perAddress: 128 }
 
 interface Stay {
   /** Ends it for the sake of somebody else's; false when it is too late for that. */
@@ -28,7 +34,7 @@ export class Attendance {
 
   /** Ends this one's stay, once, however often it is called; null when there is no room for it. */
   enter(host: string, end: Stay['end'] = () => false): (() => void) | null {
-    const address = countedAddress(host)
+    const address = sourceKeyOf(host)
     const known = this.#byAddress.get(address)?.size ?? 0
     if (known >= this.#limits.perAddress) return null
     if (this.#running >= this.#limits.whole && !this.#makeRoom(known)) return null
@@ -93,7 +99,7 @@ export class AskingRate {
 
   /** False when it comes too soon; then it does not count. */
   take(host: string): boolean {
-    const address = countedAddress(host)
+    const address = sourceKeyOf(host)
     const atMs = this.#clock.monotonicMs()
     const { burst } = this.#rates
     const whole = this.#filled(this.#whole, 'whole', atMs)
@@ -118,15 +124,4 @@ export class AskingRate {
     const [oldest] = this.#byAddress.keys()
     if (oldest !== undefined) this.#byAddress.delete(oldest)
   }
-}
-
-/** A machine has all the addresses of an IPv6 network of 64 bits to itself. */
-function countedAddress(host: string): string {
-  if (!isIPv6(host)) return host
-  const [head = '', tail] = host.split('::')
-  const groups = head === '' ? [] : head.split(':')
-  if (tail === undefined) return groups.slice(0, 4).join(':')
-  const after = tail === '' ? [] : tail.split(':')
-  const zeros = Array.from({ length: Math.max(0, 8 - groups.length - after.length) }, () => '0')
-  return [...groups, ...zeros, ...after].slice(0, 4).join(':')
 }

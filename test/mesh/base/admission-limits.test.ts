@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { AskingRate, Attendance } from '../../../mesh/transport/stranger-limits.ts'
+import { AskingRate, Attendance } from '../../../mesh/base/admission-limits.ts'
 import { FakeClock } from '../../support/fake-clock.ts'
 
 test('so many are attended to at once, from one address and altogether', () => {
