@@ -157,8 +157,9 @@ export class Ingress {
     this.#isFinishing = true
     this.#deps.log.info({ because }, 'ingress ends once its connections have')
     this.#cancelAlone()
-    this.#tell({ kind: 'stopping' })
+    // The daemon starts the successor on `stopping`, so the socket's path must be free by then.
     this.#control?.stopListening()
+    this.#tell({ kind: 'stopping' })
     this.#keeper.stop()
     this.#crew.finish()
   }
