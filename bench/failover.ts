@@ -11,7 +11,7 @@ const settleMs = 1000
 
 /** The leader of three is killed: how long until another manager accepts a write. */
 export async function measureFailover(): Promise<Figure[]> {
-  await using cluster = new Cluster('127.0.47')
+  await using cluster = new Cluster()
   const daemons = await cluster.startManagers(3)
   const load = new MachineLoad()
   const samples: number[] = []

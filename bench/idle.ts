@@ -8,7 +8,7 @@ const periodMs = 30_000
 
 /** What `meshd` costs when nobody wants anything: each of three managers, the worst one counts. */
 export async function measureIdle(): Promise<Figure[]> {
-  await using cluster = new Cluster('127.0.47')
+  await using cluster = new Cluster()
   const daemons = await cluster.startManagers(3)
   await eventually('all are ready', 30_000, () => areReady(daemons))
   await sleep(settleMs)

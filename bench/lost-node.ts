@@ -43,7 +43,7 @@ export const measureSilentNode = (): Promise<Figure[]> =>
 
 /** How long after a node is lost its tasks are still asked, by those who come to other nodes. */
 async function measureLoss({ what, mustMs, lose, restore }: Loss): Promise<Figure[]> {
-  await using cluster = new Cluster('127.0.46')
+  await using cluster = new Cluster()
   const manager = await cluster.startNode('manager')
   const workers = [await cluster.startNode('worker'), await cluster.startNode('worker')]
   await createWeb(manager, '--mode', 'global')
@@ -62,7 +62,7 @@ async function measureLoss({ what, mustMs, lose, restore }: Loss): Promise<Figur
 
 /** A daemon is killed and started while its ingress goes on: requests there that fail. */
 export async function measureLostDaemon(): Promise<Figure[]> {
-  await using cluster = new Cluster('127.0.46')
+  await using cluster = new Cluster()
   const manager = await cluster.startNode('manager')
   await cluster.startNode('worker')
   const victim = await cluster.startNode('worker')

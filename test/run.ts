@@ -1,139 +1,77 @@
 /**
- * Runs the tests: `bin/node test/run.ts [--e2e | --unit] [file …]`. Two files at a time: unit tests
- * first, then clusters that mostly wait. What only computes has what these leave of the machine; what
- * measures the machine, or fills it, runs alone in the end. What is about the ingress runs on both of
- * its loops. The last line of the output counts: `N passed, N failed, N skipped`.
+ * Runs the tests: `bin/node test/run.ts [--ci | --long] [--seed N] [--soak NAME] [PATH …]`.
+ * `runner/plan.ts` describes the tiers. Paths restrict the run to those files or folders.
+ * The last line of the output is `N passed, N failed, N skipped`.
  */
-import { globSync } from 'node:fs'
-import { basename, join, relative } from 'node:path'
-import { run } from 'node:test'
-import { spec } from 'node:test/reporters'
-import { inspect } from 'node:util'
-import { chooseEngine, type Engine } from '../src/ingress/loop/engine.ts'
-import { runOnLeftovers } from './support/leftover-run.ts'
+import { randomInt } from 'node:crypto'
+import { relative, resolve } from 'node:path'
+import { parseArgs } from 'node:util'
+import { ciPlan, defaultPlan, longPlan, root, soakPlan, type Lane } from './runner/plan.ts'
+import { runJob, type JobResult } from './runner/run-job.ts'
 
-const root = join(import.meta.dirname, '..')
-const words = process.argv.slice(2)
+const { values, positionals } = parseArgs({
+  allowPositionals: true,
+  options: {
+    ci: { type: 'boolean', default: false },
+    long: { type: 'boolean', default: false },
+    soak: { type: 'string', multiple: true, default: [] },
+    seed: { type: 'string', default: String(randomInt(1000, 1_000_000_000)) },
+  },
+})
+const paths = positionals.map((path) => relative(root, resolve(path)))
+const isLong = values.long || values.soak.length > 0
+/** A developer's machine may lack root, Docker or io_uring. A machine that decides may not. */
+const allowsSkips = !values.ci && !isLong
 
-/**
- * End-to-end tests that count on the machine (deadlines of seconds, load, memory), and those that
- * fill it with several stories at a time.
- */
-const alone = new Set([
-  'drain',
-  'engines',
-  'failure',
-  'ingress-load',
-  'linearizable',
-  'many-services',
-  'membership-stress',
-  'ring-soak',
-  'starvation',
-  'swarm',
-])
-/** They take longest, so they begin first: no lane then ends long after the other one. */
-const longest = ['membership', 'processes', 'recovery', 'authority', 'roles']
+const isSelected = (file: string): boolean =>
+  paths.length === 0 || paths.some((path) => file === path || file.startsWith(`${path}/`))
 
-/** Clusters whose clients meet all that the ingress does, in little time. */
-const served = new Set(['http', 'ingress-load', 'ingress-view'])
-
-/** All that is written over the loop, but not the loops themselves. */
-const isOverLoop = (file: string): boolean =>
-  laneOf(file) === 'unit'
-    ? file.includes('test/src/ingress/') && !file.includes('test/src/ingress/loop/')
-    : served.has(basename(file, '.test.ts'))
-
-type Lane = 'unit' | 'computed' | 'together' | 'alone'
-
-function laneOf(file: string): Lane {
-  if (/test\/(sim|fuzz)\//.test(file)) return 'computed'
-  if (!file.includes('test/e2e/')) return 'unit'
-  return alone.has(basename(file, '.test.ts')) ? 'alone' : 'together'
+function plan(): readonly (readonly Lane[])[] {
+  if (values.soak.length > 0) return soakPlan(values.soak, values.seed)
+  if (values.long) return longPlan(values.seed, isSelected)
+  return values.ci || paths.length > 0 ? ciPlan(isSelected) : defaultPlan()
 }
 
-function isWanted(file: string): boolean {
-  const isEndToEnd = file.includes('test/e2e/')
-  if (words.includes('--e2e')) return isEndToEnd
-  return !words.includes('--unit') || !isEndToEnd
+const results: JobResult[] = []
+
+async function runLane({ jobs, concurrency }: Lane): Promise<void> {
+  const queue = jobs.values()
+  const work = async (): Promise<void> => {
+    for (const job of queue) {
+      const result = await runJob(job)
+      process.stdout.write(`\n# ${timing(result)}\n${result.output}`)
+      results.push(result)
+    }
+  }
+  await Promise.all(Array.from({ length: concurrency }, work))
 }
 
-/** 0 for the first of `longest`, and so on; the others come after them. */
-function rank(file: string): number {
-  const at = longest.indexOf(basename(file, '.test.ts'))
-  return at < 0 ? longest.length : at
+function timing({ job, seconds, cpuSeconds }: JobResult): string {
+  const over = seconds > job.budgetSeconds ? ` (over its budget of ${job.budgetSeconds} s)` : ''
+  const figures = [seconds, cpuSeconds].map((figure) => figure.toFixed(1).padStart(6))
+  return `${figures[0]} s ${figures[1]} CPU s  ${job.name}${over}`
 }
 
-function select(): string[] {
-  const named = words.filter((word) => !word.startsWith('--'))
-  const all = globSync('test/**/*.test.ts', { cwd: root }).toSorted()
-  return (named.length > 0 ? named : all)
-    .map((file) => (file.startsWith('/') ? file : join(root, file)))
-    .filter(isWanted)
-    .toSorted((a, b) => rank(a) - rank(b))
-}
-
-const count = { passed: 0, failed: 0, skipped: 0 }
-/** What is still to be done, and says so in its test. */
-const known: string[] = []
-/** Told once more in the end: of a long output, often only that is kept. */
-const failures: string[] = []
-const seconds = new Map<string, number>()
-
-async function runFiles(files: string[], concurrency: number, loop: Engine): Promise<void> {
-  if (files.length === 0) return
-  const stream = run({
-    files,
-    concurrency,
-    timeout: 1_200_000,
-    cwd: root,
-    env: { ...process.env, MESHD_INGRESS_ENGINE: loop },
-    execArgv: ['--disable-warning=ExperimentalWarning'],
-  })
-  stream.on('test:pass', (event) => {
-    if (event.details.type === 'suite') return
-    if (event.skip !== undefined) count.skipped++
-    else count.passed++
-  })
-  stream.on('test:fail', (event) => {
-    if (event.todo !== undefined) return void known.push(event.name)
-    const { type, error } = event.details
-    if (type !== 'suite') count.failed++
-    failures.push(`${event.name} (${loop})\n${inspect(error.cause ?? error).slice(0, 2000)}`)
-  })
-  stream.on('test:summary', ({ file, duration_ms: durationMs }) => {
-    if (file === undefined) return
-    const name = relative(root, file)
-    seconds.set(name, (seconds.get(name) ?? 0) + durationMs / 1000)
-  })
-  for await (const text of stream.compose(spec())) process.stdout.write(text as string)
-}
-
-const files = select()
-const inLane = (lane: Lane): string[] => files.filter((file) => laneOf(file) === lane)
-/** What a node takes by itself. */
-const usual = chooseEngine('auto').engine
-
-async function runLane(lane: Lane): Promise<void> {
-  const atOnce = lane === 'alone' ? 1 : 2
-  await runFiles(inLane(lane), atOnce, usual)
-  if (usual === 'ring') await runFiles(inLane(lane).filter(isOverLoop), atOnce, 'net')
-}
-
-// What runs beside us has a session of its own, and ends when we exit.
+// The exit handlers stop the test processes.
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1))
 
-const [computed] = await Promise.all([
-  runOnLeftovers(inLane('computed'), root),
-  runLane('unit').then(() => runLane('together')),
-])
-await runLane('alone')
-count.passed += computed.passed
-count.failed += computed.failed
-count.skipped += computed.skipped
+if (isLong) console.log(`seed ${values.seed}`)
+for (const lanes of plan()) await Promise.all(lanes.map(runLane))
 
-const slowest = [...seconds].toSorted(([, a], [, b]) => b - a).slice(0, 15)
-for (const [file, took] of slowest) console.log(`${took.toFixed(1).padStart(7)} s  ${file}`)
-for (const failure of failures) console.log(`failed: ${failure}`)
-for (const name of known) console.log(`still to be done: ${name}`)
-console.log(`${count.passed} passed, ${count.failed} failed, ${count.skipped} skipped`)
-process.exit(count.failed > 0 || count.passed === 0 ? 1 : 0)
+const slowest = results
+  .toSorted((a, b) => b.seconds - a.seconds)
+  .filter((result, rank) => rank < 10 || result.seconds > result.job.budgetSeconds)
+const skipped = results.flatMap((result) => result.skipped)
+const failed = results.flatMap((result) => result.failed)
+const passed = results.reduce((sum, result) => sum + result.passed, 0)
+const cpuSeconds = results.reduce((sum, result) => sum + result.cpuSeconds, 0)
+
+console.log(`\nslowest files:\n${slowest.map(timing).join('\n')}`)
+for (const skip of skipped) console.log(`${allowsSkips ? '' : 'must not be '}skipped: ${skip}`)
+// Repeated here because often only the end of a long log is kept.
+for (const failure of failed) console.log(`failed: ${failure}`)
+if (isLong && failed.length > 0) console.log(`repeat this run with --seed ${values.seed}`)
+console.log(`${Math.round(process.uptime())} s, ${Math.round(cpuSeconds)} CPU s`)
+console.log(`${passed} passed, ${failed.length} failed, ${skipped.length} skipped`)
+process.exitCode =
+  passed > 0 && failed.length === 0 && (allowsSkips || skipped.length === 0) ? 0 : 1

@@ -6,9 +6,7 @@ import { runTranscript, runTranscripts } from './transcripts.ts'
 
 /** The cases are other people's: they lie beside the checkout, and nothing of them is kept in it. */
 const shared = join(import.meta.dirname, '../../../shared/etcd-raft-testdata')
-const isRequired = process.env['MESH_REQUIRE_SHARED'] === '1'
-const skip =
-  !existsSync(shared) && !isRequired && `no etcd-raft-testdata in ../shared beside the checkout`
+const skip = !existsSync(shared) && `no etcd-raft-testdata in ../shared beside the checkout`
 
 for (const folder of ['quorum', 'confchange', 'interaction']) {
   test(`every ${folder} case of etcd's Raft comes out as written there`, { skip }, () => {

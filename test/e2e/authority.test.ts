@@ -14,12 +14,7 @@ import {
 } from '../support/authority-table.ts'
 import { Cluster, eventually, isUp, joinLine, runProgram, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
-
-async function ok(daemon: Daemon, ...args: string[]): Promise<string> {
-  const { code, stdout, stderr } = await daemon.meshctl(...args)
-  assert.equal(code, 0, `${args.join(' ')}: ${stderr}`)
-  return stdout.trim()
-}
+import { ok } from '../support/meshctl.ts'
 
 const isReady = async (asked: Daemon, name: string): Promise<boolean> => {
   const lines = await ok(asked, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
@@ -55,10 +50,8 @@ const unpadded = (line: string): string => line.replace(/ +/g, ' ').replace(/-{3
 const keyLine = (pem: string): string => pem.split('\n')[3] ?? ''
 
 test('the CA is replaced by one of openssl under traffic, through a crash, with a node away', async () => {
-  await using cluster = new Cluster('127.0.54')
-  const n1 = await cluster.startNode('manager')
-  const n2 = await cluster.startNode('worker')
-  const n3 = await cluster.startNode('worker')
+  await using cluster = new Cluster()
+  const [n1, n2, n3] = await cluster.startNodes('manager', 'worker', 'worker')
   const before = await ok(n1, 'swarm', 'ca')
   const oldLine = await joinLine(n1, 'worker')
   // Not on n1: a process ends with its daemon, which is killed below, and resets whom it answers.

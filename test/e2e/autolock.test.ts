@@ -4,15 +4,9 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Cluster, eventually, isUp, runProgram, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
-import { runningTasks } from '../support/meshctl.ts'
+import { ok, runningTasks } from '../support/meshctl.ts'
 
 const meshctlPath = join(import.meta.dirname, '../../bin/meshctl')
-
-async function ok(daemon: Daemon, ...args: string[]): Promise<string> {
-  const { code, stdout, stderr } = await daemon.meshctl(...args)
-  assert.equal(code, 0, `${args.join(' ')}: ${stderr}`)
-  return stdout.trim()
-}
 
 const isLocked = async (daemon: Daemon): Promise<boolean> => {
   const { code, stdout } = await daemon.meshctl('info', '--format', '{{.Swarm.LocalNodeState}}')
@@ -92,12 +86,11 @@ const lockOf = (daemon: Daemon): string => {
 const hasLocked = (daemon: Daemon): boolean => lockOf(daemon).includes('"isSealed":true')
 
 test('managers that were killed wait for the key, and go on when each has been given it', async () => {
-  await using cluster = new Cluster('127.0.55')
+  await using cluster = new Cluster()
   const n1 = cluster.add()
   n1.start(undefined, ['--autolock'])
   await isUp(n1)
-  const n2 = await cluster.startNode('manager')
-  const n3 = await cluster.startNode('manager')
+  const [n2, n3] = await cluster.startNodes('manager', 'manager')
   const managers = [n1, n2, n3]
   const heard = join(cluster.dir, 'heard')
   const worker = await cluster.startNode('worker', { prefix: listening(heard) })

@@ -37,7 +37,7 @@ const spec = (changes: object): string =>
   })
 
 describe('bad input', () => {
-  const cluster = new Cluster('127.0.25')
+  const cluster = new Cluster()
   let node: Daemon
 
   before(async () => {

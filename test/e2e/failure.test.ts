@@ -1,147 +1,148 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
-import { Cluster, eventually, isUp, sleep, type Daemon } from '../support/daemon.ts'
+import { after, before, test } from 'node:test'
+import { Cluster, eventually, isUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
-import { lines, runningTasks } from '../support/meshctl.ts'
+import { lines, ok, runningTasks } from '../support/meshctl.ts'
 
 const port = 18080
 const url = (daemon: Daemon): string => `http://${daemon.address}:${port}/`
 
-async function leaderOf(nodes: readonly Daemon[]): Promise<Daemon> {
-  const [asked] = nodes
-  const rows = await lines(
-    asked as Daemon,
-    'node',
-    'ls',
-    '--format',
-    '{{.Hostname}} {{.ManagerStatus}}',
+// The tests share one cluster and leave it whole. `npm run bench` measures how long recovery takes.
+const cluster = new Cluster()
+const replicas = 4
+let nodes: [Daemon, Daemon, Daemon]
+
+before(async () => {
+  nodes = await cluster.startNodes('manager', 'manager', 'manager')
+  await ok(
+    nodes[0],
+    ...['service', 'create', '--name', 'web', '--replicas', String(replicas)],
+    ...['--restart-delay', '100ms', '--publish', `${port}:80`, 'meshd/whoami'],
   )
+})
+
+after(() => cluster[Symbol.asyncDispose]())
+
+async function findLeader(): Promise<Daemon> {
+  const rows = await lines(nodes[0], 'node', 'ls', '--format', '{{.Hostname}} {{.ManagerStatus}}')
   const name = rows.find((row) => row.endsWith(' Leader'))?.split(' ')[0]
   const leader = nodes.find((node) => node.options.name === name)
   assert.ok(leader !== undefined, `no leader among ${rows.join(', ')}`)
   return leader
 }
 
-async function createWeb(node: Daemon, replicas: number): Promise<void> {
-  const created = await node.meshctl(
-    ...['service', 'create', '--name', 'web', '--replicas', String(replicas)],
-    ...['--publish', `${port}:80`, 'meshd/whoami'],
-  )
-  assert.equal(created.code, 0, created.stderr)
+/** Ids of the running tasks of `web`, each with the name of its node. */
+async function tasksByNode(manager: Daemon): Promise<Map<string, string>> {
+  const flags = ['--no-trunc', '--filter', 'desired-state=running']
+  const format = ['--format', '{{.ID}} {{.Node}} {{.CurrentState}}']
+  const rows = await lines(manager, 'service', 'ps', 'web', ...flags, ...format)
+  const running = rows.filter((row) => row.includes('Running'))
+  return new Map(running.map((row) => row.split(' ', 2) as [string, string]))
 }
 
-/** Times are those of `performance.now()`. */
-interface Shot {
-  readonly beganMs: number
-  readonly endedMs: number
-  readonly error: string | null
-}
-
-async function shoot(node: Daemon): Promise<Shot> {
-  const beganMs = performance.now()
-  const error = await get(url(node)).then(
-    ({ status }) => (status === 200 ? null : `status ${status}`),
-    String,
-  )
-  return { beganMs, endedMs: performance.now(), error }
-}
-
-/** One request every 20 ms, each on its own connection, to the given nodes in turn. */
-async function shootFor(nodes: readonly Daemon[], durationMs: number): Promise<Shot[]> {
-  const untilMs = performance.now() + durationMs
-  const shots: Promise<Shot>[] = []
-  while (performance.now() < untilMs) {
-    shots.push(shoot(nodes[shots.length % nodes.length] as Daemon))
+/** Sends `count` requests to `through` in turn, one every 20 ms, and returns the errors. */
+async function failuresOf(through: readonly Daemon[], count: number): Promise<string[]> {
+  const results: Promise<string[]>[] = []
+  for (let sent = 0; sent < count; sent++) {
+    const response = get(url(through[sent % through.length] as Daemon))
+    results.push(
+      response.then(
+        ({ status }) => (status === 200 ? [] : [`status ${status}`]),
+        (error: unknown) => [String(error)],
+      ),
+    )
     await sleep(20)
   }
-  return Promise.all(shots)
+  return (await Promise.all(results)).flat()
 }
 
-test('a killed node costs no request after three seconds, and its tasks run elsewhere', async () => {
-  await using cluster = new Cluster('127.0.22')
-  const nodes = await cluster.startManagers(3)
-  await createWeb(nodes[0] as Daemon, 6)
-  const leader = await leaderOf(nodes)
-  const victim = nodes.findLast((node) => node !== leader) as Daemon
-  const others = nodes.filter((node) => node !== victim)
-
-  const shooting = shootFor(others, 12_000)
-  await sleep(2000)
-  const killedMs = performance.now()
-  await victim.killNode()
-  await eventually('six tasks run on the others', 8000, async () => {
-    const filter = ['--filter', 'desired-state=running', '--format', '{{.Node}} {{.CurrentState}}']
-    const rows = await lines(others[0] as Daemon, 'service', 'ps', 'web', ...filter)
-    const moved = rows.filter((row) => !row.startsWith(`${victim.options.name} `))
-    return moved.filter((row) => row.includes('Running')).length === 6
+test('a task whose process is killed fails and is replaced', async () => {
+  const [manager] = nodes
+  const { task = '', pid } = (await get(url(manager))).facts
+  assert.ok((await tasksByNode(manager)).has(task))
+  process.kill(Number(pid), 'SIGKILL')
+  await eventually('another task runs in its place', 30_000, async () => {
+    const tasks = await tasksByNode(manager)
+    return tasks.size === replicas && !tasks.has(task)
   })
-  const shots = await shooting
-  assert.ok(shots.length >= 300, `only ${shots.length} requests were made`)
-  const failed = shots.filter(({ error }) => error !== null)
-  // A request that the victim had in its hands dies with it, though it began before.
-  const early = failed.filter(
-    ({ beganMs, endedMs }) => endedMs < killedMs || beganMs < killedMs - 1000,
-  )
-  const late = failed.filter(({ beganMs }) => beganMs > killedMs + 3000)
-  assert.deepEqual({ early, late }, { early: [], late: [] })
+  const format = ['--no-trunc', '--format', '{{.ID}} {{.CurrentState}}']
+  assert.match(await ok(manager, 'service', 'ps', 'web', ...format), new RegExp(`${task} Failed`))
 })
 
-test('a killed leader is followed within three seconds, and no acknowledged write is lost', async () => {
-  await using cluster = new Cluster('127.0.23')
-  const nodes = await cluster.startManagers(3)
-  const leader = await leaderOf(nodes)
-  const others = nodes.filter((node) => node !== leader)
-  const [asked] = others as [Daemon]
-  const create = (name: string): Promise<{ code: number; stderr: string }> =>
-    asked.meshctl(
-      'service',
-      'create',
-      '--detach',
-      '--name',
-      name,
-      '--replicas',
-      '0',
-      'meshd/whoami',
-    )
+test('a second daemon on the same data directory is rejected', async () => {
+  const second = cluster.add({ dir: nodes[0].options.dir, flags: ['--port', '23770'] })
+  second.start()
+  await second.exited()
+  assert.match(second.log(), /another meshd runs on this data directory/)
+  assert.equal(await runningTasks(nodes[0], 'web'), replicas)
+})
 
-  const acknowledged: string[] = []
-  for (let number = 0; number < 5; number++) {
-    if ((await create(`before${number}`)).code === 0) acknowledged.push(`before${number}`)
-  }
-  assert.equal(acknowledged.length, 5)
-  await leader.killNode()
-  const killedMs = performance.now()
-  let attempt = 0
-  await eventually('a write is accepted', 3000, async () => {
-    attempt++
-    const { code } = await create(`after${attempt}`)
-    if (code === 0) acknowledged.push(`after${attempt}`)
-    return code === 0
+test('a killed node leaves the routes, and its tasks run elsewhere', async () => {
+  const leader = await findLeader()
+  const victim = nodes.findLast((node) => node !== leader) as Daemon
+  const others = nodes.filter((node) => node !== victim)
+  assert.ok([...(await tasksByNode(leader)).values()].includes(victim.options.name))
+  assert.deepEqual(await failuresOf(others, 50), [])
+
+  await victim.killNode()
+  await eventually('the node is down', 30_000, async () => {
+    const format = ['--format', '{{.Status.State}}']
+    return (await ok(leader, 'node', 'inspect', victim.options.name, ...format)) === 'down'
   })
-  assert.ok(performance.now() - killedMs < 6000)
+  const whileRescheduling = failuresOf(others, 200)
+  await eventually('all tasks run on the other nodes', 30_000, async () => {
+    const names = [...(await tasksByNode(leader)).values()]
+    return names.length === replicas && !names.includes(victim.options.name)
+  })
+  assert.deepEqual(await whileRescheduling, [])
+  victim.start()
+  await isUp(victim)
+})
+
+test('a killed leader is replaced, and no acknowledged write is lost', async () => {
+  const leader = await findLeader()
+  const follower = nodes.find((node) => node !== leader) as Daemon
+  const acknowledged: string[] = []
+  const create = async (name: string): Promise<boolean> => {
+    const flags = ['--detach', '--name', name, '--replicas', '0']
+    const { code } = await follower.meshctl('service', 'create', ...flags, 'meshd/whoami')
+    if (code === 0) acknowledged.push(name)
+    return code === 0
+  }
+
+  for (let number = 0; number < 5; number++) assert.ok(await create(`before${number}`))
+  await leader.killNode()
+  let attempt = 0
+  await eventually('a write is accepted', 30_000, () => create(`after${attempt++}`))
 
   leader.start()
   await isUp(leader)
   for (const node of nodes) {
-    await eventually(`${node.options.name} has every acknowledged write`, 10_000, async () => {
+    await eventually(`${node.options.name} has every acknowledged write`, 30_000, async () => {
       const names = await lines(node, 'service', 'ls', '--format', '{{.Name}}')
       return acknowledged.every((name) => names.includes(name))
     })
   }
 })
 
-test('a task that dies is replaced, and a second daemon on one data directory is refused', async () => {
-  await using cluster = new Cluster('127.0.24')
-  const [node] = (await cluster.startManagers(1)) as [Daemon]
-  await createWeb(node, 1)
-  const { facts } = await get(url(node))
-  const second = cluster.add({ dir: node.options.dir, flags: ['--port', '23770'] })
-  second.start()
-  await second.exited()
-  assert.match(second.log(), /another meshd runs on this data directory/)
+test('a cluster whose nodes are all killed at once comes back as it was', async () => {
+  const [first] = nodes
+  const state = async (): Promise<unknown> => ({
+    nodes: (await lines(first, 'node', 'ls', '-q')).toSorted(),
+    services: await lines(first, 'service', 'ls', '--format', '{{.Name}}'),
+    token: await joinLine(first, 'manager'),
+  })
+  const stateBefore = await state()
 
-  const scaled = await node.meshctl('service', 'scale', 'web=2')
-  assert.equal(scaled.code, 0, scaled.stderr)
-  assert.equal(await runningTasks(node, 'web'), 2)
-  assert.notEqual(facts['task'], undefined)
+  await Promise.all(nodes.map((node) => node.killNode()))
+  for (const node of nodes) node.start()
+  for (const node of nodes) await isUp(node)
+
+  await eventually('all tasks run again', 60_000, async () => {
+    return (await runningTasks(first, 'web')) === replicas
+  })
+  assert.deepEqual(await state(), stateBefore)
+  for (const node of nodes) {
+    await eventually('it answers', 30_000, async () => (await get(url(node))).status === 200)
+  }
 })

@@ -7,9 +7,6 @@ import { Cluster, eventually, isUp, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 
 const isRoot = process.getuid?.() === 0
-if (!isRoot && process.env['MESH_REQUIRE_ROOT'] === '1') {
-  throw new Error('MESH_REQUIRE_ROOT is set, and this user may mount nothing')
-}
 const skip = isRoot ? false : 'mounting a small disk needs root'
 
 /** A file that takes all that is left. */
@@ -34,7 +31,7 @@ test(
   'a full disk refuses changes, services go on, and room is all that it needs',
   { skip },
   async () => {
-    await using cluster = new Cluster('127.0.45')
+    await using cluster = new Cluster()
     const daemon = cluster.add()
     const data = join(daemon.options.dir, 'data')
     mkdirSync(data)

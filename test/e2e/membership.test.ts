@@ -1,9 +1,12 @@
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import { test } from 'node:test'
-import { Cluster, eventually, isUp, sleep, type Daemon } from '../support/daemon.ts'
+import { silentLog } from '../../mesh/base/log.ts'
+import { loadSavedTable } from '../../mesh/node/table/saved-table.ts'
+import { NodeDisk } from '../../mesh/storage/node-disk.ts'
+import { Cluster, eventually, isUp, type Daemon } from '../support/daemon.ts'
 import { get, getOver, type Answer } from '../support/http.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
-import { LossyLan } from '../support/lossy-lan.ts'
 import { NamespaceSockets } from '../support/namespace-sockets.ts'
 import { Lan, namespacesUnavailable } from '../support/namespaces.ts'
 
@@ -19,17 +22,21 @@ async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
 }
 
 test('workers go on without a manager, through a restart and the loss of another worker', async () => {
-  await using cluster = new Cluster('127.0.56')
-  const manager = await cluster.startNode('manager')
-  const second = await cluster.startNode('worker')
-  await cluster.startNode('worker')
-  const fourth = await cluster.startNode('worker')
+  await using cluster = new Cluster()
+  const [manager, second, , fourth] = await cluster.startNodes(
+    'manager',
+    'worker',
+    'worker',
+    'worker',
+  )
   await createWeb(manager, '--mode', 'global', '--constraint', 'node.role==worker')
   await eventually('all workers serve', 20_000, async () => {
     return (await runningTasks(manager, 'web')) === 3 && (await isServed(fourth))
   })
-  // What they know is on their disks by then.
-  await new Promise((resolve) => setTimeout(resolve, 3000))
+  await eventually('the worker has saved the three tasks', 20_000, async () => {
+    const saved = await loadSavedTable(new NodeDisk(join(second.options.dir, 'data')), silentLog)
+    return saved?.upserts.filter(({ kind }) => kind === 'task').length === 3
+  })
   await manager.killNode()
 
   await second.stop()
@@ -100,34 +107,5 @@ test(
     })
     for (let time = 0; time < 20; time++) asked.add(await ask())
     assert.deepEqual([...asked], [after])
-  },
-)
-
-const lossySeconds = Number(process.env['MESH_LOSSY_SECONDS'] ?? '45')
-
-test(
-  `in ${lossySeconds} s on a wire that loses 5 % and delays up to 100 ms no task moves`,
-  { skip: namespacesUnavailable('vde_switch', 'wirefilter') ?? false },
-  async () => {
-    await using scope = new AsyncDisposableStack()
-    const own = '198.18.53'
-    const addresses = [1, 2, 3].map((number) => `${own}.${number}`)
-    const trouble = { lossPercent: 5, jitterMs: 100 }
-    const lan = scope.use(await LossyLan.make('lossy', addresses, trouble))
-    const cluster = scope.use(new Cluster(own))
-    for (const { prefix } of lan.hosts) await cluster.startNode('manager', { prefix })
-    const [manager] = cluster.daemons
-    assert.ok(manager !== undefined)
-    await createWeb(manager, '--replicas', '6')
-    await eventually('all tasks run', 60_000, async () => {
-      return (await runningTasks(manager, 'web')) === 6
-    })
-    const tasks = async (): Promise<string[]> => {
-      const format = ['--no-trunc', '--format', '{{.ID}} {{.Node}} {{.DesiredState}}']
-      return (await lines(manager, 'service', 'ps', 'web', ...format)).toSorted()
-    }
-    const before = await tasks()
-    await sleep(lossySeconds * 1000)
-    assert.deepEqual(await tasks(), before)
   },
 )

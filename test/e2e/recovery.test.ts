@@ -5,12 +5,7 @@ import { test } from 'node:test'
 import { callApi } from '../support/api-server.ts'
 import { Cluster, eventually, isUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
-
-async function ok(daemon: Daemon, ...args: string[]): Promise<string> {
-  const { code, stdout, stderr } = await daemon.meshctl(...args)
-  assert.equal(code, 0, `${args.join(' ')}: ${stderr}`)
-  return stdout.trim()
-}
+import { ok } from '../support/meshctl.ts'
 
 const createWeb = (daemon: Daemon, ...flags: string[]): Promise<string> =>
   ok(daemon, 'service', 'create', '--name', 'web', ...flags, 'meshd/whoami')
@@ -49,7 +44,7 @@ async function acknowledgedBy(daemon: Daemon, signal: AbortSignal): Promise<stri
 }
 
 test('one manager of three goes on alone, and is the same cluster to everybody', async (t) => {
-  await using cluster = new Cluster('127.0.47')
+  await using cluster = new Cluster()
   const [n1, n2, n3] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined && n3 !== undefined)
   const worker = await cluster.startNode('worker')
@@ -111,7 +106,7 @@ test('one manager of three goes on alone, and is the same cluster to everybody',
 })
 
 test('only a manager with a state goes on alone', async () => {
-  await using cluster = new Cluster('127.0.47')
+  await using cluster = new Cluster()
   const daemon = cluster.add()
   daemon.start(undefined, ['--force-new-cluster'])
   await daemon.exited()
@@ -120,7 +115,7 @@ test('only a manager with a state goes on alone', async () => {
 })
 
 test('a manager whose log is damaged says so and ends, and the others see that it is down', async () => {
-  await using cluster = new Cluster('127.0.47')
+  await using cluster = new Cluster()
   const [n1, n2] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined)
   await n2.killNode()
@@ -142,7 +137,7 @@ test('a manager whose log is damaged says so and ends, and the others see that i
 })
 
 test('a snapshot brings back what was removed and changed, and refuses what is not whole', async () => {
-  await using cluster = new Cluster('127.0.47')
+  await using cluster = new Cluster()
   const n1 = await cluster.startNode('manager')
   await createWeb(n1, '--replicas', '2', '-p', '8080:80')
   await ok(n1, 'node', 'update', '--label-add', 'zone=a', 'n1')

@@ -4,12 +4,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Cluster, eventually, joinLine, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
-
-async function ok(daemon: Daemon, ...args: string[]): Promise<string> {
-  const { code, stdout, stderr } = await daemon.meshctl(...args)
-  assert.equal(code, 0, `${args.join(' ')}: ${stderr}`)
-  return stdout.trim()
-}
+import { ok } from '../support/meshctl.ts'
 
 /** Name → what `node ls` says of its part in Raft; empty for a worker. */
 async function managers(daemon: Daemon): Promise<Record<string, string>> {
@@ -57,10 +52,8 @@ const createWeb = (node: Daemon): Promise<string> =>
   ok(node, ...'service create --name web --replicas 3 -p 8080:80 meshd/whoami'.split(' '))
 
 test('nodes change their roles under traffic, and keep their tasks', async () => {
-  await using cluster = new Cluster('127.0.43')
-  const n1 = await cluster.startNode('manager')
-  const n2 = await cluster.startNode('worker')
-  const n3 = await cluster.startNode('worker')
+  await using cluster = new Cluster()
+  const [n1, n2, n3] = await cluster.startNodes('manager', 'worker', 'worker')
   await createWeb(n1)
   const tasks = await tasksOf(n1)
   await using traffic = new Traffic([n1, n2, n3].map(({ address }) => address))
@@ -98,10 +91,8 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
 })
 
 test('nodes leave and are removed; their tasks go elsewhere', async () => {
-  await using cluster = new Cluster('127.0.43')
-  const n1 = await cluster.startNode('manager')
-  const n2 = await cluster.startNode('worker')
-  const n3 = await cluster.startNode('worker')
+  await using cluster = new Cluster()
+  const [n1, n2, n3] = await cluster.startNodes('manager', 'worker', 'worker')
   await createWeb(n1)
   const line = await joinLine(n1, 'worker')
 
@@ -134,7 +125,7 @@ test('nodes leave and are removed; their tasks go elsewhere', async () => {
 })
 
 test('a manager leaves only by force, and then in order', async () => {
-  await using cluster = new Cluster('127.0.43')
+  await using cluster = new Cluster()
   const [n1, n2, n3] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined && n3 !== undefined)
   await eventually('all are there', 10_000, async () =>

@@ -9,7 +9,7 @@ const port = 18041
 const quick = ['--update-monitor', '3s', '--rollback-monitor', '3s', '--restart-delay', '500ms']
 
 describe('a service that changes', () => {
-  const cluster = new Cluster('127.0.41')
+  const cluster = new Cluster()
   const nodes: Daemon[] = []
   const first = (): Daemon => nodes[0] as Daemon
   const service = (...args: string[]): Promise<Output> => first().meshctl('service', ...args)
@@ -161,7 +161,7 @@ describe('a service that changes', () => {
 })
 
 test("docker's own CLI updates, fails, forces and rolls back", async () => {
-  await using cluster = new Cluster('127.0.41')
+  await using cluster = new Cluster()
   const daemon = await cluster.startNode('manager')
   const docker = async (...args: string[]): Promise<Output> => {
     const ran = await daemon.docker('service', ...args)

@@ -44,14 +44,7 @@ import {
   type RenewalRequest,
 } from '../../mesh/wire/renewal-message.ts'
 import { decodeSwimMessage, encodeSwimMessage } from '../../mesh/wire/swim-message.ts'
-import {
-  codec,
-  describeFuzz,
-  fuzz,
-  fuzzInputs,
-  fuzzSeed,
-  type FuzzTarget,
-} from '../support/fuzz.ts'
+import { codec, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 
 const n1 = nodeId('1'.repeat(25))
 const n2 = nodeId('2'.repeat(25))
@@ -214,6 +207,6 @@ const targets: readonly FuzzTarget[] = [
 
 for (const target of targets) {
   test(`no bytes of a peer harm the decoder: ${target.name}`, (t) => {
-    t.diagnostic(describeFuzz(fuzz(target, fuzzInputs, fuzzSeed)))
+    return fuzzTest(t, target)
   })
 }

@@ -10,14 +10,7 @@ import { TrustList } from '../../src/ingress/trust-list.ts'
 import { rewriteRequest, type Hop } from '../../src/ingress/http/rewrite-request.ts'
 import { rewriteResponse } from '../../src/ingress/http/rewrite-response.ts'
 import { pick } from '../support/fuzz-mutations.ts'
-import {
-  chunked,
-  describeFuzz,
-  fuzz,
-  fuzzInputs,
-  fuzzSeed,
-  type FuzzTarget,
-} from '../support/fuzz.ts'
+import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 import { Llhttp, type Reading, type ReadMessage } from './llhttp.ts'
 
 /**
@@ -257,12 +250,12 @@ const lines = [
 ]
 
 // Two heads and bodies each, and every one of both parsers: half a million of both are a million.
-const inputs = fuzzInputs * 5
+const inputsFactor = 5
 
 test('requests: we and llhttp agree on where every message ends', (context) => {
-  context.diagnostic(describeFuzz(fuzz(target('request', requests, lines), inputs, fuzzSeed)))
+  return fuzzTest(context, target('request', requests, lines), inputsFactor)
 })
 
 test('answers: we and llhttp agree on where every message ends', (context) => {
-  context.diagnostic(describeFuzz(fuzz(target('response', responses, lines), inputs, fuzzSeed)))
+  return fuzzTest(context, target('response', responses, lines), inputsFactor)
 })

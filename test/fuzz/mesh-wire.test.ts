@@ -24,15 +24,7 @@ import {
   type ProposeReply,
 } from '../../mesh/wire/transaction.ts'
 import { mutate, noise, pick } from '../support/fuzz-mutations.ts'
-import {
-  chunked,
-  codec,
-  describeFuzz,
-  fuzz,
-  fuzzInputs,
-  fuzzSeed,
-  type FuzzTarget,
-} from '../support/fuzz.ts'
+import { chunked, codec, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 
 const blank: Message = {
   ...{ kind: 'append', to: 2, from: 1, term: 3, logTerm: 3, index: 9, commit: 8, vote: 0 },
@@ -180,6 +172,6 @@ const targets: readonly FuzzTarget[] = [
 
 for (const target of targets) {
   test(`no bytes of a peer harm the decoder: ${target.name}`, (t) => {
-    t.diagnostic(describeFuzz(fuzz(target, fuzzInputs, fuzzSeed)))
+    return fuzzTest(t, target)
   })
 }

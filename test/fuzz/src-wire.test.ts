@@ -30,14 +30,7 @@ import {
   frameType,
   type OpenPayload,
 } from '../../src/wire/tunnel-frame.ts'
-import {
-  chunked,
-  describeFuzz,
-  fuzz,
-  fuzzInputs,
-  fuzzSeed,
-  type FuzzTarget,
-} from '../support/fuzz.ts'
+import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 import { keepingDecoder, type KeptFrame } from '../support/tunnel-frames.ts'
 
 /** A decoder that throws: its own refusal is fine, anything else is not. Null when it refused. */
@@ -296,6 +289,6 @@ const targets: readonly FuzzTarget[] = [
 
 for (const target of targets) {
   test(`no bytes harm the decoder: ${target.name}`, (t) => {
-    t.diagnostic(describeFuzz(fuzz(target, fuzzInputs, fuzzSeed)))
+    return fuzzTest(t, target)
   })
 }

@@ -11,7 +11,7 @@ import { RaftStorage } from '../../mesh/storage/raft-storage.ts'
 import { decodeRecord, encodeRecord, type WalRecord } from '../../mesh/storage/wal-record.ts'
 import { encodeTransaction } from '../../mesh/wire/transaction.ts'
 import { damage, undamagedPart, type Files } from '../support/damaged-disk.ts'
-import { describeFuzz, fuzz, fuzzInputs, fuzzSeed, type FuzzTarget } from '../support/fuzz.ts'
+import { fuzzTest, withFuzzSeeds, type FuzzTarget } from '../support/fuzz.ts'
 import { MemoryDisk } from '../support/memory-disk.ts'
 
 const folders = ['raft/wal', 'raft/snapshots']
@@ -127,8 +127,15 @@ const describeDamage = (files: Files, whole: Files): string =>
     .join('\n')
 
 /** Damages files of that folder, again and again, and compares what a start makes of them with the rules. */
-async function damageEach(folder: string, t: TestContext): Promise<void> {
-  const random = new SeededRandom(fuzzSeed)
+const damageEach = (folder: string, t: TestContext): Promise<void> =>
+  withFuzzSeeds(folder, (inputs, seed) => damageFolder(folder, t, { inputs, seed }))
+
+async function damageFolder(
+  folder: string,
+  t: TestContext,
+  { inputs, seed }: { readonly inputs: number; readonly seed: number },
+): Promise<void> {
+  const random = new SeededRandom(seed)
   const disks = []
   for (const { disk } of await scenarios()) {
     const whole = await filesOf(disk)
@@ -142,7 +149,7 @@ async function damageEach(folder: string, t: TestContext): Promise<void> {
     const expected = new Map<string, string | null>()
     const intact = await stateFrom(whole, key)
     assert.ok(intact !== null)
-    for (let input = 0; input < fuzzInputs / disks.length; input++) {
+    for (let input = 0; input < inputs / disks.length; input++) {
       let damaged = damage(whole, paths, random)
       if (random.below(4) === 0) damaged = damage(damaged, [...whole.keys()], random)
       const rest = undamagedPart(whole, damaged)
@@ -160,8 +167,8 @@ async function damageEach(folder: string, t: TestContext): Promise<void> {
       counts[state === null ? 'refused' : state === intact ? 'same' : 'cut']++
     }
   }
-  assert.ok(Math.min(...Object.values(counts)) > fuzzInputs / 1000, JSON.stringify(counts))
-  t.diagnostic(`${fuzzInputs} disks: ${JSON.stringify(counts)}; slowest ${slowestMs.toFixed(1)} ms`)
+  assert.ok(Math.min(...Object.values(counts)) > inputs / 1000, JSON.stringify(counts))
+  t.diagnostic(`${inputs} disks: ${JSON.stringify(counts)}; slowest ${slowestMs.toFixed(1)} ms`)
 }
 
 test('a damaged log is cut at a torn tail, or stops the start; nothing else is lost', (t) =>
@@ -190,7 +197,7 @@ test('no snapshot harms what reads the state in it', async (t) => {
       }
     },
   }
-  t.diagnostic(describeFuzz(fuzz(target, fuzzInputs, fuzzSeed)))
+  return fuzzTest(t, target)
 })
 
 const records: WalRecord[] = [
@@ -215,5 +222,5 @@ test('no payload of a record harms its decoder', (t) => {
       return true
     },
   }
-  t.diagnostic(describeFuzz(fuzz(target, fuzzInputs, fuzzSeed)))
+  return fuzzTest(t, target)
 })

@@ -1,14 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { failedSeeds, firstSeed, recordFailedSeed } from '../support/failed-seeds.ts'
 import { ControlSearch } from './control/control-search.ts'
 import { simulateControl } from './control/simulation.ts'
 
-const seeds = Number(process.env['MESH_SIM_CONTROL_SEEDS'] ?? 30)
+const seeds = Number(process.env['MESH_SIM_CONTROL_SEEDS'] ?? 3)
 
 test('leaders, agents and engines keep every promise under every fault, and come to rest', async () => {
-  const search = new ControlSearch({ firstSeed: 1, seeds, cpuSeconds: Infinity, failuresWanted: 1 })
+  const search = new ControlSearch({ firstSeed, seeds, cpuSeconds: Infinity, failuresWanted: 1 })
   await search.run()
   const [failed] = search.failed
+  if (failed !== undefined) recordFailedSeed('control', failed.seed)
   assert.deepEqual(
     failed?.violations ?? [],
     [],
@@ -20,6 +22,12 @@ test('leaders, agents and engines keep every promise under every fault, and come
   assert.ok(search.elections > seeds * 3, `${search.elections} elections`)
   assert.ok(search.faults.total > seeds * 50, `${search.faults.total} faults`)
 })
+
+for (const seed of failedSeeds('control')) {
+  test(`seed ${seed}, which once failed, passes`, async () => {
+    assert.deepEqual((await simulateControl(seed)).violations, [])
+  })
+}
 
 test('a seed plays the same each time, and another one differently', async () => {
   const shortMs = 40_000

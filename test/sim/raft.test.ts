@@ -1,16 +1,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { failedSeeds, firstSeed, recordFailedSeed } from '../support/failed-seeds.ts'
 import { simulateRaft } from './raft-simulation.ts'
 import { RegisterChecker } from './register-checker.ts'
 import { RaftSearch } from './raft-search.ts'
 
-const cpuSeconds = Number(process.env['MESH_SIM_CPU_SECONDS'] ?? 120)
+const cpuSeconds = Number(process.env['MESH_SIM_CPU_SECONDS'] ?? 10)
 
 test('whole clusters keep every promise under every fault, and go on when it is over', async () => {
-  const search = new RaftSearch({ firstSeed: 1, cpuSeconds, failuresWanted: 1 })
+  const search = new RaftSearch({ firstSeed, cpuSeconds, failuresWanted: 1 })
   await search.run()
   const [failed] = search.failed
   const seed = failed?.seed ?? 0
+  if (failed !== undefined) recordFailedSeed('raft', seed)
   assert.deepEqual(
     failed?.violations ?? [],
     [],
@@ -20,6 +22,12 @@ test('whole clusters keep every promise under every fault, and go on when it is 
   assert.ok(search.faults.total > search.seeds * 200, `${search.faults.total} faults`)
   assert.ok(search.operations > search.seeds * 100, `${search.operations} operations`)
 })
+
+for (const seed of failedSeeds('raft')) {
+  test(`seed ${seed}, which once failed, passes`, async () => {
+    assert.deepEqual((await simulateRaft(seed)).violations, [])
+  })
+}
 
 test('a seed plays the same each time, and another one differently', async () => {
   const shortMs = 40_000

@@ -1,7 +1,10 @@
+import assert from 'node:assert/strict'
 import { execFile, spawn, type ChildProcess } from 'node:child_process'
 import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, closeSync } from 'node:fs'
+import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { eventually as retry } from './eventually.ts'
 import { meshctl } from './fake-io.ts'
 
 const root = join(import.meta.dirname, '../..')
@@ -152,6 +155,21 @@ export class Daemon {
   }
 }
 
+type Role = 'manager' | 'worker'
+
+/**
+ * Reserves a block of loopback addresses, such as `127.1.7`, until this process ends. The lock is an
+ * abstract socket, which the kernel scopes to the network namespace, like the addresses.
+ */
+export function freeBlock(): string {
+  for (let number = 0; number < 256; number++) {
+    const block = `127.1.${number}`
+    const lock = createServer().on('error', () => {})
+    if (lock.listen(`\0meshd-test-${block}`).unref().listening) return block
+  }
+  throw new Error('no block of loopback addresses is free')
+}
+
 /** Daemons on loopback addresses of one block, with everything they leave in one folder. */
 export class Cluster implements AsyncDisposable {
   readonly dir: string
@@ -159,8 +177,8 @@ export class Cluster implements AsyncDisposable {
   readonly #block: string
   readonly #defaults: Partial<DaemonOptions>
 
-  /** `block` such as `127.0.20`: nodes get .1, .2 and so on, so that test files do not meet. */
-  constructor(block: string, defaults: Partial<DaemonOptions> = {}) {
+  /** @param block - The first three bytes of the nodes' addresses, which end in 1, 2 and so on. */
+  constructor(block = freeBlock(), defaults: Partial<DaemonOptions> = {}) {
     this.#block = block
     this.#defaults = defaults
     this.dir = mkdtempSync(join(tmpdir(), 'meshd-e2e-'))
@@ -176,20 +194,24 @@ export class Cluster implements AsyncDisposable {
     return daemon
   }
 
-  /** `count` managers, one after the other, each up before the next. */
-  async startManagers(count: number): Promise<Daemon[]> {
-    for (let number = 1; number <= count; number++) await this.startNode('manager')
-    return this.daemons
+  /** Starts a cluster of `count` managers. */
+  startManagers(count: number): Promise<Daemon[]> {
+    return this.startNodes(...Array.from({ length: count }, () => 'manager' as const))
   }
 
-  async startNode(
-    role: 'manager' | 'worker',
-    overrides: Partial<DaemonOptions> = {},
-  ): Promise<Daemon> {
+  /** Starts one node per role: the cluster's first node alone, the others in parallel. */
+  async startNodes<Roles extends Role[]>(
+    ...roles: Roles
+  ): Promise<{ [At in keyof Roles]: Daemon }> {
+    const started = this.daemons.length === 0 ? [await this.startNode('manager')] : []
+    const joining = roles.slice(started.length).map((role) => this.startNode(role))
+    return [...started, ...(await Promise.all(joining))] as { [At in keyof Roles]: Daemon }
+  }
+
+  async startNode(role: Role, overrides: Partial<DaemonOptions> = {}): Promise<Daemon> {
     const [first] = this.daemons
-    const line = first === undefined ? undefined : await joinLine(first, role)
     const daemon = this.add(overrides)
-    daemon.start(line)
+    daemon.start(first === undefined ? undefined : await joinLine(first, role))
     await isUp(daemon)
     return daemon
   }
@@ -200,7 +222,7 @@ export class Cluster implements AsyncDisposable {
   }
 }
 
-export async function joinLine(manager: Daemon, role: 'manager' | 'worker'): Promise<string> {
+export async function joinLine(manager: Daemon, role: Role): Promise<string> {
   const { stdout, stderr, code } = await manager.meshctl('swarm', 'join-token', '-q', role)
   if (code !== 0) throw new Error(`no join token: ${stderr}`)
   return `${stdout.trim()}@${manager.address}:2377`
@@ -218,24 +240,15 @@ export function isUp(daemon: Daemon): Promise<void> {
 export const sleep = (ms: number): Promise<void> =>
   new Promise((resolve) => setTimeout(resolve, ms))
 
-/** Asks again every 100 ms until `check` is true; fails with `what` and the last error after `limitMs`. */
+/** Polls `check` every 200 ms until it is true; fails with `what` and the last error after `limitMs`. */
 export async function eventually(
   what: string,
   limitMs: number,
   check: () => Promise<boolean> | boolean,
 ): Promise<void> {
-  const deadline = performance.now() + limitMs
-  let last: unknown = null
-  for (;;) {
-    try {
-      if (await check()) return
-      last = null
-    } catch (error) {
-      last = error
-    }
-    if (performance.now() > deadline) {
-      throw new Error(`not within ${limitMs} ms: ${what}`, { cause: last })
-    }
-    await sleep(100)
+  try {
+    await retry(async () => assert.ok(await check(), what), limitMs, 200)
+  } catch (cause) {
+    throw new Error(`not within ${limitMs} ms: ${what}`, { cause })
   }
 }

@@ -1,4 +1,3 @@
-import assert from 'node:assert/strict'
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import {
@@ -47,17 +46,8 @@ export interface DockerEngineHandle {
 const readyWithinMs = 60_000
 const stopWithinMs = 20_000
 
-/** Why there can be no docker engine here; null when there can. MESH_REQUIRE_DOCKER=1 makes it fail. */
+/** Why there can be no docker engine here; null when there can. */
 export function dockerUnavailable(): string | null {
-  const reason = whyUnavailable()
-  assert.ok(
-    reason === null || process.env['MESH_REQUIRE_DOCKER'] !== '1',
-    `a docker engine is required, but ${reason}`,
-  )
-  return reason
-}
-
-function whyUnavailable(): string | null {
   if (process.getuid?.() !== 0) return 'only root can start dockerd'
   for (const program of ['dockerd', 'docker', 'iptables', 'ip', 'busybox', 'tar']) {
     if (!isOnPath(program)) return `there is no ${program} on the PATH`

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict'
 
 /** Only ends what is hopeless: on a busy machine a second of work has taken more than twenty. */
 const patienceMs = 60_000
-const pauseMs = 20
 
 /** Tries until it does not throw; gives up, with the last reason, after `withinMs`. */
 export async function eventually<T>(
   attempt: () => T | Promise<T>,
   withinMs = patienceMs,
+  pauseMs = 20,
 ): Promise<T> {
   const deadline = performance.now() + withinMs
   for (;;) {

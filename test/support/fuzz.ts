@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
+import type { TestContext } from 'node:test'
 import { getHeapStatistics } from 'node:v8'
 import { SeededRandom, type Random } from '../../mesh/base/random.ts'
 import { isRefused } from '../../mesh/wire/frames.ts'
+import { failedSeeds, firstSeed, recordFailedSeed } from './failed-seeds.ts'
 import { mutate } from './fuzz-mutations.ts'
 
 /** A decoder under fire. */
@@ -34,7 +36,7 @@ const allocationFactor = 400
 const allocationFloorBytes = 4 * 1024 * 1024
 
 /** Decodes `inputs` inputs that follow from the seed; throws with the first that does harm. */
-export function fuzz(target: FuzzTarget, inputs: number, seed = 1): FuzzReport {
+function fuzz(target: FuzzTarget, inputs: number, seed: number): FuzzReport {
   const random = new SeededRandom(seed)
   for (const bytes of target.corpus) {
     if (target.decode(bytes, random)) continue
@@ -124,16 +126,35 @@ function show(bytes: Uint8Array): string {
   return `${bytes.length} bytes: ${shown.toString('base64')}`
 }
 
-/** How many inputs a decoder gets: MESH_FUZZ_INPUTS, or what is right where every change is tested. */
-export const fuzzInputs: number = Number(process.env['MESH_FUZZ_INPUTS'] ?? '100000')
-export const fuzzSeed: number = Number(process.env['MESH_SEED'] ?? '1')
+/** Inputs per target. `npm run test:long` raises it to `longRunInputs`. */
+const fuzzInputs: number = Number(process.env['MESH_FUZZ_INPUTS'] ?? '2000')
+const longRunInputs = 100_000
 
-export function describeFuzz({
-  inputs,
-  accepted,
-  slowestMs,
-  allocatedBytesMax,
-}: FuzzReport): string {
+/**
+ * Runs `check` with this run's seed and size, then with each seed that once failed, at the size of
+ * a long run. A new seed that fails is recorded under `name`.
+ */
+export async function withFuzzSeeds(
+  name: string,
+  check: (inputs: number, seed: number) => Promise<void> | void,
+): Promise<void> {
+  try {
+    await check(fuzzInputs, firstSeed)
+  } catch (error) {
+    recordFailedSeed(`fuzz: ${name}`, firstSeed)
+    throw error
+  }
+  for (const seed of failedSeeds(`fuzz: ${name}`)) await check(longRunInputs, seed)
+}
+
+/** The body of a test that fuzzes `target` with `factor` times the usual number of inputs. */
+export function fuzzTest(t: TestContext, target: FuzzTarget, factor = 1): Promise<void> {
+  return withFuzzSeeds(target.name, (inputs, seed) => {
+    t.diagnostic(describeFuzz(fuzz(target, inputs * factor, seed)))
+  })
+}
+
+function describeFuzz({ inputs, accepted, slowestMs, allocatedBytesMax }: FuzzReport): string {
   const kilobytes = Math.ceil(allocatedBytesMax / 1024)
   return `${inputs} inputs, ${accepted} accepted; slowest ${slowestMs.toFixed(1)} ms, at most about ${kilobytes} kB each`
 }

@@ -6,7 +6,6 @@ import { RegisterClient } from './register-client.ts'
 import { RegisterWorkload } from './register-workload.ts'
 
 export interface LinearizableRun {
-  readonly block: string
   readonly seed: number
   readonly operations: number
   /** It goes on until then although there are enough operations: faults take their time. */
@@ -30,7 +29,7 @@ const checkerLimitMs = 60_000
 /** Three real managers, clients that ask all of them, and a nemesis; then the checker's verdict. */
 export async function runLinearizable(options: LinearizableRun): Promise<LinearizableReport> {
   const { seed, kinds } = options
-  await using cluster = new Cluster(options.block)
+  await using cluster = new Cluster()
   const daemons = await cluster.startManagers(3)
   const registers = new Map<Daemon, RegisterClient>(
     daemons.map((daemon) => [daemon, new RegisterClient(daemon.socketPath)]),

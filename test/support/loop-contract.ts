@@ -191,23 +191,20 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       loop.stop()
       socket.resume()
       await over
+      assert.equal(loop.hasUnsent(), false)
     })
 
-    test('whoever speaks after a pause is heard at once', async () => {
+    // `test/long/loop-latency.test.ts` measures how quickly.
+    test('delivers each byte that arrives after an idle period', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
       const end = await accepted
       end.onReceive = (conn, slab, offset, length) => void loop.send(conn, slab, offset, length)
-      let quickestMs = Number.POSITIVE_INFINITY
-      for (let round = 0; round < 20; round++) {
+      for (const text of 'abc') {
         await new Promise((resolve) => setTimeout(resolve, 20))
-        const askedAtMs = performance.now()
-        socket.write('?')
-        await once(socket, 'data')
-        quickestMs = Math.min(quickestMs, performance.now() - askedAtMs)
+        socket.write(text)
+        assert.equal(String(await once(socket, 'data')), text)
       }
-      // By some ways the kernel tells of it a clock tick or four too late.
-      assert.ok(quickestMs < 4, `${quickestMs} ms`)
     })
 
     test('a paused connection delivers nothing until it is resumed', async () => {

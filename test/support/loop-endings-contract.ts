@@ -136,8 +136,10 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
         await once(socket, 'data')
         loop.shutdown(end.conn)
         loop.resetOnceSent(end.conn)
-        // Rejects on an error.
-        await once(socket, 'end')
+        const events: string[] = []
+        socket.on('end', () => events.push('end')).on('error', () => events.push('error'))
+        await eventually(() => assert.ok(events.length > 0))
+        assert.equal(events[0], 'end')
       })
     }
 

@@ -1,10 +1,19 @@
 import type { Daemon } from './daemon.ts'
 
-/** What a command prints, line by line; fails when it fails. */
+/** Runs a meshctl command that must succeed, and returns its trimmed output. */
+export async function ok(daemon: Daemon, ...args: string[]): Promise<string> {
+  return (await output(daemon, args)).trim()
+}
+
+/** Like `ok`, as a list of the lines that are not empty. */
 export async function lines(daemon: Daemon, ...args: string[]): Promise<string[]> {
+  return (await output(daemon, args)).split('\n').filter((line) => line !== '')
+}
+
+async function output(daemon: Daemon, args: readonly string[]): Promise<string> {
   const { code, stdout, stderr } = await daemon.meshctl(...args)
   if (code !== 0) throw new Error(`meshctl ${args.join(' ')}: ${stderr}`)
-  return stdout.split('\n').filter((line) => line !== '')
+  return stdout
 }
 
 export async function runningTasks(daemon: Daemon, service: string): Promise<number> {

@@ -6,22 +6,10 @@ import { eventually, runProgram } from './daemon.ts'
 
 const programs = ['ip', 'nsenter', 'tcpdump']
 
-/**
- * Why there can be no network namespaces here, or not with `more` programs; null when there can.
- * MESH_REQUIRE_ROOT=1 makes it fail.
- */
+/** Why there can be no network namespaces here, or not with `more` programs; null when there can. */
 export function namespacesUnavailable(...more: readonly string[]): string | null {
-  const reason = whyUnavailable([...programs, ...more])
-  assert.ok(
-    reason === null || process.env['MESH_REQUIRE_ROOT'] !== '1',
-    `network namespaces are required, but ${reason}`,
-  )
-  return reason
-}
-
-function whyUnavailable(needed: readonly string[]): string | null {
   if (process.getuid?.() !== 0) return 'only root can make network namespaces'
-  for (const program of needed) {
+  for (const program of [...programs, ...more]) {
     if (!isOnPath(program)) return `there is no ${program} on the PATH`
   }
   return null

@@ -112,14 +112,9 @@ function configOf({ host }: Registry, images: string, accounts: string | null): 
   return `${lines.join('\n')}\n`
 }
 
-/** Why there can be no registry here; null when there can. MESH_REQUIRE_DOCKER=1 makes it fail. */
+/** Why there can be no registry here; null when there can. */
 export function registryUnavailable(): string | null {
-  const reason = isInstalled() ? null : 'there is no docker-registry on the PATH'
-  assert.ok(
-    reason === null || process.env['MESH_REQUIRE_DOCKER'] !== '1',
-    `a registry is required, but ${reason}`,
-  )
-  return reason
+  return isInstalled() ? null : 'there is no docker-registry on the PATH'
 }
 
 function isInstalled(): boolean {

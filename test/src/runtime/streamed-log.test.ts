@@ -56,8 +56,14 @@ test('people read them as they read the log', async () => {
   assert.match(readFileSync(path, 'utf8'), / info {2}n1 access request path=\/a status=200\n$/)
 })
 
-test('a reader that is gone costs the lines, and nothing else', async () => {
-  const gone = open({ descriptor: 1_000_000 })
-  await gone.write([{ path: '/a' }])
-  await gone.write([{ path: '/b' }])
+test('drops lines without an error when the descriptor is closed', async () => {
+  const closed = open({ descriptor: 1_000_000 })
+  const writes = await Promise.allSettled([
+    closed.write([{ path: '/a' }]),
+    closed.write([{ path: '/b' }]),
+  ])
+  assert.deepEqual(
+    writes.map(({ status }) => status),
+    ['fulfilled', 'fulfilled'],
+  )
 })

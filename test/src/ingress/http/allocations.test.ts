@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { testEngine } from '../../../support/test-loop.ts'
+import { ringRefusal } from '../../../../src/kernel/ring-refusal.ts'
+import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { garbagePerRequest } from '../garbage.ts'
 import { get, ok } from './raw-task.ts'
 import { TestEntrance } from './test-entrance.ts'
@@ -15,16 +16,22 @@ const answers = {
   'one without a body': 'HTTP/1.1 304 Not Modified\r\n\r\n',
 }
 
-/** Node's own sockets make objects for every read and write. */
-for (const [what, answer] of testEngine === 'ring' ? Object.entries(answers) : []) {
-  test(`a request over connections that stay leaves next to no garbage: ${what}`, async () => {
-    const entrance = await TestEntrance.open()
-    const serve = (): Promise<string> =>
-      entrance.tasks.serve((socket) => socket.on('data', () => socket.write(answer)))
-    entrance.route({ a: await serve(), b: await serve(), c: await serve() })
-    const sockets = Array.from({ length: clients }, () => entrance.client())
-    const least = await garbagePerRequest(sockets, request, bytesMax)
-    entrance.close()
-    assert.ok(least <= bytesMax, `${Math.round(least)} bytes a request`)
-  })
+// Only on io_uring: Node's sockets allocate for every read and write.
+const skip = ringRefusal() ?? false
+
+for (const [what, answer] of Object.entries(answers)) {
+  test(
+    `a request over connections that stay leaves next to no garbage: ${what}`,
+    { skip },
+    async () => {
+      const entrance = await TestEntrance.open(systemClock, 'ring')
+      const serve = (): Promise<string> =>
+        entrance.tasks.serve((socket) => socket.on('data', () => socket.write(answer)))
+      entrance.route({ a: await serve(), b: await serve(), c: await serve() })
+      const sockets = Array.from({ length: clients }, () => entrance.client())
+      const least = await garbagePerRequest(sockets, request, bytesMax)
+      entrance.close()
+      assert.ok(least <= bytesMax, `${Math.round(least)} bytes a request`)
+    },
+  )
 }

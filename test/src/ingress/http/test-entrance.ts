@@ -5,6 +5,7 @@ import { TaskDialer } from '../../../../src/ingress/dial-task.ts'
 import { AccessLog, type AccessLine } from '../../../../src/ingress/http/access-log.ts'
 import { HttpEntrance } from '../../../../src/ingress/http/http-entrance.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
+import { loopOf, type Engine } from '../../../../src/ingress/loop/engine.ts'
 import type { Loop } from '../../../../src/ingress/loop/loop.ts'
 import { Routes } from '../../../../src/ingress/routes.ts'
 import { ClientEnd } from '../../../../src/ingress/socket-end.ts'
@@ -17,7 +18,7 @@ import {
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../../src/runtime/system-random.ts'
 import { freePort, TestTasks } from '../test-tasks.ts'
-import { testLoop } from '../../../support/test-loop.ts'
+import { testEngine } from '../../../support/test-loop.ts'
 
 export const host = '127.0.49.1'
 const self = nodeId('here')
@@ -35,9 +36,9 @@ export class TestEntrance {
   readonly port: number
   #version = 0
 
-  private constructor(port: number, clock: Clock) {
+  private constructor(port: number, clock: Clock, engine: Engine) {
     this.port = port
-    this.loop = testLoop(clock)
+    this.loop = loopOf(engine, clock)
     const { loop, routes } = this
     this.#accessLog = new AccessLog(clock, ({ lines }) => {
       this.told.push(...lines)
@@ -64,8 +65,8 @@ export class TestEntrance {
     })
   }
 
-  static async open(clock: Clock = systemClock): Promise<TestEntrance> {
-    const entrance = new TestEntrance(await freePort(), clock)
+  static async open(clock: Clock = systemClock, engine = testEngine): Promise<TestEntrance> {
+    const entrance = new TestEntrance(await freePort(), clock, engine)
     await entrance.#listen()
     return entrance
   }

@@ -1,0 +1,37 @@
+import assert from 'node:assert/strict'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { ringRefusal } from '../../../src/kernel/ring-refusal.ts'
+import { IngressSupervisor } from '../../../src/meshd/ingress-supervisor.ts'
+import { TestCluster } from '../../mesh/identity/test-cluster.ts'
+import { eventually } from '../../support/eventually.ts'
+import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-node.ts'
+import { ask, freePort, TestTasks } from '../../src/ingress/test-tasks.ts'
+import { supervisorOptions } from './supervisor-options.ts'
+
+const skip = ringRefusal() ?? false
+const host = '127.0.0.1'
+
+test("workers that get no ring serve with Node's sockets, and say why", { skip }, async (t) => {
+  const dataDir = await mkdtemp(join(tmpdir(), 'ingress-'))
+  t.after(() => rm(dataDir, { recursive: true, force: true }))
+  const tasks = new TestTasks()
+  t.after(() => tasks.close())
+  process.env['NODE_OPTIONS'] = `--import=${new URL('no-locked-memory.ts', import.meta.url).href}`
+  const dataPathPort = await freePort()
+  const options = { ...supervisorOptions, dataDir, dataPathPort, workers: 2 }
+  const supervisor = await IngressSupervisor.start(options)
+  t.after(() => supervisor.stop({ leaveRunning: false }))
+  const identity = await new TestCluster().member()
+  const port = await freePort()
+  const endpoints = [endpointOf('a', identity.nodeId)]
+  const localTasks = [taskAt('a', await tasks.named('a'))]
+  supervisor.setIdentity(identity)
+  supervisor.setRoutes(tableOf(identity.nodeId, { port, endpoints, localTasks }))
+  await eventually(async () => {
+    assert.equal(await ask(tasks.client(host, port), ''), 'a')
+    assert.match(supervisor.engine, /net where a worker got no ring: .*io_uring_setup: ENOMEM/)
+  })
+})

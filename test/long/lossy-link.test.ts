@@ -1,0 +1,38 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Cluster, eventually, sleep } from '../support/daemon.ts'
+import { LossyLan } from '../support/lossy-lan.ts'
+import { lines, runningTasks } from '../support/meshctl.ts'
+import { namespacesUnavailable } from '../support/namespaces.ts'
+
+const lossySeconds = Number(process.env['MESH_LOSSY_SECONDS'] ?? '45')
+
+test(
+  `in ${lossySeconds} s on a wire that loses 5 % and delays up to 100 ms no task moves`,
+  { skip: namespacesUnavailable('vde_switch', 'wirefilter') ?? false },
+  async () => {
+    await using scope = new AsyncDisposableStack()
+    const own = '198.18.53'
+    const addresses = [1, 2, 3].map((number) => `${own}.${number}`)
+    const trouble = { lossPercent: 5, jitterMs: 100 }
+    const lan = scope.use(await LossyLan.make('lossy', addresses, trouble))
+    const cluster = scope.use(new Cluster(own))
+    for (const { prefix } of lan.hosts) await cluster.startNode('manager', { prefix })
+    const [manager] = cluster.daemons
+    assert.ok(manager !== undefined)
+    await lines(
+      manager,
+      ...'service create --name web --replicas 6 -p 8080:80 meshd/whoami'.split(' '),
+    )
+    await eventually('all tasks run', 60_000, async () => {
+      return (await runningTasks(manager, 'web')) === 6
+    })
+    const tasks = async (): Promise<string[]> => {
+      const format = ['--no-trunc', '--format', '{{.ID}} {{.Node}} {{.DesiredState}}']
+      return (await lines(manager, 'service', 'ps', 'web', ...format)).toSorted()
+    }
+    const before = await tasks()
+    await sleep(lossySeconds * 1000)
+    assert.deepEqual(await tasks(), before)
+  },
+)

@@ -1,0 +1,174 @@
+/**
+ * Decides which test files run, at what size and how many at a time. The folder sets the tier:
+ *
+ * | command             | folders                                  | needs                |
+ * | ------------------- | ---------------------------------------- | -------------------- |
+ * | `npm test`          | all but the three below                  | nothing              |
+ * | `npm test -- --ci`  | also `integration` and `e2e`             | root, Docker         |
+ * | `npm run test:long` | `long`; randomized tests at their full size | root, Docker      |
+ *
+ * A plan is a list of stages that run in order. The lanes of a stage run at the same time.
+ */
+import { globSync, readFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { ringRefusal } from '../../src/kernel/ring-refusal.ts'
+
+export const root = join(import.meta.dirname, '../..')
+
+type Env = Readonly<Record<string, string>>
+
+/** One test process. */
+export interface Job {
+  readonly name: string
+  /** Paths relative to the root of the checkout. */
+  readonly files: readonly string[]
+  readonly env: Env
+  /** A slower job is named in the report; it does not fail. */
+  readonly budgetSeconds: number
+  readonly testTimeoutMs: number
+  /** CPU-bound and independent of real time, so it yields to the tests that have timeouts. */
+  readonly isLowPriority: boolean
+}
+
+export interface Lane {
+  readonly jobs: readonly Job[]
+  readonly concurrency: number
+}
+
+type Plan = readonly (readonly Lane[])[]
+type Filter = (file: string) => boolean
+
+const budgetSeconds = { unit: 5, compute: 90, integration: 45, e2e: 90, long: 900 }
+type Kind = keyof typeof budgetSeconds
+
+/** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
+const pureTests =
+  /^test\/(mesh\/(base|raft|membership|catalog|discovery|wire)|src\/(model|orchestrator|task|routing|wire))\//
+
+function kindOf(file: string): Kind {
+  const [, folder] = file.split('/')
+  if (folder === 'long' || folder === 'e2e' || folder === 'integration') return folder
+  if (folder === 'smoke') return 'e2e'
+  return folder === 'sim' || folder === 'fuzz' || pureTests.test(file) ? 'compute' : 'unit'
+}
+
+const allFiles = globSync('test/**/*.test.ts', { cwd: root }).toSorted()
+
+function jobOf(file: string, env: Env = {}, kind = kindOf(file)): Job {
+  return {
+    name: file,
+    files: [file],
+    env,
+    budgetSeconds: budgetSeconds[kind],
+    testTimeoutMs: kind === 'long' ? 6 * 3_600_000 : 120_000,
+    isLowPriority: kind === 'compute',
+  }
+}
+
+/** Whether `file` imports `target`, directly or through other files of `test/`. */
+function imports(file: string, target: string): boolean {
+  const reached = new Set([file])
+  for (const path of reached) {
+    const text = readFileSync(join(root, path), 'utf8')
+    for (const [, specifier = ''] of text.matchAll(/from '(\.[^']+\.ts)'/g)) {
+      const imported = join(dirname(path), specifier)
+      if (imported.startsWith('test/')) reached.add(imported)
+    }
+  }
+  return reached.has(target)
+}
+
+/** Adds a run on Node's sockets for a job whose tests use the ingress's configurable engine. */
+function onBothEngines(job: Job): Job[] {
+  if (ringRefusal() !== null || !imports(job.name, 'test/support/test-loop.ts')) return [job]
+  const env = { ...job.env, MESHD_INGRESS_ENGINE: 'net' }
+  return [job, { ...job, name: `${job.name} (net)`, env }]
+}
+
+function computeLane(files: readonly string[], env: Env): Lane {
+  const pure = files.filter((file) => pureTests.test(file))
+  const others = files.filter((file) => kindOf(file) === 'compute' && !pureTests.test(file))
+  const shared = pure
+    .slice(0, 1)
+    .map((file) => ({ ...jobOf(file), name: 'pure code', files: pure }))
+  return { jobs: [...others.map((file) => jobOf(file, env)), ...shared], concurrency: 1 }
+}
+
+const jobsOf = (files: readonly string[], kind: Kind): Job[] =>
+  files.filter((file) => kindOf(file) === kind).map((file) => jobOf(file))
+
+/** `npm test`: unit tests, short simulations and fuzzing, and one cluster of three nodes. */
+export function defaultPlan(): Plan {
+  const smoke = allFiles.filter((file) => file.startsWith('test/smoke/'))
+  const jobs = [...jobsOf(smoke, 'e2e'), ...jobsOf(allFiles, 'unit')]
+  return [[{ jobs, concurrency: 3 }, computeLane(allFiles, {})]]
+}
+
+/** `npm test -- --ci`: everything but the `long` folder, on both ingress engines. */
+export function ciPlan(isSelected: Filter): Plan {
+  const files = allFiles.filter(isSelected)
+  const shorter = [...jobsOf(files, 'integration'), ...jobsOf(files, 'unit')]
+  return [
+    [
+      { jobs: jobsOf(files, 'e2e').flatMap(onBothEngines), concurrency: 2 },
+      { jobs: shorter.flatMap(onBothEngines), concurrency: 2 },
+      computeLane(files, { MESH_SIM_CPU_SECONDS: '30' }),
+    ],
+  ]
+}
+
+const fuzzFiles = allFiles.filter((file) => file.startsWith('test/fuzz/'))
+
+/** `npm run test:long`. Tests of the `long` folder measure the machine, so each runs alone. */
+export function longPlan(seed: string, isSelected: Filter): Plan {
+  const env = {
+    MESH_SEED: seed,
+    MESH_SIM_CPU_SECONDS: '120',
+    MESH_SIM_CONTROL_SEEDS: '30',
+    MESH_FUZZ_INPUTS: '100000',
+    MESH_DRAIN_REQUESTS: '20000',
+    MESH_DRAIN_UPDATES: '10',
+  }
+  const jobs = (files: readonly string[]): Job[] =>
+    files.filter(isSelected).flatMap((file) => onBothEngines(jobOf(file, env, 'long')))
+  const computed = ['test/sim/raft.test.ts', 'test/sim/control.test.ts', ...fuzzFiles]
+  const alone = ['test/e2e/drain.test.ts', ...allFiles.filter((file) => kindOf(file) === 'long')]
+  return [[{ jobs: jobs(computed), concurrency: 2 }], [{ jobs: jobs(alone), concurrency: 1 }]]
+}
+
+/** By name: the files of a soak test, and the settings that make them run for up to an hour. */
+const soaks: Readonly<Record<string, readonly [files: readonly string[], env: Env]>> = {
+  linearizable: [['test/long/linearizable.test.ts'], { MESH_LINEARIZABLE_OPERATIONS: '100000' }],
+  membership: [
+    ['test/long/membership-stress.test.ts'],
+    { MESH_STRESS_NODES: '50', MESH_STRESS_SECONDS: '300' },
+  ],
+  churn: [['test/long/membership-stress.test.ts'], { MESH_STRESS_SECONDS: '3600' }],
+  lossy: [['test/long/lossy-link.test.ts'], { MESH_LOSSY_SECONDS: '1800' }],
+  drain: [['test/e2e/drain.test.ts'], { MESH_DRAIN_REQUESTS: '200000' }],
+  fuzz: [fuzzFiles, { MESH_FUZZ_INPUTS: '10000000' }],
+  ring: [
+    ['test/src/ingress/loop/chaos.test.ts', 'test/long/ring-soak.test.ts'],
+    { MESH_RING_CLIENTS: '300000', MESH_RING_SECONDS: '600' },
+  ],
+  containers: [
+    ['test/long/docker-rounds.test.ts', 'test/src/containers/leak.test.ts'],
+    { MESH_LEAK_ROUNDS: '1000' },
+  ],
+}
+
+/**
+ * `npm run test:long -- --soak NAME`; the name `all` selects every soak test.
+ *
+ * @throws Error if a name is unknown.
+ */
+export function soakPlan(names: readonly string[], seed: string): Plan {
+  const known = Object.keys(soaks)
+  const jobs = (names.includes('all') ? known : names).flatMap((name) => {
+    const soak = soaks[name]
+    if (soak === undefined) throw new Error(`no soak test ${name}; try all, ${known.join(', ')}`)
+    const [files, env] = soak
+    return files.map((file) => jobOf(file, { ...env, MESH_SEED: seed }, 'long'))
+  })
+  return [[{ jobs, concurrency: 1 }]]
+}

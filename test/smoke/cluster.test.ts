@@ -1,0 +1,156 @@
+import assert from 'node:assert/strict'
+import { after, before, describe, test } from 'node:test'
+import {
+  Cluster,
+  eventually,
+  freeBlock,
+  joinLine,
+  type Daemon,
+  type Output,
+} from '../support/daemon.ts'
+import { get, isRefused } from '../support/http.ts'
+import { lines, ok, runningTasks } from '../support/meshctl.ts'
+import { testEngine } from '../support/test-loop.ts'
+
+const port = 18080
+/** The same tasks, published with `protocol=http`. */
+const httpPort = 18082
+const url = (daemon: Daemon, at = port): string => `http://${daemon.address}:${at}/`
+
+/** The same text with another character at one place. */
+const swap = (text: string, at: number): string =>
+  text.slice(0, at) + (text[at] === 'a' ? 'b' : 'a') + text.slice(at + 1)
+
+describe('three managers and a worker', () => {
+  const cluster = new Cluster(freeBlock(), { flags: ['--ingress-engine', testEngine] })
+  const nodes: Daemon[] = []
+  const first = (): Daemon => nodes[0] as Daemon
+
+  const addLabel = (option: string): Promise<Output> =>
+    first().meshctl(
+      'service',
+      'update',
+      '-d',
+      '--label-add',
+      `mesh.ingress.${httpPort}.${option}`,
+      'web',
+    )
+
+  before(async () => {
+    nodes.push(...(await cluster.startManagers(3)))
+  })
+  after(() => cluster[Symbol.asyncDispose]())
+
+  test('every node lists three members and one leader', async () => {
+    for (const node of nodes) {
+      await eventually(`${node.options.name} sees three ready nodes`, 10_000, async () => {
+        const rows = await lines(node, 'node', 'ls', '--format', '{{.Status}} {{.ManagerStatus}}')
+        return rows.length === 3 && rows.every((row) => row.startsWith('Ready '))
+      })
+      const rows = await lines(node, 'node', 'ls', '--format', '{{.ManagerStatus}}')
+      assert.deepEqual(rows.toSorted(), ['Leader', 'Reachable', 'Reachable'])
+    }
+  })
+
+  test('a service answers on every node', async () => {
+    await ok(
+      first(),
+      ...['service', 'create', '--name', 'web', '--replicas', '5', '--detach'],
+      ...['--publish', `${port}:80`, '--publish', `${httpPort}:80`],
+      ...['--label', `mesh.ingress.${httpPort}.protocol=http`, 'meshd/whoami'],
+    )
+    await eventually('five run', 30_000, async () => (await runningTasks(first(), 'web')) === 5)
+    for (const node of nodes) {
+      await eventually(`${node.options.name} answers`, 20_000, async () => {
+        return (await get(url(node))).status === 200
+      })
+    }
+  })
+
+  test('forty requests to one node reach at least four of five tasks', async () => {
+    const seen = new Set<string>()
+    for (let asked = 0; asked < 40; asked++) {
+      const { status, facts } = await get(url(first()))
+      assert.equal(status, 200)
+      seen.add(facts['task'] ?? '')
+    }
+    assert.ok(seen.size >= 4, `only ${seen.size} tasks answered`)
+  })
+
+  test('an HTTP port balances requests and adds the forwarding headers', async () => {
+    const seen = new Set<string>()
+    await eventually('four of five tasks have answered', 30_000, async () => {
+      for (let sent = 0; sent < 40; sent++)
+        seen.add((await get(url(first(), httpPort))).facts['task'] ?? '')
+      return seen.size >= 4
+    })
+    for (const node of nodes) {
+      const { status, facts } = await get(url(node, httpPort))
+      assert.equal(status, 200)
+      assert.equal(facts['x-forwarded-for'], '127.0.0.1')
+      assert.match(facts['via'] ?? '', /^1\.1 mesh-\w+-18082$/)
+    }
+  })
+
+  test('an unknown label is rejected with the nearest valid one', async () => {
+    const misspelt = await addLabel('head-timout=3s')
+    assert.equal(misspelt.code, 1)
+    assert.match(misspelt.stderr, /did you mean mesh\.ingress\.18082\.head-timeout\?/)
+    assert.match((await addLabel('max-head=1')).stderr, /must be 1k to 64k/)
+    const set = await addLabel('head-timeout=3s')
+    assert.equal(set.code, 0, set.stderr)
+  })
+
+  test('a worker runs tasks, answers on published ports and names the managers', async () => {
+    const worker = await cluster.startNode('worker')
+    await eventually('four nodes are ready', 10_000, async () => {
+      const rows = await lines(first(), 'node', 'ls', '--format', '{{.Status}}')
+      return rows.length === 4 && rows.every((row) => row === 'Ready')
+    })
+    await eventually(
+      'the worker answers',
+      20_000,
+      async () => (await get(url(worker))).status === 200,
+    )
+
+    const scaled = await first().meshctl('service', 'scale', 'web=8')
+    assert.equal(scaled.code, 0, scaled.stderr)
+    const where = await lines(
+      first(),
+      ...['service', 'ps', 'web', '--filter', 'desired-state=running', '--format', '{{.Node}}'],
+    )
+    assert.ok(where.includes(worker.options.name), `no task on the worker: ${where.join(' ')}`)
+
+    const refused = await worker.meshctl('service', 'create', '--name', 'no', 'meshd/whoami')
+    assert.notEqual(refused.code, 0)
+    for (const node of nodes) assert.match(refused.stderr, new RegExp(node.address))
+  })
+
+  test('a wrong, a tampered and a foreign token are refused with the reason', async () => {
+    const line = await joinLine(first(), 'worker')
+    const [token = '', address = ''] = line.split('@')
+    const cases = [
+      { token: token.slice(0, -3), reason: /characters/ },
+      { token: swap(token, token.length - 1), reason: /not valid/ },
+      { token: swap(token, 12), reason: /another cluster/ },
+    ]
+    await Promise.all(
+      cases.map(async ({ token: bad, reason }) => {
+        const daemon = cluster.add()
+        daemon.start(`${bad}@${address}`)
+        await daemon.exited()
+        assert.match(daemon.log(), reason)
+        assert.ok(!daemon.log().includes(bad.slice(-25)), 'a secret is in the log')
+      }),
+    )
+  })
+
+  test('a removed service is closed on every node', async () => {
+    const removed = await first().meshctl('service', 'rm', 'web')
+    assert.equal(removed.code, 0, removed.stderr)
+    await eventually('the port is closed on every node', 20_000, async () => {
+      const refusals = await Promise.all(nodes.map((node) => isRefused(url(node))))
+      return refusals.every(Boolean)
+    })
+  })
+})
