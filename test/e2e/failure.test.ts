@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { Cluster, eventually, isUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
@@ -56,11 +57,25 @@ async function failuresOf(through: readonly Daemon[], count: number): Promise<st
   return (await Promise.all(results)).flat()
 }
 
+/** The `process` runtime puts the id of a task in its environment, and in that of a helper shell. */
+function pidOf(task: string): number {
+  const pid = readdirSync('/proc').find((name) => {
+    try {
+      if (readlinkSync(`/proc/${name}/exe`) !== process.execPath) return false
+      return readFileSync(`/proc/${name}/environ`, 'utf8').split('\0').includes(`MESH_TASK=${task}`)
+    } catch {
+      return false
+    }
+  })
+  assert.ok(pid !== undefined, `no process runs task ${task}`)
+  return Number(pid)
+}
+
 test('a task whose process is killed fails and is replaced', async () => {
   const [manager] = nodes
-  const { task = '', pid } = (await get(url(manager))).facts
+  const { task = '' } = (await get(url(manager))).facts
   assert.ok((await tasksByNode(manager)).has(task))
-  process.kill(Number(pid), 'SIGKILL')
+  process.kill(pidOf(task), 'SIGKILL')
   await eventually('another task runs in its place', 30_000, async () => {
     const tasks = await tasksByNode(manager)
     return tasks.size === replicas && !tasks.has(task)

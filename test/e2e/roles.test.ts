@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { test } from 'node:test'
-import { Cluster, eventually, joinLine, type Daemon } from '../support/daemon.ts'
+import { after, before, test } from 'node:test'
+import { Cluster, eventually, isUp, joinLine, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 
@@ -48,13 +48,20 @@ class Traffic implements AsyncDisposable {
   }
 }
 
-const createWeb = (node: Daemon): Promise<string> =>
-  ok(node, ...'service create --name web --replicas 3 -p 8080:80 meshd/whoami'.split(' '))
+// Each test starts from the roles that the one before it left.
+const cluster = new Cluster()
+let n1: Daemon
+let n2: Daemon
+let n3: Daemon
+
+before(async () => {
+  ;[n1, n2, n3] = await cluster.startNodes('manager', 'worker', 'worker')
+  await ok(n1, ...'service create --name web --replicas 3 -p 8080:80 meshd/whoami'.split(' '))
+})
+
+after(() => cluster[Symbol.asyncDispose]())
 
 test('nodes change their roles under traffic, and keep their tasks', async () => {
-  await using cluster = new Cluster()
-  const [n1, n2, n3] = await cluster.startNodes('manager', 'worker', 'worker')
-  await createWeb(n1)
   const tasks = await tasksOf(n1)
   await using traffic = new Traffic([n1, n2, n3].map(({ address }) => address))
 
@@ -90,44 +97,9 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
   assert.equal(await tasksOf(n1), tasks, 'no task was touched')
 })
 
-test('nodes leave and are removed; their tasks go elsewhere', async () => {
-  await using cluster = new Cluster()
-  const [n1, n2, n3] = await cluster.startNodes('manager', 'worker', 'worker')
-  await createWeb(n1)
-  const line = await joinLine(n1, 'worker')
-
-  const early = await n1.meshctl('node', 'rm', 'n2')
-  assert.equal(early.code, 4)
-  assert.match(early.stderr, /not down/)
-  await ok(n2, 'swarm', 'leave')
-  await n2.exited()
-  assert.equal(n2.exitCode, 0, n2.log().slice(-1000))
-  const identity = join(n2.options.dir, 'data/identity.json')
-  assert.equal(existsSync(identity), false, 'nothing of the cluster stays')
-  const stateOf = (name: string) => ok(n1, 'node', 'inspect', name, '--format', '{{.Status.State}}')
-  await eventually('it is down', 10_000, async () => (await stateOf('n2')) === 'down')
-  await ok(n1, 'node', 'rm', 'n2')
-  n2.start(line)
-  await eventually('it is back as a new node', 20_000, async () =>
-    (await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')).includes('n2 Ready'),
-  )
-
-  await ok(n1, 'node', 'rm', '--force', 'n3')
-  await eventually('the removed one ended', 30_000, () => !n3.isRunning)
-  assert.equal(n3.exitCode, 1)
-  assert.match(n3.log(), /error: this node was removed from its cluster/)
-  await eventually('its task runs elsewhere', 20_000, async () => {
-    const lines = (await tasksOf(n1)).split('\n')
-    return lines.length === 3 && lines.every((task) => !task.endsWith('n3'))
-  })
-  const state = await n3.meshctl('info')
-  assert.equal(state.code, 5, 'nobody answers there')
-})
-
 test('a manager leaves only by force, and then in order', async () => {
-  await using cluster = new Cluster()
-  const [n1, n2, n3] = await cluster.startManagers(3)
-  assert.ok(n1 !== undefined && n2 !== undefined && n3 !== undefined)
+  await ok(n1, 'node', 'promote', 'n3')
+  await eventually('n3 is a manager', 20_000, () => isManager(n3))
   await eventually('all are there', 10_000, async () =>
     Object.values(await managers(n1)).every((status) => status !== ''),
   )
@@ -150,4 +122,39 @@ test('a manager leaves only by force, and then in order', async () => {
   await ok(n2, 'node', 'demote', 'n3')
   await eventually('one is left', 20_000, async () => !(await isManager(n3)))
   await ok(n2, 'node', 'update', '--availability', 'active', 'n2')
+})
+
+test('nodes leave and are removed; their tasks go elsewhere', async () => {
+  const line = await joinLine(n2, 'worker')
+  const isReady = async (): Promise<boolean> =>
+    (await ok(n2, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')).includes('n1 Ready')
+  n1.start(line)
+  await isUp(n1)
+  await eventually('the former manager is back as a worker', 20_000, isReady)
+
+  const early = await n2.meshctl('node', 'rm', 'n1')
+  assert.equal(early.code, 4)
+  assert.match(early.stderr, /not down/)
+  await ok(n1, 'swarm', 'leave')
+  await n1.exited()
+  assert.equal(n1.exitCode, 0, n1.log().slice(-1000))
+  const identity = join(n1.options.dir, 'data/identity.json')
+  assert.equal(existsSync(identity), false, 'nothing of the cluster stays')
+  const stateOf = (name: string) => ok(n2, 'node', 'inspect', name, '--format', '{{.Status.State}}')
+  await eventually('it is down', 10_000, async () => (await stateOf('n1')) === 'down')
+  await ok(n2, 'node', 'rm', 'n1')
+  n1.start(line)
+  await eventually('it is back as a new node', 20_000, isReady)
+
+  await eventually('n3 runs a task', 20_000, async () => (await tasksOf(n2)).includes(' n3'))
+  await ok(n2, 'node', 'rm', '--force', 'n3')
+  await eventually('the removed one ended', 30_000, () => !n3.isRunning)
+  assert.equal(n3.exitCode, 1)
+  assert.match(n3.log(), /error: this node was removed from its cluster/)
+  await eventually('its task runs elsewhere', 20_000, async () => {
+    const lines = (await tasksOf(n2)).split('\n')
+    return lines.length === 3 && lines.every((task) => !task.endsWith('n3'))
+  })
+  const state = await n3.meshctl('info')
+  assert.equal(state.code, 5, 'nobody answers there')
 })
