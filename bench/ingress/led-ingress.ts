@@ -27,6 +27,7 @@ export async function startIngress(
   const ingress = spawnIngress({
     dataDir,
     listenAddr: host,
+    publishAddr: host,
     dataPathPort,
     workers: null,
     engine,

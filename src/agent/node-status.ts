@@ -20,6 +20,8 @@ export interface IngressStatus {
   readonly ingressReady: boolean
   /** What the ingress speaks to the kernel through, and why. */
   readonly ingressEngine: string
+  /** The address of published ports; absent if they listen on all addresses. */
+  readonly publishAddr?: string
   /** Published ports that this node could not bind, with the reason. */
   readonly portConflicts: Readonly<Record<string, string>>
 }

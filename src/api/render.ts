@@ -35,6 +35,7 @@ export function renderNode(found: Found<Node>, view: ClusterView, leader: NodeId
     Mesh: {
       ...body.Mesh,
       PortConflicts: portConflicts(found, view),
+      PublishAddr: view.observed.nodes.get(nodeId(found.id))?.publishAddr,
       UdpBlocked: isUdpBlocked(found, view),
       IngressEngine: view.observed.nodes.get(nodeId(found.id))?.ingressEngine ?? '',
     },

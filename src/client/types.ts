@@ -34,6 +34,8 @@ export interface ApiNode extends Meta {
   readonly Mesh?: {
     /** Published ports that the node could not bind, with the reason. */
     readonly PortConflicts?: Readonly<Record<string, string>>
+    /** The address of its published ports; absent if they listen on all addresses. */
+    readonly PublishAddr?: string
     /** The node that answers reaches it by TCP only. */
     readonly UdpBlocked?: boolean
     /** What its ingress speaks to the kernel through, and why. */

@@ -7,7 +7,7 @@ import { factEnvironment } from './process-command.ts'
 export interface CreateSurroundings {
   /** What marks the container as ours. */
   readonly labels: Readonly<Record<string, string>>
-  /** Where host-mode ports are bound; empty for all addresses. */
+  /** Where host-mode ports are bound; empty or `0.0.0.0` for all addresses, IPv6 included. */
   readonly hostAddress: string
 }
 
@@ -118,7 +118,9 @@ function securityOptions(privileges: Privileges): string[] {
 const portKey = ({ targetPort, protocol }: HostPort): string => `${targetPort}/${protocol}`
 
 /** One target may be published more than once; without a number Docker takes any free port. */
-function bindings(ports: readonly HostPort[], HostIp: string): Record<string, object[]> {
+function bindings(ports: readonly HostPort[], address: string): Record<string, object[]> {
+  // Docker binds IPv4 only for `0.0.0.0`, and both families for an empty address.
+  const HostIp = address === '0.0.0.0' ? '' : address
   const bound: Record<string, object[]> = {}
   for (const port of ports) {
     const HostPort = port.publishedPort === 0 ? '' : String(port.publishedPort)

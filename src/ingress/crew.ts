@@ -2,7 +2,7 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import { unreachable } from '../../mesh/base/assert.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
-import type { RouteTable } from '../routing/route-table.ts'
+import type { Listener, RouteTable } from '../routing/route-table.ts'
 import type { IngressCounts } from '../wire/ingress-counts.ts'
 import type { Facts, TunnelIdentity } from '../wire/ingress-message.ts'
 import type { AccessBatch } from './http/access-log.ts'
@@ -40,6 +40,7 @@ export interface CrewListener {
   /** By all workers. */
   onApplied(version: number): void
   onListenFailed(place: Place, code: string): void
+  onListenerFailed(listener: Listener, error: string): void
   onPeerStatus(node: NodeId, answers: boolean): void
   onOpenConnections(task: string, open: number): void
   /** Resolves once they are written: until then the thread keeps the next ones to itself. */
@@ -246,6 +247,8 @@ export class Crew {
         return this.#tellApplied()
       case 'listen-failed':
         return listener.onListenFailed(message.place, message.code)
+      case 'listener-failed':
+        return listener.onListenerFailed(message.listener, message.error)
       case 'peer-status':
         member.answers.set(message.node, message.answers)
         return this.#tellPeerStatus(message.node)

@@ -56,8 +56,8 @@ export class Entrance {
     this.#http?.routesChanged()
     const options = this.#deps.routes.listener(this.#port)?.options
     if (options === undefined || options === this.#options) return
-    this.#options = options
     this.#trust = new TrustList(options.trust)
+    this.#options = options
     this.#relays.setIdleMs(options.idleTimeoutMs ?? defaultIdleMs)
   }
 

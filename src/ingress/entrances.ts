@@ -2,13 +2,15 @@ import { Entrance, type EntranceDeps } from './entrance.ts'
 import type { Acceptor, Listening } from './loop/loop.ts'
 import { PortUse } from './loop/port-use.ts'
 import type { Shortage } from './loop/shortage.ts'
-import { placeKey, type Place } from './place.ts'
+import { placeKey, type Place, type PortKey } from './place.ts'
 import type { HttpCountOf } from '../wire/ingress-counts.ts'
 
 export interface EntrancesOptions {
   /** Whether other threads listen in the same places. */
   readonly isShared: boolean
   onListenFailed(place: Place, code: string): void
+  /** Runs the set-up of one port, so that an exception closes only that port. */
+  isolate(port: PortKey, setUp: () => void): void
   readonly onShortage: (of: Shortage) => void
 }
 
@@ -40,7 +42,6 @@ export class Entrances {
   open(place: Place): void {
     const key = placeKey(place)
     if (this.#listeners.has(key)) return
-    this.#ports.enter(place.port)
     const { port } = place
     const entrance = this.#entrances.get(port) ?? new Entrance(port, this.#deps)
     this.#entrances.set(port, entrance)
@@ -55,6 +56,7 @@ export class Entrances {
     }
     const spec = { ...place, shared: this.#options.isShared }
     this.#listeners.set(key, { place, listening: this.#deps.loop.listen(spec, acceptor) })
+    this.#ports.enter(port)
   }
 
   /** Its connections live on. */
@@ -78,7 +80,9 @@ export class Entrances {
 
   routesChanged(): void {
     for (const port of this.#entrances.keys()) this.#forgetIfOver(port)
-    for (const entrance of this.#entrances.values()) entrance.routesChanged()
+    for (const [port, entrance] of this.#entrances) {
+      this.#options.isolate({ protocol: 'tcp', port }, () => entrance.routesChanged())
+    }
   }
 
   /** Nobody comes in any more, and whoever asks one thing after the other is told to leave. */

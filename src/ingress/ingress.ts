@@ -3,13 +3,13 @@ import { unreachable } from '../../mesh/base/assert.ts'
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { Log, LogFacts } from '../../mesh/base/log.ts'
 import { changed } from '../routing/route-change.ts'
-import type { RouteTable } from '../routing/route-table.ts'
+import type { Listener, RouteTable } from '../routing/route-table.ts'
 import { finishLimitMs, type FromIngress, type ToIngress } from '../wire/ingress-message.ts'
 import type { LastingSettings } from '../wire/ingress-settings.ts'
 import type { ControlServer } from './control-server.ts'
 import { Crew, type WorkerEvents, type WorkerHandle } from './crew.ts'
 import type { AccessBatch } from './http/access-log.ts'
-import { dataPathOf, placesOf } from './place.ts'
+import { dataPathOf, placesOf, portName } from './place.ts'
 import { PortKeeper, type TryPlace } from './port-keeper.ts'
 import type { RoutesMessage } from './worker-message.ts'
 
@@ -43,8 +43,8 @@ export interface IngressDeps {
 /** Without a meshd for this long, nobody will come back for this ingress. */
 export const aloneLimitMs = 600_000
 const countersPeriodMs = 1000
-/** Addresses of a machine come and go without a word. */
-const addressesPeriodMs = 5000
+/** Node reports no change of addresses, and UDP needs a socket on each, such as a floating one. */
+const addressesPeriodMs = 1000
 
 /**
  * The main thread: takes meshd's word to the workers and theirs back, and keeps the ports, from
@@ -61,6 +61,9 @@ export class Ingress {
   #table: RouteTable | null = null
   readonly #endTimers: (() => void)[] = []
   #toldPlaces = ''
+  #localAddresses: readonly string[] = []
+  /** Listeners that a worker could not set up, by port name. Each is tried again when it changes. */
+  readonly #setupErrors = new Map<string, { readonly config: string; readonly error: string }>()
   #engine: string
   #isFinishing = false
   #isFinished = false
@@ -74,9 +77,12 @@ export class Ingress {
       tryPlace,
       clock,
       log,
-      isOwn: (host) => host === options.listenAddress || host === '::',
+      isOwn: (host) => [options.listenAddress, options.settings.publishAddr, '::'].includes(host),
+      serviceOf: ({ protocol, port }) =>
+        this.#table?.listeners.find((each) => each.port === port && each.protocol === protocol)
+          ?.serviceName,
       onChanged: (change) => this.#crew.changePlaces(change),
-      onConflicts: (ports) => this.#tell({ kind: 'port-conflicts', ports }),
+      onConflicts: (ports) => this.#tellConflicts(ports),
     })
     this.#crew = new Crew({
       size: options.workers,
@@ -87,6 +93,10 @@ export class Ingress {
         onLoaded: (refusal) => this.#loaded(refusal),
         onApplied: (version) => this.#tell({ kind: 'applied', version }),
         onListenFailed: (place, code) => this.#keeper.lost(place, code),
+        onListenerFailed: (listener, error) => {
+          this.#setupErrors.set(portName(listener), { config: configOf(listener), error })
+          this.#want()
+        },
         onPeerStatus: (node, answers) => this.#tell({ kind: 'peer-status', node, answers }),
         onOpenConnections: (task, open) => this.#tell({ kind: 'open-connections', task, open }),
         onAccess: (batch) => this.#writeAccess(batch),
@@ -111,7 +121,9 @@ export class Ingress {
         this.#tell({ kind: 'counters', counts: this.#crew.counts() })
         this.#tellPlaces()
       }),
-      clock.every(addressesPeriodMs, () => this.#want()),
+      clock.every(addressesPeriodMs, () => {
+        if (this.#deps.localAddresses().join() !== this.#localAddresses.join()) this.#want()
+      }),
     )
   }
 
@@ -174,9 +186,8 @@ export class Ingress {
     this.#cancelAlone()
     this.#tellReady()
     this.#tell({ kind: 'applied', version: this.#crew.applied })
-    this.#tell({ kind: 'port-conflicts', ports: this.#keeper.conflicts })
     this.#toldPlaces = ''
-    this.#tellPlaces()
+    this.#tellConflicts(this.#keeper.conflicts)
     for (const [node, answers] of this.#crew.peerStatus) {
       this.#tell({ kind: 'peer-status', node, answers })
     }
@@ -208,12 +219,34 @@ export class Ingress {
   #want(): void {
     if (this.#isFinishing) return
     const local = this.#deps.localAddresses()
-    const { listenAddress } = this.#options
+    this.#localAddresses = local
+    const { publishAddr } = this.#options.settings
     // On a machine with IPv6, clients of both kinds come in through one listener.
-    const isDualStack = listenAddress === '0.0.0.0' && local.some(isIPv6)
-    const listen = isDualStack ? '::' : listenAddress
-    const published = placesOf(this.#table?.listeners ?? [], { listen, local })
-    this.#keeper.setWanted([dataPathOf(this.#options), ...published])
+    const isDualStack = publishAddr === '0.0.0.0' && local.some(isIPv6)
+    const listen = isDualStack ? '::' : publishAddr
+    const listeners = this.#withSetupErrors(this.#table?.listeners ?? [])
+    const valid = listeners.filter(({ error }) => error === undefined)
+    const invalid = listeners.filter(({ error }) => error !== undefined)
+    const published = placesOf(valid, { listen, local })
+    this.#keeper.setWanted([dataPathOf(this.#options), ...published], invalid)
+  }
+
+  /** Adds the errors that workers reported, and forgets those of listeners that have changed. */
+  #withSetupErrors(listeners: readonly Listener[]): readonly Listener[] {
+    if (this.#setupErrors.size === 0) return listeners
+    const known = new Map(this.#setupErrors)
+    this.#setupErrors.clear()
+    return listeners.map((listener) => {
+      const failed = known.get(portName(listener))
+      if (failed === undefined || failed.config !== configOf(listener)) return listener
+      this.#setupErrors.set(portName(listener), failed)
+      return { ...listener, error: failed.error }
+    })
+  }
+
+  #tellConflicts(ports: readonly string[]): void {
+    this.#tellPlaces()
+    this.#tell({ kind: 'port-conflicts', ports })
   }
 
   /** Ports open and close in crowds: each change by itself would tell of all the others again. */
@@ -253,3 +286,5 @@ export class Ingress {
     this.#deps.onFinished()
   }
 }
+
+const configOf = ({ serviceId, options }: Listener): string => JSON.stringify([serviceId, options])

@@ -29,6 +29,7 @@ const { values } = parseArgs({
   options: {
     'data-dir': { type: 'string' },
     'listen-addr': { type: 'string' },
+    'publish-addr': { type: 'string' },
     'data-path-port': { type: 'string' },
     workers: { type: 'string' },
     engine: { type: 'string' },
@@ -43,6 +44,7 @@ const settings = z
   .strictObject({
     'data-dir': z.string(),
     'listen-addr': z.union([z.ipv4(), z.ipv6()]),
+    'publish-addr': z.union([z.ipv4(), z.ipv6()]),
     'data-path-port': port,
     workers: z.coerce.number().int().min(1).max(256).nullable().default(null),
     engine: z.enum(['auto', 'ring', 'net']).default('auto'),
@@ -93,6 +95,7 @@ const ingress = new Ingress(
     workers,
     settings: {
       listenAddr: settings['listen-addr'],
+      publishAddr: settings['publish-addr'],
       dataPathPort: settings['data-path-port'],
       workers: settings.workers,
       engine: settings.engine,
@@ -125,7 +128,7 @@ await control.listen(join(settings['data-dir'], 'ingress.sock'))
 ingress.serve(control)
 writeFileSync(pidPath, `${process.pid}\n`, { mode: 0o600 })
 if (isInstead) log.warn({ engine, because }, 'the engine that was asked for cannot be had')
-log.info({ workers, address: settings['listen-addr'], engine, because }, 'ingress is up')
+log.info({ workers, address: settings['publish-addr'], engine, because }, 'ingress is up')
 
 ingress.finish(await firstSignal(['SIGTERM', 'SIGINT']))
 

@@ -8,6 +8,9 @@ export interface Place extends Address {
   readonly held?: number
 }
 
+/** Identifies a published port. */
+export type PortKey = Pick<Place, 'protocol' | 'port'>
+
 /** Of thousands of places, few change at once. Those that close go first. */
 export interface PlaceChange {
   readonly closed: readonly Place[]
@@ -23,7 +26,7 @@ export const dataPathOf = (node: {
 }): Place => ({ protocol: 'tcp', host: node.listenAddress, port: node.dataPathPort })
 
 /** As people call a published port; TCP goes without saying. */
-export const portName = ({ protocol, port }: Pick<Place, 'protocol' | 'port'>): string =>
+export const portName = ({ protocol, port }: PortKey): string =>
   protocol === 'tcp' ? String(port) : `${port}/${protocol}`
 
 export interface OwnAddresses {
@@ -40,7 +43,7 @@ export interface OwnAddresses {
 export function placesOf(listeners: readonly Listener[], own: OwnAddresses): Place[] {
   const places = new Map<string, Place>()
   for (const { protocol, port, options } of listeners) {
-    const hosts = options.listen.length > 0 ? options.listen : [own.listen]
+    const hosts = options.listen.length > 0 ? withoutCovered(options.listen) : [own.listen]
     const each = protocol === 'udp' ? hosts.flatMap((host) => addressesIn(host, own.local)) : hosts
     for (const host of each) {
       const place = { protocol, host, port }
@@ -48,6 +51,13 @@ export function placesOf(listeners: readonly Listener[], own: OwnAddresses): Pla
     }
   }
   return [...places.values()]
+}
+
+/** Drops the addresses that a wildcard in the list covers: binding both fails with `EADDRINUSE`. */
+function withoutCovered(hosts: readonly string[]): readonly string[] {
+  if (hosts.includes('::')) return ['::']
+  if (!hosts.includes('0.0.0.0')) return hosts
+  return hosts.filter((host) => host === '0.0.0.0' || host.includes(':'))
 }
 
 function addressesIn(host: string, local: readonly string[]): readonly string[] {

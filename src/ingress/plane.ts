@@ -1,4 +1,4 @@
-import { unreachable } from '../../mesh/base/assert.ts'
+import { InvariantError, unreachable } from '../../mesh/base/assert.ts'
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import { changed } from '../routing/route-change.ts'
@@ -19,7 +19,7 @@ import { Load } from './load.ts'
 import { AccessLog } from './http/access-log.ts'
 import type { Loop } from './loop/loop.ts'
 import { explained, type Shortage } from './loop/shortage.ts'
-import { dataPathOf, placeKey, type Place, type PlaceChange } from './place.ts'
+import { dataPathOf, placeKey, type Place, type PlaceChange, type PortKey } from './place.ts'
 import type { Dialer } from './relay.ts'
 import { Reminder } from './reminder.ts'
 import { Routes } from './routes.ts'
@@ -122,6 +122,7 @@ export class Plane implements Dialer, FlowDialer {
       isShared: options.isShared,
       onShortage,
       onListenFailed: (place: Place, code: string) => this.#listenFailed(place, code),
+      isolate: (port: PortKey, setUp: () => void) => this.#isolate(port, setUp),
     }
     this.#entrances = new Entrances(
       {
@@ -248,7 +249,21 @@ export class Plane implements Dialer, FlowDialer {
     }
     for (const place of opened) {
       if (this.#isDataPath(place)) this.#setDataPath(place)
-      else this.#entrancesOf(place).open(place)
+      else this.#isolate(place, () => this.#entrancesOf(place).open(place))
+    }
+  }
+
+  /** Runs the set-up of one port. If it throws, that port is closed and the worker goes on. */
+  #isolate({ protocol, port }: PortKey, setUp: () => void): void {
+    try {
+      setUp()
+    } catch (cause) {
+      if (cause instanceof InvariantError) throw cause
+      const listener = this.#routes.listener(port, protocol)
+      if (listener === undefined) return
+      const message = cause instanceof Error ? cause.message : String(cause)
+      const error = `cannot be set up: ${message} (try: check the port's mesh.ingress labels)`
+      this.#deps.tell({ kind: 'listener-failed', listener, error })
     }
   }
 

@@ -1,8 +1,10 @@
 import type { Clock } from '../../mesh/base/clock.ts'
-import type { Log } from '../../mesh/base/log.ts'
+import type { Log, LogFacts } from '../../mesh/base/log.ts'
+import type { Listener } from '../routing/route-table.ts'
 import type { PlaceState } from '../wire/ingress-message.ts'
-import { explained, shortages, type Shortage } from './loop/shortage.ts'
-import { placeKey, portName, type Place, type PlaceChange } from './place.ts'
+import { explainBindError } from './bind-error.ts'
+import { shortages } from './loop/shortage.ts'
+import { placeKey, portName, type Place, type PlaceChange, type PortKey } from './place.ts'
 import { Reminder } from './reminder.ts'
 
 /** Tries to listen for a moment, alone, and tells in a later turn; the returned function gives it up. */
@@ -19,9 +21,11 @@ export interface PortKeeperOptions {
   readonly log: Log
   /** Whether a node must have this address; others may be of one node alone, or come and go. */
   isOwn(host: string): boolean
+  /** The name of the service that publishes a port, for the log. */
+  serviceOf(port: PortKey): string | undefined
   /** The places that are ours to listen in have changed. */
   onChanged(change: PlaceChange): void
-  /** The ports that somebody else holds, here or there, have changed. */
+  /** The ports that cannot be opened, or the reason for one of them, have changed. */
   onConflicts(ports: readonly string[]): void
 }
 
@@ -37,7 +41,10 @@ export class PortKeeper {
   readonly #options: PortKeeperOptions
   #wanted: ReadonlyMap<string, Place> = new Map()
   readonly #free = new Map<string, Place>()
-  readonly #conflicts = new Map<string, Place>()
+  /** Places whose last probe failed, with the errno name. */
+  readonly #failed = new Map<string, Place & { readonly code: string }>()
+  /** Listeners that are not tried at all, by port name. */
+  #invalid: ReadonlyMap<string, Listener> = new Map()
   /** At addresses that this node does not have, now. */
   readonly #absent = new Map<string, Place>()
   readonly #probes = new Map<string, () => void>()
@@ -53,24 +60,32 @@ export class PortKeeper {
     this.#endRetries = options.clock.every(retryMs, () => this.#retry())
   }
 
-  /** By name, a port once however many of its places are taken. */
+  /** Names of the ports that are invalid, or that cannot be bound on at least one address. */
   get conflicts(): readonly string[] {
-    const places = [...this.#conflicts.values()].sort((left, right) => left.port - right.port)
-    return [...new Set(places.map(portName))]
+    const failed = [...this.#failed.values()].filter(({ code }) => !isShortage(code))
+    const ports: PortKey[] = [...failed, ...this.#invalid.values()]
+    return [...new Set(ports.sort((left, right) => left.port - right.port).map(portName))]
   }
 
   /** All that are wanted, and how it stands with each. */
   get states(): readonly PlaceState[] {
-    return [...this.#wanted].map(([key, place]) => ({ ...place, state: this.#stateOf(key) }))
+    const wanted = [...this.#wanted].map(([key, place]) => ({ ...place, ...this.#stateOf(key) }))
+    const invalid = [...this.#invalid.values()].map(
+      ({ protocol, port, error = '' }) =>
+        ({ protocol, host: '', port, state: 'invalid', error }) as const,
+    )
+    return [...wanted, ...invalid]
   }
 
-  setWanted(places: readonly Place[]): void {
+  /** @param invalid - Listeners with an `error`: they have no places, and are only reported. */
+  setWanted(places: readonly Place[], invalid: readonly Listener[]): void {
+    this.#setInvalid(invalid)
     this.#wanted = new Map(places.map((place) => [placeKey(place), place]))
     const isUnwanted = (key: string): boolean => !this.#wanted.has(key)
     this.#close(deleteWhere(this.#free, isUnwanted))
     deleteWhere(this.#absent, isUnwanted)
     deleteWhere(this.#waiting, isUnwanted)
-    if (deleteWhere(this.#conflicts, isUnwanted).length > 0) this.#hasOtherConflicts = true
+    if (deleteWhere(this.#failed, isUnwanted).length > 0) this.#hasOtherConflicts = true
     this.#probeWhere((key) => !this.#isKnown(key))
   }
 
@@ -90,14 +105,26 @@ export class PortKeeper {
     this.#waiting.clear()
   }
 
-  #stateOf(key: string): PlaceState['state'] {
-    if (this.#free.has(key)) return 'bound'
-    if (this.#conflicts.has(key)) return 'taken'
-    return this.#absent.has(key) ? 'absent' : 'opening'
+  #setInvalid(listeners: readonly Listener[]): void {
+    const before = this.#invalid
+    this.#invalid = new Map(listeners.map((listener) => [portName(listener), listener]))
+    if (this.#invalid.size !== before.size) this.#hasOtherConflicts = true
+    for (const [port, { serviceName: service, error: reason }] of this.#invalid) {
+      if (before.get(port)?.error === reason) continue
+      this.#hasOtherConflicts = true
+      this.#options.log.error({ service, port, reason }, 'published port stays closed')
+    }
+  }
+
+  #stateOf(key: string): Pick<PlaceState, 'state' | 'error'> {
+    if (this.#free.has(key)) return { state: 'bound' }
+    const code = this.#failed.get(key)?.code
+    if (code === undefined) return { state: this.#absent.has(key) ? 'absent' : 'opening' }
+    return code === 'EADDRINUSE' ? { state: 'taken' } : { state: 'failed', error: code }
   }
 
   #isKnown(key: string): boolean {
-    return this.#free.has(key) || this.#conflicts.has(key) || this.#absent.has(key)
+    return this.#free.has(key) || this.#failed.has(key) || this.#absent.has(key)
   }
 
   #retry(): void {
@@ -140,33 +167,35 @@ export class PortKeeper {
     this.#absent.delete(key)
     this.#free.set(key, place)
     this.#options.onChanged({ closed: [], opened: [place] })
-    if (!this.#conflicts.delete(key)) return
-    this.#options.log.info(factsOf(place), 'port is free again')
+    const code = this.#failed.get(key)?.code
+    this.#failed.delete(key)
+    if (code === undefined || isShortage(code)) return
+    this.#options.log.info(this.#factsOf(place), 'port is free again')
     this.#hasOtherConflicts = true
   }
 
   #taken(key: string, place: Place, code: string): void {
     if (code === 'EADDRNOTAVAIL' && !this.#options.isOwn(place.host)) {
       this.#absent.set(key, place)
-      if (this.#conflicts.delete(key)) this.#hasOtherConflicts = true
+      if (this.#failed.delete(key)) this.#hasOtherConflicts = true
       return
     }
     this.#absent.delete(key)
-    // Of a listener it says that there is no such address.
-    const shortage = code === 'EADDRNOTAVAIL' ? undefined : shortages[code]
-    if (shortage !== undefined) return this.#postponed(place, shortage)
-    if (this.#conflicts.has(key)) return
-    this.#conflicts.set(key, place)
-    const facts = { ...factsOf(place), code }
-    this.#options.log.warn(facts, 'cannot listen on port; trying again and again')
-    this.#hasOtherConflicts = true
+    const before = this.#failed.get(key)?.code
+    if (before === code) return
+    this.#failed.set(key, { ...place, code })
+    const wasConflict = before !== undefined && !isShortage(before)
+    if (wasConflict || !isShortage(code)) this.#hasOtherConflicts = true
+    // A shortage hits all ports at once.
+    if (isShortage(code) && !this.#reminder.shouldSay(code)) return
+    const { reason, remedy } = explainBindError(code, place)
+    const facts = { ...this.#factsOf(place), code, reason, try: remedy }
+    this.#options.log.warn(facts, 'cannot listen on port; retrying')
   }
 
-  /** Nobody else has it: it is opened as soon as there is something to open it with. */
-  #postponed(place: Place, shortage: Shortage): void {
-    if (!this.#reminder.shouldSay(shortage)) return
-    const facts = { ...factsOf(place), ...explained[shortage] }
-    this.#options.log.warn(facts, 'cannot listen on port yet')
+  #factsOf(place: Place): LogFacts {
+    const service = this.#options.serviceOf(place)
+    return { ...(service !== undefined && { service }), port: portName(place), address: place.host }
   }
 
   #close(closed: readonly Place[]): void {
@@ -174,10 +203,11 @@ export class PortKeeper {
   }
 }
 
-const factsOf = (place: Place) => ({ port: portName(place), address: place.host })
+/** A shortage passes by itself and is no conflict. For bind(2), `EADDRNOTAVAIL` is not a shortage. */
+const isShortage = (code: string): boolean => code !== 'EADDRNOTAVAIL' && code in shortages
 
 /** Those that went. */
-function deleteWhere(places: Map<string, Place>, isUnwanted: (key: string) => boolean): Place[] {
+function deleteWhere<P extends Place>(places: Map<string, P>, isUnwanted: (key: string) => boolean): Place[] {
   const unwanted = [...places].filter(([key]) => isUnwanted(key))
   for (const [key] of unwanted) places.delete(key)
   return unwanted.map(([, place]) => place)

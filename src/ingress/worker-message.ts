@@ -3,6 +3,7 @@ import type { Guest } from './loop/client-sharing.ts'
 import type { Engine } from './loop/engine.ts'
 import type { AccessBatch } from './http/access-log.ts'
 import type { Place, PlaceChange } from './place.ts'
+import type { Listener } from '../routing/route-table.ts'
 import type { IngressCounts } from '../wire/ingress-counts.ts'
 import type { Facts, ToIngress, TunnelIdentity } from '../wire/ingress-message.ts'
 
@@ -36,6 +37,8 @@ export type FromWorker =
   | { readonly kind: 'loaded'; readonly refusal: string | null }
   | { readonly kind: 'applied'; readonly version: number }
   | { readonly kind: 'listen-failed'; readonly place: Place; readonly code: string }
+  /** Setting up the listener threw. It cannot be served until its options change. */
+  | { readonly kind: 'listener-failed'; readonly listener: Listener; readonly error: string }
   | { readonly kind: 'peer-status'; readonly node: NodeId; readonly answers: boolean }
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   /** All of this worker: bounds are for the sum of them. */

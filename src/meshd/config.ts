@@ -1,4 +1,5 @@
 import * as z from 'zod'
+import { canonicalIp, isBindableIp, isLoopbackIp } from '../../mesh/base/ip-address.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 
 /** All that `meshd up` can be told, parsed once; nobody asks for a default after this. */
@@ -12,7 +13,10 @@ export interface Config {
   readonly autolock: boolean
   /** What a manager's log may take on the disk, beside its two snapshots. */
   readonly maxLogBytes: number
+  /** Of the cluster's own ports. */
   readonly listenAddr: string
+  /** Of published ports, in canonical form; `0.0.0.0` stands for all addresses, IPv6 included. */
+  readonly publishAddr: string
   /** Null: the address by which this machine reaches the others. */
   readonly advertiseAddr: string | null
   readonly controlPort: number
@@ -68,6 +72,10 @@ const settings = z.strictObject({
   autolock: z.boolean().default(false),
   maxLogBytes: number(16 << 20, 999_999_999).default(64 << 20),
   listenAddr: ip.default('0.0.0.0'),
+  publishAddr: ip
+    .refine(isBindableIp, 'must be a unicast address, and not IPv6 link-local')
+    .nullable()
+    .default(null),
   advertiseAddr: ip
     .refine((address) => !isWildcard(address), 'must be an address of this machine')
     .nullable()
@@ -123,6 +131,7 @@ export function parseConfig(sources: Sources): Config {
     autolock: given.autolock,
     maxLogBytes: given.maxLogBytes,
     listenAddr: given.listenAddr,
+    publishAddr: publishAddrOf(given),
     advertiseAddr: given.advertiseAddr ?? (isWildcard(given.listenAddr) ? null : given.listenAddr),
     controlPort: given.port,
     gossipPort: given.gossipPort,
@@ -142,6 +151,12 @@ export function parseConfig(sources: Sources): Config {
 }
 
 const isWildcard = (address: string): boolean => address === '0.0.0.0' || address === '::'
+
+/** A node on loopback is for local use and may share its machine, so its ports stay on that address. */
+function publishAddrOf({ publishAddr, listenAddr }: Settings): string {
+  const address = canonicalIp(publishAddr ?? (isLoopbackIp(listenAddr) ? listenAddr : '::'))
+  return address === null || isWildcard(address) ? '0.0.0.0' : address
+}
 
 function fromEnvironment(env: Sources['env']): Record<string, unknown> {
   const found: Record<string, unknown> = {}

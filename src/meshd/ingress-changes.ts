@@ -4,7 +4,7 @@ export interface Kept extends LastingSettings {
   readonly version: string
 }
 
-const names = ['version', 'listenAddr', 'dataPathPort', 'workers', 'engine'] as const
+const names = ['version', 'listenAddr', 'publishAddr', 'dataPathPort', 'workers', 'engine'] as const
 
 /** Why an ingress that runs cannot be kept: what is other than it is to be, as `now -> then`. */
 export function changesOf(running: Partial<Kept>, wanted: Kept): Record<string, string> {

@@ -1,4 +1,6 @@
 import type { IngressPort } from '../api/ingress/report.ts'
+import { explainBindError } from '../ingress/bind-error.ts'
+import { portName } from '../ingress/place.ts'
 import type { Listener, RouteTable } from '../routing/route-table.ts'
 import type { PlaceState } from '../wire/ingress-message.ts'
 
@@ -7,19 +9,44 @@ interface Known {
   readonly places: readonly PlaceState[]
 }
 
+/** The share of a node's record (16 KiB) that closed ports may take. */
+const maxConflictBytes = 4096
+/** Below the limit of a text in a node's record. */
+const maxReasonLength = 512
+
 /** What this node was told to publish, and where its ingress listens for it. */
 export function ingressPorts({ table, places }: Known): IngressPort[] {
-  const byPort = Map.groupBy(places, key)
+  const byPort = Map.groupBy(places, portName)
   return (table?.listeners ?? []).map((listener) =>
-    portOf(listener, byPort.get(key(listener)) ?? []),
+    portOf(listener, byPort.get(portName(listener)) ?? []),
   )
 }
 
-const key = ({ protocol, port }: Pick<PlaceState, 'protocol' | 'port'>): string =>
-  `${port}/${protocol}`
+/**
+ * Returns the reason and remedy for each closed port (`80`, `53/udp`), for the node's record. Ports
+ * that do not fit in the record are counted under the key `more`.
+ */
+export function closedPortReasons(
+  ports: readonly string[],
+  places: readonly PlaceState[],
+): Record<string, string> {
+  const byPort = Map.groupBy(places, portName)
+  const reasons: Record<string, string> = {}
+  let bytes = 0
+  for (const [at, port] of ports.entries()) {
+    const errors = errorsOf(byPort.get(port) ?? []).join('; ')
+    const reason = errors.slice(0, maxReasonLength) || 'cannot be bound'
+    bytes += Buffer.byteLength(JSON.stringify([port, reason]))
+    if (bytes > maxConflictBytes) {
+      return { ...reasons, more: `${ports.length - at} ports; meshctl ingress ls lists them` }
+    }
+    reasons[port] = reason
+  }
+  return reasons
+}
 
 function portOf(listener: Listener, places: readonly PlaceState[]): IngressPort {
-  const { port, protocol, serviceId, serviceName, options, endpoints } = listener
+  const { port, protocol, serviceId, serviceName, options, endpoints, error } = listener
   return {
     port,
     protocol,
@@ -27,6 +54,20 @@ function portOf(listener: Listener, places: readonly PlaceState[]): IngressPort 
     serviceId,
     serviceName,
     tasks: endpoints.length,
-    places: places.map(({ host, state }) => ({ host, state })),
+    places: error === undefined ? places.map(({ host, state }) => ({ host, state })) : [],
+    errors: error === undefined ? errorsOf(places) : [error],
   }
+}
+
+/** One line for each distinct error among the addresses of one port. */
+function errorsOf(places: readonly PlaceState[]): string[] {
+  const invalid = places.flatMap(({ state, error }) => (state === 'invalid' ? (error ?? []) : []))
+  const failed = places.filter(({ state }) => state === 'failed' || state === 'taken')
+  const byCode = Map.groupBy(failed, ({ error = 'EADDRINUSE' }) => error)
+  const bindErrors = [...byCode].map(([code, alike]) => {
+    const host = alike.map((place) => place.host).join(', ')
+    const { reason, remedy } = explainBindError(code, { host, port: alike[0]?.port ?? 0 })
+    return `${reason} (try: ${remedy})`
+  })
+  return [...invalid, ...bindErrors]
 }

@@ -88,6 +88,7 @@ function flags(settings: IngressSettings): string[] {
   const given: Record<string, string> = {
     'data-dir': settings.dataDir,
     'listen-addr': settings.listenAddr,
+    'publish-addr': settings.publishAddr,
     'data-path-port': String(settings.dataPathPort),
     engine: settings.engine,
     'log-format': settings.logFormat,

@@ -43,7 +43,13 @@ program
   .option('--socket <path>', 'where the API answers (default: /run/meshd.sock)', once)
   .option(
     '--listen-addr <ip>',
-    'address to listen on, published ports too (default: 0.0.0.0)',
+    "address of the cluster's own ports: API, gossip, data path (default: 0.0.0.0)",
+    once,
+  )
+  .option(
+    '--publish-addr <ip>',
+    'address of published ports, host mode included (default: all addresses, IPv4 and IPv6; ' +
+      '--listen-addr if that is loopback)',
     once,
   )
   .option('--advertise-addr <ip>', 'address by which the other nodes reach this one', once)

@@ -120,6 +120,7 @@ export async function runDaemon(config: Config): Promise<void> {
   const ingress = await IngressSupervisor.start({
     dataDir: config.dataDir,
     listenAddr: config.listenAddr,
+    publishAddr: config.publishAddr,
     dataPathPort: config.dataPathPort,
     workers: config.ingressWorkers,
     engine: config.ingressEngine,

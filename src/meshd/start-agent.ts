@@ -10,6 +10,7 @@ import { taskById } from '../model/task-view.ts'
 import { feedAgent } from './agent-feed.ts'
 import type { ClusterStore } from './cluster-store.ts'
 import type { Config } from './config.ts'
+import { closedPortReasons } from './ingress-ports.ts'
 import type { IngressSupervisor } from './ingress-supervisor.ts'
 import { probe } from './probe.ts'
 import { tlsInfoOf } from './tls-info.ts'
@@ -74,11 +75,11 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
     },
   )
   const showIngress = (): void => {
-    const reasons = ingress.portConflicts.map((port) => [port, 'another program listens there'])
     agent.setIngress({
       ingressReady: ingress.pid !== null,
       ingressEngine: ingress.engine,
-      portConflicts: Object.fromEntries(reasons) as Record<string, string>,
+      portConflicts: closedPortReasons(ingress.portConflicts, ingress.places),
+      ...(options.config.publishAddr !== '0.0.0.0' && { publishAddr: options.config.publishAddr }),
     })
   }
   ingress.onReady(showIngress)
@@ -101,7 +102,7 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
 
 function createEngine({ config, runtime, node }: StartAgentOptions, deps: Deps): ContainerEngine {
   const log = deps.log.child(runtime)
-  const hostAddress = config.listenAddr
+  const hostAddress = config.publishAddr
   if (runtime === 'process') {
     const { hostCommands } = config
     return new ProcessEngine({ ...deps, log, environment: process.env, hostAddress, hostCommands })

@@ -327,6 +327,8 @@ export interface NodeRecord {
   readonly ingressReady: boolean
   /** What the ingress speaks to the kernel through, and why, for people. */
   readonly ingressEngine?: string
+  /** The address of its published ports; absent if they listen on all addresses. */
+  readonly publishAddr?: string
   /** Published ports that this node could not bind, with the reason. */
   readonly portConflicts: Readonly<Record<string, string>>
 }

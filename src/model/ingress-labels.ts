@@ -56,6 +56,15 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
   return { ingress, drainMs, updateDeadlineMs: durations.get(deadlineLabel) ?? null, problems }
 }
 
+/**
+ * Returns the first malformed label of a published port; null if there is none. The API rejects such
+ * labels, but the catalog may hold one from an older version or from a snapshot.
+ */
+export function malformedLabelOf({ problems }: MeshLabels, port: number): LabelProblem | null {
+  const ofPort = `mesh.ingress.${port}.`
+  return problems.find(({ kind, label }) => kind === 'malformed' && label.startsWith(ofPort)) ?? null
+}
+
 /** Why a label, though well written, would do nothing for these ports; null when each does. */
 export function uselessLabel(
   labels: Readonly<Record<string, string>>,
@@ -66,13 +75,23 @@ export function uselessLabel(
     if (digits === undefined) continue
     const named = ports.filter((port) => port.PublishedPort === Number(digits))
     if (named.length === 0) {
-      const published = ports.map((port) => port.PublishedPort)
+      const published = ports.flatMap((port) => port.PublishedPort || [])
       const known = published.length === 0 ? 'no port' : `port ${published.join(', ')}`
       return `mesh.ingress.${digits}.… has no effect: the service publishes ${known}`
     }
-    const isUdpOnly = named.every((port) => port.Protocol === 'udp')
-    if (isUdpOnly && !udpOptions.includes(option)) {
-      return `${label} has no effect on port ${digits}/udp`
+    const proxied = named.filter((port) => port.PublishMode !== 'host')
+    if (proxied.length === 0) {
+      const hint = option === 'listen' ? '; meshd up --publish-addr sets its address' : ''
+      return `${label} has no effect: port ${digits} is published in mode host and bypasses the ingress${hint}`
+    }
+    const protocols = proxied.map((port) => port.Protocol || 'tcp')
+    const appliesToUdp = protocols.includes('udp') && udpOptions.includes(option)
+    if (!protocols.includes('tcp') && !appliesToUdp) {
+      return `${label} has no effect on port ${digits}/${protocols[0]}`
+    }
+    const neverIdle = parseGoDuration(labels[`mesh.ingress.${digits}.idle-timeout`] ?? '') === 0
+    if (appliesToUdp && neverIdle && option.startsWith('max-connections')) {
+      return `${label} would block port ${digits}/udp for good: with idle-timeout=0 its flows never end`
     }
   }
   return null

@@ -108,8 +108,8 @@ function heldOnNodes(
 const isSamePort = (port: PortConfig, protocol: string, published: number): boolean =>
   (port.Protocol || 'tcp') === protocol && port.PublishedPort === published
 
-/** A node itself speaks UDP on its gossip port alone. */
-function ownUse(node: NodeView, port: number, protocol: string): string | null {
+/** Names what a node itself uses a port for; null if it does not. Its only UDP port is for gossip. */
+export function ownUse(node: NodeView, port: number, protocol: string): string | null {
   if (portOf(node.mesh.GossipAddress) === port) return 'gossip port'
   if (protocol !== 'tcp') return null
   if (portOf(node.apiAddress) === port) return 'API and join port'

@@ -1,8 +1,10 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
+import { malformedLabelOf } from '../model/ingress-labels.ts'
 import { defaultIngressOptions } from '../model/ingress-options.ts'
 import type { TaskRecord } from '../model/docker.ts'
-import { nodesOf } from '../model/node-view.ts'
+import { nodesOf, type NodeView } from '../model/node-view.ts'
 import type { ClusterView, Observed } from '../model/observed.ts'
+import { ownUse } from '../model/published-ports.ts'
 import {
   ingressPortsOf,
   type PortView,
@@ -27,8 +29,9 @@ export interface RouteInput {
 export function deriveRoutes({ view, self, version, trust }: RouteInput): RouteTable {
   const trustIn = trust ?? ((node: NodeId): Trust => trustOf(view.observed, node))
   const serving = servingByService(view, (node) => (node === self ? 'good' : trustIn(node)))
+  const ownNode = nodesOf(view.catalog).find(({ id }) => id === self)
   const listeners = servicesOf(view.catalog).flatMap((service) =>
-    listenersOf(service, serving.get(service.id) ?? []),
+    listenersOf(service, serving.get(service.id) ?? [], ownNode),
   )
   return {
     version,
@@ -40,7 +43,7 @@ export function deriveRoutes({ view, self, version, trust }: RouteInput): RouteT
 }
 
 /** Every published port is listened on, whether a task accepts or not. */
-function listenersOf(service: ServiceView, serving: readonly ServingTask[]): Listener[] {
+function listenersOf(service: ServiceView, serving: readonly ServingTask[], node: NodeView | undefined): Listener[] {
   return ingressPortsOf(service)
     .filter(isRouted)
     .map((port) => ({
@@ -52,7 +55,27 @@ function listenersOf(service: ServiceView, serving: readonly ServingTask[]): Lis
       endpoints: serving
         .filter((task) => task.targets.has(String(port.targetPort)))
         .map(({ endpoint }) => ({ ...endpoint, targetPort: port.targetPort })),
+      ...errorOf(service, port, node),
     }))
+}
+
+/** A label's value may be as long as a spec. */
+const maxLabelTextLength = 300
+
+/**
+ * A port with a malformed label stays closed: without its `listen` label, for example, it would open
+ * on addresses that it must not answer on. So does a port that the node needs for the cluster.
+ */
+function errorOf(
+  service: ServiceView,
+  { publishedPort, protocol }: PortView,
+  node: NodeView | undefined,
+): Pick<Listener, 'error'> {
+  const use = node === undefined ? null : ownUse(node, publishedPort, protocol)
+  if (use !== null) return { error: `it is the ${use} of this node (try: publish another port)` }
+  const text = malformedLabelOf(service.mesh, publishedPort)?.text.slice(0, maxLabelTextLength)
+  if (text === undefined) return {}
+  return { error: `invalid label ${text} (try: service update --label-add or --label-rm)` }
 }
 
 const isRouted = (port: PortView): boolean => port.publishedPort > 0

@@ -20,6 +20,8 @@ export interface Listener {
   readonly serviceName: string
   readonly options: ListenerOptions
   readonly endpoints: readonly Endpoint[]
+  /** Why the port must stay closed, for operators. Other listeners are not affected. */
+  readonly error?: string
 }
 
 /** From the service's labels `mesh.ingress.<published>.<option>`. */

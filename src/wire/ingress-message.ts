@@ -1,7 +1,9 @@
 import * as z from 'zod'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
+import { canonicalIp } from '../../mesh/base/ip-address.ts'
+import { defaultIngressOptions } from '../model/ingress-options.ts'
 import type { RouteChange } from '../routing/route-change.ts'
-import type { ListenerOptions, RouteTable } from '../routing/route-table.ts'
+import type { Listener, ListenerOptions, RouteTable } from '../routing/route-table.ts'
 import { ingressCounts, type IngressCounts } from './ingress-counts.ts'
 import { lastingSettings, type LastingSettings } from './ingress-settings.ts'
 
@@ -48,7 +50,7 @@ export type FromIngress =
       readonly settings?: LastingSettings
     }
   | { readonly kind: 'applied'; readonly version: number }
-  /** All ports (`80`, `53/udp`) that another program holds now; empty when there are none any more. */
+  /** All ports (`80`, `53/udp`) that cannot be opened now. The preceding `places` has the reasons. */
   | { readonly kind: 'port-conflicts'; readonly ports: readonly string[] }
   /** All that the ingress listens on, or would like to; a moment after they change. */
   | { readonly kind: 'places'; readonly places: readonly PlaceState[] }
@@ -62,12 +64,20 @@ export type FromIngress =
 
 export type Facts = Readonly<Record<string, string | number | boolean>>
 
-/** `absent`: this machine does not have the address, now. */
+/**
+ * The state of one address of a port.
+ *
+ * - `absent`: this machine does not have the address now, and need not.
+ * - `taken`: binding failed with `EADDRINUSE`.
+ * - `failed`: binding failed with another errno, named by `error`.
+ * - `invalid`: the listener cannot be set up on any address; `error` says why and `host` is empty.
+ */
 export interface PlaceState {
   readonly protocol: 'tcp' | 'udp'
   readonly host: string
   readonly port: number
-  readonly state: 'bound' | 'opening' | 'taken' | 'absent'
+  readonly state: 'bound' | 'opening' | 'taken' | 'failed' | 'invalid' | 'absent'
+  readonly error?: string
 }
 
 const node = z.string().transform((text) => nodeId(text))
@@ -79,16 +89,16 @@ const options: z.ZodType<ListenerOptions> = z.object({
   balance: z.enum(['draws', 'least', 'round-robin', 'source-hash']),
   prefer: z.enum(['any', 'local']),
   proxyProtocol: z.enum(['none', 'v1', 'v2']),
-  listen: z.array(z.string()),
+  listen: z.array(z.string().refine((text) => canonicalIp(text) !== null, 'not an IP address')),
   trust: z.array(z.string()),
   connectTimeoutMs: z.number().positive(),
-  idleTimeoutMs: z.number().positive().nullable(),
+  idleTimeoutMs: z.number().nonnegative().nullable(),
   maxConnections: count.nullable(),
   maxConnectionsPerSource: count.nullable(),
   headTimeoutMs: z.number().positive(),
   maxHeadBytes: count,
   bodyTimeoutMs: z.number().positive(),
-  answerTimeoutMs: z.number().positive(),
+  answerTimeoutMs: z.number().positive().nullable(),
   keepAliveTimeoutMs: z.number().positive(),
   maxBodyBytes: count.nullable(),
   accessLogEvery: z.int().min(1).nullable(),
@@ -115,19 +125,32 @@ const endpoint = z.object({
 
 const protocol = z.enum(['tcp', 'udp'])
 
+const listenerIdentity = z.object({ protocol, port, serviceId: z.string(), serviceName: z.string() })
+
+const listener: z.ZodType<Listener> = listenerIdentity.extend({
+  options,
+  endpoints: z.array(endpoint),
+  error: z.string().exactOptional(),
+})
+
+/**
+ * Decodes one listener so that it fails alone: an invalid one is kept with an `error`, or left out if
+ * it does not even name a port. Rejecting the message would freeze the routes of every service.
+ */
+function decodeListener(value: unknown): Listener[] {
+  const decoded = listener.safeParse(value)
+  if (decoded.success) return [decoded.data]
+  const named = listenerIdentity.safeParse(value)
+  if (!named.success) return []
+  const [issue] = decoded.error.issues
+  const error = `invalid route: ${issue?.path.join('.')}: ${issue?.message}`
+  return [{ ...named.data, options: defaultIngressOptions, endpoints: [], error }]
+}
+
 const table = z.object({
   version: count,
   self: node,
-  listeners: z.array(
-    z.object({
-      protocol,
-      port,
-      serviceId: z.string(),
-      serviceName: z.string(),
-      options,
-      endpoints: z.array(endpoint),
-    }),
-  ),
+  listeners: z.array(z.unknown()).transform((values) => values.flatMap(decodeListener)),
   peers: z.array(
     z.object({
       node,
@@ -167,7 +190,8 @@ const placeState: z.ZodType<PlaceState> = z.object({
   protocol,
   host: z.string(),
   port,
-  state: z.enum(['bound', 'opening', 'taken', 'absent']),
+  state: z.enum(['bound', 'opening', 'taken', 'failed', 'invalid', 'absent']),
+  error: z.string().exactOptional(),
 })
 
 export const fromIngress: z.ZodType<FromIngress> = z.discriminatedUnion('kind', [

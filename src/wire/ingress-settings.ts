@@ -6,6 +6,8 @@ import * as z from 'zod'
  */
 export interface LastingSettings {
   readonly listenAddr: string
+  /** Where published ports listen; `0.0.0.0` stands for all addresses, IPv6 included. */
+  readonly publishAddr: string
   readonly dataPathPort: number
   /** Null: one per core. */
   readonly workers: number | null
@@ -14,6 +16,8 @@ export interface LastingSettings {
 
 export const lastingSettings: z.ZodType<LastingSettings> = z.object({
   listenAddr: z.string(),
+  // An ingress of an older build does not send it. It then differs from any setting, and is replaced.
+  publishAddr: z.string().default(''),
   dataPathPort: z.int(),
   workers: z.int().nullable(),
   engine: z.enum(['auto', 'ring', 'net']),

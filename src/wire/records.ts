@@ -89,6 +89,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   message: text,
   ingressReady: z.boolean(),
   ingressEngine: text.exactOptional(),
+  publishAddr: text.exactOptional(),
   portConflicts: boundedRecord(text, text, maxPorts),
 })
 

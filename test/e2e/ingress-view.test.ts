@@ -74,7 +74,8 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
 
   test('every port on every node is listed, and one that another program has is warned of', async () => {
     await eventually('n3 warns', 30_000, async () => {
-      return (await lineOf(at(0), 'n3'))?.Warnings === 'another program listens at 127.0.53.3'
+      const warnings = (await lineOf(at(0), 'n3'))?.Warnings ?? ''
+      return /^another program listens at 127\.0\.53\.3 \(try: [^;]+\)$/.test(warnings)
     })
     await eventually('both tasks are ready', 30_000, async () => {
       return (await listIngress(at(0))).every(({ Tasks }) => Tasks === '2')

@@ -48,6 +48,7 @@ export class IngressPair implements AsyncDisposable {
       const supervisor = await IngressSupervisor.start({
         ...settings,
         ...{ dataDir: mkdtempSync(join(dir, 'node-')), listenAddr: hosts[own], dataPathPort },
+        publishAddr: hosts[own],
         ...{ logFormat: 'json', logLevel: 'error', logName: '' },
         ...{ log: silentLog, clock: systemClock },
       })

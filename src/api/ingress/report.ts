@@ -11,8 +11,10 @@ export interface IngressPort {
   readonly tasks: number
   readonly places: readonly {
     readonly host: string
-    readonly state: 'bound' | 'opening' | 'taken' | 'absent'
+    readonly state: 'bound' | 'opening' | 'taken' | 'failed' | 'invalid' | 'absent'
   }[]
+  /** Why the port is closed on some or all addresses, each with a remedy. */
+  readonly errors: readonly string[]
 }
 
 /** What a node says of its ports when another one asks. */
@@ -57,16 +59,16 @@ function describePort(given: IngressPort): IngressReport['Ports'][number] {
   }
 }
 
-function warningsOf({ places, tasks }: IngressPort): string[] {
+function warningsOf({ places, errors, tasks }: IngressPort): string[] {
   const hosts = (wanted: string): string =>
     places
       .filter(({ state }) => state === wanted)
       .map(({ host }) => host)
       .join(', ')
   return [
-    ...(hosts('taken') === '' ? [] : [`another program listens at ${hosts('taken')}`]),
+    ...errors,
     ...(hosts('absent') === '' ? [] : [`the node does not have ${hosts('absent')}`]),
-    ...(hosts('opening') === '' && places.length > 0 ? [] : ['about to listen']),
+    ...(hosts('opening') === '' && places.length + errors.length > 0 ? [] : ['about to listen']),
     ...(tasks === 0 ? ['no task is ready'] : []),
   ]
 }

@@ -80,7 +80,7 @@ class NetDatagramSocket implements DatagramSocket {
     })
     socket.on('error', (error: NodeJS.ErrnoException) => {
       const code = error.code ?? error.message
-      if (this.isClosed || passing.has(code)) return
+      if (this.isClosed || (passing.has(code) && error.syscall !== 'bind')) return
       this.close()
       handler.onFailed(code)
     })

@@ -1,5 +1,5 @@
 import { PortUse } from '../loop/port-use.ts'
-import { placeKey, type Place } from '../place.ts'
+import { placeKey, type Place, type PortKey } from '../place.ts'
 import type { DatagramLoop } from './datagram-loop.ts'
 import { UdpEntrance, type Door, type UdpEntranceDeps } from './udp-entrance.ts'
 
@@ -8,6 +8,8 @@ export interface UdpEntrancesOptions {
   /** Whether other threads listen in the same places. */
   readonly isShared: boolean
   onListenFailed(place: Place, code: string): void
+  /** Runs the set-up of one port, so that an exception closes only that port. */
+  isolate(port: PortKey, setUp: () => void): void
 }
 
 /** The published UDP ports of this thread. */
@@ -26,7 +28,6 @@ export class UdpEntrances {
   open(place: Place): void {
     const key = placeKey(place)
     if (this.#bound.has(key)) return
-    this.#ports.enter(place.port)
     const { port } = place
     const entrance = this.#entrances.get(port) ?? new UdpEntrance(port, this.#deps)
     this.#entrances.set(port, entrance)
@@ -43,6 +44,7 @@ export class UdpEntrances {
       },
     )
     this.#bound.set(key, { place, socket })
+    this.#ports.enter(port)
   }
 
   /** Flows end with the last place of their port. */
@@ -65,6 +67,8 @@ export class UdpEntrances {
 
   /** Also when a task begins to drain: its flows move at once. */
   routesChanged(): void {
-    for (const entrance of this.#entrances.values()) entrance.routesChanged()
+    for (const [port, entrance] of this.#entrances) {
+      this.#options.isolate({ protocol: 'udp', port }, () => entrance.routesChanged())
+    }
   }
 }

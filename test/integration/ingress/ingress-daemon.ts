@@ -13,6 +13,7 @@ interface Order {
   readonly options: {
     readonly dataDir: string
     readonly listenAddr: string
+    readonly publishAddr: string
     readonly dataPathPort: number
   }
 }

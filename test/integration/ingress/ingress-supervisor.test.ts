@@ -134,7 +134,7 @@ test('two nodes carry 2 MB between them in processes of their own', async () => 
   try {
     const [first, second] = await Promise.all([
       start(),
-      start({ dataDir: otherDir, listenAddr: '127.0.0.2', workers: 2 }),
+      start({ dataDir: otherDir, listenAddr: '127.0.0.2', publishAddr: '127.0.0.2', workers: 2 }),
     ])
     let hasAnswered = false
     first.onPeerStatus((node, answers) => (hasAnswered ||= node === other.nodeId && answers))
@@ -283,7 +283,7 @@ test('a daemon that is killed takes no connection with it', async () => {
   })
   daemon.send({
     identity: { ...identity, libp2pPrivateKey: '' },
-    options: { dataDir, listenAddr: host, dataPathPort },
+    options: { dataDir, listenAddr: host, publishAddr: host, dataPathPort },
     table: tableOf(identity.nodeId, {
       port,
       endpoints: [endpointOf('a', identity.nodeId)],
@@ -310,7 +310,7 @@ test('a daemon that is killed takes no connection with it', async () => {
 })
 
 test('listening everywhere means IPv6 too, with UDP from each address, in every thread', async () => {
-  const supervisor = await start({ listenAddr: '0.0.0.0', workers: 2 })
+  const supervisor = await start({ listenAddr: '0.0.0.0', publishAddr: '0.0.0.0', workers: 2 })
   const { nodeId } = identity
   const facts = {
     port,

@@ -4,6 +4,7 @@ import { systemClock } from '../../../src/runtime/system-clock.ts'
 /** Of an ingress in tests: all but where it keeps its files, and where its peers find it. */
 export const supervisorOptions = {
   listenAddr: '127.0.0.1',
+  publishAddr: '127.0.0.1',
   workers: 1,
   engine: 'auto',
   logFormat: 'json',

@@ -9,8 +9,9 @@ import { meshctl } from '../../support/fake-io.ts'
 const web: IngressPort = {
   ...{ port: 8080, protocol: 'tcp', mode: 'http', serviceId: 's1', serviceName: 'web', tasks: 2 },
   places: [{ host: '10.0.0.1', state: 'bound' }],
+  errors: [],
 }
-const taken: IngressPort = { ...web, places: [{ host: '10.0.0.2', state: 'taken' }] }
+const taken: IngressPort = { ...web, places: [{ host: '10.0.0.2', state: 'taken' }], errors: ['another program listens at 10.0.0.2'] }
 
 /** Three nodes: the one that is asked, one whose port is taken, and one that cannot be reached. */
 async function startThree() {

@@ -5,7 +5,7 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { decodeProxyHeader, encodeProxyHeader } from '../../../src/wire/proxy-protocol.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { endpointOf, TestNode, taskAt, type TableFacts } from './test-node.ts'
+import { endpointOf, tableOf, TestNode, taskAt, type TableFacts } from './test-node.ts'
 import { ask, dialled, failure, freePort, readAll, TestTasks } from './test-tasks.ts'
 
 const cluster = new TestCluster()
@@ -199,4 +199,28 @@ test('a source has a limit of its own, and behind a proxy it is the client that 
   assert.equal(await failure(behind('192.0.2.7')), 'ECONNRESET')
   await once(behind('192.0.2.8'), 'data')
   for (const socket of [first, held]) socket.destroy()
+})
+
+test('reports a listener whose set-up throws, new or open, and serves the other ports', async () => {
+  const localTasks = [taskAt('a', await tasks.echo())]
+  const table = tableOf(node.id, { port, endpoints: [endpointOf('a', node.id)], localTasks })
+  const [good] = table.listeners
+  assert.ok(good !== undefined)
+  const [open, added] = [await freePort(), await freePort()]
+  const options = { ...good.options, trust: ['010.0.0.1'] }
+  for (const listeners of [
+    [{ ...good, port: open }],
+    [...[open, added].map((each) => ({ ...good, port: each, options })), good],
+  ]) {
+    node.plane.receive({ kind: 'routes', table: { ...table, listeners } })
+    node.listen(listeners.map((each) => ({ protocol: 'tcp', host, port: each.port })))
+  }
+  const failed = node.said.filter((message) => message.kind === 'listener-failed')
+  assert.deepEqual(
+    failed.map(({ listener }) => listener.port),
+    [open, added],
+  )
+  assert.match(failed[0]?.error ?? '', /010\.0\.0\.1/)
+  await listening()
+  assert.equal(await ask(tasks.client(host, port), 'hello'), 'hello')
 })

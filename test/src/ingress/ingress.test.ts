@@ -11,13 +11,13 @@ import type { ToWorker } from '../../../src/ingress/worker-message.ts'
 import { defaultIngressOptions } from '../../../src/model/ingress-options.ts'
 import { changeOf } from '../../../src/routing/route-change.ts'
 import type { Listener } from '../../../src/routing/route-table.ts'
-import type { FromIngress } from '../../../src/wire/ingress-message.ts'
+import type { FromIngress, PlaceState } from '../../../src/wire/ingress-message.ts'
 import { FakeClock } from '../../support/fake-clock.ts'
 import { tableOf } from './test-node.ts'
 
 const self = nodeId('0'.repeat(25))
 const dataPathPort = 4789
-const settings = { listenAddr: '127.0.0.1', dataPathPort, workers: null, engine: 'auto' } as const
+const settings = { listenAddr: '127.0.0.1', publishAddr: '127.0.0.1', dataPathPort, workers: null, engine: 'auto' } as const
 
 /** By port. */
 let taken: Set<number>
@@ -40,6 +40,7 @@ let workers: WorkerEvents[]
 let told: FromIngress[]
 let hasFinished: boolean
 let hasLoaded: boolean
+let logged: LogFacts[]
 let written: LogFacts[]
 let ingress: Ingress
 
@@ -54,11 +55,12 @@ beforeEach(() => {
   hasFinished = false
   hasLoaded = false
   written = []
+  logged = []
   start('127.0.0.1')
 })
 
-function start(listenAddress: string): void {
-  create(listenAddress)
+function start(publishAddr: string): void {
+  create(publishAddr)
   const control = {
     send: (message: FromIngress) => told.push(message),
     stopListening: () => {},
@@ -66,14 +68,14 @@ function start(listenAddress: string): void {
   ingress.serve(control as unknown as ControlServer)
 }
 
-function create(listenAddress: string): void {
+function create(publishAddr: string): void {
   ingress = new Ingress(
-    { listenAddress, dataPathPort, workers: 1, settings, version: '1', engine: 'net' },
+    { listenAddress: '127.0.0.1', dataPathPort, workers: 1, settings: { ...settings, publishAddr }, version: '1', engine: 'net' },
     {
       tryPlace,
       localAddresses: () => local,
       clock,
-      log: silentLog,
+      log: { ...silentLog, warn: (facts) => logged.push(facts), error: (facts) => logged.push(facts) },
       accessLog: async (lines) => void written.push(...lines),
       pid: 1,
       spawn: (events) => {
@@ -323,4 +325,69 @@ test('where it listens is told when that changes, once a second at most', () => 
   clock.advance(5000)
   assert.deepEqual(toldPlaces().at(-1), [`${dataPathPort} bound`, '80 bound', '81 bound'])
   assert.ok(toldPlaces().length <= 3)
+})
+
+const lastPlaces = (): readonly PlaceState[] =>
+  told.findLast((message) => message.kind === 'places')?.places.slice(1) ?? []
+const lastConflicts = (): readonly string[] | undefined =>
+  told.findLast((message) => message.kind === 'port-conflicts')?.ports
+
+test('reports and logs the errno of a failed bind, again when it changes', () => {
+  taken.add(80)
+  takenCode = 'EACCES'
+  publish({})
+  clock.advance(2000)
+  const place = { protocol: 'tcp', host: '127.0.0.1', port: 80 }
+  assert.deepEqual(lastPlaces(), [{ ...place, state: 'failed', error: 'EACCES' }])
+  assert.deepEqual(lastConflicts(), ['80'])
+  assert.equal(logged.length, 1)
+  assert.match(JSON.stringify(logged[0]), /"service":"web".*privileged.*CAP_NET_BIND_SERVICE/)
+  takenCode = 'EADDRINUSE'
+  clock.advance(2000)
+  assert.deepEqual(lastPlaces(), [{ ...place, state: 'taken' }])
+  assert.match(JSON.stringify(logged[1]), /another program listens/)
+})
+
+test('reports a publish address that the machine lacks, and keeps the data path', () => {
+  ingress.receive({ kind: 'shutdown', graceful: false })
+  start('192.0.2.1')
+  taken.add(80)
+  takenCode = 'EADDRNOTAVAIL'
+  publish({})
+  assert.deepEqual(places(), { listening: [], dataPath: true })
+  assert.equal(lastPlaces()[0]?.error, 'EADDRNOTAVAIL')
+})
+
+test('binds no address that a wildcard of the same listen label covers', () => {
+  const listen = ['10.0.0.7', '0.0.0.0', 'fd00::7']
+  publish(
+    { options: { ...defaultIngressOptions, listen } },
+    { port: 81, options: { ...defaultIngressOptions, listen: [...listen, '::'] } },
+  )
+  assert.deepEqual(places().listening, ['0.0.0.0 80', 'fd00::7 80', ':: 81'])
+})
+
+test('keeps a listener with an error closed and reported, and opens the others', () => {
+  publish({ error: 'invalid label' }, { port: 81 })
+  assert.deepEqual(places().listening, ['127.0.0.1 81'])
+  assert.deepEqual(lastConflicts(), ['80'])
+  assert.deepEqual(logged, [{ service: 'web', port: '80', reason: 'invalid label' }])
+  publish({}, { port: 81 })
+  assert.deepEqual(places().listening.toSorted(), ['127.0.0.1 80', '127.0.0.1 81'])
+  assert.deepEqual(lastConflicts(), [])
+})
+
+test('closes a listener that a worker cannot set up until its options change', () => {
+  const options = { ...defaultIngressOptions, trust: ['nonsense'] }
+  publish({ options }, { port: 81 })
+  places()
+  const [listener] = ingress.table?.listeners ?? []
+  assert.ok(listener !== undefined)
+  workers[0]?.onMessage({ kind: 'listener-failed', listener, error: 'it threw' })
+  publish({ options }, { port: 81 })
+  clock.advance(5000)
+  assert.deepEqual(places().listening, ['127.0.0.1 81'])
+  assert.equal(lastPlaces().find(({ state }) => state === 'invalid')?.error, 'it threw')
+  publish({}, { port: 81 })
+  assert.deepEqual(places().listening, ['127.0.0.1 81', '127.0.0.1 80'])
 })

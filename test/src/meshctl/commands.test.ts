@@ -39,6 +39,19 @@ test('a node that could not bind the port is warned of, not promised', async () 
   assert.match(node.out, /Closed Ports:\n 8080: another program listens there/)
 })
 
+test('prints the URLs of a listen label, and warns of a closed UDP port', async () => {
+  await using server = await startApi()
+  server.mesh.portConflicts['53/udp'] = 'permission denied'
+  const ports = ['-p', '8080:80', '-p', '53:53/udp', '-l', 'mesh.ingress.8080.listen=fd00::7']
+  const { out, err } = await meshctl(server.socketPath, ['service', 'create', ...ports, 'img'])
+  assert.deepEqual(out.match(/\w+:\/\/\S+/g)?.toSorted(), [
+    'http://[fd00::7]:8080',
+    'udp://127.0.0.2:53',
+    'udp://127.0.0.3:53',
+  ])
+  assert.equal(err, 'warning: port 53/udp is closed on n1: permission denied\n')
+})
+
 test('with --detach only the id is printed, with --quiet nothing but it', async () => {
   await using server = await startApi()
   for (const flag of ['--detach', '--quiet']) {

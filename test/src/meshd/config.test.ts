@@ -33,6 +33,18 @@ test('flags win over the environment', () => {
   assert.deepEqual(config.labels, { a: 'b', c: 'd=e' })
 })
 
+test('publishes on all addresses unless --publish-addr or a loopback --listen-addr says otherwise', () => {
+  assert.equal(parse({}).publishAddr, '0.0.0.0')
+  assert.equal(parse({ listenAddr: '10.0.0.1' }).publishAddr, '0.0.0.0')
+  assert.equal(parse({ listenAddr: '127.0.0.2' }).publishAddr, '127.0.0.2')
+  assert.equal(parse({ listenAddr: '::1' }).publishAddr, '::1')
+  assert.equal(parse({ listenAddr: '127.0.0.2', publishAddr: '::' }).publishAddr, '0.0.0.0')
+  assert.equal(parse({}, { MESHD_PUBLISH_ADDR: 'FD00:0::7' }).publishAddr, 'fd00::7')
+  for (const publishAddr of ['eth0', '010.0.0.1', 'fe80::1', '224.0.0.1']) {
+    assert.throws(() => parse({ publishAddr }), /--publish-addr: must be/)
+  }
+})
+
 test('metrics are served to whoever comes only where that was asked for', () => {
   assert.equal(parse({}).metricsAddr, null)
   const address = { host: '127.0.0.1', port: 9323 }

@@ -193,3 +193,20 @@ function leastCpuMs(start: string): number {
   })
   return Math.min(...times)
 }
+
+test('rejects labels for a port that bypasses the ingress', () => {
+  const host = { TargetPort: 80, PublishedPort: 80, PublishMode: 'host' } as const
+  const udp = { TargetPort: 80, PublishedPort: 80, Protocol: 'udp' } as const
+  const listen = { 'mesh.ingress.80.listen': '10.0.0.1' }
+  assert.match(uselessLabel(listen, [host]) ?? '', /mode host.*--publish-addr/)
+  assert.equal(uselessLabel(listen, [host, udp]), null)
+  assert.match(uselessLabel({ 'mesh.ingress.80.trust': '::1' }, [host, udp]) ?? '', /80\/udp/)
+  assert.match(uselessLabel(listen, [{ ...udp, Protocol: 'sctp' }]) ?? '', /80\/sctp/)
+})
+
+test('rejects a limit on UDP flows that never expire', () => {
+  const labels = { 'mesh.ingress.53.idle-timeout': '0', 'mesh.ingress.53.max-connections': '9' }
+  const port = { TargetPort: 53, PublishedPort: 53 }
+  assert.equal(uselessLabel(labels, [port]), null)
+  assert.match(uselessLabel(labels, [port, { ...port, Protocol: 'udp' }]) ?? '', /never end/)
+})

@@ -208,3 +208,24 @@ test('a table gives the names of its nodes, services and tasks', () => {
   const names = [...namesIn(routes(twin), 'n1').values()].sort()
   assert.deepEqual(names, ['api', 'api.1', 'n1', 'n2', 'n3', 'web', 'web.n1', 'web.n2', 'web.n3'])
 })
+
+test('marks only the listener whose stored label is malformed', () => {
+  const twin = cluster()
+  twin.addService('old', {
+    Labels: { 'mesh.ingress.90.trust': '010.0.0.1' },
+    EndpointSpec: { Ports: [90, 900].map((port) => ({ TargetPort: 80, PublishedPort: port })) },
+  })
+  const [failed, ...others] = routes(twin).listeners
+  assert.match(failed?.error ?? '', /^invalid label mesh\.ingress\.90\.trust=010\.0\.0\.1: must be/)
+  assert.deepEqual(
+    others.map(({ error }) => error),
+    [undefined, undefined, undefined],
+  )
+})
+
+test('keeps a published port closed on a node that joined with it as its data path port', () => {
+  const twin = new ClusterTwin()
+  twin.addService('web', { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 4789 }] } })
+  twin.addNode('n1')
+  assert.match(routes(twin).listeners[0]?.error ?? '', /data path port of this node/)
+})

@@ -1,0 +1,29 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { defaultIngressOptions } from '../../../src/model/ingress-options.ts'
+import { fromIngress, toIngress } from '../../../src/wire/ingress-message.ts'
+
+test('decodes a route table although some of its listeners are invalid', () => {
+  const good = {
+    ...{ protocol: 'tcp', port: 80, serviceId: 's', serviceName: 'web' },
+    ...{ options: defaultIngressOptions, endpoints: [] },
+  }
+  const listeners = [
+    { ...good, port: 81, options: { ...defaultIngressOptions, listen: ['eth0'] } },
+    { ...good, port: 70_000 },
+    good,
+  ]
+  const table = { version: 1, self: '0'.repeat(25), listeners, peers: [], localTasks: [] }
+  const message = toIngress.parse({ kind: 'routes', table })
+  assert.ok(message.kind === 'routes')
+  assert.deepEqual(message.table.listeners, [
+    { ...good, port: 81, error: 'invalid route: options.listen.0: not an IP address' },
+    good,
+  ])
+})
+
+test('decodes the greeting of an ingress that predates --publish-addr', () => {
+  const settings = { listenAddr: '0.0.0.0', dataPathPort: 4789, workers: null, engine: 'auto' }
+  const message = fromIngress.parse({ kind: 'ready', version: '1', pid: 1, settings })
+  assert.equal(message.kind === 'ready' && message.settings?.publishAddr, '')
+})
