@@ -18,8 +18,6 @@ export interface EntranceDeps extends RelayDeps, HttpDeps {
   onRefused(remote: string, because: string): void
 }
 
-const defaultIdleMs = 3_600_000
-
 /** One published TCP port, on whatever addresses it listens, and everyone who came in through it. */
 export class Entrance {
   readonly #port: number
@@ -38,7 +36,7 @@ export class Entrance {
   constructor(port: number, deps: EntranceDeps) {
     this.#port = port
     this.#deps = deps
-    this.#relays = new IdleSweep(deps.clock, defaultIdleMs, (relay) => relay.reset())
+    this.#relays = new IdleSweep(deps.clock, 0, (relay) => relay.reset())
     this.routesChanged()
   }
 
@@ -58,7 +56,8 @@ export class Entrance {
     if (options === undefined || options === this.#options) return
     this.#trust = new TrustList(options.trust)
     this.#options = options
-    this.#relays.setIdleMs(options.idleTimeoutMs ?? defaultIdleMs)
+    // No idle timeout by default: TCP keep-alive on both sockets finds dead peers.
+    this.#relays.setIdleMs(options.idleTimeoutMs ?? 0)
   }
 
   accept(conn: Conn): ConnectionHandler | null {

@@ -18,6 +18,7 @@ export class IdleSweep<T extends Quietable> {
   #idleMs: number
   #endLooking: () => void
 
+  /** @param idleMs - 0 switches the timeout off. */
   constructor(clock: Clock, idleMs: number, onIdle: (one: T) => void) {
     this.#clock = clock
     this.#onIdle = onIdle
@@ -54,6 +55,7 @@ export class IdleSweep<T extends Quietable> {
   }
 
   #startLooking(): () => void {
+    if (this.#idleMs === 0) return () => {}
     return this.#clock.every(this.#idleMs / looks, () => this.#look())
   }
 

@@ -2,7 +2,7 @@ import { InvariantError, unreachable } from '../../mesh/base/assert.ts'
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import { changed } from '../routing/route-change.ts'
-import type { Endpoint, RouteTable } from '../routing/route-table.ts'
+import type { Endpoint, Listener, RouteTable } from '../routing/route-table.ts'
 import type { TunnelIdentity } from '../wire/ingress-message.ts'
 import type { Census } from './census.ts'
 import { DialGuard } from './dial-guard.ts'
@@ -17,6 +17,7 @@ import type { DialHandler } from './end.ts'
 import { Entrances } from './entrances.ts'
 import { Load } from './load.ts'
 import { AccessLog } from './http/access-log.ts'
+import type { GatewayError } from './http/http-port.ts'
 import type { Loop } from './loop/loop.ts'
 import { explained, type Shortage } from './loop/shortage.ts'
 import { dataPathOf, placeKey, type Place, type PlaceChange, type PortKey } from './place.ts'
@@ -66,6 +67,8 @@ export class Plane implements Dialer, FlowDialer {
   readonly #pool: TunnelPool
   readonly #drains: DrainWatch
   readonly #reminder: Reminder
+  /** Separate from `#reminder`, whose entries remote addresses can push out. */
+  readonly #gatewayErrors: Reminder
   readonly #accessLog: AccessLog
   readonly #endCounters: () => void
   #identity: TunnelIdentity | null = null
@@ -82,6 +85,7 @@ export class Plane implements Dialer, FlowDialer {
     const routes = this.#routes
     const windows = WindowPool.ofWorker()
     this.#reminder = new Reminder(clock)
+    this.#gatewayErrors = new Reminder(clock)
     const onShortage = (of: Shortage): void => this.#lacks(of)
     const taskDeps = { loop, datagrams, routes, flowsMost, traffic: this.#tasks, onShortage }
     this.#taskDialer = new TaskDialer(taskDeps)
@@ -130,6 +134,7 @@ export class Plane implements Dialer, FlowDialer {
         ports,
         loop,
         accessLog: this.#accessLog,
+        onGatewayError: (listener, error) => this.#logGatewayError(listener, error),
         onRefused: (remote, because) => this.#warn('refused at a published port', remote, because),
       },
       listening,
@@ -306,6 +311,14 @@ export class Plane implements Dialer, FlowDialer {
   #warn(message: string, peer: string, because: string): void {
     if (!this.#reminder.shouldSay(`${peer} ${because}`)) return
     this.#deps.tell({ kind: 'warning', message, facts: { peer, because } })
+  }
+
+  /** Logs each distinct cause of a port at most once a minute. */
+  #logGatewayError({ serviceName: service, port }: Listener, error: GatewayError): void {
+    const { status, reason, detail, task } = error
+    if (!this.#gatewayErrors.shouldSay(`${service} ${port} ${reason} ${detail}`)) return
+    const facts = { service, port, status, reason, detail, ...(task !== undefined && { task }) }
+    this.#deps.tell({ kind: 'warning', message: 'HTTP request failed', facts })
   }
 
   #lacks(what: Shortage): void {

@@ -207,7 +207,10 @@ export class PortKeeper {
 const isShortage = (code: string): boolean => code !== 'EADDRNOTAVAIL' && code in shortages
 
 /** Those that went. */
-function deleteWhere<P extends Place>(places: Map<string, P>, isUnwanted: (key: string) => boolean): Place[] {
+function deleteWhere<P extends Place>(
+  places: Map<string, P>,
+  isUnwanted: (key: string) => boolean,
+): Place[] {
   const unwanted = [...places].filter(([key]) => isUnwanted(key))
   for (const [key] of unwanted) places.delete(key)
   return unwanted.map(([, place]) => place)

@@ -62,7 +62,9 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
  */
 export function malformedLabelOf({ problems }: MeshLabels, port: number): LabelProblem | null {
   const ofPort = `mesh.ingress.${port}.`
-  return problems.find(({ kind, label }) => kind === 'malformed' && label.startsWith(ofPort)) ?? null
+  return (
+    problems.find(({ kind, label }) => kind === 'malformed' && label.startsWith(ofPort)) ?? null
+  )
 }
 
 /** Why a label, though well written, would do nothing for these ports; null when each does. */

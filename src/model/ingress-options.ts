@@ -18,7 +18,7 @@ export interface IngressOptions {
   readonly trust: readonly string[]
   /** How long a task may take to accept. */
   readonly connectTimeoutMs: number
-  /** How long nothing may pass, either way; null: the default of the port's protocol. */
+  /** How long nothing may pass, either way. 0: no limit. Null: no limit, but one minute for UDP. */
   readonly idleTimeoutMs: number | null
   /** Open at once on one node; null: no limit. */
   readonly maxConnections: number | null
@@ -29,8 +29,8 @@ export interface IngressOptions {
   readonly maxHeadBytes: number
   /** How long the client may neither send its body on nor take more of the answer. */
   readonly bodyTimeoutMs: number
-  /** From the end of a request to the first byte of its answer. */
-  readonly answerTimeoutMs: number
+  /** From the end of a request to the head of its response; null: no limit. */
+  readonly answerTimeoutMs: number | null
   /** How long a client's connection may wait for its next request. */
   readonly keepAliveTimeoutMs: number
   /** Null: as much as the client likes. */
@@ -53,7 +53,7 @@ export const defaultIngressOptions: IngressOptions = {
   headTimeoutMs: 10_000,
   maxHeadBytes: 16 * 1024,
   bodyTimeoutMs: 25_000,
-  answerTimeoutMs: 15_000,
+  answerTimeoutMs: null,
   keepAliveTimeoutMs: 60_000,
   maxBodyBytes: null,
   accessLogEvery: null,
@@ -89,12 +89,12 @@ export const ingressOptions: Readonly<Record<string, IngressOption>> = {
     (trust) => ({ trust }),
   ),
   'connect-timeout': duration((connectTimeoutMs) => ({ connectTimeoutMs }), null),
-  'idle-timeout': duration((idleTimeoutMs) => ({ idleTimeoutMs }), null),
+  'idle-timeout': optionalTimeout((idleTimeoutMs) => ({ idleTimeoutMs }), null),
   'max-connections': amount((maxConnections) => ({ maxConnections })),
   'max-connections-per-source': amount((maxConnectionsPerSource) => ({ maxConnectionsPerSource })),
   'head-timeout': duration((headTimeoutMs) => ({ headTimeoutMs })),
   'body-timeout': duration((bodyTimeoutMs) => ({ bodyTimeoutMs })),
-  'answer-timeout': duration((answerTimeoutMs) => ({ answerTimeoutMs })),
+  'answer-timeout': optionalTimeout((ms) => ({ answerTimeoutMs: ms === 0 ? null : ms }), 'http'),
   'keep-alive-timeout': duration((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
   'max-head': size([1024, 64 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 64k'),
   'max-body': size([0, 2 ** 50], (maxBodyBytes) => ({ maxBodyBytes }), 'a size such as 10m'),
@@ -137,17 +137,30 @@ function amount(set: (count: number) => Partial<IngressOptions>): IngressOption 
   }
 }
 
+/** A timeout that bounds what a connection can cost the ingress, and so cannot be switched off. */
 function duration(
   set: (ms: number) => Partial<IngressOptions>,
   only: IngressOption['only'] = 'http',
 ): IngressOption {
-  const longestMs = 24 * 3_600_000
   return {
     read: (value) => {
       const ms = parseGoDuration(value)
-      return ms !== null && ms >= 1 && ms <= longestMs ? set(ms) : null
+      return ms !== null && ms >= 1 && ms <= Number.MAX_SAFE_INTEGER ? set(ms) : null
     },
-    values: 'a duration such as 10s or 1m30s, at most 24h',
+    values: 'a duration such as 10s or 48h, and not 0: this timeout protects the ingress',
+    only,
+  }
+}
+
+/** A timeout that `0` switches off. */
+function optionalTimeout(
+  set: (ms: number) => Partial<IngressOptions>,
+  only: IngressOption['only'],
+): IngressOption {
+  const { read } = duration(set, only)
+  return {
+    read: (value) => (parseGoDuration(value) === 0 ? set(0) : read(value)),
+    values: 'a duration such as 10s or 48h, or 0 for no timeout',
     only,
   }
 }

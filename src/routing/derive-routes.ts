@@ -43,7 +43,11 @@ export function deriveRoutes({ view, self, version, trust }: RouteInput): RouteT
 }
 
 /** Every published port is listened on, whether a task accepts or not. */
-function listenersOf(service: ServiceView, serving: readonly ServingTask[], node: NodeView | undefined): Listener[] {
+function listenersOf(
+  service: ServiceView,
+  serving: readonly ServingTask[],
+  node: NodeView | undefined,
+): Listener[] {
   return ingressPortsOf(service)
     .filter(isRouted)
     .map((port) => ({

@@ -125,7 +125,12 @@ const endpoint = z.object({
 
 const protocol = z.enum(['tcp', 'udp'])
 
-const listenerIdentity = z.object({ protocol, port, serviceId: z.string(), serviceName: z.string() })
+const listenerIdentity = z.object({
+  protocol,
+  port,
+  serviceId: z.string(),
+  serviceName: z.string(),
+})
 
 const listener: z.ZodType<Listener> = listenerIdentity.extend({
   options,

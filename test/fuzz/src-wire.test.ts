@@ -221,7 +221,13 @@ const toMessages: ToIngress[] = [
 const fromMessages: FromIngress[] = [
   {
     ...{ kind: 'ready', version: '0.1.0', pid: 7, engine: 'ring (asked for)' },
-    settings: { listenAddr: '::', publishAddr: '::1', dataPathPort: 4789, workers: null, engine: 'ring' },
+    settings: {
+      listenAddr: '::',
+      publishAddr: '::1',
+      dataPathPort: 4789,
+      workers: null,
+      engine: 'ring',
+    },
   },
   { kind: 'applied', version: 3 },
   { kind: 'port-conflicts', ports: ['80', '53/udp'] },

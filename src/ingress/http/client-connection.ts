@@ -322,16 +322,32 @@ export class ClientConnection implements EndHandler, ExchangeHost, Seated {
     switch (this.#exchange.waitsFor) {
       case 'body':
         return this.#giveUp(verdicts.slowBody, 'client-timeout')
+      case 'continue':
+        if (this.#listener.options.answerTimeoutMs !== null) return this.#timeOutResponse()
+        return this.#giveUp(verdicts.slowBody, 'client-timeout')
       case 'client':
       case 'answer-body-in-doubt':
         this.#exchange.abort('client-timeout')
         return this.reset()
       case 'room':
       case 'answer':
+      case 'answer-in-doubt':
       case 'answer-body':
-        return this.#giveUp(verdicts.slowTask, 'answer-timeout')
+        return this.#timeOutResponse()
       case 'task':
     }
+  }
+
+  #timeOutResponse(): void {
+    const { answerTimeoutMs } = this.#listener.options
+    if (this.#exchange.isAnswered) return this.#giveUp(verdicts.slowTask, 'answer-timeout')
+    // Without a timeout label only a client that has sent FIN gets here. The task is not at fault.
+    const isLabelled = answerTimeoutMs !== null
+    const detail = isLabelled
+      ? `no response within answer-timeout (${answerTimeoutMs} ms)`
+      : 'no response yet, and the client has closed its side'
+    this.#exchange.report(verdicts.slowTask, detail)
+    this.#giveUp(verdicts.slowTask, isLabelled ? 'answer-timeout' : 'client-timeout')
   }
 
   /** What has begun to be answered cannot be answered otherwise: only a reset says so. */

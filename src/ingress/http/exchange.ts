@@ -82,6 +82,8 @@ export class Exchange implements Asker, Finder {
   #attempts = 0
   #startedAtMs = 0
   #takenBytes = 0
+  /** How the last upstream connection was lost, for the log. */
+  #lossDetail = ''
 
   constructor(host: ExchangeHost, port: HttpPort) {
     this.#host = host
@@ -123,7 +125,8 @@ export class Exchange implements Asker, Finder {
     if (this.isClientFull) return 'client'
     if (this.isUpstreamFull) return 'room'
     if (!this.body.isDone && !this.#isBodyHeldBack()) return 'body'
-    if (!this.isAnswered) return 'answer'
+    if (!this.body.isDone && !this.isAnswered) return 'continue'
+    if (!this.isAnswered) return this.#host.isClientEnded ? 'answer-in-doubt' : 'answer'
     return this.#host.isClientEnded ? 'answer-body-in-doubt' : 'answer-body'
   }
 
@@ -188,6 +191,9 @@ export class Exchange implements Asker, Finder {
   }
 
   onNothing(because: NothingCause): void {
+    const failure = this.#seeker.lastFailure
+    if (failure !== null) this.report(refusals[because], `connect: ${failure.cause}`, failure.task)
+    else this.report(refusals[because], because === 'lost' ? this.#lossDetail : 'no reachable task')
     this.#refuse(refusals[because])
   }
 
@@ -258,6 +264,7 @@ export class Exchange implements Asker, Finder {
     const isFine = upstream.isReused && !upstream.hasAnswerBegun && cause !== 'malformed'
     if (!isFine) this.#blame('loss')
     const isUnanswered = !upstream.hasAnswerBegun && cause !== 'malformed'
+    this.#lossDetail = cause === 'malformed' ? upstream.problem : lossDetails[cause]
     if (isUnanswered && this.#mayRepeat()) {
       this.#repeat(backend, isFine)
       return
@@ -265,7 +272,18 @@ export class Exchange implements Asker, Finder {
     if (this.isAnswered) {
       this.abort('broken-answer')
       this.#host.cutShort()
-    } else this.#refuse(cause === 'malformed' ? refusals.malformed : refusals.lost)
+      return
+    }
+    const refusal = cause === 'malformed' ? refusals.malformed : refusals.lost
+    this.report(refusal, this.#lossDetail)
+    this.#refuse(refusal)
+  }
+
+  /** Reports a response of the ingress's own to the log, which throttles it. */
+  report({ status, because }: Verdict, detail: string, task = this.backend?.task): void {
+    const { listener, deps } = this.#port
+    if (listener !== undefined)
+      deps.onGatewayError(listener, { status, reason: because, detail, task })
   }
 
   #isBodyHeldBack(): boolean {
@@ -339,6 +357,11 @@ export class Exchange implements Asker, Finder {
     this.#upstream = null
   }
 }
+
+const lossDetails = {
+  closed: 'the task closed the connection before the response head was complete',
+  reset: 'the connection to the task was reset or lost',
+} as const
 
 const refusals = {
   'no-service': { status: 404, because: 'no service here any more', kind: 'no-task' },

@@ -25,6 +25,9 @@ const emptyLinesMax = 2
  * folding, no control characters, no space before a colon. Keeps positions only, counted from the
  * head's first byte, so that a head which arrives in pieces can be gathered elsewhere meanwhile.
  * Reused from message to message; makes no objects.
+ *
+ * For responses a bare LF may also end a line (RFC 9112 §2.2), as CGI scripts send it. That is safe
+ * because the head is written anew with CRLF. In a request it would allow smuggling.
  */
 export class HeadParser {
   /** Where the head lay at the last call. */
@@ -34,17 +37,22 @@ export class HeadParser {
   startFrom = 0
   startTo = 0
   fieldCount = 0
-  /** As nearly all are: one space behind every colon, and no blank at the end of any line. */
+  /** As nearly all are: CRLF, one space after every colon, and no blank at the end of any line. */
   isCanonical = true
   /** How many bytes the head takes, the empty line included, once it is whole. */
   length = 0
   readonly #codes = new Uint8Array(fieldsMax)
   readonly #marks = new Int32Array(fieldsMax * marksPerField)
+  readonly #acceptsBareLf: boolean
   #limitBytes = 0
   #scanned = 0
   #lineFrom = 0
   #emptyLines = 0
   #isInFields = false
+
+  constructor(lineEnds: 'crlf' | 'crlf-or-lf' = 'crlf') {
+    this.#acceptsBareLf = lineEnds === 'crlf-or-lf'
+  }
 
   begin(limitBytes: number): void {
     this.#limitBytes = limitBytes
@@ -74,11 +82,14 @@ export class HeadParser {
     for (;;) {
       const at = skip(isTextByte, bytes, skipPrintable(words, from + this.#scanned, end), end)
       this.#scanned = at - from
-      if (at < end && bytes[at] !== cr) return 'wrong'
-      if (at + 1 >= end) return end - from < this.#limitBytes ? 'more' : 'too-large'
-      if (bytes[at + 1] !== lf) return 'wrong'
+      const isBareLf = at < end && bytes[at] !== cr
+      if (isBareLf) {
+        if (bytes[at] !== lf || !this.#acceptsBareLf) return 'wrong'
+        this.isCanonical = false
+      } else if (at + 1 >= end) return end - from < this.#limitBytes ? 'more' : 'too-large'
+      else if (bytes[at + 1] !== lf) return 'wrong'
       const progress = this.#line(this.#lineFrom, this.#scanned)
-      this.#scanned += 2
+      this.#scanned += isBareLf ? 1 : 2
       this.#lineFrom = this.#scanned
       if (progress === 'whole') this.length = this.#scanned
       if (progress !== 'more') return progress

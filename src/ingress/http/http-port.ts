@@ -21,6 +21,19 @@ export interface HttpDeps {
   readonly clock: Clock
   readonly random: Random
   readonly accessLog: AccessLog
+  /** Called for every 502, 503 and 504 that the ingress itself sends. */
+  onGatewayError(listener: Listener, error: GatewayError): void
+}
+
+/** Why the ingress answered with 502, 503 or 504. It holds no bytes of the request or response. */
+export interface GatewayError {
+  readonly status: number
+  /** As the client is told. */
+  readonly reason: string
+  /** For the operator only. */
+  readonly detail: string
+  /** The id of the task that was tried last, if any. */
+  readonly task: string | undefined
 }
 
 /** What all requests of one published port share: the tasks behind it, and what was counted. */

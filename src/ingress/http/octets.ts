@@ -17,8 +17,8 @@ export const isTextByte: Uint8Array = tableOf(/[\t\x20-\x7e\x80-\xff]/)
 /** A request target: printable ASCII without a fragment. */
 export const isTargetByte: Uint8Array = tableOf(/[!-"$-~]/)
 
-/** An authority: RFC 3986 `host` and `port`, without user information. */
-export const isHostByte: Uint8Array = tableOf(/[A-Za-z0-9._~!$&'()*+;=:%[\]-]/)
+/** RFC 3986 `reg-name` without percent-encoding, and without the comma that separates list items. */
+export const isRegNameByte: Uint8Array = tableOf(/[A-Za-z0-9._~!$&'()*+;=-]/)
 
 /** For names of fields: lower case, and `_` is taken for `-`, as CGI and its heirs do. */
 export const foldedByte: Uint8Array = Uint8Array.from({ length: 256 }, (_, byte) => {

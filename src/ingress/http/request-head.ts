@@ -1,9 +1,10 @@
+import { isAuthority } from './authority.ts'
 import { ConnectionOptions } from './connection-options.ts'
 import { field } from './field.ts'
 import { statedFraming, type Framing } from './framing.ts'
 import { HeadParser, type HeadProgress } from './head-parser.ts'
 import { ListCursor } from './list-cursor.ts'
-import { ascii, isHostByte, isTargetByte, isTokenByte, slash, space } from './octets.ts'
+import { ascii, isTargetByte, isTokenByte, slash, space } from './octets.ts'
 
 /** 0 while nothing is wrong; else the status to answer with. */
 export type HeadProblem = 0 | 400 | 414 | 417 | 431 | 501 | 505
@@ -22,7 +23,6 @@ const httpScheme = ascii('http://')
 const continueWord = ascii('100-continue')
 const websocketWord = ascii('websocket')
 const trailersWord = ascii('trailers')
-const hostBytesMax = 512
 const targetBytesMax = 32 * 1024
 const versionLength = 8
 
@@ -167,7 +167,7 @@ export class RequestHead {
     this.hostFrom = schemeTo
     this.hostTo = at
     this.targetFrom = at
-    return this.hostTo > this.hostFrom && this.#isHostValid() ? 0 : 400
+    return isAuthority(fields.bytes, schemeTo, at) ? 0 : 400
   }
 
   #readHost(): HeadProblem {
@@ -182,16 +182,7 @@ export class RequestHead {
       this.hostTo = fields.valueTo(index)
     }
     if (count > 1 || (count === 0 && this.minor === 1)) return 400
-    if (count === 1 && this.hostTo === this.hostFrom) return 400
-    return this.#isHostValid() ? 0 : 400
-  }
-
-  #isHostValid(): boolean {
-    if (this.hostTo - this.hostFrom > hostBytesMax) return false
-    for (let at = this.hostFrom; at < this.hostTo; at++) {
-      if (isHostByte[this.fields.bytes[at] ?? 0] !== 1) return false
-    }
-    return true
+    return count === 0 || isAuthority(fields.bytes, this.hostFrom, this.hostTo) ? 0 : 400
   }
 
   #readOthers(): HeadProblem {

@@ -12,7 +12,7 @@ const timeoutWord = ascii('timeout=')
 
 /** The head of an answer, and what it means. Reused from answer to answer. */
 export class ResponseHead {
-  readonly fields = new HeadParser()
+  readonly fields = new HeadParser('crlf-or-lf')
   readonly connection = new ConnectionOptions()
   minor = 1
   status = 0
@@ -25,6 +25,8 @@ export class ResponseHead {
   isUpgrade = false
   /** From `Keep-Alive: timeout=`, in seconds; null when not said. */
   keepAliveSeconds: number | null = null
+  /** After `wrong` or `too-large`: what was wrong, for the log. */
+  problem = ''
   readonly #cursor = new ListCursor()
   #answersHead = false
 
@@ -36,12 +38,21 @@ export class ResponseHead {
 
   parse(bytes: Uint8Array, from: number, to: number): HeadProgress {
     const progress = this.fields.parse(bytes, from, to)
-    if (progress !== 'whole') return progress
-    return this.#readStatus() && this.#readFields() ? 'whole' : 'wrong'
+    if (progress === 'more') return progress
+    this.problem = this.#problemOf(progress)
+    return progress === 'whole' && this.problem !== '' ? 'wrong' : progress
   }
 
   get isInterim(): boolean {
     return this.status < 200 && this.status !== 101
+  }
+
+  /** Empty if the head is valid. */
+  #problemOf(progress: HeadProgress): string {
+    if (progress === 'too-large') return 'the response head exceeds max-head or has too many fields'
+    if (progress === 'wrong') return 'the response is not HTTP/1.x, or a header line is malformed'
+    if (!this.#readStatus()) return 'the status line is not HTTP/1.0 or HTTP/1.1'
+    return this.#readFields() ? '' : 'invalid Content-Length, Transfer-Encoding or Connection'
   }
 
   #readStatus(): boolean {

@@ -21,6 +21,8 @@ export interface Finder {
 
 /** Finds a request its connection: an idle one, or a new one to a task that was not tried yet. */
 export class Seeker implements DialHandler, Searcher {
+  /** The last failed dial of this request, for the log; null if there was none. */
+  lastFailure: { readonly task: string; readonly cause: string } | null = null
   readonly #client: ClientEnd
   readonly #port: HttpPort
   readonly #finder: Finder
@@ -43,6 +45,7 @@ export class Seeker implements DialHandler, Searcher {
 
   begin(isRepeatable: boolean, asker: string): void {
     this.#asker = asker
+    this.lastFailure = null
     this.#search.begin()
     this.#needsNew = false
     this.#isRepeatable = isRepeatable
@@ -84,6 +87,8 @@ export class Seeker implements DialHandler, Searcher {
     this.#cancelDial = null
     this.#letGo()
     if (backend === null || !this.#isSeeking) return
+    const cause = failure.kind === 'failed' ? failure.cause : failure.kind
+    this.lastFailure = { task: backend.task, cause }
     if (failure.kind === 'failed') this.#countFailure(backend)
     else backend.ejection.abandoned()
     if (this.#search.failed(backend.task, failure)) this.#seek()

@@ -52,6 +52,8 @@ export class Upstream implements EndHandler {
   /** When the other side would close it for being idle; it says so itself, or it is guessed. */
   keepAliveSeconds: number | null = null
   idleSinceMs = 0
+  /** After the loss cause `malformed`: what was wrong, for the log. */
+  problem = ''
   readonly #end: End
   readonly #loop: Loop
   readonly #heads: HeadPool
@@ -188,8 +190,9 @@ export class Upstream implements EndHandler {
       return null
     }
     const endsAt = this.#intake.endsAt
-    if (progress !== 'whole' || (head.isInterim && this.#interims === interimMax)) {
-      return this.#refuse(slab)
+    if (progress !== 'whole') return this.#refuse(slab, head.problem)
+    if (head.isInterim && this.#interims === interimMax) {
+      return this.#refuse(slab, 'too many 1xx responses')
     }
     if (head.status === 101)
       return this.#upgrade(head, { slab, offset: endsAt, length: to - endsAt })
@@ -215,7 +218,7 @@ export class Upstream implements EndHandler {
   #readBody(slab: Slab, from: number, to: number): void {
     const end = this.#body.read(this.#loop.memory(slab), from, to)
     if (end === null) {
-      this.#refuse(slab)
+      this.#refuse(slab, 'invalid chunked encoding')
       return
     }
     // Bytes beyond the answer belong to nothing that was asked: nothing after them can be trusted.
@@ -227,7 +230,9 @@ export class Upstream implements EndHandler {
   }
 
   #upgrade(head: ResponseHead, rest: Piece): null {
-    if (!this.#question.wantsUpgrade || !head.isUpgrade) return this.#refuse(rest.slab)
+    if (!this.#question.wantsUpgrade || !head.isUpgrade) {
+      return this.#refuse(rest.slab, 'status 101 without an agreed WebSocket upgrade')
+    }
     const asker = this.#asker
     this.#asker = null
     this.#isOver = true
@@ -247,7 +252,8 @@ export class Upstream implements EndHandler {
     this.#asker?.onAnswered()
   }
 
-  #refuse(slab: Slab): null {
+  #refuse(slab: Slab, problem: string): null {
+    this.problem = problem
     this.#loop.release(slab)
     this.#lose('malformed')
     return null

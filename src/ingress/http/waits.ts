@@ -1,21 +1,29 @@
 import type { ListenerOptions } from '../../routing/route-table.ts'
 
 /**
- * What a request on its way may wait for. `answer-body-in-doubt`: for a client whose FIN has come. It
- * may listen or be gone, as most who leave a stream of events are: only bytes for it would tell.
+ * What a request in progress waits for. `room`: the task to read more of the request body.
+ * `continue`: the task's 100 Continue, or else the body. The two `in-doubt` states apply after the
+ * client's FIN: it may have half-closed or be gone, and only sending it data would tell.
  */
 export type WaitingFor =
   | 'task'
   | 'body'
+  | 'continue'
   | 'room'
   | 'answer'
+  | 'answer-in-doubt'
   | 'client'
   | 'answer-body'
   | 'answer-body-in-doubt'
 
 /** Beyond what `Keep-Alive` promises: a request that is on its way meets an open connection. */
 const keepAliveGraceMs = 2000
-const defaultIdleMs = 3_600_000
+/**
+ * Limits after the client's FIN if no `answer-timeout` is set. Without them, every abandoned long poll
+ * or event stream would hold two sockets for as long as its task stays silent.
+ */
+const halfClosedHeadMs = 60_000
+const halfClosedBodyMs = 15_000
 
 const endingIdleMs = 1000
 /** A connection on which something waits to be taken is looked at this often in its time. */
@@ -39,9 +47,9 @@ export function lingerDeadlineMs(sinceMs: number, nowMs: number): number {
   return Math.min(nowMs + lingerQuietMs, sinceMs + lingerMs)
 }
 
-/** How long nothing may pass on a connection that is the task's by now. */
+/** How long a WebSocket or a response body may be idle: without limit, unless a label sets one. */
 export function joinedWaitMs({ idleTimeoutMs }: ListenerOptions): number {
-  return idleTimeoutMs ?? defaultIdleMs
+  return idleTimeoutMs || Number.POSITIVE_INFINITY
 }
 
 export function exchangeWaitMs(options: ListenerOptions, waitsFor: WaitingFor): number {
@@ -51,13 +59,18 @@ export function exchangeWaitMs(options: ListenerOptions, waitsFor: WaitingFor): 
       return Number.POSITIVE_INFINITY
     case 'body':
     case 'client':
-    case 'room':
       return options.bodyTimeoutMs
+    case 'continue':
+      // Never unlimited: any client could evade the body timeout with `Expect: 100-continue`.
+      return options.answerTimeoutMs ?? options.bodyTimeoutMs
+    case 'room':
     case 'answer':
-      return options.answerTimeoutMs
+      return options.answerTimeoutMs ?? Number.POSITIVE_INFINITY
+    case 'answer-in-doubt':
+      return options.answerTimeoutMs ?? halfClosedHeadMs
     case 'answer-body':
       return joinedWaitMs(options)
     case 'answer-body-in-doubt':
-      return Math.min(options.answerTimeoutMs, joinedWaitMs(options))
+      return Math.min(options.answerTimeoutMs ?? halfClosedBodyMs, joinedWaitMs(options))
   }
 }

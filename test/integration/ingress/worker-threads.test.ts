@@ -86,6 +86,7 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
         applied = version
       },
       onListenFailed: nobody,
+      onListenerFailed: () => {},
       onPeerStatus: nobody,
       onOpenConnections: nobody,
       onAccess: async () => {},

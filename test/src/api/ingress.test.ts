@@ -11,7 +11,11 @@ const web: IngressPort = {
   places: [{ host: '10.0.0.1', state: 'bound' }],
   errors: [],
 }
-const taken: IngressPort = { ...web, places: [{ host: '10.0.0.2', state: 'taken' }], errors: ['another program listens at 10.0.0.2'] }
+const taken: IngressPort = {
+  ...web,
+  places: [{ host: '10.0.0.2', state: 'taken' }],
+  errors: ['another program listens at 10.0.0.2'],
+}
 
 /** Three nodes: the one that is asked, one whose port is taken, and one that cannot be reached. */
 async function startThree() {

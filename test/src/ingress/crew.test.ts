@@ -60,6 +60,7 @@ function options(): CrewOptions {
       onLoaded: (refusal) => told.push(['loaded', refusal]),
       onApplied: (version) => told.push(['applied', version]),
       onListenFailed: (port, code) => told.push(['listen-failed', port, code]),
+      onListenerFailed: () => {},
       onPeerStatus: (node, answers) => told.push(['peer', node, answers]),
       onOpenConnections: (task, open) => told.push(['open', task, open]),
       onAccess: async ({ lines }) => void told.push(['access', lines.length]),

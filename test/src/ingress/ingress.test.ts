@@ -17,7 +17,13 @@ import { tableOf } from './test-node.ts'
 
 const self = nodeId('0'.repeat(25))
 const dataPathPort = 4789
-const settings = { listenAddr: '127.0.0.1', publishAddr: '127.0.0.1', dataPathPort, workers: null, engine: 'auto' } as const
+const settings = {
+  listenAddr: '127.0.0.1',
+  publishAddr: '127.0.0.1',
+  dataPathPort,
+  workers: null,
+  engine: 'auto',
+} as const
 
 /** By port. */
 let taken: Set<number>
@@ -70,12 +76,23 @@ function start(publishAddr: string): void {
 
 function create(publishAddr: string): void {
   ingress = new Ingress(
-    { listenAddress: '127.0.0.1', dataPathPort, workers: 1, settings: { ...settings, publishAddr }, version: '1', engine: 'net' },
+    {
+      listenAddress: '127.0.0.1',
+      dataPathPort,
+      workers: 1,
+      settings: { ...settings, publishAddr },
+      version: '1',
+      engine: 'net',
+    },
     {
       tryPlace,
       localAddresses: () => local,
       clock,
-      log: { ...silentLog, warn: (facts) => logged.push(facts), error: (facts) => logged.push(facts) },
+      log: {
+        ...silentLog,
+        warn: (facts) => logged.push(facts),
+        error: (facts) => logged.push(facts),
+      },
       accessLog: async (lines) => void written.push(...lines),
       pid: 1,
       spawn: (events) => {

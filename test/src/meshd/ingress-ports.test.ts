@@ -42,7 +42,10 @@ test('blames another program only for EADDRINUSE', () => {
 })
 
 test('shows the error of an invalid listener', () => {
-  assert.equal(warningsOf({ ...place, host: '', state: 'invalid', error: 'bad label' }), 'bad label')
+  assert.equal(
+    warningsOf({ ...place, host: '', state: 'invalid', error: 'bad label' }),
+    'bad label',
+  )
 })
 
 test("keeps thousands of closed ports within the size of a node's record", () => {

@@ -98,8 +98,9 @@ const wrong = [
   ['mesh.ingress.80.listen', '10.0.0.0/8', 'malformed', 'IP addresses'],
   ['mesh.ingress.80.listen', '', 'malformed', 'IP addresses'],
   ['mesh.ingress.80.trust', '10.0.0.0/33', 'malformed', 'CIDRs such as 10.0.0.0/8'],
-  ['mesh.ingress.80.idle-timeout', '0', 'malformed', 'a duration such as 10s'],
-  ['mesh.ingress.80.idle-timeout', '25h', 'malformed', 'at most 24h'],
+  ['mesh.ingress.80.idle-timeout', 'none', 'malformed', 'or 0 for no timeout'],
+  ['mesh.ingress.80.idle-timeout', '-1s', 'malformed', 'a duration such as 10s'],
+  ['mesh.ingress.80.connect-timeout', '0', 'malformed', 'protects the ingress'],
   ['mesh.ingress.80.max-connections', '0', 'malformed', 'a number from 1'],
   ['mesh.ingress.80.max-connections', '1e3', 'malformed', 'a number from 1'],
   ['mesh.ingress.80.max-connection', '5', 'unknown', 'mesh.ingress.80.max-connections?'],
@@ -209,4 +210,21 @@ test('rejects a limit on UDP flows that never expire', () => {
   const port = { TargetPort: 53, PublishedPort: 53 }
   assert.equal(uselessLabel(labels, [port]), null)
   assert.match(uselessLabel(labels, [port, { ...port, Protocol: 'udp' }]) ?? '', /never end/)
+})
+
+test('reads 0 as no timeout, and durations beyond a day', () => {
+  for (const [value, ms] of [
+    ['0', 0],
+    ['0s', 0],
+    ['2000h', 7.2e9],
+  ] as const) {
+    const { ingress, problems } = parseMeshLabels({
+      'mesh.ingress.80.protocol': 'http',
+      'mesh.ingress.80.idle-timeout': value,
+      'mesh.ingress.80.answer-timeout': value,
+    })
+    assert.deepEqual(problems, [])
+    assert.equal(ingress.get(80)?.idleTimeoutMs, ms)
+    assert.equal(ingress.get(80)?.answerTimeoutMs, ms === 0 ? null : ms)
+  }
 })

@@ -94,6 +94,34 @@ test('6: two hosts, no host, an empty or impossible host', async () => {
   }
 })
 
+test('6: rejects an invalid authority in Host and in an absolute target', async () => {
+  const invalid = [
+    ...['a:abc', 'a:80:80', 'a:65536', 'a:-1', ':80', '::1', 'a%zz', 'a%4', 'a]', 'a[b]'],
+    ...['[::1', '[::1]x', '[::1]:x', '[]', '[a]', '[1.2.3.4]', '[1::2::3]', '[[::1]]'],
+  ]
+  for (const host of invalid) {
+    await refused(400, `GET / HTTP/1.1\r\nHost: ${host}\r\n\r\n`)
+    await refused(400, get(`GET http://${host}/ HTTP/1.1`))
+  }
+})
+
+test('6: passes every valid form of authority', async () => {
+  const valid = [
+    'a',
+    'a_b.c.:80',
+    'a:',
+    'a%41',
+    '10.0.0.1:65535',
+    '[::1]',
+    '[::1]:80',
+    '[::1.2.3.4]',
+  ]
+  for (const host of valid) {
+    const got = await passed(`GET / HTTP/1.1\r\nHost: ${host}\r\nConnection: close\r\n\r\n`)
+    assert.ok(got.includes(`\r\nHost: ${host}\r\n`), host)
+  }
+})
+
 test('7: the host of an absolute target is the host', async () => {
   const got = await passed(get('GET http://real:8080/a?b HTTP/1.1'))
   assert.match(got, /^GET \/a\?b HTTP\/1\.1\r\nHost: real:8080\r\n/)
@@ -324,7 +352,8 @@ for (const [name, answer] of [
   ['an unknown coding', 'HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n'],
   ['a folded field', 'HTTP/1.1 200 OK\r\nA: b\r\n c\r\n\r\n'],
   ['NUL in a field', 'HTTP/1.1 200 OK\r\nA: b\0\r\n\r\n'],
-  ['a bare LF', 'HTTP/1.1 200 OK\nContent-Length: 2\n\nok'],
+  ['a bare CR', 'HTTP/1.1 200 OK\r\nA: b\rContent-Length: 2\r\n\r\nok'],
+  ['two lengths behind a bare LF', 'HTTP/1.1 200 OK\r\nContent-Length: 2\nContent-Length: 3\n\nok'],
   ['no status', 'HTTP/1.1 OK\r\n\r\n'],
   ['a status of four digits', 'HTTP/1.1 2000 OK\r\n\r\n'],
   ['a version of its own', 'HTTP/1.2 200 OK\r\n\r\n'],
@@ -336,6 +365,19 @@ for (const [name, answer] of [
     assert.equal(statusOf(await answered(answer)), 502)
   })
 }
+
+test('19: accepts bare LF in a response head, and sends CRLF to the client', async () => {
+  for (const head of [
+    'HTTP/1.1 200 OK\nA: b\nC: d\nContent-Length: 3\n\n',
+    'HTTP/1.1 200 OK\r\nA: b\nC: d\r\nContent-Length: 3\r\n\n',
+    'HTTP/1.1 200 OK\r\nA: b\r\nC: d\nContent-Length: 3\n\r\n',
+  ]) {
+    assert.equal(
+      await answered(`${head}\nok`),
+      'HTTP/1.1 200 OK\r\nA: b\r\nC: d\r\nContent-Length: 3\r\nConnection: close\r\n\r\n\nok',
+    )
+  }
+})
 
 test('19: bytes beyond an answer go to nobody, and their connection is used no more', async () => {
   const task = await RawTask.serve(

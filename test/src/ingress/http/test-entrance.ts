@@ -58,6 +58,7 @@ export class TestEntrance {
       clock,
       random: systemRandom,
       accessLog: this.#accessLog,
+      onGatewayError: () => {},
       dialer: {
         dial: (_endpoint, request, handler) => dialer.dial(request, handler),
         isReachable: () => true,
