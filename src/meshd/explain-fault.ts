@@ -1,4 +1,5 @@
-import { MeshError } from '../../mesh/base/mesh-error.ts'
+import { MeshError, type Fault } from '../../mesh/base/mesh-error.ts'
+import { explainBindError } from '../ingress/bind-error.ts'
 
 interface Explanation {
   readonly what: string
@@ -160,7 +161,19 @@ export function explainFault(error: unknown): string {
   }
   const { fault } = error
   const { what, why, hint } = known((name) => asText(fault[name]))
-  return `error: ${what}\n  why: ${why}\n  try: ${hint}`
+  return `error: ${what}\n  why: ${why}\n  try: ${bindRemedyOf(fault) ?? hint}`
+}
+
+/** The remedy for a failed bind of one of the daemon's own ports; null if the fault's hint applies. */
+function bindRemedyOf(fault: Fault): string | null {
+  if (fault.code !== 'transport/cannot-listen' && fault.code !== 'daemon/port-taken') return null
+  const code = /\b(?:listen|bind) (E[A-Z]+)\b/.exec(asText(fault['reason']))?.[1]
+  if (code === undefined || code === 'EADDRINUSE') return null
+  const port = Number(fault['port'] ?? asText(fault['address']).split(':').at(-1))
+  const { remedy } = explainBindError(code, { host: asText(fault['host']), port })
+  if (code !== 'EADDRNOTAVAIL') return remedy
+  const flag = fault['purpose'] === 'metrics' ? '--metrics-addr' : '--listen-addr'
+  return `this machine does not have that address: give another ${flag}, or 0.0.0.0 for all`
 }
 
 const asText = (fact: unknown): string =>
