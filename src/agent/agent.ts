@@ -136,6 +136,10 @@ export class Agent {
     this.update([])
     this.#isStopping = true
     await this.#when(() => this.#runners.size === 0 && this.#removing.size === 0)
+    const result = await this.#link.call(async (engine) => engine.leave?.())
+    if (result.kind !== 'done') {
+      this.#deps.log.warn({ reason: result.because }, 'cannot remove the task network')
+    }
   }
 
   #updateTask(object: StoredObject): void {

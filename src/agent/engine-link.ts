@@ -79,9 +79,14 @@ export class EngineLink {
     } catch (error) {
       const because = becauseOf(error)
       if (!isUnreachable(error)) return { kind: 'failed', because, mayPass: mayPass(error) }
-      if (this.isReady) void this.#check()
+      this.suspect()
       return { kind: 'no-response', because }
     }
+  }
+
+  /** Checks the engine's health now, because there are signs of trouble. */
+  suspect(): void {
+    if (this.isReady) void this.#check()
   }
 
   /** Lists the containers now, because events may have been missed. */

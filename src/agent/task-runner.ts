@@ -292,6 +292,8 @@ export class TaskRunner {
       }
       container = result.value
     }
+    // The replacement should not be scheduled on an engine that is shutting down.
+    if (container?.isInterrupted === true) this.#deps.link.suspect()
     this.#revision = container?.revision ?? null
     this.#step({ kind, container })
   }

@@ -41,6 +41,8 @@ export interface ContainerEngine {
    * @returns A function that ends the subscription.
    */
   watch(listener: (id: string) => void, resumed?: () => void): () => void
+  /** Removes what the engine keeps for this node besides containers, when it leaves its cluster. */
+  leave?(): Promise<void>
   close(): Promise<void>
 }
 

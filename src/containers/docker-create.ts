@@ -3,18 +3,20 @@ import type { ContainerSettings, Healthcheck, Mount, Privileges } from '../model
 import type { HostPort } from '../model/docker.ts'
 import type { ContainerRequest } from './container-engine.ts'
 import { factEnvironment } from './process-command.ts'
+import type { Attachment } from './task-bridge.ts'
 
 export interface CreateSurroundings {
   /** What marks the container as ours. */
   readonly labels: Readonly<Record<string, string>>
   /** Where host-mode ports are bound; empty or `0.0.0.0` for all addresses, IPv6 included. */
   readonly hostAddress: string
+  readonly attachment: Attachment
 }
 
 /** A task's container as Docker's `POST /containers/create` wants it. */
 export function createOptions(
   request: ContainerRequest,
-  { labels, hostAddress }: CreateSurroundings,
+  { labels, hostAddress, attachment }: CreateSurroundings,
 ): ContainerCreateOptions {
   const { settings } = request
   const facts = Object.entries(factEnvironment(request)).map(([name, value]) => `${name}=${value}`)
@@ -34,7 +36,12 @@ export function createOptions(
     OpenStdin: settings.OpenStdin ?? false,
     ...(settings.Healthcheck !== undefined && { Healthcheck: healthcheck(settings.Healthcheck) }),
     ...(ports.length > 0 && { ExposedPorts: Object.fromEntries(ports.map((port) => [port, {}])) }),
-    HostConfig: hostConfig(request, hostAddress),
+    HostConfig: { ...hostConfig(request, hostAddress), NetworkMode: attachment.network },
+    NetworkingConfig: {
+      EndpointsConfig: {
+        [attachment.network]: { IPAMConfig: { IPv4Address: attachment.address } },
+      },
+    },
   }
 }
 

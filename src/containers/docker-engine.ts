@@ -16,8 +16,15 @@ import { DockerCalls, statusOf } from './docker-calls.ts'
 import { DockerClient } from './docker-client.ts'
 import { DockerEvents } from './docker-events.ts'
 import { DockerImages } from './docker-images.ts'
+import {
+  type InterruptionDeps,
+  isShuttingDown,
+  liveRestoreLabel,
+  wasInterrupted,
+} from './docker-interruption.ts'
 import { openDockerLog } from './docker-log.ts'
 import {
+  allocatedAddress,
   isOwn,
   lastLineOfLog,
   type Owner,
@@ -30,6 +37,7 @@ import { apiNeeds } from './docker-api-needs.ts'
 import { createOptions } from './docker-create.ts'
 import { engineFault, isUnreachable } from './engine-fault.ts'
 import { lastLineOf } from './last-line.ts'
+import { type Attachment, TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
 
 export interface DockerEngineOptions extends Owner {
   readonly socketPath: string
@@ -37,7 +45,7 @@ export interface DockerEngineOptions extends Owner {
   readonly hostAddress?: string
 }
 
-export interface DockerEngineDeps {
+export interface DockerEngineDeps extends Pick<TaskBridgeDeps, 'disk' | 'nodeAddresses'> {
   readonly clock: Clock
   readonly log: Log
 }
@@ -68,12 +76,16 @@ export class DockerEngine implements ContainerEngine {
   readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #images: DockerImages
-  readonly #events: DockerEvents
+  readonly #bridge: TaskBridge
+  readonly #interruptionDeps: InterruptionDeps
+  readonly #events: readonly DockerEvents[]
   readonly #watchers = new Set<Watcher>()
+  #hasListed = false
+  #hasLiveRestore = false
 
   constructor(
     { socketPath, hostAddress = '', cluster, node }: DockerEngineOptions,
-    { clock, log }: DockerEngineDeps,
+    { clock, log, disk, nodeAddresses }: DockerEngineDeps,
   ) {
     this.#owner = { cluster, node }
     this.#hostAddress = hostAddress
@@ -82,18 +94,32 @@ export class DockerEngine implements ContainerEngine {
     this.#docker = this.#client.docker
     this.#calls = new DockerCalls(clock)
     this.#images = new DockerImages(this.#docker, this.#calls, { clock, log })
-    this.#events = new DockerEvents({
-      client: this.#client,
-      labels: ownerFilter(this.#owner),
-      clock,
-      log,
-      happened: (id) => this.#watchers.forEach(({ listener }) => listener(id)),
-      resumed: () => this.#watchers.forEach(({ resumed }) => resumed?.()),
-    })
+    const shared = { docker: this.#docker, calls: this.#calls, clock }
+    this.#bridge = new TaskBridge(this.#owner, { ...shared, log, disk, nodeAddresses })
+    this.#interruptionDeps = { ...shared, socketPath }
+    const follow = (filters: Record<string, string[]>): DockerEvents =>
+      new DockerEvents({
+        client: this.#client,
+        filters,
+        clock,
+        log,
+        happened: (id) => this.#watchers.forEach(({ listener }) => listener(id)),
+        resumed: () => this.#watchers.forEach(({ resumed }) => resumed?.()),
+      })
+    // Network events carry no labels, so they need a stream of their own.
+    this.#events = [
+      follow({ type: ['container'], label: ownerFilter(this.#owner) }),
+      follow({ type: ['network'], event: ['disconnect'] }),
+    ]
   }
 
   async describe(): Promise<EngineDescription> {
-    const info = (await this.#calls.run(() => this.#docker.info(), describeTimeoutMs)) as EngineInfo
+    const info = await this.#calls.run(async (signal) => {
+      const response = (await this.#docker.info()) as EngineInfo
+      await this.#mustAccept(signal)
+      return response
+    }, describeTimeoutMs)
+    this.#hasLiveRestore = info.LiveRestoreEnabled === true
     return {
       version: info.ServerVersion,
       architecture: info.Architecture,
@@ -112,14 +138,10 @@ export class DockerEngine implements ContainerEngine {
     if (existing !== null) return existing
     await this.#mustKnow(request)
     await this.#images.ensure(request, watch)
+    // The listing shows which addresses are in use.
+    if (!this.#hasListed) await this.list()
     try {
-      const labels = ownerLabels(this.#owner, request)
-      const options = createOptions(request, { labels, hostAddress: this.#hostAddress })
-      const container = await this.#calls.run(
-        (abortSignal) => this.#docker.createContainer({ ...options, abortSignal }),
-        mountTimeoutMs,
-      )
-      return { id: container.id }
+      return await this.#bridge.withAddress((attachment) => this.#createOn(attachment, request))
     } catch (error) {
       // An earlier call, which we had given up, got through after all.
       const made = isUnreachable(error) ? null : await this.#ofTask(request)
@@ -134,7 +156,11 @@ export class DockerEngine implements ContainerEngine {
 
   async start(id: string): Promise<void> {
     // A task runs once, also if a start that timed out has succeeded since.
-    if (stateOf(await this.#own(id), null).started) return
+    const info = await this.#own(id)
+    if (stateOf(info, null).started) return
+    await this.#calls.run((signal) => this.#mustAccept(signal))
+    // A network is pruned even if containers wait to start on it.
+    if (allocatedAddress(info.Config.Labels) !== undefined) await this.#bridge.ensure()
     await this.#calls.run(
       (abortSignal) => this.#docker.getContainer(id).start({ abortSignal }),
       mountTimeoutMs,
@@ -167,8 +193,10 @@ export class DockerEngine implements ContainerEngine {
   async inspect(id: string): Promise<ContainerState | null> {
     const info = await this.#find(id)
     if (info === null) return null
-    const hasFailed = info.State.Status === 'exited' && info.State.ExitCode !== 0
-    return stateOf(info, hasFailed ? await this.#lastLine(id, info.Config.Tty) : null)
+    const state = stateOf(info, null)
+    if (state.exitCode === null) return state
+    if (state.exitCode !== 0) return stateOf(info, await this.#lastLine(id, info.Config.Tty))
+    return { ...state, isInterrupted: await wasInterrupted(info, this.#interruptionDeps) }
   }
 
   async list(): Promise<readonly ContainerSummary[]> {
@@ -176,6 +204,9 @@ export class DockerEngine implements ContainerEngine {
     const found = await this.#calls.run((abortSignal) =>
       this.#docker.listContainers({ all: true, filters, abortSignal }),
     )
+    const live = found.filter(({ State }) => State !== 'exited')
+    await this.#bridge.observe(live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? []))
+    this.#hasListed = true
     return found.map(summaryOf)
   }
 
@@ -198,11 +229,34 @@ export class DockerEngine implements ContainerEngine {
     return () => void this.#watchers.delete(watcher)
   }
 
+  leave(): Promise<void> {
+    return this.#bridge.remove()
+  }
+
   /** Containers live on. */
   close(): Promise<void> {
     this.#watchers.clear()
-    this.#events.close()
+    for (const events of this.#events) events.close()
     return Promise.resolve()
+  }
+
+  async #createOn(attachment: Attachment, request: ContainerRequest): Promise<ContainerHandle> {
+    const labels = {
+      ...ownerLabels(this.#owner, request, attachment.address),
+      [liveRestoreLabel]: String(this.#hasLiveRestore),
+    }
+    const options = createOptions(request, { labels, hostAddress: this.#hostAddress, attachment })
+    const { id } = await this.#calls.run(
+      (abortSignal) => this.#docker.createContainer({ ...options, abortSignal }),
+      mountTimeoutMs,
+    )
+    return { id }
+  }
+
+  async #mustAccept(signal: AbortSignal): Promise<void> {
+    if (await isShuttingDown(this.#interruptionDeps.socketPath, signal)) {
+      throw engineFault('engine/unreachable', 'the engine is shutting down')
+    }
   }
 
   #inspectAny(idOrName: string): Promise<ContainerInspectInfo | null> {
@@ -302,6 +356,7 @@ interface EngineInfo {
   readonly NCPU: number
   readonly MemTotal: number
   readonly Labels: readonly string[] | null
+  readonly LiveRestoreEnabled?: boolean
 }
 
 function splitLabel(label: string): [string, string] {

@@ -6,13 +6,20 @@ import { readJsonLines } from './json-lines.ts'
 
 export interface DockerEventsOptions {
   readonly client: DockerClient
-  readonly labels: readonly string[]
+  /** Docker's event filters, for events of type `container` or `network`. */
+  readonly filters: Readonly<Record<string, string[]>>
   readonly clock: Clock
   readonly log: Log
   /** Something happened to a container. */
   readonly happened: (id: string) => void
   /** Events may have been missed: whatever is known may have changed. */
   readonly resumed: () => void
+}
+
+interface EngineEvent {
+  readonly Type?: unknown
+  readonly Action?: unknown
+  readonly Actor?: { readonly ID?: unknown; readonly Attributes?: { readonly container?: unknown } }
 }
 
 const firstRetryMs = 250
@@ -58,17 +65,17 @@ export class DockerEvents {
   }
 
   async #follow(opened: () => void): Promise<void> {
-    const { client, labels, happened, resumed } = this.#options
+    const { client, filters, happened, resumed } = this.#options
     const stream = await client.docker.getEvents({
-      filters: { type: ['container'], label: [...labels] },
+      filters,
       abortSignal: this.#controller.signal,
     })
     opened()
     resumed()
     for await (const event of readJsonLines(stream as AsyncIterable<Buffer>)) {
       // The top-level `id` is gone from API 1.52; every supported version has `Actor.ID`.
-      const { Actor, Action } = event as { Actor?: { ID?: unknown }; Action?: unknown }
-      const id = Actor?.ID
+      const { Type, Actor, Action } = event as EngineEvent
+      const id = Type === 'network' ? Actor?.Attributes?.container : Actor?.ID
       // Health checks are executions, three events each; what comes of them is an event of its own.
       const isExecution = typeof Action === 'string' && Action.startsWith('exec_')
       if (typeof id === 'string' && !isExecution) happened(id)

@@ -10,17 +10,30 @@ export interface Owner {
 }
 
 const portsLabel = 'mesh.ports'
+const addressLabel = 'mesh.address'
 const neverStarted = '0001-01-01T00:00:00Z'
 
 /** What every container of ours carries, whatever the caller put into its request. */
-export function ownerLabels(owner: Owner, request: ContainerRequest): Record<string, string> {
+export function ownerLabels(
+  owner: Owner,
+  request: ContainerRequest,
+  address: string,
+): Record<string, string> {
   return {
     'mesh.cluster': owner.cluster,
     'mesh.node': owner.node,
     'mesh.task': request.taskId,
+    [addressLabel]: address,
     [portsLabel]: request.targetPorts.join(','),
   }
 }
+
+/** Name of the node's task network. Daemons that share an engine have one each. */
+export const bridgeNameOf = ({ node }: Pick<Owner, 'node'>): string => `meshd-${node.slice(0, 12)}`
+
+/** Returns a container's address on the task network. Those of older releases have none. */
+export const allocatedAddress = (labels: Readonly<Record<string, string>>): string | undefined =>
+  labels[addressLabel]
 
 export const ownerFilter = ({ cluster, node }: Owner): string[] => [
   `mesh.cluster=${cluster}`,
@@ -47,6 +60,7 @@ export function stateOf(info: ContainerInspectInfo, lastLine: string | null): Co
     exitCode: hasExited ? State.ExitCode : null,
     isOutOfMemory: State.OOMKilled,
     ...(info.HostConfig.Memory && { memoryLimitBytes: info.HostConfig.Memory }),
+    ...(State.Running && addressOf(info) === '' && { isDisconnected: true }),
     health: healthOf(State.Health?.Status),
     targets: State.Running ? targetsOf(info) : {},
     ...(State.Health?.Status === 'unhealthy' && lastHealthOutput(State.Health.Log)),
@@ -100,10 +114,21 @@ function hostPortsOf(info: ContainerInspectInfo): Pick<ContainerState, 'hostPort
   return found.size === 0 ? {} : { hostPorts: [...found.values()] }
 }
 
-/** Its own address on the bridge: nothing is published by Docker, the ingress dials it directly. */
+/**
+ * Returns the address at which the ingress dials a container, or '' if it does not have it any more.
+ * Containers of older releases stay on the default bridge until their task is replaced.
+ */
+function addressOf({ Config: { Labels }, NetworkSettings }: ContainerInspectInfo): string {
+  const networks = NetworkSettings.Networks ?? {}
+  const allocated = allocatedAddress(Labels)
+  if (allocated === undefined) return networks['bridge']?.IPAddress ?? ''
+  const network = networks[bridgeNameOf({ node: Labels['mesh.node'] ?? '' })]
+  return network?.IPAddress === allocated ? allocated : ''
+}
+
+/** Docker publishes nothing for these ports: the ingress dials the container directly. */
 function targetsOf(info: ContainerInspectInfo): Record<string, string> {
-  const { bridge, ...others } = info.NetworkSettings.Networks ?? {}
-  const address = bridge?.IPAddress || Object.values(others)[0]?.IPAddress || ''
+  const address = addressOf(info)
   const ports = info.Config.Labels?.[portsLabel] ?? ''
   if (address === '' || ports === '') return {}
   return Object.fromEntries(ports.split(',').map((port) => [port, `${address}:${port}`]))

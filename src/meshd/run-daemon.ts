@@ -146,7 +146,7 @@ export async function runDaemon(config: Config): Promise<void> {
 
   const controlAddress = formatHostPort({ host: advertiseAddr, port: config.controlPort })
   const agent = await startAgent(
-    { config, runtime, name, controlAddress, node, store, ingress },
+    { config, runtime, name, controlAddress, node, store, disk, ingress },
     { clock, log },
   )
   scope.use(agent)

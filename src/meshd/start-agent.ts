@@ -1,10 +1,12 @@
 import type { Clock } from '../../mesh/base/clock.ts'
+import type { Disk } from '../../mesh/base/disk.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
 import { Agent } from '../agent/agent.ts'
 import type { ContainerEngine } from '../containers/container-engine.ts'
 import { DockerEngine } from '../containers/docker-engine.ts'
 import { ProcessEngine } from '../containers/process-engine.ts'
+import { nodesOf } from '../model/node-view.ts'
 import { ingressPortsOf, serviceById } from '../model/service-view.ts'
 import { taskById } from '../model/task-view.ts'
 import { feedAgent } from './agent-feed.ts'
@@ -22,6 +24,7 @@ export interface StartAgentOptions {
   readonly controlAddress: string
   readonly node: LocalMeshNode
   readonly store: ClusterStore
+  readonly disk: Disk
   readonly ingress: IngressSupervisor
 }
 
@@ -100,16 +103,18 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
   }
 }
 
-function createEngine({ config, runtime, node }: StartAgentOptions, deps: Deps): ContainerEngine {
+function createEngine(options: StartAgentOptions, deps: Deps): ContainerEngine {
+  const { config, runtime, node, store, disk } = options
   const log = deps.log.child(runtime)
   const hostAddress = config.publishAddr
   if (runtime === 'process') {
     const { hostCommands } = config
     return new ProcessEngine({ ...deps, log, environment: process.env, hostAddress, hostCommands })
   }
+  const nodeAddresses = (): string[] => nodesOf(store.view.catalog).map(({ address }) => address)
   return new DockerEngine(
     { socketPath: config.dockerSocket, hostAddress, cluster: node.clusterId, node: node.self },
-    { clock: deps.clock, log },
+    { clock: deps.clock, log, disk, nodeAddresses },
   )
 }
 

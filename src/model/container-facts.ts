@@ -13,6 +13,10 @@ export interface ContainerFacts {
   readonly pid: number
   readonly exitCode: number | null
   readonly isOutOfMemory: boolean
+  /** It exited with 0, but because its engine or its machine stopped. */
+  readonly isInterrupted?: boolean
+  /** It runs, but has lost the address that it was given. */
+  readonly isDisconnected?: boolean
   /** Absent when there is none. */
   readonly memoryLimitBytes?: number
   readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy'

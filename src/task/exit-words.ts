@@ -33,9 +33,14 @@ export const unhealthy = ({ healthOutput }: ContainerFacts): Ending =>
 /** Nobody here removed it: somebody did by hand, or its engine lost it. */
 export const vanished: Ending = failed('its container is gone: somebody else removed it')
 
+export const disconnected: Ending = failed('its container was disconnected from the task network')
+
 /** It ended although nobody asked it to; an engine that is removing it knows no code any more. */
 export function endingOf(container: ContainerFacts): Ending {
   if (container.exitCode === null) return vanished
+  if (container.isInterrupted === true) {
+    return failed('its container was stopped by a shutdown of the engine or the machine')
+  }
   if (container.exitCode === 0) return { state: 'complete', message: 'finished', err: '' }
   const reason = reasonOf(container)
   const suffix = reason === undefined ? '' : `: ${reason}`

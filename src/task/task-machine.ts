@@ -4,6 +4,7 @@ import { sameJson } from '../model/same-json.ts'
 import { compareTaskStates, hasEnded, isWanted } from '../model/task-state.ts'
 import { createRetryDelayMs } from './create-retries.ts'
 import {
+  disconnected,
   type Ending,
   endingOf,
   failed,
@@ -225,7 +226,8 @@ export class TaskMachine {
     if (container === null) return this.#beginOrMiss()
     if (!container.started) return this.#created(container)
     // It served before we came: nobody may see it leave the routes because its daemon was replaced.
-    if (container.running && container.health !== 'unhealthy' && lastState === 'running') {
+    const isIntact = container.health !== 'unhealthy' && container.isDisconnected !== true
+    if (container.running && isIntact && lastState === 'running') {
       return [...this.#runs('started'), ...this.#pursue()]
     }
     return this.#started(container, nowMs)
@@ -305,6 +307,7 @@ export class TaskMachine {
     if (!container.running) return this.#over(this.#ending ?? this.#ownEnding(container))
     if (this.#phase.kind === 'draining') return []
     if (isOtherRun) return this.#end(failed('its container was restarted by hand'))
+    if (container.isDisconnected === true) return this.#end(disconnected)
     if (container.health === 'unhealthy') return this.#end(unhealthy(container))
     if (this.#phase.kind === 'settling') {
       return container.health === 'healthy' ? this.#runs('started') : []

@@ -6,7 +6,6 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { silentLog } from '../../mesh/base/log.ts'
 import { DockerEngine } from '../../src/containers/docker-engine.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import {
@@ -14,6 +13,7 @@ import {
   dockerUnavailable,
   startDockerEngine,
 } from '../support/docker-engine.ts'
+import { dockerEngineDeps } from '../support/docker-engine-deps.ts'
 import { eventually } from '../support/eventually.ts'
 import { containerRequest } from '../src/containers/container-request.ts'
 
@@ -46,11 +46,9 @@ describe('containers that come and go', { skip: dockerUnavailable() ?? false }, 
       dir: mkdtempSync(join(tmpdir(), 'meshd-dr-')),
     })
     await dockerd.importBusyboxImage(image)
-    const format = '{{index .Options "com.docker.network.bridge.name"}}'
-    bridge = dockerd.docker('network', 'inspect', '-f', format, 'bridge')
     engine = new DockerEngine(
       { socketPath: dockerd.socket, cluster: 'cluster-1', node: 'node-1' },
-      { clock: systemClock, log: silentLog },
+      dockerEngineDeps(systemClock),
     )
     // Of listeners that pile up on one emitter or signal.
     process.on('warning', warned)
@@ -107,8 +105,12 @@ describe('containers that come and go', { skip: dockerUnavailable() ?? false }, 
   })
 
   test(`nothing is left of ${rounds} of them`, async (t) => {
+    // The first container creates the task network, which stays.
+    await round(0)
+    bridge = `br-${dockerd.docker('network', 'ls', '-q', '-f', 'name=meshd-')}`
     const atFirst = left()
-    await run(2 * together, 0)
+    assert.partialDeepStrictEqual(atFirst, { containers: '', volumes: '', interfaces: '' })
+    await run(2 * together, 1)
     const before = {
       heap: heapBytes(),
       own: filesOf('self'),

@@ -83,12 +83,15 @@ export async function startDockerEngine(options: DockerEngineOptions): Promise<D
     endByPidFile(join(dir, 'exec/containerd/containerd.pid'))
   }
   const stop = async (): Promise<void> => {
+    const networks = readNetworkBridges(socket)
     await end('SIGTERM')
     endByPidFile(join(dir, 'exec/containerd/containerd.pid'))
     endShims(dir)
-    run('ip', 'link', 'del', bridge)
     run('iptables', '-P', 'FORWARD', forwardPolicy)
-    removeRules(bridge)
+    for (const each of [bridge, ...networks]) {
+      run('ip', 'link', 'del', each)
+      removeRules(each)
+    }
     unmountBelow(dir)
     rmSync(dir, { recursive: true, force: true, maxRetries: 5 })
   }
@@ -222,6 +225,16 @@ export function importBusybox(to: { dir: string; socket: string; tag: string }):
   run('tar', '-C', root, '-cf', archive, '.')
   const changes = ['ENV PATH=/bin', 'CMD ["sh"]'].flatMap((change) => ['--change', change])
   dockerAt(socket, 'import', ...changes, archive, tag)
+}
+
+/** Returns the interfaces of user-defined networks, which dockerd leaves behind when it ends. */
+function readNetworkBridges(socket: string): string[] {
+  try {
+    const ids = dockerAt(socket, 'network', 'ls', '-q', '-f', 'type=custom', '-f', 'driver=bridge')
+    return ids === '' ? [] : ids.split('\n').map((id) => `br-${id}`)
+  } catch {
+    return []
+  }
 }
 
 function readForwardPolicy(): string {

@@ -244,7 +244,8 @@ async function contentsOf(engine: LanEngine): Promise<string> {
     ids.length === 0 ? '' : await engine.docker('inspect', '--format', format, ...ids),
     await engine.docker('volume', 'ls', '-q'),
     // By name: the engine makes its own bridge anew whenever it starts.
-    await engine.docker('network', 'ls', '--format', '{{.Name}}'),
+    // The task network stays for as long as the node is a member.
+    (await engine.docker('network', 'ls', '--format', '{{.Name}}')).replace(/^meshd-\w+\n/m, ''),
   ].join('\n')
 }
 

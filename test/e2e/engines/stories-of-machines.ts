@@ -271,6 +271,9 @@ export const storiesOfMachines: readonly Story[] = [
         return nodes.length === 3 && !nodes.includes('n3')
       })
       if (third.engine !== null) assert.equal(await third.engine.docker('ps', '-aq'), '')
+      await eventually('its task network is removed', patienceMs, async () => {
+        return !(await third.engine?.docker('network', 'ls'))?.includes('meshd-')
+      })
       assert.equal(await stateOf(stage, 'n3'), 'down')
       await ok(first, 'node', 'rm', 'n3')
       assert.doesNotMatch(await ok(first, 'node', 'ls'), / n3 /)

@@ -4,7 +4,6 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { silentLog } from '../../../mesh/base/log.ts'
 import { DockerEngine } from '../../../src/containers/docker-engine.ts'
 import { withTag } from '../../../src/containers/docker-images.ts'
 import { isEngineFault, isUnreachable } from '../../../src/containers/engine-fault.ts'
@@ -14,18 +13,28 @@ import {
   dockerUnavailable,
   startDockerEngine,
 } from '../../support/docker-engine.ts'
+import { dockerEngineDeps } from '../../support/docker-engine-deps.ts'
 import { eventually } from '../../support/eventually.ts'
+import { MemoryDisk } from '../../support/memory-disk.ts'
 import { containerRequest } from '../../src/containers/container-request.ts'
 import { engineContract } from '../../src/containers/engine-contract.ts'
 
 const image = 'busybox:latest'
 const unavailable = dockerUnavailable()
 
-const connect = (socketPath: string, node = 'node-1'): DockerEngine =>
-  new DockerEngine(
-    { socketPath, cluster: 'cluster-1', node },
-    { clock: systemClock, log: silentLog },
-  )
+const connect = (socketPath: string, node = 'node-1', disk = new MemoryDisk()): DockerEngine =>
+  new DockerEngine({ socketPath, cluster: 'cluster-1', node }, dockerEngineDeps(systemClock, disk))
+
+/** Starts a web server that exits with 0 on SIGTERM, and returns its id and IP address. */
+async function serve(engine: DockerEngine, taskId: string) {
+  const args = ['sh', '-c', 'trap "exit 0" TERM; httpd -p 80; sleep 600 & wait']
+  const request = containerRequest(taskId, { image, args, targetPorts: [80] })
+  const { id } = await engine.create(request)
+  await engine.start(id)
+  const [address = ''] = (await engine.inspect(id))?.targets['80']?.split(':') ?? []
+  await eventually(() => fetch(`http://${address}/`))
+  return { id, address }
+}
 
 describe('with a real dockerd', { skip: unavailable ?? false }, () => {
   let dockerd: DockerEngineHandle
@@ -113,7 +122,59 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     await engine.remove(id)
   })
 
-  test('reports that the event stream resumed after an engine restart, and delivers events again', async (t) => {
+  test('isolates tasks from each other, and reports one that is disconnected', async (t) => {
+    const engine = connect(dockerd.socket)
+    t.after(() => engine.close())
+    const [first, second] = await Promise.all([serve(engine, 'b1'), serve(engine, 'b2')])
+    const dial = (address: string): string =>
+      dockerd.docker('exec', first.id, 'sh', '-c', `timeout 1 nc ${address} 80 -e true; echo $?`)
+    assert.equal(dial(first.address), '0')
+    assert.notEqual(dial(second.address), '0')
+
+    const heard: string[] = []
+    engine.watch((id) => heard.push(id))
+    dockerd.docker('network', 'disconnect', 'meshd-node-1', second.id)
+    await eventually(() => assert.ok(heard.includes(second.id)))
+    const state = await engine.inspect(second.id)
+    assert.deepEqual([state?.isDisconnected, state?.targets], [true, {}])
+    await Promise.all([engine.remove(first.id), engine.remove(second.id)])
+  })
+
+  test('reuses no address after a restart and a prune, and removes its network on leave', async (t) => {
+    const disk = new MemoryDisk()
+    const former = connect(dockerd.socket, 'node-3', disk)
+    const first = await serve(former, 'p1')
+    const request = containerRequest('p2', { image, args: ['true'] })
+    const waiting = await former.create(request)
+    await former.close()
+    dockerd.docker('rm', '-f', first.id)
+    assert.match(dockerd.docker('network', 'prune', '-f'), /meshd-node-3/)
+
+    const engine = connect(dockerd.socket, 'node-3', disk)
+    t.after(() => engine.close())
+    await engine.start(waiting.id)
+    await engine.remove(waiting.id)
+    const second = await serve(engine, 'p3')
+    assert.notEqual(second.address, first.address)
+    await engine.remove(second.id)
+    await engine.leave()
+    assert.doesNotMatch(dockerd.docker('network', 'ls'), /meshd-node-3/)
+  })
+
+  test('adopts a container that an older release put on the default bridge', async (t) => {
+    const engine = connect(dockerd.socket)
+    t.after(() => engine.close())
+    const labels = ['mesh.cluster=cluster-1', 'mesh.node=node-1', 'mesh.task=o1', 'mesh.ports=80']
+    const flags = labels.map((label) => `--label=${label}`)
+    const id = dockerd.docker('run', '-d', ...flags, image, 'sleep', '60')
+    const format = '{{.NetworkSettings.Networks.bridge.IPAddress}}'
+    const state = await engine.inspect(id)
+    assert.deepEqual(state?.targets, { '80': `${dockerd.docker('inspect', '-f', format, id)}:80` })
+    assert.equal(state.isDisconnected, undefined)
+    await engine.remove(id)
+  })
+
+  test('after an engine restart, events resume and the exit that it caused is an interruption', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())
     const heard: string[] = []
@@ -121,16 +182,13 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
       (id) => heard.push(id),
       () => heard.push('resumed'),
     )
-    const { id } = await engine.create(
-      containerRequest('e1', { name: 'e.1.e1', image, args: ['sleep', '60'] }),
-    )
-    await engine.start(id)
+    const { id } = await serve(engine, 'e1')
     await dockerd.kill()
     await assert.rejects(engine.describe(), isUnreachable)
     heard.length = 0
     await dockerd.restart()
     await eventually(() => assert.ok(heard.includes('resumed')))
-    await eventually(async () => assert.equal((await engine.inspect(id))?.running, false))
+    assert.partialDeepStrictEqual(await engine.inspect(id), { exitCode: 0, isInterrupted: true })
     heard.length = 0
     await engine.remove(id)
     await eventually(() => assert.ok(heard.includes(id)))
@@ -150,7 +208,7 @@ test('an engine that accepts but does not answer is unreachable, in time', async
   }
   const engine = new DockerEngine(
     { socketPath: socket, cluster: 'c', node: 'n' },
-    { clock: hurried, log: silentLog },
+    dockerEngineDeps(hurried),
   )
   t.after(async () => {
     await engine.close()

@@ -273,6 +273,7 @@ const unreportedChanges: Record<string, [(engine: FakeEngine) => void, Partial<T
   'an exit': [(engine) => engine.exit('c1', 3), { state: 'failed', exitCode: 3 }],
   'a removal': [(engine) => engine.removeByHand('c1'), { state: 'failed' }],
   'a failed health check': [(engine) => engine.setHealth('c1', 'unhealthy'), { draining: true }],
+  'a disconnect': [(engine) => engine.change('c1', { isDisconnected: true }), { draining: true }],
   'a pause': [(engine) => engine.change('c1', { paused: true }), { serving: false }],
   'a new address': [
     (engine) => engine.change('c1', { targets: { '80': '10.0.0.9:80' } }),
@@ -370,6 +371,28 @@ test('a container that appears after its task was rejected is removed with the t
   await world.clock.run(10_000)
   await world.withdraw('t2')
   assert.deepEqual([...world.engine.containers.keys()], ['c1'])
+})
+
+test('an exit with 0 that the engine caused is a failure, and the engine is checked at once', async () => {
+  const world = await started()
+  await world.assign('t1')
+  world.engine.describe = () => Promise.reject(engineFault('engine/unreachable', 'shutting down'))
+  world.engine.change('c1', { running: false, exitCode: 0, isInterrupted: true })
+  await world.settle()
+  assert.equal(world.task('t1')?.state, 'failed')
+  assert.match(world.task('t1')?.err ?? '', /stopped by a shutdown of the engine/)
+  assert.equal(world.node()?.engineReady, false)
+})
+
+test('a container that was disconnected while no daemon ran is not adopted', async () => {
+  const former = await started()
+  await former.assign('t1')
+  await former.agent.stop()
+  former.engine.change('c1', { isDisconnected: true, targets: {} })
+  const world = await started(former.engine)
+  await world.assign('t1', { Status: { Timestamp: '2026-11-24T00:00:00Z', State: 'running' } })
+  assert.equal(world.task('t1')?.err, 'its container was disconnected from the task network')
+  assert.equal(world.task('t1')?.state, 'failed')
 })
 
 test('an engine that is not there at the start is waited for', async () => {

@@ -5,10 +5,10 @@ import { createServer, type ServerResponse } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { silentLog } from '../../../mesh/base/log.ts'
 import { DockerClient } from '../../../src/containers/docker-client.ts'
 import { DockerEngine } from '../../../src/containers/docker-engine.ts'
 import { engine29, EngineApiDouble, type EngineRelease } from '../../support/engine-api-double.ts'
+import { dockerEngineDeps } from '../../support/docker-engine-deps.ts'
 import { eventually } from '../../support/eventually.ts'
 import { FakeClock } from '../../support/fake-clock.ts'
 
@@ -17,7 +17,7 @@ const engine26: EngineRelease = { version: '26.1.5', minMinor: 24, maxMinor: 45 
 /** Has dropped every version in which events have a top-level `id`. */
 const futureEngine: EngineRelease = { version: '31.0.0', minMinor: 52, maxMinor: 60 }
 
-/** A stub engine behind the double. It records the paths, and keeps event streams open. */
+/** A stub engine behind the double. It records the paths, and keeps the streams of container events. */
 async function startEngine(t: TestContext, release: EngineRelease) {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-api-'))
   const paths: string[] = []
@@ -26,7 +26,7 @@ async function startEngine(t: TestContext, release: EngineRelease) {
     paths.push(url)
     if (!url.includes('/events')) return void res.end('{}')
     res.flushHeaders()
-    eventStreams.push(res)
+    if (!url.includes('network')) eventStreams.push(res)
   })
   await once(stub.listen(join(dir, 'stub')), 'listening')
   const double = await EngineApiDouble.start(join(dir, 'api'), join(dir, 'stub'), release)
@@ -39,10 +39,7 @@ async function startEngine(t: TestContext, release: EngineRelease) {
 }
 
 function connect(t: TestContext, socketPath: string, clock = new FakeClock()): DockerEngine {
-  const engine = new DockerEngine(
-    { socketPath, cluster: 'c', node: 'n' },
-    { clock, log: silentLog },
-  )
+  const engine = new DockerEngine({ socketPath, cluster: 'c', node: 'n' }, dockerEngineDeps(clock))
   t.after(() => engine.close())
   return engine
 }
@@ -93,7 +90,10 @@ test('negotiates again when the event stream ends, though the old version still 
     assert.equal(eventStreams.length, 2)
   })
   await engine.describe()
-  assert.equal(paths.at(-1), '/v1.45/info')
+  assert.equal(
+    paths.findLast((path) => path.endsWith('/info')),
+    '/v1.45/info',
+  )
 })
 
 for (const release of [engine20, engine29, futureEngine]) {

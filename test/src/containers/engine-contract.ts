@@ -145,7 +145,8 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       const id = await run(
         shell(script, { args: [script, 'sh', 'a  b', '$c'], env: ['COLOUR=dark red'] }),
       )
-      assert.equal((await ended(id)).exitCode, 0)
+      const { exitCode, isInterrupted = false } = await ended(id)
+      assert.deepEqual([exitCode, isInterrupted], [0, false])
     })
 
     test('its end, exit code and last line are told', async () => {

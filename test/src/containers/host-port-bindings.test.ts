@@ -8,6 +8,7 @@ function bindingsAt(hostAddress: string): unknown {
   const options = createOptions(containerRequest('task', { hostPorts }), {
     labels: {},
     hostAddress,
+    attachment: { network: 'tasks', address: '10.0.0.4' },
   })
   return options.HostConfig?.PortBindings
 }

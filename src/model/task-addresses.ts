@@ -1,0 +1,156 @@
+/** Address rules of the node-local task bridge: which subnet it gets, and which address a task gets. */
+import { parseIpRange } from '../../mesh/base/ip-address.ts'
+
+/** A range of IPv4 addresses as numbers; `size` is a power of two. */
+interface Block {
+  readonly first: number
+  readonly size: number
+}
+
+/** Docker's default pools for bridge networks, without the 172.17.0.0/16 of `docker0`. */
+const defaultPools = ['172.18.0.0/15', '172.20.0.0/14', '172.24.0.0/13', '192.168.0.0/16']
+/** Used when the pools are full. Reserved for benchmarks, so it is not routed (RFC 2544). */
+const fallbackPool = '198.18.0.0/15'
+const maxSubnetSize = 4096
+const minSubnetSize = 64
+/** A route wider than /8, such as a VPN's 0.0.0.0/1, is a default route and names no network. */
+const maxNetworkSize = 2 ** 24
+/** The engine assigns addresses only from the first of this many parts of the subnet. */
+const subnetParts = 16
+
+/**
+ * How long a free address stays unused. It covers the time until the task's record and the route
+ * table have dropped the address, which is a few seconds.
+ */
+export const quarantineMs = 120_000
+
+export interface SubnetConstraints {
+  /** The engine's `default-address-pools` as CIDR; empty if it has Docker's defaults. */
+  readonly pools: readonly string[]
+  /** Networks and addresses in use. Entries that are not IPv4 are ignored. */
+  readonly taken: readonly string[]
+  /** The bridge's subnet before it was removed. */
+  readonly previous: string | null
+}
+
+/**
+ * Chooses the subnet of the bridge: the previous one if it is still free, or else the lowest free
+ * /20 of the pools. In a small pool it takes a quarter at most.
+ *
+ * @returns The subnet as CIDR, or null if everything is taken.
+ */
+export function chooseSubnet({ pools, taken, previous }: SubnetConstraints): string | null {
+  const used = blocksOf(taken).filter(({ size }) => size <= maxNetworkSize)
+  const isFree = ({ first, size }: Block): boolean =>
+    used.every((other) => first + size <= other.first || other.first + other.size <= first)
+  if (previous !== null && blocksOf([previous]).some(isFree)) return previous
+  for (const pool of blocksOf([...(pools.length > 0 ? pools : defaultPools), fallbackPool])) {
+    for (let size = Math.min(maxSubnetSize, pool.size / 4); size >= minSubnetSize; size /= 2) {
+      for (let first = pool.first; first < pool.first + pool.size; first += size) {
+        if (isFree({ first, size })) return formatBlock({ first, size })
+      }
+    }
+  }
+  return null
+}
+
+/**
+ * Returns the part of a subnet that is left to the engine: the gateway, and containers that an
+ * operator attaches. These can therefore never get the address of a task.
+ */
+export function engineRange(subnet: string): { gateway: string; range: string } {
+  const [{ first, size } = { first: 0, size: 0 }] = blocksOf([subnet])
+  const range = formatBlock({ first, size: size / subnetParts })
+  return { gateway: formatAddress(first + 1), range }
+}
+
+/** What an `AddressAllocator` must remember across a restart of the daemon. */
+export interface SavedAddresses {
+  /** The address that was allocated last. */
+  readonly last: string | null
+  /** Addresses in use or in quarantine. */
+  readonly held: readonly string[]
+}
+
+/**
+ * Allocates task addresses in rotation, and quarantines each after use.
+ *
+ * The ingress dials a task by address and keeps its route table while the daemon is away. If the
+ * address went to another container meanwhile, a published port would expose that container.
+ */
+export class AddressAllocator {
+  /** Address → the time since which no container has it; null while one may. */
+  readonly #held = new Map<string, number | null>()
+  /** Allocated, and the container is not created yet, so no listing shows it. */
+  readonly #pending = new Set<string>()
+  #last: string | null
+
+  constructor({ last, held }: SavedAddresses = { last: null, held: [] }) {
+    this.#last = last
+    for (const address of held) this.#held.set(address, null)
+  }
+
+  get saved(): SavedAddresses {
+    return { last: this.#last, held: [...this.#held.keys()] }
+  }
+
+  /**
+   * Allocates the next free address after the last one. Call `settle` when the creation has ended.
+   *
+   * @returns The address, or null if all are in use or in quarantine.
+   */
+  allocate(subnet: string): string | null {
+    const [block] = blocksOf([subnet])
+    if (block === undefined) return null
+    const first = block.first + block.size / subnetParts
+    const count = block.first + block.size - 1 - first
+    const lastOffset = (blocksOf([this.#last ?? ''])[0]?.first ?? -1) - first
+    const start = lastOffset >= 0 && lastOffset < count ? lastOffset + 1 : 0
+    for (let step = 0; step < count; step++) {
+      const address = formatAddress(first + ((start + step) % count))
+      if (this.#held.has(address)) continue
+      this.#held.set(address, null)
+      this.#pending.add(address)
+      this.#last = address
+      return address
+    }
+    return null
+  }
+
+  /** The request to create the container has ended: from now on, listings decide. */
+  settle(address: string): void {
+    this.#pending.delete(address)
+  }
+
+  /**
+   * Applies a listing: starts the quarantine of addresses that it lacks, and ends those that are over.
+   *
+   * @param inUse - Addresses of the containers that run or have yet to start.
+   * @param nowMs - Monotonic time.
+   */
+  observe(inUse: readonly string[], nowMs: number): void {
+    const used = new Set([...inUse, ...this.#pending])
+    for (const address of used) this.#held.set(address, null)
+    for (const [address, freeSinceMs] of this.#held) {
+      if (used.has(address)) continue
+      if (freeSinceMs === null) this.#held.set(address, nowMs)
+      else if (nowMs - freeSinceMs >= quarantineMs) this.#held.delete(address)
+    }
+  }
+}
+
+function blocksOf(ranges: readonly string[]): Block[] {
+  return ranges.flatMap((text) => {
+    const range = parseIpRange(text)
+    if (range?.address.kind() !== 'ipv4') return []
+    const size = 2 ** (32 - range.prefixLength)
+    const value = range.address.toByteArray().reduce((sum, byte) => sum * 256 + byte, 0)
+    return [{ first: value - (value % size), size }]
+  })
+}
+
+const formatAddress = (value: number): string =>
+  [24, 16, 8, 0].map((shift) => (value >>> shift) & 255).join('.')
+
+const formatBlock = ({ first, size }: Block): string =>
+  `${formatAddress(first)}/${32 - Math.log2(size)}`
