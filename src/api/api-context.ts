@@ -1,13 +1,12 @@
-import type { IncomingMessage } from 'node:http'
-import type { Duplex } from 'node:stream'
 import { isFault, MeshError } from '../../mesh/base/mesh-error.ts'
 import { drawId } from '../../mesh/base/ids.ts'
 import type { ApplyResult, Change, Refusal } from '../../mesh/catalog/types.ts'
 import type { Node } from '../model/docker.ts'
 import type { ClusterView } from '../model/observed.ts'
-import { complain, conflict, notFound, notYet, type ApiError } from './api-error.ts'
+import { complain, conflict, notFound, type ApiError } from './api-error.ts'
 import type { ApiDeps } from './deps.ts'
-import { withoutVersion, type Exchange } from './exchange.ts'
+import { LocalEngine } from './engine/local-engine.ts'
+import type { Exchange } from './exchange.ts'
 import { forwardedHeader, Gateway } from './gateway.ts'
 import { all } from './lookup.ts'
 import { apiAddress } from './render.ts'
@@ -22,10 +21,14 @@ const streamLimit = 256
 export class ApiContext {
   readonly deps: ApiDeps
   readonly streams = new StreamSlots(streamLimit)
+  /** Null with the `process` runtime. */
+  readonly engine: LocalEngine | null
   readonly #gateway = new Gateway()
 
   constructor(deps: ApiDeps) {
     this.deps = deps
+    const { socketPath } = deps.engine
+    this.engine = socketPath === null ? null : new LocalEngine(socketPath, deps.clock)
   }
 
   get isManager(): boolean {
@@ -66,16 +69,8 @@ export class ApiContext {
     return true
   }
 
-  passToEngine({ req, res }: Exchange): void {
-    this.#gateway.toEngine(req, res, this.#engineCall(req))
-  }
-
-  hijackEngine(req: IncomingMessage, socket: Duplex, head: Buffer): Promise<void> {
-    return this.#gateway.hijack(req, socket, { ...this.#engineCall(req), head })
-  }
-
   close(): void {
-    this.#gateway.close()
+    this.engine?.close()
   }
 
   refuseOnWorker(): void {
@@ -86,7 +81,7 @@ export class ApiContext {
       status: 503,
       code: 'api/not-a-manager',
       what: 'This node is not a swarm manager',
-      why: 'workers answer _ping, version, info and their own containers only',
+      why: 'a worker answers only for itself and its own engine',
       hint: `ask a manager. Managers: ${known}`,
     })
   }
@@ -95,15 +90,6 @@ export class ApiContext {
     return all<Node>(this.localView().catalog, 'node')
       .filter(({ body }) => body.Spec.Role === 'manager')
       .map(({ body }) => apiAddress(body))
-  }
-
-  #engineCall(req: IncomingMessage): { socketPath: string; path: string } {
-    const { socketPath } = this.deps.engine
-    if (socketPath !== null) return { socketPath, path: withoutVersion(req.url ?? '/') }
-    throw notYet(
-      'this node has no container engine to ask',
-      'its runtime is `process`; start meshd with --runtime docker',
-    )
   }
 
   #refused(refusal: Refusal): ApiError {

@@ -4,7 +4,9 @@ import type { Node } from '../model/docker.ts'
 import { ApiContext } from './api-context.ts'
 import { ApiError, complain, complaintOf, notYet, type Complaint } from './api-error.ts'
 import type { ApiDeps, Caller } from './deps.ts'
-import { apiVersion, parseTarget, sendComplaint, type Exchange } from './exchange.ts'
+import { forwardToEngine } from './engine/forward.ts'
+import { isClusterPath, isEnginePath, rootOf } from './engine/local-engine.ts'
+import { apiVersion, checkVersion, parseTarget, sendComplaint, type Exchange } from './exchange.ts'
 import { refuseUpgrade } from './gateway.ts'
 import { match } from './routes.ts'
 
@@ -33,6 +35,7 @@ export function createApi(deps: ApiDeps): Api {
       })
     },
     upgrade(caller, req, socket, head) {
+      socket.on('error', () => socket.destroy())
       stream(context, { caller, req, socket, head }).catch((error: unknown) => {
         const complaint = complainAbout(error, req.method ?? '', req.url ?? '')
         refuseUpgrade(socket, new ApiError(complaint))
@@ -55,7 +58,11 @@ async function answer(
   const { path, query } = parseTarget(req.url ?? '/')
   const exchange: Exchange = { ...call, method: req.method ?? 'GET', path, query }
   admit(context, call.caller, path)
-  if (belongsToEngine(path)) return context.passToEngine(exchange)
+  const { engine } = context
+  if (engine !== null && isEnginePath(path)) return forwardToEngine(engine, exchange)
+  if (engineRoots.has(rootOf(path))) throw noEngine()
+  // Where the engine takes part, the version is clamped instead.
+  if (engine === null || isClusterPath(path)) checkVersion(req.url ?? '/')
   const matched = match(exchange.method, path)
   switch (matched.kind) {
     case 'found':
@@ -82,13 +89,21 @@ interface UpgradeCall {
 async function stream(context: ApiContext, call: UpgradeCall): Promise<void> {
   const { path } = parseTarget(call.req.url ?? '/')
   admit(context, call.caller, path)
-  if (!belongsToEngine(path)) throw notYet(`an upgrade of ${path} is not implemented`)
-  await context.hijackEngine(call.req, call.socket, call.head)
+  if (!isEnginePath(path)) throw notYet(`an upgrade of ${path} is not implemented`)
+  if (context.engine === null) throw noEngine()
+  await context.engine.upgrade(call.req, call.socket, call.head)
 }
 
-const engineRoots = ['containers', 'images', 'exec', 'volumes']
+/** On a node without an engine, these get a better error than "page not found". */
+const engineRoots = new Set(
+  'auth build commit containers exec grpc images plugins session system volumes'.split(' '),
+)
 
-const belongsToEngine = (path: string): boolean => engineRoots.includes(path.split('/')[1] ?? '')
+const noEngine = (): ApiError =>
+  notYet(
+    'this node has no container engine to ask',
+    'its runtime is `process`; start meshd with --runtime docker',
+  )
 
 /** The certificate proved who it is; what it may is looked up anew with every request. */
 function admit(context: ApiContext, caller: Caller, path: string): void {

@@ -13,26 +13,38 @@ export interface Exchange {
   readonly query: URLSearchParams
 }
 
-const newestMinor = 50
+export const newestMinor = 50
 const oldestMinor = 24
 
 export const apiVersion = `1.${newestMinor}`
 export const minApiVersion = `1.${oldestMinor}`
 
-/** `/v1.NN/services?x=y` → path and query; versions that we do not speak are refused. */
+/** Splits a request target: `/v1.NN/services?x=y` has the path `/services`. */
 export function parseTarget(url: string): { path: string; query: URLSearchParams } {
-  const mark = url.indexOf('?')
-  const whole = mark < 0 ? url : url.slice(0, mark)
-  const query = new URLSearchParams(mark < 0 ? '' : url.slice(mark + 1))
-  const versioned = /^\/v(\d+)\.(\d+)(\/.*)$/.exec(whole)
-  if (versioned === null) return { path: whole, query }
-  checkVersion(Number(versioned[1]), Number(versioned[2]))
-  return { path: versioned[3] ?? '/', query }
+  const target = withoutVersion(url)
+  const mark = target.indexOf('?')
+  const query = new URLSearchParams(mark < 0 ? '' : target.slice(mark + 1))
+  return { path: mark < 0 ? target : target.slice(0, mark), query }
 }
 
-export const withoutVersion = (url: string): string => url.replace(/^\/v\d+\.\d+(?=\/)/, '')
+const versionPrefix = /^\/v(\d+)\.(\d+)(?=\/)/
 
-function checkVersion(major: number, minor: number): void {
+export const withoutVersion = (url: string): string => url.replace(versionPrefix, '')
+
+/** The minor number of an API version such as `1.41`; null for anything else. */
+export function minorOf(version: unknown): number | null {
+  const digits = typeof version === 'string' ? /^1\.(\d+)$/.exec(version)?.[1] : undefined
+  return digits === undefined ? null : Number(digits)
+}
+
+/** The minor number of the version in a request target; null if it has none. */
+export const requestedMinor = (url: string): number | null =>
+  minorOf(versionPrefix.exec(url)?.slice(1).join('.'))
+
+/** @throws ApiError 400 if the target has an API version that meshd does not implement. */
+export function checkVersion(url: string): void {
+  const [major, minor] = versionPrefix.exec(url)?.slice(1).map(Number) ?? []
+  if (major === undefined || minor === undefined) return
   if (major > 1 || minor > newestMinor) {
     throw badRequest(
       `client version ${major}.${minor} is too new. Maximum supported API version is ${apiVersion}`,

@@ -1,5 +1,5 @@
-import { Agent, type IncomingMessage, type ServerResponse } from 'node:http'
-import type { Duplex } from 'node:stream'
+import { request, type Agent, type IncomingMessage, type ServerResponse } from 'node:http'
+import { Readable, type Duplex } from 'node:stream'
 import httpProxy from 'http-proxy'
 import { badRequest, unavailable, type ApiError } from './api-error.ts'
 import { sendComplaint } from './exchange.ts'
@@ -11,20 +11,19 @@ import { readBody } from './request-body.ts'
  */
 export class Gateway {
   readonly #proxy: httpProxy
-  readonly #engineAgent = new Agent({ keepAlive: true, maxSockets: 64, maxFreeSockets: 4 })
-  /** Bodies of upgrade requests, read before http-proxy sees the request (it would drop them). */
-  readonly #hijackBodies = new WeakMap<IncomingMessage, Buffer>()
+  /** Upgraded connections; the HTTP server no longer closes them. */
+  readonly #hijacked = new Set<Duplex>()
 
   constructor() {
-    this.#proxy = httpProxy.createProxyServer({ xfwd: false, ws: true })
+    this.#proxy = httpProxy.createProxyServer({ xfwd: false })
     const passes = this.#proxy as unknown as Passes
     // `deleteLength` turns a chunked DELETE into a smuggled second request (CVE-2026-29057).
     passes.webPasses = passes.webPasses.filter((pass) => pass.name !== 'deleteLength')
-    // Docker hijacks with POST and `Upgrade: tcp`; the check admits only GET and websocket.
-    passes.wsPasses = passes.wsPasses.filter((pass) => pass.name !== 'checkMethodAndHeader')
     // It hears of no client that goes away once its body is read, and would leak the upstream.
-    this.#proxy.on('proxyReq', (proxyReq, _req, res) => {
+    this.#proxy.on('proxyReq', (proxyReq, req, res) => {
       res.on('close', () => res.writableFinished || proxyReq.destroy())
+      // After an early response, the rest of the upload must not block the client.
+      proxyReq.on('close', () => req.unpipe(proxyReq).resume())
     })
     // Nor of an upstream that breaks off in the middle: the client must not take it for the end.
     this.#proxy.on('proxyRes', (proxyRes, _req, res) => {
@@ -32,24 +31,20 @@ export class Gateway {
       // Ours to decide, for this hop; http-proxy would always say keep-alive.
       proxyRes.headers.connection = res.shouldKeepAlive ? 'keep-alive' : 'close'
       proxyRes.on('close', () => proxyRes.complete || res.destroy())
-    })
-    this.#proxy.on('proxyReqWs', (proxyReq, req, socket) => {
-      const body = this.#hijackBodies.get(req)
-      if (body !== undefined && body.length > 0) proxyReq.write(body)
-      socket.on('close', () => proxyReq.destroy())
-      proxyReq.on('upgrade', (_res, upstream) => {
-        socket.on('close', () => upstream.destroy())
-        upstream.on('close', () => socket.end())
-      })
+      // `/containers/ID/wait` sends its headers long before its body, and `docker run` needs them.
+      res.once('pipe', () => res.flushHeaders())
     })
   }
 
-  toEngine(req: IncomingMessage, res: ServerResponse, call: EngineCall): void {
-    req.url = call.path
+  toEngine(req: IncomingMessage, res: ServerResponse, { agent, path, body }: EngineCall): void {
+    req.url = path
     this.#web(req, res, {
-      target: { socketPath: call.socketPath } as unknown as httpProxy.ServerOptions['target'] & {},
-      agent: this.#engineAgent,
+      target: 'http://docker',
+      agent,
+      // Passes the path as it is, without parsing it as a URL.
+      toProxy: true,
       headers: { host: 'docker' },
+      ...(body !== undefined && { buffer: Readable.from([body]) }),
       unreachable: engineIsAway,
     })
   }
@@ -66,23 +61,48 @@ export class Gateway {
     })
   }
 
-  /** `exec` and `attach`: the connection becomes a raw stream to the engine. */
+  /**
+   * Turns the connection into a raw stream to the engine. Either direction can end first: the end
+   * of stdin is a half-close. http-proxy is not used, because it drops the request's body.
+   */
   async hijack(req: IncomingMessage, socket: Duplex, call: HijackCall): Promise<void> {
-    socket.on('error', () => socket.destroy())
-    this.#hijackBodies.set(req, await readBody(req))
+    this.#hijacked.add(socket)
+    socket.once('close', () => this.#hijacked.delete(socket))
+    const body = await readBody(req)
+    const path = await call.path()
+    if (socket.destroyed) return
     stripRequest(req, true)
-    req.url = call.path
-    const target = {
-      socketPath: call.socketPath,
-    } as unknown as httpProxy.ServerOptions['target'] & {}
-    this.#proxy.ws(req, socket, call.head, { target, headers: { host: 'docker' } }, (error) => {
-      refuseUpgrade(socket, engineIsAway(error.message))
+    // BuildKit lists a session's methods in a repeated field, which `req.headers` joins by commas.
+    const repeated = Object.entries(req.headersDistinct).filter(
+      ([name]) => name.startsWith('x-') && name in req.headers,
+    )
+    const { 'transfer-encoding': _, ...kept } = { ...req.headers, ...Object.fromEntries(repeated) }
+    const headers = { ...kept, host: 'docker', 'content-length': body.length }
+    const outgoing = request({ agent: call.agent, method: req.method, path, headers })
+    socket.once('close', () => outgoing.destroy())
+    outgoing.on('error', (error) => refuseUpgrade(socket, engineIsAway(error.message)))
+    outgoing.once('upgrade', (response, upstream, upstreamHead) => {
+      socket.write(Buffer.concat([headOf(response), upstreamHead]))
+      upstream.write(call.head)
+      upstream.on('error', () => upstream.destroy())
+      socket.once('close', () => upstream.destroy())
+      socket.allowHalfOpen = true
+      socket.pipe(upstream)
+      endWith(upstream, socket)
     })
+    // Not upgraded: the connection ends, or its next request would bypass the API's checks.
+    outgoing.once('response', (response) => {
+      stripResponse(response)
+      delete response.headers['transfer-encoding']
+      response.headers.connection = 'close'
+      socket.write(headOf(response))
+      endWith(response, socket)
+    })
+    outgoing.end(body)
   }
 
   close(): void {
-    this.#engineAgent.destroy()
-    this.#proxy.removeAllListeners()
+    for (const socket of this.#hijacked) socket.destroy()
   }
 
   #web(req: IncomingMessage, res: ServerResponse, options: WebOptions): void {
@@ -102,12 +122,16 @@ export class Gateway {
 export const forwardedHeader = 'x-mesh-forwarded-by'
 
 interface EngineCall {
-  readonly socketPath: string
-  /** Without the version prefix: the engine may be older than the API that we speak. */
+  readonly agent: Agent
+  /** With the version prefix and the query. */
   readonly path: string
+  readonly body?: Buffer | undefined
 }
 
-interface HijackCall extends EngineCall {
+interface HijackCall {
+  readonly agent: Agent
+  readonly path: () => Promise<string>
+  /** What the client sent after its request. */
   readonly head: Buffer
 }
 
@@ -125,10 +149,20 @@ type Pass = (...given: unknown[]) => unknown
 
 interface Passes {
   webPasses: Pass[]
-  wsPasses: Pass[]
 }
 
-const engineIsAway = (reason: string): ApiError =>
+function headOf({ statusCode, statusMessage, headers }: IncomingMessage): Buffer {
+  const fields = Object.entries(headers).map(([name, value]) => `${name}: ${String(value)}\r\n`)
+  return Buffer.from(`HTTP/1.1 ${statusCode} ${statusMessage}\r\n${fields.join('')}\r\n`, 'latin1')
+}
+
+/** Copies `source` to the client. Input after its end is discarded, so that the client can close. */
+function endWith(source: Readable, client: Duplex): void {
+  source.pipe(client)
+  source.once('close', () => client.unpipe().resume().end())
+}
+
+export const engineIsAway = (reason: string): ApiError =>
   unavailable("this node's container engine does not answer", reason, 'start docker on this node')
 
 /** Says why on a connection that was to become a stream, and closes it. */
@@ -137,12 +171,12 @@ export function refuseUpgrade(socket: Duplex, error: ApiError): void {
   const body = `${JSON.stringify({ message: error.message })}\n`
   const head = `HTTP/1.1 ${error.complaint.status} Refused\r\ncontent-type: application/json\r\n`
   const length = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n`
-  socket.end(`${head}${length}${body}`)
+  socket.resume().end(`${head}${length}${body}`)
 }
 
 function answerFault(res: ServerResponse, error: ApiError): void {
-  if (res.headersSent) res.destroy()
-  else sendComplaint({ res }, error.complaint)
+  // Once a response has begun, the `proxyRes` handler decides whether it is complete.
+  if (!res.headersSent) sendComplaint({ res }, error.complaint)
 }
 
 const hopByHop = [

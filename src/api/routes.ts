@@ -1,5 +1,5 @@
 import type { ApiContext } from './api-context.ts'
-import { notYet } from './api-error.ts'
+import { notFound, notYet } from './api-error.ts'
 import { refuseUnlock } from './cluster/autolock.ts'
 import { restoreSnapshot, saveSnapshot } from './cluster/snapshot.ts'
 import { distribution } from './services/distribution.ts'
@@ -32,7 +32,10 @@ export interface Route {
   readonly handle: Handler
 }
 
-/** Kinds that stack files and dashboards ask for; there are none of them yet. */
+/**
+ * Kinds that stack files and dashboards ask for; there are none of them yet. On a node with an
+ * engine, `/networks` goes to the engine instead.
+ */
 const kindsToCome = ['networks', 'secrets', 'configs'] as const
 
 export const routes: readonly Route[] = [
@@ -79,7 +82,7 @@ export const routes: readonly Route[] = [
   { method: 'GET', path: '/distribution/{*}/json', handle: distribution },
   ...kindsToCome.flatMap((kind): Route[] => [
     { method: 'GET', path: `/${kind}`, handle: listNone },
-    { method: 'GET', path: `/${kind}/{}`, handle: refuse(kind) },
+    { method: 'GET', path: `/${kind}/{}`, handle: findNone(kind) },
     { method: 'POST', path: `/${kind}/create`, handle: refuse(`${kind} create`) },
     { method: 'POST', path: `/${kind}/{}/update`, handle: refuse(`${kind} update`) },
     { method: 'DELETE', path: `/${kind}/{}`, handle: refuse(`${kind} rm`) },
@@ -89,6 +92,14 @@ export const routes: readonly Route[] = [
 function listNone(context: ApiContext, exchange: Exchange): void {
   context.refuseOnWorker()
   sendJson(exchange, 200, [])
+}
+
+/** `docker inspect NAME` tries every kind, and goes on only after a 404. */
+function findNone(kind: string): Handler {
+  return (context, _exchange, reference) => {
+    context.refuseOnWorker()
+    throw notFound(kind.slice(0, -1), reference)
+  }
 }
 
 function refuse(what: string, hint?: string): Handler {

@@ -2,6 +2,7 @@ import type { Node, NodeDescription, Task } from '../model/docker.ts'
 import { rfc3339 } from '../model/rfc3339.ts'
 import type { ClusterView } from '../model/observed.ts'
 import type { ApiContext } from './api-context.ts'
+import { mergedInfo, mergedVersion, sendPing } from './engine/system-info.ts'
 import { apiVersion, minApiVersion, sendJson, type Exchange } from './exchange.ts'
 import { all, bodyOf } from './lookup.ts'
 import { apiAddress } from './render.ts'
@@ -9,19 +10,10 @@ import { findCluster, renderCluster } from './cluster/swarm.ts'
 
 const architectures: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 
-export function ping(context: ApiContext, exchange: Exchange): void {
-  exchange.res.writeHead(200, {
-    'content-type': 'text/plain; charset=utf-8',
-    'content-length': 2,
-    'cache-control': 'no-cache, no-store, must-revalidate',
-    'docker-experimental': 'false',
-    ostype: 'linux',
-    swarm: context.isManager ? 'active/manager' : 'active/worker',
-  })
-  exchange.res.end(exchange.method === 'HEAD' ? undefined : 'OK')
-}
+export const ping = ({ engine, isManager }: ApiContext, { res }: Exchange): Promise<void> =>
+  sendPing(res, engine, isManager ? 'active/manager' : 'active/worker')
 
-export function version(context: ApiContext, exchange: Exchange): void {
+export async function version(context: ApiContext, exchange: Exchange): Promise<void> {
   const { deps } = context
   const { Platform } = descriptionOf(context, context.localView())
   const arch = architectures[Platform.Architecture] ?? Platform.Architecture
@@ -31,7 +23,7 @@ export function version(context: ApiContext, exchange: Exchange): void {
     Os: Platform.OS,
     Arch: arch,
   }
-  sendJson(exchange, 200, {
+  const own = {
     Platform: { Name: 'meshd' },
     Components: [{ Name: 'meshd', Version: deps.version, Details: details }],
     Version: deps.version,
@@ -40,18 +32,19 @@ export function version(context: ApiContext, exchange: Exchange): void {
     GoVersion: '',
     KernelVersion: '',
     BuildTime: '',
-  })
+  }
+  sendJson(exchange, 200, await mergedVersion(context.engine, own))
 }
 
 /** Answered by this node alone, also without a leader: `Mesh.Stale` says that it may be behind. */
-export function info(context: ApiContext, exchange: Exchange): void {
+export async function info(context: ApiContext, exchange: Exchange): Promise<void> {
   const { deps } = context
   const view = context.localView()
   const description = descriptionOf(context, view)
   const tasks = all<Task>(view.catalog, 'task').filter(({ body }) => body.NodeID === deps.node.self)
   const running = tasks.filter(({ body }) => body.Status.State === 'running').length
   const { leader } = deps.node.leader()
-  sendJson(exchange, 200, {
+  const own = {
     ID: deps.node.self,
     Name: description.Hostname,
     ServerVersion: deps.version,
@@ -74,13 +67,17 @@ export function info(context: ApiContext, exchange: Exchange): void {
     ...engineAbilities,
     Swarm: swarmBlock(context, view),
     Mesh: {
+      Version: deps.version,
+      Tasks: tasks.length,
+      TasksRunning: running,
       Stale: true,
       CatalogIndex: view.catalog.index,
       Leader: leader,
       Runtime: deps.engine.runtime,
     },
     Warnings: warnings(view),
-  })
+  }
+  sendJson(exchange, 200, await mergedInfo(context.engine, exchange.req.url ?? '/info', own))
 }
 
 /** Null when there are none, as Docker has it. */

@@ -191,7 +191,13 @@ export interface ApiInfo {
     readonly RemoteManagers: readonly { readonly NodeID: string; readonly Addr: string }[]
     readonly Cluster?: { readonly ID: string }
   }
-  readonly Mesh?: { readonly Leader: string | null; readonly Runtime: string }
+  readonly Mesh?: {
+    readonly Leader: string | null
+    readonly Runtime: string
+    readonly Version: string
+    readonly Tasks: number
+    readonly TasksRunning: number
+  }
 }
 
 export interface ApiSwarm extends Meta {

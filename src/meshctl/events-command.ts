@@ -10,13 +10,26 @@ export interface EventFlags {
   readonly format?: string
 }
 
-/** What happens in the cluster, a line each. */
+const scopingFilters = [
+  'scope',
+  'type',
+  'container',
+  'image',
+  'volume',
+  'network',
+  'plugin',
+  'daemon',
+]
+
+/** Prints the cluster's events, a line each; those of the node's engine if a filter asks for them. */
 export async function showEvents({ io, client }: Session, flags: EventFlags): Promise<void> {
   const render = rendererOf(flags.format)
+  const filters = parseFilterFlags(flags.filter)
+  const isScoped = scopingFilters.some((key) => key in filters)
   const events = client.events({
     since: parseMoment(io, 'since', flags.since),
     until: parseMoment(io, 'until', flags.until),
-    filters: parseFilterFlags(flags.filter),
+    filters: isScoped ? filters : { ...filters, scope: ['swarm'] },
   })
   for await (const event of events) io.out(`${render(event)}\n`)
 }

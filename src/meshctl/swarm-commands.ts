@@ -57,9 +57,9 @@ function prettyInfo(info: ApiInfo): string {
   const lines = [
     `Name: ${info.Name}`,
     `Node ID: ${swarm.NodeID}`,
-    `Server Version: ${info.ServerVersion}`,
+    `Server Version: ${mesh?.Version ?? info.ServerVersion}`,
     `Runtime: ${mesh?.Runtime ?? ''}`,
-    `Tasks: ${info.Containers} (${info.ContainersRunning} running)`,
+    `Tasks: ${mesh?.Tasks ?? 0} (${mesh?.TasksRunning ?? 0} running)`,
     `Operating System: ${info.OperatingSystem}`,
     `Architecture: ${info.Architecture}`,
     `CPUs: ${info.NCPU}`,

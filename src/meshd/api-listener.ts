@@ -38,8 +38,11 @@ export async function listenOnAddress(
 }
 
 /** An HTTP server without a socket of its own yet. */
-export const serverFor = (request: RequestListener): Server =>
-  createServer({ keepAliveTimeout: 60_000, headersTimeout: 10_000, requestTimeout: 0 }, request)
+export const serverFor = (request: RequestListener, maxHeaderSize = 16_384): Server =>
+  createServer(
+    { keepAliveTimeout: 60_000, headersTimeout: 10_000, requestTimeout: 0, maxHeaderSize },
+    request,
+  )
 
 /** Gives a connection that was accepted and checked elsewhere to an HTTP server. */
 export const handOver = (server: Server, socket: Duplex): boolean =>

@@ -43,6 +43,8 @@ interface Deps {
 }
 
 const maxStreamsANode = 256
+/** As the engine's: `docker build` sends its arguments and all registry logins in the head. */
+const maxOperatorHeaderBytes = 1 << 20
 
 /** The API for the operator (unix socket) and for the other nodes (2377, which also admits new ones). */
 export async function startApi(options: StartApiOptions, deps: Deps): Promise<AsyncDisposable> {
@@ -79,16 +81,18 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
     issuerOf,
     nextRoot,
   })
-  scope.defer(() => api.close())
 
   const callers = new WeakMap<object, Caller>()
-  const serve = (callerOf: (socket: object) => Caller) => {
-    const server = serverFor((req, res) => api.request(callerOf(req.socket), req, res))
+  const serve = (callerOf: (socket: object) => Caller, maxHeaderSize?: number) => {
+    const server = serverFor(
+      (req, res) => api.request(callerOf(req.socket), req, res),
+      maxHeaderSize,
+    )
     return server.on('upgrade', (req, socket, head) => {
-      api.upgrade(callerOf(socket), req, socket, head)
+      api.upgrade(callerOf(req.socket), req, socket, head)
     })
   }
-  const forOperators = serve(() => ({ kind: 'local' }))
+  const forOperators = serve(() => ({ kind: 'local' }), maxOperatorHeaderBytes)
   // A socket that nobody vouched for has no caller, and no node has this id.
   const forNodes = serve((socket) => callers.get(socket) ?? { kind: 'peer', node: nodeId('') })
   scope.defer(() => forNodes.closeAllConnections())
@@ -117,6 +121,8 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
     scope.use(await listenOnAddress(forScrapers, config.metricsAddr))
   }
   scope.use(await listenOnSocket(forOperators, config.socketPath))
+  // Runs first: a listener does not close while an upgraded connection is open.
+  scope.defer(() => api.close())
   return scope.move()
 }
 

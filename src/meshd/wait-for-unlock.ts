@@ -1,7 +1,9 @@
 import type { Log } from '../../mesh/base/log.ts'
 import { parseUnlockKey } from '../../mesh/identity/unlock-key.ts'
 import type { Vault } from '../../mesh/storage/vault.ts'
-import { lockedApi } from '../api/cluster/locked-api.ts'
+import { lockedApi, lockedUpgrade } from '../api/cluster/locked-api.ts'
+import { LocalEngine } from '../api/engine/local-engine.ts'
+import { systemClock } from '../runtime/system-clock.ts'
 import { listenOnSocket, serverFor } from './api-listener.ts'
 import type { Config } from './config.ts'
 import { version } from './version.ts'
@@ -26,16 +28,19 @@ export async function waitForUnlock({ vault, stopped, ...start }: LockedStart): 
     if (!isKey) log.warn({}, 'somebody tried to unlock this node with a key that is not its own')
     return isKey
   }
-  const answer = lockedApi({ name, version, runtime, unlock })
+  const engine = runtime === 'docker' ? new LocalEngine(config.dockerSocket, systemClock) : null
+  const answer = lockedApi({ name, version, runtime, engine, unlock })
   const server = serverFor((req, res) => {
     // The answer is out before its connection goes.
     res.once('close', () => vault.isLocked || unlocked.resolve())
     answer(req, res)
   })
+  server.on('upgrade', lockedUpgrade(engine))
   await using _ = await listenOnSocket(server, config.socketPath)
   const call = `meshctl -H unix://${config.socketPath} swarm unlock`
   log.warn({ run: call }, 'the keys of this manager are locked: it waits for the unlock key')
   await Promise.race([unlocked.promise, stopped])
+  engine?.close()
   if (vault.isLocked) return false
   log.info({}, 'unlocked')
   return true

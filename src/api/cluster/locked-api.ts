@@ -1,13 +1,27 @@
 import { arch, cpus, totalmem } from 'node:os'
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { badRequest, complaintOf, unavailable } from '../api-error.ts'
-import { apiVersion, minApiVersion, parseTarget, sendComplaint, sendJson } from '../exchange.ts'
+import type { Duplex } from 'node:stream'
+import { ApiError, badRequest, complaintOf, unavailable } from '../api-error.ts'
+import { forwardToEngine } from '../engine/forward.ts'
+import { isEnginePath, type JsonObject, type LocalEngine } from '../engine/local-engine.ts'
+import { mergedInfo, mergedVersion, sendPing } from '../engine/system-info.ts'
+import { refuseUpgrade } from '../gateway.ts'
+import {
+  apiVersion,
+  checkVersion,
+  minApiVersion,
+  parseTarget,
+  sendComplaint,
+  sendJson,
+} from '../exchange.ts'
 import { readJson } from '../request-body.ts'
 
 export interface LockedNode {
   readonly name: string
   readonly version: string
   readonly runtime: 'docker' | 'process'
+  /** Stays usable, as in a locked Swarm. Absent with the `process` runtime. */
+  readonly engine?: LocalEngine | null
   /** False when this is not the key. */
   readonly unlock: (key: string) => boolean
 }
@@ -27,17 +41,41 @@ export function lockedApi(node: LockedNode) {
   }
 }
 
+/** The handler of connection upgrades that goes with `lockedApi`. */
+export function lockedUpgrade(engine: LocalEngine | null) {
+  return (req: IncomingMessage, socket: Duplex, head: Buffer): void => {
+    socket.on('error', () => socket.destroy())
+    const { path } = parseTarget(req.url ?? '/')
+    if (engine === null || !isEnginePath(path)) return refuseUpgrade(socket, lockedError())
+    engine.upgrade(req, socket, head).catch((error: unknown) => {
+      if (error instanceof ApiError) refuseUpgrade(socket, error)
+      else socket.destroy()
+    })
+  }
+}
+
+const lockedError = (): ApiError =>
+  unavailable(
+    'Swarm is encrypted and needs to be unlocked before it can be used',
+    undefined,
+    'use "meshctl swarm unlock" (or "docker swarm unlock") on this node',
+  )
+
 async function answer(node: LockedNode, req: IncomingMessage, res: ServerResponse): Promise<void> {
   const { path } = parseTarget(req.url ?? '/')
   const method = req.method === 'HEAD' ? 'GET' : (req.method ?? 'GET')
+  const { engine = null } = node
+  if (engine === null) checkVersion(req.url ?? '/')
+  else if (isEnginePath(path) || path === '/events') {
+    return forwardToEngine(engine, { req, res, method, path })
+  }
   switch (`${method} ${path}`) {
     case 'GET /_ping':
-      res.writeHead(200, { 'content-type': 'text/plain; charset=utf-8', swarm: 'locked' })
-      return void res.end(req.method === 'HEAD' ? undefined : 'OK')
+      return sendPing(res, engine, 'locked')
     case 'GET /version':
-      return sendJson({ res }, 200, versionOf(node))
+      return sendJson({ res }, 200, await mergedVersion(engine, versionOf(node)))
     case 'GET /info':
-      return sendJson({ res }, 200, infoOf(node))
+      return sendJson({ res }, 200, await mergedInfo(engine, req.url ?? '/info', infoOf(node)))
     case 'POST /swarm/unlock': {
       const { UnlockKey: key } = (await readJson(req)) as { readonly UnlockKey?: unknown }
       if (typeof key !== 'string' || !node.unlock(key)) {
@@ -46,17 +84,13 @@ async function answer(node: LockedNode, req: IncomingMessage, res: ServerRespons
       return void res.writeHead(200, { 'content-length': 0 }).end()
     }
     default:
-      throw unavailable(
-        'Swarm is encrypted and needs to be unlocked before it can be used',
-        undefined,
-        'use "meshctl swarm unlock" (or "docker swarm unlock") on this node',
-      )
+      throw lockedError()
   }
 }
 
 const archOf = (): string => architectures[arch()] ?? arch()
 
-const versionOf = ({ version }: LockedNode): object => ({
+const versionOf = ({ version }: LockedNode): JsonObject => ({
   Platform: { Name: 'meshd' },
   Version: version,
   ApiVersion: apiVersion,
@@ -65,7 +99,7 @@ const versionOf = ({ version }: LockedNode): object => ({
   Arch: archOf(),
 })
 
-const infoOf = ({ name, version, runtime }: LockedNode): object => ({
+const infoOf = ({ name, version, runtime }: LockedNode): JsonObject => ({
   ID: '',
   Name: name,
   ServerVersion: version,

@@ -1,5 +1,6 @@
 import type { ApiContext } from '../api-context.ts'
 import { badRequest } from '../api-error.ts'
+import { EngineEvents, type EventLine } from './engine-events.ts'
 import type { ApiEvent } from './journal.ts'
 import type { EventLog } from './log.ts'
 import type { Exchange } from '../exchange.ts'
@@ -8,34 +9,71 @@ import { parseRfc3339 } from '../../model/rfc3339.ts'
 import { closingSignal, write } from '../streaming.ts'
 
 const kinds = ['service', 'node', 'task', 'network', 'secret', 'config'] as const
-const filterKeys = ['type', 'event', 'scope', 'label', ...kinds]
+/** Filters that only the engine's events can match. */
+const engineKeys = ['container', 'image', 'volume', 'plugin', 'daemon']
+const filterKeys = ['type', 'event', 'scope', 'label', ...kinds, ...engineKeys]
 
-/** What happens from now on, an object a line; with `since` or `until` what happened, too. */
+/**
+ * Streams events, one JSON object a line: those of this node's engine and, on a manager, those of
+ * the cluster. With `since` or `until` the past comes first, in the order of time.
+ */
 export async function streamEvents(context: ApiContext, exchange: Exchange): Promise<void> {
   const { req, res, query } = exchange
   const filters = parseFilters(query, filterKeys)
-  const sinceMs = parseTime(query, 'since')
-  const untilMs = parseTime(query, 'until')
-  await context.currentView()
-  context.streams.take(res)
+  const engine = canMatchEngine(filters) ? context.engine : null
+  if (engine !== null && !(context.isManager && canMatchCluster(filters))) {
+    return engine.forward(req, res)
+  }
+  const range = { sinceNs: parseTime(query, 'since'), untilNs: parseTime(query, 'until') }
   const { events, clock } = context.deps
   const signal = closingSignal(req, res)
+  const local = engine && new EngineEvents(engine, clock, { url: req.url ?? '', ...range })
+  // The engine's events need no quorum.
+  await (local === null ? context.currentView() : context.currentView().catch(() => {}))
+  if (signal.aborted) return
+  context.streams.take(res)
   res.writeHead(200, { 'content-type': 'application/json' })
   res.flushHeaders()
-  const isLive = sinceMs === null && untilMs === null
-  const follower = new EventFollower(events, isLive ? events.next : events.first, signal)
-  const remainingMs = untilMs === null ? null : untilMs - clock.nowMs()
-  const endWait =
-    remainingMs === null ? () => {} : clock.after(Math.max(0, remainingMs), () => follower.finish())
-  for await (const event of follower.read()) {
-    const ms = event.timeNano / 1e6
-    if (ms < (sinceMs ?? 0) || ms > (untilMs ?? Infinity) || !isWanted(event, filters)) continue
-    if (!(await write(res, `${JSON.stringify(event)}\n`))) break
+
+  const { sinceNs, untilNs } = range
+  const linesOf = (event: ApiEvent | undefined): EventLine[] => {
+    if (event === undefined || !isWanted(event, filters)) return []
+    const timeNs = BigInt(Math.round(event.timeNano / 1e6)) * 1_000_000n
+    const isInRange = timeNs >= (sinceNs ?? 0n) && timeNs <= (untilNs ?? timeNs)
+    return isInRange ? [{ timeNs, text: JSON.stringify(event) }] : []
   }
-  endWait()
-  if (follower.isLate) res.destroy()
-  else res.end()
+  const send = (line: EventLine): Promise<boolean> => write(res, `${line.text}\n`)
+  const follower = new EventFollower(events, events.next, signal)
+  const pastCount = sinceNs === null && untilNs === null ? 0 : events.next - events.first
+  const past = Array.from({ length: pastCount }, (_, at) => events.at(events.first + at))
+  const leftMs = untilNs === null ? Infinity : Number(untilNs / 1_000_000n) - clock.nowMs()
+  const endWait = clock.after(leftMs, () => follower.finish())
+  const history = [...past.flatMap(linesOf), ...((await local?.past(signal)) ?? [])]
+  for (const line of history.sort((a, b) => Number(a.timeNs - b.timeNs))) await send(line)
+
+  const followCluster = async (): Promise<void> => {
+    for await (const event of follower.read()) for (const line of linesOf(event)) await send(line)
+    if (follower.isLate) res.destroy()
+  }
+  const followEngine = async (): Promise<void> => {
+    for await (const line of local?.future(signal) ?? []) await send(line)
+  }
+  await Promise.all([followCluster(), followEngine()]).finally(endWait)
+  res.end()
 }
+
+/** The engine does not know the filter `task`, and would ignore it. */
+const canMatchEngine = (filters: Filters): boolean =>
+  !filters.has('task') &&
+  passes(filters, 'scope', (scope) => scope !== 'swarm') &&
+  passes(filters, 'type', (type) => type === 'network' || !isClusterKind(type))
+
+const canMatchCluster = (filters: Filters): boolean =>
+  engineKeys.every((key) => passes(filters, key, () => false)) &&
+  passes(filters, 'scope', (scope) => scope === 'swarm') &&
+  passes(filters, 'type', isClusterKind)
+
+const isClusterKind = (type: string): boolean => kinds.some((kind) => kind === type)
 
 /** Reads on as fast as its client does. */
 class EventFollower {
@@ -92,6 +130,7 @@ function isWanted({ Type, Action, Actor, scope }: ApiEvent, filters: Filters): b
     (Type === kind && (ID.startsWith(reference) || nameFits(kind, Attributes, reference))) ||
     (kind === 'service' && Type === 'task' && isOfService(Attributes, reference))
   return (
+    canMatchCluster(filters) &&
     passes(filters, 'type', (type) => type === Type) &&
     passes(filters, 'event', (action) => action === Action) &&
     passes(filters, 'scope', (wanted) => wanted === scope) &&
@@ -112,11 +151,13 @@ const isOfService = (attributes: Readonly<Record<string, string>>, reference: st
   attributes['service.name'] === reference ||
   attributes['service.id']?.startsWith(reference) === true
 
-/** Seconds since 1970, perhaps with a fraction, or RFC 3339. */
-function parseTime(query: URLSearchParams, name: string): number | null {
+/** Nanoseconds since 1970, from seconds with an optional fraction or from RFC 3339. */
+function parseTime(query: URLSearchParams, name: string): bigint | null {
   const text = query.get(name) ?? ''
   if (text === '' || text === '0') return null
-  const ms = /^\d{1,12}(\.\d+)?$/.test(text) ? Number(text) * 1000 : parseRfc3339(text)
+  const [, seconds, fraction = ''] = /^(\d{1,12})(?:\.(\d+))?$/.exec(text) ?? []
+  if (seconds !== undefined) return BigInt(seconds + fraction.padEnd(9, '0').slice(0, 9))
+  const ms = parseRfc3339(text)
   if (ms === null) throw badRequest(`invalid ${name} ${JSON.stringify(text)}`)
-  return ms
+  return BigInt(Math.floor(ms)) * 1_000_000n
 }

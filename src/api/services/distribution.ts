@@ -8,10 +8,13 @@ const builtIn = /^(?:docker\.io\/)?meshd\/whoami(?::|@|$)/
  * Docker's client asks for an image's digest first. This node's engine knows how to ask a registry;
  * without one, or for an image that no registry has, the client hears so, warns and goes on by name.
  */
-export function distribution(context: ApiContext, exchange: Exchange, reference: string): void {
-  context.refuseOnWorker()
+export async function distribution(
+  { engine }: ApiContext,
+  { req, res }: Exchange,
+  reference: string,
+): Promise<void> {
   const isHere = builtIn.test(reference)
-  if (!isHere && context.deps.engine.socketPath !== null) return context.passToEngine(exchange)
+  if (!isHere && engine !== null) return engine.forward(req, res)
   throw complain({
     status: 404,
     code: 'api/no-registry',

@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
-import { eventually } from '../../support/daemon.ts'
+import { mkdtempSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { eventually, runProgram } from '../../support/daemon.ts'
 import type { EngineStage, Machine } from '../../support/engine-stage.ts'
 import { lines } from '../../support/meshctl.ts'
 import { placesOf, type Story, vanish } from './telling.ts'
@@ -80,7 +82,40 @@ const publishes: Story = {
   },
 }
 
-export const storiesOfDocker: readonly Story[] = [worksOnFollower, publishes]
+const isDefaultContext: Story = {
+  name: "docker run, exec, cp, build and events work through meshd's socket",
+  only: 'docker',
+  isByDocker: true,
+  async tell(stage) {
+    const machine = await followerOf(stage)
+    const docker = dockerOn(machine)
+    const run = ['run', '--network', 'none', '--stop-signal', 'SIGKILL']
+    const once = await machine.daemon.docker(
+      ...run,
+      '--rm',
+      'busybox',
+      'sh',
+      '-c',
+      'echo a; exit 7',
+    )
+    assert.deepEqual([once.code, once.stdout], [7, 'a\n'], once.stderr)
+    await docker(...run, '--rm', '-d', '--name', 'plain', 'busybox', 'sleep', '60')
+    const context = mkdtempSync(join(machine.daemon.options.dir, 'build-'))
+    writeFileSync(join(context, 'Dockerfile'), 'FROM busybox\nCOPY Dockerfile /\n')
+    await docker('cp', join(context, 'Dockerfile'), 'plain:/copied')
+    assert.match(await docker('exec', 'plain', 'cat', '/copied'), /^FROM busybox/)
+    await docker('stop', 'plain')
+    const events = await docker('events', '--since', '1h', '--until', '0s')
+    assert.match(events, /container kill .*name=plain/)
+    // Debian's CLI has BuildKit's client built in, which uses the `/session` upgrade.
+    const build = ['-H', `unix://${machine.daemon.socketPath}`, 'build', '-q', context]
+    const built = await runProgram('/usr/bin/docker', build, { env: { DOCKER_BUILDKIT: '1' } })
+    assert.equal(built.code, 0, built.stderr)
+    await docker('rmi', built.stdout.trim())
+  },
+}
+
+export const storiesOfDocker: readonly Story[] = [worksOnFollower, publishes, isDefaultContext]
 
 async function followerOf({ machines }: EngineStage): Promise<Machine> {
   const format = '{{.Hostname}} {{.ManagerStatus}}'

@@ -1,0 +1,104 @@
+import { createInterface } from 'node:readline'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import { optionalTimeoutMs, type LocalEngine } from '../engine/local-engine.ts'
+import { pause } from '../logs/pause.ts'
+
+/** One event as a line of JSON, without its newline. */
+export interface EventLine {
+  /** Nanoseconds since 1970; a double cannot hold them. */
+  readonly timeNs: bigint
+  readonly text: string
+}
+
+export interface EngineEventQuery {
+  /** The client's request target, for its API version and filters. */
+  readonly url: string
+  /** Both inclusive; null is unbounded. */
+  readonly sinceNs: bigint | null
+  readonly untilNs: bigint | null
+}
+
+const reconnectMs = 1_000
+
+/**
+ * Reads the local engine's events, first those before `nowNs` and then the later ones. Lines pass
+ * unchanged, in the format of the client's API version. An engine that is down has no events: that
+ * must not end the stream of the cluster's.
+ */
+export class EngineEvents {
+  readonly #engine: LocalEngine
+  readonly #clock: Clock
+  readonly #query: EngineEventQuery
+  readonly #nowNs: bigint
+
+  constructor(engine: LocalEngine, clock: Clock, query: EngineEventQuery) {
+    this.#engine = engine
+    this.#clock = clock
+    this.#query = query
+    this.#nowNs = this.#timeNs()
+  }
+
+  /** What the engine has kept of the past (256 events), oldest first. */
+  async past(closed: AbortSignal): Promise<EventLine[]> {
+    const { sinceNs, untilNs } = this.#query
+    const lastNs = untilNs !== null && untilNs < this.#nowNs ? untilNs : this.#nowNs
+    if ((sinceNs === null && untilNs === null) || (sinceNs ?? 0n) > lastNs) return []
+    const timeout = new AbortController()
+    const cancel = this.#clock.after(optionalTimeoutMs, () => timeout.abort())
+    const signal = AbortSignal.any([closed, timeout.signal])
+    const lines: EventLine[] = []
+    for await (const line of this.#read(sinceNs, lastNs, signal)) lines.push(line)
+    cancel()
+    return lines
+  }
+
+  /** Events from now until `untilNs`, across restarts of the engine. */
+  async *future(closed: AbortSignal): AsyncGenerator<EventLine> {
+    const { sinceNs, untilNs } = this.#query
+    let nextNs = sinceNs !== null && sinceNs > this.#nowNs ? sinceNs : this.#nowNs + 1n
+    if (untilNs !== null && untilNs < nextNs) return
+    const timeout = new AbortController()
+    const signal = AbortSignal.any([closed, timeout.signal])
+    const leftMs = untilNs === null ? Infinity : Number(untilNs - this.#nowNs) / 1e6
+    const cancel = this.#clock.after(leftMs + optionalTimeoutMs, () => timeout.abort())
+    try {
+      while (!signal.aborted) {
+        for await (const line of this.#read(nextNs, untilNs, signal)) {
+          if (line.timeNs >= nextNs) nextNs = line.timeNs + 1n
+          yield line
+        }
+        if (untilNs !== null && this.#timeNs() + 1_000_000n >= untilNs) return
+        await pause(this.#clock, reconnectMs, signal)
+      }
+    } finally {
+      cancel()
+    }
+  }
+
+  async *#read(
+    sinceNs: bigint | null,
+    untilNs: bigint | null,
+    signal: AbortSignal,
+  ): AsyncGenerator<EventLine> {
+    const { pathname, searchParams } = new URL(this.#query.url, 'http://docker')
+    const query = new URLSearchParams({ filters: searchParams.get('filters') ?? '' })
+    if (sinceNs !== null) query.set('since', timestamp(sinceNs))
+    if (untilNs !== null) query.set('until', timestamp(untilNs))
+    try {
+      const input = await this.#engine.get(`${pathname}?${query.toString()}`, signal)
+      for await (const text of createInterface({ input })) {
+        const digits = /"timeNano":(\d+)/.exec(text)?.[1]
+        if (digits !== undefined) yield { timeNs: BigInt(digits), text }
+      }
+    } catch {
+      // The engine is down or the client is gone; the caller decides whether to try again.
+    }
+  }
+
+  #timeNs(): bigint {
+    return BigInt(Math.floor(this.#clock.nowMs())) * 1_000_000n
+  }
+}
+
+const timestamp = (ns: bigint): string =>
+  `${ns / 1_000_000_000n}.${String(ns % 1_000_000_000n).padStart(9, '0')}`
