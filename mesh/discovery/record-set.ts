@@ -4,7 +4,7 @@ import { hash32 } from '../base/text-hash.ts'
 import { jsonBytes, recordBytes, utf8Bytes } from './record-bytes.ts'
 import type { DiscoveryOptions } from './options.ts'
 import type { Digest, Section, Summary } from './section.ts'
-import type { DiscoveryRecord } from './types.ts'
+import type { DiscoveryRecord, PublishRefusal } from './types.ts'
 import { WriterLog } from './writer-log.ts'
 
 /** Into how many groups the writers are divided, by the hash of their ids. */
@@ -22,7 +22,7 @@ export interface RecordSetGiven {
 export type PublishResult =
   | { readonly kind: 'published'; readonly record: DiscoveryRecord }
   | { readonly kind: 'unchanged' }
-  | { readonly kind: 'refused'; readonly because: 'key-too-long' | 'value-too-long' | 'full' }
+  | { readonly kind: 'refused'; readonly because: PublishRefusal }
 
 export interface Portion {
   readonly maxBytes: number

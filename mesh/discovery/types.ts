@@ -13,3 +13,6 @@ export interface DiscoveryRecord {
   readonly key: string
   readonly value: Json
 }
+
+/** Why a record was not published. `full`: the node's records together have reached their limit. */
+export type PublishRefusal = 'key-too-long' | 'value-too-long' | 'full'

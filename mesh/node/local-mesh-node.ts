@@ -3,7 +3,7 @@ import type { NodeId, NodeRole } from '../base/ids.ts'
 import { drawId } from '../base/ids.ts'
 import type { Json } from '../base/json.ts'
 import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
-import type { DiscoveryRecord } from '../discovery/types.ts'
+import type { DiscoveryRecord, PublishRefusal } from '../discovery/types.ts'
 import type { NodeIdentity } from '../identity/node-identity.ts'
 import type { PeerIdentity } from '../identity/peer-identity.ts'
 import type { Member } from '../membership/types.ts'
@@ -158,8 +158,8 @@ export class LocalMeshNode implements MeshNode {
     return this.#table.watchLeader(listener)
   }
 
-  publish(key: string, value: Json): void {
-    this.#parts.discovery.publish(key, value)
+  publish(key: string, value: Json): PublishRefusal | null {
+    return this.#parts.discovery.publish(key, value)
   }
 
   watchRecords(listener: (records: readonly DiscoveryRecord[]) => void): () => void {

@@ -1,7 +1,7 @@
 import type { Json } from '../base/json.ts'
 import type { NodeId, NodeRole } from '../base/ids.ts'
 import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
-import type { DiscoveryRecord } from '../discovery/types.ts'
+import type { DiscoveryRecord, PublishRefusal } from '../discovery/types.ts'
 import type { Member } from '../membership/types.ts'
 
 export type { NodeRole } from '../base/ids.ts'
@@ -55,7 +55,7 @@ export interface MeshNode {
   isRaftMember(node: NodeId): boolean
 
   /** Says, replaces or (null) withdraws a fact about this node; spread within 100 ms. */
-  publish(key: string, value: Json): void
+  publish(key: string, value: Json): PublishRefusal | null
   /** Records of all nodes, own included: first the ones known now, then changes in batches. */
   watchRecords(listener: (records: readonly DiscoveryRecord[]) => void): () => void
 

@@ -17,7 +17,7 @@ import { isNestedWithin } from './nesting.ts'
 export const transactionBytesMax: number = 2 * 1024 * 1024
 
 const changesMax = 10_000
-/** A service has one a published port, of which the API takes a thousand, and one for its name. */
+/** A service has one a published port, of which the API takes 4,000, and one for its name. */
 const claimsMax = 4096
 const shortText = z.string().max(1024)
 /** More than the API lets in; what is in the catalog will be written out and compared by walking. */

@@ -4,12 +4,13 @@ import type { Json } from '../../mesh/base/json.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { StoredObject } from '../../mesh/catalog/types.ts'
 import type { ContainerEngine, ContainerSummary } from '../containers/container-engine.ts'
+import { portsOfTask } from '../model/task-ports.ts'
 import { taskView } from '../model/task-view.ts'
 import { containerRequest } from './container-request.ts'
 import { EngineLink } from './engine-link.ts'
 import type { TlsInfo } from '../model/docker.ts'
 import { NodeStatus, type IngressStatus } from './node-status.ts'
-import { TaskRunner } from './task-runner.ts'
+import { type Publish, TaskRunner } from './task-runner.ts'
 
 export interface AgentOptions {
   readonly cluster: string
@@ -25,12 +26,7 @@ export interface AgentDeps {
   readonly engine: ContainerEngine
   readonly clock: Clock
   readonly log: Log
-  /** Puts a record of this node into the discovery; null takes it away. */
-  readonly publish: (key: string, value: Json | null) => void
-  /** Ports of a service that the ingress will dial at its tasks. */
-  readonly targetPorts: (serviceId: string) => readonly number[]
-  /** Those of them that accept connections; absent: all. */
-  readonly probedPorts?: (serviceId: string) => readonly number[]
+  readonly publish: Publish
   /** Resolves when no node sends it new connections and the open ones have ended, or in time. */
   readonly drained: (taskId: string, deadlineMs: number) => Promise<void>
   /** Whether something accepts a connection at `host:port`. */
@@ -145,18 +141,15 @@ export class Agent {
   #updateTask(object: StoredObject): void {
     const task = taskView(object)
     const existing = this.#runners.get(task.id)
-    if (existing !== undefined) return existing.want(task.desired)
+    if (existing !== undefined) return existing.update(task)
     const { cluster, node, hostname } = this.#options
-    const targetPorts = this.#deps.targetPorts(task.serviceId)
-    const probedPorts = this.#deps.probedPorts?.(task.serviceId)
+    const targetPorts = [...portsOfTask(task.body).targetPorts]
     const { clock, log, drained, probe } = this.#deps
     const runner = new TaskRunner(task, {
       request: () => {
         const { platform } = this.#status
         return containerRequest(task, { cluster, node, hostname, platform, targetPorts })
       },
-      hasPorts: targetPorts.length > 0,
-      ...(probedPorts !== undefined && { probedPorts }),
       nodeName: hostname,
       link: this.#link,
       clock,
@@ -173,8 +166,16 @@ export class Agent {
   }
 
   /** Of a node that leaves, its last words stay: who replaces its tasks has to know that they ended. */
-  #publish(key: string, value: Json | null): void {
-    if (value !== null || !this.#isRetiring) this.#deps.publish(key, value)
+  #publish(key: string, value: Json | null): ReturnType<Publish> {
+    const { publish } = this.#deps
+    if (value === null && this.#isRetiring) return null
+    const refusal = publish(key, value)
+    if (refusal !== 'full') return refusal
+    // The catalog already has the final state of these tasks, so their records can make room.
+    for (const task of (this.#tasks ?? []).map(taskView)) {
+      if (task.hasEnded) publish(`task/${task.id}`, null)
+    }
+    return publish(key, value)
   }
 
   /**

@@ -3,26 +3,30 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { ContainerState, ContainerSummary } from '../containers/container-engine.ts'
-import type { DesiredState, TaskRecord } from '../model/docker.ts'
+import type { TaskRecord } from '../model/docker.ts'
 import { rfc3339 } from '../model/rfc3339.ts'
+import { sameJson } from '../model/same-json.ts'
+import { portsOfTask, type TaskPorts } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task-view.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
 import type { RequestOrProblem } from './container-request.ts'
 import type { EngineLink } from './engine-link.ts'
 
+/** Publishes a record of this node, or withdraws it (null). Returns why it was refused, or null. */
+export type Publish = (
+  key: string,
+  value: Json | null,
+) => 'key-too-long' | 'value-too-long' | 'full' | null
+
 export interface TaskRunnerDeps {
   /** Asked when the container is made: the engine has answered by then. */
   readonly request: () => RequestOrProblem
-  /** The ingress will dial ports of it. */
-  readonly hasPorts: boolean
-  /** Those that accept connections; absent: all. */
-  readonly probedPorts?: readonly number[]
   readonly nodeName: string
   readonly link: EngineLink
   readonly clock: Clock
   readonly log: Log
-  readonly publish: (key: string, value: Json | null) => void
+  readonly publish: Publish
   /** Resolves when no node sends it new connections and the open ones have ended, or in time. */
   readonly drained: (taskId: string, deadlineMs: number) => Promise<void>
   /** Whether something accepts a connection there. */
@@ -33,7 +37,6 @@ export interface TaskRunnerDeps {
 
 const defaultDrainMs = 10_000
 const drainMarginMs = 5_000
-const probePeriodMs = 100
 /** Delay before a request is repeated. Repeats go on for as long as the task exists. */
 const retryMs = 2_000
 /** After this time in `start`, the task's message says what it waits for. */
@@ -47,6 +50,8 @@ export class TaskRunner {
   readonly #task: TaskView
   readonly #deps: TaskRunnerDeps
   readonly #machine: TaskMachine
+  #ports: TaskPorts
+  #isRepublishing = false
   #containerId: string | null = null
   /** Revision of the last inspection; null if it found no container. */
   #revision: string | null = null
@@ -66,11 +71,14 @@ export class TaskRunner {
     this.id = task.id
     this.#task = task
     this.#deps = deps
+    this.#ports = portsOfTask(task.body)
     this.#machine = new TaskMachine({
       desired: task.desired,
       lastState: task.state,
-      hasPorts: deps.hasPorts,
-      ...(deps.probedPorts !== undefined && { probedPorts: deps.probedPorts }),
+      hasPorts: this.#ports.targetPorts.size > 0,
+      probedPorts: this.#ports.probedPorts,
+      awaitedPorts: this.#ports.awaitedPorts,
+      isUpdate: task.body.IsUpdate === true,
     })
   }
 
@@ -92,8 +100,17 @@ export class TaskRunner {
     return this.#isGone
   }
 
-  want(desired: DesiredState): void {
+  /** Follows the task's object in the catalog. */
+  update({ desired, body }: TaskView): void {
     this.#step({ kind: 'desired', desired })
+    const ports = portsOfTask(body)
+    if (ports === this.#ports) return
+    const { probedPorts, awaitedPorts } = ports
+    const isSame =
+      sameJson(probedPorts, this.#ports.probedPorts) &&
+      sameJson(awaitedPorts, this.#ports.awaitedPorts)
+    this.#ports = ports
+    if (!isSame) this.#step({ kind: 'ports-changed', probedPorts, awaitedPorts })
   }
 
   forget(): void {
@@ -152,7 +169,7 @@ export class TaskRunner {
         return this.#report(effect.report)
       case 'forget':
         this.#isGone = true
-        return this.#deps.publish(this.#key, null)
+        return void this.#deps.publish(this.#key, null)
       case 'create':
         return void this.#create()
       case 'abandon-create':
@@ -183,9 +200,20 @@ export class TaskRunner {
     const at = isNewState ? rfc3339(this.#deps.clock.nowMs()) : (this.#last?.at ?? '')
     const { serviceId, generation } = this.#task
     this.#last = { service: serviceId, generation, at, ...report }
-    this.#deps.publish(this.#key, this.#last as unknown as Json)
+    void this.#publish()
     const { state, err } = report
     if (isNewState) this.#deps.log.info({ task: this.id, state, ...(err && { err }) }, 'task moved')
+  }
+
+  /** A record that is too large fails the task. One that finds no room is published later. */
+  async #publish(): Promise<void> {
+    const refusal = this.#deps.publish(this.#key, this.#last as unknown as Json)
+    if (refusal === null || this.#isRepublishing) return
+    this.#isRepublishing = true
+    await this.#pause(refusal === 'full' ? retryMs : 0)
+    this.#isRepublishing = false
+    if (refusal !== 'full') this.#step({ kind: 'record-too-large' })
+    else if (!this.#isGone) void this.#publish()
   }
 
   async #create(): Promise<void> {
@@ -230,15 +258,21 @@ export class TaskRunner {
     await this.#inspect('started')
   }
 
-  /** One loop at a time, however often it is asked for; it ends when the machine has its answer. */
+  /** One loop at a time, however often it is asked for; it ends when no port is left to probe. */
   async #probe(): Promise<void> {
     if (this.#isProbing) return
     this.#isProbing = true
     while (this.#machine.isProbed && !this.#isClosed) {
-      const answers = await Promise.all(this.#machine.targets.map((to) => this.#deps.probe(to)))
-      if (answers.includes(true)) this.#step({ kind: 'port-accepted' })
-      else this.#step({ kind: 'tick' })
-      if (this.#machine.isProbed) await this.#pause(probePeriodMs)
+      const accepted: number[] = []
+      const refused: number[] = []
+      const probes = this.#machine.probeTargets.map(async ([port, address]) => {
+        if (address !== undefined && (await this.#deps.probe(address))) accepted.push(port)
+        else refused.push(port)
+      })
+      await Promise.all(probes)
+      this.#step({ kind: 'probed', accepted, refused })
+      const pauseMs = this.#machine.probePauseMs(this.#deps.clock.monotonicMs())
+      if (this.#machine.isProbed) await this.#pause(pauseMs)
     }
     this.#isProbing = false
   }

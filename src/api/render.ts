@@ -75,7 +75,17 @@ export const isUp = (found: Found<Node>, view: ClusterView): boolean =>
 
 export function renderTask(found: Found<Task>, view: ClusterView): object {
   const { Status, ...body } = withoutTaskAuth(found.body)
-  return { ...envelope(found), ...body, Status: { ...Status, ...liveWords(found, view) } }
+  return {
+    ...envelope(found),
+    ...body,
+    Status: { ...Status, ...restartReason(found.body), ...liveWords(found, view) },
+  }
+}
+
+/** Docker's progress display shows only the newest task of a slot, so that one carries the error. */
+function restartReason({ PreviousErr, DesiredState, Status }: Task): Partial<TaskStatus> {
+  const isWaiting = DesiredState === 'ready' && Status.Err === undefined
+  return isWaiting && PreviousErr !== undefined ? { Err: `restarting: ${PreviousErr}` } : {}
 }
 
 /** How a state comes on, such as a transfer, is said between nodes and never written down. */

@@ -1,13 +1,15 @@
 import type { IncomingMessage } from 'node:http'
+import { maxPortsPerService } from '../model/port-list.ts'
 import { badRequest, complain, type ApiError } from './api-error.ts'
 import { bulkOf } from './json-bulk.ts'
 
 const bodyLimitBytes = 10 * 1024 * 1024
 /** A body that is too big is read on to here and thrown away, so that its sender gets to read why. */
 const discardLimitBytes = 64 * 1024 * 1024
+const tooManyPortsHint = `a service can publish at most ${maxPortsPerService} ports: use a smaller range`
 const depthLimit = 64
 /** More than any spec needs that the table takes; a million keep a leader from its followers. */
-const entriesLimit = 20_000
+const entriesLimit = 30_000
 
 /** The whole body as JSON. Whatever is wrong with it becomes an `ApiError`. */
 export async function readJson(req: IncomingMessage): Promise<unknown> {
@@ -30,7 +32,7 @@ function refuseBulk(body: Buffer): void {
   throw badRequest(
     `the JSON of the request has ${entries} entries, the limit is ${entriesLimit}`,
     `${fullest.key || 'one list or object'} alone has ${fullest.entries}`,
-    'keep data in the image or a volume',
+    fullest.key === 'Ports' ? tooManyPortsHint : 'keep data in the image or a volume',
   )
 }
 

@@ -19,6 +19,7 @@ import type {
   NodeSpec,
   Restored,
   ServiceSpec,
+  Warned,
 } from './types.ts'
 
 /** All that meshctl knows of the daemon. Every method rejects with `ClientError`. */
@@ -124,7 +125,7 @@ export class MeshClient implements Disposable {
   createService(
     spec: ServiceSpec,
     registryAuth: string | null = null,
-  ): Promise<{ readonly ID: string }> {
+  ): Promise<Warned & { readonly ID: string }> {
     return this.#http.call({ method: 'POST', path: '/services/create', body: spec, registryAuth })
   }
 
@@ -134,21 +135,21 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path, registryAuth })
   }
 
-  async updateService(
+  updateService(
     id: string,
     version: number,
     change: { readonly spec: ServiceSpec; readonly registryAuth?: string | null },
-  ): Promise<void> {
+  ): Promise<Warned> {
     const { spec: body, registryAuth = null } = change
     const query = { version: String(version) }
     const path = `/services/${id}/update`
-    await this.#http.call({ method: 'POST', path, query, body, registryAuth })
+    return this.#http.call({ method: 'POST', path, query, body, registryAuth })
   }
 
   /** To the spec before the last change; `spec` is the one to go back from. */
-  async rollBackService(id: string, version: number, spec: ServiceSpec): Promise<void> {
+  rollBackService(id: string, version: number, spec: ServiceSpec): Promise<Warned> {
     const query = { version: String(version), rollback: 'previous' }
-    await this.#http.call({ method: 'POST', path: `/services/${id}/update`, query, body: spec })
+    return this.#http.call({ method: 'POST', path: `/services/${id}/update`, query, body: spec })
   }
 
   async removeService(reference: string): Promise<void> {

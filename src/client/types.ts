@@ -260,3 +260,8 @@ export interface Restored {
   /** Names of nodes that are in the snapshot and not in the cluster. */
   readonly MissingNodes: readonly string[]
 }
+
+/** The response to a change that was accepted, possibly with reservations. */
+export interface Warned {
+  readonly Warnings?: readonly string[] | null
+}

@@ -137,7 +137,7 @@ export class Relay implements EndHandler, DialHandler, Searcher, JunctionWatcher
   }
 
   #requestFor(endpoint: Endpoint, listener: Listener): DialRequest {
-    const { proxyProtocol } = listener.options
+    const { proxyProtocol = listener.options.proxyProtocol } = endpoint
     const isHere = endpoint.node === this.#deps.routes.table?.self
     return {
       task: endpoint.task,

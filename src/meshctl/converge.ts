@@ -30,6 +30,7 @@ export async function converge(session: Session, id: string, options: WaitOption
     const service = await wait.untilStable(options.timeoutMs)
     view.end()
     if (options.isRollback !== true) refuseRollback(service)
+    for (const warning of wait.warnings) session.io.err(`warning: ${warning}\n`)
     if (options.isQuiet) return
     session.io.out(`service ${service.Spec.Name} converged\n`)
     if (service.ServiceStatus?.DesiredTasks !== 0)
@@ -49,10 +50,13 @@ class Wait {
   readonly #startedMs: number
   #nodes = new Map<string, string>()
   #service: ApiService | null = null
+  #tasks: readonly ApiTask[] = []
   readonly #interrupt: AbortSignal
   #doneSinceMs: number | null = null
   #saidOfUpdate = ''
   #explanation: Explanation = { Lines: [], Hint: '' }
+  /** Distinct errors of the tasks that run, such as a closed target port, at the last poll. */
+  warnings: readonly string[] = []
 
   constructor(session: Session, id: string, view: ProgressView) {
     this.#session = session
@@ -86,8 +90,10 @@ class Wait {
         client.tasks({ service: [this.#id], '_up-to-date': ['true'] }),
       ])
       this.#service = service
+      this.#tasks = tasks
       await this.#learnNodes(tasks)
       const progress = progressOf(service, tasks, new Set(current.map(({ ID }) => ID)))
+      this.warnings = warningsOf(progress)
       this.#view.show(progress, this.#nodes)
       await this.#explain(tasks, progress)
       return progress
@@ -119,13 +125,13 @@ class Wait {
     if (State.endsWith('paused')) {
       throw new CommandError(exitCodes.error, {
         what: `the ${State === 'paused' ? 'update' : 'rollback'} of service ${this.#name} is paused`,
-        why: Message,
+        why: withTaskError(Message, this.#tasks),
         hint: `meshctl service ps ${this.#name}, then update it again or meshctl service rollback ${this.#name}`,
       })
     }
     if (State !== 'rollback_started' || this.#saidOfUpdate === Message) return
     this.#saidOfUpdate = Message
-    this.#view.say(Message)
+    this.#view.say(withTaskError(Message, this.#tasks))
   }
 
   async #learnNodes(tasks: readonly ApiTask[]): Promise<void> {
@@ -200,6 +206,17 @@ function refuseRollback({ Spec, UpdateStatus: status }: ApiService): void {
     why: status.Message ?? '',
     hint: `meshctl service ps --no-trunc ${Spec.Name}   shows what failed`,
   })
+}
+
+/** Swarm's message names only the id of the task that failed an update. This adds its error. */
+function withTaskError(message: string, tasks: readonly ApiTask[]): string {
+  const err = tasks.find(({ ID }) => message.endsWith(`task ${ID}`))?.Status.Err
+  return err ? `${message}: ${err}` : message
+}
+
+function warningsOf({ tasks }: Progress): string[] {
+  const running = tasks.filter(({ Status }) => Status.State === 'running')
+  return [...new Set(running.flatMap(({ Status }) => Status.Err || []))]
 }
 
 const limitFor = (progress: Progress | null): number =>

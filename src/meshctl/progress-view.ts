@@ -101,7 +101,7 @@ function barLine(task: ApiTask, width: number, nodes: ReadonlyMap<string, string
   const { State, Err = '' } = task.Status
   const name = taskName(task).padEnd(width)
   const stage = Math.min(stages.indexOf(State), stages.indexOf('running'))
-  if (stage < 0) return `${name}  ${State.padEnd(10)} ${Err}`
+  if (stage < 0 || Err !== '') return `${name}  ${State.padEnd(10)} ${Err}`
   const filled = Math.round((stage / stages.indexOf('running')) * barWidth)
   const bar = `${'='.repeat(Math.max(0, filled - 1))}${filled > 0 ? '>' : ''}`.padEnd(barWidth)
   return `${name}  ${State.padEnd(10)} [${bar}] ${whereOf(task, nodes)}`.trimEnd()

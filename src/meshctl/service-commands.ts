@@ -11,7 +11,13 @@ import { count, durationNs } from './quantities.ts'
 import { prettyService, waitingLines } from './service-pretty.ts'
 import { closedDoorLines } from './service-urls.ts'
 import { createdSpec } from './service-spec.ts'
-import { forEach, parseFilterFlags, retryOutOfSequence, type Session } from './session.ts'
+import {
+  forEach,
+  parseFilterFlags,
+  retryOutOfSequence,
+  printWarnings,
+  type Session,
+} from './session.ts'
 import { printTasks } from './task-listing.ts'
 
 export interface WaitFlags {
@@ -40,7 +46,8 @@ export async function createService(
   const given = new Given(flags, session.io.env)
   const wanted = createdSpec(image, args, given)
   const { spec, registryAuth } = await pinImage(session, wanted, given)
-  const { ID } = await session.client.createService(spec, registryAuth)
+  const { ID, ...response } = await session.client.createService(spec, registryAuth)
+  printWarnings(session, response)
   session.io.out(`${ID}\n`)
   if (flags.detach !== true) await converge(session, ID, options)
 }

@@ -6,7 +6,7 @@ import { Given, onOff } from './flag.ts'
 import { pinImage } from './image-pin.ts'
 import { findService, waitOptions, type WaitFlags } from './service-commands.ts'
 import { changedSpec } from './service-spec.ts'
-import { retryOutOfSequence, type Session } from './session.ts'
+import { retryOutOfSequence, printWarnings, type Session } from './session.ts'
 
 export const updateOptions: readonly Option[] = onOff(
   '--rollback',
@@ -41,7 +41,8 @@ export async function updateService(
     id = service.ID
     const wanted = changedSpec(service.Spec, given)
     const { spec, registryAuth } = await pinned(session, wanted, given)
-    await session.client.updateService(id, service.Version.Index, { spec, registryAuth })
+    const change = { spec, registryAuth }
+    printWarnings(session, await session.client.updateService(id, service.Version.Index, change))
   })
   session.io.out(`${name}\n`)
   if (flags.detach !== true) await converge(session, id, options)
@@ -67,7 +68,8 @@ export async function rollBackService(
   await retryOutOfSequence(async () => {
     const service = await findService(session, name)
     id = service.ID
-    await session.client.rollBackService(id, service.Version.Index, service.Spec)
+    const { Version, Spec } = service
+    printWarnings(session, await session.client.rollBackService(id, Version.Index, Spec))
   })
   session.io.out(`${name}\n`)
   if (flags.detach !== true) await converge(session, id, options)

@@ -1,6 +1,6 @@
 import { isOutOfSequence } from '../client/client-error.ts'
 import { MeshClient } from '../client/mesh-client.ts'
-import type { ApiNode, Filters } from '../client/types.ts'
+import type { ApiNode, Filters, Warned } from '../client/types.ts'
 import { parseEndpoint } from '../client/endpoint.ts'
 import { asCommandError, describe, usage, type CommandError } from './command-error.ts'
 import type { Io } from './io.ts'
@@ -67,4 +67,9 @@ export async function retryOutOfSequence<T>(write: () => Promise<T>): Promise<T>
       if (attempt === attempts || !isOutOfSequence(error)) throw error
     }
   }
+}
+
+/** Prints the warnings of a response to standard error. */
+export function printWarnings({ io }: Session, { Warnings }: Warned): void {
+  for (const warning of Warnings ?? []) io.err(`warning: ${warning}\n`)
 }

@@ -46,14 +46,16 @@ export function closedPortReasons(
 }
 
 function portOf(listener: Listener, places: readonly PlaceState[]): IngressPort {
-  const { port, protocol, serviceId, serviceName, options, endpoints, error } = listener
+  const { port, protocol, serviceId, serviceName, options, endpoints, error, closedTargets } =
+    listener
   return {
     port,
     protocol,
     mode: protocol === 'udp' ? 'udp' : options.protocol,
     serviceId,
     serviceName,
-    tasks: endpoints.length,
+    tasks: closedTargets?.isFallback === true ? 0 : endpoints.length,
+    ...(closedTargets !== undefined && { closedTargets }),
     places: error === undefined ? places.map(({ host, state }) => ({ host, state })) : [],
     errors: error === undefined ? errorsOf(places) : [error],
   }

@@ -7,7 +7,6 @@ import type { ContainerEngine } from '../containers/container-engine.ts'
 import { DockerEngine } from '../containers/docker-engine.ts'
 import { ProcessEngine } from '../containers/process-engine.ts'
 import { nodesOf } from '../model/node-view.ts'
-import { ingressPortsOf, serviceById } from '../model/service-view.ts'
 import { taskById } from '../model/task-view.ts'
 import { feedAgent } from './agent-feed.ts'
 import type { ClusterStore } from './cluster-store.ts'
@@ -48,10 +47,6 @@ const retireLimitMs = 60_000
 export async function startAgent(options: StartAgentOptions, deps: Deps): Promise<RunningAgent> {
   const { node, store, ingress, name } = options
   const engine = createEngine(options, deps)
-  const portsOf = (serviceId: string) => {
-    const service = serviceById(store.view.catalog, serviceId)
-    return service === undefined ? [] : ingressPortsOf(service)
-  }
   const agent = new Agent(
     {
       cluster: node.clusterId,
@@ -65,11 +60,6 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
       log: deps.log.child('agent'),
       engine,
       publish: (key, value) => node.publish(key, value),
-      targetPorts: (serviceId) => portsOf(serviceId).map(({ targetPort }) => targetPort),
-      probedPorts: (serviceId) =>
-        portsOf(serviceId)
-          .filter(({ protocol }) => protocol === 'tcp')
-          .map(({ targetPort }) => targetPort),
       drained: (task, deadlineMs) => {
         const serviceId = taskById(store.view.catalog, task)?.serviceId ?? ''
         return ingress.drained({ task, serviceId }, deadlineMs)

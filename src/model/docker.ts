@@ -155,8 +155,31 @@ export interface Task {
   readonly Restarts?: number
   /** Ours: an update made it, so how it fares decides how that goes on. */
   readonly IsUpdate?: true
-  /** Ours: ports that the ingress was to dial at it when it was made. */
-  readonly TargetPorts?: readonly number[]
+  /** Ours: how published ports reach it. Follows the service until the task is outdated. */
+  readonly IngressPorts?: readonly IngressPortRange[]
+  /**
+   * Ours: published TCP ports that its predecessor served, as a port list. It stays `starting` until
+   * it accepts on those that are still published.
+   */
+  readonly AwaitedPorts?: string
+  /**
+   * Ours: id of the task that it replaces stop-first. That task is stopped once this one's container
+   * is created, and this one starts when that task has ended. They may share host ports and
+   * reservations.
+   */
+  readonly StartsAfter?: string
+  /** Ours: the error of the task that it restarts. Shown while it waits for the restart delay. */
+  readonly PreviousErr?: string
+}
+
+/** `Count` consecutive published ports that lead to as many consecutive target ports. */
+export interface IngressPortRange {
+  readonly Protocol: 'tcp' | 'udp'
+  readonly PublishedPort: number
+  readonly TargetPort: number
+  readonly Count: number
+  /** The PROXY header that the task expects; absent: none. */
+  readonly ProxyProtocol?: 'v1' | 'v2'
 }
 
 /** Body of a catalog object of kind `service`. */
@@ -306,12 +329,17 @@ export interface TaskRecord {
   readonly containerId: string
   readonly exitCode: number | null
   readonly pid: number
-  /** The ingress may send connections to it: it accepts, and it is not draining. */
+  /** The ingress may send connections to its open ports. */
   readonly serving: boolean
   readonly draining: boolean
-  /** Target port → where this node's ingress dials it, `host:port`. */
+  /**
+   * List of target ports (`80,8000-8009`) → where this node's ingress dials them: `host:port`, or
+   * `host` if each is dialled at its own number.
+   */
   readonly targets: Readonly<Record<string, string>>
-  /** Host-mode ports as the node gave them; absent when there are none. */
+  /** List of the TCP target ports that have not accepted a connection yet; absent: none. */
+  readonly closedPorts?: string
+  /** The first 64 host-mode ports as the node gave them; absent when there are none. */
   readonly hostPorts?: readonly HostPort[]
 }
 

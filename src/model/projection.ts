@@ -58,9 +58,10 @@ function reduceTask(object: StoredObject, worker: NodeId): StoredObject[] {
   const task = object.body as unknown as Task
   if (task.NodeID === undefined) return []
   if (task.NodeID === worker) return [object]
-  const { ServiceID, Slot, NodeID, DesiredState, Generation } = task
+  const { ServiceID, Slot, NodeID, DesiredState, Generation, IngressPorts } = task
   const Status = { State: task.Status.State }
-  return [withBody(object, { ServiceID, Slot, NodeID, DesiredState, Generation, Status })]
+  const placement = { ServiceID, Slot, NodeID, DesiredState, Generation, Status }
+  return [withBody(object, { ...placement, ...(IngressPorts !== undefined && { IngressPorts }) })]
 }
 
 const withBody = (object: StoredObject, body: object): StoredObject => ({

@@ -27,11 +27,11 @@ export function publishPorts(request: PortRequest): PublishedPorts {
   const { catalog, wanted } = request
   const chosen = new Set<string>()
   const ports: PortConfig[] = []
-  for (const port of explicitFirst(wanted)) {
+  const lookups = lookupsFor(request)
+  for (const [at, port] of explicitFirst(wanted)) {
     const filled = withDefaults(port)
-    const at = wanted.indexOf(port)
     if (filled.PublishMode === 'host') {
-      const problem = hostPortProblem(filled, request)
+      const problem = hostPortProblem(filled, lookups)
       if (problem !== null) return refused(problem)
       ports[at] = filled
       continue
@@ -39,7 +39,7 @@ export function publishPorts(request: PortRequest): PublishedPorts {
     const published = filled.PublishedPort || chooseFor(filled, request, chosen)
     if (published === null) return refused('every port from 30000 to 32767 is taken')
     const problem =
-      portProblem(catalog, published, filled.Protocol) ?? heldOnNodes(filled, published, request)
+      portProblem(catalog, published, filled.Protocol) ?? heldOnNodes(filled, published, lookups)
     if (problem !== null) return refused(problem)
     const claim = portClaim(filled.Protocol ?? 'tcp', published)
     if (chosen.has(claim)) {
@@ -49,6 +49,29 @@ export function publishPorts(request: PortRequest): PublishedPorts {
     ports[at] = { ...filled, PublishedPort: published }
   }
   return { kind: 'published', ports }
+}
+
+/** A request, indexed by port claim, so that checking a large range takes linear time. */
+interface Lookups extends PortRequest {
+  /** How often the request names each port. */
+  readonly uses: ReadonlyMap<string, readonly PortConfig[]>
+  /** What the service publishes now. */
+  readonly own: ReadonlyMap<string, readonly PortConfig[]>
+  /** The name of a service that publishes the port in host mode. */
+  readonly hostHolders: ReadonlyMap<string, string>
+}
+
+const byClaim = (ports: readonly PortConfig[]): Map<string, PortConfig[]> =>
+  Map.groupBy(ports, (port) => portClaim(port.Protocol || 'tcp', port.PublishedPort ?? 0))
+
+function lookupsFor(request: PortRequest): Lookups {
+  const hostHolders = new Map<string, string>()
+  for (const { name, template } of servicesOf(request.catalog)) {
+    for (const { protocol, publishedPort } of template.hostPorts) {
+      hostHolders.set(portClaim(protocol, publishedPort), name)
+    }
+  }
+  return { ...request, uses: byClaim(request.wanted), own: byClaim(request.current), hostHolders }
 }
 
 /** Why no service may publish this port; null when it may. Ports of services are claims, not here. */
@@ -66,18 +89,14 @@ export function portProblem(
 }
 
 /** Host-mode ports are each node's own affair, nobody claims them; but the ingress is on every node. */
-function hostPortProblem(
-  port: PortConfig,
-  { catalog, wanted, current }: PortRequest,
-): string | null {
+function hostPortProblem(port: PortConfig, { catalog, uses, own }: Lookups): string | null {
   const { PublishedPort = 0, Protocol = 'tcp' } = port
   if (PublishedPort === 0) return null
-  const alike = wanted.filter((other) => isSamePort(other, Protocol, PublishedPort))
-  if (alike.length > 1) return `port ${PublishedPort}/${Protocol} is published twice`
-  const holder = catalog.holder(portClaim(Protocol, PublishedPort))
-  const isOwn = current.some(
-    (other) => other.PublishMode !== 'host' && isSamePort(other, Protocol, PublishedPort),
-  )
+  const claim = portClaim(Protocol, PublishedPort)
+  if ((uses.get(claim)?.length ?? 0) > 1)
+    return `port ${PublishedPort}/${Protocol} is published twice`
+  const holder = catalog.holder(claim)
+  const isOwn = own.get(claim)?.some((other) => other.PublishMode !== 'host') === true
   if (holder === undefined || isOwn) return portProblem(catalog, PublishedPort, Protocol)
   const name = serviceById(catalog, holder.id)?.name ?? holder.id
   return `port ${PublishedPort}/${Protocol} is published on every node by service ${name}`
@@ -87,26 +106,14 @@ function hostPortProblem(
 function heldOnNodes(
   { Protocol = 'tcp' }: PortConfig,
   published: number,
-  { catalog, current }: PortRequest,
+  { own, hostHolders }: Lookups,
 ): string | null {
-  const isOwn = current.some(
-    (port) => port.PublishMode === 'host' && isSamePort(port, Protocol, published),
-  )
-  if (isOwn) return null
-  const holder = servicesOf(catalog).find(({ ports }) =>
-    ports.some(
-      (port) =>
-        port.publishMode === 'host' &&
-        port.protocol === Protocol &&
-        port.publishedPort === published,
-    ),
-  )
-  if (holder === undefined) return null
-  return `port ${published}/${Protocol} is published in mode host by service ${holder.name}`
+  const claim = portClaim(Protocol, published)
+  const holder = hostHolders.get(claim)
+  const isOwn = own.get(claim)?.some((port) => port.PublishMode === 'host') === true
+  if (holder === undefined || isOwn) return null
+  return `port ${published}/${Protocol} is published in mode host by service ${holder}`
 }
-
-const isSamePort = (port: PortConfig, protocol: string, published: number): boolean =>
-  (port.Protocol || 'tcp') === protocol && port.PublishedPort === published
 
 /** Names what a node itself uses a port for; null if it does not. Its only UDP port is for gossip. */
 export function ownUse(node: NodeView, port: number, protocol: string): string | null {
@@ -118,8 +125,8 @@ export function ownUse(node: NodeView, port: number, protocol: string): string |
 }
 
 /** So that no port is given away that a later entry asks for by number. */
-function explicitFirst(ports: readonly PortConfig[]): readonly PortConfig[] {
-  return [...ports.filter(isExplicit), ...ports.filter((port) => !isExplicit(port))]
+function explicitFirst(ports: readonly PortConfig[]): [at: number, port: PortConfig][] {
+  return [...ports.entries()].sort(([, a], [, b]) => Number(isExplicit(b)) - Number(isExplicit(a)))
 }
 
 const isExplicit = (port: PortConfig): boolean => (port.PublishedPort ?? 0) > 0

@@ -42,8 +42,11 @@ function followPlacement(sheet: Worksheet, service: ServiceView, task: TaskView)
 /** Whoever came first keeps its room; the oldest tasks are the first of the list. */
 function misplaced(node: NodeView, tasks: readonly TaskView[]): TaskView[] {
   let { nanoCpus, memoryBytes } = node.resources
+  const replaced = new Set(tasks.map((task) => task.body.StartsAfter))
   return tasks.filter((task) => {
     if (lastingRefusal(node, task) !== null) return true
+    // It never runs together with its stop-first successor, which is counted instead.
+    if (replaced.has(task.id)) return false
     const { reservations } = task.spec
     if (reservations.nanoCpus > nanoCpus || reservations.memoryBytes > memoryBytes) return true
     nanoCpus -= reservations.nanoCpus

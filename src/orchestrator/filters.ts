@@ -2,6 +2,7 @@ import { beingStopped, type NodeRecord } from '../model/docker.ts'
 import type { NodeView } from '../model/node-view.ts'
 import { beyondProcess } from '../model/process-limits.ts'
 import type { Platform, TaskSpecView } from '../model/task-spec-view.ts'
+import type { TaskView } from '../model/task-view.ts'
 import { normalArchitecture, parseConstraint, satisfies } from './constraint.ts'
 import type { Presence } from './lost-nodes.ts'
 import type { NodeLoad } from './node-load.ts'
@@ -29,6 +30,8 @@ export interface Needs {
   readonly spec: TaskSpecView
   /** 0: that of a global service, or a new one. */
   readonly slot: number
+  /** A task that ends before this one starts: its reservations and host ports count as free. */
+  readonly replaces?: TaskView | undefined
 }
 
 export interface Filter {
@@ -106,21 +109,25 @@ function runtimeCannotRun({ node }: Candidate, { spec }: Needs): string | null {
   return setting === null ? null : `runtime process has no ${setting}`
 }
 
-function insufficientResources({ node, load }: Candidate, { spec }: Needs): string | null {
+function insufficientResources(
+  { node, load }: Candidate,
+  { spec, replaces }: Needs,
+): string | null {
   const { nanoCpus, memoryBytes } = spec.reservations
   const { resources } = node
-  if (nanoCpus > 0 && load.reserved.nanoCpus + nanoCpus > resources.nanoCpus) {
+  const reserved = load.reservedWithout(replaces)
+  if (nanoCpus > 0 && reserved.nanoCpus + nanoCpus > resources.nanoCpus) {
     return 'insufficient CPU'
   }
-  if (memoryBytes > 0 && load.reserved.memoryBytes + memoryBytes > resources.memoryBytes) {
+  if (memoryBytes > 0 && reserved.memoryBytes + memoryBytes > resources.memoryBytes) {
     return 'insufficient memory'
   }
   return null
 }
 
 /** Tasks on their way out still hold theirs. */
-function hostPortInUse({ load }: Candidate, { spec }: Needs): string | null {
-  const taken = spec.hostPorts.find((port) => load.holdsPort(port))
+function hostPortInUse({ load }: Candidate, { spec, replaces }: Needs): string | null {
+  const taken = spec.hostPorts.find((port) => load.holdsPort(port, replaces))
   if (taken === undefined) return null
   return `host-mode port ${taken.publishedPort}/${taken.protocol} already in use`
 }

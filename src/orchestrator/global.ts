@@ -32,12 +32,15 @@ export function reconcileGlobal(
   const turns = takeTurns(after, places, { nowMs: sheet.nowMs, wake })
   const missing: NodeRefusal[] = []
   for (const { place, node } of places) {
-    const refusal = placement.refusalOn(node, needsOf(after))
-    const create: Create = (start, isUpdate) => {
+    const [old] = place.outdated
+    const refusal = placement.refusalOn(node, { ...needsOf(after), replaces: old })
+    const create: Create = (order) => {
       if (refusal !== null) missing.push(refusal)
       if (refusal !== null || sheet.isFull) return null
-      const task = createTask(sheet, after, { slot: 0, start, isUpdate })
-      return placement.assign(task, node)
+      // Start-first falls back to stop-first if the node has no room for both tasks.
+      const fitsBeside = old === undefined || placement.refusalOn(node, needsOf(after)) === null
+      const startsAfter = fitsBeside ? order.startsAfter : old
+      return placement.assign(createTask(sheet, after, { ...order, slot: 0, startsAfter }), node)
     }
     if (place.isBlocked === true && refusal !== null) missing.push(refusal)
     reconcilePlace(sheet, after, place, { mayMove: turns.mayMove.has(place), create, wake })
@@ -82,10 +85,8 @@ function placeOn(
   const [kept] = place.outdated
   if (kept === undefined || place.successor !== null) return place
   if (node.availability === 'pause') return { ...place, outdated: [], successor: kept }
-  const refusal = placement.refusalOn(node.id, needsOf(service))
-  const isUnready = refusal?.filter === 'readiness'
-  const hasNoRoom = refusal !== null && service.rollout.order === 'start-first'
-  return { ...place, isBlocked: isUnready || hasNoRoom }
+  const refusal = placement.refusalOn(node.id, { ...needsOf(service), replaces: kept })
+  return { ...place, isBlocked: refusal !== null }
 }
 
 function mustBeEmpty(node: NodeView, service: ServiceView): boolean {

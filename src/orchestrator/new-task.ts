@@ -1,8 +1,10 @@
 import type { Task } from '../model/docker.ts'
 import { rfc3339 } from '../model/rfc3339.ts'
 import type { ServiceView } from '../model/service-view.ts'
+import { portRangesOf } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task-view.ts'
-import { hostPortsOf, targetPortsOf } from './outdated.ts'
+import { awaitedPorts } from './awaited-ports.ts'
+import { hostPortsOf } from './outdated.ts'
 import type { TaskStart } from './restart.ts'
 import type { Worksheet } from './worksheet.ts'
 
@@ -11,14 +13,19 @@ export interface TaskOrder {
   readonly slot: number
   readonly start: TaskStart
   readonly isUpdate?: boolean
+  /** The tasks that its slot or node has or had. */
+  readonly history?: readonly TaskView[]
+  /** The running task that it replaces stop-first. */
+  readonly startsAfter?: TaskView | undefined
 }
 
 /** A task of this service as its spec is now, not yet placed, and not yet allowed to start. */
 export function createTask(
   sheet: Worksheet,
   service: ServiceView,
-  { slot, start, isUpdate = false }: TaskOrder,
+  { slot, start, isUpdate = false, history = [], startsAfter }: TaskOrder,
 ): TaskView {
+  const AwaitedPorts = awaitedPorts(sheet, history, isUpdate)
   const body: Task = {
     ServiceID: service.id,
     ...(slot > 0 && { Slot: slot }),
@@ -28,6 +35,8 @@ export function createTask(
     DesiredState: 'ready',
     ServiceName: service.name,
     ...portsOf(service),
+    ...(AwaitedPorts !== '' && { AwaitedPorts }),
+    ...(startsAfter !== undefined && { StartsAfter: startsAfter.id }),
     ...(start.kind === 'after' && afterFailure(start, sheet.nowMs)),
     ...(isUpdate && { IsUpdate: true }),
     ...labelsForTemplates(service),
@@ -38,19 +47,19 @@ export function createTask(
 }
 
 function afterFailure(
-  { delayMs, failures }: Extract<TaskStart, { readonly kind: 'after' }>,
+  { delayMs, failures, err }: Extract<TaskStart, { readonly kind: 'after' }>,
   nowMs: number,
-): Pick<Task, 'NotBefore' | 'Restarts'> {
+): Pick<Task, 'NotBefore' | 'Restarts' | 'PreviousErr'> {
   return {
     ...(delayMs > 0 && { NotBefore: rfc3339(nowMs + delayMs) }),
     ...(failures > 0 && { Restarts: failures }),
+    ...(err !== undefined && { PreviousErr: err }),
   }
 }
 
-function portsOf(service: ServiceView): Pick<Task, 'HostPorts' | 'TargetPorts'> {
+function portsOf(service: ServiceView): Pick<Task, 'HostPorts' | 'IngressPorts'> {
   const host = hostPortsOf(service)
-  const target = targetPortsOf(service)
-  return { ...(host.length > 0 && { HostPorts: host }), TargetPorts: target }
+  return { ...(host.length > 0 && { HostPorts: host }), IngressPorts: portRangesOf(service) }
 }
 
 /** Only templates need them, and few name them. */

@@ -10,23 +10,34 @@ export class NodeLoad {
   #nanoCpus = 0
   #memoryBytes = 0
   #wanted = 0
-  readonly #hostPorts = new Set<string>()
+  /** Ids of the tasks that have not ended. */
+  readonly #live = new Set<string>()
+  /** Ids of the tasks that hold each port. */
+  readonly #hostPorts = new Map<string, readonly string[]>()
   readonly #slotsOf = new Map<string, Set<number>>()
   readonly #failuresOf = new Map<string, number>()
 
   /** Reserved by tasks that still may use it, those on their way out too. */
-  get reserved(): Quantities {
-    return { nanoCpus: this.#nanoCpus, memoryBytes: this.#memoryBytes }
+  reservedWithout(except: TaskView | undefined): Quantities {
+    const freed = this.#holds(except) ? except.spec.reservations : { nanoCpus: 0, memoryBytes: 0 }
+    return {
+      nanoCpus: this.#nanoCpus - freed.nanoCpus,
+      memoryBytes: this.#memoryBytes - freed.memoryBytes,
+    }
   }
 
   /** Tasks that are meant to run here. */
-  get wanted(): number {
-    return this.#wanted
+  wantedWithout(except: TaskView | undefined): number {
+    return this.#wanted - Number(this.#holds(except) && except.isWanted)
   }
 
-  /** A task here publishes this port on the node itself. */
-  holdsPort(port: HostPort): boolean {
-    return this.#hostPorts.has(portKey(port))
+  /** A task here, other than `except`, publishes this port on the node itself. */
+  holdsPort(port: HostPort, except: TaskView | undefined): boolean {
+    return this.#hostPorts.get(portKey(port))?.some((id) => id !== except?.id) === true
+  }
+
+  #holds(task: TaskView | undefined): task is TaskView {
+    return task !== undefined && this.#live.has(task.id)
   }
 
   /**
@@ -49,10 +60,13 @@ export class NodeLoad {
       if (isRecentFailure(task, nowMs)) increment(this.#failuresOf, task.serviceId)
       return
     }
+    this.#live.add(task.id)
     this.#nanoCpus += task.spec.reservations.nanoCpus
     this.#memoryBytes += task.spec.reservations.memoryBytes
     for (const port of task.spec.hostPorts) {
-      if (port.publishedPort > 0) this.#hostPorts.add(portKey(port))
+      if (port.publishedPort === 0) continue
+      const key = portKey(port)
+      this.#hostPorts.set(key, [...(this.#hostPorts.get(key) ?? []), task.id])
     }
     if (!task.isWanted) return
     this.#wanted++

@@ -1,6 +1,7 @@
 import type { HostPort, PortConfig, TaskRecord, TaskStatus } from '../model/docker.ts'
 import { taskRecordOf, type Observed } from '../model/observed.ts'
 import { rfc3339 } from '../model/rfc3339.ts'
+import { portKey } from '../model/task-ports.ts'
 import { compareTaskStates, hasEnded } from '../model/task-state.ts'
 import type { TaskView } from '../model/task-view.ts'
 import type { Worksheet } from './worksheet.ts'
@@ -35,15 +36,27 @@ function statusFrom(record: TaskRecord, task: TaskView): TaskStatus {
       ...(record.exitCode !== null && { ExitCode: record.exitCode }),
     },
     ...(record.hostPorts !== undefined && {
-      PortStatus: { Ports: record.hostPorts.map(inDocker) },
+      PortStatus: { Ports: hostPortStatus(record.hostPorts, task) },
     }),
   }
 }
 
+const keyOf = ({ publishedPort, protocol }: HostPort): string => portKey(protocol, publishedPort)
+
+/** A record lists only the first host ports of a large range; the spec has the fixed ones. */
+function hostPortStatus(reported: readonly HostPort[], task: TaskView): PortConfig[] {
+  const known = new Set(reported.map(keyOf))
+  const rest = task.spec.hostPorts.filter(
+    (port) => port.publishedPort > 0 && !known.has(keyOf(port)),
+  )
+  return [...reported, ...rest].map(inDocker)
+}
+
+/** A warning of a live task can pass, so only the final error is stored. The API adds the rest. */
 const saidIn = ({ state, message, err }: TaskRecord): Omit<TaskStatus, 'Timestamp'> => ({
   State: state,
   Message: message,
-  ...(err !== '' && { Err: err }),
+  ...(err !== '' && hasEnded(state) && { Err: err }),
 })
 
 /** In Swarm's words, although it only counts as over once its container is. */

@@ -2,9 +2,11 @@ import type { PortConfig } from '../model/docker.ts'
 import type { NodeView } from '../model/node-view.ts'
 import { isSameContainer } from '../model/same-container.ts'
 import { sameJson } from '../model/same-json.ts'
-import { ingressPortsOf, type ServiceView } from '../model/service-view.ts'
+import type { ServiceView } from '../model/service-view.ts'
+import { mappingsOf, portRangesOf, portsOfTask } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task-view.ts'
 import { parseConstraint, satisfies } from './constraint.ts'
+import type { Worksheet } from './worksheet.ts'
 
 /**
  * Whether a task has to be replaced to be what its service asks for. Replicas, labels, update
@@ -29,16 +31,34 @@ export function satisfiesAll(node: NodeView, constraints: readonly string[]): bo
   })
 }
 
-/** Host-mode ports are part of a container; of the others it only matters that they are open. */
+/**
+ * Host-mode ports are part of a container. An ingress port needs a new task if its target port
+ * changes, or if it is new and leads to a target port that the task does not have.
+ */
 function lacksPorts({ body }: TaskView, service: ServiceView): boolean {
   if (!sameJson(body.HostPorts ?? [], hostPortsOf(service))) return true
-  const { TargetPorts: open } = body
-  return open !== undefined && targetPortsOf(service).some((port) => !open.includes(port))
+  const ranges = portRangesOf(service)
+  if (body.IngressPorts === undefined || sameJson(body.IngressPorts, ranges)) return false
+  const { mappings, targetPorts } = portsOfTask(body)
+  return [...mappingsOf(ranges)].some(([key, { targetPort }]) => {
+    const own = mappings.get(key)
+    return own === undefined ? !targetPorts.has(targetPort) : own.targetPort !== targetPort
+  })
 }
 
-export const targetPortsOf = (service: ServiceView): number[] => [
-  ...new Set(ingressPortsOf(service).map((port) => port.targetPort)),
-]
+/**
+ * Copies port changes that need no new container to the running tasks. An outdated task keeps its
+ * ports, so it is dialled as before until it is replaced.
+ */
+export function followPorts(sheet: Worksheet): void {
+  for (const service of sheet.services()) {
+    const IngressPorts = portRangesOf(service)
+    for (const task of sheet.tasksOf(service.id)) {
+      if (!task.isWanted || sameJson(task.body.IngressPorts, IngressPorts)) continue
+      if (!isOutdated(task, service, undefined)) sheet.patchTask(task, { IngressPorts })
+    }
+  }
+}
 
 export const hostPortsOf = ({ body }: ServiceView): readonly PortConfig[] =>
   (body.Endpoint.Ports ?? []).filter(({ PublishMode }) => PublishMode === 'host')

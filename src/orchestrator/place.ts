@@ -3,10 +3,11 @@ import type { StopCause } from '../model/docker.ts'
 import type { ServiceView } from '../model/service-view.ts'
 import { compareTaskStates } from '../model/task-state.ts'
 import type { TaskView } from '../model/task-view.ts'
+import type { TaskOrder } from './new-task.ts'
 import { isOutdated } from './outdated.ts'
-import { decideRestart, type RestartDecision, type TaskStart } from './restart.ts'
+import { decideRestart, type RestartDecision } from './restart.ts'
 import { stopTask } from './stop-task.ts'
-import { youngestFirst } from './task-times.ts'
+import { notBeforeMs, youngestFirst } from './task-times.ts'
 import { awaitsFirst, isUpdating, type PlaceOfUpdate } from './update-progress.ts'
 import type { Wake } from './wake.ts'
 import type { Worksheet } from './worksheet.ts'
@@ -48,7 +49,7 @@ export function lookAtPlace(
 }
 
 /** How a place gets another task; null where none can be made now. */
-export type Create = (start: TaskStart, isUpdate: boolean) => TaskView | null
+export type Create = (order: Omit<TaskOrder, 'slot'>) => TaskView | null
 
 export interface PlaceOrders {
   /** A task that is to go may be replaced now: its turn has come. */
@@ -71,12 +72,16 @@ export function reconcilePlace(
   const outgoing = outgoingOf(place)
   if (place.successor !== null) {
     for (const task of outgoing) {
-      if (mustLeave || mayStop(task, place.successor, service, place))
+      if (mustLeave || mayStop(task, place.successor, { service, place, nowMs: sheet.nowMs }))
         stop(sheet, service, place, task)
     }
   } else if (outgoing.length === 0) {
     const isUpdate = isUpdating(service) && awaitsFirst(place.tasks, service)
-    begin(decideRestart(place.tasks, service, sheet.nowMs), isUpdate, orders)
+    begin(
+      decideRestart(place.tasks, service, sheet.nowMs),
+      { isUpdate, history: place.tasks },
+      orders,
+    )
   } else if (mayMove || mustLeave) {
     move(sheet, service, place, orders)
   }
@@ -87,9 +92,18 @@ export const outgoingOf = ({ outdated, leaving }: Place): readonly TaskView[] =>
   ...leaving,
 ]
 
-/** What serves stays until its successor does, unless that would make two of what must be one. */
-function mayStop(task: TaskView, successor: TaskView, service: ServiceView, place: Place): boolean {
-  return successor.state === 'running' || task.state !== 'running' || !overlaps(service, place)
+/**
+ * A running task stays until its successor runs. With stop-first it stays until the successor's
+ * image is pulled and its container is created, so a failed pull costs no replica.
+ */
+function mayStop(
+  task: TaskView,
+  successor: TaskView,
+  { service, place, nowMs }: { service: ServiceView; place: Place; nowMs: number },
+): boolean {
+  if (successor.state === 'running' || task.state !== 'running') return true
+  if (successor.body.StartsAfter !== task.id) return !overlaps(service, place)
+  return compareTaskStates(successor.state, 'ready') >= 0 && nowMs >= notBeforeMs(successor)
 }
 
 function move(sheet: Worksheet, service: ServiceView, place: Place, orders: PlaceOrders): void {
@@ -97,23 +111,25 @@ function move(sheet: Worksheet, service: ServiceView, place: Place, orders: Plac
   const start = startOf(place, service, sheet.nowMs)
   const isUpdate = isUpdating(service) && place.outdated.length > 0
   const isServing = outgoing.some((task) => task.state === 'running')
-  const staysMeanwhile = isServing && orders.mustLeave !== true && overlaps(service, place)
+  const mayStay = isServing && orders.mustLeave !== true
+  const [startsAfter] = mayStay && !overlaps(service, place) ? place.outdated : []
+  const staysMeanwhile = mayStay && (overlaps(service, place) || startsAfter !== undefined)
   if (start.kind === 'never') {
     for (const task of place.leaving) stop(sheet, service, place, task)
     return
   }
   if (!staysMeanwhile) for (const task of outgoing) stop(sheet, service, place, task)
-  begin(start, isUpdate, orders)
+  begin(start, { isUpdate, history: place.tasks, startsAfter }, orders)
 }
 
 function begin(
   start: RestartDecision,
-  isUpdate: boolean,
+  order: Omit<TaskOrder, 'slot' | 'start'>,
   { create, wake }: Pick<PlaceOrders, 'create' | 'wake'>,
 ): void {
   if (start.kind === 'never') return
   if (start.kind === 'later') wake.noLaterThan(start.atMs)
-  else create(start, isUpdate)
+  else create({ ...order, start })
 }
 
 function stop(sheet: Worksheet, service: ServiceView, place: Place, task: TaskView): void {

@@ -15,7 +15,8 @@ import type { Worksheet } from './worksheet.ts'
 const failuresToAvoid = 5
 
 export type Choice =
-  | { readonly kind: 'node'; readonly node: NodeId }
+  /** `startsAfter`: it fits only once that task has ended. */
+  | { readonly kind: 'node'; readonly node: NodeId; readonly startsAfter?: TaskView }
   | { readonly kind: 'none'; readonly explanation: Explanation }
 
 /** Where tasks can run, counted once for a pass and kept true while it places them. */
@@ -50,6 +51,27 @@ export class Placement {
     return { kind: 'none', explanation: explain(refusals) }
   }
 
+  /**
+   * Chooses a node for a task of a replicated service. A start-first successor that fits nowhere
+   * beside its predecessor falls back to stop-first, unless another slot is about to free room.
+   */
+  chooseFor(task: TaskView): Choice {
+    const { serviceId, spec, slot } = task
+    const replaces = this.#sheet.task(task.body.StartsAfter ?? '')
+    const choice = this.choose({ serviceId, spec, slot, replaces })
+    if (choice.kind === 'node' || replaces !== undefined || task.body.IsUpdate !== true)
+      return choice
+    const live = this.#sheet.tasksOf(serviceId).filter((other) => this.#isLive(other))
+    const old = live.find((other) => other.slot === slot && other.isWanted)
+    if (old === undefined || willFreeRoom(live)) return choice
+    const instead = this.choose({ serviceId, spec, slot, replaces: old })
+    return instead.kind === 'node' ? { ...instead, startsAfter: old } : choice
+  }
+
+  #isLive({ node, hasEnded }: TaskView): boolean {
+    return !hasEnded && node !== null && this.#candidates.get(node)?.presence === 'alive'
+  }
+
   /** Why not on this node; null when it fits. */
   refusalOn(node: NodeId, needs: Needs): NodeRefusal | null {
     const candidate = this.#candidates.get(node)
@@ -76,14 +98,24 @@ export class Placement {
   }
 }
 
+/** Whether a task is stopping, or will be when its start-first successor runs. */
+function willFreeRoom(live: readonly TaskView[]): boolean {
+  const replaced = new Set(live.map((task) => task.body.StartsAfter))
+  const own = live.filter((task) => !replaced.has(task.id))
+  return (
+    own.some((task) => !task.isWanted) || new Set(own.map(({ slot }) => slot)).size < own.length
+  )
+}
+
 /** Gives a node to every task that has none; those that fit nowhere say why. */
 export function placeTasks(sheet: Worksheet, placement: Placement): Map<string, Explanation> {
   const explanations = new Map<string, Explanation>()
   for (const task of sheet.tasks()) {
     if (task.node !== null || !task.isWanted) continue
-    const { serviceId, spec, slot } = task
-    const choice = placement.choose({ serviceId, spec, slot })
+    const choice = placement.chooseFor(task)
     if (choice.kind === 'node') {
+      const StartsAfter = choice.startsAfter?.id
+      if (StartsAfter !== undefined) sheet.patchTask(task, { StartsAfter, DesiredState: 'ready' })
       placement.assign(task, choice.node)
       continue
     }
@@ -143,12 +175,12 @@ function leastLoaded(
 }
 
 function compareLoad(left: Candidate, right: Candidate, needs: Needs): number {
-  const { serviceId, slot } = needs
+  const { serviceId, slot, replaces } = needs
   const isBad = ({ load }: Candidate): number =>
     Number(load.failuresOf(serviceId) >= failuresToAvoid)
   return (
     isBad(left) - isBad(right) ||
     left.load.slotsOf(serviceId, slot) - right.load.slotsOf(serviceId, slot) ||
-    left.load.wanted - right.load.wanted
+    left.load.wantedWithout(replaces) - right.load.wantedWithout(replaces)
   )
 }

@@ -12,6 +12,7 @@ import { findLostNodes } from './lost-nodes.ts'
 import type { OrchestratorMemory } from './memory.ts'
 import { updateNodes } from './node-status.ts'
 import { adoptObservedStatus } from './observed-status.ts'
+import { followPorts } from './outdated.ts'
 import { Placement, placeTasks } from './placement.ts'
 import { releaseTasks } from './release.ts'
 import { reconcileReplicated } from './replicated.ts'
@@ -45,7 +46,7 @@ const defaultHistoryLimit = 5
  * again about the same view it answers the same, and about the view after its own changes nothing.
  */
 export function reconcile({ view, nowMs, random, memory }: ReconcileInput): Reconciled {
-  const sheet = new Worksheet(view.catalog, { nowMs, random })
+  const sheet = new Worksheet(view, { nowMs, random })
   const wake = new Wake()
   adoptObservedStatus(sheet, view.observed)
   const found = findLostNodes(sheet, view.observed, { memory, wake })
@@ -53,6 +54,7 @@ export function reconcile({ view, nowMs, random, memory }: ReconcileInput): Reco
   retireTasks(sheet, found.lost)
   removeTasksWithoutService(sheet)
   enforcePlacement(sheet)
+  followPorts(sheet)
   const explanations = reconcileServices(sheet, view, wake)
   // A silent node on which this pass left nothing to run is not waited for either.
   const { lost, memory: next } = findLostNodes(sheet, view.observed, { memory: found.memory, wake })

@@ -22,6 +22,9 @@ export function releaseTasks(
 
 /** A service that says start-first has its tasks overlap; all others never have two in a place. */
 function mustWait(sheet: Worksheet, task: TaskView, lost: ReadonlySet<NodeId>): boolean {
+  const predecessor = sheet.task(task.body.StartsAfter ?? '')
+  if (predecessor !== undefined && (predecessor.isWanted || isEnding(predecessor, lost)))
+    return true
   if (sheet.service(task.serviceId)?.rollout.order === 'start-first') return false
   return sheet
     .tasksOf(task.serviceId)

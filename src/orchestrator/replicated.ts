@@ -51,7 +51,7 @@ function reconcilePlaces(
       mayMove: turns.mayMove.has(place),
       mustLeave: turns.mustLeave.has(place),
       wake,
-      create: (start, isUpdate) => createTask(sheet, service, { slot, start, isUpdate }),
+      create: (order) => createTask(sheet, service, { ...order, slot }),
     })
   }
 }

@@ -8,7 +8,13 @@ import { endedAtMs, endedByItself, notBeforeMs, youngestFirst } from './task-tim
 export type TaskStart =
   | { readonly kind: 'now' }
   /** Made and placed at once, so that the image is pulled meanwhile; started after the delay. */
-  | { readonly kind: 'after'; readonly delayMs: number; readonly failures: number }
+  | {
+      readonly kind: 'after'
+      readonly delayMs: number
+      readonly failures: number
+      /** The error of the task before it. */
+      readonly err?: string
+    }
 
 export type RestartDecision =
   | TaskStart
@@ -36,7 +42,13 @@ export function decideRestart(
   // It was rejected before it was due: who follows would be, too, as fast as tasks can be made.
   if (nowMs < notBeforeMs(last)) return { kind: 'later', atMs: notBeforeMs(last) }
   const failures = quickFailures(last)
-  return { kind: 'after', delayMs: delayMs + extraDelayMs(failures), failures }
+  const { Err: err } = last.body.Status
+  return {
+    kind: 'after',
+    delayMs: delayMs + extraDelayMs(failures),
+    failures,
+    ...(err !== undefined && { err }),
+  }
 }
 
 /** The window looks back from the last end, so the answer does not change while time passes. */

@@ -3,7 +3,7 @@ import type { TaskView } from '../model/task-view.ts'
 import { isOutdated } from './outdated.ts'
 import { outgoingOf, type Place } from './place.ts'
 import { decideRestart } from './restart.ts'
-import { youngestFirst } from './task-times.ts'
+import { runningAtMs, youngestFirst } from './task-times.ts'
 import { isUpdating, type UpdateProgress } from './update-progress.ts'
 import type { Wake } from './wake.ts'
 
@@ -97,6 +97,12 @@ function successorSince({ tasks, leaving, successor }: Place, service: ServiceVi
 /** The task that had to stop before its successor could start. */
 function justDrained(tasks: readonly TaskView[], successor: TaskView | null): TaskView[] {
   if (successor === null) return []
-  const [before] = youngestFirst(tasks.filter((task) => task !== successor))
+  // An abandoned successor that never ran can be younger than the drained task.
+  const [before] = youngestFirst(
+    tasks.filter(
+      (task) =>
+        task !== successor && (runningAtMs(task) !== null || task.stopCause === 'node-drained'),
+    ),
+  )
   return before?.stopCause === 'node-drained' ? [before] : []
 }

@@ -56,7 +56,9 @@ export function progressIn(
   // What stands beside a successor that runs is stopped in the same pass.
   const isWaiting = isVacant || (outdated.length > 0 && successor?.state !== 'running')
   const isChanging = isWaiting && successor !== null
-  const isBegun = made.length > 0 || isVacant || isChanging
+  // Also after a later change of the spec, such as a scale, that did not outdate the successor.
+  const isStarting = successor?.body.IsUpdate === true && successor.state !== 'running'
+  const isBegun = made.length > 0 || isVacant || isChanging || isStarting
   const pending = pendingSince(place, service, { isBegun, isVacant })
   const deadlineAtMs = pending === null ? null : pending.sinceMs + deadlineMs(service)
   const failure = failureOf(made, service) ?? overdue(pending, deadlineAtMs, nowMs)

@@ -49,11 +49,12 @@ function failureOfAll(
 
 function fail(sheet: Worksheet, service: ServiceView, failure: UpdateFailure): ServiceView {
   const isRollback = service.updateStatus?.State === 'rollback_started'
+  const reason = because(sheet, failure)
   // What is rolled back is never rolled back again.
   if (isRollback || service.rollout.onFailure !== 'rollback') {
-    return pause(sheet, service, `${isRollback ? 'rollback' : 'update'} paused ${because(failure)}`)
+    return pause(sheet, service, `${isRollback ? 'rollback' : 'update'} paused ${reason}`)
   }
-  const message = `update rolled back ${because(failure)}`
+  const message = `update rolled back ${reason}`
   const rolledBack = rollBack(service.body, {
     id: service.id,
     catalog: sheet.catalog,
@@ -65,15 +66,16 @@ function fail(sheet: Worksheet, service: ServiceView, failure: UpdateFailure): S
     return sheet.replaceService(service, rolledBack.body, rolledBack.claims)
   }
   const problem = `it cannot be rolled back: ${rolledBack.problem}`
-  return pause(sheet, service, `update paused ${because(failure)}; ${problem}`)
+  return pause(sheet, service, `update paused ${reason}; ${problem}`)
 }
 
 /** In Swarm's words, where it has any. */
-function because({ kind, task }: UpdateFailure): string {
+function because(sheet: Worksheet, { kind, task }: UpdateFailure): string {
   if (kind === 'ended-early') return `due to failure or early termination of task ${task.id}`
-  const { Err, Message = '' } = task.body.Status
+  const { Message = '' } = task.body.Status
+  const err = sheet.recordOf(task)?.err || task.body.Status.Err
   const name = `task ${task.id} (${taskName(task)})`
-  return `because ${name} did not run in time: ${Err ?? `${task.state}, ${Message}`}`
+  return `because ${name} did not run in time: ${err ?? `${task.state}, ${Message}`}`
 }
 
 function pause(sheet: Worksheet, service: ServiceView, Message: string): ServiceView {

@@ -14,7 +14,7 @@ import { Worksheet } from './worksheet.ts'
  */
 export function whyPending(view: ClusterView, service: ServiceView): Explanation | null {
   // Which of the fitting nodes would be drawn does not matter here, nor when tasks were made.
-  const sheet = new Worksheet(view.catalog, { nowMs: 0, random: new SeededRandom(0) })
+  const sheet = new Worksheet(view, { nowMs: 0, random: new SeededRandom(0) })
   const placement = new Placement(sheet, view.observed)
   if (service.mode.kind === 'global')
     return reconcileGlobal(sheet, service, { placement, wake: new Wake() })
@@ -22,8 +22,8 @@ export function whyPending(view: ClusterView, service: ServiceView): Explanation
   const waiting = wanted.find((task) => task.node === null)
   const slots = new Set(wanted.map((task) => task.slot))
   if (waiting === undefined && slots.size >= service.mode.replicas) return null
-  const { serviceId, spec, slot } = waiting ?? ofNewTask(service)
-  const choice = placement.choose({ serviceId, spec, slot })
+  const choice =
+    waiting === undefined ? placement.choose(ofNewTask(service)) : placement.chooseFor(waiting)
   return choice.kind === 'none' ? choice.explanation : null
 }
 

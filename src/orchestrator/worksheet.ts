@@ -3,12 +3,13 @@ import { drawId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader, Change, StoredObject } from '../../mesh/catalog/types.ts'
-import type { Node, Service, Task } from '../model/docker.ts'
+import type { Node, Service, Task, TaskRecord } from '../model/docker.ts'
 import { type NodeView, nodeView } from '../model/node-view.ts'
+import { type ClusterView, type Observed, taskRecordOf } from '../model/observed.ts'
 import { sameJson } from '../model/same-json.ts'
 import { type ServiceView, serviceView } from '../model/service-view.ts'
 import { type TaskView, taskView } from '../model/task-view.ts'
-import { changesPerPass } from './limits.ts'
+import { changesPerPass, maxPassLength } from './limits.ts'
 
 export interface WorksheetOptions {
   readonly nowMs: number
@@ -25,6 +26,7 @@ export class Worksheet {
   readonly nowMs: number
   readonly random: Random
   readonly catalog: CatalogReader
+  readonly #observed: Observed
   readonly #nodes = new Map<string, NodeView>()
   readonly #services = new Map<string, ServiceView>()
   /** Of services that take or give up ports in this pass. */
@@ -34,7 +36,8 @@ export class Worksheet {
   /** In the order of the first touch. */
   readonly #touched = new Map<string, 'node' | 'service' | 'task'>()
 
-  constructor(catalog: CatalogReader, { nowMs, random }: WorksheetOptions) {
+  constructor({ catalog, observed }: ClusterView, { nowMs, random }: WorksheetOptions) {
+    this.#observed = observed
     this.catalog = catalog
     this.nowMs = nowMs
     this.random = random
@@ -67,6 +70,12 @@ export class Worksheet {
 
   task(id: string): TaskView | undefined {
     return this.#tasks.get(id)
+  }
+
+  /** What the task's node reports about it now; undefined if there is no such record. */
+  recordOf(task: TaskView): TaskRecord | undefined {
+    const record = taskRecordOf(this.#observed, task)
+    return record?.generation === task.generation ? record : undefined
   }
 
   tasksOf(serviceId: string): TaskView[] {
@@ -124,15 +133,19 @@ export class Worksheet {
     return after
   }
 
-  /** At most `changesPerPass`, earliest first; the next pass finds the rest again. */
+  /** Within the limits of one pass, earliest first; the next pass finds the rest again. */
   changes(): Change[] {
     const changes: Change[] = []
+    let length = 0
     for (const [id, kind] of this.#touched) {
       if (changes.length === changesPerPass) break
       const after = this.#bodyOf(kind, id)
       const claims = this.#claims.get(id)
       const change = changeBetween(this.catalog.get(kind, id), { kind, id, claims, after })
-      if (change !== null) changes.push(change)
+      if (change === null) continue
+      length += JSON.stringify(change).length
+      if (length > maxPassLength && changes.length > 0) break
+      changes.push(change)
     }
     return changes
   }

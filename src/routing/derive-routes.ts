@@ -12,6 +12,7 @@ import {
   servicesOf,
 } from '../model/service-view.ts'
 import { hasEnded } from '../model/task-state.ts'
+import { portKey, type PortMappings, portsOfRecord, portsOfTask } from '../model/task-ports.ts'
 import { taskById } from '../model/task-view.ts'
 import type { Endpoint, Listener, LocalTask, Peer, RouteTable } from './route-table.ts'
 import { trustOf, type Trust } from './trust.ts'
@@ -50,17 +51,51 @@ function listenersOf(
 ): Listener[] {
   return ingressPortsOf(service)
     .filter(isRouted)
-    .map((port) => ({
-      protocol: port.protocol === 'udp' ? 'udp' : 'tcp',
-      port: port.publishedPort,
-      serviceId: service.id,
-      serviceName: service.name,
-      options: service.mesh.ingress.get(port.publishedPort) ?? defaultIngressOptions,
-      endpoints: serving
-        .filter((task) => task.targets.has(String(port.targetPort)))
-        .map(({ endpoint }) => ({ ...endpoint, targetPort: port.targetPort })),
-      ...errorOf(service, port, node),
-    }))
+    .map((port) => ({ ...listenerOf(service, port, serving), ...errorOf(service, port, node) }))
+}
+
+/**
+ * Each task is dialled as its own spec says, and only on ports that have accepted a connection. If
+ * no task has, running tasks are tried anyway: some programs, such as passive FTP, listen only for
+ * a moment, which no probe can see.
+ */
+function listenerOf(
+  service: ServiceView,
+  port: PortView,
+  serving: readonly ServingTask[],
+): Listener {
+  const protocol = port.protocol === 'udp' ? 'udp' : 'tcp'
+  const options = service.mesh.ingress.get(port.publishedPort) ?? defaultIngressOptions
+  const key = portKey(protocol, port.publishedPort)
+  const current = { targetPort: port.targetPort, proxyProtocol: options.proxyProtocol }
+  const open: Endpoint[] = []
+  const closed: Endpoint[] = []
+  for (const task of serving) {
+    const { targetPort, proxyProtocol } = task.mappings.get(key) ?? current
+    const reported = portsOfRecord(task.record)
+    if (reported.targets[targetPort] === undefined) continue
+    const endpoint = {
+      ...task.endpoint,
+      targetPort,
+      ...(proxyProtocol !== options.proxyProtocol && { proxyProtocol }),
+    }
+    // UDP cannot be probed: it is served once the task runs.
+    const isRunning = task.record.state === 'running'
+    if (protocol === 'udp' ? isRunning : !reported.closed.has(targetPort)) open.push(endpoint)
+    else if (isRunning) closed.push(endpoint)
+  }
+  const isFallback = open.length === 0
+  return {
+    protocol,
+    port: port.publishedPort,
+    serviceId: service.id,
+    serviceName: service.name,
+    options,
+    endpoints: isFallback ? closed : open,
+    ...(closed[0] !== undefined && {
+      closedTargets: { tasks: closed.length, targetPort: closed[0].targetPort, isFallback },
+    }),
+  }
 }
 
 /** A label's value may be as long as a spec. */
@@ -86,8 +121,8 @@ const isRouted = (port: PortView): boolean => port.publishedPort > 0
 
 interface ServingTask {
   readonly endpoint: Omit<Endpoint, 'targetPort'>
-  /** Target ports where it can be dialled. */
-  readonly targets: ReadonlySet<string>
+  readonly mappings: PortMappings
+  readonly record: TaskRecord
 }
 
 /** Most tasks of a cluster may have no port at all. */
@@ -120,8 +155,9 @@ function servingByService(
       preferred: trust === 'good',
       ...(slot > 0 && { slot }),
     }
-    const targets = new Set(Object.keys(record.targets))
-    serving.set(task.serviceId, [...(serving.get(task.serviceId) ?? []), { endpoint, targets }])
+    const { mappings } = portsOfTask(task.body)
+    const others = serving.get(task.serviceId) ?? []
+    serving.set(task.serviceId, [...others, { endpoint, mappings, record }])
   }
   return serving
 }
@@ -145,8 +181,8 @@ function localTasksOf(observed: Observed, self: NodeId): LocalTask[] {
   for (const [task, record] of observed.tasks.get(self) ?? []) {
     if (hasEnded(record.state)) continue
     if (!record.serving && !record.draining) continue
-    const { generation, draining, targets } = record
-    local.push({ task, generation, draining, targets })
+    const { generation, draining } = record
+    local.push({ task, generation, draining, targets: portsOfRecord(record).targets })
   }
   local.sort((left, right) => (left.task < right.task ? -1 : 1))
   return local

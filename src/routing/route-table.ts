@@ -22,6 +22,15 @@ export interface Listener {
   readonly endpoints: readonly Endpoint[]
   /** Why the port must stay closed, for operators. Other listeners are not affected. */
   readonly error?: string
+  /** Running tasks whose target port has not accepted yet. For diagnosis; absent: none. */
+  readonly closedTargets?: ClosedTargets
+}
+
+export interface ClosedTargets {
+  readonly tasks: number
+  readonly targetPort: number
+  /** No task has accepted on this port, so `endpoints` holds these tasks as a last resort. */
+  readonly isFallback: boolean
 }
 
 /** From the service's labels `mesh.ingress.<published>.<option>`. */
@@ -33,6 +42,8 @@ export interface Endpoint {
   readonly node: NodeId
   readonly generation: number
   readonly targetPort: number
+  /** Overrides the listener's option for a task of an older spec. */
+  readonly proxyProtocol?: ListenerOptions['proxyProtocol']
   /** False while its node is suspect, or dead with a data path that still answers. */
   readonly preferred: boolean
   /** For its name in logs; absent for a task of a global service. */

@@ -9,7 +9,7 @@ export type Phase =
   | { readonly kind: 'backing-off' }
   | { readonly kind: 'created' }
   | { readonly kind: 'starting' }
-  | { readonly kind: 'settling'; readonly sinceMs: number }
+  | { readonly kind: 'settling' }
   | { readonly kind: 'running' }
   | { readonly kind: 'draining' }
   | { readonly kind: 'stopping' }

@@ -21,13 +21,24 @@ export type TaskInput =
   /** The engine has been starting the container for unusually long. */
   | { readonly kind: 'start-slow' }
   | { readonly kind: 'start-failed'; readonly because: string }
-  /** One of its target ports accepted a connection. */
-  | { readonly kind: 'port-accepted' }
+  /** The result of connecting to a batch of target ports. */
+  | {
+      readonly kind: 'probed'
+      readonly accepted: readonly number[]
+      readonly refused: readonly number[]
+    }
+  /** Its published ports changed in a way that needs no new container. */
+  | {
+      readonly kind: 'ports-changed'
+      readonly probedPorts: readonly number[]
+      readonly awaitedPorts: readonly number[]
+    }
+  /** Its record is too large to be published, so no node could route to it. */
+  | { readonly kind: 'record-too-large' }
   /** Nobody sends it new connections, and the open ones are gone or were given up. */
   | { readonly kind: 'drained' }
   | { readonly kind: 'stopped'; readonly container: ContainerFacts | null }
   | { readonly kind: 'removed' }
-  | { readonly kind: 'tick' }
 
 /** Performed in order. Of `create`, `start`, `drain`, `stop` and `remove` one at most is under way. */
 export type TaskEffect =
@@ -37,7 +48,7 @@ export type TaskEffect =
   /** Answered by `retry-due`. */
   | { readonly kind: 'retry-create'; readonly delayMs: number }
   | { readonly kind: 'start'; readonly containerId: string }
-  /** Until one accepts, with a tick at every try; then `port-accepted`. */
+  /** Probe `probeTargets` and answer with `probed`, for as long as `isProbed` holds. */
   | { readonly kind: 'probe-ports' }
   | { readonly kind: 'drain' }
   | { readonly kind: 'stop'; readonly containerId: string }

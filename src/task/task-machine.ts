@@ -1,6 +1,7 @@
 import { unreachable } from '../../mesh/base/assert.ts'
 import type { DesiredState, TaskState } from '../model/docker.ts'
 import { sameJson } from '../model/same-json.ts'
+import { packTargets } from '../model/task-ports.ts'
 import { compareTaskStates, hasEnded, isWanted } from '../model/task-state.ts'
 import { createRetryDelayMs } from './create-retries.ts'
 import {
@@ -14,6 +15,7 @@ import {
   vanished,
 } from './exit-words.ts'
 import type { Phase } from './phase.ts'
+import { PortReadiness } from './port-readiness.ts'
 import type { TaskEffect, TaskInput, TaskReport } from './task-io.ts'
 import type { ContainerFacts } from '../model/container-facts.ts'
 
@@ -21,17 +23,27 @@ export interface TaskMachineOptions {
   readonly desired: DesiredState
   /** What the catalog says of it: what happened before this daemon started. */
   readonly lastState: TaskState
-  /** It has target ports: it counts as running only when one of them accepts, where any can. */
+  /** The ingress dials it, so it is drained before it stops. */
   readonly hasPorts: boolean
-  /** Those of them that accept connections, as UDP does not; absent: all. */
-  readonly probedPorts?: readonly number[]
+  /** Its TCP target ports. Each gets traffic once it has accepted a connection. */
+  readonly probedPorts: readonly number[]
+  /** Those that its predecessor served: it is not `running` before all of them accept. */
+  readonly awaitedPorts: readonly number[]
+  /** An update created it. The update's deadline then bounds the wait for `awaitedPorts`. */
+  readonly isUpdate: boolean
 }
 
 const pausedMessage = 'paused by hand'
 const slowStartMessage = 'the engine is still starting the container; a volume may be slow to mount'
 
-/** A program that listens late, or never, is not held back for ever. */
+/** After this time a task is `running` although its ports are closed, unless it awaits some. */
 const settlingLimitMs = 30_000
+/** The same for awaited ports outside an update. A node drain waits as long for a successor. */
+const awaitingLimitMs = 60_000
+/** A starting task reports its closed ports after this time; a running one does so at once. */
+const portWarningAfterMs = 5_000
+/** Bounds the size of a record. The leader takes the remaining ones from the task's spec. */
+const maxReportedHostPorts = 64
 
 /**
  * One task's life on its node. It is created once, started once and never starts again; what it was
@@ -39,6 +51,11 @@ const settlingLimitMs = 30_000
  */
 export class TaskMachine {
   readonly #options: TaskMachineOptions
+  readonly #ports: PortReadiness
+  /** When this daemon first saw the container running. */
+  #startedAtMs = 0
+  #isSlowToListen = false
+  #isRecordTooLarge = false
   #desired: DesiredState
   #isForgotten = false
   #isLeaving = false
@@ -54,6 +71,7 @@ export class TaskMachine {
 
   constructor(options: TaskMachineOptions) {
     this.#options = options
+    this.#ports = new PortReadiness(options.probedPorts, options.awaitedPorts)
     this.#desired = options.desired
     this.#state = options.lastState
   }
@@ -64,20 +82,19 @@ export class TaskMachine {
     return !['unknown', 'backing-off', 'created', 'over', 'gone'].includes(kind)
   }
 
-  /**
-   * An accepting port would make it count as running. Where the image has a health check, that says
-   * when it works; its ports may accept long before.
-   */
+  /** It has closed ports to probe. With a health check, probing begins when it is healthy. */
   get isProbed(): boolean {
-    return this.#phase.kind === 'settling' && this.#container?.health === 'none'
+    return this.#isUp && this.#isHealthy && this.#ports.hasClosedPort
   }
 
-  /** Where its ports can be dialled now, to see whether it accepts. */
-  get targets(): readonly string[] {
-    const { probedPorts } = this.#options
-    return Object.entries(this.#container?.targets ?? {})
-      .filter(([port]) => probedPorts?.includes(Number(port)) ?? true)
-      .map(([, address]) => address)
+  /** The next ports to probe, each with its `host:port`, or undefined if it has no address. */
+  get probeTargets(): readonly (readonly [port: number, address: string | undefined])[] {
+    return this.#ports.batch.map((port) => [port, this.#container?.targets[port]])
+  }
+
+  /** How long to wait before the next probes. */
+  probePauseMs(nowMs: number): number {
+    return this.#ports.pauseMs(nowMs - this.#startedAtMs)
   }
 
   step(input: TaskInput, nowMs: number): TaskEffect[] {
@@ -109,10 +126,15 @@ export class TaskMachine {
         return this.#phase.kind === 'starting' ? this.#tell('starting', slowStartMessage) : []
       case 'start-failed':
         return this.#phase.kind === 'starting' ? this.#over(failed(input.because)) : []
-      case 'port-accepted':
-        return this.isProbed ? this.#runs('started') : []
-      case 'tick':
-        return this.#tick(nowMs)
+      case 'probed':
+        if (!this.isProbed) return []
+        this.#ports.record(input.accepted, input.refused)
+        return this.#judgePorts(nowMs)
+      case 'ports-changed':
+        this.#ports.retain(input.probedPorts, input.awaitedPorts)
+        return this.#isUp && this.#isHealthy ? this.#judgePorts(nowMs) : []
+      case 'record-too-large':
+        return this.#recordTooLarge()
       case 'drained':
         return this.#phase.kind === 'draining' ? this.#stop() : []
       case 'stopped':
@@ -122,6 +144,21 @@ export class TaskMachine {
       default:
         return unreachable(input)
     }
+  }
+
+  get #isUp(): boolean {
+    return this.#phase.kind === 'settling' || this.#phase.kind === 'running'
+  }
+
+  /** Also true without a health check. */
+  get #isHealthy(): boolean {
+    return this.#container?.health === 'none' || this.#container?.health === 'healthy'
+  }
+
+  /** A starting task already serves the ports that are open. */
+  get #isServing(): boolean {
+    const { kind } = this.#phase
+    return kind === 'running' || (kind === 'settling' && this.#ports.hasOpenPort)
   }
 
   /** Somebody wants it to be over. */
@@ -180,10 +217,7 @@ export class TaskMachine {
         return this.#cleanUp()
       case 'backing-off':
         return container === null ? [] : this.#created(container)
-      case 'settling': {
-        const effects = this.#see(container, nowMs)
-        return this.isProbed ? [...effects, { kind: 'probe-ports' }] : effects
-      }
+      case 'settling':
       case 'created':
       case 'running':
       case 'draining':
@@ -228,9 +262,18 @@ export class TaskMachine {
     // It served before we came: nobody may see it leave the routes because its daemon was replaced.
     const isIntact = container.health !== 'unhealthy' && container.isDisconnected !== true
     if (container.running && isIntact && lastState === 'running') {
-      return [...this.#runs('started'), ...this.#pursue()]
+      return this.#adoptRunning(nowMs)
     }
     return this.#started(container, nowMs)
+  }
+
+  /** The former daemon's record stays in force until the first probes show which ports are open. */
+  #adoptRunning(nowMs: number): TaskEffect[] {
+    this.#startedAtMs = nowMs
+    this.#phase = { kind: 'running' }
+    this.#message = 'started'
+    if (this.#mustEnd) return this.#pursue()
+    return this.isProbed ? [{ kind: 'probe-ports' }] : this.#runs()
   }
 
   #adoptEnded(container: ContainerFacts | null): TaskEffect[] {
@@ -284,19 +327,17 @@ export class TaskMachine {
 
   #started(container: ContainerFacts | null, nowMs: number): TaskEffect[] {
     if (container === null) return this.#vanished()
-    this.#phase = { kind: 'settling', sinceMs: nowMs }
+    this.#phase = { kind: 'settling' }
+    this.#startedAtMs = nowMs
     const starts = container.running ? this.#tell('starting', 'starting') : []
-    return [...starts, ...this.#watch(container), ...this.#settle()]
+    return [...starts, ...this.#watch(container)]
   }
 
   /** It runs, as far as the engine can tell; does it work? */
   #settle(): TaskEffect[] {
-    if (this.#phase.kind !== 'settling') return []
     if (this.#mustEnd) return this.#pursue()
-    if (!this.isProbed) return []
-    const { hasPorts, probedPorts } = this.#options
-    const isSilent = !hasPorts || probedPorts?.length === 0
-    return isSilent ? this.#runs('started') : [{ kind: 'probe-ports' }]
+    if (!this.#isHealthy) return []
+    return this.isProbed ? [{ kind: 'probe-ports' }] : this.#runs()
   }
 
   /** Of a container that was started. */
@@ -309,31 +350,45 @@ export class TaskMachine {
     if (isOtherRun) return this.#end(failed('its container was restarted by hand'))
     if (container.isDisconnected === true) return this.#end(disconnected)
     if (container.health === 'unhealthy') return this.#end(unhealthy(container))
-    if (this.#phase.kind === 'settling') {
-      return container.health === 'healthy' ? this.#runs('started') : []
-    }
-    return this.#tell(this.#state, container.paused === true ? pausedMessage : this.#message)
+    return this.#phase.kind === 'settling' ? this.#settle() : this.#runs()
   }
 
   #ownEnding(container: ContainerFacts): Ending {
     return this.#mustEnd ? this.#wantedEnding() : endingOf(container)
   }
 
-  #tick(nowMs: number): TaskEffect[] {
-    if (this.#phase.kind !== 'settling' || !this.isProbed) return []
-    if (nowMs - this.#phase.sinceMs < settlingLimitMs) return []
-    return this.#runs('started, but no target port accepts connections')
+  /** Reports the state of the ports, and moves a starting task to `running` if they allow it. */
+  #judgePorts(nowMs: number): TaskEffect[] {
+    const ageMs = nowMs - this.#startedAtMs
+    if (this.#phase.kind === 'running' || this.#isReady(ageMs)) return this.#runs()
+    this.#isSlowToListen = ageMs >= portWarningAfterMs
+    return this.#tell('starting', 'starting')
   }
 
-  #runs(message: string): TaskEffect[] {
+  #isReady(ageMs: number): boolean {
+    const ports = this.#ports
+    if (ports.isAwaiting) return !this.#options.isUpdate && ageMs >= awaitingLimitMs
+    if (ports.hasOpenPort || !ports.hasClosedPort) return true
+    return this.#container?.health === 'healthy' || ageMs >= settlingLimitMs
+  }
+
+  #runs(): TaskEffect[] {
     this.#phase = { kind: 'running' }
-    return this.#tell('running', message)
+    return this.#tell('running', this.#container?.paused === true ? pausedMessage : 'started')
+  }
+
+  /** From here on its reports leave out the ports, so that the failure itself can be published. */
+  #recordTooLarge(): TaskEffect[] {
+    if (this.#isRecordTooLarge) return []
+    this.#isRecordTooLarge = true
+    const reason = 'its ports do not fit into a task record: publish ranges of consecutive ports'
+    return this.#isUp ? this.#end(failed(reason)) : this.#tell(this.#state, this.#message)
   }
 
   /** Gives up a container that runs: it leaves the routes first, if it was ever in them. */
   #end(ending: Ending): TaskEffect[] {
     this.#ending = ending
-    if (this.#phase.kind !== 'running' || !this.#options.hasPorts) return this.#stop()
+    if (!this.#isServing || !this.#options.hasPorts) return this.#stop()
     this.#phase = { kind: 'draining' }
     return [...this.#tell(this.#state, this.#message), { kind: 'drain' }]
   }
@@ -377,6 +432,22 @@ export class TaskMachine {
     return [{ kind: 'forget' }]
   }
 
+  get #portWarning(): string {
+    const { kind } = this.#phase
+    const isDue = kind === 'running' || (kind === 'settling' && this.#isSlowToListen)
+    return isDue ? this.#ports.warning : ''
+  }
+
+  get #reportedPorts(): Pick<TaskReport, 'targets' | 'closedPorts' | 'hostPorts'> {
+    if (this.#isRecordTooLarge || this.#container === null) return { targets: {} }
+    const { targets, hostPorts } = this.#container
+    return {
+      targets: packTargets(targets),
+      ...(this.#ports.hasClosedPort && { closedPorts: this.#ports.closedPorts }),
+      ...(hostPorts !== undefined && { hostPorts: hostPorts.slice(0, maxReportedHostPorts) }),
+    }
+  }
+
   #tell(state: TaskState, message: string): TaskEffect[] {
     this.#state = state
     if (message !== pausedMessage) this.#message = message
@@ -384,14 +455,13 @@ export class TaskMachine {
     const report: TaskReport = {
       state,
       message,
-      err: this.#err,
+      err: this.#err || this.#portWarning,
       containerId: container?.id ?? this.#told?.containerId ?? '',
       exitCode: container?.exitCode ?? null,
       pid: container?.pid ?? 0,
-      serving: this.#phase.kind === 'running' && container?.paused !== true,
+      serving: this.#isServing && container?.paused !== true,
       draining: this.#phase.kind === 'draining' || this.#phase.kind === 'stopping',
-      targets: container?.targets ?? {},
-      ...(container?.hostPorts !== undefined && { hostPorts: container.hostPorts }),
+      ...this.#reportedPorts,
     }
     if (this.#told !== null && sameJson(this.#told, report)) return []
     this.#told = report

@@ -119,6 +119,7 @@ const endpoint = z.object({
   node,
   generation: count,
   targetPort: port,
+  proxyProtocol: z.enum(['none', 'v1', 'v2']).exactOptional(),
   preferred: z.boolean(),
   slot: count.exactOptional(),
 })

@@ -1,6 +1,7 @@
 import * as z from 'zod'
 import type { Json } from '../../mesh/base/json.ts'
 import type { HostPort, NodeDescription, NodeRecord, TaskRecord, TlsInfo } from '../model/docker.ts'
+import { parsePortList } from '../model/port-list.ts'
 
 /**
  * What nodes say about themselves, as others read it. A value that is not one is as good as none:
@@ -12,7 +13,10 @@ const maxPorts = 1024
 
 const text = z.string().max(maxTextLength)
 const count = z.int().nonnegative()
-const port = z.string().regex(/^[1-9]\d{0,4}$/)
+const portList = z.string().refine((list) => parsePortList(list) !== null)
+const targetAddress = z
+  .string()
+  .regex(/^(?:\[[0-9a-fA-F:.]{2,45}\]|[0-9A-Za-z.-]{1,253})(?::[1-9]\d{0,4})?$/)
 const hostPort = z.string().regex(/^(?:\[[0-9a-fA-F:.]{2,45}\]|[0-9A-Za-z.-]{1,253}):[1-9]\d{0,4}$/)
 
 const boundedRecord = <K extends z.ZodString, V extends z.ZodType>(
@@ -58,7 +62,10 @@ const taskRecord: z.ZodType<TaskRecord> = z.object({
   pid: count,
   serving: z.boolean(),
   draining: z.boolean(),
-  targets: boundedRecord(port, hostPort, maxPorts),
+  targets: z
+    .record(z.string().min(1), targetAddress)
+    .refine((targets) => parsePortList(Object.keys(targets).join(',')) !== null),
+  closedPorts: portList.exactOptional(),
   hostPorts: z.array(publishedPort).max(maxPorts).exactOptional(),
 })
 

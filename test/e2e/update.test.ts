@@ -32,7 +32,7 @@ describe('a service that changes', () => {
   })
   after(() => cluster[Symbol.asyncDispose]())
 
-  test('an update replaces every task, start-first, while clients are served', async () => {
+  test('a start-first update to another target port replaces every task and fails no request', async () => {
     const order = ['--update-order', 'start-first', '--update-parallelism', '1']
     await create('web', '--replicas', '3', ...order, '-p', `${port}:80`, 'meshd/whoami')
     const old = await idsOf('web')
@@ -47,7 +47,14 @@ describe('a service that changes', () => {
         )
       }
     })()
-    const updated = await service('update', '--env-add', 'VERSION=2', 'web')
+    const updated = await service(
+      'update',
+      '--publish-rm',
+      '80',
+      '--publish-add',
+      `${port}:81`,
+      'web',
+    )
     isOver = true
     await clients
     assert.equal(updated.code, 0, updated.stderr)
@@ -64,7 +71,7 @@ describe('a service that changes', () => {
     const before = await idsOf('web')
     const updated = await service(
       ...['update', '--label-add', 'a=b', '--update-delay', '1s', '--constraint-add'],
-      ...['node.role==manager', '--publish-add', `${port + 1}:80`, '--restart-max-attempts', '9'],
+      ...['node.role==manager', '--publish-add', `${port + 1}:81`, '--restart-max-attempts', '9'],
       ...['--replicas', '4', 'web'],
     )
     assert.equal(updated.code, 0, updated.stderr)
@@ -106,7 +113,10 @@ describe('a service that changes', () => {
     const old = await idsOf('pauses')
     const updated = await service('update', '--args', "sh -c 'exit 3'", 'pauses')
     assert.equal(updated.code, 1, updated.stdout + updated.stderr)
-    assert.match(updated.stderr, /update of service pauses is paused\nwhy: update paused due to/)
+    assert.match(
+      updated.stderr,
+      /update of service pauses is paused\nwhy: update paused due to.*non-zero exit/,
+    )
     // The one that fails is started again and again, and may be seen running for a moment.
     const kept = (await idsOf('pauses')).filter((id) => old.includes(id))
     assert.equal(kept.length, 1)

@@ -26,6 +26,10 @@ start-first where every node is full | updated: versions | V=1 x3, V=2 | V=2 x3 
 start-first where every node is full | updated: update | updating | completed | §2d start-first
 start-first where every node is full | updated: updateMessage | update in progress | update completed | §2d start-first
 
+an update that fits no node, with a deadline | stuck: placed | 1 | 1 1 | §2d stop-first: the old task runs until its successor has a node and an image
+an update that fits no node, with a deadline | stuck: live | pending (constraint: 3), running | pending/ready (constraint: 3), running x2 | §2d stop-first
+an update that fits no node, with a deadline | stuck: over | shutdown/shutdown (shutdown) | | §2d stop-first
+an update that fits no node, with a deadline | stuck: versions | V=1, V=2 | V=1 x2, V=2 | §2d stop-first
 an update that fits no node, with a deadline | stuck: update | updating | paused | §2d Hang: a progress deadline
 an update that fits no node, with a deadline | stuck: updateMessage | update in progress | update paused because task X did not run in time: no suitable node (constraint node.labels.x==y not satisfied on 3 nodes) | §2d Hang
 

@@ -7,7 +7,7 @@ import type { Random } from '../../base/random.ts'
 import { discoveryDefaults, type DiscoveryOptions } from '../../discovery/options.ts'
 import { groupOf, RecordSet, writerGroups, type Portion } from '../../discovery/record-set.ts'
 import type { Digest, Section } from '../../discovery/section.ts'
-import type { DiscoveryRecord } from '../../discovery/types.ts'
+import type { DiscoveryRecord, PublishRefusal } from '../../discovery/types.ts'
 import { signatureBytes } from '../../identity/peer-key.ts'
 import type { Transport } from '../../transport/transport.ts'
 import {
@@ -115,19 +115,20 @@ export class DiscoveryDriver {
   }
 
   /** Says, replaces or (null) withdraws a fact about this node; on its way within 100 ms. */
-  publish(key: string, value: Json): void {
-    if (this.#isStopped) return
+  publish(key: string, value: Json): PublishRefusal | null {
+    if (this.#isStopped) return null
     const result = this.#records.publish(key, value, this.#clock.monotonicMs())
     switch (result.kind) {
       case 'unchanged':
-        return
+        return null
       case 'refused':
         // Losing one record must not end the daemon, but it is a fault of whoever published it.
         this.#log.error({ key, because: result.because }, 'a record cannot be published')
-        return
+        return result.because
       case 'published':
         this.#publishSoon()
-        return this.#tell([result.record])
+        this.#tell([result.record])
+        return null
     }
   }
 

@@ -9,6 +9,8 @@ export interface IngressPort {
   readonly serviceName: string
   /** Tasks that clients can be sent to, wherever they run. */
   readonly tasks: number
+  /** Running tasks whose target port has not accepted a connection yet. */
+  readonly closedTargets?: { readonly tasks: number; readonly targetPort: number }
   readonly places: readonly {
     readonly host: string
     readonly state: 'bound' | 'opening' | 'taken' | 'failed' | 'invalid' | 'absent'
@@ -59,7 +61,7 @@ function describePort(given: IngressPort): IngressReport['Ports'][number] {
   }
 }
 
-function warningsOf({ places, errors, tasks }: IngressPort): string[] {
+function warningsOf({ places, errors, tasks, closedTargets: closed }: IngressPort): string[] {
   const hosts = (wanted: string): string =>
     places
       .filter(({ state }) => state === wanted)
@@ -70,5 +72,10 @@ function warningsOf({ places, errors, tasks }: IngressPort): string[] {
     ...(hosts('absent') === '' ? [] : [`the node does not have ${hosts('absent')}`]),
     ...(hosts('opening') === '' && places.length + errors.length > 0 ? [] : ['about to listen']),
     ...(tasks === 0 ? ['no task is ready'] : []),
+    ...(closed === undefined
+      ? []
+      : [
+          `target port ${closed.targetPort} is closed in ${closed.tasks} of ${tasks + closed.tasks} tasks`,
+        ]),
   ]
 }

@@ -1,6 +1,8 @@
 import { isIP } from 'node:net'
+import { posix } from 'node:path'
 import * as z from 'zod'
 import type { ContainerSpec } from '../../model/container-spec.ts'
+import { imageReferenceProblem } from '../../model/image-reference.ts'
 import { templateProblem } from '../../model/template.ts'
 import { later, only } from '../decode.ts'
 
@@ -70,6 +72,32 @@ const mount = z
   .superRefine((given, context) => {
     const problem = mountProblem(given)
     if (problem !== null) context.addIssue({ code: 'custom', message: problem })
+  })
+
+/** The engine compares targets after normalising them, and cannot mount over the root. */
+const mounts = z
+  .array(mount)
+  .max(1000)
+  .superRefine((given, context) => {
+    const seen = new Set<string>()
+    for (const { Target } of given) {
+      const path = posix.join(Target, '.')
+      if (path === '/') context.addIssue({ code: 'custom', message: 'cannot mount over /' })
+      if (seen.has(path))
+        context.addIssue({ code: 'custom', message: `duplicate mount point: ${path}` })
+      seen.add(path)
+    }
+  })
+
+const image = z
+  .string()
+  .min(1, { error: 'an image is needed', abort: true })
+  .max(4096, { abort: true })
+  .superRefine((reference, context) => {
+    const problem = imageReferenceProblem(reference)
+    if (problem === null) return
+    const message = `${JSON.stringify(reference)} is not a valid repository/tag: ${problem}`
+    context.addIssue({ code: 'custom', message })
   })
 
 interface GivenMount {
@@ -163,7 +191,7 @@ const capabilities = z
   .max(100)
 
 export const containerSpec: z.ZodType<ContainerSpec> = z.strictObject({
-  Image: z.string().min(1, 'an image is needed').max(4096),
+  Image: image,
   Command: texts.exactOptional(),
   Args: texts.exactOptional(),
   Env: z
@@ -187,7 +215,7 @@ export const containerSpec: z.ZodType<ContainerSpec> = z.strictObject({
   TTY: z.boolean().exactOptional(),
   OpenStdin: z.boolean().exactOptional(),
   ReadOnly: z.boolean().exactOptional(),
-  Mounts: z.array(mount).max(1000).exactOptional(),
+  Mounts: mounts.exactOptional(),
   Healthcheck: healthcheck.exactOptional(),
   Hosts: z
     .array(word.refine(isHostLine, 'must be an IP address and names, as in /etc/hosts'))

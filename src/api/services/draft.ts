@@ -5,6 +5,7 @@ import type { EndpointSpec, PortConfig, Service, ServiceSpec } from '../../model
 import { parseMeshLabels, uselessLabel } from '../../model/ingress-labels.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { hostCommandOf } from '../../model/process-limits.ts'
+import { formatPortList } from '../../model/port-list.ts'
 import { publishPorts } from '../../model/published-ports.ts'
 import { rfc3339 } from '../../model/rfc3339.ts'
 import { rollBack } from '../../model/rollback.ts'
@@ -77,6 +78,7 @@ function draft(spec: ServiceSpec, current: Service | null, around: Surroundings)
   refusePlacement(spec)
   if (around.deps.hostCommands === 'deny') refuseHostCommand(spec)
   const ports = portsOf(spec, current, around)
+  refuseScatteredPorts(ports)
   refuseLabels(spec, ports)
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
   const body: Service = {
@@ -101,6 +103,20 @@ function portsOf(
   })
   if (published.kind === 'published') return published.ports
   throw badRequest(published.problem, undefined, 'choose another published port')
+}
+
+/** A task record of 16 KiB holds two lists of target ports. This allows 1,000 separate ones. */
+const maxPortListLength = 6000
+
+function refuseScatteredPorts(ports: readonly PortConfig[]): void {
+  const routed = ports.filter(({ PublishMode }) => PublishMode !== 'host')
+  const list = formatPortList(routed.map(({ TargetPort }) => TargetPort))
+  if (list.length <= maxPortListLength) return
+  throw badRequest(
+    `the target ports form ${list.split(',').length} separate ranges, which is too many`,
+    'nodes exchange the open ports of each task in a record of limited size',
+    'use consecutive target ports',
+  )
 }
 
 function refuseLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortConfig[]): void {
@@ -148,7 +164,7 @@ const specLimitBytes = 512 * 1024
 
 /** Every manager keeps it in memory and in its log. */
 function refuseSize(spec: ServiceSpec): void {
-  const bytes = JSON.stringify(spec).length
+  const bytes = Buffer.byteLength(JSON.stringify(spec))
   if (bytes <= specLimitBytes) return
   throw complain({
     status: 413,

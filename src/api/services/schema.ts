@@ -2,6 +2,7 @@ import * as z from 'zod'
 import { containerSpec, driver } from './container-schema.ts'
 import { later, only, refusedYet } from '../decode.ts'
 import type { NodeSpec, PortConfig, ServiceSpec } from '../../model/docker.ts'
+import { maxPortsPerService } from '../../model/port-list.ts'
 
 /** Docker's ServiceSpec: what meshd acts on is typed, what it does not is `later` or `only`. */
 
@@ -15,6 +16,7 @@ const memoryBytes = count.refine(
 )
 const text = z.string().max(64 * 1024)
 const textMap = z.record(z.string().min(1, 'a label needs a name'), text)
+const tooManyPorts = `a service can publish at most ${maxPortsPerService} ports, because every node opens a socket for each: use a smaller range`
 const port = z.int().min(0).max(65_535)
 
 const updateConfig = z.strictObject({
@@ -31,24 +33,29 @@ const rollbackConfig = updateConfig.extend({
   FailureAction: z.enum(['pause', 'continue']).exactOptional(),
 })
 
-const resources = z.strictObject({
-  Limits: z
-    .strictObject({
-      NanoCPUs: nanoCpus.exactOptional(),
-      MemoryBytes: memoryBytes.exactOptional(),
-      Pids: z.int().min(-1).exactOptional(),
-    })
-    .exactOptional(),
-  Reservations: z
-    .strictObject({
-      NanoCPUs: nanoCpus.exactOptional(),
-      MemoryBytes: memoryBytes.exactOptional(),
-      GenericResources: later.exactOptional(),
-    })
-    .exactOptional(),
-  SwapBytes: z.int().min(-1).exactOptional(),
-  MemorySwappiness: z.int().min(-1).max(100).exactOptional(),
-})
+const resources = z
+  .strictObject({
+    Limits: z
+      .strictObject({
+        NanoCPUs: nanoCpus.exactOptional(),
+        MemoryBytes: memoryBytes.exactOptional(),
+        Pids: z.int().min(-1).exactOptional(),
+      })
+      .exactOptional(),
+    Reservations: z
+      .strictObject({
+        NanoCPUs: nanoCpus.exactOptional(),
+        MemoryBytes: memoryBytes.exactOptional(),
+        GenericResources: later.exactOptional(),
+      })
+      .exactOptional(),
+    SwapBytes: z.int().min(-1).exactOptional(),
+    MemorySwappiness: z.int().min(-1).max(100).exactOptional(),
+  })
+  .refine(
+    ({ SwapBytes = 0, Limits }) => SwapBytes <= 0 || (Limits?.MemoryBytes ?? 0) > 0,
+    'swap needs a memory limit',
+  )
 
 const restartPolicy = z.strictObject({
   Condition: z.enum(['none', 'on-failure', 'any']).exactOptional(),
@@ -138,7 +145,7 @@ export const serviceSpecSchema: z.ZodType<SubmittedSpec> = z.strictObject({
   EndpointSpec: z
     .strictObject({
       Mode: only('vip').exactOptional(),
-      Ports: z.array(portConfig).max(1000).exactOptional(),
+      Ports: z.array(portConfig).max(maxPortsPerService, tooManyPorts).exactOptional(),
     })
     .exactOptional(),
 })

@@ -1,6 +1,8 @@
 import { drawId } from '../../../mesh/base/ids.ts'
 import type { Service, ServiceSpec } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
+import { serviceView } from '../../model/service-view.ts'
+import { startFirstWarning } from '../../orchestrator/start-first-warning.ts'
 import { badRequest, hasStatus } from '../api-error.ts'
 import type { ApiContext } from '../api-context.ts'
 import { decode } from '../decode.ts'
@@ -11,7 +13,7 @@ import { all, find, type Found } from '../lookup.ts'
 import { registryAuthOf, registryAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
 import { renderService, serviceStatuses } from '../render.ts'
 import { readJson } from '../request-body.ts'
-import { draftService, redraftService, rollBackService } from './draft.ts'
+import { draftService, redraftService, rollBackService, type ServiceDraft } from './draft.ts'
 import { serviceSpecSchema } from './schema.ts'
 import { withDefaults } from './spec-defaults.ts'
 
@@ -63,17 +65,28 @@ export async function createService(context: ApiContext, exchange: Exchange): Pr
   const id = drawId(context.deps.random)
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
   const spec = withRegistryAuth(named, registryAuthOf(exchange.req))
-  await againIfPortWasTaken(spec, async () => {
-    const draft = draftService(spec, { view: await context.currentView(), deps: context.deps })
+  const Warnings = await againIfPortWasTaken(spec, async () => {
+    const view = await context.currentView()
+    const draft = draftService(spec, { view, deps: context.deps })
+    const warnings = warningsOf(id, draft, view)
     await context.write([{ kind: 'create', object: { kind: 'service', id, ...draft } }])
+    return warnings
   })
-  sendJson(exchange, 201, { ID: id, Warnings: null })
+  sendJson(exchange, 201, { ID: id, Warnings })
+}
+
+/** Docker's clients print these. Null, as in Swarm, if there are none. */
+function warningsOf(id: string, draft: ServiceDraft, view: ClusterView): string[] | null {
+  const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
+  const service = serviceView({ kind: 'service', id, ...draft, ...unstored })
+  const warning = startFirstWarning(view, service)
+  return warning === null ? null : [warning]
 }
 
 const portAttempts = 3
 
 /** Two services may be given the same free port at the same moment; only the table can tell. */
-async function againIfPortWasTaken(spec: ServiceSpec, write: () => Promise<void>): Promise<void> {
+async function againIfPortWasTaken<T>(spec: ServiceSpec, write: () => Promise<T>): Promise<T> {
   const isFreeChoice = (spec.EndpointSpec?.Ports ?? []).some((port) => !port.PublishedPort)
   for (let attempt = 1; ; attempt++) {
     try {
@@ -102,8 +115,9 @@ export async function updateService(
       ? rollBackService(old, around)
       : redraftService(old, withRegistryAuth(submitted, authOf(exchange, old)), around)
   const object = { kind: 'service', id: old.id, ...draft }
+  const Warnings = warningsOf(old.id, draft, view)
   await context.write([{ kind: 'update', object, ifVersion: version }])
-  sendJson(exchange, 200, { Warnings: null })
+  sendJson(exchange, 200, { Warnings })
 }
 
 /** The spec that is sent along says nothing then: clients send the one that they have. */

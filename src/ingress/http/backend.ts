@@ -28,6 +28,8 @@ export class Backend {
   readonly counters = new HttpCounters()
   /** It drains or has left the table: a connection that is given back now would hold it up. */
   isStray = false
+  /** Its connections may be reused for other clients: they carry no PROXY header. */
+  isShared = true
   readonly #idle: Upstream[] = []
   readonly #closing = new Map<Upstream, number>()
 

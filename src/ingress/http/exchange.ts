@@ -327,9 +327,8 @@ export class Exchange implements Asker, Finder {
 
   #giveBack(upstream: Upstream, backend: Backend): void {
     const nowMs = this.#port.nowMs()
-    const isShared = this.#port.listener?.options.proxyProtocol === 'none'
     const isKept = upstream.isReusable && this.body.isDone && this.#port.isWanted(backend)
-    if (isKept && isShared) backend.give(upstream, nowMs)
+    if (isKept && backend.isShared) backend.give(upstream, nowMs)
     else backend.close(upstream, nowMs)
   }
 

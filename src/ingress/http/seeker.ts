@@ -129,7 +129,9 @@ export class Seeker implements DialHandler, Searcher {
     backend.counters.inFlight += 1
     backend.ejection.asked()
     // A PROXY header is true for one client's connection only: there is nothing to share.
-    const isShared = listener.options.proxyProtocol === 'none'
+    const { proxyProtocol = listener.options.proxyProtocol } = endpoint
+    const isShared = proxyProtocol === 'none'
+    backend.isShared = isShared
     const nowMs = this.#port.nowMs()
     const idle = isShared && !this.#needsNew ? backend.take(nowMs, this.#isRepeatable) : null
     if (idle !== null) {
@@ -141,7 +143,7 @@ export class Seeker implements DialHandler, Searcher {
       task: endpoint.task,
       generation: endpoint.generation,
       targetPort: endpoint.targetPort,
-      proxyProtocol: listener.options.proxyProtocol,
+      proxyProtocol,
       connectTimeoutMs: listener.options.connectTimeoutMs,
       client: this.#client.remoteAddress,
       destination: this.#client.localAddress,

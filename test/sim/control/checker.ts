@@ -7,7 +7,7 @@ import { type ServiceView, serviceById, servicesOf } from '../../../src/model/se
 import { compareTaskStates } from '../../../src/model/task-state.ts'
 import { taskById, type TaskView, tasksOf } from '../../../src/model/task-view.ts'
 import type { Agreed } from './agreement.ts'
-import { brokenConstraint, misfit, shortage } from './fitness.ts'
+import { brokenConstraint, misfit, shortage, withoutReplaced } from './fitness.ts'
 import type { ControlMachine } from './machine.ts'
 import type { ControlWorld } from './world.ts'
 
@@ -104,7 +104,7 @@ export class ControlChecker {
       if (node.availability !== 'active') continue
       const own = wanted.filter((task) => task.node === node.id)
       const why =
-        shortage(own, node.body) ??
+        shortage(withoutReplaced(own), node.body) ??
         own.map((task) => brokenConstraint(task, node.body)).find((broken) => broken !== null)
       if (why) this.#report('fits its node', `${own.map(brief).join('; ')}: ${why}`)
     }
@@ -112,7 +112,7 @@ export class ControlChecker {
 
   #judgeService(service: ServiceView, catalog: Catalog, leader: NodeId): void {
     const tasks = tasksOf(catalog).filter((task) => task.serviceId === service.id)
-    const wanted = tasks.filter((task) => task.isWanted)
+    const wanted = withoutReplaced(tasks.filter((task) => task.isWanted))
     const desired =
       service.mode.kind === 'replicated' ? service.mode.replicas : this.#world.machines.length
     const most = desired + surgeOf(service, desired)
@@ -125,7 +125,7 @@ export class ControlChecker {
 
   #judgePlaces(tasks: readonly TaskView[], leader: NodeId): void {
     for (const places of Map.groupBy(tasks, placeOf).values()) {
-      const wanted = places.filter((task) => task.isWanted)
+      const wanted = withoutReplaced(places.filter((task) => task.isWanted))
       if (wanted.length > 1) {
         this.#report('one a place', `wanted at once: ${wanted.map(brief).join('; ')}`)
       }

@@ -7,13 +7,22 @@ export function misfit(task: TaskView, catalog: CatalogReader): string | null {
   const node = catalog.get('node', task.node ?? '')?.body as unknown as Node | undefined
   if (node === undefined) return 'its node is not a member'
   if (node.Spec.Availability !== 'active') return `its node is ${node.Spec.Availability}`
-  const beside = tasksOf(catalog).filter((other) => other.node === task.node && !other.hasEnded)
+  const beside = withoutReplaced(
+    tasksOf(catalog).filter((other) => other.node === task.node && !other.hasEnded),
+  )
   return (
     brokenConstraint(task, node) ??
     shortage(beside, node, [task]) ??
     portConflict(task, beside) ??
     crowd(task, beside)
   )
+}
+
+/** Leaves out tasks whose stop-first successor is in the list: the two never run together. */
+export function withoutReplaced(tasks: readonly TaskView[]): TaskView[] {
+  const waiting = tasks.filter((task) => task.desired !== 'running')
+  const replaced = new Set(waiting.map((task) => task.body.StartsAfter))
+  return tasks.filter((task) => !replaced.has(task.id))
 }
 
 export function brokenConstraint(task: TaskView, node: Node): string | null {

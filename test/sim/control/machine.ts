@@ -5,7 +5,6 @@ import { Agent } from '../../../src/agent/agent.ts'
 import { Leader } from '../../../src/leader/leader.ts'
 import { feedAgent } from '../../../src/meshd/agent-feed.ts'
 import { ClusterStore } from '../../../src/meshd/cluster-store.ts'
-import { serviceById } from '../../../src/model/service-view.ts'
 import { MachineClock } from '../machine-clock.ts'
 import type { ControlWorld } from './world.ts'
 import type { EngineSession } from './rough-engine.ts'
@@ -129,9 +128,8 @@ export class ControlMachine {
         log: silentLog,
         publish: (key, value) => {
           if (this.#life?.session === session) records.publish(id, key, value)
+          return null
         },
-        targetPorts: (serviceId) =>
-          (serviceById(store.view.catalog, serviceId)?.ports ?? []).map((port) => port.targetPort),
         drained: (_task, deadlineMs) =>
           new Promise((resolve) => void clock.after(random.below(deadlineMs), resolve)),
         probe: () => Promise.resolve(random.below(4) > 0),

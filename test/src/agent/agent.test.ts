@@ -4,6 +4,8 @@ import { nodeId } from '../../../mesh/base/ids.ts'
 import type { Json } from '../../../mesh/base/json.ts'
 import { silentLog } from '../../../mesh/base/log.ts'
 import type { StoredObject } from '../../../mesh/catalog/types.ts'
+import { discoveryDefaults } from '../../../mesh/discovery/options.ts'
+import type { PublishRefusal } from '../../../mesh/discovery/types.ts'
 import { Agent } from '../../../src/agent/agent.ts'
 import type { ContainerEngine, CreateWatch } from '../../../src/containers/container-engine.ts'
 import { engineFault } from '../../../src/containers/engine-fault.ts'
@@ -19,6 +21,8 @@ class World {
   readonly states: string[] = []
   readonly records = new Map<string, Json>()
   accepting = true
+  readonly probes: string[] = []
+  maxRecords = Infinity
   readonly drains: { taskId: string; deadlineMs: number; resolve: () => void }[] = []
   readonly #tasks = new Map<string, StoredObject>()
 
@@ -37,10 +41,12 @@ class World {
         clock: this.clock,
         log: silentLog,
         publish: (key, value) => this.#publish(key, value),
-        targetPorts: () => [80],
         drained: (taskId, deadlineMs) =>
           new Promise((resolve) => this.drains.push({ taskId, deadlineMs, resolve })),
-        probe: () => Promise.resolve(this.accepting),
+        probe: (address) => {
+          this.probes.push(address)
+          return Promise.resolve(this.accepting)
+        },
       },
     )
   }
@@ -65,6 +71,7 @@ class World {
       ServiceName: 'web',
       SpecVersion: { Index: 1 },
       Generation: 5,
+      IngressPorts: [{ Protocol: 'tcp', PublishedPort: 8080, TargetPort: 80, Count: 1 }],
       ...fields,
     }
     const json = body as unknown as Json
@@ -93,13 +100,17 @@ class World {
     return value === undefined ? null : decodeNodeRecord(value)
   }
 
-  #publish(key: string, value: Json | null): void {
+  #publish(key: string, value: Json | null): PublishRefusal | null {
+    if (JSON.stringify(value).length > discoveryDefaults.maxValueBytes) return 'value-too-long'
+    const isNew = value !== null && !this.records.has(key)
+    if (isNew && this.records.size >= this.maxRecords) return 'full'
     if (value === null) this.records.delete(key)
     else this.records.set(key, value)
-    if (!key.startsWith('task/')) return
+    if (!key.startsWith('task/')) return null
     const record = value === null ? null : decodeTaskRecord(value)
     assert.ok(value === null || record !== null, 'a record that others would not take')
     this.states.push(record === null ? 'none' : record.state)
+    return null
   }
 }
 
@@ -151,7 +162,60 @@ test('it serves once its port accepts, and counts after 30 s all the same', asyn
   assert.equal(world.task('t2')?.state, 'starting')
   await world.clock.run(2_000)
   assert.equal(world.task('t2')?.state, 'running')
-  assert.match(world.task('t2')?.message ?? '', /no target port accepts/)
+  assert.match(world.task('t2')?.err ?? '', /^target port 80 is closed/)
+  assert.equal(world.task('t2')?.closedPorts, '80')
+  await world.clock.run(300_000)
+  world.accepting = true
+  await world.clock.run(5_000)
+  assert.deepEqual([world.task('t2')?.err, world.task('t2')?.closedPorts], ['', undefined])
+})
+
+test('the warning about a closed port ends when the port is unpublished', async () => {
+  const world = await started()
+  world.accepting = false
+  await world.assign('t1')
+  await world.clock.run(6_000)
+  assert.match(world.task('t1')?.err ?? '', /is closed/)
+  await world.assign('t1', { IngressPorts: [] })
+  assert.deepEqual([world.task('t1')?.state, world.task('t1')?.err], ['running', ''])
+})
+
+test('a range of 4,000 ports has a small record and is probed in batches', async () => {
+  const world = await started()
+  world.accepting = false
+  const range = { Protocol: 'tcp', PublishedPort: 10_000, TargetPort: 10_000, Count: 4000 } as const
+  await world.assign('t1', { IngressPorts: [range] })
+  assert.equal(world.probes.length, 64)
+  assert.deepEqual(Object.keys(world.task('t1')?.targets ?? {}), ['10000-13999'])
+  assert.equal(world.task('t1')?.closedPorts, '10000-13999')
+  world.accepting = true
+  await world.clock.run(10_000)
+  assert.deepEqual([world.task('t1')?.state, world.task('t1')?.closedPorts], ['running', undefined])
+  assert.equal(world.probes.length, 4064)
+})
+
+test('a task whose record is too large fails with that reason', async () => {
+  const world = await started()
+  world.accepting = false
+  const IngressPorts = Array.from({ length: 2000 }, (_, at) => {
+    const port = 10_000 + 2 * at
+    return { Protocol: 'tcp', PublishedPort: port, TargetPort: port, Count: 1 } as const
+  })
+  await world.assign('t1', { IngressPorts })
+  await world.clock.run(1_000)
+  assert.equal(world.task('t1')?.state, 'failed')
+  assert.match(world.task('t1')?.err ?? '', /do not fit into a task record/)
+})
+
+test('records of ended tasks make room, and a refused record is published later', async () => {
+  const world = await started()
+  world.maxRecords = 2
+  await world.assign('t1')
+  await world.assign('t2', { Slot: 2 })
+  assert.equal(world.task('t2'), null)
+  await world.assign('t1', { Status: { Timestamp: '2026-11-24T00:00:00Z', State: 'failed' } })
+  await world.clock.run(3_000)
+  assert.deepEqual([world.task('t1'), world.task('t2')?.state], [null, 'running'])
 })
 
 test('shutdown drains by the label, then stops with the signal and grace of the spec', async () => {

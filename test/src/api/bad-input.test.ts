@@ -39,7 +39,7 @@ const cases: readonly Case[] = [
     what: 'a million labels',
     spec: `{"Labels":{${million((at) => `"${at.toString(36)}":""`)}}}`,
     status: 400,
-    says: /has 1000001 entries, the limit is 20000\. Labels alone has 1000000/,
+    says: /has 1000001 entries, the limit is 30000\. Labels alone has 1000000/,
   },
   {
     what: 'a million variables',

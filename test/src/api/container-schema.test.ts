@@ -44,6 +44,8 @@ test('what has an effect is accepted', () => {
     { Privileges: { NoNewPrivileges: true, Seccomp: { Mode: 'unconfined' } } },
     { Ulimits: [{ Name: 'nofile', Soft: -1, Hard: -1 }], Sysctls: { 'net.core.somaxconn': '9' } },
     { CapabilityAdd: ['CAP_NET_ADMIN'], CapabilityDrop: ['ALL'], OomScoreAdj: -500 },
+    { Image: `Registry.example:5000/a_b/c--d.e:V1.0@sha256:${'0'.repeat(64)}` },
+    { Image: '[::1]:5000/web' },
     { Isolation: 'default', Secrets: [], Configs: null, DNSConfig: {} },
   ]
   for (const given of fields) assert.equal(ofContainer(given), 'accepted', JSON.stringify(given))
@@ -68,6 +70,15 @@ test('what is wrong is refused, and says where', () => {
     [{ Mounts: [{ Type: 'bind', Source: '/a', Target: 'b' }] }, /^400 .*Mounts\.0\.Target/],
     [{ Mounts: [{ Type: 'tmpfs', Source: '/a', Target: '/b' }] }, /^400 .*no Source/],
     [{ Mounts: [{ Type: 'tmpfs', Target: '/b', BindOptions: {} }] }, /^400 .*BindOptions/],
+    [
+      { Mounts: ['/a', '/a/'].map((Target) => ({ Type: 'tmpfs', Target })) },
+      /^400 .*duplicate mount point: \/a$/,
+    ],
+    [{ Mounts: [{ Type: 'tmpfs', Target: '/' }] }, /^400 .*cannot mount over/],
+    [{ Image: 'Nginx' }, /^400 .*not a valid repository\/tag.*lowercase/],
+    [{ Image: 'https://example.org/web' }, /^400 .*not a valid repository/],
+    [{ Image: 'web:' }, /^400 .*tag is malformed/],
+    [{ Image: 'web@sha256:12' }, /^400 .*digest is malformed/],
     [{ Healthcheck: { Test: ['curl'] } }, /^400 .*CMD-SHELL/],
     [{ Healthcheck: { Interval: 1000 } }, /^400 .*1 ms/],
     [{ Hosts: ['db'] }, /^400 .*Hosts\.0/],
@@ -88,4 +99,12 @@ test('ports in mode host may be of any protocol, through the ingress tcp and udp
   assert.equal(publish({ Protocol: 'udp' }), 'accepted')
   assert.match(publish({ Protocol: 'sctp' }), /^501 EndpointSpec\.Ports\.0\.Protocol/)
   assert.equal(publish({ Protocol: '' }), 'accepted')
+})
+
+const withResources = (Resources: object): string =>
+  ofService({ TaskTemplate: { ContainerSpec: { Image: 'x' }, Resources } })
+
+test('swap needs a memory limit', () => {
+  assert.match(withResources({ SwapBytes: 1e8 }), /^400 .*needs a memory limit/)
+  assert.equal(withResources({ SwapBytes: 1e8, Limits: { MemoryBytes: 1e8 } }), 'accepted')
 })

@@ -272,3 +272,35 @@ test('services are removed one by one, and the missing one is told', async () =>
   assert.equal(code, 3)
   assert.equal(out, 'web\n')
 })
+
+test('4,000 ports are accepted; more, or too many separate ones, are refused with the reason', async () => {
+  await using server = await startApi()
+  const create = (...flags: string[]) =>
+    meshctl(server.socketPath, ['service', 'create', '-d', ...flags, 'img'])
+  assert.equal((await create('-p', '10000-13999:10000-13999')).err, '')
+  for (const range of ['20000-24000', '20000-30000']) {
+    assert.match((await create('-p', `${range}:${range}`)).err, /at most 4000 ports/)
+  }
+  const Ports = Array.from({ length: 1100 }, (_, at) => ({
+    TargetPort: 20_000 + 2 * at,
+    PublishedPort: 20_000 + at,
+  }))
+  const spec = { TaskTemplate: { ContainerSpec: { Image: 'img' } }, EndpointSpec: { Ports } }
+  assert.match((await server.call('POST', '/services/create', spec)).text, /1100 separate ranges/)
+})
+
+test('create and update print the warning that start-first falls back', async () => {
+  await using server = await startApi()
+  const flags = ['--update-order', 'start-first', '-p', 'mode=host,published=8080,target=80']
+  const created = await meshctl(server.socketPath, [
+    'service',
+    'create',
+    '-d',
+    '--name',
+    'a',
+    ...flags,
+    'img',
+  ])
+  const updated = await meshctl(server.socketPath, ['service', 'update', '-d', '--force', 'a'])
+  for (const { err } of [created, updated]) assert.match(err, /^warning: start-first falls back/)
+})

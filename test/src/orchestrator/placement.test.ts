@@ -288,13 +288,14 @@ test('a successor that finds no node while its predecessor serves is explained t
   assert.deepEqual(lines, ['3 nodes: insufficient memory'])
 })
 
-test('a global service that has no room for two of its tasks at once says so', () => {
+test('a global service that has no room for its updated task says so', () => {
   const twin = twoZones()
   const Resources = { Reservations: { MemoryBytes: 2 ** 19 + 1 } }
   const service = { Mode: { Global: {} }, UpdateConfig: { Order: 'start-first' } } as const
   twin.addService('web', { ...spec({ Resources }), ...service })
   twin.settle()
-  twin.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'v2' }, Resources } })
+  const more = { Reservations: { MemoryBytes: 2 ** 20 + 1 } }
+  twin.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'v2' }, Resources: more } })
   twin.settle()
   const lines = whyPending(twin.view, twin.service('web'))?.lines.map((line) => line.text)
   assert.deepEqual(lines, ['1 node: insufficient memory'])

@@ -105,7 +105,9 @@ function lose(twin: ClusterTwin, name: string): void {
 
 function assertSound(twin: ClusterTwin, where: string): void {
   for (const [name, most] of Object.entries(surge)) {
-    const wanted = twin.wanted.filter((task) => task.serviceName === name)
+    // A stop-first successor does not start before its predecessor has ended: they count as one.
+    const replaced = new Set(twin.wanted.map((task) => task.body.StartsAfter))
+    const wanted = twin.wanted.filter((task) => task.serviceName === name && !replaced.has(task.id))
     const { mode } = twin.service(name)
     const desired = mode.kind === 'replicated' ? mode.replicas : names.length
     assert.ok(

@@ -28,7 +28,15 @@ const ended = (exitCode: number, lastLine?: string): ContainerFacts => ({
   ...(lastLine !== undefined && { lastLine }),
 })
 
-const fresh: TaskMachineOptions = { desired: 'running', lastState: 'assigned', hasPorts: true }
+const fresh: TaskMachineOptions = {
+  desired: 'running',
+  lastState: 'assigned',
+  hasPorts: true,
+  probedPorts: [80],
+  awaitedPorts: [],
+  isUpdate: false,
+}
+const portless = { hasPorts: false, probedPorts: [] }
 
 /** One word an effect; of a report its state, with `+` when it serves, `~` when it drains. */
 function word(effect: TaskEffect): string {
@@ -60,10 +68,16 @@ const want = (desired: 'ready' | 'running' | 'shutdown' | 'remove'): TaskInput =
   desired,
 })
 
+const probed = (accepted: readonly number[], refused: readonly number[] = []): TaskInput => ({
+  kind: 'probed',
+  accepted,
+  refused,
+})
+
 const begins = [read(null), 'accepted, preparing, create'] as const
 const isCreated = [{ kind: 'created', container: created }, 'ready, starting, start'] as const
 const isStarted = [{ kind: 'started', container: up }, 'probe-ports'] as const
-const accepts = [{ kind: 'port-accepted' }, 'running+'] as const
+const accepts = [probed([80]), 'running+'] as const
 const runs = [begins, isCreated, isStarted, accepts] as const
 
 test('a task is created, started, and runs once its port accepts', () => {
@@ -71,7 +85,7 @@ test('a task is created, started, and runs once its port accepts', () => {
 })
 
 test('without ports it runs at once', () => {
-  walk({ hasPorts: false }, begins, isCreated, [{ kind: 'started', container: up }, 'running+'])
+  walk(portless, begins, isCreated, [{ kind: 'started', container: up }, 'running+'])
 })
 
 test('ports that accept no connections are not waited for, but drained all the same', () => {
@@ -88,7 +102,7 @@ test('of several ports those are tried that can accept', () => {
   const both = { ...up, targets: { '80': '127.0.0.1:4711', '53': '127.0.0.1:4712' } }
   const started = [{ kind: 'started', container: both }, 'probe-ports'] as const
   const machine = walk({ probedPorts: [80] }, begins, isCreated, started)
-  assert.deepEqual(machine.targets, ['127.0.0.1:4711'])
+  assert.deepEqual(machine.probeTargets, [[80, '127.0.0.1:4711']])
 })
 
 test('while it should only be ready it waits, created', () => {
@@ -100,28 +114,59 @@ test('while it should only be ready it waits, created', () => {
   )
 })
 
-test('after 30 s it counts as running although no port accepts', () => {
+const closed = (port: number): string =>
+  `(target port ${port} is closed: nothing in the task listens on 0.0.0.0:${port})`
+
+test('a port that never opens is a warning, and the task runs after 30 s', () => {
   walk(
     {},
     begins,
     isCreated,
     [{ kind: 'started', container: up }, 'probe-ports', 1_000],
-    [{ kind: 'tick' }, '', 30_999],
-    [{ kind: 'tick' }, 'running+', 31_000],
-    [{ kind: 'tick' }, '', 32_000],
+    [probed([], [80]), 'starting', 5_999],
+    [probed([], [80]), `starting ${closed(80)}`, 6_000],
+    [probed([], [80]), '', 30_999],
+    [probed([], [80]), `running+ ${closed(80)}`, 31_000],
+    [probed([80]), 'running+', 90_000],
   )
 })
 
-test('with a health check it runs once it is healthy, whatever its ports do', () => {
+const twoPorts = { probedPorts: [80, 9090], awaitedPorts: [80, 9090], isUpdate: true }
+
+test('a successor serves its open ports, and runs only when all awaited ones accept', () => {
+  const partly = [probed([9090], [80]), 'starting+'] as const
+  const late = [probed([], [80]), `starting+ ${closed(80)}`, 3_600_000] as const
+  const started = [begins, isCreated, isStarted, partly] as const
+  walk(twoPorts, ...started, late, [probed([80]), 'running+'])
+  walk(twoPorts, ...started, [want('shutdown'), 'starting~, drain'])
+  const unpublished = { kind: 'ports-changed', probedPorts: [9090], awaitedPorts: [9090] } as const
+  walk(twoPorts, ...started, late, [unpublished, 'running+'])
+  walk({ ...twoPorts, isUpdate: false }, ...started, [
+    probed([], [80]),
+    `running+ ${closed(80)}`,
+    60_000,
+  ])
+})
+
+test('a healthy task runs with a closed port, unless that port is awaited', () => {
+  const healthy = [
+    { kind: 'started', container: { ...up, health: 'healthy' } },
+    'probe-ports',
+  ] as const
+  walk({}, begins, isCreated, healthy, [probed([], [80]), `running+ ${closed(80)}`])
+  walk(twoPorts, begins, isCreated, healthy, [probed([], [80, 9090]), 'starting'])
+})
+
+test('with a health check it runs once it is healthy, however early its ports accept', () => {
   const starting: ContainerFacts = { ...up, health: 'starting' }
   walk(
     {},
     begins,
     isCreated,
     [{ kind: 'started', container: starting }, ''],
-    [{ kind: 'port-accepted' }, ''],
-    [{ kind: 'tick' }, '', 60_000],
-    [seen({ ...up, health: 'healthy' }), 'running+'],
+    [probed([80]), '', 60_000],
+    [seen({ ...up, health: 'healthy' }), 'probe-ports'],
+    accepts,
     [seen({ ...up, health: 'unhealthy' }), 'running~, drain'],
     [{ kind: 'drained' }, 'stop'],
     [{ kind: 'stopped', container: ended(143) }, 'failed (unhealthy container)'],
@@ -166,7 +211,7 @@ test('what never served is stopped without draining', () => {
     isCreated,
     isStarted,
     [want('shutdown'), 'starting~, stop'],
-    [{ kind: 'port-accepted' }, ''],
+    [probed([80]), ''],
     [{ kind: 'stopped', container: ended(0) }, 'shutdown'],
   )
 })
@@ -243,8 +288,9 @@ test('a forgotten task drains, stops, and leaves nothing', () => {
 })
 
 test('a running container is adopted, and serves without a gap', () => {
-  walk({ lastState: 'running' }, [read(up), 'running+'])
-  walk({ lastState: 'running', desired: 'shutdown' }, [read(up), 'running+, running~, drain'])
+  walk({ lastState: 'running' }, [read(up), 'probe-ports'], accepts)
+  walk({ lastState: 'running', ...portless }, [read(up), 'running+'])
+  walk({ lastState: 'running', desired: 'shutdown' }, [read(up), 'running~, drain'])
 })
 
 test('one of which nobody knew that it runs is probed first', () => {
@@ -367,7 +413,7 @@ test('a container that somebody restarted is not the task any more', () => {
   const first = { ...up, startedAt: '1' }
   const again = { ...up, startedAt: '2', pid: 8 }
   walk(
-    { hasPorts: false },
+    portless,
     begins,
     isCreated,
     [{ kind: 'started', container: first }, 'running+'],
@@ -377,7 +423,7 @@ test('a container that somebody restarted is not the task any more', () => {
 
 test('the container of an ended task that somebody starts is stopped again', () => {
   walk(
-    { hasPorts: false },
+    portless,
     begins,
     isCreated,
     [{ kind: 'started', container: up }, 'running+'],
@@ -390,7 +436,7 @@ test('the container of an ended task that somebody starts is stopped again', () 
 test('an unhealthy container says what its check said', () => {
   const sick = { ...up, health: 'unhealthy', healthOutput: 'no answer' } as const
   walk(
-    { hasPorts: false },
+    portless,
     begins,
     isCreated,
     [{ kind: 'started', container: { ...up, health: 'starting' } }, ''],

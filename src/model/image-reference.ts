@@ -1,0 +1,21 @@
+/** The grammar is that of the OCI distribution specification, with Docker's rule for registries. */
+const registryPattern = /^(?:[a-zA-Z0-9][a-zA-Z0-9.-]*|\[[0-9a-fA-F:]+\])(?::\d+)?$/
+const componentPattern = /^[a-z0-9]+(?:(?:\.|_{1,2}|-+)[a-z0-9]+)*$/
+const tagPattern = /^\w[\w.-]{0,127}$/
+const digestPattern = /^[a-zA-Z][a-zA-Z0-9+._-]*:[0-9a-fA-F]{32,}$/
+const maxNameLength = 255
+
+/** Why `[registry/]repository[:tag][@digest]` is malformed; null if it is valid. */
+export function imageReferenceProblem(reference: string): string | null {
+  const [tagged = '', ...digests] = reference.split('@')
+  if (digests.length > 0 && !digestPattern.test(digests.join('@'))) return 'the digest is malformed'
+  const tagAt = tagged.lastIndexOf(':')
+  const hasTag = tagAt > tagged.lastIndexOf('/')
+  if (hasTag && !tagPattern.test(tagged.slice(tagAt + 1))) return 'the tag is malformed'
+  const components = (hasTag ? tagged.slice(0, tagAt) : tagged).split('/')
+  const hasRegistry = components.length > 1 && registryPattern.test(components[0] ?? '')
+  const path = components.slice(hasRegistry ? 1 : 0)
+  if (path.join('/').length > maxNameLength) return `the name exceeds ${maxNameLength} characters`
+  if (path.every((component) => componentPattern.test(component))) return null
+  return 'a repository name has lowercase letters and digits, separated by ".", "_", "-" or "/"'
+}

@@ -1,0 +1,131 @@
+import type { IngressPortRange, Task, TaskRecord } from './docker.ts'
+import { formatPortList, parsePortList } from './port-list.ts'
+import { remembered } from './remembered.ts'
+import { ingressPortsOf, type ServiceView } from './service-view.ts'
+
+/** How one published port reaches a task. */
+export interface PortMapping {
+  readonly protocol: 'tcp' | 'udp'
+  readonly publishedPort: number
+  readonly targetPort: number
+  readonly proxyProtocol: 'none' | 'v1' | 'v2'
+}
+
+/** Mappings by `portKey`. */
+export type PortMappings = ReadonlyMap<string, PortMapping>
+
+export const portKey = (protocol: string, publishedPort: number): string =>
+  `${publishedPort}/${protocol}`
+
+/** The ingress ports of a service's current spec, in the compact form that tasks store. */
+export const portRangesOf: (service: ServiceView) => readonly IngressPortRange[] = remembered(
+  (service) => {
+    const ranges: IngressPortRange[] = []
+    const ports = ingressPortsOf(service).sort(
+      (left, right) =>
+        Number(left.protocol === 'udp') - Number(right.protocol === 'udp') ||
+        left.publishedPort - right.publishedPort,
+    )
+    for (const { protocol, publishedPort, targetPort } of ports) {
+      const ProxyProtocol = service.mesh.ingress.get(publishedPort)?.proxyProtocol ?? 'none'
+      const next: IngressPortRange = {
+        Protocol: protocol === 'udp' ? 'udp' : 'tcp',
+        PublishedPort: publishedPort,
+        TargetPort: targetPort,
+        Count: 1,
+        ...(ProxyProtocol !== 'none' && { ProxyProtocol }),
+      }
+      const last = ranges.at(-1)
+      if (last !== undefined && continues(last, next)) {
+        ranges[ranges.length - 1] = { ...last, Count: last.Count + 1 }
+      } else ranges.push(next)
+    }
+    return ranges
+  },
+)
+
+const continues = (range: IngressPortRange, next: IngressPortRange): boolean =>
+  range.Protocol === next.Protocol &&
+  range.ProxyProtocol === next.ProxyProtocol &&
+  range.PublishedPort + range.Count === next.PublishedPort &&
+  range.TargetPort + range.Count === next.TargetPort
+
+/** Expands port ranges to one mapping per published port. */
+export const mappingsOf: (ranges: readonly IngressPortRange[]) => PortMappings = remembered(
+  (ranges) => {
+    const mappings = new Map<string, PortMapping>()
+    for (const { Protocol, PublishedPort, TargetPort, Count, ProxyProtocol } of ranges) {
+      for (let offset = 0; offset < Count; offset++) {
+        mappings.set(portKey(Protocol, PublishedPort + offset), {
+          protocol: Protocol,
+          publishedPort: PublishedPort + offset,
+          targetPort: TargetPort + offset,
+          proxyProtocol: ProxyProtocol ?? 'none',
+        })
+      }
+    }
+    return mappings
+  },
+)
+
+/** The ports of a task's own spec. They differ from its service's during an update. */
+export interface TaskPorts {
+  readonly mappings: PortMappings
+  /** All target ports, TCP and UDP. */
+  readonly targetPorts: ReadonlySet<number>
+  /** Target ports that a connect can test: those of TCP. */
+  readonly probedPorts: readonly number[]
+  /** Target ports behind `Task.AwaitedPorts`. */
+  readonly awaitedPorts: readonly number[]
+}
+
+export const portsOfTask: (task: Task) => TaskPorts = remembered((task) => {
+  const mappings = mappingsOf(task.IngressPorts ?? [])
+  const all = [...mappings.values()]
+  const tcp = all.filter(({ protocol }) => protocol === 'tcp')
+  const awaited = parsePortList(task.AwaitedPorts ?? '') ?? []
+  return {
+    mappings,
+    targetPorts: new Set(all.map(({ targetPort }) => targetPort)),
+    probedPorts: [...new Set(tcp.map(({ targetPort }) => targetPort))],
+    awaitedPorts: awaited.flatMap((port) => mappings.get(portKey('tcp', port))?.targetPort ?? []),
+  }
+})
+
+/**
+ * Compacts a container's addresses for its record.
+ *
+ * @param targets - Target port → `host:port`.
+ * @returns See `TaskRecord.targets`.
+ */
+export function packTargets(targets: Readonly<Record<string, string>>): TaskRecord['targets'] {
+  const entries = Object.entries(targets)
+  if (entries.length <= 1) return targets
+  const byAddress = Map.groupBy(entries, ([port, address]) =>
+    address.endsWith(`:${port}`) ? address.slice(0, -port.length - 1) : address,
+  )
+  const packed: Record<string, string> = {}
+  for (const [address, group] of byAddress) {
+    packed[formatPortList(group.map(([port]) => Number(port)))] = address
+  }
+  return packed
+}
+
+/** The port lists of a task record, expanded. */
+export interface ReportedPorts {
+  /** Target port → `host:port`. */
+  readonly targets: Readonly<Record<string, string>>
+  /** TCP target ports that have not accepted a connection yet. */
+  readonly closed: ReadonlySet<number>
+}
+
+export const portsOfRecord: (record: TaskRecord) => ReportedPorts = remembered((record) => {
+  const targets: Record<string, string> = {}
+  for (const [list, address] of Object.entries(record.targets)) {
+    const hasPort = /:\d+$/.test(address)
+    for (const port of parsePortList(list) ?? []) {
+      targets[port] = hasPort ? address : `${address}:${port}`
+    }
+  }
+  return { targets, closed: new Set(parsePortList(record.closedPorts ?? '')) }
+})

@@ -1,0 +1,85 @@
+import { formatPortList, type PortList } from '../model/port-list.ts'
+
+/** Connects in flight at once for one task. */
+const maxBatchSize = 64
+const minPauseMs = 100
+/** Longest pause between two sweeps, per batch in a sweep and in total. */
+const maxPausePerBatchMs = 5_000
+const maxPauseMs = 60_000
+/** The pause grows with the task's age, so a port is noticed at most 5 % late. */
+const pausePerAge = 1 / 20
+const maxListedLength = 60
+
+/**
+ * Tracks which TCP target ports of one task have accepted a connection. A port is probed until it
+ * accepts once, and never again: later failures are for the ingress and the health check to handle.
+ */
+export class PortReadiness {
+  /** In the order in which they are probed next. */
+  readonly #closed: Set<number>
+  #awaited: readonly number[]
+  #hasOpenPort = false
+  #probedInSweep = 0
+
+  constructor(probed: readonly number[], awaited: readonly number[]) {
+    this.#closed = new Set(probed)
+    this.#awaited = awaited
+  }
+
+  get hasClosedPort(): boolean {
+    return this.#closed.size > 0
+  }
+
+  get hasOpenPort(): boolean {
+    return this.#hasOpenPort
+  }
+
+  /** A port that the task's predecessor served is still closed. */
+  get isAwaiting(): boolean {
+    return this.#awaited.some((port) => this.#closed.has(port))
+  }
+
+  get closedPorts(): PortList {
+    return formatPortList(this.#closed)
+  }
+
+  /** The ports to probe next. */
+  get batch(): number[] {
+    return [...this.#closed].slice(0, maxBatchSize)
+  }
+
+  /** Names the closed ports for the operator; empty if there are none. */
+  get warning(): string {
+    if (this.#closed.size === 0) return ''
+    const list = this.closedPorts
+    if (this.#closed.size === 1) {
+      return `target port ${list} is closed: nothing in the task listens on 0.0.0.0:${list}`
+    }
+    const cut = list.lastIndexOf(',', maxListedLength)
+    const shown = list.length <= maxListedLength ? list : `${list.slice(0, cut)},…`
+    return `target ports ${shown} are closed: nothing in the task listens on them`
+  }
+
+  /** Follows a change of the spec: ports that are no longer published are not probed or awaited. */
+  retain(probed: readonly number[], awaited: readonly number[]): void {
+    const kept = new Set(probed)
+    for (const port of this.#closed) if (!kept.has(port)) this.#closed.delete(port)
+    this.#awaited = awaited
+  }
+
+  /** Takes the result of one batch. Ports that refused move to the end of the queue. */
+  record(accepted: readonly number[], refused: readonly number[]): void {
+    if (this.#probedInSweep >= this.#closed.size) this.#probedInSweep = 0
+    for (const port of accepted) if (this.#closed.delete(port)) this.#hasOpenPort = true
+    for (const port of refused) if (this.#closed.delete(port)) this.#closed.add(port)
+    this.#probedInSweep += refused.length
+  }
+
+  /** How long to wait before the next batch, `ageMs` after the container started. */
+  pauseMs(ageMs: number): number {
+    if (this.#probedInSweep < this.#closed.size) return minPauseMs
+    const batches = Math.ceil(this.#closed.size / maxBatchSize)
+    const limitMs = Math.min(maxPauseMs, batches * maxPausePerBatchMs)
+    return Math.max(minPauseMs, Math.min(limitMs, Math.round(ageMs * pausePerAge)))
+  }
+}
