@@ -102,7 +102,10 @@ export class LoopChannels implements SecureChannels {
       onBytes: () => {},
       onWritten: () => {},
       isWaiting: () => false,
-      onClosed: (because) => acceptor.onRefused(remote, `no handshake: ${because}`),
+      onClosed: (because) => {
+        // A port check, as a joining node makes one, connects and closes: nothing was refused.
+        if (because !== 'closed by the peer') acceptor.onRefused(remote, `no handshake: ${because}`)
+      },
     }
     const channel = this.#open(stranger, {
       isServer: true,

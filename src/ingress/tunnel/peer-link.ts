@@ -29,6 +29,8 @@ export interface PeerLinkDeps {
 const pingPeriodMs = 1000
 /** Silent for longer it has lost its open streams; when membership calls it dead, without delay. */
 const deadAfterMs = 10_000
+/** A node is admitted before its ingress listens: failed dials of a new peer are normal for so long. */
+const startupGraceMs = 20_000
 const tunnelsPerPeer = 2
 /** A connection that carries this much is helped by a second one; sooner, both would write crumbs. */
 const busyStreams = 256
@@ -66,6 +68,8 @@ export class PeerLink {
   /** Take no new streams; end with their last one. */
   readonly #retiring = new Set<Line>()
   #failures = 0
+  /** Failures before this monotonic time are not reported; 0 once the peer has answered. */
+  #quietUntilMs: number
   #isRedialPlanned = false
   #cancelRedial = (): void => {}
   readonly #endPings: () => void
@@ -77,6 +81,7 @@ export class PeerLink {
     this.#node = peer.node
     this.#address = peer.address
     this.#deps = deps
+    this.#quietUntilMs = deps.clock.monotonicMs() + startupGraceMs
     this.#traffic = deps.peers.of(peer.node)
     // A PONG may wait behind a turn that took long: it is read before anyone is judged.
     this.#endPings = deps.clock.every(pingPeriodMs, () => {
@@ -186,7 +191,8 @@ export class PeerLink {
   #lost(line: Line, because: string): void {
     this.#retiring.delete(line)
     if (!this.#lines.delete(line) || this.#isStopped) return
-    this.#deps.onRefused(this.#node, because)
+    const isStarting = this.#deps.clock.monotonicMs() < this.#quietUntilMs
+    if (!isStarting) this.#deps.onRefused(this.#node, because)
     if (this.#freshLines().length > 0) {
       this.#tell()
       return
@@ -260,6 +266,7 @@ export class PeerLink {
     const wasReachable = this.isReachable
     line.pingedAtMs = null
     line.answers = true
+    this.#quietUntilMs = 0
     this.#failures = 0
     if (!line.isOld) this.#retireOld()
     this.#tell()

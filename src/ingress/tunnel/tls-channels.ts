@@ -72,7 +72,9 @@ export class TlsChannels implements SecureChannels {
     server.on('secureConnection', (socket) => this.#accept(socket, acceptor))
     server.on('tlsClientError', (error, socket) => {
       const because = `no handshake: ${handshakeFault(error)}`
-      acceptor.onRefused(socket.remoteAddress ?? 'unknown', because)
+      // A port check, as a joining node makes one, connects and closes: nothing was refused.
+      const isClosedByPeer = 'code' in error && error.code === 'ECONNRESET'
+      if (!isClosedByPeer) acceptor.onRefused(socket.remoteAddress ?? 'unknown', because)
       socket.destroy()
     })
     listenOn(server, spec)

@@ -93,6 +93,7 @@ let clock: FakeClock
 let loop: Loop
 let channels: FakeChannels
 let said: boolean[]
+let failures: string[]
 let wakes: number
 let link: PeerLink
 let peers: PeerBook
@@ -102,6 +103,7 @@ beforeEach(() => {
   loop = testLoop(clock)
   channels = new FakeChannels()
   said = []
+  failures = []
   wakes = 0
   peers = new PeerBook()
   link = new PeerLink(
@@ -116,7 +118,7 @@ beforeEach(() => {
       onStatus: (_, answers) => said.push(answers),
       onReachable: () => (wakes += 1),
       onDrain: () => {},
-      onRefused: () => {},
+      onRefused: (_, reason) => failures.push(reason),
     },
   )
 })
@@ -259,6 +261,19 @@ test('redials become rarer, to about one a second, and never end', async () => {
   await refuse(12)
   assert.equal(channels.channels.length, 13)
   assert.deepEqual(said, [false])
+})
+
+test('failed dials of a new peer are reported only after it has had time to start', async () => {
+  await refuse(12)
+  assert.deepEqual(failures, [])
+  await refuse(9)
+  assert.equal(failures[0], 'ECONNREFUSED')
+})
+
+test('the loss of a tunnel that worked is reported at once', async () => {
+  await open(0)
+  channel(0).handler.onClosed('ECONNRESET')
+  assert.deepEqual(failures, ['ECONNRESET'])
 })
 
 test('a peer that comes to us is dialled at once, and often until it listens', async () => {
