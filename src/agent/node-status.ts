@@ -24,6 +24,8 @@ export interface IngressStatus {
   readonly publishAddr?: string
   /** Published ports that this node could not bind, with the reason. */
   readonly portConflicts: Readonly<Record<string, string>>
+  /** Ids of live nodes whose data path the ingress cannot reach. */
+  readonly unreachablePeers?: readonly string[]
 }
 
 const key = 'node/status'

@@ -1,8 +1,10 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import { nodeId } from '../../mesh/base/ids.ts'
 import type { Node, Service, Task, TaskStatus } from '../model/docker.ts'
+import { nodeById } from '../model/node-view.ts'
 import { rfc3339 } from '../model/rfc3339.ts'
 import type { ClusterView } from '../model/observed.ts'
+import { dataPathWarning, isPresent, presenceOf } from '../orchestrator/node-health.ts'
 import { all, type Found } from './lookup.ts'
 import { withoutServiceAuth, withoutTaskAuth } from './services/registry-auth.ts'
 
@@ -31,7 +33,7 @@ export function renderNode(found: Found<Node>, view: ClusterView, leader: NodeId
   return {
     ...envelope(found),
     ...rest,
-    Status: { ...body.Status, State: nodeState(found, view) },
+    Status: nodeStatus(found, view),
     Mesh: {
       ...body.Mesh,
       PortConflicts: portConflicts(found, view),
@@ -51,8 +53,15 @@ const portConflicts = (found: Found<Node>, view: ClusterView): Readonly<Record<s
 const isUdpBlocked = (found: Found<Node>, view: ClusterView): boolean =>
   view.observed.members.get(nodeId(found.id))?.isUdpBlocked === true
 
+/** A data path that fails for some nodes, or not yet for long, is shown live and never stored. */
+function nodeStatus(found: Found<Node>, view: ClusterView): Node['Status'] {
+  const { Status } = found.body
+  const Message = Status.Message ?? dataPathWarning(view.observed, nodeId(found.id))
+  return { ...Status, State: nodeState(found, view), ...(Message !== null && { Message }) }
+}
+
 /** What the members found out since the leader last wrote it down counts. */
-function nodeState(found: Found<Node>, view: ClusterView): Node['Status']['State'] {
+export function nodeState(found: Found<Node>, view: ClusterView): Node['Status']['State'] {
   const state = view.observed.members.get(nodeId(found.id))?.state
   if (state === 'dead' || state === 'left') return 'down'
   if (state === 'alive' && found.body.Status.State === 'unknown') return 'ready'
@@ -70,8 +79,9 @@ function managerStatus(found: Found<Node>, view: ClusterView, leader: NodeId | n
 export const apiAddress = ({ ManagerStatus, Mesh }: Node): string =>
   ManagerStatus?.Addr ?? Mesh.ControlAddress
 
+/** Whether its daemon answers. A manager that is Down for its engine or data path still votes. */
 export const isUp = (found: Found<Node>, view: ClusterView): boolean =>
-  nodeState(found, view) !== 'down'
+  isPresent(presenceOf(view.observed, nodeId(found.id))) || nodeState(found, view) !== 'down'
 
 export function renderTask(found: Found<Task>, view: ClusterView): object {
   const { Status, ...body } = withoutTaskAuth(found.body)
@@ -125,8 +135,9 @@ export function serviceStatuses(view: ClusterView): (service: Found<Service>) =>
 const replicasOf = (service: Service): number => service.Spec.Mode?.Replicated?.Replicas ?? 1
 
 function isNodeUp(id: string | undefined, view: ClusterView): boolean {
-  const state = id === undefined ? undefined : view.observed.members.get(nodeId(id))?.state
-  return state !== 'dead' && state !== 'left'
+  if (id === undefined) return true
+  const presence = presenceOf(view.observed, nodeId(id))
+  return presence !== 'dead' && presence !== 'left' && nodeById(view.catalog, id)?.state !== 'down'
 }
 
 function add(counts: Map<string, number>, key: string): void {

@@ -30,7 +30,9 @@ export async function listNodes(session: Session, flags: ListFlags): Promise<voi
   ])
   const sorted = [...nodes].sort((left, right) => (nodeName(left) < nodeName(right) ? -1 : 1))
   const rows = sorted.map((node) => rowOf(node, node.ID === info.Swarm.NodeID))
-  printListing(io, { columns, rows }, flags)
+  const hasMessage = nodes.some(({ Status }) => Status.Message)
+  const shown = hasMessage ? [...columns, ['Message', 'MESSAGE'] as const] : columns
+  printListing(io, { columns: shown, rows }, flags)
 }
 
 function rowOf(node: ApiNode, isSelf: boolean): Row {
@@ -45,14 +47,13 @@ function rowOf(node: ApiNode, isSelf: boolean): Row {
     Runtime: node.Description.Runtime ?? '',
     EngineVersion: node.Description.Engine?.EngineVersion ?? '',
     Address: node.Status.Addr,
+    Message: node.Status.Message ?? '',
   }
   return { plain, marked: { ID: isSelf ? `${node.ID} *` : node.ID, Runtime: runtimeWords(node) } }
 }
 
-function runtimeWords({ Description, Status }: ApiNode): string {
+function runtimeWords({ Description }: ApiNode): string {
   const { Runtime = '' } = Description
-  // Its engine does not answer, or it is being stopped; `node inspect` says which.
-  if (Status.State === 'ready' && Status.Message) return `${Runtime} (takes no tasks)`
   // Said plainly: such a node runs commands of this machine's user, not containers.
   return Runtime === 'process' ? 'process (no containers)' : Runtime
 }

@@ -12,6 +12,7 @@ import { feedAgent } from './agent-feed.ts'
 import type { ClusterStore } from './cluster-store.ts'
 import type { Config } from './config.ts'
 import { closedPortReasons } from './ingress-ports.ts'
+import { dataPathCheckMs, DataPathMonitor } from './data-path-monitor.ts'
 import type { IngressSupervisor } from './ingress-supervisor.ts'
 import { probe } from './probe.ts'
 import { tlsInfoOf } from './tls-info.ts'
@@ -67,12 +68,14 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
       probe,
     },
   )
+  const dataPath = new DataPathMonitor(() => store.view.observed)
   const showIngress = (): void => {
     agent.setIngress({
       ingressReady: ingress.pid !== null,
       ingressEngine: ingress.engine,
       portConflicts: closedPortReasons(ingress.portConflicts, ingress.places),
       ...(options.config.publishAddr !== '0.0.0.0' && { publishAddr: options.config.publishAddr }),
+      unreachablePeers: dataPath.unreachablePeers,
     })
   }
   ingress.onReady(showIngress)
@@ -81,12 +84,17 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
   await agent.start()
   agent.setCertificate(tlsInfoOf(node.identity))
   showIngress()
+  const stopChecks = deps.clock.every(dataPathCheckMs, () => {
+    dataPath.check()
+    showIngress()
+  })
   void feedAgent(agent, { node, store, clock: deps.clock })
   return {
     taskLogs: (task, query, signal) => engine.logs(task, query, signal),
     drainMs: () => agent.drainMs,
     retire: () => within(deps.clock, retireLimitMs, agent.retire()),
     async [Symbol.asyncDispose]() {
+      stopChecks()
       await agent.stop()
       await engine.close()
     },

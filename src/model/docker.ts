@@ -359,4 +359,6 @@ export interface NodeRecord {
   readonly publishAddr?: string
   /** Published ports that this node could not bind, with the reason. */
   readonly portConflicts: Readonly<Record<string, string>>
+  /** Ids of live nodes whose data path this node's ingress cannot reach. */
+  readonly unreachablePeers?: readonly string[]
 }

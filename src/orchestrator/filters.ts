@@ -4,7 +4,7 @@ import { beyondProcess } from '../model/process-limits.ts'
 import type { Platform, TaskSpecView } from '../model/task-spec-view.ts'
 import type { TaskView } from '../model/task-view.ts'
 import { normalArchitecture, parseConstraint, satisfies } from './constraint.ts'
-import type { Presence } from './lost-nodes.ts'
+import type { Presence } from './node-health.ts'
 import type { NodeLoad } from './node-load.ts'
 
 export type FilterName =
@@ -54,7 +54,7 @@ export const filters: readonly Filter[] = [
   { name: 'max-replicas', isLasting: false, refuses: maxReplicasReached },
 ]
 
-function notReady({ presence, record, isFollowing }: Candidate): string | null {
+function notReady({ node, presence, record, isFollowing }: Candidate): string | null {
   switch (presence) {
     case 'dead':
     case 'left':
@@ -66,7 +66,7 @@ function notReady({ presence, record, isFollowing }: Candidate): string | null {
     case 'alive':
       if (!isFollowing) return 'takes no orders'
       if (record === undefined) return 'still starting'
-      if (record.engineReady) return null
+      if (record.engineReady) return node.state === 'down' ? 'data path does not work' : null
       return record.message === beingStopped ? 'being stopped' : 'container engine does not answer'
   }
 }

@@ -2,6 +2,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { NodeView } from '../model/node-view.ts'
 import type { Observed } from '../model/observed.ts'
 import type { OrchestratorMemory } from './memory.ts'
+import { findNodeFaults, isPresent, presenceOf, unhealthyTimeoutMs } from './node-health.ts'
 import type { Wake } from './wake.ts'
 import type { Worksheet } from './worksheet.ts'
 
@@ -13,23 +14,15 @@ const orderlyPatienceMs = 30_000
 export const unseenPatienceMs = 10_000
 const budgetPeriodMs = 60_000
 
-/** How the members see a node; a suspect is alive until it is found dead. */
-export type Presence = 'alive' | 'suspect' | 'dead' | 'left' | 'unseen'
-
-export const presenceOf = (observed: Observed, node: NodeId): Presence =>
-  observed.members.get(node)?.state ?? 'unseen'
-
-export const isPresent = (presence: Presence): boolean =>
-  presence === 'alive' || presence === 'suspect'
-
 export interface LostNodes {
   readonly lost: ReadonlySet<NodeId>
   readonly memory: OrchestratorMemory
 }
 
 /**
- * Nodes whose tasks have to run elsewhere. A few a minute: when many seem dead at once, it is more
- * likely that we are the ones who see badly, and starting everything again would make it worse.
+ * Finds the nodes whose tasks have to run elsewhere: absent ones, and live ones that stay unhealthy.
+ * At most a quarter of the nodes a minute: when many seem to fail at once, the leader's view is the
+ * likelier fault, and restarting everything would make it worse.
  */
 export function findLostNodes(
   sheet: Worksheet,
@@ -39,14 +32,24 @@ export function findLostNodes(
   const { nowMs } = sheet
   const nodes = sheet.nodes()
   const absent = absentSince(nodes, observed, { memory, nowMs })
-  const givenUp = new Set([...memory.givenUp].filter((node) => absent.has(node)))
+  const faults = findNodeFaults(observed)
+  // A fault outlasts a restart of the daemon: only a live node without one resets its timer.
+  const unhealthy = new Map(
+    nodes.flatMap(({ id }) => {
+      const sinceMs = memory.unhealthySinceMs.get(id)
+      const isUnhealthy = faults.has(id) || (absent.has(id) && sinceMs !== undefined)
+      return isUnhealthy ? [[id, sinceMs ?? nowMs] as const] : []
+    }),
+  )
+  const failing = new Map([...unhealthy, ...absent])
+  const givenUp = new Set([...memory.givenUp].filter((node) => failing.has(node)))
   const recent = memory.givenUpAtMs.filter((atMs) => nowMs - atMs < budgetPeriodMs)
   const busy = busyNodes(sheet)
   const lost = new Set(givenUp)
   const budget = Math.max(1, Math.floor(nodes.length / 4))
-  for (const [node, sinceMs] of inOrderOfDeath(absent)) {
+  for (const [node, sinceMs] of inOrderOfDeath(failing)) {
     if (givenUp.has(node)) continue
-    const dueAtMs = sinceMs + patienceMs(observed, node)
+    const dueAtMs = sinceMs + (absent.has(node) ? patienceMs(observed, node) : unhealthyTimeoutMs)
     if (nowMs < dueAtMs) {
       wake.noLaterThan(dueAtMs)
     } else if (!busy.has(node)) {
@@ -59,7 +62,8 @@ export function findLostNodes(
       wake.noLaterThan((recent[0] ?? nowMs) + budgetPeriodMs)
     }
   }
-  return { lost, memory: { ...memory, absentSinceMs: absent, givenUp, givenUpAtMs: recent } }
+  const since = { absentSinceMs: absent, unhealthySinceMs: unhealthy }
+  return { lost, memory: { ...memory, ...since, givenUp, givenUpAtMs: recent } }
 }
 
 function absentSince(

@@ -7,7 +7,9 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 export interface OrchestratorMemory {
   /** Since when nodes are not alive. */
   readonly absentSinceMs: ReadonlyMap<NodeId, number>
-  /** Lost nodes whose tasks were given up; until they are alive again. */
+  /** Since when the engine or the data path of nodes is unusable. */
+  readonly unhealthySinceMs: ReadonlyMap<NodeId, number>
+  /** Lost nodes whose tasks were given up; until they are alive and healthy again. */
   readonly givenUp: ReadonlySet<NodeId>
   /** When nodes were given up in the last minute: the budget. */
   readonly givenUpAtMs: readonly number[]
@@ -15,6 +17,7 @@ export interface OrchestratorMemory {
 
 export const emptyMemory: OrchestratorMemory = {
   absentSinceMs: new Map(),
+  unhealthySinceMs: new Map(),
   givenUp: new Set(),
   givenUpAtMs: [],
 }

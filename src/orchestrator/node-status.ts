@@ -4,8 +4,15 @@ import { hostOf } from '../model/host-port.ts'
 import type { NodeView } from '../model/node-view.ts'
 import type { Observed } from '../model/observed.ts'
 import { sameJson } from '../model/same-json.ts'
-import { isPresent, type Presence, presenceOf, unseenPatienceMs } from './lost-nodes.ts'
+import { unseenPatienceMs } from './lost-nodes.ts'
 import type { OrchestratorMemory } from './memory.ts'
+import {
+  findNodeFaults,
+  isPresent,
+  type Presence,
+  presenceOf,
+  unhealthyTimeoutMs,
+} from './node-health.ts'
 import type { Worksheet } from './worksheet.ts'
 
 /** Writes down what members and nodes say: state, description, addresses. */
@@ -14,9 +21,13 @@ export function updateNodes(
   observed: Observed,
   memory: OrchestratorMemory,
 ): void {
+  const faults = findNodeFaults(observed)
   for (const node of sheet.nodes()) {
     const presence = presenceOf(observed, node.id)
     const unseenMs = sheet.nowMs - (memory.absentSinceMs.get(node.id) ?? sheet.nowMs)
+    const unhealthyMs = sheet.nowMs - (memory.unhealthySinceMs.get(node.id) ?? sheet.nowMs)
+    // A node that is Down stays so until it works, also under a new leader, whose timers start anew.
+    const isOverdue = unhealthyMs >= unhealthyTimeoutMs || node.state === 'down'
     const record = observed.nodes.get(node.id)
     const isFollowing = observed.contacts.get(node.id)?.isFollowing !== false
     const mesh = addressesOf(node, observed.members.get(node.id))
@@ -30,6 +41,7 @@ export function updateNodes(
         unseenMs,
         record,
         isFollowing,
+        lastingFault: isOverdue ? faults.get(node.id) : undefined,
         address: hostOf(mesh.ControlAddress),
       }),
       ...(node.role === 'manager' && { ManagerStatus: { Addr: mesh.ControlAddress } }),
@@ -57,14 +69,17 @@ interface Sighting {
   readonly unseenMs: number
   readonly record: NodeRecord | undefined
   readonly isFollowing: boolean
+  /** Why the node is Down although it is alive. */
+  readonly lastingFault: string | undefined
   readonly address: string
 }
 
 function statusOf(node: NodeView, sighting: Sighting): Node['Status'] {
-  const { presence, unseenMs, record, isFollowing, address: Addr } = sighting
+  const { presence, unseenMs, record, isFollowing, lastingFault, address: Addr } = sighting
   switch (presence) {
     case 'alive':
     case 'suspect':
+      if (lastingFault !== undefined) return { State: 'down', Message: lastingFault, Addr }
       if (!isFollowing) return { State: 'ready', Message: takesNoOrders, Addr }
       if (record?.engineReady !== false) return { State: 'ready', Addr }
       return { State: 'ready', Message: record.message || 'the container engine is gone', Addr }

@@ -3,13 +3,15 @@ import type { Random } from '../../mesh/base/random.ts'
 import type { Change } from '../../mesh/catalog/types.ts'
 import { unreachable } from '../../mesh/base/assert.ts'
 import { clusterOf } from '../model/cluster-view.ts'
-import type { ClusterView } from '../model/observed.ts'
+import type { ClusterView, Observed } from '../model/observed.ts'
 import type { ServiceView } from '../model/service-view.ts'
+import type { TaskView } from '../model/task-view.ts'
 import { enforcePlacement } from './enforcer.ts'
 import type { Explanation } from './explain.ts'
 import { reconcileGlobal } from './global.ts'
 import { findLostNodes } from './lost-nodes.ts'
 import type { OrchestratorMemory } from './memory.ts'
+import { isPresent, presenceOf } from './node-health.ts'
 import { updateNodes } from './node-status.ts'
 import { adoptObservedStatus } from './observed-status.ts'
 import { followPorts } from './outdated.ts'
@@ -51,7 +53,7 @@ export function reconcile({ view, nowMs, random, memory }: ReconcileInput): Reco
   adoptObservedStatus(sheet, view.observed)
   const found = findLostNodes(sheet, view.observed, { memory, wake })
   updateNodes(sheet, view.observed, found.memory)
-  retireTasks(sheet, found.lost)
+  retireTasks(sheet, view.observed, found.lost)
   removeTasksWithoutService(sheet)
   enforcePlacement(sheet)
   followPorts(sheet)
@@ -65,12 +67,21 @@ export function reconcile({ view, nowMs, random, memory }: ReconcileInput): Reco
   return { changes, wakeAtMs: wake.atMs, memory: next, explanations }
 }
 
-/** A task whose node is lost makes room for another; one that ended is over. */
-function retireTasks(sheet: Worksheet, lost: ReadonlySet<NodeId>): void {
+/**
+ * Stops tasks that ended, and those of lost nodes. On a lost node that is still alive, a task that no
+ * other node could take is kept: it may still serve, and stopping it would gain nothing.
+ */
+function retireTasks(sheet: Worksheet, observed: Observed, lost: ReadonlySet<NodeId>): void {
+  let placement: Placement | undefined
+  const mustMove = (task: TaskView): boolean => {
+    if (task.node === null || !lost.has(task.node)) return false
+    if (!isPresent(presenceOf(observed, task.node))) return true
+    placement ??= new Placement(sheet, observed)
+    return task.slot > 0 && placement.choose(task).kind === 'node'
+  }
   for (const task of sheet.tasks()) {
     if (!task.isWanted) continue
-    const isLost = task.state === 'orphaned' || (task.node !== null && lost.has(task.node))
-    if (isLost) stopTask(sheet, task, 'node-lost')
+    if (task.state === 'orphaned' || mustMove(task)) stopTask(sheet, task, 'node-lost')
     else if (task.hasEnded) sheet.patchTask(task, { DesiredState: 'shutdown' })
   }
 }

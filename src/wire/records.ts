@@ -10,6 +10,7 @@ import { parsePortList } from '../model/port-list.ts'
 const maxTextLength = 1024
 const maxLabels = 256
 const maxPorts = 1024
+const maxPeers = 1024
 
 const text = z.string().max(maxTextLength)
 const count = z.int().nonnegative()
@@ -98,6 +99,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   ingressEngine: text.exactOptional(),
   publishAddr: text.exactOptional(),
   portConflicts: boundedRecord(text, text, maxPorts),
+  unreachablePeers: z.array(text).max(maxPeers).exactOptional(),
 })
 
 /** Null when it is none. */

@@ -8,7 +8,7 @@ import { isSet, requiredVersion, sendJson, type Exchange } from '../exchange.ts'
 import { nameOf, refuseManagerRemoval, updateSpec } from './node-role.ts'
 import { parseFilters, passes, passesLabels, type Filters } from '../filters.ts'
 import { all, find, type Found } from '../lookup.ts'
-import { isUp, renderNode } from '../render.ts'
+import { nodeState, renderNode } from '../render.ts'
 import { readJson } from '../request-body.ts'
 import { nodeSpecSchema } from '../services/schema.ts'
 import { withNewGossipKey } from './swarm.ts'
@@ -76,7 +76,7 @@ export async function removeNode(
   await againIfOutdated(async () => {
     const view = await context.currentView()
     const node = findNode(view, reference, context.deps.node.self)
-    if (isUp(node, view) && !isForced) refuseRunning(node)
+    if (nodeState(node, view) !== 'down' && !isForced) refuseRunning(node)
     refuseManagerRemoval(node, context)
     const ref = { kind: 'node', id: node.id }
     // It knows the key of the gossip, which opens 7946/udp to whoever has it.

@@ -78,6 +78,17 @@ test('nodes show who leads and who cannot be reached', async () => {
   )
 })
 
+test('a manager that is Down for its engine is still reachable for Raft', async () => {
+  await using server = await startApi()
+  const stored = server.mesh.view().catalog.get('node', server.mesh.nodeIds[2] ?? '')
+  assert.ok(stored !== undefined)
+  const Status = { State: 'down', Message: 'the container engine does not answer', Addr: 'a' }
+  const body = { ...(stored.body as object), Status }
+  await server.mesh.propose([{ kind: 'update', object: { ...stored, body }, ifVersion: null }])
+  const shown = (await server.call('GET', `/nodes/${stored.id}`)).json as ShownNode
+  assert.deepEqual([shown.Status, shown.ManagerStatus.Reachability], [Status, 'reachable'])
+})
+
 test('a node whose packets are dropped is shown, and warned of', async () => {
   await using server = await startApi()
   const [, , walled = ''] = server.mesh.nodeIds

@@ -180,7 +180,7 @@ test('nodes are listed with their runtime in plain words, inspected and changed'
   assert.match(ps.out, /^ID +NAME/)
 })
 
-test('a node whose engine does not answer is listed as one that takes no tasks', async () => {
+test('a node whose engine does not answer is listed with the reason', async () => {
   await using server = await startApi()
   const stored = server.mesh.view().catalog.get('node', server.mesh.self)
   assert.ok(stored !== undefined)
@@ -188,7 +188,7 @@ test('a node whose engine does not answer is listed as one that takes no tasks',
   const body = { ...(stored.body as object), Status }
   await server.mesh.propose([{ kind: 'update', object: { ...stored, body }, ifVersion: null }])
   const ls = await meshctl(server.socketPath, ['node', 'ls'])
-  assert.match(ls.out, / \* +n1 +Ready +Active +Leader +process \(takes no tasks\)/)
+  assert.match(ls.out, / \* +n1 +Ready +Active +Leader .* the container engine does not answer$/m)
   assert.match(ls.out, / n2 +Ready +Active +\S* *process \(no containers\)/)
 })
 

@@ -92,6 +92,7 @@ export class ClusterTwin {
       message: '',
       ingressReady: true,
       portConflicts: {},
+      unreachablePeers: [],
     })
     this.setMember(name, 'alive')
     return id

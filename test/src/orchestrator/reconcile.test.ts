@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Random, SeededRandom } from '../../../mesh/base/random.ts'
-import { isPresent, presenceOf } from '../../../src/orchestrator/lost-nodes.ts'
+import { isPresent, presenceOf } from '../../../src/orchestrator/node-health.ts'
 import { emptyMemory } from '../../../src/orchestrator/memory.ts'
 import { ClusterTwin, idOf } from './cluster-twin.ts'
 

@@ -4,7 +4,7 @@ import { type Random, SeededRandom } from '../../../mesh/base/random.ts'
 import type { ServiceSpec } from '../../../src/model/docker.ts'
 import { nodeById } from '../../../src/model/node-view.ts'
 import type { TaskView } from '../../../src/model/task-view.ts'
-import { isPresent, presenceOf } from '../../../src/orchestrator/lost-nodes.ts'
+import { isPresent, presenceOf } from '../../../src/orchestrator/node-health.ts'
 import { emptyMemory } from '../../../src/orchestrator/memory.ts'
 import { ClusterTwin, idOf } from './cluster-twin.ts'
 

@@ -1,0 +1,89 @@
+import type { NodeId } from '../../mesh/base/ids.ts'
+import { beingStopped, type NodeRecord } from '../model/docker.ts'
+import { portOf } from '../model/host-port.ts'
+import type { Observed } from '../model/observed.ts'
+
+/** How the members see a node; a suspect is alive until it is found dead. */
+export type Presence = 'alive' | 'suspect' | 'dead' | 'left' | 'unseen'
+
+export const presenceOf = (observed: Observed, node: NodeId): Presence =>
+  observed.members.get(node)?.state ?? 'unseen'
+
+export const isPresent = (presence: Presence): boolean =>
+  presence === 'alive' || presence === 'suspect'
+
+/** How long a live node's engine or data path may be unusable before the node is Down. */
+export const unhealthyTimeoutMs = 30_000
+
+/** Names listed in one message; further nodes are counted. */
+const maxNames = 3
+
+/**
+ * Finds the live nodes that cannot do their job at this moment.
+ *
+ * @returns The reason for each such node, worded for `Status.Message`.
+ */
+export function findNodeFaults(observed: Observed): Map<NodeId, string> {
+  const unreachable = findUnreachable(observed)
+  const faults = new Map<NodeId, string>()
+  for (const [node, record] of observed.nodes) {
+    if (!isPresent(presenceOf(observed, node)) || record.message === beingStopped) continue
+    if (!record.engineReady) faults.set(node, record.message || 'the container engine is gone')
+    else if (!record.ingressReady) faults.set(node, 'its ingress process does not run; see its log')
+    else if (unreachable.has(node)) faults.set(node, describeUnreachable(observed, node, []))
+  }
+  return faults
+}
+
+/** Says which nodes cannot reach this node's data path now; null if all can. */
+export function dataPathWarning(observed: Observed, node: NodeId): string | null {
+  const reporters = [...reportsOf(observed)].filter(([, peers]) => peers.has(node))
+  if (reporters.length === 0) return null
+  const names = reporters.map(([id]) => observed.members.get(id)?.meta.name ?? id)
+  return describeUnreachable(observed, node, names.sort())
+}
+
+/** For each node whose report is current, the peers that its ingress cannot reach. */
+function reportsOf(observed: Observed): Map<NodeId, ReadonlySet<string>> {
+  const reports = new Map<NodeId, ReadonlySet<string>>()
+  for (const [node, { ingressReady, unreachablePeers }] of observed.nodes) {
+    const isCurrent =
+      isPresent(presenceOf(observed, node)) && observed.contacts.get(node)?.isFollowing !== false
+    if (isCurrent && ingressReady && unreachablePeers !== undefined) {
+      reports.set(node, new Set(unreachablePeers))
+    }
+  }
+  return reports
+}
+
+/**
+ * Nodes whose data path fails for all other nodes, or for a majority of the cluster. The leader's
+ * report counts like any other. A node that is cut off in both directions has no vote, so a broken
+ * node cannot get healthy ones evicted, and neither side of an even split is blamed.
+ */
+function findUnreachable(observed: Observed): Set<NodeId> {
+  const reports = [...reportsOf(observed)]
+  const voters = reports.filter(([node, own]) =>
+    reports.some(([other, theirs]) => other !== node && !(own.has(other) && theirs.has(node))),
+  )
+  const reported = new Set(voters.flatMap(([, peers]) => [...peers]))
+  const unreachable = [...observed.nodes.keys()].filter((node) => {
+    if (!reported.has(node)) return false
+    const others = voters.filter(([voter]) => voter !== node)
+    const votes = others.filter(([, peers]) => peers.has(node)).length
+    return votes > 0 && (votes === others.length || 2 * votes > others.length + 1)
+  })
+  return new Set(unreachable)
+}
+
+/** Without `from`, the text does not change while reporters come and go, so it may go into Raft. */
+function describeUnreachable(observed: Observed, node: NodeId, from: readonly string[]): string {
+  const address = observed.members.get(node)?.meta.dataPathAddress ?? ''
+  const more = from.length > maxNames ? ` and ${from.length - maxNames} more` : ''
+  const others = from.length === 0 ? 'the other nodes' : from.slice(0, maxNames).join(', ') + more
+  const hint = bindError(observed.nodes.get(node), address) ?? 'check firewall and --advertise-addr'
+  return `${others} cannot reach its data path ${address}/tcp: ${hint}`
+}
+
+const bindError = (record: NodeRecord | undefined, address: string): string | undefined =>
+  record?.portConflicts[String(portOf(address))]
