@@ -2,11 +2,12 @@ import { randomBytes } from 'node:crypto'
 import type { NodeId, NodeRole } from '../base/ids.ts'
 import { drawId } from '../base/ids.ts'
 import type { Json } from '../base/json.ts'
+import type { MemberAddress } from '../catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
 import type { DiscoveryRecord, PublishRefusal } from '../discovery/types.ts'
 import type { NodeIdentity } from '../identity/node-identity.ts'
 import type { PeerIdentity } from '../identity/peer-identity.ts'
-import type { Member } from '../membership/types.ts'
+import type { Member, MemberMeta } from '../membership/types.ts'
 import type { Libp2pTransport } from '../transport/libp2p-transport.ts'
 import type { DatagramCounters, SealedDatagrams } from '../transport/sealed-datagrams.ts'
 import type { JoinReply, JoinRequest } from '../wire/join-message.ts'
@@ -128,6 +129,16 @@ export class LocalMeshNode implements MeshNode {
   /** Called with each renewed identity. */
   onIdentity(listener: (identity: NodeIdentity) => void): void {
     this.#parts.standing.onIdentity(listener)
+  }
+
+  /** All members, this node included, by the newest catalog or as last saved. */
+  get members(): readonly MemberAddress[] {
+    return this.#parts.roster.members
+  }
+
+  /** Gossips new addresses of this node; the leader then writes them to the catalog. */
+  advertise(meta: MemberMeta): void {
+    this.#parts.membership.updateMeta(metaOf(meta))
   }
 
   isMember(peer: PeerIdentity): boolean {

@@ -1,6 +1,8 @@
 import { drawId } from '../base/ids.ts'
 import type { MemberMeta } from '../membership/types.ts'
 import { Libp2pTransport } from '../transport/libp2p-transport.ts'
+import { parseHostPort } from '../transport/host-address.ts'
+import { isLocalAddress, isWildcard } from '../transport/local-address.ts'
 import { SealedDatagrams } from '../transport/sealed-datagrams.ts'
 import { recordsTopic } from '../wire/discovery-message.ts'
 import { DiscoveryDriver } from './gossip/discovery-driver.ts'
@@ -74,9 +76,9 @@ async function start(
   const twins = new Twins({
     ...deps,
     self,
-    address: meta.gossipAddress,
+    address: () => membership.meta.gossipAddress,
     knownAddress: () => roster.members.find(({ node }) => node === self)?.gossipAddress,
-    whoAnswers: (at) => transport.whoAnswers(at),
+    whoAnswers: async (at) => ((await isOwnSocket(at, options)) ? null : transport.whoAnswers(at)),
   })
   await twins.refuse(membership)
   membership.onTwin((at) => twins.found(at))
@@ -114,6 +116,14 @@ const metaOf = ({ facts }: MeshNodeOptions): MemberMeta => ({
   controlAddress: facts.controlAddress,
   dataPathAddress: facts.dataPathAddress,
 })
+
+/** A node that moves between two addresses of its machine still answers at the former one itself. */
+async function isOwnSocket(address: string, options: MeshNodeOptions): Promise<boolean> {
+  const target = parseHostPort(address)
+  if (target?.port !== options.gossipPort) return false
+  if (!isWildcard(options.listenHost)) return target.host === options.listenHost
+  return isLocalAddress(target.host)
+}
 
 /** A founder has its log before it has its identity: crashed in between, it founds anew. */
 async function prepareLog(entrance: Entrance, deps: MeshNodeDeps): Promise<void> {

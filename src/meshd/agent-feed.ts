@@ -11,6 +11,8 @@ export interface AgentFeedDeps {
   readonly node: Pick<MeshNode, 'self' | 'role' | 'barrier' | 'isCurrent'>
   readonly store: ClusterStore
   readonly clock: Clock
+  /** Ends the wait for a current catalog, which without a quorum lasts for ever. */
+  readonly signal?: AbortSignal
 }
 
 /** Changes within this time are looked at together. */
@@ -24,22 +26,21 @@ const forsakenMs = 4000
  * is only as new as the last crash would make containers of newer tasks look foreign; but when no
  * manager can be heard, what was known before the restart goes on.
  */
-export async function feedAgent(
-  agent: Agent,
-  { node, store, clock }: AgentFeedDeps,
-): Promise<void> {
+export async function feedAgent(agent: Agent, deps: AgentFeedDeps): Promise<void> {
+  const { node, store, clock, signal } = deps
   const own = (): StoredObject[] =>
     store.view.catalog.list('task').filter((task) => taskView(task).node === node.self)
   const cancel = clock.after(forsakenMs, () => agent.resume(own()))
-  await isCurrent({ node, store, clock })
+  await isCurrent(deps)
   cancel()
+  if (signal?.aborted === true) return
   const update = coalesce(clock, quietMs, () => agent.update(own()))
   store.onChange(update)
   update()
 }
 
-async function isCurrent({ node, store, clock }: AgentFeedDeps): Promise<void> {
-  for (;;) {
+async function isCurrent({ node, store, clock, signal }: AgentFeedDeps): Promise<void> {
+  while (signal?.aborted !== true) {
     try {
       if (node.role === 'manager') await node.barrier()
       if (node.isCurrent && store.view.catalog.index > 0) return

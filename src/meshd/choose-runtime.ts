@@ -1,8 +1,17 @@
-import { request } from 'node:http'
-import { MeshError } from '../../mesh/base/mesh-error.ts'
+import { once } from 'node:events'
+import { get, type IncomingMessage } from 'node:http'
+import { json } from 'node:stream/consumers'
+import * as z from 'zod'
+import { isFault, MeshError } from '../../mesh/base/mesh-error.ts'
 import type { Config } from './config.ts'
 
 const pingLimitMs = 5000
+/** The ports that dockerd listens on while it is in a Swarm: cluster management and gossip. */
+const swarmPorts: readonly unknown[] = [2377, 7946]
+
+const swarmInfo = z.object({
+  Swarm: z.object({ LocalNodeState: z.enum(['active', 'pending', 'locked', 'error']) }),
+})
 
 /**
  * Docker unless told otherwise; a node that should run docker and finds no engine says so before it
@@ -15,15 +24,37 @@ export async function chooseRuntime(config: Config): Promise<'docker' | 'process
   throw new MeshError({ code: 'daemon/engine-missing', socket: config.dockerSocket, reason })
 }
 
+/**
+ * Explains a port conflict by the engine's Swarm mode, where that is the cause.
+ *
+ * @returns A `daemon/engine-in-swarm` error, or `error` itself.
+ */
+export async function blameSwarm(error: unknown, socketPath: string): Promise<unknown> {
+  if (!isFault(error, 'transport/cannot-listen')) return error
+  const { port, reason } = error.fault
+  if (!swarmPorts.includes(port) || !String(reason).includes('EADDRINUSE')) return error
+  const info = await callEngine(socketPath, '/info')
+    .then(json)
+    .catch(() => null)
+  if (!swarmInfo.safeParse(info).success) return error
+  return new MeshError({ code: 'daemon/engine-in-swarm', port: Number(port) }, { cause: error })
+}
+
 /** Null when it answers, else why not. */
-function pingEngine(socketPath: string): Promise<string | null> {
-  return new Promise((resolve) => {
-    const asked = request({ socketPath, path: '/_ping', timeout: pingLimitMs }, (response) => {
-      response.resume()
-      resolve(response.statusCode === 200 ? null : `it answers ${response.statusCode}`)
-    })
-    asked.once('timeout', () => asked.destroy(new Error(`no answer in ${pingLimitMs} ms`)))
-    asked.once('error', (error) => resolve(error.message))
-    asked.end()
-  })
+async function pingEngine(socketPath: string): Promise<string | null> {
+  try {
+    const { statusCode } = (await callEngine(socketPath, '/_ping')).resume()
+    return statusCode === 200 ? null : `it answers ${statusCode}`
+  } catch (error) {
+    return error instanceof Error ? error.message : String(error)
+  }
+}
+
+async function callEngine(socketPath: string, path: string): Promise<IncomingMessage> {
+  const request = get({ socketPath, path, timeout: pingLimitMs, agent: false })
+  request.once('timeout', () => request.destroy(new Error(`no answer in ${pingLimitMs} ms`)))
+  // After the response has begun, its stream reports the error.
+  request.on('error', () => {})
+  const [response] = (await once(request, 'response')) as [IncomingMessage]
+  return response
 }

@@ -1,9 +1,16 @@
 import * as z from 'zod'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '../../mesh/base/ip-address.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
+import { isWildcard } from '../../mesh/transport/local-address.ts'
+
+type RawSettings = Readonly<Record<string, unknown>>
 
 /** All that `meshd up` can be told, parsed once; nobody asks for a default after this. */
 export interface Config {
+  /** The flags and variables of this start, unparsed, by camelCase name. May hold the join token. */
+  readonly given: RawSettings
+  /** The saved flags of earlier starts that this one does not override. */
+  readonly inherited: RawSettings
   readonly dataDir: string
   readonly socketPath: string
   readonly join: JoinTarget | null
@@ -61,6 +68,11 @@ const number = (min: number, max: number) =>
 const port = number(1, 65_535)
 const ip = z.union([z.ipv4(), z.ipv6()], { error: 'must be an IP address' })
 
+/** A flag without a value is `true`; its environment variable is text. */
+const toggle = z
+  .union([z.boolean(), z.stringbool()], { error: 'must be true or false' })
+  .default(false)
+
 const label = z.string().regex(/^[^=\s]+=.*$/, 'must be KEY=VALUE')
 const nodeName = z.string().regex(/^[a-zA-Z0-9](?:[a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$/)
 
@@ -68,8 +80,9 @@ const settings = z.strictObject({
   dataDir: z.string().min(1).default('/var/lib/meshd'),
   socket: z.string().min(1).max(100).default('/run/meshd.sock'),
   join: z.string().nullable().default(null),
-  forceNewCluster: z.boolean().default(false),
-  autolock: z.boolean().default(false),
+  forceNewCluster: toggle,
+  resetSettings: toggle,
+  autolock: toggle,
   maxLogBytes: number(16 << 20, 999_999_999).default(64 << 20),
   listenAddr: ip.default('0.0.0.0'),
   publishAddr: ip
@@ -98,17 +111,39 @@ const settings = z.strictObject({
 
 type Settings = z.infer<typeof settings>
 
+export const settingNames: readonly string[] = Object.keys(settings.shape)
+
 export interface Sources {
   /** As commander hands them over: camelCase, only those that were given. */
   readonly flags: Readonly<Record<string, unknown>>
   /** `MESHD_DATA_DIR=…` and so on; unknown `MESHD_` names are errors. */
   readonly env: Readonly<Record<string, string | undefined>>
   readonly isTerminal: boolean
+  /** Flags of earlier starts; see `saved-settings.ts`. */
+  readonly saved?: RawSettings
 }
 
-/** Flags win over the environment, the environment over defaults. Rejects with `config/invalid`. */
+/**
+ * The data directory alone: it holds the saved settings that `parseConfig` needs.
+ *
+ * @throws MeshError `config/invalid`
+ */
+export const parseDataDir = (sources: Sources): string =>
+  parseConfig({ flags: { dataDir: givenIn(sources)['dataDir'] }, env: {}, isTerminal: false })
+    .dataDir
+
+const givenIn = ({ env, flags }: Sources): RawSettings => ({ ...fromEnvironment(env), ...flags })
+
+/**
+ * Flags win over the environment, that over saved settings, and those over defaults.
+ *
+ * @throws MeshError `config/invalid`
+ */
 export function parseConfig(sources: Sources): Config {
-  const result = settings.safeParse({ ...fromEnvironment(sources.env), ...sources.flags })
+  const raw = givenIn(sources)
+  const saved = toggle.safeParse(raw['resetSettings']).data === true ? {} : (sources.saved ?? {})
+  const inherited = Object.fromEntries(Object.entries(saved).filter(([key]) => !(key in raw)))
+  const result = settings.safeParse({ ...inherited, ...raw })
   if (!result.success) throw invalid(result.error)
   const given = result.data
   if (new Set([given.port, given.gossipPort, given.dataPathPort]).size < 3) {
@@ -120,10 +155,13 @@ export function parseConfig(sources: Sources): Config {
     throw new MeshError({ code: 'config/invalid', reason })
   }
   if (given.autolock && given.join !== null) {
-    const reason = '--autolock is for a new cluster: who joins one does as it does'
+    const reason =
+      '--autolock is for a new cluster: a node that joins follows the setting of its cluster'
     throw new MeshError({ code: 'config/invalid', reason })
   }
   return {
+    given: raw,
+    inherited,
     dataDir: given.dataDir,
     socketPath: given.socket,
     join: given.join === null ? null : parseJoin(given.join),
@@ -150,18 +188,17 @@ export function parseConfig(sources: Sources): Config {
   }
 }
 
-const isWildcard = (address: string): boolean => address === '0.0.0.0' || address === '::'
-
 /** A node on loopback is for local use and may share its machine, so its ports stay on that address. */
 function publishAddrOf({ publishAddr, listenAddr }: Settings): string {
   const address = canonicalIp(publishAddr ?? (isLoopbackIp(listenAddr) ? listenAddr : '::'))
   return address === null || isWildcard(address) ? '0.0.0.0' : address
 }
 
+/** An empty variable counts as unset, as templates of unit and Compose files leave it. */
 function fromEnvironment(env: Sources['env']): Record<string, unknown> {
   const found: Record<string, unknown> = {}
   for (const [name, value] of Object.entries(env)) {
-    if (!name.startsWith('MESHD_') || value === undefined) continue
+    if (!name.startsWith('MESHD_') || value === undefined || value === '') continue
     const key = camelCase(name.slice('MESHD_'.length))
     found[key] = key === 'label' ? value.split(',') : value
   }
@@ -173,6 +210,8 @@ const camelCase = (name: string): string =>
 
 const kebabCase = (name: string): string =>
   name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
+
+export const flagName = (setting: string): string => `--${kebabCase(setting)}`
 
 function parseLabels(given: Settings): Record<string, string> {
   return Object.fromEntries(
@@ -208,7 +247,7 @@ function invalid(error: z.ZodError): MeshError {
   const reasons = error.issues.map((issue) => {
     if (issue.code === 'unrecognized_keys')
       return `unknown setting ${issue.keys.map(kebabCase).join(', ')}`
-    return `--${kebabCase(String(issue.path[0]))}: ${issue.message}`
+    return `${flagName(String(issue.path[0]))}: ${issue.message}`
   })
   return new MeshError({ code: 'config/invalid', reason: reasons.join('; ') })
 }

@@ -34,7 +34,14 @@ const explanations: Readonly<Record<string, (fact: Fact) => Explanation>> = {
   'transport/cannot-listen': (fact) => ({
     what: `cannot listen on ${fact('host')}:${fact('port')}/${fact('protocol')}`,
     why: fact('reason'),
-    hint: 'stop the program that holds it, or choose another port (--port, --gossip-port) or --listen-addr',
+    hint: fact('reason').includes('EADDRNOTAVAIL')
+      ? 'this machine does not have that address: give another --listen-addr, or 0.0.0.0 for all'
+      : 'stop the program that holds it, or choose another port (--port, --gossip-port) or --listen-addr',
+  }),
+  'daemon/engine-in-swarm': (fact) => ({
+    what: `cannot listen on port ${fact('port')}`,
+    why: "this machine's Docker engine is in a Swarm, and dockerd holds Swarm's ports",
+    hint: 'docker swarm leave (--force on a manager), which stops the Swarm tasks here; or run beside it with --port 2378 --gossip-port 7947',
   }),
   'join/member-elsewhere': (fact) => ({
     what: 'this node is a member of another cluster than the token is for',

@@ -1,9 +1,12 @@
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander'
 import { isFault } from '../../mesh/base/mesh-error.ts'
-import { parseConfig } from './config.ts'
+import { NodeDisk } from '../../mesh/storage/node-disk.ts'
+import { blameSwarm } from './choose-runtime.ts'
+import { parseConfig, parseDataDir } from './config.ts'
 import { explainFault } from './explain-fault.ts'
 import { runDaemon } from './run-daemon.ts'
 import { runDev } from './run-dev.ts'
+import { loadSettings } from './saved-settings.ts'
 import { version } from './version.ts'
 
 /** Two values for one setting: neither may win in silence. */
@@ -11,6 +14,9 @@ function once(value: string, previous: string | undefined): string {
   if (previous !== undefined) throw new InvalidArgumentError('It was given twice.')
   return value
 }
+
+/** Time for the last lines of output to leave. */
+const exitDelayMs = 500
 
 const collect = (value: string, all: readonly string[] = []): string[] => [...all, value]
 
@@ -34,6 +40,7 @@ program
     'of a new cluster: the keys of its managers are locked, and each one that restarts waits for ' +
       'meshctl swarm unlock',
   )
+  .option('--reset-settings', 'use the defaults, not the saved settings, for flags that are absent')
   .option('--data-dir <dir>', 'where this node keeps its state (default: /var/lib/meshd)', once)
   .option(
     '--max-log-bytes <n>',
@@ -67,18 +74,26 @@ program
     'with --runtime process, deny runs only the built-in image (default: allow)',
     once,
   )
-  .option('--docker-socket <path>', "the engine's socket (default: /var/run/docker.sock)")
+  .option('--docker-socket <path>', "the engine's socket (default: /var/run/docker.sock)", once)
   .option('--label <key=value>', 'engine label, may be repeated', collect)
   .option('--ingress-workers <n>', 'threads of the data plane (default: one per core)', once)
   .option('--ingress-engine <auto|ring|net>', 'how the data plane talks to the kernel', once)
-  .option('--availability <active|pause|drain>', 'whether it takes tasks (default: active)', once)
-  .option('--name <name>', "this node's name (default: the machine's)")
+  .option(
+    '--availability <active|pause|drain>',
+    'whether a new node takes tasks (default: active)',
+    once,
+  )
+  .option('--name <name>', "this node's name (default: the machine's)", once)
   .option('--log-format <json|pretty>', 'default: pretty on a terminal', once)
   .option('--log-level <level>', 'debug, info, warn or error (default: info)', once)
-  .action((flags: Record<string, unknown>) => {
-    const isTerminal = process.stderr.isTTY
-    return runDaemon(parseConfig({ flags, env: process.env, isTerminal }))
-  })
+  .addHelpText(
+    'after',
+    `
+Every flag is also an environment variable: MESHD_DATA_DIR=/srv/meshd, MESHD_AUTOLOCK=true,
+MESHD_LABEL=a=1,b=2. Settings are saved in the data directory and apply to later starts, except
+--join, --force-new-cluster, --autolock, --availability, --log-format and --log-level.`,
+  )
+  .action(up)
 
 program
   .command('dev')
@@ -104,6 +119,20 @@ try {
   await program.parseAsync()
 } catch (error) {
   process.exitCode = tell(error)
+}
+
+async function up(flags: Record<string, unknown>): Promise<void> {
+  const sources = { flags, env: process.env, isTerminal: process.stderr.isTTY }
+  const saved = await loadSettings(new NodeDisk(parseDataDir(sources)))
+  const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
+  try {
+    await runDaemon(config, saved)
+  } catch (error) {
+    throw await blameSwarm(error, config.dockerSocket)
+  } finally {
+    // A leftover timer or socket must not keep a stopped daemon alive.
+    setTimeout(() => process.exit(), exitDelayMs).unref()
+  }
 }
 
 /** The exit code: 2 for a command line that makes no sense, 1 for everything else. */

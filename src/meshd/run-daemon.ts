@@ -1,7 +1,7 @@
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
-import { forgetMembership, guardedFiles } from '../../mesh/node/node-state.ts'
+import { forgetMembership, guardedFiles, loadNodeState } from '../../mesh/node/node-state.ts'
 import { startMeshNode } from '../../mesh/node/start-mesh-node.ts'
 import { NodeDisk } from '../../mesh/storage/node-disk.ts'
 import { Vault } from '../../mesh/storage/vault.ts'
@@ -14,7 +14,12 @@ import { createLog } from '../runtime/logger.ts'
 import { firstSignal } from '../runtime/signals.ts'
 import { systemClock as clock } from '../runtime/system-clock.ts'
 import { systemRandom as random } from '../runtime/system-random.ts'
-import { chooseAdvertiseAddress } from './advertise-address.ts'
+import {
+  chooseAdvertiseAddress,
+  hostNetwork as network,
+  knownHosts,
+  watchAdvertiseAddress,
+} from './advertise-address.ts'
 import { chooseRuntime } from './choose-runtime.ts'
 import { ClusterStore } from './cluster-store.ts'
 import type { Config } from './config.ts'
@@ -26,6 +31,14 @@ import { keepLocked } from './keep-locked.ts'
 import { nodeFacts } from './node-facts.ts'
 import { writePidFile } from './pid-file.ts'
 import { RouteFeed } from './route-feed.ts'
+import {
+  forgetSettings,
+  inheritedFlags,
+  saveSettings,
+  settingWarnings,
+  type SavedSettings,
+} from './saved-settings.ts'
+import { closeTimeoutMs, ShutdownSteps } from './shutdown.ts'
 import { startAgent } from './start-agent.ts'
 import { startApi } from './start-api.ts'
 import { tellDemotion } from './tell-demotion.ts'
@@ -40,10 +53,13 @@ interface Ending {
   readonly membership: 'kept' | 'left' | 'removed'
 }
 
+/** For the tasks of a node that leaves its cluster to drain and stop. */
+const retireTimeoutMs = 60_000
+
 const plainEnd: Ending = { leaveRunning: false, membership: 'kept' }
 
 /** One node from start to stop. Reading order is start order; what was started last ends first. */
-export async function runDaemon(config: Config): Promise<void> {
+export async function runDaemon(config: Config, saved: SavedSettings | null): Promise<void> {
   const stopped = Promise.withResolvers<Ending>()
   void firstSignal(signals).then((signal) => {
     stopped.resolve({ leaveRunning: signal === 'SIGUSR2', membership: 'kept' })
@@ -57,22 +73,42 @@ export async function runDaemon(config: Config): Promise<void> {
   const names = new LogNames()
   const nameOf = (id: string): string | undefined => names.of(id)
   const log = createLog({ format: config.logFormat, level: config.logLevel, name, nameOf })
+  const shutdown = new ShutdownSteps(clock, log)
+  if (saved !== null) log.info({ flags: inheritedFlags(config) }, 'using saved settings')
   await using scope = new AsyncDisposableStack()
   scope.use(await lockDataDir(config.dataDir))
   scope.use(await writePidFile(join(config.dataDir, 'meshd.pid')))
   const runtime = await chooseRuntime(config)
-  const advertiseAddr = config.advertiseAddr ?? (await chooseAdvertiseAddress(config.join?.host))
   const loopDelay = scope.use(watchEventLoopDelay(clock))
 
   const disk = await Vault.open(new NodeDisk(config.dataDir), guardedFiles)
   const lockedStart = { config, name, runtime, vault: disk, log, stopped: stopped.promise }
-  if (disk.isLocked && !(await waitForUnlock(lockedStart))) return
+  const wasLocked = disk.isLocked
+  if (wasLocked && !(await waitForUnlock(lockedStart))) return
   let ending = plainEnd
   scope.defer(async () => {
     if (ending.membership !== 'left') return
     await forgetMembership(disk)
+    await forgetSettings(disk)
     await disk.forget()
   })
+
+  const state = await loadNodeState(disk)
+  const known =
+    state === null
+      ? { current: null, peers: config.join === null ? [] : [config.join.host] }
+      : knownHosts(state.acquaintance.members, state.identity.nodeId)
+  const configured = config.advertiseAddr
+  const former = state === null ? null : (saved?.preferredAddress ?? known.current)
+  let advertiseAddr = await chooseAdvertiseAddress(
+    { ...known, configured, preferred: former },
+    network,
+  )
+  const logMove = (from: string | null): void => {
+    if (from === null || from === advertiseAddr) return
+    log.warn({ from, to: advertiseAddr }, 'this node advertises another address')
+  }
+  logMove(known.current)
 
   const { node, how } = await startMeshNode(
     {
@@ -98,13 +134,35 @@ export async function runDaemon(config: Config): Promise<void> {
       },
     },
   )
-  scope.defer(() => node.stop())
+  scope.defer(() => shutdown.run('mesh', node.stop()))
+  const preferred = former ?? advertiseAddr
+  scope.defer(
+    watchAdvertiseAddress({
+      facts: () => ({
+        ...knownHosts(node.members, node.self),
+        current: advertiseAddr,
+        configured,
+        preferred,
+      }),
+      onChange: (address) => {
+        const from = advertiseAddr
+        advertiseAddr = address
+        node.advertise(nodeFacts({ config, name, advertiseAddr, runtime }))
+        logMove(from)
+      },
+      network,
+      clock,
+      log,
+    }),
+  )
   void node.removed.then(() => stopped.resolve({ leaveRunning: false, membership: 'removed' }))
   scope.defer(node.watchCatalog((delta) => names.apply(delta)))
   tellDemotion(node, name, log)
   const store = scope.use(new ClusterStore(node))
   scope.defer(node.watchContacts((contacts) => store.setContacts(contacts)))
-  scope.use(keepLocked({ node, store, vault: disk, log: log.child('lock') }))
+  scope.use(
+    shutdown.bound('autolock', keepLocked({ node, store, vault: disk, log: log.child('lock') })),
+  )
 
   const leader = new Leader({
     mesh: node,
@@ -149,19 +207,27 @@ export async function runDaemon(config: Config): Promise<void> {
     { config, runtime, name, controlAddress, node, store, disk, ingress },
     { clock, log },
   )
-  scope.use(agent)
+  scope.defer(() =>
+    shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
+  )
   routes.start()
   const { taskLogs } = agent
   const leave = (): void => stopped.resolve({ leaveRunning: false, membership: 'left' })
   const eventLoopDelayMs = (): number => loopDelay.recentMs()
-  const around = { config, advertiseAddr, runtime, eventLoopDelayMs }
+  const around = { config, advertiseAddr: () => advertiseAddr, runtime, eventLoopDelayMs }
   const apiOptions = { ...around, node, store, ingress, taskLogs, leave }
-  scope.use(await startApi(apiOptions, { clock, random, log }))
+  const isLocalAddress = await network.has(advertiseAddr)
+  const startup = { config, saved, name, runtime, address: advertiseAddr, isLocalAddress }
+  scope.use(shutdown.bound('api', await startApi(apiOptions, { clock, random, log })))
+  // Only now: a flag that keeps the node from starting must not be inherited.
+  await saveSettings(disk, startup, log)
+  const facts = { isResumed: how === 'resumed', wasLocked, hasAdoptedIngress: ingress.wasRunning }
+  for (const warning of settingWarnings(startup, facts)) log.warn({}, warning)
   greet({ config, name, how, node, store, runtime, advertiseAddr, log })
 
   ending = await stopped.promise
   log.info({ ...ending }, 'stopping')
-  if (ending.membership !== 'kept') await agent.retire()
+  if (ending.membership !== 'kept') await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
   // Its connections drain while those of the tasks do, not after them.
   if (!ending.leaveRunning) ingress.finish(agent.drainMs())
   if (ending.membership === 'removed')

@@ -7,7 +7,7 @@ import type { ContainerEngine } from '../containers/container-engine.ts'
 import { DockerEngine } from '../containers/docker-engine.ts'
 import { ProcessEngine } from '../containers/process-engine.ts'
 import { nodesOf } from '../model/node-view.ts'
-import { taskById } from '../model/task-view.ts'
+import { taskById, tasksOf } from '../model/task-view.ts'
 import { feedAgent } from './agent-feed.ts'
 import type { ClusterStore } from './cluster-store.ts'
 import type { Config } from './config.ts'
@@ -33,7 +33,9 @@ export interface RunningAgent extends AsyncDisposable {
   readonly taskLogs: ContainerEngine['logs']
   /** The longest time that open connections of its tasks may last once these are to stop. */
   drainMs(): number
-  /** Stops and removes every task, because the node leaves its cluster; gives up after a minute. */
+  /** The longest time that its tasks may take to drain and stop when it is disposed. */
+  stopMs(): number
+  /** Stops and removes every task, because the node leaves its cluster. */
   retire(): Promise<void>
 }
 
@@ -41,8 +43,6 @@ interface Deps {
   readonly clock: Clock
   readonly log: Log
 }
-
-const retireLimitMs = 60_000
 
 /** The agent of this node, fed with its tasks as soon as they are known for sure. */
 export async function startAgent(options: StartAgentOptions, deps: Deps): Promise<RunningAgent> {
@@ -88,13 +88,21 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
     dataPath.check()
     showIngress()
   })
-  void feedAgent(agent, { node, store, clock: deps.clock })
+  const stopped = new AbortController()
+  void feedAgent(agent, { node, store, clock: deps.clock, signal: stopped.signal })
   return {
     taskLogs: (task, query, signal) => engine.logs(task, query, signal),
     drainMs: () => agent.drainMs,
-    retire: () => within(deps.clock, retireLimitMs, agent.retire()),
+    stopMs: () => {
+      // Containers outlive the daemon; only processes are stopped.
+      if (engine.kind !== 'process') return 0
+      const own = tasksOf(store.view.catalog).filter((task) => task.node === node.self)
+      return agent.drainMs + Math.max(0, ...own.map(({ spec }) => spec.stopGraceMs))
+    },
+    retire: () => agent.retire(),
     async [Symbol.asyncDispose]() {
       stopChecks()
+      stopped.abort()
       await agent.stop()
       await engine.close()
     },
@@ -114,12 +122,4 @@ function createEngine(options: StartAgentOptions, deps: Deps): ContainerEngine {
     { socketPath: config.dockerSocket, hostAddress, cluster: node.clusterId, node: node.self },
     { clock: deps.clock, log, disk, nodeAddresses },
   )
-}
-
-/** Waits for the work, but not for ever. */
-function within(clock: Clock, limitMs: number, work: Promise<void>): Promise<void> {
-  const { promise, resolve, reject } = Promise.withResolvers<void>()
-  const cancel = clock.after(limitMs, resolve)
-  work.then(resolve, reject).finally(cancel)
-  return promise
 }

@@ -26,7 +26,7 @@ import { version } from './version.ts'
 
 export interface StartApiOptions {
   readonly config: Config
-  readonly advertiseAddr: string
+  readonly advertiseAddr: () => string
   readonly runtime: 'docker' | 'process'
   readonly node: LocalMeshNode
   readonly store: ClusterStore
@@ -68,7 +68,9 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
     hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,
     version,
-    advertiseAddress: options.advertiseAddr,
+    get advertiseAddress() {
+      return options.advertiseAddr()
+    },
     dataPathPort: config.dataPathPort,
     dialApi: (to) => dialer.route(to, controlAddressOf(store, to)),
     dialLogs: (to) => streamDialer.route(to, controlAddressOf(store, to)),

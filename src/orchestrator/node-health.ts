@@ -35,12 +35,15 @@ export function findNodeFaults(observed: Observed): Map<NodeId, string> {
   return faults
 }
 
-/** Says which nodes cannot reach this node's data path now; null if all can. */
+/** Says which nodes cannot reach this node's data path now, except those at fault themselves. */
 export function dataPathWarning(observed: Observed, node: NodeId): string | null {
   const reporters = [...reportsOf(observed)].filter(([, peers]) => peers.has(node))
   if (reporters.length === 0) return null
-  const names = reporters.map(([id]) => observed.members.get(id)?.meta.name ?? id)
-  return describeUnreachable(observed, node, names.sort())
+  const atFault = findUnreachable(observed)
+  const names = reporters
+    .filter(([id]) => !atFault.has(id))
+    .map(([id]) => observed.members.get(id)?.meta.name ?? id)
+  return names.length === 0 ? null : describeUnreachable(observed, node, names.sort())
 }
 
 /** For each node whose report is current, the peers that its ingress cannot reach. */

@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.ts'
 import { drawId, nodeId, type NodeRole } from '../../base/ids.ts'
+import { isLoopbackIp } from '../../base/ip-address.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
@@ -8,6 +9,7 @@ import type { ApplyResult, CatalogReader, Change } from '../../catalog/types.ts'
 import { checkCertificateRequest } from '../../identity/certificate-request.ts'
 import { isSameSecret } from '../../identity/join-token.ts'
 import { keyDigest } from '../../identity/key-digest.ts'
+import { parseHostPort } from '../../transport/host-address.ts'
 import { knock, type Door } from '../../transport/knock.ts'
 import {
   withSeenHost,
@@ -83,6 +85,8 @@ async function admit(
   if (wrongClock !== null) return { ...refuse(wrongClock), isForClock: true }
   const keys = checkCertificateRequest(request.certificateRequest)
   if ('refused' in keys) return refuse(keys.refused)
+  const loopback = loopbackFault(request, deps)
+  if (loopback !== null) return refuse(loopback)
   const closed = await closedDoors(request)
   if (closed.length > 0) {
     return refuse(
@@ -118,6 +122,17 @@ function clockFault({ nowMs }: JoinRequest, { clock, selfName }: AdmitDeps): str
   const minutes = Math.round(Math.abs(aheadMs) / 60_000)
   return `its clock is ${minutes} minutes ${aheadMs > 0 ? 'ahead of' : 'behind'} that of ${selfName()}`
 }
+
+/** A node on another machine could never reach a cluster whose managers all advertise loopback. */
+function loopbackFault(request: JoinRequest, { policy, catalog }: AdmitDeps): string | null {
+  const managers = policy.members(catalog()).filter(({ role }) => role === 'manager')
+  const [first] = managers
+  if (first === undefined || isLocalOnly(request) || !managers.every(isLocalOnly)) return null
+  return `${first.name} advertises the loopback address ${first.gossipAddress}; restart it with an --advertise-addr that other machines can reach`
+}
+
+const isLocalOnly = ({ gossipAddress }: { readonly gossipAddress: string }): boolean =>
+  isLoopbackIp(parseHostPort(gossipAddress)?.host ?? '')
 
 function roleOfSecret(secret: string, authority: ClusterAuthority): NodeRole | null {
   if (isSameSecret(secret, authority.joinSecrets.manager)) return 'manager'

@@ -24,7 +24,7 @@ export async function enterCluster(
   deps: MeshNodeDeps,
 ): Promise<Entrance> {
   const remembered = await loadNodeState(deps.disk)
-  if (remembered !== null) return resume(remembered, options.join, deps)
+  if (remembered !== null) return resume(remembered, options.join)
   if (options.forceNewCluster === true) throw new MeshError({ code: 'recovery/no-state' })
   // Ports that another program holds are found here, before anything is founded or joined.
   const word = randomBytes(16).toString('hex')
@@ -58,7 +58,7 @@ function portsOf({ listenHost, facts }: MeshNodeOptions) {
 const portOf = (address: string): number => parseHostPort(address)?.port ?? 0
 
 /** `--join` may stay in the command line of a supervisor, as long as it means the same cluster. */
-function resume(state: NodeState, join: JoinTarget | null, deps: MeshNodeDeps): Entrance {
+function resume(state: NodeState, join: JoinTarget | null): Entrance {
   if (join === null) return { state, how: 'resumed', founding: [] }
   const token = parseJoinToken(join.token)
   if ('refused' in token) {
@@ -69,6 +69,5 @@ function resume(state: NodeState, join: JoinTarget | null, deps: MeshNodeDeps): 
   if (!digests.includes(token.caDigest)) {
     throw new MeshError({ code: 'join/member-elsewhere', node: state.identity.nodeId })
   }
-  deps.log.info({}, 'already a member of this cluster: --join is not needed')
   return { state, how: 'resumed', founding: [] }
 }

@@ -12,7 +12,7 @@ const lookPeriodMs = 10_000
 export interface TwinsDeps {
   readonly self: NodeId
   /** Where this process is, and where the cluster says that the node is. */
-  readonly address: string
+  readonly address: () => string
   readonly knownAddress: () => string | undefined
   /** Asks by a connection: packets may be blocked where a copy runs. */
   readonly whoAnswers: (address: string) => Promise<NodeId | null>
@@ -68,7 +68,7 @@ export class Twins {
   /** Where the cluster says that this node is, when that is not here. */
   #elsewhere(): string | null {
     const known = this.#deps.knownAddress()
-    return known === undefined || known === this.#deps.address ? null : known
+    return known === undefined || known === this.#deps.address() ? null : known
   }
 
   async #isTaken(address: string): Promise<boolean> {
@@ -76,7 +76,8 @@ export class Twins {
   }
 
   found(at: string): void {
-    const { self: node, address, knownAddress, clock, log, fatal } = this.#deps
+    const { self: node, knownAddress, clock, log, fatal } = this.#deps
+    const address = this.#deps.address()
     const known = knownAddress()
     const isOurs = known === address || (known !== at && address < at)
     if (!isOurs) return fatal(new MeshError({ code: 'membership/identity-in-use', node, at }))

@@ -62,6 +62,7 @@ export class MembershipDriver {
   readonly #log: Log
   readonly #watchers = new Watchers<Member>()
   #stopSamples: () => void = () => {}
+  #meta: MemberMeta
   #tickedMs: number
   #nextTick: { readonly atMs: number; readonly cancel: () => void } | null = null
   #isStopped = false
@@ -69,6 +70,7 @@ export class MembershipDriver {
   constructor(deps: MembershipDriverDeps, { self, meta, membership }: MembershipDriverOptions) {
     const { datagrams, transport, clock, random, log, eventLoopDelayMs } = deps
     checkFits(meta)
+    this.#meta = meta
     this.#datagrams = datagrams
     this.#transport = transport
     this.#clock = clock
@@ -125,9 +127,15 @@ export class MembershipDriver {
     this.#step({ kind: 'join', seeds })
   }
 
+  /** What this node says of itself. */
+  get meta(): MemberMeta {
+    return this.#meta
+  }
+
   /** New facts about this node, told to everybody. */
   updateMeta(meta: MemberMeta): void {
     checkFits(meta)
+    this.#meta = meta
     this.#step({ kind: 'update-meta', meta })
   }
 

@@ -56,6 +56,8 @@ test('a joiner that lies about its address, its name or its role is refused or c
   await assert.rejects(join(honest), refusedFor(unreachable(2)))
   const elsewhere = await requestOf(cluster.hostOf(1))
   await assert.rejects(join(elsewhere), refusedFor(unreachable(1)))
+  const remote = await requestOf('192.0.2.7')
+  await assert.rejects(join(remote), refusedFor(/advertises the loopback address/))
   const { word: _, ...wordless } = honest
   await assert.rejects(join(wordless), refusedFor(/ended before a whole message/))
   await assert.rejects(join({ ...honest, name: 'n2\u001b[2J' }), refusedFor(/ended before/))

@@ -42,7 +42,7 @@ test('a copy that no packet reaches finds the original by a connection, at once 
   const clock = new FakeClock()
   const ended = Promise.withResolvers<Error>()
   const twins = new Twins({
-    ...{ self: node.self, address, clock, log: silentLog },
+    ...{ self: node.self, address: () => address, clock, log: silentLog },
     knownAddress: () => `${nodes.hostOf(1)}:7946`,
     whoAnswers: (at) => transport.whoAnswers(at),
     fatal: (error) => ended.resolve(error),
@@ -69,7 +69,7 @@ for (const { known, stays } of [
     const said: string[] = []
     const twins = new Twins({
       self: nodeId('n'.repeat(25)),
-      address: 'a:1',
+      address: () => 'a:1',
       knownAddress: () => known,
       whoAnswers: () => Promise.resolve(null),
       clock: new FakeClock(),

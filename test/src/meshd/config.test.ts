@@ -3,7 +3,7 @@ import { createServer } from 'node:net'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
-import { parseConfig } from '../../../src/meshd/config.ts'
+import { flagName, parseConfig, settingNames } from '../../../src/meshd/config.ts'
 import { checkPorts } from '../../../src/meshd/port-check.ts'
 
 const parse = (flags: Record<string, unknown>, env: Record<string, string> = {}) =>
@@ -45,6 +45,40 @@ test('publishes on all addresses unless --publish-addr or a loopback --listen-ad
   }
 })
 
+test('a switch is set by its environment variable', () => {
+  for (const [text, value] of [
+    ['true', true],
+    ['1', true],
+    ['false', false],
+    ['0', false],
+    ['', false],
+  ] as const) {
+    const config = parse({}, { MESHD_AUTOLOCK: text, MESHD_FORCE_NEW_CLUSTER: text })
+    assert.deepEqual([config.autolock, config.forceNewCluster], [value, value])
+  }
+})
+
+function accepts(variable: string, text: string): boolean {
+  try {
+    return Object.keys(parse({}, { [variable]: text }).given).length === 1
+  } catch {
+    return false
+  }
+}
+
+test('every setting has an environment variable that accepts some text', () => {
+  const samples = ['true', '5000', '20000000', '10.0.0.1', '10.0.0.1:80', 'T@host', 'a=b', '2']
+  samples.push('docker', 'auto', 'drain', 'json', 'info', 'deny')
+  const variables = settingNames.map(
+    (name) => `MESHD_${flagName(name).slice(2).replaceAll('-', '_').toUpperCase()}`,
+  )
+  assert.ok(variables.includes('MESHD_FORCE_NEW_CLUSTER'))
+  assert.deepEqual(
+    variables.filter((name) => !samples.some((text) => accepts(name, text))),
+    [],
+  )
+})
+
 test('metrics are served to whoever comes only where that was asked for', () => {
   assert.equal(parse({}).metricsAddr, null)
   const address = { host: '127.0.0.1', port: 9323 }
@@ -71,6 +105,12 @@ const mistakes: readonly [string, Record<string, unknown>, Record<string, string
   ['an address of metrics that is none', { metricsAddr: 'here:80' }, {}, /IP:PORT/],
   ['a label without a value', { label: ['a'] }, {}, /KEY=VALUE/],
   ['a variable that means nothing', {}, { MESHD_PROT: '1' }, /unknown setting prot/],
+  [
+    'a switch that is neither on nor off',
+    {},
+    { MESHD_AUTOLOCK: 'maybe' },
+    /--autolock: must be true or/,
+  ],
   ['a join line without a token', { join: '@10.0.0.1:2377' }, {}, /TOKEN@HOST:PORT/],
 ]
 for (const [name, flags, env, reason] of mistakes) {

@@ -183,3 +183,10 @@ test('a broken link that is blamed on no node is still shown', () => {
   assert.match(dataPathWarning(twin.view.observed, idOf('n2')) ?? '', /^n1 cannot reach its data/)
   assert.equal(dataPathWarning(twin.view.observed, idOf('n3')), null)
 })
+
+test('the reports of a node that is cut off are not shown against the others', () => {
+  const twin = cluster(3)
+  block(twin, { n1: ['n2', 'n3'], n2: ['n1'], n3: ['n1'] })
+  assert.match(dataPathWarning(twin.view.observed, idOf('n1')) ?? '', /^n2, n3 cannot reach/)
+  assert.equal(dataPathWarning(twin.view.observed, idOf('n2')), null)
+})

@@ -1,0 +1,35 @@
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { isIPv6 } from 'node:net'
+
+const discardPort = 9
+
+export const isWildcard = (host: string): boolean => host === '0.0.0.0' || host === '::'
+
+/**
+ * Asks the kernel's routing table which source address it would use for `target`. Connecting a UDP
+ * socket sends nothing.
+ *
+ * @param from - Source address to bind first.
+ * @returns The address, or null if there is no route.
+ */
+export async function sourceAddressFor(target: string, from?: string): Promise<string | null> {
+  const socket = createSocket(isIPv6(target) ? 'udp6' : 'udp4')
+  try {
+    await once(from === undefined ? socket.bind() : socket.bind(0, from), 'listening')
+    socket.connect(discardPort, target)
+    await once(socket, 'connect')
+    return socket.address().address
+  } catch {
+    return null
+  } finally {
+    socket.close()
+  }
+}
+
+/**
+ * Whether this machine has the address. `os.networkInterfaces()` omits links without a carrier, and
+ * bind(2) alone accepts any address under `ip_nonlocal_bind`.
+ */
+export const isLocalAddress = async (host: string): Promise<boolean> =>
+  (await sourceAddressFor(host, host)) !== null

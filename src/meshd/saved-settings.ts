@@ -1,0 +1,160 @@
+import { resolve } from 'node:path'
+import * as z from 'zod'
+import type { Disk } from '../../mesh/base/disk.ts'
+import { isLoopbackIp } from '../../mesh/base/ip-address.ts'
+import type { Log } from '../../mesh/base/log.ts'
+import { MeshError } from '../../mesh/base/mesh-error.ts'
+import { decodeJson, encodeJson, isRefused } from '../../mesh/wire/frames.ts'
+import { sameJson } from '../model/same-json.ts'
+import { flagName, settingNames, type Config } from './config.ts'
+
+const path = 'settings.json'
+
+/** These apply to one start. Every other setting is saved, and is the default of later starts. */
+const notSaved: ReadonlySet<string> = new Set([
+  'dataDir',
+  'join',
+  'forceNewCluster',
+  'resetSettings',
+  'autolock',
+  'availability',
+  'logFormat',
+  'logLevel',
+])
+
+const savedSettings = z.object({
+  /** As they were typed, by their camelCase names. */
+  flags: z.record(z.string(), z.unknown()),
+  /** An address that this machine had; advertised whenever it has it. */
+  preferredAddress: z.string().nullable(),
+  /** What the last start derived or was given for itself, to tell the operator of changes. */
+  last: z.object({ name: z.string(), logFormat: z.string(), logLevel: z.string() }),
+})
+
+export type SavedSettings = z.infer<typeof savedSettings>
+
+/** What a start has settled on. */
+export interface Startup {
+  readonly config: Config
+  /** Of the previous start; null if there was none. */
+  readonly saved: SavedSettings | null
+  readonly name: string
+  readonly runtime: 'docker' | 'process'
+  readonly address: string
+  /** Whether the machine has that address; behind NAT it does not. */
+  readonly isLocalAddress: boolean
+}
+
+/**
+ * Reads the settings of the previous start. Settings of a newer version are left out.
+ *
+ * @returns Null if there are none, or if the directory cannot be read, which its lock reports.
+ * @throws MeshError `storage/corrupt`
+ */
+export async function loadSettings(disk: Disk): Promise<SavedSettings | null> {
+  const bytes = await disk.read(path).catch(() => null)
+  if (bytes === null) return null
+  const saved = decodeJson(savedSettings, bytes)
+  if (!isRefused(saved)) return { ...saved, flags: savable(saved.flags) }
+  const remedy = `delete ${path} from the data directory, and start with all of this node's flags`
+  throw new MeshError({ code: 'storage/corrupt', path, what: saved.refused, remedy })
+}
+
+/** Writes the settings if they changed. A failure is logged: a full disk must not stop a start. */
+export async function saveSettings(disk: Disk, startup: Startup, log: Log): Promise<void> {
+  const settings = settingsToSave(startup)
+  if (sameJson(settings, startup.saved)) return
+  await disk
+    .replace(path, encodeJson(settings))
+    .catch((error: unknown) => log.warn({ err: error }, 'cannot save the settings'))
+}
+
+export const forgetSettings = (disk: Disk): Promise<void> => disk.remove(path)
+
+const savable = (flags: Readonly<Record<string, unknown>>): Record<string, unknown> =>
+  Object.fromEntries(
+    Object.entries(flags).filter(([name]) => settingNames.includes(name) && !notSaved.has(name)),
+  )
+
+function settingsToSave(startup: Startup): SavedSettings {
+  const { config, saved, name, runtime, address, isLocalAddress } = startup
+  const { advertiseAddr, ...flags } = savable({ ...config.inherited, ...config.given, runtime })
+  for (const key of ['socket', 'dockerSocket']) {
+    if (typeof flags[key] === 'string') flags[key] = resolve(flags[key])
+  }
+  const former = saved?.preferredAddress ?? null
+  // An address of the machine is only preferred, so that the node follows when it is renumbered.
+  const isOwn = isLocalAddress || address === former
+  const isPreferred =
+    isOwn && (config.advertiseAddr !== null || former === null || isLoopbackIp(former))
+  return {
+    flags: { ...flags, ...(advertiseAddr !== undefined && !isOwn && { advertiseAddr }) },
+    preferredAddress: isPreferred ? address : former,
+    last: { name, logFormat: config.logFormat, logLevel: config.logLevel },
+  }
+}
+
+/** How the node started. */
+export interface StartFacts {
+  readonly isResumed: boolean
+  /** Its keys were locked on disk. */
+  readonly wasLocked: boolean
+  /** The ingress process of the previous daemon is still in use. */
+  readonly hasAdoptedIngress: boolean
+}
+
+/** Warnings about the flags of this start that have no effect, or that change a saved setting. */
+export function settingWarnings(startup: Startup, facts: StartFacts): string[] {
+  const { config, saved, name, runtime, address, isLocalAddress } = startup
+  const warnings: string[] = []
+  const warnIf = (applies: boolean, text: string): void => void (applies && warnings.push(text))
+  warnIf(
+    runtime === 'process' && 'dockerSocket' in config.given,
+    '--docker-socket is ignored: the runtime is process',
+  )
+  if (!facts.isResumed) return warnings
+  warnIf(
+    config.join !== null,
+    '--join is ignored: this node is already a member of that cluster; to change its role, run meshctl node promote or demote',
+  )
+  warnIf(
+    config.autolock && !facts.wasLocked,
+    "--autolock is ignored, and this node's keys are not locked: it applies only to a new cluster; run meshctl swarm update --autolock=true",
+  )
+  warnIf(
+    'availability' in config.given,
+    `--availability is ignored: it applies only to a node's first start; run meshctl node update --availability ${config.availability} ${name}`,
+  )
+  warnIf(
+    config.advertiseAddr !== null && !isLocalAddress && saved?.flags['advertiseAddr'] !== address,
+    `this machine does not have the advertised address ${address}: unless NAT forwards it, the other nodes cannot reach this one`,
+  )
+  if (saved === null) return warnings
+  warnIf(
+    config.name === null && name !== saved.last.name,
+    `this node's name follows the host name, from ${saved.last.name} to ${name}; --name keeps it fixed`,
+  )
+  warnIf(
+    facts.hasAdoptedIngress &&
+      (config.logLevel !== saved.last.logLevel || config.logFormat !== saved.last.logFormat),
+    'the running ingress process keeps its --log-level and --log-format until meshd is stopped with SIGTERM',
+  )
+  return [...warnings, ...changesOf(saved.flags, settingsToSave(startup).flags)]
+}
+
+function changesOf(before: SavedSettings['flags'], after: SavedSettings['flags']): string[] {
+  return Object.keys({ ...before, ...after })
+    .filter((key) => !sameJson(before[key], after[key]))
+    .map((key) => {
+      const [from, to] = [before[key], after[key]].map((value) => textOf(value ?? 'its default'))
+      const leavesEngine = before['runtime'] === 'docker' && /^(?:runtime|dockerSocket)$/.test(key)
+      const effect = leavesEngine ? '; containers on the former engine are no longer managed' : ''
+      return `${flagName(key)} changes from ${from} to ${to}${effect}`
+    })
+}
+
+const textOf = (value: unknown): string => [value].flat().join(',')
+
+/** The saved flags that this start uses, as they would be typed. */
+export const inheritedFlags = ({ inherited }: Config): string[] =>
+  Object.entries(inherited).map(([key, value]) => `${flagName(key)} ${textOf(value)}`)

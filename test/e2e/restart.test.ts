@@ -1,0 +1,28 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Cluster, eventually, isUp, joinLine } from '../support/daemon.ts'
+import { ok } from '../support/meshctl.ts'
+
+test('a node joins without warnings, keeps its flags, and stops without a manager', async () => {
+  await using cluster = new Cluster()
+  const manager = await cluster.startNode('manager')
+  const worker = cluster.add()
+  const metrics = `${worker.address}:9323`
+  worker.start(await joinLine(manager, 'worker'), ['--metrics-addr', metrics])
+  await isUp(worker)
+  await eventually('the worker is Ready', 20_000, async () => {
+    return (await ok(manager, 'node', 'inspect', 'n2', '-f', '{{.Status.State}}')) === 'ready'
+  })
+  assert.doesNotMatch(manager.log() + worker.log(), /no tunnel|refused on the data path/)
+
+  await Promise.all([manager.stop(), worker.stop()])
+  worker.start(undefined, ['--availability', 'drain'])
+  await eventually('the worker warns about the flag', 60_000, () => {
+    return worker.log().includes('--availability is ignored')
+  })
+  assert.equal((await fetch(`http://${metrics}/metrics`)).status, 200)
+
+  await worker.stop()
+  assert.deepEqual([manager.exitCode, worker.exitCode], [0, 0])
+  assert.doesNotMatch(manager.log() + worker.log(), /shutdown step timed out/)
+})
