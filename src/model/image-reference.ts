@@ -19,3 +19,7 @@ export function imageReferenceProblem(reference: string): string | null {
   if (path.every((component) => componentPattern.test(component))) return null
   return 'a repository name has lowercase letters and digits, separated by ".", "_", "-" or "/"'
 }
+
+/** Whether `image` always means the same content: it has a digest, or it is an image id. */
+export const isImmutableImage = (image: string): boolean =>
+  image.includes('@') || /^(?:sha256:)?[0-9a-f]{64}$/.test(image)
