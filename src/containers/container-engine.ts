@@ -9,7 +9,8 @@ export interface ContainerEngine {
   /** Facts for `node inspect`; rejects when the engine does not answer. */
   describe(): Promise<EngineDescription>
   /**
-   * Makes the container (not started); idempotent per task id. Pulls the image when it is missing.
+   * Makes the container (not started); idempotent per task id. Pulls a tag every time, and a
+   * digest when it is missing.
    * Rejects, as all of these do, with an `EngineFault` that says why.
    */
   create(request: ContainerRequest, watch?: CreateWatch): Promise<ContainerHandle>

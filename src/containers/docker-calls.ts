@@ -52,13 +52,16 @@ export class DockerCalls {
   }
 }
 
+/** For a streaming request, dockerode keeps the engine's message only behind this prefix. */
+const modemPrefix = /^\(HTTP code \d+\) .*? - /
+
 /** What dockerode throws: with a status when Docker said no, without one when nobody answered. */
 export function faultOf(error: unknown): Error {
   if (isEngineFault(error)) return error
   if (!(error instanceof Error)) return engineFault('engine/refused', String(error))
   const { statusCode, json } = error as Error & { statusCode?: number; json?: unknown }
   if (statusCode === undefined) return engineFault('engine/unreachable', error.message, error)
-  const because = messageIn(json) ?? error.message
+  const because = messageIn(json) ?? error.message.replace(modemPrefix, '').trim()
   if (statusCode === 404) return engineFault('engine/no-such-container', because, error)
   return engineFault('engine/refused', because, error)
 }

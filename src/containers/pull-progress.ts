@@ -7,14 +7,23 @@ const doneWords = ['Pull complete', 'Already exists', 'Download complete']
 export class PullProgress {
   readonly #image: string
   readonly #layers = new Map<string, { current: number; total: number; isDone: boolean }>()
+  readonly #lastStates = new Map<string, string>()
 
   constructor(image: string) {
     this.#image = image
   }
 
-  add({ id, status, progressDetail }: Line): void {
-    if (typeof id === 'string' && typeof status === 'string')
-      this.#layer(id, status, progressDetail)
+  /**
+   * @returns False if the line repeats the previous one of its layer. The containerd image store
+   *   sends such lines ten times a second, also while a download is stalled.
+   */
+  add({ id, status, progressDetail }: Line): boolean {
+    if (typeof id !== 'string' || typeof status !== 'string') return true
+    const state = JSON.stringify([status, progressDetail])
+    if (this.#lastStates.get(id) === state) return false
+    this.#lastStates.set(id, state)
+    this.#layer(id, status, progressDetail)
+    return true
   }
 
   /** How it stands. */

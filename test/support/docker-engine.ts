@@ -138,7 +138,8 @@ function spawnDaemon(given: {
       '--userland-proxy=false',
       ...flags,
     ],
-    { stdio: ['ignore', log, log] },
+    // A proxy that refuses connections: a task's pull of `busybox` must not reach a public registry.
+    { env: { ...process.env, HTTPS_PROXY: 'http://127.0.0.1:9' }, stdio: ['ignore', log, log] },
   )
   closeSync(log)
   return daemon

@@ -21,6 +21,10 @@ interface Pull {
 
 class World {
   readonly pulls: Pull[] = []
+  /** Whether the engine has every image already. */
+  hasImage = false
+  /** Whether a pull sends its first line by itself. */
+  isRegistryResponding = true
   readonly images: DockerImages
   readonly clock = new FakeClock()
 
@@ -48,13 +52,15 @@ class World {
 
   #answer(req: IncomingMessage, res: ServerResponse): void {
     if (req.url?.startsWith('/images/create') !== true) {
+      if (this.hasImage) return void res.end('{"Id":"sha256:1","Config":{}}')
       return void res.writeHead(404).end('{"message":"no such image"}')
     }
     const pull: Pull = { res, auth: req.headers['x-registry-auth'] as string, isAborted: false }
     res.on('close', () => (pull.isAborted = !res.writableFinished))
+    this.pulls.push(pull)
+    if (!this.isRegistryResponding) return
     res.writeHead(200, { 'content-type': 'application/json' })
     res.write('{"status":"Pulling fs layer","id":"a"}\n')
-    this.pulls.push(pull)
   }
 
   async pull(at: number): Promise<Pull> {
@@ -121,6 +127,13 @@ test('a registry that said no is not asked again, one that did not answer is', a
     ['pull access denied for app, repository does not exist', false],
     ['Get "http://127.0.0.1:5000/v2/": dial tcp 127.0.0.1:5000: connect: connection refused', true],
     ['Get "https://r.example/v2/": net/http: request canceled (Client.Timeout exceeded)', true],
+    ['error parsing HTTP 403 response body: unexpected end of JSON input: ""', false],
+    ['failed to resolve reference "r/app:1": r/app:1: not found', false],
+    ['unexpected status from HEAD request to http://r/v2/app/manifests/1: 401 Unauthorized', false],
+    ['unexpected status from HEAD request to http://r/v2/app/manifests/1: 403 Forbidden', false],
+    ['could not fetch content descriptor sha256:1 from remote: not found', false],
+    ['failed to resolve reference "r/app:1": failed to do request: connection refused', true],
+    ['unexpected status from HEAD request to http://r/v2/app: 429 Too Many Requests', true],
     ['received unexpected HTTP status: 503 Service Unavailable', true],
   ] as const
   for (const [at, [error, isWorthATry]] of cases.entries()) {
@@ -163,11 +176,89 @@ test('a transfer that never ends is given up, however much is said', async (t) =
   res.on('error', () => {})
   for (let minute = 0; minute < 30; minute++) {
     const { length } = watch.said
-    res.write('{"status":"Downloading","id":"a"}\n')
+    res.write(`{"status":"Downloading","id":"a","progressDetail":{"current":${minute}}}\n`)
     await eventually(() => assert.ok(watch.said.length > length))
     world.clock.advance(60_000)
   }
   const fault = await ended
   assert.ok(isEngineFault(fault) && mayPass(fault))
   assert.match(fault.fault.because, /not done after 30 minutes/)
+})
+
+test('a tag is pulled although it is present; a digest or an image id is not', async (t) => {
+  const world = await World.open(t)
+  world.hasImage = true
+  const id = `sha256:${'a'.repeat(64)}`
+  for (const image of [`app:1@${id}`, id, id.slice(7)])
+    await world.images.ensure(wish(image), watcher())
+  assert.equal(world.pulls.length, 0)
+  const done = world.images.ensure(wish('app:1', 'bWUK'), watcher())
+  const { res, auth } = await world.pull(0)
+  res.end()
+  await done
+  assert.equal(auth, 'bWUK')
+})
+
+test('the local image is used if the pull fails or the registry is silent for 10 s', async (t) => {
+  const world = await World.open(t)
+  world.hasImage = true
+  world.isRegistryResponding = false
+  const refused = world.images.ensure(wish('app:1'), watcher())
+  const { res } = await world.pull(0)
+  res.writeHead(500).end('{"message":"no basic auth credentials"}')
+  await refused
+  const silent = world.images.ensure(wish('app:1'), watcher())
+  const pull = await world.pull(1)
+  world.clock.advance(10_000)
+  await silent
+  await eventually(() => assert.equal(pull.isAborted, true))
+})
+
+test('a slow download of a newer image is awaited, a stalled one is not', async (t) => {
+  const world = await World.open(t)
+  world.hasImage = true
+  const watch = watcher()
+  let isDone = false
+  const done = world.images.ensure(wish('app:1'), watch).then(() => (isDone = true))
+  const { res } = await world.pull(0)
+  const report = async (megabytes: number): Promise<void> => {
+    const progressDetail = { current: megabytes * 1e6, total: 9e6 }
+    res.write(`${JSON.stringify({ status: 'Downloading', id: 'a', progressDetail })}\n`)
+    await eventually(() => assert.ok(watch.said.at(-1)?.endsWith(`${megabytes}.0 of 9.0 MB`)))
+  }
+  for (const megabytes of [1, 2, 3]) {
+    await report(megabytes)
+    world.clock.advance(50_000)
+  }
+  assert.equal(isDone, false)
+  world.clock.advance(15_000)
+  await done
+})
+
+test('a task does not rely on a pull that resolved the tag before the task existed', async (t) => {
+  const world = await World.open(t)
+  const watch = watcher()
+  const first = world.images.ensure(wish('app:1'), watch)
+  await eventually(() => assert.equal(watch.said.length, 1))
+  const later = [watcher(), watcher()].map((each) => world.images.ensure(wish('app:1'), each))
+  world.pulls[0]?.res.end()
+  await first
+  const { res } = await world.pull(1)
+  res.end()
+  await Promise.all(later)
+  assert.equal(world.pulls.length, 2)
+})
+
+test("a failed pull reports the engine's message without dockerode's prefix", async (t) => {
+  const world = await World.open(t)
+  world.isRegistryResponding = false
+  const ended = world.images.ensure(wish('app:1'), watcher()).catch((fault: unknown) => fault)
+  const { res } = await world.pull(0)
+  res.writeHead(404).end('{"message":"app:1: not found"}')
+  const fault = await ended
+  assert.ok(isEngineFault(fault) && !mayPass(fault))
+  assert.equal(
+    fault.fault.because,
+    'No such image: app:1, and it cannot be pulled: app:1: not found',
+  )
 })

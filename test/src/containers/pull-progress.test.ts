@@ -28,3 +28,10 @@ test("docker's lines become one text that counts layers and megabytes", () => {
     assert.equal(progress.text, text)
   }
 })
+
+test('a line that repeats the state of its layer is not progress', () => {
+  const progress = new PullProgress('app:1')
+  const add = (id: string, current: number): boolean =>
+    progress.add({ id, status: 'Downloading', progressDetail: { current, total: 9 } })
+  assert.deepEqual([add('a', 1), add('b', 1), add('a', 1), add('a', 2)], [true, true, false, true])
+})
