@@ -22,7 +22,7 @@ import {
   liveRestoreLabel,
   wasInterrupted,
 } from './docker-interruption.ts'
-import { openDockerLog } from './docker-log.ts'
+import { openDockerLog, readDockerLogOnce } from './docker-log.ts'
 import {
   allocatedAddress,
   isOwn,
@@ -36,7 +36,6 @@ import {
 import { apiNeeds } from './docker-api-needs.ts'
 import { createOptions } from './docker-create.ts'
 import { engineFault, isUnreachable } from './engine-fault.ts'
-import { lastLineOf } from './last-line.ts'
 import { type Attachment, TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
 
 export interface DockerEngineOptions extends Owner {
@@ -59,7 +58,14 @@ const lastLineTimeoutMs = 3_000
 /** It is asked for this all the time: how soon everybody knows that it hangs. */
 const describeTimeoutMs = 5_000
 /** Docker may write down what both streams said in another order than it was said. */
-const lastLines = 5
+const lastLinesQuery: LogQuery = {
+  stdout: true,
+  stderr: true,
+  follow: false,
+  tail: 5,
+  since: null,
+  until: null,
+}
 
 const unwatched: CreateWatch = { progress: () => {}, signal: new AbortController().signal }
 
@@ -330,12 +336,14 @@ export class DockerEngine implements ContainerEngine {
   /** Not every log driver can be read; then there is nothing to tell. */
   async #lastLine(id: string, hasTty: boolean): Promise<string | null> {
     try {
-      const options = { stdout: true, stderr: true, tail: lastLines, follow: false } as const
-      const log = await this.#calls.run(
-        (abortSignal) => this.#docker.getContainer(id).logs({ ...options, abortSignal }),
-        lastLineTimeoutMs,
-      )
-      return hasTty ? lastLineOf(log.toString('utf8')) : lastLineOfLog(log)
+      // Not dockerode's `logs`: it returns a parsed value if a terminal's output is valid JSON.
+      const container = this.#docker.getContainer(id)
+      return await this.#calls.run(async (signal) => {
+        const source = { container, isTerminal: hasTty, calls: this.#calls, signal }
+        const lines: LogLine[] = []
+        for await (const line of readDockerLogOnce(source, lastLinesQuery)) lines.push(line)
+        return lastLineOfLog(lines)
+      }, lastLineTimeoutMs)
     } catch {
       return null
     }

@@ -1,6 +1,7 @@
 import type Docker from 'dockerode'
 import type { LogLine, LogQuery } from '../model/log-line.ts'
 import { faultOf, type DockerCalls } from './docker-calls.ts'
+import type { Modem } from './docker-client.ts'
 import { RecentLines } from './recent-lines.ts'
 import { readDockerLog } from './docker-log-stream.ts'
 
@@ -21,19 +22,20 @@ export async function* openDockerLog(
   source: DockerLogSource,
   query: LogQuery,
 ): AsyncGenerator<LogLine> {
-  if (!query.follow) return yield* readPart(source, query)
+  if (!query.follow) return yield* readDockerLogOnce(source, query)
   const recent = new RecentLines()
-  for await (const line of readPart(source, query)) {
+  for await (const line of readDockerLogOnce(source, query)) {
     recent.add(line)
     yield line
   }
-  for await (const line of readPart(source, recent.rest(query, source.openedAt))) {
+  for await (const line of readDockerLogOnce(source, recent.rest(query, source.openedAt))) {
     if (!recent.take(line)) yield line
   }
 }
 
-async function* readPart(
-  { container, isTerminal, calls, signal }: DockerLogSource,
+/** Reads the log with a single request. */
+export async function* readDockerLogOnce(
+  { container, isTerminal, calls, signal }: Omit<DockerLogSource, 'openedAt'>,
   query: LogQuery,
 ): AsyncGenerator<LogLine> {
   const { stdout, stderr, follow, tail, since, until } = query
@@ -70,10 +72,6 @@ async function* inTime(stream: AsyncIterable<Buffer>, calls: DockerCalls): Async
   }
 }
 
-interface Dialler {
-  dial(call: object, done: (error: unknown, stream: AsyncIterable<Buffer>) => void): void
-}
-
 /** As dockerode's own `logs`, which reads a log that is not followed into memory, whole. */
 function openStream(
   container: Docker.Container,
@@ -87,12 +85,12 @@ function openStream(
     statusCodes: { 200: true, 404: 'no such container', 500: 'server error' },
     options,
     abortSignal,
-  }
+  } as const
   return new Promise((resolve, reject) => {
-    const dialler = container.modem as Dialler
-    dialler.dial(call, (error, stream) => {
+    const modem = container.modem as Modem
+    modem.dial(call, (error, stream) => {
       if (error instanceof Error) reject(error)
-      else resolve(stream)
+      else resolve(stream as AsyncIterable<Buffer>)
     })
   })
 }

@@ -1,5 +1,6 @@
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import type { HostPort } from '../model/docker.ts'
+import type { LogLine } from '../model/log-line.ts'
 import type { ContainerRequest, ContainerState, ContainerSummary } from './container-engine.ts'
 import { lastLineOf } from './last-line.ts'
 
@@ -134,21 +135,9 @@ function targetsOf(info: ContainerInspectInfo): Record<string, string> {
   return Object.fromEntries(ports.split(',').map((port) => [port, `${address}:${port}`]))
 }
 
-/**
- * Docker frames the output of a container without a terminal: stream(1) 0(3) length(4), bytes.
- * What went wrong is said on stderr, if anything was said there.
- */
-export function lastLineOfLog(log: Buffer): string | null {
-  const said: { readonly isError: boolean; readonly bytes: Buffer }[] = []
-  let at = 0
-  while (at + 8 <= log.length) {
-    const end = at + 8 + log.readUInt32BE(at + 4)
-    said.push({ isError: log[at] === stderr, bytes: log.subarray(at + 8, end) })
-    at = end
-  }
-  const lastOf = (parts: typeof said): string | null =>
-    lastLineOf(Buffer.concat(parts.map(({ bytes }) => bytes)).toString('utf8'))
-  return lastOf(said.filter(({ isError }) => isError)) ?? lastOf(said)
+/** The last line on stderr, where programs report errors; otherwise the last line of any stream. */
+export function lastLineOfLog(lines: readonly LogLine[]): string | null {
+  const lastOf = (some: readonly LogLine[]): string | null =>
+    lastLineOf(Buffer.concat(some.map(({ text }) => text)).toString('utf8'))
+  return lastOf(lines.filter(({ stream }) => stream === 'stderr')) ?? lastOf(lines)
 }
-
-const stderr = 2

@@ -5,12 +5,15 @@ const maxDisorder = 32
 
 /** The last lines that a reader got: where to read on, and what it has already. */
 export class RecentLines {
-  #lines: { readonly at: string; readonly stream: LogLine['stream'] }[] = []
+  /** The messages of one long line share a timestamp, and one entry. */
+  #lines: { readonly at: string; readonly stream: LogLine['stream']; messages: number }[] = []
   #count = 0
 
   add({ at, stream }: LogLine): void {
+    const same = this.#lines.findLast((line) => line.at === at && line.stream === stream)
+    if (same !== undefined) return void same.messages++
     this.#count++
-    this.#lines.push({ at, stream })
+    this.#lines.push({ at, stream, messages: 1 })
     if (this.#lines.length > 2 * maxDisorder) this.#lines.shift()
   }
 
@@ -29,9 +32,8 @@ export class RecentLines {
 
   /** True, once, when it was among them. */
   take({ at, stream }: LogLine): boolean {
-    const place = this.#lines.findIndex((line) => line.at === at && line.stream === stream)
-    if (place >= 0) this.#lines.splice(place, 1)
-    return place >= 0
+    const same = this.#lines.find((line) => line.at === at && line.stream === stream)
+    return same !== undefined && same.messages-- > 0
   }
 
   /** Where lines were forgotten, all that is known to be older than them must be left out. */

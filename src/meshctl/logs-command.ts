@@ -1,3 +1,4 @@
+import { StringDecoder } from 'node:string_decoder'
 import { isNotFound } from '../client/client-error.ts'
 import type { LogSubject } from '../client/types.ts'
 import { CommandError, exitCodes, usage } from './command-error.ts'
@@ -40,10 +41,12 @@ export async function showLogs(
     until: parseMoment(io, 'until', flags.until),
   })
   const names = new TaskNames(session, flags, subject.padding)
+  // A chunk or a message can end in the middle of a character.
+  const decoders = { stdout: new StringDecoder('utf8'), stderr: new StringDecoder('utf8') }
   for await (const { stream, message } of frames) {
     const text = isRaw ? message : await withName(message, { names, timestamps, details })
-    if (stream === 'stderr') io.err(text.toString('utf8'))
-    else io.out(text.toString('utf8'))
+    if (stream === 'stderr') io.err(decoders.stderr.write(text))
+    else io.out(decoders.stdout.write(text))
   }
 }
 

@@ -52,3 +52,8 @@ test('who wanted only what is new gets that, though the first reading brought no
   const lastTwo = recent.rest({ ...following, tail: 2, since: at(1) }, at(5))
   assert.deepEqual([lastTwo.tail, lastTwo.since], [2, at(1)])
 })
+
+test('a line of many messages is neither repeated nor cut', () => {
+  const written = [line(1), ...Array.from({ length: 200 }, () => line(2)), line(3)]
+  for (const got of [100, 201, 202]) assert.equal(readInTwo(written, got).length, written.length)
+})

@@ -32,11 +32,16 @@ test('the built-in image is known by its name, not by its neighbours', () => {
   for (const image of ['whoami', 'meshd/whoami:2', 'x/meshd/whoami']) assert.ok(!isWhoami(image))
 })
 
-test("the last line is found in docker's framed log", () => {
-  assert.equal(lastLineOfLog(Buffer.concat([frame(1, 'one\n'), frame(2, 'two\n')])), 'two')
-  assert.equal(lastLineOfLog(Buffer.concat([frame(2, 'why\n'), frame(1, 'done\n')])), 'why')
-  assert.equal(lastLineOfLog(Buffer.alloc(0)), null)
-  assert.equal(lastLineOfLog(Buffer.from([1, 0, 0])), null)
+test('the last line of a log is taken from stderr, if there is one', () => {
+  const line = (stream: 'stdout' | 'stderr', text: string) => ({
+    at: '',
+    stream,
+    attributes: '',
+    text: Buffer.from(text),
+  })
+  assert.equal(lastLineOfLog([line('stdout', 'one\n'), line('stdout', 'two\r\n')]), 'two')
+  assert.equal(lastLineOfLog([line('stderr', 'why\n'), line('stdout', 'done\n')]), 'why')
+  assert.equal(lastLineOfLog([]), null)
 })
 
 test('objects of a stream arrive whole, however it was cut', async () => {
