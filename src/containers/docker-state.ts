@@ -137,7 +137,8 @@ function targetsOf(info: ContainerInspectInfo): Record<string, string> {
 
 /** The last line on stderr, where programs report errors; otherwise the last line of any stream. */
 export function lastLineOfLog(lines: readonly LogLine[]): string | null {
-  const lastOf = (some: readonly LogLine[]): string | null =>
-    lastLineOf(Buffer.concat(some.map(({ text }) => text)).toString('utf8'))
   return lastOf(lines.filter(({ stream }) => stream === 'stderr')) ?? lastOf(lines)
 }
+
+const lastOf = (some: readonly LogLine[]): string | null =>
+  lastLineOf(Buffer.concat(some.map(({ text }) => text)).toString('utf8'))

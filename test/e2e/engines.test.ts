@@ -7,7 +7,10 @@ import { tellOn } from './engines/tell-on.ts'
 
 const skip = dockerUnavailable() ?? namespacesUnavailable() ?? registryUnavailable() ?? false
 
-describe('three machines with an engine each', { skip }, () => {
-  const bridges = ['198.18.81.1/24', '198.18.82.1/24', '198.18.83.1/24']
-  tellOn('docker', () => EngineStage.ofEngines('198.18.80', bridges))
-})
+describe(
+  'a cluster that mixes Engine 20.10, 28 and the API and image store of 29',
+  { skip },
+  () => {
+    tellOn('docker', () => EngineStage.ofEngines(['current', 'system', 'current-containerd']), 'ci')
+  },
+)

@@ -14,9 +14,13 @@ export interface EngineRelease {
 
 export const engine29: EngineRelease = { version: '29.0.0', minMinor: 44, maxMinor: 52 }
 
-/** The newest version that the engine behind the double, Engine 28.5 or later, accepts. */
-const upstreamMinor = 51
 const versionPrefix = /^\/v1\.(\d+)/
+
+/** The engine behind the double. Newer API versions than its own are lowered to `maxMinor`. */
+interface Upstream {
+  readonly socket: string
+  readonly maxMinor: number
+}
 
 type Json = Record<string, unknown>
 
@@ -31,18 +35,18 @@ export class EngineApiDouble implements Disposable {
   readonly socket: string
   /** May be replaced, to model an upgrade. */
   release: EngineRelease
-  readonly #upstream: string
+  readonly #upstream: Upstream
   readonly #server = createServer((req, res) => this.#forward(req, res))
 
-  private constructor(socket: string, upstream: string, release: EngineRelease) {
+  private constructor(socket: string, upstream: Upstream, release: EngineRelease) {
     this.socket = socket
     this.#upstream = upstream
     this.release = release
     this.#server.on('upgrade', (req, client, head) => this.#tunnel(req, client, head))
   }
 
-  /** Listens on the unix socket `socket` and forwards to the unix socket `upstream`. */
-  static async start(socket: string, upstream: string, release = engine29) {
+  /** Listens on the unix socket `socket`. */
+  static async start(socket: string, upstream: Upstream, release = engine29) {
     const double = new EngineApiDouble(socket, upstream, release)
     await once(double.#server.listen(socket), 'listening')
     return double
@@ -61,7 +65,7 @@ export class EngineApiDouble implements Disposable {
   #parse({ url = '' }: IncomingMessage): { minor: number; route: string; path: string } {
     const minor = Number(versionPrefix.exec(url)?.[1] ?? this.release.maxMinor)
     const route = url.replace(versionPrefix, '')
-    return { minor, route, path: `/v1.${Math.min(minor, upstreamMinor)}${route}` }
+    return { minor, route, path: `/v1.${Math.min(minor, this.#upstream.maxMinor)}${route}` }
   }
 
   #forward(req: IncomingMessage, res: ServerResponse): void {
@@ -72,7 +76,7 @@ export class EngineApiDouble implements Disposable {
       return
     }
     const { method, headers } = req
-    const options = { socketPath: this.#upstream, path, method, headers, agent: false }
+    const options = { socketPath: this.#upstream.socket, path, method, headers, agent: false }
     const upstream = request(options, (response) => {
       this.#respond(response, res, { minor, route }).catch(() => res.destroy())
     })
@@ -109,7 +113,7 @@ export class EngineApiDouble implements Disposable {
 
   /** Attach and exec take over the connection. */
   #tunnel(req: IncomingMessage, client: Duplex, head: Buffer): void {
-    const upstream = connect({ path: this.#upstream, allowHalfOpen: true })
+    const upstream = connect({ path: this.#upstream.socket, allowHalfOpen: true })
     const headers = Object.entries(req.headers).map(([name, value]) => `${name}: ${String(value)}`)
     const lines = [`${req.method} ${this.#parse(req).path} HTTP/1.1`, ...headers, '', '']
     upstream.write(Buffer.concat([Buffer.from(lines.join('\r\n')), head]))

@@ -5,9 +5,11 @@ import { connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { MeshClient } from '../../src/client/mesh-client.ts'
+import { minorOf } from '../../src/containers/docker-api-needs.ts'
 import { Cluster, isUp, sleep, type Daemon } from './daemon.ts'
+import { EngineApiDouble } from './engine-api-double.ts'
 import { getOver, type Answer } from './http.ts'
-import { LanEngine } from './lan-engine.ts'
+import { LanEngine, type EngineKind } from './lan-engine.ts'
 import { NamespaceSockets } from './namespace-sockets.ts'
 import { Lan, type LanHost } from './namespaces.ts'
 import { Registries } from './registry.ts'
@@ -73,10 +75,13 @@ export class EngineStage implements AsyncDisposable {
   }
 
   /**
-   * Each in a network namespace with an engine of its own. `net` such as `198.18.80`: the machines
-   * get .1, .2 and .3 there; `bridges` are the networks of their containers. Registries are outside.
+   * Three machines, each in a network namespace with an engine of the given kind, and a fourth with
+   * the registries and the clients. The engine with the containerd store is given the API of Engine 29.
    */
-  static async ofEngines(net: string, bridges: readonly string[]): Promise<EngineStage> {
+  static async ofEngines(
+    kinds: readonly [EngineKind, EngineKind, EngineKind],
+  ): Promise<EngineStage> {
+    const net = '198.18.80'
     await using scope = new AsyncDisposableStack()
     const addresses = [1, 2, 3, 4].map((number) => `${net}.${number}`)
     const outsideAddress = addresses[3] as string
@@ -86,25 +91,34 @@ export class EngineStage implements AsyncDisposable {
     const lan = scope.use(new Lan('engines', hostsAt))
     const outside = lan.hosts[3] as LanHost
     const registries = scope.use(new Registries({ on: outside, address: outsideAddress, dir }))
-    const engines = lan.hosts.slice(0, 3).map((host, at) => {
+    const engines = kinds.map((kind, at) => {
+      const host = lan.hosts[at] as LanHost
       const name = `n${at + 1}`
       // Without forwarding, ports in host mode would answer only on the machine itself.
-      const flags = [`--bip=${bridges[at]}`, '--live-restore', '--ip-forward=true']
+      const flags = [`--bip=198.18.${81 + at}.1/24`, '--live-restore', '--ip-forward=true']
       flags.push(`--insecure-registry=${net}.0/24`)
-      return new LanEngine({ name, host, dir: join(dir, name), flags })
+      return new LanEngine({ name, host, dir: join(dir, name), flags, kind })
     })
     scope.defer(async () => void (await Promise.all(engines.map((engine) => engine.stop()))))
     await Promise.all([registries.start(), ...engines.map((engine) => engine.start())])
     await engines[0]?.docker('run', '-d', '--name', 'bystander', 'busybox', 'sleep', '3600')
     const kept = await Promise.all(engines.map(contentsOf))
+    const apiSockets = new Map<LanEngine, string>()
+    for (const engine of engines.filter(({ kind }) => kind === 'current-containerd')) {
+      apiSockets.set(engine, scope.use(await startEngine29Api(engine)).socket)
+    }
     const { logins: clientConfig } = registries
     const cluster = scope.use(new Cluster(net, { runtime: 'docker', clientConfig }))
-    const machines: Machine[] = []
-    for (const engine of engines) {
-      const { prefix } = engine.host
-      const daemon = await cluster.startNode('manager', { prefix, dockerSocket: engine.socket })
-      machines.push({ ...named(daemon), engine })
+    const startNode = async (engine: LanEngine): Promise<Machine> => {
+      const dockerSocket = apiSockets.get(engine) ?? engine.socket
+      const daemon = await cluster.startNode('manager', {
+        prefix: engine.host.prefix,
+        dockerSocket,
+      })
+      return { ...named(daemon), engine }
     }
+    const first = await startNode(engines[0] as LanEngine)
+    const machines = [first, ...(await Promise.all(engines.slice(1).map(startNode)))]
     const sockets = scope.use(new NamespaceSockets(outside.prefix))
     const web = busyboxWeb(sockets, outsideAddress)
     return new EngineStage({ machines, web, dir, registries, kept }, scope.move())
@@ -211,6 +225,13 @@ export class EngineStage implements AsyncDisposable {
     assert.ok(served > 10, `only ${served} visitors were served`)
     return unserved
   }
+}
+
+async function startEngine29Api(engine: LanEngine): Promise<EngineApiDouble> {
+  const { socket } = engine
+  const version = await new SwarmApi(socket).call('GET', '/version')
+  const maxMinor = minorOf((JSON.parse(version) as { readonly ApiVersion: string }).ApiVersion)
+  return EngineApiDouble.start(`${socket}.29`, { socket, maxMinor })
 }
 
 /** Much lighter than whoami, three of whose images would have to be made. */

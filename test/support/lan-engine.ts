@@ -1,12 +1,30 @@
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
-import { closeSync, mkdirSync, openSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
+import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs'
+import { delimiter, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { runProgram } from './daemon.ts'
 import { endByPidFile, endProcess, endShims, importBusybox, whenReady } from './docker-engine.ts'
 import { eventually } from './eventually.ts'
 import type { LanHost } from './namespaces.ts'
+
+/**
+ * `system` is the installed dockerd (20.10 on Debian 12). The others are Engine 28 from
+ * `unpack-engine.sh`, with the classic image store or the containerd store, the default from 29.
+ */
+export type EngineKind = 'system' | 'current' | 'current-containerd'
+
+let currentEngineDir: Promise<string> | null = null
+
+/** The directory with the current engine's programs; they are downloaded once per machine. */
+function findCurrentEngine(): Promise<string> {
+  const script = join(import.meta.dirname, 'unpack-engine.sh')
+  currentEngineDir ??= runProgram(script, [], { timeoutMs: 300_000 }).then((output) => {
+    assert.equal(output.code, 0, output.stderr)
+    return output.stdout.trim()
+  })
+  return currentEngineDir
+}
 
 export interface LanEngineOptions {
   readonly name: string
@@ -15,6 +33,8 @@ export interface LanEngineOptions {
   readonly dir: string
   /** What dockerd is told beside. */
   readonly flags: readonly string[]
+  /** Default: `system`. */
+  readonly kind?: EngineKind
 }
 
 /**
@@ -25,6 +45,7 @@ export class LanEngine {
   readonly name: string
   readonly socket: string
   readonly host: LanHost
+  #kind: EngineKind
   readonly #options: LanEngineOptions
   /** Keeps host name and mounts while the engine comes and goes. */
   #holder: ChildProcess | null = null
@@ -35,6 +56,11 @@ export class LanEngine {
     this.host = options.host
     this.socket = join(options.dir, 'docker.sock')
     this.#options = options
+    this.#kind = options.kind ?? 'system'
+  }
+
+  get kind(): EngineKind {
+    return this.#kind
   }
 
   async start(): Promise<void> {
@@ -91,6 +117,13 @@ export class LanEngine {
     }
   }
 
+  /** Replaces the system's engine by the current one, on the same data, as a package upgrade does. */
+  async upgrade(): Promise<void> {
+    await this.#end('SIGTERM')
+    this.#kind = 'current'
+    await this.#run()
+  }
+
   async stop(): Promise<void> {
     await this.#end('SIGTERM')
     endShims(this.#options.dir)
@@ -115,17 +148,23 @@ export class LanEngine {
 
   async #run(): Promise<void> {
     const { dir, flags } = this.#options
+    const env = { ...process.env }
+    if (this.#kind !== 'system')
+      env['PATH'] = [await findCurrentEngine(), env['PATH']].join(delimiter)
+    const features = { 'containerd-snapshotter': this.#kind === 'current-containerd' }
+    writeFileSync(join(dir, 'daemon.json'), JSON.stringify({ features }))
     const log = openSync(join(dir, 'dockerd.log'), 'a')
     rmSync(join(dir, 'docker.pid'), { force: true })
     const inside = ['--target', String(this.#holder?.pid), '--mount', '--uts', '--net']
     const paths = [
+      `--config-file=${join(dir, 'daemon.json')}`,
       `--host=unix://${this.socket}`,
       `--data-root=${join(dir, 'data')}`,
       `--exec-root=${join(dir, 'exec')}`,
       `--pidfile=${join(dir, 'docker.pid')}`,
     ]
     const words = [...inside, 'dockerd', ...paths, '--ip-forward=false', '--userland-proxy=false']
-    this.#daemon = spawn('nsenter', [...words, ...flags], { stdio: ['ignore', log, log] })
+    this.#daemon = spawn('nsenter', [...words, ...flags], { env, stdio: ['ignore', log, log] })
     closeSync(log)
     await whenReady(this.#daemon, this.socket, dir)
   }

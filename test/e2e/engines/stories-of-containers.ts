@@ -35,6 +35,9 @@ const byHand = async ({ machine, containerId }: Place, ...verb: string[]): Promi
 const inspect = async (place: Place): Promise<InspectedContainer> =>
   (JSON.parse(await byHand(place, 'inspect')) as [InspectedContainer])[0]
 
+const volume = async ({ machine, task }: Place, verb: string): Promise<string> =>
+  (await machine.engine?.docker('volume', verb, `data-${task.Slot}`)) ?? ''
+
 const once = ['--restart-condition', 'none']
 const soon = ['--restart-delay', '100ms']
 
@@ -54,7 +57,7 @@ const fullFlags = (source: string): readonly string[] => [
   ...['--dns', '198.51.100.7', '--dns-search', 'example.com', '--dns-option', 'ndots:2'],
   ...['--host', 'db:198.51.100.8', '--log-driver', 'json-file', '--log-opt', 'max-size=1m'],
   ...['--health-cmd', 'true', '--health-interval', '1s', '--health-retries', '2'],
-  ...['--stop-grace-period', '1s', '--constraint', 'node.hostname==n2'],
+  ...['--stop-grace-period', '1s', '--replicas', '3'],
 ]
 
 /** What an engine calls all that. */
@@ -80,11 +83,11 @@ const fullHostConfig = {
 async function isToldAll(place: Place): Promise<void> {
   const { Config, HostConfig } = await inspect(place)
   const env = Config['Env'] as string[]
-  assert.ok(env.includes('A=gold@n2'), env.join(' '))
+  assert.ok(env.includes(`A=gold@${place.machine.name}`), env.join(' '))
   assert.ok(env.includes('P=linux/x86_64'), env.join(' '))
   assert.deepEqual(
     [Config['User'], Config['WorkingDir'], Config['Hostname'], Config['Tty']],
-    ['1000:1000', '/tmp', 'full-1', true],
+    ['1000:1000', '/tmp', `full-${place.task.Slot}`, true],
   )
   assert.equal((Config['Labels'] as Record<string, string>)['team'], 'blue')
   assert.equal(Config['StopSignal'], 'SIGINT')
@@ -118,19 +121,21 @@ const wellPort = 18_083
 /** What a spec says of one container, and what becomes of it: each with services of its own. */
 export const storiesOfContainers: readonly Story[] = [
   {
-    name: 'everything that a spec says of a container, the engine is told',
+    name: 'everything that a spec says of a container, every engine is told',
     only: 'docker',
     async tell(stage) {
       const source = join(stage.dir, 'bound')
       mkdirSync(source)
       await create(stage, 'full', fullFlags(source))
-      const place = await onlyOf(stage, 'full')
-      await isToldAll(place)
-      await feelsAll(place)
-      const { engine } = place.machine
-      assert.match((await engine?.docker('volume', 'inspect', 'data-1')) ?? '', /"a": "b"/)
+      await spreads(stage, 'full', [1, 1, 1])
+      const places = await placesOf(stage, 'full')
+      for (const place of places) {
+        await isToldAll(place)
+        await feelsAll(place)
+        assert.match(await volume(place, 'inspect'), /"a": "b"/)
+      }
       await gone(stage, 'full')
-      await engine?.docker('volume', 'rm', 'data-1')
+      for (const place of places) await volume(place, 'rm')
     },
   },
   {
@@ -156,6 +161,7 @@ export const storiesOfContainers: readonly Story[] = [
       const mount = await refusal('--mount', 'type=cluster,source=x,target=/x')
       assert.match(mount, /Mounts\.0\.Type .*no effect yet/)
       const nobody = await refusal('--env', 'A={{.Nobody.ID}}')
+      assert.match(await refusal('app:${TAG}'), /Image.* is not a valid image reference/)
       assert.match(nobody, /Env\.0.*\{\{\.Nobody\.ID\}\} names nothing known/)
     },
   },
@@ -282,6 +288,7 @@ export const storiesOfContainers: readonly Story[] = [
   },
   {
     name: 'services that come and go in a hurry',
+    isLong: true,
     async tell(stage) {
       const mount = ['--init', '--mount', 'type=volume,target=/data']
       const flags = stage.machines[0].engine === null ? [] : mount
@@ -296,11 +303,12 @@ export const storiesOfContainers: readonly Story[] = [
   {
     name: 'the built-in image runs as a container, made from the checkout',
     only: 'docker',
+    isLong: true,
     async tell(stage) {
       const [, second] = stage.machines
       const publish = ['--publish', '18082:80', '--label', 'mesh.ingress.18082.proxy-protocol=v2']
-      await create(stage, 'who', publish, ['meshd/whoami'])
-      await onlyOf(stage, 'who')
+      await create(stage, 'who', [...publish, '--replicas', '3'], ['meshd/whoami'])
+      await spreads(stage, 'who', [1, 1, 1])
       await eventually('it knows its client', patienceMs, async () => {
         const { by } = await stage.visit(second, 18_082)
         return /^client: 198\.18\.\d+\.4:\d+$/m.test(by)

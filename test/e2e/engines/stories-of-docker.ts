@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { eventually, runProgram } from '../../support/daemon.ts'
 import type { EngineStage, Machine } from '../../support/engine-stage.ts'
 import { lines } from '../../support/meshctl.ts'
-import { placesOf, type Story, vanish } from './telling.ts'
+import { patienceMs, placesOf, type Story, vanish } from './telling.ts'
 import { starts, talk } from './stories-of-logs.ts'
 
 const pagePort = 18_084
@@ -49,6 +49,7 @@ const worksOnFollower: Story = {
 
 const publishes: Story = {
   name: "a port of docker's own CLI answers on every machine, and closes with its service",
+  isLong: true,
   isByDocker: true,
   async tell(stage) {
     const docker = dockerOn(await followerOf(stage))
@@ -78,7 +79,7 @@ const publishes: Story = {
     await docker('service', 'rm', 'page')
     await vanish(stage, 'page')
     const isClosed = (): Promise<boolean> => stage.isRefused(stage.machines[0], pagePort)
-    await eventually('its port is closed', 2000, isClosed)
+    await eventually('its port is closed', patienceMs, isClosed)
   },
 }
 

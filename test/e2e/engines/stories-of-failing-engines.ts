@@ -7,6 +7,7 @@ import {
   gone,
   livesOf,
   ok,
+  onlyOf,
   patienceMs,
   running,
   servingAll,
@@ -68,6 +69,7 @@ export const storiesOfFailingEngines: readonly Story[] = [
   {
     name: 'an engine hangs: the same, whoever waits is told why, and logs name the machine',
     only: 'docker',
+    isLong: true,
     async tell(stage) {
       const [first] = stage.machines
       const engine = engineOf(stage.machines[1])
@@ -95,8 +97,32 @@ export const storiesOfFailingEngines: readonly Story[] = [
     },
   },
   {
+    name: 'an engine is upgraded under its daemon, which then uses the newer API',
+    only: 'docker',
+    isLong: true,
+    async tell(stage) {
+      const machine = stage.machines.find(({ engine }) => engine?.kind === 'system')
+      assert.ok(machine)
+      const before = await livesOf(stage, 'web')
+      await servingAll(stage, () => engineOf(machine).upgrade())
+      const flags = ['--constraint', `node.hostname==${machine.name}`]
+      // Needs API 1.44, and runs only once the health event has arrived.
+      flags.push('--health-cmd', 'true', '--health-start-period', '1m')
+      flags.push('--health-start-interval', '200ms')
+      await create(stage, 'upgraded', flags)
+      await onlyOf(stage, 'upgraded')
+      const version = await engineOf(machine).docker('version', '--format', '{{.Server.Version}}')
+      await eventually('the node reports the new version', patienceMs, async () => {
+        return (await ok(machine, 'node', 'inspect', machine.name)).includes(`"${version}"`)
+      })
+      assert.deepEqual(await livesOf(stage, 'web'), before)
+      await gone(stage, 'upgraded')
+    },
+  },
+  {
     name: 'an engine ends with its containers: all of them are replaced',
     only: 'docker',
+    isLong: true,
     async tell(stage) {
       const engine = engineOf(stage.machines[1])
       const flags = ['--replicas', '3', '--restart-delay', '100ms']

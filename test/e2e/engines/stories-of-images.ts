@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import { eventually, runProgram } from '../../support/daemon.ts'
 import type { EngineStage } from '../../support/engine-stage.ts'
 import {
   create,
   gone,
+  inside,
   ok,
   onlyOf,
   patienceMs,
@@ -11,15 +13,21 @@ import {
   spreads,
   type Story,
   taskSays,
+  tasksOf,
 } from './telling.ts'
 
 const sleeping = ['sleep', '600']
 
-/** Into its registry, and away from the engine. */
-async function publish({ machines, registries }: EngineStage, image: string): Promise<void> {
+/** Pushes busybox as `image`, with `version` in its environment, and removes the local tag. */
+async function publish(
+  { machines, registries, dir }: EngineStage,
+  image: string,
+  version = '1',
+): Promise<void> {
   const { engine } = machines[0]
   assert.ok(engine)
-  await engine.docker('tag', 'busybox:latest', image)
+  const changes = ['--change', `ENV PATH=/bin VERSION=${version}`]
+  await engine.docker('import', ...changes, join(dir, engine.name, 'busybox.tar'), image)
   const words = ['--config', registries.logins, '-H', `unix://${engine.socket}`, 'push', '-q']
   const { code, stderr } = await runProgram('docker', [...words, image])
   assert.equal(code, 0, stderr)
@@ -46,8 +54,59 @@ async function isPinned(stage: EngineStage, service: string, image: string): Pro
   assert.match((await imageOf(stage, service)).replace(image, ''), /^@sha256:[0-9a-f]{64}$/)
 }
 
+/** Waits until the running tasks, one per machine, all have the image of that version. */
+async function runVersion(stage: EngineStage, service: string, version: string): Promise<void> {
+  await spreads(stage, service, [1, 1, 1])
+  const places = await placesOf(stage, service)
+  const versions = places.map((place) => inside(place, 'sh', '-c', 'echo $VERSION'))
+  assert.deepEqual(await Promise.all(versions), [version, version, version])
+}
+
+/** Waits until a task is rejected on every machine, each with an error that matches `pattern`. */
+function rejectedEverywhere(stage: EngineStage, service: string, pattern: RegExp): Promise<void> {
+  return eventually(`${service} is rejected on every machine`, patienceMs, async () => {
+    const tasks = await tasksOf(stage, service)
+    const outcomes = tasks.map(({ Status }) => `${Status.State}: ${Status.Err}`)
+    assert.equal(new Set(tasks.map(({ NodeID }) => NodeID)).size, 3)
+    for (const outcome of outcomes) assert.match(outcome, pattern)
+    return true
+  })
+}
+
+const onceEverywhere = ['--restart-condition', 'none', '--replicas', '3']
+
 /** Where images come from, and what becomes of tasks whose image does not come. */
 export const storiesOfImages: readonly Story[] = [
+  {
+    name: 'a tag is pulled at each task start, with credentials, by every engine',
+    only: 'docker',
+    async tell(stage) {
+      const image = `${stage.registries.closed.host}/moving:latest`
+      await publish(stage, image, '1')
+      const flags = ['--with-registry-auth', '--replicas', '3', '--update-parallelism', '0']
+      await create(stage, 'moving', flags, [image, ...sleeping])
+      await spreads(stage, 'moving', [1, 1, 1])
+      await publish(stage, image, '2')
+      await ok(stage.machines[0], 'service', 'update', '--force', 'moving')
+      await runVersion(stage, 'moving', '2')
+      await gone(stage, 'moving')
+    },
+  },
+  {
+    name: 'a silent registry does not keep a local image from starting on any engine',
+    only: 'docker',
+    isLong: true,
+    async tell(stage) {
+      const image = `${stage.registries.silent.host}/cached:1`
+      for (const { engine } of stage.machines) await engine?.docker('tag', 'busybox:latest', image)
+      await create(stage, 'cached', ['--replicas', '3'], [image, ...sleeping])
+      await spreads(stage, 'cached', [1, 1, 1])
+      for (const { daemon } of stage.machines) {
+        assert.match(daemon.log(), /cached:1.*no response from the registry.*using the local image/)
+      }
+      await gone(stage, 'cached')
+    },
+  },
   {
     name: 'an image is pinned by its digest, pulled, and used though its registry is down',
     only: 'docker',
@@ -69,6 +128,7 @@ export const storiesOfImages: readonly Story[] = [
   {
     name: 'meshctl pins as docker does, with its login, and goes by the name where it cannot',
     only: 'docker',
+    isLong: true,
     async tell(stage) {
       const [, { daemon }] = stage.machines
       const { closed } = stage.registries
@@ -113,9 +173,9 @@ export const storiesOfImages: readonly Story[] = [
       await publish(stage, image)
       await onlyOf(stage, 'late')
       await gone(stage, 'late')
-      await create(stage, 'never', [], [`${fragile.host}/never:1`, ...sleeping])
-      await taskSays(stage, 'never', /^rejected .*No such image: .*never:1/)
-      await gone(stage, 'never')
+      await create(stage, 'absent', onceEverywhere, [`${fragile.host}/absent:1`, ...sleeping])
+      await rejectedEverywhere(stage, 'absent', /^rejected: No such image: .*absent:1/)
+      await gone(stage, 'absent')
     },
   },
   {
@@ -125,10 +185,16 @@ export const storiesOfImages: readonly Story[] = [
       const { closed, password } = stage.registries
       const image = `${closed.host}/private:1`
       await publish(stage, image)
-      const once = ['--restart-condition', 'none', '--replicas', '3']
-      await create(stage, 'shut', once, [image, ...sleeping])
-      await taskSays(stage, 'shut', /^rejected .*(no basic auth|unauthorized|denied)/)
-      await createByDocker(stage, 'member', '--with-registry-auth', ...once, image, ...sleeping)
+      await create(stage, 'shut', onceEverywhere, [image, ...sleeping])
+      await rejectedEverywhere(stage, 'shut', /^rejected: .*(no basic auth|unauthorized|denied)/)
+      await createByDocker(
+        stage,
+        'member',
+        '--with-registry-auth',
+        ...onceEverywhere,
+        image,
+        ...sleeping,
+      )
       await isPinned(stage, 'member', image)
       await spreads(stage, 'member', [1, 1, 1])
       const secret = Buffer.from(password).toString('base64').slice(0, 6)

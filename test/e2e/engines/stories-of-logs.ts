@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { eventually } from '../../support/daemon.ts'
 import type { Machine } from '../../support/engine-stage.ts'
 import { lines } from '../../support/meshctl.ts'
-import { create, ok, onlyOf, patienceMs, remove, type Story, spreads } from './telling.ts'
+import { create, ok, onlyOf, patienceMs, remove, taskSays, type Story, spreads } from './telling.ts'
 
 /** Says who it is, on both of its streams, then counts. */
 export const talk = [
@@ -98,11 +98,29 @@ export const storiesOfLogs: readonly Story[] = [
     only: 'docker',
     async tell(stage) {
       const [, second] = stage.machines
-      await create(stage, 'secretive', ['--log-driver', 'none'], talk)
-      await onlyOf(stage, 'secretive')
-      const { stderr } = await second.daemon.meshctl('service', 'logs', 'secretive')
-      assert.match(stderr, /secretive\.1.*logging driver does not support reading/)
-      await remove(stage, 'secretive')
+      await create(stage, 'unlogged', ['--log-driver', 'none'], talk)
+      await onlyOf(stage, 'unlogged')
+      const { stderr } = await second.daemon.meshctl('service', 'logs', 'unlogged')
+      assert.match(stderr, /unlogged\.1.*logging driver does not support reading/)
+      await remove(stage, 'unlogged')
+    },
+  },
+  {
+    name: "a terminal's long lines are unchanged, and its JSON output explains an exit",
+    only: 'docker',
+    async tell(stage) {
+      const script = 'head -c 40000 /dev/zero | tr "\\0" x; echo; echo end; exec sleep 1000'
+      const once = ['--tty', '--restart-condition', 'none']
+      await create(stage, 'wide', [...once, '--replicas', '3'], ['busybox', 'sh', '-c', script])
+      await create(stage, 'json', once, ['busybox', 'sh', '-c', `echo '{"a":1}'; exit 3`])
+      await eventually('every task has printed both lines', patienceMs, async () => {
+        const log = await ok(stage.machines[0], 'service', 'logs', '--raw', 'wide')
+        const shortened = log.replaceAll('x'.repeat(40_000), 'X').split('\r\n').toSorted()
+        assert.deepEqual(shortened, ['', 'X', 'X', 'X', 'end', 'end', 'end'])
+        return true
+      })
+      await taskSays(stage, 'json', /non-zero exit \(3\): \{"a":1\}$/)
+      await remove(stage, 'wide', 'json')
     },
   },
   {

@@ -117,6 +117,7 @@ export const storiesOfMachines: readonly Story[] = [
   },
   {
     name: 'a global service is on every machine; a paused one keeps what it has and gets nothing',
+    isLong: true,
     async tell(stage) {
       const [first] = stage.machines
       await create(stage, 'all', ['--mode', 'global'])
@@ -210,6 +211,7 @@ export const storiesOfMachines: readonly Story[] = [
   },
   {
     name: 'what happened is told by every manager that lived through it, a restart too',
+    isLong: true,
     async tell(stage) {
       const [first, second] = stage.machines
       const ofService = ['--filter', 'type=service', '--filter', 'event=create']

@@ -10,6 +10,7 @@ const labelled = (stage: EngineStage, flag: 'add' | 'rm', label: string, node: s
 export const storiesOfRules: readonly Story[] = [
   {
     name: 'a constraint is kept while labels come, move and go',
+    isLong: true,
     async tell(stage) {
       await create(stage, 'picky', ['--replicas', '2', '--constraint', 'node.labels.disk==ssd'])
       await tells(stage, 'picky', /no suitable node .*constraint node\.labels\.disk==ssd/)
@@ -26,6 +27,7 @@ export const storiesOfRules: readonly Story[] = [
   },
   {
     name: 'no machine takes more replicas than it may',
+    isLong: true,
     async tell(stage) {
       await create(stage, 'few', ['--replicas', '4', '--replicas-max-per-node', '1'])
       await spreads(stage, 'few', [1, 1, 1])
@@ -53,6 +55,7 @@ export const storiesOfRules: readonly Story[] = [
   },
   {
     name: 'an update overtakes another one; one that gets nowhere is rolled back in time',
+    isLong: true,
     async tell(stage) {
       const [first, second] = stage.machines
       await create(stage, 'app', ['--replicas', '3'])

@@ -13,10 +13,17 @@ const isMissing = spawnSync('docker', ['--version']).error !== undefined
 const clientMissing = isMissing ? "docker's CLI is not installed" : false
 
 /** They mostly wait, each for services and ports of its own. */
-const together = 4
+const together = 6
 
-/** What an operator does all day, on three machines: the same stories on both runtimes. */
-export function tellOn(runtime: 'docker' | 'process', open: () => Promise<EngineStage>): void {
+/**
+ * What an operator does all day, on three machines: the same stories on both runtimes. The
+ * tier `ci` leaves out those marked `isLong`.
+ */
+export function tellOn(
+  runtime: 'docker' | 'process',
+  open: () => Promise<EngineStage>,
+  tier: 'ci' | 'long' = 'long',
+): void {
   let stage: EngineStage | null = null
   before(async () => {
     stage = await open()
@@ -24,7 +31,8 @@ export function tellOn(runtime: 'docker' | 'process', open: () => Promise<Engine
   after(() => stage?.[Symbol.asyncDispose]())
 
   const tellEach = (stories: readonly Story[]): void => {
-    for (const { name, only = runtime, isByDocker = false, tell } of stories) {
+    for (const { name, only = runtime, isByDocker = false, isLong = false, tell } of stories) {
+      if (isLong && tier === 'ci') continue
       const options = { skip: isByDocker && clientMissing }
       if (only === runtime) test(name, options, () => tell(stage as EngineStage))
     }

@@ -9,6 +9,8 @@ export interface Story {
   readonly only?: 'docker' | 'process'
   /** Docker's own client has to be on this machine. */
   readonly isByDocker?: boolean
+  /** Runs only in `test/long`: it waits for a real timeout, or CI covers the same elsewhere. */
+  readonly isLong?: boolean
   readonly tell: (stage: EngineStage) => Promise<void>
 }
 

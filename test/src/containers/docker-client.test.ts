@@ -29,7 +29,8 @@ async function startEngine(t: TestContext, release: EngineRelease) {
     if (!url.includes('network')) eventStreams.push(res)
   })
   await once(stub.listen(join(dir, 'stub')), 'listening')
-  const double = await EngineApiDouble.start(join(dir, 'api'), join(dir, 'stub'), release)
+  const upstream = { socket: join(dir, 'stub'), maxMinor: Infinity }
+  const double = await EngineApiDouble.start(join(dir, 'api'), upstream, release)
   t.after(() => {
     double[Symbol.dispose]()
     stub.close().closeAllConnections()

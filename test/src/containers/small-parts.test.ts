@@ -19,6 +19,13 @@ async function* cutBytes(bytes: Buffer): AsyncGenerator<Buffer> {
 
 const cut = (text: string): AsyncGenerator<Buffer> => cutBytes(Buffer.from(text))
 
+const line = (stream: 'stdout' | 'stderr', text: string) => ({
+  at: '',
+  stream,
+  attributes: '',
+  text: Buffer.from(text),
+})
+
 test('stop signals are understood as docker writes them', () => {
   for (const text of ['SIGQUIT', 'quit', 'QUIT', '3']) assert.equal(stopSignalNumber(text), 3)
   for (const text of [null, 'SIGNONE', '999']) assert.equal(stopSignalNumber(text), 15)
@@ -33,12 +40,6 @@ test('the built-in image is known by its name, not by its neighbours', () => {
 })
 
 test('the last line of a log is taken from stderr, if there is one', () => {
-  const line = (stream: 'stdout' | 'stderr', text: string) => ({
-    at: '',
-    stream,
-    attributes: '',
-    text: Buffer.from(text),
-  })
   assert.equal(lastLineOfLog([line('stdout', 'one\n'), line('stdout', 'two\r\n')]), 'two')
   assert.equal(lastLineOfLog([line('stderr', 'why\n'), line('stdout', 'done\n')]), 'why')
   assert.equal(lastLineOfLog([]), null)

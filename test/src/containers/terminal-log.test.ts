@@ -56,7 +56,7 @@ test('a message may have grown by replacement characters', async () => {
 })
 
 test('the length of a line is not limited', async () => {
-  await assertParsed([...Array<Message>(80).fill([first, full]), [first, '\r\n']])
+  await assertParsed([...Array.from({ length: 80 }, (): Message => [first, full]), [first, '\r\n']])
 })
 
 test('a long line may lack its LF, as with the local driver of Engine 20.10', async () => {
