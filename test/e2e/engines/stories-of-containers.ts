@@ -107,7 +107,10 @@ async function feelsAll(place: Place): Promise<void> {
   const start = '/proc/sys/net/ipv4/ip_unprivileged_port_start'
   const seen = await inside(place, 'cat', ...files, start)
   assert.match(seen, /^\S*docker-init[\s\S]*198\.51\.100\.8\s+db$/m)
-  assert.match(seen, /^nameserver 198\.51\.100\.7$/m)
+  // On the task bridge, the engine's resolver forwards to the servers of `HostConfig.Dns`.
+  assert.match(seen, /^nameserver 127\.0\.0\.11$/m)
+  assert.match(seen, /^search example\.com$/m)
+  assert.match(seen, /^options .*ndots:2/m)
   assert.match(seen, /^Max open files\s+512\s+1024\s[\s\S]*^0$/m)
 }
 
@@ -161,7 +164,7 @@ export const storiesOfContainers: readonly Story[] = [
       const mount = await refusal('--mount', 'type=cluster,source=x,target=/x')
       assert.match(mount, /Mounts\.0\.Type .*no effect yet/)
       const nobody = await refusal('--env', 'A={{.Nobody.ID}}')
-      assert.match(await refusal('app:${TAG}'), /Image.* is not a valid image reference/)
+      assert.match(await refusal('app:${TAG}'), /Image.* is not a valid repository\/tag/)
       assert.match(nobody, /Env\.0.*\{\{\.Nobody\.ID\}\} names nothing known/)
     },
   },

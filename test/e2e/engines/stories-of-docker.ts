@@ -106,8 +106,12 @@ const isDefaultContext: Story = {
     await docker('cp', join(context, 'Dockerfile'), 'plain:/copied')
     assert.match(await docker('exec', 'plain', 'cat', '/copied'), /^FROM busybox/)
     await docker('stop', 'plain')
-    const events = await docker('events', '--since', '1h', '--until', '0s')
-    assert.match(events, /container kill .*name=plain/)
+    // The CLI rounds `--until 0s` down to a whole second.
+    await eventually('the engine event is listed', patienceMs, async () => {
+      return /container kill .*name=plain/.test(
+        await docker('events', '--since', '1h', '--until', '0s'),
+      )
+    })
     // Debian's CLI has BuildKit's client built in, which uses the `/session` upgrade.
     const build = ['-H', `unix://${machine.daemon.socketPath}`, 'build', '-q', context]
     const built = await runProgram('/usr/bin/docker', build, { env: { DOCKER_BUILDKIT: '1' } })

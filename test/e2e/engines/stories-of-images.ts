@@ -165,7 +165,8 @@ export const storiesOfImages: readonly Story[] = [
       const { fragile } = stage.registries
       const image = `${fragile.host}/late:1`
       await fragile.stop()
-      await create(stage, 'late', [], [image, ...sleeping])
+      // Not on n1, which has the image locally while it pushes it.
+      await create(stage, 'late', ['--constraint', 'node.hostname!=n1'], [image, ...sleeping])
       const says =
         /^preparing \| tries again in \d s \| No such image: 198\S+\/late:1.*on node n[123]/
       await taskSays(stage, 'late', says)

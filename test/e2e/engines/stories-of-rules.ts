@@ -42,15 +42,15 @@ export const storiesOfRules: readonly Story[] = [
       const twice = ['--restart-condition', 'on-failure', '--restart-max-attempts', '1']
       await create(stage, 'failing', [...twice, '--restart-delay', '100ms'], fails)
       await create(stage, 'never', ['--restart-condition', 'none'], fails)
-      await create(stage, 'done', ['--restart-condition', 'on-failure'], ['busybox', 'true'])
+      await create(stage, 'ended', ['--restart-condition', 'on-failure'], ['busybox', 'true'])
       await tells(stage, 'failing', /(Failed .*non-zero exit \(3\)[^]*){2}/)
       await tells(stage, 'never', /Failed .*non-zero exit \(3\)/)
-      await tells(stage, 'done', /Complete /)
+      await tells(stage, 'ended', /Complete /)
       const [first] = stage.machines
       const made = async (name: string): Promise<number> =>
         (await lines(first.daemon, 'service', 'ps', '-q', name)).length
-      assert.deepEqual([await made('failing'), await made('never'), await made('done')], [2, 1, 1])
-      await remove(stage, 'failing', 'never', 'done')
+      assert.deepEqual([await made('failing'), await made('never'), await made('ended')], [2, 1, 1])
+      await remove(stage, 'failing', 'never', 'ended')
     },
   },
   {
