@@ -3,7 +3,8 @@ import { createServer, request, type IncomingMessage, type ServerResponse } from
 import { connect } from 'node:net'
 import { createInterface } from 'node:readline'
 import { pipeline, type Duplex } from 'node:stream'
-import { json } from 'node:stream/consumers'
+import { buffer, json } from 'node:stream/consumers'
+import { EngineAgent } from '../../src/api/engine/engine-agent.ts'
 
 /** An engine release with the minor numbers of its oldest and newest API version. */
 export interface EngineRelease {
@@ -42,7 +43,9 @@ export class EngineApiDouble implements Disposable {
     this.socket = socket
     this.#upstream = upstream
     this.release = release
-    this.#server.on('upgrade', (req, client, head) => this.#tunnel(req, client, head))
+    this.#server.on('upgrade', (req, client, head) => {
+      this.#tunnel(req, client, head).catch(() => client.destroy())
+    })
   }
 
   /** Listens on the unix socket `socket`. */
@@ -76,7 +79,7 @@ export class EngineApiDouble implements Disposable {
       return
     }
     const { method, headers } = req
-    const options = { socketPath: this.#upstream.socket, path, method, headers, agent: false }
+    const options = { agent: new EngineAgent(this.#upstream.socket), path, method, headers }
     const upstream = request(options, (response) => {
       this.#respond(response, res, { minor, route }).catch(() => res.destroy())
     })
@@ -112,11 +115,16 @@ export class EngineApiDouble implements Disposable {
   }
 
   /** Attach and exec take over the connection. */
-  #tunnel(req: IncomingMessage, client: Duplex, head: Buffer): void {
+  async #tunnel(req: IncomingMessage, client: Duplex, head: Buffer): Promise<void> {
+    // Node delivers the body of an upgrade request on `req`, not in `head`.
+    const body = await buffer(req)
     const upstream = connect({ path: this.#upstream.socket, allowHalfOpen: true })
-    const headers = Object.entries(req.headers).map(([name, value]) => `${name}: ${String(value)}`)
+    // BuildKit's session repeats a header; joined values would not be understood.
+    const headers = Object.entries(req.headersDistinct).flatMap(([name, values = []]) =>
+      values.map((value) => `${name}: ${value}`),
+    )
     const lines = [`${req.method} ${this.#parse(req).path} HTTP/1.1`, ...headers, '', '']
-    upstream.write(Buffer.concat([Buffer.from(lines.join('\r\n')), head]))
+    upstream.write(Buffer.concat([Buffer.from(lines.join('\r\n')), body, head]))
     pipeline(client, upstream, client, () => {})
   }
 }
