@@ -12,6 +12,7 @@ import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import type { Address, Conn, ConnectionHandler, Listening, ListenSpec, Loop } from '../loop/loop.ts'
 import { LoopChannel } from './loop-channel.ts'
 import {
+  wrongNodePrefix,
   acceptTimeoutMs,
   connectionsLimit,
   handshakeRefusals,
@@ -77,7 +78,7 @@ export class LoopChannels implements SecureChannels {
       onOver: () => {},
       onPeer: (peer) => {
         if ('refused' in peer) channel.giveUp(peer.refused)
-        else if (peer.nodeId !== expected) channel.giveUp(`it is node ${peer.nodeId}`)
+        else if (peer.nodeId !== expected) channel.giveUp(wrongNodePrefix + peer.nodeId)
         else handler.onOpen(peer)
       },
     })

@@ -4,7 +4,7 @@ import type { Random } from '../../../mesh/base/random.ts'
 import type { CancelDial, DialRequest } from '../dial-task.ts'
 import type { DialHandler } from '../end.ts'
 import type { Address, Loop } from '../loop/loop.ts'
-import type { SecureChannel, SecureChannels } from './secure-channel.ts'
+import { wrongNodePrefix, type SecureChannel, type SecureChannels } from './secure-channel.ts'
 import type { PeerBook, PeerTraffic } from '../counts/traffic.ts'
 import { Tunnel } from './tunnel.ts'
 import type { FlowDialHandler } from '../udp/flow-end.ts'
@@ -192,7 +192,8 @@ export class PeerLink {
     this.#retiring.delete(line)
     if (!this.#lines.delete(line) || this.#isStopped) return
     const isStarting = this.#deps.clock.monotonicMs() < this.#quietUntilMs
-    if (!isStarting) this.#deps.onRefused(this.#node, because)
+    if (!isStarting || because.startsWith(wrongNodePrefix))
+      this.#deps.onRefused(this.#node, because)
     if (this.#freshLines().length > 0) {
       this.#tell()
       return

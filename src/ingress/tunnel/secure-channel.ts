@@ -60,3 +60,6 @@ export interface SecureChannels {
   /** Only after an identity is set; `expected` is who must answer there. */
   connect(to: Address, expected: NodeId, handler: ChannelHandler): SecureChannel
 }
+
+/** Starts the reason why a dial failed when another member answered; that member's id follows. */
+export const wrongNodePrefix = 'it is node '

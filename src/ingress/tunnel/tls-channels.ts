@@ -21,6 +21,7 @@ import { plainHost, type Address, type ListenSpec } from '../loop/loop.ts'
 import { listenOn } from '../loop/node-socket.ts'
 import { handleOf } from '../loop/tcp-handle.ts'
 import {
+  wrongNodePrefix,
   acceptTimeoutMs,
   connectionsLimit,
   handshakeRefusals,
@@ -97,7 +98,7 @@ export class TlsChannels implements SecureChannels {
       cancelTimeout()
       const peer = this.#authenticate(socket)
       if ('refused' in peer) socket.destroy(new Error(peer.refused))
-      else if (peer.nodeId !== expected) socket.destroy(new Error(`it is node ${peer.nodeId}`))
+      else if (peer.nodeId !== expected) socket.destroy(new Error(wrongNodePrefix + peer.nodeId))
       else handler.onOpen(peer)
     })
     channel.start(handler)
