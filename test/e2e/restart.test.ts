@@ -13,7 +13,10 @@ test('a node joins without warnings, keeps its flags, and stops without a manage
   await eventually('the worker is Ready', 20_000, async () => {
     return (await ok(manager, 'node', 'inspect', 'n2', '-f', '{{.Status.State}}')) === 'ready'
   })
-  assert.doesNotMatch(manager.log() + worker.log(), /no tunnel|refused on the data path/)
+  assert.deepEqual(
+    (manager.log() + worker.log()).match(/.*(no tunnel|refused on the data path).*/g),
+    null,
+  )
 
   await Promise.all([manager.stop(), worker.stop()])
   worker.start(undefined, ['--availability', 'drain'])

@@ -10,7 +10,7 @@ import {
   type FrameType,
 } from '../../src/wire/tunnel-frame.ts'
 import { openFrame, RawPeer } from '../src/ingress/raw-peer.ts'
-import { endpointOf, tableOf, taskAt } from '../src/ingress/test-node.ts'
+import { endpointOf, tableOf, taskAt } from '../src/ingress/test-routes.ts'
 import { ask, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
 import { eventually } from '../support/eventually.ts'
 import { IngressPair } from '../support/ingress-pair.ts'

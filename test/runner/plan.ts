@@ -40,6 +40,8 @@ type Filter = (file: string) => boolean
 
 const budgetSeconds = { unit: 5, compute: 90, integration: 45, e2e: 90, long: 900 }
 type Kind = keyof typeof budgetSeconds
+/** Two minutes for the other kinds. A low-priority job may get little CPU for minutes. */
+const testTimeoutMs: Partial<Record<Kind, number>> = { compute: 300_000, long: 6 * 3_600_000 }
 
 /** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
 const pureTests =
@@ -60,7 +62,7 @@ function jobOf(file: string, env: Env = {}, kind = kindOf(file)): Job {
     files: [file],
     env,
     budgetSeconds: budgetSeconds[kind],
-    testTimeoutMs: kind === 'long' ? 6 * 3_600_000 : 120_000,
+    testTimeoutMs: testTimeoutMs[kind] ?? 120_000,
     isLowPriority: kind === 'compute',
   }
 }
@@ -126,13 +128,11 @@ export function longPlan(seed: string, isSelected: Filter): Plan {
     MESH_SIM_CPU_SECONDS: '120',
     MESH_SIM_CONTROL_SEEDS: '30',
     MESH_FUZZ_INPUTS: '100000',
-    MESH_DRAIN_REQUESTS: '20000',
-    MESH_DRAIN_UPDATES: '10',
   }
   const jobs = (files: readonly string[]): Job[] =>
     files.filter(isSelected).flatMap((file) => onBothEngines(jobOf(file, env, 'long')))
   const computed = ['test/sim/raft.test.ts', 'test/sim/control.test.ts', ...fuzzFiles]
-  const alone = ['test/e2e/drain.test.ts', ...allFiles.filter((file) => kindOf(file) === 'long')]
+  const alone = allFiles.filter((file) => kindOf(file) === 'long')
   return [[{ jobs: jobs(computed), concurrency: 2 }], [{ jobs: jobs(alone), concurrency: 1 }]]
 }
 
@@ -145,7 +145,7 @@ const soaks: Readonly<Record<string, readonly [files: readonly string[], env: En
   ],
   churn: [['test/long/membership-stress.test.ts'], { MESH_STRESS_SECONDS: '3600' }],
   lossy: [['test/long/lossy-link.test.ts'], { MESH_LOSSY_SECONDS: '1800' }],
-  drain: [['test/e2e/drain.test.ts'], { MESH_DRAIN_REQUESTS: '200000' }],
+  drain: [['test/long/drain.test.ts'], { MESH_DRAIN_REQUESTS: '200000' }],
   fuzz: [fuzzFiles, { MESH_FUZZ_INPUTS: '10000000' }],
   ring: [
     ['test/src/ingress/loop/chaos.test.ts', 'test/long/ring-soak.test.ts'],

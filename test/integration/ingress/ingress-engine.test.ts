@@ -7,7 +7,7 @@ import { ringRefusal } from '../../../src/kernel/ring-refusal.ts'
 import { IngressSupervisor } from '../../../src/meshd/ingress-supervisor.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-node.ts'
+import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
 import { ask, freePort, TestTasks } from '../../src/ingress/test-tasks.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 

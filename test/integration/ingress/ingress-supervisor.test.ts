@@ -16,7 +16,7 @@ import { finishLimitMs } from '../../../src/wire/ingress-message.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
 import { cpuSeconds } from '../../support/process-cost.ts'
-import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-node.ts'
+import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
 import { ask, dialled, freePort, TestTasks, UdpClient } from '../../src/ingress/test-tasks.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 

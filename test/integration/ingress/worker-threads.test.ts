@@ -11,7 +11,7 @@ import { systemClock } from '../../../src/runtime/system-clock.ts'
 import type { IngressCounts } from '../../../src/wire/ingress-counts.ts'
 import { eventually } from '../../support/eventually.ts'
 import { testEngine } from '../../support/test-loop.ts'
-import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-node.ts'
+import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
 import { ask, freePort, TestTasks, UdpClient } from '../../src/ingress/test-tasks.ts'
 
 const self = nodeId('0'.repeat(25))

@@ -15,7 +15,7 @@ import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
 import { countTls } from '../../src/kernel/count-tls.ts'
 import { RawPeer } from '../../src/ingress/raw-peer.ts'
-import { tableOf } from '../../src/ingress/test-node.ts'
+import { tableOf } from '../../src/ingress/test-routes.ts'
 import { freePort } from '../../src/ingress/test-tasks.ts'
 
 const skip = ringRefusal() ?? false

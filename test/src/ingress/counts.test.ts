@@ -10,7 +10,8 @@ import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
 import { FakeMesh } from '../../support/fake-mesh.ts'
-import { endpointOf, taskAt, TestNode } from './test-node.ts'
+import { TestNode } from './test-node.ts'
+import { endpointOf, taskAt } from './test-routes.ts'
 import { openTwoNodes, reachEachOther } from './two-nodes.ts'
 
 const cluster = new TestCluster()

@@ -5,7 +5,7 @@ import { silentLog } from '../../../mesh/base/log.ts'
 import { Crew, type CrewOptions, type WorkerEvents } from '../../../src/ingress/crew.ts'
 import type { FromWorker, ToWorker } from '../../../src/ingress/worker-message.ts'
 import { FakeClock } from '../../support/fake-clock.ts'
-import { tableOf, taskAt } from './test-node.ts'
+import { tableOf, taskAt } from './test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
 const peer = nodeId('1'.repeat(25))

@@ -5,7 +5,8 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { decodeProxyHeader, encodeProxyHeader } from '../../../src/wire/proxy-protocol.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { endpointOf, tableOf, TestNode, taskAt, type TableFacts } from './test-node.ts'
+import { TestNode } from './test-node.ts'
+import { endpointOf, tableOf, taskAt, type TableFacts } from './test-routes.ts'
 import { ask, dialled, failure, freePort, readAll, TestTasks } from './test-tasks.ts'
 
 const cluster = new TestCluster()

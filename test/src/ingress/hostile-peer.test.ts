@@ -12,7 +12,8 @@ import {
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
 import { openFrame, RawPeer } from './raw-peer.ts'
-import { endpointOf, TestNode, taskAt } from './test-node.ts'
+import { TestNode } from './test-node.ts'
+import { endpointOf, taskAt } from './test-routes.ts'
 import { ask, TestTasks } from './test-tasks.ts'
 import { openTwoNodes } from './two-nodes.ts'
 

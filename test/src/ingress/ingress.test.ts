@@ -13,7 +13,7 @@ import { changeOf } from '../../../src/routing/route-change.ts'
 import type { Listener } from '../../../src/routing/route-table.ts'
 import type { FromIngress, PlaceState } from '../../../src/wire/ingress-message.ts'
 import { FakeClock } from '../../support/fake-clock.ts'
-import { tableOf } from './test-node.ts'
+import { tableOf } from './test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
 const dataPathPort = 4789

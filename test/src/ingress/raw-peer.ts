@@ -10,7 +10,8 @@ import {
   type FrameType,
 } from '../../../src/wire/tunnel-frame.ts'
 import { eventually } from '../../support/eventually.ts'
-import { targetPort, type TestNode } from './test-node.ts'
+import type { TestNode } from './test-node.ts'
+import { targetPort } from './test-routes.ts'
 import { keepingDecoder, type KeptFrame } from '../../support/tunnel-frames.ts'
 
 /** A peer's tunnel, in the hands of the test. */

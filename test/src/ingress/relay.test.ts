@@ -4,7 +4,8 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { decodeProxyHeader } from '../../../src/wire/proxy-protocol.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { endpointOf, TestNode, taskAt } from './test-node.ts'
+import { TestNode } from './test-node.ts'
+import { endpointOf, taskAt } from './test-routes.ts'
 import { dialled, ask, failure, freePort, readAll, TestTasks } from './test-tasks.ts'
 
 const cluster = new TestCluster()

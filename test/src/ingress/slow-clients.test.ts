@@ -4,7 +4,7 @@ import type { Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { endpointOf, taskAt } from './test-node.ts'
+import { endpointOf, taskAt } from './test-routes.ts'
 import { ask, TestTasks } from './test-tasks.ts'
 import { openTwoNodes, reachEachOther, type TwoNodes } from './two-nodes.ts'
 

@@ -1,7 +1,6 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
-import { defaultIngressOptions, type IngressOptions } from '../../../src/model/ingress-options.ts'
 import { Census } from '../../../src/ingress/census.ts'
 import { loopOf, type Engine } from '../../../src/ingress/loop/engine.ts'
 import type { Loop } from '../../../src/ingress/loop/loop.ts'
@@ -10,61 +9,14 @@ import { Plane } from '../../../src/ingress/plane.ts'
 import { channelsOf } from '../../../src/ingress/tunnel/channels-of.ts'
 import { NetDatagrams } from '../../../src/ingress/udp/net-datagrams.ts'
 import type { FromWorker } from '../../../src/ingress/worker-message.ts'
-import type { Endpoint, LocalTask, Peer, RouteTable } from '../../../src/routing/route-table.ts'
+import type { Peer } from '../../../src/routing/route-table.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
 import { testEngine } from '../../support/test-loop.ts'
+import { tableOf, type TableFacts } from './test-routes.ts'
 
-export interface TableFacts {
-  readonly port: number
-  readonly protocol?: 'tcp' | 'udp'
-  readonly endpoints?: readonly Endpoint[]
-  readonly localTasks?: readonly LocalTask[]
-  readonly peers?: readonly Peer[]
-  readonly options?: Partial<IngressOptions>
-}
-
-let versions = 0
-
-/** A table with one service on one port. */
-export function tableOf(self: NodeId, facts: TableFacts): RouteTable {
-  versions += 1
-  return {
-    version: versions,
-    self,
-    listeners: [
-      {
-        protocol: facts.protocol ?? 'tcp',
-        port: facts.port,
-        serviceId: 'service-web',
-        serviceName: 'web',
-        options: { ...defaultIngressOptions, ...facts.options },
-        endpoints: facts.endpoints ?? [],
-      },
-    ],
-    peers: facts.peers ?? [],
-    localTasks: facts.localTasks ?? [],
-  }
-}
-
-export const targetPort = 80
 /** Of UDP, on each node. */
 export const testFlowsMost = 100
-
-export const endpointOf = (task: string, node: NodeId, generation = 1): Endpoint => ({
-  task,
-  node,
-  generation,
-  targetPort,
-  preferred: true,
-})
-
-export const taskAt = (task: string, address: string, draining = false): LocalTask => ({
-  task,
-  generation: 1,
-  draining,
-  targets: { [targetPort]: address },
-})
 
 /** One plane in this process, on a loopback address of its own. */
 export class TestNode {

@@ -7,7 +7,8 @@ import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
 import { FakeClock } from '../../support/fake-clock.ts'
 import { allOf, get, ok, statusOf } from './http/raw-task.ts'
-import { endpointOf, TestNode, taskAt } from './test-node.ts'
+import { TestNode } from './test-node.ts'
+import { endpointOf, taskAt } from './test-routes.ts'
 import { ask, dialled, freePort, TestTasks } from './test-tasks.ts'
 
 /** Default timeouts and the log of gateway errors, on real sockets with a fake clock. */

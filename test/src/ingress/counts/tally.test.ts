@@ -4,7 +4,7 @@ import { nodeId } from '../../../../mesh/base/ids.ts'
 import { Tally } from '../../../../src/ingress/counts/tally.ts'
 import { TrafficBook } from '../../../../src/ingress/counts/traffic.ts'
 import { entryId, type IngressCounts } from '../../../../src/wire/ingress-counts.ts'
-import { tableOf } from '../test-node.ts'
+import { tableOf } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
 const table = tableOf(self, { port: 80 })

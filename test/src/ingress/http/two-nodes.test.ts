@@ -6,7 +6,8 @@ import type { AddressInfo } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
 import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../../support/eventually.ts'
-import { endpointOf, TestNode, taskAt } from '../test-node.ts'
+import { TestNode } from '../test-node.ts'
+import { endpointOf, taskAt } from '../test-routes.ts'
 import { openTwoNodes, reachEachOther } from '../two-nodes.ts'
 
 const cluster = new TestCluster()

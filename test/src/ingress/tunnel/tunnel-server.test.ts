@@ -22,7 +22,7 @@ import {
   type FrameType,
 } from '../../../../src/wire/tunnel-frame.ts'
 import { FakeClock } from '../../../support/fake-clock.ts'
-import { tableOf } from '../test-node.ts'
+import { tableOf } from '../test-routes.ts'
 import { testLoop } from '../../../support/test-loop.ts'
 
 const self = nodeId('0'.repeat(25))

@@ -11,7 +11,7 @@ import type { FlowDialHandler, FlowEnd, FlowHandler } from '../../../../src/ingr
 import type { FlowDialer } from '../../../../src/ingress/udp/flow.ts'
 import { UdpEntrance } from '../../../../src/ingress/udp/udp-entrance.ts'
 import { FakeClock } from '../../../support/fake-clock.ts'
-import { endpointOf, tableOf } from '../test-node.ts'
+import { endpointOf, tableOf } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
 const port = 53

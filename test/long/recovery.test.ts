@@ -1,26 +1,15 @@
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { callApi } from '../support/api-server.ts'
 import { Cluster, eventually, isUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
-
-const createWeb = (daemon: Daemon, ...flags: string[]): Promise<string> =>
-  ok(daemon, 'service', 'create', '--name', 'web', ...flags, 'meshd/whoami')
+import { createWeb, identityOf } from '../e2e/recovery-fixture.ts'
 
 const isManager = async (daemon: Daemon): Promise<boolean> =>
   (await ok(daemon, 'info', '--format', '{{.Swarm.ControlAvailable}}')) === 'true'
-
-async function identityOf(daemon: Daemon): Promise<readonly string[]> {
-  return [
-    await ok(daemon, 'info', '--format', '{{.Swarm.NodeID}} {{.Swarm.Cluster.ID}}'),
-    await ok(daemon, 'service', 'inspect', 'web', '--format', '{{.ID}}'),
-    await ok(daemon, 'swarm', 'join-token', '-q', 'manager'),
-    await ok(daemon, 'swarm', 'join-token', '-q', 'worker'),
-  ]
-}
 
 /** Names of the services that this node says it has created, asked without a pause. */
 async function acknowledgedBy(daemon: Daemon, signal: AbortSignal): Promise<string[]> {
@@ -134,56 +123,4 @@ test('a manager whose log is damaged says so and ends, and the others see that i
     const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
     return /n2 Down/.test(lines)
   })
-})
-
-test('a snapshot brings back what was removed and changed, and refuses what is not whole', async () => {
-  await using cluster = new Cluster()
-  const n1 = await cluster.startNode('manager')
-  await createWeb(n1, '--replicas', '2', '-p', '8080:80')
-  await ok(n1, 'node', 'update', '--label-add', 'zone=a', 'n1')
-  const before = await identityOf(n1)
-  const file = join(cluster.dir, 'cluster.snapshot')
-  const saved = await n1.meshctl('cluster', 'snapshot', 'save', file)
-  assert.equal(saved.code, 0, saved.stderr)
-  assert.match(saved.stderr, /every secret of the cluster/)
-  assert.equal(statSync(file).mode & 0o777, 0o600)
-
-  await ok(n1, 'service', 'rm', 'web')
-  await ok(n1, 'swarm', 'join-token', '-q', '--rotate', 'worker')
-  await ok(n1, 'node', 'update', '--label-rm', 'zone', 'n1')
-  // Another service has taken the name and the port since.
-  await createWeb(n1, '-p', '8080:80')
-  const damaged = join(cluster.dir, 'damaged.snapshot')
-  const bytes = readFileSync(file)
-  bytes[bytes.length - 10] = (bytes[bytes.length - 10] ?? 0) ^ 1
-  writeFileSync(damaged, bytes)
-  const refused = await n1.meshctl('cluster', 'snapshot', 'restore', damaged)
-  assert.equal(refused.code, 1)
-  assert.match(refused.stderr, /damaged/)
-
-  assert.match(
-    await ok(n1, 'cluster', 'snapshot', 'restore', file),
-    /1 created, 2 changed, 1 removed/,
-  )
-  assert.deepEqual(await identityOf(n1), before)
-  assert.equal(await ok(n1, 'node', 'inspect', 'n1', '--format', '{{.Spec.Labels.zone}}'), 'a')
-  await eventually('its tasks run and its port answers', 20_000, async () => {
-    const states = await ok(n1, 'service', 'ps', 'web', '--format', '{{.CurrentState}}')
-    const { status } = await get(`http://${n1.address}:8080/`)
-    return status === 200 && states.match(/^Running/gm)?.length === 2
-  })
-  assert.match(await ok(n1, 'cluster', 'snapshot', 'restore', file), /0 created, 0 changed, 0 rem/)
-
-  const other = cluster.add({ name: 'other' })
-  other.start()
-  await isUp(other)
-  const foreign = await other.meshctl('cluster', 'snapshot', 'restore', file)
-  assert.equal(foreign.code, 4)
-  assert.match(foreign.stderr, /another cluster[^]*--force/)
-  await ok(other, 'cluster', 'snapshot', 'restore', '--force', file)
-  assert.equal(await ok(other, 'service', 'inspect', 'web', '--format', '{{.ID}}'), before[1])
-  const nodes = await ok(other, 'node', 'ls', '--format', '{{.Hostname}}')
-  assert.equal(nodes, 'other', 'no member is invented')
-  const again = await other.meshctl('cluster', 'snapshot', 'restore', '--force', file)
-  assert.equal(again.code, 4, 'it is not empty any more')
 })

@@ -10,7 +10,7 @@ import { SeededRandom } from '../../mesh/base/random.ts'
 import { lanDefaults, type MembershipOptions } from '../../mesh/membership/options.ts'
 import { suspicionMinMs } from '../../mesh/membership/suspicion.ts'
 import type { MemberState } from '../../mesh/membership/types.ts'
-import { MembershipCluster } from './membership-cluster.ts'
+import { MembershipCluster } from '../sim/membership-cluster.ts'
 
 const nodes = 100
 /** Of IPv4 and UDP. */

@@ -1,0 +1,52 @@
+import type { NodeId } from '../../../mesh/base/ids.ts'
+import { defaultIngressOptions, type IngressOptions } from '../../../src/model/ingress-options.ts'
+import type { Endpoint, LocalTask, Peer, RouteTable } from '../../../src/routing/route-table.ts'
+
+export interface TableFacts {
+  readonly port: number
+  readonly protocol?: 'tcp' | 'udp'
+  readonly endpoints?: readonly Endpoint[]
+  readonly localTasks?: readonly LocalTask[]
+  readonly peers?: readonly Peer[]
+  readonly options?: Partial<IngressOptions>
+}
+
+let versions = 0
+
+/** A table with one service on one port. */
+export function tableOf(self: NodeId, facts: TableFacts): RouteTable {
+  versions += 1
+  return {
+    version: versions,
+    self,
+    listeners: [
+      {
+        protocol: facts.protocol ?? 'tcp',
+        port: facts.port,
+        serviceId: 'service-web',
+        serviceName: 'web',
+        options: { ...defaultIngressOptions, ...facts.options },
+        endpoints: facts.endpoints ?? [],
+      },
+    ],
+    peers: facts.peers ?? [],
+    localTasks: facts.localTasks ?? [],
+  }
+}
+
+export const targetPort = 80
+
+export const endpointOf = (task: string, node: NodeId, generation = 1): Endpoint => ({
+  task,
+  node,
+  generation,
+  targetPort,
+  preferred: true,
+})
+
+export const taskAt = (task: string, address: string, draining = false): LocalTask => ({
+  task,
+  generation: 1,
+  draining,
+  targets: { [targetPort]: address },
+})
