@@ -78,7 +78,8 @@ export class TaskRunner {
       hasPorts: this.#ports.targetPorts.size > 0,
       probedPorts: this.#ports.probedPorts,
       awaitedPorts: this.#ports.awaitedPorts,
-      isUpdate: task.body.IsUpdate === true,
+      // The leader fails an update at its deadline. A node drain goes on without the ports.
+      maxAwaitMs: task.body.IsUpdate === true ? Number.POSITIVE_INFINITY : task.updateDeadlineMs,
     })
   }
 

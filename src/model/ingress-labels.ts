@@ -28,6 +28,9 @@ export interface LabelProblem {
   readonly text: string
 }
 
+/** Default of `mesh.update.deadline`, as `progressDeadlineSeconds` in Kubernetes. */
+export const defaultUpdateDeadlineMs = 600_000
+
 const prefix = 'mesh.'
 const drainLabel = 'mesh.drain'
 const deadlineLabel = 'mesh.update.deadline'

@@ -2,7 +2,7 @@ import { assert } from '../../mesh/base/assert.ts'
 import { type NodeId, nodeId } from '../../mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import type { DesiredState, StopCause, Task, TaskState } from './docker.ts'
-import { parseMeshLabels } from './ingress-labels.ts'
+import { defaultUpdateDeadlineMs, parseMeshLabels } from './ingress-labels.ts'
 import { remembered } from './remembered.ts'
 import { type TaskSpecView, taskSpecView } from './task-spec-view.ts'
 import { hasEnded, isWanted } from './task-state.ts'
@@ -29,6 +29,8 @@ export interface TaskView {
   readonly specVersion: number
   /** From the label `mesh.drain` that its service had when it was made; null when there was none. */
   readonly drainMs: number | null
+  /** Likewise from `mesh.update.deadline`, or the default. */
+  readonly updateDeadlineMs: number
   readonly body: Task
 }
 
@@ -38,6 +40,7 @@ export const taskView: (object: StoredObject) => TaskView = remembered(readTask)
 function readTask(object: StoredObject): TaskView {
   assert(object.kind === 'task', 'a task view needs a task')
   const body = object.body as unknown as Task
+  const mesh = parseMeshLabels(body.Labels ?? {})
   return {
     id: object.id,
     version: object.version,
@@ -55,7 +58,8 @@ function readTask(object: StoredObject): TaskView {
     stopCause: body.StopCause ?? null,
     spec: taskSpecView(body.Spec, body.HostPorts),
     specVersion: body.SpecVersion?.Index ?? 0,
-    drainMs: parseMeshLabels(body.Labels ?? {}).drainMs,
+    drainMs: mesh.drainMs,
+    updateDeadlineMs: mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs,
     body,
   }
 }

@@ -4,14 +4,20 @@ import { isOutdated } from './outdated.ts'
 import { outgoingOf, type Place } from './place.ts'
 import { decideRestart } from './restart.ts'
 import { runningAtMs, youngestFirst } from './task-times.ts'
-import { isUpdating, type UpdateProgress } from './update-progress.ts'
+import { deadlineMs, isUpdating, type UpdateProgress } from './update-progress.ts'
 import type { Wake } from './wake.ts'
 
 /**
  * How long a task of a drained node may wait for its successor to run. The operator wants the node
- * empty: a successor that cannot be placed or does not start holds that up no longer than this.
+ * empty: a successor that cannot be placed or has failed holds that up no longer than this.
  */
 const successorPatienceMs = 60_000
+
+/** A first successor that has a node is only slow, and gets as long as it would in an update. */
+function waitLimitMs({ successor }: Place, sinceMs: number | null, service: ServiceView): number {
+  const isStarting = successor?.createdAtMs === sinceMs && successor.node !== null
+  return isStarting ? Math.max(successorPatienceMs, deadlineMs(service)) : successorPatienceMs
+}
 
 export interface PlaceInProgress {
   readonly place: Place
@@ -32,12 +38,14 @@ export function takeTurns(
   { nowMs, wake }: { readonly nowMs: number; readonly wake: Wake },
 ): Turns {
   const waits = new Map(all.map(({ place }) => [place, successorSince(place, service)]))
-  for (const sinceMs of waits.values()) {
-    const dueAtMs = (sinceMs ?? nowMs) + successorPatienceMs
-    if (sinceMs !== null && nowMs < dueAtMs) wake.noLaterThan(dueAtMs)
+  const dueAtMs = (place: Place): number => {
+    const sinceMs = waits.get(place) ?? null
+    return (sinceMs ?? nowMs) + waitLimitMs(place, sinceMs, service)
   }
-  const isOverdue = (place: Place): boolean =>
-    nowMs >= (waits.get(place) ?? nowMs) + successorPatienceMs
+  const isOverdue = (place: Place): boolean => nowMs >= dueAtMs(place)
+  for (const [place, sinceMs] of waits) {
+    if (sinceMs !== null && !isOverdue(place)) wake.noLaterThan(dueAtMs(place))
+  }
   // Where one finds no node, the others would wait for none.
   const isHopeless = all.some(
     ({ place: { successor } }) =>

@@ -1,11 +1,9 @@
+import { defaultUpdateDeadlineMs } from '../model/ingress-labels.ts'
 import { parseRfc3339 } from '../model/rfc3339.ts'
 import type { ServiceView } from '../model/service-view.ts'
 import type { TaskView } from '../model/task-view.ts'
 import { isOutdated } from './outdated.ts'
 import { endedAtMs, endedByItself, ranForMs, runningAtMs, youngestFirst } from './task-times.ts'
-
-/** How long a replaced task may take to run before its place counts as failed. */
-const defaultDeadlineMs = 600_000
 
 /** How far an update is in one place: a slot, or a node of a global service. */
 export interface UpdateProgress {
@@ -118,8 +116,9 @@ function pendingSince(
   return { task: first, sinceMs: startedAtMs(service) }
 }
 
-const deadlineMs = (service: ServiceView): number =>
-  service.mesh.updateDeadlineMs ?? defaultDeadlineMs
+/** How long a new task of `service` may take to run. */
+export const deadlineMs = (service: ServiceView): number =>
+  service.mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs
 
 function failureOf(made: readonly TaskView[], service: ServiceView): UpdateFailure | null {
   const task = made.find((one) => isEvidence(one, service))

@@ -29,8 +29,8 @@ export interface TaskMachineOptions {
   readonly probedPorts: readonly number[]
   /** Those that its predecessor served: it is not `running` before all of them accept. */
   readonly awaitedPorts: readonly number[]
-  /** An update created it. The update's deadline then bounds the wait for `awaitedPorts`. */
-  readonly isUpdate: boolean
+  /** After this time it is `running` although `awaitedPorts` are closed; may be infinite. */
+  readonly maxAwaitMs: number
 }
 
 const pausedMessage = 'paused by hand'
@@ -38,8 +38,6 @@ const slowStartMessage = 'the engine is still starting the container; a volume m
 
 /** After this time a task is `running` although its ports are closed, unless it awaits some. */
 const settlingLimitMs = 30_000
-/** The same for awaited ports outside an update. A node drain waits as long for a successor. */
-const awaitingLimitMs = 60_000
 /** A starting task reports its closed ports after this time; a running one does so at once. */
 const portWarningAfterMs = 5_000
 /** Bounds the size of a record. The leader takes the remaining ones from the task's spec. */
@@ -367,7 +365,7 @@ export class TaskMachine {
 
   #isReady(ageMs: number): boolean {
     const ports = this.#ports
-    if (ports.isAwaiting) return !this.#options.isUpdate && ageMs >= awaitingLimitMs
+    if (ports.isAwaiting) return ageMs >= this.#options.maxAwaitMs
     if (ports.hasOpenPort || !ports.hasClosedPort) return true
     return this.#container?.health === 'healthy' || ageMs >= settlingLimitMs
   }

@@ -54,6 +54,20 @@ test('a drained node is empty after a minute even when nobody else can take its 
   )
 })
 
+test('a task of a drained node waits for a slow successor until the update deadline', () => {
+  const twin = onOneNode({ Labels: { 'mesh.update.deadline': '5m' } })
+  twin.addNode('n2')
+  twin.setAvailability('n1', 'drain')
+  const nodesAfter = (waitMs: number): unknown[] => {
+    twin.wait(waitMs)
+    twin.pass()
+    return twin.wanted.map((task) => String(task.node)).toSorted()
+  }
+  assert.deepEqual(nodesAfter(0), [idOf('n1'), idOf('n2')])
+  assert.deepEqual(nodesAfter(299_000), [idOf('n1'), idOf('n2')])
+  assert.deepEqual(nodesAfter(1000), [idOf('n2')])
+})
+
 test('a successor that fails is started again with the restart delay, not in a circle', () => {
   const twin = onOneNode()
   twin.addNode('n2')

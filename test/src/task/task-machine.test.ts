@@ -34,7 +34,7 @@ const fresh: TaskMachineOptions = {
   hasPorts: true,
   probedPorts: [80],
   awaitedPorts: [],
-  isUpdate: false,
+  maxAwaitMs: 60_000,
 }
 const portless = { hasPorts: false, probedPorts: [] }
 
@@ -131,7 +131,7 @@ test('a port that never opens is a warning, and the task runs after 30 s', () =>
   )
 })
 
-const twoPorts = { probedPorts: [80, 9090], awaitedPorts: [80, 9090], isUpdate: true }
+const twoPorts = { probedPorts: [80, 9090], awaitedPorts: [80, 9090], maxAwaitMs: Infinity }
 
 test('a successor serves its open ports, and runs only when all awaited ones accept', () => {
   const partly = [probed([9090], [80]), 'starting+'] as const
@@ -141,7 +141,7 @@ test('a successor serves its open ports, and runs only when all awaited ones acc
   walk(twoPorts, ...started, [want('shutdown'), 'starting~, drain'])
   const unpublished = { kind: 'ports-changed', probedPorts: [9090], awaitedPorts: [9090] } as const
   walk(twoPorts, ...started, late, [unpublished, 'running+'])
-  walk({ ...twoPorts, isUpdate: false }, ...started, [
+  walk({ ...twoPorts, maxAwaitMs: 60_000 }, ...started, [
     probed([], [80]),
     `running+ ${closed(80)}`,
     60_000,
