@@ -25,6 +25,7 @@ import {
 import { openDockerLog, readDockerLogOnce } from './docker-log.ts'
 import {
   allocatedAddress,
+  hasTaskName,
   isOwn,
   lastLineOfLog,
   type Owner,
@@ -213,15 +214,16 @@ export class DockerEngine implements ContainerEngine {
     const live = found.filter(({ State }) => State !== 'exited')
     await this.#bridge.observe(live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? []))
     this.#hasListed = true
-    return found.map(summaryOf)
+    return found.filter(({ Labels, Names }) => hasTaskName(Labels, Names)).map(summaryOf)
   }
 
   async *logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncGenerator<LogLine> {
     const openedAt = new Date(this.#nowMs()).toISOString().replace('Z', '000000Z')
     const filters = { label: [...ownerFilter(this.#owner), `mesh.task=${taskId}`] }
-    const [found] = await this.#calls.run((abortSignal) =>
+    const labelled = await this.#calls.run((abortSignal) =>
       this.#docker.listContainers({ all: true, filters, abortSignal }),
     )
+    const found = labelled.find(({ Labels, Names }) => hasTaskName(Labels, Names))
     const info = found === undefined ? null : await this.#find(found.Id)
     if (info === null || info.State.Status === 'created') return
     const container = this.#docker.getContainer(info.Id)

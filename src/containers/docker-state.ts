@@ -43,7 +43,23 @@ export const ownerFilter = ({ cluster, node }: Owner): string[] => [
 
 export function isOwn(info: ContainerInspectInfo, { cluster, node }: Owner): boolean {
   const labels = info.Config.Labels ?? {}
-  return labels['mesh.cluster'] === cluster && labels['mesh.node'] === node
+  return (
+    labels['mesh.cluster'] === cluster &&
+    labels['mesh.node'] === node &&
+    hasTaskName(labels, [info.Name])
+  )
+}
+
+/**
+ * `docker commit` copies a task's labels into the image, and from there into the operator's own
+ * containers. Only the container that also has the task's name is the task's.
+ */
+export function hasTaskName(
+  labels: Readonly<Record<string, string>>,
+  names: readonly string[],
+): boolean {
+  const name = labels['com.docker.swarm.task.name']
+  return name === undefined || names.includes(`/${name}`)
 }
 
 export function stateOf(info: ContainerInspectInfo, lastLine: string | null): ContainerState {

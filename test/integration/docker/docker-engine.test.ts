@@ -74,6 +74,26 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     dockerd.docker('rm', '-f', foreign)
   })
 
+  test("a container from a committed image of a task is not taken for the task's", async (t) => {
+    const engine = connect(dockerd.socket)
+    t.after(() => engine.close())
+    const name = 'x.1.c1'
+    const labels = { 'com.docker.swarm.task.name': name }
+    const { id } = await engine.create(
+      containerRequest('c1', { name, labels, image, args: ['sh'] }),
+    )
+    dockerd.docker('commit', id, 'committed')
+    const copy = dockerd.docker('create', 'committed')
+    const listed = (await engine.list()).filter(({ taskId }) => taskId === 'c1')
+    assert.deepEqual(
+      listed.map((each) => each.id),
+      [id],
+    )
+    await engine.remove(copy)
+    await engine.remove(id)
+    assert.equal(dockerd.docker('rm', copy), copy)
+  })
+
   test('a missing image that nobody gives us is a fault that names it', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())
