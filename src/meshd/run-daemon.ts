@@ -221,7 +221,12 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   scope.use(shutdown.bound('api', await startApi(apiOptions, { clock, random, log })))
   // Only now: a flag that keeps the node from starting must not be inherited.
   await saveSettings(disk, startup, log)
-  const facts = { isResumed: how === 'resumed', wasLocked, hasAdoptedIngress: ingress.wasRunning }
+  const facts = {
+    isResumed: how === 'resumed',
+    wasLocked,
+    hasAdoptedIngress: ingress.wasRunning,
+    hasPublishAddr: config.publishAddr === '0.0.0.0' || (await network.has(config.publishAddr)),
+  }
   for (const warning of settingWarnings(startup, facts)) log.warn({}, warning)
   greet({ config, name, how, node, store, runtime, advertiseAddr, log })
 

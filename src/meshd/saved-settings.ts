@@ -101,6 +101,8 @@ export interface StartFacts {
   readonly wasLocked: boolean
   /** The ingress process of the previous daemon is still in use. */
   readonly hasAdoptedIngress: boolean
+  /** The machine has the address of `--publish-addr`, or that is the wildcard. */
+  readonly hasPublishAddr: boolean
 }
 
 /** Warnings about the flags of this start that have no effect, or that change a saved setting. */
@@ -111,6 +113,10 @@ export function settingWarnings(startup: Startup, facts: StartFacts): string[] {
   warnIf(
     runtime === 'process' && 'dockerSocket' in config.given,
     '--docker-socket is ignored: the runtime is process',
+  )
+  warnIf(
+    !facts.hasPublishAddr,
+    `this machine does not have the address ${config.publishAddr} of --publish-addr: published ports stay closed and host-mode tasks fail until it does; --publish-addr :: selects all addresses`,
   )
   if (!facts.isResumed) return warnings
   warnIf(

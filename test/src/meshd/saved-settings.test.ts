@@ -31,7 +31,11 @@ async function start(
     isLocalAddress: addresses.includes(address),
   }
   await saveSettings(disk, startup, silentLog)
-  return { config, warnings: settingWarnings(startup, { ...facts, isResumed: saved !== null }) }
+  const hasPublishAddr = [...addresses, '0.0.0.0'].includes(config.publishAddr)
+  return {
+    config,
+    warnings: settingWarnings(startup, { ...facts, isResumed: saved !== null, hasPublishAddr }),
+  }
 }
 
 const lasting = {
@@ -117,6 +121,12 @@ for (const [flags, machine, warning] of restarts) {
     assert.match((await start(disk, flags, machine)).warnings.join('\n'), warning)
   })
 }
+
+test('warns about a --publish-addr that the machine does not have', async () => {
+  const missing = await start(new MemoryDisk(), { publishAddr: '10.9.9.9' })
+  assert.match(missing.warnings.join(), /does not have the address 10.9.9.9 of --publish-addr/)
+  assert.deepEqual((await start(new MemoryDisk(), { publishAddr: '10.0.0.2' })).warnings, [])
+})
 
 test('damaged settings stop the start', async () => {
   const disk = new MemoryDisk()
