@@ -9,14 +9,22 @@ const maxPauseMs = 60_000
 /** The pause grows with the task's age, so a port is noticed at most 5 % late. */
 const pausePerAge = 1 / 20
 const maxListedLength = 60
+/** A port is part of a closed range if this many ports within that distance of it are closed too. */
+const rangeNeighbors = 3
 
 /**
  * Tracks which TCP target ports of one task have accepted a connection. A port is probed until it
  * accepts once, and never again: later failures are for the ingress and the health check to handle.
+ *
+ * A range of closed ports beside an open port may be opened on demand, for one connection each, as
+ * in passive FTP. Such a port must accept twice in a row, and `stopProbingRanges` ends its probes.
  */
 export class PortReadiness {
   /** In the order in which they are probed next. */
   readonly #closed: Set<number>
+  /** Closed ports that are no longer probed. */
+  readonly #onDemand = new Set<number>()
+  readonly #acceptedOnce = new Set<number>()
   #awaited: readonly number[]
   #hasOpenPort = false
   #probedInSweep = 0
@@ -28,6 +36,10 @@ export class PortReadiness {
 
   get hasClosedPort(): boolean {
     return this.#closed.size > 0
+  }
+
+  get hasPortToProbe(): boolean {
+    return this.#closed.size > this.#onDemand.size
   }
 
   get hasOpenPort(): boolean {
@@ -45,7 +57,7 @@ export class PortReadiness {
 
   /** The ports to probe next. */
   get batch(): number[] {
-    return [...this.#closed].slice(0, maxBatchSize)
+    return [...this.#closed].filter((port) => !this.#onDemand.has(port)).slice(0, maxBatchSize)
   }
 
   /** Names the closed ports for the operator; empty if there are none. */
@@ -63,23 +75,51 @@ export class PortReadiness {
   /** Follows a change of the spec: ports that are no longer published are not probed or awaited. */
   retain(probed: readonly number[], awaited: readonly number[]): void {
     const kept = new Set(probed)
-    for (const port of this.#closed) if (!kept.has(port)) this.#closed.delete(port)
+    for (const ports of [this.#closed, this.#onDemand]) {
+      for (const port of ports) if (!kept.has(port)) ports.delete(port)
+    }
     this.#awaited = awaited
   }
 
   /** Takes the result of one batch. Ports that refused move to the end of the queue. */
   record(accepted: readonly number[], refused: readonly number[]): void {
-    if (this.#probedInSweep >= this.#closed.size) this.#probedInSweep = 0
-    for (const port of accepted) if (this.#closed.delete(port)) this.#hasOpenPort = true
+    if (this.#isSweepOver) this.#probedInSweep = 0
+    const open = accepted.filter(
+      (port) => refused.length === 0 || this.#acceptedOnce.has(port) || !this.#mayBeOnDemand(port),
+    )
+    this.#acceptedOnce.clear()
+    for (const port of open) if (this.#closed.delete(port)) this.#hasOpenPort = true
+    // These stay at the front of the queue, so the next batch repeats them.
+    for (const port of accepted) if (this.#closed.has(port)) this.#acceptedOnce.add(port)
     for (const port of refused) if (this.#closed.delete(port)) this.#closed.add(port)
     this.#probedInSweep += refused.length
   }
 
+  /** Leaves closed ranges alone from now on: a probe would take a listener meant for a client. */
+  stopProbingRanges(): void {
+    // Not in the middle of a sweep, or ports that listen would never be tried.
+    if (!this.#isSweepOver) return
+    for (const port of this.#closed) if (this.#mayBeOnDemand(port)) this.#onDemand.add(port)
+  }
+
   /** How long to wait before the next batch, `ageMs` after the container started. */
   pauseMs(ageMs: number): number {
-    if (this.#probedInSweep < this.#closed.size) return minPauseMs
+    if (!this.#isSweepOver) return minPauseMs
     const batches = Math.ceil(this.#closed.size / maxBatchSize)
     const limitMs = Math.min(maxPauseMs, batches * maxPausePerBatchMs)
     return Math.max(minPauseMs, Math.min(limitMs, Math.round(ageMs * pausePerAge)))
+  }
+
+  get #isSweepOver(): boolean {
+    return this.#probedInSweep >= this.#closed.size - this.#onDemand.size
+  }
+
+  #mayBeOnDemand(port: number): boolean {
+    if (!this.#hasOpenPort) return false
+    let closed = 0
+    for (let near = port - rangeNeighbors; near <= port + rangeNeighbors; near++) {
+      if (near !== port && this.#closed.has(near)) closed++
+    }
+    return closed >= rangeNeighbors
   }
 }

@@ -82,7 +82,7 @@ export class TaskMachine {
 
   /** It has closed ports to probe. With a health check, probing begins when it is healthy. */
   get isProbed(): boolean {
-    return this.#isUp && this.#isHealthy && this.#ports.hasClosedPort
+    return this.#isUp && this.#isHealthy && this.#ports.hasPortToProbe
   }
 
   /** The next ports to probe, each with its `host:port`, or undefined if it has no address. */
@@ -230,7 +230,8 @@ export class TaskMachine {
   #see(container: ContainerFacts | null, nowMs: number): TaskEffect[] {
     switch (this.#phase.kind) {
       case 'created':
-        if (container === null) return this.#vanished()
+        // `docker container prune` removes containers that wait to start. The task has not failed.
+        if (container === null) return this.#recreate()
         return container.started ? this.#started(container, nowMs) : []
       case 'settling':
       case 'running':
@@ -299,6 +300,13 @@ export class TaskMachine {
     return [...this.#tell('preparing', 'preparing'), { kind: 'create' }]
   }
 
+  #recreate(): TaskEffect[] {
+    this.#container = null
+    if (this.#mustEnd) return this.#over(this.#wantedEnding())
+    this.#phase = { kind: 'creating' }
+    return [{ kind: 'create' }]
+  }
+
   #createFailed({ because, mayPass }: { because: string; mayPass: boolean }): TaskEffect[] {
     const delayMs = mayPass && !this.#mustEnd ? createRetryDelayMs(++this.#createFailures) : null
     if (delayMs === null) return this.#over(rejected(because))
@@ -358,6 +366,7 @@ export class TaskMachine {
   /** Reports the state of the ports, and moves a starting task to `running` if they allow it. */
   #judgePorts(nowMs: number): TaskEffect[] {
     const ageMs = nowMs - this.#startedAtMs
+    if (this.#phase.kind === 'running' && ageMs >= settlingLimitMs) this.#ports.stopProbingRanges()
     if (this.#phase.kind === 'running' || this.#isReady(ageMs)) return this.#runs()
     this.#isSlowToListen = ageMs >= portWarningAfterMs
     return this.#tell('starting', 'starting')

@@ -261,11 +261,16 @@ test('what cannot be created is rejected, what cannot be started has failed', ()
 
 test('a container that somebody removed is a failure', () => {
   walk({}, ...runs, [seen(null), 'failed (its container is gone: somebody else removed it)'])
+})
+
+test('a container that is pruned before its start is created again', () => {
   walk(
     { desired: 'ready' },
     begins,
     [{ kind: 'created', container: created }, 'ready'],
-    [seen(null), 'failed (its container is gone: somebody else removed it)'],
+    [seen(null), 'create'],
+    [{ kind: 'created', container: created }, ''],
+    [want('running'), 'starting, start'],
   )
 })
 
