@@ -134,7 +134,7 @@ export function processLossScenarios(): void {
         `in flight: ${last - answered} when it was gone`,
     )
     const later = load.failed.filter(({ number }) => number > last)
-    // Once nobody is there any more, whoever comes goes elsewhere.
+    // Once the process is gone, new connections go to other tasks.
     assert.deepEqual(
       later.filter(({ kind }) => kind === 'new'),
       [],
@@ -151,7 +151,7 @@ export function processLossScenarios(): void {
     })
     await underLoad([second, third], async () => {
       const warmMs = await backAfterKill(first)
-      // Nobody stands by for the second time: a process has to start, and to load its code.
+      // There is no standby process the second time, so a new one has to start.
       const coldMs = await backAfterKill(first)
       const { text } = await callApi(first.socketPath, { method: 'GET', path: '/metrics' })
       t.diagnostic(`answers again after ${warmMs} ms, without a spare after ${coldMs} ms`)
@@ -183,7 +183,7 @@ export function processLossScenarios(): void {
       const { code, stderr } = await fourth.meshctl('swarm', 'leave')
       assert.equal(code, 0, stderr)
       await fourth.exited()
-      // Whoever was stopped in order is given 30 s to come back; this one will not.
+      // A node that stopped gets 30 s to come back. One that left must not be waited for.
       await settled(10, 20_000)
     })
     assert.ok((await running('web')).every((task) => task.NodeID !== id))

@@ -156,5 +156,5 @@ test('nodes leave and are removed; their tasks go elsewhere', async () => {
     return lines.length === 3 && lines.every((task) => !task.endsWith('n3'))
   })
   const state = await n3.meshctl('info')
-  assert.equal(state.code, 5, 'nobody answers there')
+  assert.equal(state.code, 5, 'the socket of a removed node is closed')
 })
