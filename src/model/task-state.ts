@@ -28,3 +28,6 @@ export const hasEnded = (state: TaskState): boolean => order[state] > order.runn
 /** It is meant to run, now or after the restart delay. */
 export const isWanted = (desired: DesiredState): boolean =>
   desired === 'ready' || desired === 'running'
+
+/** `Status.Err` of a task that ended without a fault of its own. */
+export const interruptedErr = 'its container was stopped by a shutdown of the engine or the machine'

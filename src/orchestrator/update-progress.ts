@@ -1,6 +1,7 @@
 import { defaultUpdateDeadlineMs } from '../model/ingress-labels.ts'
 import { parseRfc3339 } from '../model/rfc3339.ts'
 import type { ServiceView } from '../model/service-view.ts'
+import { interruptedErr } from '../model/task-state.ts'
 import type { TaskView } from '../model/task-view.ts'
 import { isOutdated } from './outdated.ts'
 import { endedAtMs, endedByItself, ranForMs, runningAtMs, youngestFirst } from './task-times.ts'
@@ -77,10 +78,14 @@ export function progressIn(
 export const isMadeBy = (task: TaskView, service: ServiceView): boolean =>
   task.body.IsUpdate === true && task.specVersion === service.specVersion
 
+/** An engine restart or a reboot ended it, which says nothing about its spec. */
+const wasInterrupted = (task: TaskView): boolean => task.body.Status.Err === interruptedErr
+
 /** Whether a task shows that the update failed in its place; such a one is not forgotten meanwhile. */
 export const isEvidence = (task: TaskView, service: ServiceView): boolean =>
   isMadeBy(task, service) &&
   endedByItself(task) &&
+  !wasInterrupted(task) &&
   (runningAtMs(task) === null || ranForMs(task) < service.rollout.monitorMs)
 
 /**
@@ -90,6 +95,7 @@ export const isEvidence = (task: TaskView, service: ServiceView): boolean =>
 export function awaitsFirst(tasks: readonly TaskView[], service: ServiceView): boolean {
   const [youngest] = youngestFirst(tasks)
   if (youngest === undefined) return false
+  if (isUpdating(service) && isMadeBy(youngest, service) && wasInterrupted(youngest)) return true
   return youngest.stopCause === 'updated' || isOutdated(youngest, service, undefined)
 }
 

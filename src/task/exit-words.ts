@@ -1,4 +1,5 @@
 import type { ContainerFacts } from '../model/container-facts.ts'
+import { interruptedErr } from '../model/task-state.ts'
 
 /** How a task ended, for people; Docker's words, which its users search for. */
 export interface Ending {
@@ -38,9 +39,7 @@ export const disconnected: Ending = failed('its container was disconnected from 
 /** It ended although nobody asked it to; an engine that is removing it knows no code any more. */
 export function endingOf(container: ContainerFacts): Ending {
   if (container.exitCode === null) return vanished
-  if (container.isInterrupted === true) {
-    return failed('its container was stopped by a shutdown of the engine or the machine')
-  }
+  if (container.isInterrupted === true) return failed(interruptedErr)
   if (container.exitCode === 0) return { state: 'complete', message: 'finished', err: '' }
   const reason = reasonOf(container)
   const suffix = reason === undefined ? '' : `: ${reason}`

@@ -242,7 +242,7 @@ export class ClusterTwin {
   }
 
   /** Its node says this of the task; false when that was said before, or it ended. */
-  report(task: TaskView, state: TaskState): boolean {
+  report(task: TaskView, state: TaskState, err = 'task: non-zero exit (1)'): boolean {
     if (task.node === null) throw new Error('a task without a node has no reporter')
     const said = this.records.get(task.id)?.record.state
     if (said !== undefined && compareTaskStates(state, said) <= 0) return false
@@ -253,7 +253,7 @@ export class ClusterTwin {
       state,
       at: rfc3339(this.nowMs),
       message: state,
-      err: state === 'failed' ? 'task: non-zero exit (1)' : '',
+      err: state === 'failed' ? err : '',
       containerId: `container of ${task.id}`,
       exitCode: state === 'failed' ? 1 : null,
       pid: 42,

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ServiceSpec, UpdateConfig, UpdateState } from '../../../src/model/docker.ts'
+import { interruptedErr } from '../../../src/model/task-state.ts'
 import type { TaskView } from '../../../src/model/task-view.ts'
 import { ClusterTwin, idOf } from './cluster-twin.ts'
 
@@ -158,6 +159,20 @@ test('what fails is rolled back to the previous spec, which is gone then', () =>
   assert.equal(runningOf(twin, 'v1'), 3)
   assert.equal(twin.wanted.length, 3)
   assert.equal(twin.service('web').body.PreviousSpec, undefined)
+})
+
+test('an engine restart that stops a new task delays the update and does not fail it', () => {
+  const twin = running(3, { FailureAction: 'rollback', Delay: 4 * second })
+  twin.setImage('web', 'v2')
+  twin.settle()
+  const [fresh] = wantedOf(twin, 'v2')
+  assert.ok(fresh !== undefined)
+  twin.report(fresh, 'failed', interruptedErr)
+  twin.settle()
+  assert.equal(runningOf(twin, 'v1'), 2)
+  finish(twin)
+  assert.equal(state(twin), 'completed')
+  assert.equal(runningOf(twin, 'v2'), 3)
 })
 
 test('a rollback that fails pauses and is never rolled back', () => {
