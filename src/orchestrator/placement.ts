@@ -57,7 +57,9 @@ export class Placement {
    */
   chooseFor(task: TaskView): Choice {
     const { serviceId, spec, slot } = task
-    const replaces = this.#sheet.task(task.body.StartsAfter ?? '')
+    // Once released, it no longer waits for its predecessor, which may come back with a lost node.
+    const waits = task.desired === 'ready'
+    const replaces = waits ? this.#sheet.task(task.body.StartsAfter ?? '') : undefined
     const choice = this.choose({ serviceId, spec, slot, replaces })
     if (choice.kind === 'node' || replaces !== undefined || task.body.IsUpdate !== true)
       return choice
