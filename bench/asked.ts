@@ -1,6 +1,6 @@
 import { parseArgs } from 'node:util'
 import * as z from 'zod'
-import type { Engine } from '../src/ingress/loop/engine.ts'
+import type { Engine } from '../src/io/engine.ts'
 import { rows, type Row } from './ingress/rows.ts'
 
 export interface Asked {

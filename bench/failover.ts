@@ -1,7 +1,7 @@
 import { Cluster, eventually, isUp, sleep, type Daemon } from '../test/support/daemon.ts'
 import { lines } from '../test/support/meshctl.ts'
-import { cpuSeconds, MachineLoad } from '../test/support/process-cost.ts'
-import { RegisterClient } from '../test/support/register-client.ts'
+import { cpuSeconds, MachineLoad } from '../test/support/load/process-cost.ts'
+import { RegisterClient } from '../test/support/linearizability/register-client.ts'
 import { describeSpread, quantile, type Figure } from './figure.ts'
 
 const rounds = 20

@@ -1,6 +1,6 @@
-import type { Engine } from '../src/ingress/loop/engine.ts'
+import type { Engine } from '../src/io/engine.ts'
 import { eventually, sleep } from '../test/support/daemon.ts'
-import { privateBytes } from '../test/support/process-cost.ts'
+import { privateBytes } from '../test/support/load/process-cost.ts'
 import { describeSpread, quantile, ratiosOf, withoutPeer, type Figure } from './figure.ts'
 import { able, tellSettings, type Contender } from './ingress/contender.ts'
 import { Crowd } from './ingress/crowd.ts'

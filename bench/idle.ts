@@ -1,6 +1,6 @@
 import { Cluster, eventually, sleep, type Daemon } from '../test/support/daemon.ts'
 import { lines } from '../test/support/meshctl.ts'
-import { cpuSeconds, MachineLoad, residentBytes } from '../test/support/process-cost.ts'
+import { cpuSeconds, MachineLoad, residentBytes } from '../test/support/load/process-cost.ts'
 import { describeSpread, type Figure } from './figure.ts'
 
 const settleMs = 10_000

@@ -1,4 +1,4 @@
-import type { Engine } from '../src/ingress/loop/engine.ts'
+import type { Engine } from '../src/io/engine.ts'
 import { eventually, sleep } from '../test/support/daemon.ts'
 import { describeSpread, quantile, ratiosOf, rounded, withoutPeer, type Figure } from './figure.ts'
 import { able, cpuOf, tellSettings, type Contender } from './ingress/contender.ts'

@@ -1,8 +1,8 @@
-import type { Engine } from '../src/ingress/loop/engine.ts'
-import type { Listener } from '../src/routing/route-table.ts'
+import type { Engine } from '../src/io/engine.ts'
+import type { ListenerConfig } from '../src/routing/route-table.ts'
 import { TestCluster } from '../test/mesh/identity/test-cluster.ts'
 import { sleep } from '../test/support/daemon.ts'
-import { threadSeconds } from '../test/support/process-cost.ts'
+import { threadSeconds } from '../test/support/load/process-cost.ts'
 import { rounded, type Figure } from './figure.ts'
 import { startIngress, type LedIngress } from './ingress/led-ingress.ts'
 import { Stage } from './ingress/stage.ts'
@@ -15,7 +15,9 @@ const changes = 300
 const probeMs = 10
 
 /** The listeners of each version. */
-const kinds: Readonly<Record<string, (all: readonly Listener[], version: number) => Listener[]>> = {
+const kinds: Readonly<
+  Record<string, (all: readonly ListenerConfig[], version: number) => ListenerConfig[]>
+> = {
   'a task is replaced': (all, generation) =>
     all.map((listener, at) => {
       if (at > 0) return listener

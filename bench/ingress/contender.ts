@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { cpuSeconds } from '../../test/support/process-cost.ts'
+import { cpuSeconds } from '../../test/support/load/process-cost.ts'
 import type { Path } from './rows.ts'
 
 /** Somebody who proxies: all of its processes, and where it listens for what it can do. */

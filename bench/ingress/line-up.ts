@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import type { Engine } from '../../src/ingress/loop/engine.ts'
+import type { Engine } from '../../src/io/engine.ts'
 import { TestCluster } from '../../test/mesh/identity/test-cluster.ts'
 import { eventually } from '../../test/support/daemon.ts'
 import { childrenOf, type Contender } from './contender.ts'

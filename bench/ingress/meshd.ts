@@ -1,4 +1,4 @@
-import type { Engine } from '../../src/ingress/loop/engine.ts'
+import type { Engine } from '../../src/io/engine.ts'
 import { addressesAt, type Contender } from './contender.ts'
 import type { PairFacts } from './haproxy.ts'
 import { startIngress } from './led-ingress.ts'

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { findProgram } from '../../src/containers/find-program.ts'
+import { findProgram } from '../../src/containers/process/find-program.ts'
 
 export const streamModule = '/usr/lib/nginx/modules/ngx_stream_module.so'
 

@@ -1,4 +1,4 @@
-import type { Engine } from '../../src/ingress/loop/engine.ts'
+import type { Engine } from '../../src/io/engine.ts'
 import type { File } from './nginx.ts'
 
 /** How a request reaches the backend: by a proxy of the same node, or over two nodes. */

@@ -1,6 +1,6 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import { defaultIngressOptions } from '../../src/model/ingress-options.ts'
-import type { Listener, LocalTask, Peer, RouteTable } from '../../src/routing/route-table.ts'
+import { defaultIngressOptions } from '../../src/model/labels/ingress-options.ts'
+import type { ListenerConfig, LocalTask, Peer, RouteTable } from '../../src/routing/route-table.ts'
 import { ports } from './contender.ts'
 import type { PairFacts } from './haproxy.ts'
 import { dataPathPort } from './led-ingress.ts'
@@ -47,7 +47,7 @@ const listenerOf = (
   port: number,
   protocol: 'tcp' | 'http',
   place: { readonly task: string; readonly node: NodeId },
-): Listener => ({
+): ListenerConfig => ({
   protocol: 'tcp',
   port,
   serviceId: `service-${port}`,

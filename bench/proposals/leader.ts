@@ -4,12 +4,12 @@ import { join } from 'node:path'
 import type { Change } from '../../mesh/catalog/types.ts'
 import { caDigest, formatJoinToken } from '../../mesh/identity/join-token.ts'
 import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
-import { NodeDisk } from '../../mesh/storage/node-disk.ts'
+import { FsDisk } from '../../mesh/storage/fs-disk.ts'
 import { encodeTransaction } from '../../mesh/wire/transaction.ts'
-import { meshPolicy } from '../../src/model/mesh-policy.ts'
+import { meshPolicy } from '../../src/model/cluster/mesh-policy.ts'
 import { RealNodes, type RealNode } from '../../test/mesh/node/real-nodes.ts'
 import { eventually, sleep } from '../../test/support/daemon.ts'
-import { cpuSeconds, MachineLoad } from '../../test/support/process-cost.ts'
+import { cpuSeconds, MachineLoad } from '../../test/support/load/process-cost.ts'
 import { describeSpread, quantile, rounded, type Figure } from '../figure.ts'
 
 const block = '127.0.48'
@@ -149,7 +149,7 @@ const filler = 'x'.repeat(
 
 /** What the disk alone takes, to read the others by. */
 async function measureSync(dir: string): Promise<Figure> {
-  const file = await new NodeDisk(dir).openAppend('sync-probe')
+  const file = await new FsDisk(dir).openAppend('sync-probe')
   const samples: number[] = []
   const data = new Uint8Array(proposalBytes)
   for (let number = 0; number < 200; number++) {

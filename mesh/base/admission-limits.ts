@@ -1,7 +1,7 @@
 import type { Clock } from './clock.ts'
 import { sourceKeyOf } from './ip-address.ts'
 
-export interface Limits {
+export interface AdmissionLimits {
   readonly whole: number
   /** Less than the whole: one address must not shut the others out. */
   readonly perAddress: number
@@ -11,7 +11,7 @@ export interface Limits {
  * Concurrent connections of unauthenticated peers on a cluster port (2377, 7946, 4789). The limit per
  * address is high because members that start together may share one address behind a NAT.
  */
-export const handshakeLimits: Limits = { whole: 512, perAddress: 128 }
+export const handshakeLimits: AdmissionLimits = { whole: 512, perAddress: 128 }
 
 interface Stay {
   /** Ends it for the sake of somebody else's; false when it is too late for that. */
@@ -22,13 +22,13 @@ interface Stay {
  * How many strangers are attended to at once: altogether, and from one address. Where all places are
  * taken, the address that holds most of them gives its oldest to a newcomer from another one.
  */
-export class Attendance {
-  readonly #limits: Limits
+export class ConcurrencyLimiter {
+  readonly #limits: AdmissionLimits
   /** Of each address the stays, the oldest first. */
   readonly #byAddress = new Map<string, Set<Stay>>()
   #running = 0
 
-  constructor(limits: Limits) {
+  constructor(limits: AdmissionLimits) {
     this.#limits = limits
   }
 
@@ -71,9 +71,9 @@ export class Attendance {
 
 export interface Rates {
   /** What may come in one moment. */
-  readonly burst: Limits
+  readonly burst: AdmissionLimits
   /** What may come in the long run. */
-  readonly perSecond: Limits
+  readonly perSecond: AdmissionLimits
 }
 
 interface Bucket {
@@ -85,7 +85,7 @@ interface Bucket {
 const maxRemembered = 1024
 
 /** How often strangers may ask: altogether, and from one address. */
-export class AskingRate {
+export class RateLimiter {
   readonly #rates: Rates
   readonly #clock: Clock
   readonly #byAddress = new Map<string, Bucket>()
@@ -111,7 +111,7 @@ export class AskingRate {
     return true
   }
 
-  #filled({ left, atMs }: Bucket, of: keyof Limits, nowMs: number): Bucket {
+  #filled({ left, atMs }: Bucket, of: keyof AdmissionLimits, nowMs: number): Bucket {
     const { burst, perSecond } = this.#rates
     const gained = ((nowMs - atMs) / 1000) * perSecond[of]
     return { left: Math.min(burst[of], left + gained), atMs: nowMs }

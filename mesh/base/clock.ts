@@ -1,11 +1,89 @@
-/** Time as a dependency. */
+/** Time and timers as an injected dependency, so that tests and simulations can control them. */
 export interface Clock {
-  /** Wall clock, milliseconds since 1970: for what people and certificates see. */
+  /** Wall-clock time in milliseconds since the Unix epoch. Use it for timestamps and certificates. */
   nowMs(): number
-  /** Never goes back; its zero means nothing: for durations. */
+  /** Monotonic time in milliseconds from an arbitrary origin. Use it for durations. */
   monotonicMs(): number
-  /** Runs `action` once after `delayMs`, however long; the returned function cancels it. */
+  /** Runs `action` once after `delayMs`, which has no upper limit. Returns a cancel function. */
   after(delayMs: number, action: () => void): () => void
-  /** Runs `action` every `periodMs`, first after one period; the returned function ends it. */
+  /** Runs `action` every `periodMs`, first after one period. Returns a cancel function. */
   every(periodMs: number, action: () => void): () => void
+}
+
+/** The part of `AbortSignal` that `sleep` needs. Pure folders compile without the platform's types. */
+interface CancelSignal {
+  readonly aborted: boolean
+  addEventListener(type: 'abort', listener: () => void): void
+  removeEventListener(type: 'abort', listener: () => void): void
+}
+
+/** Resolves after `delayMs`, or as soon as `signal` is aborted. It never rejects. */
+export function sleep(clock: Clock, delayMs: number, signal?: CancelSignal): Promise<void> {
+  if (signal?.aborted === true) return Promise.resolve()
+  return new Promise((resolve) => {
+    const finish = (): void => {
+      cancel()
+      signal?.removeEventListener('abort', finish)
+      resolve()
+    }
+    const cancel = clock.after(delayMs, finish)
+    signal?.addEventListener('abort', finish)
+  })
+}
+
+/**
+ * Waits for `work` for at most `timeoutMs`. The timer is cancelled when `work` settles. `work` itself
+ * is not cancelled, and a rejection after the timeout is ignored.
+ *
+ * @param onTimeout - Called at the timeout. What it returns or throws becomes the result.
+ */
+export function withTimeout<T, Fallback = never>(
+  clock: Clock,
+  timeoutMs: number,
+  work: PromiseLike<T>,
+  onTimeout: () => Fallback,
+): Promise<T | Fallback> {
+  const { promise, resolve, reject } = Promise.withResolvers<T | Fallback>()
+  const cancel = clock.after(timeoutMs, () => {
+    try {
+      resolve(onTimeout())
+    } catch (error) {
+      reject(error)
+    }
+  })
+  work.then(resolve, reject)
+  return promise.finally(cancel)
+}
+
+/**
+ * Measures how long a peer or a process has been silent, and reports that once per period.
+ *
+ * It counts timer ticks and not elapsed time. If this process is suspended or blocked, the pause
+ * counts as one period, so a peer is not declared dead while its messages wait to be read.
+ */
+export class Watchdog implements Disposable {
+  readonly #cancel: () => void
+  #isFed = false
+  #silentMs = 0
+
+  /**
+   * @param onTick - Receives the length of the silence, a multiple of `periodMs`. It is 0 if `feed`
+   *   was called in the last period.
+   */
+  constructor(clock: Clock, periodMs: number, onTick: (silentMs: number) => void) {
+    this.#cancel = clock.every(periodMs, () => {
+      this.#silentMs = this.#isFed ? 0 : this.#silentMs + periodMs
+      this.#isFed = false
+      onTick(this.#silentMs)
+    })
+  }
+
+  /** Records activity. It does not read the clock, so it is cheap enough to call for every message. */
+  feed(): void {
+    this.#isFed = true
+  }
+
+  [Symbol.dispose](): void {
+    this.#cancel()
+  }
 }

@@ -13,12 +13,12 @@ export interface Disk {
   /** Opens for appending, creating file and directory (durably) when missing. */
   openAppend(path: string): Promise<AppendFile>
   /** How much more fits on it, and where an operator finds it. */
-  room(): Promise<DiskRoom>
+  freeSpace(): Promise<DiskSpace>
   /** Cuts a file to `length` bytes and makes that durable. */
   truncate(path: string, length: number): Promise<void>
 }
 
-export interface DiskRoom {
+export interface DiskSpace {
   readonly freeBytes: number
   readonly where: string
 }

@@ -12,7 +12,7 @@ const drawnAtOnce = 5
 const idPattern = /^[0-9a-z]{25}$/
 
 /** A fresh 25-character base-36 id, the form that Swarm gives to every object. */
-export function drawId(random: Random): string {
+export function generateId(random: Random): string {
   let id = ''
   while (id.length < idLength) {
     id += random

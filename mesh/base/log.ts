@@ -1,11 +1,11 @@
-export type LogFacts = { readonly [name: string]: unknown }
+export type LogFields = { readonly [name: string]: unknown }
 
 /** Structured logging as a dependency: facts first, then a message that never contains them. */
 export interface Log {
-  debug(facts: LogFacts, message: string): void
-  info(facts: LogFacts, message: string): void
-  warn(facts: LogFacts, message: string): void
-  error(facts: LogFacts, message: string): void
+  debug(facts: LogFields, message: string): void
+  info(facts: LogFields, message: string): void
+  warn(facts: LogFields, message: string): void
+  error(facts: LogFields, message: string): void
   /** A log whose lines carry `area` as the part of the program that speaks. */
   child(area: string): Log
 }

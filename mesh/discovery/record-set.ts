@@ -1,10 +1,10 @@
-import type { Json } from '../base/json.ts'
+import { hash32 } from '../base/hash.ts'
 import type { NodeId } from '../base/ids.ts'
-import { hash32 } from '../base/text-hash.ts'
-import { jsonBytes, recordBytes, utf8Bytes } from './record-bytes.ts'
+import type { Json } from '../base/json.ts'
 import type { DiscoveryOptions } from './options.ts'
-import type { Digest, Section, Summary } from './section.ts'
+import { jsonBytes, recordBytes, utf8Bytes } from './record-bytes.ts'
 import type { DiscoveryRecord, PublishRefusal } from './types.ts'
+import type { Digest, VersionRange, Summary } from './version-range.ts'
 import { WriterLog } from './writer-log.ts'
 
 /** Into how many groups the writers are divided, by the hash of their ids. */
@@ -33,7 +33,7 @@ export interface Portion {
 }
 
 export interface Missing {
-  readonly sections: Section[]
+  readonly sections: VersionRange[]
   readonly isWhole: boolean
 }
 
@@ -111,11 +111,11 @@ export class RecordSet {
   }
 
   /** This node's news after `since`, in pieces to send; one empty piece when there are none. */
-  ownNews(since: number, maxBytes: number): Section[] {
+  ownNews(since: number, maxBytes: number): VersionRange[] {
     return this.#own.newsSince(since, maxBytes)
   }
 
-  merge(section: Section, nowMs: number): MergeResult {
+  merge(section: VersionRange, nowMs: number): MergeResult {
     if (section.node === this.#self) {
       return { kind: 'merged', changed: this.outlive(section.epoch, nowMs) }
     }
@@ -144,7 +144,7 @@ export class RecordSet {
    */
   missingFor(digest: Digest, { maxBytes, groups, isOwnOnly }: Portion): Missing {
     const theirs = new Map(digest.map((known) => [known.node, known]))
-    const sections: Section[] = []
+    const sections: VersionRange[] = []
     let bytes = 0
     for (const [node, log] of this.#logsIn(groups)) {
       if (isOwnOnly === true && node !== this.#self) continue

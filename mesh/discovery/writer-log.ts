@@ -2,7 +2,7 @@ import type { Json } from '../base/json.ts'
 import type { NodeId } from '../base/ids.ts'
 import { overheadBytes, recordBytes, utf8Bytes } from './record-bytes.ts'
 import type { DiscoveryOptions } from './options.ts'
-import type { Known, Section, VersionedValue } from './section.ts'
+import type { HighWaterMark, VersionRange, VersionedValue } from './version-range.ts'
 import type { DiscoveryRecord } from './types.ts'
 import { VersionCoverage } from './version-coverage.ts'
 
@@ -36,7 +36,7 @@ export class WriterLog {
     this.#coverage = new VersionCoverage(options.maxGaps)
   }
 
-  get known(): Known {
+  get known(): HighWaterMark {
     return { node: this.#node, epoch: this.#epoch, through: this.#coverage.through }
   }
 
@@ -72,7 +72,7 @@ export class WriterLog {
   }
 
   /** What of a section is news. An older epoch says nothing any more. */
-  merge(section: Section, nowMs: number): DiscoveryRecord[] {
+  merge(section: VersionRange, nowMs: number): DiscoveryRecord[] {
     if (section.epoch < this.#epoch) return []
     if (section.epoch > this.#epoch) this.restart(section.epoch, nowMs)
     const changed = section.isWhole ? this.#dropUnlisted(section) : []
@@ -99,7 +99,7 @@ export class WriterLog {
   }
 
   /** What somebody misses who knows this; null when nothing. */
-  missingFor(known: Known | undefined): Section | null {
+  missingFor(known: HighWaterMark | undefined): VersionRange | null {
     const { node, epoch, through } = this.known
     if (known !== undefined && known.epoch > epoch) return null
     const theirs = known?.epoch === epoch ? known.through : null
@@ -109,12 +109,12 @@ export class WriterLog {
   }
 
   /** The writer's own news, cut into sections of about `maxBytes` that follow each other. */
-  newsSince(since: number, maxBytes: number): Section[] {
+  newsSince(since: number, maxBytes: number): VersionRange[] {
     const { node, epoch, through } = this.known
-    const piece = (since: number, through: number, records: VersionedValue[]): Section => {
+    const piece = (since: number, through: number, records: VersionedValue[]): VersionRange => {
       return { node, epoch, since, through, isWhole: false, records }
     }
-    const sections: Section[] = []
+    const sections: VersionRange[] = []
     let records: VersionedValue[] = []
     let bytes = 0
     let from = since
@@ -150,7 +150,7 @@ export class WriterLog {
   }
 
   /** What a whole section does not list was withdrawn so long ago that nobody remembers it. */
-  #dropUnlisted({ since, through, records }: Section): DiscoveryRecord[] {
+  #dropUnlisted({ since, through, records }: VersionRange): DiscoveryRecord[] {
     const listed = new Set(records.map(({ key }) => key))
     const withdrawn: DiscoveryRecord[] = []
     for (const [key, entry] of this.#entries) {

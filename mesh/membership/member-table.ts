@@ -1,7 +1,6 @@
 import type { NodeId } from '../base/ids.ts'
-import type { Random } from '../base/random.ts'
-import { shuffled } from '../base/random.ts'
-import type { Rumour } from './message.ts'
+import { shuffled, type Random } from '../base/random.ts'
+import type { MemberUpdate } from './message.ts'
 import type { Member, MemberMeta, MemberState } from './types.ts'
 
 /** What we know of a member, and how we came to know it. */
@@ -100,11 +99,11 @@ export function memberOf(entry: MemberEntry): Member {
 }
 
 /** What we hold against a member, so that it can refute; null when nothing. */
-export const accusationOf = (entry: MemberEntry, self: NodeId): Rumour | null =>
+export const accusationOf = (entry: MemberEntry, self: NodeId): MemberUpdate | null =>
   entry.state === 'alive' ? null : rumourOf(entry, self)
 
 /** What we hold of a member, as we would tell it. */
-export function rumourOf(entry: MemberEntry, self: NodeId): Rumour {
+export function rumourOf(entry: MemberEntry, self: NodeId): MemberUpdate {
   const { id: node, incarnation, meta } = entry
   switch (entry.state) {
     case 'alive':

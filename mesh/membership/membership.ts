@@ -1,25 +1,19 @@
 import { assert, unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/ids.ts'
 import type { Random } from '../base/random.ts'
-import { BanList } from './ban-list.ts'
-import { Conversation } from './conversation.ts'
+import { RemovedNodes } from './removed-nodes.ts'
+import { MessageHandler } from './message-handler.ts'
 import { LocalHealth } from './local-health.ts'
 import { memberOf, rumourOf, MemberTable, type MemberEntry } from './member-table.ts'
-import type { Effect, Input, Rumour, Seed, Sender } from './message.ts'
+import type { Effect, Input, MemberUpdate, Seed, Sender } from './message.ts'
 import type { MembershipOptions } from './options.ts'
-import { Outbox, recipientOf, type Recipient, type Sizes } from './outbox.ts'
+import { Piggyback, recipientOf, type Recipient, type Sizes } from './piggyback.ts'
 import { Prober } from './prober.ts'
 import { retransmitLimit } from './retransmit-limit.ts'
-import { RumourMill } from './rumour-mill.ts'
-import { RumourQueue } from './rumour-queue.ts'
+import { StateMerge } from './state-merge.ts'
+import { BroadcastQueue } from './broadcast-queue.ts'
 import { suspicionMinMs, suspicionTimeoutMs } from './suspicion.ts'
-import {
-  differenceTo,
-  digestOf,
-  fingerprintOf,
-  type Difference,
-  type Held,
-} from './table-exchange.ts'
+import { differenceTo, digestOf, fingerprintOf, type Difference, type Held } from './push-pull.ts'
 import type { Member, MemberMeta } from './types.ts'
 
 export interface MembershipDeps {
@@ -46,13 +40,13 @@ export class Membership {
   readonly #random: Random
   readonly #options: MembershipOptions
   readonly #table: MemberTable
-  readonly #rumours: RumourQueue
-  readonly #banned: BanList
+  readonly #rumours: BroadcastQueue
+  readonly #banned: RemovedNodes
   readonly #health: LocalHealth
-  readonly #outbox: Outbox
+  readonly #outbox: Piggyback
   readonly #prober: Prober
-  readonly #mill: RumourMill
-  readonly #conversation: Conversation
+  readonly #mill: StateMerge
+  readonly #conversation: MessageHandler
   #isLeaving = false
   #lastTickMs: number | null = null
   #nextProbeMs = 0
@@ -66,10 +60,10 @@ export class Membership {
     this.#random = random
     this.#options = options
     this.#table = new MemberTable(options.maxMembers)
-    this.#rumours = new RumourQueue(options.maxRumours, (rumour) => sizes.rumourBytes(rumour))
-    this.#banned = new BanList(options.maxBanned)
+    this.#rumours = new BroadcastQueue(options.maxRumours, (rumour) => sizes.rumourBytes(rumour))
+    this.#banned = new RemovedNodes(options.maxBanned)
     this.#health = new LocalHealth(options.healthLevels, options.probeTimeoutMs)
-    this.#outbox = new Outbox({
+    this.#outbox = new Piggyback({
       sender: () => this.#sender(),
       rumours: this.#rumours,
       sizes,
@@ -78,7 +72,7 @@ export class Membership {
     })
     const shared = { self, table: this.#table, outbox: this.#outbox, random, options }
     this.#prober = new Prober({ ...shared, health: this.#health })
-    this.#mill = new RumourMill({
+    this.#mill = new StateMerge({
       ...shared,
       rumours: this.#rumours,
       banned: this.#banned,
@@ -86,7 +80,7 @@ export class Membership {
       onAccused: () => this.#health.worsen(1),
       onLookalike: (address) => this.#conversation.challenge(address),
     })
-    this.#conversation = new Conversation({
+    this.#conversation = new MessageHandler({
       ...shared,
       banned: this.#banned,
       prober: this.#prober,
@@ -117,7 +111,7 @@ export class Membership {
   }
 
   /** What we hold of these members, as news to whoever wants it. */
-  newsOf(nodes: readonly NodeId[]): readonly Rumour[] {
+  newsOf(nodes: readonly NodeId[]): readonly MemberUpdate[] {
     const entries = nodes.map((node) => this.#table.get(node))
     return entries
       .filter((entry) => entry !== undefined)
@@ -296,7 +290,7 @@ export class Membership {
     this.#gossip([])
   }
 
-  #gossip(first: readonly Rumour[]): void {
+  #gossip(first: readonly MemberUpdate[]): void {
     for (const peer of this.#table.pick(this.#options.gossipFanout, [this.#self], this.#random)) {
       this.#outbox.send(recipientOf(peer), { kind: 'gossip' }, first)
     }

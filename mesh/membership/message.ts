@@ -6,7 +6,7 @@ import type { Member, MemberMeta } from './types.ts'
  * order alive, suspect, dead, left. Only the member itself raises its incarnation: that is how it
  * refutes what others say of it.
  */
-export type Rumour =
+export type MemberUpdate =
   | {
       readonly kind: 'alive'
       readonly node: NodeId
@@ -57,7 +57,7 @@ export type MessageBody =
 
 export type SwimMessage = MessageBody & {
   readonly sender: Sender
-  readonly rumours: readonly Rumour[]
+  readonly rumours: readonly MemberUpdate[]
 }
 
 export type Input =
@@ -66,7 +66,7 @@ export type Input =
   /** The same over the stream to its sender, which the transport has proved. */
   | { readonly kind: 'frame'; readonly message: SwimMessage }
   /** What another member's table has that ours had not. */
-  | { readonly kind: 'news'; readonly rumours: readonly Rumour[] }
+  | { readonly kind: 'news'; readonly rumours: readonly MemberUpdate[] }
   | {
       readonly kind: 'connection'
       readonly node: NodeId

@@ -2,14 +2,14 @@ import type { NodeId } from '../base/ids.ts'
 import type { Random } from '../base/random.ts'
 import type { LocalHealth } from './local-health.ts'
 import { accusationOf, type MemberEntry, type MemberTable } from './member-table.ts'
-import type { Rumour } from './message.ts'
+import type { MemberUpdate } from './message.ts'
 import type { MembershipOptions } from './options.ts'
-import { byDatagram, byStream, type Outbox, type Recipient } from './outbox.ts'
+import { byDatagram, byStream, type Piggyback, type Recipient } from './piggyback.ts'
 
 export interface ProberDeps {
   readonly self: NodeId
   readonly table: MemberTable
-  readonly outbox: Outbox
+  readonly outbox: Piggyback
   readonly health: LocalHealth
   readonly random: Random
   readonly options: MembershipOptions
@@ -258,7 +258,7 @@ export class Prober {
     this.#relays.delete(relay.seq)
     const { id: node, incarnation, meta } = entry
     // With the answer goes what the subject last said of itself, perhaps its refutation.
-    const news: Rumour[] = [{ kind: 'alive', node, incarnation, meta }]
+    const news: MemberUpdate[] = [{ kind: 'alive', node, incarnation, meta }]
     const body = { kind: 'ack', seq: relay.askerSeq, subject: node } as const
     this.#deps.outbox.send(relay.asker, body, entry.state === 'alive' ? news : [])
     return entry
@@ -275,7 +275,7 @@ export class Prober {
   }
 
   /** Lifeguard's buddy system: who is accused hears it with the ping and refutes with the answer. */
-  #accusations(entry: MemberEntry): Rumour[] {
+  #accusations(entry: MemberEntry): MemberUpdate[] {
     const accusation = accusationOf(entry, this.#deps.self)
     return accusation === null ? [] : [accusation]
   }

@@ -1,6 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import type { NodeId, NodeRole } from '../base/ids.ts'
-import { drawId } from '../base/ids.ts'
+import { generateId, type NodeId, type NodeRole } from '../base/ids.ts'
 import type { Json } from '../base/json.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
@@ -8,40 +7,36 @@ import type { DiscoveryRecord, PublishRefusal } from '../discovery/types.ts'
 import type { NodeIdentity } from '../identity/node-identity.ts'
 import type { PeerIdentity } from '../identity/peer-identity.ts'
 import type { Member, MemberMeta } from '../membership/types.ts'
-import type { Libp2pTransport } from '../transport/libp2p-transport.ts'
-import type { DatagramCounters, SealedDatagrams } from '../transport/sealed-datagrams.ts'
+import type { Libp2pTransport } from '../transport/libp2p/libp2p-transport.ts'
+import type { DatagramCounters, EncryptedUdp } from '../transport/udp/encrypted-udp.ts'
 import type { JoinReply, JoinRequest } from '../wire/join-message.ts'
 import type { RenewalReply, RenewalRequest } from '../wire/renewal-message.ts'
-import { admitNode } from './admission/admit-node.ts'
-import {
-  answerOwnRenewal,
-  answerRenewal,
-  type AnswerRenewalDeps,
-} from './admission/answer-renewal.ts'
-import { AuthorityWatch } from './authority-watch.ts'
-import type { CurrentTable } from './table/current-table.ts'
 import type { DiscoveryDriver } from './gossip/discovery-driver.ts'
 import type { MembershipDriver } from './gossip/membership-driver.ts'
-import type { LeaderView, MeshNode } from './mesh-node.ts'
+import { ManagerProbe, type ProbeResult } from './manager-probe.ts'
+import type { MemberRegistry } from './member-registry.ts'
 import type { MeshNodeDeps } from './mesh-node-options.ts'
+import type { LeaderView, MeshNode } from './mesh-node.ts'
 import { saveAcquaintance, type Acquaintance } from './node-state.ts'
-import { openRenewals } from './admission/open-renewals.ts'
-import type { Renewals } from './admission/renewals.ts'
-import { RollCall, type Contact } from './roll-call.ts'
-import type { Roster } from './roster.ts'
-import type { Standing } from './standing.ts'
+import { admitNode } from './pki/admit-node.ts'
+import { CaRotation } from './pki/ca-rotation.ts'
+import type { CertRenewer } from './pki/cert-renewer.ts'
+import { openRenewals } from './pki/open-renewals.ts'
+import { answerOwnRenewal, answerRenewal, type AnswerRenewalDeps } from './pki/renewal-handler.ts'
+import type { ActiveSource } from './replica/active-source.ts'
+import type { RoleManager } from './role-manager.ts'
 
 const keyCheckMs = 1000
 
 /** The drivers of one node, started. */
 export interface MeshParts {
   readonly acquaintance: Acquaintance
-  readonly roster: Roster
+  readonly roster: MemberRegistry
   readonly transport: Libp2pTransport
-  readonly datagrams: SealedDatagrams
+  readonly datagrams: EncryptedUdp
   readonly membership: MembershipDriver
   readonly discovery: DiscoveryDriver
-  readonly standing: Standing
+  readonly standing: RoleManager
   /** Ends them all, the last one first. */
   readonly opened: AsyncDisposableStack
 }
@@ -50,9 +45,9 @@ export interface MeshParts {
 export class LocalMeshNode implements MeshNode {
   readonly #parts: MeshParts
   readonly #deps: MeshNodeDeps
-  readonly #renewals: Renewals
-  readonly #authority: AuthorityWatch
-  readonly #rollCall: RollCall
+  readonly #renewals: CertRenewer
+  readonly #authority: CaRotation
+  readonly #rollCall: ManagerProbe
   readonly #unwatch: () => void
   readonly #removal = Promise.withResolvers<void>()
   #saving: Promise<void> = Promise.resolve()
@@ -72,14 +67,14 @@ export class LocalMeshNode implements MeshNode {
         answerOwnRenewal(request, this.identity.certificatePem, this.#answering()),
       removed: () => this.#removed(),
     })
-    this.#authority = new AuthorityWatch({
+    this.#authority = new CaRotation({
       ...parts,
       ...deps,
       log: deps.log.child('authority'),
       propose: (changes) => this.propose(changes),
     })
     const { standing } = parts
-    this.#rollCall = new RollCall({
+    this.#rollCall = new ManagerProbe({
       ...parts,
       ...deps,
       self: standing.identity.nodeId,
@@ -147,7 +142,7 @@ export class LocalMeshNode implements MeshNode {
 
   propose(changes: readonly Change[], request?: string): Promise<ApplyResult> {
     return this.#table.propose({
-      request: request ?? drawId(this.#deps.random),
+      request: request ?? generateId(this.#deps.random),
       atMs: this.#deps.clock.nowMs(),
       changes,
     })
@@ -182,7 +177,7 @@ export class LocalMeshNode implements MeshNode {
   }
 
   /** How this manager gets on with the others, apart from hearing that they are alive. */
-  watchContacts(listener: (contacts: readonly Contact[]) => void): () => void {
+  watchContacts(listener: (contacts: readonly ProbeResult[]) => void): () => void {
     return this.#rollCall.watch(listener)
   }
 
@@ -238,7 +233,7 @@ export class LocalMeshNode implements MeshNode {
     }
   }
 
-  get #table(): CurrentTable {
+  get #table(): ActiveSource {
     return this.#parts.standing.table
   }
 

@@ -3,11 +3,11 @@ import type { Disk } from '../base/disk.ts'
 import type { Log } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { MeshPolicy } from '../catalog/policy.ts'
-import type { JoinTarget } from './admission/join-cluster.ts'
-import type { NodeFacts } from './node-facts.ts'
+import type { JoinTarget } from './pki/join-cluster.ts'
+import type { NodeRegistration } from './node-registration.ts'
 
 export interface MeshNodeOptions {
-  readonly facts: NodeFacts
+  readonly facts: NodeRegistration
   /** Address that every socket of the mesh listens on. */
   readonly listenHost: string
   readonly gossipPort: number

@@ -1,25 +1,25 @@
-import { drawId } from '../base/ids.ts'
+import { parseHostPort } from '../base/host-port.ts'
+import { generateId } from '../base/ids.ts'
 import type { MemberMeta } from '../membership/types.ts'
-import { Libp2pTransport } from '../transport/libp2p-transport.ts'
-import { parseHostPort } from '../transport/host-address.ts'
+import { Libp2pTransport } from '../transport/libp2p/libp2p-transport.ts'
 import { isLocalAddress, isWildcard } from '../transport/local-address.ts'
-import { SealedDatagrams } from '../transport/sealed-datagrams.ts'
+import { EncryptedUdp } from '../transport/udp/encrypted-udp.ts'
 import { recordsTopic } from '../wire/discovery-message.ts'
+import { foundLog } from './consensus/bootstrap-log.ts'
+import { surviveAlone } from './consensus/force-new-cluster.ts'
+import { clearRaftFiles, openRaftLog } from './consensus/raft-files.ts'
+import { raftIdOf } from './consensus/raft-id.ts'
 import { DiscoveryDriver } from './gossip/discovery-driver.ts'
-import { enterCluster, type Entrance } from './admission/enter-cluster.ts'
-import { foundLog } from './consensus/found-log.ts'
-import { LocalMeshNode } from './local-mesh-node.ts'
 import { MembershipDriver } from './gossip/membership-driver.ts'
+import { recordTrust } from './gossip/record-signer.ts'
+import { LocalMeshNode } from './local-mesh-node.ts'
+import { MemberRegistry } from './member-registry.ts'
 import type { MeshNodeDeps, MeshNodeOptions } from './mesh-node-options.ts'
 import { saveNodeState } from './node-state.ts'
-import { raftIdOf } from './consensus/raft-id.ts'
-import { clearRaftFiles, openRaftLog } from './consensus/raft-files.ts'
-import { recordTrust } from './gossip/record-trust.ts'
+import { DuplicateIdentityDetector } from './pki/duplicate-identity.ts'
+import { enterCluster, type StartResult } from './pki/start-mode.ts'
+import { RoleManager } from './role-manager.ts'
 import { RoleTransport } from './role-transport.ts'
-import { Roster } from './roster.ts'
-import { surviveAlone } from './consensus/survive-alone.ts'
-import { Standing } from './standing.ts'
-import { Twins } from './admission/twins.ts'
 
 /**
  * A member of a cluster, running: resumes, joins or founds, then starts one driver per pure machine.
@@ -41,7 +41,7 @@ export async function startMeshNode(
 
 interface StartedNode {
   readonly node: LocalMeshNode
-  readonly how: Entrance['how']
+  readonly how: StartResult['how']
 }
 
 /** Reading order is start order; `opened` ends it in reverse, now or when the node stops. */
@@ -54,7 +54,7 @@ async function start(
   const { state, how } = entrance
   const { identity, acquaintance } = state
   const self = identity.nodeId
-  const roster = new Roster(deps.policy, acquaintance.members)
+  const roster = new MemberRegistry(deps.policy, acquaintance.members)
   const listen = { host: options.listenHost, port: options.gossipPort }
   const transport = await Libp2pTransport.create(
     {
@@ -68,12 +68,12 @@ async function start(
   )
   opened.defer(() => transport.stop())
   const keys = acquaintance.gossipKeys.map((key) => Buffer.from(key, 'base64'))
-  const datagrams = await SealedDatagrams.open({ listen, keys }, { log: deps.log.child('swim') })
+  const datagrams = await EncryptedUdp.open({ listen, keys }, { log: deps.log.child('swim') })
   opened.defer(() => datagrams.close())
   const meta = metaOf(options)
   const membership = new MembershipDriver({ datagrams, transport, ...deps }, { self, meta })
   opened.defer(() => membership.stop())
-  const twins = new Twins({
+  const twins = new DuplicateIdentityDetector({
     ...deps,
     self,
     address: () => membership.meta.gossipAddress,
@@ -91,7 +91,7 @@ async function start(
   }
   await prepareLog(entrance, deps)
   if (options.forceNewCluster === true && how === 'resumed') await surviveAlone(identity, deps)
-  const standing = await Standing.open({ ...deps, ...around, self }, identity)
+  const standing = await RoleManager.open({ ...deps, ...around, self }, identity)
   opened.defer(() => standing.stop())
   standing.onIdentity((renewed) => transport.useIdentity(renewed))
   const discovery = new DiscoveryDriver(
@@ -126,14 +126,14 @@ async function isOwnSocket(address: string, options: MeshNodeOptions): Promise<b
 }
 
 /** A founder has its log before it has its identity: crashed in between, it founds anew. */
-async function prepareLog(entrance: Entrance, deps: MeshNodeDeps): Promise<void> {
+async function prepareLog(entrance: StartResult, deps: MeshNodeDeps): Promise<void> {
   const { state, how, founding } = entrance
   if (how !== 'founded') return
   await clearRaftFiles(deps.disk)
   const life = { raftId: raftIdOf(state.identity.nodeId), hasLog: false }
   const storage = await openRaftLog(life, { disk: deps.disk, log: deps.log.child('raft') })
   const transaction = {
-    request: drawId(deps.random),
+    request: generateId(deps.random),
     atMs: deps.clock.nowMs(),
     changes: founding,
   }

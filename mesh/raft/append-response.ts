@@ -1,4 +1,4 @@
-import type { Progress } from './progress.ts'
+import type { Progress } from './tracker/progress.ts'
 import type { Raft } from './raft.ts'
 import { releaseEarlyReads } from './read-index.ts'
 import { broadcastAppend, maybeSendAppend, sendAppend } from './replication.ts'

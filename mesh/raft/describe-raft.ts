@@ -1,4 +1,4 @@
-import type { Progress } from './progress.ts'
+import type { Progress } from './tracker/progress.ts'
 import type { Raft } from './raft.ts'
 import type { PeerStatus, RaftStatus } from './raft-status.ts'
 import type { RaftId } from './types.ts'

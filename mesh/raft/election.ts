@@ -1,7 +1,7 @@
 import { isTransfer, makeMessage, transferContext } from './message.ts'
-import { jointIds } from './quorum.ts'
+import { jointIds } from './tracker/quorum.ts'
 import type { Raft } from './raft.ts'
-import type { VoteTally } from './tracker.ts'
+import type { VoteTally } from './tracker/tracker.ts'
 import type { Message, MessageKind } from './types.ts'
 
 /** `transfer`: the leader asked for it, so it goes without a pre-vote and past everybody's lease. */

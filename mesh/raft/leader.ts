@@ -1,6 +1,6 @@
 import { handleAppendResponse } from './append-response.ts'
 import type { Handlers } from './handlers.ts'
-import type { Progress } from './progress.ts'
+import type { Progress } from './tracker/progress.ts'
 import type { Raft } from './raft.ts'
 import { answerConfirmedReads, askRead } from './read-index.ts'
 import { broadcastHeartbeat, sendAppend } from './replication.ts'

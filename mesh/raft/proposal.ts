@@ -1,5 +1,5 @@
-import { decodeConfChange } from './conf-change.ts'
-import { isJoint } from './configuration.ts'
+import { decodeConfChange } from './confchange/conf-change.ts'
+import { isJoint } from './tracker/configuration.ts'
 import { noBytes } from './message.ts'
 import type { EntryDraft, Raft } from './raft.ts'
 import { broadcastAppend } from './replication.ts'

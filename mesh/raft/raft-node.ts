@@ -1,6 +1,6 @@
 import { assert } from '../base/assert.ts'
-import { encodeConfChange } from './conf-change.ts'
-import { isJoint } from './configuration.ts'
+import { encodeConfChange } from './confchange/conf-change.ts'
+import { isJoint } from './tracker/configuration.ts'
 import { entriesSize, payloadSize } from './entry-size.ts'
 import { isLocalKind, isResponseKind, makeMessage, noBytes } from './message.ts'
 import type { EntryId } from './raft-log.ts'

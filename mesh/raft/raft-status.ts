@@ -1,5 +1,5 @@
-import type { Configuration } from './configuration.ts'
-import type { ProgressState } from './progress.ts'
+import type { Configuration } from './tracker/configuration.ts'
+import type { ProgressState } from './tracker/progress.ts'
 import type { RaftId, Role } from './types.ts'
 
 /** What a leader knows about one peer (itself included). */

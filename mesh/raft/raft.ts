@@ -1,13 +1,13 @@
 import { assert } from '../base/assert.ts'
 import type { Random } from '../base/random.ts'
-import { describeConfiguration } from './configuration.ts'
-import { restoreMembership } from './conf-restore.ts'
+import { describeConfiguration } from './tracker/configuration.ts'
+import { restoreMembership } from './confchange/conf-restore.ts'
 import { payloadSize } from './entry-size.ts'
 import { hasOwnTerm, isPromise, makeMessage } from './message.ts'
 import { RaftLog } from './raft-log.ts'
 import { checkRaftOptions, type RaftOptions } from './raft-options.ts'
 import { ReadOnly } from './read-only.ts'
-import { ProgressTracker } from './tracker.ts'
+import { ProgressTracker } from './tracker/tracker.ts'
 import type {
   Entry,
   HardState,

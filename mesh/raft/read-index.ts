@@ -1,4 +1,4 @@
-import { isSingleton } from './configuration.ts'
+import { isSingleton } from './tracker/configuration.ts'
 import { makeMessage } from './message.ts'
 import type { Raft } from './raft.ts'
 import { broadcastHeartbeat } from './replication.ts'

@@ -1,5 +1,5 @@
 import { noBytes } from './message.ts'
-import { jointCommitted, type JointVoters } from './quorum.ts'
+import { jointCommitted, type JointVoters } from './tracker/quorum.ts'
 import type { Message, RaftId } from './types.ts'
 
 /** Reads that wait at once; further ones are dropped, and their callers ask again. */

@@ -1,12 +1,12 @@
 import { assert } from '../base/assert.ts'
-import { ConfChanger } from './conf-changer.ts'
-import { isLeaveJoint, wantsJoint } from './conf-change.ts'
-import { restoreMembership } from './conf-restore.ts'
-import { describeConfiguration } from './configuration.ts'
-import { isJointVoter } from './quorum.ts'
+import { ConfChanger } from './confchange/conf-changer.ts'
+import { isLeaveJoint, wantsJoint } from './confchange/conf-change.ts'
+import { restoreMembership } from './confchange/conf-restore.ts'
+import { describeConfiguration } from './tracker/configuration.ts'
+import { isJointVoter } from './tracker/quorum.ts'
 import type { Raft } from './raft.ts'
 import { broadcastAppend, probeAll } from './replication.ts'
-import type { Membership } from './tracker.ts'
+import type { Membership } from './tracker/tracker.ts'
 import type { ConfChange, ConfState, RaftId, Snapshot } from './types.ts'
 
 /** A change of membership takes effect when it is applied, on every node at the same index. */

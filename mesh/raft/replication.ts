@@ -1,6 +1,6 @@
 import { payloadSize } from './entry-size.ts'
 import { makeMessage } from './message.ts'
-import type { Progress } from './progress.ts'
+import type { Progress } from './tracker/progress.ts'
 import type { Raft } from './raft.ts'
 import type { RaftId } from './types.ts'
 

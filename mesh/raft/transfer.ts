@@ -1,5 +1,5 @@
 import { makeMessage } from './message.ts'
-import type { Progress } from './progress.ts'
+import type { Progress } from './tracker/progress.ts'
 import type { Raft } from './raft.ts'
 import { sendAppend } from './replication.ts'
 import type { RaftId } from './types.ts'

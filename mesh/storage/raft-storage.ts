@@ -1,4 +1,4 @@
-import type { Disk, DiskRoom } from '../base/disk.ts'
+import type { Disk, DiskSpace } from '../base/disk.ts'
 import type { Log } from '../base/log.ts'
 import { MemoryLog } from '../raft/memory-log.ts'
 import type {
@@ -96,8 +96,8 @@ export class RaftStorage implements LogStorage {
   }
 
   /** How much more fits on its disk. */
-  room(): Promise<DiskRoom> {
-    return this.#disk.room()
+  room(): Promise<DiskSpace> {
+    return this.#disk.freeSpace()
   }
 
   /** From now on the log is there, even if nothing is ever written to it. */

@@ -1,7 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { crc32c } from './crc32c.ts'
-import type { Sealer, StorageKey } from './storage-key.ts'
-import { sealOverheadBytes } from './storage-key.ts'
+import { sealOverheadBytes, type Sealer, type StorageKey } from './storage-key.ts'
 import { joinRecords, splitRecords, type RawRecord } from './wal-record.ts'
 
 /**

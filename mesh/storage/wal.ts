@@ -15,7 +15,7 @@ import {
   startSegment,
   type SegmentState,
 } from './wal-segment.ts'
-import { WalWitness } from './wal-witness.ts'
+import { WalManifest } from './wal-manifest.ts'
 
 const segmentBytesMax = 16 * 1024 * 1024
 /** What is sealed in one piece; a record alone may be longer. */
@@ -53,7 +53,7 @@ interface ClosedSegment {
  */
 export class Wal {
   readonly #options: WalOptions
-  readonly #witness: WalWitness
+  readonly #witness: WalManifest
   readonly #closed: ClosedSegment[] = []
   #file: AppendFile | null = null
   #segment: SegmentState | null = null
@@ -67,7 +67,7 @@ export class Wal {
 
   private constructor(options: WalOptions) {
     this.#options = options
-    this.#witness = new WalWitness(options)
+    this.#witness = new WalManifest(options)
   }
 
   static async open(

@@ -19,12 +19,12 @@ import {
   serverTlsOptions,
   trustOf,
 } from '../identity/tls-options.ts'
-import type { Standing } from './connection-renewal.ts'
-import { endWhenSilent } from './end-silent.ts'
-import { ProvedPeer } from './proved-peer.ts'
-import { SecureMessageStream } from './secure-message-stream.ts'
-import { endTogether, takeSocket } from './take-socket.ts'
-import { securedAlpn, securityProtocol } from './who-answers.ts'
+import type { CertState } from './libp2p/connection-renewal.ts'
+import { endWhenSilent } from './read-timeout.ts'
+import { AuthenticatedPeer } from './authenticated-peer.ts'
+import { SecureMessageStream } from './libp2p/secure-message-stream.ts'
+import { endTogether, takeSocket } from './libp2p/take-socket.ts'
+import { securedAlpn, securityProtocol } from './control/identity-probe.ts'
 
 /** A member has renewed its certificate long before: it is only not known here yet. */
 const wornMs = 3_600_000
@@ -47,7 +47,7 @@ export class ClusterTls implements ConnectionEncrypter {
   readonly [serviceCapabilities] = ['@libp2p/connection-encryption']
   readonly #options: ClusterTlsOptions
   /** Keyed by the one object that libp2p hands on from a raw connection to a finished one. */
-  readonly #peers = new WeakMap<object, ProvedPeer>()
+  readonly #peers = new WeakMap<object, AuthenticatedPeer>()
   readonly #begun = new WeakSet<object>()
 
   constructor(options: ClusterTlsOptions) {
@@ -60,7 +60,7 @@ export class ClusterTls implements ConnectionEncrypter {
   }
 
   /** What its certificates are worth now: ours, too, when it says what we are no more. */
-  standingOf(connection: { readonly timeline: object }): Standing {
+  standingOf(connection: { readonly timeline: object }): CertState {
     const proved = this.#peers.get(connection.timeline)
     if (proved === undefined) return 'refused'
     const { identity, clock } = this.#options
@@ -127,7 +127,7 @@ export class ClusterTls implements ConnectionEncrypter {
       throw refuse(`expected peer ${options.remotePeer.toString()}, met ${peer.peerId}`)
     }
     if (!isMember(peer)) throw refuse(`node ${peer.nodeId} is not a member`)
-    this.#peers.set(connection.timeline, new ProvedPeer(socket, peer, identity()))
+    this.#peers.set(connection.timeline, new AuthenticatedPeer(socket, peer, identity()))
     endWhenSilent(socket, clock)
     return { connection: new SecureMessageStream(connection, socket), remotePeer }
   }

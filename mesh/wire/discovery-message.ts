@@ -1,7 +1,13 @@
 import * as z from 'zod'
 import type { Json } from '../base/json.ts'
 import { isId, nodeId } from '../base/ids.ts'
-import type { Digest, Known, Section, Summary, VersionedValue } from '../discovery/section.ts'
+import type {
+  Digest,
+  HighWaterMark,
+  VersionRange,
+  Summary,
+  VersionedValue,
+} from '../discovery/version-range.ts'
 import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
 import { isNestedWithin } from './nesting.ts'
 
@@ -17,13 +23,13 @@ export const maxPublishedRecordsBytes: number = 48 * 1024
 export interface SyncQuestion {
   readonly groups: readonly number[]
   readonly digest: Digest
-  readonly sections: readonly Section[]
+  readonly sections: readonly VersionRange[]
 }
 
 export interface SyncAnswer {
   /** What the answerer knows after it took in the question's sections. */
   readonly digest: Digest
-  readonly sections: readonly Section[]
+  readonly sections: readonly VersionRange[]
   /** False when there is more than one answer holds. */
   readonly isWhole: boolean
 }
@@ -58,7 +64,7 @@ const record: z.ZodType<VersionedValue> = z
   .tuple([count.min(1), z.string().min(1).max(1024), value])
   .transform(([version, key, value]) => ({ version, key, value }))
 
-const section: z.ZodType<Section> = z
+const section: z.ZodType<VersionRange> = z
   .tuple([id, count, count, count, z.boolean(), z.array(record).max(maxRecords)])
   .refine(([, , since, through]) => since <= through, 'must not end before it begins')
   .refine(
@@ -69,7 +75,7 @@ const section: z.ZodType<Section> = z
     return { node, epoch, since, through, isWhole, records }
   })
 
-const known: z.ZodType<Known> = z
+const known: z.ZodType<HighWaterMark> = z
   .tuple([id, count, count])
   .transform(([node, epoch, through]) => ({ node, epoch, through }))
 
@@ -94,10 +100,10 @@ export const encodeDifferences = (groups: readonly number[]): Uint8Array => enco
 export const decodeDifferences = (bytes: Uint8Array): readonly number[] | FrameRefused =>
   decodeBounded(differences, bytes, maxSummaryBytes)
 
-export const encodePublishedRecords = (section: Section): Uint8Array =>
+export const encodePublishedRecords = (section: VersionRange): Uint8Array =>
   encodeJson(wireSection(section))
 
-export function decodePublishedRecords(bytes: Uint8Array): Section | FrameRefused {
+export function decodePublishedRecords(bytes: Uint8Array): VersionRange | FrameRefused {
   // Records are counted without their escapes, so a frame may be somewhat longer than intended.
   return decodeBounded(section, bytes, 2 * maxPublishedRecordsBytes)
 }
@@ -123,9 +129,9 @@ function decodeBounded<T>(
   return decodeJson(schema, bytes)
 }
 
-const wireKnown = ({ node, epoch, through }: Known): unknown => [node, epoch, through]
+const wireKnown = ({ node, epoch, through }: HighWaterMark): unknown => [node, epoch, through]
 
-const wireSection = ({ node, epoch, since, through, isWhole, records }: Section): unknown => [
+const wireSection = ({ node, epoch, since, through, isWhole, records }: VersionRange): unknown => [
   node,
   epoch,
   since,

@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
-import type { Rumour } from '../membership/message.ts'
-import type { Held } from '../membership/table-exchange.ts'
+import type { MemberUpdate } from '../membership/message.ts'
+import type { Held } from '../membership/push-pull.ts'
 import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
 import { nodeIdText } from './member-address.ts'
 import { rumourLists, wireRumours } from './swim-message.ts'
@@ -17,11 +17,11 @@ export type MemberSyncQuestion =
   /** "What do I miss, and what do you?" */
   | { readonly kind: 'digest'; readonly digest: readonly Held[] }
   /** "This is what you missed." */
-  | { readonly kind: 'news'; readonly rumours: readonly Rumour[] }
+  | { readonly kind: 'news'; readonly rumours: readonly MemberUpdate[] }
 
 export interface MemberSyncAnswer {
   readonly isSame: boolean
-  readonly news: readonly Rumour[]
+  readonly news: readonly MemberUpdate[]
   readonly wanted: readonly NodeId[]
 }
 
@@ -36,7 +36,7 @@ const held = z
   .tuple([nodeIdText, count, z.enum(['alive', 'suspect', 'dead', 'left'])])
   .transform(([node, incarnation, state]): Held => ({ node, incarnation, state }))
 
-const rumours: z.ZodType<readonly Rumour[]> = z
+const rumours: z.ZodType<readonly MemberUpdate[]> = z
   .tuple([...rumourLists(maxMembers)])
   .transform((lists) => lists.flat())
 

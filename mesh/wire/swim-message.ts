@@ -1,8 +1,8 @@
 import * as z from 'zod'
 import { unreachable } from '../base/assert.ts'
 import { isId, nodeId } from '../base/ids.ts'
-import type { MessageBody, Rumour, Sender, SwimMessage } from '../membership/message.ts'
-import type { Sizes } from '../membership/outbox.ts'
+import type { MessageBody, MemberUpdate, Sender, SwimMessage } from '../membership/message.ts'
+import type { Sizes } from '../membership/piggyback.ts'
 import type { MemberMeta } from '../membership/types.ts'
 import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
 import { hostPortText } from './member-address.ts'
@@ -63,16 +63,21 @@ const sender = z
 
 const alive = z
   .tuple([id, incarnation, meta])
-  .transform(([node, incarnation, meta]): Rumour => ({ kind: 'alive', node, incarnation, meta }))
+  .transform(([node, incarnation, meta]): MemberUpdate => ({
+    kind: 'alive',
+    node,
+    incarnation,
+    meta,
+  }))
 
 const accusation = (kind: 'suspect' | 'dead') =>
   z
     .tuple([id, incarnation, id])
-    .transform(([node, incarnation, by]): Rumour => ({ kind, node, incarnation, by }))
+    .transform(([node, incarnation, by]): MemberUpdate => ({ kind, node, incarnation, by }))
 
 const left = z
   .tuple([id, incarnation])
-  .transform(([node, incarnation]): Rumour => ({ kind: 'left', node, incarnation }))
+  .transform(([node, incarnation]): MemberUpdate => ({ kind: 'left', node, incarnation }))
 
 /** By what they say: alive, suspects, dead, left; each list of at most `max`. */
 export function rumourLists(max: number) {
@@ -113,7 +118,7 @@ function wirePacket(message: SwimMessage): unknown {
 }
 
 /** As `rumourLists` reads them. */
-export const wireRumours = (rumours: readonly Rumour[]): unknown[][] =>
+export const wireRumours = (rumours: readonly MemberUpdate[]): unknown[][] =>
   (['alive', 'suspect', 'dead', 'left'] as const).map((kind) =>
     rumours.filter((rumour) => rumour.kind === kind).map(wireRumour),
   )
@@ -135,7 +140,7 @@ function wireBody(body: MessageBody): unknown {
   }
 }
 
-function wireRumour(rumour: Rumour): unknown {
+function wireRumour(rumour: MemberUpdate): unknown {
   switch (rumour.kind) {
     case 'alive':
       return [rumour.node, rumour.incarnation, wireMeta(rumour.meta)]

@@ -7,7 +7,7 @@ import type { ContainerEngine, ContainerSummary } from '../containers/container-
 import { portsOfTask } from '../model/task-ports.ts'
 import { taskView } from '../model/task-view.ts'
 import { containerRequest } from './container-request.ts'
-import { EngineLink } from './engine-link.ts'
+import { EngineMonitor } from './engine-monitor.ts'
 import type { TlsInfo } from '../model/docker.ts'
 import { NodeStatus, type IngressStatus } from './node-status.ts'
 import { type Publish, TaskRunner } from './task-runner.ts'
@@ -43,7 +43,7 @@ const orphanGraceMs = 10_000
 export class Agent {
   readonly #options: AgentOptions
   readonly #deps: AgentDeps
-  readonly #link: EngineLink
+  readonly #link: EngineMonitor
   readonly #status: NodeStatus
   readonly #runners = new Map<string, TaskRunner>()
   /** Listed containers without a runner, by task id: adopted later, or orphans. Null until listed. */
@@ -61,7 +61,7 @@ export class Agent {
     this.#options = options
     this.#deps = deps
     this.#status = new NodeStatus({ ...options, runtime: deps.engine.kind }, deps.publish)
-    this.#link = new EngineLink(deps, {
+    this.#link = new EngineMonitor(deps, {
       described: (description) => this.#status.engineAnswers(description),
       lost: (because) => this.#status.engineLost(because),
       listed: (containers) => this.#engineListed(containers),

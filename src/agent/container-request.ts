@@ -2,7 +2,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { ContainerRequest } from '../containers/container-engine.ts'
 import type { NodeDescription } from '../model/docker.ts'
 import { type TaskView, taskName } from '../model/task-view.ts'
-import { expandContainer, type TemplateFacts } from '../model/template.ts'
+import { expandContainer, type TemplateFacts } from '../formats/template.ts'
 
 export interface RequestPlace {
   readonly cluster: string

@@ -6,7 +6,7 @@ import {
   type NodeRecord,
   type TlsInfo,
 } from '../model/docker.ts'
-import { sameJson } from '../model/same-json.ts'
+import { jsonEqual } from '../model/json-equal.ts'
 
 export interface NodeStatusOptions {
   readonly hostname: string
@@ -89,7 +89,7 @@ export class NodeStatus {
   #change(fields: Partial<NodeRecord>): void {
     const stopping = { engineReady: false, message: beingStopped }
     this.#record = { ...this.#record, ...fields, ...(this.#isStopping && stopping) }
-    if (this.#published !== null && sameJson(this.#published, this.#record)) return
+    if (this.#published !== null && jsonEqual(this.#published, this.#record)) return
     this.#published = this.#record
     this.#publish(key, this.#record as unknown as Json)
   }

@@ -4,14 +4,14 @@ import type { Json } from '../../mesh/base/json.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { ContainerState, ContainerSummary } from '../containers/container-engine.ts'
 import type { TaskRecord } from '../model/docker.ts'
-import { rfc3339 } from '../model/rfc3339.ts'
-import { sameJson } from '../model/same-json.ts'
+import { rfc3339 } from '../formats/rfc3339.ts'
+import { jsonEqual } from '../model/json-equal.ts'
 import { portsOfTask, type TaskPorts } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task-view.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
 import type { RequestOrProblem } from './container-request.ts'
-import type { EngineLink } from './engine-link.ts'
+import type { EngineMonitor } from './engine-monitor.ts'
 
 /** Publishes a record of this node, or withdraws it (null). Returns why it was refused, or null. */
 export type Publish = (
@@ -23,7 +23,7 @@ export interface TaskRunnerDeps {
   /** Asked when the container is made: the engine has answered by then. */
   readonly request: () => RequestOrProblem
   readonly nodeName: string
-  readonly link: EngineLink
+  readonly link: EngineMonitor
   readonly clock: Clock
   readonly log: Log
   readonly publish: Publish
@@ -108,8 +108,8 @@ export class TaskRunner {
     if (ports === this.#ports) return
     const { probedPorts, awaitedPorts } = ports
     const isSame =
-      sameJson(probedPorts, this.#ports.probedPorts) &&
-      sameJson(awaitedPorts, this.#ports.awaitedPorts)
+      jsonEqual(probedPorts, this.#ports.probedPorts) &&
+      jsonEqual(awaitedPorts, this.#ports.awaitedPorts)
     this.#ports = ports
     if (!isSame) this.#step({ kind: 'ports-changed', probedPorts, awaitedPorts })
   }

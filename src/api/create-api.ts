@@ -1,13 +1,19 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import type { Node } from '../model/docker.ts'
-import { ApiContext } from './api-context.ts'
-import { ApiError, complain, complaintOf, notYet, type Complaint } from './api-error.ts'
-import type { ApiDeps, Caller } from './deps.ts'
+import { ApiContext } from './server/api-context.ts'
+import { ApiError, complain, complaintOf, notYet, type Complaint } from './server/api-error.ts'
+import type { ApiDeps, Caller } from './server/deps.ts'
 import { forwardToEngine } from './engine/forward.ts'
 import { isClusterPath, isEnginePath, rootOf } from './engine/local-engine.ts'
-import { apiVersion, checkVersion, parseTarget, sendComplaint, type Exchange } from './exchange.ts'
-import { refuseUpgrade } from './gateway.ts'
+import {
+  apiVersion,
+  checkVersion,
+  parseTarget,
+  sendComplaint,
+  type RequestContext,
+} from './server/request-context.ts'
+import { refuseUpgrade } from './server/gateway.ts'
 import { match } from './routes.ts'
 
 /** The Docker Engine API of one node. The caller listens, and says who is on the other end. */
@@ -52,11 +58,11 @@ function greet(res: ServerResponse, deps: ApiDeps): void {
 
 async function answer(
   context: ApiContext,
-  call: Pick<Exchange, 'caller' | 'req' | 'res'>,
+  call: Pick<RequestContext, 'caller' | 'req' | 'res'>,
 ): Promise<void> {
   const { req } = call
   const { path, query } = parseTarget(req.url ?? '/')
-  const exchange: Exchange = { ...call, method: req.method ?? 'GET', path, query }
+  const exchange: RequestContext = { ...call, method: req.method ?? 'GET', path, query }
   admit(context, call.caller, path)
   const { engine } = context
   if (engine !== null && isEnginePath(path)) return forwardToEngine(engine, exchange)

@@ -1,16 +1,16 @@
-import type { ApiContext } from './api-context.ts'
-import { notFound, notYet } from './api-error.ts'
+import type { ApiContext } from './server/api-context.ts'
+import { notFound, notYet } from './server/api-error.ts'
 import { refuseUnlock } from './cluster/autolock.ts'
 import { restoreSnapshot, saveSnapshot } from './cluster/snapshot.ts'
 import { distribution } from './services/distribution.ts'
 import { streamEvents } from './events/events.ts'
-import { sendJson, type Exchange } from './exchange.ts'
+import { sendJson, type RequestContext } from './server/request-context.ts'
 import { explainService } from './services/explanation.ts'
-import { listIngress, reportIngress } from './ingress/ingress.ts'
+import { listIngress, reportIngress } from './metrics/ingress.ts'
 import { leaveSwarm } from './cluster/leave.ts'
 import { serviceLogs, taskLogs } from './logs/logs.ts'
 import { meshLogs } from './logs/mesh-logs.ts'
-import { metrics } from './ingress/metrics.ts'
+import { metrics } from './metrics/metrics.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
 import {
   createService,
@@ -23,7 +23,11 @@ import { changeGossipKey, inspectSwarm, showUnlockKey, updateSwarm } from './clu
 import { info, ping, version } from './system.ts'
 import { inspectTask, listTasks } from './services/tasks.ts'
 
-type Handler = (context: ApiContext, exchange: Exchange, reference: string) => Promise<void> | void
+type Handler = (
+  context: ApiContext,
+  exchange: RequestContext,
+  reference: string,
+) => Promise<void> | void
 
 export interface Route {
   readonly method: string
@@ -89,7 +93,7 @@ export const routes: readonly Route[] = [
   ]),
 ]
 
-function listNone(context: ApiContext, exchange: Exchange): void {
+function listNone(context: ApiContext, exchange: RequestContext): void {
   context.refuseOnWorker()
   sendJson(exchange, 200, [])
 }

@@ -1,19 +1,24 @@
 import type { Node, NodeDescription, Task } from '../model/docker.ts'
-import { rfc3339 } from '../model/rfc3339.ts'
+import { rfc3339 } from '../formats/rfc3339.ts'
 import type { ClusterView } from '../model/observed.ts'
-import type { ApiContext } from './api-context.ts'
+import type { ApiContext } from './server/api-context.ts'
 import { mergedInfo, mergedVersion, sendPing } from './engine/system-info.ts'
-import { apiVersion, minApiVersion, sendJson, type Exchange } from './exchange.ts'
-import { all, bodyOf } from './lookup.ts'
-import { apiAddress } from './render.ts'
+import {
+  apiVersion,
+  minApiVersion,
+  sendJson,
+  type RequestContext,
+} from './server/request-context.ts'
+import { all, bodyOf } from './server/lookup.ts'
+import { apiAddress } from './server/render.ts'
 import { findCluster, renderCluster } from './cluster/swarm.ts'
 
 const architectures: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 
-export const ping = ({ engine, isManager }: ApiContext, { res }: Exchange): Promise<void> =>
+export const ping = ({ engine, isManager }: ApiContext, { res }: RequestContext): Promise<void> =>
   sendPing(res, engine, isManager ? 'active/manager' : 'active/worker')
 
-export async function version(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function version(context: ApiContext, exchange: RequestContext): Promise<void> {
   const { deps } = context
   const { Platform } = descriptionOf(context, context.localView())
   const arch = architectures[Platform.Architecture] ?? Platform.Architecture
@@ -37,7 +42,7 @@ export async function version(context: ApiContext, exchange: Exchange): Promise<
 }
 
 /** Answered by this node alone, also without a leader: `Mesh.Stale` says that it may be behind. */
-export async function info(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function info(context: ApiContext, exchange: RequestContext): Promise<void> {
   const { deps } = context
   const view = context.localView()
   const description = descriptionOf(context, view)

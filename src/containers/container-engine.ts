@@ -1,4 +1,4 @@
-import type { ContainerFacts } from '../model/container-facts.ts'
+import type { ContainerStatus } from '../model/container-status.ts'
 import type { ContainerSettings, Driver } from '../model/container-spec.ts'
 import type { HostPort } from '../model/docker.ts'
 import type { LogLine, LogQuery } from '../model/log-line.ts'
@@ -109,4 +109,4 @@ export interface ContainerSummary {
   readonly revision: string
 }
 
-export interface ContainerState extends ContainerFacts, ContainerSummary {}
+export interface ContainerState extends ContainerStatus, ContainerSummary {}

@@ -10,16 +10,16 @@ import { StreamedLog } from '../runtime/streamed-log.ts'
 import { firstSignal } from '../runtime/signals.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { ingressVersion } from '../wire/ingress-version.ts'
-import { ControlServer } from './control-server.ts'
-import { chooseEngine } from './loop/engine.ts'
-import { Ingress } from './ingress.ts'
-import { localAddresses } from './local-addresses.ts'
-import { NetLoop } from './loop/net-loop.ts'
-import { placeTrier } from './try-place.ts'
+import { ControlServer } from './process/control-server.ts'
+import { chooseEngine } from '../io/engine.ts'
+import { IngressMain } from './process/ingress-main.ts'
+import { localAddresses } from './upstream/local-addresses.ts'
+import { NetLoop } from '../io/node/net-loop.ts'
+import { placeTrier } from './listener/bind-probe.ts'
 import { NetDatagrams } from './udp/net-datagrams.ts'
 import { flowLimit } from './udp/flow-limit.ts'
-import type { PlaneOptions } from './worker-message.ts'
-import { WorkerThreads } from './worker-threads.ts'
+import type { PlaneOptions } from './process/worker-message.ts'
+import { WorkerThreads } from './process/worker-threads.ts'
 
 /**
  * The ingress process, started by meshd. It loads, says so on standard output, and is a spare until
@@ -89,7 +89,7 @@ const threads = new WorkerThreads(workers, engine, planeOptions)
 let hasToldLoaded = false
 
 const loop = new NetLoop(systemClock)
-const ingress = new Ingress(
+const ingress = new IngressMain(
   {
     ...planeOptions,
     workers,

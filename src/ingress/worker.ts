@@ -1,17 +1,17 @@
 import { flushCompileCache } from 'node:module'
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../mesh/base/assert.ts'
-import { keepEstate } from '../kernel/calls.ts'
-import { Estate } from '../kernel/estate.ts'
+import { keepEstate } from '../kernel/syscalls.ts'
+import { ThreadResources } from '../kernel/thread-resources.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { systemRandom } from '../runtime/system-random.ts'
-import { Census } from './census.ts'
-import { workerLoopOf } from './loop/engine.ts'
-import { Shares } from './loop/shares.ts'
-import { Plane } from './plane.ts'
-import { channelsOf } from './tunnel/channels-of.ts'
+import { ConnectionLimiter } from './listener/connection-limiter.ts'
+import { workerLoopOf } from '../io/engine.ts'
+import { ConnectionBalancer } from '../io/connection-balancer.ts'
+import { IngressWorker } from './process/ingress-worker.ts'
+import { channelsOf } from './tls/channels-of.ts'
 import { NetDatagrams } from './udp/net-datagrams.ts'
-import type { FromThread, ToThread, WorkerData } from './worker-message.ts'
+import type { FromThread, ToThread, WorkerData } from './process/worker-message.ts'
 
 /** A worker thread: one loop, one plane, and the main thread at the other end of the port. */
 const port = parentPort
@@ -19,9 +19,9 @@ assert(port !== null, 'runs as a worker thread')
 const tell = (message: FromThread): void => port.postMessage(message)
 
 const { engine: chosen, options, census, shares, estates } = workerData as WorkerData
-const estate = new Estate(estates, census.own)
+const estate = new ThreadResources(estates, census.own)
 if (chosen === 'ring') keepEstate(estate)
-const ownShares = new Shares(shares, census.own, systemClock)
+const ownShares = new ConnectionBalancer(shares, census.own, systemClock)
 const { engine, loop, refusal } = workerLoopOf(chosen, systemClock, {
   shares: ownShares,
   send: (guest) => {
@@ -31,13 +31,13 @@ const { engine, loop, refusal } = workerLoopOf(chosen, systemClock, {
 })
 // Node closes what it opened itself; the ring's descriptors are the process's.
 process.once('exit', () => loop.stop())
-const plane = new Plane(options, {
+const plane = new IngressWorker(options, {
   loop,
   datagrams: new NetDatagrams(loop),
   channels: channelsOf(engine, loop, systemClock),
   clock: systemClock,
   random: systemRandom,
-  census: new Census(census.memories, census.own, census.seed),
+  census: new ConnectionLimiter(census.memories, census.own, census.seed),
   tell,
 })
 // Hears of a bug, and changes nothing: the thread dies of it as if nobody had listened.

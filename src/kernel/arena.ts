@@ -1,7 +1,7 @@
 import { assert } from '../../mesh/base/assert.ts'
-import type { Calls } from './calls.ts'
+import type { Calls } from './syscalls.ts'
 import { mapAnonymous, type Mapping } from './mapping.ts'
-import { slotOf, successorOf } from './slab-number.ts'
+import { slotOf, successorOf } from './slab-id.ts'
 
 /** What a slab holds lies behind this: whoever passes it on may put something ahead of it. */
 export const headroom = 512

@@ -1,4 +1,4 @@
-import { KernelError, type Calls } from './calls.ts'
+import { KernelError, type Calls } from './syscalls.ts'
 
 const readWrite = 3
 const privateAnonymous = 0x22

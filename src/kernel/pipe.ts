@@ -1,4 +1,4 @@
-import type { Calls } from './calls.ts'
+import type { Calls } from './syscalls.ts'
 
 /** Never waits, and moves pages instead of bytes where it can. */
 const spliceFlags = 3

@@ -1,5 +1,5 @@
 import { isIPv4, isIPv6 } from 'node:net'
-import { errorName, nonBlockingOnExec, type Calls } from './calls.ts'
+import { errorName, nonBlockingOnExec, type Calls } from './syscalls.ts'
 import { mapAnonymous, type Mapping } from './mapping.ts'
 import { Pipe } from './pipe.ts'
 

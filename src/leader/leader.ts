@@ -3,8 +3,8 @@ import type { Log } from '../../mesh/base/log.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { LeaderView, MeshNode } from '../../mesh/node/mesh-node.ts'
 import type { ClusterView } from '../model/observed.ts'
-import type { Explanation } from '../orchestrator/explain.ts'
-import { Reign } from './reign.ts'
+import type { Explanation } from '../scheduler/explain.ts'
+import { LeaderLoop } from './leader-loop.ts'
 
 export interface LeaderDeps {
   readonly mesh: Pick<MeshNode, 'propose' | 'barrier' | 'watchLeader'>
@@ -21,7 +21,7 @@ export interface LeaderDeps {
 export class Leader {
   readonly #deps: LeaderDeps
   readonly #endings: (() => void)[] = []
-  #reign: Reign | null = null
+  #reign: LeaderLoop | null = null
 
   constructor(deps: LeaderDeps) {
     this.#deps = deps
@@ -48,7 +48,7 @@ export class Leader {
     if (view.isSelf && this.#reign?.term === view.term) return
     this.#end()
     if (!view.isSelf) return
-    this.#reign = new Reign(view, this.#deps)
+    this.#reign = new LeaderLoop(view, this.#deps)
     // Only a bug rejects it, and that may end the process.
     void this.#reign.run()
   }

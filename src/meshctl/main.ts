@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Io } from './io.ts'
 import { runMeshctl } from './program.ts'
-import { readSecret } from './read-secret.ts'
+import { readSecret } from './commands/read-secret.ts'
 
 const interrupt = new AbortController()
 

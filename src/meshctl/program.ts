@@ -1,13 +1,13 @@
 import { Command, CommanderError, type Option } from 'commander'
-import { restoreHelp, restoreSnapshot, saveSnapshot } from './cluster-commands.ts'
+import { restoreHelp, restoreSnapshot, saveSnapshot } from './commands/cluster.ts'
 import { asCommandError, describe, exitCodes } from './command-error.ts'
-import { showAuthority } from './ca-command.ts'
-import { showEvents, type EventFlags } from './events-command.ts'
-import { imageOptions } from './image-pin.ts'
-import { listIngress } from './ingress-command.ts'
+import { showAuthority } from './commands/ca.ts'
+import { showEvents, type EventFlags } from './commands/events.ts'
+import { imageOptions } from './commands/image-pin.ts'
+import { listIngress } from './commands/ingress.ts'
 import type { Io } from './io.ts'
-import { unlock, unlockKey, updateSwarm } from './lock-commands.ts'
-import { showLogs, type LogFlags } from './logs-command.ts'
+import { unlock, unlockKey, updateSwarm } from './commands/lock.ts'
+import { showLogs, type LogFlags } from './commands/logs.ts'
 import {
   changeRole,
   inspectNodes,
@@ -15,7 +15,7 @@ import {
   listNodeTasks,
   removeNodes,
   updateNode,
-} from './node-commands.ts'
+} from './commands/node.ts'
 import {
   createService,
   inspectServices,
@@ -24,11 +24,11 @@ import {
   removeServices,
   scaleServices,
   waitFlagOptions,
-} from './service-commands.ts'
-import { withSpecFlags } from './service-spec.ts'
-import { rollBackService, updateOptions, updateService } from './service-update.ts'
+} from './commands/service.ts'
+import { withSpecFlags } from './flags/service-spec.ts'
+import { rollBackService, updateOptions, updateService } from './flags/service-update.ts'
 import { defaultHost, openClient, type Session } from './session.ts'
-import { joinToken, leaveSwarm, rotateGossipKey, showInfo } from './swarm-commands.ts'
+import { joinToken, leaveSwarm, rotateGossipKey, showInfo } from './commands/swarm.ts'
 
 /** Runs one command line; answers with the exit code of the process. */
 export async function runMeshctl(args: readonly string[], io: Io): Promise<number> {

@@ -1,5 +1,5 @@
 import { MeshError, type Fault } from '../../mesh/base/mesh-error.ts'
-import { explainBindError } from '../ingress/bind-error.ts'
+import { explainBindError } from '../ingress/listener/bind-error.ts'
 
 interface Explanation {
   readonly what: string

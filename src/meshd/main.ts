@@ -1,11 +1,11 @@
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander'
 import { isFault } from '../../mesh/base/mesh-error.ts'
-import { NodeDisk } from '../../mesh/storage/node-disk.ts'
+import { FsDisk } from '../../mesh/storage/fs-disk.ts'
 import { blameSwarm } from './choose-runtime.ts'
 import { parseConfig, parseDataDir } from './config.ts'
 import { explainFault } from './explain-fault.ts'
 import { runDaemon } from './run-daemon.ts'
-import { runDev } from './run-dev.ts'
+import { runDev } from '../dev/run-dev.ts'
 import { loadSettings } from './saved-settings.ts'
 import { version } from './version.ts'
 
@@ -123,7 +123,7 @@ try {
 
 async function up(flags: Record<string, unknown>): Promise<void> {
   const sources = { flags, env: process.env, isTerminal: process.stderr.isTTY }
-  const saved = await loadSettings(new NodeDisk(parseDataDir(sources)))
+  const saved = await loadSettings(new FsDisk(parseDataDir(sources)))
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
   try {
     await runDaemon(config, saved)

@@ -1,6 +1,6 @@
 import { arch, availableParallelism, totalmem } from 'node:os'
-import type { NodeFacts } from '../../mesh/node/node-facts.ts'
-import { formatHostPort } from '../../mesh/transport/host-address.ts'
+import { formatHostPort } from '../../mesh/base/host-port.ts'
+import type { NodeRegistration } from '../../mesh/node/node-registration.ts'
 import type { Config } from './config.ts'
 import { version } from './version.ts'
 
@@ -14,7 +14,12 @@ export interface NodeFactsInput {
 const architectures: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' }
 
 /** What this machine says of itself when it enters a cluster; the agent corrects it as it learns more. */
-export function nodeFacts({ config, name, advertiseAddr, runtime }: NodeFactsInput): NodeFacts {
+export function nodeFacts({
+  config,
+  name,
+  advertiseAddr,
+  runtime,
+}: NodeFactsInput): NodeRegistration {
   const at = (port: number): string => formatHostPort({ host: advertiseAddr, port })
   return {
     name,

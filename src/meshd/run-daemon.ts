@@ -1,36 +1,36 @@
 import { hostname } from 'node:os'
 import { join } from 'node:path'
+import { formatHostPort } from '../../mesh/base/host-port.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { forgetMembership, guardedFiles, loadNodeState } from '../../mesh/node/node-state.ts'
 import { startMeshNode } from '../../mesh/node/start-mesh-node.ts'
-import { NodeDisk } from '../../mesh/storage/node-disk.ts'
-import { Vault } from '../../mesh/storage/vault.ts'
-import { formatHostPort } from '../../mesh/transport/host-address.ts'
+import { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
+import { FsDisk } from '../../mesh/storage/fs-disk.ts'
+import { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { Leader } from '../leader/leader.ts'
+import { meshPolicy } from '../model/cluster/mesh-policy.ts'
 import { LogNames } from '../model/log-names.ts'
-import { meshPolicy } from '../model/mesh-policy.ts'
 import { lockDataDir } from '../runtime/data-lock.ts'
 import { createLog } from '../runtime/logger.ts'
 import { firstSignal } from '../runtime/signals.ts'
 import { systemClock as clock } from '../runtime/system-clock.ts'
 import { systemRandom as random } from '../runtime/system-random.ts'
+import { ClusterStore } from '../state/cluster-store.ts'
+import { RouteFeed } from '../state/route-feed.ts'
 import {
   chooseAdvertiseAddress,
   hostNetwork as network,
   knownHosts,
   watchAdvertiseAddress,
 } from './advertise-address.ts'
+import { keepLocked } from './autolock.ts'
 import { chooseRuntime } from './choose-runtime.ts'
-import { ClusterStore } from './cluster-store.ts'
 import type { Config } from './config.ts'
 import { watchEventLoopDelay } from './event-loop-delay.ts'
 import { explainFault } from './explain-fault.ts'
 import { greet } from './greet.ts'
-import { IngressSupervisor } from './ingress-supervisor.ts'
-import { keepLocked } from './keep-locked.ts'
 import { nodeFacts } from './node-facts.ts'
 import { writePidFile } from './pid-file.ts'
-import { RouteFeed } from './route-feed.ts'
 import {
   forgetSettings,
   inheritedFlags,
@@ -81,7 +81,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   const runtime = await chooseRuntime(config)
   const loopDelay = scope.use(watchEventLoopDelay(clock))
 
-  const disk = await Vault.open(new NodeDisk(config.dataDir), guardedFiles)
+  const disk = await AutolockDisk.open(new FsDisk(config.dataDir), guardedFiles)
   const lockedStart = { config, name, runtime, vault: disk, log, stopped: stopped.promise }
   const wasLocked = disk.isLocked
   if (wasLocked && !(await waitForUnlock(lockedStart))) return

@@ -5,7 +5,7 @@ import { isLoopbackIp } from '../../mesh/base/ip-address.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '../../mesh/wire/frames.ts'
-import { sameJson } from '../model/same-json.ts'
+import { jsonEqual } from '../model/json-equal.ts'
 import { flagName, settingNames, type Config } from './config.ts'
 
 const path = 'settings.json'
@@ -63,7 +63,7 @@ export async function loadSettings(disk: Disk): Promise<SavedSettings | null> {
 /** Writes the settings if they changed. A failure is logged: a full disk must not stop a start. */
 export async function saveSettings(disk: Disk, startup: Startup, log: Log): Promise<void> {
   const settings = settingsToSave(startup)
-  if (sameJson(settings, startup.saved)) return
+  if (jsonEqual(settings, startup.saved)) return
   await disk
     .replace(path, encodeJson(settings))
     .catch((error: unknown) => log.warn({ err: error }, 'cannot save the settings'))
@@ -150,7 +150,7 @@ export function settingWarnings(startup: Startup, facts: StartFacts): string[] {
 
 function changesOf(before: SavedSettings['flags'], after: SavedSettings['flags']): string[] {
   return Object.keys({ ...before, ...after })
-    .filter((key) => !sameJson(before[key], after[key]))
+    .filter((key) => !jsonEqual(before[key], after[key]))
     .map((key) => {
       const [from, to] = [before[key], after[key]].map((value) => textOf(value ?? 'its default'))
       const leavesEngine = before['runtime'] === 'docker' && /^(?:runtime|dockerSocket)$/.test(key)

@@ -1,10 +1,10 @@
 import type { Log } from '../../mesh/base/log.ts'
 import { parseUnlockKey } from '../../mesh/identity/unlock-key.ts'
-import type { Vault } from '../../mesh/storage/vault.ts'
+import type { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { lockedApi, lockedUpgrade } from '../api/cluster/locked-api.ts'
 import { LocalEngine } from '../api/engine/local-engine.ts'
 import { systemClock } from '../runtime/system-clock.ts'
-import { listenOnSocket, serverFor } from './api-listener.ts'
+import { listenOnSocket, serverFor } from '../api/server/api-listener.ts'
 import type { Config } from './config.ts'
 import { version } from './version.ts'
 
@@ -12,7 +12,7 @@ export interface LockedStart {
   readonly config: Config
   readonly name: string
   readonly runtime: 'docker' | 'process'
-  readonly vault: Vault
+  readonly vault: AutolockDisk
   readonly log: Log
   /** Somebody wants the daemon to end. */
   readonly stopped: Promise<unknown>

@@ -2,7 +2,7 @@ import { assert } from '../../mesh/base/assert.ts'
 import { type NodeId, nodeId } from '../../mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import type { Node } from './docker.ts'
-import { remembered } from './remembered.ts'
+import { memoize } from './memoize.ts'
 import type { Platform, Quantities } from './task-spec-view.ts'
 
 export interface NodeView {
@@ -32,7 +32,7 @@ export interface NodeView {
 }
 
 /** Also of a node that a projection reduced. */
-export const nodeView: (object: StoredObject) => NodeView = remembered(readNode)
+export const nodeView: (object: StoredObject) => NodeView = memoize(readNode)
 
 function readNode(object: StoredObject): NodeView {
   assert(object.kind === 'node', 'a node view needs a node')

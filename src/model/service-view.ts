@@ -2,8 +2,8 @@ import { assert } from '../../mesh/base/assert.ts'
 import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { nameClaim } from './claims.ts'
 import type { PortConfig, Service, ServiceMode, UpdateStatus } from './docker.ts'
-import { type MeshLabels, parseMeshLabels } from './ingress-labels.ts'
-import { remembered } from './remembered.ts'
+import { type MeshLabels, parseMeshLabels } from './labels/ingress-labels.ts'
+import { memoize } from './memoize.ts'
 import { type RolloutView, rolloutView } from './rollout-view.ts'
 import { type TaskSpecView, taskSpecView } from './task-spec-view.ts'
 
@@ -39,7 +39,7 @@ export interface PortView {
   readonly publishMode: 'ingress' | 'host'
 }
 
-export const serviceView: (object: StoredObject) => ServiceView = remembered(readService)
+export const serviceView: (object: StoredObject) => ServiceView = memoize(readService)
 
 function readService(object: StoredObject): ServiceView {
   assert(object.kind === 'service', 'a service view needs a service')

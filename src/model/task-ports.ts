@@ -1,6 +1,6 @@
 import type { IngressPortRange, Task, TaskRecord } from './docker.ts'
 import { formatPortList, parsePortList } from './port-list.ts'
-import { remembered } from './remembered.ts'
+import { memoize } from './memoize.ts'
 import { ingressPortsOf, type ServiceView } from './service-view.ts'
 
 /** How one published port reaches a task. */
@@ -18,7 +18,7 @@ export const portKey = (protocol: string, publishedPort: number): string =>
   `${publishedPort}/${protocol}`
 
 /** The ingress ports of a service's current spec, in the compact form that tasks store. */
-export const portRangesOf: (service: ServiceView) => readonly IngressPortRange[] = remembered(
+export const portRangesOf: (service: ServiceView) => readonly IngressPortRange[] = memoize(
   (service) => {
     const ranges: IngressPortRange[] = []
     const ports = ingressPortsOf(service).sort(
@@ -51,7 +51,7 @@ const continues = (range: IngressPortRange, next: IngressPortRange): boolean =>
   range.TargetPort + range.Count === next.TargetPort
 
 /** Expands port ranges to one mapping per published port. */
-export const mappingsOf: (ranges: readonly IngressPortRange[]) => PortMappings = remembered(
+export const mappingsOf: (ranges: readonly IngressPortRange[]) => PortMappings = memoize(
   (ranges) => {
     const mappings = new Map<string, PortMapping>()
     for (const { Protocol, PublishedPort, TargetPort, Count, ProxyProtocol } of ranges) {
@@ -79,7 +79,7 @@ export interface TaskPorts {
   readonly awaitedPorts: readonly number[]
 }
 
-export const portsOfTask: (task: Task) => TaskPorts = remembered((task) => {
+export const portsOfTask: (task: Task) => TaskPorts = memoize((task) => {
   const mappings = mappingsOf(task.IngressPorts ?? [])
   const all = [...mappings.values()]
   const tcp = all.filter(({ protocol }) => protocol === 'tcp')
@@ -119,7 +119,7 @@ export interface ReportedPorts {
   readonly closed: ReadonlySet<number>
 }
 
-export const portsOfRecord: (record: TaskRecord) => ReportedPorts = remembered((record) => {
+export const portsOfRecord: (record: TaskRecord) => ReportedPorts = memoize((record) => {
   const targets: Record<string, string> = {}
   for (const [list, address] of Object.entries(record.targets)) {
     const hasPort = /:\d+$/.test(address)

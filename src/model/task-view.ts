@@ -2,8 +2,8 @@ import { assert } from '../../mesh/base/assert.ts'
 import { type NodeId, nodeId } from '../../mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import type { DesiredState, StopCause, Task, TaskState } from './docker.ts'
-import { defaultUpdateDeadlineMs, parseMeshLabels } from './ingress-labels.ts'
-import { remembered } from './remembered.ts'
+import { defaultUpdateDeadlineMs, parseMeshLabels } from './labels/ingress-labels.ts'
+import { memoize } from './memoize.ts'
 import { type TaskSpecView, taskSpecView } from './task-spec-view.ts'
 import { hasEnded, isWanted } from './task-state.ts'
 
@@ -35,7 +35,7 @@ export interface TaskView {
 }
 
 /** Also of a task that a projection reduced to its placement: then without a spec. */
-export const taskView: (object: StoredObject) => TaskView = remembered(readTask)
+export const taskView: (object: StoredObject) => TaskView = memoize(readTask)
 
 function readTask(object: StoredObject): TaskView {
   assert(object.kind === 'task', 'a task view needs a task')

@@ -2,7 +2,7 @@ import { formatPortList, type PortList } from '../model/port-list.ts'
 import { portsOfRecord, portsOfTask } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task-view.ts'
 import { runningAtMs, youngestFirst } from './task-times.ts'
-import type { Worksheet } from './worksheet.ts'
+import type { ChangeSet } from './change-set.ts'
 
 /**
  * The published TCP ports on which a new task must accept before it counts as running: those that
@@ -12,7 +12,7 @@ import type { Worksheet } from './worksheet.ts'
  * @param history - All tasks of the slot, or of the node for a global service.
  */
 export function awaitedPorts(
-  sheet: Worksheet,
+  sheet: ChangeSet,
   history: readonly TaskView[],
   isUpdate: boolean,
 ): PortList {

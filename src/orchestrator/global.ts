@@ -2,18 +2,18 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { NodeView } from '../model/node-view.ts'
 import type { ServiceView } from '../model/service-view.ts'
 import type { TaskView } from '../model/task-view.ts'
-import { explain, type Explanation, type NodeRefusal } from './explain.ts'
-import type { Needs } from './filters.ts'
+import { explain, type Explanation, type NodeRefusal } from '../scheduler/explain.ts'
+import type { Needs } from '../scheduler/filters.ts'
 import { createTask } from './new-task.ts'
-import { satisfiesAll } from './outdated.ts'
-import { type Create, lookAtPlace, type Place, reconcilePlace } from './place.ts'
-import { lastingRefusal, type Placement } from './placement.ts'
+import { satisfiesAll } from './task-dirty.ts'
+import { type Create, lookAtPlace, type Slot, reconcilePlace } from './slot.ts'
+import { lastingRefusal, type Placement } from '../scheduler/scheduler.ts'
 import { stopTask } from './stop-task.ts'
-import { type PlaceInProgress, takeTurns } from './turns.ts'
+import { type SlotInProgress, takeTurns } from './update-parallelism.ts'
 import { advanceUpdate } from './update.ts'
 import { progressIn } from './update-progress.ts'
-import type { Wake } from './wake.ts'
-import type { Worksheet } from './worksheet.ts'
+import type { NextDeadline } from './next-deadline.ts'
+import type { ChangeSet } from './change-set.ts'
 
 /**
  * Brings a service to one task on every node that fits. Such a task is made for its node and given
@@ -21,9 +21,9 @@ import type { Worksheet } from './worksheet.ts'
  * nodes have none, or why no node fits; null when all is well.
  */
 export function reconcileGlobal(
-  sheet: Worksheet,
+  sheet: ChangeSet,
   service: ServiceView,
-  given: { readonly placement: Placement; readonly wake: Wake },
+  given: { readonly placement: Placement; readonly wake: NextDeadline },
 ): Explanation | null {
   const { placement, wake } = given
   const places = placesOf(sheet, service, placement)
@@ -48,14 +48,14 @@ export function reconcileGlobal(
   return missing.length > 0 ? explain(missing) : whyNowhere(sheet.nodes(), after)
 }
 
-interface NodePlace extends PlaceInProgress {
+interface NodePlace extends SlotInProgress {
   readonly node: NodeId
 }
 
 const progressOf = ({ progress }: NodePlace): NodePlace['progress'] => progress
 
 /** Nodes that should have a task; what others have is stopped. */
-function placesOf(sheet: Worksheet, service: ServiceView, placement: Placement): NodePlace[] {
+function placesOf(sheet: ChangeSet, service: ServiceView, placement: Placement): NodePlace[] {
   const onNode = groupByNode(sheet.tasksOf(service.id))
   return sheet.nodes().flatMap((node) => {
     const tasks = onNode.get(node.id) ?? []
@@ -72,14 +72,14 @@ function placesOf(sheet: Worksheet, service: ServiceView, placement: Placement):
 
 /** A paused node keeps what it has, outdated or not, as in Swarm. */
 function placeOn(
-  sheet: Worksheet,
+  sheet: ChangeSet,
   service: ServiceView,
   at: {
     readonly node: NodeView
     readonly tasks: readonly TaskView[]
     readonly placement: Placement
   },
-): Place {
+): Slot {
   const { node, tasks, placement } = at
   const place = lookAtPlace(sheet, service, { slot: 0, tasks })
   const [kept] = place.outdated

@@ -1,10 +1,10 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { NodeView } from '../model/node-view.ts'
 import type { Observed } from '../model/observed.ts'
-import type { OrchestratorMemory } from './memory.ts'
+import type { LeaderState } from './leader-state.ts'
 import { findNodeFaults, isPresent, presenceOf, unhealthyTimeoutMs } from './node-health.ts'
-import type { Wake } from './wake.ts'
-import type { Worksheet } from './worksheet.ts'
+import type { NextDeadline } from './next-deadline.ts'
+import type { ChangeSet } from './change-set.ts'
 
 /** A dead node's tasks move this long after its death was seen: two more probes of it failed. */
 const deadPatienceMs = 2_000
@@ -16,7 +16,7 @@ const budgetPeriodMs = 60_000
 
 export interface LostNodes {
   readonly lost: ReadonlySet<NodeId>
-  readonly memory: OrchestratorMemory
+  readonly memory: LeaderState
 }
 
 /**
@@ -25,9 +25,9 @@ export interface LostNodes {
  * likelier fault, and restarting everything would make it worse.
  */
 export function findLostNodes(
-  sheet: Worksheet,
+  sheet: ChangeSet,
   observed: Observed,
-  { memory, wake }: { readonly memory: OrchestratorMemory; readonly wake: Wake },
+  { memory, wake }: { readonly memory: LeaderState; readonly wake: NextDeadline },
 ): LostNodes {
   const { nowMs } = sheet
   const nodes = sheet.nodes()
@@ -69,7 +69,7 @@ export function findLostNodes(
 function absentSince(
   nodes: readonly NodeView[],
   observed: Observed,
-  { memory, nowMs }: { readonly memory: OrchestratorMemory; readonly nowMs: number },
+  { memory, nowMs }: { readonly memory: LeaderState; readonly nowMs: number },
 ): Map<NodeId, number> {
   const absent = nodes.filter((node) => !isPresent(presenceOf(observed, node.id)))
   return new Map(absent.map((node) => [node.id, memory.absentSinceMs.get(node.id) ?? nowMs]))
@@ -82,7 +82,7 @@ function patienceMs(observed: Observed, node: NodeId): number {
 }
 
 /** Nodes that are meant to run something. */
-function busyNodes(sheet: Worksheet): Set<NodeId> {
+function busyNodes(sheet: ChangeSet): Set<NodeId> {
   const wanted = sheet.tasks().filter((task) => task.isWanted)
   return new Set(wanted.flatMap((task) => task.node ?? []))
 }

@@ -1,12 +1,12 @@
 import type { Task } from '../model/docker.ts'
-import { rfc3339 } from '../model/rfc3339.ts'
+import { rfc3339 } from '../formats/rfc3339.ts'
 import type { ServiceView } from '../model/service-view.ts'
 import { portRangesOf } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task-view.ts'
 import { awaitedPorts } from './awaited-ports.ts'
-import { hostPortsOf } from './outdated.ts'
+import { hostPortsOf } from './task-dirty.ts'
 import type { TaskStart } from './restart.ts'
-import type { Worksheet } from './worksheet.ts'
+import type { ChangeSet } from './change-set.ts'
 
 export interface TaskOrder {
   /** 0 for a global service. */
@@ -21,7 +21,7 @@ export interface TaskOrder {
 
 /** A task of this service as its spec is now, not yet placed, and not yet allowed to start. */
 export function createTask(
-  sheet: Worksheet,
+  sheet: ChangeSet,
   service: ServiceView,
   { slot, start, isUpdate = false, history = [], startsAfter }: TaskOrder,
 ): TaskView {

@@ -3,9 +3,9 @@ import type { Node, NodeDescription, NodeRecord } from '../model/docker.ts'
 import { hostOf } from '../model/host-port.ts'
 import type { NodeView } from '../model/node-view.ts'
 import type { Observed } from '../model/observed.ts'
-import { sameJson } from '../model/same-json.ts'
+import { jsonEqual } from '../model/json-equal.ts'
 import { unseenPatienceMs } from './lost-nodes.ts'
-import type { OrchestratorMemory } from './memory.ts'
+import type { LeaderState } from './leader-state.ts'
 import {
   findNodeFaults,
   isPresent,
@@ -13,14 +13,10 @@ import {
   presenceOf,
   unhealthyTimeoutMs,
 } from './node-health.ts'
-import type { Worksheet } from './worksheet.ts'
+import type { ChangeSet } from './change-set.ts'
 
 /** Writes down what members and nodes say: state, description, addresses. */
-export function updateNodes(
-  sheet: Worksheet,
-  observed: Observed,
-  memory: OrchestratorMemory,
-): void {
+export function updateNodes(sheet: ChangeSet, observed: Observed, memory: LeaderState): void {
   const faults = findNodeFaults(observed)
   for (const node of sheet.nodes()) {
     const presence = presenceOf(observed, node.id)
@@ -47,7 +43,7 @@ export function updateNodes(
       ...(node.role === 'manager' && { ManagerStatus: { Addr: mesh.ControlAddress } }),
       Mesh: mesh,
     }
-    if (!sameJson(body, node.body)) sheet.replaceNode(node, body)
+    if (!jsonEqual(body, node.body)) sheet.replaceNode(node, body)
   }
 }
 

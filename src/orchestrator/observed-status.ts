@@ -1,16 +1,16 @@
 import type { HostPort, PortConfig, TaskRecord, TaskStatus } from '../model/docker.ts'
 import { taskRecordOf, type Observed } from '../model/observed.ts'
-import { rfc3339 } from '../model/rfc3339.ts'
+import { rfc3339 } from '../formats/rfc3339.ts'
 import { portKey } from '../model/task-ports.ts'
 import { compareTaskStates, hasEnded } from '../model/task-state.ts'
 import type { TaskView } from '../model/task-view.ts'
-import type { Worksheet } from './worksheet.ts'
+import type { ChangeSet } from './change-set.ts'
 
 /**
  * Takes over what nodes report about their tasks. Only forward, and only from the node that the task
  * was given to, about that assignment: a record may be old, or of a node that nobody asked.
  */
-export function adoptObservedStatus(sheet: Worksheet, observed: Observed): void {
+export function adoptObservedStatus(sheet: ChangeSet, observed: Observed): void {
   for (const task of sheet.tasks()) {
     const record = task.hasEnded ? undefined : taskRecordOf(observed, task)
     if (record === undefined || task.generation !== record.generation) continue
@@ -74,10 +74,10 @@ const inDocker = ({ protocol, targetPort, publishedPort }: HostPort): PortConfig
 })
 
 /** Its node was removed from the cluster: nobody will ever say how it ended. */
-const isOrphaned = (sheet: Worksheet, task: TaskView): boolean =>
+const isOrphaned = (sheet: ChangeSet, task: TaskView): boolean =>
   task.node !== null && sheet.node(task.node) === undefined
 
-function orphan(sheet: Worksheet, task: TaskView): void {
+function orphan(sheet: ChangeSet, task: TaskView): void {
   const Status: TaskStatus = {
     ...task.body.Status,
     Timestamp: rfc3339(sheet.nowMs),

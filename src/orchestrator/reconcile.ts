@@ -2,33 +2,33 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { Change } from '../../mesh/catalog/types.ts'
 import { unreachable } from '../../mesh/base/assert.ts'
-import { clusterOf } from '../model/cluster-view.ts'
+import { clusterOf } from '../model/cluster/cluster-view.ts'
 import type { ClusterView, Observed } from '../model/observed.ts'
 import type { ServiceView } from '../model/service-view.ts'
 import type { TaskView } from '../model/task-view.ts'
-import { enforcePlacement } from './enforcer.ts'
-import type { Explanation } from './explain.ts'
+import { enforcePlacement } from './constraint-enforcer.ts'
+import type { Explanation } from '../scheduler/explain.ts'
 import { reconcileGlobal } from './global.ts'
 import { findLostNodes } from './lost-nodes.ts'
-import type { OrchestratorMemory } from './memory.ts'
+import type { LeaderState } from './leader-state.ts'
 import { isPresent, presenceOf } from './node-health.ts'
 import { updateNodes } from './node-status.ts'
 import { adoptObservedStatus } from './observed-status.ts'
-import { followPorts } from './outdated.ts'
-import { Placement, placeTasks } from './placement.ts'
-import { releaseTasks } from './release.ts'
+import { followPorts } from './task-dirty.ts'
+import { Placement, placeTasks } from '../scheduler/scheduler.ts'
+import { releaseTasks } from './delayed-start.ts'
 import { reconcileReplicated } from './replicated.ts'
 import { removeTask, stopTask } from './stop-task.ts'
 import { reapTasks } from './task-reaper.ts'
-import { Wake } from './wake.ts'
-import { Worksheet } from './worksheet.ts'
+import { NextDeadline } from './next-deadline.ts'
+import { ChangeSet } from './change-set.ts'
 
 export interface ReconcileInput {
   readonly view: ClusterView
   /** The leader's wall clock. */
   readonly nowMs: number
   readonly random: Random
-  readonly memory: OrchestratorMemory
+  readonly memory: LeaderState
 }
 
 export interface Reconciled {
@@ -36,7 +36,7 @@ export interface Reconciled {
   readonly changes: readonly Change[]
   /** When to look again although nothing changed; null when nothing is waited for. */
   readonly wakeAtMs: number | null
-  readonly memory: OrchestratorMemory
+  readonly memory: LeaderState
   /** Why tasks wait for a node, by task id and by service id. */
   readonly explanations: ReadonlyMap<string, Explanation>
 }
@@ -48,8 +48,8 @@ const defaultHistoryLimit = 5
  * again about the same view it answers the same, and about the view after its own changes nothing.
  */
 export function reconcile({ view, nowMs, random, memory }: ReconcileInput): Reconciled {
-  const sheet = new Worksheet(view, { nowMs, random })
-  const wake = new Wake()
+  const sheet = new ChangeSet(view, { nowMs, random })
+  const wake = new NextDeadline()
   adoptObservedStatus(sheet, view.observed)
   const found = findLostNodes(sheet, view.observed, { memory, wake })
   updateNodes(sheet, view.observed, found.memory)
@@ -71,7 +71,7 @@ export function reconcile({ view, nowMs, random, memory }: ReconcileInput): Reco
  * Stops tasks that ended, and those of lost nodes. On a lost node that is still alive, a task that no
  * other node could take is kept: it may still serve, and stopping it would gain nothing.
  */
-function retireTasks(sheet: Worksheet, observed: Observed, lost: ReadonlySet<NodeId>): void {
+function retireTasks(sheet: ChangeSet, observed: Observed, lost: ReadonlySet<NodeId>): void {
   let placement: Placement | undefined
   const mustMove = (task: TaskView): boolean => {
     if (task.node === null || !lost.has(task.node)) return false
@@ -86,7 +86,7 @@ function retireTasks(sheet: Worksheet, observed: Observed, lost: ReadonlySet<Nod
   }
 }
 
-function removeTasksWithoutService(sheet: Worksheet): void {
+function removeTasksWithoutService(sheet: ChangeSet): void {
   for (const id of sheet.serviceIds()) {
     if (sheet.service(id) !== undefined) continue
     for (const task of sheet.tasksOf(id)) removeTask(sheet, task)
@@ -94,9 +94,9 @@ function removeTasksWithoutService(sheet: Worksheet): void {
 }
 
 function reconcileServices(
-  sheet: Worksheet,
+  sheet: ChangeSet,
   view: ClusterView,
-  wake: Wake,
+  wake: NextDeadline,
 ): Map<string, Explanation> {
   const explanations = new Map<string, Explanation>()
   const globals: ServiceView[] = []

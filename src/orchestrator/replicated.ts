@@ -3,16 +3,20 @@ import type { ServiceView } from '../model/service-view.ts'
 import type { TaskView } from '../model/task-view.ts'
 import { changesPerPass } from './limits.ts'
 import { createTask } from './new-task.ts'
-import { bestOf, lookAtPlace, reconcilePlace } from './place.ts'
+import { bestOf, lookAtPlace, reconcilePlace } from './slot.ts'
 import { removeTask } from './stop-task.ts'
-import { type PlaceInProgress, takeTurns } from './turns.ts'
+import { type SlotInProgress, takeTurns } from './update-parallelism.ts'
 import { advanceUpdate } from './update.ts'
 import { progressIn } from './update-progress.ts'
-import type { Wake } from './wake.ts'
-import type { Worksheet } from './worksheet.ts'
+import type { NextDeadline } from './next-deadline.ts'
+import type { ChangeSet } from './change-set.ts'
 
 /** Brings a service to its number of places ("slots"), and every place to one task. */
-export function reconcileReplicated(sheet: Worksheet, service: ServiceView, wake: Wake): void {
+export function reconcileReplicated(
+  sheet: ChangeSet,
+  service: ServiceView,
+  wake: NextDeadline,
+): void {
   const replicas = service.mode.kind === 'replicated' ? service.mode.replicas : 0
   const held = heldSlots(sheet.tasksOf(service.id))
   for (const slot of victims(held, held.size - replicas)) {
@@ -30,7 +34,7 @@ export function reconcileReplicated(sheet: Worksheet, service: ServiceView, wake
   }
 }
 
-function placesOf(sheet: Worksheet, service: ServiceView, held: Slots): PlaceInProgress[] {
+function placesOf(sheet: ChangeSet, service: ServiceView, held: Slots): SlotInProgress[] {
   const draining = sheet.nodes().filter((node) => node.availability === 'drain')
   const drained = new Set(draining.map((node) => node.id))
   return [...held].map(([slot, tasks]) => {
@@ -40,9 +44,9 @@ function placesOf(sheet: Worksheet, service: ServiceView, held: Slots): PlaceInP
 }
 
 function reconcilePlaces(
-  sheet: Worksheet,
+  sheet: ChangeSet,
   service: ServiceView,
-  { places, wake }: { readonly places: readonly PlaceInProgress[]; readonly wake: Wake },
+  { places, wake }: { readonly places: readonly SlotInProgress[]; readonly wake: NextDeadline },
 ): void {
   const turns = takeTurns(service, places, { nowMs: sheet.nowMs, wake })
   for (const { place } of places) {
@@ -56,7 +60,7 @@ function reconcilePlaces(
   }
 }
 
-const progressOf = ({ progress }: PlaceInProgress): PlaceInProgress['progress'] => progress
+const progressOf = ({ progress }: SlotInProgress): SlotInProgress['progress'] => progress
 
 type Slots = Map<number, TaskView[]>
 

@@ -1,4 +1,4 @@
-import { isSameContainer } from '../model/same-container.ts'
+import { isSameContainer } from '../model/container-equal.ts'
 import type { ServiceView } from '../model/service-view.ts'
 import type { TaskView } from '../model/task-view.ts'
 import { extraDelayMs, quickFailures } from './back-off.ts'

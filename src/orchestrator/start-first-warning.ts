@@ -1,9 +1,9 @@
 import { SeededRandom } from '../../mesh/base/random.ts'
 import type { ClusterView } from '../model/observed.ts'
 import type { ServiceView } from '../model/service-view.ts'
-import { isOutdated } from './outdated.ts'
-import { Placement } from './placement.ts'
-import { Worksheet } from './worksheet.ts'
+import { isOutdated } from './task-dirty.ts'
+import { Placement } from '../scheduler/scheduler.ts'
+import { ChangeSet } from './change-set.ts'
 
 /**
  * Tells the operator that `start-first` cannot be kept for this spec and falls back to stop-first.
@@ -25,7 +25,7 @@ export function startFirstWarning(view: ClusterView, service: ServiceView): stri
 
 function lacksRoom(view: ClusterView, service: ServiceView): boolean {
   // The random choice between fitting nodes and the time do not affect the answer.
-  const sheet = new Worksheet(view, { nowMs: 0, random: new SeededRandom(0) })
+  const sheet = new ChangeSet(view, { nowMs: 0, random: new SeededRandom(0) })
   const placement = new Placement(sheet, view.observed)
   return sheet.tasksOf(service.id).some((old) => {
     if (!old.isWanted || old.node === null) return false

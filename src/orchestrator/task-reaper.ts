@@ -3,7 +3,7 @@ import type { TaskView } from '../model/task-view.ts'
 import { countableAttempts } from './restart.ts'
 import { youngestFirst } from './task-times.ts'
 import { isEvidence, isUpdating } from './update-progress.ts'
-import type { Worksheet } from './worksheet.ts'
+import type { ChangeSet } from './change-set.ts'
 
 export interface ReaperOptions {
   readonly lost: ReadonlySet<NodeId>
@@ -12,7 +12,7 @@ export interface ReaperOptions {
 }
 
 /** Forgets tasks: those to be removed once they are over, and history beyond its limit. */
-export function reapTasks(sheet: Worksheet, options: ReaperOptions): void {
+export function reapTasks(sheet: ChangeSet, options: ReaperOptions): void {
   const places = new Map<string, TaskView[]>()
   for (const task of sheet.tasks()) {
     if (task.desired === 'remove' || hasNoPlace(sheet, task)) {
@@ -26,7 +26,7 @@ export function reapTasks(sheet: Worksheet, options: ReaperOptions): void {
 }
 
 function reapHistory(
-  sheet: Worksheet,
+  sheet: ChangeSet,
   tasks: readonly TaskView[],
   { lost, historyLimit }: ReaperOptions,
 ): void {
@@ -48,7 +48,7 @@ function reapHistory(
 }
 
 /** The place of a global service's task is its node, and that was removed. */
-const hasNoPlace = (sheet: Worksheet, task: TaskView): boolean =>
+const hasNoPlace = (sheet: ChangeSet, task: TaskView): boolean =>
   task.slot === 0 && task.node !== null && sheet.node(task.node) === undefined
 
 /** Nothing of it runs, as far as anybody will ever know. */

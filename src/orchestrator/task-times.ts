@@ -1,4 +1,4 @@
-import { parseRfc3339 } from '../model/rfc3339.ts'
+import { parseRfc3339 } from '../formats/rfc3339.ts'
 import type { TaskView } from '../model/task-view.ts'
 
 /** Only of a task that ended. */

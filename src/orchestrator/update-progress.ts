@@ -1,9 +1,9 @@
-import { defaultUpdateDeadlineMs } from '../model/ingress-labels.ts'
-import { parseRfc3339 } from '../model/rfc3339.ts'
+import { defaultUpdateDeadlineMs } from '../model/labels/ingress-labels.ts'
+import { parseRfc3339 } from '../formats/rfc3339.ts'
 import type { ServiceView } from '../model/service-view.ts'
 import { interruptedErr } from '../model/task-state.ts'
 import type { TaskView } from '../model/task-view.ts'
-import { isOutdated } from './outdated.ts'
+import { isOutdated } from './task-dirty.ts'
 import { endedAtMs, endedByItself, ranForMs, runningAtMs, youngestFirst } from './task-times.ts'
 
 /** How far an update is in one place: a slot, or a node of a global service. */

@@ -1,20 +1,20 @@
 import type { UpdateStatus } from '../model/docker.ts'
-import { rfc3339 } from '../model/rfc3339.ts'
+import { rfc3339 } from '../formats/rfc3339.ts'
 import { rollBack } from '../model/rollback.ts'
 import type { ServiceView } from '../model/service-view.ts'
 import { taskName } from '../model/task-view.ts'
 import { isUpdating, type UpdateFailure, type UpdateProgress } from './update-progress.ts'
-import type { Wake } from './wake.ts'
-import type { Worksheet } from './worksheet.ts'
+import type { NextDeadline } from './next-deadline.ts'
+import type { ChangeSet } from './change-set.ts'
 
 /**
  * Begins an update, ends it, or has it fail, as its places say. The service comes back as it is then;
  * with another spec version when it was rolled back.
  */
 export function advanceUpdate(
-  sheet: Worksheet,
+  sheet: ChangeSet,
   service: ServiceView,
-  { places, wake }: { readonly places: readonly UpdateProgress[]; readonly wake: Wake },
+  { places, wake }: { readonly places: readonly UpdateProgress[]; readonly wake: NextDeadline },
 ): ServiceView {
   if (!isUpdating(service)) return mayBegin(service, places) ? begin(sheet, service) : service
   const failed = failureOfAll(places, service)
@@ -31,7 +31,7 @@ function mayBegin({ updateStatus }: ServiceView, places: readonly UpdateProgress
   return !isPaused && places.some((place) => place.isWaiting)
 }
 
-function begin(sheet: Worksheet, service: ServiceView): ServiceView {
+function begin(sheet: ChangeSet, service: ServiceView): ServiceView {
   const StartedAt = rfc3339(sheet.nowMs)
   return setStatus(sheet, service, { State: 'updating', StartedAt, Message: 'update in progress' })
 }
@@ -47,7 +47,7 @@ function failureOfAll(
   return failures.length > touched * rollout.maxFailureRatio ? (failures.at(-1) ?? null) : null
 }
 
-function fail(sheet: Worksheet, service: ServiceView, failure: UpdateFailure): ServiceView {
+function fail(sheet: ChangeSet, service: ServiceView, failure: UpdateFailure): ServiceView {
   const isRollback = service.updateStatus?.State === 'rollback_started'
   const reason = because(sheet, failure)
   // What is rolled back is never rolled back again.
@@ -70,7 +70,7 @@ function fail(sheet: Worksheet, service: ServiceView, failure: UpdateFailure): S
 }
 
 /** In Swarm's words, where it has any. */
-function because(sheet: Worksheet, { kind, task }: UpdateFailure): string {
+function because(sheet: ChangeSet, { kind, task }: UpdateFailure): string {
   if (kind === 'ended-early') return `due to failure or early termination of task ${task.id}`
   const { Message = '' } = task.body.Status
   const err = sheet.recordOf(task)?.err || task.body.Status.Err
@@ -78,7 +78,7 @@ function because(sheet: Worksheet, { kind, task }: UpdateFailure): string {
   return `because ${name} did not run in time: ${err ?? `${task.state}, ${Message}`}`
 }
 
-function pause(sheet: Worksheet, service: ServiceView, Message: string): ServiceView {
+function pause(sheet: ChangeSet, service: ServiceView, Message: string): ServiceView {
   const status = statusOf(service, sheet.nowMs)
   const State = status.State === 'rollback_started' ? 'rollback_paused' : 'paused'
   return setStatus(sheet, service, { ...status, State, Message })
@@ -94,7 +94,7 @@ function completeAtMs(places: readonly UpdateProgress[]): number | null {
   return latest
 }
 
-function complete(sheet: Worksheet, service: ServiceView): ServiceView {
+function complete(sheet: ChangeSet, service: ServiceView): ServiceView {
   const status = statusOf(service, sheet.nowMs)
   const isRollback = status.State === 'rollback_started'
   return setStatus(sheet, service, {
@@ -111,7 +111,11 @@ const rollbackCompleted = (message: string): string =>
 
 function wakeFor(
   places: readonly UpdateProgress[],
-  { wake, dueAtMs, nowMs }: { readonly wake: Wake; readonly dueAtMs: number | null; nowMs: number },
+  {
+    wake,
+    dueAtMs,
+    nowMs,
+  }: { readonly wake: NextDeadline; readonly dueAtMs: number | null; nowMs: number },
 ): void {
   for (const { freeAtMs, deadlineAtMs } of places) {
     for (const atMs of [freeAtMs, deadlineAtMs]) {
@@ -124,5 +128,5 @@ function wakeFor(
 const statusOf = ({ updateStatus }: ServiceView, nowMs: number): UpdateStatus =>
   updateStatus ?? { State: 'updating', StartedAt: rfc3339(nowMs), Message: '' }
 
-const setStatus = (sheet: Worksheet, service: ServiceView, status: UpdateStatus): ServiceView =>
+const setStatus = (sheet: ChangeSet, service: ServiceView, status: UpdateStatus): ServiceView =>
   sheet.replaceService(service, { ...service.body, UpdateStatus: status })

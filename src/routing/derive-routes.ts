@@ -1,6 +1,6 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import { malformedLabelOf } from '../model/ingress-labels.ts'
-import { defaultIngressOptions } from '../model/ingress-options.ts'
+import { malformedLabelOf } from '../model/labels/ingress-labels.ts'
+import { defaultIngressOptions } from '../model/labels/ingress-options.ts'
 import type { TaskRecord } from '../model/docker.ts'
 import { nodesOf, type NodeView } from '../model/node-view.ts'
 import type { ClusterView, Observed } from '../model/observed.ts'
@@ -14,8 +14,8 @@ import {
 import { hasEnded } from '../model/task-state.ts'
 import { portKey, type PortMappings, portsOfRecord, portsOfTask } from '../model/task-ports.ts'
 import { taskById } from '../model/task-view.ts'
-import type { Endpoint, Listener, LocalTask, Peer, RouteTable } from './route-table.ts'
-import { trustOf, type Trust } from './trust.ts'
+import type { Endpoint, ListenerConfig, LocalTask, Peer, RouteTable } from './route-table.ts'
+import { trustOf, type NodeHealth } from './node-health.ts'
 
 export interface RouteInput {
   readonly view: ClusterView
@@ -23,12 +23,12 @@ export interface RouteInput {
   /** Must grow from table to table. */
   readonly version: number
   /** What to think of other nodes; as they are seen this moment when absent. */
-  readonly trust?: (node: NodeId) => Trust
+  readonly trust?: (node: NodeId) => NodeHealth
 }
 
 /** What the ingress of this node needs to know now; the same view gives the same table. */
 export function deriveRoutes({ view, self, version, trust }: RouteInput): RouteTable {
-  const trustIn = trust ?? ((node: NodeId): Trust => trustOf(view.observed, node))
+  const trustIn = trust ?? ((node: NodeId): NodeHealth => trustOf(view.observed, node))
   const serving = servingByService(view, (node) => (node === self ? 'good' : trustIn(node)))
   const ownNode = nodesOf(view.catalog).find(({ id }) => id === self)
   const listeners = servicesOf(view.catalog).flatMap((service) =>
@@ -48,7 +48,7 @@ function listenersOf(
   service: ServiceView,
   serving: readonly ServingTask[],
   node: NodeView | undefined,
-): Listener[] {
+): ListenerConfig[] {
   return ingressPortsOf(service)
     .filter(isRouted)
     .map((port) => ({ ...listenerOf(service, port, serving), ...errorOf(service, port, node) }))
@@ -63,7 +63,7 @@ function listenerOf(
   service: ServiceView,
   port: PortView,
   serving: readonly ServingTask[],
-): Listener {
+): ListenerConfig {
   const protocol = port.protocol === 'udp' ? 'udp' : 'tcp'
   const options = service.mesh.ingress.get(port.publishedPort) ?? defaultIngressOptions
   const key = portKey(protocol, port.publishedPort)
@@ -109,7 +109,7 @@ function errorOf(
   service: ServiceView,
   { publishedPort, protocol }: PortView,
   node: NodeView | undefined,
-): Pick<Listener, 'error'> {
+): Pick<ListenerConfig, 'error'> {
   const use = node === undefined ? null : ownUse(node, publishedPort, protocol)
   if (use !== null) return { error: `it is the ${use} of this node (try: publish another port)` }
   const text = malformedLabelOf(service.mesh, publishedPort)?.text.slice(0, maxLabelTextLength)
@@ -130,7 +130,7 @@ const isDialled = ({ targets }: TaskRecord): boolean => Object.keys(targets).len
 
 function servingByService(
   view: ClusterView,
-  trustIn: (node: NodeId) => Trust,
+  trustIn: (node: NodeId) => NodeHealth,
 ): Map<string, ServingTask[]> {
   const serving = new Map<string, ServingTask[]>()
   const tasks = [...view.observed.tasks]

@@ -1,19 +1,19 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { IngressOptions } from '../model/ingress-options.ts'
+import type { IngressOptions } from '../model/labels/ingress-options.ts'
 
 /** What the ingress of one node needs to know, derived and immutable; swapped whole. */
 export interface RouteTable {
   /** Grows with every table that this daemon makes. */
   readonly version: number
   readonly self: NodeId
-  readonly listeners: readonly Listener[]
+  readonly listeners: readonly ListenerConfig[]
   /** Other nodes, and where their data path listens. */
   readonly peers: readonly Peer[]
   /** Tasks that run on this node: what an OPEN from a peer may reach. */
   readonly localTasks: readonly LocalTask[]
 }
 
-export interface Listener {
+export interface ListenerConfig {
   readonly protocol: 'tcp' | 'udp'
   readonly port: number
   readonly serviceId: string

@@ -1,6 +1,6 @@
 import { pino, type Logger } from 'pino'
 import { isId } from '../../mesh/base/ids.ts'
-import type { Log, LogFacts } from '../../mesh/base/log.ts'
+import type { Log, LogFields } from '../../mesh/base/log.ts'
 import { prettyLine } from './pretty-line.ts'
 import { redactFacts } from './redact.ts'
 
@@ -27,14 +27,14 @@ export function createLog(options: LogOptions): Log {
     process.stderr.write(options.format === 'json' ? line : prettyLine(line))
   }
   const base = options.name === '' ? {} : { hostname: options.name }
-  const formatters = { log: (facts: LogFacts) => withNames(redactFacts(facts), options.nameOf) }
+  const formatters = { log: (facts: LogFields) => withNames(redactFacts(facts), options.nameOf) }
   // Errors were serialised when they were redacted.
   const serializers = { err: (error: unknown) => error }
   return adapt(pino({ level: options.level, base, formatters, serializers }, { write }))
 }
 
 /** Adds `<field>Name` after each field that holds the id of something with a name. */
-export function withNames(facts: LogFacts, nameOf: NameOf | undefined): LogFacts {
+export function withNames(facts: LogFields, nameOf: NameOf | undefined): LogFields {
   const named: Record<string, unknown> = {}
   for (const [field, value] of Object.entries(facts)) {
     named[field] = value

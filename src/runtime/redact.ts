@@ -1,5 +1,5 @@
 import { stdSerializers } from 'pino'
-import type { LogFacts } from '../../mesh/base/log.ts'
+import type { LogFields } from '../../mesh/base/log.ts'
 
 const censor = '[Redacted]'
 /** Bounds the walk; it also ends a cycle. */
@@ -17,9 +17,9 @@ const secretText = /SWM(?:TKN|KEY)-1-[\w+/=-]+|-----BEGIN [A-Z ]*PRIVATE KEY----
  * always removed, because keys are held as bytes. A field named just `key` is kept: it is the name
  * of a record or a label.
  */
-export const redactFacts = (facts: LogFacts): LogFacts => redactFields(facts, 0)
+export const redactFacts = (facts: LogFields): LogFields => redactFields(facts, 0)
 
-function redactFields(fields: object, depth: number): LogFacts {
+function redactFields(fields: object, depth: number): LogFields {
   return Object.fromEntries(
     Object.entries(fields).map(([name, value]: [string, unknown]) => [
       name,

@@ -2,7 +2,7 @@ import { write } from 'node:fs'
 import { promisify } from 'node:util'
 import { pino } from 'pino'
 import type { Clock } from '../../mesh/base/clock.ts'
-import type { LogFacts } from '../../mesh/base/log.ts'
+import type { LogFields } from '../../mesh/base/log.ts'
 import { withNames, type NameOf } from './logger.ts'
 import { prettyLine } from './pretty-line.ts'
 
@@ -41,7 +41,7 @@ export class StreamedLog {
   }
 
   /** Resolves once they are written, or nobody would take them. */
-  write(lines: readonly LogFacts[]): Promise<void> {
+  write(lines: readonly LogFields[]): Promise<void> {
     const { name, area, message, format, nameOf } = this.#options
     const base = name === '' ? { area } : { hostname: name, area }
     for (const facts of lines) this.#logger.info({ ...base, ...withNames(facts, nameOf) }, message)

@@ -1,4 +1,4 @@
-import type { ContainerFacts } from '../model/container-facts.ts'
+import type { ContainerStatus } from '../model/container-status.ts'
 import type { DesiredState, TaskRecord } from '../model/docker.ts'
 
 export type TaskInput =
@@ -8,16 +8,16 @@ export type TaskInput =
   /** The daemon stops, and its tasks with it. */
   | { readonly kind: 'daemon-stops' }
   /** The first inspection, or one after a failed request. An unfinished effect is repeated. */
-  | { readonly kind: 'engine-read'; readonly container: ContainerFacts | null }
+  | { readonly kind: 'engine-read'; readonly container: ContainerStatus | null }
   /** Something happened to the container; null when there is none. */
-  | { readonly kind: 'container-seen'; readonly container: ContainerFacts | null }
-  | { readonly kind: 'created'; readonly container: ContainerFacts | null }
+  | { readonly kind: 'container-seen'; readonly container: ContainerStatus | null }
+  | { readonly kind: 'created'; readonly container: ContainerStatus | null }
   /** How the transfer of its image comes on. */
   | { readonly kind: 'progress'; readonly text: string }
   /** `mayPass`: the same may go better a little later. */
   | { readonly kind: 'create-failed'; readonly because: string; readonly mayPass: boolean }
   | { readonly kind: 'retry-due' }
-  | { readonly kind: 'started'; readonly container: ContainerFacts | null }
+  | { readonly kind: 'started'; readonly container: ContainerStatus | null }
   /** The engine has been starting the container for unusually long. */
   | { readonly kind: 'start-slow' }
   | { readonly kind: 'start-failed'; readonly because: string }
@@ -37,7 +37,7 @@ export type TaskInput =
   | { readonly kind: 'record-too-large' }
   /** Nobody sends it new connections, and the open ones are gone or were given up. */
   | { readonly kind: 'drained' }
-  | { readonly kind: 'stopped'; readonly container: ContainerFacts | null }
+  | { readonly kind: 'stopped'; readonly container: ContainerStatus | null }
   | { readonly kind: 'removed' }
 
 /** Performed in order. Of `create`, `start`, `drain`, `stop` and `remove` one at most is under way. */

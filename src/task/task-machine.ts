@@ -1,23 +1,23 @@
 import { unreachable } from '../../mesh/base/assert.ts'
 import type { DesiredState, TaskState } from '../model/docker.ts'
-import { sameJson } from '../model/same-json.ts'
+import { jsonEqual } from '../model/json-equal.ts'
 import { packTargets } from '../model/task-ports.ts'
 import { compareTaskStates, hasEnded, isWanted } from '../model/task-state.ts'
 import { createRetryDelayMs } from './create-retries.ts'
 import {
   disconnected,
-  type Ending,
+  type TaskResult,
   endingOf,
   failed,
   rejected,
   shutdown,
   unhealthy,
   vanished,
-} from './exit-words.ts'
+} from './exit-status.ts'
 import type { Phase } from './phase.ts'
 import { PortReadiness } from './port-readiness.ts'
 import type { TaskEffect, TaskInput, TaskReport } from './task-io.ts'
-import type { ContainerFacts } from '../model/container-facts.ts'
+import type { ContainerStatus } from '../model/container-status.ts'
 
 export interface TaskMachineOptions {
   readonly desired: DesiredState
@@ -58,13 +58,13 @@ export class TaskMachine {
   #isForgotten = false
   #isLeaving = false
   #phase: Phase = { kind: 'unknown' }
-  #container: ContainerFacts | null = null
+  #container: ContainerStatus | null = null
   #createFailures = 0
   #state: TaskState
   #message = ''
   #err = ''
   /** Why it is being stopped; null when nothing but its own end is to be told. */
-  #ending: Ending | null = null
+  #ending: TaskResult | null = null
   #told: TaskReport | null = null
 
   constructor(options: TaskMachineOptions) {
@@ -192,13 +192,13 @@ export class TaskMachine {
   }
 
   /** A daemon that leaves does so although the task is wanted: it must be replaced elsewhere. */
-  #wantedEnding(): Ending {
+  #wantedEnding(): TaskResult {
     const isWantedElsewhere = this.#isLeaving && !this.#isForgotten && isWanted(this.#desired)
     return isWantedElsewhere ? failed('the daemon of its node was stopped') : shutdown
   }
 
   /** What was under way when the engine was lost is done again, unless it turns out to be done. */
-  #read(container: ContainerFacts | null, nowMs: number): TaskEffect[] {
+  #read(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
     switch (this.#phase.kind) {
       case 'unknown':
         return this.#adopt(container, nowMs)
@@ -227,7 +227,7 @@ export class TaskMachine {
     }
   }
 
-  #see(container: ContainerFacts | null, nowMs: number): TaskEffect[] {
+  #see(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
     switch (this.#phase.kind) {
       case 'created':
         // `docker container prune` removes containers that wait to start. The task has not failed.
@@ -252,7 +252,7 @@ export class TaskMachine {
     }
   }
 
-  #adopt(container: ContainerFacts | null, nowMs: number): TaskEffect[] {
+  #adopt(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
     const { lastState } = this.#options
     this.#container = container
     if (hasEnded(lastState)) return this.#adoptEnded(container)
@@ -275,13 +275,13 @@ export class TaskMachine {
     return this.isProbed ? [{ kind: 'probe-ports' }] : this.#runs()
   }
 
-  #adoptEnded(container: ContainerFacts | null): TaskEffect[] {
+  #adoptEnded(container: ContainerStatus | null): TaskEffect[] {
     this.#phase = { kind: 'over' }
     return this.#seeEnded(container)
   }
 
   /** What has ended stays so, whoever starts its container once more. */
-  #seeEnded(container: ContainerFacts | null): TaskEffect[] {
+  #seeEnded(container: ContainerStatus | null): TaskEffect[] {
     this.#container = container
     if (container?.running !== true) return this.#pursue()
     this.#phase = { kind: 'stopping' }
@@ -316,7 +316,7 @@ export class TaskMachine {
     return [...told, { kind: 'retry-create', delayMs }]
   }
 
-  #created(container: ContainerFacts | null): TaskEffect[] {
+  #created(container: ContainerStatus | null): TaskEffect[] {
     if (container === null) return this.#vanished()
     this.#container = container
     this.#err = ''
@@ -331,7 +331,7 @@ export class TaskMachine {
     return [...this.#tell('starting', 'starting'), { kind: 'start', containerId: id }]
   }
 
-  #started(container: ContainerFacts | null, nowMs: number): TaskEffect[] {
+  #started(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
     if (container === null) return this.#vanished()
     this.#phase = { kind: 'settling' }
     this.#startedAtMs = nowMs
@@ -347,7 +347,7 @@ export class TaskMachine {
   }
 
   /** Of a container that was started. */
-  #watch(container: ContainerFacts | null): TaskEffect[] {
+  #watch(container: ContainerStatus | null): TaskEffect[] {
     if (container === null) return this.#vanished()
     const isOtherRun = isAnotherStart(this.#container, container)
     this.#container = container
@@ -359,7 +359,7 @@ export class TaskMachine {
     return this.#phase.kind === 'settling' ? this.#settle() : this.#runs()
   }
 
-  #ownEnding(container: ContainerFacts): Ending {
+  #ownEnding(container: ContainerStatus): TaskResult {
     return this.#mustEnd ? this.#wantedEnding() : endingOf(container)
   }
 
@@ -393,7 +393,7 @@ export class TaskMachine {
   }
 
   /** Gives up a container that runs: it leaves the routes first, if it was ever in them. */
-  #end(ending: Ending): TaskEffect[] {
+  #end(ending: TaskResult): TaskEffect[] {
     this.#ending = ending
     if (!this.#isServing || !this.#options.hasPorts) return this.#stop()
     this.#phase = { kind: 'draining' }
@@ -407,7 +407,7 @@ export class TaskMachine {
     return [...this.#tell(this.#state, this.#message), { kind: 'stop', containerId: id }]
   }
 
-  #stopped(container: ContainerFacts | null): TaskEffect[] {
+  #stopped(container: ContainerStatus | null): TaskEffect[] {
     this.#container = container
     return this.#over(this.#ending)
   }
@@ -419,7 +419,7 @@ export class TaskMachine {
   }
 
   /** With null it had ended before, and what was told of that stands. */
-  #over(ending: Ending | null): TaskEffect[] {
+  #over(ending: TaskResult | null): TaskEffect[] {
     this.#phase = { kind: 'over' }
     const isRefusedAnyway = ending?.state === 'rejected' && this.#mustEnd
     const told = isRefusedAnyway ? shutdown : ending
@@ -470,14 +470,14 @@ export class TaskMachine {
       draining: this.#phase.kind === 'draining' || this.#phase.kind === 'stopping',
       ...this.#reportedPorts,
     }
-    if (this.#told !== null && sameJson(this.#told, report)) return []
+    if (this.#told !== null && jsonEqual(this.#told, report)) return []
     this.#told = report
     return [{ kind: 'report', report }]
   }
 }
 
 /** Somebody stopped and started it so quickly that nobody saw its end. */
-function isAnotherStart(before: ContainerFacts | null, now: ContainerFacts): boolean {
+function isAnotherStart(before: ContainerStatus | null, now: ContainerStatus): boolean {
   if (before?.startedAt === undefined || now.startedAt === undefined) return false
   return before.startedAt !== now.startedAt
 }

@@ -82,19 +82,20 @@ export const failureKinds = [
 export type FailureKind = (typeof failureKinds)[number]
 
 /** A published port of one service: whoever publishes it next starts from nothing. */
-export interface Entry {
+export interface ListenerKey {
   readonly serviceId: string
   readonly protocol: 'tcp' | 'udp'
   readonly port: number
 }
 
-export const entryId = ({ serviceId, protocol, port }: Entry): string =>
+export const listenerKey = ({ serviceId, protocol, port }: ListenerKey): string =>
   `${serviceId}/${protocol}/${port}`
 
-export const entryTaskId = (entry: Entry, task: string): string => `${entryId(entry)}/${task}`
+export const entryTaskId = (entry: ListenerKey, task: string): string =>
+  `${listenerKey(entry)}/${task}`
 
 /** Null when it is `othersId`. */
-export function parseEntryId(id: string): (Entry & { readonly task: string | null }) | null {
+export function parseEntryId(id: string): (ListenerKey & { readonly task: string | null }) | null {
   const match = /^([^/]*)\/(tcp|udp)\/(\d{1,5})(?:\/(.+))?$/.exec(id)
   if (match === null) return null
   const protocol = match[2] === 'udp' ? 'udp' : 'tcp'

@@ -1,11 +1,11 @@
 import * as z from 'zod'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import { canonicalIp } from '../../mesh/base/ip-address.ts'
-import { defaultIngressOptions } from '../model/ingress-options.ts'
-import type { RouteChange } from '../routing/route-change.ts'
-import type { Listener, ListenerOptions, RouteTable } from '../routing/route-table.ts'
+import { defaultIngressOptions } from '../model/labels/ingress-options.ts'
+import type { RouteDelta } from '../routing/route-delta.ts'
+import type { ListenerConfig, ListenerOptions, RouteTable } from '../routing/route-table.ts'
 import { ingressCounts, type IngressCounts } from './ingress-counts.ts'
-import { lastingSettings, type LastingSettings } from './ingress-settings.ts'
+import { lastingSettings, type StartupSettings } from './ingress-settings.ts'
 
 /**
  * What meshd and its ingress say to each other on the unix socket in the data directory:
@@ -33,7 +33,7 @@ export type ToIngress =
   | { readonly kind: 'identity'; readonly identity: TunnelIdentity }
   | { readonly kind: 'routes'; readonly table: RouteTable }
   /** To the table that was sent last on this connection. */
-  | { readonly kind: 'routes-changed'; readonly change: RouteChange }
+  | { readonly kind: 'routes-changed'; readonly change: RouteDelta }
   /** Refuse new connections to the task, and report the open ones until there are none. */
   | { readonly kind: 'drain'; readonly task: string }
   /** Open connections may live for `limitMs`, for `finishLimitMs` when it is left out. */
@@ -47,7 +47,7 @@ export type FromIngress =
       readonly pid: number
       /** What it speaks to the kernel through, and why, for people. */
       readonly engine?: string
-      readonly settings?: LastingSettings
+      readonly settings?: StartupSettings
     }
   | { readonly kind: 'applied'; readonly version: number }
   /** All ports (`80`, `53/udp`) that cannot be opened now. The preceding `places` has the reasons. */
@@ -133,7 +133,7 @@ const listenerIdentity = z.object({
   serviceName: z.string(),
 })
 
-const listener: z.ZodType<Listener> = listenerIdentity.extend({
+const listener: z.ZodType<ListenerConfig> = listenerIdentity.extend({
   options,
   endpoints: z.array(endpoint),
   error: z.string().exactOptional(),
@@ -143,7 +143,7 @@ const listener: z.ZodType<Listener> = listenerIdentity.extend({
  * Decodes one listener so that it fails alone: an invalid one is kept with an `error`, or left out if
  * it does not even name a port. Rejecting the message would freeze the routes of every service.
  */
-function decodeListener(value: unknown): Listener[] {
+function decodeListener(value: unknown): ListenerConfig[] {
   const decoded = listener.safeParse(value)
   if (decoded.success) return [decoded.data]
   const named = listenerIdentity.safeParse(value)
@@ -175,7 +175,7 @@ const table = z.object({
   ),
 })
 
-const change: z.ZodType<RouteChange> = table.extend({
+const change: z.ZodType<RouteDelta> = table.extend({
   closed: z.array(z.object({ protocol, port })),
 })
 

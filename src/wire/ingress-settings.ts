@@ -4,7 +4,7 @@ import * as z from 'zod'
  * What an ingress is started with and keeps while it runs. How it writes its log is not among it: no
  * connection is worth that.
  */
-export interface LastingSettings {
+export interface StartupSettings {
   readonly listenAddr: string
   /** Where published ports listen; `0.0.0.0` stands for all addresses, IPv6 included. */
   readonly publishAddr: string
@@ -14,7 +14,7 @@ export interface LastingSettings {
   readonly engine: 'auto' | 'ring' | 'net'
 }
 
-export const lastingSettings: z.ZodType<LastingSettings> = z.object({
+export const lastingSettings: z.ZodType<StartupSettings> = z.object({
   listenAddr: z.string(),
   // An ingress of an older build does not send it. It then differs from any setting, and is replaced.
   publishAddr: z.string().default(''),

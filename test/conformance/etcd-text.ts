@@ -1,4 +1,4 @@
-import { decodeConfChange } from '../../mesh/raft/conf-change.ts'
+import { decodeConfChange } from '../../mesh/raft/confchange/conf-change.ts'
 import type { PeerStatus } from '../../mesh/raft/raft-status.ts'
 import type {
   ConfChangeKind,

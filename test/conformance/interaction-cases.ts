@@ -1,4 +1,4 @@
-import { encodeConfChangeV1 } from '../../mesh/raft/conf-change.ts'
+import { encodeConfChangeV1 } from '../../mesh/raft/confchange/conf-change.ts'
 import { makeMessage, noBytes } from '../../mesh/raft/message.ts'
 import type { RaftOptions } from '../../mesh/raft/raft-options.ts'
 import type { ConfChange, Message, RaftId, Snapshot } from '../../mesh/raft/types.ts'

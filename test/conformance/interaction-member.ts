@@ -1,4 +1,4 @@
-import { decodeConfChange } from '../../mesh/raft/conf-change.ts'
+import { decodeConfChange } from '../../mesh/raft/confchange/conf-change.ts'
 import { MemoryLog } from '../../mesh/raft/memory-log.ts'
 import { RaftNode, type StepRefusal } from '../../mesh/raft/raft-node.ts'
 import type { RaftOptions } from '../../mesh/raft/raft-options.ts'

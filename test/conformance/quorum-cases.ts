@@ -6,7 +6,7 @@ import {
   majorityVote,
   type AckedIndex,
   type JointVoters,
-} from '../../mesh/raft/quorum.ts'
+} from '../../mesh/raft/tracker/quorum.ts'
 import type { RaftId } from '../../mesh/raft/types.ts'
 import type { Case } from './data-driven.ts'
 

@@ -11,7 +11,7 @@ import {
   holdConnections,
   memberOf,
   tryEverything,
-} from '../support/authority-table.ts'
+} from '../support/authz-matrix.ts'
 import { Cluster, eventually, isUp, joinLine, runProgram, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'

@@ -7,11 +7,11 @@ import { after, before, test } from 'node:test'
 import { MeshClient } from '../../src/client/mesh-client.ts'
 import type { ApiTask } from '../../src/client/types.ts'
 import { callApi } from '../support/api-server.ts'
-import { busyApp } from '../support/busy-app.ts'
+import { busyApp } from '../support/load/load-target.ts'
 import { Cluster, eventually, isUp, sleep, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
-import { Echoes, Uploads } from '../support/long-exchanges.ts'
-import { HeldConnections, OpenLoop } from '../support/open-loop.ts'
+import { Echoes, Uploads } from '../support/load/long-lived-clients.ts'
+import { HeldConnections, OpenLoop } from '../support/load/open-loop.ts'
 
 /**
  * Clients that never try twice, while tasks, nodes and daemons come and go. The first node runs no

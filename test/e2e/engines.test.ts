@@ -1,9 +1,9 @@
 import { describe } from 'node:test'
-import { dockerUnavailable } from '../support/docker-engine.ts'
-import { EngineStage } from '../support/engine-stage.ts'
+import { dockerUnavailable } from '../support/docker/docker-engine.ts'
+import { EngineFixture } from '../support/docker/engine-fixture.ts'
 import { namespacesUnavailable } from '../support/namespaces.ts'
-import { registryUnavailable } from '../support/registry.ts'
-import { tellOn } from './engines/tell-on.ts'
+import { registryUnavailable } from '../support/docker/registry.ts'
+import { tellOn } from './engines/run-scenarios.ts'
 
 const skip = dockerUnavailable() ?? namespacesUnavailable() ?? registryUnavailable() ?? false
 
@@ -11,6 +11,10 @@ describe(
   'a cluster that mixes Engine 20.10, 28 and the API and image store of 29',
   { skip },
   () => {
-    tellOn('docker', () => EngineStage.ofEngines(['current', 'system', 'current-containerd']), 'ci')
+    tellOn(
+      'docker',
+      () => EngineFixture.ofEngines(['current', 'system', 'current-containerd']),
+      'ci',
+    )
   },
 )

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { silentLog } from '../../mesh/base/log.ts'
-import { loadSavedTable } from '../../mesh/node/table/saved-table.ts'
-import { NodeDisk } from '../../mesh/storage/node-disk.ts'
+import { loadSavedTable } from '../../mesh/node/replica/catalog-cache.ts'
+import { FsDisk } from '../../mesh/storage/fs-disk.ts'
 import { Cluster, eventually, isUp, type Daemon } from '../support/daemon.ts'
 import { get, getOver, type Answer } from '../support/http.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
@@ -34,7 +34,7 @@ test('workers go on without a manager, through a restart and the loss of another
     return (await runningTasks(manager, 'web')) === 3 && (await isServed(fourth))
   })
   await eventually('the worker has saved the three tasks', 20_000, async () => {
-    const saved = await loadSavedTable(new NodeDisk(join(second.options.dir, 'data')), silentLog)
+    const saved = await loadSavedTable(new FsDisk(join(second.options.dir, 'data')), silentLog)
     return saved?.upserts.filter(({ kind }) => kind === 'task').length === 3
   })
   await manager.killNode()

@@ -8,8 +8,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { createCertificateRequest } from '../../mesh/identity/certificate-request.ts'
 import { drawJoinSecret } from '../../mesh/identity/join-token.ts'
 import { drawNodeKeys } from '../../mesh/identity/node-keys.ts'
-import { controlFrame } from '../../mesh/transport/control-protocol.ts'
-import { multistream } from '../../mesh/transport/who-answers.ts'
+import { controlFrame } from '../../mesh/transport/control/control-protocol.ts'
+import { multistream } from '../../mesh/transport/control/identity-probe.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '../../src/wire/tunnel-frame.ts'
 import { Cluster, eventually, joinLine, type Daemon } from '../support/daemon.ts'
 import { getOver, type Answer } from '../support/http.ts'
@@ -23,7 +23,7 @@ import {
   knock,
   shownCertificate,
   type Credentials,
-} from '../support/strangers.ts'
+} from '../support/load/unauthenticated-clients.ts'
 
 const block = '198.18.8'
 const nodeAddresses = [1, 2, 3].map((number) => `${block}.${number}`)

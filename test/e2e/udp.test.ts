@@ -10,7 +10,7 @@ import {
   dockerUnavailable,
   startDockerEngine,
   type DockerEngineHandle,
-} from '../support/docker-engine.ts'
+} from '../support/docker/docker-engine.ts'
 import { lines } from '../support/meshctl.ts'
 
 const port = 15353

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '../../mesh/base/ids.ts'
-import type { Section } from '../../mesh/discovery/section.ts'
+import type { VersionRange } from '../../mesh/discovery/version-range.ts'
 import type { MessageBody, SwimMessage } from '../../mesh/membership/message.ts'
 import { lanDefaults } from '../../mesh/membership/options.ts'
 import {
@@ -28,7 +28,7 @@ import {
   decodeQuestion,
   encodeAnswer,
   encodeQuestion,
-} from '../../mesh/wire/manager-question.ts'
+} from '../../mesh/wire/manager-check-message.ts'
 import {
   decodeMemberSyncAnswer,
   decodeMemberSyncQuestion,
@@ -85,7 +85,7 @@ const memberAnswers: MemberSyncAnswer[] = [
   { isSame: false, news: rumours, wanted: [n2] },
 ]
 
-const section: Section = {
+const section: VersionRange = {
   ...{ node: n1, epoch: 1_795_000_000_000, since: 0, through: 4, isWhole: true },
   records: [
     { version: 2, key: 'task/a', value: { state: 'running', targets: { '80': '127.0.0.1:1' } } },

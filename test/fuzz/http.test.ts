@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Random } from '../../mesh/base/random.ts'
-import { BodyReader, type BodyForm } from '../../src/ingress/http/body-reader.ts'
-import { HeadIntake } from '../../src/ingress/http/head-intake.ts'
-import { HeadWriter } from '../../src/ingress/http/head-writer.ts'
-import { RequestHead } from '../../src/ingress/http/request-head.ts'
-import { ResponseHead } from '../../src/ingress/http/response-head.ts'
-import { TrustList } from '../../src/ingress/trust-list.ts'
-import { rewriteRequest, type Hop } from '../../src/ingress/http/rewrite-request.ts'
-import { rewriteResponse } from '../../src/ingress/http/rewrite-response.ts'
+import { BodyReader, type BodyForm } from '../../src/ingress/http/h1/body-reader.ts'
+import { HeadBuffer } from '../../src/ingress/http/h1/head-buffer.ts'
+import { HeadWriter } from '../../src/ingress/http/h1/head-writer.ts'
+import { RequestHead } from '../../src/ingress/http/h1/request-head.ts'
+import { ResponseHead } from '../../src/ingress/http/h1/response-head.ts'
+import { TrustedProxies } from '../../src/ingress/listener/trusted-proxies.ts'
+import { rewriteRequest, type Hop } from '../../src/ingress/http/h1/rewrite-request.ts'
+import { rewriteResponse } from '../../src/ingress/http/h1/rewrite-response.ts'
 import { pick } from '../support/fuzz-mutations.ts'
 import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 import { Llhttp, type Reading, type ReadMessage } from './llhttp.ts'
@@ -22,7 +22,7 @@ const writer = new HeadWriter()
 const ascii = (text: string): Buffer => Buffer.from(text, 'latin1')
 const hop: Hop = {
   host: '192.0.2.1',
-  trust: new TrustList([]),
+  trust: new TrustedProxies([]),
   client: ascii('192.0.2.1'),
   forwardedFor: ascii('for=192.0.2.1'),
   ownHost: ascii('192.0.2.9'),
@@ -49,7 +49,7 @@ type Head = RequestHead | ResponseHead
 
 /** What our parser makes of the same bytes, cut as a network would. */
 function readOurs(head: Head, pieces: readonly Uint8Array[]): Ours {
-  const intake = new HeadIntake()
+  const intake = new HeadBuffer()
   const data = new BodyReader()
   const passing = new BodyReader()
   const messages: Sent[] = []

@@ -5,7 +5,7 @@ import { nodeId } from '../../mesh/base/ids.ts'
 import { isFault } from '../../mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '../../mesh/wire/frames.ts'
 import type { NodeRecord, TaskRecord } from '../../src/model/docker.ts'
-import { defaultIngressOptions } from '../../src/model/ingress-options.ts'
+import { defaultIngressOptions } from '../../src/model/labels/ingress-options.ts'
 import { failureKinds, latencyBoundsMs } from '../../src/wire/ingress-counts.ts'
 import {
   fromIngress,
@@ -31,7 +31,7 @@ import {
   type OpenPayload,
 } from '../../src/wire/tunnel-frame.ts'
 import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
-import { keepingDecoder, type KeptFrame } from '../support/tunnel-frames.ts'
+import { keepingDecoder, type KeptFrame } from '../support/io/tunnel-frames.ts'
 
 /** A decoder that throws: its own refusal is fine, anything else is not. Null when it refused. */
 function unless<T>(code: string, decode: () => T): T | null {

@@ -10,9 +10,9 @@ import type { ConfState, Entry, HardState, Snapshot } from '../../mesh/raft/type
 import { RaftStorage } from '../../mesh/storage/raft-storage.ts'
 import { decodeRecord, encodeRecord, type WalRecord } from '../../mesh/storage/wal-record.ts'
 import { encodeTransaction } from '../../mesh/wire/transaction.ts'
-import { damage, undamagedPart, type Files } from '../support/damaged-disk.ts'
+import { damage, undamagedPart, type Files } from '../support/fakes/disk-corruption.ts'
 import { fuzzTest, withFuzzSeeds, type FuzzTarget } from '../support/fuzz.ts'
-import { MemoryDisk } from '../support/memory-disk.ts'
+import { MemoryDisk } from '../support/fakes/memory-disk.ts'
 
 const folders = ['raft/wal', 'raft/snapshots']
 const confState: ConfState = {

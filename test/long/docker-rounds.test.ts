@@ -6,14 +6,14 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { DockerEngine } from '../../src/containers/docker-engine.ts'
+import { DockerEngine } from '../../src/containers/docker/docker-engine.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import {
   type DockerEngineHandle,
   dockerUnavailable,
   startDockerEngine,
-} from '../support/docker-engine.ts'
-import { dockerEngineDeps } from '../support/docker-engine-deps.ts'
+} from '../support/docker/docker-engine.ts'
+import { dockerEngineDeps } from '../support/docker/docker-engine-deps.ts'
 import { eventually } from '../support/eventually.ts'
 import { containerRequest } from '../src/containers/container-request.ts'
 

@@ -14,7 +14,7 @@ import { endpointOf, tableOf, taskAt } from '../src/ingress/test-routes.ts'
 import { ask, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
 import { eventually } from '../support/eventually.ts'
 import { IngressPair } from '../support/ingress-pair.ts'
-import { testEngine } from '../support/test-loop.ts'
+import { testEngine } from '../support/io/test-loop.ts'
 
 /** Two real ingress processes: clients come to the first, the only task is behind the second. */
 const [entry, far] = ['127.0.50.51', '127.0.50.52'] as const

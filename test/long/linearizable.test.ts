@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { describeRun, runLinearizable } from '../support/linearizable-run.ts'
-import { cuttingUnavailable, type FaultKind } from '../support/nemesis.ts'
+import { describeRun, runLinearizable } from '../support/linearizability/linearizable-run.ts'
+import { cuttingUnavailable, type FaultKind } from '../support/linearizability/nemesis.ts'
 
 const operations = Number(process.env['MESH_LINEARIZABLE_OPERATIONS'] ?? '10000')
 const minMs = 60_000

@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { listen } from '../support/loop-recorder.ts'
-import { testLoop } from '../support/test-loop.ts'
+import { listen } from '../support/io/loop-recorder.ts'
+import { testLoop } from '../support/io/test-loop.ts'
 
 // Some ways of waiting for io_uring completions wake the thread one to four clock ticks late.
 test('an idle loop echoes a byte without waiting for a kernel clock tick', async (t) => {

@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
 import type { ApiTask, ServiceSpec } from '../../src/client/types.ts'
 import { Cluster, eventually, type Daemon } from '../support/daemon.ts'
-import { SwarmApi } from '../support/swarm-api.ts'
+import { SwarmApi } from '../support/docker/swarm-api.ts'
 
 const services = 200
 const replicas = 3

@@ -1,7 +1,7 @@
 import { describe } from 'node:test'
-import { EngineStage } from '../support/engine-stage.ts'
-import { tellOn } from '../e2e/engines/tell-on.ts'
+import { EngineFixture } from '../support/docker/engine-fixture.ts'
+import { tellOn } from '../e2e/engines/run-scenarios.ts'
 
 describe('three machines with plain processes', () => {
-  tellOn('process', () => EngineStage.ofProcesses('127.0.80'))
+  tellOn('process', () => EngineFixture.ofProcesses('127.0.80'))
 })

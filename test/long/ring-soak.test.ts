@@ -5,17 +5,17 @@ import { connect, type AddressInfo } from 'node:net'
 import { availableParallelism } from 'node:os'
 import { test } from 'node:test'
 import { SeededRandom } from '../../mesh/base/random.ts'
-import { ringRefusal } from '../../src/kernel/ring-refusal.ts'
-import type { Listener } from '../../src/routing/route-table.ts'
+import { ringRefusal } from '../../src/kernel/uring/ring-probe.ts'
+import type { ListenerConfig } from '../../src/routing/route-table.ts'
 import { endpointOf, tableOf, taskAt } from '../src/ingress/test-routes.ts'
 import { ask, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
 import { sleep } from '../support/daemon.ts'
 import { eventually } from '../support/eventually.ts'
-import { HungryClients, type Cut, type Place } from '../support/hungry-clients.ts'
+import { BulkClients, type Cut, type Place } from '../support/load/bulk-clients.ts'
 import { IngressPair, type PairNode, type Use } from '../support/ingress-pair.ts'
-import { MachineLoad } from '../support/process-cost.ts'
-import { RingProbes } from '../support/ring-probes.ts'
-import { behave, behaveInHttp, CutShort, misbehave } from '../support/wild-clients.ts'
+import { MachineLoad } from '../support/load/process-cost.ts'
+import { RingProbes } from '../support/io/ring-probes.ts'
+import { behave, behaveInHttp, CutShort, misbehave } from '../support/load/chaos-clients.ts'
 
 /** Two real ingresses, each with tasks for TCP and HTTP; more comes to both than they can carry. */
 const hosts = ['127.0.58.1', '127.0.58.2'] as const
@@ -45,7 +45,7 @@ interface Services {
   /** Of a service that comes and goes. */
   readonly guestPort: number
   /** Whose clients always come to the other node than their task. */
-  readonly hungry: { readonly port: number; readonly clients: HungryClients }
+  readonly hungry: { readonly port: number; readonly clients: BulkClients }
 }
 
 /** Clients one after the other in many lanes; some leave when they like. */
@@ -251,7 +251,7 @@ class Scene {
     ]
     for (const { identity, peer, supervisor } of this.#pair.nodes) {
       const afar = { port: hungry.port, endpoints: [endpointOf('hungry', peer.node)] }
-      const listenerOf = (protocol: 'tcp' | 'http', port: number): readonly Listener[] => {
+      const listenerOf = (protocol: 'tcp' | 'http', port: number): readonly ListenerConfig[] => {
         const endpoints = on.map((node) => endpointOf(protocol, node.identity.nodeId))
         return tableOf(identity.nodeId, { port, endpoints, options: { protocol } }).listeners
       }
@@ -287,7 +287,7 @@ function assertKept(before: readonly Use[], after: readonly Use[], growthMaxByte
 }
 
 /** Echoes that stand for the tasks of both nodes. */
-async function serve(tasks: TestTasks, web: Server, clients: HungryClients): Promise<Services> {
+async function serve(tasks: TestTasks, web: Server, clients: BulkClients): Promise<Services> {
   await once(web.listen(0, '127.0.0.1'), 'listening')
   const address = `127.0.0.1:${(web.address() as AddressInfo).port}`
   return {
@@ -311,7 +311,7 @@ test(
       web.close()
       web.closeAllConnections()
     })
-    await using hungry = await HungryClients.start()
+    await using hungry = await BulkClients.start()
     const scene = new Scene(pair, probes, await serve(tasks, web, hungry))
     await scene.rest()
     let before: Use[] = []

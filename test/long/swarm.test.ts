@@ -1,14 +1,24 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test, type TestContext } from 'node:test'
 import { Cluster, isUp, type Daemon } from '../support/daemon.ts'
-import { SwarmApi } from '../support/swarm-api.ts'
-import { swarmUnavailable, SwarmEngines, type SwarmEngine } from '../support/swarm-engines.ts'
-import { playScene, serviceName } from '../support/swarm-scene.ts'
-import { Stage, StageNodes, type Looks, type Side, type Story } from '../support/swarm-stage.ts'
+import { SwarmApi } from '../support/docker/swarm-api.ts'
+import {
+  swarmUnavailable,
+  SwarmEngines,
+  type SwarmEngine,
+} from '../support/docker/swarm-engines.ts'
+import { playScene, serviceName } from '../support/docker/node-scenario.ts'
+import {
+  SwarmFixture,
+  StageNodes,
+  type Looks,
+  type Side,
+  type Story,
+} from '../support/docker/swarm-fixture.ts'
 import { allowed, type Difference } from './swarm-differences.ts'
-import { scenes } from './swarm-scenes.ts'
-import { serviceStories } from './swarm-stories.ts'
-import { updateStories } from './swarm-stories-of-updates.ts'
+import { scenes } from './swarm-node-scenarios.ts'
+import { serviceStories } from './swarm-scenarios.ts'
+import { updateStories } from './swarm-update-scenarios.ts'
 
 /**
  * The same stories on Docker's own swarm and on ours, at the same time; what an operator sees in
@@ -90,7 +100,7 @@ async function putUpSigns(nodes: StageNodes): Promise<void> {
 
 async function playOn(side: Side, story: Story, telling: number): Promise<Looks> {
   const { name, precision, play } = story
-  const stage = new Stage(side, serviceName(name, telling), precision)
+  const stage = new SwarmFixture(side, serviceName(name, telling), precision)
   await play(stage)
   await stage.remove()
   return stage.looks

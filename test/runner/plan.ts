@@ -11,7 +11,7 @@
  */
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { ringRefusal } from '../../src/kernel/ring-refusal.ts'
+import { ringRefusal } from '../../src/kernel/uring/ring-probe.ts'
 
 export const root = join(import.meta.dirname, '../..')
 
@@ -45,7 +45,7 @@ const testTimeoutMs: Partial<Record<Kind, number>> = { compute: 300_000, long: 6
 
 /** Tests of pure code. They have no hooks and no global state, so one process runs them all. */
 const pureTests =
-  /^test\/(mesh\/(base|raft|membership|catalog|discovery|wire)|src\/(model|orchestrator|task|routing|wire))\//
+  /^test\/(mesh\/(base|raft|membership|catalog|discovery|wire)|src\/(formats|model|orchestrator|scheduler|task|routing|wire))\//
 
 function kindOf(file: string): Kind {
   const [, folder] = file.split('/')
@@ -82,7 +82,7 @@ function imports(file: string, target: string): boolean {
 
 /** Adds a run on Node's sockets for a job whose tests use the ingress's configurable engine. */
 function onBothEngines(job: Job): Job[] {
-  if (ringRefusal() !== null || !imports(job.name, 'test/support/test-loop.ts')) return [job]
+  if (ringRefusal() !== null || !imports(job.name, 'test/support/io/test-loop.ts')) return [job]
   const env = { ...job.env, MESHD_INGRESS_ENGINE: 'net' }
   return [job, { ...job, name: `${job.name} (net)`, env }]
 }
@@ -148,7 +148,7 @@ const soaks: Readonly<Record<string, readonly [files: readonly string[], env: En
   drain: [['test/long/drain.test.ts'], { MESH_DRAIN_REQUESTS: '200000' }],
   fuzz: [fuzzFiles, { MESH_FUZZ_INPUTS: '10000000' }],
   ring: [
-    ['test/src/ingress/loop/chaos.test.ts', 'test/long/ring-soak.test.ts'],
+    ['test/src/io/chaos.test.ts', 'test/long/ring-soak.test.ts'],
     { MESH_RING_CLIENTS: '300000', MESH_RING_SECONDS: '600' },
   ],
   containers: [

@@ -7,9 +7,13 @@ import type { MembershipOptions } from '../../mesh/membership/options.ts'
 import type { Seed } from '../../mesh/membership/message.ts'
 import type { Member, MemberState } from '../../mesh/membership/types.ts'
 import { MembershipDriver } from '../../mesh/node/gossip/membership-driver.ts'
-import { FakeClock, settleMicrotasks } from '../support/fake-clock.ts'
-import { MemoryNetwork, type MemoryHost, type NetworkFaults } from '../support/memory-network.ts'
-import { MachineClock } from './machine-clock.ts'
+import { FakeClock, settleMicrotasks } from '../support/fakes/fake-clock.ts'
+import {
+  MemoryNetwork,
+  type MemoryHost,
+  type NetworkFaults,
+} from '../support/fakes/memory-network.ts'
+import { MachineClock } from './raft/machine-clock.ts'
 
 export interface SimulatedMember {
   readonly id: NodeId

@@ -5,9 +5,9 @@ import { silentLog } from '../../mesh/base/log.ts'
 import { SeededRandom } from '../../mesh/base/random.ts'
 import type { DiscoveryOptions } from '../../mesh/discovery/options.ts'
 import { DiscoveryDriver } from '../../mesh/node/gossip/discovery-driver.ts'
-import { FakeClock, settleMicrotasks } from '../support/fake-clock.ts'
-import { MemoryNetwork } from '../support/memory-network.ts'
-import { simpleTrust } from '../support/record-trust.ts'
+import { FakeClock, settleMicrotasks } from '../support/fakes/fake-clock.ts'
+import { MemoryNetwork } from '../support/fakes/memory-network.ts'
+import { simpleTrust } from '../support/fakes/record-signer.ts'
 
 interface Given {
   readonly nodes: number

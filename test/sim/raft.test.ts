@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { failedSeeds, firstSeed, recordFailedSeed } from '../support/failed-seeds.ts'
-import { simulateRaft } from './raft-simulation.ts'
-import { RegisterChecker } from './register-checker.ts'
-import { RaftSearch } from './raft-search.ts'
+import { simulateRaft } from './raft/simulation.ts'
+import { RegisterChecker } from './raft/register-checker.ts'
+import { RaftSearch } from './raft/search.ts'
 
 const cpuSeconds = Number(process.env['MESH_SIM_CPU_SECONDS'] ?? 10)
 

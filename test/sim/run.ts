@@ -9,7 +9,7 @@
  */
 import { parseArgs } from 'node:util'
 import { ControlSearch } from './control/control-search.ts'
-import { RaftSearch } from './raft-search.ts'
+import { RaftSearch } from './raft/search.ts'
 import type { Violation } from './violation.ts'
 
 const { values } = parseArgs({

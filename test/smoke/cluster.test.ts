@@ -10,7 +10,7 @@ import {
 } from '../support/daemon.ts'
 import { get, isRefused } from '../support/http.ts'
 import { lines, ok, runningTasks } from '../support/meshctl.ts'
-import { testEngine } from '../support/test-loop.ts'
+import { testEngine } from '../support/io/test-loop.ts'
 
 const port = 18080
 /** The same tasks, published with `protocol=http`. */

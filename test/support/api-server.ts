@@ -4,11 +4,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLog } from '../../mesh/base/log.ts'
 import { createApi, type Api } from '../../src/api/create-api.ts'
-import type { ApiDeps, Caller } from '../../src/api/deps.ts'
+import type { ApiDeps, Caller } from '../../src/api/server/deps.ts'
 import { EventLog } from '../../src/api/events/log.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../src/runtime/system-random.ts'
-import { FakeMesh } from './fake-mesh.ts'
+import { FakeMesh } from './fakes/fake-mesh.ts'
 
 /** The API of a fake cluster on a real unix socket. */
 export interface ApiServer extends AsyncDisposable {

@@ -5,7 +5,7 @@ import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { eventually as retry } from './eventually.ts'
-import { meshctl } from './fake-io.ts'
+import { meshctl } from './fakes/fake-io.ts'
 
 const root = join(import.meta.dirname, '../..')
 const clientLimitMs = 60_000

@@ -3,13 +3,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLog } from '../../mesh/base/log.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
-import type { IngressSettings } from '../../src/meshd/ingress-process.ts'
-import { IngressSupervisor } from '../../src/meshd/ingress-supervisor.ts'
+import type { IngressSettings } from '../../src/ingress-control/ingress-process.ts'
+import { IngressSupervisor } from '../../src/ingress-control/ingress-supervisor.ts'
 import type { Peer } from '../../src/routing/route-table.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import { TestCluster } from '../mesh/identity/test-cluster.ts'
 import { freePort } from '../src/ingress/test-tasks.ts'
-import { cpuSeconds, endedSeconds } from './process-cost.ts'
+import { cpuSeconds, endedSeconds } from './load/process-cost.ts'
 
 export interface PairNode {
   readonly identity: NodeIdentity

@@ -1,72 +1,144 @@
 /**
- * Who may import whom, folder by folder: the law of the house. An edge that is not here is a
- * mistake until this table says otherwise. `mesh` never imports `src`.
+ * The folders that each folder may import. Any other import fails the tidy test, and so does an entry
+ * that is not used. `mesh` never imports `src`.
  */
 export const importTable: Readonly<Record<string, readonly string[]>> = {
-  // ◆ pure
   'mesh/base': [],
-  'mesh/membership': ['mesh/base'],
-  'mesh/raft': ['mesh/base'],
   'mesh/catalog': ['mesh/base'],
   'mesh/discovery': ['mesh/base'],
-  'src/model': ['mesh/base', 'mesh/catalog', 'mesh/membership'],
-  'src/orchestrator': ['mesh/base', 'mesh/catalog', 'mesh/membership', 'src/model'],
-  'src/task': ['mesh/base', 'src/model'],
-  'src/routing': ['mesh/base', 'src/model'],
-
-  // drivers of the mesh
-  'mesh/wire': ['mesh/base', 'mesh/membership', 'mesh/raft', 'mesh/catalog', 'mesh/discovery'],
   'mesh/identity': ['mesh/base', 'mesh/wire'],
-  'mesh/storage': ['mesh/base', 'mesh/raft'],
-  'mesh/transport': ['mesh/base', 'mesh/wire', 'mesh/identity'],
+  'mesh/membership': ['mesh/base'],
   'mesh/node': [
     'mesh/base',
-    'mesh/membership',
-    'mesh/raft',
     'mesh/catalog',
     'mesh/discovery',
-    'mesh/wire',
     'mesh/identity',
+    'mesh/membership',
+    'mesh/raft',
     'mesh/storage',
     'mesh/transport',
+    'mesh/wire',
   ],
-
-  // drivers of the product
-  'src/leader': ['mesh/base', 'mesh/node', 'src/model', 'src/orchestrator'],
-  'src/agent': ['mesh/base', 'mesh/catalog', 'src/model', 'src/task', 'src/containers'],
-  'src/containers': ['mesh/base', 'src/model'],
-  'src/wire': ['mesh/base', 'src/model', 'src/routing'],
+  'mesh/raft': ['mesh/base'],
+  'mesh/storage': ['mesh/base', 'mesh/raft'],
+  'mesh/transport': ['mesh/base', 'mesh/identity', 'mesh/wire'],
+  'mesh/wire': ['mesh/base', 'mesh/catalog', 'mesh/discovery', 'mesh/membership', 'mesh/raft'],
+  'src/agent': [
+    'mesh/base',
+    'mesh/catalog',
+    'src/containers',
+    'src/formats',
+    'src/model',
+    'src/task',
+  ],
+  'src/api': [
+    'mesh/base',
+    'mesh/catalog',
+    'mesh/identity',
+    'mesh/node',
+    'src/formats',
+    'src/ingress-control',
+    'src/meshd',
+    'src/model',
+    'src/orchestrator',
+    'src/runtime',
+    'src/scheduler',
+    'src/wire',
+  ],
+  'src/client': [],
+  'src/containers': ['mesh/base', 'src/formats', 'src/model'],
+  'src/dev': ['mesh/base', 'src/client', 'src/meshd', 'src/runtime'],
+  'src/formats': ['src/meshctl', 'src/model'],
   'src/ingress': [
     'mesh/base',
     'mesh/identity',
     'mesh/wire',
+    'src/io',
     'src/kernel',
     'src/routing',
     'src/runtime',
     'src/wire',
   ],
+  'src/ingress-control': [
+    'mesh/base',
+    'mesh/identity',
+    'mesh/wire',
+    'src/api',
+    'src/ingress',
+    'src/io',
+    'src/model',
+    'src/routing',
+    'src/wire',
+  ],
+  'src/io': ['mesh/base', 'src/ingress', 'src/kernel', 'src/wire'],
   'src/kernel': ['mesh/base'],
-  'src/api': ['mesh/base', 'mesh/catalog', 'mesh/node', 'src/model', 'src/orchestrator'],
-  'src/client': [],
+  'src/leader': ['mesh/base', 'mesh/node', 'src/model', 'src/orchestrator', 'src/scheduler'],
+  'src/meshctl': ['src/client', 'src/formats'],
+  'src/meshd': [
+    'mesh/base',
+    'mesh/catalog',
+    'mesh/identity',
+    'mesh/node',
+    'mesh/storage',
+    'mesh/transport',
+    'mesh/wire',
+    'src/agent',
+    'src/api',
+    'src/containers',
+    'src/dev',
+    'src/ingress',
+    'src/ingress-control',
+    'src/leader',
+    'src/model',
+    'src/runtime',
+    'src/state',
+  ],
+  'src/model': ['mesh/base', 'mesh/catalog', 'mesh/membership', 'src/formats'],
+  'src/orchestrator': [
+    'mesh/base',
+    'mesh/catalog',
+    'mesh/membership',
+    'src/formats',
+    'src/model',
+    'src/scheduler',
+  ],
+  'src/routing': ['mesh/base', 'src/model'],
   'src/runtime': ['mesh/base'],
-  'src/meshctl': ['src/client'],
+  'src/scheduler': ['mesh/base', 'src/formats', 'src/model', 'src/orchestrator'],
+  'src/state': [
+    'mesh/base',
+    'mesh/catalog',
+    'mesh/discovery',
+    'mesh/membership',
+    'mesh/node',
+    'src/agent',
+    'src/model',
+    'src/routing',
+    'src/wire',
+  ],
+  'src/task': ['mesh/base', 'src/model'],
+  'src/wire': ['mesh/base', 'src/model', 'src/routing'],
 }
 
-/** The composition root sees everything. */
-export const seesEverything: readonly string[] = ['src/meshd']
-
-/** Only these may hold a pointer, a package of the transport, and so on. */
+/** Synchronous, deterministic code with no I/O, clock or randomness of its own. */
 export const pureFolders: readonly string[] = [
   'mesh/base',
   'mesh/membership',
   'mesh/raft',
   'mesh/catalog',
   'mesh/discovery',
+  'src/formats',
   'src/model',
   'src/orchestrator',
+  'src/scheduler',
   'src/task',
   'src/routing',
 ]
 
 /** Packages that pure folders may import: synchronous, with no I/O, clock or randomness. */
-export const purePackages: readonly string[] = ['ipaddr.js']
+export const purePackages: readonly string[] = [
+  'fastest-levenshtein',
+  'immutable',
+  'ipaddr.js',
+  'quick-lru',
+]

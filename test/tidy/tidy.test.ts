@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { test } from 'node:test'
-import { importTable, pureFolders, purePackages, seesEverything } from './import-table.ts'
+import { importTable, pureFolders, purePackages } from './import-table.ts'
 
 const root = join(import.meta.dirname, '../..')
 
@@ -40,17 +40,15 @@ function folderOf(file: SourceFile, specifier: string): string {
 test('there are sources to look at', () => assert.ok(sources.length > 50))
 
 test('every import follows the table', () => {
-  const offences = sources
-    .filter((file) => !seesEverything.includes(file.folder))
-    .flatMap((file) => {
-      const allowed = importTable[file.folder]
-      if (allowed === undefined) return [`${file.path}: ${file.folder} is not in the table`]
-      return importsOf(file)
-        .filter((specifier) => specifier.startsWith('.'))
-        .map((specifier) => folderOf(file, specifier))
-        .filter((folder) => folder !== file.folder && !allowed.includes(folder))
-        .map((folder) => `${file.path} imports ${folder}`)
-    })
+  const offences = sources.flatMap((file) => {
+    const allowed = importTable[file.folder]
+    if (allowed === undefined) return [`${file.path}: ${file.folder} is not in the table`]
+    return importsOf(file)
+      .filter((specifier) => specifier.startsWith('.'))
+      .map((specifier) => folderOf(file, specifier))
+      .filter((folder) => folder !== file.folder && !allowed.includes(folder))
+      .map((folder) => `${file.path} imports ${folder}`)
+  })
   assert.deepEqual(offences, [])
 })
 

@@ -1,25 +1,25 @@
 import type { NodeId } from '../../base/ids.ts'
 import type { ApplyResult, CatalogDelta, CatalogReader, Transaction } from '../../catalog/types.ts'
-import { decodeConfChange } from '../../raft/conf-change.ts'
+import { decodeConfChange } from '../../raft/confchange/conf-change.ts'
 import { isPromise } from '../../raft/message.ts'
 import type { RaftNode } from '../../raft/raft-node.ts'
 import type { Entry, Message, RaftId, Ready, Snapshot, SoftState } from '../../raft/types.ts'
 import type { ConsensusOptions } from './options.ts'
 import { LeaderWatch } from './leader-watch.ts'
-import { LogRest } from './log-rest.ts'
-import { LogRoom } from './log-room.ts'
-import { MembershipSteering } from './membership-steering.ts'
+import { IdleCheckpoint } from './idle-checkpoint.ts'
+import { DiskQuota } from './disk-quota.ts'
+import { ConfReconciler } from './conf-reconciler.ts'
 import type { LeaderView } from '../mesh-node.ts'
 import { openRaft } from './open-raft.ts'
 import { Proposals, type LeaderSight } from './proposals.ts'
 import { raftIdOf } from './raft-id.ts'
 import { RaftGroup } from './raft-group.ts'
 import { RaftLink } from './raft-link.ts'
-import { Reads } from './reads.ts'
-import { RecoveryWatch } from './recovery-watch.ts'
-import { SnapshotTaker } from './snapshot-taker.ts'
+import { ReadBarrier } from './read-barrier.ts'
+import { RemovedCheck } from './removed-check.ts'
+import { Snapshotter } from './snapshotter.ts'
 import { StateMachine } from './state-machine.ts'
-import { UnknownLeaders } from './unknown-leaders.ts'
+import { LeaderDiscovery } from './leader-discovery.ts'
 import { unreachableManagers } from './unreachable-managers.ts'
 import { Watchers } from '../watchers.ts'
 
@@ -37,16 +37,16 @@ export class Consensus {
   readonly #raftId: RaftId
   readonly #raft: RaftNode
   readonly #link: RaftLink
-  readonly #recovery: RecoveryWatch
-  readonly #unknownLeaders: UnknownLeaders
+  readonly #recovery: RemovedCheck
+  readonly #unknownLeaders: LeaderDiscovery
   readonly #group: RaftGroup
   readonly #state = new StateMachine()
   readonly #proposals: Proposals
-  readonly #reads: Reads
-  readonly #steering: MembershipSteering
-  readonly #snapshots: SnapshotTaker
-  readonly #room: LogRoom
-  readonly #rest: LogRest
+  readonly #reads: ReadBarrier
+  readonly #steering: ConfReconciler
+  readonly #snapshots: Snapshotter
+  readonly #room: DiskQuota
+  readonly #rest: IdleCheckpoint
   readonly #catalogWatchers = new Watchers<CatalogDelta>()
   readonly #leaderWatch = new LeaderWatch()
   readonly #stopTicks: () => void
@@ -68,8 +68,8 @@ export class Consensus {
     )
     this.#restore(storage.snapshot())
     this.#raft = openRaft(options, this.#raftId, this.#applied.index)
-    this.#unknownLeaders = new UnknownLeaders(options)
-    this.#recovery = new RecoveryWatch({
+    this.#unknownLeaders = new LeaderDiscovery(options)
+    this.#recovery = new RemovedCheck({
       ...options,
       managers: () => this.#group.managers(),
       appliedIndex: () => this.#applied.index,
@@ -85,20 +85,20 @@ export class Consensus {
       onMessage: (from, message) => this.#receive(from, message),
       onOutcome: (message, isSent) => this.#sendingEnded(message, isSent),
     })
-    this.#steering = new MembershipSteering({
+    this.#steering = new ConfReconciler({
       raft: this.#raft,
       peers: this.#group.peers,
       policy: options.policy,
       catalog: () => this.#state.catalog,
     })
     const onFailed = (error: unknown): void => this.#fail(error)
-    this.#room = new LogRoom({
+    this.#room = new DiskQuota({
       ...options,
       room: () => storage.room(),
       onLow: () => void this.handOver(),
     })
-    this.#rest = new LogRest({ ...options, onFailed })
-    this.#snapshots = new SnapshotTaker({
+    this.#rest = new IdleCheckpoint({ ...options, onFailed })
+    this.#snapshots = new Snapshotter({
       ...options,
       raftId: this.#raftId,
       room: this.#room,
@@ -127,9 +127,9 @@ export class Consensus {
     })
   }
 
-  #openReads(): Reads {
+  #openReads(): ReadBarrier {
     const { clock, random } = this.#options
-    return new Reads({
+    return new ReadBarrier({
       clock,
       raftId: this.#raftId,
       boot: random.below(2 ** 32),

@@ -6,7 +6,7 @@ import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import { discoveryDefaults, type DiscoveryOptions } from '../../discovery/options.ts'
 import { groupOf, RecordSet, writerGroups, type Portion } from '../../discovery/record-set.ts'
-import type { Digest, Section } from '../../discovery/section.ts'
+import type { Digest, VersionRange } from '../../discovery/version-range.ts'
 import type { DiscoveryRecord, PublishRefusal } from '../../discovery/types.ts'
 import { signatureBytes } from '../../identity/peer-key.ts'
 import type { Transport } from '../../transport/transport.ts'
@@ -28,7 +28,7 @@ import {
 } from '../../wire/discovery-message.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { clockAheadMsMax } from './clock-ahead.ts'
-import type { RecordTrust } from './record-trust.ts'
+import type { RecordSigner } from './record-signer.ts'
 import { Watchers } from '../watchers.ts'
 
 export interface DiscoveryDriverDeps {
@@ -38,7 +38,7 @@ export interface DiscoveryDriverDeps {
   readonly log: Log
   /** Whose records are kept; asked again every second, so a removed node's records go. */
   readonly isMember: (node: NodeId) => boolean
-  readonly trust: RecordTrust
+  readonly trust: RecordSigner
 }
 
 export interface DiscoveryDriverOptions {
@@ -75,7 +75,7 @@ export class DiscoveryDriver {
   readonly #random: Random
   readonly #log: Log
   readonly #self: NodeId
-  readonly #trust: RecordTrust
+  readonly #trust: RecordSigner
   readonly #watchers = new Watchers<DiscoveryRecord>()
   readonly #syncing = new Set<NodeId>()
   /** Whose turn comes when one of those is done: each can tell what nobody else may. */
@@ -179,7 +179,7 @@ export class DiscoveryDriver {
     this.#sayHeadsLater()
   }
 
-  #broadcast(section: Section): void {
+  #broadcast(section: VersionRange): void {
     const said = encodePublishedRecords(section)
     this.#transport.publish(recordsTopic, Buffer.concat([this.#trust.sign(said), said]))
   }
@@ -209,7 +209,7 @@ export class DiscoveryDriver {
   }
 
   /** How many counted: of members, and told by somebody who may. */
-  #merge(sections: readonly Section[], teller: NodeId): number {
+  #merge(sections: readonly VersionRange[], teller: NodeId): number {
     let merged = 0
     const changed: DiscoveryRecord[] = []
     const mayPassOn = this.#trust.isManager(teller)
@@ -304,7 +304,7 @@ export class DiscoveryDriver {
   async #fillUp(peer: NodeId, groups: readonly number[]): Promise<void> {
     const portion = this.#portion(groups)
     const given = new Set<string>()
-    let sections: readonly Section[] = []
+    let sections: readonly VersionRange[] = []
     for (let round = 0; round < maxRounds && !this.#isStopped; round++) {
       const digest = this.#records.digest(portion.groups)
       const question = encodeSyncQuestion({ groups, digest, sections })
@@ -357,4 +357,4 @@ export class DiscoveryDriver {
   }
 }
 
-const nameOf = ({ node, epoch, through }: Section): string => `${node} ${epoch} ${through}`
+const nameOf = ({ node, epoch, through }: VersionRange): string => `${node} ${epoch} ${through}`

@@ -20,7 +20,7 @@ import {
   swimSizes,
 } from '../../wire/swim-message.ts'
 import { clockAheadMsMax } from './clock-ahead.ts'
-import { MemberExchange } from './member-exchange.ts'
+import { PushPullDriver } from './push-pull-driver.ts'
 import { Watchers } from '../watchers.ts'
 
 export interface MembershipDriverDeps {
@@ -54,7 +54,7 @@ export class MembershipDriver {
   readonly #membership: Membership
   readonly #datagrams: Datagrams
   readonly #transport: MembershipDriverDeps['transport']
-  readonly #exchange: MemberExchange
+  readonly #exchange: PushPullDriver
   #twinListener: (address: string) => void = () => {}
   /** Whom only the stream reaches, as the log has it. */
   readonly #blocked = new Set<NodeId>()
@@ -84,7 +84,7 @@ export class MembershipDriver {
       sizes: swimSizes,
       options: { ...lanDefaults, ...membership },
     })
-    this.#exchange = new MemberExchange({
+    this.#exchange = new PushPullDriver({
       transport,
       clock,
       random,

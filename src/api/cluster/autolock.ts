@@ -1,7 +1,7 @@
 import type { Cluster } from '../../model/docker.ts'
-import { withUnlockKey } from '../../model/autolock.ts'
-import type { ApiContext } from '../api-context.ts'
-import { badRequest, conflict } from '../api-error.ts'
+import { withUnlockKey } from '../../model/cluster/autolock.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { badRequest, conflict } from '../server/api-error.ts'
 
 /** Whoever gets here runs; a node that is locked answers elsewhere. */
 export function refuseUnlock(context: ApiContext): never {

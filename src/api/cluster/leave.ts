@@ -1,7 +1,7 @@
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import type { ApiContext } from '../api-context.ts'
-import { complain, hasStatus } from '../api-error.ts'
-import { isSet, type Exchange } from '../exchange.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { complain, hasStatus } from '../server/api-error.ts'
+import { isSet, type RequestContext } from '../server/request-context.ts'
 import { arithmetic, canAgree, remainingManagers } from './manager-quorum.ts'
 import { updateSpec } from './node-role.ts'
 import { findNode } from './nodes.ts'
@@ -10,7 +10,7 @@ const demotedWithinMs = 10_000
 const lookEveryMs = 100
 
 /** This node leaves its cluster; the answer comes first, then its daemon stops its tasks and ends. */
-export async function leaveSwarm(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function leaveSwarm(context: ApiContext, exchange: RequestContext): Promise<void> {
   if (exchange.caller.kind !== 'local') {
     throw complain({
       status: 403,

@@ -1,11 +1,11 @@
 import { arch, cpus, totalmem } from 'node:os'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { ApiError, badRequest, complaintOf, unavailable } from '../api-error.ts'
+import { ApiError, badRequest, complaintOf, unavailable } from '../server/api-error.ts'
 import { forwardToEngine } from '../engine/forward.ts'
 import { isEnginePath, type JsonObject, type LocalEngine } from '../engine/local-engine.ts'
 import { mergedInfo, mergedVersion, sendPing } from '../engine/system-info.ts'
-import { refuseUpgrade } from '../gateway.ts'
+import { refuseUpgrade } from '../server/gateway.ts'
 import {
   apiVersion,
   checkVersion,
@@ -13,8 +13,8 @@ import {
   parseTarget,
   sendComplaint,
   sendJson,
-} from '../exchange.ts'
-import { readJson } from '../request-body.ts'
+} from '../server/request-context.ts'
+import { readJson } from '../server/request-body.ts'
 
 export interface LockedNode {
   readonly name: string

@@ -1,7 +1,7 @@
 import type { Node } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { all, type Found } from '../lookup.ts'
-import { isUp } from '../render.ts'
+import { all, type Found } from '../server/lookup.ts'
+import { isUp } from '../server/render.ts'
 
 /** The managers that stay when one goes. */
 export interface RemainingManagers {

@@ -1,21 +1,21 @@
 import type { Node } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { againIfOutdated } from '../again-if-outdated.ts'
-import type { ApiContext } from '../api-context.ts'
-import { conflict } from '../api-error.ts'
-import { decode } from '../decode.ts'
-import { isSet, requiredVersion, sendJson, type Exchange } from '../exchange.ts'
+import { againIfOutdated } from '../server/retry-on-conflict.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { conflict } from '../server/api-error.ts'
+import { decode } from '../server/decode.ts'
+import { isSet, requiredVersion, sendJson, type RequestContext } from '../server/request-context.ts'
 import { nameOf, refuseManagerRemoval, updateSpec } from './node-role.ts'
-import { parseFilters, passes, passesLabels, type Filters } from '../filters.ts'
-import { all, find, type Found } from '../lookup.ts'
-import { nodeState, renderNode } from '../render.ts'
-import { readJson } from '../request-body.ts'
+import { parseFilters, passes, passesLabels, type Filters } from '../server/filters.ts'
+import { all, find, type Found } from '../server/lookup.ts'
+import { nodeState, renderNode } from '../server/render.ts'
+import { readJson } from '../server/request-body.ts'
 import { nodeSpecSchema } from '../services/schema.ts'
 import { withNewGossipKey } from './swarm.ts'
 
 const filterKeys = ['id', 'name', 'label', 'node.label', 'membership', 'role']
 
-export async function listNodes(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function listNodes(context: ApiContext, exchange: RequestContext): Promise<void> {
   const filters = parseFilters(exchange.query, filterKeys)
   const view = await context.currentView()
   const { leader } = context.deps.node.leader()
@@ -46,7 +46,7 @@ export function findNode(view: ClusterView, reference: string, self: string): Fo
 
 export async function inspectNode(
   context: ApiContext,
-  exchange: Exchange,
+  exchange: RequestContext,
   reference: string,
 ): Promise<void> {
   const view = await context.currentView()
@@ -56,7 +56,7 @@ export async function inspectNode(
 
 export async function updateNode(
   context: ApiContext,
-  exchange: Exchange,
+  exchange: RequestContext,
   reference: string,
 ): Promise<void> {
   context.refuseOnWorker()
@@ -69,7 +69,7 @@ export async function updateNode(
 
 export async function removeNode(
   context: ApiContext,
-  exchange: Exchange,
+  exchange: RequestContext,
   reference: string,
 ): Promise<void> {
   const isForced = isSet(exchange.query, 'force')

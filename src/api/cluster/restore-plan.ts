@@ -1,7 +1,7 @@
 import type { CatalogReader, Change, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
 import type { Cluster, Node, Service } from '../../model/docker.ts'
-import { sameJson } from '../../model/same-json.ts'
-import { asJson } from '../as-json.ts'
+import { jsonEqual } from '../../model/json-equal.ts'
+import { asJson } from '../server/as-json.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
 /** Kinds of which the snapshot decides what there is; nodes come and go by joins and removals only. */
@@ -75,9 +75,9 @@ function release({ kind, id, claims, body }: StoredObject, wanted: NewObject): C
 }
 
 function isSame(present: StoredObject, wanted: NewObject): boolean {
-  if (present.kind !== 'service') return sameJson(present.body, wanted.body)
+  if (present.kind !== 'service') return jsonEqual(present.body, wanted.body)
   const [now, then] = [present.body, wanted.body] as unknown as [Service, Service]
-  return sameJson(now.Spec, then.Spec) && sameJson(now.Endpoint, then.Endpoint)
+  return jsonEqual(now.Spec, then.Spec) && jsonEqual(now.Endpoint, then.Endpoint)
 }
 
 /** Tasks of a service are compared by the index of its spec, which must not go backwards. */
@@ -113,7 +113,7 @@ function clusterSettings(
   const { EncryptionConfig = {} } = now.Spec
   const Spec = { ...then.Spec, EncryptionConfig }
   const body = asJson({ ...now, Spec, Secrets: { ...now.Secrets, JoinSecrets } })
-  if (sameJson(body, present.body)) return null
+  if (jsonEqual(body, present.body)) return null
   return { kind: 'cluster', id: present.id, claims: present.claims, body }
 }
 
@@ -124,7 +124,7 @@ function nodeSettings(object: NewObject, catalog: CatalogReader): NewObject | nu
   const now = present.body as unknown as Node
   const then = object.body as unknown as Node
   const body = asJson({ ...now, Spec: { ...then.Spec, Role: now.Spec.Role } })
-  if (sameJson(body, present.body)) return null
+  if (jsonEqual(body, present.body)) return null
   return { kind: 'node', id: present.id, claims: present.claims, body }
 }
 

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import type { Json, JsonObject } from '../../../mesh/base/json.ts'
 import type { CatalogReader, NewObject } from '../../../mesh/catalog/types.ts'
-import { badRequest } from '../api-error.ts'
+import { badRequest } from '../server/api-error.ts'
 
 const magic = 'meshd-cluster-snapshot'
 const version = 1

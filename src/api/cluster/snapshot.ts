@@ -1,9 +1,9 @@
 import { isFault } from '../../../mesh/base/mesh-error.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import type { ApiContext } from '../api-context.ts'
-import { conflict, unavailable } from '../api-error.ts'
-import { isSet, sendJson, type Exchange } from '../exchange.ts'
-import { readBody } from '../request-body.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { conflict, unavailable } from '../server/api-error.ts'
+import { isSet, sendJson, type RequestContext } from '../server/request-context.ts'
+import { readBody } from '../server/request-body.ts'
 import { planRestore, restoredKinds } from './restore-plan.ts'
 import {
   decodeSnapshot,
@@ -15,7 +15,7 @@ import {
 const fileLimitBytes = 64 * 1024 * 1024
 
 /** The whole table as a file; with it goes every secret of the cluster. */
-export async function saveSnapshot(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function saveSnapshot(context: ApiContext, exchange: RequestContext): Promise<void> {
   const { catalog } = await context.currentView()
   const { node, clock, log } = context.deps
   const about = { clusterId: node.clusterId, takenAtMs: clock.nowMs() }
@@ -29,7 +29,10 @@ export async function saveSnapshot(context: ApiContext, exchange: Exchange): Pro
   exchange.res.end(file)
 }
 
-export async function restoreSnapshot(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function restoreSnapshot(
+  context: ApiContext,
+  exchange: RequestContext,
+): Promise<void> {
   context.refuseOnWorker()
   const snapshot = decodeSnapshot(await readBody(exchange.req, fileLimitBytes))
   const { catalog } = await context.currentView()

@@ -1,21 +1,21 @@
 import { randomBytes } from 'node:crypto'
-import { drawId } from '../../../mesh/base/ids.ts'
+import { generateId } from '../../../mesh/base/ids.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import type { Cluster } from '../../model/docker.ts'
-import { beginKeyChange } from '../../model/gossip-key-ring.ts'
+import { beginKeyChange } from '../../model/cluster/keyring.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import type { ApiContext } from '../api-context.ts'
-import { asJson } from '../as-json.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { asJson } from '../server/as-json.ts'
 import { withLock } from './autolock.ts'
-import { badRequest, notFound, notYet } from '../api-error.ts'
-import { saysNothing } from '../decode.ts'
-import type { ApiDeps } from '../deps.ts'
-import { isSet, requiredVersion, sendJson, type Exchange } from '../exchange.ts'
-import { all, type Found } from '../lookup.ts'
-import { envelope } from '../render.ts'
-import { readJson } from '../request-body.ts'
-import { firstDifference } from './same-value.ts'
-import { authorityWish, withoutWish, withRotation } from './authority.ts'
+import { badRequest, notFound, notYet } from '../server/api-error.ts'
+import { saysNothing } from '../server/decode.ts'
+import type { ApiDeps } from '../server/deps.ts'
+import { isSet, requiredVersion, sendJson, type RequestContext } from '../server/request-context.ts'
+import { all, type Found } from '../server/lookup.ts'
+import { envelope } from '../server/render.ts'
+import { readJson } from '../server/request-body.ts'
+import { firstDifference } from './spec-diff.ts'
+import { authorityWish, withoutWish, withRotation } from './ca.ts'
 
 export function findCluster(view: ClusterView): Found<Cluster> | null {
   return all<Cluster>(view.catalog, 'cluster')[0] ?? null
@@ -46,7 +46,7 @@ function tlsInfo({ CaCertificatePem, CaIntermediatePem, CaRotation }: Cluster, d
   }
 }
 
-export async function inspectSwarm(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function inspectSwarm(context: ApiContext, exchange: RequestContext): Promise<void> {
   const cluster = clusterOf(await context.currentView())
   const { CaCertificatePem: pem, Secrets } = cluster.body
   const { joinToken } = context.deps
@@ -60,7 +60,7 @@ export async function inspectSwarm(context: ApiContext, exchange: Exchange): Pro
 }
 
 /** Rotates join secrets, unlock key and authority, locks managers; the other settings are fixed. */
-export async function updateSwarm(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function updateSwarm(context: ApiContext, exchange: RequestContext): Promise<void> {
   context.refuseOnWorker()
   const { query } = exchange
   const version = requiredVersion(query)
@@ -71,7 +71,7 @@ export async function updateSwarm(context: ApiContext, exchange: Exchange): Prom
   refuseChangedSettings(cluster.body, withoutWish(cluster.body, submitted))
   const { Secrets } = cluster.body
   const { Worker, Manager } = Secrets.JoinSecrets
-  const drawn = (): string => drawId(context.deps.random)
+  const drawn = (): string => generateId(context.deps.random)
   const JoinSecrets = {
     Worker: isSet(query, 'rotateWorkerToken') ? drawn() : Worker,
     Manager: isSet(query, 'rotateManagerToken') ? drawn() : Manager,
@@ -92,7 +92,7 @@ export async function updateSwarm(context: ApiContext, exchange: Exchange): Prom
 }
 
 /** Empty while nothing is locked, as Docker has it. */
-export async function showUnlockKey(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function showUnlockKey(context: ApiContext, exchange: RequestContext): Promise<void> {
   const cluster = clusterOf(await context.currentView())
   sendJson(exchange, 200, { UnlockKey: cluster.body.Secrets.UnlockKey?.Key ?? '' })
 }
@@ -107,7 +107,10 @@ export function withNewGossipKey(
   return beginKeyChange(catalog, key, deps.clock.nowMs(), isUrgent)
 }
 
-export async function changeGossipKey(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function changeGossipKey(
+  context: ApiContext,
+  exchange: RequestContext,
+): Promise<void> {
   await context.write(withNewGossipKey(await context.currentView(), context, false))
   exchange.res.writeHead(200, { 'content-length': 0 }).end()
 }

@@ -1,6 +1,6 @@
-import { notYet } from '../api-error.ts'
-import type { Exchange } from '../exchange.ts'
-import { readBody } from '../request-body.ts'
+import { notYet } from '../server/api-error.ts'
+import type { RequestContext } from '../server/request-context.ts'
+import { readBody } from '../server/request-body.ts'
 import type { LocalEngine } from './local-engine.ts'
 
 /**
@@ -10,7 +10,7 @@ import type { LocalEngine } from './local-engine.ts'
  */
 export async function forwardToEngine(
   engine: LocalEngine,
-  { req, res, method, path }: Pick<Exchange, 'req' | 'res' | 'method' | 'path'>,
+  { req, res, method, path }: Pick<RequestContext, 'req' | 'res' | 'method' | 'path'>,
 ): Promise<void> {
   if (method !== 'POST' || path !== '/networks/create') return engine.forward(req, res)
   const body = await readBody(req)

@@ -7,9 +7,9 @@ import {
 import type { Duplex } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import type { Clock } from '../../../mesh/base/clock.ts'
-import { ApiError, badRequest } from '../api-error.ts'
-import { minorOf, newestMinor, requestedMinor, withoutVersion } from '../exchange.ts'
-import { engineIsAway, Gateway } from '../gateway.ts'
+import { ApiError, badRequest } from '../server/api-error.ts'
+import { minorOf, newestMinor, requestedMinor, withoutVersion } from '../server/request-context.ts'
+import { engineIsAway, Gateway } from '../server/gateway.ts'
 import { EngineAgent } from './engine-agent.ts'
 
 /** What the engine says about itself. Versions are minor numbers: 41 is API 1.41. */

@@ -1,5 +1,5 @@
 import type { ServerResponse } from 'node:http'
-import { minorOf, newestMinor } from '../exchange.ts'
+import { minorOf, newestMinor } from '../server/request-context.ts'
 import type { JsonObject, LocalEngine } from './local-engine.ts'
 
 /**

@@ -1,7 +1,6 @@
 import { createInterface } from 'node:readline'
-import type { Clock } from '../../../mesh/base/clock.ts'
+import { sleep, type Clock } from '../../../mesh/base/clock.ts'
 import { optionalTimeoutMs, type LocalEngine } from '../engine/local-engine.ts'
-import { pause } from '../logs/pause.ts'
 
 /** One event as a line of JSON, without its newline. */
 export interface EventLine {
@@ -68,7 +67,7 @@ export class EngineEvents {
           yield line
         }
         if (untilNs !== null && this.#timeNs() + 1_000_000n >= untilNs) return
-        await pause(this.#clock, reconnectMs, signal)
+        await sleep(this.#clock, reconnectMs, signal)
       }
     } finally {
       cancel()

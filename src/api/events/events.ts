@@ -1,12 +1,12 @@
-import type { ApiContext } from '../api-context.ts'
-import { badRequest } from '../api-error.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { badRequest } from '../server/api-error.ts'
 import { EngineEvents, type EventLine } from './engine-events.ts'
 import type { ApiEvent } from './journal.ts'
 import type { EventLog } from './log.ts'
-import type { Exchange } from '../exchange.ts'
-import { parseFilters, passes, passesLabels, type Filters } from '../filters.ts'
-import { parseRfc3339 } from '../../model/rfc3339.ts'
-import { closingSignal, write } from '../streaming.ts'
+import type { RequestContext } from '../server/request-context.ts'
+import { parseFilters, passes, passesLabels, type Filters } from '../server/filters.ts'
+import { parseRfc3339 } from '../../formats/rfc3339.ts'
+import { closingSignal, write } from '../server/streaming.ts'
 
 const kinds = ['service', 'node', 'task', 'network', 'secret', 'config'] as const
 /** Filters that only the engine's events can match. */
@@ -17,7 +17,7 @@ const filterKeys = ['type', 'event', 'scope', 'label', ...kinds, ...engineKeys]
  * Streams events, one JSON object a line: those of this node's engine and, on a manager, those of
  * the cluster. With `since` or `until` the past comes first, in the order of time.
  */
-export async function streamEvents(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function streamEvents(context: ApiContext, exchange: RequestContext): Promise<void> {
   const { req, res, query } = exchange
   const filters = parseFilters(query, filterKeys)
   const engine = canMatchEngine(filters) ? context.engine : null

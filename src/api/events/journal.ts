@@ -1,5 +1,5 @@
 import type { CatalogDelta, ObjectRef, StoredObject } from '../../../mesh/catalog/types.ts'
-import { factsOf, hasEvents, type Facts } from './facts.ts'
+import { factsOf, hasEvents, type Facts } from './attributes.ts'
 
 /** As docker's event stream has them. */
 export interface ApiEvent {

@@ -1,14 +1,14 @@
+import { sleep } from '../../../mesh/base/clock.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
+import type { LogLine, LogQuery } from '../../model/log-line.ts'
+import { nodeById } from '../../model/node-view.ts'
 import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
 import { hasEnded } from '../../model/task-state.ts'
-import { nodeById } from '../../model/node-view.ts'
 import { taskById } from '../../model/task-view.ts'
-import type { ApiDeps } from '../deps.ts'
+import type { ApiDeps } from '../server/deps.ts'
 import { LogCursor, type LogPlace } from './cursor.ts'
 import { note, type TaskLine } from './line.ts'
-import type { LogLine, LogQuery } from '../../model/log-line.ts'
 import { logTime } from './time.ts'
-import { pause } from './pause.ts'
 
 /** Which log, and from where on. */
 export interface TaskLog {
@@ -53,7 +53,7 @@ export class LocalLog {
         yield* this.#complain(error)
         if (!this.#isFollowed) return
       }
-      await pause(this.#deps.clock, againMs, signal)
+      await sleep(this.#deps.clock, againMs, signal)
     }
   }
 

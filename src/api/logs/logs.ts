@@ -4,8 +4,8 @@ import type { TaskSpec } from '../../model/docker.ts'
 import { compareTaskStates } from '../../model/task-state.ts'
 import { taskById, tasksOf, type TaskView } from '../../model/task-view.ts'
 import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
-import type { ApiContext } from '../api-context.ts'
-import { isSet, type Exchange } from '../exchange.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { isSet, type RequestContext } from '../server/request-context.ts'
 import { LocalLog } from './local-log.ts'
 import type { LogQuery } from '../../model/log-line.ts'
 import { LogMerge } from './merge.ts'
@@ -14,7 +14,7 @@ import { parseLogQuery } from './query.ts'
 import { maxTasksACall } from './mesh-logs.ts'
 import { RemoteLog } from './remote-log.ts'
 import { findService } from '../services/services.ts'
-import { closingSignal } from '../streaming.ts'
+import { closingSignal } from '../server/streaming.ts'
 import { findTask } from '../services/tasks.ts'
 
 /** Lines of one node come up to its own window late. */
@@ -24,7 +24,7 @@ const joinMs = 50
 
 export async function serviceLogs(
   context: ApiContext,
-  exchange: Exchange,
+  exchange: RequestContext,
   reference: string,
 ): Promise<void> {
   const query = parseLogQuery(exchange.query)
@@ -41,7 +41,7 @@ export async function serviceLogs(
 
 export async function taskLogs(
   context: ApiContext,
-  exchange: Exchange,
+  exchange: RequestContext,
   reference: string,
 ): Promise<void> {
   const query = parseLogQuery(exchange.query)
@@ -63,7 +63,11 @@ interface Wanted {
   readonly exists: (view: ClusterView) => boolean
 }
 
-async function answer(context: ApiContext, exchange: Exchange, wanted: Wanted): Promise<void> {
+async function answer(
+  context: ApiContext,
+  exchange: RequestContext,
+  wanted: Wanted,
+): Promise<void> {
   const { req, res, query } = exchange
   context.streams.take(res)
   const signal = closingSignal(req, res)

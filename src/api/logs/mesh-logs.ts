@@ -1,12 +1,12 @@
 import type { ServerResponse } from 'node:http'
-import { badRequest } from '../api-error.ts'
-import type { ApiContext } from '../api-context.ts'
-import type { Exchange } from '../exchange.ts'
+import { badRequest } from '../server/api-error.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import type { RequestContext } from '../server/request-context.ts'
 import { LocalLog } from './local-log.ts'
 import { LogMerge } from './merge.ts'
 import { parseLogQuery } from './query.ts'
 import { encodeLine, logLinesType, parseTaskLog, quietLine } from './wire.ts'
-import { closingSignal, write } from '../streaming.ts'
+import { closingSignal, write } from '../server/streaming.ts'
 
 /** So many a call: they stand in its URL. */
 export const maxTasksACall = 64
@@ -18,7 +18,10 @@ const quietPeriodMs = 5_000
  * Ours, and for other nodes: what tasks of this node printed. Workers answer it, too; only managers
  * are admitted, as to every call from another node.
  */
-export async function meshLogs(context: ApiContext, { req, res, query }: Exchange): Promise<void> {
+export async function meshLogs(
+  context: ApiContext,
+  { req, res, query }: RequestContext,
+): Promise<void> {
   const logQuery = parseLogQuery(query)
   const tasks = query.getAll('task').map(parseTaskLog)
   if (tasks.length > maxTasksACall) throw badRequest(`more than ${maxTasksACall} tasks in a call`)

@@ -1,6 +1,6 @@
 import type { ServerResponse } from 'node:http'
 import type { TaskLine } from './line.ts'
-import { write } from '../streaming.ts'
+import { write } from '../server/streaming.ts'
 
 export interface LogOutputOptions {
   /** A task with a terminal has one stream only, which docker sends bare. */

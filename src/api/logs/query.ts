@@ -1,5 +1,5 @@
-import { badRequest } from '../api-error.ts'
-import { isSet } from '../exchange.ts'
+import { badRequest } from '../server/api-error.ts'
+import { isSet } from '../server/request-context.ts'
 import type { LogQuery } from '../../model/log-line.ts'
 import { parseLogTime } from './time.ts'
 

@@ -1,14 +1,13 @@
 import type { IncomingMessage } from 'node:http'
-import type { Clock } from '../../../mesh/base/clock.ts'
+import { sleep, type Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
-import { callNode, complaintIn } from '../call-node.ts'
-import type { ApiDeps } from '../deps.ts'
+import type { LogQuery } from '../../model/log-line.ts'
+import { callNode, complaintIn } from '../server/call-node.ts'
+import type { ApiDeps } from '../server/deps.ts'
 import { LogCursor } from './cursor.ts'
 import { note, type TaskLine } from './line.ts'
-import type { LogQuery } from '../../model/log-line.ts'
 import { formatLogQuery } from './query.ts'
 import { decodeLines, formatTaskLog } from './wire.ts'
-import { pause } from './pause.ts'
 
 export interface RemoteLogOptions {
   readonly node: NodeId
@@ -53,7 +52,7 @@ export class RemoteLog {
       if (!query.follow || !this.#isKept()) return
       // Nobody waits for it while it is away.
       yield null
-      await pause(this.#deps.clock, this.#retryMs, signal)
+      await sleep(this.#deps.clock, this.#retryMs, signal)
       this.#retryMs = Math.min(2 * this.#retryMs, maxRetryMs)
     }
   }

@@ -1,4 +1,4 @@
-import { parseRfc3339, rfc3339 } from '../../model/rfc3339.ts'
+import { parseRfc3339, rfc3339 } from '../../formats/rfc3339.ts'
 
 /** RFC 3339 in UTC with nine decimals, as docker writes the times of a log. */
 export const logTime = (ms: number, nanos = 0): string =>

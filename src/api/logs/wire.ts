@@ -1,7 +1,7 @@
 import { StringDecoder } from 'node:string_decoder'
 import * as z from 'zod'
 import { isId } from '../../../mesh/base/ids.ts'
-import { badRequest } from '../api-error.ts'
+import { badRequest } from '../server/api-error.ts'
 import type { TaskLog } from './local-log.ts'
 import type { TaskLine } from './line.ts'
 

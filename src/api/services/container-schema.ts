@@ -2,9 +2,9 @@ import { isIP } from 'node:net'
 import { posix } from 'node:path'
 import * as z from 'zod'
 import type { ContainerSpec } from '../../model/container-spec.ts'
-import { imageReferenceProblem } from '../../model/image-reference.ts'
-import { templateProblem } from '../../model/template.ts'
-import { later, only } from '../decode.ts'
+import { imageReferenceProblem } from '../../formats/image-reference.ts'
+import { templateProblem } from '../../formats/template.ts'
+import { later, only } from '../server/decode.ts'
 
 /** Docker's ContainerSpec: what meshd acts on is typed, what it does not is `later` or `only`. */
 

@@ -1,6 +1,6 @@
-import type { ApiContext } from '../api-context.ts'
-import { complain } from '../api-error.ts'
-import type { Exchange } from '../exchange.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { complain } from '../server/api-error.ts'
+import type { RequestContext } from '../server/request-context.ts'
 
 const builtIn = /^(?:docker\.io\/)?meshd\/whoami(?::|@|$)/
 
@@ -10,7 +10,7 @@ const builtIn = /^(?:docker\.io\/)?meshd\/whoami(?::|@|$)/
  */
 export async function distribution(
   { engine }: ApiContext,
-  { req, res }: Exchange,
+  { req, res }: RequestContext,
   reference: string,
 ): Promise<void> {
   const isHere = builtIn.test(reference)

@@ -1,7 +1,7 @@
-import { whyPending } from '../../orchestrator/why-pending.ts'
+import { whyPending } from '../../scheduler/why-pending.ts'
 import { serviceById } from '../../model/service-view.ts'
-import type { ApiContext } from '../api-context.ts'
-import { sendJson, type Exchange } from '../exchange.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { findService } from './services.ts'
 
 /**
@@ -10,7 +10,7 @@ import { findService } from './services.ts'
  */
 export async function explainService(
   context: ApiContext,
-  exchange: Exchange,
+  exchange: RequestContext,
   reference: string,
 ): Promise<void> {
   const view = await context.currentView()

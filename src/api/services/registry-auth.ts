@@ -1,6 +1,6 @@
 import type { IncomingMessage } from 'node:http'
 import type { Service, ServiceSpec, Task, TaskSpec } from '../../model/docker.ts'
-import { badRequest } from '../api-error.ts'
+import { badRequest } from '../server/api-error.ts'
 
 const maxLength = 64 * 1024
 

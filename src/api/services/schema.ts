@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { containerSpec, driver } from './container-schema.ts'
-import { later, only, refusedYet } from '../decode.ts'
+import { later, only, refusedYet } from '../server/decode.ts'
 import type { NodeSpec, PortConfig, ServiceSpec } from '../../model/docker.ts'
 import { maxPortsPerService } from '../../model/port-list.ts'
 

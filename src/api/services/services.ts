@@ -1,25 +1,25 @@
-import { drawId } from '../../../mesh/base/ids.ts'
+import { generateId } from '../../../mesh/base/ids.ts'
 import type { Service, ServiceSpec } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceView } from '../../model/service-view.ts'
 import { startFirstWarning } from '../../orchestrator/start-first-warning.ts'
-import { badRequest, hasStatus } from '../api-error.ts'
-import type { ApiContext } from '../api-context.ts'
-import { decode } from '../decode.ts'
-import { isSet, requiredVersion, sendJson, type Exchange } from '../exchange.ts'
-import { parseFilters, passes, passesLabels, type Filters } from '../filters.ts'
-import { sendList } from '../list-answer.ts'
-import { all, find, type Found } from '../lookup.ts'
+import { badRequest, hasStatus } from '../server/api-error.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { decode } from '../server/decode.ts'
+import { isSet, requiredVersion, sendJson, type RequestContext } from '../server/request-context.ts'
+import { parseFilters, passes, passesLabels, type Filters } from '../server/filters.ts'
+import { sendList } from '../server/list-response.ts'
+import { all, find, type Found } from '../server/lookup.ts'
 import { registryAuthOf, registryAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
-import { renderService, serviceStatuses } from '../render.ts'
-import { readJson } from '../request-body.ts'
+import { renderService, serviceStatuses } from '../server/render.ts'
+import { readJson } from '../server/request-body.ts'
 import { draftService, redraftService, rollBackService, type ServiceDraft } from './draft.ts'
 import { serviceSpecSchema } from './schema.ts'
 import { withDefaults } from './spec-defaults.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
 
-export async function listServices(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function listServices(context: ApiContext, exchange: RequestContext): Promise<void> {
   const filters = parseFilters(exchange.query, filterKeys)
   const view = await context.currentView()
   const statusOf = isSet(exchange.query, 'status') ? serviceStatuses(view) : () => null
@@ -47,7 +47,7 @@ export function findService(view: ClusterView, reference: string): Found<Service
 
 export async function inspectService(
   context: ApiContext,
-  exchange: Exchange,
+  exchange: RequestContext,
   reference: string,
 ): Promise<void> {
   const view = await context.currentView()
@@ -59,10 +59,10 @@ export async function inspectService(
   sendJson(exchange, 200, renderService(shown, serviceStatuses(view)(service)))
 }
 
-export async function createService(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function createService(context: ApiContext, exchange: RequestContext): Promise<void> {
   context.refuseOnWorker()
   const submitted = decode(serviceSpecSchema, await readJson(exchange.req), 'service spec')
-  const id = drawId(context.deps.random)
+  const id = generateId(context.deps.random)
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
   const spec = withRegistryAuth(named, registryAuthOf(exchange.req))
   const Warnings = await againIfPortWasTaken(spec, async () => {
@@ -99,7 +99,7 @@ async function againIfPortWasTaken<T>(spec: ServiceSpec, write: () => Promise<T>
 
 export async function updateService(
   context: ApiContext,
-  exchange: Exchange,
+  exchange: RequestContext,
   reference: string,
 ): Promise<void> {
   context.refuseOnWorker()
@@ -127,12 +127,12 @@ function asksForRollback(query: URLSearchParams): boolean {
   throw badRequest(`unrecognized Rollback option ${asked}`, undefined, 'use rollback=previous')
 }
 
-const authOf = ({ req, query }: Exchange, { body }: Found<Service>): string | null =>
+const authOf = ({ req, query }: RequestContext, { body }: Found<Service>): string | null =>
   registryAuthOfUpdate(req, query.get('registryAuthFrom'), body)
 
 export async function removeService(
   context: ApiContext,
-  exchange: Exchange,
+  exchange: RequestContext,
   reference: string,
 ): Promise<void> {
   const service = findService(await context.currentView(), reference)

@@ -3,15 +3,15 @@ import { nodeById } from '../../model/node-view.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById } from '../../model/service-view.ts'
 import { taskById } from '../../model/task-view.ts'
-import { isOutdated } from '../../orchestrator/outdated.ts'
-import type { ApiContext } from '../api-context.ts'
-import { hasStatus } from '../api-error.ts'
-import { sendJson, type Exchange } from '../exchange.ts'
-import { parseFilters, passes, passesLabels, type Filters } from '../filters.ts'
-import { sendList } from '../list-answer.ts'
-import { all, find, type Found } from '../lookup.ts'
+import { isOutdated } from '../../orchestrator/task-dirty.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { hasStatus } from '../server/api-error.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { parseFilters, passes, passesLabels, type Filters } from '../server/filters.ts'
+import { sendList } from '../server/list-response.ts'
+import { all, find, type Found } from '../server/lookup.ts'
 import { findNode } from '../cluster/nodes.ts'
-import { renderTask } from '../render.ts'
+import { renderTask } from '../server/render.ts'
 import { findService } from './services.ts'
 
 const filterKeys = [
@@ -25,7 +25,7 @@ const filterKeys = [
   'runtime',
 ]
 
-export async function listTasks(context: ApiContext, exchange: Exchange): Promise<void> {
+export async function listTasks(context: ApiContext, exchange: RequestContext): Promise<void> {
   const filters = parseFilters(exchange.query, filterKeys)
   const view = await context.currentView()
   const wanted = resolveNames(filters, view, context.deps.node.self)
@@ -35,7 +35,7 @@ export async function listTasks(context: ApiContext, exchange: Exchange): Promis
 
 export async function inspectTask(
   context: ApiContext,
-  exchange: Exchange,
+  exchange: RequestContext,
   reference: string,
 ): Promise<void> {
   const view = await context.currentView()

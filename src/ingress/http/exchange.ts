@@ -1,32 +1,41 @@
-import { isTaskError, type TaskFailure } from '../../routing/ejection.ts'
-import type { End } from '../end.ts'
-import type { Filled } from '../loop/filled.ts'
-import type { Slab } from '../loop/loop.ts'
-import type { ClientEnd } from '../socket-end.ts'
-import type { Backend } from './backend.ts'
-import { BodyReader, type BodyForm } from './body-reader.ts'
+import { isTaskError, type TaskFailure } from '../../routing/outlier-detector.ts'
+import type { ByteStream } from '../../io/byte-stream.ts'
+import type { ByteBuffer } from '../../io/byte-buffer.ts'
+import type { Slab } from '../../io/loop.ts'
+import type { DownstreamSocket } from '../../io/socket-stream.ts'
+import type { UpstreamHost } from './upstream-host.ts'
+import { BodyReader, type BodyForm } from './h1/body-reader.ts'
 import type { FailureKind } from '../../wire/ingress-counts.ts'
 import type { HttpPort } from './http-port.ts'
-import type { KeptHead } from './kept-head.ts'
-import type { Outlet } from './outlet.ts'
-import type { Verdict } from './own-answer.ts'
-import { Replay } from './replay.ts'
-import type { RequestHead } from './request-head.ts'
-import type { ResponseHead } from './response-head.ts'
-import { rewriteInterim, rewriteResponse, type ClientSide } from './rewrite-response.ts'
-import { Seeker, type Finder, type NothingCause } from './seeker.ts'
-import type { Asker, LossCause, Piece, Upstream } from './upstream.ts'
-import type { WaitingFor } from './waits.ts'
+import type { SavedHead } from './h1/saved-head.ts'
+import type { MessageWriter } from './h1/message-writer.ts'
+import type { LocalReply } from './local-reply.ts'
+import { RetryBuffer } from './retry-buffer.ts'
+import type { RequestHead } from './h1/request-head.ts'
+import type { ResponseHead } from './h1/response-head.ts'
+import { rewriteInterim, rewriteResponse, type ClientSide } from './h1/rewrite-response.ts'
+import {
+  UpstreamConnector,
+  type ConnectorHandler,
+  type NoUpstreamReason,
+} from './upstream-connector.ts'
+import type {
+  ResponseHandler,
+  LossCause,
+  BufferSlice,
+  UpstreamConnection,
+} from './h1/upstream-connection.ts'
+import type { WaitingFor } from './timeouts.ts'
 
 /** Why a request got no answer from a task. */
-export interface Refusal extends Verdict {
+export interface Refusal extends LocalReply {
   readonly kind: FailureKind
 }
 
 /** The client's connection, as one exchange sees it. */
 export interface ExchangeHost {
-  readonly client: ClientEnd
-  readonly out: Outlet
+  readonly client: DownstreamSocket
+  readonly out: MessageWriter
   /** Whose request it is, as far as proxies are believed. */
   readonly asker: string
   /** Its FIN has come. */
@@ -44,7 +53,7 @@ export interface ExchangeHost {
   /** The answer is whole; the request perhaps not. */
   onDone(): void
   /** The two connections are one from here on. */
-  onJoined(upstream: End, rest: Piece | null): void
+  onJoined(upstream: ByteStream, rest: BufferSlice | null): void
 }
 
 const attemptsMax = 3
@@ -53,7 +62,7 @@ const attemptsMax = 3
  * One request and its answer: passes both bodies on as they come, and asks another task when that is
  * safe. Reused from request to request of a client's connection.
  */
-export class Exchange implements Asker, Finder {
+export class Exchange implements ResponseHandler, ConnectorHandler {
   readonly body = new BodyReader()
   isRunning = false
   /** The final answer's head is on its way to the client. */
@@ -65,20 +74,20 @@ export class Exchange implements Asker, Finder {
   /** Of the answer's body, so far. */
   answerBytes = 0
   /** Whom it was last sent to; stays when it is over. */
-  backend: Backend | null = null
+  backend: UpstreamHost | null = null
   readonly #host: ExchangeHost
   readonly #port: HttpPort
-  readonly #seeker: Seeker
-  #upstream: Upstream | null = null
-  #backend: Backend | null = null
+  readonly #seeker: UpstreamConnector
+  #upstream: UpstreamConnection | null = null
+  #backend: UpstreamHost | null = null
   /** As the task gets it. */
-  #head: KeptHead | null = null
+  #head: SavedHead | null = null
   readonly #question = { isHead: false, wantsUpgrade: false, maxHeadBytes: 0 }
   readonly #form = { keepsChunks: true, keepsTrailers: false }
   #knowsInterim = false
   /** The client holds its body back until the task has said something. */
   #awaitsContinue = false
-  readonly #replay = new Replay()
+  readonly #replay = new RetryBuffer()
   #attempts = 0
   #startedAtMs = 0
   #takenBytes = 0
@@ -88,10 +97,10 @@ export class Exchange implements Asker, Finder {
   constructor(host: ExchangeHost, port: HttpPort) {
     this.#host = host
     this.#port = port
-    this.#seeker = new Seeker(host.client, port, this)
+    this.#seeker = new UpstreamConnector(host.client, port, this)
   }
 
-  begin(head: RequestHead, rewritten: Filled, maxHeadBytes: number): void {
+  begin(head: RequestHead, rewritten: ByteBuffer, maxHeadBytes: number): void {
     this.isRunning = true
     this.isAnswered = false
     this.isUpstreamFull = false
@@ -140,7 +149,7 @@ export class Exchange implements Asker, Finder {
   }
 
   /** Sends on what comes of the request's body; what does not belong to it comes back. */
-  feed({ slab, offset, length }: Piece): Piece | 'malformed' | null {
+  feed({ slab, offset, length }: BufferSlice): BufferSlice | 'malformed' | null {
     const { loop } = this.#port.deps
     const memory = loop.memory(slab)
     const end = this.body.read(memory, offset, offset + length)
@@ -176,7 +185,7 @@ export class Exchange implements Asker, Finder {
     this.#upstream?.resume()
   }
 
-  onFound(upstream: Upstream, backend: Backend): void {
+  onFound(upstream: UpstreamConnection, backend: UpstreamHost): void {
     this.#upstream = upstream
     this.#backend = backend
     this.backend = backend
@@ -190,7 +199,7 @@ export class Exchange implements Asker, Finder {
     if (this.#upstream === upstream) upstream.resume()
   }
 
-  onNothing(because: NothingCause): void {
+  onNothing(because: NoUpstreamReason): void {
     const failure = this.#seeker.lastFailure
     if (failure !== null) this.report(refusals[because], `connect: ${failure.cause}`, failure.task)
     else this.report(refusals[because], because === 'lost' ? this.#lossDetail : 'no reachable task')
@@ -235,7 +244,7 @@ export class Exchange implements Asker, Finder {
     this.#host.onDone()
   }
 
-  onUpgraded(head: ResponseHead, end: End, rest: Piece | null): void {
+  onUpgraded(head: ResponseHead, end: ByteStream, rest: BufferSlice | null): void {
     this.#count(101)
     this.isAnswered = true
     this.#host.out.head(rewriteResponse(head, this.#host.clientSide(head), this.#port.writer))
@@ -280,7 +289,7 @@ export class Exchange implements Asker, Finder {
   }
 
   /** Reports a response of the ingress's own to the log, which throttles it. */
-  report({ status, because }: Verdict, detail: string, task = this.backend?.task): void {
+  report({ status, because }: LocalReply, detail: string, task = this.backend?.task): void {
     const { listener, deps } = this.#port
     if (listener !== undefined)
       deps.onGatewayError(listener, { status, reason: because, detail, task })
@@ -309,7 +318,7 @@ export class Exchange implements Asker, Finder {
     return this.#port.budget.take(this.#port.nowMs())
   }
 
-  #repeat(backend: Backend, isBackendFine: boolean): void {
+  #repeat(backend: UpstreamHost, isBackendFine: boolean): void {
     this.#attempts += 1
     this.#port.counters.retries += 1
     backend.counters.retries += 1
@@ -325,7 +334,7 @@ export class Exchange implements Asker, Finder {
     this.#port.counters.ejections += 1
   }
 
-  #giveBack(upstream: Upstream, backend: Backend): void {
+  #giveBack(upstream: UpstreamConnection, backend: UpstreamHost): void {
     const nowMs = this.#port.nowMs()
     const isKept = upstream.isReusable && this.body.isDone && this.#port.isWanted(backend)
     if (isKept && backend.isShared) backend.give(upstream, nowMs)

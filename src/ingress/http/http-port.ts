@@ -1,28 +1,28 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import { RetryBudget } from '../../routing/retry-budget.ts'
-import type { Endpoint, Listener, ListenerOptions } from '../../routing/route-table.ts'
-import { entryId, entryTaskId, type HttpCountOf } from '../../wire/ingress-counts.ts'
-import type { Loop } from '../loop/loop.ts'
-import type { Dialer } from '../relay.ts'
-import type { Routes } from '../routes.ts'
-import { TaskPicker, type Experience } from '../task-picker.ts'
+import type { Endpoint, ListenerConfig, ListenerOptions } from '../../routing/route-table.ts'
+import { listenerKey, entryTaskId, type HttpCountOf } from '../../wire/ingress-counts.ts'
+import type { Loop } from '../../io/loop.ts'
+import type { Dialer } from '../tcp/relay.ts'
+import type { RouteIndex } from '../upstream/route-index.ts'
+import { LoadBalancer, type HostStats } from '../upstream/load-balancer.ts'
 import type { AccessLog } from './access-log.ts'
-import { Backend } from './backend.ts'
+import { UpstreamHost } from './upstream-host.ts'
 import { HttpCounters } from './counters.ts'
-import { HeadPool } from './head-pool.ts'
-import { HeadWriter } from './head-writer.ts'
-import { ascii } from './octets.ts'
+import { HeadPool } from './h1/head-pool.ts'
+import { HeadWriter } from './h1/head-writer.ts'
+import { ascii } from './h1/char-classes.ts'
 
 export interface HttpDeps {
   readonly loop: Loop
-  readonly routes: Routes
+  readonly routes: RouteIndex
   readonly dialer: Dialer
   readonly clock: Clock
   readonly random: Random
   readonly accessLog: AccessLog
   /** Called for every 502, 503 and 504 that the ingress itself sends. */
-  onGatewayError(listener: Listener, error: GatewayError): void
+  onGatewayError(listener: ListenerConfig, error: GatewayError): void
 }
 
 /** Why the ingress answered with 502, 503 or 504. It holds no bytes of the request or response. */
@@ -37,7 +37,7 @@ export interface GatewayError {
 }
 
 /** What all requests of one published port share: the tasks behind it, and what was counted. */
-export class HttpPort implements Experience {
+export class HttpPort implements HostStats {
   readonly port: number
   readonly deps: HttpDeps
   readonly heads = new HeadPool()
@@ -50,8 +50,8 @@ export class HttpPort implements Experience {
   request = 0
   /** The ingress ends: answers say so, and connections are not kept. */
   isEnding = false
-  readonly #backends = new Map<string, Backend>()
-  readonly #picker: TaskPicker
+  readonly #backends = new Map<string, UpstreamHost>()
+  readonly #picker: LoadBalancer
   #via = ascii('')
   #viaOf = ''
   #keepAlive = ascii('')
@@ -65,7 +65,7 @@ export class HttpPort implements Experience {
   constructor(port: number, deps: HttpDeps) {
     this.port = port
     this.deps = deps
-    this.#picker = new TaskPicker(deps, this)
+    this.#picker = new LoadBalancer(deps, this)
     const drawn = [0, 0].map(() =>
       deps.random
         .below(2 ** 32)
@@ -75,18 +75,18 @@ export class HttpPort implements Experience {
     this.idPrefix = ascii(`${drawn.join('')}-`)
   }
 
-  get listener(): Listener | undefined {
+  get listener(): ListenerConfig | undefined {
     return this.deps.routes.listener(this.port)
   }
 
-  get backends(): Iterable<Backend> {
+  get backends(): Iterable<UpstreamHost> {
     return this.#backends.values()
   }
 
   /** Null once the port is nobody's. */
   count(): HttpCountOf | null {
     const { listener } = this
-    return listener === undefined ? null : { id: entryId(listener), ...this.counters.count() }
+    return listener === undefined ? null : { id: listenerKey(listener), ...this.counters.count() }
   }
 
   taskCounts(): HttpCountOf[] {
@@ -137,17 +137,17 @@ export class HttpPort implements Experience {
     return `${Buffer.from(this.idPrefix).toString('latin1')}${request.toString(16)}`
   }
 
-  backendOf(endpoint: Endpoint): Backend {
+  backendOf(endpoint: Endpoint): UpstreamHost {
     const known = this.#backends.get(endpoint.task)
     if (known?.generation === endpoint.generation) return known
     known?.closeIdle(this.nowMs())
-    const backend = new Backend(endpoint)
+    const backend = new UpstreamHost(endpoint)
     this.#backends.set(endpoint.task, backend)
     return backend
   }
 
   /** Null when all were tried. */
-  pick(listener: Listener, tried: ReadonlySet<string>, source: string): Endpoint | null {
+  pick(listener: ListenerConfig, tried: ReadonlySet<string>, source: string): Endpoint | null {
     return this.#picker.pick(listener, tried, source)
   }
 
@@ -175,7 +175,7 @@ export class HttpPort implements Experience {
     }
   }
 
-  isWanted(backend: Backend): boolean {
+  isWanted(backend: UpstreamHost): boolean {
     const isKnown = this.#backends.get(backend.task) === backend
     return isKnown && !this.isEnding && !backend.isStray
   }

@@ -1,13 +1,13 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Random } from '../../../mesh/base/random.ts'
-import type { CancelDial, DialRequest } from '../dial-task.ts'
-import type { DialHandler } from '../end.ts'
-import type { Address, Loop } from '../loop/loop.ts'
-import { wrongNodePrefix, type SecureChannel, type SecureChannels } from './secure-channel.ts'
-import type { PeerBook, PeerTraffic } from '../counts/traffic.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import type { DialHandler } from '../../io/byte-stream.ts'
+import type { Address, Loop } from '../../io/loop.ts'
+import { wrongNodePrefix, type SecureChannel, type SecureChannels } from '../tls/secure-channel.ts'
+import type { PeerStatsMap, PeerStats } from '../stats/traffic-stats.ts'
 import { Tunnel } from './tunnel.ts'
-import type { FlowDialHandler } from '../udp/flow-end.ts'
+import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import type { WindowPool } from './window-pool.ts'
 
 export interface PeerLinkDeps {
@@ -15,7 +15,7 @@ export interface PeerLinkDeps {
   readonly clock: Clock
   readonly random: Random
   readonly channels: SecureChannels
-  readonly peers: PeerBook
+  readonly peers: PeerStatsMap
   readonly windows: WindowPool
   /** Whether the peer's data path answers; told when it changes. */
   onStatus(node: NodeId, answers: boolean): void
@@ -63,7 +63,7 @@ export class PeerLink {
   readonly #node: NodeId
   readonly #address: Address
   readonly #deps: PeerLinkDeps
-  readonly #traffic: PeerTraffic
+  readonly #traffic: PeerStats
   readonly #lines = new Set<Line>()
   /** Take no new streams; end with their last one. */
   readonly #retiring = new Set<Line>()

@@ -1,27 +1,27 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { PeerIdentity } from '../../../mesh/identity/peer-identity.ts'
-import type { CancelDial, DialRequest, TaskDialer } from '../dial-task.ts'
-import type { DialFailure, DialHandler, End, EndHandler } from '../end.ts'
-import { Junction } from '../junction.ts'
-import type { CloseCause, Loop, Slab } from '../loop/loop.ts'
-import type { Routes } from '../routes.ts'
-import type { ChannelAcceptor, ChannelHandler, SecureChannel } from './secure-channel.ts'
-import type { PeerBook, TrafficBook } from '../counts/traffic.ts'
+import type { CancelDial, DialRequest, TaskDialer } from '../upstream/local-dialer.ts'
+import type { DialFailure, DialHandler, ByteStream, StreamHandler } from '../../io/byte-stream.ts'
+import { BidirectionalCopy } from '../../io/bidirectional-copy.ts'
+import type { CloseCause, Loop, Slab } from '../../io/loop.ts'
+import type { RouteIndex } from '../upstream/route-index.ts'
+import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
+import type { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { Tunnel, type TunnelLimits } from './tunnel.ts'
 import type { TunnelStream } from './tunnel-stream.ts'
 import type { WindowPool } from './window-pool.ts'
-import { offerFlow } from '../udp/offered-flow.ts'
+import { offerFlow } from '../udp/inbound-flow.ts'
 import type { TunnelFlow } from '../udp/tunnel-flow.ts'
 
 export interface TunnelServerDeps {
   readonly loop: Loop
   readonly clock: Clock
-  readonly routes: Routes
+  readonly routes: RouteIndex
   readonly dialer: TaskDialer
   /** Of the tasks of this node. */
-  readonly traffic: TrafficBook
-  readonly peers: PeerBook
+  readonly traffic: TrafficStatsMap
+  readonly peers: PeerStatsMap
   readonly windows: WindowPool
   readonly limits?: TunnelLimits
   onListening(): void
@@ -208,7 +208,7 @@ export class TunnelServer implements ChannelAcceptor {
 }
 
 /** One OPEN of a peer: dials the task, then joins it with the stream. */
-class OfferedStream implements EndHandler, DialHandler {
+class OfferedStream implements StreamHandler, DialHandler {
   readonly #stream: TunnelStream
   readonly #dialer: TaskDialer
   #cancelDial: CancelDial = () => {}
@@ -223,9 +223,9 @@ class OfferedStream implements EndHandler, DialHandler {
     this.#cancelDial = this.#dialer.dial(request, this)
   }
 
-  onOpen(task: End): void {
+  onOpen(task: ByteStream): void {
     this.#stream.accept()
-    new Junction({ left: this.#stream, right: task }, { onFinished: () => {} }).start()
+    new BidirectionalCopy({ left: this.#stream, right: task }, { onFinished: () => {} }).start()
   }
 
   onFailed({ kind }: DialFailure): void {
@@ -234,12 +234,12 @@ class OfferedStream implements EndHandler, DialHandler {
   }
 
   /** The peer has given up before the task answered. */
-  onClosed(_end: End, _cause: CloseCause): void {
+  onClosed(_end: ByteStream, _cause: CloseCause): void {
     this.#cancelDial()
   }
 
   /** Data before READY breaks the rules: the tunnel never lets it through. */
-  onReceive(_end: End, _slab: Slab): void {}
+  onReceive(_end: ByteStream, _slab: Slab): void {}
 
   onEnd(): void {}
 

@@ -8,13 +8,13 @@ import {
   payloadOf,
   type Frame,
 } from '../../wire/tunnel-frame.ts'
-import type { DialFailure, DialHandler, End, EndHandler } from '../end.ts'
-import { limitClosing } from '../loop/closing-limit.ts'
-import type { CloseCause, Slab, SlabOwner } from '../loop/loop.ts'
-import type { Carried, Collector, StreamHost } from './carried.ts'
-import { Inbox } from './inbox.ts'
-import { Opening } from './opening.ts'
-import { Outbox } from './outbox.ts'
+import type { DialFailure, DialHandler, ByteStream, StreamHandler } from '../../io/byte-stream.ts'
+import { limitClosing } from '../../io/close-timeout.ts'
+import type { CloseCause, Slab, SlabOwner } from '../../io/loop.ts'
+import type { MuxStream, FrameSink, StreamHost } from './mux-stream.ts'
+import { ReceiveBuffer } from './receive-buffer.ts'
+import { StreamOpenState } from './stream-open-state.ts'
+import { SendBuffer } from './send-buffer.ts'
 import { ReceiveWindow } from './receive-window.ts'
 import { longestWindowBytes } from './window-pool.ts'
 
@@ -29,13 +29,13 @@ const lentPieces = 16
 const nobodyWaits = (): void => {}
 
 /** One client's connection inside a tunnel. Credit bounds what either side can hold of it. */
-export class TunnelStream implements End, Carried, SlabOwner {
+export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   readonly id: number
   isReady = false
   readonly #host: StreamHost
-  readonly #opening: Opening<TunnelStream>
-  #handler: EndHandler | null = null
-  readonly #outbox: Outbox
+  readonly #opening: StreamOpenState<TunnelStream>
+  #handler: StreamHandler | null = null
+  readonly #outbox: SendBuffer
   /** Left for the other node, which gives credit for no more than it gets rid of. */
   takenBytes = 0
   #sendCredit = 0
@@ -46,7 +46,7 @@ export class TunnelStream implements End, Carried, SlabOwner {
   #isResetSent = false
   /** Of how long a peer may take nothing of what goes before a reset. */
   #endLimit = nobodyWaits
-  readonly #inbox = new Inbox(this)
+  readonly #inbox = new ReceiveBuffer(this)
   readonly #window = new ReceiveWindow()
   #lent = 0
   #isDelivering = false
@@ -59,8 +59,8 @@ export class TunnelStream implements End, Carried, SlabOwner {
   private constructor(id: number, host: StreamHost, dial: DialHandler | null) {
     this.id = id
     this.#host = host
-    this.#outbox = new Outbox(host.loop)
-    this.#opening = new Opening({ id, what: 'stream', host, dial })
+    this.#outbox = new SendBuffer(host.loop)
+    this.#opening = new StreamOpenState({ id, what: 'stream', host, dial })
   }
 
   static dialled(id: number, host: StreamHost, dial: DialHandler): TunnelStream {
@@ -94,7 +94,7 @@ export class TunnelStream implements End, Carried, SlabOwner {
     if (this.#opening.refuse()) this.#die()
   }
 
-  setHandler(handler: EndHandler): void {
+  setHandler(handler: StreamHandler): void {
     this.#handler = handler
   }
 
@@ -188,7 +188,7 @@ export class TunnelStream implements End, Carried, SlabOwner {
     this.#close(cause)
   }
 
-  collect(into: Collector, share: number): boolean {
+  collect(into: FrameSink, share: number): boolean {
     const length = this.#outbox.collect(into, this.id, Math.min(share, this.#sendCredit))
     this.#sendCredit -= length
     this.takenBytes += length
@@ -206,7 +206,7 @@ export class TunnelStream implements End, Carried, SlabOwner {
     this.#closeWhenEnded()
   }
 
-  #collectEnd(into: Collector): void {
+  #collectEnd(into: FrameSink): void {
     if (this.#isFinAsked && !this.#isFinSent) {
       this.#isFinSent = true
       into.header(this.id, frameType.fin, 0)
@@ -242,7 +242,7 @@ export class TunnelStream implements End, Carried, SlabOwner {
   }
 
   /** What need not wait is copied once, to where the loop sends it from. */
-  #passOn({ bytes, offset, length }: Frame, handler: EndHandler): void {
+  #passOn({ bytes, offset, length }: Frame, handler: StreamHandler): void {
     const { loop } = this.#host
     const slab = loop.allocate(length, this)
     copyBytes(bytes, offset, offset + length, loop.memory(slab), headroom)
@@ -251,7 +251,7 @@ export class TunnelStream implements End, Carried, SlabOwner {
   }
 
   /** Null while nobody is to be given more. */
-  #taker(): EndHandler | null {
+  #taker(): StreamHandler | null {
     const mayLend = this.#lent < lentPieces || this.#isPeerGone
     return mayLend && !this.#isPaused && this.#opening.isOpen ? this.#handler : null
   }

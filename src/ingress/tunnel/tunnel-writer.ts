@@ -1,9 +1,9 @@
-import type { PeerTraffic } from '../counts/traffic.ts'
-import type { Loop } from '../loop/loop.ts'
-import { Batch } from './batch.ts'
-import type { Carried } from './carried.ts'
-import { Fifo } from './fifo.ts'
-import type { SecureChannel } from './secure-channel.ts'
+import { Fifo } from '../../../mesh/base/fifo.ts'
+import type { Loop } from '../../io/loop.ts'
+import type { PeerStats } from '../stats/traffic-stats.ts'
+import type { SecureChannel } from '../tls/secure-channel.ts'
+import { FrameBatch } from './frame-batch.ts'
+import type { MuxStream } from './mux-stream.ts'
 
 export interface WriterLimits {
   /** Of data in one write: small enough that a PING does not wait long behind it. */
@@ -16,7 +16,7 @@ export interface WriterLimits {
 export interface WriterDeps {
   readonly loop: Loop
   readonly channel: SecureChannel
-  readonly traffic: PeerTraffic
+  readonly traffic: PeerStats
 }
 
 /** Of a write, for each stream in it. */
@@ -29,13 +29,13 @@ const leastShareBytes = 64 * 1024
 export class TunnelWriter {
   readonly #limits: WriterLimits
   readonly #deps: WriterDeps
-  readonly #batch: Batch
+  readonly #batch: FrameBatch
   #control: Uint8Array[] = []
   #controlBytes = 0
   /** Whoever has something to send, and some who had. */
-  readonly #ready = new Fifo<Carried>()
+  readonly #ready = new Fifo<MuxStream>()
   /** Who is in the write that is being made. */
-  readonly #collected = new Fifo<Carried>()
+  readonly #collected = new Fifo<MuxStream>()
   #isWriting = false
   #isFlushPlanned = false
   #isReadingHeld = false
@@ -48,7 +48,7 @@ export class TunnelWriter {
   constructor(limits: WriterLimits, { loop, channel, traffic }: WriterDeps) {
     this.#limits = limits
     this.#deps = { loop, channel, traffic }
-    this.#batch = new Batch(loop)
+    this.#batch = new FrameBatch(loop)
   }
 
   /** There is more to write. */
@@ -75,7 +75,7 @@ export class TunnelWriter {
     return true
   }
 
-  markReady(stream: Carried): void {
+  markReady(stream: MuxStream): void {
     if (!stream.isReady) this.#ready.push(stream)
     stream.isReady = true
     this.#planFlush()

@@ -14,17 +14,17 @@ import {
   payloadOf,
   type Frame,
 } from '../../wire/tunnel-frame.ts'
-import type { CancelDial, DialRequest } from '../dial-task.ts'
-import type { DialHandler } from '../end.ts'
-import type { Loop } from '../loop/loop.ts'
-import type { Carried, StreamHost } from './carried.ts'
-import { LastHeard } from './last-heard.ts'
-import type { SecureChannel } from './secure-channel.ts'
-import type { PeerTraffic } from '../counts/traffic.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import type { DialHandler } from '../../io/byte-stream.ts'
+import type { Loop } from '../../io/loop.ts'
+import type { MuxStream, StreamHost } from './mux-stream.ts'
+import { LastHeard } from './liveness.ts'
+import type { SecureChannel } from '../tls/secure-channel.ts'
+import type { PeerStats } from '../stats/traffic-stats.ts'
 import { TunnelStream } from './tunnel-stream.ts'
 import { TunnelWriter, type WriterLimits } from './tunnel-writer.ts'
 import type { WindowPool } from './window-pool.ts'
-import type { FlowDialHandler } from '../udp/flow-end.ts'
+import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { TunnelFlow } from '../udp/tunnel-flow.ts'
 
 export interface TunnelLimits extends WriterLimits {
@@ -66,11 +66,11 @@ export class Tunnel implements StreamHost {
   readonly #listener: TunnelListener
   readonly #limits: TunnelLimits
   readonly #isDialler: boolean
-  readonly #traffic: PeerTraffic
+  readonly #traffic: PeerStats
   readonly #windows: WindowPool
   readonly #decoder = new FrameDecoder((frame) => this.#receiveFrame(frame))
   readonly #writer: TunnelWriter
-  readonly #carried = new Map<number, Carried>()
+  readonly #carried = new Map<number, MuxStream>()
   #flows = 0
   #refusals = 0
   #lastStream = 0
@@ -82,7 +82,7 @@ export class Tunnel implements StreamHost {
       readonly clock: Clock
       readonly channel: SecureChannel
       readonly isDialler: boolean
-      readonly traffic: PeerTraffic
+      readonly traffic: PeerStats
       /** Of all tunnels of this worker. */
       readonly windows: WindowPool
       readonly limits?: TunnelLimits
@@ -202,11 +202,11 @@ export class Tunnel implements StreamHost {
     if (this.#refusals > this.#limits.refusals) this.#breakOff('a flood of OPEN')
   }
 
-  markReady(stream: Carried): void {
+  markReady(stream: MuxStream): void {
     this.#writer.markReady(stream)
   }
 
-  forget(stream: Carried): void {
+  forget(stream: MuxStream): void {
     stream.isReady = false
     if (!this.#carried.delete(stream.id)) return
     this.#traffic.open -= 1
@@ -214,7 +214,7 @@ export class Tunnel implements StreamHost {
     else this.#windows.leave()
   }
 
-  #add(stream: Carried): void {
+  #add(stream: MuxStream): void {
     this.#carried.set(stream.id, stream)
     this.#traffic.opened += 1
     this.#traffic.open += 1

@@ -1,4 +1,4 @@
-import type { Address, ListenSpec } from '../loop/loop.ts'
+import type { Address, ListenSpec } from '../../io/loop.ts'
 
 /** The kernel's UDP as the ingress sees it, beside the loop. No method calls a handler by itself. */
 export interface DatagramLoop {

@@ -1,4 +1,4 @@
-import { descriptorLimit } from '../loop/descriptor-limit.ts'
+import { descriptorLimit } from '../../io/descriptor-limit.ts'
 
 const most = 8192
 

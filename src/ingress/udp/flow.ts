@@ -1,13 +1,13 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
-import type { Endpoint, Listener } from '../../routing/route-table.ts'
-import type { CancelDial, DialRequest } from '../dial-task.ts'
-import type { DialFailure } from '../end.ts'
-import type { Load } from '../load.ts'
-import type { Address } from '../loop/loop.ts'
-import type { Routes } from '../routes.ts'
-import type { TaskPicker } from '../task-picker.ts'
-import type { Traffic } from '../counts/traffic.ts'
-import type { FlowDialHandler, FlowEnd, FlowHandler } from './flow-end.ts'
+import type { Endpoint, ListenerConfig } from '../../routing/route-table.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import type { DialFailure } from '../../io/byte-stream.ts'
+import type { ActiveConnections } from '../upstream/active-connections.ts'
+import type { Address } from '../../io/loop.ts'
+import type { RouteIndex } from '../upstream/route-index.ts'
+import type { LoadBalancer } from '../upstream/load-balancer.ts'
+import type { TrafficStats } from '../stats/traffic-stats.ts'
+import type { FlowDialHandler, DatagramStream, FlowHandler } from './datagram-stream.ts'
 
 /** Reaches endpoints wherever they run. */
 export interface FlowDialer {
@@ -16,10 +16,10 @@ export interface FlowDialer {
 }
 
 export interface FlowDeps {
-  readonly routes: Routes
+  readonly routes: RouteIndex
   readonly dialer: FlowDialer
-  readonly picker: TaskPicker
-  readonly load: Load
+  readonly picker: LoadBalancer
+  readonly load: ActiveConnections
   readonly clock: Clock
 }
 
@@ -28,7 +28,7 @@ export interface FlowFacts {
   readonly client: Address
   /** Where the client sends to. */
   readonly destination: Address
-  readonly traffic: Traffic
+  readonly traffic: TrafficStats
   /** To the client. */
   readonly answer: (bytes: Uint8Array) => boolean
 }
@@ -49,7 +49,7 @@ export class Flow implements FlowDialHandler, FlowHandler {
   readonly #facts: FlowFacts
   readonly #deps: FlowDeps
   #endpoint: Endpoint | null = null
-  #end: FlowEnd | null = null
+  #end: DatagramStream | null = null
   #held: Uint8Array[] = []
   #heldBytes = 0
   readonly #tried = new Set<string>()
@@ -98,7 +98,7 @@ export class Flow implements FlowDialHandler, FlowHandler {
     this.#facts.traffic.open -= 1
   }
 
-  onOpen(end: FlowEnd): void {
+  onOpen(end: DatagramStream): void {
     this.#cancelDial = () => {}
     this.#failedDials = 0
     this.#tried.clear()
@@ -130,7 +130,7 @@ export class Flow implements FlowDialHandler, FlowHandler {
     this.#letGo()
   }
 
-  get #listener(): Listener | undefined {
+  get #listener(): ListenerConfig | undefined {
     return this.#deps.routes.listener(this.#facts.port, 'udp')
   }
 

@@ -1,7 +1,8 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
-import { plainHost, type Address, type ListenSpec, type Loop } from '../loop/loop.ts'
-import { askable } from '../loop/node-socket.ts'
+import { plainHost } from '../../../mesh/base/host-port.ts'
+import type { Address, ListenSpec, Loop } from '../../io/loop.ts'
+import { askable } from '../../io/node/node-socket.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 
 /** Waiting to be sent, per socket: the kernel takes datagrams at once, or its own queue is full. */

@@ -1,19 +1,19 @@
-import type { Address } from '../loop/loop.ts'
-import type { Traffic } from '../counts/traffic.ts'
+import type { Address } from '../../io/loop.ts'
+import type { TrafficStats } from '../stats/traffic-stats.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
-import type { FlowEnd, FlowHandler } from './flow-end.ts'
+import type { DatagramStream, FlowHandler } from './datagram-stream.ts'
 
 export interface TaskFlowGiven {
   readonly datagrams: DatagramLoop
   readonly address: Address
-  readonly traffic: Traffic
+  readonly traffic: TrafficStats
   readonly onOver: () => void
 }
 
 /** The datagrams of one client to a task of this node; a socket of its own tells its answers apart. */
-export class TaskFlow implements FlowEnd, DatagramHandler {
+export class TaskFlow implements DatagramStream, DatagramHandler {
   readonly #socket: DatagramSocket
-  readonly #traffic: Traffic
+  readonly #traffic: TrafficStats
   readonly #onOver: () => void
   #handler: FlowHandler | null = null
   #isOpen = true

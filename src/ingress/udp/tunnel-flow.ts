@@ -1,20 +1,20 @@
 import { frameHeaderBytes, frameType, payloadOf, type Frame } from '../../wire/tunnel-frame.ts'
-import type { DialFailure } from '../end.ts'
-import type { CloseCause } from '../loop/loop.ts'
-import { Opening } from '../tunnel/opening.ts'
-import type { Carried, Collector, StreamHost } from '../tunnel/carried.ts'
-import type { FlowDialHandler, FlowEnd, FlowHandler } from './flow-end.ts'
+import type { DialFailure } from '../../io/byte-stream.ts'
+import type { CloseCause } from '../../io/loop.ts'
+import { StreamOpenState } from '../tunnel/stream-open-state.ts'
+import type { MuxStream, FrameSink, StreamHost } from '../tunnel/mux-stream.ts'
+import type { FlowDialHandler, DatagramStream, FlowHandler } from './datagram-stream.ts'
 
 /** What may wait here for the tunnel; datagrams beyond it are dropped, as in any full queue. */
 const queuedBytesLimit = 128 * 1024
 const queuedLimit = 256
 
 /** One client's datagrams inside a tunnel, without credit: what does not fit is dropped. */
-export class TunnelFlow implements FlowEnd, Carried {
+export class TunnelFlow implements DatagramStream, MuxStream {
   readonly id: number
   isReady = false
   readonly #host: StreamHost
-  readonly #opening: Opening<TunnelFlow>
+  readonly #opening: StreamOpenState<TunnelFlow>
   #handler: FlowHandler | null = null
   #queue: Uint8Array[] = []
   #queuedBytes = 0
@@ -22,7 +22,7 @@ export class TunnelFlow implements FlowEnd, Carried {
   private constructor(id: number, host: StreamHost, dial: FlowDialHandler | null) {
     this.id = id
     this.#host = host
-    this.#opening = new Opening({ id, what: 'flow', host, dial })
+    this.#opening = new StreamOpenState({ id, what: 'flow', host, dial })
   }
 
   static dialled(id: number, host: StreamHost, dial: FlowDialHandler): TunnelFlow {
@@ -109,7 +109,7 @@ export class TunnelFlow implements FlowEnd, Carried {
     this.#handler?.onClosed()
   }
 
-  collect(into: Collector, share: number): boolean {
+  collect(into: FrameSink, share: number): boolean {
     let left = share
     while (left > 0) {
       const bytes = this.#queue.shift()

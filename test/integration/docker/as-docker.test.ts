@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { meshctl } from '../../support/fake-io.ts'
+import { meshctl } from '../../support/fakes/fake-io.ts'
 import { RecordedApi } from '../../support/recorded-api.ts'
 
 /** Why docker's own CLI cannot be asked; with MESH_REQUIRE_DOCKER=1 it has to be there. */

@@ -4,18 +4,18 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { DockerEngine } from '../../../src/containers/docker-engine.ts'
-import { withTag } from '../../../src/containers/docker-images.ts'
+import { DockerEngine } from '../../../src/containers/docker/docker-engine.ts'
+import { withTag } from '../../../src/containers/docker/images.ts'
 import { isEngineFault, isUnreachable } from '../../../src/containers/engine-fault.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import {
   type DockerEngineHandle,
   dockerUnavailable,
   startDockerEngine,
-} from '../../support/docker-engine.ts'
-import { dockerEngineDeps } from '../../support/docker-engine-deps.ts'
+} from '../../support/docker/docker-engine.ts'
+import { dockerEngineDeps } from '../../support/docker/docker-engine-deps.ts'
 import { eventually } from '../../support/eventually.ts'
-import { MemoryDisk } from '../../support/memory-disk.ts'
+import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
 import { containerRequest } from '../../src/containers/container-request.ts'
 import { engineContract } from '../../src/containers/engine-contract.ts'
 

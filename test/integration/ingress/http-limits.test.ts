@@ -5,7 +5,7 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { failureKinds } from '../../../src/wire/ingress-counts.ts'
 import { eventually } from '../../support/eventually.ts'
 import { allOf, get, ok, RawTask, say, statusOf } from '../../src/ingress/http/raw-task.ts'
-import { TestEntrance, until } from '../../src/ingress/http/test-entrance.ts'
+import { TestEntrance, until } from '../../src/ingress/http/test-listener.ts'
 
 let entrance: TestEntrance
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { silentLog } from '../../../mesh/base/log.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
-import { IngressSupervisor } from '../../../src/meshd/ingress-supervisor.ts'
+import { IngressSupervisor } from '../../../src/ingress-control/ingress-supervisor.ts'
 import type { RouteTable } from '../../../src/routing/route-table.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { eventually } from '../../support/eventually.ts'

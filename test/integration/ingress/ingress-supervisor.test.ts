@@ -11,11 +11,11 @@ import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import {
   IngressSupervisor,
   type IngressSupervisorOptions,
-} from '../../../src/meshd/ingress-supervisor.ts'
+} from '../../../src/ingress-control/ingress-supervisor.ts'
 import { finishLimitMs } from '../../../src/wire/ingress-message.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { cpuSeconds } from '../../support/process-cost.ts'
+import { cpuSeconds } from '../../support/load/process-cost.ts'
 import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
 import { ask, dialled, freePort, TestTasks, UdpClient } from '../../src/ingress/test-tasks.ts'
 import { supervisorOptions } from './supervisor-options.ts'

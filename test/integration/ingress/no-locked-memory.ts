@@ -3,7 +3,7 @@
  * others take all memory that the user may lock, and no worker gets one.
  */
 import { isMainThread } from 'node:worker_threads'
-import { nativeCalls } from '../../../src/kernel/calls.ts'
+import { nativeCalls } from '../../../src/kernel/syscalls.ts'
 
 const outOfMemory = 12
 const calls = isMainThread ? null : nativeCalls()

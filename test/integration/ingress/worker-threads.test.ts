@@ -5,12 +5,12 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { nodeId } from '../../../mesh/base/ids.ts'
 import { silentLog } from '../../../mesh/base/log.ts'
-import { Crew, type WorkerHandle } from '../../../src/ingress/crew.ts'
-import { WorkerThreads } from '../../../src/ingress/worker-threads.ts'
+import { WorkerPool, type WorkerHandle } from '../../../src/ingress/process/worker-pool.ts'
+import { WorkerThreads } from '../../../src/ingress/process/worker-threads.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import type { IngressCounts } from '../../../src/wire/ingress-counts.ts'
 import { eventually } from '../../support/eventually.ts'
-import { testEngine } from '../../support/test-loop.ts'
+import { testEngine } from '../../support/io/test-loop.ts'
 import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
 import { ask, freePort, TestTasks, UdpClient } from '../../src/ingress/test-tasks.ts'
 
@@ -24,7 +24,7 @@ let port: number
 let handles: WorkerHandle[]
 /** Why a worker has died. */
 let gone: PromiseWithResolvers<string>
-let crew: Crew
+let crew: WorkerPool
 /** Nobody follows the dead while it is false. */
 let isReplaced: boolean
 /** By worker, as it last said. */
@@ -58,7 +58,7 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
   const threads = new WorkerThreads(size, testEngine, options)
   // Those of the last test may still be ending.
   const { resolve: tellGone } = gone
-  crew = new Crew({
+  crew = new WorkerPool({
     size,
     clock: {
       ...systemClock,

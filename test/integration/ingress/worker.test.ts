@@ -4,12 +4,12 @@ import { fstatSync, openSync } from 'node:fs'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
-import { Census } from '../../../src/ingress/census.ts'
-import { Shares } from '../../../src/ingress/loop/shares.ts'
-import type { WorkerData } from '../../../src/ingress/worker-message.ts'
-import { nativeCalls } from '../../../src/kernel/calls.ts'
-import { Estate } from '../../../src/kernel/estate.ts'
-import { ringRefusal } from '../../../src/kernel/ring-refusal.ts'
+import { ConnectionLimiter } from '../../../src/ingress/listener/connection-limiter.ts'
+import { ConnectionBalancer } from '../../../src/io/connection-balancer.ts'
+import type { WorkerData } from '../../../src/ingress/process/worker-message.ts'
+import { nativeCalls } from '../../../src/kernel/syscalls.ts'
+import { ThreadResources } from '../../../src/kernel/thread-resources.ts'
+import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
 import { Sockets } from '../../../src/kernel/sockets.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
@@ -24,8 +24,8 @@ const host = '127.0.0.1'
 const dataOf = (estates: SharedArrayBuffer, dataPathPort = 0): WorkerData => ({
   engine: 'ring',
   options: { listenAddress: host, dataPathPort, isShared: false, flowsMost: 100 },
-  census: { memories: [Census.memory()], own: 0, seed: 0 },
-  shares: Shares.memory(1),
+  census: { memories: [ConnectionLimiter.memory()], own: 0, seed: 0 },
+  shares: ConnectionBalancer.memory(1),
   estates,
 })
 
@@ -45,17 +45,17 @@ async function meetBug(worker: Worker): Promise<void> {
 test('a client that a worker has heard of ends with it, served or not', { skip }, async () => {
   const calls = nativeCalls()
   assert.ok(calls !== null)
-  const estates = Estate.memory(1)
+  const estates = ThreadResources.memory(1)
   const worker = new Worker(new URL('../../../src/ingress/worker.ts', import.meta.url), {
     workerData: dataOf(estates),
   })
-  const estate = new Estate(estates, 0)
+  const estate = new ThreadResources(estates, 0)
   const client = openSync('/dev/null', 'r')
   estate.onItsWay(client)
   worker.postMessage({ kind: 'client', client, countedAt: null }, [])
   // It meets a bug in the same breath.
   await meetBug(worker)
-  estate.settle(calls, new Sockets(calls))
+  estate.reclaim(calls, new Sockets(calls))
   assert.throws(() => fstatSync(client), { code: 'EBADF' })
 })
 
@@ -80,7 +80,7 @@ test(
     const dataPath = { protocol: 'tcp', host, port: at.dataPathPort }
     const held = new Int32Array(new SharedArrayBuffer(8))
     countTls(held)
-    const estates = Estate.memory(1)
+    const estates = ThreadResources.memory(1)
     for (const [how, end] of Object.entries(ends)) {
       const worker = new Worker(new URL('counted-worker.ts', import.meta.url), {
         workerData: { ...dataOf(estates, at.dataPathPort), held },
@@ -101,7 +101,7 @@ test(
       brief.hangUp()
       await eventually(() => assert.deepEqual([...held], [2, 1]))
       await end(worker)
-      new Estate(estates, 0).settle(calls, new Sockets(calls))
+      new ThreadResources(estates, 0).reclaim(calls, new Sockets(calls))
       assert.deepEqual([...held], [0, 0], how)
     }
   },

@@ -9,7 +9,7 @@ import type { MessageStream, MultiaddrConnection, Upgrader } from '@libp2p/inter
 import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
 import { ClusterTls } from '../../../mesh/transport/cluster-tls.ts'
-import { silentLogger } from '../../../mesh/transport/silent-logger.ts'
+import { silentLogger } from '../../../mesh/transport/libp2p/silent-logger.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 

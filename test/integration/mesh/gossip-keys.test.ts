@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { MemberState } from '../../../mesh/membership/types.ts'
-import { meshPolicy } from '../../../src/model/mesh-policy.ts'
+import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { comesTrue } from '../../support/eventually.ts'
 import { RealNodes } from '../../mesh/node/real-nodes.ts'
 

@@ -5,7 +5,7 @@ import type { Json } from '../../../mesh/base/json.ts'
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import { discoveryDefaults, type DiscoveryOptions } from '../../../mesh/discovery/options.ts'
 import { RecordSet } from '../../../mesh/discovery/record-set.ts'
-import type { Section } from '../../../mesh/discovery/section.ts'
+import type { VersionRange } from '../../../mesh/discovery/version-range.ts'
 
 const idOf = (name: string): NodeId => nodeId(name.padEnd(25, '0'))
 const [a, b, c] = [idOf('a'), idOf('b'), idOf('c')]
@@ -60,7 +60,7 @@ test('a lost piece shows as a gap, which any other node can fill', () => {
 
 test('pieces that arrive in another order, or twice, lead to the same set', () => {
   const one = setOf(a)
-  const pieces: Section[] = []
+  const pieces: VersionRange[] = []
   for (let at = 0; at < 20; at++) {
     one.publish(`k${at % 7}`, at < 18 ? at : null, 0)
     pieces.push(...one.ownNews(at, plenty))

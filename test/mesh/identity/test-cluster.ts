@@ -1,4 +1,4 @@
-import { drawId, nodeId, type NodeId, type NodeRole } from '../../../mesh/base/ids.ts'
+import { generateId, nodeId, type NodeId, type NodeRole } from '../../../mesh/base/ids.ts'
 import { SeededRandom } from '../../../mesh/base/random.ts'
 import {
   createAuthority,
@@ -20,12 +20,12 @@ export class TestCluster {
 
   constructor(seed = 1, nowMs = Date.now()) {
     this.#random = new SeededRandom(seed)
-    this.clusterId = drawId(this.#random)
+    this.clusterId = generateId(this.#random)
     this.authority = createAuthority(this.clusterId, nowMs)
   }
 
   drawNodeId(): NodeId {
-    return nodeId(drawId(this.#random))
+    return nodeId(generateId(this.#random))
   }
 
   async member(

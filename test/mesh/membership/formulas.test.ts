@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { BanList } from '../../../mesh/membership/ban-list.ts'
+import { RemovedNodes } from '../../../mesh/membership/removed-nodes.ts'
 import { LocalHealth } from '../../../mesh/membership/local-health.ts'
 import { retransmitLimit } from '../../../mesh/membership/retransmit-limit.ts'
-import { RumourQueue } from '../../../mesh/membership/rumour-queue.ts'
+import { BroadcastQueue } from '../../../mesh/membership/broadcast-queue.ts'
 import { suspicionMinMs, suspicionTimeoutMs } from '../../../mesh/membership/suspicion.ts'
 import { aliveOf, idOf, suspectOf } from './membership-fixture.ts'
 
@@ -47,7 +47,7 @@ test('health stays within its levels and stretches every wait', () => {
 })
 
 test('the oldest ban makes room for the newest', () => {
-  const bans = new BanList(2)
+  const bans = new RemovedNodes(2)
   for (const name of ['x', 'y', 'x', 'z']) bans.add(idOf(name))
   assert.deepEqual(
     ['x', 'y', 'z'].map((name) => bans.has(idOf(name))),
@@ -56,7 +56,7 @@ test('the oldest ban makes room for the newest', () => {
 })
 
 test('the least told rumour goes first, and one told often enough is dropped', () => {
-  const queue = new RumourQueue(10, () => 100)
+  const queue = new BroadcastQueue(10, () => 100)
   queue.add(aliveOf('b', 1))
   assert.equal(queue.take(100, [], 2).length, 1)
   queue.add(aliveOf('c', 1))
@@ -66,7 +66,7 @@ test('the least told rumour goes first, and one told often enough is dropped', (
 })
 
 test('news about a member replaces old news, but every accuser counts', () => {
-  const queue = new RumourQueue(10, () => 1)
+  const queue = new BroadcastQueue(10, () => 1)
   for (const rumour of [
     aliveOf('b', 1),
     suspectOf('b', 1, 'c'),
@@ -80,7 +80,7 @@ test('news about a member replaces old news, but every accuser counts', () => {
 })
 
 test('a full queue drops what was told most often', () => {
-  const queue = new RumourQueue(2, () => 100)
+  const queue = new BroadcastQueue(2, () => 100)
   queue.add(aliveOf('b', 1))
   queue.take(100, [], 9)
   queue.add(aliveOf('c', 1))

@@ -5,7 +5,7 @@ import type {
   Effect,
   Input,
   MessageBody,
-  Rumour,
+  MemberUpdate,
   SwimMessage,
 } from '../../../mesh/membership/message.ts'
 import { lanDefaults, type MembershipOptions } from '../../../mesh/membership/options.ts'
@@ -19,14 +19,14 @@ export const metaOf = (name: string): MemberMeta => ({
   controlAddress: `${name}:2377`,
   dataPathAddress: `${name}:4789`,
 })
-export const aliveOf = (name: string, incarnation: number): Rumour => ({
+export const aliveOf = (name: string, incarnation: number): MemberUpdate => ({
   kind: 'alive',
   node: idOf(name),
   incarnation,
   meta: metaOf(name),
 })
 
-export const suspectOf = (name: string, incarnation: number, by: string): Rumour => ({
+export const suspectOf = (name: string, incarnation: number, by: string): MemberUpdate => ({
   kind: 'suspect',
   node: idOf(name),
   incarnation,
@@ -84,7 +84,7 @@ export class OneMember {
   hear(
     name: string,
     body: MessageBody,
-    rumours: readonly Rumour[] = [],
+    rumours: readonly MemberUpdate[] = [],
     incarnation = 1,
   ): Effect[] {
     const sender = { id: idOf(name), incarnation, meta: metaOf(name), health: 0 }

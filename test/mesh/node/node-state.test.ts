@@ -8,9 +8,9 @@ import {
   loadNodeState,
   saveNodeState,
 } from '../../../mesh/node/node-state.ts'
-import { Vault } from '../../../mesh/storage/vault.ts'
-import { DyingDisk } from '../../support/dying-disk.ts'
-import { MemoryDisk } from '../../support/memory-disk.ts'
+import { AutolockDisk } from '../../../mesh/storage/autolock-disk.ts'
+import { FailingDisk } from '../../support/fakes/failing-disk.ts'
+import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
 import { TestCluster } from '../identity/test-cluster.ts'
 
 async function savedState(): Promise<MemoryDisk> {
@@ -49,9 +49,9 @@ test('a start that was cut off at its very end excuses no later loss', async () 
   for (const path of ['identity.json', 'members.json']) {
     const disk = await savedState()
     await disk.replace('unsettled', new Uint8Array())
-    assert.ok((await loadNodeState(await Vault.open(disk, guardedFiles))) !== null)
+    assert.ok((await loadNodeState(await AutolockDisk.open(disk, guardedFiles))) !== null)
     await disk.remove(path)
-    const restarted = await Vault.open(disk, guardedFiles)
+    const restarted = await AutolockDisk.open(disk, guardedFiles)
     await assert.rejects(loadNodeState(restarted), (error) => isFault(error, 'storage/corrupt'))
   }
 })
@@ -63,7 +63,7 @@ async function afterEachCut(
 ): Promise<string[]> {
   const found: string[] = []
   for (let steps = 0; steps < 5; steps++) {
-    const disk = new DyingDisk()
+    const disk = new FailingDisk()
     await prepare(disk)
     disk.left = steps
     await change(disk).catch((error: unknown) => assert.ok(isFault(error, 'storage/io')))

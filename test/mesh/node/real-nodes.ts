@@ -12,10 +12,10 @@ import type { LocalMeshNode } from '../../../mesh/node/local-mesh-node.ts'
 import type { MeshNodeDeps, MeshNodeOptions } from '../../../mesh/node/mesh-node-options.ts'
 import { nextRaftId } from '../../../mesh/node/consensus/raft-id.ts'
 import { startMeshNode } from '../../../mesh/node/start-mesh-node.ts'
-import { NodeDisk } from '../../../mesh/storage/node-disk.ts'
-import { ControlListener } from '../../../mesh/transport/control-listener.ts'
+import { FsDisk } from '../../../mesh/storage/fs-disk.ts'
+import { ControlListener } from '../../../mesh/transport/control/control-listener.ts'
 import type { Node } from '../../../src/model/docker.ts'
-import { meshPolicy } from '../../../src/model/mesh-policy.ts'
+import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
 import { comesTrue } from '../../support/eventually.ts'
@@ -97,7 +97,7 @@ export class RealNodes implements AsyncDisposable {
       description,
     } as const
     const deps: MeshNodeDeps = {
-      disk: new NodeDisk(join(this.dir, String(number))),
+      disk: new FsDisk(join(this.dir, String(number))),
       policy: meshPolicy,
       clock: this.#clock,
       random: systemRandom,

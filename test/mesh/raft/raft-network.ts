@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { SeededRandom } from '../../../mesh/base/random.ts'
-import { decodeConfChange } from '../../../mesh/raft/conf-change.ts'
+import { decodeConfChange } from '../../../mesh/raft/confchange/conf-change.ts'
 import { MemoryLog } from '../../../mesh/raft/memory-log.ts'
 import { RaftNode } from '../../../mesh/raft/raft-node.ts'
 import { lanRaftOptions, type RaftOptions } from '../../../mesh/raft/raft-options.ts'

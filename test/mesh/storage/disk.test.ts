@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import type { Disk } from '../../../mesh/base/disk.ts'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
-import { NodeDisk } from '../../../mesh/storage/node-disk.ts'
-import { MemoryDisk } from '../../support/memory-disk.ts'
+import { FsDisk } from '../../../mesh/storage/fs-disk.ts'
+import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
 
 async function temporaryFolder(context: TestContext): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'meshd-disk-'))
@@ -15,7 +15,7 @@ async function temporaryFolder(context: TestContext): Promise<string> {
 }
 
 const disks: readonly [string, (context: TestContext) => Promise<Disk>][] = [
-  ['NodeDisk', async (context) => new NodeDisk(await temporaryFolder(context))],
+  ['NodeDisk', async (context) => new FsDisk(await temporaryFolder(context))],
   ['MemoryDisk', () => Promise.resolve(new MemoryDisk())],
 ]
 
@@ -54,7 +54,7 @@ for (const [name, make] of disks) {
 
 test('NodeDisk keeps files and folders from everybody else', async (context) => {
   const folder = await temporaryFolder(context)
-  const disk = new NodeDisk(folder)
+  const disk = new FsDisk(folder)
   await disk.replace('secret/key', Buffer.from('k'))
   await (await disk.openAppend('secret/log')).close()
   const modeOf = async (path: string): Promise<number> =>
@@ -66,7 +66,7 @@ test('NodeDisk keeps files and folders from everybody else', async (context) => 
 
 test('NodeDisk names path, operation and reason when the file system refuses', async (context) => {
   const folder = await temporaryFolder(context)
-  const disk = new NodeDisk(folder)
+  const disk = new FsDisk(folder)
   await disk.replace('file', Buffer.from('x'))
   await assert.rejects(
     disk.replace('file/under', Buffer.from('y')),

@@ -4,7 +4,7 @@ import { silentLog } from '../../../mesh/base/log.ts'
 import type { Entry } from '../../../mesh/raft/types.ts'
 import { isDiskFull } from '../../../mesh/storage/disk-full.ts'
 import { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
-import { MemoryDisk } from '../../support/memory-disk.ts'
+import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
 
 const entry = (index: number): Entry => ({
   term: 1,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
-import { MemoryDisk } from '../../support/memory-disk.ts'
+import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
 import { confState, entries, entry, open, save, snapshotAt, textsOf } from './stored-raft.ts'
 
 test('a snapshot lets old entries, segments and snapshots go, and a restart begins with it', async () => {

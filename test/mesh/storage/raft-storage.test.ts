@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { silentLog, type Log, type LogFacts } from '../../../mesh/base/log.ts'
+import { silentLog, type Log, type LogFields } from '../../../mesh/base/log.ts'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
 import type { Entry, Snapshot } from '../../../mesh/raft/types.ts'
 import { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
-import { MemoryDisk } from '../../support/memory-disk.ts'
+import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
 import { entries, entry, open, save, snapshotAt, textsOf } from './stored-raft.ts'
 
 const walPath = 'raft/wal/0000000000000001.wal'
@@ -89,7 +89,7 @@ test('a torn tail of any length is cut with a word in the log, and the log goes 
     await save(storage, { entries: entries(1, 3) })
     await save(storage, { entries: entries(4, 9), mustSync: false })
     disk.crash(tornBytes)
-    const warnings: LogFacts[] = []
+    const warnings: LogFields[] = []
     const log: Log = { ...silentLog, warn: (facts) => warnings.push(facts) }
     const again = await open(disk, undefined, log)
     assert.ok(again.lastIndex() >= 3 && again.lastIndex() < 9, `torn at ${tornBytes}`)

@@ -2,42 +2,42 @@ import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { afterEach, test } from 'node:test'
+import { parseHostPort } from '../../../mesh/base/host-port.ts'
 import { silentLog } from '../../../mesh/base/log.ts'
-import { parseHostPort } from '../../../mesh/transport/host-address.ts'
+import { EncryptedUdp } from '../../../mesh/transport/udp/encrypted-udp.ts'
 import {
   maxPacketBytes,
   maxPayloadBytes,
-  PacketSealer,
-} from '../../../mesh/transport/packet-seal.ts'
-import { ReplayWindows } from '../../../mesh/transport/replay-window.ts'
-import { SealedDatagrams } from '../../../mesh/transport/sealed-datagrams.ts'
+  PacketCipher,
+} from '../../../mesh/transport/udp/packet-cipher.ts'
+import { ReplayWindows } from '../../../mesh/transport/udp/replay-window.ts'
 
 const keyOf = (byte: number): Uint8Array => new Uint8Array(32).fill(byte)
 const payload = Uint8Array.of(1, 2, 3)
 
-const open: SealedDatagrams[] = []
+const open: EncryptedUdp[] = []
 
 afterEach(async () => {
   await Promise.all(open.splice(0).map((datagrams) => datagrams.close()))
 })
 
-async function datagrams(...keys: Uint8Array[]): Promise<SealedDatagrams> {
+async function datagrams(...keys: Uint8Array[]): Promise<EncryptedUdp> {
   const listen = { host: '127.0.0.1', port: 0 }
-  const opened = await SealedDatagrams.open({ listen, keys }, { log: silentLog })
+  const opened = await EncryptedUdp.open({ listen, keys }, { log: silentLog })
   open.push(opened)
   return opened
 }
 
 test('a packet opens for whoever holds the key, and for nobody else', () => {
-  const packet = new PacketSealer([keyOf(1)]).seal(payload)
-  assert.deepEqual(new PacketSealer([keyOf(1)]).open(packet), payload)
-  assert.deepEqual(new PacketSealer([keyOf(2), keyOf(1)]).open(packet), payload)
-  assert.equal(new PacketSealer([keyOf(2)]).open(packet), null)
+  const packet = new PacketCipher([keyOf(1)]).seal(payload)
+  assert.deepEqual(new PacketCipher([keyOf(1)]).open(packet), payload)
+  assert.deepEqual(new PacketCipher([keyOf(2), keyOf(1)]).open(packet), payload)
+  assert.equal(new PacketCipher([keyOf(2)]).open(packet), null)
 })
 
 test('a packet with any byte changed or cut does not open', () => {
-  const packet = new PacketSealer([keyOf(1)]).seal(payload)
-  const receiver = new PacketSealer([keyOf(1)])
+  const packet = new PacketCipher([keyOf(1)]).seal(payload)
+  const receiver = new PacketCipher([keyOf(1)])
   for (let at = 0; at < packet.length; at++) {
     const changed = Uint8Array.from(packet)
     changed[at] = (changed[at] ?? 0) ^ 0x80
@@ -48,20 +48,20 @@ test('a packet with any byte changed or cut does not open', () => {
 })
 
 test('a packet opens once, in any order', () => {
-  const sender = new PacketSealer([keyOf(1)])
-  const receiver = new PacketSealer([keyOf(1)])
+  const sender = new PacketCipher([keyOf(1)])
+  const receiver = new PacketCipher([keyOf(1)])
   const packets = Array.from({ length: 50 }, (_, at) => sender.seal(Uint8Array.of(at)))
   for (const packet of packets.toReversed()) assert.ok(receiver.open(packet) !== null)
   for (const packet of packets) assert.equal(receiver.open(packet), null)
 })
 
 test('two processes with one key never seal alike', () => {
-  const [one, other] = [new PacketSealer([keyOf(1)]), new PacketSealer([keyOf(1)])]
+  const [one, other] = [new PacketCipher([keyOf(1)]), new PacketCipher([keyOf(1)])]
   assert.notDeepEqual(one.seal(payload), other.seal(payload))
 })
 
 test('during a key change the new first key seals and the old one still opens', () => {
-  const [one, other] = [new PacketSealer([keyOf(1)]), new PacketSealer([keyOf(1)])]
+  const [one, other] = [new PacketCipher([keyOf(1)]), new PacketCipher([keyOf(1)])]
   const before = one.seal(payload)
   one.useKeys([keyOf(2), keyOf(1)])
   assert.equal(other.open(one.seal(payload)), null)
@@ -71,7 +71,7 @@ test('during a key change the new first key seals and the old one still opens', 
 })
 
 test('the largest payload fills a packet, and one byte more is a bug', () => {
-  const sealer = new PacketSealer([keyOf(1)])
+  const sealer = new PacketCipher([keyOf(1)])
   assert.equal(sealer.seal(new Uint8Array(maxPayloadBytes)).length, maxPacketBytes)
   assert.throws(() => sealer.seal(new Uint8Array(maxPayloadBytes + 1)))
 })
@@ -116,12 +116,12 @@ test('foreign, damaged and repeated packets are counted and go no further', asyn
     }),
   )
   const raw = createSocket('udp4')
-  const sealer = new PacketSealer([keyOf(1)])
+  const sealer = new PacketCipher([keyOf(1)])
   const good = sealer.seal(Uint8Array.of(1))
   const sent = [
     good,
     good,
-    new PacketSealer([keyOf(9)]).seal(payload),
+    new PacketCipher([keyOf(9)]).seal(payload),
     Uint8Array.of(1, 2, 3),
     sealer.seal(Uint8Array.of(2)),
   ]
@@ -138,7 +138,7 @@ test('a taken port is said, not retried', async () => {
   const bound = parseHostPort((await datagrams(keyOf(1))).address)
   assert.ok(bound !== null)
   await assert.rejects(
-    SealedDatagrams.open({ listen: bound, keys: [keyOf(1)] }, { log: silentLog }),
+    EncryptedUdp.open({ listen: bound, keys: [keyOf(1)] }, { log: silentLog }),
     /transport\/cannot-listen/,
   )
 })

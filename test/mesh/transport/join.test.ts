@@ -5,8 +5,8 @@ import type { AddressInfo } from 'node:net'
 import { afterEach, test } from 'node:test'
 import { connect, createServer, type ConnectionOptions, type TLSSocket } from 'node:tls'
 import type { Clock } from '../../../mesh/base/clock.ts'
-import type { Log, LogFacts } from '../../../mesh/base/log.ts'
-import { silentLog } from '../../../mesh/base/log.ts'
+import { parseHostPort } from '../../../mesh/base/host-port.ts'
+import { silentLog, type Log, type LogFields } from '../../../mesh/base/log.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
 import {
@@ -18,16 +18,15 @@ import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import { drawNodeKeys } from '../../../mesh/identity/node-keys.ts'
 import type { PeerIdentity } from '../../../mesh/identity/peer-identity.ts'
 import { clientTlsOptions } from '../../../mesh/identity/tls-options.ts'
-import { controlFrame, joinAlpn } from '../../../mesh/transport/control-protocol.ts'
 import {
   ControlListener,
   type ControlListenerOptions,
-} from '../../../mesh/transport/control-listener.ts'
-import { parseHostPort } from '../../../mesh/transport/host-address.ts'
-import { requestJoin, type JoinResult } from '../../../mesh/transport/join-client.ts'
+} from '../../../mesh/transport/control/control-listener.ts'
+import { controlFrame, joinAlpn } from '../../../mesh/transport/control/control-protocol.ts'
+import { requestJoin, type JoinResult } from '../../../mesh/transport/control/join-client.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { eventually } from '../../support/eventually.ts'
-import { FakeClock } from '../../support/fake-clock.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { TestCluster } from '../identity/test-cluster.ts'
 
 const secret = drawJoinSecret()
@@ -162,8 +161,8 @@ async function askFrom(localAddress: string, at: Running): Promise<string> {
 }
 
 /** A log that keeps its warnings. */
-function recordingLog(): { log: Log; warnings: LogFacts[] } {
-  const warnings: LogFacts[] = []
+function recordingLog(): { log: Log; warnings: LogFields[] } {
+  const warnings: LogFields[] = []
   const log: Log = { ...silentLog, warn: (facts) => warnings.push(facts), child: () => log }
   return { log, warnings }
 }

@@ -3,8 +3,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import { SeededRandom, shuffled } from '../../../mesh/base/random.ts'
-import { dialTimeoutMs, Redialler, type DialOutcome } from '../../../mesh/transport/redialler.ts'
-import { FakeClock, settleMicrotasks } from '../../support/fake-clock.ts'
+import {
+  dialTimeoutMs,
+  Redialer,
+  type DialOutcome,
+} from '../../../mesh/transport/libp2p/redialer.ts'
+import { FakeClock, settleMicrotasks } from '../../support/fakes/fake-clock.ts'
 
 const nodes = Array.from({ length: 50 }, (_, at) => nodeId(`n${at + 10}`.padEnd(25, 'n')))
 const pairs = (nodes.length * (nodes.length - 1)) / 2
@@ -16,13 +20,13 @@ class SlowMachine {
   readonly #handshakeMs: number
   readonly #random = new SeededRandom(1)
   readonly #connected = new Set<string>()
-  readonly #rediallers = new Map<NodeId, Redialler>()
+  readonly #rediallers = new Map<NodeId, Redialer>()
   #busyUntilMs = 0
 
   constructor(handshakeMs: number) {
     this.#handshakeMs = handshakeMs
     for (const self of nodes) {
-      const redialler = new Redialler({
+      const redialler = new Redialer({
         self,
         dial: ({ node }) => this.#dial(self, node),
         isConnected: (node) => this.#connected.has(pairOf(self, node)),

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { silentLog, type Log } from '../../../mesh/base/log.ts'
 import { RefusalLog } from '../../../mesh/transport/refusal-log.ts'
-import { FakeClock } from '../../support/fake-clock.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
 test('each reason of each address is told once a minute', async () => {
   const clock = new FakeClock()

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import * as fc from 'fast-check'
 import type { Json } from '../../../mesh/base/json.ts'
 import { nodeId } from '../../../mesh/base/ids.ts'
-import type { Section } from '../../../mesh/discovery/section.ts'
+import type { VersionRange } from '../../../mesh/discovery/version-range.ts'
 import {
   decodeDifferences,
   decodePublishedRecords,
@@ -19,7 +19,7 @@ import {
 import { encodeJson, isRefused } from '../../../mesh/wire/frames.ts'
 
 const node = nodeId('n'.repeat(25))
-const section: fc.Arbitrary<Section> = fc
+const section: fc.Arbitrary<VersionRange> = fc
   .tuple(
     fc.nat(1000),
     fc.nat(100),

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
 import { nodeId } from '../../../mesh/base/ids.ts'
-import type { Rumour, SwimMessage } from '../../../mesh/membership/message.ts'
+import type { MemberUpdate, SwimMessage } from '../../../mesh/membership/message.ts'
 import { isRefused } from '../../../mesh/wire/frames.ts'
 import { decodeSwimMessage, encodeSwimMessage, swimSizes } from '../../../mesh/wire/swim-message.ts'
 
@@ -18,7 +18,7 @@ const meta = fc.record({
   controlAddress: address,
   dataPathAddress: address,
 })
-const rumour: fc.Arbitrary<Rumour> = fc.oneof(
+const rumour: fc.Arbitrary<MemberUpdate> = fc.oneof(
   fc.record({ kind: fc.constant('alive' as const), node: id, incarnation, meta }),
   fc.record({ kind: fc.constant('suspect' as const), node: id, incarnation, by: id }),
   fc.record({ kind: fc.constant('dead' as const), node: id, incarnation, by: id }),

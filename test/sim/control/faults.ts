@@ -1,7 +1,7 @@
 import { unreachable } from '../../../mesh/base/assert.ts'
 import { shuffled } from '../../../mesh/base/random.ts'
 import type { ControlMachine } from './machine.ts'
-import type { RoughEngine } from './rough-engine.ts'
+import type { FaultyEngine } from './faulty-engine.ts'
 import type { ControlWorld } from './world.ts'
 
 const wounds = [
@@ -118,7 +118,7 @@ export class Faults {
 }
 
 /** What an engine has is read when it comes back. */
-function restartWith(engine: RoughEngine, memoryBytes: number): void {
+function restartWith(engine: FaultyEngine, memoryBytes: number): void {
   engine.resources.memoryBytes = memoryBytes
   engine.restart()
 }

@@ -2,7 +2,7 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { CatalogDelta } from '../../../mesh/catalog/types.ts'
-import { project } from '../../../src/model/projection.ts'
+import { project } from '../../../src/model/cluster/projection.ts'
 import type { Agreement } from './agreement.ts'
 import type { Reach } from './reach.ts'
 

@@ -3,12 +3,11 @@ import { silentLog } from '../../../mesh/base/log.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import { Agent } from '../../../src/agent/agent.ts'
 import { Leader } from '../../../src/leader/leader.ts'
-import { feedAgent } from '../../../src/meshd/agent-feed.ts'
-import { ClusterStore } from '../../../src/meshd/cluster-store.ts'
-import { MachineClock } from '../machine-clock.ts'
+import { feedAgent } from '../../../src/state/agent-feed.ts'
+import { ClusterStore } from '../../../src/state/cluster-store.ts'
+import { MachineClock } from '../raft/machine-clock.ts'
+import { FaultyEngine, type EngineSession } from './faulty-engine.ts'
 import type { ControlWorld } from './world.ts'
-import type { EngineSession } from './rough-engine.ts'
-import { RoughEngine } from './rough-engine.ts'
 
 /** One life of the daemon: the product's own drivers, between the twins of mesh and engine. */
 interface Life {
@@ -24,7 +23,7 @@ const dataPathPeriodMs = 1000
 export class ControlMachine {
   readonly id: NodeId
   readonly role: NodeRole
-  readonly engine: RoughEngine
+  readonly engine: FaultyEngine
   readonly #world: ControlWorld
   readonly #skewMs: number
   isPowered = true
@@ -38,7 +37,7 @@ export class ControlMachine {
     this.#skewMs = world.random.below(1600) - 800
     const { clock, random } = world
     const started = (taskId: string): void => world.checker.started(taskId, this)
-    this.engine = new RoughEngine({ clock, random, started })
+    this.engine = new FaultyEngine({ clock, random, started })
   }
 
   get isUp(): boolean {

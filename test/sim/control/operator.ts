@@ -1,5 +1,5 @@
 import { unreachable } from '../../../mesh/base/assert.ts'
-import { drawId } from '../../../mesh/base/ids.ts'
+import { generateId } from '../../../mesh/base/ids.ts'
 import type { Change, StoredObject } from '../../../mesh/catalog/types.ts'
 import type { Service, ServiceSpec } from '../../../src/model/docker.ts'
 import { creationOf, nodeChange, respec, specs } from './services.ts'
@@ -109,7 +109,7 @@ export class Operator {
 
   #create(spec: ServiceSpec): void {
     const { random, agreement } = this.#world
-    this.#write(creationOf(drawId(random), spec, agreement.index + 1))
+    this.#write(creationOf(generateId(random), spec, agreement.index + 1))
   }
 
   #update(object: StoredObject, spec: ServiceSpec): void {

@@ -1,6 +1,5 @@
-import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import type { Json } from '../../../mesh/base/json.ts'
-import type { Change, StoredObject } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
 import { serviceClaims } from '../../../src/model/claims.ts'
 import type { Node, Service, ServiceSpec } from '../../../src/model/docker.ts'
 

@@ -1,7 +1,7 @@
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import { SeededRandom } from '../../../mesh/base/random.ts'
-import { meshPolicy } from '../../../src/model/mesh-policy.ts'
-import { FakeClock, settleMicrotasks } from '../../support/fake-clock.ts'
+import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
+import { FakeClock, settleMicrotasks } from '../../support/fakes/fake-clock.ts'
 import { Trace } from '../digest.ts'
 import { Tally } from '../tally.ts'
 import type { Report, Violation } from '../violation.ts'
@@ -12,7 +12,7 @@ import { ControlMachine } from './machine.ts'
 import { Managers } from './managers.ts'
 import { Reach } from './reach.ts'
 import { Records } from './records.ts'
-import { addressOf, Sightings } from './sightings.ts'
+import { addressOf, Observations } from './observations.ts'
 
 const letters = ['a', 'b', 'c', 'd', 'e', 'f']
 const managerCount = 3
@@ -31,7 +31,7 @@ export class ControlWorld {
   readonly reach: Reach
   readonly feeds: Feeds
   readonly records: Records
-  readonly sightings: Sightings
+  readonly sightings: Observations
   readonly managers: Managers
   readonly machines: readonly ControlMachine[]
 
@@ -47,7 +47,7 @@ export class ControlWorld {
     agreement.onAgreed((agreed) => this.checker.agreed(agreed))
     this.feeds = new Feeds({ clock, random, reach, agreement, managers })
     this.records = new Records({ clock, random, reach })
-    this.sightings = new Sightings({ clock, random, reach })
+    this.sightings = new Observations({ clock, random, reach })
     const { feeds } = this
     this.managers = new Managers({ clock, random, reach, agreement, feeds, managers })
     this.machines = nodes.map(

@@ -22,7 +22,7 @@ export const bugsInElections: readonly PlantedBug[] = [
   },
   {
     name: 'one of two joint majorities is enough',
-    file: 'mesh/raft/quorum.ts',
+    file: 'mesh/raft/tracker/quorum.ts',
     find: "  return incoming === 'lost' || outgoing === 'lost' ? 'lost' : 'pending'",
     replace:
       "  return voters.outgoing.size > 0 && (incoming === 'won' || outgoing === 'won') ? 'won' : 'pending'",

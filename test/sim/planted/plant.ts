@@ -46,7 +46,7 @@ export async function plant({ name, file, find, replace }: PlantedBug, at: strin
 }
 
 async function search(folder: string, options: HuntOptions): Promise<Hunt> {
-  const script = join(folder, 'test/sim/planted/hunter.ts')
+  const script = join(folder, 'test/sim/planted/bug-search.ts')
   const words = [script, String(options.failuresWanted), String(options.cpuSeconds)]
   // Code that lives for a minute is not worth keeping compiled.
   const env = { ...process.env, NODE_DISABLE_COMPILE_CACHE: '1' }

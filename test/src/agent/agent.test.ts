@@ -11,8 +11,8 @@ import type { ContainerEngine, CreateWatch } from '../../../src/containers/conta
 import { engineFault } from '../../../src/containers/engine-fault.ts'
 import type { NodeRecord, Task, TaskRecord } from '../../../src/model/docker.ts'
 import { decodeNodeRecord, decodeTaskRecord } from '../../../src/wire/records.ts'
-import { FakeClock } from '../../support/fake-clock.ts'
-import { FakeEngine } from '../../support/fake-engine.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
+import { FakeEngine } from '../../support/fakes/fake-engine.ts'
 
 class World {
   readonly clock = new FakeClock()

@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { lockedApi } from '../../../src/api/cluster/locked-api.ts'
-import { gossipKeys } from '../../../src/model/gossip-key-ring.ts'
+import { gossipKeys } from '../../../src/model/cluster/keyring.ts'
 import { startApi, callApi, type ApiServer } from '../../support/api-server.ts'
-import { meshctl } from '../../support/fake-io.ts'
+import { meshctl } from '../../support/fakes/fake-io.ts'
 
 interface Swarm {
   readonly Version: { readonly Index: number }

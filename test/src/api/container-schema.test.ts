@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ApiError } from '../../../src/api/api-error.ts'
+import { ApiError } from '../../../src/api/server/api-error.ts'
 import { containerSpec } from '../../../src/api/services/container-schema.ts'
-import { decode } from '../../../src/api/decode.ts'
+import { decode } from '../../../src/api/server/decode.ts'
 import { serviceSpecSchema } from '../../../src/api/services/schema.ts'
 
 function refusal(action: () => unknown): string {

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { Agent, createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
-import { reportOf, type IngressPort } from '../../../src/api/ingress/report.ts'
+import { reportOf, type IngressPort } from '../../../src/api/metrics/report.ts'
 import { startApi } from '../../support/api-server.ts'
-import { meshctl } from '../../support/fake-io.ts'
+import { meshctl } from '../../support/fakes/fake-io.ts'
 
 const web: IngressPort = {
   ...{ port: 8080, protocol: 'tcp', mode: 'http', serviceId: 's1', serviceName: 'web', tasks: 2 },

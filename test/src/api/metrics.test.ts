@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { expose, histogram } from '../../../src/api/ingress/exposition.ts'
+import { expose, histogram } from '../../../src/api/metrics/exposition.ts'
 import { startApi } from '../../support/api-server.ts'
 
 test('a node tells Prometheus how it is', async () => {

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { startApi, type ApiServer } from '../../support/api-server.ts'
-import { meshctl } from '../../support/fake-io.ts'
+import { meshctl } from '../../support/fakes/fake-io.ts'
 
 interface Swarm {
   readonly Version: { readonly Index: number }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createOptions } from '../../../src/containers/docker-create.ts'
+import { createOptions } from '../../../src/containers/docker/create.ts'
 import { containerRequest } from './container-request.ts'
 
 function bindingsAt(hostAddress: string): unknown {

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { readFileSync } from 'node:fs'
 import { silentLog } from '../../../mesh/base/log.ts'
-import { ProcessEngine } from '../../../src/containers/process-engine.ts'
+import { ProcessEngine } from '../../../src/containers/process/process-engine.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { containerRequest } from './container-request.ts'
 

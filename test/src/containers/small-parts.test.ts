@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isWhoami } from '../../../src/model/builtin-image.ts'
-import { apiNeeds, minorOf } from '../../../src/containers/docker-api-needs.ts'
-import { readDockerLog } from '../../../src/containers/docker-log-stream.ts'
-import { lastLineOfLog } from '../../../src/containers/docker-state.ts'
-import { readJsonLines } from '../../../src/containers/json-lines.ts'
-import { exitCodeOf, stopSignalNumber } from '../../../src/containers/stop-signal.ts'
+import { apiNeeds, minorOf } from '../../../src/containers/docker/min-api-version.ts'
+import { readDockerLog } from '../../../src/containers/docker/log-stream.ts'
+import { lastLineOfLog } from '../../../src/containers/docker/state.ts'
+import { readJsonLines } from '../../../src/containers/docker/json-lines.ts'
+import { exitCodeOf, stopSignalNumber } from '../../../src/containers/process/stop-signal.ts'
 
 function frame(stream: number, text: string): Buffer {
   const head = Buffer.from([stream, 0, 0, 0, 0, 0, 0, 0])

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { readDockerLog } from '../../../src/containers/docker-log-stream.ts'
+import { readDockerLog } from '../../../src/containers/docker/log-stream.ts'
 
 const first = '2026-01-01T00:00:00.000000001Z'
 const second = '2026-01-01T00:00:00.000000002Z'

@@ -3,13 +3,13 @@ import { once } from 'node:events'
 import { Agent, createServer, request, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
-import { expose } from '../../../src/api/ingress/exposition.ts'
-import { Tally } from '../../../src/ingress/counts/tally.ts'
-import { ingressMetrics } from '../../../src/meshd/ingress-metrics.ts'
+import { expose } from '../../../src/api/metrics/exposition.ts'
+import { StatsAggregator } from '../../../src/ingress/stats/stats-aggregator.ts'
+import { ingressMetrics } from '../../../src/api/metrics/ingress-metrics.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { FakeMesh } from '../../support/fake-mesh.ts'
+import { FakeMesh } from '../../support/fakes/fake-mesh.ts'
 import { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
 import { openTwoNodes, reachEachOther } from './two-nodes.ts'
@@ -60,7 +60,7 @@ async function ask(path: string): Promise<number> {
 
 /** What a scrape of the node would find, by series. */
 function scrape(node: TestNode): Map<string, number> {
-  const tally = new Tally()
+  const tally = new StatsAggregator()
   const last = node.said.findLast((message) => message.kind === 'counters')
   if (last !== undefined) tally.report(node, last.counts)
   const view = new FakeMesh(systemClock).view()

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
-import { DrainWatch } from '../../../src/ingress/drain-watch.ts'
+import { DrainTracker } from '../../../src/ingress/process/drain-tracker.ts'
 import { frameType } from '../../../src/wire/tunnel-frame.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { FakeClock } from '../../support/fake-clock.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { RawPeer } from './raw-peer.ts'
 import { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
@@ -85,7 +85,7 @@ test('a peer that is gone is not waited for', async () => {
 test('a peer that says nothing is waited for two seconds', async () => {
   const clock = new FakeClock()
   const told: [string, number][] = []
-  const watch = new DrainWatch({
+  const watch = new DrainTracker({
     clock,
     isDropped: () => false,
     openOf: () => 3,

@@ -3,13 +3,13 @@ import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
-import { TlsChannels } from '../../../src/ingress/tunnel/tls-channels.ts'
+import { NodeTlsChannels } from '../../../src/ingress/tls/node-tls-channels.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
-import { DescriptorLimit } from '../../support/descriptor-limit.ts'
+import { DescriptorLimit } from '../../support/load/descriptor-limit.ts'
 import { eventually } from '../../support/eventually.ts'
-import { FakeClock } from '../../support/fake-clock.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { get } from '../../support/http.ts'
-import { testEngine } from '../../support/test-loop.ts'
+import { testEngine } from '../../support/io/test-loop.ts'
 import type { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
 import { ask, TestTasks } from './test-tasks.ts'
@@ -119,7 +119,7 @@ if (testEngine === 'ring') {
 if (testEngine === 'net') {
   test('strangers at the data path leave the last descriptors, too', { skip }, async (t) => {
     await using limit = await DescriptorLimit.lower(20)
-    const channels = new TlsChannels(clock)
+    const channels = new NodeTlsChannels(clock)
     await limit.restore()
     t.after(() => channels.unlisten())
     channels.setIdentity(await cluster.member())

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { allocationsOf } from '../../support/allocations.ts'
+import { allocationsOf } from '../../support/load/allocations.ts'
 
 /** Of all clients together. */
 const perRound = 4000

@@ -12,7 +12,7 @@ import {
 import { eventually } from '../../support/eventually.ts'
 import type { TestNode } from './test-node.ts'
 import { targetPort } from './test-routes.ts'
-import { keepingDecoder, type KeptFrame } from '../../support/tunnel-frames.ts'
+import { keepingDecoder, type KeptFrame } from '../../support/io/tunnel-frames.ts'
 
 /** A peer's tunnel, in the hands of the test. */
 export class RawPeer {

@@ -1,18 +1,18 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
-import { Census } from '../../../src/ingress/census.ts'
-import { loopOf, type Engine } from '../../../src/ingress/loop/engine.ts'
-import type { Loop } from '../../../src/ingress/loop/loop.ts'
-import { placeKey, type Place } from '../../../src/ingress/place.ts'
-import { Plane } from '../../../src/ingress/plane.ts'
-import { channelsOf } from '../../../src/ingress/tunnel/channels-of.ts'
+import { ConnectionLimiter } from '../../../src/ingress/listener/connection-limiter.ts'
+import { loopOf, type Engine } from '../../../src/io/engine.ts'
+import type { Loop } from '../../../src/io/loop.ts'
+import { placeKey, type BindAddress } from '../../../src/ingress/listener/bind-address.ts'
+import { IngressWorker } from '../../../src/ingress/process/ingress-worker.ts'
+import { channelsOf } from '../../../src/ingress/tls/channels-of.ts'
 import { NetDatagrams } from '../../../src/ingress/udp/net-datagrams.ts'
-import type { FromWorker } from '../../../src/ingress/worker-message.ts'
+import type { FromWorker } from '../../../src/ingress/process/worker-message.ts'
 import type { Peer } from '../../../src/routing/route-table.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
-import { testEngine } from '../../support/test-loop.ts'
+import { testEngine } from '../../support/io/test-loop.ts'
 import { tableOf, type TableFacts } from './test-routes.ts'
 
 /** Of UDP, on each node. */
@@ -24,9 +24,9 @@ export class TestNode {
   readonly address: string
   readonly dataPathPort: number
   readonly said: FromWorker[] = []
-  readonly plane: Plane
+  readonly plane: IngressWorker
   readonly loop: Loop
-  #places: readonly Place[] = []
+  #places: readonly BindAddress[] = []
 
   constructor(
     identity: NodeIdentity,
@@ -39,7 +39,7 @@ export class TestNode {
     const { engine = testEngine } = at
     const loop = loopOf(engine, systemClock)
     this.loop = loop
-    this.plane = new Plane(
+    this.plane = new IngressWorker(
       {
         listenAddress: at.address,
         dataPathPort: at.port,
@@ -52,7 +52,7 @@ export class TestNode {
         channels: channelsOf(engine, loop, systemClock),
         clock,
         random: systemRandom,
-        census: new Census([Census.memory()], 0, 1),
+        census: new ConnectionLimiter([ConnectionLimiter.memory()], 0, 1),
         tell: (message) => this.said.push(message),
       },
     )
@@ -74,7 +74,7 @@ export class TestNode {
     this.listen([{ protocol, host: this.address, port }])
   }
 
-  listen(places: readonly Place[]): void {
+  listen(places: readonly BindAddress[]): void {
     const dataPath = { protocol: 'tcp', host: this.address, port: this.dataPathPort } as const
     const wanted = new Set(places.map(placeKey))
     const closed = this.#places.filter((place) => !wanted.has(placeKey(place)))

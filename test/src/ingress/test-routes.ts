@@ -1,5 +1,8 @@
 import type { NodeId } from '../../../mesh/base/ids.ts'
-import { defaultIngressOptions, type IngressOptions } from '../../../src/model/ingress-options.ts'
+import {
+  defaultIngressOptions,
+  type IngressOptions,
+} from '../../../src/model/labels/ingress-options.ts'
 import type { Endpoint, LocalTask, Peer, RouteTable } from '../../../src/routing/route-table.ts'
 
 export interface TableFacts {

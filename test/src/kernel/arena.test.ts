@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { Arena, largeSlabBytes, slabBytes } from '../../../src/kernel/arena.ts'
-import { nativeCalls } from '../../../src/kernel/calls.ts'
+import { nativeCalls } from '../../../src/kernel/syscalls.ts'
 
 const calls = process.platform === 'linux' ? nativeCalls() : null
 

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { tlsCalls } from '../../../src/kernel/tls-calls.ts'
+import { tlsCalls } from '../../../src/kernel/tls/openssl-calls.ts'
 
 /** Counts what this thread makes and frees of OpenSSL's from now on: sessions, then contexts. */
 export function countTls(held: Int32Array): void {

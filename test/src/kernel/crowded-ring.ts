@@ -1,14 +1,14 @@
 /** A thread that ends with more done than its ring has room for, and clients at both ends of that. */
 import { openSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
-import { keepEstate } from '../../../src/kernel/calls.ts'
-import { Estate } from '../../../src/kernel/estate.ts'
-import { Ring } from '../../../src/kernel/ring.ts'
-import { unheard } from '../../../src/kernel/ring-events.ts'
-import { completions } from '../../../src/kernel/ring-setup.ts'
+import { keepEstate } from '../../../src/kernel/syscalls.ts'
+import { ThreadResources } from '../../../src/kernel/thread-resources.ts'
+import { Ring } from '../../../src/kernel/uring/ring.ts'
+import { unheard } from '../../../src/kernel/uring/ring-events.ts'
+import { completions } from '../../../src/kernel/uring/ring-setup.ts'
 
 const { memory, isClosed } = workerData as { memory: SharedArrayBuffer; isClosed: boolean }
-keepEstate(new Estate(memory, 0))
+keepEstate(new ThreadResources(memory, 0))
 const ring = new Ring({ small: 512, large: 16 }, unheard)
 const clients = [0, 1].map(() => openSync('/dev/null', 'r'))
 for (const client of clients) {

@@ -3,7 +3,7 @@
  * call of that number so: with an error as a container's does, or with death as systemd's.
  */
 import { dlopen, getRawPointer } from 'node:ffi'
-import { chooseEngine } from '../../../src/ingress/loop/engine.ts'
+import { chooseEngine } from '../../../src/io/engine.ts'
 
 const [call, answer] = process.argv.slice(2)
 const { prctl } = dlopen(null, {

@@ -1,12 +1,12 @@
 /** A thread that ends before the kernel has taken all that it was asked for. */
 import { openSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
-import { keepEstate, nativeCalls } from '../../../src/kernel/calls.ts'
-import { Estate } from '../../../src/kernel/estate.ts'
-import { Ring } from '../../../src/kernel/ring.ts'
-import { unheard } from '../../../src/kernel/ring-events.ts'
+import { keepEstate, nativeCalls } from '../../../src/kernel/syscalls.ts'
+import { ThreadResources } from '../../../src/kernel/thread-resources.ts'
+import { Ring } from '../../../src/kernel/uring/ring.ts'
+import { unheard } from '../../../src/kernel/uring/ring-events.ts'
 
-const estate = new Estate(workerData as SharedArrayBuffer, 0)
+const estate = new ThreadResources(workerData as SharedArrayBuffer, 0)
 keepEstate(estate)
 const ring = new Ring({ small: 512, large: 16 }, unheard)
 const open = (): number => {

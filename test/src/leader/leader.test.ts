@@ -7,15 +7,15 @@ import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
 import type { ApplyResult, Change } from '../../../mesh/catalog/types.ts'
 import type { LeaderView } from '../../../mesh/node/mesh-node.ts'
 import { Leader } from '../../../src/leader/leader.ts'
-import { FakeClock } from '../../support/fake-clock.ts'
-import { ClusterTwin, idOf } from '../orchestrator/cluster-twin.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
+import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
 
 /** Two leaders never draw the same ids. */
 let seeds = 1
 
 /** A mesh of one, which does what it is told, as slowly or as badly as a test wants. */
 class MeshTwin {
-  readonly cluster: ClusterTwin
+  readonly cluster: FakeCluster
   readonly clock: FakeClock
   readonly writtenAtMs: number[] = []
   barriers = 0
@@ -31,12 +31,12 @@ class MeshTwin {
   /** Faults for the next proposals, in order; null lets one through. */
   faults: (MeshError | 'refuse' | null)[] = []
   readonly leader: Leader
-  #seen: ClusterTwin['catalog']
+  #seen: FakeCluster['catalog']
   #followLeader: (view: LeaderView) => void = () => {}
   #changed: () => void = () => {}
 
   /** Given both, it is another manager of the same cluster. */
-  constructor(cluster = new ClusterTwin(), clock = new FakeClock()) {
+  constructor(cluster = new FakeCluster(), clock = new FakeClock()) {
     this.cluster = cluster
     this.clock = clock
     this.#seen = cluster.catalog

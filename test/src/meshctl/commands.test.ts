@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { startApi } from '../../support/api-server.ts'
-import { meshctl } from '../../support/fake-io.ts'
+import { meshctl } from '../../support/fakes/fake-io.ts'
 
 test('a created service is waited for, task by task, and ends with its URLs', async () => {
   await using server = await startApi()

@@ -9,7 +9,7 @@ import {
   type AddressFacts,
   type HostNetwork,
 } from '../../../src/meshd/advertise-address.ts'
-import { FakeClock } from '../../support/fake-clock.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
 const [own, renumbered, peer, outer] = ['10.0.0.2', '10.0.0.9', '10.0.0.1', '203.0.113.5']
 

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { silentLog } from '../../../mesh/base/log.ts'
 import { parseConfig } from '../../../src/meshd/config.ts'
 import { loadSettings, saveSettings, settingWarnings } from '../../../src/meshd/saved-settings.ts'
-import { MemoryDisk } from '../../support/memory-disk.ts'
+import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
 
 const defaults = {
   hostname: 'host',

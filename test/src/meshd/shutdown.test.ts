@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { silentLog, type Log } from '../../../mesh/base/log.ts'
 import { closeTimeoutMs, ShutdownSteps } from '../../../src/meshd/shutdown.ts'
-import { FakeClock } from '../../support/fake-clock.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
 test('a step that hangs is named, and the later steps still run', async () => {
   const clock = new FakeClock()

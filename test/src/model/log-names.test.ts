@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LogNames } from '../../../src/model/log-names.ts'
-import { project } from '../../../src/model/projection.ts'
-import { ClusterTwin, idOf } from '../orchestrator/cluster-twin.ts'
+import { project } from '../../../src/model/cluster/projection.ts'
+import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
 
 test('a worker knows the names of nodes, services and tasks, also after their removal', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   for (const name of ['n1', 'n2']) twin.addNode(name)
   twin.addService('web', { Mode: { Replicated: { Replicas: 2 } } })
   twin.addService('agent', { Mode: { Global: {} } })

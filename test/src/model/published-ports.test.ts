@@ -4,7 +4,7 @@ import { SeededRandom } from '../../../mesh/base/random.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import type { PortConfig } from '../../../src/model/docker.ts'
 import { portProblem, publishPorts } from '../../../src/model/published-ports.ts'
-import { ClusterTwin } from '../orchestrator/cluster-twin.ts'
+import { FakeCluster } from '../orchestrator/fake-cluster.ts'
 
 function publish(
   catalog: CatalogReader,
@@ -16,8 +16,8 @@ function publish(
   return answer.kind === 'published' ? answer.ports : answer.problem
 }
 
-function cluster(): ClusterTwin {
-  const twin = new ClusterTwin()
+function cluster(): FakeCluster {
+  const twin = new FakeCluster()
   twin.addNode('n1')
   return twin
 }

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { serviceByName, serviceView } from '../../../src/model/service-view.ts'
 import { taskName, taskView } from '../../../src/model/task-view.ts'
-import { ClusterTwin } from '../orchestrator/cluster-twin.ts'
+import { FakeCluster } from '../orchestrator/fake-cluster.ts'
 
 test('a service without settings has those of Swarm', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   twin.addService('web')
   const { mode, template, ports, labels } = twin.service('web')
   assert.deepEqual(mode, { kind: 'replicated', replicas: 1 })
@@ -22,7 +22,7 @@ test('a service without settings has those of Swarm', () => {
 })
 
 test('what is set is read, nanoseconds as milliseconds', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   twin.addService('web', {
     Labels: { 'mesh.drain': '3s' },
     Mode: { Replicated: { Replicas: 0 } },
@@ -51,11 +51,11 @@ test('what is set is read, nanoseconds as milliseconds', () => {
 })
 
 test('a name finds its service, and nothing when there is none', () => {
-  assert.equal(serviceByName(new ClusterTwin().catalog, 'web'), undefined)
+  assert.equal(serviceByName(new FakeCluster().catalog, 'web'), undefined)
 })
 
 test('a task keeps the drain time of its service', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   twin.addNode('n1')
   twin.addService('web', { Labels: { 'mesh.drain': '3s', team: 'a' } })
   twin.pass()
@@ -67,7 +67,7 @@ test('a task keeps the drain time of its service', () => {
 })
 
 test('a view of another kind of object is a bug', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   twin.addService('web')
   const [object] = twin.catalog.list('service')
   assert.ok(object !== undefined)

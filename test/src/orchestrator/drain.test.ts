@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ServiceSpec } from '../../../src/model/docker.ts'
-import { ClusterTwin, idOf } from './cluster-twin.ts'
+import { FakeCluster, idOf } from './fake-cluster.ts'
 
-function onOneNode(spec: Partial<ServiceSpec> = {}): ClusterTwin {
-  const twin = new ClusterTwin()
+function onOneNode(spec: Partial<ServiceSpec> = {}): FakeCluster {
+  const twin = new FakeCluster()
   twin.addNode('n1')
   twin.addService('web', spec)
   twin.settle()

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TaskSpec } from '../../../src/model/docker.ts'
-import { whyPending } from '../../../src/orchestrator/why-pending.ts'
-import { ClusterTwin, idOf } from './cluster-twin.ts'
+import { whyPending } from '../../../src/scheduler/why-pending.ts'
+import { FakeCluster, idOf } from './fake-cluster.ts'
 
 const global = (
   template: Partial<TaskSpec> = {},
@@ -11,14 +11,14 @@ const global = (
   TaskTemplate: { ContainerSpec: { Image: 'agent' }, ...template },
 })
 
-function cluster(): ClusterTwin {
-  const twin = new ClusterTwin()
+function cluster(): FakeCluster {
+  const twin = new FakeCluster()
   twin.addNode('n1', { labels: { zone: 'a' } })
   twin.addNode('n2', { labels: { zone: 'b' } })
   return twin
 }
 
-const nodesOf = (twin: ClusterTwin): string[] =>
+const nodesOf = (twin: FakeCluster): string[] =>
   twin.running.map((task) => String(task.node)).sort()
 
 test('every node that fits has one task, a new node too', () => {

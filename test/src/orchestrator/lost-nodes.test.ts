@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeById } from '../../../src/model/node-view.ts'
-import { ClusterTwin, idOf } from './cluster-twin.ts'
+import { FakeCluster, idOf } from './fake-cluster.ts'
 
-function cluster(nodes: number, replicas: number): ClusterTwin {
-  const twin = new ClusterTwin()
+function cluster(nodes: number, replicas: number): FakeCluster {
+  const twin = new FakeCluster()
   for (let at = 1; at <= nodes; at++) twin.addNode(`n${at}`)
   twin.addService('web', { Mode: { Replicated: { Replicas: replicas } } })
   twin.settle()
@@ -12,7 +12,7 @@ function cluster(nodes: number, replicas: number): ClusterTwin {
   return twin
 }
 
-const stateOf = (twin: ClusterTwin, name: string): string | undefined =>
+const stateOf = (twin: FakeCluster, name: string): string | undefined =>
   nodeById(twin.catalog, idOf(name))?.state
 
 test('a dead node is down at once; after two seconds its tasks run elsewhere without delay', () => {

@@ -2,33 +2,33 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { beingStopped, type NodeRecord } from '../../../src/model/docker.ts'
 import { nodeById, nodesOf } from '../../../src/model/node-view.ts'
-import { emptyMemory } from '../../../src/orchestrator/memory.ts'
+import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
 import { dataPathWarning } from '../../../src/orchestrator/node-health.ts'
-import { ClusterTwin, idOf } from './cluster-twin.ts'
+import { FakeCluster, idOf } from './fake-cluster.ts'
 
 /** One task of `web` on each node. */
-function cluster(nodes: number): ClusterTwin {
-  const twin = new ClusterTwin()
+function cluster(nodes: number): FakeCluster {
+  const twin = new FakeCluster()
   for (let at = 1; at <= nodes; at++) twin.addNode(`n${at}`)
   twin.addService('web', { Mode: { Replicated: { Replicas: nodes } } })
   twin.settle()
   return twin
 }
 
-function report(twin: ClusterTwin, name: string, fields: Partial<NodeRecord>): void {
+function report(twin: FakeCluster, name: string, fields: Partial<NodeRecord>): void {
   const record = twin.nodeRecords.get(idOf(name))
   assert.ok(record !== undefined)
   twin.nodeRecords.set(idOf(name), { ...record, ...fields })
 }
 
 /** By node, the peers that it cannot reach. */
-function block(twin: ClusterTwin, links: Readonly<Record<string, readonly string[]>>): void {
+function block(twin: FakeCluster, links: Readonly<Record<string, readonly string[]>>): void {
   for (const [name, peers] of Object.entries(links)) {
     report(twin, name, { unreachablePeers: peers.map(idOf) })
   }
 }
 
-function run(twin: ClusterTwin, ms: number): void {
+function run(twin: FakeCluster, ms: number): void {
   twin.settle()
   twin.wait(ms)
   twin.settle()
@@ -37,12 +37,12 @@ function run(twin: ClusterTwin, ms: number): void {
 const engineDown = { engineReady: false, message: 'the container engine does not answer: ENOENT' }
 const engineUp = { engineReady: true, message: '' }
 
-const down = (twin: ClusterTwin): string[] =>
+const down = (twin: FakeCluster): string[] =>
   nodesOf(twin.catalog).flatMap(({ state, name }) => (state === 'down' ? [name] : []))
-const tasksOn = (twin: ClusterTwin, name: string): number =>
+const tasksOn = (twin: FakeCluster, name: string): number =>
   twin.wanted.filter(({ node }) => node === idOf(name)).length
 
-const faults: readonly [string, (twin: ClusterTwin) => void, RegExp][] = [
+const faults: readonly [string, (twin: FakeCluster) => void, RegExp][] = [
   ['engine does not answer', (twin) => report(twin, 'n2', engineDown), /engine .* ENOENT/],
   ['ingress does not run', (twin) => report(twin, 'n2', { ingressReady: false }), /ingress/],
   [

@@ -2,13 +2,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Random, SeededRandom } from '../../../mesh/base/random.ts'
 import { isPresent, presenceOf } from '../../../src/orchestrator/node-health.ts'
-import { emptyMemory } from '../../../src/orchestrator/memory.ts'
-import { ClusterTwin, idOf } from './cluster-twin.ts'
+import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
+import { FakeCluster, idOf } from './fake-cluster.ts'
 
 const names = ['n1', 'n2', 'n3', 'n4', 'n5']
 
-function startCluster(seed: number): ClusterTwin {
-  const twin = new ClusterTwin(seed)
+function startCluster(seed: number): FakeCluster {
+  const twin = new FakeCluster(seed)
   for (const name of names) twin.addNode(name)
   twin.addService('web', { Mode: { Replicated: { Replicas: 6 } } })
   twin.addService('agent', { Mode: { Global: {} } })
@@ -17,7 +17,7 @@ function startCluster(seed: number): ClusterTwin {
 }
 
 /** One thing that happens to a cluster; at most two nodes are away at a time. */
-function disturb(twin: ClusterTwin, random: Random): void {
+function disturb(twin: FakeCluster, random: Random): void {
   const name = names[random.below(names.length)] ?? 'n1'
   const away = names.filter((one) => !isPresent(presenceOf(twin.view.observed, idOf(one))))
   switch (random.below(6)) {
@@ -36,13 +36,13 @@ function disturb(twin: ClusterTwin, random: Random): void {
   }
 }
 
-function failOne(twin: ClusterTwin, random: Random): void {
+function failOne(twin: FakeCluster, random: Random): void {
   const task = twin.running[random.below(Math.max(1, twin.running.length))]
   if (task?.node && twin.members.get(task.node)?.state === 'alive') twin.report(task, 'failed')
 }
 
 /** Long enough for every delay, for every budget and for a drain that nobody helps. */
-function letRest(twin: ClusterTwin): void {
+function letRest(twin: FakeCluster): void {
   for (let round = 0; round < 12; round++) {
     twin.settle(60)
     twin.wait(30_000)
@@ -66,7 +66,7 @@ test('whatever happens, in the end every place has exactly one running task', ()
   }
 })
 
-function assertAtRest(twin: ClusterTwin, seed: number): void {
+function assertAtRest(twin: FakeCluster, seed: number): void {
   const mode = twin.service('web').mode
   assert.ok(mode.kind === 'replicated')
   const web = twin.running.filter((task) => task.serviceName === 'web')
@@ -90,7 +90,7 @@ function assertAtRest(twin: ClusterTwin, seed: number): void {
   assert.deepEqual(twin.pass().changes, [], `a fixpoint, seed ${seed}`)
 }
 
-function isDrained(twin: ClusterTwin, name: string): boolean {
+function isDrained(twin: FakeCluster, name: string): boolean {
   const body = twin.catalog.get('node', idOf(name))?.body as {
     readonly Spec?: { readonly Availability?: string }
   }

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ClusterTwin, idOf } from './cluster-twin.ts'
+import { FakeCluster, idOf } from './fake-cluster.ts'
 
-function threeNodes(seed = 1): ClusterTwin {
-  const twin = new ClusterTwin(seed)
+function threeNodes(seed = 1): FakeCluster {
+  const twin = new FakeCluster(seed)
   for (const name of ['n1', 'n2', 'n3']) twin.addNode(name)
   return twin
 }
@@ -12,7 +12,7 @@ const replicas = (count: number): { Mode: { Replicated: { Replicas: number } } }
   Mode: { Replicated: { Replicas: count } },
 })
 
-const slotsOf = (twin: ClusterTwin): number[] =>
+const slotsOf = (twin: FakeCluster): number[] =>
   twin.wanted.map((task) => task.slot).sort((left, right) => left - right)
 
 test('a new service gets slots 1 to N, placed in the same pass', () => {
@@ -89,7 +89,7 @@ test('scaling down gives up the fullest node first and frees its slots for later
 })
 
 test('the fullest node gives up a place, not the place that came last', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   twin.addNode('n1')
   twin.addService('web', replicas(3))
   twin.settle()
@@ -102,7 +102,7 @@ test('the fullest node gives up a place, not the place that came last', () => {
 })
 
 test('of equal places the highest is given up', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   twin.addNode('n1')
   twin.addService('web', replicas(4))
   twin.settle()
@@ -142,7 +142,7 @@ test('scaling to nothing and removing the service leave no task', () => {
 })
 
 test('a task that was never placed goes at once with its service', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   const id = twin.addService('web')
   twin.pass()
   assert.equal(twin.tasks[0]?.state, 'pending')

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TaskSpec, TaskState } from '../../../src/model/docker.ts'
 import type { TaskView } from '../../../src/model/task-view.ts'
-import { emptyMemory } from '../../../src/orchestrator/memory.ts'
-import { ClusterTwin } from './cluster-twin.ts'
+import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
+import { FakeCluster } from './fake-cluster.ts'
 
-function oneTask(policy: TaskSpec['RestartPolicy'] = {}): ClusterTwin {
-  const twin = new ClusterTwin()
+function oneTask(policy: TaskSpec['RestartPolicy'] = {}): FakeCluster {
+  const twin = new FakeCluster()
   twin.addNode('n1')
   twin.addService('web', {
     TaskTemplate: { ContainerSpec: { Image: 'nginx' }, RestartPolicy: policy },
@@ -15,14 +15,14 @@ function oneTask(policy: TaskSpec['RestartPolicy'] = {}): ClusterTwin {
   return twin
 }
 
-function endTask(twin: ClusterTwin, state: TaskState = 'failed'): void {
+function endTask(twin: FakeCluster, state: TaskState = 'failed'): void {
   const [task] = twin.running
   assert.ok(task !== undefined, 'a task runs')
   twin.report(task, state)
   twin.pass()
 }
 
-const wantedOne = (twin: ClusterTwin): TaskView | undefined => twin.wanted[0]
+const wantedOne = (twin: FakeCluster): TaskView | undefined => twin.wanted[0]
 
 test('a failed task is replaced in its slot, placed at once and started after five seconds', () => {
   const twin = oneTask()
@@ -49,14 +49,14 @@ test('without a delay the replacement may start at once', () => {
 })
 
 /** Rejected while it is prepared, as for a missing image: long before its delay is over. */
-function rejectWhatIsPlaced(twin: ClusterTwin): void {
+function rejectWhatIsPlaced(twin: FakeCluster): void {
   for (const task of twin.wanted) if (task.node !== null) twin.report(task, 'rejected')
   twin.pass()
 }
 
 for (const mode of [{ Replicated: { Replicas: 1 } }, { Global: {} }]) {
   test(`who is rejected before it may start is followed once a delay, ${JSON.stringify(mode)}`, () => {
-    const twin = new ClusterTwin()
+    const twin = new FakeCluster()
     twin.addNode('n1')
     twin.addService('web', {
       Mode: mode,

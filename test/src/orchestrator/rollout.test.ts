@@ -2,17 +2,17 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
 import { transactionBytesMax } from '../../../mesh/wire/transaction.ts'
-import { ingressPorts } from '../../../src/meshd/ingress-ports.ts'
-import { renderTask } from '../../../src/api/render.ts'
+import { ingressPorts } from '../../../src/ingress-control/ingress-ports.ts'
+import { renderTask } from '../../../src/api/server/render.ts'
 import { findTask } from '../../../src/api/services/tasks.ts'
-import { reportOf } from '../../../src/api/ingress/report.ts'
+import { reportOf } from '../../../src/api/metrics/report.ts'
 import type { PortConfig, ServiceSpec, Task, TaskRecord } from '../../../src/model/docker.ts'
-import { meshPolicy } from '../../../src/model/mesh-policy.ts'
+import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import type { TaskView } from '../../../src/model/task-view.ts'
 import { startFirstWarning } from '../../../src/orchestrator/start-first-warning.ts'
 import { deriveRoutes } from '../../../src/routing/derive-routes.ts'
 import type { RouteTable } from '../../../src/routing/route-table.ts'
-import { ClusterTwin, idOf } from './cluster-twin.ts'
+import { FakeCluster, idOf } from './fake-cluster.ts'
 
 const startFirst = { Order: 'start-first' } as const
 const global = { Mode: { Global: {} } }
@@ -25,25 +25,25 @@ const port = (PublishedPort: number, TargetPort: number): PortConfig => ({
   TargetPort,
 })
 
-function cluster(spec: Partial<ServiceSpec>, nodes = ['n1', 'n2']): ClusterTwin {
-  const twin = new ClusterTwin()
+function cluster(spec: Partial<ServiceSpec>, nodes = ['n1', 'n2']): FakeCluster {
+  const twin = new FakeCluster()
   for (const name of nodes) twin.addNode(name)
   twin.addService('web', spec)
   twin.settle()
   return twin
 }
 
-const stateOf = (twin: ClusterTwin): string => twin.service('web').updateStatus?.State ?? ''
+const stateOf = (twin: FakeCluster): string => twin.service('web').updateStatus?.State ?? ''
 
 /** The only wanted task of image `v2`. */
-function successor(twin: ClusterTwin): TaskView {
+function successor(twin: FakeCluster): TaskView {
   const [task, ...others] = twin.wanted.filter(({ spec }) => spec.image === 'v2')
   assert.ok(task !== undefined && others.length === 0)
   return task
 }
 
 function patchRecord(
-  twin: ClusterTwin,
+  twin: FakeCluster,
   task: TaskView | undefined,
   patch: Partial<TaskRecord>,
 ): void {
@@ -53,14 +53,14 @@ function patchRecord(
 }
 
 /** The routes of a worker, which sees other nodes' tasks only through its projection. */
-function routes(twin: ClusterTwin): RouteTable {
+function routes(twin: FakeCluster): RouteTable {
   const catalog = new CatalogView()
   const upserts = meshPolicy.project(twin.catalog, idOf('n1'))
   catalog.apply({ index: twin.catalog.index, reset: true, upserts, removals: [] })
   return deriveRoutes({ view: { ...twin.view, catalog }, self: idOf('n1'), version: 1 })
 }
 
-function targetsOf(twin: ClusterTwin, published: number): string[] {
+function targetsOf(twin: FakeCluster, published: number): string[] {
   const listener = routes(twin).listeners.find((one) => one.port === published)
   assert.ok(listener !== undefined)
   return listener.endpoints
@@ -69,7 +69,7 @@ function targetsOf(twin: ClusterTwin, published: number): string[] {
 }
 
 /** Runs the update to its end. Returns the fewest and the most containers that ran at once. */
-function finish(twin: ClusterTwin): { fewest: number; most: number } {
+function finish(twin: FakeCluster): { fewest: number; most: number } {
   const counts: number[] = []
   for (let round = 0; round < 100 && stateOf(twin) !== 'completed'; round++) {
     twin.pass()
@@ -258,7 +258,7 @@ test('start-first is kept while a node is free, also for the slots that wait for
 })
 
 test('tasks with a large spec are written in several transactions', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   twin.addNode('n1')
   const ContainerSpec = { Image: 'v1', Args: ['x'.repeat(400_000)] }
   twin.addService('web', { ...replicas(6), TaskTemplate: { ContainerSpec } })

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { UpdateConfig } from '../../../src/model/docker.ts'
-import { ClusterTwin } from './cluster-twin.ts'
+import { FakeCluster } from './fake-cluster.ts'
 
 const second = 1e9
 
 /** A service whose tasks ended, and are not restarted. */
 function ended(update: UpdateConfig = {}, mode: 'replicated' | 'global' = 'replicated') {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   for (const name of ['n1', 'n2']) twin.addNode(name)
   twin.broken.add('v1')
   twin.addService('web', {
@@ -20,7 +20,7 @@ function ended(update: UpdateConfig = {}, mode: 'replicated' | 'global' = 'repli
   return twin
 }
 
-const status = (twin: ClusterTwin) => twin.service('web').updateStatus
+const status = (twin: FakeCluster) => twin.service('web').updateStatus
 
 for (const mode of ['replicated', 'global'] as const) {
   test(`what mends a ${mode} service that failed for good is an update like any other`, () => {

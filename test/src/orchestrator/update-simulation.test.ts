@@ -5,8 +5,8 @@ import type { ServiceSpec } from '../../../src/model/docker.ts'
 import { nodeById } from '../../../src/model/node-view.ts'
 import type { TaskView } from '../../../src/model/task-view.ts'
 import { isPresent, presenceOf } from '../../../src/orchestrator/node-health.ts'
-import { emptyMemory } from '../../../src/orchestrator/memory.ts'
-import { ClusterTwin, idOf } from './cluster-twin.ts'
+import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
+import { FakeCluster, idOf } from './fake-cluster.ts'
 
 const names = ['n1', 'n2', 'n3', 'n4']
 const images = ['v1', 'v2', 'v3', 'broken']
@@ -19,8 +19,8 @@ const constrained = (image: string): ServiceSpec['TaskTemplate'] => ({
   Placement: { Constraints: ['node.labels.zone!=c'] },
 })
 
-function startCluster(seed: number): ClusterTwin {
-  const twin = new ClusterTwin(seed)
+function startCluster(seed: number): FakeCluster {
+  const twin = new FakeCluster(seed)
   twin.broken.add('broken')
   for (const name of names) twin.addNode(name)
   const TaskTemplate = constrained('v1')
@@ -59,7 +59,7 @@ const brief = ({
 const oneOf = <T>(random: Random, items: readonly T[]): T => items[random.below(items.length)] as T
 
 /** One thing that happens; at most one node is away at a time. */
-function disturb(twin: ClusterTwin, random: Random): void {
+function disturb(twin: FakeCluster, random: Random): void {
   const name = oneOf(random, names)
   const away = names.some((one) => !isPresent(presenceOf(twin.view.observed, idOf(one))))
   const service = oneOf(random, ['web', 'db', 'agent'])
@@ -86,24 +86,24 @@ function disturb(twin: ClusterTwin, random: Random): void {
   }
 }
 
-function failOne(twin: ClusterTwin, random: Random): void {
+function failOne(twin: FakeCluster, random: Random): void {
   const task = twin.running[random.below(Math.max(1, twin.running.length))]
   if (task?.node && twin.members.get(task.node)?.state === 'alive') twin.report(task, 'failed')
 }
 
 /** What its node does, whatever the leader knows of it; of a node that was lost nobody knows. */
-const reallyRuns = (twin: ClusterTwin, task: TaskView): boolean =>
+const reallyRuns = (twin: FakeCluster, task: TaskView): boolean =>
   twin.records.get(task.id)?.record.state === 'running' && !cutOff.has(task.id)
 
 /** Tasks whose node was away while they ran. */
 const cutOff = new Set<string>()
 
-function lose(twin: ClusterTwin, name: string): void {
+function lose(twin: FakeCluster, name: string): void {
   for (const task of twin.tasks) if (task.node === idOf(name)) cutOff.add(task.id)
   twin.setMember(name, 'dead')
 }
 
-function assertSound(twin: ClusterTwin, where: string): void {
+function assertSound(twin: FakeCluster, where: string): void {
   for (const [name, most] of Object.entries(surge)) {
     // A stop-first successor does not start before its predecessor has ended: they count as one.
     const replaced = new Set(twin.wanted.map((task) => task.body.StartsAfter))
@@ -152,7 +152,7 @@ test('updates, drains, failures and leaders that change: never too many, never t
 })
 
 /** All is well again, and everybody is given another image that works. */
-function calmDown(twin: ClusterTwin): void {
+function calmDown(twin: FakeCluster): void {
   for (const name of names) {
     twin.setMember(name, 'alive')
     twin.setAvailability(name, 'active')
@@ -169,7 +169,7 @@ function calmDown(twin: ClusterTwin): void {
   twin.settle(100)
 }
 
-function assertAtRest(twin: ClusterTwin, seed: number): void {
+function assertAtRest(twin: FakeCluster, seed: number): void {
   for (const name of Object.keys(surge)) {
     const { mode, updateStatus } = twin.service(name)
     const tasks = twin.running.filter((task) => task.serviceName === name)

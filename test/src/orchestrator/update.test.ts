@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { ServiceSpec, UpdateConfig, UpdateState } from '../../../src/model/docker.ts'
 import { interruptedErr } from '../../../src/model/task-state.ts'
 import type { TaskView } from '../../../src/model/task-view.ts'
-import { ClusterTwin, idOf } from './cluster-twin.ts'
+import { FakeCluster, idOf } from './fake-cluster.ts'
 
 const second = 1e9
 
@@ -11,8 +11,8 @@ function running(
   replicas: number,
   update: UpdateConfig = {},
   more: Partial<ServiceSpec> = {},
-): ClusterTwin {
-  const twin = new ClusterTwin()
+): FakeCluster {
+  const twin = new FakeCluster()
   for (const name of ['n1', 'n2', 'n3']) twin.addNode(name)
   twin.addService('web', {
     Mode: { Replicated: { Replicas: replicas } },
@@ -24,19 +24,19 @@ function running(
   return twin
 }
 
-const state = (twin: ClusterTwin): UpdateState | undefined =>
+const state = (twin: FakeCluster): UpdateState | undefined =>
   twin.service('web').updateStatus?.State
 
-const message = (twin: ClusterTwin): string => twin.service('web').updateStatus?.Message ?? ''
+const message = (twin: FakeCluster): string => twin.service('web').updateStatus?.Message ?? ''
 
-const wantedOf = (twin: ClusterTwin, image: string): TaskView[] =>
+const wantedOf = (twin: FakeCluster, image: string): TaskView[] =>
   twin.wanted.filter((task) => task.spec.image === image)
 
-const runningOf = (twin: ClusterTwin, image: string): number =>
+const runningOf = (twin: FakeCluster, image: string): number =>
   twin.running.filter((task) => task.spec.image === image).length
 
 /** Passes, agents and time, until the update is over. */
-function finish(twin: ClusterTwin, limitMs = 120_000): void {
+function finish(twin: FakeCluster, limitMs = 120_000): void {
   const endMs = twin.nowMs + limitMs
   while (twin.nowMs < endMs) {
     twin.settle(60)

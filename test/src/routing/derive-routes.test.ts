@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TaskRecord } from '../../../src/model/docker.ts'
-import { meshPolicy } from '../../../src/model/mesh-policy.ts'
+import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
-import { defaultIngressOptions } from '../../../src/model/ingress-options.ts'
+import { defaultIngressOptions } from '../../../src/model/labels/ingress-options.ts'
 import { deriveRoutes } from '../../../src/routing/derive-routes.ts'
 import { namesIn, type Endpoint, type RouteTable } from '../../../src/routing/route-table.ts'
-import { ClusterTwin, idOf } from '../orchestrator/cluster-twin.ts'
+import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
 
 /** Three nodes, one task of `web` on each. */
-function cluster(): ClusterTwin {
-  const twin = new ClusterTwin()
+function cluster(): FakeCluster {
+  const twin = new FakeCluster()
   for (const name of ['n1', 'n2', 'n3']) twin.addNode(name)
   twin.addService('web', {
     Labels: { 'mesh.ingress.8080.proxy-protocol': 'v2' },
@@ -27,15 +27,15 @@ function cluster(): ClusterTwin {
   return twin
 }
 
-const routes = (twin: ClusterTwin, self = 'n1'): RouteTable =>
+const routes = (twin: FakeCluster, self = 'n1'): RouteTable =>
   deriveRoutes({ view: twin.view, self: idOf(self), version: 7 })
 
-const endpoints = (twin: ClusterTwin): readonly Endpoint[] =>
+const endpoints = (twin: FakeCluster): readonly Endpoint[] =>
   routes(twin).listeners[0]?.endpoints ?? []
 
 const nodes = (list: readonly Endpoint[]): string[] => list.map(({ node }) => node).sort()
 
-function patchRecord(twin: ClusterTwin, name: string, patch: Partial<TaskRecord>): void {
+function patchRecord(twin: FakeCluster, name: string, patch: Partial<TaskRecord>): void {
   for (const [id, { node, record }] of twin.records) {
     if (node === idOf(name)) twin.records.set(id, { node, record: { ...record, ...patch } })
   }
@@ -80,7 +80,7 @@ test('peers that membership calls dead are marked, for their open connections', 
 })
 
 test('a port without tasks is listened on all the same, from creation to removal', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   const id = twin.addService('web', {
     EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] },
   })
@@ -224,7 +224,7 @@ test('marks only the listener whose stored label is malformed', () => {
 })
 
 test('keeps a published port closed on a node that joined with it as its data path port', () => {
-  const twin = new ClusterTwin()
+  const twin = new FakeCluster()
   twin.addService('web', { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 4789 }] } })
   twin.addNode('n1')
   assert.match(routes(twin).listeners[0]?.error ?? '', /data path port of this node/)

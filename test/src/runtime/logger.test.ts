@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import type { LogFacts } from '../../../mesh/base/log.ts'
+import type { LogFields } from '../../../mesh/base/log.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { createLog, type LogOptions } from '../../../src/runtime/logger.ts'
 
-function lineOf(t: TestContext, facts: LogFacts, options: Partial<LogOptions> = {}): string {
+function lineOf(t: TestContext, facts: LogFields, options: Partial<LogOptions> = {}): string {
   const write = t.mock.method(process.stderr, 'write', () => true)
   createLog({ format: 'json', level: 'info', name: 'n1', ...options }).info(facts, 'message')
   write.mock.restore()
@@ -49,7 +49,7 @@ test("ids get their names, and a field `node` does not hide the logging node's n
   const [task, node, unknown] = ['t'.repeat(25), 'n'.repeat(25), 'u'.repeat(25)]
   const nameOf = (id: string): string | undefined => ({ [task]: 'web.1', [node]: 'n2' })[id]
   const facts = { task, node, unknown }
-  const { time: _, ...json } = JSON.parse(lineOf(t, facts, { nameOf })) as LogFacts
+  const { time: _, ...json } = JSON.parse(lineOf(t, facts, { nameOf })) as LogFields
   const names = { hostname: 'n1', taskName: 'web.1', nodeName: 'n2' }
   assert.deepEqual(json, { level: 30, msg: 'message', ...facts, ...names })
   assert.match(

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TaskEffect, TaskInput } from '../../../src/task/task-io.ts'
-import type { ContainerFacts } from '../../../src/model/container-facts.ts'
+import type { ContainerStatus } from '../../../src/model/container-status.ts'
 import { TaskMachine, type TaskMachineOptions } from '../../../src/task/task-machine.ts'
 
-const created: ContainerFacts = {
+const created: ContainerStatus = {
   id: 'c1',
   running: false,
   started: false,
@@ -14,14 +14,14 @@ const created: ContainerFacts = {
   health: 'none',
   targets: {},
 }
-const up: ContainerFacts = {
+const up: ContainerStatus = {
   ...created,
   running: true,
   started: true,
   pid: 7,
   targets: { '80': '127.0.0.1:4711' },
 }
-const ended = (exitCode: number, lastLine?: string): ContainerFacts => ({
+const ended = (exitCode: number, lastLine?: string): ContainerStatus => ({
   ...created,
   started: true,
   exitCode,
@@ -58,8 +58,8 @@ function walk(
   return machine
 }
 
-const read = (container: ContainerFacts | null): TaskInput => ({ kind: 'engine-read', container })
-const seen = (container: ContainerFacts | null): TaskInput => ({
+const read = (container: ContainerStatus | null): TaskInput => ({ kind: 'engine-read', container })
+const seen = (container: ContainerStatus | null): TaskInput => ({
   kind: 'container-seen',
   container,
 })
@@ -158,7 +158,7 @@ test('a healthy task runs with a closed port, unless that port is awaited', () =
 })
 
 test('with a health check it runs once it is healthy, however early its ports accept', () => {
-  const starting: ContainerFacts = { ...up, health: 'starting' }
+  const starting: ContainerStatus = { ...up, health: 'starting' }
   walk(
     {},
     begins,
@@ -177,7 +177,7 @@ test('its own end is told with exit code and last line', () => {
   walk({}, ...runs, [seen(ended(0)), 'complete'])
   walk({}, ...runs, [seen(ended(1)), 'failed (task: non-zero exit (1))'])
   walk({}, ...runs, [seen(ended(2, 'no disk')), 'failed (task: non-zero exit (2): no disk)'])
-  const killed: ContainerFacts = { ...ended(137, 'x'), isOutOfMemory: true }
+  const killed: ContainerStatus = { ...ended(137, 'x'), isOutOfMemory: true }
   walk({}, ...runs, [seen(killed), 'failed (task: non-zero exit (137): out of memory)'])
   const perhaps = { ...ended(137, 'x'), memoryLimitBytes: 8 * 2 ** 20 }
   const hint = 'killed, perhaps out of memory: its limit is 8 MiB'

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { defaultIngressOptions } from '../../../src/model/ingress-options.ts'
+import { defaultIngressOptions } from '../../../src/model/labels/ingress-options.ts'
 import { fromIngress, toIngress } from '../../../src/wire/ingress-message.ts'
 
 test('decodes a route table although some of its listeners are invalid', () => {

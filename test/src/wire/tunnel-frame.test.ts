@@ -12,7 +12,7 @@ import {
   frameType,
   type OpenPayload,
 } from '../../../src/wire/tunnel-frame.ts'
-import { decodeAll, keepingDecoder, type KeptFrame } from '../../support/tunnel-frames.ts'
+import { decodeAll, keepingDecoder, type KeptFrame } from '../../support/io/tunnel-frames.ts'
 
 const open: OpenPayload = {
   task: 'kq1x3r8v5m2n7p4s6t9w0y1z2',

@@ -7,11 +7,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { silentLog } from '../../../../mesh/base/log.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
 import { Consensus } from '../../../../mesh/node/consensus/consensus.ts'
-import { foundLog } from '../../../../mesh/node/consensus/found-log.ts'
-import { NodeDisk } from '../../../../mesh/storage/node-disk.ts'
+import { foundLog } from '../../../../mesh/node/consensus/bootstrap-log.ts'
+import { FsDisk } from '../../../../mesh/storage/fs-disk.ts'
 import { RaftStorage } from '../../../../mesh/storage/raft-storage.ts'
-import { FakeClock } from '../../../support/fake-clock.ts'
-import { MemoryNetwork } from '../../../support/memory-network.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { MemoryNetwork } from '../../../support/fakes/memory-network.ts'
 import { createNode, createService, has, idOf, testPolicy } from './consensus-cluster.ts'
 
 test('a manager on a real disk resumes with all it acknowledged, through snapshots', async (context) => {
@@ -22,7 +22,7 @@ test('a manager on a real disk resumes with all it acknowledged, through snapsho
   const fatals: Error[] = []
 
   async function start(isFirst: boolean): Promise<Consensus> {
-    const storage = await RaftStorage.open({ disk: new NodeDisk(folder), log: silentLog })
+    const storage = await RaftStorage.open({ disk: new FsDisk(folder), log: silentLog })
     const founding = { request: 'f', atMs: 1, changes: [createNode('ann', 'manager')] }
     if (isFirst) await foundLog(storage, idOf('ann'), founding)
     return new Consensus({

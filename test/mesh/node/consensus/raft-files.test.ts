@@ -8,7 +8,7 @@ import {
   openRaftLog,
   saveRaftLife,
 } from '../../../../mesh/node/consensus/raft-files.ts'
-import { MemoryDisk } from '../../../support/memory-disk.ts'
+import { MemoryDisk } from '../../../support/fakes/memory-disk.ts'
 
 const log = silentLog
 

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { drawId, nodeId } from '../../../../mesh/base/ids.ts'
+import { generateId, nodeId } from '../../../../mesh/base/ids.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
 import { nextRaftId, raftIdOf, raftIdsOf } from '../../../../mesh/node/consensus/raft-id.ts'
 import { RaftPeers } from '../../../../mesh/node/consensus/raft-peers.ts'
 
 const random = new SeededRandom(5)
-const draw = () => nodeId(drawId(random))
+const draw = () => nodeId(generateId(random))
 
 test('every promotion gives a number that the node never had, until they are used up', () => {
   const node = draw()

@@ -11,9 +11,9 @@ import {
   recordsProtocol,
   recordsTopic,
 } from '../../../../mesh/wire/discovery-message.ts'
-import { FakeClock } from '../../../support/fake-clock.ts'
-import { MemoryNetwork, type MemoryHost } from '../../../support/memory-network.ts'
-import { simpleTrust } from '../../../support/record-trust.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { MemoryNetwork, type MemoryHost } from '../../../support/fakes/memory-network.ts'
+import { simpleTrust } from '../../../support/fakes/record-signer.ts'
 
 const idOf = (at: number): NodeId => nodeId(`node${at}`.padEnd(25, 'x'))
 

@@ -5,8 +5,8 @@ import { silentLog } from '../../../../mesh/base/log.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
 import { MembershipDriver } from '../../../../mesh/node/gossip/membership-driver.ts'
 import { encodeSwimMessage } from '../../../../mesh/wire/swim-message.ts'
-import { FakeClock } from '../../../support/fake-clock.ts'
-import { MemoryNetwork } from '../../../support/memory-network.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { MemoryNetwork } from '../../../support/fakes/memory-network.ts'
 
 const nameOf = (id: string): string => id.slice(0, 1)
 const seedOf = (name: string) => ({

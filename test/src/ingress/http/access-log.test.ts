@@ -9,8 +9,8 @@ import {
   type AccessLine,
 } from '../../../../src/ingress/http/access-log.ts'
 import { eventually } from '../../../support/eventually.ts'
-import { FakeClock } from '../../../support/fake-clock.ts'
-import { host, TestEntrance, until } from './test-entrance.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { host, TestEntrance, until } from './test-listener.ts'
 
 let entrance: TestEntrance
 let server: Server

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ringRefusal } from '../../../../src/kernel/ring-refusal.ts'
+import { ringRefusal } from '../../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { garbagePerRequest } from '../garbage.ts'
 import { get, ok } from './raw-task.ts'
-import { TestEntrance } from './test-entrance.ts'
+import { TestEntrance } from './test-listener.ts'
 
 const clients = 8
 /** A few numbers with fractions; one closure, view or list more to each request is too much. */

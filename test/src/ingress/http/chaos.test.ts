@@ -5,7 +5,7 @@ import { SeededRandom, type Random } from '../../../../mesh/base/random.ts'
 import { eventually } from '../../../support/eventually.ts'
 import { chunked } from '../../../support/fuzz.ts'
 import { mutate, pick } from '../../../support/fuzz-mutations.ts'
-import { TestEntrance } from './test-entrance.ts'
+import { TestEntrance } from './test-listener.ts'
 
 const requests = [
   'GET / HTTP/1.1\r\nHost: web\r\n\r\n',

@@ -7,10 +7,10 @@ import type { AddressInfo, Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { eventually } from '../../../support/eventually.ts'
-import { FakeClock } from '../../../support/fake-clock.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { freePort } from '../test-tasks.ts'
 import { allOf, get, ok, RawTask, say, statusOf } from './raw-task.ts'
-import { host, TestEntrance, until } from './test-entrance.ts'
+import { host, TestEntrance, until } from './test-listener.ts'
 
 /** Stands still unless a test moves it: nothing depends on how busy this machine is. */
 let clock: FakeClock

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { eventually } from '../../../support/eventually.ts'
 import { freePort } from '../test-tasks.ts'
 import { get, ok, say, statusOf } from './raw-task.ts'
-import { TestEntrance } from './test-entrance.ts'
+import { TestEntrance } from './test-listener.ts'
 
 let entrance: TestEntrance
 

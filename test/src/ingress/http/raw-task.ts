@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import type { TestEntrance } from './test-entrance.ts'
+import type { TestEntrance } from './test-listener.ts'
 
 /** A task that keeps every byte it gets, and answers each head with the same bytes. */
 export class RawTask {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test, type TestContext } from 'node:test'
-import type { Conn, Slab } from '../../../../src/ingress/loop/loop.ts'
-import { RingLoop } from '../../../../src/ingress/loop/ring-loop.ts'
+import type { Conn, Slab } from '../../../../src/io/loop.ts'
+import { RingLoop } from '../../../../src/io/uring/ring-loop.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
-import { nativeCalls } from '../../../../src/kernel/calls.ts'
-import { ringRefusal } from '../../../../src/kernel/ring-refusal.ts'
+import { nativeCalls } from '../../../../src/kernel/syscalls.ts'
+import { ringRefusal } from '../../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
-import { listen, Recorder, sendText, turn } from '../../../support/loop-recorder.ts'
+import { listen, Recorder, sendText, turn } from '../../../support/io/loop-recorder.ts'
 
 const skip = ringRefusal() ?? false
 let loop: RingLoop

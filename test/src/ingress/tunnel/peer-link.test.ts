@@ -3,20 +3,20 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { nodeId } from '../../../../mesh/base/ids.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
 import type { PeerIdentity } from '../../../../mesh/identity/peer-identity.ts'
-import type { Loop } from '../../../../src/ingress/loop/loop.ts'
-import type { DialRequest } from '../../../../src/ingress/dial-task.ts'
+import type { Loop } from '../../../../src/io/loop.ts'
+import type { DialRequest } from '../../../../src/ingress/upstream/local-dialer.ts'
 import { PeerLink } from '../../../../src/ingress/tunnel/peer-link.ts'
 import type {
   ChannelHandler,
   SecureChannel,
   SecureChannels,
-} from '../../../../src/ingress/tunnel/secure-channel.ts'
+} from '../../../../src/ingress/tls/secure-channel.ts'
 import { WindowPool } from '../../../../src/ingress/tunnel/window-pool.ts'
-import { PeerBook, type PeerTraffic } from '../../../../src/ingress/counts/traffic.ts'
+import { PeerStatsMap, type PeerStats } from '../../../../src/ingress/stats/traffic-stats.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '../../../../src/wire/tunnel-frame.ts'
-import { FakeClock } from '../../../support/fake-clock.ts'
-import { testLoop } from '../../../support/test-loop.ts'
-import { keepingDecoder } from '../../../support/tunnel-frames.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { testLoop } from '../../../support/io/test-loop.ts'
+import { keepingDecoder } from '../../../support/io/tunnel-frames.ts'
 
 const peer: PeerIdentity = {
   nodeId: nodeId('1'.repeat(25)),
@@ -96,7 +96,7 @@ let said: boolean[]
 let failures: string[]
 let wakes: number
 let link: PeerLink
-let peers: PeerBook
+let peers: PeerStatsMap
 
 beforeEach(() => {
   clock = new FakeClock()
@@ -105,7 +105,7 @@ beforeEach(() => {
   said = []
   failures = []
   wakes = 0
-  peers = new PeerBook()
+  peers = new PeerStatsMap()
   link = new PeerLink(
     { node: peer.nodeId, address: { host: '127.0.0.1', port: 1 } },
     {
@@ -177,7 +177,7 @@ test('a peer that is silent gets no new streams within two seconds, and keeps it
 })
 
 /** After a stream was opened, two answered PINGs, and seconds of silence. */
-async function counted(): Promise<PeerTraffic> {
+async function counted(): Promise<PeerStats> {
   await open(0)
   link.dial(request, deaf)
   await pass(1100)

@@ -2,14 +2,11 @@ import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
 import { nodeId } from '../../../../mesh/base/ids.ts'
 import type { PeerIdentity } from '../../../../mesh/identity/peer-identity.ts'
-import type { Loop } from '../../../../src/ingress/loop/loop.ts'
-import { TaskDialer } from '../../../../src/ingress/dial-task.ts'
-import { Routes } from '../../../../src/ingress/routes.ts'
-import type {
-  ChannelHandler,
-  SecureChannel,
-} from '../../../../src/ingress/tunnel/secure-channel.ts'
-import { PeerBook, TrafficBook } from '../../../../src/ingress/counts/traffic.ts'
+import type { Loop } from '../../../../src/io/loop.ts'
+import { TaskDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
+import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
+import type { ChannelHandler, SecureChannel } from '../../../../src/ingress/tls/secure-channel.ts'
+import { PeerStatsMap, TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
 import { TunnelServer } from '../../../../src/ingress/tunnel/tunnel-server.ts'
 import { WindowPool } from '../../../../src/ingress/tunnel/window-pool.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
@@ -21,9 +18,9 @@ import {
   frameType,
   type FrameType,
 } from '../../../../src/wire/tunnel-frame.ts'
-import { FakeClock } from '../../../support/fake-clock.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { tableOf } from '../test-routes.ts'
-import { testLoop } from '../../../support/test-loop.ts'
+import { testLoop } from '../../../support/io/test-loop.ts'
 
 const self = nodeId('0'.repeat(25))
 const peerNode = nodeId('1'.repeat(25))
@@ -50,7 +47,7 @@ class FakeChannel implements SecureChannel {
 
 let clock: FakeClock
 let loop: Loop
-let routes: Routes
+let routes: RouteIndex
 let refused: string[]
 let met: string[]
 let server: TunnelServer
@@ -58,17 +55,17 @@ let server: TunnelServer
 beforeEach(() => {
   clock = new FakeClock()
   loop = testLoop(clock)
-  routes = new Routes()
+  routes = new RouteIndex()
   refused = []
   met = []
-  const traffic = new TrafficBook()
+  const traffic = new TrafficStatsMap()
   const onShortage = assert.fail
   server = new TunnelServer({
     loop,
     clock,
     routes,
     traffic,
-    peers: new PeerBook(),
+    peers: new PeerStatsMap(),
     windows: WindowPool.ofWorker(),
     dialer: new TaskDialer({
       ...{ loop, datagrams: new NetDatagrams(loop), routes, traffic, onShortage },

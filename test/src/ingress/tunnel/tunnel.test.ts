@@ -1,10 +1,15 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
-import type { DialRequest } from '../../../../src/ingress/dial-task.ts'
-import type { DialFailure, DialHandler, End, EndHandler } from '../../../../src/ingress/end.ts'
-import type { CloseCause, Slab, Loop } from '../../../../src/ingress/loop/loop.ts'
-import type { SecureChannel } from '../../../../src/ingress/tunnel/secure-channel.ts'
-import { PeerTraffic } from '../../../../src/ingress/counts/traffic.ts'
+import type { DialRequest } from '../../../../src/ingress/upstream/local-dialer.ts'
+import type {
+  DialFailure,
+  DialHandler,
+  ByteStream,
+  StreamHandler,
+} from '../../../../src/io/byte-stream.ts'
+import type { CloseCause, Slab, Loop } from '../../../../src/io/loop.ts'
+import type { SecureChannel } from '../../../../src/ingress/tls/secure-channel.ts'
+import { PeerStats } from '../../../../src/ingress/stats/traffic-stats.ts'
 import {
   Tunnel,
   tunnelLimits,
@@ -24,9 +29,9 @@ import {
   frameType,
   type FrameType,
 } from '../../../../src/wire/tunnel-frame.ts'
-import { FakeClock } from '../../../support/fake-clock.ts'
-import { testLoop } from '../../../support/test-loop.ts'
-import { decodeAll, type KeptFrame } from '../../../support/tunnel-frames.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { testLoop } from '../../../support/io/test-loop.ts'
+import { decodeAll, type KeptFrame } from '../../../support/io/tunnel-frames.ts'
 
 const request: DialRequest = {
   task: 'task-a',
@@ -115,7 +120,7 @@ test('a reader that stops holds up its own stream only, within its credit', asyn
 test('all frames of a turn leave in one write, and none while a write is on its way', async () => {
   const wire = new HeldChannel()
   const tunnel = new Tunnel(
-    { loop, clock, channel: wire, isDialler: true, traffic: new PeerTraffic(), windows },
+    { loop, clock, channel: wire, isDialler: true, traffic: new PeerStats(), windows },
     silent,
   )
   for (let at = 0; at < 5; at++) tunnel.dial(request, new Recorder())
@@ -364,7 +369,7 @@ test('a peer that sends all it may to 4096 tasks that take nothing makes us hold
   const wire = new HeldChannel()
   const { tunnel, streams, gone } = offered(wire, 0)
   let heldBytes = 0
-  const hoarder: EndHandler = {
+  const hoarder: StreamHandler = {
     onReceive: (_end, _slab, _offset, length) => (heldBytes += length),
     onEnd: () => {},
     onDrained: () => {},
@@ -399,7 +404,7 @@ test('single bytes for a task that takes nothing wait joined, not one by one', a
   assert.ok(stream !== undefined)
   const slabs: Slab[] = []
   let text = ''
-  const slow: EndHandler = {
+  const slow: StreamHandler = {
     onReceive: (_end, slab, offset, length) => {
       text += Buffer.from(loop.memory(slab).subarray(offset, offset + length)).toString()
       slabs.push(slab)
@@ -553,7 +558,7 @@ function pair(): { dialler: Side; acceptor: Side; offers: Offer[] } {
           loop,
           clock,
           isDialler,
-          traffic: new PeerTraffic(),
+          traffic: new PeerStats(),
           windows,
           channel: new PairedChannel(
             () => made.tunnel,
@@ -584,7 +589,7 @@ function offered(wire: HeldChannel, count: number, limits: TunnelLimits = tunnel
   const gone: string[] = []
   const violations: boolean[] = []
   const tunnel = new Tunnel(
-    { loop, clock, channel: wire, isDialler: false, traffic: new PeerTraffic(), windows, limits },
+    { loop, clock, channel: wire, isDialler: false, traffic: new PeerStats(), windows, limits },
     {
       ...silent,
       onOffer: (_, stream) => streams.push(stream),
@@ -600,8 +605,8 @@ function offered(wire: HeldChannel, count: number, limits: TunnelLimits = tunnel
 }
 
 interface OpenPair {
-  readonly client: End
-  readonly server: End
+  readonly client: ByteStream
+  readonly server: ByteStream
   readonly sent: Recorder
   readonly received: Recorder
 }
@@ -650,7 +655,7 @@ function data(id: number, bytes: number): Uint8Array {
   return encodeTunnelFrame(id, frameType.data, new Uint8Array(bytes))
 }
 
-function sendText(end: End, text: string): void {
+function sendText(end: ByteStream, text: string): void {
   const bytes = Buffer.from(text)
   end.send(loop.slabOf(bytes), 0, bytes.length)
 }
@@ -719,8 +724,8 @@ class HeldChannel implements SecureChannel {
 }
 
 /** One end's events; reads from the start. */
-class Recorder implements EndHandler, DialHandler {
-  #end: End | null = null
+class Recorder implements StreamHandler, DialHandler {
+  #end: ByteStream | null = null
   hasOpened = false
   hasEnded = false
   hasDrained = false
@@ -729,16 +734,16 @@ class Recorder implements EndHandler, DialHandler {
   text = ''
   bytes = 0
 
-  constructor(end: End | null = null) {
+  constructor(end: ByteStream | null = null) {
     if (end !== null) this.#hear(end)
   }
 
-  get end(): End {
+  get end(): ByteStream {
     assert.ok(this.#end !== null)
     return this.#end
   }
 
-  onOpen(end: End): void {
+  onOpen(end: ByteStream): void {
     this.hasOpened = true
     this.#hear(end)
   }
@@ -747,7 +752,7 @@ class Recorder implements EndHandler, DialHandler {
     this.failure = failure
   }
 
-  onReceive(_end: End, slab: Slab, offset: number, length: number): void {
+  onReceive(_end: ByteStream, slab: Slab, offset: number, length: number): void {
     const bytes = loop.memory(slab).subarray(offset, offset + length)
     if (length < 1000) this.text += Buffer.from(bytes).toString()
     this.bytes += length
@@ -762,11 +767,11 @@ class Recorder implements EndHandler, DialHandler {
     this.hasDrained = true
   }
 
-  onClosed(_end: End, cause: CloseCause): void {
+  onClosed(_end: ByteStream, cause: CloseCause): void {
     this.cause = cause
   }
 
-  #hear(end: End): void {
+  #hear(end: ByteStream): void {
     this.#end = end
     end.setHandler(this)
     end.resume()

@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { askable } from '../../../../src/ingress/loop/node-socket.ts'
+import { askable } from '../../../../src/io/node/node-socket.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
-import { datagramContract } from '../../../support/datagram-contract.ts'
+import { datagramContract } from '../../../support/io/datagram-contract.ts'
 
 const host = '127.0.0.1'
 const kernel = askable()

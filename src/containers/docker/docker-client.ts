@@ -1,0 +1,105 @@
+import Docker from 'dockerode'
+import { minorOf } from './min-api-version.ts'
+import { engineFault } from '../engine-fault.ts'
+
+/** Minor number of the newest API version that meshd is tested with (Engine 28.5). */
+const maxTestedMinor = 51
+
+/** The result of a version negotiation. */
+export interface NegotiatedApi {
+  /** The engine's release, such as `28.5.2`. */
+  readonly engineVersion: string
+  /** Requests use API version `1.<minor>`. */
+  readonly minor: number
+}
+
+/** One request, as dockerode passes it to docker-modem. */
+export interface ModemRequest {
+  readonly path: string
+  readonly method: string
+  readonly statusCodes: Readonly<Record<number, true | string>>
+  readonly abortSignal?: AbortSignal | undefined
+  /** An upload; it can be sent only once. */
+  readonly file?: unknown
+}
+
+/** The part of docker-modem through which dockerode sends every request. */
+export interface Modem {
+  dial(request: ModemRequest, done: (error: unknown, result?: unknown) => void): void
+}
+
+interface VersionResponse {
+  readonly Version?: string
+  readonly ApiVersion?: string
+  readonly MinAPIVersion?: string
+}
+
+/**
+ * A dockerode client whose requests all carry a negotiated API version. Without one, an engine
+ * responds in its newest format, which changes between releases.
+ *
+ * The engine can be upgraded or downgraded while meshd runs, so the version is negotiated again
+ * after a connection error, after the engine rejects it, and after `forgetVersion`.
+ */
+export class DockerClient {
+  readonly docker: Docker
+  readonly #modem: Modem
+  #api: NegotiatedApi | null = null
+
+  constructor(socketPath: string) {
+    // Without `host` and `protocol`, a tcp:// or ssh:// DOCKER_HOST would override the socket.
+    this.#modem = new Docker({ socketPath, host: undefined, protocol: 'http' }).modem as Modem
+    const modem: Modem = {
+      dial: (request, done) => void this.#send(request).then((result) => done(null, result), done),
+    }
+    this.docker = new Docker({ modem } as Docker.DockerOptions)
+  }
+
+  /**
+   * Asks the engine for its range of API versions and pins the newest tested one in it. An engine
+   * that has dropped all tested versions is used at its oldest.
+   *
+   * @throws MeshError `engine/unreachable` if the response names no API version; dockerode's errors.
+   */
+  async negotiate(abortSignal?: AbortSignal): Promise<NegotiatedApi> {
+    const statusCodes = { 200: true, 500: 'server error' } as const
+    const request = { path: '/version', method: 'GET', statusCodes, abortSignal }
+    const response = (await this.#dial(request)) as VersionResponse
+    const { Version = '', ApiVersion = '', MinAPIVersion = '' } = response
+    if (minorOf(ApiVersion) === 0) {
+      throw engineFault('engine/unreachable', 'the socket is not a Docker engine: no API version')
+    }
+    const minor = Math.max(minorOf(MinAPIVersion), Math.min(minorOf(ApiVersion), maxTestedMinor))
+    this.#api = { engineVersion: Version, minor }
+    return this.#api
+  }
+
+  /** Makes the next request negotiate again. Call it when the engine may have restarted. */
+  forgetVersion(): void {
+    this.#api = null
+  }
+
+  async #send(request: ModemRequest, isRetry = false): Promise<unknown> {
+    const { minor } = this.#api ?? (await this.negotiate(request.abortSignal))
+    try {
+      return await this.#dial({ ...request, path: `/v1.${minor}${request.path}` })
+    } catch (error) {
+      const { statusCode, message } = error as Error & { readonly statusCode?: number }
+      const isVersionRejected = statusCode === 400 && /client version \S+ is too/.test(message)
+      const isDisconnected = statusCode === undefined && request.abortSignal?.aborted !== true
+      if (isVersionRejected || isDisconnected) this.forgetVersion()
+      // The engine checks the version before it acts, so any request is safe to repeat.
+      if (!isVersionRejected || isRetry || request.file !== undefined) throw error
+      return this.#send(request, true)
+    }
+  }
+
+  #dial(request: ModemRequest): Promise<unknown> {
+    return new Promise((resolve, reject) => {
+      this.#modem.dial(request, (error, result) => {
+        if (error instanceof Error) reject(error)
+        else resolve(result)
+      })
+    })
+  }
+}

@@ -1,0 +1,375 @@
+import type Docker from 'dockerode'
+import type { ContainerInspectInfo } from 'dockerode'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import type { Log } from '../../../mesh/base/log.ts'
+import type {
+  ContainerEngine,
+  ContainerHandle,
+  ContainerRequest,
+  ContainerState,
+  ContainerSummary,
+  CreateWatch,
+  EngineDescription,
+} from '../container-engine.ts'
+import type { LogLine, LogQuery } from '../../model/log-line.ts'
+import { DockerCalls, statusOf } from './calls.ts'
+import { DockerClient } from './docker-client.ts'
+import { DockerEvents } from './events.ts'
+import { DockerImages } from './images.ts'
+import {
+  type InterruptionDeps,
+  isShuttingDown,
+  liveRestoreLabel,
+  wasInterrupted,
+} from './interruption.ts'
+import { openDockerLog, readDockerLogOnce } from './log.ts'
+import {
+  allocatedAddress,
+  hasTaskName,
+  isOwn,
+  lastLineOfLog,
+  type Owner,
+  ownerFilter,
+  ownerLabels,
+  stateOf,
+  summaryOf,
+} from './state.ts'
+import { apiNeeds } from './min-api-version.ts'
+import { createOptions } from './create.ts'
+import { engineFault, isUnreachable } from '../engine-fault.ts'
+import { type Attachment, TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
+
+export interface DockerEngineOptions extends Owner {
+  readonly socketPath: string
+  /** Where host-mode ports are bound; empty for all addresses. */
+  readonly hostAddress?: string
+}
+
+export interface DockerEngineDeps extends Pick<TaskBridgeDeps, 'disk' | 'nodeAddresses'> {
+  readonly clock: Clock
+  readonly log: Log
+}
+
+/** What Docker may take to end a container, beyond the grace that it was given. */
+const stopMarginMs = 15_000
+/** Create and start mount volumes, which can take minutes. Aborting a start can make it fail. */
+const mountTimeoutMs = 600_000
+/** The last log line is only a diagnosis: a blocked log driver must not hold back the exit. */
+const lastLineTimeoutMs = 3_000
+/** It is asked for this all the time: how soon everybody knows that it hangs. */
+const describeTimeoutMs = 5_000
+/** Docker may write down what both streams said in another order than it was said. */
+const lastLinesQuery: LogQuery = {
+  stdout: true,
+  stderr: true,
+  follow: false,
+  tail: 5,
+  since: null,
+  until: null,
+}
+
+const unwatched: CreateWatch = { progress: () => {}, signal: new AbortController().signal }
+
+/**
+ * Docker Engine from 20.10 (API 1.41) on. It sees and touches only containers that carry the labels
+ * of its cluster and node; they outlive the daemon, Docker itself never restarts them.
+ */
+export class DockerEngine implements ContainerEngine {
+  readonly kind = 'docker'
+  readonly #owner: Owner
+  readonly #hostAddress: string
+  readonly #nowMs: () => number
+  readonly #client: DockerClient
+  readonly #docker: Docker
+  readonly #calls: DockerCalls
+  readonly #images: DockerImages
+  readonly #bridge: TaskBridge
+  readonly #interruptionDeps: InterruptionDeps
+  readonly #events: readonly DockerEvents[]
+  readonly #watchers = new Set<Watcher>()
+  #hasListed = false
+  #hasLiveRestore = false
+
+  constructor(
+    { socketPath, hostAddress = '', cluster, node }: DockerEngineOptions,
+    { clock, log, disk, nodeAddresses }: DockerEngineDeps,
+  ) {
+    this.#owner = { cluster, node }
+    this.#hostAddress = hostAddress
+    this.#nowMs = () => clock.nowMs()
+    this.#client = new DockerClient(socketPath)
+    this.#docker = this.#client.docker
+    this.#calls = new DockerCalls(clock)
+    this.#images = new DockerImages(this.#docker, this.#calls, { clock, log })
+    const shared = { docker: this.#docker, calls: this.#calls, clock }
+    this.#bridge = new TaskBridge(this.#owner, { ...shared, log, disk, nodeAddresses })
+    this.#interruptionDeps = { ...shared, socketPath }
+    const follow = (filters: Record<string, string[]>): DockerEvents =>
+      new DockerEvents({
+        client: this.#client,
+        filters,
+        clock,
+        log,
+        happened: (id) => this.#watchers.forEach(({ listener }) => listener(id)),
+        resumed: () => this.#watchers.forEach(({ resumed }) => resumed?.()),
+      })
+    // Network events carry no labels, so they need a stream of their own.
+    this.#events = [
+      follow({ type: ['container'], label: ownerFilter(this.#owner) }),
+      follow({ type: ['network'], event: ['disconnect'] }),
+    ]
+  }
+
+  async describe(): Promise<EngineDescription> {
+    const info = await this.#calls.run(async (signal) => {
+      const response = (await this.#docker.info()) as EngineInfo
+      await this.#mustAccept(signal)
+      return response
+    }, describeTimeoutMs)
+    this.#hasLiveRestore = info.LiveRestoreEnabled === true
+    return {
+      version: info.ServerVersion,
+      architecture: info.Architecture,
+      os: info.OSType,
+      nanoCpus: info.NCPU * 1e9,
+      memoryBytes: info.MemTotal,
+      labels: Object.fromEntries((info.Labels ?? []).map(splitLabel)),
+    }
+  }
+
+  async create(
+    request: ContainerRequest,
+    watch: CreateWatch = unwatched,
+  ): Promise<ContainerHandle> {
+    const existing = await this.#ofTask(request)
+    if (existing !== null) return existing
+    await this.#mustKnow(request)
+    await this.#images.ensure(request, watch)
+    // The listing shows which addresses are in use.
+    if (!this.#hasListed) await this.list()
+    try {
+      return await this.#bridge.withAddress((attachment) => this.#createOn(attachment, request))
+    } catch (error) {
+      // An earlier call, which we had given up, got through after all.
+      const made = isUnreachable(error) ? null : await this.#ofTask(request)
+      if (made !== null) return made
+      // The engine reserves the name first: without a container of that name, it is still at work.
+      if (isNameConflict(error) && (await this.#inspectAny(request.name)) === null) {
+        throw engineFault('engine/unreachable', 'an earlier request is still creating it', error)
+      }
+      throw error
+    }
+  }
+
+  async start(id: string): Promise<void> {
+    // A task runs once, also if a start that timed out has succeeded since.
+    const info = await this.#own(id)
+    if (stateOf(info, null).started) return
+    await this.#calls.run((signal) => this.#mustAccept(signal))
+    // A network is pruned even if containers wait to start on it.
+    if (allocatedAddress(info.Config.Labels) !== undefined) await this.#bridge.ensure()
+    await this.#calls.run(
+      (abortSignal) => this.#docker.getContainer(id).start({ abortSignal }),
+      mountTimeoutMs,
+    )
+  }
+
+  async stop(
+    id: string,
+    { signal, graceMs }: { readonly signal: string | null; readonly graceMs: number },
+  ): Promise<void> {
+    const info = await this.#find(id)
+    if (info === null || !info.State.Running) return
+    if (signal === null) return this.#stopByDefault(id, graceMs)
+    // Before API 1.42 Docker's own stop takes no signal.
+    await this.#kill(id, signal)
+    if (await this.#hasEndedWithin(id, graceMs)) return
+    await this.#kill(id, 'SIGKILL')
+    if (await this.#hasEndedWithin(id, stopMarginMs)) return
+    throw engineFault('engine/refused', 'the container survived SIGKILL')
+  }
+
+  async remove(id: string): Promise<void> {
+    if ((await this.#find(id)) !== null) {
+      await this.#calls.find((abortSignal) =>
+        this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
+      )
+    }
+  }
+
+  async inspect(id: string): Promise<ContainerState | null> {
+    const info = await this.#find(id)
+    if (info === null) return null
+    const state = stateOf(info, null)
+    if (state.exitCode === null) return state
+    if (state.exitCode !== 0) return stateOf(info, await this.#lastLine(id, info.Config.Tty))
+    return { ...state, isInterrupted: await wasInterrupted(info, this.#interruptionDeps) }
+  }
+
+  async list(): Promise<readonly ContainerSummary[]> {
+    const filters = { label: ownerFilter(this.#owner) }
+    const found = await this.#calls.run((abortSignal) =>
+      this.#docker.listContainers({ all: true, filters, abortSignal }),
+    )
+    const live = found.filter(({ State }) => State !== 'exited')
+    await this.#bridge.observe(live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? []))
+    this.#hasListed = true
+    return found.filter(({ Labels, Names }) => hasTaskName(Labels, Names)).map(summaryOf)
+  }
+
+  async *logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncGenerator<LogLine> {
+    const openedAt = new Date(this.#nowMs()).toISOString().replace('Z', '000000Z')
+    const filters = { label: [...ownerFilter(this.#owner), `mesh.task=${taskId}`] }
+    const labelled = await this.#calls.run((abortSignal) =>
+      this.#docker.listContainers({ all: true, filters, abortSignal }),
+    )
+    const found = labelled.find(({ Labels, Names }) => hasTaskName(Labels, Names))
+    const info = found === undefined ? null : await this.#find(found.Id)
+    if (info === null || info.State.Status === 'created') return
+    const container = this.#docker.getContainer(info.Id)
+    const source = { container, isTerminal: info.Config.Tty, calls: this.#calls, signal, openedAt }
+    yield* openDockerLog(source, query)
+  }
+
+  watch(listener: (id: string) => void, resumed?: () => void): () => void {
+    const watcher = { listener, resumed }
+    this.#watchers.add(watcher)
+    return () => void this.#watchers.delete(watcher)
+  }
+
+  leave(): Promise<void> {
+    return this.#bridge.remove()
+  }
+
+  /** Containers live on. */
+  close(): Promise<void> {
+    this.#watchers.clear()
+    for (const events of this.#events) events.close()
+    return Promise.resolve()
+  }
+
+  async #createOn(attachment: Attachment, request: ContainerRequest): Promise<ContainerHandle> {
+    const labels = {
+      ...ownerLabels(this.#owner, request, attachment.address),
+      [liveRestoreLabel]: String(this.#hasLiveRestore),
+    }
+    const options = createOptions(request, { labels, hostAddress: this.#hostAddress, attachment })
+    const { id } = await this.#calls.run(
+      (abortSignal) => this.#docker.createContainer({ ...options, abortSignal }),
+      mountTimeoutMs,
+    )
+    return { id }
+  }
+
+  async #mustAccept(signal: AbortSignal): Promise<void> {
+    if (await isShuttingDown(this.#interruptionDeps.socketPath, signal)) {
+      throw engineFault('engine/unreachable', 'the engine is shutting down')
+    }
+  }
+
+  #inspectAny(idOrName: string): Promise<ContainerInspectInfo | null> {
+    return this.#calls.find((abortSignal) =>
+      this.#docker.getContainer(idOrName).inspect({ abortSignal }),
+    )
+  }
+
+  /** Null when there is none, or when it is not ours: what is not ours does not exist for us. */
+  async #find(idOrName: string): Promise<ContainerInspectInfo | null> {
+    const info = await this.#inspectAny(idOrName)
+    return info !== null && isOwn(info, this.#owner) ? info : null
+  }
+
+  async #own(id: string): Promise<ContainerInspectInfo> {
+    const info = await this.#find(id)
+    if (info === null) throw engineFault('engine/no-such-container', `no such container: ${id}`)
+    return info
+  }
+
+  /** What it would ignore, we refuse by name. */
+  async #mustKnow({ settings }: ContainerRequest): Promise<void> {
+    const needs = apiNeeds(settings)
+    if (needs.length === 0) return
+    const api = await this.#calls.run((signal) => this.#client.negotiate(signal))
+    const missing = needs.find(({ minor }) => minor > api.minor)
+    if (missing === undefined) return
+    const because = `Docker ${api.engineVersion} with its API 1.${api.minor} would ignore it`
+    const { field, minor } = missing
+    throw engineFault('engine/refused', `${field} needs Docker's API 1.${minor}: ${because}`)
+  }
+
+  async #ofTask({ name, taskId }: ContainerRequest): Promise<ContainerHandle | null> {
+    const info = await this.#find(name)
+    if (info === null || info.Config.Labels['mesh.task'] !== taskId) return null
+    return { id: info.Id }
+  }
+
+  async #stopByDefault(id: string, graceMs: number): Promise<void> {
+    const t = Math.ceil(graceMs / 1000)
+    await this.#calls.find(
+      (abortSignal) => this.#docker.getContainer(id).stop({ t, abortSignal }),
+      graceMs + stopMarginMs,
+    )
+  }
+
+  /** Fine when it has ended meanwhile. */
+  async #kill(id: string, signal: string): Promise<void> {
+    try {
+      await this.#calls.find((abortSignal) =>
+        this.#docker.getContainer(id).kill({ signal, abortSignal }),
+      )
+    } catch (error) {
+      if (isUnreachable(error) || (await this.#find(id))?.State.Running === true) throw error
+    }
+  }
+
+  async #hasEndedWithin(id: string, withinMs: number): Promise<boolean> {
+    try {
+      await this.#calls.find((abortSignal) => {
+        return this.#docker.getContainer(id).wait({ condition: 'not-running', abortSignal })
+      }, withinMs)
+      return true
+    } catch (error) {
+      if (!isUnreachable(error)) throw error
+      // Docker did not answer in time because it waits, or because it is gone: this call will tell.
+      return (await this.#find(id))?.State.Running !== true
+    }
+  }
+
+  /** Not every log driver can be read; then there is nothing to tell. */
+  async #lastLine(id: string, hasTty: boolean): Promise<string | null> {
+    try {
+      // Not dockerode's `logs`: it returns a parsed value if a terminal's output is valid JSON.
+      const container = this.#docker.getContainer(id)
+      return await this.#calls.run(async (signal) => {
+        const source = { container, isTerminal: hasTty, calls: this.#calls, signal }
+        const lines: LogLine[] = []
+        for await (const line of readDockerLogOnce(source, lastLinesQuery)) lines.push(line)
+        return lastLineOfLog(lines)
+      }, lastLineTimeoutMs)
+    } catch {
+      return null
+    }
+  }
+}
+
+interface Watcher {
+  readonly listener: (id: string) => void
+  readonly resumed: (() => void) | undefined
+}
+
+const isNameConflict = (error: unknown): boolean => statusOf(error) === 409
+
+interface EngineInfo {
+  readonly ServerVersion: string
+  readonly Architecture: string
+  readonly OSType: string
+  readonly NCPU: number
+  readonly MemTotal: number
+  readonly Labels: readonly string[] | null
+  readonly LiveRestoreEnabled?: boolean
+}
+
+function splitLabel(label: string): [string, string] {
+  const at = label.indexOf('=')
+  return at < 0 ? [label, ''] : [label.slice(0, at), label.slice(at + 1)]
+}

@@ -1,0 +1,160 @@
+import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
+import type { HostPort } from '../../model/docker.ts'
+import type { LogLine } from '../../model/log-line.ts'
+import type { ContainerRequest, ContainerState, ContainerSummary } from '../container-engine.ts'
+import { lastLineOf } from '../last-line.ts'
+
+/** Whose containers an engine may touch. */
+export interface Owner {
+  readonly cluster: string
+  readonly node: string
+}
+
+const portsLabel = 'mesh.ports'
+const addressLabel = 'mesh.address'
+const neverStarted = '0001-01-01T00:00:00Z'
+
+/** What every container of ours carries, whatever the caller put into its request. */
+export function ownerLabels(
+  owner: Owner,
+  request: ContainerRequest,
+  address: string,
+): Record<string, string> {
+  return {
+    'mesh.cluster': owner.cluster,
+    'mesh.node': owner.node,
+    'mesh.task': request.taskId,
+    [addressLabel]: address,
+    [portsLabel]: request.targetPorts.join(','),
+  }
+}
+
+/** Name of the node's task network. Daemons that share an engine have one each. */
+export const bridgeNameOf = ({ node }: Pick<Owner, 'node'>): string => `meshd-${node.slice(0, 12)}`
+
+/** Returns a container's address on the task network. Those of older releases have none. */
+export const allocatedAddress = (labels: Readonly<Record<string, string>>): string | undefined =>
+  labels[addressLabel]
+
+export const ownerFilter = ({ cluster, node }: Owner): string[] => [
+  `mesh.cluster=${cluster}`,
+  `mesh.node=${node}`,
+]
+
+export function isOwn(info: ContainerInspectInfo, { cluster, node }: Owner): boolean {
+  const labels = info.Config.Labels ?? {}
+  return (
+    labels['mesh.cluster'] === cluster &&
+    labels['mesh.node'] === node &&
+    hasTaskName(labels, [info.Name])
+  )
+}
+
+/**
+ * `docker commit` copies a task's labels into the image, and from there into the operator's own
+ * containers. Only the container that also has the task's name is the task's.
+ */
+export function hasTaskName(
+  labels: Readonly<Record<string, string>>,
+  names: readonly string[],
+): boolean {
+  const name = labels['com.docker.swarm.task.name']
+  return name === undefined || names.includes(`/${name}`)
+}
+
+export function stateOf(info: ContainerInspectInfo, lastLine: string | null): ContainerState {
+  const { State } = info
+  const hasExited = State.Status === 'exited' || State.Status === 'dead'
+  return {
+    id: info.Id,
+    taskId: info.Config.Labels?.['mesh.task'] ?? '',
+    revision: revisionOf(State.Status, State.Health?.Status, info.NetworkSettings.Networks),
+    running: State.Running,
+    ...(State.Paused && { paused: true }),
+    ...(State.StartedAt !== neverStarted && { startedAt: State.StartedAt }),
+    started: State.StartedAt !== neverStarted,
+    pid: State.Pid,
+    exitCode: hasExited ? State.ExitCode : null,
+    isOutOfMemory: State.OOMKilled,
+    ...(info.HostConfig.Memory && { memoryLimitBytes: info.HostConfig.Memory }),
+    ...(State.Running && addressOf(info) === '' && { isDisconnected: true }),
+    health: healthOf(State.Health?.Status),
+    targets: State.Running ? targetsOf(info) : {},
+    ...(State.Health?.Status === 'unhealthy' && lastHealthOutput(State.Health.Log)),
+    ...(State.Running && hostPortsOf(info)),
+    ...(lastLine !== null && { lastLine }),
+  }
+}
+
+/** Converts an entry of `GET /containers/json`, which has the health only in its status text. */
+export function summaryOf(info: ContainerInfo): ContainerSummary {
+  const health = /\((?:health: )?(starting|healthy|unhealthy)\)/.exec(info.Status)?.[1]
+  return {
+    id: info.Id,
+    taskId: info.Labels['mesh.task'] ?? '',
+    revision: revisionOf(info.State, health, info.NetworkSettings?.Networks),
+  }
+}
+
+/** Endpoint ids are new at every start and every `network connect`, so they reveal both. */
+function revisionOf(
+  status: string,
+  health: string | undefined,
+  networks: Readonly<Record<string, { readonly EndpointID: string }>> | undefined,
+): string {
+  if (status !== 'running') return status
+  const endpoints = Object.values(networks ?? {}).map(({ EndpointID }) => EndpointID)
+  return [status, healthOf(health), ...endpoints.sort()].join(' ')
+}
+
+function healthOf(status: string | undefined): ContainerState['health'] {
+  return status === 'starting' || status === 'healthy' || status === 'unhealthy' ? status : 'none'
+}
+
+function lastHealthOutput(
+  log: readonly { readonly Output: string }[] | undefined,
+): Pick<ContainerState, 'healthOutput'> {
+  const line = lastLineOf(log?.at(-1)?.Output ?? '')
+  return line === null ? {} : { healthOutput: line }
+}
+
+/** Docker names a binding twice where it has both kinds of address. */
+function hostPortsOf(info: ContainerInspectInfo): Pick<ContainerState, 'hostPorts'> {
+  const found = new Map<string, HostPort>()
+  for (const [key, bindings] of Object.entries(info.NetworkSettings.Ports ?? {})) {
+    const [target, protocol] = key.split('/') as [string, HostPort['protocol']]
+    for (const { HostPort } of bindings ?? []) {
+      const port = { protocol, targetPort: Number(target), publishedPort: Number(HostPort) }
+      found.set(`${key} ${HostPort}`, port)
+    }
+  }
+  return found.size === 0 ? {} : { hostPorts: [...found.values()] }
+}
+
+/**
+ * Returns the address at which the ingress dials a container, or '' if it does not have it any more.
+ * Containers of older releases stay on the default bridge until their task is replaced.
+ */
+function addressOf({ Config: { Labels }, NetworkSettings }: ContainerInspectInfo): string {
+  const networks = NetworkSettings.Networks ?? {}
+  const allocated = allocatedAddress(Labels)
+  if (allocated === undefined) return networks['bridge']?.IPAddress ?? ''
+  const network = networks[bridgeNameOf({ node: Labels['mesh.node'] ?? '' })]
+  return network?.IPAddress === allocated ? allocated : ''
+}
+
+/** Docker publishes nothing for these ports: the ingress dials the container directly. */
+function targetsOf(info: ContainerInspectInfo): Record<string, string> {
+  const address = addressOf(info)
+  const ports = info.Config.Labels?.[portsLabel] ?? ''
+  if (address === '' || ports === '') return {}
+  return Object.fromEntries(ports.split(',').map((port) => [port, `${address}:${port}`]))
+}
+
+/** The last line on stderr, where programs report errors; otherwise the last line of any stream. */
+export function lastLineOfLog(lines: readonly LogLine[]): string | null {
+  return lastOf(lines.filter(({ stream }) => stream === 'stderr')) ?? lastOf(lines)
+}
+
+const lastOf = (some: readonly LogLine[]): string | null =>
+  lastLineOf(Buffer.concat(some.map(({ text }) => text)).toString('utf8'))

@@ -1,0 +1,65 @@
+import { explained, shortages } from '../../io/resource-exhaustion.ts'
+
+/** Why an address cannot be bound, and what an operator can do about it. */
+export interface BindExplanation {
+  readonly reason: string
+  readonly remedy: string
+}
+
+/** Linux's default of `net.ipv4.ip_unprivileged_port_start`. */
+const firstUnprivilegedPort = 1024
+
+/**
+ * Explains an error of socket(2), bind(2) or listen(2).
+ *
+ * @param code - The errno name, such as `EACCES`.
+ * @param at - `host` is only shown, and may list several addresses.
+ */
+export function explainBindError(
+  code: string,
+  at: { readonly host: string; readonly port: number },
+): BindExplanation {
+  const { host, port } = at
+  if (code === 'EACCES' && port < firstUnprivilegedPort) {
+    return {
+      reason: `permission denied (EACCES): ports below ${firstUnprivilegedPort} are privileged`,
+      remedy:
+        'run meshd as root or with CAP_NET_BIND_SERVICE, or lower sysctl net.ipv4.ip_unprivileged_port_start',
+    }
+  }
+  switch (code) {
+    case 'EADDRINUSE':
+      return {
+        reason: `another program listens at ${host}`,
+        remedy: 'find it with `ss -lntup` and stop it, or choose another port or address',
+      }
+    case 'EACCES':
+    case 'EPERM':
+      return {
+        reason: `permission denied (${code}) at ${host}`,
+        remedy:
+          "check SELinux, AppArmor, systemd's SocketBindDeny= and sysctl net.ipv4.ip_unprivileged_port_start",
+      }
+    case 'EADDRNOTAVAIL':
+      return {
+        reason: `the node does not have ${host}`,
+        remedy: 'add the address to an interface, or choose one that `ip addr` lists',
+      }
+    case 'EAFNOSUPPORT':
+    case 'EPROTONOSUPPORT':
+      return {
+        reason: `the address family of ${host} is not available (${code})`,
+        remedy: "enable IPv6 (kernel, systemd's RestrictAddressFamilies=), or choose IPv4",
+      }
+    default:
+      return explainOther(code, host)
+  }
+}
+
+function explainOther(code: string, host: string): BindExplanation {
+  const shortage = shortages[code]
+  if (shortage === undefined) {
+    return { reason: `cannot bind ${host} (${code})`, remedy: 'see `man 2 bind` for this error' }
+  }
+  return { reason: explained[shortage].because, remedy: explained[shortage].try }
+}

@@ -1,0 +1,213 @@
+import type { Socket } from 'node:net'
+import { connect, createServer, type Server, type TLSSocket } from 'node:tls'
+import { ConcurrencyLimiter, handshakeLimits } from '../../../mesh/base/admission-limits.ts'
+import { assert } from '../../../mesh/base/assert.ts'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import { plainHost } from '../../../mesh/base/host-port.ts'
+import type { NodeId } from '../../../mesh/base/ids.ts'
+import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
+import type { PeerIdentity } from '../../../mesh/identity/peer-identity.ts'
+import {
+  authenticatedPeer,
+  clientTlsOptions,
+  handshakeFault,
+  serverTlsOptions,
+  trustOf,
+} from '../../../mesh/identity/tls-options.ts'
+import type { PeerRefused } from '../../../mesh/identity/verify-peer.ts'
+import { DescriptorReserve } from '../../io/descriptor-limit.ts'
+import type { Address, ListenSpec } from '../../io/loop.ts'
+import { listenOn } from '../../io/node/node-socket.ts'
+import { handleOf } from '../../io/node/tcp-handle.ts'
+import { keepAliveSeconds } from '../../kernel/sockets.ts'
+import type { TunnelIdentity } from '../../wire/ingress-message.ts'
+import {
+  acceptTimeoutMs,
+  connectionsLimit,
+  handshakeRefusals,
+  openTimeoutMs,
+  tunnelProtocol,
+  wrongNodePrefix,
+  type ChannelAcceptor,
+  type ChannelHandler,
+  type SecureChannel,
+  type SecureChannels,
+} from './secure-channel.ts'
+
+const alpn = [tunnelProtocol]
+
+/** Secure channels over `node:tls`, beside a `NetLoop`. */
+export class NodeTlsChannels implements SecureChannels {
+  readonly #clock: Clock
+  readonly #reserve = new DescriptorReserve()
+  readonly #handshakes = new ConcurrencyLimiter(handshakeLimits)
+  /** Ends the handshake phase of a connection, by `connectionKey`. */
+  readonly #endHandshake = new Map<string, () => void>()
+  #identity: NodeIdentity | null = null
+  #server: Server | null = null
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  setIdentity(identity: TunnelIdentity): void {
+    this.#identity = { ...identity, libp2pPrivateKey: new Uint8Array(0) }
+    this.#server?.setSecureContext(this.#serverOptions())
+  }
+
+  listen(spec: ListenSpec, acceptor: ChannelAcceptor): void {
+    assert(this.#server === null, 'one data path per worker')
+    const server = createServer(this.#serverOptions())
+    server.maxConnections = connectionsLimit
+    this.#server = server
+    server.on('listening', () => acceptor.onListening())
+    server.on('error', (error: NodeJS.ErrnoException) => {
+      // Once it listens, an error is that of one connection that could not be accepted.
+      if (server.listening || this.#server !== server) return
+      this.#server = null
+      acceptor.onListenFailed(error.code ?? error.message)
+    })
+    server.on('connection', (socket: Socket) => {
+      if (this.#reserve.has(handleOf(socket)?.fd ?? 0)) socket.destroy()
+      else this.#admit(socket, acceptor)
+    })
+    server.on('secureConnection', (socket) => this.#accept(socket, acceptor))
+    server.on('tlsClientError', (error, socket) => {
+      const because = `no handshake: ${handshakeFault(error)}`
+      // A port check, as a joining node makes one, connects and closes: nothing was refused.
+      const isClosedByPeer = 'code' in error && error.code === 'ECONNRESET'
+      if (!isClosedByPeer) acceptor.onRefused(socket.remoteAddress ?? 'unknown', because)
+      socket.destroy()
+    })
+    listenOn(server, spec)
+  }
+
+  unlisten(): void {
+    this.#server?.close()
+    this.#server = null
+  }
+
+  connect(to: Address, expected: NodeId, handler: ChannelHandler): SecureChannel {
+    const { host, port } = to
+    const socket = connect({ ...clientTlsOptions(this.#known(), { alpn }), host, port })
+    const channel = new TlsChannel(socket)
+    const cancelTimeout = this.#clock.after(openTimeoutMs, () => {
+      socket.destroy(new Error('no answer in time'))
+    })
+    socket.once('close', cancelTimeout)
+    socket.once('secureConnect', () => {
+      cancelTimeout()
+      const peer = this.#authenticate(socket)
+      if ('refused' in peer) socket.destroy(new Error(peer.refused))
+      else if (peer.nodeId !== expected) socket.destroy(new Error(wrongNodePrefix + peer.nodeId))
+      else handler.onOpen(peer)
+    })
+    channel.start(handler)
+    return channel
+  }
+
+  /** Counts a connection against `handshakeLimits` until its handshake ends. */
+  #admit(socket: Socket, acceptor: ChannelAcceptor): void {
+    const remote = plainHost(socket.remoteAddress)
+    const refuse = (reason: string): true => {
+      acceptor.onRefused(remote, reason)
+      socket.destroy()
+      return true
+    }
+    const leave = this.#handshakes.enter(remote, () =>
+      refuse(`no handshake: ${handshakeRefusals.evicted}`),
+    )
+    if (leave === null) return void refuse(handshakeRefusals.full)
+    const cancelTimeout = this.#clock.after(acceptTimeoutMs, () =>
+      refuse('no handshake: no answer in time'),
+    )
+    const key = connectionKey(socket)
+    const end = (): void => {
+      leave()
+      cancelTimeout()
+      if (this.#endHandshake.get(key) === end) this.#endHandshake.delete(key)
+    }
+    this.#endHandshake.set(key, end)
+    socket.once('close', end)
+  }
+
+  #accept(socket: TLSSocket, acceptor: ChannelAcceptor): void {
+    this.#endHandshake.get(connectionKey(socket))?.()
+    socket.on('error', () => {})
+    const remote = socket.remoteAddress ?? 'unknown'
+    const peer = this.#authenticate(socket)
+    if ('refused' in peer) {
+      acceptor.onRefused(remote, peer.refused)
+      socket.destroy()
+      return
+    }
+    const channel = new TlsChannel(socket)
+    const handler = acceptor.onAccept(channel, peer)
+    if (handler === null) channel.destroy()
+    else channel.start(handler)
+  }
+
+  #authenticate(socket: TLSSocket): PeerIdentity | PeerRefused {
+    if (socket.alpnProtocol !== alpn[0]) return { refused: 'does not speak the tunnel protocol' }
+    return authenticatedPeer(socket, trustOf(this.#known(), this.#clock.nowMs()))
+  }
+
+  #serverOptions() {
+    // Refused by hand, one turn later: Node itself would hang up without saying why.
+    return { ...serverTlsOptions(this.#known(), { alpn }), rejectUnauthorized: false }
+  }
+
+  #known(): NodeIdentity {
+    assert(this.#identity !== null, 'channels need an identity')
+    return this.#identity
+  }
+}
+
+/** Identifies a connection: Node has no public link from a `TLSSocket` to the socket that it wraps. */
+const connectionKey = ({ remoteAddress, remotePort, localAddress }: Socket): string =>
+  `${remoteAddress} ${remotePort} ${localAddress}`
+
+class TlsChannel implements SecureChannel {
+  readonly #socket: TLSSocket
+  #handler: ChannelHandler | null = null
+  #because = 'closed by the peer'
+
+  constructor(socket: TLSSocket) {
+    this.#socket = socket
+    socket.setNoDelay(true)
+    socket.setKeepAlive(true, keepAliveSeconds * 1000)
+  }
+
+  start(handler: ChannelHandler): void {
+    this.#handler = handler
+    this.#socket.on('data', (bytes: Buffer) => this.#handler?.onBytes(bytes))
+    this.#socket.on('error', (error: NodeJS.ErrnoException) => {
+      this.#because = error.code ?? error.message
+    })
+    this.#socket.on('end', () => this.#socket.destroy())
+    this.#socket.on('close', () => {
+      const last = this.#handler
+      this.#handler = null
+      last?.onClosed(this.#because)
+    })
+  }
+
+  write(bytes: Uint8Array, length: number): void {
+    this.#socket.write(bytes.subarray(0, length), (error) => {
+      if (!error) this.#handler?.onWritten()
+    })
+  }
+
+  pause(): void {
+    this.#socket.pause()
+  }
+
+  resume(): void {
+    this.#socket.resume()
+  }
+
+  destroy(): void {
+    this.#handler = null
+    this.#socket.destroy()
+  }
+}

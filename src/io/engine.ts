@@ -1,0 +1,73 @@
+import type { Clock } from '../../mesh/base/clock.ts'
+import { KernelError, keepEstate } from '../kernel/syscalls.ts'
+import { ringRefusal, whyRefused } from '../kernel/uring/ring-probe.ts'
+import { ConnectionHandoff, type Handoff } from './connection-handoff.ts'
+import type { Loop } from './loop.ts'
+import { NetLoop } from './node/net-loop.ts'
+import { RingLoop } from './uring/ring-loop.ts'
+import type { ConnectionBalancer } from './connection-balancer.ts'
+
+export type Engine = 'ring' | 'net'
+
+export interface EngineChoice {
+  readonly engine: Engine
+  readonly because: string
+  /** What was asked for cannot be had. */
+  readonly isInstead: boolean
+}
+
+export interface WorkerLoop {
+  readonly engine: Engine
+  readonly loop: Loop
+  /** Why it is not the one that was chosen. */
+  readonly refusal: string | null
+}
+
+/** What the kernel is spoken to through: a ring where it allows one, unless `net` is asked for. */
+export function chooseEngine(
+  asked: Engine | 'auto',
+  refusal: () => string | null = ringRefusal,
+): EngineChoice {
+  if (asked === 'net') return { engine: 'net', because: 'asked for', isInstead: false }
+  const because = refusal()
+  if (because !== null) {
+    return { engine: 'net', because: `no ring: ${because}`, isInstead: asked === 'ring' }
+  }
+  return {
+    engine: 'ring',
+    because: asked === 'ring' ? 'asked for' : 'the kernel allows it',
+    isInstead: false,
+  }
+}
+
+/** Of a thread that shares its clients with nobody. */
+export function loopOf(engine: Engine, clock: Clock): Loop {
+  return engine === 'ring' ? new RingLoop(clock) : new NetLoop(clock)
+}
+
+/**
+ * The engine was chosen with a single ring. Rings count against the memory that a user may lock,
+ * which others may have used up since: this thread then goes on with Node's sockets.
+ */
+export function workerLoopOf(
+  chosen: Engine,
+  clock: Clock,
+  {
+    shares,
+    send,
+  }: { readonly shares: ConnectionBalancer; readonly send: (guest: Handoff) => void },
+): WorkerLoop {
+  if (chosen === 'net') {
+    const loop = new NetLoop(clock, new ConnectionHandoff(shares, send))
+    return { engine: 'net', loop, refusal: null }
+  }
+  try {
+    return { engine: 'ring', loop: new RingLoop(clock, shares), refusal: null }
+  } catch (error) {
+    if (!(error instanceof KernelError)) throw error
+    // Node closes what it opened itself.
+    keepEstate(null)
+    // Rings hear of clients from rings: this one keeps whomever the kernel gives it.
+    return { engine: 'net', loop: new NetLoop(clock), refusal: whyRefused(error) }
+  }
+}

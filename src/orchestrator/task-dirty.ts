@@ -1,0 +1,64 @@
+import type { PortConfig } from '../model/docker.ts'
+import type { NodeView } from '../model/node-view.ts'
+import { isSameContainer } from '../model/container-equal.ts'
+import { jsonEqual } from '../model/json-equal.ts'
+import type { ServiceView } from '../model/service-view.ts'
+import { mappingsOf, portRangesOf, portsOfTask } from '../model/task-ports.ts'
+import type { TaskView } from '../model/task-view.ts'
+import { parseConstraint, satisfies } from '../scheduler/constraint.ts'
+import type { ChangeSet } from './change-set.ts'
+
+/**
+ * Whether a task has to be replaced to be what its service asks for. Replicas, labels, update
+ * settings, restart policy, constraints that its node satisfies and ports that its container opens
+ * anyway need no other container.
+ */
+export function isOutdated(
+  task: TaskView,
+  service: ServiceView,
+  node: NodeView | undefined,
+): boolean {
+  if (task.specVersion === service.specVersion) return false
+  if (!isSameContainer(task.body.Spec, service.body.Spec.TaskTemplate)) return true
+  if (lacksPorts(task, service)) return true
+  return node !== undefined && !satisfiesAll(node, service.template.constraints)
+}
+
+export function satisfiesAll(node: NodeView, constraints: readonly string[]): boolean {
+  return constraints.every((text) => {
+    const constraint = parseConstraint(text)
+    return constraint !== null && satisfies(node, constraint)
+  })
+}
+
+/**
+ * Host-mode ports are part of a container. An ingress port needs a new task if its target port
+ * changes, or if it is new and leads to a target port that the task does not have.
+ */
+function lacksPorts({ body }: TaskView, service: ServiceView): boolean {
+  if (!jsonEqual(body.HostPorts ?? [], hostPortsOf(service))) return true
+  const ranges = portRangesOf(service)
+  if (body.IngressPorts === undefined || jsonEqual(body.IngressPorts, ranges)) return false
+  const { mappings, targetPorts } = portsOfTask(body)
+  return [...mappingsOf(ranges)].some(([key, { targetPort }]) => {
+    const own = mappings.get(key)
+    return own === undefined ? !targetPorts.has(targetPort) : own.targetPort !== targetPort
+  })
+}
+
+/**
+ * Copies port changes that need no new container to the running tasks. An outdated task keeps its
+ * ports, so it is dialled as before until it is replaced.
+ */
+export function followPorts(sheet: ChangeSet): void {
+  for (const service of sheet.services()) {
+    const IngressPorts = portRangesOf(service)
+    for (const task of sheet.tasksOf(service.id)) {
+      if (!task.isWanted || jsonEqual(task.body.IngressPorts, IngressPorts)) continue
+      if (!isOutdated(task, service, undefined)) sheet.patchTask(task, { IngressPorts })
+    }
+  }
+}
+
+export const hostPortsOf = ({ body }: ServiceView): readonly PortConfig[] =>
+  (body.Endpoint.Ports ?? []).filter(({ PublishMode }) => PublishMode === 'host')

@@ -1,0 +1,131 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { eventually, runProgram } from '../../support/daemon.ts'
+import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
+import { lines } from '../../support/meshctl.ts'
+import { patienceMs, placesOf, type Scenario, vanish } from './scenario-context.ts'
+import { starts, talk } from './log-scenarios.ts'
+
+const pagePort = 18_084
+
+const dockerOn =
+  ({ daemon }: Machine) =>
+  async (...words: string[]): Promise<string> => {
+    const { code, stdout, stderr } = await daemon.docker(...words)
+    assert.equal(code, 0, `docker ${words.join(' ')}: ${stderr}`)
+    return stdout
+  }
+
+const worksOnFollower: Scenario = {
+  name: "docker's own CLI works on a manager that does not lead",
+  isByDocker: true,
+  async tell(stage) {
+    const docker = dockerOn(await followerOf(stage))
+    assert.match(await docker('info'), /Swarm: active[\s\S]*Managers: 3\s+Nodes: 3/)
+    assert.match(await docker('node', 'inspect', 'self'), /"Role": "manager"/)
+    assert.match(await docker('node', 'ls'), /n1 +Ready[\s\S]*n2 +Ready[\s\S]*n3 +Ready/)
+    assert.match(
+      await docker('node', 'ls', '--format', '{{.Status}} {{.ManagerStatus}}'),
+      /Ready Leader/,
+    )
+    const flags = ['--quiet', '--no-resolve-image', '--update-monitor', '1s', '--name', 'cli']
+    const talking = ['--stop-signal', 'SIGKILL', '--replicas', '3', ...talk]
+    await docker('service', 'create', ...flags, ...talking)
+    assert.match(await docker('service', 'ls'), /cli +replicated +3\/3 +busybox/)
+    const update = ['--quiet', '--no-resolve-image', '--label-add', 'a=b', '--replicas', '4']
+    await docker('service', 'update', ...update, 'cli')
+    assert.match(await docker('service', 'ps', 'cli'), /cli\.4 .* Running /)
+    await docker('service', 'rollback', '--quiet', 'cli')
+    assert.match(await docker('service', 'ls'), /cli +replicated +3\/3 /)
+    assert.match(await docker('service', 'inspect', '--pretty', 'cli'), /Name:\s+cli/)
+    assert.match(await docker('node', 'ps', 'n1', 'n2', 'n3'), /cli\.\d/)
+    const said = starts(await docker('service', 'logs', 'cli'))
+    const slots = new Set(said.map((line) => line.at(-1)))
+    for (const slot of ['1', '2', '3']) assert.ok(slots.has(slot), said.join())
+    await docker('service', 'rm', 'cli')
+  },
+}
+
+const publishes: Scenario = {
+  name: "a port of docker's own CLI answers on every machine, and closes with its service",
+  isLong: true,
+  isByDocker: true,
+  async tell(stage) {
+    const docker = dockerOn(await followerOf(stage))
+    const flags = ['--quiet', '--no-resolve-image', '--env', 'A=b', '-p', `${pagePort}:80`]
+    flags.push('--stop-signal', 'SIGKILL', '--replicas', '3', '--name', 'page')
+    await docker('service', 'create', ...flags, ...stage.web)
+    assert.equal((await docker('service', 'ps', '-q', 'page')).trim().split('\n').length, 3)
+    const pretty = await docker('service', 'inspect', '--pretty', 'page')
+    assert.match(pretty, new RegExp(`PublishedPort = ${pagePort}`))
+    for (const machine of stage.machines) {
+      assert.equal((await stage.visit(machine, pagePort)).status, 200)
+    }
+    for (const { containerId, machine } of await placesOf(stage, 'page')) {
+      const labels = await machine.engine?.docker(
+        'inspect',
+        '--format',
+        '{{.Config.Labels}}',
+        containerId,
+      )
+      if (labels !== undefined) assert.match(labels, /mesh\.cluster:.*mesh\.node:.*mesh\.task:/)
+    }
+    assert.match(await docker('node', 'ps', 'self'), /page\.\d/)
+    await docker('service', 'scale', 'page=5')
+    assert.match(await docker('service', 'ls'), /page +replicated +5\/5 /)
+    const events = await docker('events', '--since', '1h', '--until', '0s')
+    assert.match(events, /service create \w{25} \(name=page\)/)
+    await docker('service', 'rm', 'page')
+    await vanish(stage, 'page')
+    const isClosed = (): Promise<boolean> => stage.isRefused(stage.machines[0], pagePort)
+    await eventually('its port is closed', patienceMs, isClosed)
+  },
+}
+
+const isDefaultContext: Scenario = {
+  name: "docker run, exec, cp, build and events work through meshd's socket",
+  only: 'docker',
+  isByDocker: true,
+  async tell(stage) {
+    const machine = await followerOf(stage)
+    const docker = dockerOn(machine)
+    const run = ['run', '--network', 'none', '--stop-signal', 'SIGKILL']
+    const once = await machine.daemon.docker(
+      ...run,
+      '--rm',
+      'busybox',
+      'sh',
+      '-c',
+      'echo a; exit 7',
+    )
+    assert.deepEqual([once.code, once.stdout], [7, 'a\n'], once.stderr)
+    await docker(...run, '--rm', '-d', '--name', 'plain', 'busybox', 'sleep', '60')
+    const context = mkdtempSync(join(machine.daemon.options.dir, 'build-'))
+    writeFileSync(join(context, 'Dockerfile'), 'FROM busybox\nCOPY Dockerfile /\n')
+    await docker('cp', join(context, 'Dockerfile'), 'plain:/copied')
+    assert.match(await docker('exec', 'plain', 'cat', '/copied'), /^FROM busybox/)
+    await docker('stop', 'plain')
+    // The CLI rounds `--until 0s` down to a whole second.
+    await eventually('the engine event is listed', patienceMs, async () => {
+      return /container kill .*name=plain/.test(
+        await docker('events', '--since', '1h', '--until', '0s'),
+      )
+    })
+    // Debian's CLI has BuildKit's client built in, which uses the `/session` upgrade.
+    const build = ['-H', `unix://${machine.daemon.socketPath}`, 'build', '-q', context]
+    const built = await runProgram('/usr/bin/docker', build, { env: { DOCKER_BUILDKIT: '1' } })
+    assert.equal(built.code, 0, built.stderr)
+    await docker('rmi', built.stdout.trim())
+  },
+}
+
+export const storiesOfDocker: readonly Scenario[] = [worksOnFollower, publishes, isDefaultContext]
+
+async function followerOf({ machines }: EngineFixture): Promise<Machine> {
+  const format = '{{.Hostname}} {{.ManagerStatus}}'
+  const rows = await lines(machines[0].daemon, 'node', 'ls', '--format', format)
+  const follower = machines.find(({ name }) => rows.includes(`${name} Reachable`))
+  assert.ok(follower, rows.join())
+  return follower
+}

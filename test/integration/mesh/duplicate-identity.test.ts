@@ -1,0 +1,83 @@
+import assert from 'node:assert/strict'
+import { cpSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { nodeId } from '../../../mesh/base/ids.ts'
+import { silentLog } from '../../../mesh/base/log.ts'
+import { isFault } from '../../../mesh/base/mesh-error.ts'
+import { DuplicateIdentityDetector } from '../../../mesh/node/pki/duplicate-identity.ts'
+import { Libp2pTransport } from '../../../mesh/transport/libp2p/libp2p-transport.ts'
+import { systemClock } from '../../../src/runtime/system-clock.ts'
+import { systemRandom } from '../../../src/runtime/system-random.ts'
+import { comesTrue } from '../../support/eventually.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
+import { RealNodes } from '../../mesh/node/real-nodes.ts'
+
+test('a copy of a node that runs is refused, and a node that moved is not', async () => {
+  await using nodes = new RealNodes()
+  await nodes.found()
+  const original = await nodes.join(2, 'worker')
+  await comesTrue('node 2 knows where it is', () => original.view.list('node').length === 2)
+  await original.stop()
+  await nodes.start(2)
+  const copy = (to: number): void =>
+    cpSync(join(nodes.dir, '2'), join(nodes.dir, String(to)), { recursive: true })
+  copy(3)
+  await assert.rejects(nodes.start(3), (error) => isFault(error, 'membership/identity-in-use'))
+  await nodes.get(2).stop()
+  copy(4)
+  const moved = await nodes.start(4)
+  assert.equal(moved.node.self, original.node.self)
+})
+
+test('a copy that no packet reaches finds the original by a connection, at once or later', async () => {
+  await using nodes = new RealNodes()
+  const { node } = await nodes.found()
+  const listen = { host: nodes.hostOf(2), port: 7946 }
+  const address = `${listen.host}:7946`
+  const transport = await Libp2pTransport.create(
+    { ...{ identity: node.identity, topics: [] }, listen, isMember: () => true },
+    { clock: systemClock, random: systemRandom, log: silentLog },
+  )
+  const clock = new FakeClock()
+  const ended = Promise.withResolvers<Error>()
+  const twins = new DuplicateIdentityDetector({
+    ...{ self: node.self, address: () => address, clock, log: silentLog },
+    knownAddress: () => `${nodes.hostOf(1)}:7946`,
+    whoAnswers: (at) => transport.whoAnswers(at),
+    fatal: (error) => ended.resolve(error),
+  })
+  const refused = twins.refuse({ challenge: () => {}, onTwin: () => {} })
+  await Promise.all([
+    assert.rejects(refused, (error) => isFault(error, 'membership/identity-in-use')),
+    clock.run(1000),
+  ])
+  const stop = twins.watch()
+  await clock.run(10_000)
+  assert.ok(isFault(await ended.promise, 'membership/identity-in-use'))
+  stop()
+  assert.equal(await transport.whoAnswers(address), null)
+})
+
+for (const { known, stays } of [
+  { known: 'a:1', stays: true },
+  { known: 'b:1', stays: false },
+  { known: 'z:1', stays: true },
+]) {
+  test(`of two copies that meet, that at a:1 ${stays ? 'stays' : 'goes'} when the node is known at ${known}`, () => {
+    const ended: Error[] = []
+    const said: string[] = []
+    const twins = new DuplicateIdentityDetector({
+      self: nodeId('n'.repeat(25)),
+      address: () => 'a:1',
+      knownAddress: () => known,
+      whoAnswers: () => Promise.resolve(null),
+      clock: new FakeClock(),
+      log: { ...silentLog, error: (_, message) => said.push(message) },
+      fatal: (error) => ended.push(error),
+    })
+    for (let time = 0; time < 5; time++) twins.found('b:1')
+    assert.equal(said.length, stays ? 1 : 0)
+    assert.equal(ended.length > 0, !stays)
+  })
+}

@@ -1,0 +1,74 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
+import { test } from 'node:test'
+import { silentLog } from '../../../mesh/base/log.ts'
+import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
+import { Libp2pTransport } from '../../../mesh/transport/libp2p/libp2p-transport.ts'
+import { systemClock } from '../../../src/runtime/system-clock.ts'
+import { systemRandom } from '../../../src/runtime/system-random.ts'
+import { eventually } from '../../support/eventually.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
+import { TestCluster } from '../identity/test-cluster.ts'
+
+/** A cable: it carries connections to that port until it is cut, of which nobody is told. */
+async function layCable(port: number) {
+  const ends: Socket[] = []
+  const server = createServer((near) => {
+    const far = connect(port, '127.0.0.1')
+    near.pipe(far).pipe(near)
+    for (const end of [near, far]) ends.push(end.on('error', () => {}))
+  })
+  server.listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  return {
+    address: `127.0.0.1:${(server.address() as AddressInfo).port}`,
+    cut: () => ends.forEach((end) => end.unpipe().pause()),
+    [Symbol.dispose]() {
+      server.close()
+      for (const end of ends) end.destroy()
+    },
+  }
+}
+
+async function start(identity: NodeIdentity, checks: FakeClock): Promise<Libp2pTransport> {
+  const clock = { ...systemClock, every: checks.every.bind(checks) }
+  const listen = { host: '127.0.0.1', port: 0 }
+  const transport = await Libp2pTransport.create(
+    { identity, listen, topics: [], isMember: () => true },
+    { clock, random: systemRandom, log: silentLog },
+  )
+  await transport.start()
+  return transport
+}
+
+test('a connection ends at both ends when nothing comes any more, not while a peer is slow', async () => {
+  const checks = new FakeClock()
+  const cluster = new TestCluster()
+  const [dialler, listener] = [await cluster.member(), await cluster.member()]
+  const transports = [await start(dialler, checks), await start(listener, checks)] as const
+  const [one, other] = transports
+  const eachHas = (connections: number): void => {
+    for (const transport of transports) assert.equal(transport.connected().length, connections)
+  }
+  using cable = await layCable(Number(other.address.split(':')[1]))
+  one.setTargets([{ node: listener.nodeId, peerId: listener.peerId, address: cable.address }])
+  await eventually(() => eachHas(1))
+
+  let asked = 0
+  other.onRequest('/test/1', async (_, frame) => {
+    asked++
+    return frame
+  })
+  for (let times = 1; times <= 4; times++) {
+    await checks.run(10_000)
+    await one.request(listener.nodeId, '/test/1', new Uint8Array(1), 5000)
+  }
+  assert.equal(asked, 4)
+  eachHas(1)
+
+  cable.cut()
+  await checks.run(20_000)
+  await eventually(() => eachHas(0))
+  await Promise.all(transports.map((each) => each.stop()))
+})

@@ -1,0 +1,57 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { nodeId } from '../../../mesh/base/ids.ts'
+import { reportOf } from '../../../src/api/metrics/report.ts'
+import { closedPortReasons, ingressPorts } from '../../../src/ingress-control/ingress-ports.ts'
+import { defaultIngressOptions } from '../../../src/model/labels/ingress-options.ts'
+import type { PlaceState } from '../../../src/wire/ingress-message.ts'
+
+const self = nodeId('0'.repeat(25))
+const place = { protocol: 'tcp', host: '::', port: 80 } as const
+
+/** The warnings that `ingress ls` shows for a port whose only address is in this state. */
+function warningsOf(state: PlaceState): string {
+  const { protocol, port } = state
+  const endpoints = [{ task: 't', node: self, generation: 1, targetPort: 80, preferred: true }]
+  const service = { serviceId: 's', serviceName: 'web', options: defaultIngressOptions }
+  const listeners = [{ protocol, port, ...service, endpoints }]
+  const table = { version: 1, self, listeners, peers: [], localTasks: [] }
+  const [report] = reportOf(ingressPorts({ table, places: [state] })).Ports
+  assert.equal(report?.Bound, false)
+  return report.Warnings.join('; ')
+}
+
+for (const [error, port, expected] of [
+  ['EACCES', 80, /^permission denied \(EACCES\): ports below 1024 .*CAP_NET_BIND_SERVICE/],
+  ['EACCES', 8080, /^permission denied \(EACCES\) at :: .*SELinux/],
+  ['EPERM', 80, /^permission denied \(EPERM\)/],
+  ['EADDRNOTAVAIL', 80, /^the node does not have :: \(try: add the address/],
+  ['EAFNOSUPPORT', 80, /enable IPv6/],
+  ['EMFILE', 80, /^too many files are open .*ulimit/],
+  ['EINVAL', 80, /^cannot bind :: \(EINVAL\)/],
+] as const) {
+  test(`explains ${error} on port ${port} in ingress ls and in the node's record`, () => {
+    const failed = { ...place, port, state: 'failed', error } as const
+    assert.match(warningsOf(failed), expected)
+    assert.match(closedPortReasons([String(port)], [failed])[port] ?? '', expected)
+  })
+}
+
+test('blames another program only for EADDRINUSE', () => {
+  assert.match(warningsOf({ ...place, state: 'taken' }), /^another program listens at :: \(try: /)
+})
+
+test('shows the error of an invalid listener', () => {
+  assert.equal(
+    warningsOf({ ...place, host: '', state: 'invalid', error: 'bad label' }),
+    'bad label',
+  )
+})
+
+test("keeps thousands of closed ports within the size of a node's record", () => {
+  const ports = Array.from({ length: 2000 }, (_, at) => at + 1)
+  const places = ports.map((port) => ({ ...place, port, state: 'taken' }) as const)
+  const { more, ...listed } = closedPortReasons(ports.map(String), places)
+  assert.ok(JSON.stringify(listed).length <= 4096)
+  assert.match(more ?? '', new RegExp(`^${2000 - Object.keys(listed).length} ports`))
+})

@@ -1,0 +1,140 @@
+import type { Socket } from 'node:net'
+import type { Clock } from '../../../../mesh/base/clock.ts'
+import { nodeId } from '../../../../mesh/base/ids.ts'
+import { TaskDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
+import { AccessLog, type AccessLine } from '../../../../src/ingress/http/access-log.ts'
+import { HttpConnectionManager } from '../../../../src/ingress/http/http-connection-manager.ts'
+import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
+import { loopOf, type Engine } from '../../../../src/io/engine.ts'
+import type { Loop } from '../../../../src/io/loop.ts'
+import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
+import { DownstreamSocket } from '../../../../src/io/socket-stream.ts'
+import { TrustedProxies } from '../../../../src/ingress/listener/trusted-proxies.ts'
+import { TrafficStats, TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
+import {
+  defaultIngressOptions,
+  type IngressOptions,
+} from '../../../../src/model/labels/ingress-options.ts'
+import { systemClock } from '../../../../src/runtime/system-clock.ts'
+import { systemRandom } from '../../../../src/runtime/system-random.ts'
+import { freePort, TestTasks } from '../test-tasks.ts'
+import { testEngine } from '../../../support/io/test-loop.ts'
+
+export const host = '127.0.49.1'
+const self = nodeId('here')
+
+/** One port that speaks HTTP, in this process, with tasks behind it that a test makes. */
+export class TestEntrance {
+  readonly tasks = new TestTasks()
+  readonly loop: Loop
+  readonly routes = new RouteIndex()
+  readonly traffic = new TrafficStatsMap()
+  /** By the access log. */
+  readonly told: AccessLine[] = []
+  readonly #accessLog: AccessLog
+  readonly entrance: HttpConnectionManager
+  readonly port: number
+  #version = 0
+
+  private constructor(port: number, clock: Clock, engine: Engine) {
+    this.port = port
+    this.loop = loopOf(engine, clock)
+    const { loop, routes } = this
+    this.#accessLog = new AccessLog(clock, ({ lines }) => {
+      this.told.push(...lines)
+      setImmediate(() => this.#accessLog.taken())
+    })
+    const dialer = new TaskDialer({
+      loop,
+      datagrams: new NetDatagrams(loop),
+      flowsMost: 0,
+      routes,
+      traffic: this.traffic,
+      onShortage: () => {},
+    })
+    this.entrance = new HttpConnectionManager(port, {
+      loop,
+      routes,
+      clock,
+      random: systemRandom,
+      accessLog: this.#accessLog,
+      onGatewayError: () => {},
+      dialer: {
+        dial: (_endpoint, request, handler) => dialer.dial(request, handler),
+        isReachable: () => true,
+      },
+    })
+  }
+
+  static async open(clock: Clock = systemClock, engine = testEngine): Promise<TestEntrance> {
+    const entrance = new TestEntrance(await freePort(), clock, engine)
+    await entrance.#listen()
+    return entrance
+  }
+
+  /** Tasks by name and address. */
+  route(tasks: Readonly<Record<string, string>>, options: Partial<IngressOptions> = {}): void {
+    const names = Object.keys(tasks)
+    this.routes.replace({
+      version: ++this.#version,
+      self,
+      listeners: [
+        {
+          protocol: 'tcp',
+          port: this.port,
+          serviceId: 'svc1',
+          serviceName: 'web',
+          options: { ...defaultIngressOptions, protocol: 'http', ...options },
+          endpoints: names.map((task) => ({
+            ...{ task, node: self, generation: 1, targetPort: 80, preferred: true },
+          })),
+        },
+      ],
+      peers: [],
+      localTasks: names.map((task) => ({
+        ...{ task, generation: 1, draining: false, targets: { 80: tasks[task] ?? '' } },
+      })),
+    })
+    this.entrance.routesChanged()
+  }
+
+  client(): Socket {
+    return this.tasks.client(host, this.port)
+  }
+
+  close(): void {
+    this.tasks.close()
+    this.entrance.stop()
+    this.loop.stop()
+  }
+
+  async #listen(): Promise<void> {
+    await new Promise<void>((resolve, reject) => {
+      this.loop.listen(
+        { host, port: this.port, shared: false },
+        {
+          onListening: () => resolve(),
+          onListenFailed: (code) => reject(new Error(code)),
+          onAccept: (conn) => {
+            const { listener } = this.entrance.port
+            if (listener === undefined) return null
+            const client = new DownstreamSocket(this.loop, conn, new TrafficStats())
+            const trust = new TrustedProxies(listener.options.trust)
+            this.loop.atTurnEnd(() => this.entrance.begin({ client, listener, trust }, () => {}))
+            return client
+          },
+        },
+      )
+    })
+  }
+}
+
+/** Collects what a socket receives, until it has this text or has ended. */
+export async function until(socket: Socket, text: string): Promise<string> {
+  let got = ''
+  for await (const piece of socket) {
+    got += String(piece)
+    if (got.includes(text)) break
+  }
+  return got
+}

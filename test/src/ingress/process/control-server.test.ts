@@ -1,0 +1,35 @@
+import assert from 'node:assert/strict'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { connect } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { silentLog } from '../../../../mesh/base/log.ts'
+import { encodeFrame, encodeJson } from '../../../../mesh/wire/frames.ts'
+import { ControlServer } from '../../../../src/ingress/process/control-server.ts'
+import { eventually } from '../../../support/eventually.ts'
+
+test('nobody is heard before whoever listens can answer', async (t) => {
+  const folder = await mkdtemp(join(tmpdir(), 'control-'))
+  t.after(() => rm(folder, { recursive: true, force: true }))
+  for (let round = 0; round < 20; round++) {
+    const path = join(folder, String(round))
+    const order: string[] = []
+    const control = new ControlServer(silentLog, {
+      onMessage: ({ kind }) => order.push(kind),
+      onAlone: () => {},
+    })
+    const listening = control.listen(path).then(() => order.push('listening'))
+    // It is there at once, and whoever waits for it comes in the same moment.
+    const socket = connect(path)
+    socket.on('error', () => {})
+    t.after(() => {
+      socket.destroy()
+      control.stopListening()
+    })
+    socket.write(encodeFrame(encodeJson({ kind: 'hello', version: '1' })))
+    await listening
+    await eventually(() => assert.equal(order.length, 2))
+    assert.deepEqual(order, ['listening', 'hello'])
+  }
+})

@@ -1,0 +1,202 @@
+import assert from 'node:assert/strict'
+import { afterEach, beforeEach, test } from 'node:test'
+import { nodeId } from '../../../../mesh/base/ids.ts'
+import { SeededRandom } from '../../../../mesh/base/random.ts'
+import { ConnectionLimiter } from '../../../../src/ingress/listener/connection-limiter.ts'
+import { ActiveConnections } from '../../../../src/ingress/upstream/active-connections.ts'
+import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
+import { LoadBalancer } from '../../../../src/ingress/upstream/load-balancer.ts'
+import { TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
+import type {
+  FlowDialHandler,
+  DatagramStream,
+  FlowHandler,
+} from '../../../../src/ingress/udp/datagram-stream.ts'
+import type { FlowDialer } from '../../../../src/ingress/udp/flow.ts'
+import { UdpListener } from '../../../../src/ingress/udp/udp-listener.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { endpointOf, tableOf } from '../test-routes.ts'
+
+const self = nodeId('0'.repeat(25))
+const port = 53
+const place = { protocol: 'udp', host: '127.0.0.1', port } as const
+
+/** A task that takes what comes, for as long as it has room. */
+class FakeEnd implements DatagramStream {
+  readonly task: string
+  readonly got: string[] = []
+  handler: FlowHandler | null = null
+  hasRoom = true
+  isClosed = false
+
+  constructor(task: string) {
+    this.task = task
+  }
+
+  setHandler(handler: FlowHandler): void {
+    this.handler = handler
+  }
+
+  send(bytes: Uint8Array): boolean {
+    if (this.hasRoom) this.got.push(Buffer.from(bytes).toString())
+    return this.hasRoom
+  }
+
+  close(): void {
+    this.isClosed = true
+  }
+}
+
+let clock: FakeClock
+let routes: RouteIndex
+let ports: TrafficStatsMap
+let ends: FakeEnd[]
+/** Dials that were not answered yet, when the test wants to answer them by itself. */
+let dials: FlowDialHandler[]
+let isAnswering: boolean
+let entrance: UdpListener
+let answers: string[]
+
+beforeEach(() => {
+  clock = new FakeClock()
+  routes = new RouteIndex()
+  ports = new TrafficStatsMap()
+  ends = []
+  dials = []
+  answers = []
+  isAnswering = true
+  serve('a')
+  const dialer: FlowDialer = {
+    isReachable: () => true,
+    dialFlow: ({ task }, _request, handler) => {
+      const end = new FakeEnd(task)
+      ends.push(end)
+      if (isAnswering) handler.onOpen(end)
+      else dials.push(handler)
+      return () => {}
+    },
+  }
+  const load = new ActiveConnections()
+  const picker = new LoadBalancer({ routes, dialer, random: new SeededRandom(1) }, load)
+  const census = new ConnectionLimiter([ConnectionLimiter.memory()], 0, 1)
+  const deps = { routes, clock, ports, load, picker, census, dialer, flowsMost: 8192 }
+  entrance = new UdpListener(port, deps)
+})
+
+afterEach(() => entrance.stop())
+
+function serve(...tasks: string[]): void {
+  const endpoints = tasks.map((task) => endpointOf(task, self))
+  routes.replace(tableOf(self, { port, protocol: 'udp', endpoints }))
+}
+
+const socket = {
+  send: (bytes: Uint8Array) => answers.push(Buffer.from(bytes).toString()) > 0,
+  close: () => {},
+}
+
+function say(text: string, source = '192.0.2.1', sourcePort = 1): void {
+  const from = { host: source, port: sourcePort }
+  entrance.receive(Buffer.from(text), from, { place, socket })
+}
+
+const traffic = () => ports.of(`service-web/udp/${port}`)
+
+test('a flood of invented senders makes room at the cost of those who were quiet longest', () => {
+  say('first', '192.0.2.1')
+  say('first', '192.0.2.2')
+  for (let at = 0; at < 4094; at++) say('flood', `10.0.${at >> 8}.${at & 255}`)
+  say('again', '192.0.2.1')
+  assert.equal(traffic().open, 4096)
+  for (let at = 0; at < 1000; at++) say('flood', `10.1.${at >> 8}.${at & 255}`)
+  assert.equal(traffic().open, 4096)
+  assert.deepEqual([ends[0]?.isClosed, ends[1]?.isClosed], [false, true])
+  say('still here', '192.0.2.1')
+  assert.deepEqual(ends[0]?.got, ['first', 'again', 'still here'])
+})
+
+test('what comes before a task has accepted waits, within bounds, and the rest is counted', () => {
+  isAnswering = false
+  for (let at = 0; at < 50; at++) say(`${at}`)
+  assert.equal(dials.length, 1)
+  const end = ends[0]
+  assert.ok(end !== undefined)
+  dials[0]?.onOpen(end)
+  assert.deepEqual(
+    end.got,
+    Array.from({ length: 32 }, (_, at) => String(at)),
+  )
+  assert.equal(traffic().dropped, 18)
+})
+
+test('a dial that was refused is tried elsewhere, with what has come so far', () => {
+  serve('a', 'b')
+  isAnswering = false
+  say('hello')
+  const first = ends[0]?.task
+  isAnswering = true
+  dials[0]?.onFailed({ kind: 'gone' })
+  assert.equal(ends.length, 2)
+  assert.notEqual(ends[1]?.task, first)
+  assert.deepEqual(ends[1]?.got, ['hello'])
+})
+
+test('a flow leaves a task that left the routes, and answers come from the new one', () => {
+  say('one')
+  serve('b')
+  entrance.routesChanged()
+  assert.equal(ends[0]?.isClosed, true)
+  say('two')
+  assert.deepEqual([ends[1]?.task, ends[1]?.got], ['b', ['two']])
+  ends[1]?.handler?.onDatagram(Buffer.from('answer'))
+  assert.deepEqual(answers, ['answer'])
+})
+
+test('a task without room loses datagrams, which are counted, and not the flow', () => {
+  say('one')
+  const end = ends[0]
+  assert.ok(end !== undefined)
+  end.hasRoom = false
+  say('two')
+  end.hasRoom = true
+  say('three')
+  assert.deepEqual(end.got, ['one', 'three'])
+  assert.equal(traffic().dropped, 1)
+})
+
+test('without any task a datagram waits for a second, and is counted as lost then', () => {
+  serve()
+  say('early')
+  clock.advance(500)
+  assert.equal(traffic().dropped, 0)
+  clock.advance(600)
+  assert.deepEqual([traffic().dropped, traffic().failed], [1, 1])
+  serve('a')
+  say('later')
+  assert.deepEqual(
+    ends.map((end) => end.got),
+    [['later']],
+  )
+})
+
+test('a task that was not there for a moment gets what came in the meantime', () => {
+  say('one')
+  ends[0]?.handler?.onClosed()
+  say('two')
+  assert.equal(ends.length, 1)
+  clock.advance(200)
+  say('three')
+  assert.deepEqual(ends[1]?.got, ['two', 'three'])
+  assert.deepEqual([traffic().dropped, traffic().failed], [0, 0])
+})
+
+test('a quiet flow ends after a minute, one with answers does not', () => {
+  say('one', '192.0.2.1')
+  say('one', '192.0.2.2')
+  for (let passed = 0; passed < 80; passed += 10) {
+    ends[1]?.handler?.onDatagram(Buffer.from('tick'))
+    clock.advance(10_000)
+  }
+  assert.deepEqual([ends[0]?.isClosed, ends[1]?.isClosed], [true, false])
+  assert.equal(traffic().open, 1)
+})

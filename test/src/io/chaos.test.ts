@@ -1,0 +1,203 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { readdirSync, readlinkSync } from 'node:fs'
+import { connect, createServer, type AddressInfo } from 'node:net'
+import { test } from 'node:test'
+import { Worker } from 'node:worker_threads'
+import { SeededRandom } from '../../../mesh/base/random.ts'
+import { TrafficStats } from '../../../src/ingress/stats/traffic-stats.ts'
+import { BidirectionalCopy } from '../../../src/io/bidirectional-copy.ts'
+import type { Conn, Loop } from '../../../src/io/loop.ts'
+import { NetLoop } from '../../../src/io/node/net-loop.ts'
+import { sparePipes } from '../../../src/io/uring/splicer.ts'
+import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
+import { DownstreamSocket, UpstreamSocket } from '../../../src/io/socket-stream.ts'
+import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
+import { systemClock } from '../../../src/runtime/system-clock.ts'
+import { eventually } from '../../support/eventually.ts'
+import { behave, misbehave } from '../../support/load/chaos-clients.ts'
+
+const host = '127.0.0.1'
+const skip = ringRefusal() ?? false
+const clients = Number(process.env['MESH_RING_CLIENTS'] ?? '600')
+const atOnce = 40
+const random = new SeededRandom(Number(process.env['MESH_SEED'] ?? '1'))
+const descriptors = (): number => readdirSync('/proc/self/fd').length
+
+/** Of this process. */
+const countPipes = (): number => readdirSync('/proc/self/fd').filter(isPipe).length
+
+function isPipe(fd: string): boolean {
+  try {
+    return readlinkSync(`/proc/self/fd/${fd}`).startsWith('pipe:')
+  } catch {
+    // The one that read the folder.
+    return false
+  }
+}
+
+/** Joins every client of the loop with a connection to the task. */
+function relay(loop: Loop, taskPort: number, traffic = new TrafficStats()): Promise<number> {
+  const address = { host, port: taskPort }
+  const onShortage = assert.fail
+  const given = { address, timeoutMs: 5000, preface: null, traffic: new TrafficStats(), onShortage }
+  const join = (client: DownstreamSocket): UpstreamSocket =>
+    new UpstreamSocket(loop, given, {
+      onOpen: (right) =>
+        new BidirectionalCopy({ left: client, right }, { onFinished: () => {} }).start(),
+      onFailed: () => client.reset(),
+    })
+  return new Promise((resolve) => {
+    loop.listen(
+      { host, port: 0, shared: false },
+      {
+        onListening: ({ port }) => resolve(port),
+        onListenFailed: assert.fail,
+        onAccept: (conn) => {
+          const client = new DownstreamSocket(loop, conn, traffic)
+          loop.atTurnEnd(() => join(client))
+          return client
+        },
+      },
+    )
+  })
+}
+
+for (const AnyLoop of [RingLoop, NetLoop]) {
+  test(
+    `${AnyLoop.name}: whatever clients do, bytes are right, and slabs and descriptors come back`,
+    { skip: AnyLoop === RingLoop && skip },
+    async () => {
+      const task = createServer({ allowHalfOpen: true }, (socket) => {
+        socket.on('error', () => {})
+        if (random.below(20) === 0) socket.resetAndDestroy()
+        else socket.pipe(socket)
+      })
+      task.listen(0, host)
+      await once(task, 'listening')
+      const loop = new AnyLoop(systemClock)
+      const port = await relay(loop, (task.address() as AddressInfo).port)
+      const pipes = countPipes()
+      const before = descriptors() - pipes
+      let served = 0
+      const one = async (): Promise<void> => {
+        const socket = connect({ host, port, allowHalfOpen: true }).on('error', () => {})
+        if (random.below(3) === 0) return misbehave(socket, random)
+        try {
+          await behave(socket, { random, waitMs: 100 })
+          served += 1
+        } catch (error) {
+          // The task resets some.
+          const { code = '' } = error as NodeJS.ErrnoException
+          assert.match(code, /^(ECONNRESET|ERR_STREAM_PREMATURE_CLOSE)$/)
+        }
+      }
+      const lane = async (): Promise<void> => {
+        for (let at = 0; at < clients / atOnce; at++) await one()
+      }
+      await Promise.all(Array.from({ length: atOnce }, lane))
+      assert.ok(served > clients / 3, `${served} of ${clients} were served`)
+      await eventually(() => {
+        assert.deepEqual([loop.slabsInUse, descriptors() - countPipes()], [0, before])
+      })
+      assert.ok(countPipes() <= pipes + 2 * sparePipes)
+      loop.stop()
+      assert.equal(countPipes(), pipes)
+      task.close()
+    },
+  )
+}
+
+/** How much of what comes to each connection passes through our hands. */
+function watchCopies(loop: RingLoop): Map<Conn, number> {
+  const copied = new Map<Conn, number>()
+  const send = loop.send.bind(loop)
+  loop.send = (conn, slab, offset, length) => {
+    copied.set(conn, (copied.get(conn) ?? 0) + length)
+    return send(conn, slab, offset, length)
+  }
+  return copied
+}
+
+test(
+  'long streams stay in the kernel both ways, and are counted all the same',
+  { skip },
+  async () => {
+    const task = createServer({ allowHalfOpen: true }, (socket) => socket.pipe(socket))
+    task.listen(0, host)
+    await once(task, 'listening')
+    const loop = new RingLoop(systemClock)
+    const copied = watchCopies(loop)
+    const traffic = new TrafficStats()
+    const port = await relay(loop, (task.address() as AddressInfo).port, traffic)
+    const said = Buffer.alloc(50_000_000, 'a stream of some length; ')
+    const socket = connect({ host, port, allowHalfOpen: true })
+    socket.end(said)
+    const heard: Buffer[] = []
+    for await (const bytes of socket) heard.push(bytes as Buffer)
+    assert.ok(Buffer.concat(heard).equals(said))
+    assert.deepEqual([traffic.bytesIn, traffic.bytesOut], [said.length, said.length])
+    assert.equal(copied.size, 2)
+    for (const bytes of copied.values()) assert.ok(bytes < said.length / 10, `${bytes} were copied`)
+    loop.stop()
+    task.close()
+  },
+)
+
+test('whoever waits after a long answer holds no pipe', { skip }, async () => {
+  const task = createServer((socket) => socket.on('error', () => {}).pipe(socket))
+  task.listen(0, host)
+  await once(task, 'listening')
+  const loop = new RingLoop(systemClock)
+  const port = await relay(loop, (task.address() as AddressInfo).port)
+  const before = countPipes()
+  const said = Buffer.alloc(400_000, 'x')
+  const sockets = await Promise.all(
+    Array.from({ length: 4 * sparePipes }, async () => {
+      const socket = connect({ host, port })
+      socket.write(said)
+      let heard = 0
+      while (heard < said.length) heard += ((await once(socket, 'data')) as [Buffer])[0].length
+      return socket
+    }),
+  )
+  await eventually(() => assert.ok(countPipes() <= before + 2 * sparePipes))
+  for (const socket of sockets) socket.destroy()
+  loop.stop()
+  task.close()
+})
+
+for (const meets of ['the first byte', 'the first of many clients'] as const) {
+  test(
+    `a worker that dies of a bug with ${meets} leaves no descriptor behind`,
+    { skip },
+    async () => {
+      const connections = 50
+      const before = descriptors()
+      for (let round = 0; round < 3; round++) {
+        const gate = meets === 'the first byte' ? null : new Int32Array(new SharedArrayBuffer(4))
+        const worker = new Worker(new URL('throwing-worker.ts', import.meta.url), {
+          workerData: gate,
+        })
+        const errors: string[] = []
+        worker.on('error', (error) => errors.push(String(error)))
+        const [port] = (await once(worker, 'message')) as [number]
+        const sockets = Array.from({ length: connections }, () =>
+          connect({ host, port }).on('error', () => {}),
+        )
+        await Promise.all(sockets.map((socket) => once(socket, 'connect')))
+        const exited = new Promise((resolve) => worker.once('exit', resolve))
+        sockets[0]?.write('x')
+        if (gate !== null) {
+          Atomics.store(gate, 0, 1)
+          Atomics.notify(gate, 0)
+        }
+        await exited
+        assert.deepEqual(errors, ['Error: a bug'])
+        for (const socket of sockets) socket.destroy()
+      }
+      // A process opens a few by itself.
+      await eventually(() => assert.ok(descriptors() < before + connections))
+    },
+  )
+}

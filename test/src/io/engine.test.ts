@@ -1,0 +1,30 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { chooseEngine } from '../../../src/io/engine.ts'
+
+test('there is a ring where the kernel allows it, and nobody asks it who wants none', () => {
+  const asked: string[] = []
+  const refusal = (): null => {
+    asked.push('probed')
+    return null
+  }
+  assert.equal(chooseEngine('net', refusal).engine, 'net')
+  assert.deepEqual(asked, [])
+  for (const [engine, because] of [
+    ['auto', 'the kernel allows it'],
+    ['ring', 'asked for'],
+  ] as const) {
+    assert.deepEqual(chooseEngine(engine, refusal), { engine: 'ring', because, isInstead: false })
+  }
+})
+
+test('where there is no ring, the sockets of Node take over and say why', () => {
+  const choice = chooseEngine('ring', () => 'io_uring_setup: EPERM')
+  assert.deepEqual(choice, {
+    engine: 'net',
+    because: 'no ring: io_uring_setup: EPERM',
+    isInstead: true,
+  })
+  const { engine, isInstead } = chooseEngine('auto', () => 'io_uring_setup: EPERM')
+  assert.deepEqual({ engine, isInstead }, { engine: 'net', isInstead: false }, 'nothing to warn of')
+})

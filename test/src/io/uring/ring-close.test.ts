@@ -1,0 +1,91 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
+import { test } from 'node:test'
+import { TrafficStats } from '../../../../src/ingress/stats/traffic-stats.ts'
+import { BidirectionalCopy } from '../../../../src/io/bidirectional-copy.ts'
+import type { CloseCause } from '../../../../src/io/loop.ts'
+import { RingLoop } from '../../../../src/io/uring/ring-loop.ts'
+import { DownstreamSocket, UpstreamSocket } from '../../../../src/io/socket-stream.ts'
+import { ringRefusal } from '../../../../src/kernel/uring/ring-probe.ts'
+import { eventually } from '../../../support/eventually.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+
+const host = '127.0.0.1'
+
+test(
+  'a client that is gone is not heard out for ever by a task that reads nothing',
+  { skip: ringRefusal() ?? false },
+  async () => {
+    const clock = new FakeClock()
+    const loop = new RingLoop(clock)
+    const server = createServer().listen(0, host)
+    let client: Socket | null = null
+    let task: Socket | null = null
+    let finished: CloseCause | null = null
+    try {
+      await once(server, 'listening')
+      const accepted = once(server, 'connection') as Promise<[Socket]>
+      const port = await join(loop, server.address() as AddressInfo, (cause) => (finished = cause))
+      client = connect({ host, port })
+      client.on('error', () => {})
+      ;[task] = await accepted
+      task.on('error', () => {})
+      task.pause()
+      await fill(client)
+      client.resetAndDestroy()
+      const answering = task
+      await eventually(() => {
+        answering.write('into the void')
+        assert.ok(answering.bytesWritten > 1000)
+      })
+      assert.equal(finished, null)
+      clock.advance(61_000)
+      assert.equal(finished, 'reset')
+    } finally {
+      client?.destroy()
+      task?.destroy()
+      server.close()
+      loop.stop()
+    }
+  },
+)
+
+/** Joins the client with the task; where it is to come. */
+function join(
+  loop: RingLoop,
+  address: AddressInfo,
+  onFinished: (cause: CloseCause) => void,
+): Promise<number> {
+  const traffic = new TrafficStats()
+  const to = { host, port: address.port }
+  const given = { address: to, timeoutMs: 5000, preface: null, traffic, onShortage: assert.fail }
+  return new Promise((resolve) => {
+    loop.listen(
+      { host, port: 0, shared: false },
+      {
+        onListening: ({ port }) => resolve(port),
+        onListenFailed: assert.fail,
+        onAccept: (conn) => {
+          const left = new DownstreamSocket(loop, conn, traffic)
+          const onOpen = (right: UpstreamSocket): void =>
+            new BidirectionalCopy({ left, right }, { onFinished }).start()
+          loop.atTurnEnd(
+            () => new UpstreamSocket(loop, given, { onOpen, onFailed: () => assert.fail() }),
+          )
+          return left
+        },
+      },
+    )
+  })
+}
+
+/** Until nothing on the way takes more. */
+async function fill(socket: Socket): Promise<void> {
+  for (let waiting = -1; waiting !== socket.writableLength;) {
+    waiting = socket.writableLength
+    socket.write(Buffer.alloc(8 * 1024 * 1024))
+    await new Promise((resolve) => setTimeout(resolve, 200))
+    waiting += 8 * 1024 * 1024
+  }
+}

@@ -1,0 +1,30 @@
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { Arena } from '../../../../src/kernel/arena.ts'
+import { nativeCalls } from '../../../../src/kernel/syscalls.ts'
+import { SlabAllocator } from '../../../../src/io/uring/slab-allocator.ts'
+
+const calls = process.platform === 'linux' ? nativeCalls() : null
+
+function made(): SlabAllocator {
+  assert.ok(calls !== null)
+  return new SlabAllocator(new Arena(calls, { small: 8, large: 2 }))
+}
+
+describe('SlabBook', { skip: calls === null }, () => {
+  test('what waits leaves small slabs when they become scarce, and stays in large ones', () => {
+    const book = made()
+    const large = book.received(book.arena.takeLarge() ?? -1, 200_000)
+    const small = Array.from({ length: 8 }, () => book.received(book.arena.take() ?? -1, 1000))
+    assert.equal(book.arena.free, 0)
+    book.makeRoom()
+    assert.equal(book.arena.free, 0, 'it came in this turn')
+    book.makeRoom()
+    assert.equal(book.arena.free, 8)
+    assert.deepEqual(
+      small.map((slab) => book.placeOf(slab) < 0),
+      small.map(() => true),
+    )
+    assert.ok(book.arena.isLarge(book.placeOf(large)))
+  })
+})

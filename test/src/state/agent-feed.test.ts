@@ -1,0 +1,27 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { MeshError } from '../../../mesh/base/mesh-error.ts'
+import type { Agent } from '../../../src/agent/agent.ts'
+import { feedAgent } from '../../../src/state/agent-feed.ts'
+import { ClusterStore } from '../../../src/state/cluster-store.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
+import { idOf } from '../orchestrator/fake-cluster.ts'
+
+const watch = () => () => {}
+const barrier = () => Promise.reject(new MeshError({ code: 'raft/no-leader' }))
+
+test('a manager that stops before it has seen a quorum stops waiting for one', async () => {
+  const clock = new FakeClock()
+  const store = new ClusterStore({ watchCatalog: watch, watchMembers: watch, watchRecords: watch })
+  const node = { self: idOf('n1'), role: 'manager', isCurrent: false, barrier } as const
+  const stopped = new AbortController()
+  let hasEnded = false
+  void feedAgent({} as Agent, { node, store, clock, signal: stopped.signal }).then(() => {
+    hasEnded = true
+  })
+  await clock.run(1000)
+  assert.equal(hasEnded, false)
+  stopped.abort()
+  await clock.run(1000)
+  assert.equal(hasEnded, true)
+})

@@ -1,0 +1,57 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { NodeId } from '../../../mesh/base/ids.ts'
+import type { Json } from '../../../mesh/base/json.ts'
+import type { DiscoveryRecord } from '../../../mesh/discovery/types.ts'
+import { ClusterStore } from '../../../src/state/cluster-store.ts'
+import { taskRecordOf, type ClusterView } from '../../../src/model/observed.ts'
+import { deriveRoutes } from '../../../src/routing/derive-routes.ts'
+import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
+
+for (const order of ['before', 'after'] as const) {
+  test(`a task record that another node publishes ${order} the owner's has no effect`, () => {
+    const twin = new FakeCluster()
+    twin.addNode('owner')
+    twin.addService('web', { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] } })
+    twin.settle()
+    twin.addNode('other')
+    const [task] = twin.tasks
+    const real = twin.records.get(task?.id ?? '')?.record
+    assert.ok(task !== undefined && real !== undefined)
+
+    let receive: ((records: readonly DiscoveryRecord[]) => void) | undefined
+    using store = new ClusterStore({
+      watchCatalog: () => () => {},
+      watchMembers: () => () => {},
+      watchRecords: (listener) => {
+        receive = listener
+        return () => {}
+      },
+    })
+    const publish = (node: NodeId, value: unknown): void =>
+      receive?.([{ node, epoch: 1, version: 1, key: `task/${task.id}`, value: value as Json }])
+    const assertUnharmed = (): void => {
+      const observed = { ...twin.view.observed, tasks: store.view.observed.tasks }
+      const view: ClusterView = { catalog: twin.view.catalog, observed }
+      const table = deriveRoutes({ view, self: idOf('owner'), version: 1 })
+      assert.deepEqual(
+        table.listeners[0]?.endpoints.map(({ node }) => node),
+        [idOf('owner')],
+      )
+      assert.deepEqual(
+        table.localTasks.map((local) => local.task),
+        [task.id],
+      )
+      assert.deepEqual(taskRecordOf(observed, task), real)
+    }
+
+    if (order === 'after') publish(idOf('owner'), real)
+    publish(idOf('other'), { ...real, state: 'failed', serving: false })
+    if (order === 'before') publish(idOf('owner'), real)
+    assertUnharmed()
+    publish(idOf('other'), null)
+    assertUnharmed()
+    publish(idOf('owner'), null)
+    assert.equal(store.view.observed.tasks.size, 0)
+  })
+}

@@ -1,0 +1,14 @@
+import type { Clock } from '../../../mesh/base/clock.ts'
+import { chooseEngine, loopOf, type Engine } from '../../../src/io/engine.ts'
+import type { Loop } from '../../../src/io/loop.ts'
+import { systemClock } from '../../../src/runtime/system-clock.ts'
+
+/**
+ * The I/O engine under test: the one that a node would choose, unless MESHD_INGRESS_ENGINE is `net`.
+ * In CI, each test file that imports this module runs once with each engine.
+ */
+export const testEngine: Engine = chooseEngine(
+  process.env['MESHD_INGRESS_ENGINE'] === 'net' ? 'net' : 'auto',
+).engine
+
+export const testLoop = (clock: Clock = systemClock): Loop => loopOf(testEngine, clock)
