@@ -5,7 +5,7 @@ import { IngressLink } from '../../src/ingress-control/ingress-link.ts'
 import { spawnIngress } from '../../src/ingress-control/ingress-process.ts'
 import type { RouteTable } from '../../src/routing/route-table.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
-import { ingressVersion } from '../../src/wire/ingress-version.ts'
+import { productVersion } from '../../src/runtime/paths.ts'
 import { eventually } from '../../test/support/daemon.ts'
 import type { Stage } from './stage.ts'
 
@@ -58,7 +58,7 @@ export async function startIngress(
 }
 
 async function connectTo(dataDir: string): Promise<IngressLink> {
-  const options = { dataDir, version: ingressVersion, clock: systemClock, log: silentLog }
+  const options = { dataDir, version: productVersion, clock: systemClock, log: silentLog }
   let link: IngressLink | null = null
   await eventually('the ingress answers', 20_000, async () => {
     link = await IngressLink.connect(options)

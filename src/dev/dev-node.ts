@@ -1,6 +1,7 @@
 import { spawn, type ChildProcess } from 'node:child_process'
-import { mkdirSync, openSync, closeSync, readFileSync } from 'node:fs'
+import { closeSync, mkdirSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { entryScripts } from '../runtime/paths.ts'
 
 export interface DevNodeOptions {
   readonly index: number
@@ -57,7 +58,7 @@ function start(node: DevNode, dir: string, options: DevNodeOptions): ChildProces
   flags.push('--docker-socket', options.dockerSocket, '--ingress-workers', '1')
   flags.push('--host-commands', options.hostCommands)
   const log = openSync(node.logPath, 'a', 0o600)
-  const main = join(import.meta.dirname, '../meshd/main.ts')
+  const main = entryScripts.meshd
   // The token in the environment: arguments can be read by everybody on the machine.
   const joining = options.join === null ? {} : { MESHD_JOIN: options.join }
   const child = spawn(process.execPath, [...process.execArgv, main, ...flags], {

@@ -1,6 +1,6 @@
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
+import { entryScripts } from '../runtime/paths.ts'
 import type { StartupSettings } from '../wire/ingress-settings.ts'
 
 export interface IngressSettings extends StartupSettings {
@@ -39,7 +39,7 @@ const quiet = ['--disable-warning=ExperimentalWarning']
  * waits for the word to serve.
  */
 export function spawnIngress(settings: IngressSettings): IngressProcess {
-  const main = fileURLToPath(new URL('../ingress/main.ts', import.meta.url))
+  const main = entryScripts.ingressMain
   const child = spawn(process.execPath, [...quiet, main, ...flags(settings)], {
     stdio: ['pipe', 'pipe', 'inherit'],
     env: { NODE_COMPILE_CACHE: join(settings.dataDir, 'compiled'), ...process.env },

@@ -11,7 +11,7 @@ import {
   type PlaceState,
   type TunnelIdentity,
 } from '../wire/ingress-message.ts'
-import { ingressVersion } from '../wire/ingress-version.ts'
+import { productVersion } from '../runtime/paths.ts'
 import { changesOf } from './settings-diff.ts'
 import { IngressDrains, type DrainCounts, type DrainSubject } from './ingress-drains.ts'
 import { IngressLink, type IngressLinkOptions } from './ingress-link.ts'
@@ -232,7 +232,7 @@ export class IngressSupervisor {
   }
 
   get #version(): string {
-    return this.#options.version ?? ingressVersion
+    return this.#options.version ?? productVersion
   }
 
   async #spawn(): Promise<void> {

@@ -9,7 +9,7 @@ import { createLog } from '../runtime/logger.ts'
 import { StreamedLog } from '../runtime/streamed-log.ts'
 import { firstSignal } from '../runtime/signals.ts'
 import { systemClock } from '../runtime/system-clock.ts'
-import { ingressVersion } from '../wire/ingress-version.ts'
+import { productVersion } from '../runtime/paths.ts'
 import { ControlServer } from './process/control-server.ts'
 import { chooseEngine } from '../io/engine.ts'
 import { IngressMain } from './process/ingress-main.ts'
@@ -100,7 +100,7 @@ const ingress = new IngressMain(
       workers: settings.workers,
       engine: settings.engine,
     },
-    version: ingressVersion,
+    version: productVersion,
     engine: `${engine} (${because})`,
   },
   {

@@ -6,7 +6,7 @@ import { meshPolicy } from '../model/cluster/mesh-policy.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'
 import { banner, joinLines, unlockLines, whereToLookLines } from './banner.ts'
 import type { Config } from './config.ts'
-import { version } from './version.ts'
+import { productVersion as version } from '../runtime/paths.ts'
 
 export interface Greeting {
   readonly config: Config

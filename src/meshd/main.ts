@@ -7,7 +7,7 @@ import { explainFault } from './explain-fault.ts'
 import { runDaemon } from './run-daemon.ts'
 import { runDev } from '../dev/run-dev.ts'
 import { loadSettings } from './saved-settings.ts'
-import { version } from './version.ts'
+import { productVersion as version } from '../runtime/paths.ts'
 
 /** Two values for one setting: neither may win in silence. */
 function once(value: string, previous: string | undefined): string {

@@ -2,7 +2,7 @@ import { arch, availableParallelism, totalmem } from 'node:os'
 import { formatHostPort } from '../../mesh/base/host-port.ts'
 import type { NodeRegistration } from '../../mesh/node/node-registration.ts'
 import type { Config } from './config.ts'
-import { version } from './version.ts'
+import { productVersion as version } from '../runtime/paths.ts'
 
 export interface NodeFactsInput {
   readonly config: Config

@@ -22,7 +22,7 @@ import { ingressMetrics } from '../api/metrics/ingress-metrics.ts'
 import { ingressPorts } from '../ingress-control/ingress-ports.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { nextRoot } from '../api/cluster/next-ca.ts'
-import { version } from './version.ts'
+import { productVersion as version } from '../runtime/paths.ts'
 
 export interface StartApiOptions {
   readonly config: Config

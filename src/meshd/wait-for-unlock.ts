@@ -6,7 +6,7 @@ import { LocalEngine } from '../api/engine/local-engine.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { listenOnSocket, serverFor } from '../api/server/api-listener.ts'
 import type { Config } from './config.ts'
-import { version } from './version.ts'
+import { productVersion as version } from '../runtime/paths.ts'
 
 export interface LockedStart {
   readonly config: Config

@@ -46,7 +46,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/wire',
   ],
   'src/client': [],
-  'src/containers': ['mesh/base', 'src/formats', 'src/model'],
+  'src/containers': ['mesh/base', 'src/formats', 'src/model', 'src/runtime'],
   'src/dev': ['mesh/base', 'src/client', 'src/meshd', 'src/runtime'],
   'src/formats': ['src/meshctl', 'src/model'],
   'src/ingress': [

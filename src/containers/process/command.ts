@@ -1,6 +1,6 @@
-import { join } from 'node:path'
-import { beyondProcess, hostCommandOf } from '../../model/process-limits.ts'
 import { isWhoami } from '../../model/builtin-image.ts'
+import { beyondProcess, hostCommandOf } from '../../model/process-limits.ts'
+import { whoamiSourcePath } from '../../runtime/paths.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 import { engineFault } from '../engine-fault.ts'
 import { findProgram } from './find-program.ts'
@@ -33,8 +33,7 @@ export function builtinOnly(request: ContainerRequest): ContainerRequest {
 /** The program and its arguments; the program as a path, so that a wrong name is told by name. */
 export function commandLine(request: ContainerRequest, path: string): readonly string[] {
   const [command, ...rest] = [...request.command, ...request.args]
-  if (command === undefined)
-    return [process.execPath, join(import.meta.dirname, '../whoami/whoami.ts')]
+  if (command === undefined) return [process.execPath, whoamiSourcePath('whoami.ts')]
   const program = findProgram(command, path)
   if (program === null) {
     throw engineFault('engine/no-such-command', `no such program in PATH: ${command}`)

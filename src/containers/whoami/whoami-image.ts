@@ -1,10 +1,11 @@
 import { createHash } from 'node:crypto'
 import { existsSync, readFileSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { basename } from 'node:path'
 import { Readable } from 'node:stream'
-import type Docker from 'dockerode'
 import { whoamiImage } from '../../model/builtin-image.ts'
-import { type ArchiveFile, ustar } from './ustar.ts'
+import { whoamiSourcePath } from '../../runtime/paths.ts'
+import { ustar, type ArchiveFile } from './ustar.ts'
+import type Docker from 'dockerode'
 
 const sources = ['whoami.ts', 'proxy-protocol.ts']
 const digestLabel = 'mesh.whoami'
@@ -43,7 +44,7 @@ function imageFiles(): ArchiveFile[] {
     })),
     ...sources.map((name) => ({
       path: `whoami/${name}`,
-      content: { file: join(import.meta.dirname, name) },
+      content: { file: whoamiSourcePath(name) },
       isExecutable: false,
     })),
     { path: 'whoami/package.json', content: { bytes: manifest }, isExecutable: false },
@@ -66,7 +67,7 @@ let digest: string | null = null
 function sourceDigest(): string {
   if (digest !== null) return digest
   const hash = createHash('sha256').update(process.version)
-  for (const name of sources) hash.update(readFileSync(join(import.meta.dirname, name)))
+  for (const name of sources) hash.update(readFileSync(whoamiSourcePath(name)))
   digest = hash.digest('hex').slice(0, 32)
   return digest
 }

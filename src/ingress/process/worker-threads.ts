@@ -1,18 +1,19 @@
 import { randomInt } from 'node:crypto'
 import { Worker } from 'node:worker_threads'
 import { assert } from '../../../mesh/base/assert.ts'
-import { nativeCalls } from '../../kernel/syscalls.ts'
-import { ThreadResources, type Orphan } from '../../kernel/thread-resources.ts'
-import { Sockets } from '../../kernel/sockets.ts'
-import { systemClock } from '../../runtime/system-clock.ts'
-import { ConnectionLimiter } from '../listener/connection-limiter.ts'
-import type { WorkerEvents, WorkerHandle } from './worker-pool.ts'
-import { ListenSockets } from './listen-sockets.ts'
+import { ConnectionBalancer } from '../../io/connection-balancer.ts'
 import type { Handoff } from '../../io/connection-handoff.ts'
 import type { Engine } from '../../io/engine.ts'
-import { ConnectionBalancer } from '../../io/connection-balancer.ts'
+import { Sockets } from '../../kernel/sockets.ts'
+import { nativeCalls } from '../../kernel/syscalls.ts'
+import { ThreadResources, type Orphan } from '../../kernel/thread-resources.ts'
+import { entryScripts } from '../../runtime/paths.ts'
+import { systemClock } from '../../runtime/system-clock.ts'
 import { dataPathOf } from '../listener/bind-address.ts'
+import { ConnectionLimiter } from '../listener/connection-limiter.ts'
+import { ListenSockets } from './listen-sockets.ts'
 import type { FromThread, PlaneOptions, ToThread, ToWorker, WorkerData } from './worker-message.ts'
+import type { WorkerEvents, WorkerHandle } from './worker-pool.ts'
 
 /**
  * A crowd that comes at once makes V8 grow the place for new objects, which then stays so: by itself
@@ -104,7 +105,7 @@ export class WorkerThreads {
       estates: this.#estates,
     }
     try {
-      return new Worker(new URL('../worker.ts', import.meta.url), { workerData, resourceLimits })
+      return new Worker(entryScripts.ingressWorker, { workerData, resourceLimits })
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === 'ERR_WORKER_INIT_FAILED') return null
       throw error
