@@ -1,7 +1,7 @@
-import type { Acceptor } from './loop.ts'
+import type { ListenerHandler } from './loop.ts'
 
 /** Where a client came in. */
 export interface AcceptTarget {
   readonly port: number
-  readonly acceptor: Acceptor
+  readonly acceptor: ListenerHandler
 }

@@ -38,7 +38,7 @@ export class BidirectionalCopy implements StreamHandler {
   }
 
   /** How many calls in a row, this one included, found that nothing had passed since the last. */
-  countQuietLooks(): number {
+  countIdleTicks(): number {
     this.#quietLooks = this.#hasMoved ? 0 : this.#quietLooks + 1
     this.#hasMoved = false
     return this.#quietLooks
@@ -78,13 +78,13 @@ export class BidirectionalCopy implements StreamHandler {
   #passReset(end: ByteStream, cause: CloseCause): void {
     if (this.#open === 0) return
     this.#open = 0
-    this.#other(end).resetOnceSent()
+    this.#other(end).resetAfterFlush()
     this.#watcher.onFinished(cause)
   }
 
   /** It goes on and on. */
   #pass(end: ByteStream): void {
-    end.passTo?.(this.#other(end), () => {
+    end.spliceTo?.(this.#other(end), () => {
       this.#hasMoved = true
     })
   }

@@ -1,42 +1,50 @@
 import type { CloseCause, Slab } from './loop.ts'
 
-/** One end of a relayed connection: a socket of the loop, or a stream of a tunnel. Starts paused. */
+/**
+ * A full-duplex byte stream with back-pressure and half-close: a TCP socket or a tunnel stream. It
+ * starts paused.
+ */
 export interface ByteStream {
   setHandler(handler: StreamHandler): void
-  /** As `Loop.send`: takes the slab; false asks the source to pause until `onDrained`. */
+  /**
+   * Takes ownership of the slab, as `Loop.send` does. False: pause the source until `onDrained`.
+   */
   send(slab: Slab, offset: number, length: number): boolean
-  /** A long stream may go to the other end by itself, where both are such that it can. */
-  passTo?(other: ByteStream, onPassed: () => void): void
-  /** As `Loop.takenBytes`. */
-  readonly takenBytes: number
+  /** Moves a bulk transfer to `other` into the kernel, if both are sockets. See `Loop.splice`. */
+  spliceTo?(other: ByteStream, onSpliced: () => void): void
+  /** Grows as the peer accepts sent bytes. See `Loop.ackedBytes`. */
+  readonly ackedBytes: number
   pause(): void
   resume(): void
-  /** Half-close, after everything that was sent. */
+  /** Half-closes after everything that was sent. */
   shutdown(): void
-  /** At once; no event follows. */
+  /** Aborts at once. No event follows. */
   reset(): void
-  /** After everything that was sent, as far as the other side takes it; no event follows. */
-  resetOnceSent(): void
+  /**
+   * Aborts when the peer has everything that was sent, or has stopped reading. No event follows.
+   */
+  resetAfterFlush(): void
 }
 
+/** Receives the events of a `ByteStream`. They mean the same as those of `ConnectionHandler`. */
 export interface StreamHandler {
-  /** The receiver owns the slab from here on. */
-  onReceive(end: ByteStream, slab: Slab, offset: number, length: number): void
-  onEnd(end: ByteStream): void
-  onDrained(end: ByteStream): void
+  /** The handler now owns the slab. */
+  onReceive(stream: ByteStream, slab: Slab, offset: number, length: number): void
+  onEnd(stream: ByteStream): void
+  onDrained(stream: ByteStream): void
   /** The last event. */
-  onClosed(end: ByteStream, cause: CloseCause): void
+  onClosed(stream: ByteStream, cause: CloseCause): void
 }
 
-/** What becomes of a dial: exactly one of the two is called, unless it is given up first. */
+/** Receives the result of a dial. Exactly one method is called, unless the dial is cancelled. */
 export interface DialHandler {
-  onOpen(end: ByteStream): void
+  onOpen(stream: ByteStream): void
   onFailed(failure: DialFailure): void
 }
 
 /**
- * `gone`: the other side does not run that task (any more). `exhausted`: this node has nothing left
- * to dial with. Only `failed` is the task's failure.
+ * Why a dial failed. `gone`: the remote node does not run the task. `exhausted`: this node is out
+ * of descriptors, ports or memory. Only `failed` counts against the task.
  */
 export type DialFailure =
   | { readonly kind: 'gone' }

@@ -1,8 +1,8 @@
 import type { CloseCause, ConnectionHandler } from './loop.ts'
-import { shortages } from './resource-exhaustion.ts'
+import { exhaustionByErrno } from './resource-exhaustion.ts'
 
 const causes: Readonly<Record<string, CloseCause>> = {
-  ...shortages,
+  ...exhaustionByErrno,
   ECONNREFUSED: 'refused',
   ETIMEDOUT: 'timed-out',
   EHOSTUNREACH: 'unreachable',

@@ -4,7 +4,7 @@ import { IndexedSet, type Indexed } from './indexed-set.ts'
 /** Something through which bytes should pass now and then. */
 export interface IdleTracked extends Indexed {
   /** How many calls in a row, this one included, found that nothing had passed since the last. */
-  countQuietLooks(): number
+  countIdleTicks(): number
 }
 
 /** Looks within the idle time: the more, the closer to it somebody idle is found. */
@@ -60,6 +60,6 @@ export class IdleTimeout<T extends IdleTracked> {
   }
 
   #look(): void {
-    for (const one of this.#watched) if (one.countQuietLooks() >= looks) this.#onIdle(one)
+    for (const one of this.#watched) if (one.countIdleTicks() >= looks) this.#onIdle(one)
   }
 }

@@ -1,6 +1,6 @@
 export interface Indexed {
   /** The roster's own. */
-  seat: number
+  setIndex: number
 }
 
 /**
@@ -16,18 +16,18 @@ export class IndexedSet<Member extends Indexed> {
   }
 
   add(member: Member): void {
-    member.seat = this.#members.length
+    member.setIndex = this.#members.length
     this.#members.push(member)
   }
 
   /** The last one takes its seat. Nothing happens when it has left before. */
   delete(member: Member): void {
-    const { seat } = member
-    if (this.#members[seat] !== member) return
+    const { setIndex } = member
+    if (this.#members[setIndex] !== member) return
     const last = this.#members.pop()
     if (last === undefined || last === member) return
-    this.#members[seat] = last
-    last.seat = seat
+    this.#members[setIndex] = last
+    last.setIndex = setIndex
   }
 
   /** Over those who are here now, whoever leaves meanwhile. */

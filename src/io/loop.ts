@@ -1,114 +1,135 @@
-import { plainHost } from '../../mesh/base/host-port.ts'
+import { parseHostPort, plainHost } from '../../mesh/base/host-port.ts'
 import type { ResourceExhaustion } from './resource-exhaustion.ts'
 
 /**
- * The kernel as the ingress sees it. Relay, HTTP and tunnel are written once over this interface;
- * `NetLoop` implements it over the sockets of Node, `RingLoop` over io_uring. Hence:
- * connections are numbers with a generation in them, so that a late event of a closed connection
- * can never touch its successor; received bytes lie in slabs that belong to the loop, and every
- * slab is given back exactly once, by `send` or by `release`. No method calls a handler before it
- * has returned: events come from turns of the loop.
+ * The event loop for TCP sockets. The TCP relay, the HTTP proxy and the tunnels are written once
+ * against this interface. `RingLoop` implements it with io_uring, and `NodeLoop` with Node's
+ * sockets.
+ *
+ * - A connection is a number that includes a generation, so a late event of a closed connection
+ *   cannot reach the next connection in the same slot.
+ * - Received bytes are in slabs that the loop owns. Each slab is returned exactly once, by `send`
+ * or
+ *   by `release`.
+ * - No method calls a handler before it returns. Events are delivered from loop iterations.
  */
 export interface Loop {
-  listen(spec: ListenSpec, acceptor: Acceptor): Listening
-  /** Closes the listener only; its connections live on. */
-  unlisten(listening: Listening): void
-  /** A client who was accepted elsewhere, by descriptor; reset where nobody listens for it. */
-  adopt(client: number): void
-  /** The connection starts paused; exactly one of `onConnected` and `onClosed` comes first. */
+  listen(spec: ListenSpec, handler: ListenerHandler): ListenerId
+  /** Closes the listening socket. Connections that it accepted stay open. */
+  unlisten(listener: ListenerId): void
+  /** Takes over a socket that another thread accepted. It is reset if its port has no listener. */
+  adopt(fd: number): void
+  /** Opens a connection, which starts paused. Its first event is `onConnected` or `onClosed`. */
   connect(to: Address, handler: ConnectionHandler, timeoutMs: number): Conn
-  /** What a slab holds. Valid until the slab is given back. */
-  memory(slab: Slab): Uint8Array
+  /** Returns the memory of a slab. It is valid until the slab is sent or released. */
+  bytesOf(slab: Slab): Uint8Array
   release(slab: Slab): void
   /**
-   * Makes a slab of bytes that did not come from this loop; they must not change afterwards. The
-   * owner hears when they are needed no more: released, or taken by the kernel.
+   * Wraps bytes that did not come from this loop in a slab. They must not change afterwards.
+   *
+   * @param owner - Notified when the slab is released or the kernel has taken its bytes.
    */
-  slabOf(bytes: Uint8Array, owner?: SlabOwner): Slab
+  wrap(bytes: Uint8Array, owner?: SlabOwner): Slab
   /**
-   * A slab with room for so many bytes behind `headroom`, to be filled at once: the loop sends it as
-   * it lies. It is not cleared. The owner hears of that many bytes, as for `slabOf`.
+   * Allocates an uninitialised slab for `length` bytes, which start at offset `headroom`. The
+   * caller must fill it at once. The loop sends it without a copy.
+   *
+   * @param owner - Notified of `length` bytes, as for `wrap`.
    */
   allocate(length: number, owner?: SlabOwner): Slab
   /**
-   * Takes the slab over and sends a part of it. False when so much waits that the source should
-   * pause until `onDrained`; whoever goes on regardless has the connection reset (`overflow`).
+   * Takes ownership of the slab and sends a slice of it.
+   *
+   * @returns False above the high-water mark: the source should pause until `onDrained`. If it
+   *   keeps sending, the connection is reset with the cause `overflow`.
    */
   send(conn: Conn, slab: Slab, offset: number, length: number): boolean
   /**
-   * Where a loop can: what one connection receives from here on goes to the other one, to which
-   * nobody else sends, by itself; `onReceive` is called again once it is no long stream any more.
+   * Forwards what `from` receives to `to` inside the kernel, with splice(2). Nothing else may send
+   * to `to` meanwhile. `onReceive` resumes when the bulk transfer ends. Only `RingLoop` has this
+   * method.
    */
-  pass?(from: Conn, to: Conn, onPassed: (bytes: number) => void): void
-  /** Nothing more is received, but the first of the `LastWords` of a peer that is gone. */
+  splice?(from: Conn, to: Conn, onSpliced: (bytes: number) => void): void
+  /** Stops `onReceive`. After a peer reset, the first unread bytes are delivered even so. */
   pause(conn: Conn): void
   resume(conn: Conn): void
-  /** Half-close: FIN once everything queued has left; receiving goes on. */
+  /** Half-closes: sends FIN after everything that is queued. Receiving continues. */
   shutdown(conn: Conn): void
-  /** RST at once; no event of this connection follows. */
+  /** Sends RST at once. No event follows. */
   reset(conn: Conn): void
   /**
-   * RST once the peer has got all that was sent, or takes nothing any more; no event follows. What
-   * still comes is ignored.
+   * Sends RST when the peer has acknowledged all that was sent, or has stopped reading. Further
+   * input is discarded, and no event follows.
    */
-  resetOnceSent(conn: Conn): void
-  /** Sends what is queued, then FIN, and ignores what still comes; no event follows. */
+  resetAfterFlush(conn: Conn): void
+  /** Sends what is queued, then FIN. Further input is discarded, and no event follows. */
   close(conn: Conn): void
   /**
-   * Grows with every byte that the peer takes of what was sent: who reads slowly is told from who
-   * does not read at all, long before there is room again. Asks the kernel.
+   * Returns a counter that grows as the peer acknowledges sent bytes. It distinguishes a slow
+   * reader from a stalled one long before `onDrained`. It costs a system call.
    */
-  takenBytes(conn: Conn): number
-  /** Somebody has yet to get what was sent to it, and would not if this thread ended. Asks all. */
+  ackedBytes(conn: Conn): number
+  /** Whether any peer would lose sent data if this thread ended now. It checks every connection. */
   hasUnsent(): boolean
   remoteAddress(conn: Conn): Address
   localAddress(conn: Conn): Address
-  /** Runs once, when every event of this turn has been delivered: the place to flush. */
-  atTurnEnd(action: () => void): void
   /**
-   * A handler has left something for Node's own loop to do, which a ring lets run only now and then:
-   * it runs after this turn.
+   * Runs `action` once, after all events of the current loop iteration. Use it to flush batches.
+   */
+  defer(action: () => void): void
+  /**
+   * Lets Node's event loop run after this iteration. Call it after scheduling work there, because a
+   * busy `RingLoop` yields only at intervals.
    */
   yieldToNode(): void
   /** Resets every connection and closes every listener. */
   stop(): void
 }
 
+/** A connection id. It is not reused while events for it can still arrive. */
 export type Conn = number & { readonly __brand: 'Conn' }
+/** A handle to a buffer that the loop tracks. */
 export type Slab = number & { readonly __brand: 'Slab' }
-export type Listening = number & { readonly __brand: 'Listening' }
+/** A handle to a listening socket. */
+export type ListenerId = number & { readonly __brand: 'ListenerId' }
 
+/** Learns when the loop no longer needs a slab, for example to return flow-control credit. */
 export interface SlabOwner {
-  /** It goes on only then: it hears at once, not with whatever comes next. */
+  /** True if the owner is blocked until `onFreed`. The loop then reports the send without delay. */
   readonly isWaiting?: boolean
   /** May be called by `send` or `release`, before they return. */
   onFreed(bytes: number): void
 }
 
+/** An IP address, without brackets, and a port. */
 export interface Address {
   readonly host: string
   readonly port: number
 }
 
+/** Where and how to listen. */
 export interface ListenSpec extends Address {
-  /** Several listeners, in several threads, share the port; the kernel spreads connections. */
-  readonly shared: boolean
-  /** With host `::`: leave IPv4 to another listener; absent, clients of both come in here. */
+  /** Sets SO_REUSEPORT: the kernel spreads connections over the listeners of several threads. */
+  readonly reusePort: boolean
+  /** Sets IPV6_V6ONLY for the host `::`. By default the listener also accepts IPv4 clients. */
   readonly isV6Only?: boolean
-  /** The descriptor of a socket that is bound there, whose owner keeps it: this is one more user. */
-  readonly held?: number
+  /** A socket that is already bound to this address. The loop listens on a duplicate of it. */
+  readonly boundFd?: number
 }
 
-export interface Acceptor {
+/** Receives the events of a listening socket. */
+export interface ListenerHandler {
   onListening(at: Address): void
   onListenFailed(code: string): void
-  /** The connection starts paused. Null refuses it with a reset. */
+  /** The connection starts paused. Returning null rejects it with a reset. */
   onAccept(conn: Conn): ConnectionHandler | null
-  /** Clients are there, and nothing to accept them with. On a ring they wait, else they are reset. */
-  onShortage?(of: ResourceExhaustion): void
+  /**
+   * `accept` failed for lack of a resource. With io_uring clients wait; with Node they are reset.
+   */
+  onExhausted?(resource: ResourceExhaustion): void
 }
 
-/** Why a connection is gone. `ended` is the orderly end: both sides have said all they had to say. */
+/** Why a connection closed. `ended` is the orderly close, after a FIN in each direction. */
 export type CloseCause =
   | 'ended'
   | 'reset'
@@ -119,26 +140,26 @@ export type CloseCause =
   | 'failed'
   | ResourceExhaustion
 
+/** Receives the events of a connection. */
 export interface ConnectionHandler {
   onConnected(conn: Conn): void
-  /** The receiver owns the slab from here on, all of it, and may write into it. */
+  /** The handler now owns the whole slab, and may write to it. */
   onReceive(conn: Conn, slab: Slab, offset: number, length: number): void
   /** The peer has half-closed. */
   onEnd(conn: Conn): void
-  /** Follows a `send` that answered false, once there is room again. */
+  /** The send queue has space again after `send` returned false. */
   onDrained(conn: Conn): void
-  /** The last event; the number is dead. All that the peer said before it was told before. */
+  /** The last event. It follows all data that the peer sent, and `conn` is invalid afterwards. */
   onClosed(conn: Conn, cause: CloseCause): void
 }
 
-/** `host:port`, with brackets around IPv6; null when it is none. */
+/** Parses `host:port` or `[ipv6]:port` as an address to connect to. Null if malformed or port 0. */
 export function parseAddress(text: string): Address | null {
-  const [, bracketed, plain, digits] = /^(?:\[([^\]]+)\]|([^:]+)):(\d{1,5})$/.exec(text) ?? []
-  const host = bracketed ?? plain
-  const port = Number(digits)
-  return host !== undefined && port >= 1 && port <= 65_535 ? { host, port } : null
+  const address = parseHostPort(text)
+  return address?.port === 0 ? null : address
 }
 
-export function plainAddress(address: Address | null): Address {
+/** Unmaps an IPv4-mapped host. A missing address becomes an empty host with port 0. */
+export function normalizeAddress(address: Address | null): Address {
   return { host: plainHost(address?.host), port: address?.port ?? 0 }
 }

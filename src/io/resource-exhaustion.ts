@@ -2,7 +2,7 @@
 export type ResourceExhaustion = 'no-descriptors' | 'no-local-ports' | 'no-memory'
 
 /** By the kernel's name for it, when a connection is opened or accepted. */
-export const shortages: Readonly<Record<string, ResourceExhaustion>> = {
+export const exhaustionByErrno: Readonly<Record<string, ResourceExhaustion>> = {
   EMFILE: 'no-descriptors',
   ENFILE: 'no-descriptors',
   EADDRNOTAVAIL: 'no-local-ports',
@@ -10,13 +10,13 @@ export const shortages: Readonly<Record<string, ResourceExhaustion>> = {
   ENOMEM: 'no-memory',
 }
 
-interface Explained {
+interface ExhaustionAdvice {
   readonly because: string
   readonly try: string
 }
 
 /** For whoever looks after the machine. */
-export const explained: Readonly<Record<ResourceExhaustion, Explained>> = {
+export const exhaustionAdvice: Readonly<Record<ResourceExhaustion, ExhaustionAdvice>> = {
   'no-descriptors': {
     because: 'too many files are open',
     try: 'raise `ulimit -n` for meshd (`LimitNOFILE=` of a systemd unit)',
@@ -31,5 +31,5 @@ export const explained: Readonly<Record<ResourceExhaustion, Explained>> = {
   },
 }
 
-export const isShortage = (cause: string): cause is ResourceExhaustion =>
-  Object.hasOwn(explained, cause)
+export const isExhaustion = (cause: string): cause is ResourceExhaustion =>
+  Object.hasOwn(exhaustionAdvice, cause)

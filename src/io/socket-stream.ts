@@ -1,18 +1,25 @@
-import type { ProxyHeader } from '../wire/proxy-protocol.ts'
 import type { DialHandler, ByteStream, StreamHandler } from './byte-stream.ts'
 import type { Address, CloseCause, Conn, ConnectionHandler, Loop, Slab } from './loop.ts'
-import { isShortage, type ResourceExhaustion } from './resource-exhaustion.ts'
-import type { TrafficStats } from '../ingress/stats/traffic-stats.ts'
+import { isExhaustion, type ResourceExhaustion } from './resource-exhaustion.ts'
 
-/** A socket of the loop as an end; counts as open in its traffic until it is closed. */
-abstract class SocketEnd implements ByteStream, ConnectionHandler {
+/** The counters that a socket updates. "In" is the direction from the client to the task. */
+export interface SocketCounters {
+  opened: number
+  open: number
+  failed: number
+  bytesIn: number
+  bytesOut: number
+}
+
+/** Adapts a connection of a `Loop` to `ByteStream`, and counts its traffic. */
+abstract class SocketStream implements ByteStream, ConnectionHandler {
   protected readonly loop: Loop
-  readonly traffic: TrafficStats
+  readonly traffic: SocketCounters
   protected abstract readonly conn: Conn
   protected handler: StreamHandler | null = null
   #isOpen = true
 
-  constructor(loop: Loop, traffic: TrafficStats) {
+  constructor(loop: Loop, traffic: SocketCounters) {
     this.loop = loop
     this.traffic = traffic
     traffic.opened += 1
@@ -28,17 +35,17 @@ abstract class SocketEnd implements ByteStream, ConnectionHandler {
     return this.loop.send(this.conn, slab, offset, length)
   }
 
-  passTo(other: ByteStream, onPassed: () => void): void {
-    if (!(other instanceof SocketEnd)) return
-    this.loop.pass?.(this.conn, other.conn, (bytes) => {
+  spliceTo(other: ByteStream, onSpliced: () => void): void {
+    if (!(other instanceof SocketStream)) return
+    this.loop.splice?.(this.conn, other.conn, (bytes) => {
       this.countReceived(bytes)
       other.countSent(bytes)
-      onPassed()
+      onSpliced()
     })
   }
 
-  get takenBytes(): number {
-    return this.loop.takenBytes(this.conn)
+  get ackedBytes(): number {
+    return this.loop.ackedBytes(this.conn)
   }
 
   pause(): void {
@@ -54,18 +61,18 @@ abstract class SocketEnd implements ByteStream, ConnectionHandler {
   }
 
   reset(): void {
-    this.#over()
+    this.#markClosed()
     this.loop.reset(this.conn)
   }
 
-  resetOnceSent(): void {
-    this.#over()
-    this.loop.resetOnceSent(this.conn)
+  resetAfterFlush(): void {
+    this.#markClosed()
+    this.loop.resetAfterFlush(this.conn)
   }
 
-  /** Leaves what was sent to the loop, and ignores what still comes; no event follows. */
+  /** Closes after what was sent, and discards further input. No event follows. */
   close(): void {
-    this.#over()
+    this.#markClosed()
     this.loop.close(this.conn)
   }
 
@@ -86,42 +93,42 @@ abstract class SocketEnd implements ByteStream, ConnectionHandler {
   }
 
   onClosed(_conn: Conn, cause: CloseCause): void {
-    this.#over()
+    this.#markClosed()
     this.handler?.onClosed(this, cause)
   }
 
   protected abstract countSent(bytes: number): void
   protected abstract countReceived(bytes: number): void
 
-  #over(): void {
+  #markClosed(): void {
     if (this.#isOpen) this.traffic.open -= 1
     this.#isOpen = false
   }
 }
 
-/** What a trusted proxy said of a connection, and the bytes that came behind that. */
+/** The addresses from a trusted proxy's PROXY protocol header, and the bytes read after it. */
 export interface ProxyHeaderResult {
-  /** Null: the proxy speaks for itself. */
-  readonly header: ProxyHeader | null
+  /** Null if the connection is the proxy's own (`LOCAL` or `UNKNOWN`). */
+  readonly header: { readonly source: Address; readonly destination: Address } | null
   readonly rest: Uint8Array | null
 }
 
-/** A connection that a client opened. */
-export class DownstreamSocket extends SocketEnd {
+/** A connection that a client opened to a listener. */
+export class DownstreamSocket extends SocketStream {
   protected readonly conn: Conn
-  #header: ProxyHeader | null = null
+  #header: ProxyHeaderResult['header'] = null
   #rest: Uint8Array | null = null
   #remote: Address | null = null
   #local: Address | null = null
   #isPaused = true
 
-  constructor(loop: Loop, conn: Conn, traffic: TrafficStats) {
+  constructor(loop: Loop, conn: Conn, traffic: SocketCounters) {
     super(loop, traffic)
     this.conn = conn
   }
 
-  /** While it is paused: it speaks for somebody else, and has said this already. */
-  introduce({ header, rest }: ProxyHeaderResult): void {
+  /** Overrides the addresses and queues `rest` for the next `resume`. The socket must be paused. */
+  applyProxyHeader({ header, rest }: ProxyHeaderResult): void {
     this.#remote = null
     this.#local = null
     this.#header = header
@@ -146,7 +153,7 @@ export class DownstreamSocket extends SocketEnd {
     const rest = this.#rest
     if (rest !== null) {
       this.#rest = null
-      this.handler?.onReceive(this, this.loop.slabOf(rest), 0, rest.length)
+      this.handler?.onReceive(this, this.loop.wrap(rest), 0, rest.length)
     }
     if (!this.#isPaused) super.resume()
   }
@@ -160,55 +167,59 @@ export class DownstreamSocket extends SocketEnd {
   }
 }
 
-export interface TaskDial {
+/** How to connect to a task. */
+export interface UpstreamDialOptions {
   readonly address: Address
   readonly timeoutMs: number
-  /** Sent ahead of everything else, as soon as the task has accepted. */
+  /** Sent before anything else once connected, for example a PROXY protocol header. */
   readonly preface: Uint8Array | null
-  readonly traffic: TrafficStats
-  readonly onShortage: (of: ResourceExhaustion) => void
+  readonly traffic: SocketCounters
+  readonly onExhausted: (resource: ResourceExhaustion) => void
 }
 
-/** The connection to a task of this node; open from the dial on, so that a drain waits for it. */
-export class UpstreamSocket extends SocketEnd {
+/**
+ * A connection to a task on this node. It counts as open while it connects, so a drain waits for
+ * it.
+ */
+export class UpstreamSocket extends SocketStream {
   protected readonly conn: Conn
   readonly #preface: Uint8Array | null
-  readonly #onShortage: (of: ResourceExhaustion) => void
-  /** Null once the dial has ended, one way or the other. */
-  #dial: DialHandler | null
+  readonly #onExhausted: (resource: ResourceExhaustion) => void
+  /** Null once the dial has succeeded, failed or been cancelled. */
+  #dialHandler: DialHandler | null
 
-  constructor(loop: Loop, given: TaskDial, dial: DialHandler) {
-    super(loop, given.traffic)
-    this.#preface = given.preface
-    this.#onShortage = given.onShortage
-    this.#dial = dial
-    this.conn = loop.connect(given.address, this, given.timeoutMs)
+  constructor(loop: Loop, options: UpstreamDialOptions, dialHandler: DialHandler) {
+    super(loop, options.traffic)
+    this.#preface = options.preface
+    this.#onExhausted = options.onExhausted
+    this.#dialHandler = dialHandler
+    this.conn = loop.connect(options.address, this, options.timeoutMs)
   }
 
-  /** Gives up a dial that is under way; later it does nothing. */
+  /** Cancels a pending dial. Does nothing afterwards. */
   cancel(): void {
-    if (this.#dial === null) return
-    this.#dial = null
+    if (this.#dialHandler === null) return
+    this.#dialHandler = null
     this.reset()
   }
 
   override onConnected(): void {
     const preface = this.#preface
     if (preface !== null) {
-      this.loop.send(this.conn, this.loop.slabOf(preface), 0, preface.length)
+      this.loop.send(this.conn, this.loop.wrap(preface), 0, preface.length)
     }
-    const dial = this.#dial
-    this.#dial = null
+    const dial = this.#dialHandler
+    this.#dialHandler = null
     dial?.onOpen(this)
   }
 
   override onClosed(conn: Conn, cause: CloseCause): void {
-    const dial = this.#dial
-    this.#dial = null
+    const dial = this.#dialHandler
+    this.#dialHandler = null
     super.onClosed(conn, cause)
     if (dial === null) return
-    if (isShortage(cause)) {
-      this.#onShortage(cause)
+    if (isExhaustion(cause)) {
+      this.#onExhausted(cause)
       dial.onFailed({ kind: 'exhausted' })
       return
     }

@@ -45,11 +45,11 @@ export interface SocketAddress {
 }
 
 export interface ListenOptions extends SocketAddress {
-  readonly shared: boolean
+  readonly reusePort: boolean
   readonly isV6Only: boolean
   readonly backlog: number
   /** A socket that is bound there, for `join`. */
-  readonly held?: number | undefined
+  readonly boundFd?: number | undefined
 }
 
 /** A descriptor, or why there is none. */
@@ -79,7 +79,7 @@ export class Sockets {
   }
 
   listen(options: ListenOptions): Opened {
-    const joined = options.held === undefined ? null : this.join(options.held, options.port)
+    const joined = options.boundFd === undefined ? null : this.join(options.boundFd, options.port)
     if (joined !== null) {
       this.#calls.estate?.opened(joined)
       return this.#listenOn(joined, options.backlog)
@@ -89,7 +89,7 @@ export class Sockets {
     if ('code' in opened) return opened
     const { fd } = opened
     this.#set(fd, levelSocket, option.reuseAddress, 1)
-    if (options.shared) this.#set(fd, levelSocket, option.reusePort, 1)
+    if (options.reusePort) this.#set(fd, levelSocket, option.reusePort, 1)
     if (isIPv6(options.host)) this.#set(fd, levelV6, v6Only, options.isV6Only ? 1 : 0)
     if (this.#calls.bind(fd, this.#scratch.address, length) < 0) return this.#giveUp(fd)
     return this.#listenOn(fd, options.backlog)

@@ -140,9 +140,9 @@ export class Exchange implements ResponseHandler, ConnectorHandler {
   }
 
   /** Whoever takes what waits for it is there, however slowly it does. */
-  countQuietLooks(): number {
+  countIdleTicks(): number {
     const before = this.#takenBytes
-    this.#takenBytes = this.#host.client.takenBytes + (this.#upstream?.takenBytes ?? 0)
+    this.#takenBytes = this.#host.client.ackedBytes + (this.#upstream?.takenBytes ?? 0)
     const hasMoved = this.quietLooks > 0 && this.#takenBytes !== before
     this.quietLooks = hasMoved ? 1 : this.quietLooks + 1
     return this.quietLooks
@@ -151,7 +151,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler {
   /** Sends on what comes of the request's body; what does not belong to it comes back. */
   feed({ slab, offset, length }: BufferSlice): BufferSlice | 'malformed' | null {
     const { loop } = this.#port.deps
-    const memory = loop.memory(slab)
+    const memory = loop.bytesOf(slab)
     const end = this.body.read(memory, offset, offset + length)
     if (end === null) {
       loop.release(slab)
@@ -160,7 +160,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler {
     this.#replay.keep(memory, this.body)
     const restLength = offset + length - end
     // A copy: the slab goes with the body.
-    const rest = restLength === 0 ? null : loop.slabOf(memory.slice(end, offset + length))
+    const rest = restLength === 0 ? null : loop.wrap(memory.slice(end, offset + length))
     const hasRoom = this.#upstream?.out.forward(slab, this.body) ?? true
     if (!hasRoom) this.isUpstreamFull = true
     return rest === null ? null : { slab: rest, offset: 0, length: restLength }

@@ -121,7 +121,7 @@ export class HttpPort implements HostStats {
   /** The monotonic time of this turn of the loop: one request asks for it a dozen times. */
   nowMs(): number {
     if (this.#nowMs !== null) return this.#nowMs
-    this.deps.loop.atTurnEnd(this.#forgetNow)
+    this.deps.loop.defer(this.#forgetNow)
     this.#nowMs = this.deps.clock.monotonicMs()
     return this.#nowMs
   }

@@ -5,7 +5,7 @@ import type { Address } from '../../io/loop.ts'
 export interface BindAddress extends Address {
   readonly protocol: 'tcp' | 'udp'
   /** A socket that is bound there; see `HeldSockets`. */
-  readonly held?: number
+  readonly boundFd?: number
 }
 
 /** Identifies a published port. */

@@ -1,4 +1,4 @@
-import { explained, shortages } from '../../io/resource-exhaustion.ts'
+import { exhaustionAdvice, exhaustionByErrno } from '../../io/resource-exhaustion.ts'
 
 /** Why an address cannot be bound, and what an operator can do about it. */
 export interface BindExplanation {
@@ -57,9 +57,9 @@ export function explainBindError(
 }
 
 function explainOther(code: string, host: string): BindExplanation {
-  const shortage = shortages[code]
+  const shortage = exhaustionByErrno[code]
   if (shortage === undefined) {
     return { reason: `cannot bind ${host} (${code})`, remedy: 'see `man 2 bind` for this error' }
   }
-  return { reason: explained[shortage].because, remedy: explained[shortage].try }
+  return { reason: exhaustionAdvice[shortage].because, remedy: exhaustionAdvice[shortage].try }
 }

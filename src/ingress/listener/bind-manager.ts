@@ -1,7 +1,7 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log, LogFields } from '../../../mesh/base/log.ts'
 import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
-import { shortages } from '../../io/resource-exhaustion.ts'
+import { exhaustionByErrno } from '../../io/resource-exhaustion.ts'
 import type { ListenerConfig } from '../../routing/route-table.ts'
 import type { PlaceState } from '../../wire/ingress-message.ts'
 import {
@@ -210,7 +210,7 @@ export class BindManager {
 }
 
 /** A shortage passes by itself and is no conflict. For bind(2), `EADDRNOTAVAIL` is not a shortage. */
-const isShortage = (code: string): boolean => code !== 'EADDRNOTAVAIL' && code in shortages
+const isShortage = (code: string): boolean => code !== 'EADDRNOTAVAIL' && code in exhaustionByErrno
 
 /** Those that went. */
 function deleteWhere<P extends BindAddress>(

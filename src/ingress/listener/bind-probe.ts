@@ -10,8 +10,8 @@ export function placeTrier(on: {
 }): BindProbe {
   return (place, { onFree, onTaken }) => {
     const outcome: BindProbeResult = {
-      onFree: () => on.loop.atTurnEnd(onFree),
-      onTaken: (code) => on.loop.atTurnEnd(() => onTaken(code)),
+      onFree: () => on.loop.defer(onFree),
+      onTaken: (code) => on.loop.defer(() => onTaken(code)),
     }
     if (place.protocol === 'tcp') return tryTcp(on.loop, place, outcome)
     return tryUdp(on.datagrams, place, outcome)
@@ -20,7 +20,7 @@ export function placeTrier(on: {
 
 function tryTcp(loop: Loop, place: BindAddress, { onFree, onTaken }: BindProbeResult): () => void {
   const listening = loop.listen(
-    { ...place, shared: false },
+    { ...place, reusePort: false },
     {
       onListening: () => {
         loop.unlisten(listening)
@@ -35,7 +35,7 @@ function tryTcp(loop: Loop, place: BindAddress, { onFree, onTaken }: BindProbeRe
 
 function tryUdp(datagrams: DatagramLoop, place: BindAddress, { onFree, onTaken }: BindProbeResult) {
   const socket = datagrams.bind(
-    { ...place, shared: false },
+    { ...place, reusePort: false },
     {
       onBound: () => {
         socket.close()

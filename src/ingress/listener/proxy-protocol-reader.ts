@@ -55,7 +55,7 @@ export class ProxyProtocolReader implements StreamHandler {
 
   onReceive(_end: unknown, slab: Slab, offset: number, length: number): void {
     const { loop } = this.#deps
-    const bytes = loop.memory(slab).subarray(offset, offset + length)
+    const bytes = loop.bytesOf(slab).subarray(offset, offset + length)
     this.#bytes = Buffer.concat([this.#bytes, bytes])
     loop.release(slab)
     const decoded = this.#decode()
@@ -82,7 +82,7 @@ export class ProxyProtocolReader implements StreamHandler {
     if (!this.#end()) return
     this.#client.pause()
     const rest = this.#bytes.subarray(length)
-    this.#client.introduce({ header, rest: rest.length === 0 ? null : rest })
+    this.#client.applyProxyHeader({ header, rest: rest.length === 0 ? null : rest })
     this.#deps.onKnown()
   }
 

@@ -1,5 +1,5 @@
 import { TcpListener, type TcpListenerDeps } from './tcp-listener.ts'
-import type { Acceptor, Listening } from '../../io/loop.ts'
+import type { ListenerHandler, ListenerId } from '../../io/loop.ts'
 import { PortRefcount } from '../../io/port-refcount.ts'
 import type { ResourceExhaustion } from '../../io/resource-exhaustion.ts'
 import { placeKey, type BindAddress, type PortKey } from './bind-address.ts'
@@ -11,12 +11,12 @@ export interface TcpListenerManagerOptions {
   onListenFailed(place: BindAddress, code: string): void
   /** Runs the set-up of one port, so that an exception closes only that port. */
   isolate(port: PortKey, setUp: () => void): void
-  readonly onShortage: (of: ResourceExhaustion) => void
+  readonly onExhausted: (of: ResourceExhaustion) => void
 }
 
 interface Listener {
   readonly place: BindAddress
-  readonly listening: Listening
+  readonly listening: ListenerId
 }
 
 /** The published TCP ports of this thread. */
@@ -45,16 +45,16 @@ export class TcpListenerManager {
     const { port } = place
     const entrance = this.#entrances.get(port) ?? new TcpListener(port, this.#deps)
     this.#entrances.set(port, entrance)
-    const acceptor: Acceptor = {
+    const acceptor: ListenerHandler = {
       onListening: () => {},
       onListenFailed: (code) => {
         this.close(place)
         this.#options.onListenFailed(place, code)
       },
       onAccept: (conn) => entrance.accept(conn),
-      onShortage: this.#options.onShortage,
+      onExhausted: this.#options.onExhausted,
     }
-    const spec = { ...place, shared: this.#options.isShared }
+    const spec = { ...place, reusePort: this.#options.isShared }
     this.#listeners.set(key, { place, listening: this.#deps.loop.listen(spec, acceptor) })
     this.#ports.enter(port)
   }

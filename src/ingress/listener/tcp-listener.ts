@@ -73,7 +73,7 @@ export class TcpListener {
     const client = new DownstreamSocket(loop, conn, ports.of(entryIdOf(listener)))
     // One turn later: the loop hears of the handler first.
     if (visitor === null) this.#greet(client, listener)
-    else loop.atTurnEnd(() => this.#begin(client, visitor, listener))
+    else loop.defer(() => this.#begin(client, visitor, listener))
     return client
   }
 
@@ -121,7 +121,7 @@ export class TcpListener {
       onLost: () => this.#greetings.delete(greeting),
     })
     this.#greetings.add(greeting)
-    loop.atTurnEnd(() => greeting.start())
+    loop.defer(() => greeting.start())
   }
 
   #introduced(client: DownstreamSocket): void {

@@ -4,7 +4,7 @@ import type { Random } from '../../../mesh/base/random.ts'
 import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
 import type { DialHandler } from '../../io/byte-stream.ts'
 import type { Loop } from '../../io/loop.ts'
-import { explained, type ResourceExhaustion } from '../../io/resource-exhaustion.ts'
+import { exhaustionAdvice, type ResourceExhaustion } from '../../io/resource-exhaustion.ts'
 import { changed } from '../../routing/route-delta.ts'
 import type { Endpoint, ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
@@ -92,8 +92,8 @@ export class IngressWorker implements Dialer, FlowDialer {
     const windows = WindowPool.ofWorker()
     this.#reminder = new LogThrottle(clock)
     this.#gatewayErrors = new LogThrottle(clock)
-    const onShortage = (of: ResourceExhaustion): void => this.#lacks(of)
-    const taskDeps = { loop, datagrams, routes, flowsMost, traffic: this.#tasks, onShortage }
+    const onExhausted = (of: ResourceExhaustion): void => this.#lacks(of)
+    const taskDeps = { loop, datagrams, routes, flowsMost, traffic: this.#tasks, onExhausted }
     this.#taskDialer = new TaskDialer(taskDeps)
     this.#pool = new TunnelPool({
       loop,
@@ -130,7 +130,7 @@ export class IngressWorker implements Dialer, FlowDialer {
     const ports = this.#ports
     const listening = {
       isShared: options.isShared,
-      onShortage,
+      onExhausted,
       onListenFailed: (place: BindAddress, code: string) => this.#listenFailed(place, code),
       isolate: (port: PortKey, setUp: () => void) => this.#isolate(port, setUp),
     }
@@ -291,7 +291,7 @@ export class IngressWorker implements Dialer, FlowDialer {
   #listenForPeers(): void {
     if (this.#identity === null || this.#dataPath === null || this.#isListeningForPeers) return
     this.#isListeningForPeers = true
-    const spec = { ...this.#dataPath, shared: this.#options.isShared }
+    const spec = { ...this.#dataPath, reusePort: this.#options.isShared }
     this.#deps.channels.listen(spec, this.#server)
   }
 
@@ -330,7 +330,7 @@ export class IngressWorker implements Dialer, FlowDialer {
   #lacks(what: ResourceExhaustion): void {
     if (!this.#reminder.shouldLog(what)) return
     const message = 'this node cannot open more connections'
-    this.#deps.tell({ kind: 'warning', message, facts: { ...explained[what] } })
+    this.#deps.tell({ kind: 'warning', message, facts: { ...exhaustionAdvice[what] } })
   }
 
   #finish(): void {

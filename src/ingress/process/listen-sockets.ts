@@ -84,7 +84,7 @@ function holdTcp(place: BindAddress, isShared: boolean): Held | null {
       refuse(socket.fd())
       socket.close()
     }
-    return { place: { ...place, held: socket.fd() }, close, standIn: null }
+    return { place: { ...place, boundFd: socket.fd() }, close, standIn: null }
   } catch {
     return null
   }
@@ -94,12 +94,12 @@ function holdUdp(place: BindAddress): Held | null {
   const opened = askable()?.bindDatagrams(place) ?? null
   if (opened === null || 'code' in opened) return null
   const { fd } = opened
-  return { place: { ...place, held: fd }, close: () => askable()?.close(fd), standIn: null }
+  return { place: { ...place, boundFd: fd }, close: () => askable()?.close(fd), standIn: null }
 }
 
 function standInFor(place: BindAddress, onClient: (client: number) => void): Server {
   return serve(
-    { ...place, shared: true },
+    { ...place, reusePort: true },
     {
       onListening: () => {},
       // Then clients wait for the worker.

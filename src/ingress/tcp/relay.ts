@@ -33,7 +33,7 @@ export interface RelayDeps {
  * before a task has accepted, so that trying another one loses no byte.
  */
 export class Relay implements StreamHandler, DialHandler, RetryHandler, CopyObserver, IdleTracked {
-  seat = 0
+  setIndex = 0
   readonly visitor: ClientKey
   readonly #client: DownstreamSocket
   readonly #deps: RelayDeps
@@ -62,8 +62,8 @@ export class Relay implements StreamHandler, DialHandler, RetryHandler, CopyObse
   }
 
   /** How many calls in a row, this one included, found that nothing had passed since the last. */
-  countQuietLooks(): number {
-    return this.#junction?.countQuietLooks() ?? 0
+  countIdleTicks(): number {
+    return this.#junction?.countIdleTicks() ?? 0
   }
 
   reset(): void {

@@ -106,7 +106,7 @@ export class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwn
   }
 
   onReceive(_conn: Conn, slab: Slab, offset: number, length: number): void {
-    if (!this.#isOver) this.session.feed(this.#loop.memory(slab), offset, length)
+    if (!this.#isOver) this.session.feed(this.#loop.bytesOf(slab), offset, length)
     if (!this.#isOver && !this.#isShaken) this.#shakeHands()
     if (this.#isShaken) this.#read()
     this.#loop.release(slab)
@@ -132,11 +132,11 @@ export class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwn
     if (this.#unsent > 0 || !this.#isWriting) return
     this.#isWriting = false
     // Whatever else this turn brings leaves with the next write.
-    this.#loop.atTurnEnd(this.#tellWritten)
+    this.#loop.defer(this.#tellWritten)
   }
 
   #giveUpLater(because: string): void {
-    this.#loop.atTurnEnd(() => this.giveUp(because))
+    this.#loop.defer(() => this.giveUp(because))
   }
 
   #shakeHands(): void {
@@ -165,7 +165,7 @@ export class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwn
     for (let length = room; length === room;) {
       const slab = this.#loop.allocate(room, this)
       this.#unsent += 1
-      length = this.session.takeSealed(this.#loop.memory(slab), headroom, room)
+      length = this.session.takeSealed(this.#loop.bytesOf(slab), headroom, room)
       this.#loop.send(conn, slab, headroom, length)
     }
   }

@@ -13,7 +13,7 @@ import type {
   Address,
   Conn,
   ConnectionHandler,
-  Listening,
+  ListenerId,
   ListenSpec,
   Loop,
 } from '../../io/loop.ts'
@@ -42,7 +42,7 @@ export class OpenSslChannels implements SecureChannels {
   readonly #handshakes = new ConcurrencyLimiter(handshakeLimits)
   #identity: TunnelIdentity | null = null
   #context: TlsContext | null = null
-  #listening: Listening | null = null
+  #listening: ListenerId | null = null
   /** Of those who came to us. */
   #accepted = 0
 
@@ -131,7 +131,7 @@ export class OpenSslChannels implements SecureChannels {
       },
     })
     channel.attach(conn)
-    this.#loop.atTurnEnd(() => channel.onConnected(conn))
+    this.#loop.defer(() => channel.onConnected(conn))
     return channel
   }
 

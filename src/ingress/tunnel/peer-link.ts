@@ -85,7 +85,7 @@ export class PeerLink {
     this.#traffic = deps.peers.of(peer.node)
     // A PONG may wait behind a turn that took long: it is read before anyone is judged.
     this.#endPings = deps.clock.every(pingPeriodMs, () => {
-      deps.loop.atTurnEnd(() => this.#beat())
+      deps.loop.defer(() => this.#beat())
     })
     this.#connect()
   }

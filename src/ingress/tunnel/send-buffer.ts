@@ -35,7 +35,7 @@ export class SendBuffer {
       if (left < crumbBytes && left < most && left < whole) break
       const length = Math.min(whole, left, framePayloadLimit)
       into.header(stream, frameType.data, length)
-      into.add(this.#loop.memory(pieces.slab(0)), pieces.offset(0), length)
+      into.add(this.#loop.bytesOf(pieces.slab(0)), pieces.offset(0), length)
       if (length < whole) pieces.skip(length)
       else into.releaseLater(pieces.shift())
       left -= length
@@ -51,6 +51,6 @@ export class SendBuffer {
     const joined = new Uint8Array(this.bytes)
     this.#pieces.copyInto(joined, this.#loop)
     this.clear()
-    this.#pieces.push(this.#loop.slabOf(joined), 0, joined.length)
+    this.#pieces.push(this.#loop.wrap(joined), 0, joined.length)
   }
 }

@@ -62,7 +62,7 @@ export class TunnelServer implements ChannelAcceptor {
   constructor(deps: TunnelServerDeps) {
     this.#deps = deps
     // After a busy while, what has come is heard before anyone is judged.
-    this.#endSweep = deps.clock.every(sweepMs, () => deps.loop.atTurnEnd(() => this.#sweep()))
+    this.#endSweep = deps.clock.every(sweepMs, () => deps.loop.defer(() => this.#sweep()))
   }
 
   get openStreams(): number {

@@ -37,7 +37,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   #handler: StreamHandler | null = null
   readonly #outbox: SendBuffer
   /** Left for the other node, which gives credit for no more than it gets rid of. */
-  takenBytes = 0
+  ackedBytes = 0
   #sendCredit = 0
   #isDrainAwaited = false
   #isFinAsked = false
@@ -135,13 +135,13 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     this.#die()
   }
 
-  resetOnceSent(): void {
+  resetAfterFlush(): void {
     const isAllSent = this.#outbox.bytes === 0 && this.#isFinAsked === this.#isFinSent
     if (isAllSent || !this.#opening.isOpen) return this.reset()
     this.#isResetAsked = true
     this.#handler = null
     this.#endLimit = limitClosing(this.#host.clock, {
-      takenBytes: () => this.takenBytes,
+      takenBytes: () => this.ackedBytes,
       giveUp: () => this.reset(),
     })
   }
@@ -191,7 +191,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   collect(into: FrameSink, share: number): boolean {
     const length = this.#outbox.collect(into, this.id, Math.min(share, this.#sendCredit))
     this.#sendCredit -= length
-    this.takenBytes += length
+    this.ackedBytes += length
     if (this.#outbox.bytes === 0) this.#collectEnd(into)
     return this.#canSend()
   }
@@ -245,7 +245,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   #passOn({ bytes, offset, length }: Frame, handler: StreamHandler): void {
     const { loop } = this.#host
     const slab = loop.allocate(length, this)
-    copyBytes(bytes, offset, offset + length, loop.memory(slab), headroom)
+    copyBytes(bytes, offset, offset + length, loop.bytesOf(slab), headroom)
     this.#lent += 1
     handler.onReceive(this, slab, headroom, length)
   }
@@ -289,7 +289,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   #deliverLater(): void {
     if (this.#isDeliveryDue) return
     this.#isDeliveryDue = true
-    this.#host.loop.atTurnEnd(() => {
+    this.#host.loop.defer(() => {
       this.#isDeliveryDue = false
       this.#deliver()
     })
@@ -303,7 +303,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
       if (piece === undefined) break
       this.#lent += 1
       const { bytes } = piece
-      handler.onReceive(this, this.#host.loop.slabOf(bytes, piece), 0, bytes.length)
+      handler.onReceive(this, this.#host.loop.wrap(bytes, piece), 0, bytes.length)
     }
     this.#isDelivering = false
     this.#deliverEnd()

@@ -96,7 +96,7 @@ export class TunnelWriter {
   #planFlush(): void {
     if (this.#isFlushPlanned || this.#isWriting) return
     this.#isFlushPlanned = true
-    this.#deps.loop.atTurnEnd(this.#flushAsPlanned)
+    this.#deps.loop.defer(this.#flushAsPlanned)
   }
 
   #flush(): void {

@@ -80,7 +80,7 @@ export class Flow implements FlowDialHandler, FlowHandler {
     if (this.#endpoint === null && this.#cancelWait === null) this.#tryNext()
   }
 
-  countQuietLooks(): number {
+  countIdleTicks(): number {
     this.#quietLooks = this.#hasMoved ? 0 : this.#quietLooks + 1
     this.#hasMoved = false
     return this.#quietLooks

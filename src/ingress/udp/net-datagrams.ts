@@ -23,7 +23,7 @@ export class NetDatagrams implements DatagramLoop {
   }
 
   bind(spec: ListenSpec, handler: DatagramHandler): DatagramSocket {
-    const socket = this.#open(spec.host, { reusePort: spec.shared })
+    const socket = this.#open(spec.host, { reusePort: spec.reusePort })
     const made = this.#keep(socket, handler, false)
     const tellBound = (): void => {
       if (!made.isClosed) handler.onBound()
@@ -120,9 +120,9 @@ class NetDatagramSocket implements DatagramSocket {
   }
 }
 
-function bindTo({ host, port, held }: ListenSpec, socket: Socket): void {
+function bindTo({ host, port, boundFd }: ListenSpec, socket: Socket): void {
   const kernel = askable()
-  const fd = held === undefined ? null : (kernel?.joinDatagrams(held, port) ?? null)
+  const fd = boundFd === undefined ? null : (kernel?.joinDatagrams(boundFd, port) ?? null)
   if (fd === null) socket.bind({ address: host, port, exclusive: true })
   else {
     socket.bind({ fd, exclusive: true })

@@ -33,7 +33,7 @@ export class UdpListenerManager {
     this.#entrances.set(port, entrance)
     const { datagrams, isShared } = this.#options
     const socket = datagrams.bind(
-      { ...place, shared: isShared },
+      { ...place, reusePort: isShared },
       {
         onBound: () => {},
         onDatagram: (bytes, from) => entrance.receive(bytes, from, { place, socket }),

@@ -87,8 +87,8 @@ export class UdpListener {
     const answer = (bytes: Uint8Array): boolean => socket.send(bytes, client)
     const facts = { port: this.#port, client, destination: place, traffic, answer }
     const flow = new Flow(facts, this.#deps)
-    const countQuietLooks = (): number => flow.countQuietLooks()
-    const guest = { seat: 0, key, place, flow, visitor, countQuietLooks }
+    const countIdleTicks = (): number => flow.countIdleTicks()
+    const guest = { setIndex: 0, key, place, flow, visitor, countIdleTicks }
     this.#sweep.add(guest)
     return guest
   }

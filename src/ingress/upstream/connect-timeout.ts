@@ -5,7 +5,7 @@ import type { Loop } from '../../io/loop.ts'
 
 export interface ConnectTimeoutDeps {
   readonly clock: Clock
-  readonly loop: Pick<Loop, 'atTurnEnd'>
+  readonly loop: Pick<Loop, 'defer'>
 }
 
 /**
@@ -21,7 +21,7 @@ export class ConnectTimeout implements DialHandler {
   constructor(handler: DialHandler, { clock, loop }: ConnectTimeoutDeps, limitMs: number) {
     this.#handler = handler
     // After a busy while, the answer may be there and not be heard yet.
-    this.#cancelTimeout = clock.after(limitMs, () => loop.atTurnEnd(() => this.#timeOut()))
+    this.#cancelTimeout = clock.after(limitMs, () => loop.defer(() => this.#timeOut()))
   }
 
   /** What the dial answered with; the returned function gives up both. */

@@ -36,7 +36,7 @@ export interface TaskDialerDeps {
   readonly routes: RouteIndex
   readonly traffic: TrafficStatsMap
   /** This machine has nothing left to dial with. */
-  readonly onShortage: (of: ResourceExhaustion) => void
+  readonly onExhausted: (of: ResourceExhaustion) => void
 }
 
 /** Dials tasks that run on this node, for its own clients and for its peers. */
@@ -49,7 +49,7 @@ export class TaskDialer {
   }
 
   dial(request: DialRequest, handler: DialHandler): CancelDial {
-    const { loop, routes, traffic, onShortage } = this.#deps
+    const { loop, routes, traffic, onExhausted } = this.#deps
     const address = routes.target(request.task, request.generation, request.targetPort)
     if (address === null) {
       handler.onFailed({ kind: 'gone' })
@@ -60,7 +60,7 @@ export class TaskDialer {
       timeoutMs: request.connectTimeoutMs ?? defaultConnectTimeoutMs,
       preface: prefaceOf(request),
       traffic: traffic.of(request.task),
-      onShortage,
+      onExhausted,
     }
     const end = new UpstreamSocket(loop, given, handler)
     return () => end.cancel()

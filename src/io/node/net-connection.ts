@@ -15,7 +15,7 @@ export interface NetHost {
   readonly clock: Clock
   readonly rooms: ReadBufferPool
   release(slab: Slab): void
-  atTurnEnd(action: () => void): void
+  defer(action: () => void): void
   /** Makes a slab of what was read into the room, and tells the connection's handler. */
   deliver(connection: NetConnection, room: Uint8Array, length: number): void
   /** Its number is dead. */
@@ -117,7 +117,7 @@ export class NetConnection implements Reader {
       if (this.isDialling) this.fail('timed-out')
     }
     // After a busy while, the kernel has more to say than the clock.
-    this.#limit(this.#host.clock.after(timeoutMs, () => this.#host.atTurnEnd(giveUp)))
+    this.#limit(this.#host.clock.after(timeoutMs, () => this.#host.defer(giveUp)))
   }
 
   /**
@@ -173,7 +173,7 @@ export class NetConnection implements Reader {
     this.fail('reset')
   }
 
-  resetOnceSent(): void {
+  resetAfterFlush(): void {
     if (this.isDeaf) return this.reset()
     this.isSilent = true
     this.#limit(
@@ -306,6 +306,6 @@ export class NetConnection implements Reader {
   #proceedLater(): void {
     if (this.#isDue) return
     this.#isDue = true
-    this.#host.atTurnEnd(this.#proceed)
+    this.#host.defer(this.#proceed)
   }
 }

@@ -1,7 +1,7 @@
 import type { Server } from 'node:net'
 import type { AcceptTarget } from '../accept-target.ts'
 import type { ConnectionHandoff } from '../connection-handoff.ts'
-import type { Acceptor, Listening, ListenSpec } from '../loop.ts'
+import type { ListenerHandler, ListenerId, ListenSpec } from '../loop.ts'
 import { serve } from './node-server.ts'
 import { askable } from './node-socket.ts'
 import { handleOf, handleOn, type TcpHandle } from './tcp-handle.ts'
@@ -21,7 +21,7 @@ interface Listener extends AcceptTarget {
 
 /** Whom servers of Node's accept for. Their numbers are never used again. */
 export class NetListeners {
-  readonly #listeners = new Map<Listening, Listener>()
+  readonly #listeners = new Map<ListenerId, Listener>()
   /** Those that do listen. */
   readonly #byPort = new Map<number, readonly Listener[]>()
   /** Null: this thread is alone. */
@@ -34,8 +34,8 @@ export class NetListeners {
     this.#host = host
   }
 
-  open(spec: ListenSpec, acceptor: Acceptor): Listening {
-    const listening = this.#next++ as Listening
+  open(spec: ListenSpec, acceptor: ListenerHandler): ListenerId {
+    const listening = this.#next++ as ListenerId
     const server = serve(spec, {
       onListening: (at) => {
         listener.port = at.port
@@ -56,7 +56,7 @@ export class NetListeners {
     return listening
   }
 
-  close(listening: Listening): void {
+  close(listening: ListenerId): void {
     const listener = this.#listeners.get(listening)
     if (listener === undefined) return
     this.#listeners.delete(listening)

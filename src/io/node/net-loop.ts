@@ -8,12 +8,12 @@ import { firstOf, slotOf, successorOf } from '../connection-id.ts'
 import { DescriptorReserve } from '../descriptor-limit.ts'
 import { crowd, loopLimits } from '../limits.ts'
 import {
-  plainAddress,
-  type Acceptor,
+  normalizeAddress,
+  type ListenerHandler,
   type Address,
   type Conn,
   type ConnectionHandler,
-  type Listening,
+  type ListenerId,
   type ListenSpec,
   type Loop,
   type Slab,
@@ -55,7 +55,7 @@ export class NetLoop implements Loop {
       clock,
       rooms: this.#rooms,
       release: (slab) => this.release(slab),
-      atTurnEnd: (action) => this.atTurnEnd(action),
+      defer: (action) => this.defer(action),
       deliver: (connection, room, length) => this.#deliver(connection, room, length),
       forget: (connection) => this.#forget(connection),
     }
@@ -71,11 +71,11 @@ export class NetLoop implements Loop {
     return this.#slabs.held
   }
 
-  listen(spec: ListenSpec, acceptor: Acceptor): Listening {
+  listen(spec: ListenSpec, acceptor: ListenerHandler): ListenerId {
     return this.#listeners.open(spec, acceptor)
   }
 
-  unlisten(listening: Listening): void {
+  unlisten(listening: ListenerId): void {
     this.#listeners.close(listening)
   }
 
@@ -90,11 +90,11 @@ export class NetLoop implements Loop {
     const failure = dial(handle, to, (code) => this.#dialled(connection, handle, code))
     if (failure !== null) connection.fail(causeOf(failure, false))
     // A task of this machine has answered by then, and costs no timer.
-    this.atTurnEnd(() => connection.limitDial(timeoutMs))
+    this.defer(() => connection.limitDial(timeoutMs))
     return connection.conn
   }
 
-  memory(slab: Slab): Uint8Array {
+  bytesOf(slab: Slab): Uint8Array {
     return this.#slabs.of(slab).memory
   }
 
@@ -103,7 +103,7 @@ export class NetLoop implements Loop {
     this.#slabs.release(this.#slabs.of(slab))
   }
 
-  slabOf(bytes: Uint8Array, owner?: SlabOwner): Slab {
+  wrap(bytes: Uint8Array, owner?: SlabOwner): Slab {
     return this.#slabs.add(bytes, owner, bytes.length).slab
   }
 
@@ -113,7 +113,7 @@ export class NetLoop implements Loop {
       this.#spare.giveBack(room)
       owner?.onFreed(length)
     }
-    return this.slabOf(room, { onFreed })
+    return this.wrap(room, { onFreed })
   }
 
   send(conn: Conn, slab: Slab, offset: number, length: number): boolean {
@@ -134,7 +134,7 @@ export class NetLoop implements Loop {
       return true
     }
     if (slab === this.#landed) this.#moveOut(slab, offset + length)
-    const rest = this.memory(slab).subarray(offset + taken, offset + length)
+    const rest = this.bytesOf(slab).subarray(offset + taken, offset + length)
     // Only an owner minds how long the bytes wait.
     if (owner === undefined) this.release(slab)
     return connection.queue(rest, owner === undefined ? null : slab)
@@ -156,15 +156,15 @@ export class NetLoop implements Loop {
     this.#find(conn)?.reset()
   }
 
-  resetOnceSent(conn: Conn): void {
-    this.#find(conn)?.resetOnceSent()
+  resetAfterFlush(conn: Conn): void {
+    this.#find(conn)?.resetAfterFlush()
   }
 
   close(conn: Conn): void {
     this.#find(conn)?.close()
   }
 
-  takenBytes(conn: Conn): number {
+  ackedBytes(conn: Conn): number {
     return this.#find(conn)?.takenBytes ?? 0
   }
 
@@ -173,14 +173,14 @@ export class NetLoop implements Loop {
   }
 
   remoteAddress(conn: Conn): Address {
-    return this.#find(conn)?.remoteAddress ?? plainAddress(null)
+    return this.#find(conn)?.remoteAddress ?? normalizeAddress(null)
   }
 
   localAddress(conn: Conn): Address {
-    return this.#find(conn)?.localAddress ?? plainAddress(null)
+    return this.#find(conn)?.localAddress ?? normalizeAddress(null)
   }
 
-  atTurnEnd(action: () => void): void {
+  defer(action: () => void): void {
     if (this.#turnEnd.isEmpty) setImmediate(() => this.#turnEnd.run())
     this.#turnEnd.add(action)
   }
@@ -204,7 +204,7 @@ export class NetLoop implements Loop {
     const entry = known ?? this.#listeners.at(connection.localAddress.port)
     if (entry === undefined || connection.remoteAddress.host === '') return connection.reset()
     if (this.#reserve.has(connection.fd)) {
-      entry.acceptor.onShortage?.('no-descriptors')
+      entry.acceptor.onExhausted?.('no-descriptors')
       return connection.reset()
     }
     connection.entryPort = entry.port
@@ -225,11 +225,11 @@ export class NetLoop implements Loop {
 
   #deliver({ conn, handler }: NetConnection, room: Uint8Array, length: number): void {
     if (room !== this.#rooms.landing) {
-      const slab = this.slabOf(room, { onFreed: () => this.#rooms.giveBack(room) })
+      const slab = this.wrap(room, { onFreed: () => this.#rooms.giveBack(room) })
       return handler.onReceive(conn, slab, 0, length)
     }
     // Most is used up before the handler returns; only what is not needs a copy.
-    const slab = this.slabOf(room)
+    const slab = this.wrap(room)
     this.#landed = slab
     handler.onReceive(conn, slab, 0, length)
     if (this.#landed === slab) this.#moveOut(slab, length)

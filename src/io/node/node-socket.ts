@@ -9,7 +9,7 @@ import type { TcpHandle } from './tcp-handle.ts'
 let asked: Sockets | null | undefined
 
 export function listenOn(server: Server, spec: ListenSpec): Server {
-  const { host, port, shared, isV6Only = false, held } = spec
+  const { host, port, reusePort: shared, isV6Only = false, boundFd: held } = spec
   const fd = held === undefined ? null : (askable()?.join(held, port) ?? null)
   const where = fd === null ? { host, port, reusePort: shared, ipv6Only: isV6Only } : { fd }
   // Beside a descriptor, Node overlooks a backlog among the options.

@@ -58,7 +58,7 @@ export class RingCloser {
     flushLater(connection)
   }
 
-  resetOnceSent(connection: RingConnection): void {
+  resetAfterFlush(connection: RingConnection): void {
     const { clock, sockets } = this.#deps
     const { outgoing, fd } = connection
     connection.isSilent = true

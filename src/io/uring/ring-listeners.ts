@@ -6,9 +6,9 @@ import type { Completion } from '../../kernel/uring/ring-events.ts'
 import type { AcceptTarget } from '../accept-target.ts'
 import type { ConnectionBalancer } from '../connection-balancer.ts'
 import { acceptBacklog } from '../limits.ts'
-import type { Acceptor, Address, Listening, ListenSpec } from '../loop.ts'
+import type { ListenerHandler, Address, ListenerId, ListenSpec } from '../loop.ts'
 import { PortRefcount } from '../port-refcount.ts'
-import { shortages } from '../resource-exhaustion.ts'
+import { exhaustionByErrno } from '../resource-exhaustion.ts'
 
 /** After the kernel had no descriptor for a client. */
 const acceptAgainMs = 50
@@ -32,7 +32,7 @@ export interface RingListenersDeps {
 
 interface Listener extends AcceptTarget {
   readonly fd: number
-  readonly listening: Listening
+  readonly listening: ListenerId
   /** Where it listens, as the kernel says. */
   readonly address: string
   /** It goes on listening for its owner. */
@@ -42,7 +42,7 @@ interface Listener extends AcceptTarget {
 /** Whom the ring accepts for. Their numbers are never used again. */
 export class RingListeners {
   readonly #deps: RingListenersDeps
-  readonly #listeners = new Map<Listening, Listener>()
+  readonly #listeners = new Map<ListenerId, Listener>()
   readonly #byAddress = new Map<string, Listener>()
   readonly #ports = new PortRefcount()
   #next = 1
@@ -51,11 +51,11 @@ export class RingListeners {
     this.#deps = deps
   }
 
-  open(spec: ListenSpec, acceptor: Acceptor): Listening {
+  open(spec: ListenSpec, acceptor: ListenerHandler): ListenerId {
     const { sockets, soon } = this.#deps
-    const listening = this.#next++ as Listening
-    const { host, port, shared, isV6Only = false, held } = spec
-    const options = { host, port, shared, isV6Only, held, backlog: acceptBacklog }
+    const listening = this.#next++ as ListenerId
+    const { host, port, reusePort, isV6Only = false, boundFd } = spec
+    const options = { host, port, reusePort, isV6Only, boundFd, backlog: acceptBacklog }
     const opened = sockets.listen(options)
     if ('code' in opened) {
       soon(() => acceptor.onListenFailed(opened.code))
@@ -63,7 +63,7 @@ export class RingListeners {
     }
     const at = sockets.localAddress(opened.fd) ?? { host, port }
     const address = addressKey(at.host, at.port)
-    const isHeld = held !== undefined
+    const isHeld = boundFd !== undefined
     const listener = { fd: opened.fd, port: at.port, listening, acceptor, address, isHeld }
     this.#listeners.set(listening, listener)
     this.#ports.enter(at.port)
@@ -76,7 +76,7 @@ export class RingListeners {
     return listening
   }
 
-  close(listening: Listening): void {
+  close(listening: ListenerId): void {
     const listener = this.#listeners.get(listening)
     if (listener === undefined) return
     this.#listeners.delete(listening)
@@ -94,7 +94,7 @@ export class RingListeners {
   }
 
   accepted(tag: number, { value, hasMore }: Completion): void {
-    const listener = this.#listeners.get(tag as Listening)
+    const listener = this.#listeners.get(tag as ListenerId)
     if (listener === undefined) {
       if (value >= 0) this.#refuse(value)
       return
@@ -117,8 +117,8 @@ export class RingListeners {
   }
 
   #failed({ acceptor }: Listener, code: string): void {
-    const shortage = shortages[code]
-    if (shortage !== undefined) acceptor.onShortage?.(shortage)
+    const shortage = exhaustionByErrno[code]
+    if (shortage !== undefined) acceptor.onExhausted?.(shortage)
   }
 
   #take(fd: number, listener: Listener): void {

@@ -8,12 +8,12 @@ import type { AcceptTarget } from '../accept-target.ts'
 import { causeOf } from '../close-cause.ts'
 import { loopLimits } from '../limits.ts'
 import {
-  plainAddress,
-  type Acceptor,
+  normalizeAddress,
+  type ListenerHandler,
   type Address,
   type Conn,
   type ConnectionHandler,
-  type Listening,
+  type ListenerId,
   type ListenSpec,
   type Loop,
   type Slab,
@@ -134,11 +134,11 @@ export class RingLoop implements Loop, RingEvents {
     return this.#ring.slabsInUse
   }
 
-  listen(spec: ListenSpec, acceptor: Acceptor): Listening {
+  listen(spec: ListenSpec, acceptor: ListenerHandler): ListenerId {
     return this.#listeners.open(spec, acceptor)
   }
 
-  unlisten(listening: Listening): void {
+  unlisten(listening: ListenerId): void {
     this.#listeners.close(listening)
   }
 
@@ -159,8 +159,8 @@ export class RingLoop implements Loop, RingEvents {
     return connection.conn
   }
 
-  memory(slab: Slab): Uint8Array {
-    return this.#book.memory(slab)
+  bytesOf(slab: Slab): Uint8Array {
+    return this.#book.bytesOf(slab)
   }
 
   release(slab: Slab): void {
@@ -168,8 +168,8 @@ export class RingLoop implements Loop, RingEvents {
     if (!this.#starved.isEmpty) this.#turns.want()
   }
 
-  slabOf(bytes: Uint8Array, owner?: SlabOwner): Slab {
-    return this.#book.slabOf(bytes, owner)
+  wrap(bytes: Uint8Array, owner?: SlabOwner): Slab {
+    return this.#book.wrap(bytes, owner)
   }
 
   allocate(length: number, owner?: SlabOwner): Slab {
@@ -177,7 +177,7 @@ export class RingLoop implements Loop, RingEvents {
   }
 
   send(conn: Conn, slab: Slab, offset: number, length: number): boolean {
-    assert(offset >= 0 && offset + length <= this.memory(slab).length, 'a part lies in its slab')
+    assert(offset >= 0 && offset + length <= this.bytesOf(slab).length, 'a part lies in its slab')
     const connection = this.#connections.find(conn)
     if (connection === null || connection.fault !== 0 || length === 0) {
       this.release(slab)
@@ -196,7 +196,7 @@ export class RingLoop implements Loop, RingEvents {
     return false
   }
 
-  pass(from: Conn, to: Conn, onPassed: (bytes: number) => void): void {
+  splice(from: Conn, to: Conn, onPassed: (bytes: number) => void): void {
     const source = this.#connections.find(from)
     const target = this.#connections.find(to)
     if (source === null || target === null || source.passage !== null) return
@@ -230,9 +230,9 @@ export class RingLoop implements Loop, RingEvents {
     this.#endings.drop(connection)
   }
 
-  resetOnceSent(conn: Conn): void {
+  resetAfterFlush(conn: Conn): void {
     const connection = this.#connections.find(conn)
-    if (connection !== null) this.#endings.resetOnceSent(connection)
+    if (connection !== null) this.#endings.resetAfterFlush(connection)
   }
 
   close(conn: Conn): void {
@@ -240,7 +240,7 @@ export class RingLoop implements Loop, RingEvents {
     if (connection !== null) this.#endings.close(connection)
   }
 
-  takenBytes(conn: Conn): number {
+  ackedBytes(conn: Conn): number {
     return this.#sockets.takenBytes(this.#connections.find(conn)?.fd ?? -1)
   }
 
@@ -250,16 +250,16 @@ export class RingLoop implements Loop, RingEvents {
 
   remoteAddress(conn: Conn): Address {
     const connection = this.#connections.find(conn)
-    if (connection === null) return plainAddress(null)
-    connection.remote ??= plainAddress(this.#sockets.remoteAddress(connection.fd))
+    if (connection === null) return normalizeAddress(null)
+    connection.remote ??= normalizeAddress(this.#sockets.remoteAddress(connection.fd))
     return connection.remote
   }
 
   localAddress(conn: Conn): Address {
-    return plainAddress(this.#sockets.localAddress(this.#connections.find(conn)?.fd ?? -1))
+    return normalizeAddress(this.#sockets.localAddress(this.#connections.find(conn)?.fd ?? -1))
   }
 
-  atTurnEnd(action: () => void): void {
+  defer(action: () => void): void {
     this.#turns.atEnd(action)
   }
 

@@ -32,7 +32,7 @@ export class SlabAllocator {
     return this.#table.of(slab).place
   }
 
-  memory(slab: Slab): Uint8Array {
+  bytesOf(slab: Slab): Uint8Array {
     return this.#table.of(slab).memory
   }
 
@@ -47,7 +47,7 @@ export class SlabAllocator {
     this.#table.release(entry)
   }
 
-  slabOf(bytes: Uint8Array, owner?: SlabOwner): Slab {
+  wrap(bytes: Uint8Array, owner?: SlabOwner): Slab {
     return this.#table.add(bytes, owner, bytes.length).slab
   }
 

@@ -74,12 +74,12 @@ export class SliceQueue {
   }
 
   /** As much as fits, side by side; how much. All go on waiting. */
-  copyInto(target: Uint8Array, from: Pick<Loop, 'memory'>): number {
+  copyInto(target: Uint8Array, from: Pick<Loop, 'bytesOf'>): number {
     let total = 0
     for (let at = 0; at < this.count && total < target.length; at++) {
       const offset = this.offset(at)
       const length = Math.min(this.length(at), target.length - total)
-      copyBytes(from.memory(this.slab(at)), offset, offset + length, target, total)
+      copyBytes(from.bytesOf(this.slab(at)), offset, offset + length, target, total)
       total += length
     }
     return total

@@ -125,7 +125,10 @@ if (testEngine === 'net') {
     channels.setIdentity(await cluster.member())
     await new Promise<void>((onListening) => {
       const acceptor = { onListening, onListenFailed: assert.fail, onRefused: () => {} }
-      channels.listen({ host: entry, port, shared: false }, { ...acceptor, onAccept: () => null })
+      channels.listen(
+        { host: entry, port, reusePort: false },
+        { ...acceptor, onAccept: () => null },
+      )
     })
     // A handshake would be waited for longer.
     await once(tasks.client(entry, port).resume(), 'end', { signal: AbortSignal.timeout(3000) })

@@ -39,8 +39,14 @@ function isPipe(fd: string): boolean {
 /** Joins every client of the loop with a connection to the task. */
 function relay(loop: Loop, taskPort: number, traffic = new TrafficStats()): Promise<number> {
   const address = { host, port: taskPort }
-  const onShortage = assert.fail
-  const given = { address, timeoutMs: 5000, preface: null, traffic: new TrafficStats(), onShortage }
+  const onExhausted = assert.fail
+  const given = {
+    address,
+    timeoutMs: 5000,
+    preface: null,
+    traffic: new TrafficStats(),
+    onExhausted,
+  }
   const join = (client: DownstreamSocket): UpstreamSocket =>
     new UpstreamSocket(loop, given, {
       onOpen: (right) =>
@@ -49,13 +55,13 @@ function relay(loop: Loop, taskPort: number, traffic = new TrafficStats()): Prom
     })
   return new Promise((resolve) => {
     loop.listen(
-      { host, port: 0, shared: false },
+      { host, port: 0, reusePort: false },
       {
         onListening: ({ port }) => resolve(port),
         onListenFailed: assert.fail,
         onAccept: (conn) => {
           const client = new DownstreamSocket(loop, conn, traffic)
-          loop.atTurnEnd(() => join(client))
+          loop.defer(() => join(client))
           return client
         },
       },

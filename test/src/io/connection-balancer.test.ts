@@ -59,13 +59,13 @@ function listen(at: number, port: number): Promise<number> {
   const change = (by: number): void => void (clients[at] = (clients[at] ?? 0) + by)
   return new Promise((resolve) => {
     loop.listen(
-      { host, port, shared: true },
+      { host, port, reusePort: true },
       {
         onListening: (on) => resolve(on.port),
         onListenFailed: assert.fail,
         onAccept: (conn) => {
           change(1)
-          loop.atTurnEnd(() => loop.resume(conn))
+          loop.defer(() => loop.resume(conn))
           return { ...unheard, onEnd: () => loop.shutdown(conn), onClosed: () => change(-1) }
         },
       },

@@ -7,7 +7,7 @@ test('whoever came and has not left is here, once, in whatever order they go', (
   const random = new SeededRandom(5)
   const roster = new IndexedSet<Indexed>()
   const expected = new Set<Indexed>()
-  const known = Array.from({ length: 50 }, (): Indexed => ({ seat: 0 }))
+  const known = Array.from({ length: 50 }, (): Indexed => ({ setIndex: 0 }))
   for (let step = 0; step < 5000; step++) {
     const member = known[random.below(known.length)]
     assert.ok(member !== undefined)
@@ -25,7 +25,7 @@ test('whoever came and has not left is here, once, in whatever order they go', (
 
 test('all may leave while they are looked at', () => {
   const roster = new IndexedSet<Indexed>()
-  for (let count = 0; count < 5; count++) roster.add({ seat: 0 })
+  for (let count = 0; count < 5; count++) roster.add({ setIndex: 0 })
   let seen = 0
   for (const member of roster) {
     roster.delete(member)

@@ -12,7 +12,7 @@ const meetBug = (): never => {
   throw new Error('a bug')
 }
 loop.listen(
-  { host: '127.0.0.1', port: 0, shared: false },
+  { host: '127.0.0.1', port: 0, reusePort: false },
   {
     onListening: ({ port }) => {
       parentPort?.postMessage(port, [])
@@ -21,7 +21,7 @@ loop.listen(
     onListenFailed: meetBug,
     onAccept: (conn) => {
       if (gate !== null) meetBug()
-      loop.atTurnEnd(() => loop.resume(conn))
+      loop.defer(() => loop.resume(conn))
       return { ...unheard, onReceive: meetBug }
     },
   },

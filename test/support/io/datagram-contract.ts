@@ -39,7 +39,7 @@ export function datagramContract(name: string, makeLoop: () => DatagramLoop): vo
 
     const bind = async (port: number, shared = false): Promise<[DatagramSocket, Recorder]> => {
       const recorder = new Recorder()
-      const socket = loop.bind({ host, port, shared }, recorder)
+      const socket = loop.bind({ host, port, reusePort: shared }, recorder)
       assert.deepEqual([recorder.isBound, recorder.failure], [false, null])
       await eventually(() => assert.ok(recorder.isBound || recorder.failure !== null))
       return [socket, recorder]
@@ -68,7 +68,7 @@ export function datagramContract(name: string, makeLoop: () => DatagramLoop): vo
 
     test('an address that the machine does not have is told by its code', async () => {
       const recorder = new Recorder()
-      loop.bind({ host: '192.0.2.77', port: 9, shared: false }, recorder)
+      loop.bind({ host: '192.0.2.77', port: 9, reusePort: false }, recorder)
       await eventually(() => assert.equal(recorder.failure, 'EADDRNOTAVAIL'))
     })
 

@@ -83,9 +83,9 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
         socket.write('answer', () => socket.resetAndDestroy())
       })
       const bytes = new Uint8Array(300 * 1024)
-      for (let at = 0; at < 10; at++) loop.send(conn, loop.slabOf(bytes), 0, 64)
+      for (let at = 0; at < 10; at++) loop.send(conn, loop.wrap(bytes), 0, 64)
       await turn()
-      for (let at = 0; at < 10; at++) loop.send(conn, loop.slabOf(bytes), 0, bytes.length)
+      for (let at = 0; at < 10; at++) loop.send(conn, loop.wrap(bytes), 0, bytes.length)
       assert.equal(await end.closed, 'reset')
       assert.equal(end.text(), 'answer')
     })
@@ -117,7 +117,7 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
     test('meanwhile nobody sends into the void for ever', { skip }, async () => {
       const { conn } = await dialTalker()
       const bytes = new Uint8Array(2 ** 19)
-      const send = (): boolean => loop.send(conn, loop.slabOf(bytes), 0, bytes.length)
+      const send = (): boolean => loop.send(conn, loop.wrap(bytes), 0, bytes.length)
       const hadRoom = Array.from({ length: 100 }, send)
       assert.deepEqual([hadRoom[0], hadRoom.at(-1)], [true, false])
     })
@@ -135,7 +135,7 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
         sendText(loop, end.conn, 'answer')
         await once(socket, 'data')
         loop.shutdown(end.conn)
-        loop.resetOnceSent(end.conn)
+        loop.resetAfterFlush(end.conn)
         const events: string[] = []
         socket.on('end', () => events.push('end')).on('error', () => events.push('error'))
         await eventually(() => assert.ok(events.length > 0))
@@ -143,7 +143,7 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
       })
     }
 
-    for (const how of ['close', 'resetOnceSent'] as const) {
+    for (const how of ['close', 'resetAfterFlush'] as const) {
       test(`after ${how} there is something unsent until the peer has read on`, async () => {
         const { port, accepted } = await listen(loop)
         const socket = connect({ host, port }).on('error', () => {})
@@ -151,7 +151,7 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
         const { conn } = await accepted
         assert.equal(loop.hasUnsent(), false)
         const bytes = new Uint8Array(64 * 1024)
-        while (!(await isStalled(loop))) loop.send(conn, loop.slabOf(bytes), 0, bytes.length)
+        while (!(await isStalled(loop))) loop.send(conn, loop.wrap(bytes), 0, bytes.length)
         loop[how](conn)
         await turn()
         assert.equal(loop.hasUnsent(), true)
@@ -168,10 +168,10 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
       const bytes = new Uint8Array(64 * 1024)
       let sent = 0
       for (let hasRoom = true; hasRoom; sent += bytes.length) {
-        hasRoom = loop.send(end.conn, loop.slabOf(bytes), 0, bytes.length)
+        hasRoom = loop.send(end.conn, loop.wrap(bytes), 0, bytes.length)
         await turn()
       }
-      loop.resetOnceSent(end.conn)
+      loop.resetAfterFlush(end.conn)
       await turn()
       let received = 0
       socket.on('data', (piece: Buffer) => {

@@ -130,7 +130,7 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       const bytes = new Uint8Array(64 * 1024)
       let hasRoom = true
       while (hasRoom) {
-        hasRoom = loop.send(end.conn, loop.slabOf(bytes), 0, bytes.length)
+        hasRoom = loop.send(end.conn, loop.wrap(bytes), 0, bytes.length)
         await turn()
       }
       loop.shutdown(end.conn)
@@ -159,8 +159,8 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       const owner = { onFreed: (bytes: number) => void freed.push(bytes) }
       for (const [at, piece] of pieces.entries()) {
         const isOurs = at !== 70
-        const slab = isOurs ? loop.allocate(piece.length, owner) : loop.slabOf(piece, owner)
-        if (isOurs) loop.memory(slab).set(piece, headroom)
+        const slab = isOurs ? loop.allocate(piece.length, owner) : loop.wrap(piece, owner)
+        if (isOurs) loop.bytesOf(slab).set(piece, headroom)
         loop.send(conn, slab, isOurs ? headroom : 0, piece.length)
       }
       loop.close(conn)
@@ -169,12 +169,12 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
     })
 
     test('a slab given back twice is a bug, also once its memory is another one', () => {
-      const first = loop.slabOf(new Uint8Array(1))
+      const first = loop.wrap(new Uint8Array(1))
       loop.release(first)
-      const second = loop.slabOf(new Uint8Array(2))
-      assert.throws(() => loop.memory(first), /given back/)
+      const second = loop.wrap(new Uint8Array(2))
+      assert.throws(() => loop.bytesOf(first), /given back/)
       assert.throws(() => loop.release(first), /given back/)
-      assert.equal(loop.memory(second).length, 2)
+      assert.equal(loop.bytesOf(second).length, 2)
       loop.release(second)
     })
 
@@ -244,7 +244,7 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       let hasRoom = true
       // The kernel's own buffers may take several megabytes before the loop's queue fills.
       for (let at = 0; at < 4096 && hasRoom; at++) {
-        hasRoom = loop.send(end.conn, loop.slabOf(piece), 0, piece.length)
+        hasRoom = loop.send(end.conn, loop.wrap(piece), 0, piece.length)
         sent += piece.length
         await turn()
       }
@@ -264,7 +264,7 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       const end = await accepted
       const piece = new Uint8Array(256 * 1024)
       for (let at = 0; at < 256 && !end.isClosed; at++) {
-        loop.send(end.conn, loop.slabOf(piece), 0, piece.length)
+        loop.send(end.conn, loop.wrap(piece), 0, piece.length)
         await turn()
       }
       assert.equal(await end.closed, 'overflow')
@@ -319,7 +319,7 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       const heard: string[] = []
       const recorder = new Recorder(loop)
       loop.listen(
-        { host, port, shared: false },
+        { host, port, reusePort: false },
         {
           onListening: () => heard.push('listening'),
           onListenFailed: () => heard.push('failed'),
@@ -335,7 +335,7 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       const { port } = await listen(loop)
       const failed = new Promise<string>((resolve) => {
         loop.listen(
-          { host, port, shared: false },
+          { host, port, reusePort: false },
           { onListening: () => {}, onListenFailed: resolve, onAccept: () => null },
         )
       })
@@ -439,7 +439,7 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
 
     test('work for the end of a turn runs once', async () => {
       let runs = 0
-      loop.atTurnEnd(() => runs++)
+      loop.defer(() => runs++)
       assert.equal(runs, 0)
       await turn()
       await turn()

@@ -72,13 +72,13 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       const socket = client(port).pause()
       const end = await accepted
       const piece = new Uint8Array(64 * 1024)
-      while (loop.send(end.conn, loop.slabOf(piece), 0, piece.length)) await turn()
+      while (loop.send(end.conn, loop.wrap(piece), 0, piece.length)) await turn()
       let isDrained = false
       void end.drained.then(() => (isDrained = true))
       let taken = -1
       await eventually(async () => {
         const before = taken
-        taken = loop.takenBytes(end.conn)
+        taken = loop.ackedBytes(end.conn)
         for (let at = 0; at < 20; at++) await turn()
         assert.equal(taken, before)
       })
@@ -86,7 +86,7 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       await eventually(async () => {
         socket.once('data', () => socket.pause()).resume()
         await turn()
-        assert.ok(loop.takenBytes(end.conn) > taken)
+        assert.ok(loop.ackedBytes(end.conn) > taken)
       })
       assert.equal(isDrained, false)
     })
@@ -148,8 +148,8 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       })
       const quiet = await joined(loop)
       const busy = await joined(loop)
-      sweep.add(Object.assign(quiet.junction, { seat: 0 }))
-      sweep.add(Object.assign(busy.junction, { seat: 0 }))
+      sweep.add(Object.assign(quiet.junction, { setIndex: 0 }))
+      sweep.add(Object.assign(busy.junction, { setIndex: 0 }))
       const failures = [once(quiet.left, 'error'), once(quiet.right, 'error')]
       const talk = setInterval(() => busy.left.write('x'), 20)
       await reset.promise
@@ -193,7 +193,7 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
         const { port, accepted, close } = await listen(loop)
         client(port).pause()
         const { conn } = await accepted
-        const send = (): boolean => loop.send(conn, loop.slabOf(new Uint8Array(65_536)), 0, 65_536)
+        const send = (): boolean => loop.send(conn, loop.wrap(new Uint8Array(65_536)), 0, 65_536)
         while (send()) await new Promise((resolve) => setImmediate(resolve))
         close()
       }
@@ -214,12 +214,12 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       })
       const port = await new Promise<number>((resolve) => {
         const onAccept = (conn: Conn): Recorder => {
-          loop.atTurnEnd(() => loop.resume(conn))
+          loop.defer(() => loop.resume(conn))
           return keeper
         }
         const onListening = (at: { readonly port: number }): void => resolve(at.port)
         loop.listen(
-          { host, port: 0, shared: false },
+          { host, port: 0, reusePort: false },
           { onListening, onListenFailed: assert.fail, onAccept },
         )
       })
@@ -231,7 +231,7 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       await received
       await eventually(() => assert.equal(kept.length, count))
       const texts = kept.map(({ slab, offset, length }) => {
-        const text = Buffer.from(loop.memory(slab).subarray(offset, offset + length)).toString()
+        const text = Buffer.from(loop.bytesOf(slab).subarray(offset, offset + length)).toString()
         loop.release(slab)
         return text
       })
@@ -247,7 +247,7 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
         const { conn } = await accepted
         for (let hasRoom = true; hasRoom;) {
           held += 65_536
-          hasRoom = loop.send(conn, loop.slabOf(new Uint8Array(65_536), owner), 0, 65_536)
+          hasRoom = loop.send(conn, loop.wrap(new Uint8Array(65_536), owner), 0, 65_536)
           await new Promise((resolve) => setImmediate(resolve))
         }
         close()
@@ -261,7 +261,7 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       assert.ok(held > 0)
       loop.reset(conn)
       await eventually(() => assert.equal(held, 0))
-      loop.release(loop.slabOf(new Uint8Array(5), { onFreed: (bytes) => (held = bytes) }))
+      loop.release(loop.wrap(new Uint8Array(5), { onFreed: (bytes) => (held = bytes) }))
       assert.equal(held, 5)
     })
 
@@ -273,7 +273,7 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
         const accepted = Promise.withResolvers<DownstreamSocket>()
         const { port } = await new Promise<{ port: number }>((resolve) => {
           of.listen(
-            { host, port: 0, shared: false },
+            { host, port: 0, reusePort: false },
             {
               onListening: resolve,
               onListenFailed: () => {},

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { createServer, type AddressInfo, type Server, type Socket } from 'node:net'
 import type {
-  Acceptor,
+  ListenerHandler,
   CloseCause,
   Conn,
   ConnectionHandler,
@@ -67,7 +67,7 @@ export class Recorder implements ConnectionHandler {
   }
 
   onReceive(_conn: Conn, slab: Slab, offset: number, length: number): void {
-    this.#pieces.push(Buffer.from(this.#loop.memory(slab).subarray(offset, offset + length)))
+    this.#pieces.push(Buffer.from(this.#loop.bytesOf(slab).subarray(offset, offset + length)))
     this.#loop.release(slab)
     this.#received.resolve()
   }
@@ -108,7 +108,7 @@ export interface ListenOptions {
 export function listen(loop: Loop, options: ListenOptions = {}): Promise<Listened> {
   const accepted = Promise.withResolvers<Recorder>()
   return new Promise((resolve, reject) => {
-    const acceptor: Acceptor = {
+    const acceptor: ListenerHandler = {
       onListening: ({ port }) => {
         resolve({ port, accepted: accepted.promise, close: () => loop.unlisten(listening) })
       },
@@ -118,19 +118,19 @@ export function listen(loop: Loop, options: ListenOptions = {}): Promise<Listene
         end.answersEnd = options.answersEnd === true
         end.conn = conn
         end.remote = loop.remoteAddress(conn)
-        if (options.isPaused !== true) loop.atTurnEnd(() => loop.resume(conn))
+        if (options.isPaused !== true) loop.defer(() => loop.resume(conn))
         accepted.resolve(end)
         return end
       },
     }
     const { host: at = host, port = 0, isV6Only = false } = options
-    const listening = loop.listen({ host: at, port, shared: false, isV6Only }, acceptor)
+    const listening = loop.listen({ host: at, port, reusePort: false, isV6Only }, acceptor)
   })
 }
 
 export function sendText(loop: Loop, conn: Conn, text: string): void {
   const bytes = Buffer.from(text)
-  loop.send(conn, loop.slabOf(bytes), 0, bytes.length)
+  loop.send(conn, loop.wrap(bytes), 0, bytes.length)
 }
 
 export async function readAll(socket: Socket): Promise<Buffer> {

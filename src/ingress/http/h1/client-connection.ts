@@ -39,7 +39,7 @@ const discardedBytesMax = 1024 * 1024
 
 /** A client's connection: one request after the other, answered in their order. */
 export class ClientConnection implements StreamHandler, ExchangeHost, Indexed {
-  seat = 0
+  setIndex = 0
   readonly client: DownstreamSocket
   readonly out: MessageWriter
   asker = ''
@@ -108,7 +108,7 @@ export class ClientConnection implements StreamHandler, ExchangeHost, Indexed {
 
   cutShort(): void {
     this.out.flush()
-    this.client.resetOnceSent()
+    this.client.resetAfterFlush()
     this.#finish()
   }
 
@@ -191,7 +191,7 @@ export class ClientConnection implements StreamHandler, ExchangeHost, Indexed {
         return this.#expireExchange()
       case 'joined':
         // The junction counts looks between which nothing has passed.
-        if ((this.#junction?.countQuietLooks() ?? 0) > looks) this.reset()
+        if ((this.#junction?.countIdleTicks() ?? 0) > looks) this.reset()
         return this.#arm()
       case 'lingering':
         this.client.close()
@@ -325,7 +325,7 @@ export class ClientConnection implements StreamHandler, ExchangeHost, Indexed {
   }
 
   #expireExchange(): void {
-    if (this.#exchange.countQuietLooks() < looks) {
+    if (this.#exchange.countIdleTicks() < looks) {
       this.deadlineMs += this.#waitMs(this.#listener.options)
       return
     }

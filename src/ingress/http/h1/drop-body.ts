@@ -9,7 +9,7 @@ export function dropBody(
   loop: Loop,
 ): BufferSlice | 'malformed' | null {
   const to = offset + length
-  const end = body.read(loop.memory(slab), offset, to)
+  const end = body.read(loop.bytesOf(slab), offset, to)
   if (end !== null && end < to) return { slab, offset: end, length: to - end }
   loop.release(slab)
   return end === null ? 'malformed' : null

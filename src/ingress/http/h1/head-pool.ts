@@ -2,7 +2,7 @@ import type { ByteBuffer } from '../../../io/byte-buffer.ts'
 import { SavedHead } from './saved-head.ts'
 import { RequestHead } from './request-head.ts'
 import { ResponseHead } from './response-head.ts'
-import { ObjectPool } from '../object-pool.ts'
+import { ObjectPool } from '../../../io/object-pool.ts'
 
 /** The heads of all connections of a port. */
 export class HeadPool {
@@ -13,13 +13,13 @@ export class HeadPool {
   readonly #kept = new ObjectPool(() => new SavedHead(), 1024)
 
   keep(head: ByteBuffer): SavedHead {
-    const kept = this.#kept.take()
+    const kept = this.#kept.acquire()
     kept.keep(head)
     return kept
   }
 
   giveKept(head: SavedHead): void {
     head.forget()
-    this.#kept.give(head)
+    this.#kept.release(head)
   }
 }

@@ -30,7 +30,7 @@ export class MessageWriter {
     if (head === null) return true
     this.#head = null
     const slab = this.#loop.allocate(head.length)
-    copyFilled(head, this.#loop.memory(slab), headroom)
+    copyFilled(head, this.#loop.bytesOf(slab), headroom)
     return this.#end.send(slab, headroom, head.length)
   }
 
@@ -54,7 +54,7 @@ export class MessageWriter {
     if (head.length <= from) {
       // There was a head before, and room ahead of that.
       this.#head = null
-      copyFilled(head, this.#loop.memory(slab), from - head.length)
+      copyFilled(head, this.#loop.bytesOf(slab), from - head.length)
       return this.#end.send(slab, from - head.length, to - from + head.length)
     }
     if (to - from <= joinedBytesMax) return this.#join(slab, passing, tail)
@@ -63,7 +63,7 @@ export class MessageWriter {
   }
 
   #join(slab: Slab, passing: readonly number[], tail: Uint8Array | null): boolean {
-    const memory = this.#loop.memory(slab)
+    const memory = this.#loop.bytesOf(slab)
     const head = this.#head
     const parts = head === null ? [] : [head.bytes.subarray(0, head.length)]
     for (let at = 0; at < passing.length; at += 2) {
@@ -77,6 +77,6 @@ export class MessageWriter {
   }
 
   #send(bytes: Uint8Array): boolean {
-    return this.#end.send(this.#loop.slabOf(bytes), 0, bytes.length)
+    return this.#end.send(this.#loop.wrap(bytes), 0, bytes.length)
   }
 }

@@ -34,7 +34,7 @@ export class PipelineBuffer {
   /** Nothing is taken before the next turn of the loop, which is told of. */
   rest(onTurn: () => void): void {
     this.#isResting = true
-    this.#loop.atTurnEnd(() => {
+    this.#loop.defer(() => {
       this.#isResting = false
       onTurn()
     })

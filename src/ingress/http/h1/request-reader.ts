@@ -19,7 +19,7 @@ export class RequestReader {
 
   /** What there is so far; valid until `forget`. */
   get head(): RequestHead {
-    return (this.#head ??= this.#heads.requests.take())
+    return (this.#head ??= this.#heads.requests.acquire())
   }
 
   begin(maxHeadBytes: number): void {
@@ -29,7 +29,7 @@ export class RequestReader {
 
   /** Does not take the slab. */
   feed({ slab, offset, length }: BufferSlice): HeadProgress {
-    return this.#intake.feed(this.#loop.memory(slab), offset, offset + length)
+    return this.#intake.feed(this.#loop.bytesOf(slab), offset, offset + length)
   }
 
   /** What of this piece comes after the head; the slab, where there is nothing, is given back. */
@@ -42,7 +42,7 @@ export class RequestReader {
   }
 
   forget(): void {
-    if (this.#head !== null) this.#heads.requests.give(this.#head)
+    if (this.#head !== null) this.#heads.requests.release(this.#head)
     this.#head = null
     this.#intake.forget()
   }

@@ -87,7 +87,7 @@ export class UpstreamConnection implements StreamHandler {
   }
 
   get takenBytes(): number {
-    return this.#end.takenBytes
+    return this.#end.ackedBytes
   }
 
   ask(question: RequestInfo, asker: ResponseHandler): void {
@@ -165,7 +165,7 @@ export class UpstreamConnection implements StreamHandler {
   }
 
   #beginHead(): void {
-    this.#head ??= this.#heads.responses.take()
+    this.#head ??= this.#heads.responses.acquire()
     this.#head.begin(this.#question.maxHeadBytes, this.#question.isHead)
     this.#intake.begin(this.#head, this.#question.maxHeadBytes)
   }
@@ -184,7 +184,7 @@ export class UpstreamConnection implements StreamHandler {
   #readHead(slab: Slab, from: number, to: number): number | null {
     const head = this.#head
     if (head === null) return null
-    const progress = this.#intake.feed(this.#loop.memory(slab), from, to)
+    const progress = this.#intake.feed(this.#loop.bytesOf(slab), from, to)
     if (progress === 'more') {
       this.#loop.release(slab)
       return null
@@ -216,7 +216,7 @@ export class UpstreamConnection implements StreamHandler {
   }
 
   #readBody(slab: Slab, from: number, to: number): void {
-    const end = this.#body.read(this.#loop.memory(slab), from, to)
+    const end = this.#body.read(this.#loop.bytesOf(slab), from, to)
     if (end === null) {
       this.#refuse(slab, 'invalid chunked encoding')
       return
@@ -272,7 +272,7 @@ export class UpstreamConnection implements StreamHandler {
   }
 
   #giveBackHead(): void {
-    if (this.#head !== null) this.#heads.responses.give(this.#head)
+    if (this.#head !== null) this.#heads.responses.release(this.#head)
     this.#head = null
     this.#intake.forget()
   }

@@ -50,7 +50,7 @@ export class TestEntrance {
       flowsMost: 0,
       routes,
       traffic: this.traffic,
-      onShortage: () => {},
+      onExhausted: () => {},
     })
     this.entrance = new HttpConnectionManager(port, {
       loop,
@@ -111,7 +111,7 @@ export class TestEntrance {
   async #listen(): Promise<void> {
     await new Promise<void>((resolve, reject) => {
       this.loop.listen(
-        { host, port: this.port, shared: false },
+        { host, port: this.port, reusePort: false },
         {
           onListening: () => resolve(),
           onListenFailed: (code) => reject(new Error(code)),
@@ -120,7 +120,7 @@ export class TestEntrance {
             if (listener === undefined) return null
             const client = new DownstreamSocket(this.loop, conn, new TrafficStats())
             const trust = new TrustedProxies(listener.options.trust)
-            this.loop.atTurnEnd(() => this.entrance.begin({ client, listener, trust }, () => {}))
+            this.loop.defer(() => this.entrance.begin({ client, listener, trust }, () => {}))
             return client
           },
         },

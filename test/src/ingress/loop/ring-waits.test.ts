@@ -75,21 +75,21 @@ const bytes = Buffer.from('answer')
 
 test('whoever goes on once a send is over hears of it at once', { skip }, async (t) => {
   const waits = await waitsUntil(t, (conn, onFreed) => {
-    loop.send(conn, loop.slabOf(bytes, { onFreed, isWaiting: true }), 0, bytes.length)
+    loop.send(conn, loop.wrap(bytes, { onFreed, isWaiting: true }), 0, bytes.length)
   })
   assert.equal(waits, 0)
 })
 
 test('for others, one call hands over and waits for what comes next', { skip }, async (t) => {
   const waits = await waitsUntil(t, (conn, onFreed) => {
-    loop.send(conn, loop.slabOf(bytes, { onFreed }), 0, bytes.length)
+    loop.send(conn, loop.wrap(bytes, { onFreed }), 0, bytes.length)
   })
   assert.equal(waits, 1)
 })
 
 test('what the end of one turn leaves to the next one waits for nothing', { skip }, async (t) => {
   const waits = await waitsUntil(t, (_conn, over) => {
-    loop.atTurnEnd(() => loop.atTurnEnd(over))
+    loop.defer(() => loop.defer(over))
   })
   assert.equal(waits, 0)
 })
@@ -114,7 +114,7 @@ test('nor a datagram out of a tunnel, to a new task or back to its client', { sk
   t.after(() => datagrams.stop())
   const deaf = { onBound: () => {}, onDatagram: () => {}, onFailed: () => {} }
   const nobody = { host: '127.0.0.1', port: 9 }
-  const bound = datagrams.bind({ ...nobody, port: 0, shared: false }, deaf)
+  const bound = datagrams.bind({ ...nobody, port: 0, reusePort: false }, deaf)
   for (const act of [() => datagrams.connect(nobody, deaf), () => bound.send(bytes, nobody)]) {
     const waits = await waitsUntil(t, (_conn, over) => {
       act()

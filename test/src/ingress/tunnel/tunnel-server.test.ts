@@ -59,7 +59,7 @@ beforeEach(() => {
   refused = []
   met = []
   const traffic = new TrafficStatsMap()
-  const onShortage = assert.fail
+  const onExhausted = assert.fail
   server = new TunnelServer({
     loop,
     clock,
@@ -68,7 +68,7 @@ beforeEach(() => {
     peers: new PeerStatsMap(),
     windows: WindowPool.ofWorker(),
     dialer: new TaskDialer({
-      ...{ loop, datagrams: new NetDatagrams(loop), routes, traffic, onShortage },
+      ...{ loop, datagrams: new NetDatagrams(loop), routes, traffic, onExhausted },
       flowsMost: 0,
     }),
     onListening: () => {},

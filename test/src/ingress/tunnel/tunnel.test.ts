@@ -101,7 +101,7 @@ test('a reader that stops holds up its own stream only, within its credit', asyn
   const piece = new Uint8Array(64 * 1024)
   let hasRoom = true
   for (let at = 0; at < 30 && hasRoom; at++) {
-    hasRoom = slow.client.send(loop.slabOf(piece), 0, piece.length)
+    hasRoom = slow.client.send(loop.wrap(piece), 0, piece.length)
     await turns(1)
   }
   assert.equal(hasRoom, false)
@@ -149,7 +149,7 @@ test('no stream takes more than its share of a write', async () => {
   const [greedy, modest] = streams
   assert.ok(greedy !== undefined && modest !== undefined)
   const piece = new Uint8Array(500 * 1024)
-  greedy.send(loop.slabOf(piece), 0, piece.length)
+  greedy.send(loop.wrap(piece), 0, piece.length)
   sendText(modest, 'mine')
   await turns()
   const data = wire.frames().filter((frame) => frame.type === frameType.data)
@@ -343,7 +343,7 @@ test('a stream that waits holds its own bytes, not those of its neighbours', () 
   let held = 0
   waiting.setHandler({
     onReceive: (_end, slab) => {
-      held = loop.memory(slab).buffer.byteLength
+      held = loop.bytesOf(slab).buffer.byteLength
       loop.release(slab)
     },
     onEnd: () => {},
@@ -406,7 +406,7 @@ test('single bytes for a task that takes nothing wait joined, not one by one', a
   let text = ''
   const slow: StreamHandler = {
     onReceive: (_end, slab, offset, length) => {
-      text += Buffer.from(loop.memory(slab).subarray(offset, offset + length)).toString()
+      text += Buffer.from(loop.bytesOf(slab).subarray(offset, offset + length)).toString()
       slabs.push(slab)
     },
     onEnd: () => {},
@@ -436,7 +436,7 @@ test('a task is read less far ahead of its peer when there are many streams', ()
     const [first] = streams
     first?.accept()
     let sent = piece.length
-    while (first?.send(loop.slabOf(piece), 0, piece.length)) sent += piece.length
+    while (first?.send(loop.wrap(piece), 0, piece.length)) sent += piece.length
     return sent
   }
   assert.deepEqual([readAheadAmong(2), readAheadAmong(2000)], [5 * piece.length, piece.length])
@@ -474,15 +474,15 @@ test('a reset that may wait comes behind what was sent, also to whoever has paus
   const [{ client, server, sent }, other] = await openTwo(dialler.tunnel, offers)
   client.pause()
   const long = new Uint8Array(300 * 1024)
-  server.send(loop.slabOf(long), 0, long.length)
+  server.send(loop.wrap(long), 0, long.length)
   sendText(server, 'that was all')
-  server.resetOnceSent()
+  server.resetAfterFlush()
   await turns(40)
   assert.deepEqual([sent.bytes, sent.hasEnded, sent.cause], [long.length + 12, false, 'reset'])
   assert.equal(dialler.tunnel.openStreams, 1)
   sendText(other.server, 'over')
   other.server.shutdown()
-  other.server.resetOnceSent()
+  other.server.resetAfterFlush()
   await turns()
   assert.deepEqual(
     [other.sent.text, other.sent.hasEnded, other.sent.cause],
@@ -495,7 +495,7 @@ test('a reset waits no longer than a close for a peer that gives no credit', asy
   const { tunnel, streams } = offered(wire, 1)
   streams[0]?.accept()
   if (streams[0] !== undefined) sendText(streams[0], 'never taken')
-  streams[0]?.resetOnceSent()
+  streams[0]?.resetAfterFlush()
   clock.advance(29_000)
   assert.equal(tunnel.openStreams, 1)
   clock.advance(2000)
@@ -657,7 +657,7 @@ function data(id: number, bytes: number): Uint8Array {
 
 function sendText(end: ByteStream, text: string): void {
   const bytes = Buffer.from(text)
-  end.send(loop.slabOf(bytes), 0, bytes.length)
+  end.send(loop.wrap(bytes), 0, bytes.length)
 }
 
 async function turns(count = 12): Promise<void> {
@@ -753,7 +753,7 @@ class Recorder implements StreamHandler, DialHandler {
   }
 
   onReceive(_end: ByteStream, slab: Slab, offset: number, length: number): void {
-    const bytes = loop.memory(slab).subarray(offset, offset + length)
+    const bytes = loop.bytesOf(slab).subarray(offset, offset + length)
     if (length < 1000) this.text += Buffer.from(bytes).toString()
     this.bytes += length
     loop.release(slab)

@@ -35,7 +35,7 @@ test('reads what has waited in a held socket, whose place nobody shares', { skip
       events.push(Buffer.from(bytes).toString())
       resolve()
     }
-    const spec = { host, port, shared: false, held: opened.fd }
+    const spec = { host, port, reusePort: false, boundFd: opened.fd }
     loop.bind(spec, { onBound, onDatagram, onFailed: assert.fail })
   })
   assert.deepEqual(events, [])

@@ -7,12 +7,12 @@ import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 const end: ByteStream = {
   setHandler: () => {},
   send: () => true,
-  takenBytes: 0,
+  ackedBytes: 0,
   pause: () => {},
   resume: () => {},
   shutdown: () => {},
   reset: () => {},
-  resetOnceSent: () => {},
+  resetAfterFlush: () => {},
 }
 
 let clock: FakeClock
@@ -30,7 +30,7 @@ beforeEach(() => {
     onOpen: () => heard.push('open'),
     onFailed: (failure: DialFailure) => heard.push(failure),
   }
-  const loop = { atTurnEnd: (action: () => void) => void (endTurn = action) }
+  const loop = { defer: (action: () => void) => void (endTurn = action) }
   endTurn = () => {}
   guard = new ConnectTimeout(handler, { clock, loop }, 3000)
   cancel = guard.guard(() => (cancels += 1))

@@ -27,12 +27,12 @@ test(
     const shortages = new Set<string>()
     const port = await new Promise<number>((resolve) => {
       loop.listen(
-        { host, port: 0, shared: false },
+        { host, port: 0, reusePort: false },
         {
           onListening: (at) => resolve(at.port),
           onListenFailed: assert.fail,
           onAccept: () => unheard,
-          onShortage: (of) => shortages.add(of),
+          onExhausted: (of) => shortages.add(of),
         },
       )
     })
@@ -55,7 +55,7 @@ test('as many clients may wait in a held socket as in any other', { skip }, asyn
   const held = new BoundSocket(at)
   t.after(() => held.close())
   const acceptor = { onListening: () => {}, onListenFailed: assert.fail, onAccept: () => null }
-  loop.listen({ ...at, shared: false, held: held.fd() }, acceptor)
+  loop.listen({ ...at, reusePort: false, boundFd: held.fd() }, acceptor)
   const { port } = await listen(loop)
   assert.equal(backlogAt(at.port), backlogAt(port))
 })
@@ -73,7 +73,7 @@ test('in a crowd, whose turns are long, a turn lets in more than one', { skip },
     return unheard
   }
   await new Promise((onListening) => {
-    loop.listen({ ...at, shared: false }, { onListening, onListenFailed: assert.fail, onAccept })
+    loop.listen({ ...at, reusePort: false }, { onListening, onListenFailed: assert.fail, onAccept })
   })
   const clients = crowd + 200
   for (let each = 0; each < clients; each++) connect(at).on('error', () => {})

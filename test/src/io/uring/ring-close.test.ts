@@ -59,10 +59,10 @@ function join(
 ): Promise<number> {
   const traffic = new TrafficStats()
   const to = { host, port: address.port }
-  const given = { address: to, timeoutMs: 5000, preface: null, traffic, onShortage: assert.fail }
+  const given = { address: to, timeoutMs: 5000, preface: null, traffic, onExhausted: assert.fail }
   return new Promise((resolve) => {
     loop.listen(
-      { host, port: 0, shared: false },
+      { host, port: 0, reusePort: false },
       {
         onListening: ({ port }) => resolve(port),
         onListenFailed: assert.fail,
@@ -70,7 +70,7 @@ function join(
           const left = new DownstreamSocket(loop, conn, traffic)
           const onOpen = (right: UpstreamSocket): void =>
             new BidirectionalCopy({ left, right }, { onFinished }).start()
-          loop.atTurnEnd(
+          loop.defer(
             () => new UpstreamSocket(loop, given, { onOpen, onFailed: () => assert.fail() }),
           )
           return left

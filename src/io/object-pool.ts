@@ -9,11 +9,11 @@ export class ObjectPool<Item> {
     this.#most = most
   }
 
-  take(): Item {
+  acquire(): Item {
     return this.#items.pop() ?? this.#make()
   }
 
-  give(item: Item): void {
+  release(item: Item): void {
     if (this.#items.length < this.#most) this.#items.push(item)
   }
 }
