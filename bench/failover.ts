@@ -2,44 +2,44 @@ import { Cluster, eventually, isUp, sleep, type Daemon } from '../test/support/d
 import { lines } from '../test/support/meshctl.ts'
 import { cpuSeconds, MachineLoad } from '../test/support/load/process-cost.ts'
 import { RegisterClient } from '../test/support/linearizability/register-client.ts'
-import { describeSpread, quantile, type Figure } from './figure.ts'
+import { formatSpread, quantile, type Result } from './result.ts'
 
 const rounds = 20
-const giveUpMs = 30_000
-/** The killed one is back and votes before the next round begins. */
-const settleMs = 1000
+const writeTimeoutMs = 30_000
+/** Time for the restarted manager to catch up before the next round. */
+const rejoinMs = 1000
 
-/** The leader of three is killed: how long until another manager accepts a write. */
-export async function measureFailover(): Promise<Figure[]> {
+/** Kills the leader of three managers, and measures the time until another one accepts a write. */
+export async function measureFailover(): Promise<Result[]> {
   await using cluster = new Cluster()
   const daemons = await cluster.startManagers(3)
   const load = new MachineLoad()
   const samples: number[] = []
   for (let round = 0; round < rounds; round++) {
-    await eventually('all three agree', 30_000, () => areWell(daemons))
-    await sleep(settleMs)
+    await eventually('all three managers are ready', 30_000, () => areAllManagersReady(daemons))
+    await sleep(rejoinMs)
     samples.push(await killLeader(daemons, round))
   }
   const used = daemons.reduce((sum, { pid }) => sum + cpuSeconds(pid), 0)
   return [
     {
-      what: 'leader killed until another manager accepts a write, median',
+      name: 'leader killed until another manager accepts a write, median',
       value: quantile(samples, 0.5),
       unit: 'ms',
-      must: { atMost: 1000 },
-      spread: `${describeSpread(samples)}; ${load.describe(used)}`,
+      target: { atMost: 1000 },
+      spread: `${formatSpread(samples)}; ${load.describe(used)}`,
     },
     {
-      what: 'leader killed until another manager accepts a write, worst',
+      name: 'leader killed until another manager accepts a write, worst',
       value: Math.max(...samples),
       unit: 'ms',
-      must: { atMost: 2000 },
+      target: { atMost: 2000 },
     },
   ]
 }
 
 async function killLeader(daemons: readonly Daemon[], round: number): Promise<number> {
-  const name = await leaderOf(daemons)
+  const name = await findLeaderName(daemons)
   const leader = daemons.find(({ options }) => options.name === name)
   const survivors = daemons.filter((daemon) => daemon !== leader)
   const survivor = survivors[round % survivors.length]
@@ -48,7 +48,7 @@ async function killLeader(daemons: readonly Daemon[], round: number): Promise<nu
   try {
     const killed = leader.killNode()
     const startedMs = performance.now()
-    await writeUntilTaken(client, `round-${round}`)
+    await writeUntilAccepted(client, `round-${round}`)
     const tookMs = performance.now() - startedMs
     await killed
     leader.start()
@@ -59,24 +59,24 @@ async function killLeader(daemons: readonly Daemon[], round: number): Promise<nu
   }
 }
 
-/** As a client does: again at once when it was told that nothing, or perhaps nothing, was written. */
-async function writeUntilTaken(client: RegisterClient, name: string): Promise<void> {
-  const deadlineMs = performance.now() + giveUpMs
+/** Retries a write after every failure or unknown outcome, as a client would. */
+async function writeUntilAccepted(client: RegisterClient, name: string): Promise<void> {
+  const deadlineMs = performance.now() + writeTimeoutMs
   for (let attempt = 0; performance.now() < deadlineMs; attempt++) {
     const { kind } = await client.create(`${name}-${attempt}`, 'x')
     if (kind === 'taken') return
     await sleep(10)
   }
-  throw new Error(`no write was accepted within ${giveUpMs} ms`)
+  throw new Error(`no write was accepted within ${writeTimeoutMs} ms`)
 }
 
-async function leaderOf([first]: readonly Daemon[]): Promise<string> {
+async function findLeaderName([first]: readonly Daemon[]): Promise<string> {
   if (first === undefined) return ''
   const found = await lines(first, 'node', 'ls', '--format', '{{.Hostname}} {{.ManagerStatus}}')
   return found.find((line) => line.endsWith(' Leader'))?.split(' ')[0] ?? ''
 }
 
-async function areWell([first]: readonly Daemon[]): Promise<boolean> {
+async function areAllManagersReady([first]: readonly Daemon[]): Promise<boolean> {
   if (first === undefined) return false
   const found = await lines(first, 'node', 'ls', '--format', '{{.Status}} {{.ManagerStatus}}')
   return found.length === 3 && found.every((line) => /^Ready (Leader|Reachable)/.test(line))

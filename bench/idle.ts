@@ -1,17 +1,20 @@
 import { Cluster, eventually, sleep, type Daemon } from '../test/support/daemon.ts'
 import { lines } from '../test/support/meshctl.ts'
 import { cpuSeconds, MachineLoad, residentBytes } from '../test/support/load/process-cost.ts'
-import { describeSpread, type Figure } from './figure.ts'
+import { formatSpread, type Result } from './result.ts'
 
-const settleMs = 10_000
+const warmUpMs = 10_000
 const periodMs = 30_000
 
-/** What `meshd` costs when nobody wants anything: each of three managers, the worst one counts. */
-export async function measureIdle(): Promise<Figure[]> {
+/**
+ * Measures the CPU and memory of `meshd` in an idle cluster of three managers, and reports the
+ * highest.
+ */
+export async function measureIdle(): Promise<Result[]> {
   await using cluster = new Cluster()
   const daemons = await cluster.startManagers(3)
   await eventually('all are ready', 30_000, () => areReady(daemons))
-  await sleep(settleMs)
+  await sleep(warmUpMs)
   const load = new MachineLoad()
   const before = daemons.map(({ pid }) => cpuSeconds(pid))
   await sleep(periodMs)
@@ -21,18 +24,18 @@ export async function measureIdle(): Promise<Figure[]> {
   const total = seconds.reduce((sum, each) => sum + each, 0)
   return [
     {
-      what: 'an idle manager, CPU of one core',
+      name: 'an idle manager, CPU of one core',
       value: Math.max(...percents),
       unit: '%',
-      must: { atMost: 2 },
-      spread: `${describeSpread(percents)}; ${load.describe(total)}`,
+      target: { atMost: 2 },
+      spread: `${formatSpread(percents)}; ${load.describe(total)}`,
     },
     {
-      what: 'an idle manager, RSS of meshd',
+      name: 'an idle manager, RSS of meshd',
       value: Math.max(...sizes),
       unit: 'MiB',
-      must: { atMost: 150 },
-      spread: describeSpread(sizes),
+      target: { atMost: 150 },
+      spread: formatSpread(sizes),
     },
   ]
 }

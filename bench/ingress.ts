@@ -1,47 +1,62 @@
 import type { Engine } from '../src/io/engine.ts'
 import { eventually, sleep } from '../test/support/daemon.ts'
-import { describeSpread, quantile, ratiosOf, rounded, withoutPeer, type Figure } from './figure.ts'
-import { able, cpuOf, tellSettings, type Contender } from './ingress/contender.ts'
-import { checkAnswer, checkAnswers, lineUp } from './ingress/line-up.ts'
-import { costOf, underLoad } from './ingress/load.ts'
-import { bytesOf, takenBy, type Taken } from './ingress/nginx.ts'
+import {
+  formatSpread,
+  quantile,
+  ratiosOf,
+  formatNumber,
+  absoluteResult,
+  type Result,
+} from './result.ts'
+import {
+  proxiesServing,
+  cpuSecondsOf,
+  printSettings,
+  type ProxyUnderTest,
+} from './ingress/proxy-under-test.ts'
+import { verifyResponse, verifyResponses, startProxies } from './ingress/proxy-set.ts'
+import { costOf, underLoad } from './ingress/wrk.ts'
+import { bytesOf, readBackendCounters, type BackendCounters } from './ingress/nginx.ts'
 import type { Row } from './ingress/rows.ts'
-import { Stage } from './ingress/stage.ts'
+import { Sandbox } from './ingress/sandbox.ts'
 
 export interface IngressBenchOptions {
   readonly rounds: number
-  /** Of each contender, in each row, in each round. */
+  /** Measured time per proxy, row and round. */
   readonly seconds: number
-  /** The same ahead of the first round: a compiler at work is no part of what a request costs. */
+  /** Unmeasured time before the first round, so that JIT compilation is not counted. */
   readonly warmSeconds: number
   readonly rows: readonly Row[]
   readonly engines: readonly Engine[]
-  /** See `PairFacts`. */
+  /** See `Topology`. */
   readonly morePorts: readonly number[]
 }
 
-/** CPU of all processes that proxy, per unit of work, beside others that do the same now. */
-export async function measureIngress(options: IngressBenchOptions): Promise<Figure[]> {
-  await using stage = new Stage()
+/**
+ * Measures the CPU time per unit of work of meshd's ingress and of other proxies, interleaved in
+ * the same run.
+ */
+export async function measureIngress(options: IngressBenchOptions): Promise<Result[]> {
+  await using sandbox = new Sandbox()
   const { rounds, seconds, warmSeconds, rows, engines, morePorts } = options
   const paths = [...new Set(rows.map(({ path }) => path))]
-  const all = await lineUp(stage, engines, { paths, morePorts })
-  await checkAnswers(all, 'bulk')
-  const { backend, contenders } = all
-  tellSettings(contenders)
-  const ledger = new Ledger()
+  const all = await startProxies(sandbox, engines, { paths, morePorts })
+  await verifyResponses(all, 'bulk')
+  const { backend, proxies } = all
+  printSettings(proxies)
+  const table = new SampleTable()
   for (let round = 0; round <= rounds; round++) {
     const isWarmUp = round === 0
     for (const row of rows) {
-      for (const contender of able(contenders, row.path)) {
-        const isLong = isWarmUp && contender.compilesAsItRuns === true
-        const sample = await measure({ row, backend }, contender, isLong ? warmSeconds : seconds)
-        if (!isWarmUp) ledger.add(row, contender, sample)
+      for (const proxy of proxiesServing(proxies, row.path)) {
+        const isLong = isWarmUp && proxy.needsWarmUp === true
+        const sample = await measure({ row, backend }, proxy, isLong ? warmSeconds : seconds)
+        if (!isWarmUp) table.add(row, proxy, sample)
       }
     }
   }
-  const figures = rows.flatMap((row) => engines.map((engine) => ledger.figure(row, engine)))
-  return [...figures, ...ledger.failures()]
+  const results = rows.flatMap((row) => engines.map((engine) => table.result(row, engine)))
+  return [...results, ...table.failures()]
 }
 
 interface Sample {
@@ -50,44 +65,62 @@ interface Sample {
   readonly failed: number
 }
 
-interface Place {
+interface LoadTarget {
   readonly row: Row
   readonly backend: string
 }
 
-/** Of each connection on average, before anything counts; more where the backend cannot count them. */
-const firstRequests = { counted: 2, shared: 20 } as const
+/**
+ * Average requests per connection before the measurement starts. More are needed when clients share
+ * backend connections, because the backend then cannot count the clients.
+ */
+const warmUpRequests = { counted: 2, shared: 20 } as const
 
 /**
- * Until all connections are there: what they cost is a row of its own. Time alone does not say so: a
- * pair of HAProxies shakes hands for each, which for 256 takes seconds on a slow machine.
+ * Waits until all connections are open, because their cost is measured in a separate row. A fixed
+ * delay is not enough: two HAProxies do a TLS handshake per connection, which can take seconds.
  */
-async function opened({ row, backend }: Place, { name }: Contender, before: Taken): Promise<void> {
+async function waitForConnections(
+  { row, backend }: LoadTarget,
+  { name }: ProxyUnderTest,
+  before: BackendCounters,
+): Promise<void> {
   await sleep(500 + row.connections / 4)
   if (row.unit !== 'µs per request') return
-  await eventually(`${name} has all connections in use (${row.what})`, 60_000, async () => {
-    const { connections, requests } = await takenBy(backend)
+  await eventually(`${name} has all connections in use (${row.name})`, 60_000, async () => {
+    const { connections, requests } = await readBackendCounters(backend)
     // Over HTTP, clients share connections to the backend.
     const isShared = row.path.endsWith('http')
-    const asked = (requests - before.requests) / row.connections
-    if (isShared) return asked >= firstRequests.shared
-    return connections - before.connections >= row.connections && asked >= firstRequests.counted
+    const requestsPerConnection = (requests - before.requests) / row.connections
+    if (isShared) return requestsPerConnection >= warmUpRequests.shared
+    return (
+      connections - before.connections >= row.connections &&
+      requestsPerConnection >= warmUpRequests.counted
+    )
   })
 }
 
-async function measure(place: Place, contender: Contender, seconds: number): Promise<Sample> {
-  const { row, backend } = place
-  const address = contender.addresses[row.path]
-  if (address === undefined) throw new Error(`${contender.name} does not do ${row.path}`)
-  const before = await takenBy(backend)
+async function measure(
+  target: LoadTarget,
+  proxy: ProxyUnderTest,
+  seconds: number,
+): Promise<Sample> {
+  const { row, backend } = target
+  const address = proxy.addresses[row.path]
+  if (address === undefined) throw new Error(`${proxy.name} does not serve ${row.path}`)
+  const before = await readBackendCounters(backend)
   const { used, requests, tookMs, failed, medianUs } = await underLoad(row, address, async () => {
-    await opened(place, contender, before)
-    await checkAnswer(address, backend, row.file)
-    const [taken, cpu, startedMs] = [await takenBy(backend), cpuOf(contender), performance.now()]
+    await waitForConnections(target, proxy, before)
+    await verifyResponse(address, backend, row.file)
+    const [counters, cpu, startedMs] = [
+      await readBackendCounters(backend),
+      cpuSecondsOf(proxy),
+      performance.now(),
+    ]
     await sleep(seconds * 1000)
     return {
-      requests: (await takenBy(backend)).requests - taken.requests - 1,
-      used: cpuOf(contender) - cpu,
+      requests: (await readBackendCounters(backend)).requests - counters.requests - 1,
+      used: cpuSecondsOf(proxy) - cpu,
       tookMs: performance.now() - startedMs,
     }
   })
@@ -98,43 +131,43 @@ async function measure(place: Place, contender: Contender, seconds: number): Pro
   }
 }
 
-/** All samples, by row and by name. */
-class Ledger {
+/** The samples of a run, by row and proxy name. */
+class SampleTable {
   readonly #samples = new Map<Row, Map<string, Sample[]>>()
 
-  add(row: Row, { name }: Contender, sample: Sample): void {
-    const ofRow = this.#samples.get(row) ?? new Map<string, Sample[]>()
-    ofRow.set(name, [...(ofRow.get(name) ?? []), sample])
-    this.#samples.set(row, ofRow)
+  add(row: Row, { name }: ProxyUnderTest, sample: Sample): void {
+    const byProxy = this.#samples.get(row) ?? new Map<string, Sample[]>()
+    byProxy.set(name, [...(byProxy.get(name) ?? []), sample])
+    this.#samples.set(row, byProxy)
   }
 
-  figure(row: Row, engine: Engine): Figure {
-    const ofRow = this.#samples.get(row) ?? new Map<string, Sample[]>()
-    const costsOf = (name: string): number[] => (ofRow.get(name) ?? []).map(({ cost }) => cost)
+  result(row: Row, engine: Engine): Result {
+    const byProxy = this.#samples.get(row) ?? new Map<string, Sample[]>()
+    const costsOf = (name: string): number[] => (byProxy.get(name) ?? []).map(({ cost }) => cost)
     const ratios = ratiosOf(costsOf(`meshd ${engine}`), costsOf('HAProxy'))
-    const atMost = row.atMost[engine]
-    const costs = [...ofRow].map(([name, samples]) => `${name} ${describeCosts(samples)}`)
-    const what = `${row.what}, ${engine}`
-    if (!ofRow.has('HAProxy')) {
+    const atMost = row.maxRatio[engine]
+    const costs = [...byProxy].map(([name, samples]) => `${name} ${formatCosts(samples)}`)
+    const what = `${row.name}, ${engine}`
+    if (!byProxy.has('HAProxy')) {
       const spread = `${row.unit}: ${costs.join(', ')}`
-      return { ...withoutPeer(what, costsOf(`meshd ${engine}`), row.unit), spread }
+      return { ...absoluteResult(what, costsOf(`meshd ${engine}`), row.unit), spread }
     }
     return {
-      what,
+      name: what,
       value: quantile(ratios, 0.5),
-      unit: row.unit === 'µs to an answer' ? 'of that of HAProxy' : 'of the CPU of HAProxy',
-      spread: `${describeSpread(ratios)}; ${row.unit}: ${costs.join(', ')}`,
-      ...(atMost !== undefined && { must: { atMost } }),
+      unit: row.unit === 'µs of latency' ? 'of that of HAProxy' : 'of the CPU of HAProxy',
+      spread: `${formatSpread(ratios)}; ${row.unit}: ${costs.join(', ')}`,
+      ...(atMost !== undefined && { target: { atMost } }),
     }
   }
 
-  failures(): Figure[] {
+  failures(): Result[] {
     const all = [...this.#samples.values()]
-    const names = new Set(all.flatMap((ofRow) => [...ofRow.keys()]))
+    const names = new Set(all.flatMap((byProxy) => [...byProxy.keys()]))
     return [...names].map((name) => ({
       what: `failed by ${name}`,
       value: all
-        .flatMap((ofRow) => ofRow.get(name) ?? [])
+        .flatMap((byProxy) => byProxy.get(name) ?? [])
         .reduce((sum, { failed }) => sum + failed, 0),
       unit: 'requests',
       ...(name.startsWith('meshd') ? { must: { atMost: 0 } } : {}),
@@ -142,12 +175,12 @@ class Ledger {
   }
 }
 
-function describeCosts(samples: readonly Sample[]): string {
+function formatCosts(samples: readonly Sample[]): string {
   const costs = samples.map(({ cost }) => cost)
-  const [low, mid, high] = [0, 0.5, 1].map((fraction) => rounded(quantile(costs, fraction)))
+  const [low, mid, high] = [0, 0.5, 1].map((fraction) => formatNumber(quantile(costs, fraction)))
   const speed = quantile(
     samples.map(({ perSecond }) => perSecond),
     0.5,
   )
-  return `${low} … ${mid} … ${high} (${rounded(speed)}/s)`
+  return `${low} … ${mid} … ${high} (${formatNumber(speed)}/s)`
 }

@@ -1,86 +1,91 @@
 import { Cluster, eventually, isUp, sleep, type Daemon } from '../test/support/daemon.ts'
 import { get } from '../test/support/http.ts'
 import { runningTasks } from '../test/support/meshctl.ts'
-import { describeSpread, type Figure } from './figure.ts'
+import { formatSpread, type Result } from './result.ts'
 
 const rounds = 20
 const port = 18_046
 const periodMs = 20
-/** Whoever is answered later than that was sent to the lost node first. */
-const promptMs = 200
+/** A slower request is assumed to have been sent to the failed node first. */
+const slowRequestMs = 200
 
-interface Shot {
-  readonly beganMs: number
-  readonly tookMs: number
-  readonly isAnswered: boolean
+interface TimedRequest {
+  readonly startMs: number
+  readonly durationMs: number
+  readonly isOk: boolean
 }
 
-interface Loss {
-  readonly what: string
-  readonly mustMs: number
-  readonly lose: (node: Daemon) => void
+interface NodeFailure {
+  readonly name: string
+  readonly maxMs: number
+  readonly inject: (node: Daemon) => void
   readonly restore: (node: Daemon) => Promise<void> | void
 }
 
-export const measureLostNode = (): Promise<Figure[]> =>
-  measureLoss({
-    what: 'a killed node',
-    mustMs: 1000,
-    lose: (node) => void node.killNode(),
+export const measureLostNode = (): Promise<Result[]> =>
+  measureNodeFailure({
+    name: 'a killed node',
+    maxMs: 1000,
+    inject: (node) => void node.killNode(),
     restore: (node) => {
       node.start()
       return isUp(node)
     },
   })
 
-export const measureSilentNode = (): Promise<Figure[]> =>
-  measureLoss({
-    what: 'a silent node',
-    mustMs: 2500,
-    lose: ({ pid }) => void process.kill(-pid, 'SIGSTOP'),
+export const measureSilentNode = (): Promise<Result[]> =>
+  measureNodeFailure({
+    name: 'a silent node',
+    maxMs: 2500,
+    inject: ({ pid }) => void process.kill(-pid, 'SIGSTOP'),
     restore: ({ pid }) => void process.kill(-pid, 'SIGCONT'),
   })
 
-/** How long after a node is lost its tasks are still asked, by those who come to other nodes. */
-async function measureLoss({ what, mustMs, lose, restore }: Loss): Promise<Figure[]> {
+/** Measures how long the other nodes keep sending requests to the tasks of a failed node. */
+async function measureNodeFailure({
+  name,
+  maxMs,
+  inject,
+  restore,
+}: NodeFailure): Promise<Result[]> {
   await using cluster = new Cluster()
   const manager = await cluster.startNode('manager')
   const workers = [await cluster.startNode('worker'), await cluster.startNode('worker')]
   await createWeb(manager, '--mode', 'global')
   const samples: number[] = []
   while (samples.length < rounds) {
-    await areAllAsked(manager)
+    await waitForAllTasks(manager)
     const victim = workers[samples.length % 2] as Daemon
     const others = cluster.daemons.filter((daemon) => daemon !== victim)
-    const shots = await askAfter(others, mustMs + 1000, () => lose(victim))
-    samples.push(lastLateMs(shots))
+    const requests = await sendRequestsAfter(others, maxMs + 1000, () => inject(victim))
+    samples.push(lastLateMs(requests))
     await restore(victim)
   }
-  const figure = { what: `${what} is still asked for, worst`, value: Math.max(...samples) }
-  return [{ ...figure, unit: 'ms', must: { atMost: mustMs }, spread: describeSpread(samples) }]
+  const result = { what: `${name} stays in the routes, worst`, value: Math.max(...samples) }
+  return [{ ...result, unit: 'ms', target: { atMost: maxMs }, spread: formatSpread(samples) }]
 }
 
-/** A daemon is killed and started while its ingress goes on: requests there that fail. */
-export async function measureLostDaemon(): Promise<Figure[]> {
+/** Kills and restarts a daemon while its ingress keeps running, and counts the failed requests. */
+export async function measureLostDaemon(): Promise<Result[]> {
   await using cluster = new Cluster()
   const manager = await cluster.startNode('manager')
   await cluster.startNode('worker')
   const victim = await cluster.startNode('worker')
   await createWeb(manager, '--replicas', '4', '--constraint', 'node.hostname!=n3')
-  await eventually('all run', 60_000, async () => (await runningTasks(manager, 'web')) === 4)
-  await eventually('it answers', 20_000, async () => (await ask(victim)).isAnswered)
-  let asked = 0
+  await eventually('all tasks run', 60_000, async () => (await runningTasks(manager, 'web')) === 4)
+  await eventually('the service responds', 20_000, async () => (await sendRequest(victim)).isOk)
+  let sent = 0
   let failed = 0
   for (let round = 0; round < rounds; round++) {
-    const shots = await askAfter([victim], 3000, () => {
+    const requests = await sendRequestsAfter([victim], 3000, () => {
       void victim.killDaemon().then(() => victim.start())
     })
-    asked += shots.length
-    failed += shots.filter(({ isAnswered }) => !isAnswered).length
+    sent += requests.length
+    failed += requests.filter(({ isOk }) => !isOk).length
     await isUp(victim)
   }
-  const what = `requests that failed while a daemon was killed ${rounds} times`
-  return [{ what, value: failed, unit: `of ${asked}`, must: { atMost: 0 } }]
+  const name = `requests that failed while a daemon was killed ${rounds} times`
+  return [{ name, value: failed, unit: `of ${sent}`, target: { atMost: 0 } }]
 }
 
 async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
@@ -89,43 +94,43 @@ async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
   if (code !== 0) throw new Error(stderr)
 }
 
-/** Until every node's task is among those that answer. */
-async function areAllAsked(manager: Daemon): Promise<void> {
-  await eventually('the tasks of all nodes answer', 60_000, async () => {
-    const answers = await Promise.all(
+/** Waits until the task of every node receives requests. */
+async function waitForAllTasks(manager: Daemon): Promise<void> {
+  await eventually('the tasks of all nodes respond', 60_000, async () => {
+    const responses = await Promise.all(
       Array.from({ length: 20 }, () => get(`http://${manager.address}:${port}/`)),
     )
-    return new Set(answers.map(({ facts }) => facts['node'])).size === 3
+    return new Set(responses.map(({ facts }) => facts['node'])).size === 3
   })
 }
 
-async function ask({ address }: Daemon): Promise<Shot> {
-  const beganMs = performance.now()
+async function sendRequest({ address }: Daemon): Promise<TimedRequest> {
+  const startMs = performance.now()
   const status = await get(`http://${address}:${port}/`).then(
-    (answer) => answer.status,
+    (response) => response.status,
     () => 0,
   )
-  return { beganMs, tookMs: performance.now() - beganMs, isAnswered: status === 200 }
+  return { startMs, durationMs: performance.now() - startMs, isOk: status === 200 }
 }
 
-async function askAfter(
+async function sendRequestsAfter(
   nodes: readonly Daemon[],
-  durationMs: number,
-  happens: () => void,
-): Promise<Shot[]> {
-  happens()
+  runMs: number,
+  action: () => void,
+): Promise<TimedRequest[]> {
+  action()
   const startedMs = performance.now()
-  const shots: Promise<Shot>[] = []
-  while (performance.now() - startedMs < durationMs) {
-    for (const node of nodes) shots.push(ask(node))
+  const requests: Promise<TimedRequest>[] = []
+  while (performance.now() - startedMs < runMs) {
+    for (const node of nodes) requests.push(sendRequest(node))
     await sleep(periodMs)
   }
-  const done = await Promise.all(shots)
-  return done.map((shot) => ({ ...shot, beganMs: shot.beganMs - startedMs }))
+  const done = await Promise.all(requests)
+  return done.map((request) => ({ ...request, beganMs: request.startMs - startedMs }))
 }
 
-/** When the last request began that was not answered promptly. */
-function lastLateMs(shots: readonly Shot[]): number {
-  const late = shots.filter(({ tookMs, isAnswered }) => !isAnswered || tookMs > promptMs)
-  return Math.round(Math.max(0, ...late.map(({ beganMs }) => beganMs)))
+/** Returns the start time of the last request that failed or was slow. */
+function lastLateMs(requests: readonly TimedRequest[]): number {
+  const late = requests.filter(({ durationMs, isOk }) => !isOk || durationMs > slowRequestMs)
+  return Math.round(Math.max(0, ...late.map(({ startMs }) => startMs)))
 }

@@ -1,96 +1,98 @@
-import { describeSpread, quantile, ratiosOf, withoutPeer, type Figure } from './figure.ts'
+import { formatSpread, quantile, ratiosOf, absoluteResult, type Result } from './result.ts'
 import type { IngressBenchOptions } from './ingress.ts'
-import { tellSettings } from './ingress/contender.ts'
-import { lineUp } from './ingress/line-up.ts'
+import { printSettings } from './ingress/proxy-under-test.ts'
+import { startProxies } from './ingress/proxy-set.ts'
 import { isInstalled } from './ingress/programs.ts'
-import { ask, type Answers, type Asking, type Clients } from './ingress/requests.ts'
-import { Stage } from './ingress/stage.ts'
+import { runH2load, type LoadStats, type LoadRate, type LoadClients } from './ingress/h2load.ts'
+import { Sandbox } from './ingress/sandbox.ts'
 
 type Options = Omit<IngressBenchOptions, 'rows' | 'morePorts'>
-/** Of ours, and of HAProxy if it is installed. */
+/** meshd's value, then HAProxy's if it is installed. */
 type Pair<Each> = readonly [Each, ...Each[]]
 
 interface Round {
-  /** As many requests as go. */
-  readonly full: Pair<Answers>
-  /** As many a second as the slower one answers with time to spare. */
-  readonly paced: Pair<Answers>
+  /** At the highest rate that each proxy reaches. */
+  readonly saturated: Pair<LoadStats>
+  /** At a fixed rate that the slower proxy sustains. */
+  readonly paced: Pair<LoadStats>
 }
 
 const paths = ['http', 'far-http'] as const
-/** A pair of HAProxies shakes hands for each connection, on a slow machine a hundred a second. */
+/** Two HAProxies do a TLS handshake per connection, about 100 a second on a slow machine. */
 const clientsOf = {
   http: { connections: 512, openingMs: 500 },
   'far-http': { connections: 128, openingMs: 3000 },
 } as const
-const share = 0.7
+const loadFactor = 0.7
 
-/** How long clients wait who do not ask less because answers are late. */
-export async function measureOpenLoop(options: Options): Promise<Figure[]> {
-  await using stage = new Stage()
-  const { contenders } = await lineUp(stage, options.engines, { paths, morePorts: [] })
-  tellSettings(contenders)
+/**
+ * Measures latency under open-loop load: clients keep their request rate when responses are late.
+ */
+export async function measureOpenLoop(options: Options): Promise<Result[]> {
+  await using sandbox = new Sandbox()
+  const { proxies } = await startProxies(sandbox, options.engines, { paths, morePorts: [] })
+  printSettings(proxies)
   const peers = isInstalled('haproxy') ? ['HAProxy'] : []
-  const figures: Figure[] = []
+  const results: Result[] = []
   for (const path of paths) {
     const addressOf = (name: string): string =>
-      contenders.find((each) => each.name === name)?.addresses[path] ?? ''
+      proxies.find((each) => each.name === name)?.addresses[path] ?? ''
     for (const engine of options.engines) {
       const pair = [addressOf(`meshd ${engine}`), ...peers.map(addressOf)] as const
-      const rounds = await compare(stage, pair, { ...options, clients: clientsOf[path] })
-      figures.push(...describe(`${path}, ${engine}`, rounds))
+      const rounds = await compare(sandbox, pair, { ...options, clients: clientsOf[path] })
+      results.push(...describe(`${path}, ${engine}`, rounds))
     }
   }
-  return figures
+  return results
 }
 
 async function compare(
-  stage: Stage,
+  sandbox: Sandbox,
   pair: Pair<string>,
-  options: Options & { readonly clients: Clients },
+  options: Options & { readonly clients: LoadClients },
 ): Promise<Round[]> {
   const { rounds, seconds, warmSeconds, clients } = options
-  const askBoth = async (how: Asking): Promise<Pair<Answers>> => [
-    await ask(stage, pair[0], { ...how, ...clients }),
-    ...(pair[1] === undefined ? [] : [await ask(stage, pair[1], { ...how, ...clients })]),
+  const loadBoth = async (rate: LoadRate): Promise<Pair<LoadStats>> => [
+    await runH2load(sandbox, pair[0], { ...rate, ...clients }),
+    ...(pair[1] === undefined ? [] : [await runH2load(sandbox, pair[1], { ...rate, ...clients })]),
   ]
-  await askBoth({ seconds: warmSeconds })
-  const found: Round[] = []
-  while (found.length < rounds) {
-    const full = await askBoth({ seconds })
-    const perSecond = share * Math.min(...full.map((each) => each.perSecond))
-    found.push({ full, paced: await askBoth({ seconds, perSecond }) })
+  await loadBoth({ seconds: warmSeconds })
+  const measured: Round[] = []
+  while (measured.length < rounds) {
+    const saturated = await loadBoth({ seconds })
+    const perSecond = loadFactor * Math.min(...saturated.map((each) => each.perSecond))
+    measured.push({ saturated, paced: await loadBoth({ seconds, perSecond }) })
   }
-  return found
+  return measured
 }
 
-function describe(where: string, rounds: readonly Round[]): Figure[] {
-  const full = rounds.map((round) => round.full)
+function describe(where: string, rounds: readonly Round[]): Result[] {
+  const saturated = rounds.map((round) => round.saturated)
   const paced = rounds.map((round) => round.paced)
-  const failed = [...full, ...paced].reduce((sum, [ours]) => sum + ours.failed, 0)
+  const failed = [...saturated, ...paced].reduce((sum, [ours]) => sum + ours.failed, 0)
   return [
-    ratio(`requests/s, ${where}`, full, ({ perSecond }) => perSecond),
+    ratio(`requests/s, ${where}`, saturated, ({ perSecond }) => perSecond),
     ratio(
-      `99 % of the answers at ${share * 100} % of what the slower one can do, ms from being sent, ${where}`,
+      `p99 latency in ms at ${loadFactor * 100} % of the slower proxy's capacity, ${where}`,
       paced,
       ({ p99Ms }) => p99Ms,
     ),
-    { what: `failed, ${where}`, value: failed, unit: 'requests', must: { atMost: 0 } },
+    { name: `failed, ${where}`, value: failed, unit: 'requests', target: { atMost: 0 } },
   ]
 }
 
 function ratio(
   what: string,
-  pairs: readonly Pair<Answers>[],
-  valueOf: (answers: Answers) => number,
-): Figure {
+  pairs: readonly Pair<LoadStats>[],
+  valueOf: (stats: LoadStats) => number,
+): Result {
   const ours = pairs.map(([each]) => valueOf(each))
   const theirs = pairs.flatMap(([, ...peers]) => peers.map(valueOf))
-  if (theirs.length === 0) return withoutPeer(what, ours, 'by meshd')
+  if (theirs.length === 0) return absoluteResult(what, ours, 'by meshd')
   return {
-    what,
+    name: what,
     value: quantile(ratiosOf(ours, theirs), 0.5),
     unit: 'of that of HAProxy',
-    spread: `meshd ${describeSpread(ours)}; HAProxy ${describeSpread(theirs)}`,
+    spread: `meshd ${formatSpread(ours)}; HAProxy ${formatSpread(theirs)}`,
   }
 }

@@ -2,26 +2,29 @@ import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Figure } from './figure.ts'
+import type { Result } from './result.ts'
 
-/** Proposals on the leader of three, in processes that Node runs as it runs `meshd`. */
-export async function measureProposals(): Promise<Figure[]> {
+/**
+ * Measures Raft proposals on the leader of three managers. The processes get the Node flags of
+ * `meshd`.
+ */
+export async function measureProposals(): Promise<Result[]> {
   const script = join(import.meta.dirname, 'proposals/leader.ts')
-  const leader = fork(script, { execArgv: flagsOfMeshd() })
+  const leader = fork(script, { execArgv: readNodeFlags() })
   const exited = once(leader, 'exit')
-  const figures = new Promise<Figure[]>((resolve, reject) => {
-    leader.once('message', (message) => resolve(message as Figure[]))
-    void exited.then(() => reject(new Error('the leader ended without figures')))
+  const reported = new Promise<Result[]>((resolve, reject) => {
+    leader.once('message', (message) => resolve(message as Result[]))
+    void exited.then(() => reject(new Error('the leader exited without results')))
   })
-  const found = await figures
+  const found = await reported
   await exited
   return found
 }
 
-/** Between the program and the script, in the line that `bin/meshd` ends in. */
-function flagsOfMeshd(): string[] {
+/** Reads the Node flags from the `exec` line of `bin/meshd`. */
+function readNodeFlags(): string[] {
   const script = readFileSync(join(import.meta.dirname, '../bin/meshd'), 'utf8')
   const line = /^exec "[^"]+" (.*) "[^"]+main\.ts"/m.exec(script)
-  if (line?.[1] === undefined) throw new Error('bin/meshd does not start Node as it used to')
+  if (line?.[1] === undefined) throw new Error('bin/meshd has no exec line of the expected form')
   return line[1].split(' ')
 }

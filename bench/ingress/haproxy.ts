@@ -1,30 +1,34 @@
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
-import { addressesAt, ports, type Contender } from './contender.ts'
-import type { Path } from './rows.ts'
-import type { Stage } from './stage.ts'
+import { addressesAt, ports, type ProxyUnderTest } from './proxy-under-test.ts'
+import type { ProxyPath } from './rows.ts'
+import type { Sandbox } from './sandbox.ts'
 
 const entryHost = '127.0.57.3'
-const farHost = '127.0.57.4'
+const remoteHost = '127.0.57.4'
 const splicingHost = '127.0.57.13'
 
-export interface PairFacts {
+/** The two-node set-up that every proxy is configured for. Clients connect to the entry node. */
+export interface Topology {
   readonly backend: string
-  /** Keys and certificates of the same kind as ours. */
+  /** The node identities. HAProxy uses the same kind of keys and certificates as meshd. */
   readonly entry: NodeIdentity
-  readonly far: NodeIdentity
-  /** Each is a service of the entry. */
-  readonly paths: readonly Path[]
-  /** Of the entry as well, without a gap; each of a service of its own that nobody asks for anything. */
+  readonly remote: NodeIdentity
+  /** The entry node has one service for each path. */
+  readonly paths: readonly ProxyPath[]
+  /** Consecutive further ports of the entry node, each of a service that gets no traffic. */
   readonly morePorts: readonly number[]
 }
 
-/** Two that trust each other by certificates; the entry also serves its own node. */
-export function startPair(stage: Stage, facts: PairFacts): Contender {
-  const { backend, entry, far, paths, morePorts } = facts
-  const bind = (path: Path): string => `bind ${entryHost}:${ports[path]}`
-  const toFar = (path: Path): string =>
-    `server far ${farHost}:${ports[path]} ssl ${trust(stage, entry, 'entry')}`
-  const services: Readonly<Record<Path, string>> = {
+/**
+ * Starts an entry and a remote HAProxy with mutual TLS between them. The entry one also proxies to
+ * the backend directly.
+ */
+export function startHaproxyPair(sandbox: Sandbox, topology: Topology): ProxyUnderTest {
+  const { backend, entry, remote, paths, morePorts } = topology
+  const bind = (path: ProxyPath): string => `bind ${entryHost}:${ports[path]}`
+  const toRemote = (path: ProxyPath): string =>
+    `server far ${remoteHost}:${ports[path]} ssl ${tlsOptions(sandbox, entry, 'entry')}`
+  const services: Readonly<Record<ProxyPath, string>> = {
     tcp: `listen tcp
   mode tcp
   option splice-auto
@@ -40,24 +44,24 @@ export function startPair(stage: Stage, facts: PairFacts): Contender {
     'far-tcp': `listen far-tcp
   mode tcp
   ${bind('far-tcp')}
-  ${toFar('far-tcp')}
+  ${toRemote('far-tcp')}
 `,
     'far-http': `listen far-http
   mode http
   option forwardfor
   ${bind('far-http')}
-  ${toFar('far-http')}
+  ${toRemote('far-http')}
 `,
   }
   const entrySettings = `${defaults}\n${paths.map((path) => services[path]).join('')}`
-  const farSettings = `${defaults}
+  const remoteSettings = `${defaults}
 listen far-tcp
   mode tcp
-  bind ${farHost}:${ports['far-tcp']} ssl ${trust(stage, far, 'far')}
+  bind ${remoteHost}:${ports['far-tcp']} ssl ${tlsOptions(sandbox, remote, 'far')}
   server backend ${backend}
 listen far-http
   mode http
-  bind ${farHost}:${ports['far-http']} ssl ${trust(stage, far, 'far')}
+  bind ${remoteHost}:${ports['far-http']} ssl ${tlsOptions(sandbox, remote, 'far')}
   server backend ${backend}
 `
   const more = morePorts.map(
@@ -67,20 +71,22 @@ listen far-http
   server backend ${backend}
 `,
   )
-  const all = { entry: `${entrySettings}${more.join('')}`, far: farSettings }
+  const all = { entry: `${entrySettings}${more.join('')}`, far: remoteSettings }
   const pids = Object.entries(all).map(([name, settings]) =>
-    stage.start('haproxy', ['-db', '-q', '-f', stage.write(`haproxy-${name}.cfg`, settings)]),
+    sandbox.start('haproxy', ['-db', '-q', '-f', sandbox.write(`haproxy-${name}.cfg`, settings)]),
   )
   return {
     name: 'HAProxy',
     pids,
     addresses: addressesAt(entryHost, paths),
-    settings: `${entrySettings}# and ${morePorts.length} more like tcp\n# the far node\n${farSettings}`,
+    settings: `${entrySettings}# and ${morePorts.length} more like tcp\n# the remote node\n${remoteSettings}`,
   }
 }
 
-/** `splice-auto` decides by itself when to spare the copies; this one always does. */
-export function startSplicing(stage: Stage, backend: string): Contender {
+/**
+ * Starts an HAProxy that always uses splice(2). With `splice-auto`, HAProxy decides per connection.
+ */
+export function startSplicingHaproxy(sandbox: Sandbox, backend: string): ProxyUnderTest {
   const settings = `${defaults}
 listen tcp
   mode tcp
@@ -89,16 +95,18 @@ listen tcp
   bind ${splicingHost}:${ports.tcp}
   server backend ${backend}
 `
-  const path = stage.write('haproxy-splicing.cfg', settings)
+  const path = sandbox.write('haproxy-splicing.cfg', settings)
   return {
     name: 'HAProxy with forced splice',
-    pids: [stage.start('haproxy', ['-db', '-q', '-f', path])],
+    pids: [sandbox.start('haproxy', ['-db', '-q', '-f', path])],
     addresses: addressesAt(splicingHost, ['tcp']),
     settings,
   }
 }
 
-/** Left alone it would keep so many descriptors for pipes that 20,000 are too few for 8,000 clients. */
+/**
+ * Without `maxpipes`, HAProxy reserves so many descriptors that 20,000 do not allow 8,000 clients.
+ */
 const defaults = `global
   maxconn 8200
   maxpipes 500
@@ -107,10 +115,10 @@ defaults
   timeout client 1h
   timeout server 1h`
 
-function trust(stage: Stage, identity: NodeIdentity, name: string): string {
-  const authority = identity.caCertificatesPem.join('')
-  const chain = `${identity.certificatePem}${authority}${identity.tlsKeyPem}`
-  const own = stage.write(`${name}.pem`, chain, 0o600)
-  const roots = stage.write('authority.pem', authority)
-  return `crt ${own} ca-file ${roots} verify required`
+function tlsOptions(sandbox: Sandbox, identity: NodeIdentity, name: string): string {
+  const ca = identity.caCertificatesPem.join('')
+  const chain = `${identity.certificatePem}${ca}${identity.tlsKeyPem}`
+  const certPath = sandbox.write(`${name}.pem`, chain, 0o600)
+  const caPath = sandbox.write('ca.pem', ca)
+  return `crt ${certPath} ca-file ${caPath} verify required`
 }

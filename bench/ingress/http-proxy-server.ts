@@ -1,4 +1,7 @@
-/** `http-proxy-server.ts LISTEN BACKEND`, each as `host:port`: the package as its readme shows it. */
+/**
+ * A reference proxy on the `http-proxy` package. Usage: `http-proxy-server.ts LISTEN BACKEND`, both
+ * as `host:port`.
+ */
 import { Agent } from 'node:http'
 import httpProxy from 'http-proxy'
 
@@ -10,6 +13,6 @@ httpProxy
     agent: new Agent({ keepAlive: true }),
     xfwd: true,
   })
-  // Without a listener it would end with the first client that goes away.
+  // Without an error listener, the first client that disconnects would end the process.
   .on('error', (_error, _request, response) => response.destroy())
   .listen(Number(port), hostname)

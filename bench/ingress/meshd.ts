@@ -1,32 +1,32 @@
 import type { Engine } from '../../src/io/engine.ts'
-import { addressesAt, type Contender } from './contender.ts'
-import type { PairFacts } from './haproxy.ts'
-import { startIngress } from './led-ingress.ts'
-import type { Stage } from './stage.ts'
-import { tablesOf } from './tables.ts'
+import { addressesAt, type ProxyUnderTest } from './proxy-under-test.ts'
+import type { Topology } from './haproxy.ts'
+import { startIngress } from './bench-ingress.ts'
+import type { Sandbox } from './sandbox.ts'
+import { buildRouteTables } from './route-tables.ts'
 
-/** The entry, and the far node. */
+/** For each engine, the addresses of the entry node and the remote node. */
 const hosts = {
   net: ['127.0.57.1', '127.0.57.2'],
   ring: ['127.0.57.6', '127.0.57.7'],
 } as const
 
-/** The ingress of two nodes; a task runs on each. */
-export async function startOurs(
-  stage: Stage,
-  facts: PairFacts,
+/** Starts the ingress processes of two nodes. Each node has one task. */
+export async function startMeshd(
+  sandbox: Sandbox,
+  topology: Topology,
   engine: Engine,
-): Promise<Contender> {
-  const [entryHost, farHost] = hosts[engine]
-  const entry = await startIngress(stage, facts.entry, { host: entryHost, engine })
-  const far = await startIngress(stage, facts.far, { host: farHost, engine })
-  const tables = tablesOf(facts, hosts[engine])
-  await Promise.all([entry.follow(tables.entry), far.follow(tables.far)])
+): Promise<ProxyUnderTest> {
+  const [entryHost, remoteHost] = hosts[engine]
+  const entry = await startIngress(sandbox, topology.entry, { host: entryHost, engine })
+  const remote = await startIngress(sandbox, topology.remote, { host: remoteHost, engine })
+  const tables = buildRouteTables(topology, hosts[engine])
+  await Promise.all([entry.applyRoutes(tables.entry), remote.applyRoutes(tables.remote)])
   return {
     name: `meshd ${engine}`,
-    pids: [entry.pid, far.pid],
-    addresses: addressesAt(entryHost, facts.paths),
+    pids: [entry.pid, remote.pid],
+    addresses: addressesAt(entryHost, topology.paths),
     settings: `engine ${engine}, a worker per core, default labels`,
-    compilesAsItRuns: true,
+    needsWarmUp: true,
   }
 }

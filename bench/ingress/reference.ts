@@ -1,18 +1,21 @@
 import { join } from 'node:path'
-import { ports, type Contender } from './contender.ts'
+import { ports, type ProxyUnderTest } from './proxy-under-test.ts'
 import { isInstalled } from './programs.ts'
-import type { Stage } from './stage.ts'
+import type { Sandbox } from './sandbox.ts'
 
 const caddyHost = '127.0.57.8'
 const packageHost = '127.0.57.10'
 
-/** Nobody whom we must beat: what people know, and what they write themselves. HTTP only. */
-export function startReferences(stage: Stage, backend: string): Contender[] {
-  const caddy = isInstalled('caddy') ? [startCaddy(stage, backend)] : []
-  return [...caddy, startPackage(stage, backend)]
+/**
+ * Starts Caddy and the `http-proxy` package. They serve HTTP only, and are shown for orientation:
+ * no target refers to them.
+ */
+export function startReferences(sandbox: Sandbox, backend: string): ProxyUnderTest[] {
+  const caddy = isInstalled('caddy') ? [startCaddy(sandbox, backend)] : []
+  return [...caddy, startHttpProxyPackage(sandbox, backend)]
 }
 
-function startCaddy(stage: Stage, backend: string): Contender {
+function startCaddy(sandbox: Sandbox, backend: string): ProxyUnderTest {
   const http = `${caddyHost}:${ports.http}`
   const proxy = { handler: 'reverse_proxy', upstreams: [{ dial: backend }] }
   const server = {
@@ -23,22 +26,22 @@ function startCaddy(stage: Stage, backend: string): Contender {
   const settings = JSON.stringify({
     admin: { disabled: true, config: { persist: false } },
     logging: { logs: { default: { level: 'ERROR' } } },
-    storage: { module: 'file_system', root: stage.folder },
+    storage: { module: 'file_system', root: sandbox.folder },
     apps: { http: { servers: { server } } },
   })
-  const pid = stage.start('caddy', ['run', '--config', stage.write('caddy.json', settings)])
+  const pid = sandbox.start('caddy', ['run', '--config', sandbox.write('caddy.json', settings)])
   return { name: 'Caddy', pids: [pid], addresses: { http }, settings }
 }
 
-function startPackage(stage: Stage, backend: string): Contender {
+function startHttpProxyPackage(sandbox: Sandbox, backend: string): ProxyUnderTest {
   const http = `${packageHost}:${ports.http}`
   const script = join(import.meta.dirname, 'http-proxy-server.ts')
-  const pid = stage.start(process.execPath, ['--no-deprecation', script, http, backend])
+  const pid = sandbox.start(process.execPath, ['--no-deprecation', script, http, backend])
   return {
     name: 'http-proxy',
     pids: [pid],
     addresses: { http },
-    settings: 'the npm package in one process, with an agent that keeps connections',
-    compilesAsItRuns: true,
+    settings: 'the npm package in one process, with a keep-alive agent',
+    needsWarmUp: true,
   }
 }

@@ -1,4 +1,4 @@
--- What failed and how long an answer took, as one line that a program reads.
+-- A wrk script that prints the number of failures and the median latency as one line of JSON.
 done = function(summary, latency)
   local errors = summary.errors
   local failed = errors.connect + errors.read + errors.write + errors.status + errors.timeout

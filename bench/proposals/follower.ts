@@ -1,4 +1,7 @@
-/** A manager in a process of its own: `follower.ts BLOCK NUMBER TOKEN`; ends with whoever started it. */
+/**
+ * A follower for the proposals benchmark. Usage: `follower.ts BLOCK NUMBER TOKEN`. It exits with
+ * its parent process.
+ */
 import { RealNodes } from '../../test/mesh/node/real-nodes.ts'
 
 const [block = '', number = '', token = ''] = process.argv.slice(2)

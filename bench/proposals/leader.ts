@@ -10,55 +10,55 @@ import { meshPolicy } from '../../src/model/cluster/mesh-policy.ts'
 import { RealNodes, type RealNode } from '../../test/mesh/node/real-nodes.ts'
 import { eventually, sleep } from '../../test/support/daemon.ts'
 import { cpuSeconds, MachineLoad } from '../../test/support/load/process-cost.ts'
-import { describeSpread, quantile, rounded, type Figure } from '../figure.ts'
+import { formatSpread, quantile, formatNumber, type Result } from '../result.ts'
 
 const block = '127.0.48'
-const atOnce = 64
+const concurrency = 64
 const proposalBytes = 256
 const warmUpMs = 5000
 const windowMs = 1000
 const windows = 10
-const singles = 500
+const sequentialProposals = 500
 
-/** The leader of three in this process, and a process for each follower. */
-async function measure(): Promise<Figure[]> {
+/** Runs the leader in this process and each of two followers in a child process. */
+async function measure(): Promise<Result[]> {
   await using scope = new AsyncDisposableStack()
   const nodes = scope.use(new RealNodes(block))
-  const founder = await nodes.found()
-  const followers = [await startFollower(2, founder), await startFollower(3, founder)]
+  const leader = await nodes.found()
+  const followers = [await startFollower(2, leader), await startFollower(3, leader)]
   scope.defer(async () => {
     for (const follower of followers) follower.disconnect()
     await Promise.all(followers.map((follower) => once(follower, 'exit')))
   })
-  await eventually('three vote', 10_000, () => votersOf(founder) === 3)
+  await eventually('there are three voters', 10_000, () => countVoters(leader) === 3)
 
-  const { node } = founder
-  await runAtOnce(node, warmUpMs)
-  const many = await measureAtOnce(node, followers)
-  const single = await measureSingles(node)
+  const { node } = leader
+  await runConcurrently(node, warmUpMs)
+  const many = await measureConcurrent(node, followers)
+  const single = await measureSequential(node)
   return [...many, single, await measureSync(nodes.dir)]
 }
 
 async function startFollower(number: number, { view }: RealNode): Promise<ChildProcess> {
   const cluster = meshPolicy.authority(view)
-  if (cluster === null) throw new Error('the founder has no authority')
+  if (cluster === null) throw new Error('the leader has no CA')
   const digest = caDigest(cluster.caCertificatePem)
   const token = formatJoinToken({ caDigest: digest, secret: cluster.joinSecrets.manager })
   const child = fork(join(import.meta.dirname, 'follower.ts'), [block, String(number), token])
   await Promise.race([
     once(child, 'message'),
-    once(child, 'exit').then(() => Promise.reject(new Error(`follower ${number} ended`))),
+    once(child, 'exit').then(() => Promise.reject(new Error(`follower ${number} exited`))),
   ])
   return child
 }
 
-const votersOf = ({ node, view }: RealNode): number =>
+const countVoters = ({ node, view }: RealNode): number =>
   meshPolicy.members(view).filter((member) => node.isRaftMember(member.node)).length
 
-async function measureAtOnce(
+async function measureConcurrent(
   node: LocalMeshNode,
   followers: readonly ChildProcess[],
-): Promise<Figure[]> {
+): Promise<Result[]> {
   const load = new MachineLoad()
   const pids = [process.pid, ...followers.map(({ pid = 0 }) => pid)]
   const before = pids.map(cpuSeconds)
@@ -66,69 +66,75 @@ async function measureAtOnce(
   const latencies: number[] = []
   for (let window = 0; window < windows; window++) {
     const startedMs = performance.now()
-    const found = await runAtOnce(node, windowMs)
+    const found = await runConcurrently(node, windowMs)
     rates.push(found.length / ((performance.now() - startedMs) / 1000))
     latencies.push(...found)
   }
   const used = pids.map((pid, at) => cpuSeconds(pid) - (before[at] ?? 0))
-  const micros = used.map((seconds) => rounded((seconds * 1e6) / latencies.length)).join(', ')
+  const micros = used.map((seconds) => formatNumber((seconds * 1e6) / latencies.length)).join(', ')
   const total = used.reduce((sum, seconds) => sum + seconds, 0)
   const shared = `${load.describe(total)}; µs of CPU a commit on leader and followers: ${micros}`
   return [
     {
-      what: `${atOnce} proposals of ${proposalBytes} bytes at once`,
+      name: `${concurrency} proposals of ${proposalBytes} bytes at once`,
       value: quantile(rates, 0.5),
       unit: 'commits/s',
-      must: { atLeast: 5000 },
-      spread: `${describeSpread(rates)}; ${shared}`,
+      target: { atLeast: 5000 },
+      spread: `${formatSpread(rates)}; ${shared}`,
     },
     {
-      what: `p99 of ${atOnce} at once`,
+      name: `p99 of ${concurrency} at once`,
       value: quantile(latencies, 0.99),
       unit: 'ms',
-      must: { atMost: 20 },
-      spread: describeSpread(latencies),
+      target: { atMost: 20 },
+      spread: formatSpread(latencies),
     },
   ]
 }
 
-async function measureSingles(node: LocalMeshNode): Promise<Figure> {
+async function measureSequential(node: LocalMeshNode): Promise<Result> {
   const latencies: number[] = []
-  for (let number = 0; number < singles; number++) latencies.push(await proposeOne(node, 0))
+  for (let number = 0; number < sequentialProposals; number++)
+    latencies.push(await proposeOne(node, 0))
   return {
-    what: 'one proposal at a time, median',
+    name: 'one proposal at a time, median',
     value: quantile(latencies, 0.5),
     unit: 'ms',
-    must: { atMost: 3 },
-    spread: `${describeSpread(latencies)}, p99 ${rounded(quantile(latencies, 0.99))}`,
+    target: { atMost: 3 },
+    spread: `${formatSpread(latencies)}, p99 ${formatNumber(quantile(latencies, 0.99))}`,
   }
 }
 
-/** Each of the lanes proposes again as soon as its last proposal is applied; answers with latencies. */
-async function runAtOnce(node: LocalMeshNode, durationMs: number): Promise<number[]> {
+/**
+ * Runs clients that each propose again as soon as their last proposal is applied. Resolves with the
+ * latencies in milliseconds.
+ */
+async function runConcurrently(node: LocalMeshNode, durationMs: number): Promise<number[]> {
   const latencies: number[] = []
   const endMs = performance.now() + durationMs
-  const lane = async (number: number): Promise<void> => {
+  const client = async (number: number): Promise<void> => {
     while (performance.now() < endMs) latencies.push(await proposeOne(node, number))
   }
-  await Promise.all(Array.from({ length: atOnce }, (_, number) => lane(number)))
+  await Promise.all(Array.from({ length: concurrency }, (_, number) => client(number)))
   return latencies
 }
 
-async function proposeOne(node: LocalMeshNode, lane: number): Promise<number> {
+async function proposeOne(node: LocalMeshNode, client: number): Promise<number> {
   const startedMs = performance.now()
-  const result = await node.propose(changesOf(lane))
+  const result = await node.propose(changesOf(client))
   if (result.kind !== 'applied') throw new Error(`refused: ${result.refusal.code}`)
   return performance.now() - startedMs
 }
 
 const created = new Set<number>()
 
-/** The lane's own object, replaced by one as large; made when it is not there. */
-function changesOf(lane: number): readonly Change[] {
-  const isNew = !created.has(lane)
-  created.add(lane)
-  const object = { kind: 'bench', id: `lane-${lane}`, claims: [], body: { filler } }
+/**
+ * Creates the client's object on the first call, and replaces it with one of equal size after that.
+ */
+function changesOf(client: number): readonly Change[] {
+  const isNew = !created.has(client)
+  created.add(client)
+  const object = { kind: 'bench', id: `lane-${client}`, claims: [], body: { filler } }
   return [isNew ? { kind: 'create', object } : { kind: 'update', object, ifVersion: null }]
 }
 
@@ -147,8 +153,8 @@ const filler = 'x'.repeat(
     }).length,
 )
 
-/** What the disk alone takes, to read the others by. */
-async function measureSync(dir: string): Promise<Figure> {
+/** Measures the disk's own latency, as a baseline for the other results. */
+async function measureSync(dir: string): Promise<Result> {
   const file = await new FsDisk(dir).openAppend('sync-probe')
   const samples: number[] = []
   const data = new Uint8Array(proposalBytes)
@@ -161,10 +167,10 @@ async function measureSync(dir: string): Promise<Figure> {
   }
   await file.close()
   return {
-    what: 'an append and fdatasync of this disk, median',
+    name: 'an append and fdatasync of this disk, median',
     value: quantile(samples, 0.5),
     unit: 'ms',
-    spread: `${describeSpread(samples)}, p99 ${rounded(quantile(samples, 0.99))}`,
+    spread: `${formatSpread(samples)}, p99 ${formatNumber(quantile(samples, 0.99))}`,
   }
 }
 

@@ -1,9 +1,12 @@
+import QuickLRU from 'quick-lru'
 import type { Clock } from './clock.ts'
 import { sourceKeyOf } from './ip-address.ts'
+import { TokenBucket } from './rate-limit.ts'
 
+/** A limit on unauthenticated peers, for all of them together and for each source address. */
 export interface AdmissionLimits {
-  readonly whole: number
-  /** Less than the whole: one address must not shut the others out. */
+  readonly total: number
+  /** Lower than `total`, so that one address cannot exclude the others. */
   readonly perAddress: number
 }
 
@@ -11,117 +14,106 @@ export interface AdmissionLimits {
  * Concurrent connections of unauthenticated peers on a cluster port (2377, 7946, 4789). The limit per
  * address is high because members that start together may share one address behind a NAT.
  */
-export const handshakeLimits: AdmissionLimits = { whole: 512, perAddress: 128 }
+export const handshakeLimits: AdmissionLimits = { total: 512, perAddress: 128 }
 
-interface Stay {
-  /** Ends it for the sake of somebody else's; false when it is too late for that. */
-  readonly end: () => boolean
+interface Admission {
+  /** Closes the connection to free its slot. Returns false if it can no longer be closed. */
+  readonly evict: () => boolean
 }
 
 /**
- * How many strangers are attended to at once: altogether, and from one address. Where all places are
- * taken, the address that holds most of them gives its oldest to a newcomer from another one.
+ * Limits the concurrent connections of unauthenticated peers, in total and per source address. When
+ * the total is reached, the oldest connection of the address that has the most is evicted in favour
+ * of an address that has fewer.
  */
 export class ConcurrencyLimiter {
   readonly #limits: AdmissionLimits
-  /** Of each address the stays, the oldest first. */
-  readonly #byAddress = new Map<string, Set<Stay>>()
-  #running = 0
+  /** The admissions of each source key, oldest first. */
+  readonly #byAddress = new Map<string, Set<Admission>>()
+  #active = 0
 
   constructor(limits: AdmissionLimits) {
     this.#limits = limits
   }
 
-  /** Ends this one's stay, once, however often it is called; null when there is no room for it. */
-  enter(host: string, end: Stay['end'] = () => false): (() => void) | null {
+  /**
+   * Admits a connection from the IP address `host`.
+   *
+   * @returns An idempotent function that frees the slot, or null if a limit is reached.
+   */
+  enter(host: string, evict: Admission['evict'] = () => false): (() => void) | null {
     const address = sourceKeyOf(host)
-    const known = this.#byAddress.get(address)?.size ?? 0
-    if (known >= this.#limits.perAddress) return null
-    if (this.#running >= this.#limits.whole && !this.#makeRoom(known)) return null
-    const stay = { end }
-    const stays = this.#byAddress.get(address) ?? new Set()
-    this.#byAddress.set(address, stays.add(stay))
-    this.#running++
-    return () => this.#leave(address, stay)
+    const held = this.#byAddress.get(address)?.size ?? 0
+    if (held >= this.#limits.perAddress) return null
+    if (this.#active >= this.#limits.total && !this.#evictFor(held)) return null
+    const admission = { end: evict }
+    const admissions = this.#byAddress.get(address) ?? new Set()
+    this.#byAddress.set(address, admissions.add(admission))
+    this.#active++
+    return () => this.#leave(address, admission)
   }
 
-  /** For an address that holds so many places already. */
-  #makeRoom(known: number): boolean {
-    let greediest: [string, ReadonlySet<Stay>] | null = null
-    for (const one of this.#byAddress) {
-      if (one[1].size > (greediest?.[1].size ?? known)) greediest = one
+  /** Evicts one connection of the address that has the most, if that is more than `held`. */
+  #evictFor(held: number): boolean {
+    let largest: [string, ReadonlySet<Admission>] | null = null
+    for (const entry of this.#byAddress) {
+      if (entry[1].size > (largest?.[1].size ?? held)) largest = entry
     }
-    if (greediest === null) return false
-    const [address, stays] = greediest
-    for (const stay of stays) {
-      if (!stay.end()) continue
-      this.#leave(address, stay)
+    if (largest === null) return false
+    const [address, admissions] = largest
+    for (const admission of admissions) {
+      if (!admission.evict()) continue
+      this.#leave(address, admission)
       return true
     }
     return false
   }
 
-  #leave(address: string, stay: Stay): void {
-    const stays = this.#byAddress.get(address)
-    if (stays?.delete(stay) !== true) return
-    this.#running--
-    if (stays.size === 0) this.#byAddress.delete(address)
+  #leave(address: string, admission: Admission): void {
+    const admissions = this.#byAddress.get(address)
+    if (admissions?.delete(admission) !== true) return
+    this.#active--
+    if (admissions.size === 0) this.#byAddress.delete(address)
   }
 }
 
-export interface Rates {
-  /** What may come in one moment. */
+/** The parameters of a `RateLimiter`, in requests. */
+export interface AdmissionRates {
+  /** The capacity of the token buckets. */
   readonly burst: AdmissionLimits
-  /** What may come in the long run. */
+  /** The refill rate of the token buckets. */
   readonly perSecond: AdmissionLimits
 }
 
-interface Bucket {
-  readonly left: number
-  readonly atMs: number
-}
+/**
+ * An address that is dropped from the cache gets a full bucket again, but the total still applies.
+ */
+const maxAddresses = 1024
 
-/** Of addresses that were heard lately; who is forgotten begins anew, within the whole. */
-const maxRemembered = 1024
-
-/** How often strangers may ask: altogether, and from one address. */
+/** Limits the request rate of unauthenticated peers, in total and per source address. */
 export class RateLimiter {
-  readonly #rates: Rates
+  readonly #rates: AdmissionRates
   readonly #clock: Clock
-  readonly #byAddress = new Map<string, Bucket>()
-  #whole: Bucket
+  readonly #byAddress = new QuickLRU<string, TokenBucket>({ maxSize: maxAddresses })
+  readonly #total: TokenBucket
 
-  constructor(rates: Rates, clock: Clock) {
+  constructor(rates: AdmissionRates, clock: Clock) {
     this.#rates = rates
     this.#clock = clock
-    this.#whole = { left: rates.burst.whole, atMs: clock.monotonicMs() }
+    this.#total = new TokenBucket(rates.burst.total, rates.perSecond.total)
   }
 
-  /** False when it comes too soon; then it does not count. */
+  /**
+   * Counts a request from the IP address `host`. Returns false, and counts nothing, over a limit.
+   */
   take(host: string): boolean {
     const address = sourceKeyOf(host)
-    const atMs = this.#clock.monotonicMs()
-    const { burst } = this.#rates
-    const whole = this.#filled(this.#whole, 'whole', atMs)
-    const known = this.#byAddress.get(address) ?? { left: burst.perAddress, atMs }
-    const own = this.#filled(known, 'perAddress', atMs)
-    if (whole.left < 1 || own.left < 1) return false
-    this.#whole = { left: whole.left - 1, atMs }
-    this.#remember(address, { left: own.left - 1, atMs })
-    return true
-  }
-
-  #filled({ left, atMs }: Bucket, of: keyof AdmissionLimits, nowMs: number): Bucket {
+    const nowMs = this.#clock.monotonicMs()
     const { burst, perSecond } = this.#rates
-    const gained = ((nowMs - atMs) / 1000) * perSecond[of]
-    return { left: Math.min(burst[of], left + gained), atMs: nowMs }
-  }
-
-  #remember(address: string, bucket: Bucket): void {
-    this.#byAddress.delete(address)
+    const bucket =
+      this.#byAddress.get(address) ?? new TokenBucket(burst.perAddress, perSecond.perAddress)
+    if (!this.#total.hasToken(nowMs) || !bucket.take(nowMs)) return false
     this.#byAddress.set(address, bucket)
-    if (this.#byAddress.size <= maxRemembered) return
-    const [oldest] = this.#byAddress.keys()
-    if (oldest !== undefined) this.#byAddress.delete(oldest)
+    return this.#total.take(nowMs)
   }
 }

@@ -1,13 +1,22 @@
-/** A bug in our own code. Nobody catches it: it ends the process. */
+/** A bug in meshd itself. It is never caught, so it ends the process. */
 export class InvariantError extends Error {
   override readonly name = 'InvariantError'
 }
 
-export function assert(condition: boolean, because: string): asserts condition {
-  if (!condition) throw new InvariantError(because)
+/**
+ * Checks an invariant.
+ *
+ * @throws InvariantError with `message` if `condition` is false.
+ */
+export function assert(condition: boolean, message: string): asserts condition {
+  if (!condition) throw new InvariantError(message)
 }
 
-/** The end of a switch over a union: a new member breaks the build here. */
+/**
+ * Marks the default case of an exhaustive switch. A new member of the union fails to compile here.
+ *
+ * @throws InvariantError always.
+ */
 export function unreachable(value: never): never {
   throw new InvariantError(`unreachable: ${JSON.stringify(value)}`)
 }

@@ -1,7 +1,9 @@
-/** Unreliable packets between members; the implementation seals them (AES-256-GCM). */
+/**
+ * Unreliable, unordered packets between members. The implementation encrypts them (AES-256-GCM).
+ */
 export interface Datagrams {
-  /** Fire and forget; `to` is `host:port`. */
+  /** Sends a packet to the address `to` (`host:port`). Failures are not reported. */
   send(to: string, packet: Uint8Array): void
-  /** Called for every packet that opened with a key we hold. One listener. */
+  /** Sets the one listener. It receives every packet that a known key decrypts. */
   onPacket(listener: (from: string, packet: Uint8Array) => void): void
 }

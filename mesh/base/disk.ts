@@ -1,31 +1,40 @@
 /**
- * A directory on a disk, as storage sees it. Paths are relative to it. Every failure rejects with a
- * `MeshError`; a failed `sync` is final: callers must end the process, never retry (fsyncgate).
+ * The file operations that storage needs, on one directory. Paths are relative to that directory.
+ * Every failure rejects with a `MeshError`.
  */
 export interface Disk {
-  /** Null when there is no such file. */
+  /** Resolves with null if the file does not exist. */
   read(path: string): Promise<Uint8Array | null>
-  /** Atomic and durable: temporary file, fsync, rename, fsync of the directory. Mode 0600. */
+  /**
+   * Replaces a file atomically and durably: temporary file, fsync, rename, fsync of the directory.
+   * The file has mode 0600.
+   */
   replace(path: string, data: Uint8Array): Promise<void>
   remove(path: string): Promise<void>
-  /** File names in a directory, sorted; empty when it does not exist. */
+  /** Lists the file names in a directory, sorted. A missing directory is empty. */
   list(directory: string): Promise<string[]>
-  /** Opens for appending, creating file and directory (durably) when missing. */
+  /** Opens a file for appending. A missing file or directory is created durably. */
   openAppend(path: string): Promise<AppendFile>
-  /** How much more fits on it, and where an operator finds it. */
+  /** Reports the free space of the file system. */
   freeSpace(): Promise<DiskSpace>
-  /** Cuts a file to `length` bytes and makes that durable. */
+  /** Truncates a file to `length` bytes, durably. */
   truncate(path: string, length: number): Promise<void>
 }
 
+/** The free space of a file system. */
 export interface DiskSpace {
   readonly freeBytes: number
-  readonly where: string
+  /** The directory, for messages to the operator. */
+  readonly path: string
 }
 
+/** A file that is open for appending. */
 export interface AppendFile {
   append(data: Uint8Array): Promise<void>
-  /** fdatasync. */
+  /**
+   * Calls fdatasync(2). A failure is final: the kernel may have dropped the dirty pages, so a retry
+   * could report success for lost data. The caller must end the process.
+   */
   sync(): Promise<void>
   close(): Promise<void>
 }

@@ -1,33 +1,41 @@
 import { assert } from './assert.ts'
 
-/** Of those that have left, before the list is shortened. */
-const forgottenMost = 1024
+/** The array is compacted when this many slots at its start are empty. */
+const maxEmptySlots = 1024
 
-/** A queue that is filled and emptied in every turn: an array would give its memory up each time. */
+/**
+ * A first-in, first-out queue that keeps its storage when it becomes empty. A plain array would
+ * free and allocate memory each time, which matters for queues that drain in every loop iteration.
+ */
 export class Fifo<Item> {
   length = 0
   readonly #items: (Item | undefined)[] = []
-  #first = 0
+  #head = 0
 
   push(item: Item): void {
-    this.#items[this.#first + this.length] = item
+    this.#items[this.#head + this.length] = item
     this.length += 1
   }
 
+  /**
+   * Removes and returns the oldest item.
+   *
+   * @throws InvariantError if the queue is empty.
+   */
   shift(): Item {
-    const item = this.#items[this.#first]
-    assert(item !== undefined, 'something waits')
-    this.#items[this.#first] = undefined
+    const item = this.#items[this.#head]
+    assert(item !== undefined, 'the queue is empty')
+    this.#items[this.#head] = undefined
     this.length -= 1
-    this.#first = this.length === 0 ? 0 : this.#first + 1
-    if (this.#first === forgottenMost) {
-      this.#items.splice(0, this.#first)
-      this.#first = 0
+    this.#head = this.length === 0 ? 0 : this.#head + 1
+    if (this.#head === maxEmptySlots) {
+      this.#items.splice(0, this.#head)
+      this.#head = 0
     }
     return item
   }
 
   *[Symbol.iterator](): Generator<Item> {
-    for (let at = 0; at < this.length; at++) yield this.#items[this.#first + at] as Item
+    for (let at = 0; at < this.length; at++) yield this.#items[this.#head + at] as Item
   }
 }

@@ -47,7 +47,7 @@ export function parseIpRange(text: string): IpRange | null {
  */
 export const canonicalIp = (text: string): string | null => parseHost(text)?.toString() ?? null
 
-/** Whether `host`, an address as a socket reports it, lies in one of `ranges`. */
+/** Whether `host`, an address as a socket reports it, is in one of `ranges`. */
 export function isInRanges(host: string, ranges: readonly IpRange[]): boolean {
   const parsed = parseHost(withoutZone(host))
   if (parsed === null) return false

@@ -1,15 +1,20 @@
+/** The structured fields of a log line. */
 export type LogFields = { readonly [name: string]: unknown }
 
-/** Structured logging as a dependency: facts first, then a message that never contains them. */
+/**
+ * A structured logger, as an injected dependency. The message is constant text; everything that
+ * varies goes into the fields.
+ */
 export interface Log {
-  debug(facts: LogFields, message: string): void
-  info(facts: LogFields, message: string): void
-  warn(facts: LogFields, message: string): void
-  error(facts: LogFields, message: string): void
-  /** A log whose lines carry `area` as the part of the program that speaks. */
+  debug(fields: LogFields, message: string): void
+  info(fields: LogFields, message: string): void
+  warn(fields: LogFields, message: string): void
+  error(fields: LogFields, message: string): void
+  /** Returns a logger whose lines name `area` as the component that wrote them. */
   child(area: string): Log
 }
 
+/** A logger that discards everything. */
 export const silentLog: Log = {
   debug: () => {},
   info: () => {},

@@ -1,7 +1,7 @@
 /**
- * A fault of the world (disk, network, engine, operator's input) as data. Codes are API and stay;
- * facts are what an operator needs to act. Only `src/api` and `src/meshctl` turn faults into words
- * for people, status and exit codes.
+ * An expected failure of the environment (disk, network, engine, operator input), as data. The code
+ * is stable API. The other fields are the details that an operator needs. The API server, `meshd`
+ * and `meshctl` turn faults into messages, HTTP statuses and exit codes.
  */
 export interface Fault {
   /** `area/what`, such as `raft/no-leader`. */
@@ -9,16 +9,18 @@ export interface Fault {
   readonly [fact: string]: unknown
 }
 
+/** The exception that carries a `Fault`. Its message is the code, followed by the details. */
 export class MeshError<F extends Fault = Fault> extends Error {
   override readonly name = 'MeshError'
   readonly fault: F
 
   constructor(fault: F, options?: ErrorOptions) {
-    super(describe(fault), options)
+    super(formatFault(fault), options)
     this.fault = fault
   }
 }
 
+/** Whether `error` is a `MeshError` with the given code. */
 export function isFault<Code extends string>(
   error: unknown,
   code: Code,
@@ -26,8 +28,8 @@ export function isFault<Code extends string>(
   return error instanceof MeshError && error.fault.code === code
 }
 
-function describe(fault: Fault): string {
-  const { code, ...facts } = fault
-  const shown = Object.entries(facts).map(([name, value]) => `${name}=${JSON.stringify(value)}`)
-  return shown.length === 0 ? code : `${code} (${shown.join(', ')})`
+function formatFault(fault: Fault): string {
+  const { code, ...details } = fault
+  const pairs = Object.entries(details).map(([name, value]) => `${name}=${JSON.stringify(value)}`)
+  return pairs.length === 0 ? code : `${code} (${pairs.join(', ')})`
 }

@@ -1,10 +1,10 @@
-/** Randomness as a dependency: production draws from the system, tests from a seed. */
+/** A source of randomness, as an injected dependency. Tests and simulations use a seeded one. */
 export interface Random {
-  /** An integer in [0, bound); bound is a positive integer up to 2^32. */
+  /** Returns an integer in [0, bound). `bound` is a positive integer up to 2^32. */
   below(bound: number): number
 }
 
-/** The same seed gives the same sequence on every machine (mulberry32). */
+/** A mulberry32 generator: a seed gives the same sequence on every machine. Not cryptographic. */
 export class SeededRandom implements Random {
   #state: number
 
@@ -21,7 +21,7 @@ export class SeededRandom implements Random {
   }
 }
 
-/** A new order, drawn fairly (Fisher–Yates); the input is left alone. */
+/** Returns a copy of `items` in uniformly random order (Fisher–Yates). */
 export function shuffled<T>(items: readonly T[], random: Random): T[] {
   const result = [...items]
   for (let last = result.length - 1; last > 0; last--) {

@@ -4,7 +4,7 @@ import { RateLimiter, ConcurrencyLimiter } from '../../../mesh/base/admission-li
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
 test('so many are attended to at once, from one address and altogether', () => {
-  const attendance = new ConcurrencyLimiter({ whole: 3, perAddress: 2 })
+  const attendance = new ConcurrencyLimiter({ total: 3, perAddress: 2 })
   const [first, second] = [attendance.enter('10.0.0.1'), attendance.enter('10.0.0.1')]
   assert.ok(first !== null && second !== null)
   assert.equal(attendance.enter('10.0.0.1'), null)
@@ -18,7 +18,7 @@ test('so many are attended to at once, from one address and altogether', () => {
 })
 
 test('where all places are taken, the greediest address gives its oldest to others', () => {
-  const attendance = new ConcurrencyLimiter({ whole: 5, perAddress: 3 })
+  const attendance = new ConcurrencyLimiter({ total: 5, perAddress: 3 })
   const ended: string[] = []
   const enter = (host: string, name: string, canEnd = true): boolean =>
     attendance.enter(host, () => canEnd && ended.push(name) > 0) !== null
@@ -34,7 +34,7 @@ test('where all places are taken, the greediest address gives its oldest to othe
 })
 
 test('a network of IPv6 that one machine has counts as one address', () => {
-  const attendance = new ConcurrencyLimiter({ whole: 10, perAddress: 1 })
+  const attendance = new ConcurrencyLimiter({ total: 10, perAddress: 1 })
   assert.ok(attendance.enter('2001:db8::1') !== null)
   assert.equal(attendance.enter('2001:db8:0:0:ffff::2'), null)
   assert.equal(attendance.enter('2001:db8:0:0:1:2:3:4'), null)

@@ -12,7 +12,7 @@ import { dialled } from './test-tasks.ts'
 import { openTwoNodes, reachEachOther, type TwoNodes } from './two-nodes.ts'
 
 const cluster = new TestCluster()
-const { whole, perAddress } = handshakeLimits
+const { total: whole, perAddress } = handshakeLimits
 let nodes: TwoNodes
 let sockets: Socket[]
 

@@ -1,24 +1,26 @@
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 
-/** As many as a listener's queue holds: whoever finds it full tries again a second later. */
-const atOnce = 256
+/**
+ * Fits in a listener's backlog. A SYN that finds the backlog full is retransmitted after a second.
+ */
+const connectBatchSize = 256
 
-/** Clients that have connected and say nothing. */
-export class Crowd implements Disposable {
+/** TCP clients that connect and send nothing. */
+export class IdleClients implements Disposable {
   readonly #sockets: Socket[] = []
 
   async grow(address: string, size: number): Promise<void> {
     const { hostname: host, port } = new URL(`tcp://${address}`)
     while (this.#sockets.length < size) {
-      const count = Math.min(atOnce, size - this.#sockets.length)
+      const count = Math.min(connectBatchSize, size - this.#sockets.length)
       const sockets = Array.from({ length: count }, () => connect(Number(port), host))
       this.#sockets.push(...sockets)
       await Promise.all(sockets.map((socket) => once(socket, 'connect')))
     }
   }
 
-  /** Those that nobody has closed yet. */
+  /** The number of connections that are still open. */
   get size(): number {
     return this.#sockets.filter(({ readyState }) => readyState === 'open').length
   }

@@ -6,20 +6,23 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathOf } from './programs.ts'
 
-const exitLimitMs = 10_000
+const exitTimeoutMs = 10_000
 
-/** A folder and processes that are gone when the bench ends, however it ends. */
-export class Stage {
+/**
+ * A temporary folder and child processes that are removed when the benchmark ends, also on a
+ * signal.
+ */
+export class Sandbox {
   readonly folder = mkdtempSync(join(tmpdir(), 'meshd-bench-'))
-  readonly #ends: (() => void)[] = []
+  readonly #cleanups: (() => void)[] = []
   readonly #exits: Promise<unknown>[] = []
   readonly #clear = (): void => {
-    this.#endAll()
+    this.#runCleanups()
     removeAll(this.folder)
   }
 
   constructor() {
-    // nginx reads as another user when it was started by root.
+    // When root starts nginx, its workers read the files as another user.
     chmodSync(this.folder, 0o755)
     process.once('exit', this.#clear)
     process.once('SIGTERM', exitNow)
@@ -38,53 +41,56 @@ export class Stage {
     return path
   }
 
-  /** It says on our standard error why it does not start. */
+  /** Starts a program and returns its pid. The program writes to this process's standard error. */
   start(command: string, args: readonly string[]): number {
     const child = spawn(pathOf(command) ?? command, args, {
       stdio: ['ignore', 'ignore', 'inherit'],
     })
     child.once('error', (error) => console.error(`${command}: ${error.message}`))
-    if (child.pid === undefined) throw new Error(`${command} does not start`)
+    if (child.pid === undefined) throw new Error(`${command} failed to start`)
     const { pid } = child
-    this.atEnd(() => end(pid))
+    this.onCleanup(() => terminate(pid))
     this.#exits.push(once(child, 'exit'))
     return pid
   }
 
-  atEnd(end: () => void): void {
-    this.#ends.push(end)
+  onCleanup(cleanup: () => void): void {
+    this.#cleanups.push(cleanup)
   }
 
-  /** The next stage has the same addresses. */
+  /** Waits for the processes to exit, because the next sandbox uses the same addresses. */
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#endAll()
-    await Promise.race([Promise.all(this.#exits), sleep(exitLimitMs, null, { ref: false })])
+    this.#runCleanups()
+    await Promise.race([Promise.all(this.#exits), sleep(exitTimeoutMs, null, { ref: false })])
     process.off('exit', this.#clear)
     process.off('SIGTERM', exitNow)
     process.off('SIGINT', exitNow)
     removeAll(this.folder)
   }
 
-  #endAll(): void {
-    for (const each of this.#ends.splice(0)) each()
+  #runCleanups(): void {
+    for (const each of this.#cleanups.splice(0)) each()
   }
 }
 
-const removals = 50
+const maxRemoveAttempts = 50
 
-/** What is ending removes files of its own meanwhile: one that has just gone stops `rmSync`, silently. */
+/**
+ * Retries, because exiting processes remove their own files, and `rmSync` stops silently at a file
+ * that has just disappeared.
+ */
 function removeAll(folder: string): void {
-  for (let at = 0; at < removals && existsSync(folder); at++) {
+  for (let at = 0; at < maxRemoveAttempts && existsSync(folder); at++) {
     rmSync(folder, { recursive: true, force: true, maxRetries: 3 })
   }
 }
 
 const exitNow = (): void => process.exit(1)
 
-function end(pid: number): void {
+function terminate(pid: number): void {
   try {
     process.kill(pid, 'SIGTERM')
   } catch {
-    // It has ended by itself.
+    // The process has already exited.
   }
 }

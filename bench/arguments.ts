@@ -3,8 +3,9 @@ import * as z from 'zod'
 import type { Engine } from '../src/io/engine.ts'
 import { rows, type Row } from './ingress/rows.ts'
 
-export interface Asked {
-  /** All of them, when it is empty. */
+/** The parsed command line of `npm run bench`. */
+export interface BenchArguments {
+  /** The benchmarks to run. Empty means all. */
   readonly names: readonly string[]
   readonly rounds?: number
   readonly seconds?: number
@@ -19,13 +20,13 @@ const listOf = <Name extends string>(names: readonly Name[]) =>
     .transform((list) => list.split(','))
     .pipe(z.array(z.enum(names)))
     .default([...names])
-const whole = (most: number) => z.coerce.number().int().min(1).max(most).exactOptional()
+const positiveInteger = (max: number) => z.coerce.number().int().min(1).max(max).exactOptional()
 
 const options = z
   .strictObject({
-    rounds: whole(100),
-    seconds: whole(60),
-    'warm-seconds': whole(60),
+    rounds: positiveInteger(100),
+    seconds: positiveInteger(60),
+    'warm-seconds': positiveInteger(60),
     rows: listOf(rows.map(({ id }) => id)),
     engines: listOf(['ring', 'net']),
   })
@@ -35,22 +36,29 @@ const options = z
     ...(warmSeconds !== undefined && { warmSeconds }),
   }))
 
-/** Throws an error whose message says what is wrong with the words of a command line. */
-export function parseAsked(words: readonly string[], benches: readonly string[]): Asked {
+/**
+ * Parses the command line of `npm run bench`.
+ *
+ * @throws Error if a benchmark or an option is unknown, or a value is out of range.
+ */
+export function parseArguments(
+  args: readonly string[],
+  benchmarks: readonly string[],
+): BenchArguments {
   const text = { type: 'string' } as const
   const { values, positionals: names } = parseArgs({
-    args: [...words],
+    args: [...args],
     allowPositionals: true,
     options: { rounds: text, seconds: text, 'warm-seconds': text, rows: text, engines: text },
   })
-  const unknown = names.filter((name) => !benches.includes(name))
-  if (unknown.length > 0) throw new Error(`no bench ${unknown.join(', ')}`)
+  const unknown = names.filter((name) => !benchmarks.includes(name))
+  if (unknown.length > 0) throw new Error(`unknown benchmark: ${unknown.join(', ')}`)
   const parsed = options.safeParse(values)
   if (!parsed.success) throw new Error(z.prettifyError(parsed.error))
   return { names, ...parsed.data }
 }
 
-export const usage = (benches: readonly string[]): string =>
+export const usage = (benchmarks: readonly string[]): string =>
   `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--engines ring,net] [--rows …]]
-  names: ${benches.join(', ')}; without one, all of them
+  names: ${benchmarks.join(', ')} (default: all)
   rows of ingress: ${rows.map(({ id }) => id).join(', ')}`

@@ -1,18 +1,18 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import { defaultIngressOptions } from '../../src/model/labels/ingress-options.ts'
 import type { ListenerConfig, LocalTask, Peer, RouteTable } from '../../src/routing/route-table.ts'
-import { ports } from './contender.ts'
-import type { PairFacts } from './haproxy.ts'
-import { dataPathPort } from './led-ingress.ts'
+import { ports } from './proxy-under-test.ts'
+import type { Topology } from './haproxy.ts'
+import { dataPathPort } from './bench-ingress.ts'
 
 const targetPort = 80
 
-/** What the daemons of both nodes derive: a task runs on each, clients come to the entry. */
-export function tablesOf(
-  { entry, far, backend, paths, morePorts }: PairFacts,
-  [entryHost, farHost]: readonly [string, string],
-): { readonly entry: RouteTable; readonly far: RouteTable } {
-  const [here, there] = [
+/** Builds the route tables of the entry node and the remote node. Each node has one task. */
+export function buildRouteTables(
+  { entry, remote: far, backend, paths, morePorts }: Topology,
+  [entryHost, remoteHost]: readonly [string, string],
+): { readonly entry: RouteTable; readonly remote: RouteTable } {
+  const [localTask, remoteTask] = [
     { task: 'here', node: entry.nodeId },
     { task: 'there', node: far.nodeId },
   ]
@@ -25,15 +25,17 @@ export function tablesOf(
           listenerOf(
             ports[path],
             path.endsWith('http') ? 'http' : 'tcp',
-            path.startsWith('far') ? there : here,
+            path.startsWith('far') ? remoteTask : localTask,
           ),
         ),
-        ...morePorts.map((port) => listenerOf(port, 'tcp', { ...there, task: `task-${port}` })),
+        ...morePorts.map((port) =>
+          listenerOf(port, 'tcp', { ...remoteTask, task: `task-${port}` }),
+        ),
       ],
-      peers: [peerOf(far.nodeId, farHost)],
+      peers: [peerOf(far.nodeId, remoteHost)],
       localTasks: [taskOf('here', backend)],
     },
-    far: {
+    remote: {
       version: 1,
       self: far.nodeId,
       listeners: [],
@@ -46,14 +48,14 @@ export function tablesOf(
 const listenerOf = (
   port: number,
   protocol: 'tcp' | 'http',
-  place: { readonly task: string; readonly node: NodeId },
+  endpoint: { readonly task: string; readonly node: NodeId },
 ): ListenerConfig => ({
   protocol: 'tcp',
   port,
   serviceId: `service-${port}`,
   serviceName: `port-${port}`,
   options: { ...defaultIngressOptions, protocol },
-  endpoints: [{ ...place, generation: 1, targetPort, preferred: true }],
+  endpoints: [{ ...endpoint, generation: 1, targetPort, preferred: true }],
 })
 
 const taskOf = (task: string, backend: string): LocalTask => ({

@@ -7,23 +7,23 @@ import type { RouteTable } from '../../src/routing/route-table.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import { productVersion } from '../../src/runtime/paths.ts'
 import { eventually } from '../../test/support/daemon.ts'
-import type { Stage } from './stage.ts'
+import type { Sandbox } from './sandbox.ts'
 
 export const dataPathPort = 4789
 
-/** An ingress, led as its daemon leads it. */
-export interface LedIngress {
+/** An ingress process that the benchmark controls in place of a daemon. */
+export interface BenchIngress {
   readonly pid: number
-  /** Resolves when all of its workers do. */
-  follow(table: RouteTable): Promise<void>
+  /** Resolves when all workers have applied the table. */
+  applyRoutes(table: RouteTable): Promise<void>
 }
 
 export async function startIngress(
-  stage: Stage,
+  sandbox: Sandbox,
   identity: NodeIdentity,
   { host, engine }: { readonly host: string; readonly engine: Engine },
-): Promise<LedIngress> {
-  const dataDir = stage.makeFolder(host)
+): Promise<BenchIngress> {
+  const dataDir = sandbox.makeFolder(host)
   const ingress = spawnIngress({
     dataDir,
     listenAddr: host,
@@ -35,21 +35,21 @@ export async function startIngress(
     logLevel: 'warn',
     logName: '',
   })
-  stage.atEnd(() => ingress.kill())
+  sandbox.onCleanup(() => ingress.kill())
   ingress.serve()
   const link = await connectTo(dataDir)
-  stage.atEnd(() => link.close())
+  sandbox.onCleanup(() => link.close())
   let awaited = { version: 0, resolve: (): void => {}, reject: (_error: Error): void => {} }
   link.listen({
     onMessage: (message) => {
       if (message.kind === 'applied' && message.version >= awaited.version) awaited.resolve()
     },
-    onClosed: () => awaited.reject(new Error(`the ingress at ${host} has ended, or hangs`)),
+    onClosed: () => awaited.reject(new Error(`the ingress at ${host} exited or hangs`)),
   })
   link.send({ kind: 'identity', identity })
   return {
     pid: link.pid,
-    follow: (table) =>
+    applyRoutes: (table) =>
       new Promise((resolve, reject) => {
         awaited = { version: table.version, resolve, reject }
         link.sendRoutes(table)
@@ -60,7 +60,7 @@ export async function startIngress(
 async function connectTo(dataDir: string): Promise<IngressLink> {
   const options = { dataDir, version: productVersion, clock: systemClock, log: silentLog }
   let link: IngressLink | null = null
-  await eventually('the ingress answers', 20_000, async () => {
+  await eventually('the ingress accepts the control connection', 20_000, async () => {
     link = await IngressLink.connect(options)
     return link !== null
   })

@@ -1,0 +1,92 @@
+import { createHash } from 'node:crypto'
+import type { Engine } from '../../src/io/engine.ts'
+import { TestCluster } from '../../test/mesh/identity/test-cluster.ts'
+import { eventually } from '../../test/support/daemon.ts'
+import { childrenOf, type ProxyUnderTest } from './proxy-under-test.ts'
+import { startHaproxyPair, startSplicingHaproxy, type Topology } from './haproxy.ts'
+import { startMeshd } from './meshd.ts'
+import { startBackend, startNginxProxy, type BackendFile } from './nginx.ts'
+import { isInstalled } from './programs.ts'
+import { startReferences } from './reference.ts'
+import type { Sandbox } from './sandbox.ts'
+
+/** All proxies of a benchmark, and their common backend. */
+export interface ProxySet {
+  /** `host:port` of the backend. */
+  readonly backend: string
+  readonly proxies: readonly ProxyUnderTest[]
+}
+
+/** Starts the backend and every installed proxy, and verifies their responses. */
+export async function startProxies(
+  sandbox: Sandbox,
+  engines: readonly Engine[],
+  services: Pick<Topology, 'paths' | 'morePorts'>,
+): Promise<ProxySet> {
+  const backend = startBackend(sandbox)
+  const cluster = new TestCluster()
+  const [entry, remote] = [await cluster.member(), await cluster.member()]
+  const proxies = await startAll(sandbox, { backend, entry, remote, ...services }, engines)
+  const all = { backend, contenders: proxies }
+  await verifyResponses(all, 'small')
+  return all
+}
+
+async function startAll(
+  sandbox: Sandbox,
+  topology: Topology,
+  engines: readonly Engine[],
+): Promise<ProxyUnderTest[]> {
+  const proxies: ProxyUnderTest[] = []
+  for (const engine of engines) proxies.push(await startMeshd(sandbox, topology, engine))
+  if (isInstalled('haproxy')) {
+    proxies.push(
+      startHaproxyPair(sandbox, topology),
+      startSplicingHaproxy(sandbox, topology.backend),
+    )
+  }
+  if (isInstalled('nginx stream module')) {
+    const nginx = startNginxProxy(sandbox, topology)
+    await eventually('nginx has its workers', 10_000, () => childrenOf(nginx.main).length > 0)
+    proxies.push({ ...nginx, pids: [nginx.main, ...childrenOf(nginx.main)] })
+  }
+  return [...proxies, ...startReferences(sandbox, topology.backend)]
+}
+
+/** Waits until every address of every proxy serves, and verifies its response for `file`. */
+export async function verifyResponses(
+  { backend, proxies }: ProxySet,
+  file: BackendFile,
+): Promise<void> {
+  for (const address of proxies.flatMap(({ addresses }) => Object.values(addresses))) {
+    await eventually(`${address} responds`, 20_000, async () =>
+      (await digestOf(`http://${address}/small`)).startsWith('200 '),
+    )
+    await verifyResponse(address, backend, file)
+  }
+}
+
+/**
+ * Compares a proxy's response with the backend's.
+ *
+ * @throws Error if the status or the body differs.
+ */
+export async function verifyResponse(
+  address: string,
+  backend: string,
+  file: BackendFile,
+): Promise<void> {
+  const expected = await digestOf(`http://${backend}/${file}`)
+  const found = await digestOf(`http://${address}/${file}`)
+  if (found !== expected) throw new Error(`${address}/${file} is ${found}, not ${expected}`)
+}
+
+async function digestOf(url: string): Promise<string> {
+  const response = await fetch(url, {
+    headers: { connection: 'close' },
+    signal: AbortSignal.timeout(30_000),
+  })
+  const bytes = new Uint8Array(await response.arrayBuffer())
+  const digest = createHash('sha256').update(bytes).digest('hex')
+  return `${response.status} ${bytes.length} ${digest}`
+}
