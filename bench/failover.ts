@@ -1,4 +1,4 @@
-import { Cluster, eventually, isUp, sleep, type Daemon } from '../test/support/daemon.ts'
+import { Cluster, waitUntil, waitUntilUp, sleep, type Daemon } from '../test/support/daemon.ts'
 import { lines } from '../test/support/meshctl.ts'
 import { cpuSeconds, MachineLoad } from '../test/support/load/process-cost.ts'
 import { RegisterClient } from '../test/support/linearizability/register-client.ts'
@@ -16,7 +16,7 @@ export async function measureFailover(): Promise<Result[]> {
   const load = new MachineLoad()
   const samples: number[] = []
   for (let round = 0; round < rounds; round++) {
-    await eventually('all three managers are ready', 30_000, () => areAllManagersReady(daemons))
+    await waitUntil('all three managers are ready', 30_000, () => areAllManagersReady(daemons))
     await sleep(rejoinMs)
     samples.push(await killLeader(daemons, round))
   }
@@ -52,7 +52,7 @@ async function killLeader(daemons: readonly Daemon[], round: number): Promise<nu
     const tookMs = performance.now() - startedMs
     await killed
     leader.start()
-    await isUp(leader)
+    await waitUntilUp(leader)
     return tookMs
   } finally {
     client.close()

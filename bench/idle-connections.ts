@@ -1,5 +1,5 @@
 import type { Engine } from '../src/io/engine.ts'
-import { eventually, sleep } from '../test/support/daemon.ts'
+import { waitUntil, sleep } from '../test/support/daemon.ts'
 import { privateBytes } from '../test/support/load/process-cost.ts'
 import { formatSpread, quantile, ratiosOf, absoluteResult, type Result } from './result.ts'
 import { proxiesServing, printSettings, type ProxyUnderTest } from './ingress/proxy-under-test.ts'
@@ -40,10 +40,10 @@ export async function measureIdleConnections(options: IdleConnectionsOptions): P
   const theirs = samples.get('HAProxy') ?? []
   return options.engines.map((engine) => {
     const ours = samples.get(`meshd ${engine}`) ?? []
-    const what = `8,000 idle connections: added memory, ${engine}`
-    if (theirs.length === 0) return absoluteResult(what, ours, 'kB per connection')
+    const label = `8,000 idle connections: added memory, ${engine}`
+    if (theirs.length === 0) return absoluteResult(label, ours, 'kB per connection')
     return {
-      name: what,
+      name: label,
       value: quantile(ratiosOf(ours, theirs), 0.5),
       unit: 'of that of HAProxy',
       target: { atMost: maxRatio[engine] },
@@ -62,7 +62,7 @@ async function measureAddedMemory(
   const acceptedBefore = (await readBackendCounters(backend)).connections
   using clients = new IdleClients()
   await clients.grow(addresses.tcp, connections)
-  await eventually(`${name} has opened all backend connections`, 30_000, async () => {
+  await waitUntil(`${name} has opened all backend connections`, 30_000, async () => {
     return (await readBackendCounters(backend)).connections - acceptedBefore >= connections
   })
   await sleep(cooldownMs)

@@ -1,4 +1,4 @@
-import { Cluster, eventually, sleep, type Daemon } from '../test/support/daemon.ts'
+import { Cluster, waitUntil, sleep, type Daemon } from '../test/support/daemon.ts'
 import { lines } from '../test/support/meshctl.ts'
 import { cpuSeconds, MachineLoad, residentBytes } from '../test/support/load/process-cost.ts'
 import { formatSpread, type Result } from './result.ts'
@@ -13,7 +13,7 @@ const periodMs = 30_000
 export async function measureIdle(): Promise<Result[]> {
   await using cluster = new Cluster()
   const daemons = await cluster.startManagers(3)
-  await eventually('all are ready', 30_000, () => areReady(daemons))
+  await waitUntil('all are ready', 30_000, () => areReady(daemons))
   await sleep(warmUpMs)
   const load = new MachineLoad()
   const before = daemons.map(({ pid }) => cpuSeconds(pid))

@@ -1,5 +1,5 @@
 import type { Engine } from '../src/io/engine.ts'
-import { eventually, sleep } from '../test/support/daemon.ts'
+import { waitUntil, sleep } from '../test/support/daemon.ts'
 import {
   formatSpread,
   quantile,
@@ -87,7 +87,7 @@ async function waitForConnections(
 ): Promise<void> {
   await sleep(500 + row.connections / 4)
   if (row.unit !== 'µs per request') return
-  await eventually(`${name} has all connections in use (${row.name})`, 60_000, async () => {
+  await waitUntil(`${name} has all connections in use (${row.name})`, 60_000, async () => {
     const { connections, requests } = await readBackendCounters(backend)
     // Over HTTP, clients share connections to the backend.
     const isShared = row.path.endsWith('http')
@@ -147,13 +147,13 @@ class SampleTable {
     const ratios = ratiosOf(costsOf(`meshd ${engine}`), costsOf('HAProxy'))
     const atMost = row.maxRatio[engine]
     const costs = [...byProxy].map(([name, samples]) => `${name} ${formatCosts(samples)}`)
-    const what = `${row.name}, ${engine}`
+    const label = `${row.name}, ${engine}`
     if (!byProxy.has('HAProxy')) {
       const spread = `${row.unit}: ${costs.join(', ')}`
-      return { ...absoluteResult(what, costsOf(`meshd ${engine}`), row.unit), spread }
+      return { ...absoluteResult(label, costsOf(`meshd ${engine}`), row.unit), spread }
     }
     return {
-      name: what,
+      name: label,
       value: quantile(ratios, 0.5),
       unit: row.unit === 'µs of latency' ? 'of that of HAProxy' : 'of the CPU of HAProxy',
       spread: `${formatSpread(ratios)}; ${row.unit}: ${costs.join(', ')}`,
@@ -165,12 +165,12 @@ class SampleTable {
     const all = [...this.#samples.values()]
     const names = new Set(all.flatMap((byProxy) => [...byProxy.keys()]))
     return [...names].map((name) => ({
-      what: `failed by ${name}`,
+      name: `failed by ${name}`,
       value: all
         .flatMap((byProxy) => byProxy.get(name) ?? [])
         .reduce((sum, { failed }) => sum + failed, 0),
       unit: 'requests',
-      ...(name.startsWith('meshd') ? { must: { atMost: 0 } } : {}),
+      ...(name.startsWith('meshd') ? { target: { atMost: 0 } } : {}),
     }))
   }
 }

@@ -1,4 +1,4 @@
-import { Cluster, eventually, isUp, sleep, type Daemon } from '../test/support/daemon.ts'
+import { Cluster, waitUntil, waitUntilUp, sleep, type Daemon } from '../test/support/daemon.ts'
 import { get } from '../test/support/http.ts'
 import { runningTasks } from '../test/support/meshctl.ts'
 import { formatSpread, type Result } from './result.ts'
@@ -29,7 +29,7 @@ export const measureLostNode = (): Promise<Result[]> =>
     inject: (node) => void node.killNode(),
     restore: (node) => {
       node.start()
-      return isUp(node)
+      return waitUntilUp(node)
     },
   })
 
@@ -61,7 +61,7 @@ async function measureNodeFailure({
     samples.push(lastLateMs(requests))
     await restore(victim)
   }
-  const result = { what: `${name} stays in the routes, worst`, value: Math.max(...samples) }
+  const result = { name: `${name} stays in the routes, worst`, value: Math.max(...samples) }
   return [{ ...result, unit: 'ms', target: { atMost: maxMs }, spread: formatSpread(samples) }]
 }
 
@@ -72,8 +72,8 @@ export async function measureLostDaemon(): Promise<Result[]> {
   await cluster.startNode('worker')
   const victim = await cluster.startNode('worker')
   await createWeb(manager, '--replicas', '4', '--constraint', 'node.hostname!=n3')
-  await eventually('all tasks run', 60_000, async () => (await runningTasks(manager, 'web')) === 4)
-  await eventually('the service responds', 20_000, async () => (await sendRequest(victim)).isOk)
+  await waitUntil('all tasks run', 60_000, async () => (await runningTasks(manager, 'web')) === 4)
+  await waitUntil('the service responds', 20_000, async () => (await sendRequest(victim)).isOk)
   let sent = 0
   let failed = 0
   for (let round = 0; round < rounds; round++) {
@@ -82,7 +82,7 @@ export async function measureLostDaemon(): Promise<Result[]> {
     })
     sent += requests.length
     failed += requests.filter(({ isOk }) => !isOk).length
-    await isUp(victim)
+    await waitUntilUp(victim)
   }
   const name = `requests that failed while a daemon was killed ${rounds} times`
   return [{ name, value: failed, unit: `of ${sent}`, target: { atMost: 0 } }]
@@ -96,11 +96,11 @@ async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
 
 /** Waits until the task of every node receives requests. */
 async function waitForAllTasks(manager: Daemon): Promise<void> {
-  await eventually('the tasks of all nodes respond', 60_000, async () => {
+  await waitUntil('the tasks of all nodes respond', 60_000, async () => {
     const responses = await Promise.all(
       Array.from({ length: 20 }, () => get(`http://${manager.address}:${port}/`)),
     )
-    return new Set(responses.map(({ facts }) => facts['node'])).size === 3
+    return new Set(responses.map(({ fields: facts }) => facts['node'])).size === 3
   })
 }
 

@@ -82,15 +82,15 @@ function describe(where: string, rounds: readonly Round[]): Result[] {
 }
 
 function ratio(
-  what: string,
+  name: string,
   pairs: readonly Pair<LoadStats>[],
   valueOf: (stats: LoadStats) => number,
 ): Result {
   const ours = pairs.map(([each]) => valueOf(each))
   const theirs = pairs.flatMap(([, ...peers]) => peers.map(valueOf))
-  if (theirs.length === 0) return absoluteResult(what, ours, 'by meshd')
+  if (theirs.length === 0) return absoluteResult(name, ours, 'by meshd')
   return {
-    name: what,
+    name: name,
     value: quantile(ratiosOf(ours, theirs), 0.5),
     unit: 'of that of HAProxy',
     spread: `meshd ${formatSpread(ours)}; HAProxy ${formatSpread(theirs)}`,

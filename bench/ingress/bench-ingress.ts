@@ -1,12 +1,12 @@
 import { silentLog } from '../../mesh/base/log.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
-import type { Engine } from '../../src/io/engine.ts'
 import { IngressLink } from '../../src/ingress-control/ingress-link.ts'
 import { spawnIngress } from '../../src/ingress-control/ingress-process.ts'
+import type { Engine } from '../../src/io/engine.ts'
 import type { RouteTable } from '../../src/routing/route-table.ts'
-import { systemClock } from '../../src/runtime/system-clock.ts'
 import { productVersion } from '../../src/runtime/paths.ts'
-import { eventually } from '../../test/support/daemon.ts'
+import { systemClock } from '../../src/runtime/system-clock.ts'
+import { waitUntil } from '../../test/support/daemon.ts'
 import type { Sandbox } from './sandbox.ts'
 
 export const dataPathPort = 4789
@@ -60,7 +60,7 @@ export async function startIngress(
 async function connectTo(dataDir: string): Promise<IngressLink> {
   const options = { dataDir, version: productVersion, clock: systemClock, log: silentLog }
   let link: IngressLink | null = null
-  await eventually('the ingress accepts the control connection', 20_000, async () => {
+  await waitUntil('the ingress accepts the control connection', 20_000, async () => {
     link = await IngressLink.connect(options)
     return link !== null
   })

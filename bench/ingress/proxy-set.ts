@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import type { Engine } from '../../src/io/engine.ts'
 import { TestCluster } from '../../test/mesh/identity/test-cluster.ts'
-import { eventually } from '../../test/support/daemon.ts'
+import { waitUntil } from '../../test/support/daemon.ts'
 import { childrenOf, type ProxyUnderTest } from './proxy-under-test.ts'
 import { startHaproxyPair, startSplicingHaproxy, type Topology } from './haproxy.ts'
 import { startMeshd } from './meshd.ts'
@@ -27,7 +27,7 @@ export async function startProxies(
   const cluster = new TestCluster()
   const [entry, remote] = [await cluster.member(), await cluster.member()]
   const proxies = await startAll(sandbox, { backend, entry, remote, ...services }, engines)
-  const all = { backend, contenders: proxies }
+  const all = { backend, proxies }
   await verifyResponses(all, 'small')
   return all
 }
@@ -47,7 +47,7 @@ async function startAll(
   }
   if (isInstalled('nginx stream module')) {
     const nginx = startNginxProxy(sandbox, topology)
-    await eventually('nginx has its workers', 10_000, () => childrenOf(nginx.main).length > 0)
+    await waitUntil('nginx has its workers', 10_000, () => childrenOf(nginx.main).length > 0)
     proxies.push({ ...nginx, pids: [nginx.main, ...childrenOf(nginx.main)] })
   }
   return [...proxies, ...startReferences(sandbox, topology.backend)]
@@ -59,7 +59,7 @@ export async function verifyResponses(
   file: BackendFile,
 ): Promise<void> {
   for (const address of proxies.flatMap(({ addresses }) => Object.values(addresses))) {
-    await eventually(`${address} responds`, 20_000, async () =>
+    await waitUntil(`${address} responds`, 20_000, async () =>
       (await digestOf(`http://${address}/small`)).startsWith('200 '),
     )
     await verifyResponse(address, backend, file)

@@ -8,7 +8,7 @@ import { FsDisk } from '../../mesh/storage/fs-disk.ts'
 import { encodeTransaction } from '../../mesh/wire/transaction.ts'
 import { meshPolicy } from '../../src/model/cluster/mesh-policy.ts'
 import { RealNodes, type RealNode } from '../../test/mesh/node/real-nodes.ts'
-import { eventually, sleep } from '../../test/support/daemon.ts'
+import { waitUntil, sleep } from '../../test/support/daemon.ts'
 import { cpuSeconds, MachineLoad } from '../../test/support/load/process-cost.ts'
 import { formatSpread, quantile, formatNumber, type Result } from '../result.ts'
 
@@ -30,7 +30,7 @@ async function measure(): Promise<Result[]> {
     for (const follower of followers) follower.disconnect()
     await Promise.all(followers.map((follower) => once(follower, 'exit')))
   })
-  await eventually('there are three voters', 10_000, () => countVoters(leader) === 3)
+  await waitUntil('there are three voters', 10_000, () => countVoters(leader) === 3)
 
   const { node } = leader
   await runConcurrently(node, warmUpMs)

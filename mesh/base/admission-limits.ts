@@ -46,7 +46,7 @@ export class ConcurrencyLimiter {
     const held = this.#byAddress.get(address)?.size ?? 0
     if (held >= this.#limits.perAddress) return null
     if (this.#active >= this.#limits.total && !this.#evictFor(held)) return null
-    const admission = { end: evict }
+    const admission = { evict }
     const admissions = this.#byAddress.get(address) ?? new Set()
     this.#byAddress.set(address, admissions.add(admission))
     this.#active++

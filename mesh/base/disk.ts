@@ -24,8 +24,8 @@ export interface Disk {
 /** The free space of a file system. */
 export interface DiskSpace {
   readonly freeBytes: number
-  /** The directory, for messages to the operator. */
-  readonly path: string
+  /** The directory. The `storage/full` fault carries it under this name. */
+  readonly where: string
 }
 
 /** A file that is open for appending. */

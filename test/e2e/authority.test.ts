@@ -12,7 +12,14 @@ import {
   memberOf,
   tryEverything,
 } from '../support/authz-matrix.ts'
-import { Cluster, eventually, isUp, joinLine, runProgram, type Daemon } from '../support/daemon.ts'
+import {
+  Cluster,
+  waitUntil,
+  waitUntilUp,
+  joinLine,
+  runProgram,
+  type Daemon,
+} from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 
@@ -58,8 +65,8 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
   const elsewhere = 'service create --name web --constraint node.role==worker --replicas 4'
   await ok(n1, ...elsewhere.split(' '), '-p', '8080:80', 'meshd/whoami')
   await n3.killNode()
-  await eventually('n3 is down', 20_000, async () => !(await isReady(n1, 'n3')))
-  await eventually('its tasks run elsewhere', 40_000, async () => {
+  await waitUntil('n3 is down', 20_000, async () => !(await isReady(n1, 'n3')))
+  await waitUntil('its tasks run elsewhere', 40_000, async () => {
     const { stdout } = await n1.meshctl('service', 'ls', '--format', '{{.Replicas}}')
     return stdout.trim() === '4/4'
   })
@@ -79,8 +86,8 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
   // The ingress goes on; the next daemon goes on with the rotation.
   await n1.killDaemon()
   n1.start()
-  await isUp(n1)
-  await eventually('it ends although a node is down', 90_000, async () => {
+  await waitUntilUp(n1)
+  await waitUntil('it ends although a node is down', 90_000, async () => {
     return (await ok(n1, 'swarm', 'ca')) === readFileSync(certFile, 'utf8').trim()
   })
   await new Promise((resolve) => setTimeout(resolve, 2000))
@@ -88,9 +95,9 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
   assert.deepEqual(await traffic, [])
 
   n3.start()
-  await isUp(n3)
-  await eventually('n3 is back with a new certificate', 60_000, () => isReady(n1, 'n3'))
-  await eventually('it is in the routes of all', 20_000, async () => {
+  await waitUntilUp(n3)
+  await waitUntil('n3 is back with a new certificate', 60_000, () => isReady(n1, 'n3'))
+  await waitUntil('it is in the routes of all', 20_000, async () => {
     const { status } = await get(`http://${n3.address}:8080/`)
     return status === 200
   })
@@ -101,7 +108,7 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
   assert.notEqual(late.exitCode, 0)
   assert.match(late.log(), /belongs to another cluster than the token/)
   const n5 = await cluster.startNode('worker')
-  await eventually('who has the new token is in', 20_000, () => isReady(n1, n5.options.name))
+  await waitUntil('who has the new token is in', 20_000, () => isReady(n1, n5.options.name))
 
   const removed = memberOf(n5)
   const held = await holdConnections(n3, removed.identity)

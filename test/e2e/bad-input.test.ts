@@ -3,7 +3,7 @@ import { request } from 'node:http'
 import { after, before, describe, test } from 'node:test'
 import { appendFileSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { Cluster, eventually, isUp, type Daemon } from '../support/daemon.ts'
+import { Cluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
 import { lines } from '../support/meshctl.ts'
 
 interface Reply {
@@ -111,8 +111,8 @@ describe('bad input', () => {
     assert.ok(last !== undefined, 'there is a log')
     appendFileSync(last, Buffer.from([0, 0, 1, 0, 9, 9, 9]))
     node.start()
-    await isUp(node)
-    await eventually('the service is there', 5000, async () => {
+    await waitUntilUp(node)
+    await waitUntil('the service is there', 5000, async () => {
       return (await lines(node, 'service', 'ls', '--format', '{{.Name}}')).includes('taken')
     })
   })

@@ -7,11 +7,11 @@ import { after, before, test } from 'node:test'
 import { MeshClient } from '../../src/client/mesh-client.ts'
 import type { ApiTask } from '../../src/client/types.ts'
 import { callApi } from '../support/api-server.ts'
-import { busyApp } from '../support/load/load-target.ts'
-import { Cluster, eventually, isUp, sleep, type Daemon } from '../support/daemon.ts'
+import { loadTargetCommand } from '../support/load/load-target.ts'
+import { Cluster, waitUntil, waitUntilUp, sleep, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
-import { Echoes, Uploads } from '../support/load/long-lived-clients.ts'
-import { HeldConnections, OpenLoop } from '../support/load/open-loop.ts'
+import { WebSocketEchoClients, UploadClient } from '../support/load/long-lived-clients.ts'
+import { HeldConnections, OpenLoopLoad } from '../support/load/open-loop.ts'
 
 /**
  * Clients that never try twice, while tasks, nodes and daemons come and go. The first node runs no
@@ -38,7 +38,7 @@ before(async () => {
     // A client that was told is given the time to end what it began.
     ...['--label', `mesh.drain=${drainMs}ms`, '--stop-grace-period', '30s'],
     ...['--restart-delay', '100ms', '--update-parallelism', '2', '--update-monitor', '200ms'],
-    ...['--constraint', 'node.hostname!=n1', 'any', ...busyApp],
+    ...['--constraint', 'node.hostname!=n1', 'any', ...loadTargetCommand],
   )
   await ctl(
     ...['service', 'create', '--name', 'other', '--replicas', '3'],
@@ -61,7 +61,7 @@ export function plannedChangeScenarios(): void {
       await ctl('service', 'scale', 'web=2')
       await settled(2)
     })
-    const cut = held.cutAfterMs
+    const cut = held.closedAfterMs
     assert.ok(cut.length > 0, 'no connection was open to a task that stopped')
     assert.ok(held.openCount > 0, 'connections to tasks that stay were cut')
     assert.ok(Math.min(...cut) > scaledMs + drainMs, `cut after ${cut.join()} ms`)
@@ -73,7 +73,7 @@ export function plannedChangeScenarios(): void {
       await ctl('service', 'scale', 'web=8')
       const startedMs = performance.now()
       await ctl('service', 'scale', 'other=1')
-      await eventually('two idle tasks have stopped', longDrainMs / 2, async () => {
+      await waitUntil('two idle tasks have stopped', longDrainMs / 2, async () => {
         return (await running('other')).length === 1
       })
       t.diagnostic(`idle tasks stopped after ${sinceMs(startedMs)} ms`)
@@ -99,7 +99,7 @@ export function plannedChangeScenarios(): void {
     await underLoad(nodes, async () => {
       await ctl('node', 'update', '--availability', 'drain', 'n3')
       const third = await idOf('n3')
-      await eventually('no task of web is left on n3', 60_000, async () => {
+      await waitUntil('no task of web is left on n3', 60_000, async () => {
         return (await running('web')).every((task) => task.NodeID !== third)
       })
       await settled(8)
@@ -115,22 +115,22 @@ export function plannedChangeScenarios(): void {
 /** Killed processes and nodes that stop or leave. They start from eight running tasks. */
 export function processLossScenarios(): void {
   test('kill -9 of a task fails at most what was in flight, and nothing that comes later', async (t) => {
-    const pid = Number((await get(url(nodes[1]))).facts['pid'])
+    const pid = Number((await get(url(nodes[1]))).fields['pid'])
     const clients = 18
-    const load = new OpenLoop({ urls: urlsOf(nodes), periodMs: 5, keepAliveClients: clients })
+    const load = new OpenLoopLoad({ urls: urlsOf(nodes), periodMs: 5, keepAliveClients: clients })
     await sleep(500)
     assert.equal(load.failed.length, 0)
-    const answered = load.shots.length
+    const answered = load.results.length
     process.kill(pid, 'SIGKILL')
     while (!isGone(pid)) await sleep(1)
     const goneMs = load.nowMs
-    const last = load.asked
+    const last = load.sent
     await sleep(1500)
     await settled(8)
     await load.end()
     const told = load.failed.map(({ kind, atMs }) => `${kind} at ${atMs - goneMs} ms`).join()
     t.diagnostic(
-      `${load.failed.length} of ${load.shots.length} failed: ${told}; ` +
+      `${load.failed.length} of ${load.results.length} failed: ${told}; ` +
         `in flight: ${last - answered} when it was gone`,
     )
     const later = load.failed.filter(({ number }) => number > last)
@@ -145,7 +145,7 @@ export function processLossScenarios(): void {
 
   test('kill -9 of an ingress: a successor takes over, and the others do not notice', async (t) => {
     const [first, second, third] = nodes
-    await eventually('a spare stands by', 30_000, async () => {
+    await waitUntil('a spare stands by', 30_000, async () => {
       const { text } = await callApi(first.socketPath, { method: 'GET', path: '/metrics' })
       return text.includes('\nmeshd_ingress_spare_ready 1\n')
     })
@@ -223,12 +223,12 @@ export function updateScenario(updates: number, wantedRequests: number): void {
       await ctl('service', 'scale', 'web=2')
       await ctl('service', 'scale', 'web=4')
       await settled(4)
-      const asked = (): number => sum.requests + load.shots.length
+      const asked = (): number => sum.requests + load.results.length
       for (let update = 0; update < updates || asked() < wantedRequests; update++) {
         const before = new Set((await running('web')).map((task) => task.ID))
         const order = update % 2 === 0 ? 'start-first' : 'stop-first'
         await ctl('service', 'update', '--detach', '--force', '--update-order', order, 'web')
-        await eventually('every task was replaced', 60_000, async () => {
+        await waitUntil('every task was replaced', 60_000, async () => {
           return (await running('web')).every((task) => !before.has(task.ID))
         })
         await settled(4)
@@ -281,11 +281,11 @@ const loadThrough = (through: readonly Daemon[]) => ({
 /** Runs `change` under load through `through`; not one request may fail. */
 async function underLoad(
   through: readonly Daemon[],
-  change: (load: OpenLoop) => Promise<void>,
+  change: (load: OpenLoopLoad) => Promise<void>,
 ): Promise<void> {
-  const load = new OpenLoop(loadThrough(through))
-  const echoes = new Echoes(urlsOf(through))
-  const uploads = new Uploads(urlsOf(through))
+  const load = new OpenLoopLoad(loadThrough(through))
+  const echoes = new WebSocketEchoClients(urlsOf(through))
+  const uploads = new UploadClient(urlsOf(through))
   const startedMs = performance.now()
   try {
     await sleep(500)
@@ -295,16 +295,16 @@ async function underLoad(
     await Promise.all([load.end(), echoes.end(), uploads.end()])
   }
   const seconds = sinceMs(startedMs) / 1000
-  assert.ok(load.shots.length > 10 * seconds, `only ${load.shots.length} requests were made`)
+  assert.ok(load.results.length > 10 * seconds, `only ${load.results.length} requests were made`)
   assert.deepEqual(load.failed.slice(0, 10), [], `${load.failed.length} requests failed`)
-  assert.deepEqual(load.cutConnections, [], 'kept connections were cut without a word')
+  assert.deepEqual(load.closedConnections, [], 'kept connections were cut without a word')
   assert.deepEqual(uploads.failed, [], 'uploads failed')
   assert.deepEqual(echoes.failed, [], 'WebSockets failed')
   assert.ok(uploads.done > 0 && echoes.done > 0, 'no upload or no echo was tried')
-  sum.requests += load.shots.length
+  sum.requests += load.results.length
   sum.uploads += uploads.done
   sum.echoes += echoes.done
-  sum.toldToGo += echoes.toldToGo
+  sum.toldToGo += echoes.goingAwayCloses
 }
 
 /** A request whose body takes two seconds; resolves with the status, or rejects. */
@@ -325,7 +325,7 @@ async function upload(to: Daemon): Promise<number> {
 /** Its table was settled anew, whatever the ingress knew before. */
 async function restarted(node: Daemon): Promise<void> {
   node.start()
-  await isUp(node)
+  await waitUntilUp(node)
   await sleep(3000)
 }
 
@@ -351,7 +351,7 @@ const running = async (service: string): Promise<readonly ApiTask[]> =>
 
 /** So many tasks of `web` run, and what was to stop has stopped. */
 const settled = (count: number, limitMs = 60_000): Promise<void> =>
-  eventually(`exactly ${count} tasks of web run`, limitMs, async () => {
+  waitUntil(`exactly ${count} tasks of web run`, limitMs, async () => {
     const tasks = await running('web')
     return tasks.length === count && tasks.every((task) => task.DesiredState === 'running')
   })

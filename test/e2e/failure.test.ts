@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { after, before, test } from 'node:test'
-import { Cluster, eventually, isUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
+import { Cluster, waitUntil, waitUntilUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { lines, ok, runningTasks } from '../support/meshctl.ts'
 
@@ -73,10 +73,10 @@ function pidOf(task: string): number {
 
 test('a task whose process is killed fails and is replaced', async () => {
   const [manager] = nodes
-  const { task = '' } = (await get(url(manager))).facts
+  const { task = '' } = (await get(url(manager))).fields
   assert.ok((await tasksByNode(manager)).has(task))
   process.kill(pidOf(task), 'SIGKILL')
-  await eventually('another task runs in its place', 30_000, async () => {
+  await waitUntil('another task runs in its place', 30_000, async () => {
     const tasks = await tasksByNode(manager)
     return tasks.size === replicas && !tasks.has(task)
   })
@@ -100,18 +100,18 @@ test('a killed node leaves the routes, and its tasks run elsewhere', async () =>
   assert.deepEqual(await failuresOf(others, 50), [])
 
   await victim.killNode()
-  await eventually('the node is down', 30_000, async () => {
+  await waitUntil('the node is down', 30_000, async () => {
     const format = ['--format', '{{.Status.State}}']
     return (await ok(leader, 'node', 'inspect', victim.options.name, ...format)) === 'down'
   })
   const whileRescheduling = failuresOf(others, 200)
-  await eventually('all tasks run on the other nodes', 30_000, async () => {
+  await waitUntil('all tasks run on the other nodes', 30_000, async () => {
     const names = [...(await tasksByNode(leader)).values()]
     return names.length === replicas && !names.includes(victim.options.name)
   })
   assert.deepEqual(await whileRescheduling, [])
   victim.start()
-  await isUp(victim)
+  await waitUntilUp(victim)
 })
 
 test('a killed leader is replaced, and no acknowledged write is lost', async () => {
@@ -128,12 +128,12 @@ test('a killed leader is replaced, and no acknowledged write is lost', async () 
   for (let number = 0; number < 5; number++) assert.ok(await create(`before${number}`))
   await leader.killNode()
   let attempt = 0
-  await eventually('a write is accepted', 30_000, () => create(`after${attempt++}`))
+  await waitUntil('a write is accepted', 30_000, () => create(`after${attempt++}`))
 
   leader.start()
-  await isUp(leader)
+  await waitUntilUp(leader)
   for (const node of nodes) {
-    await eventually(`${node.options.name} has every acknowledged write`, 30_000, async () => {
+    await waitUntil(`${node.options.name} has every acknowledged write`, 30_000, async () => {
       const names = await lines(node, 'service', 'ls', '--format', '{{.Name}}')
       return acknowledged.every((name) => names.includes(name))
     })
@@ -151,13 +151,13 @@ test('a cluster whose nodes are all killed at once comes back as it was', async 
 
   await Promise.all(nodes.map((node) => node.killNode()))
   for (const node of nodes) node.start()
-  for (const node of nodes) await isUp(node)
+  for (const node of nodes) await waitUntilUp(node)
 
-  await eventually('all tasks run again', 60_000, async () => {
+  await waitUntil('all tasks run again', 60_000, async () => {
     return (await runningTasks(first, 'web')) === replicas
   })
   assert.deepEqual(await state(), stateBefore)
   for (const node of nodes) {
-    await eventually('it answers', 30_000, async () => (await get(url(node))).status === 200)
+    await waitUntil('it answers', 30_000, async () => (await get(url(node))).status === 200)
   }
 })

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Cluster, eventually, isUp, type Daemon } from '../support/daemon.ts'
+import { Cluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 
 const isRoot = process.getuid?.() === 0
@@ -38,13 +38,13 @@ test(
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64m,mode=0700', 'tmpfs', data])
     try {
       daemon.start()
-      await isUp(daemon)
+      await waitUntilUp(daemon)
       const web = ['--name', 'web', '-p', '8080:80', 'meshd/whoami']
       const created = await daemon.meshctl('service', 'create', ...web)
       assert.equal(created.code, 0, created.stderr)
       const filler = join(data, 'filler')
       fill(filler)
-      await eventually('changes are refused', 15_000, async () => {
+      await waitUntil('changes are refused', 15_000, async () => {
         const { code, stderr } = await create(daemon, 'refused')
         return code === 1 && stderr.includes(data) && /disk .* is full/.test(stderr)
       })
@@ -54,13 +54,13 @@ test(
       assert.equal(code, 0, stderr)
 
       rmSync(filler)
-      await eventually('changes are taken again', 15_000, async () => {
+      await waitUntil('changes are taken again', 15_000, async () => {
         return (await create(daemon, 'after')).code === 0
       })
       const { pid } = daemon
       await daemon.stop()
       daemon.start()
-      await isUp(daemon)
+      await waitUntilUp(daemon)
       assert.notEqual(daemon.pid, pid)
       const list = await daemon.meshctl('service', 'ls', '--format', '{{.Name}}')
       assert.deepEqual(list.stdout.trim().split('\n').toSorted(), ['after', 'web'])

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { createServer, type Server } from 'node:net'
 import { after, before, describe, test } from 'node:test'
 import { callApi } from '../support/api-server.ts'
-import { Cluster, eventually, type Daemon } from '../support/daemon.ts'
+import { Cluster, waitUntil, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 
 const port = 18053
@@ -62,7 +62,7 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
     )
     assert.equal(created.code, 0, created.stderr)
     for (const node of [at(0), at(1)]) {
-      await eventually(`${node.address} answers`, 20_000, async () => {
+      await waitUntil(`${node.address} answers`, 20_000, async () => {
         return (await get(url(node))).status === 200
       })
     }
@@ -73,15 +73,15 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
   })
 
   test('every port on every node is listed, and one that another program has is warned of', async () => {
-    await eventually('n3 warns', 30_000, async () => {
+    await waitUntil('n3 warns', 30_000, async () => {
       const warnings = (await lineOf(at(0), 'n3'))?.Warnings ?? ''
       return /^another program listens at 127\.0\.53\.3 \(try: [^;]+\)$/.test(warnings)
     })
-    await eventually('both tasks are ready', 30_000, async () => {
+    await waitUntil('both tasks are ready', 30_000, async () => {
       return (await listIngress(at(0))).every(({ Tasks }) => Tasks === '2')
     })
     // Each ingress tells where it listens once a second, by a clock of its own.
-    await eventually('the others have told', 5000, async () => {
+    await waitUntil('the others have told', 5000, async () => {
       return (await listIngress(at(0))).filter(({ Bound }) => Bound === 'yes').length >= 2
     })
     const told = (await listIngress(at(0))).map((line) => [
@@ -93,11 +93,11 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
       ['n3', `${port}/tcp`, 'http', 'web', 'no', ''],
     ])
     squatter.close()
-    await eventually('n3 has it', 30_000, async () => {
+    await waitUntil('n3 has it', 30_000, async () => {
       const line = await lineOf(at(0), 'n3')
       return line?.Bound === 'yes' && line.Warnings === ''
     })
-    await eventually('n3 answers', 20_000, async () => (await get(url(at(2)))).status === 200)
+    await waitUntil('n3 answers', 20_000, async () => (await get(url(at(2)))).status === 200)
   })
 
   test('a worker says who lists them', async () => {
@@ -112,7 +112,7 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
       const before = (await scrape(node)).get(`meshd_http_requests_total${entry}`) ?? 0
       for (let asked = 0; asked < 10; asked++) assert.equal((await get(url(node))).status, 200)
       // Whatever `before` had not heard of yet was asked earlier than these ten.
-      await eventually(`${node.address} counts`, 20_000, async () => {
+      await waitUntil(`${node.address} counts`, 20_000, async () => {
         const now = await scrape(node)
         return (now.get(`meshd_http_requests_total${entry}`) ?? 0) >= before + 10
       })
@@ -143,7 +143,7 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
   test('the access log tells every request that came in at its node, without the query', async () => {
     const paths = Array.from({ length: 30 }, (_, number) => `${url(at(1))}told/${number}`)
     for (const path of paths) assert.equal((await get(`${path}?token=hidden`)).status, 200)
-    await eventually('all are told', 20_000, () => {
+    await waitUntil('all are told', 20_000, () => {
       const lines = at(1)
         .log()
         .split('\n')
@@ -158,7 +158,7 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
 
   test('a node that is gone has a line that says so', async () => {
     await at(2).killNode()
-    await eventually('n3 is named', 30_000, async () => {
+    await waitUntil('n3 is named', 30_000, async () => {
       const line = await lineOf(at(0), 'n3')
       return line?.Port === '' && line.Warnings.startsWith('cannot be reached: ')
     })

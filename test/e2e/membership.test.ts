@@ -4,15 +4,15 @@ import { test } from 'node:test'
 import { silentLog } from '../../mesh/base/log.ts'
 import { loadSavedTable } from '../../mesh/node/replica/catalog-cache.ts'
 import { FsDisk } from '../../mesh/storage/fs-disk.ts'
-import { Cluster, eventually, isUp, type Daemon } from '../support/daemon.ts'
-import { get, getOver, type Answer } from '../support/http.ts'
+import { Cluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { get, getOver, type TestResponse } from '../support/http.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
 import { NamespaceSockets } from '../support/namespace-sockets.ts'
 import { Lan, namespacesUnavailable } from '../support/namespaces.ts'
 
 const port = 18052
 
-const answers = ({ address }: Daemon): Promise<Answer> => get(`http://${address}:${port}`)
+const answers = ({ address }: Daemon): Promise<TestResponse> => get(`http://${address}:${port}`)
 const isServed = async (daemon: Daemon): Promise<boolean> => (await answers(daemon)).status === 200
 
 async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
@@ -30,10 +30,10 @@ test('workers go on without a manager, through a restart and the loss of another
     'worker',
   )
   await createWeb(manager, '--mode', 'global', '--constraint', 'node.role==worker')
-  await eventually('all workers serve', 20_000, async () => {
+  await waitUntil('all workers serve', 20_000, async () => {
     return (await runningTasks(manager, 'web')) === 3 && (await isServed(fourth))
   })
-  await eventually('the worker has saved the three tasks', 20_000, async () => {
+  await waitUntil('the worker has saved the three tasks', 20_000, async () => {
     const saved = await loadSavedTable(new FsDisk(join(second.options.dir, 'data')), silentLog)
     return saved?.upserts.filter(({ kind }) => kind === 'task').length === 3
   })
@@ -41,20 +41,20 @@ test('workers go on without a manager, through a restart and the loss of another
 
   await second.stop()
   second.start()
-  await isUp(second)
-  await eventually('the restarted worker serves from what it knew', 30_000, () => isServed(second))
+  await waitUntilUp(second)
+  await waitUntil('the restarted worker serves from what it knew', 30_000, () => isServed(second))
   const tasks = new Set<string | undefined>()
   // Its own task was a process and ended with its daemon: only a manager would replace it.
-  await eventually('through it, the tasks of the others are reached', 20_000, async () => {
-    tasks.add((await answers(second)).facts['task'])
+  await waitUntil('through it, the tasks of the others are reached', 20_000, async () => {
+    tasks.add((await answers(second)).fields['task'])
     return tasks.size === 2
   })
 
   await fourth.killNode()
-  await eventually('a lost worker leaves the routes', 20_000, async () => {
+  await waitUntil('a lost worker leaves the routes', 20_000, async () => {
     const seen = new Set<string | undefined>()
     for (let time = 0; time < 10; time++) {
-      const { status, facts } = await answers(second)
+      const { status, fields: facts } = await answers(second)
       assert.equal(status, 200)
       seen.add(facts['task'])
     }
@@ -82,23 +82,23 @@ test(
     assert.ok(manager !== undefined)
     const ask = async (): Promise<string | undefined> => {
       const socket = await visitor.connect({ from: `${block}.1`, host: `${block}.1`, port })
-      const { status, facts } = await getOver(socket, {})
+      const { status, fields: facts } = await getOver(socket, {})
       assert.equal(status, 200)
       return facts['task']
     }
     await createWeb(manager, '--constraint', 'node.role==worker')
-    await eventually('it is served', 20_000, async () => (await ask()) !== undefined)
+    await waitUntil('it is served', 20_000, async () => (await ask()) !== undefined)
     const before = await ask()
     const [node = ''] = await lines(manager, 'service', 'ps', 'web', '--format', '{{.Node}}')
     const number = Number(node.slice(1))
     assert.ok(number === 2 || number === 3, node)
 
     lan.setPlugged(number, false)
-    await eventually('another worker runs it', 40_000, async () => (await ask()) !== before)
+    await waitUntil('another worker runs it', 40_000, async () => (await ask()) !== before)
     const after = await ask()
     lan.setPlugged(number, true)
     const asked = new Set<string | undefined>()
-    await eventually('the old one is known to have stopped', 30_000, async () => {
+    await waitUntil('the old one is known to have stopped', 30_000, async () => {
       asked.add(await ask())
       const format = ['--no-trunc', '--format', '{{.ID}} {{.CurrentState}}']
       const states = await lines(manager, 'service', 'ps', 'web', ...format)

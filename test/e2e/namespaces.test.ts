@@ -11,17 +11,17 @@ import { drawNodeKeys } from '../../mesh/identity/node-keys.ts'
 import { controlFrame } from '../../mesh/transport/control/control-protocol.ts'
 import { multistream } from '../../mesh/transport/control/identity-probe.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '../../src/wire/tunnel-frame.ts'
-import { Cluster, eventually, joinLine, type Daemon } from '../support/daemon.ts'
-import { getOver, type Answer } from '../support/http.ts'
+import { Cluster, waitUntil, joinLine, type Daemon } from '../support/daemon.ts'
+import { getOver, type TestResponse } from '../support/http.ts'
 import { lines } from '../support/meshctl.ts'
 import { NamespaceSockets } from '../support/namespace-sockets.ts'
-import { Capture, Lan, namespacesUnavailable } from '../support/namespaces.ts'
+import { PacketCapture, Lan, namespacesUnavailable } from '../support/namespaces.ts'
 import {
   agreeOnSecurity,
   forge,
-  isHungUpOn,
-  knock,
-  shownCertificate,
+  isClosedAfterPlaintext,
+  dialTls,
+  fetchServerCertificate,
   type Credentials,
 } from '../support/load/unauthenticated-clients.ts'
 
@@ -50,7 +50,7 @@ const mark = (): string => randomBytes(12).toString('hex')
 
 /** Until one line of its log has all of it. */
 function hasSaid(daemon: Daemon, ...patterns: readonly RegExp[]): Promise<void> {
-  return eventually(`a line of the log has ${patterns.join(' and ')}`, 3000, () => {
+  return waitUntil(`a line of the log has ${patterns.join(' and ')}`, 3000, () => {
     const said = daemon.log().split('\n')
     return said.some((line) => patterns.every((pattern) => pattern.test(line)))
   })
@@ -61,8 +61,8 @@ const by = (address: string): RegExp => new RegExp(`"${address.replaceAll('.', S
 describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?? false }, () => {
   const scope = new AsyncDisposableStack()
   let outsider: NamespaceSockets
-  let wire: Capture
-  let taskSide: Capture
+  let wire: PacketCapture
+  let taskSide: PacketCapture
   let nodes: readonly Daemon[]
   const node = (number: number): Daemon => nodes[number - 1] as Daemon
 
@@ -73,9 +73,9 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
     assert.ok(first && second && third && far)
     const cluster = scope.use(new Cluster(block))
     nodes = cluster.daemons
-    const captureOf = async (options: Omit<Parameters<typeof Capture.start>[0], 'file'>) => {
+    const captureOf = async (options: Omit<Parameters<typeof PacketCapture.start>[0], 'file'>) => {
       const file = join(cluster.dir, `${options.interface}.pcap`)
-      return scope.use(await Capture.start({ ...options, file }))
+      return scope.use(await PacketCapture.start({ ...options, file }))
     }
     wire = await captureOf({ host: lan.wire, interface: 'br0', filter: wireFilter })
     taskSide = await captureOf({ host: second, interface: 'lo', filter: 'tcp' })
@@ -87,7 +87,7 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
   const reach = (from: string, host: string, to: number): Promise<Socket> =>
     outsider.connect({ from, host, port: to })
 
-  async function visit(host: string, headers: Record<string, string> = {}): Promise<Answer> {
+  async function visit(host: string, headers: Record<string, string> = {}): Promise<TestResponse> {
     return getOver(await reach(visitorAddress, host, port), headers)
   }
 
@@ -120,11 +120,11 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
       ...['--label', `mesh.ingress.${port}.proxy-protocol=v2`, 'meshd/whoami'],
     )
     assert.equal(created.code, 0, created.stderr)
-    await eventually('node 1 answers', 5000, async () => {
+    await waitUntil('node 1 answers', 5000, async () => {
       return (await visit(node(1).address)).status === 200
     })
     const header = mark()
-    const { status, facts } = await visit(node(1).address, { 'x-mark': header })
+    const { status, fields: facts } = await visit(node(1).address, { 'x-mark': header })
     assert.equal(status, 200)
     assert.equal(facts['x-mark'], header)
     const [n2] = await lines(node(1), 'node', 'ls', '--filter', 'name=n2', '-q')
@@ -139,7 +139,7 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
     const last = mark()
     const sender = await outsider.datagrams(visitorAddress)
     sender.send(last, discardPort, node(2).address)
-    await Promise.all([wire.hears(last), taskSide.hears(header)])
+    await Promise.all([wire.waitForPacket(last), taskSide.waitForPacket(header)])
     const [heard, control] = [await wire.stop(), await taskSide.stop()]
     assert.ok(control.includes(header), 'the task has got the request in the clear')
     for (const secret of secrets) assert.ok(!heard.includes(secret), `${secret} is on the wire`)
@@ -186,7 +186,7 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
   async function knockAt(door: Door, from: string, credentials: Credentials) {
     const socket = await reach(from, node(2).address, door.port)
     await door.prepare?.(socket)
-    return knock(socket, { alpn: [door.alpn], credentials, words: door.words })
+    return dialTls(socket, { alpn: [door.alpn], credentials, payload: door.words })
   }
 
   /** What the third node itself shows: with it, the very same words are answered. */
@@ -199,8 +199,8 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
   for (const door of doors) {
     test(`${door.name} answers members, and strangers not a byte`, async () => {
       const member = await knockAt(door, memberAddress, memberCredentials())
-      assert.ok(member.answer.length > 0, 'a member is answered')
-      const shown = await shownCertificate(await reach(foreignAddress, node(3).address, 2377))
+      assert.ok(member.response.length > 0, 'a member is answered')
+      const shown = await fetchServerCertificate(await reach(foreignAddress, node(3).address, 2377))
       const { foreign, selfSigned } = forge(shown)
       const cases = [
         { from: foreignAddress, credentials: foreign, reason: /not issued by the authority/ },
@@ -209,7 +209,7 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
       ]
       await amongVisitors(async () => {
         for (const { from, credentials, reason } of cases) {
-          const { answer, isClosed } = await knockAt(door, from, credentials)
+          const { response: answer, isClosed } = await knockAt(door, from, credentials)
           assert.equal(answer.toString('latin1'), '')
           assert.ok(isClosed, `${from} was hung up on`)
           await hasSaid(node(2), door.refusal, by(from), reason)
@@ -219,7 +219,7 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
 
     test(`${door.name} hangs up on who speaks something else, and says why`, async () => {
       const socket = await reach(plainAddress, node(2).address, door.port)
-      assert.ok(await isHungUpOn(socket, babble), 'the connection ends')
+      assert.ok(await isClosedAfterPlaintext(socket, babble), 'the connection ends')
       await hasSaid(node(2), door.refusal, by(plainAddress), /no handshake: ./)
     })
   }
@@ -241,7 +241,7 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
   test('the control port lets a stranger do nothing but join, with a token', async () => {
     const shake = async (words: Uint8Array | string) => {
       const socket = await reach(joinerAddress, node(2).address, 2377)
-      return knock(socket, { alpn: ['mesh-join/1'], credentials: {}, words })
+      return dialTls(socket, { alpn: ['mesh-join/1'], credentials: {}, payload: words })
     }
     const keys = await drawNodeKeys()
     const asked = {
@@ -263,11 +263,11 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
     ]
     await amongVisitors(async () => {
       for (const { words, reason } of cases) {
-        const { answer, isClosed } = await shake(words)
+        const { response: answer, isClosed } = await shake(words)
         assert.ok(isClosed, `it was answered ${answer.toString('latin1')}`)
         await hasSaid(node(2), /join request dropped/, by(joinerAddress), reason)
       }
-      const { answer } = await shake(controlFrame(asked))
+      const { response: answer } = await shake(controlFrame(asked))
       const reply = JSON.parse(answer.subarray(4).toString()) as { kind: string; reason: string }
       assert.equal(reply.kind, 'refused')
       assert.match(reply.reason, /token is not valid/)

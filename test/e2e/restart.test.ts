@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Cluster, eventually, isUp, joinLine } from '../support/daemon.ts'
+import { Cluster, waitUntil, waitUntilUp, joinLine } from '../support/daemon.ts'
 import { ok } from '../support/meshctl.ts'
 
 test('a node joins without warnings, keeps its flags, and stops without a manager', async () => {
@@ -9,8 +9,8 @@ test('a node joins without warnings, keeps its flags, and stops without a manage
   const worker = cluster.add()
   const metrics = `${worker.address}:9323`
   worker.start(await joinLine(manager, 'worker'), ['--metrics-addr', metrics])
-  await isUp(worker)
-  await eventually('the worker is Ready', 20_000, async () => {
+  await waitUntilUp(worker)
+  await waitUntil('the worker is Ready', 20_000, async () => {
     return (await ok(manager, 'node', 'inspect', 'n2', '-f', '{{.Status.State}}')) === 'ready'
   })
   assert.deepEqual(
@@ -20,7 +20,7 @@ test('a node joins without warnings, keeps its flags, and stops without a manage
 
   await Promise.all([manager.stop(), worker.stop()])
   worker.start(undefined, ['--availability', 'drain'])
-  await eventually('the worker warns about the flag', 60_000, () => {
+  await waitUntil('the worker warns about the flag', 60_000, () => {
     return worker.log().includes('--availability is ignored')
   })
   assert.equal((await fetch(`http://${metrics}/metrics`)).status, 200)

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { Cluster, eventually, isUp, joinLine, type Daemon } from '../support/daemon.ts'
+import { Cluster, waitUntil, waitUntilUp, joinLine, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 
@@ -67,7 +67,7 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
 
   assert.match(await ok(n1, 'node', 'promote', 'n2', 'n3'), /n2 promoted to a manager/)
   for (const node of [n2, n3]) {
-    await eventually(`${node.options.name} is a manager`, 20_000, () => isManager(node))
+    await waitUntil(`${node.options.name} is a manager`, 20_000, () => isManager(node))
   }
   assert.deepEqual(await managers(n2), { n1: 'Leader', n2: 'Reachable', n3: 'Reachable' })
 
@@ -76,8 +76,8 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
   assert.match(refused.stderr, /node demote n2/)
 
   assert.match(await ok(n1, 'node', 'demote', 'n1'), /n1 demoted/)
-  await eventually('the leader became a worker', 20_000, async () => !(await isManager(n1)))
-  await eventually('another leads', 10_000, async () => {
+  await waitUntil('the leader became a worker', 20_000, async () => !(await isManager(n1)))
+  await waitUntil('another leads', 10_000, async () => {
     const { n1: first, ...others } = await managers(n2)
     return first === '' && Object.values(others).includes('Leader')
   })
@@ -85,12 +85,12 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
   assert.equal(await ok(n2, 'node', 'inspect', 'n1', '--format', '{{.Spec.Labels.zone}}'), 'a')
 
   await ok(n2, 'node', 'demote', 'n3')
-  await eventually('n3 is a worker', 20_000, async () => !(await isManager(n3)))
+  await waitUntil('n3 is a worker', 20_000, async () => !(await isManager(n3)))
   const last = await n2.meshctl('node', 'demote', 'n2')
   assert.equal(last.code, 4, last.stderr)
   assert.match(last.stderr, /last manager/)
   await ok(n2, 'node', 'promote', 'n1')
-  await eventually('it is a manager again', 20_000, () => isManager(n1))
+  await waitUntil('it is a manager again', 20_000, () => isManager(n1))
   await traffic[Symbol.asyncDispose]()
   assert.deepEqual(traffic.faults, [])
   assert.ok(traffic.answers > 100)
@@ -99,8 +99,8 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
 
 test('a manager leaves only by force, and then in order', async () => {
   await ok(n1, 'node', 'promote', 'n3')
-  await eventually('n3 is a manager', 20_000, () => isManager(n3))
-  await eventually('all are there', 10_000, async () =>
+  await waitUntil('n3 is a manager', 20_000, () => isManager(n3))
+  await waitUntil('all are there', 10_000, async () =>
     Object.values(await managers(n1)).every((status) => status !== ''),
   )
   const refused = await n1.meshctl('swarm', 'leave')
@@ -109,18 +109,18 @@ test('a manager leaves only by force, and then in order', async () => {
   await ok(n1, 'swarm', 'leave', '--force')
   await n1.exited()
   assert.equal(n1.exitCode, 0, n1.log().slice(-1000))
-  await eventually('the others lead on', 10_000, async () => {
+  await waitUntil('the others lead on', 10_000, async () => {
     const { n1: former, ...others } = await managers(n2)
     return former === '' && Object.values(others).includes('Leader')
   })
   await ok(n3, 'node', 'update', '--availability', 'drain', 'n2')
-  await eventually('it can be removed', 10_000, async () => {
+  await waitUntil('it can be removed', 10_000, async () => {
     const { code } = await n2.meshctl('node', 'rm', 'n1')
     return code === 0
   })
   // Two managers, none lost: one may still be demoted, as Raft counts on both until it is.
   await ok(n2, 'node', 'demote', 'n3')
-  await eventually('one is left', 20_000, async () => !(await isManager(n3)))
+  await waitUntil('one is left', 20_000, async () => !(await isManager(n3)))
   await ok(n2, 'node', 'update', '--availability', 'active', 'n2')
 })
 
@@ -129,8 +129,8 @@ test('nodes leave and are removed; their tasks go elsewhere', async () => {
   const isReady = async (): Promise<boolean> =>
     (await ok(n2, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')).includes('n1 Ready')
   n1.start(line)
-  await isUp(n1)
-  await eventually('the former manager is back as a worker', 20_000, isReady)
+  await waitUntilUp(n1)
+  await waitUntil('the former manager is back as a worker', 20_000, isReady)
 
   const early = await n2.meshctl('node', 'rm', 'n1')
   assert.equal(early.code, 4)
@@ -141,17 +141,17 @@ test('nodes leave and are removed; their tasks go elsewhere', async () => {
   const identity = join(n1.options.dir, 'data/identity.json')
   assert.equal(existsSync(identity), false, 'nothing of the cluster stays')
   const stateOf = (name: string) => ok(n2, 'node', 'inspect', name, '--format', '{{.Status.State}}')
-  await eventually('it is down', 10_000, async () => (await stateOf('n1')) === 'down')
+  await waitUntil('it is down', 10_000, async () => (await stateOf('n1')) === 'down')
   await ok(n2, 'node', 'rm', 'n1')
   n1.start(line)
-  await eventually('it is back as a new node', 20_000, isReady)
+  await waitUntil('it is back as a new node', 20_000, isReady)
 
-  await eventually('n3 runs a task', 20_000, async () => (await tasksOf(n2)).includes(' n3'))
+  await waitUntil('n3 runs a task', 20_000, async () => (await tasksOf(n2)).includes(' n3'))
   await ok(n2, 'node', 'rm', '--force', 'n3')
-  await eventually('the removed one ended', 30_000, () => !n3.isRunning)
+  await waitUntil('the removed one ended', 30_000, () => !n3.isRunning)
   assert.equal(n3.exitCode, 1)
   assert.match(n3.log(), /error: this node was removed from its cluster/)
-  await eventually('its task runs elsewhere', 20_000, async () => {
+  await waitUntil('its task runs elsewhere', 20_000, async () => {
     const lines = (await tasksOf(n2)).split('\n')
     return lines.length === 3 && lines.every((task) => !task.endsWith('n3'))
   })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Cluster, eventually, isUp } from '../support/daemon.ts'
+import { Cluster, waitUntil, waitUntilUp } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 import { createWeb, identityOf } from './recovery-fixture.ts'
@@ -38,7 +38,7 @@ test('a snapshot brings back what was removed and changed, and refuses what is n
   )
   assert.deepEqual(await identityOf(n1), before)
   assert.equal(await ok(n1, 'node', 'inspect', 'n1', '--format', '{{.Spec.Labels.zone}}'), 'a')
-  await eventually('its tasks run and its port answers', 20_000, async () => {
+  await waitUntil('its tasks run and its port answers', 20_000, async () => {
     const states = await ok(n1, 'service', 'ps', 'web', '--format', '{{.CurrentState}}')
     const { status } = await get(`http://${n1.address}:8080/`)
     return status === 200 && states.match(/^Running/gm)?.length === 2
@@ -47,7 +47,7 @@ test('a snapshot brings back what was removed and changed, and refuses what is n
 
   const other = cluster.add({ name: 'other' })
   other.start()
-  await isUp(other)
+  await waitUntilUp(other)
   const foreign = await other.meshctl('cluster', 'snapshot', 'restore', file)
   assert.equal(foreign.code, 4)
   assert.match(foreign.stderr, /another cluster[^]*--force/)

@@ -4,8 +4,8 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSyn
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { eventually, runProgram } from '../support/daemon.ts'
-import { get, isRefused } from '../support/http.ts'
+import { waitUntil, runProgram } from '../support/daemon.ts'
+import { get, isConnectionRefused } from '../support/http.ts'
 
 const root = join(import.meta.dirname, '../..')
 const urls = [1, 2, 3].map((number) => `http://127.0.0.${number}:8080/`)
@@ -24,7 +24,7 @@ test('npm start answers on three addresses, says what to try, and leaves nothing
   child.stderr.on('data', (part: Buffer) => (output += part.toString()))
   const exited = new Promise<void>((resolve) => child.once('exit', () => resolve()))
   try {
-    await eventually('it says what to try next', 60_000, () => {
+    await waitUntil('it says what to try next', 60_000, () => {
       assert.equal(child.exitCode, null, output)
       return output.includes('Ctrl-C')
     })
@@ -34,7 +34,7 @@ test('npm start answers on three addresses, says what to try, and leaves nothing
     process.kill(-(child.pid as number), 'SIGINT')
     await exited
   }
-  for (const url of urls) assert.ok(await isRefused(url), `${url} still answers`)
+  for (const url of urls) assert.ok(await isConnectionRefused(url), `${url} still answers`)
   assert.deepEqual(processesUnder(temporary), [])
   assert.deepEqual(readdirSync(temporary), [], 'a temporary folder is left')
   rmSync(temporary, { recursive: true, force: true })
@@ -44,7 +44,7 @@ async function answersAreTrue(output: string): Promise<void> {
   const nodes = new Set<string>()
   const tasks = new Set<string>()
   for (const url of [...urls, ...urls, ...urls, ...urls]) {
-    const { status, facts } = await get(url)
+    const { status, fields: facts } = await get(url)
     assert.equal(status, 200)
     assert.match(facts['client'] ?? '', /^127\.\d+\.\d+\.\d+:\d+$/)
     nodes.add(facts['node'] ?? '')

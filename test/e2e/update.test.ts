@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { Cluster, eventually, type Daemon, type Output } from '../support/daemon.ts'
+import { Cluster, waitUntil, type Daemon, type ProgramOutput } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
 
@@ -12,7 +12,7 @@ describe('a service that changes', () => {
   const cluster = new Cluster()
   const nodes: Daemon[] = []
   const first = (): Daemon => nodes[0] as Daemon
-  const service = (...args: string[]): Promise<Output> => first().meshctl('service', ...args)
+  const service = (...args: string[]): Promise<ProgramOutput> => first().meshctl('service', ...args)
 
   const field = async (name: string, format: string): Promise<string> =>
     (await lines(first(), 'service', 'inspect', '-f', format, name))[0] ?? ''
@@ -78,7 +78,7 @@ describe('a service that changes', () => {
     const now = await idsOf('web')
     assert.equal(now.length, 4)
     assert.ok(before.every((id) => now.includes(id)))
-    await eventually('the new port answers', 5000, async () => {
+    await waitUntil('the new port answers', 5000, async () => {
       return (await get(`http://${first().address}:${port + 1}/`)).status === 200
     })
   })
@@ -143,9 +143,9 @@ describe('a service that changes', () => {
     assert.match((await service('ps', 'nowhere')).stderr, why)
     assert.match((await service('inspect', '--pretty', 'nowhere')).stdout, why)
     await first().meshctl('node', 'update', '--label-add', 'no=where', 'n2')
-    await eventually('it runs', 10_000, async () => (await runningTasks(first(), 'nowhere')) === 1)
+    await waitUntil('it runs', 10_000, async () => (await runningTasks(first(), 'nowhere')) === 1)
     await first().meshctl('node', 'update', '--label-rm', 'no', 'n2')
-    await eventually('its task is rejected', 15_000, async () => {
+    await waitUntil('its task is rejected', 15_000, async () => {
       const { stdout } = await service('ps', '--no-trunc', 'nowhere')
       return /Rejected .*assigned node no longer meets constraints/.test(stdout)
     })
@@ -161,7 +161,7 @@ describe('a service that changes', () => {
     const leading = nodes.find((node) => node.options.name === leader) as Daemon
     await leading.killNode()
     const other = nodes.find((node) => node !== leading) as Daemon
-    await eventually('the update is completed', 60_000, async () => {
+    await waitUntil('the update is completed', 60_000, async () => {
       const state = ['service', 'inspect', '-f', '{{.UpdateStatus.State}}', 'goes-on']
       return (await lines(other, ...state))[0] === 'completed'
     })
@@ -173,7 +173,7 @@ describe('a service that changes', () => {
 test("docker's own CLI updates, fails, forces and rolls back", async () => {
   await using cluster = new Cluster()
   const daemon = await cluster.startNode('manager')
-  const docker = async (...args: string[]): Promise<Output> => {
+  const docker = async (...args: string[]): Promise<ProgramOutput> => {
     const ran = await daemon.docker('service', ...args)
     assert.equal(ran.code, 0, `docker service ${args.join(' ')}: ${ran.stderr}`)
     return ran

@@ -44,7 +44,7 @@ import {
   type RenewalRequest,
 } from '../../mesh/wire/renewal-message.ts'
 import { decodeSwimMessage, encodeSwimMessage } from '../../mesh/wire/swim-message.ts'
-import { codec, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
+import { codecTarget, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 
 const n1 = nodeId('1'.repeat(25))
 const n2 = nodeId('2'.repeat(25))
@@ -149,57 +149,57 @@ const longest = <T>(items: readonly T[]): T =>
   items.reduce((one, other) => (encodeJson(other).length > encodeJson(one).length ? other : one))
 
 const targets: readonly FuzzTarget[] = [
-  codec('swim', swimMessages, {
+  codecTarget('swim', swimMessages, {
     encode: encodeSwimMessage,
     decode: decodeSwimMessage,
     check: assertRepeatable,
   }),
-  codec('published records', [section], {
+  codecTarget('published records', [section], {
     encode: encodePublishedRecords,
     decode: decodePublishedRecords,
   }),
-  codec('sync question', [{ groups: [0, 63], digest, sections: [section] }], {
+  codecTarget('sync question', [{ groups: [0, 63], digest, sections: [section] }], {
     encode: encodeSyncQuestion,
     decode: decodeSyncQuestion,
   }),
-  codec('summary', [{ salt: 9, sums: [1, 2 ** 32 - 1] }], {
+  codecTarget('summary', [{ salt: 9, sums: [1, 2 ** 32 - 1] }], {
     encode: encodeSummary,
     decode: decodeSummary,
   }),
-  codec('differences', [[0, 63]], { encode: encodeDifferences, decode: decodeDifferences }),
-  codec('member question', memberQuestions, {
+  codecTarget('differences', [[0, 63]], { encode: encodeDifferences, decode: decodeDifferences }),
+  codecTarget('member question', memberQuestions, {
     encode: encodeMemberSyncQuestion,
     decode: decodeMemberSyncQuestion,
   }),
-  codec('member answer', memberAnswers, {
+  codecTarget('member answer', memberAnswers, {
     encode: encodeMemberSyncAnswer,
     decode: decodeMemberSyncAnswer,
   }),
-  codec('sync answer', [{ digest, sections: [section], isWhole: true }], {
+  codecTarget('sync answer', [{ digest, sections: [section], isWhole: true }], {
     encode: encodeSyncAnswer,
     decode: decodeSyncAnswer,
   }),
-  codec('join request', joinRequests, {
+  codecTarget('join request', joinRequests, {
     encode: encodeJson,
     decode: (bytes) => decodeJson(joinRequest, bytes),
   }),
-  codec('join reply', joinReplies, {
+  codecTarget('join reply', joinReplies, {
     encode: encodeJson,
     decode: (bytes) => decodeJson(joinReply, bytes),
   }),
-  codec('renewal request', renewalRequests, {
+  codecTarget('renewal request', renewalRequests, {
     encode: encodeJson,
     decode: (bytes) => decodeJson(renewalRequest, bytes),
   }),
-  codec('renewal reply', renewalReplies, {
+  codecTarget('renewal reply', renewalReplies, {
     encode: encodeJson,
     decode: (bytes) => decodeJson(renewalReply, bytes),
   }),
-  codec('question for a manager', [{ node: n1 }], {
+  codecTarget('question for a manager', [{ node: n1 }], {
     encode: encodeQuestion,
     decode: decodeQuestion,
   }),
-  codec('answer of a manager', [{ isManager: true, index: 9 }], {
+  codecTarget('answer of a manager', [{ isManager: true, index: 9 }], {
     encode: encodeAnswer,
     decode: decodeAnswer,
   }),

@@ -23,8 +23,8 @@ import {
   encodeTransaction,
   type ProposeReply,
 } from '../../mesh/wire/transaction.ts'
-import { mutate, noise, pick } from '../support/fuzz-mutations.ts'
-import { chunked, codec, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
+import { mutate, randomBytes, pick } from '../support/fuzz-mutations.ts'
+import { chunked, codecTarget, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 
 const blank: Message = {
   ...{ kind: 'append', to: 2, from: 1, term: 3, logTerm: 3, index: 9, commit: 8, vote: 0 },
@@ -98,7 +98,7 @@ function raftWithAnyNumbers(random: Random): Uint8Array {
   const number = (): number => pick(numbers, random)
   const entries = Array.from({ length: random.below(6) }, () => ({
     ...{ term: number(), index: number(), kind: 'normal' as const },
-    data: noise(random, random.below(40)),
+    data: randomBytes(random, random.below(40)),
   }))
   const message = pick(raftMessages, random)
   const own = { to: number(), from: number(), term: number(), index: number(), commit: number() }
@@ -162,12 +162,18 @@ const targets: readonly FuzzTarget[] = [
   frames,
   parts,
   {
-    ...codec('raft', raftMessages, { encode: encodeRaftMessage, decode: decodeRaftMessage }),
+    ...codecTarget('raft', raftMessages, { encode: encodeRaftMessage, decode: decodeRaftMessage }),
     make: raftWithAnyNumbers,
   },
-  codec('transaction', transactions, { encode: encodeTransaction, decode: decodeTransaction }),
-  codec('propose reply', replies, { encode: encodeProposeReply, decode: decodeProposeReply }),
-  codec('catalog feed', feedMessages, { encode: encodeFeedMessage, decode: decodeFeedMessage }),
+  codecTarget('transaction', transactions, {
+    encode: encodeTransaction,
+    decode: decodeTransaction,
+  }),
+  codecTarget('propose reply', replies, { encode: encodeProposeReply, decode: decodeProposeReply }),
+  codecTarget('catalog feed', feedMessages, {
+    encode: encodeFeedMessage,
+    decode: decodeFeedMessage,
+  }),
 ]
 
 for (const target of targets) {

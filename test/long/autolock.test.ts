@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Cluster, eventually, isUp, runProgram, type Daemon } from '../support/daemon.ts'
+import { Cluster, waitUntil, waitUntilUp, runProgram, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok, runningTasks } from '../support/meshctl.ts'
 
@@ -89,7 +89,7 @@ test('managers that were killed wait for the key, and go on when each has been g
   await using cluster = new Cluster()
   const n1 = cluster.add()
   n1.start(undefined, ['--autolock'])
-  await isUp(n1)
+  await waitUntilUp(n1)
   const [n2, n3] = await cluster.startNodes('manager', 'manager')
   const managers = [n1, n2, n3]
   const heard = join(cluster.dir, 'heard')
@@ -97,7 +97,7 @@ test('managers that were killed wait for the key, and go on when each has been g
   const first = await ok(n2, 'swarm', 'unlock-key', '-q')
   assert.match(first, /^SWMKEY-1-[A-Za-z0-9+/]{43}$/)
   assert.match(n1.log(), /meshctl swarm unlock-key/)
-  await eventually('all three are locked', 15_000, () => managers.every(hasLocked))
+  await waitUntil('all three are locked', 15_000, () => managers.every(hasLocked))
   assert.equal(lockOf(worker), '', 'a worker is not')
   await ok(
     n1,
@@ -120,7 +120,7 @@ test('managers that were killed wait for the key, and go on when each has been g
   await Promise.all(managers.map((manager) => manager.killNode()))
   for (const manager of managers) manager.start()
   for (const manager of managers) {
-    await eventually('it says that it is locked', 20_000, () => isLocked(manager))
+    await waitUntil('it says that it is locked', 20_000, () => isLocked(manager))
     assert.match(manager.log(), /swarm unlock/)
   }
   const refused = await n1.meshctl('node', 'ls')
@@ -135,8 +135,8 @@ test('managers that were killed wait for the key, and go on when each has been g
     const { code, stderr } = await unlock(manager, first)
     assert.equal(code, 0, stderr)
   }
-  for (const manager of [n1, n2]) await isUp(manager)
-  await eventually('the service is back with two of three', 40_000, async () => {
+  for (const manager of [n1, n2]) await waitUntilUp(manager)
+  await waitUntil('the service is back with two of three', 40_000, async () => {
     return (
       (await runningTasks(n1, 'web')) === 3 &&
       (await get(`http://${n1.address}:8080/`)).status === 200
@@ -149,20 +149,20 @@ test('managers that were killed wait for the key, and go on when each has been g
   assert.notEqual((await unlock(n3, second)).code, 0)
   const before = lockOf(n3)
   assert.equal((await unlock(n3, first)).code, 0)
-  await isUp(n3)
-  await eventually('and then has the new one', 20_000, () => lockOf(n3) !== before)
+  await waitUntilUp(n3)
+  await waitUntil('and then has the new one', 20_000, () => lockOf(n3) !== before)
   await n3.killNode()
   n3.start()
-  await eventually('it is locked again', 20_000, () => isLocked(n3))
+  await waitUntil('it is locked again', 20_000, () => isLocked(n3))
   assert.notEqual((await unlock(n3, first)).code, 0)
   assert.equal((await unlock(n3, second)).code, 0)
-  await isUp(n3)
+  await waitUntilUp(n3)
   const again = await unlock(n3, second)
   assert.equal(again.code, 4)
   assert.match(again.stderr, /not locked/)
 
   await ok(n1, 'swarm', 'ca', '--rotate', '-q')
-  await eventually('the worker has heard of all that', 20_000, () => {
+  await waitUntil('the worker has heard of all that', 20_000, () => {
     return readFileSync(heard, 'latin1').includes('private')
   })
   const words = readFileSync(heard, 'latin1')
@@ -177,10 +177,10 @@ test('managers that were killed wait for the key, and go on when each has been g
   }
 
   await ok(n2, 'swarm', 'update', '--autolock=false')
-  await eventually('no manager is locked', 20_000, () => !managers.some(hasLocked))
+  await waitUntil('no manager is locked', 20_000, () => !managers.some(hasLocked))
   await n2.killNode()
   n2.start()
-  await isUp(n2)
+  await waitUntilUp(n2)
   const none = await n2.meshctl('swarm', 'unlock-key')
   assert.match(none.stderr, /no unlock key/)
   for (const { log } of managers.map((manager) => ({ log: manager.log() }))) {

@@ -82,7 +82,7 @@ async function send(socket: Socket, bytes: number): Promise<string> {
 }
 
 test('a thousand open connections take at most 64 MB of each ingress, five thousand 200 MB', async (t) => {
-  const idle = pair.uses()
+  const idle = pair.resourceUsage()
   const sockets: Socket[] = []
   for (const [count, limitBytes] of [
     [1000, 64 * 2 ** 20],
@@ -95,7 +95,7 @@ test('a thousand open connections take at most 64 MB of each ingress, five thous
       await Promise.all(more.map((socket) => once(socket, 'data')))
     }
     await new Promise((resolve) => setTimeout(resolve, 1000))
-    pair.uses().forEach((use, at) => {
+    pair.resourceUsage().forEach((use, at) => {
       const grown = use.rssBytes - (idle[at]?.rssBytes ?? 0)
       t.diagnostic(`${count} connections: ${Math.round(grown / 2 ** 20)} MB more`)
       assert.ok(grown <= limitBytes, `${Math.round(grown / 2 ** 20)} MB with ${count}`)
@@ -103,7 +103,7 @@ test('a thousand open connections take at most 64 MB of each ingress, five thous
   }
   for (const socket of sockets) socket.destroy()
   await eventually(() => {
-    pair.uses().forEach((use, at) => {
+    pair.resourceUsage().forEach((use, at) => {
       assert.ok(use.descriptors <= (idle[at]?.descriptors ?? 0) + 8, `${use.descriptors} left`)
     })
   })
@@ -143,7 +143,7 @@ test('clients that do not read hold up no neighbour, and lose nothing', async ()
 for (const credit of [0, 12_000]) {
   const taken = credit === 0 ? 'none' : `${credit / 1000} kB of each`
   test(`a member that asks for thousands of answers and takes ${taken} makes us hold little`, async (t) => {
-    const before = pair.uses()[1]?.rssBytes ?? 0
+    const before = pair.resourceUsage()[1]?.rssBytes ?? 0
     const { dataPathPort } = pair
     const peer = await RawPeer.dial(pair.nodes[0], { address: far, dataPathPort })
     const count = 2000
@@ -155,7 +155,7 @@ for (const credit of [0, 12_000]) {
       peer.send(encodeTunnelFrame(stream, frameType.data, Buffer.from('page')))
     }
     await new Promise((resolve) => setTimeout(resolve, 3000))
-    const grownMegabytes = ((pair.uses()[1]?.rssBytes ?? 0) - before) / 2 ** 20
+    const grownMegabytes = ((pair.resourceUsage()[1]?.rssBytes ?? 0) - before) / 2 ** 20
     t.diagnostic(`${Math.round(grownMegabytes)} MB more for ${count} answers of 200 KB`)
     const got = peer.frames.filter(({ type }) => type === frameType.data)
     const gotBytes = got.reduce((sum, { payload }) => sum + payload.length, 0)

@@ -4,7 +4,7 @@ import { request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
 import type { ApiTask, ServiceSpec } from '../../src/client/types.ts'
-import { Cluster, eventually, type Daemon } from '../support/daemon.ts'
+import { Cluster, waitUntil, type Daemon } from '../support/daemon.ts'
 import { SwarmApi } from '../support/docker/swarm-api.ts'
 
 const services = 200
@@ -32,7 +32,7 @@ test(`${services} services of ${replicas} tasks come, change and go, and leave n
   const [first] = managers
   assert.ok(first !== undefined)
   const api = new SwarmApi(first.socketPath)
-  await eventually('three are ready', 20_000, async () => {
+  await waitUntil('three are ready', 20_000, async () => {
     return (await api.nodes()).filter(({ Status }) => Status.State === 'ready').length === 3
   })
   const [before] = await gauges(managers)
@@ -58,7 +58,7 @@ test(`${services} services of ${replicas} tasks come, change and go, and leave n
 
   await timed(context, 'removed', () => eachOf(names, (name) => api.removeService(name)))
   await timed(context, 'nothing is left', () =>
-    eventually('no process, no task and no record', limitMs, async () => {
+    waitUntil('no process, no task and no record', limitMs, async () => {
       const left = await gauges(managers)
       const isClean = left.every(({ task_records: records }) => records === 0)
       return isClean && sleepers().length === 0 && (await allTasks(api)).length === 0
@@ -72,7 +72,7 @@ test(`${services} services of ${replicas} tasks come, change and go, and leave n
 
 /** Exactly the wanted tasks of this version are wanted, and all of them run. */
 const runs = (api: SwarmApi, version: string): Promise<void> =>
-  eventually(`${tasks} tasks of version ${version} run`, limitMs, async () => {
+  waitUntil(`${tasks} tasks of version ${version} run`, limitMs, async () => {
     const wanted = (await allTasks(api)).filter(({ DesiredState }) => DesiredState === 'running')
     return wanted.length === tasks && wanted.every((task) => isRunning(task, version))
   })

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { callApi } from '../support/api-server.ts'
-import { Cluster, eventually, isUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
+import { Cluster, waitUntil, waitUntilUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 import { createWeb, identityOf } from '../e2e/recovery-fixture.ts'
@@ -37,7 +37,7 @@ test('one manager of three goes on alone, and is the same cluster to everybody',
   const [n1, n2, n3] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined && n3 !== undefined)
   const worker = await cluster.startNode('worker')
-  await eventually('all vote', 15_000, async () => {
+  await waitUntil('all vote', 15_000, async () => {
     const lines = await ok(n1, 'node', 'ls', '--format', '{{.ManagerStatus}}')
     return lines.match(/Leader|Reachable/g)?.length === 3
   })
@@ -47,14 +47,14 @@ test('one manager of three goes on alone, and is the same cluster to everybody',
   await n1.stop()
 
   n1.start(undefined, ['--force-new-cluster'])
-  await isUp(n1)
-  await eventually('it leads alone', 15_000, async () => {
+  await waitUntilUp(n1)
+  await waitUntil('it leads alone', 15_000, async () => {
     const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
     return code === 0 && stdout.replaceAll('\n', '') === 'Leader'
   })
   assert.deepEqual(await identityOf(n1), before, 'ids and tokens stay')
   await ok(n1, 'service', 'scale', '--detach', 'web=3')
-  await eventually('the worker follows', 20_000, async () => {
+  await waitUntil('the worker follows', 20_000, async () => {
     const { status } = await get(`http://${worker.address}:8080/`)
     const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
     return status === 200 && /n4 Ready/.test(lines)
@@ -62,8 +62,8 @@ test('one manager of three goes on alone, and is the same cluster to everybody',
 
   const n5 = cluster.add()
   n5.start(await joinLine(n1, 'manager'))
-  await isUp(n5)
-  await eventually('a new manager takes part', 15_000, () => isManager(n5))
+  await waitUntilUp(n5)
+  await waitUntil('a new manager takes part', 15_000, () => isManager(n5))
 
   // A majority of the old cluster, at once: they would agree with each other.
   n2.start()
@@ -72,7 +72,7 @@ test('one manager of three goes on alone, and is the same cluster to everybody',
   t.after(() => writing.abort())
   const written = [n2, n3].map((lost) => acknowledgedBy(lost, writing.signal))
   for (const lost of [n2, n3]) {
-    await eventually('a lost manager comes back as a worker', 60_000, async () => {
+    await waitUntil('a lost manager comes back as a worker', 60_000, async () => {
       return lost.isRunning && !(await isManager(lost))
     })
   }
@@ -82,13 +82,13 @@ test('one manager of three goes on alone, and is the same cluster to everybody',
   assert.deepEqual(lost, [], 'what they agreed on without the others is lost')
   assert.match(n2.log(), /meshctl node promote n2/)
   await ok(n1, 'node', 'promote', 'n2')
-  await eventually('and becomes a manager again', 20_000, () => isManager(n2))
+  await waitUntil('and becomes a manager again', 20_000, () => isManager(n2))
 
   // Started again without the flag, it is a member like any other.
   await n1.stop()
   n1.start()
-  await isUp(n1)
-  await eventually('three managers agree', 20_000, async () => {
+  await waitUntilUp(n1)
+  await waitUntil('three managers agree', 20_000, async () => {
     const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
     return code === 0 && stdout.match(/Leader|Reachable/g)?.length === 3
   })
@@ -116,10 +116,10 @@ test('a manager whose log is damaged says so and ends, and the others see that i
   writeFileSync(join(folder, name), bytes)
 
   n2.start()
-  await eventually('its process ends', 30_000, () => !n2.isRunning)
+  await waitUntil('its process ends', 30_000, () => !n2.isRunning)
   assert.equal(n2.exitCode, 1)
   assert.match(n2.log(), /keeps on its disk is damaged/)
-  await eventually('it is shown as down', 20_000, async () => {
+  await waitUntil('it is shown as down', 20_000, async () => {
     const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
     return /n2 Down/.test(lines)
   })

@@ -11,11 +11,16 @@ import { endpointOf, tableOf, taskAt } from '../src/ingress/test-routes.ts'
 import { ask, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
 import { sleep } from '../support/daemon.ts'
 import { eventually } from '../support/eventually.ts'
-import { BulkClients, type Cut, type Place } from '../support/load/bulk-clients.ts'
-import { IngressPair, type PairNode, type Use } from '../support/ingress-pair.ts'
+import { BulkClients, type BulkFailure, type BulkTarget } from '../support/load/bulk-clients.ts'
+import { IngressPair, type PairNode, type ResourceUsage } from '../support/ingress-pair.ts'
 import { MachineLoad } from '../support/load/process-cost.ts'
 import { RingProbes } from '../support/io/ring-probes.ts'
-import { behave, behaveInHttp, CutShort, misbehave } from '../support/load/chaos-clients.ts'
+import {
+  runEchoClient,
+  runHttpEchoClient,
+  TruncatedError,
+  runAbortingClient,
+} from '../support/load/chaos-clients.ts'
 
 /** Two real ingresses, each with tasks for TCP and HTTP; more comes to both than they can carry. */
 const hosts = ['127.0.58.1', '127.0.58.2'] as const
@@ -52,7 +57,7 @@ interface Services {
 class Load implements AsyncDisposable {
   served = 0
   /** When those who behaved were not served to the end, and why. */
-  readonly cuts: Cut[] = []
+  readonly cuts: BulkFailure[] = []
   readonly #services: Services
   readonly #lanes: readonly Promise<void>[]
   #isOver = false
@@ -77,10 +82,10 @@ class Load implements AsyncDisposable {
       try {
         await this.#one()
       } catch (error) {
-        if (!(error instanceof CutShort) && !(error instanceof Error && 'syscall' in error)) {
+        if (!(error instanceof TruncatedError) && !(error instanceof Error && 'syscall' in error)) {
           if ((error as NodeJS.ErrnoException).code !== 'ECONNRESET') throw error
         }
-        this.cuts.push({ fromMs, toMs: performance.now(), because: String(error) })
+        this.cuts.push({ fromMs, toMs: performance.now(), reason: String(error) })
       }
     }
   }
@@ -91,18 +96,18 @@ class Load implements AsyncDisposable {
     const open = (port: number) =>
       connect({ host, port, allowHalfOpen: true }).on('error', () => {})
     const way = random.below(8)
-    if (way === 0) return misbehave(open(guestPort), random)
-    if (way === 1) return misbehave(open(tcp.port), random)
-    if (way === 2) return misbehave(open(http.port), random, upload)
-    if (way < 6) await behave(open(tcp.port), manners)
-    else await behaveInHttp(`http://${host}:${http.port}/`, manners)
+    if (way === 0) return runAbortingClient(open(guestPort), random)
+    if (way === 1) return runAbortingClient(open(tcp.port), random)
+    if (way === 2) return runAbortingClient(open(http.port), random, upload)
+    if (way < 6) await runEchoClient(open(tcp.port), manners)
+    else await runHttpEchoClient(`http://${host}:${http.port}/`, manners)
     this.served += 1
   }
 }
 
 const upload = 'POST / HTTP/1.1\r\nHost: mesh\r\nContent-Length: 1000000\r\n\r\n'
 
-const hungryPlaces = (port: number): Place[] =>
+const hungryPlaces = (port: number): BulkTarget[] =>
   Array.from({ length: hungryClients }, (_, at) => ({ host: hosts[at % 2] ?? '', port }))
 
 type Trouble = (node: PairNode, probes: RingProbes) => void
@@ -131,7 +136,7 @@ const phases: readonly Phase[] = [
 
 interface Life {
   readonly told: string
-  readonly unexplained: readonly Cut[]
+  readonly unexplained: readonly BulkFailure[]
   readonly effort: Effort
 }
 
@@ -160,19 +165,19 @@ class Scene {
   async live(trouble: Trouble | null): Promise<Life> {
     const { hungry } = this.#services
     await using load = new Load(this.#services)
-    hungry.clients.come(hungryPlaces(hungry.port))
+    hungry.clients.startClients(hungryPlaces(hungry.port))
     const effortSoFar = this.#measure()
     const troubles = await this.#meet(trouble)
     const effort = effortSoFar()
-    const [meal] = await Promise.all([hungry.clients.leave(), load.end()])
-    const cuts = [...load.cuts, ...meal.cuts]
+    const [meal] = await Promise.all([hungry.clients.stopClients(), load.end()])
+    const cuts = [...load.cuts, ...meal.failures]
     const unexplained = cuts.filter(
       (cut) => !troubles.some(({ fromMs, toMs }) => cut.fromMs < toMs && cut.toMs > fromMs),
     )
     const took = troubles.map(
       ({ fromMs, toMs }) => `, well again after ${Math.round(toMs - fromMs)} ms`,
     )
-    const served = `${load.served} served and ${Math.round(meal.heardBytes / 1e6)} MB`
+    const served = `${load.served} served and ${Math.round(meal.receivedBytes / 1e6)} MB`
     return { told: `${served}, ${cuts.length} cut${took.join('')}`, unexplained, effort }
   }
 
@@ -197,12 +202,12 @@ class Scene {
   #measure(): () => Effort {
     const machine = new MachineLoad()
     const own = process.cpuUsage()
-    const workedSeconds = this.#pair.workedSeconds()
+    const workedSeconds = this.#pair.totalCpuSeconds()
     return () => {
       const { user, system } = process.cpuUsage(own)
       const { seconds, busyCores } = machine
       return {
-        ingresses: (this.#pair.workedSeconds() - workedSeconds) / seconds,
+        ingresses: (this.#pair.totalCpuSeconds() - workedSeconds) / seconds,
         clients: (user + system) / 1e6 / seconds,
         machine: busyCores,
       }
@@ -210,11 +215,11 @@ class Scene {
   }
 
   /** Once nobody is there any more: no slab is in use, and this is what it takes. */
-  async rest(): Promise<Use[]> {
+  async rest(): Promise<ResourceUsage[]> {
     this.#route(this.#pair.nodes, true)
     await this.#isWell()
     await eventually(() => assert.deepEqual(new Set(this.#slabs().flat()), new Set([0])))
-    return this.#pair.uses()
+    return this.#pair.resourceUsage()
   }
 
   #slabs(): number[][] {
@@ -279,7 +284,11 @@ function assertSaturated(effort: Effort): void {
   assert.ok(effort.ingresses > effort.clients, describeEffort(effort))
 }
 
-function assertKept(before: readonly Use[], after: readonly Use[], growthMaxBytes: number): void {
+function assertKept(
+  before: readonly ResourceUsage[],
+  after: readonly ResourceUsage[],
+  growthMaxBytes: number,
+): void {
   after.forEach(({ rssBytes, descriptors }, at) => {
     assert.ok(descriptors <= (before[at]?.descriptors ?? 0) + spareDescriptors)
     assert.ok(rssBytes <= (before[at]?.rssBytes ?? 0) + growthMaxBytes)
@@ -314,7 +323,7 @@ test(
     await using hungry = await BulkClients.start()
     const scene = new Scene(pair, probes, await serve(tasks, web, hungry))
     await scene.rest()
-    let before: Use[] = []
+    let before: ResourceUsage[] = []
     for (const { what, trouble, growthMaxBytes } of phases) {
       const { told, unexplained, effort } = await scene.live(trouble)
       web.closeAllConnections()

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { Agent, request } from 'node:http'
 import { test, type TestContext } from 'node:test'
-import { Cluster, eventually, sleep, type Daemon } from '../support/daemon.ts'
+import { Cluster, waitUntil, sleep, type Daemon } from '../support/daemon.ts'
 
 const services = 2000
 const labelBytes = 10_000
@@ -17,7 +17,7 @@ const listMs = 8000
 test('large requests, snapshots and lists cost nobody the leadership', async (context) => {
   await using cluster = new Cluster('127.0.46', { flags: ['--log-level', 'debug'] })
   const managers = [...(await cluster.startManagers(3))]
-  await eventually('three are alive', 20_000, async () => (await gauges(managers)).every(isWell))
+  await waitUntil('three are alive', 20_000, async () => (await gauges(managers)).every(isWell))
   // Starting takes its toll on a busy machine; from here on nothing may.
   await sleep(3000)
   const [first] = await gauges(managers)
@@ -48,7 +48,7 @@ test('large requests, snapshots and lists cost nobody the leadership', async (co
   await calm(`${services} services of ${labelBytes} bytes`)
 
   await cluster.startNode('manager', { flags: ['--log-level', 'debug'] })
-  await eventually('the fourth has them all', 30_000, async () => {
+  await waitUntil('the fourth has them all', 30_000, async () => {
     const [oldest, newest] = await gauges([leader, cluster.daemons.at(-1) ?? leader])
     return newest !== undefined && oldest !== undefined && newest.applied >= oldest.applied
   })

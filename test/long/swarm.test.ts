@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test, type TestContext } from 'node:test'
-import { Cluster, isUp, type Daemon } from '../support/daemon.ts'
+import { Cluster, waitUntilUp, type Daemon } from '../support/daemon.ts'
 import { SwarmApi } from '../support/docker/swarm-api.ts'
 import {
   swarmUnavailable,
@@ -150,6 +150,6 @@ const machineOf = (daemon: Daemon): Side['machines'][string] => ({
   kill: () => daemon.killNode(),
   restart: () => {
     daemon.start()
-    return isUp(daemon)
+    return waitUntilUp(daemon)
   },
 })

@@ -2,13 +2,13 @@ import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import {
   Cluster,
-  eventually,
-  freeBlock,
+  waitUntil,
+  reserveAddressBlock,
   joinLine,
   type Daemon,
-  type Output,
+  type ProgramOutput,
 } from '../support/daemon.ts'
-import { get, isRefused } from '../support/http.ts'
+import { get, isConnectionRefused } from '../support/http.ts'
 import { lines, ok, runningTasks } from '../support/meshctl.ts'
 import { testEngine } from '../support/io/test-loop.ts'
 
@@ -22,11 +22,11 @@ const swap = (text: string, at: number): string =>
   text.slice(0, at) + (text[at] === 'a' ? 'b' : 'a') + text.slice(at + 1)
 
 describe('three managers and a worker', () => {
-  const cluster = new Cluster(freeBlock(), { flags: ['--ingress-engine', testEngine] })
+  const cluster = new Cluster(reserveAddressBlock(), { flags: ['--ingress-engine', testEngine] })
   const nodes: Daemon[] = []
   const first = (): Daemon => nodes[0] as Daemon
 
-  const addLabel = (option: string): Promise<Output> =>
+  const addLabel = (option: string): Promise<ProgramOutput> =>
     first().meshctl(
       'service',
       'update',
@@ -43,7 +43,7 @@ describe('three managers and a worker', () => {
 
   test('every node lists three members and one leader', async () => {
     for (const node of nodes) {
-      await eventually(`${node.options.name} sees three ready nodes`, 10_000, async () => {
+      await waitUntil(`${node.options.name} sees three ready nodes`, 10_000, async () => {
         const rows = await lines(node, 'node', 'ls', '--format', '{{.Status}} {{.ManagerStatus}}')
         return rows.length === 3 && rows.every((row) => row.startsWith('Ready '))
       })
@@ -59,9 +59,9 @@ describe('three managers and a worker', () => {
       ...['--publish', `${port}:80`, '--publish', `${httpPort}:80`],
       ...['--label', `mesh.ingress.${httpPort}.protocol=http`, 'meshd/whoami'],
     )
-    await eventually('five run', 30_000, async () => (await runningTasks(first(), 'web')) === 5)
+    await waitUntil('five run', 30_000, async () => (await runningTasks(first(), 'web')) === 5)
     for (const node of nodes) {
-      await eventually(`${node.options.name} answers`, 20_000, async () => {
+      await waitUntil(`${node.options.name} answers`, 20_000, async () => {
         return (await get(url(node))).status === 200
       })
     }
@@ -70,7 +70,7 @@ describe('three managers and a worker', () => {
   test('forty requests to one node reach at least four of five tasks', async () => {
     const seen = new Set<string>()
     for (let asked = 0; asked < 40; asked++) {
-      const { status, facts } = await get(url(first()))
+      const { status, fields: facts } = await get(url(first()))
       assert.equal(status, 200)
       seen.add(facts['task'] ?? '')
     }
@@ -79,13 +79,13 @@ describe('three managers and a worker', () => {
 
   test('an HTTP port balances requests and adds the forwarding headers', async () => {
     const seen = new Set<string>()
-    await eventually('four of five tasks have answered', 30_000, async () => {
+    await waitUntil('four of five tasks have answered', 30_000, async () => {
       for (let sent = 0; sent < 40; sent++)
-        seen.add((await get(url(first(), httpPort))).facts['task'] ?? '')
+        seen.add((await get(url(first(), httpPort))).fields['task'] ?? '')
       return seen.size >= 4
     })
     for (const node of nodes) {
-      const { status, facts } = await get(url(node, httpPort))
+      const { status, fields: facts } = await get(url(node, httpPort))
       assert.equal(status, 200)
       assert.equal(facts['x-forwarded-for'], '127.0.0.1')
       assert.match(facts['via'] ?? '', /^1\.1 mesh-\w+-18082$/)
@@ -103,11 +103,11 @@ describe('three managers and a worker', () => {
 
   test('a worker runs tasks, answers on published ports and names the managers', async () => {
     const worker = await cluster.startNode('worker')
-    await eventually('four nodes are ready', 10_000, async () => {
+    await waitUntil('four nodes are ready', 10_000, async () => {
       const rows = await lines(first(), 'node', 'ls', '--format', '{{.Status}}')
       return rows.length === 4 && rows.every((row) => row === 'Ready')
     })
-    await eventually(
+    await waitUntil(
       'the worker answers',
       20_000,
       async () => (await get(url(worker))).status === 200,
@@ -148,8 +148,8 @@ describe('three managers and a worker', () => {
   test('a removed service is closed on every node', async () => {
     const removed = await first().meshctl('service', 'rm', 'web')
     assert.equal(removed.code, 0, removed.stderr)
-    await eventually('the port is closed on every node', 20_000, async () => {
-      const refusals = await Promise.all(nodes.map((node) => isRefused(url(node))))
+    await waitUntil('the port is closed on every node', 20_000, async () => {
+      const refusals = await Promise.all(nodes.map((node) => isConnectionRefused(url(node))))
       return refusals.every(Boolean)
     })
   })

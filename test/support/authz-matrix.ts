@@ -33,7 +33,12 @@ import { systemClock } from '../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../src/runtime/system-random.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '../../src/wire/tunnel-frame.ts'
 import type { Daemon } from './daemon.ts'
-import { agreeOnSecurity, forge, knock, type Credentials } from './load/unauthenticated-clients.ts'
+import {
+  agreeOnSecurity,
+  forge,
+  dialTls,
+  type Credentials,
+} from './load/unauthenticated-clients.ts'
 
 /** Somebody who comes to a port. */
 export interface Caller {
@@ -136,26 +141,26 @@ function callApi(host: string, call: Call, credentials: Credentials): Promise<Ou
 interface Door {
   readonly port: number
   readonly alpn: string
-  readonly words: Uint8Array | string
+  readonly payload: Uint8Array | string
   readonly prepare?: (socket: Socket) => Promise<void>
 }
 
 async function knockAt(host: string, door: Door, credentials: Credentials): Promise<string> {
   const socket = connect({ host, port: door.port })
   await door.prepare?.(socket)
-  const { answer } = await knock(socket, { ...door, alpn: [door.alpn], credentials })
+  const { response: answer } = await dialTls(socket, { ...door, alpn: [door.alpn], credentials })
   return answer.toString('latin1')
 }
 
 const isLetIn = (answer: string): Outcome => (answer.length > 0 ? 'yes' : 'cut off')
 
 const mesh: Door = {
-  ...{ port: 7946, alpn: 'mesh-libp2p/1', words: multistream('/multistream/1.0.0') },
+  ...{ port: 7946, alpn: 'mesh-libp2p/1', payload: multistream('/multistream/1.0.0') },
   prepare: agreeOnSecurity,
 }
 
-const tunnelDoor = (...words: Uint8Array[]): Door => {
-  return { port: 4789, alpn: 'mesh-tunnel/3', words: Buffer.concat(words) }
+const tunnelDoor = (...payload: Uint8Array[]): Door => {
+  return { port: 4789, alpn: 'mesh-tunnel/3', payload: Buffer.concat(payload) }
 }
 
 /** Whatever else is said on other connections, a member is answered its ping, and nobody else. */
@@ -263,8 +268,8 @@ async function questions(node: NodeIdentity): Promise<Door[]> {
   const more = { availability: 'active', description: {}, secret: 'x'.repeat(25) }
   const asked = { version: 1, certificateRequest }
   return [
-    { port: 2377, alpn: joinAlpn, words: controlFrame({ ...asked, ...machine, ...more }) },
-    { port: 2377, alpn: renewAlpn, words: controlFrame({ ...asked, node: node.nodeId }) },
+    { port: 2377, alpn: joinAlpn, payload: controlFrame({ ...asked, ...machine, ...more }) },
+    { port: 2377, alpn: renewAlpn, payload: controlFrame({ ...asked, node: node.nodeId }) },
   ]
 }
 

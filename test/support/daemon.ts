@@ -1,3 +1,6 @@
+// Real `meshd` processes for end-to-end tests: one node (`Daemon`) and a cluster on loopback
+// addresses.
+
 import assert from 'node:assert/strict'
 import { execFile, spawn, type ChildProcess } from 'node:child_process'
 import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, closeSync } from 'node:fs'
@@ -8,22 +11,25 @@ import { eventually as retry } from './eventually.ts'
 import { meshctl } from './fakes/fake-io.ts'
 
 const root = join(import.meta.dirname, '../..')
-const clientLimitMs = 60_000
+const clientTimeoutMs = 60_000
 
-export interface Output {
+export interface ProgramOutput {
   readonly code: number
   readonly stdout: string
   readonly stderr: string
 }
 
-/** Runs a program to its end; never rejects: the exit code is part of the answer. */
+/**
+ * Runs a program until it exits. Never rejects: a signal, a timeout or a failed start gives code
+ * 255.
+ */
 export function runProgram(
   file: string,
   args: readonly string[],
   options: { readonly timeoutMs?: number; readonly env?: NodeJS.ProcessEnv } = {},
-): Promise<Output> {
+): Promise<ProgramOutput> {
   const env = { ...process.env, ...options.env }
-  const limits = { timeout: options.timeoutMs ?? clientLimitMs, maxBuffer: 32 << 20, env }
+  const limits = { timeout: options.timeoutMs ?? clientTimeoutMs, maxBuffer: 32 << 20, env }
   return new Promise((resolve) => {
     execFile(file, [...args], limits, (error, stdout, stderr) => {
       const code = error === null ? 0 : typeof error.code === 'number' ? error.code : 255
@@ -40,9 +46,9 @@ export interface DaemonOptions {
   readonly runtime?: 'docker' | 'process'
   readonly dockerSocket?: string
   readonly flags?: readonly string[]
-  /** Words before the program, such as `nsenter --net=…`. */
+  /** A command that the daemon is run under, such as `nsenter --net=…`. */
   readonly prefix?: readonly string[]
-  /** Where its clients find docker's configuration: logins. */
+  /** `DOCKER_CONFIG` for this daemon's clients. It holds the registry logins. */
   readonly clientConfig?: string
 }
 
@@ -69,7 +75,7 @@ export class Daemon {
     return child !== null && child.exitCode === null && child.signalCode === null
   }
 
-  /** Null while it runs, and when a signal ended it. */
+  /** Null while the process runs, and if a signal ended it. */
   get exitCode(): number | null {
     return this.#child?.exitCode ?? null
   }
@@ -78,26 +84,26 @@ export class Daemon {
     return this.#child?.pid ?? -1
   }
 
-  /** `more` are flags of this start only. */
-  start(joinLine?: string, more: readonly string[] = []): void {
+  /** Starts the process. `extraFlags` apply to this start only. */
+  start(joinLine?: string, extraFlags: readonly string[] = []): void {
     const { address, dir, name, runtime = 'process', dockerSocket, flags = [] } = this.options
-    const words = [join(root, 'bin/meshd'), 'up', '--name', name, '--data-dir', join(dir, 'data')]
-    words.push('--socket', this.socketPath, '--listen-addr', address, '--runtime', runtime)
-    words.push('--ingress-workers', '1', ...flags, ...more)
-    if (dockerSocket !== undefined) words.push('--docker-socket', dockerSocket)
-    if (joinLine !== undefined) words.push('--join', joinLine)
-    const [file, ...args] = [...(this.options.prefix ?? []), ...words]
+    const command = [join(root, 'bin/meshd'), 'up', '--name', name, '--data-dir', join(dir, 'data')]
+    command.push('--socket', this.socketPath, '--listen-addr', address, '--runtime', runtime)
+    command.push('--ingress-workers', '1', ...flags, ...extraFlags)
+    if (dockerSocket !== undefined) command.push('--docker-socket', dockerSocket)
+    if (joinLine !== undefined) command.push('--join', joinLine)
+    const [file, ...args] = [...(this.options.prefix ?? []), ...command]
     const log = openSync(this.logPath, 'a')
     this.#child = spawn(file as string, args, { detached: true, stdio: ['ignore', log, log] })
     closeSync(log)
   }
 
-  /** kill -9 of the daemon, its ingress and all that is in its process group. */
+  /** Sends SIGKILL to the daemon, its ingress and the rest of its process group. */
   killNode(): Promise<void> {
-    return this.#end('SIGKILL')
+    return this.#killGroup('SIGKILL')
   }
 
-  /** kill -9 of the daemon alone. */
+  /** Sends SIGKILL to the daemon only. The ingress keeps running. */
   async killDaemon(): Promise<void> {
     const exited = this.exited()
     this.#child?.kill('SIGKILL')
@@ -107,11 +113,11 @@ export class Daemon {
   async stop(): Promise<void> {
     const exited = this.exited()
     this.#child?.kill('SIGTERM')
-    const timer = setTimeout(() => void this.#end('SIGKILL'), 20_000)
+    const timer = setTimeout(() => void this.#killGroup('SIGKILL'), 20_000)
     await exited
     clearTimeout(timer)
-    // The ingress ends with its daemon; what a failed test left behind goes too.
-    await this.#end('SIGKILL')
+    // The ingress exits with its daemon. This removes anything that a failed test left running.
+    await this.#killGroup('SIGKILL')
   }
 
   exited(): Promise<void> {
@@ -124,16 +130,19 @@ export class Daemon {
     return readFileSync(this.logPath, 'utf8')
   }
 
-  /** In this process: tests ask all the time, and a program for each question would be their load. */
-  async meshctl(...args: string[]): Promise<Output> {
-    const interrupt = AbortSignal.timeout(clientLimitMs)
+  /**
+   * Runs `meshctl` in this process. Tests poll often, and a process per call would load the
+   * machine.
+   */
+  async meshctl(...args: string[]): Promise<ProgramOutput> {
+    const interrupt = AbortSignal.timeout(clientTimeoutMs)
     const options = { haste: 1, env: { ...process.env, ...this.#clientEnv }, interrupt }
     const { code, out, err } = await meshctl(this.socketPath, args, options)
     return { code, stdout: out, stderr: err }
   }
 
   /** The real docker CLI against this daemon's socket. */
-  docker(...args: string[]): Promise<Output> {
+  docker(...args: string[]): Promise<ProgramOutput> {
     return runProgram('docker', ['-H', `unix://${this.socketPath}`, ...args], {
       env: this.#clientEnv,
     })
@@ -144,12 +153,12 @@ export class Daemon {
     return clientConfig === undefined ? {} : { DOCKER_CONFIG: clientConfig }
   }
 
-  async #end(signal: NodeJS.Signals): Promise<void> {
+  async #killGroup(signal: NodeJS.Signals): Promise<void> {
     const exited = this.exited()
     try {
       process.kill(-this.pid, signal)
     } catch {
-      // The group is gone already.
+      // The group has already exited.
     }
     await exited
   }
@@ -161,7 +170,7 @@ type Role = 'manager' | 'worker'
  * Reserves a block of loopback addresses, such as `127.1.7`, until this process ends. The lock is an
  * abstract socket, which the kernel scopes to the network namespace, like the addresses.
  */
-export function freeBlock(): string {
+export function reserveAddressBlock(): string {
   for (let number = 0; number < 256; number++) {
     const block = `127.1.${number}`
     const lock = createServer().on('error', () => {})
@@ -170,7 +179,7 @@ export function freeBlock(): string {
   throw new Error('no block of loopback addresses is free')
 }
 
-/** Daemons on loopback addresses of one block, with everything they leave in one folder. */
+/** Daemons on the loopback addresses of one block. Their files are in one temporary folder. */
 export class Cluster implements AsyncDisposable {
   readonly dir: string
   readonly daemons: Daemon[] = []
@@ -178,7 +187,7 @@ export class Cluster implements AsyncDisposable {
   readonly #defaults: Partial<DaemonOptions>
 
   /** @param block - The first three bytes of the nodes' addresses, which end in 1, 2 and so on. */
-  constructor(block = freeBlock(), defaults: Partial<DaemonOptions> = {}) {
+  constructor(block = reserveAddressBlock(), defaults: Partial<DaemonOptions> = {}) {
     this.#block = block
     this.#defaults = defaults
     this.dir = mkdtempSync(join(tmpdir(), 'meshd-e2e-'))
@@ -212,7 +221,7 @@ export class Cluster implements AsyncDisposable {
     const [first] = this.daemons
     const daemon = this.add(overrides)
     daemon.start(first === undefined ? undefined : await joinLine(first, role))
-    await isUp(daemon)
+    await waitUntilUp(daemon)
     return daemon
   }
 
@@ -228,10 +237,12 @@ export async function joinLine(manager: Daemon, role: Role): Promise<string> {
   return `${stdout.trim()}@${manager.address}:2377`
 }
 
-/** Until the daemon says that it is an active member; on a crowded machine code alone loads for 30 s. */
-export function isUp(daemon: Daemon): Promise<void> {
-  return eventually(`${daemon.options.name} is up`, 60_000, async () => {
-    if (!daemon.isRunning) throw new Error(`it ended:\n${daemon.log().slice(-2000)}`)
+/**
+ * Waits until the daemon is an active member. On a busy machine, loading the code can take 30 s.
+ */
+export function waitUntilUp(daemon: Daemon): Promise<void> {
+  return waitUntil(`${daemon.options.name} is up`, 60_000, async () => {
+    if (!daemon.isRunning) throw new Error(`the daemon exited:\n${daemon.log().slice(-2000)}`)
     const { stdout, code } = await daemon.meshctl('info', '--format', '{{.Swarm.LocalNodeState}}')
     return code === 0 && stdout.trim() === 'active'
   })
@@ -240,15 +251,19 @@ export function isUp(daemon: Daemon): Promise<void> {
 export const sleep = (ms: number): Promise<void> =>
   new Promise((resolve) => setTimeout(resolve, ms))
 
-/** Polls `check` every 200 ms until it is true; fails with `what` and the last error after `limitMs`. */
-export async function eventually(
-  what: string,
-  limitMs: number,
+/**
+ * Polls `check` every 200 ms until it is true.
+ *
+ * @throws Error with `description` after `timeoutMs`. Its cause is the last error.
+ */
+export async function waitUntil(
+  description: string,
+  timeoutMs: number,
   check: () => Promise<boolean> | boolean,
 ): Promise<void> {
   try {
-    await retry(async () => assert.ok(await check(), what), limitMs, 200)
+    await retry(async () => assert.ok(await check(), description), timeoutMs, 200)
   } catch (cause) {
-    throw new Error(`not within ${limitMs} ms: ${what}`, { cause })
+    throw new Error(`timed out after ${timeoutMs} ms: ${description}`, { cause })
   }
 }

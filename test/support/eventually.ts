@@ -1,25 +1,27 @@
 import assert from 'node:assert/strict'
 
-/** Only ends what is hopeless: on a busy machine a second of work has taken more than twenty. */
-const patienceMs = 60_000
+/** Generous on purpose: on a busy machine, one second of work has taken more than twenty. */
+const defaultTimeoutMs = 60_000
 
-/** Tries until it does not throw; gives up, with the last reason, after `withinMs`. */
+/** Retries `attempt` until it does not throw. After `timeoutMs`, it rethrows the last error. */
 export async function eventually<T>(
   attempt: () => T | Promise<T>,
-  withinMs = patienceMs,
-  pauseMs = 20,
+  timeoutMs = defaultTimeoutMs,
+  intervalMs = 20,
 ): Promise<T> {
-  const deadline = performance.now() + withinMs
+  const deadline = performance.now() + timeoutMs
   for (;;) {
     try {
       return await attempt()
     } catch (error) {
       if (performance.now() > deadline) throw error
-      await new Promise((resolve) => setTimeout(resolve, pauseMs))
+      await new Promise((resolve) => setTimeout(resolve, intervalMs))
     }
   }
 }
 
-/** Waits for a condition; fails with `what` when it never holds. */
-export const comesTrue = (what: string, check: () => Promise<boolean> | boolean): Promise<void> =>
-  eventually(async () => assert.ok(await check(), what))
+/** Polls `check` until it is true. Fails with `description` after the default timeout. */
+export const waitFor = (
+  description: string,
+  check: () => Promise<boolean> | boolean,
+): Promise<void> => eventually(async () => assert.ok(await check(), description))

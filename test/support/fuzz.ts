@@ -6,43 +6,46 @@ import { isRefused } from '../../mesh/wire/frames.ts'
 import { failedSeeds, firstSeed, recordFailedSeed } from './failed-seeds.ts'
 import { mutate } from './fuzz-mutations.ts'
 
-/** A decoder under fire. */
+/** A decoder to be fuzzed. */
 export interface FuzzTarget {
   readonly name: string
-  /** Valid inputs, from which most others are made. */
+  /** Valid inputs. Most fuzz inputs are mutations of these. */
   readonly corpus: readonly Uint8Array[]
   /**
-   * Decodes and answers whether it was accepted; throws when something is wrong with the decoder.
-   * Whatever it draws must come from `random`.
+   * Decodes an input and returns whether it was accepted. An exception means a bug in the decoder.
+   * Any randomness must come from `random`.
    */
   readonly decode: (bytes: Uint8Array, random: Random) => boolean
-  /** Further ways to make an input, for formats whose lengths and checksums must fit. */
+  /** Generates further inputs, for formats whose lengths and checksums must be consistent. */
   readonly make?: (random: Random) => Uint8Array
 }
 
 export interface FuzzReport {
   readonly inputs: number
   readonly accepted: number
-  /** The slowest decoding by the wall clock, which others on the machine make slower. */
+  /** The slowest decoding, in wall-clock time. It depends on the machine's load. */
   readonly slowestMs: number
-  /** The most that one decoding allocated, on the average of those beside it. */
-  readonly allocatedBytesMax: number
+  /** The highest average allocation per input in one batch. */
+  readonly maxAllocatedBytes: number
 }
 
 const cpuLimitMs = 50
 const batchSize = 16
-/** A decoder may make objects of what it reads, some of them more than once; not more than that. */
+/** A decoder may allocate this many bytes per input byte, plus the floor. */
 const allocationFactor = 400
 const allocationFloorBytes = 4 * 1024 * 1024
 
-/** Decodes `inputs` inputs that follow from the seed; throws with the first that does harm. */
+/**
+ * Decodes `inputs` inputs generated from `seed`. Throws for the first one that makes the decoder
+ * throw, run too long or allocate too much.
+ */
 function fuzz(target: FuzzTarget, inputs: number, seed: number): FuzzReport {
   const random = new SeededRandom(seed)
   for (const bytes of target.corpus) {
     if (target.decode(bytes, random)) continue
-    throw new Error(`${target.name}: not accepted, though it is valid: ${show(bytes)}`)
+    throw new Error(`${target.name}: rejected a valid input: ${describeInput(bytes)}`)
   }
-  const totals = { accepted: 0, slowestMs: 0, allocatedBytesMax: 0 }
+  const totals = { accepted: 0, slowestMs: 0, maxAllocatedBytes: 0 }
   for (let done = 0; done < inputs; done += batchSize) {
     const batch = Array.from({ length: Math.min(batchSize, inputs - done) }, () =>
       inputFor(target, random),
@@ -60,7 +63,7 @@ function inputFor(target: FuzzTarget, random: Random): Uint8Array {
 interface Totals {
   accepted: number
   slowestMs: number
-  allocatedBytesMax: number
+  maxAllocatedBytes: number
 }
 
 function runBatch(
@@ -71,33 +74,34 @@ function runBatch(
   const before = allocatedBytes()
   for (const bytes of batch) {
     const startedMs = performance.now()
-    if (decodeOrTell(target, bytes, random)) totals.accepted++
-    const tookMs = performance.now() - startedMs
-    totals.slowestMs = Math.max(totals.slowestMs, tookMs)
-    if (tookMs > cpuLimitMs) refuseSlowness(target, bytes)
+    if (decodeOrThrow(target, bytes, random)) totals.accepted++
+    const elapsedMs = performance.now() - startedMs
+    totals.slowestMs = Math.max(totals.slowestMs, elapsedMs)
+    if (elapsedMs > cpuLimitMs) assertNotSlow(target, bytes)
   }
   const allocated = allocatedBytes() - before
-  totals.allocatedBytesMax = Math.max(totals.allocatedBytesMax, allocated / batch.length)
+  totals.maxAllocatedBytes = Math.max(totals.maxAllocatedBytes, allocated / batch.length)
   const inputBytes = batch.reduce((sum, bytes) => sum + bytes.length, 0)
-  if (allocated > allocationFloorBytes + allocationFactor * inputBytes) refuseHunger(target, batch)
+  if (allocated > allocationFloorBytes + allocationFactor * inputBytes)
+    assertBoundedAllocation(target, batch)
 }
 
-function decodeOrTell(target: FuzzTarget, bytes: Uint8Array, random: Random): boolean {
+function decodeOrThrow(target: FuzzTarget, bytes: Uint8Array, random: Random): boolean {
   try {
     return target.decode(bytes, random)
   } catch (error) {
-    throw new Error(`${target.name} failed on ${show(bytes)}`, { cause: error })
+    throw new Error(`${target.name} failed on ${describeInput(bytes)}`, { cause: error })
   }
 }
 
-/** All that was ever allocated on the heap, and what lives outside it now. */
+/** The total ever allocated on the heap, plus the current external memory. */
 function allocatedBytes(): number {
   const { total_allocated_bytes: onHeap, external_memory: outside } = getHeapStatistics()
   return onHeap + outside
 }
 
-/** Clocks also count what others do, on a rented machine even that of CPU time: many tries are proof. */
-function refuseSlowness(target: FuzzTarget, bytes: Uint8Array): void {
+/** Uses the fastest of 20 runs, because on a shared machine even CPU time includes noise. */
+function assertNotSlow(target: FuzzTarget, bytes: Uint8Array): void {
   const triesMs = Array.from({ length: 20 }, () => {
     const before = process.threadCpuUsage()
     target.decode(bytes, new SeededRandom(1))
@@ -106,23 +110,23 @@ function refuseSlowness(target: FuzzTarget, bytes: Uint8Array): void {
   })
   const fastestMs = Math.min(...triesMs)
   if (fastestMs <= cpuLimitMs) return
-  throw new Error(`${target.name} took ${fastestMs} ms of CPU on ${show(bytes)}`)
+  throw new Error(`${target.name} took ${fastestMs} ms of CPU on ${describeInput(bytes)}`)
 }
 
-function refuseHunger(target: FuzzTarget, batch: readonly Uint8Array[]): void {
+function assertBoundedAllocation(target: FuzzTarget, batch: readonly Uint8Array[]): void {
   for (const bytes of batch) {
     const before = allocatedBytes()
     target.decode(bytes, new SeededRandom(1))
     const allocated = allocatedBytes() - before
     if (allocated <= allocationFloorBytes + allocationFactor * bytes.length) continue
-    throw new Error(`${target.name} allocated ${allocated} bytes for ${show(bytes)}`)
+    throw new Error(`${target.name} allocated ${allocated} bytes for ${describeInput(bytes)}`)
   }
 }
 
-const shownBytesMax = 2048
+const maxShownBytes = 2048
 
-function show(bytes: Uint8Array): string {
-  const shown = Buffer.from(bytes.subarray(0, shownBytesMax))
+function describeInput(bytes: Uint8Array): string {
+  const shown = Buffer.from(bytes.subarray(0, maxShownBytes))
   return `${bytes.length} bytes: ${shown.toString('base64')}`
 }
 
@@ -154,12 +158,12 @@ export function fuzzTest(t: TestContext, target: FuzzTarget, factor = 1): Promis
   })
 }
 
-function describeFuzz({ inputs, accepted, slowestMs, allocatedBytesMax }: FuzzReport): string {
-  const kilobytes = Math.ceil(allocatedBytesMax / 1024)
+function describeFuzz({ inputs, accepted, slowestMs, maxAllocatedBytes }: FuzzReport): string {
+  const kilobytes = Math.ceil(maxAllocatedBytes / 1024)
   return `${inputs} inputs, ${accepted} accepted; slowest ${slowestMs.toFixed(1)} ms, at most about ${kilobytes} kB each`
 }
 
-/** Cuts bytes into chunks as a network would. */
+/** Splits bytes into chunks of random length, as a network might. */
 export function chunked(bytes: Uint8Array, random: Random): Uint8Array[] {
   const chunks: Uint8Array[] = []
   for (let at = 0; at < bytes.length;) {
@@ -173,15 +177,15 @@ export function chunked(bytes: Uint8Array, random: Random): Uint8Array[] {
 export interface Codec<T> {
   readonly encode: (value: T) => Uint8Array
   readonly decode: (bytes: Uint8Array) => unknown
-  /** Throws when something that is accepted could do harm. */
+  /** Throws if an accepted value violates an invariant. */
   readonly check?: (accepted: T) => void
 }
 
 /**
- * A codec under fire: refusing is fine, throwing is not, and what is accepted must survive being
- * sent on.
+ * Builds a fuzz target for a codec. The decoder may reject an input but must not throw, and an
+ * accepted value must survive another round trip unchanged.
  */
-export function codec<T>(
+export function codecTarget<T>(
   name: string,
   values: readonly T[],
   { encode, decode, check }: Codec<T>,
@@ -192,10 +196,10 @@ export function codec<T>(
     decode: (bytes) => {
       const decoded = decode(bytes)
       if (isRefused(decoded)) return false
-      const again = encode(decoded as T)
-      const twice = decode(again)
-      assert.ok(!isRefused(twice), 'what was accepted is refused when it is sent on')
-      assert.deepEqual(Buffer.from(encode(twice as T)), Buffer.from(again))
+      const reencoded = encode(decoded as T)
+      const redecoded = decode(reencoded)
+      assert.ok(!isRefused(redecoded), 'an accepted value is rejected after re-encoding')
+      assert.deepEqual(Buffer.from(encode(redecoded as T)), Buffer.from(reencoded))
       check?.(decoded as T)
       return true
     },

@@ -1,55 +1,58 @@
 import { request, type ClientRequest } from 'node:http'
 import type { Socket } from 'node:net'
 
-export interface Answer {
+/** A complete HTTP response, as the test clients of this file return it. */
+export interface TestResponse {
   readonly status: number
   readonly body: string
-  /** `name: value` lines of `meshd/whoami`. */
-  readonly facts: Readonly<Record<string, string>>
+  /** The `name: value` lines in a response of `meshd/whoami`. */
+  readonly fields: Readonly<Record<string, string>>
 }
 
-/** One GET on a connection of its own; rejects on refusal, reset, short body or time-out. */
-export function get(url: string, timeoutMs = 3000): Promise<Answer> {
-  return answerTo(request(url, { agent: false, timeout: timeoutMs }), timeoutMs)
+/** Sends one GET on a new connection. Rejects on refusal, reset, a truncated body or a timeout. */
+export function get(url: string, timeoutMs = 3000): Promise<TestResponse> {
+  return readResponse(request(url, { agent: false, timeout: timeoutMs }), timeoutMs)
 }
 
-/** The same over a connection that is open already; ends with it. */
+/** Sends one GET on a connection that is already open, and closes it afterwards. */
 export function getOver(
   socket: Socket,
   headers: Readonly<Record<string, string>>,
   timeoutMs = 3000,
-): Promise<Answer> {
+): Promise<TestResponse> {
   const options = { headers, timeout: timeoutMs, createConnection: () => socket }
-  return answerTo(request({ host: 'mesh', ...options }), timeoutMs)
+  return readResponse(request({ host: 'mesh', ...options }), timeoutMs)
 }
 
-function answerTo(asked: ClientRequest, timeoutMs: number): Promise<Answer> {
+function readResponse(outgoing: ClientRequest, timeoutMs: number): Promise<TestResponse> {
   return new Promise((resolve, reject) => {
-    asked.once('response', (response) => {
+    outgoing.once('response', (response) => {
       let body = ''
       response.setEncoding('utf8')
       response.on('data', (part: string) => (body += part))
       response.once('error', reject)
       response.once('end', () => {
         if (!response.complete) return reject(new Error('short body'))
-        resolve({ status: response.statusCode ?? 0, body, facts: parseFacts(body) })
+        resolve({ status: response.statusCode ?? 0, body, fields: parseFields(body) })
       })
     })
-    asked.once('timeout', () => asked.destroy(new Error(`no answer in ${timeoutMs} ms`)))
-    asked.once('error', reject)
-    asked.end()
+    outgoing.once('timeout', () => outgoing.destroy(new Error(`no response in ${timeoutMs} ms`)))
+    outgoing.once('error', reject)
+    outgoing.end()
   })
 }
 
-function parseFacts(body: string): Record<string, string> {
+function parseFields(body: string): Record<string, string> {
   const lines = body.split('\n').map((line) => /^([^:]+): (.*)$/.exec(line))
   return Object.fromEntries(
     lines.filter((match) => match !== null).map((match) => [match[1] ?? '', match[2] ?? '']),
   )
 }
 
-/** Who cannot connect at all counts as closed; an answer or a reset after connecting as open. */
-export async function isRefused(url: string): Promise<boolean> {
+/**
+ * Whether connecting fails with `ECONNREFUSED`. A response or a reset means that the port is open.
+ */
+export async function isConnectionRefused(url: string): Promise<boolean> {
   try {
     await get(url, 1000)
     return false

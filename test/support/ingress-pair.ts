@@ -9,22 +9,22 @@ import type { Peer } from '../../src/routing/route-table.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import { TestCluster } from '../mesh/identity/test-cluster.ts'
 import { freePort } from '../src/ingress/test-tasks.ts'
-import { cpuSeconds, endedSeconds } from './load/process-cost.ts'
+import { cpuSeconds, exitedChildrenSeconds } from './load/process-cost.ts'
 
 export interface PairNode {
   readonly identity: NodeIdentity
   readonly host: string
   readonly supervisor: IngressSupervisor
-  /** The other one, as a table names it. */
+  /** The other node, as an entry of a route table. */
   readonly peer: Peer
 }
 
-export interface Use {
+export interface ResourceUsage {
   readonly rssBytes: number
   readonly descriptors: number
 }
 
-/** Two real ingress processes of one cluster; what they serve is up to the test. */
+/** Two real ingress processes of one cluster. The test supplies their route tables. */
 export class IngressPair implements AsyncDisposable {
   readonly #dir: string
   readonly dataPathPort: number
@@ -60,7 +60,7 @@ export class IngressPair implements AsyncDisposable {
     return new IngressPair(dir, dataPathPort, [await start(0, 1), await start(1, 0)])
   }
 
-  uses(): Use[] {
+  resourceUsage(): ResourceUsage[] {
     return this.nodes.map(({ supervisor: { pid } }) => {
       const [, kilobytes] =
         /VmRSS:\s+(\d+) kB/.exec(readFileSync(`/proc/${pid}/status`, 'utf8')) ?? []
@@ -69,10 +69,13 @@ export class IngressPair implements AsyncDisposable {
     })
   }
 
-  /** Of CPU, with those that were killed; of them all when the test starts no other process. */
-  workedSeconds(): number {
+  /**
+   * The CPU time of both processes and of their killed predecessors. It includes any other child
+   * process of the test that has exited.
+   */
+  totalCpuSeconds(): number {
     const each = this.nodes.map(({ supervisor: { pid } }) => cpuSeconds(pid ?? 0))
-    return each.reduce((sum, seconds) => sum + seconds, endedSeconds())
+    return each.reduce((sum, seconds) => sum + seconds, exitedChildrenSeconds())
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

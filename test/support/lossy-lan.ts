@@ -3,19 +3,20 @@ import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { eventually } from './daemon.ts'
+import { waitUntil } from './daemon.ts'
 import { Lan, type LanHost } from './namespaces.ts'
 
-export interface Trouble {
-  /** Of all packets on their way from one host to another. */
+export interface LinkFault {
+  /** The share of the packets between two hosts that is lost. */
   readonly lossPercent: number
-  /** Each packet takes any time up to this. */
+  /** Each packet gets a random delay of up to this. */
   readonly jitterMs: number
 }
 
 /**
- * Machines on one wire that loses and delays packets. Kernels do not always have netem, so Debian's
- * vde2 carries the frames: a switch with a TAP device in each host, a filter between it and a hub.
+ * Network namespaces on a LAN that loses and delays packets. Not every kernel has netem, so vde2
+ * carries the frames: each host has a switch with a TAP device, connected to a hub by a
+ * `wirefilter`.
  */
 export class LossyLan implements AsyncDisposable {
   readonly #lan: Lan
@@ -29,21 +30,21 @@ export class LossyLan implements AsyncDisposable {
   static async make(
     label: string,
     addresses: readonly string[],
-    trouble: Trouble,
+    fault: LinkFault,
   ): Promise<LossyLan> {
-    const made = new LossyLan(
+    const lan = new LossyLan(
       new Lan(
         label,
         addresses.map(() => []),
       ),
     )
     try {
-      await made.#layWires(addresses, trouble)
+      await lan.#connectHosts(addresses, fault)
     } catch (error) {
-      await made[Symbol.asyncDispose]()
+      await lan[Symbol.asyncDispose]()
       throw error
     }
-    return made
+    return lan
   }
 
   get hosts(): readonly LanHost[] {
@@ -51,33 +52,33 @@ export class LossyLan implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.#programs.map(end))
+    await Promise.all(this.#programs.map(killProcess))
     this.#lan[Symbol.dispose]()
     rmSync(this.#dir, { recursive: true, force: true })
   }
 
-  async #layWires(addresses: readonly string[], trouble: Trouble): Promise<void> {
+  async #connectHosts(addresses: readonly string[], fault: LinkFault): Promise<void> {
     const hub = await this.#switch('hub', [])
     // A packet passes two filters: its sender's and its receiver's.
-    const loss = String(trouble.lossPercent / 2)
-    const delay = `${trouble.jitterMs / 4}+${trouble.jitterMs / 4}`
+    const loss = String(fault.lossPercent / 2)
+    const delay = `${fault.jitterMs / 4}+${fault.jitterMs / 4}`
     for (const [at, { name, prefix }] of this.hosts.entries()) {
-      const own = await this.#switch(`host${at}`, prefix, '-tap', 'tap0')
-      const set = (...words: string[]): void => void execFileSync('ip', ['-n', name, ...words])
+      const hostSwitch = await this.#switch(`host${at}`, prefix, '-tap', 'tap0')
+      const set = (...args: string[]): void => void execFileSync('ip', ['-n', name, ...args])
       set('addr', 'add', `${addresses[at]}/24`, 'dev', 'tap0')
       set('link', 'set', 'tap0', 'up')
-      this.#run(['wirefilter', '-v', `${own}:${hub}`, '-l', loss, '-d', delay])
+      this.#run(['wirefilter', '-v', `${hostSwitch}:${hub}`, '-l', loss, '-d', delay])
     }
   }
 
-  async #switch(name: string, prefix: readonly string[], ...more: string[]): Promise<string> {
-    const place = join(this.#dir, name)
-    this.#run([...prefix, 'vde_switch', '-s', place, ...more])
-    await eventually(`switch ${name}`, 5000, () => existsSync(join(place, 'ctl')))
-    return place
+  async #switch(name: string, prefix: readonly string[], ...extraArgs: string[]): Promise<string> {
+    const socketDir = join(this.#dir, name)
+    this.#run([...prefix, 'vde_switch', '-s', socketDir, ...extraArgs])
+    await waitUntil(`switch ${name}`, 5000, () => existsSync(join(socketDir, 'ctl')))
+    return socketDir
   }
 
-  /** They end with their input, so that nothing is left when the test is killed. */
+  /** The programs exit when their standard input closes, so none is left if the test is killed. */
   #run([program = '', ...args]: readonly string[]): void {
     const child = spawn(program, args, { stdio: ['pipe', 'ignore', 'inherit'] })
     child.once('error', (error) => assert.fail(`${program}: ${error.message}`))
@@ -85,7 +86,7 @@ export class LossyLan implements AsyncDisposable {
   }
 }
 
-function end(child: ChildProcess): Promise<void> {
+function killProcess(child: ChildProcess): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null) return Promise.resolve()
   return new Promise((resolve) => {
     child.once('exit', () => resolve())

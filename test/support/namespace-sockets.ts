@@ -2,7 +2,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { createSocket, Socket as DatagramSocket } from 'node:dgram'
 import { connect, Socket } from 'node:net'
 
-interface Wanted {
+interface SocketRequest {
   readonly id: number
   readonly kind: 'tcp' | 'udp'
   readonly from: string
@@ -10,104 +10,106 @@ interface Wanted {
   readonly port: number
 }
 
-interface Made {
+interface SocketReply {
   readonly id: number
-  /** Null when the socket comes along. */
+  /** Null on success. The socket is then attached to the message. */
   readonly error: string | null
 }
 
 type Handle = Socket | DatagramSocket
 
 /**
- * Sockets of another network namespace in this process: a helper inside the namespace opens them and
- * hands them over, so that a test speaks any protocol from there with ordinary Node code.
+ * Opens sockets in another network namespace for use in this process. A child process inside the
+ * namespace opens them and passes the descriptors, so a test can use ordinary Node code on them.
  */
 export class NamespaceSockets implements AsyncDisposable {
   readonly #child: ChildProcess
   readonly #waiting = new Map<number, PromiseWithResolvers<Handle>>()
-  readonly #given = new Set<Handle>()
+  readonly #handles = new Set<Handle>()
   #lastId = 0
 
-  /** `prefix` are the words that lead into the namespace. */
+  /** @param prefix - The command that enters the namespace. */
   constructor(prefix: readonly string[]) {
     const [file, ...args] = [...prefix, process.execPath, import.meta.filename]
     this.#child = spawn(file, args, { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
-    this.#child.on('message', (message, handle) => this.#made(message as Made, handle as Handle))
+    this.#child.on('message', (message, handle) =>
+      this.#onReply(message as SocketReply, handle as Handle),
+    )
     this.#child.once('exit', () => {
-      for (const { reject } of this.#waiting.values()) reject(new Error('the helper has ended'))
+      for (const { reject } of this.#waiting.values()) reject(new Error('the child process exited'))
     })
   }
 
-  /** A connection from the address `from`; rejects when nobody answers there. */
+  /** Connects from the address `from`. Rejects if the connection fails or takes more than 3 s. */
   async connect(to: { from: string; host: string; port: number }): Promise<Socket> {
-    return (await this.#ask({ kind: 'tcp', ...to })) as Socket
+    return (await this.#request({ kind: 'tcp', ...to })) as Socket
   }
 
   /** A UDP socket bound to `from`. */
   async datagrams(from: string): Promise<DatagramSocket> {
-    return (await this.#ask({ kind: 'udp', from, host: '', port: 0 })) as DatagramSocket
+    return (await this.#request({ kind: 'udp', from, host: '', port: 0 })) as DatagramSocket
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const handle of this.#given) {
+    for (const handle of this.#handles) {
       if (handle instanceof Socket) handle.destroy()
       else handle.close()
     }
     if (this.#child.exitCode !== null || this.#child.signalCode !== null) return
-    const ended = new Promise((resolve) => this.#child.once('exit', resolve))
+    const exited = new Promise((resolve) => this.#child.once('exit', resolve))
     this.#child.kill('SIGKILL')
-    await ended
+    await exited
   }
 
-  #ask(wanted: Omit<Wanted, 'id'>): Promise<Handle> {
+  #request(request: Omit<SocketRequest, 'id'>): Promise<Handle> {
     const id = ++this.#lastId
     const waiting = Promise.withResolvers<Handle>()
     this.#waiting.set(id, waiting)
-    this.#child.send({ id, ...wanted } satisfies Wanted)
+    this.#child.send({ id, ...request } satisfies SocketRequest)
     return waiting.promise
   }
 
-  #made({ id, error }: Made, handle: Handle): void {
+  #onReply({ id, error }: SocketReply, handle: Handle): void {
     const waiting = this.#waiting.get(id)
     this.#waiting.delete(id)
     if (error !== null) return waiting?.reject(new Error(error))
-    this.#given.add(handle)
+    this.#handles.add(handle)
     handle.on('error', () => {})
-    handle.once('close', () => this.#given.delete(handle))
+    handle.once('close', () => this.#handles.delete(handle))
     waiting?.resolve(handle)
   }
 }
 
-/** The helper inside the namespace. */
+/** The main function of the child process. */
 function serve(): void {
   process.on('message', (message) => {
-    const wanted = message as Wanted
-    const answer = (error: string | null, handle?: Handle): void => {
-      process.send?.({ id: wanted.id, error } satisfies Made, handle)
+    const request = message as SocketRequest
+    const reply = (error: string | null, handle?: Handle): void => {
+      process.send?.({ id: request.id, error } satisfies SocketReply, handle)
     }
-    if (wanted.kind === 'tcp') openConnection(wanted, answer)
-    else openDatagrams(wanted, answer)
+    if (request.kind === 'tcp') openConnection(request, reply)
+    else openDatagrams(request, reply)
   })
 }
 
-type Answer = (error: string | null, handle?: Handle) => void
+type Reply = (error: string | null, handle?: Handle) => void
 
-function openConnection({ from, host, port }: Wanted, answer: Answer): void {
+function openConnection({ from, host, port }: SocketRequest, reply: Reply): void {
   const socket = connect({ host, port, localAddress: from, timeout: 3000 })
-  // What the peer says must be read at the other end.
+  // Data from the peer must stay in the socket until the parent reads it.
   socket.pause()
-  socket.once('timeout', () => socket.destroy(new Error(`no answer from ${host}:${port}`)))
-  socket.once('error', (error) => answer(error.message))
+  socket.once('timeout', () => socket.destroy(new Error(`timed out connecting to ${host}:${port}`)))
+  socket.once('error', (error) => reply(error.message))
   socket.once('connect', () => {
     socket.setTimeout(0)
-    answer(null, socket)
+    reply(null, socket)
   })
 }
 
-function openDatagrams({ from }: Wanted, answer: Answer): void {
+function openDatagrams({ from }: SocketRequest, reply: Reply): void {
   const socket = createSocket('udp4')
-  socket.once('error', (error) => answer(error.message))
-  socket.bind({ address: from }, () => answer(null, socket))
+  socket.once('error', (error) => reply(error.message))
+  socket.bind({ address: from }, () => reply(null, socket))
 }
 
 if (import.meta.main) serve()

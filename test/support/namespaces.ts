@@ -2,15 +2,15 @@ import assert from 'node:assert/strict'
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { accessSync, constants, readFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
-import { eventually, runProgram } from './daemon.ts'
+import { waitUntil, runProgram } from './daemon.ts'
 
 const programs = ['ip', 'nsenter', 'tcpdump']
 
-/** Why there can be no network namespaces here, or not with `more` programs; null when there can. */
-export function namespacesUnavailable(...more: readonly string[]): string | null {
-  if (process.getuid?.() !== 0) return 'only root can make network namespaces'
-  for (const program of [...programs, ...more]) {
-    if (!isOnPath(program)) return `there is no ${program} on the PATH`
+/** Returns the reason why tests cannot use network namespaces here, or null if they can. */
+export function namespacesUnavailable(...extraPrograms: readonly string[]): string | null {
+  if (process.getuid?.() !== 0) return 'creating network namespaces needs root'
+  for (const program of [...programs, ...extraPrograms]) {
+    if (!isOnPath(program)) return `${program} is not on the PATH`
   }
   return null
 }
@@ -29,40 +29,45 @@ function isOnPath(program: string): boolean {
 export interface LanHost {
   /** Network namespace. */
   readonly name: string
-  /** Words before a program that make it run there. */
+  /** The command that runs a program in the namespace. */
   readonly prefix: readonly string[]
 }
 
 /**
- * Machines on one wire, as network namespaces. The switch is a bridge in a namespace of its own:
- * nothing of the machine's own interfaces, firewall or sysctls is touched, no name of an interface
- * can clash, and removing the namespaces removes everything.
+ * Hosts on one LAN, as network namespaces. The switch is a bridge in a namespace of its own, so the
+ * machine's interfaces, firewall and sysctls are untouched, interface names cannot clash, and
+ * deleting the namespaces removes everything.
  */
 export class Lan implements Disposable {
   readonly hosts: readonly LanHost[]
   readonly wire: LanHost
   readonly #namespaces: string[] = []
 
-  /** Hosts by their addresses, in one /24; `label` tells this wire from others of this process. */
+  /**
+   * @param label - Distinguishes this LAN from others of this process.
+   * @param addresses - The addresses of each host, all in one /24.
+   */
   constructor(label: string, addresses: readonly (readonly string[])[]) {
     const prefix = `meshd-${process.pid}-${label}`
     try {
       this.wire = this.#addHost(`${prefix}-wire`)
       ip('-n', this.wire.name, 'link', 'add', 'br0', 'type', 'bridge')
       ip('-n', this.wire.name, 'link', 'set', 'br0', 'up')
-      this.hosts = addresses.map((own, at) => this.#plugIn(`${prefix}-${at + 1}`, own))
+      this.hosts = addresses.map((hostAddresses, at) =>
+        this.#attachHost(`${prefix}-${at + 1}`, hostAddresses),
+      )
     } catch (error) {
       this[Symbol.dispose]()
       throw error
     }
   }
 
-  /** Ends by name; whoever still runs in a namespace must have been ended before. */
+  /** Deletes the namespaces. The caller must have stopped the processes in them. */
   [Symbol.dispose](): void {
     for (const name of this.#namespaces.splice(0)) ip('netns', 'del', name)
   }
 
-  /** Pulls the cable of the host of that number (1 is the first), or puts it back. */
+  /** Sets the switch port of a host down or up. The first host has number 1. */
   setPlugged(number: number, isPlugged: boolean): void {
     const port = `port${number + 1}`
     ip('-n', this.wire.name, 'link', 'set', port, isPlugged ? 'up' : 'down')
@@ -75,7 +80,7 @@ export class Lan implements Disposable {
     return { name, prefix: ['nsenter', `--net=/var/run/netns/${name}`] }
   }
 
-  #plugIn(name: string, addresses: readonly string[]): LanHost {
+  #attachHost(name: string, addresses: readonly string[]): LanHost {
     const host = this.#addHost(name)
     const port = `port${this.#namespaces.length}`
     const wire = this.wire.name
@@ -87,80 +92,83 @@ export class Lan implements Disposable {
   }
 }
 
-function ip(...words: string[]): void {
-  execFileSync('ip', words, { stdio: ['ignore', 'ignore', 'pipe'], timeout: 10_000 })
+function ip(...args: string[]): void {
+  execFileSync('ip', args, { stdio: ['ignore', 'ignore', 'pipe'], timeout: 10_000 })
 }
 
 export interface CaptureOptions {
   readonly host: LanHost
   readonly interface: string
-  /** In tcpdump's language. */
+  /** A pcap-filter(7) expression. */
   readonly filter: string
   readonly file: string
 }
 
 /** A tcpdump that writes whole packets to a file until it is stopped. */
-export class Capture implements AsyncDisposable {
+export class PacketCapture implements AsyncDisposable {
   readonly #options: CaptureOptions
   readonly #child: ChildProcess
-  #said = ''
+  #stderr = ''
 
   private constructor(options: CaptureOptions, child: ChildProcess) {
     this.#options = options
     this.#child = child
-    child.stderr?.on('data', (part: Buffer) => (this.#said += part.toString()))
+    child.stderr?.on('data', (part: Buffer) => (this.#stderr += part.toString()))
   }
 
-  /** Resolves once nothing can be missed any more. */
-  static async start(options: CaptureOptions): Promise<Capture> {
+  /** Resolves when tcpdump is capturing. */
+  static async start(options: CaptureOptions): Promise<PacketCapture> {
     const { host, file, filter } = options
-    const words = [...host.prefix, 'tcpdump', '-i', options.interface, '-n', '-U', '-Z', 'root']
-    // A generous buffer: a capture with holes proves nothing.
-    const [program, ...args] = [...words, '-B', '16384', '-w', file, filter]
+    const tcpdump = [...host.prefix, 'tcpdump', '-i', options.interface, '-n', '-U', '-Z', 'root']
+    // A large buffer, because a capture with dropped packets proves nothing.
+    const [program, ...args] = [...tcpdump, '-B', '16384', '-w', file, filter]
     const child = spawn(program, args, { stdio: ['ignore', 'ignore', 'pipe'] })
-    const capture = new Capture(options, child)
-    await capture.#isListening()
+    const capture = new PacketCapture(options, child)
+    await capture.#waitUntilListening()
     return capture
   }
 
-  /** Until it is on file, and with it all that came before: the kernel hands packets over in lots. */
-  hears(text: string): Promise<void> {
-    const isHeard = (): boolean => readFileSync(this.#options.file).includes(text)
-    return eventually('a packet is captured', 60_000, isHeard)
+  /**
+   * Waits until `text`, and with it every earlier packet, is in the file. The kernel delivers
+   * packets in batches.
+   */
+  waitForPacket(text: string): Promise<void> {
+    const isCaptured = (): boolean => readFileSync(this.#options.file).includes(text)
+    return waitUntil('a packet is captured', 60_000, isCaptured)
   }
 
-  /** Stops and answers all that was captured; throws when something was missed. */
+  /** Stops the capture and returns the pcap file. Throws if the kernel dropped packets. */
   async stop(): Promise<Buffer> {
-    await this.#end('SIGINT')
-    assert.match(this.#said, /^0 packets dropped by kernel/m, 'the capture has holes')
+    await this.#kill('SIGINT')
+    assert.match(this.#stderr, /^0 packets dropped by kernel/m, 'the capture dropped packets')
     return readFileSync(this.#options.file)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.#end('SIGKILL')
+    return this.#kill('SIGKILL')
   }
 
-  /** How many captured packets match; after `stop`. */
+  /** Counts the captured packets that match `filter`. Call it after `stop`. */
   async count(filter: string): Promise<number> {
-    const words = ['-r', this.#options.file, '-n', filter]
-    const { code, stdout, stderr } = await runProgram('tcpdump', words)
+    const args = ['-r', this.#options.file, '-n', filter]
+    const { code, stdout, stderr } = await runProgram('tcpdump', args)
     assert.equal(code, 0, stderr)
     return stdout.split('\n').filter((line) => line !== '').length
   }
 
-  async #end(signal: NodeJS.Signals): Promise<void> {
+  async #kill(signal: NodeJS.Signals): Promise<void> {
     if (this.#child.exitCode !== null || this.#child.signalCode !== null) return
-    const ended = new Promise((resolve) => this.#child.once('close', resolve))
+    const exited = new Promise((resolve) => this.#child.once('close', resolve))
     this.#child.kill(signal)
-    await ended
+    await exited
   }
 
-  #isListening(): Promise<void> {
+  #waitUntilListening(): Promise<void> {
     const timer = setTimeout(() => this.#child.kill('SIGKILL'), 10_000)
     return new Promise((resolve, reject) => {
-      this.#child.once('exit', () => reject(new Error(`tcpdump ended: ${this.#said}`)))
+      this.#child.once('exit', () => reject(new Error(`tcpdump exited: ${this.#stderr}`)))
       this.#child.stderr?.on('data', () => {
-        if (!this.#said.includes('listening on')) return
+        if (!this.#stderr.includes('listening on')) return
         clearTimeout(timer)
         resolve()
       })

@@ -32,7 +32,7 @@ export class DiskQuota {
   readonly #stopLooking: () => void
   readonly #stopped = Promise.withResolvers<void>()
   #isStopped = false
-  #last: DiskSpace = { freeBytes: Infinity, path: '' }
+  #last: DiskSpace = { freeBytes: Infinity, where: '' }
   #isLow = false
   #isWaiting = false
   #lookedAtMs = Number.NEGATIVE_INFINITY

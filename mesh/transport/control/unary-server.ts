@@ -9,11 +9,11 @@ import { RateLimiter, ConcurrencyLimiter } from '../../base/admission-limits.ts'
 const headStartMs = 10_000
 const lingerMs = 5000
 /** Half of them from one address: a whole cluster may sit behind it. */
-const atOnce = { whole: 128, perAddress: 64 }
+const atOnce = { total: 128, perAddress: 64 }
 /** A question costs signatures and a round of the managers, a join a knock at four ports. */
 const rates = {
-  burst: { whole: 400, perAddress: 100 },
-  perSecond: { whole: 20, perAddress: 2 },
+  burst: { total: 400, perAddress: 100 },
+  perSecond: { total: 20, perAddress: 2 },
 }
 
 /** A protocol of one question and one answer. */

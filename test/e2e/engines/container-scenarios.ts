@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { eventually } from '../../support/daemon.ts'
+import { waitUntil } from '../../support/daemon.ts'
 import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
 import {
   create,
@@ -194,7 +194,7 @@ export const storiesOfContainers: readonly Scenario[] = [
       assert.equal((await stage.visit(stage.machines[0], wellPort)).status, 200)
       await inside(place, 'rm', isWell)
       await taskSays(stage, 'well', /^failed .*unhealthy container: not well/)
-      await eventually('another one', patienceMs, async () => {
+      await waitUntil('another one', patienceMs, async () => {
         return (await placesOf(stage, 'well')).some(({ task: { ID } }) => ID !== task.ID)
       })
       await gone(stage, 'well')
@@ -218,9 +218,9 @@ export const storiesOfContainers: readonly Scenario[] = [
       const third = await onlyOf(stage, 'hand')
       assert.notEqual(third.containerId, second.containerId)
       const isOver = async (): Promise<boolean> => !(await inspect(second)).State.Running
-      await eventually('the old one does not run on', patienceMs, isOver)
+      await waitUntil('the old one does not run on', patienceMs, isOver)
       await byHand(second, 'start')
-      await eventually('nor when somebody starts it', patienceMs, isOver)
+      await waitUntil('nor when somebody starts it', patienceMs, isOver)
       await byHand(third, 'pause')
       await gone(stage, 'hand')
     },
@@ -271,7 +271,7 @@ export const storiesOfContainers: readonly Scenario[] = [
         new RegExp(`no suitable node .*host-mode port ${hostPort}/tcp already in use`),
       )
       for (const machine of stage.machines) {
-        await eventually(`${machine.name} answers`, patienceMs, async () => {
+        await waitUntil(`${machine.name} answers`, patienceMs, async () => {
           return (await stage.visit(machine, hostPort)).status === 200
         })
       }
@@ -312,7 +312,7 @@ export const storiesOfContainers: readonly Scenario[] = [
       const publish = ['--publish', '18082:80', '--label', 'mesh.ingress.18082.proxy-protocol=v2']
       await create(stage, 'who', [...publish, '--replicas', '3'], ['meshd/whoami'])
       await spreads(stage, 'who', [1, 1, 1])
-      await eventually('it knows its client', patienceMs, async () => {
+      await waitUntil('it knows its client', patienceMs, async () => {
         const { by } = await stage.visit(second, 18_082)
         return /^client: 198\.18\.\d+\.4:\d+$/m.test(by)
       })

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { eventually, runProgram } from '../../support/daemon.ts'
+import { waitUntil, runProgram } from '../../support/daemon.ts'
 import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
 import { lines } from '../../support/meshctl.ts'
 import { patienceMs, placesOf, type Scenario, vanish } from './scenario-context.ts'
@@ -79,7 +79,7 @@ const publishes: Scenario = {
     await docker('service', 'rm', 'page')
     await vanish(stage, 'page')
     const isClosed = (): Promise<boolean> => stage.isRefused(stage.machines[0], pagePort)
-    await eventually('its port is closed', patienceMs, isClosed)
+    await waitUntil('its port is closed', patienceMs, isClosed)
   },
 }
 
@@ -107,7 +107,7 @@ const isDefaultContext: Scenario = {
     assert.match(await docker('exec', 'plain', 'cat', '/copied'), /^FROM busybox/)
     await docker('stop', 'plain')
     // The CLI rounds `--until 0s` down to a whole second.
-    await eventually('the engine event is listed', patienceMs, async () => {
+    await waitUntil('the engine event is listed', patienceMs, async () => {
       return /container kill .*name=plain/.test(
         await docker('events', '--since', '1h', '--until', '0s'),
       )

@@ -16,7 +16,7 @@ import {
   spreads,
   tells,
 } from './scenario-context.ts'
-import { eventually } from '../../support/daemon.ts'
+import { waitUntil } from '../../support/daemon.ts'
 
 const engineOf = ({ engine }: Machine): LanEngine => {
   assert.ok(engine)
@@ -112,7 +112,7 @@ export const storiesOfFailingEngines: readonly Scenario[] = [
       await create(stage, 'upgraded', flags)
       await onlyOf(stage, 'upgraded')
       const version = await engineOf(machine).docker('version', '--format', '{{.Server.Version}}')
-      await eventually('the node reports the new version', patienceMs, async () => {
+      await waitUntil('the node reports the new version', patienceMs, async () => {
         return (await ok(machine, 'node', 'inspect', machine.name)).includes(`"${version}"`)
       })
       assert.deepEqual(await livesOf(stage, 'web'), before)
@@ -132,7 +132,7 @@ export const storiesOfFailingEngines: readonly Scenario[] = [
       assert.ok(lost)
       await engine.kill()
       await engine.restart()
-      await eventually('three run', patienceMs, async () => {
+      await waitUntil('three run', patienceMs, async () => {
         const now = await allContainers(stage, 'mortal')
         return now.length === 3 && !now.includes(lost)
       })

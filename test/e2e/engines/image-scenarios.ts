@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { eventually, runProgram } from '../../support/daemon.ts'
+import { waitUntil, runProgram } from '../../support/daemon.ts'
 import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
 import {
   create,
@@ -64,7 +64,7 @@ async function runVersion(stage: EngineFixture, service: string, version: string
 
 /** Waits until a task is rejected on every machine, each with an error that matches `pattern`. */
 function rejectedEverywhere(stage: EngineFixture, service: string, pattern: RegExp): Promise<void> {
-  return eventually(`${service} is rejected on every machine`, patienceMs, async () => {
+  return waitUntil(`${service} is rejected on every machine`, patienceMs, async () => {
     const tasks = await tasksOf(stage, service)
     const outcomes = tasks.map(({ Status }) => `${Status.State}: ${Status.Err}`)
     assert.equal(new Set(tasks.map(({ NodeID }) => NodeID)).size, 3)
@@ -218,7 +218,7 @@ export const storiesOfImages: readonly Scenario[] = [
       await create(stage, 'mute', [], [image, ...sleeping])
       await taskSays(stage, 'mute', /^preparing \| pulling \S+mute:1: no word for \d+ s/)
       await gone(stage, 'mute')
-      await eventually('no task of it is left', patienceMs, async () => {
+      await waitUntil('no task of it is left', patienceMs, async () => {
         const tasks = await stage.ask(stage.machines[0], (client) => client.tasks())
         return tasks.every(({ Spec }) => Spec.ContainerSpec.Image !== image)
       })

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { spawn, type ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
-import { eventually } from '../../support/daemon.ts'
+import { waitUntil } from '../../support/daemon.ts'
 import type { Machine } from '../../support/docker/engine-fixture.ts'
 import { lines } from '../../support/meshctl.ts'
 import {
@@ -40,16 +40,16 @@ export class Follower implements Disposable {
   }
 
   shows(pattern: RegExp): Promise<void> {
-    return eventually(`it shows ${pattern}`, patienceMs, () => pattern.test(this.out))
+    return waitUntil(`it shows ${pattern}`, patienceMs, () => pattern.test(this.out))
   }
 
   warns(pattern: RegExp): Promise<void> {
-    return eventually(`it warns ${pattern}`, patienceMs, () => pattern.test(this.err))
+    return waitUntil(`it warns ${pattern}`, patienceMs, () => pattern.test(this.err))
   }
 
   async goesOn(): Promise<void> {
     const { length } = this.out
-    await eventually('more lines come', patienceMs, () => this.out.length > length)
+    await waitUntil('more lines come', patienceMs, () => this.out.length > length)
   }
 
   /** No line came twice. */
@@ -122,7 +122,7 @@ export const storiesOfLogs: readonly Scenario[] = [
       const once = ['--tty', '--restart-condition', 'none']
       await create(stage, 'wide', [...once, '--replicas', '3'], ['busybox', 'sh', '-c', script])
       await create(stage, 'json', once, ['busybox', 'sh', '-c', `echo '{"a":1}'; exit 3`])
-      await eventually('every task has printed both lines', patienceMs, async () => {
+      await waitUntil('every task has printed both lines', patienceMs, async () => {
         const log = await ok(stage.machines[0], 'service', 'logs', '--raw', 'wide')
         const shortened = log.replaceAll('x'.repeat(40_000), 'X').split('\r\n').toSorted()
         assert.deepEqual(shortened, ['', 'X', 'X', 'X', 'end', 'end', 'end'])

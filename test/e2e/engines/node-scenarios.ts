@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { eventually, isUp } from '../../support/daemon.ts'
+import { waitUntil, waitUntilUp } from '../../support/daemon.ts'
 import type { Machine, Unserved } from '../../support/docker/engine-fixture.ts'
 import { TcpEchoClients } from '../../support/load/long-lived-clients.ts'
 import { lines } from '../../support/meshctl.ts'
@@ -60,7 +60,7 @@ export const storiesOfWeb: readonly Scenario[] = [
       await spreads(stage, 'web', [1, 1, 1])
       for (const machine of stage.machines) {
         const answering = new Set<string>()
-        await eventually(`all three tasks answer on ${machine.name}`, patienceMs, async () => {
+        await waitUntil(`all three tasks answer on ${machine.name}`, patienceMs, async () => {
           answering.add((await stage.visit(machine, port)).by)
           return answering.size === 3
         })
@@ -100,12 +100,12 @@ export const storiesOfMachines: readonly Scenario[] = [
       const [first, , third] = stage.machines
       await servingAll(stage, async () => {
         await ok(first, 'node', 'update', '--availability', 'drain', 'n3')
-        await eventually('nothing runs on n3', patienceMs, async () => {
+        await waitUntil('nothing runs on n3', patienceMs, async () => {
           const tasks = await running(stage, 'web')
           return tasks.length === 3 && tasks.every(({ node }) => node !== 'n3')
         })
         if (third.engine !== null) {
-          await eventually('nor has its engine a container', patienceMs, async () => {
+          await waitUntil('nor has its engine a container', patienceMs, async () => {
             return (await stage.containers(third, 'web')).length === 0
           })
         }
@@ -165,9 +165,9 @@ export const storiesOfMachines: readonly Scenario[] = [
         await daemon.killDaemon()
         const said = talks.done
         // Nobody leads its ingress and its containers now.
-        await eventually('all talk on', patienceMs, async () => talks.done > said + 300)
+        await waitUntil('all talk on', patienceMs, async () => talks.done > said + 300)
         daemon.start()
-        await isUp(daemon)
+        await waitUntilUp(daemon)
         await spreads(stage, 'web', [2, 2, 2])
         await spreads(stage, 'echo', [1, 1, 1])
       })
@@ -218,8 +218,8 @@ export const storiesOfMachines: readonly Scenario[] = [
       const created = await told(second, ...ofService)
       await second.daemon.stop()
       second.daemon.start()
-      await isUp(second.daemon)
-      await eventually('the two have a leader again', patienceMs, async () => {
+      await waitUntilUp(second.daemon)
+      await waitUntil('the two have a leader again', patienceMs, async () => {
         return (await stateOf(stage, 'n2')) === 'ready'
       })
       for (const machine of [first, second]) {
@@ -243,7 +243,7 @@ export const storiesOfMachines: readonly Scenario[] = [
     async tell(stage) {
       const [first, , third] = stage.machines
       await stage.powerOn(third)
-      await eventually('n3 is ready', patienceMs, async () => {
+      await waitUntil('n3 is ready', patienceMs, async () => {
         return (await stateOf(stage, 'n3')) === 'ready'
       })
       // Processes end with their daemon: after the restart of n2 all may be on n1.
@@ -252,7 +252,7 @@ export const storiesOfMachines: readonly Scenario[] = [
       await spreads(stage, 'web', [3, 3, 3])
       assert.equal((await stage.visit(third, port)).status, 200)
       await ok(first, 'service', 'rm', 'web', 'chat')
-      await eventually('nothing is left of anything', patienceMs, async () => {
+      await waitUntil('nothing is left of anything', patienceMs, async () => {
         await stage.assertNothingLeft()
         return true
       })
@@ -268,12 +268,12 @@ export const storiesOfMachines: readonly Scenario[] = [
       await ok(first, 'node', 'demote', 'n3')
       await becomes(stage, third, false)
       await ok(third, 'swarm', 'leave')
-      await eventually('its tasks run elsewhere', patienceMs, async () => {
+      await waitUntil('its tasks run elsewhere', patienceMs, async () => {
         const nodes = (await running(stage, 'three')).map(({ node }) => node)
         return nodes.length === 3 && !nodes.includes('n3')
       })
       if (third.engine !== null) assert.equal(await third.engine.docker('ps', '-aq'), '')
-      await eventually('its task network is removed', patienceMs, async () => {
+      await waitUntil('its task network is removed', patienceMs, async () => {
         return !(await third.engine?.docker('network', 'ls'))?.includes('meshd-')
       })
       assert.equal(await stateOf(stage, 'n3'), 'down')

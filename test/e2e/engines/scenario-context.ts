@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import type { ApiNode, ApiTask } from '../../../src/client/types.ts'
-import { eventually, runProgram } from '../../support/daemon.ts'
+import { waitUntil, runProgram } from '../../support/daemon.ts'
 import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
 
 export interface Scenario {
@@ -42,7 +42,7 @@ export const remove = ({ machines }: EngineFixture, ...names: string[]): Promise
 
 /** Until its tasks, each with what became of it, are as `check` wants them. */
 export function tells(stage: EngineFixture, name: string, check: RegExp): Promise<void> {
-  return eventually(`service ps ${name} tells ${check}`, patienceMs, async () => {
+  return waitUntil(`service ps ${name} tells ${check}`, patienceMs, async () => {
     assert.match(await ok(stage.machines[0], 'service', 'ps', '--no-trunc', name), check)
     return true
   })
@@ -60,7 +60,7 @@ export const tasksOf = (stage: EngineFixture, service: string): Promise<readonly
 
 /** Until one of its tasks says so: state, message and error, with bars between. */
 export function taskSays(stage: EngineFixture, service: string, pattern: RegExp): Promise<void> {
-  return eventually(`a task of ${service} says ${pattern}`, patienceMs, async () => {
+  return waitUntil(`a task of ${service} says ${pattern}`, patienceMs, async () => {
     const words = (await tasksOf(stage, service)).map(({ Status }) =>
       [Status.State, Status.Message, Status.Err].join(' | '),
     )
@@ -110,7 +110,7 @@ export async function running(
 /** The place of a service that runs one task. */
 export async function onlyOf(stage: EngineFixture, service: string): Promise<Place> {
   let found: Place | null = null
-  await eventually(`${service} runs once`, patienceMs, async () => {
+  await waitUntil(`${service} runs once`, patienceMs, async () => {
     const [place, ...more] = await placesOf(stage, service)
     const runs = place?.task.Status.State === 'running' && more.length === 0
     found = runs ? place : null
@@ -143,7 +143,7 @@ export const idsOf = (tasks: readonly RunningTask[]): readonly string[] =>
 
 /** How many tasks of it run on n1, n2 and n3; where there are engines, containers as well. */
 export async function spreads(stage: EngineFixture, service: string, counts: readonly number[]) {
-  await eventually(`${service} is spread ${counts.join()}`, patienceMs, async () => {
+  await waitUntil(`${service} is spread ${counts.join()}`, patienceMs, async () => {
     const tasks = await running(stage, service)
     const here = stage.machines.map(({ name }) => tasks.filter(({ node }) => node === name).length)
     assert.deepEqual(here, counts)
@@ -151,7 +151,7 @@ export async function spreads(stage: EngineFixture, service: string, counts: rea
   })
   for (const [at, machine] of stage.machines.entries()) {
     if (machine.engine === null || counts[at] === 0) continue
-    await eventually(`${machine.name} has as many containers`, patienceMs, async () => {
+    await waitUntil(`${machine.name} has as many containers`, patienceMs, async () => {
       return (await stage.containers(machine, service)).length === counts[at]
     })
   }
@@ -180,7 +180,7 @@ export async function livesOf(stage: EngineFixture, service: string): Promise<re
 /** Until no machine has a container of theirs. */
 export async function vanish(stage: EngineFixture, ...services: string[]): Promise<void> {
   if (stage.machines[0].engine === null) return
-  await eventually(`nothing of ${services.join(', ')} is left`, patienceMs, async () => {
+  await waitUntil(`nothing of ${services.join(', ')} is left`, patienceMs, async () => {
     const left = await Promise.all(services.map((name) => allContainers(stage, name, 'all')))
     return left.flat().length === 0
   })
@@ -199,7 +199,7 @@ export const stateOf = async (stage: EngineFixture, name: string): Promise<strin
 
 /** Until everybody sees whether its engine answers. */
 export const showsEngine = (stage: EngineFixture, name: string, isSilent: boolean): Promise<void> =>
-  eventually(`${name} shows how its engine is`, patienceMs, async () => {
+  waitUntil(`${name} shows how its engine is`, patienceMs, async () => {
     const { Status } = await nodeOf(stage, name)
     return (Status.Message ?? '').includes('does not answer') === isSilent
   })
@@ -215,7 +215,7 @@ export async function servingAll(
 /** Until the daemon there says so of itself. */
 export function becomes(stage: EngineFixture, machine: Machine, isManager: boolean): Promise<void> {
   const what = `${machine.name} is a ${isManager ? 'manager' : 'worker'}`
-  return eventually(what, patienceMs, async () => {
+  return waitUntil(what, patienceMs, async () => {
     const { Swarm } = await stage.ask(machine, (client) => client.info())
     return Swarm.ControlAvailable === isManager
   })

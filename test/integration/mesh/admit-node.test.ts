@@ -11,7 +11,7 @@ import type { Node } from '../../../src/model/docker.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { nodeView } from '../../../src/model/node-view.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
-import { comesTrue } from '../../support/eventually.ts'
+import { waitFor } from '../../support/eventually.ts'
 import { RealNodes } from '../../mesh/node/real-nodes.ts'
 
 const word = '0123456789abcdef'.repeat(2)
@@ -94,7 +94,7 @@ test('without a quorum a joiner hears who is missing, and that its token is stil
   await using cluster = new RealNodes('127.0.50')
   const { node } = await cluster.found()
   const second = await cluster.join(2, 'manager')
-  await comesTrue('the second manager votes, so that it may lead', async () => {
+  await waitFor('the second manager votes, so that it may lead', async () => {
     await node.handOver()
     return second.node.leader().isSelf
   })

@@ -11,7 +11,7 @@ import type { Cluster } from '../../../src/model/docker.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { nextRoot } from '../../../src/api/cluster/next-ca.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
-import { comesTrue } from '../../support/eventually.ts'
+import { waitFor } from '../../support/eventually.ts'
 import { RealNodes, type RealNode } from '../../mesh/node/real-nodes.ts'
 
 async function rotate({ node, view }: RealNode): Promise<void> {
@@ -39,7 +39,7 @@ test('the authority is replaced again and again while a node is away, and that o
   const secret = meshPolicy.authority(manager.view)?.joinSecrets.worker ?? ''
   const token = formatJoinToken({ caDigest: caDigest(first), secret })
   const oldWay = { token, host: nodes.hostOf(1), port: 2377, timeoutMs: 10_000 }
-  await comesTrue('the worker is fed', () => worker.view.list('node').length === 3)
+  await waitFor('the worker is fed', () => worker.view.list('node').length === 3)
   await away.stop()
 
   const seen = new Set<string>()
@@ -50,17 +50,17 @@ test('the authority is replaced again and again while a node is away, and that o
   for (const round of [1, 2, 3, 4, 5]) {
     const before = rootsOf(manager)[0] ?? ''
     await rotate(manager)
-    await comesTrue(`both roots are trusted, round ${round}`, () =>
+    await waitFor(`both roots are trusted, round ${round}`, () =>
       all.every((each) => rootsOf(each).length === 2),
     )
     // Who is down is waited for as long as a restart takes.
     nodes.offsetMs += 20_000
-    await comesTrue(`the next one issues, round ${round}`, () => {
+    await waitFor(`the next one issues, round ${round}`, () => {
       const signer = meshPolicy.authorityTrust(worker.view)?.signerPem ?? before
       return signer !== before && all.every(({ node }) => isIssuedWith(node.identity, signer))
     })
     nodes.offsetMs += 20_000
-    await comesTrue(`the old one counts no more, round ${round}`, () =>
+    await waitFor(`the old one counts no more, round ${round}`, () =>
       all.every((each) => rootsOf(each).length === 1 && rootsOf(each)[0] !== before),
     )
   }
@@ -76,10 +76,10 @@ test('the authority is replaced again and again while a node is away, and that o
   const file = (): string => readFileSync(join(nodes.dir, '3', 'identity.json'), 'utf8')
   assert.ok(file().includes(JSON.stringify(first).slice(1, -1)), 'it knows only the first one')
   const returned = await nodes.start(3)
-  await comesTrue('it has a certificate of today', () =>
+  await waitFor('it has a certificate of today', () =>
     isIssuedWith(returned.node.identity, present.signerPem),
   )
-  await comesTrue('it is fed', () => returned.node.isCurrent)
+  await waitFor('it is fed', () => returned.node.isCurrent)
   assert.deepEqual(rootsOf(returned), [present.caCertificatePem])
   await assert.rejects(nodes.start(4, oldWay), /join\/other-cluster/)
   await worker.stop()
@@ -90,7 +90,7 @@ test('the authority is replaced again and again while a node is away, and that o
     'a member may keep the old one in its command line',
   )
   const fourth = await nodes.join(4, 'worker')
-  await comesTrue('who joins now is fed', () => fourth.node.isCurrent)
+  await waitFor('who joins now is fed', () => fourth.node.isCurrent)
 })
 
 function rootsAndIssuer(identity: NodeIdentity, first: string): string {

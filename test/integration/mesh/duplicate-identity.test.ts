@@ -9,7 +9,7 @@ import { DuplicateIdentityDetector } from '../../../mesh/node/pki/duplicate-iden
 import { Libp2pTransport } from '../../../mesh/transport/libp2p/libp2p-transport.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
-import { comesTrue } from '../../support/eventually.ts'
+import { waitFor } from '../../support/eventually.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { RealNodes } from '../../mesh/node/real-nodes.ts'
 
@@ -17,7 +17,7 @@ test('a copy of a node that runs is refused, and a node that moved is not', asyn
   await using nodes = new RealNodes()
   await nodes.found()
   const original = await nodes.join(2, 'worker')
-  await comesTrue('node 2 knows where it is', () => original.view.list('node').length === 2)
+  await waitFor('node 2 knows where it is', () => original.view.list('node').length === 2)
   await original.stop()
   await nodes.start(2)
   const copy = (to: number): void =>

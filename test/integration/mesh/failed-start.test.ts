@@ -3,7 +3,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { comesTrue } from '../../support/eventually.ts'
+import { waitFor } from '../../support/eventually.ts'
 import { RealNodes } from '../../mesh/node/real-nodes.ts'
 
 /** Changes one byte in the first record of the log; what it returns puts it back. */
@@ -27,17 +27,17 @@ test('a start that fails closes all that it opened', async () => {
   await using nodes = new RealNodes()
   await nodes.found()
   await nodes.get(1).stop()
-  await comesTrue('nothing is open', () => socketsOpen() === 0)
+  await waitFor('nothing is open', () => socketsOpen() === 0)
 
   const repair = damageLog(nodes, 1)
   await assert.rejects(nodes.start(1), /storage\/corrupt/)
-  await comesTrue('its log is damaged: nothing stays open', () => socketsOpen() === 0)
+  await waitFor('its log is damaged: nothing stays open', () => socketsOpen() === 0)
   repair()
 
   const other = createServer().listen(7946, nodes.hostOf(1))
   await assert.rejects(nodes.start(1), /transport\/cannot-listen/)
   await new Promise((resolve) => other.close(resolve))
-  await comesTrue('its port is taken: nothing stays open', () => socketsOpen() === 0)
+  await waitFor('its port is taken: nothing stays open', () => socketsOpen() === 0)
 
   await nodes.start(1)
 })

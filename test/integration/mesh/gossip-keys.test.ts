@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { MemberState } from '../../../mesh/membership/types.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
-import { comesTrue } from '../../support/eventually.ts'
+import { waitFor } from '../../support/eventually.ts'
 import { RealNodes } from '../../mesh/node/real-nodes.ts'
 
 test('the key of the gossip changes in three steps, and not one packet is lost by it', async () => {
@@ -19,7 +19,7 @@ test('the key of the gossip changes in three steps, and not one packet is lost b
   }
   const [old] = ringOf(1)
   assert.ok(old !== undefined)
-  await comesTrue('the worker is fed', () => worker.view.list('node').length === 3)
+  await waitFor('the worker is fed', () => worker.view.list('node').length === 3)
   await away.stop()
 
   const states = new Set<MemberState>()
@@ -32,7 +32,7 @@ test('the key of the gossip changes in three steps, and not one packet is lost b
   assert.equal((await manager.node.changeGossipKey()).kind, 'applied')
   const rings: number[] = []
   for (const length of [2, 2, 1]) {
-    await comesTrue(`the ring of step ${rings.length + 1} is with all`, () => {
+    await waitFor(`the ring of step ${rings.length + 1} is with all`, () => {
       const known = all.map(({ view }) => meshPolicy.gossipKeys(view)?.join())
       const isNext = meshPolicy.gossipKeys(worker.view)?.length === length
       const isTold = known[0] === known[1] && ringOf(1).join() === known[0]
@@ -41,7 +41,7 @@ test('the key of the gossip changes in three steps, and not one packet is lost b
     })
     rings.push(length)
     const sent = worker.node.packets.received
-    await comesTrue('they go on gossiping', () => worker.node.packets.received > sent + 4)
+    await waitFor('they go on gossiping', () => worker.node.packets.received > sent + 4)
     // As if so much time had passed: the next step is due.
     nodes.offsetMs += 20_000
   }
@@ -53,7 +53,7 @@ test('the key of the gossip changes in three steps, and not one packet is lost b
   // Who was away for all of it is let in by the streams, and told the new key.
   assert.deepEqual(ringOf(3), [old])
   const returned = await nodes.start(3)
-  await comesTrue('it has the new key', () => ringOf(3).join() === ringOf(1).join())
+  await waitFor('it has the new key', () => ringOf(3).join() === ringOf(1).join())
   const heard = returned.node.packets.received
-  await comesTrue('it gossips', () => returned.node.packets.received > heard + 4)
+  await waitFor('it gossips', () => returned.node.packets.received > heard + 4)
 })

@@ -15,7 +15,7 @@ import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { agreeOnSecurity, knock } from '../../support/load/unauthenticated-clients.ts'
+import { agreeOnSecurity, dialTls } from '../../support/load/unauthenticated-clients.ts'
 
 const topic = 'test/topic'
 const frames = '/test/frames/1'
@@ -454,9 +454,13 @@ test('who comes with our own certificate is reset, and that is all', async () =>
     const socket = connect({ host, port })
     await agreeOnSecurity(socket)
     const credentials = { cert: self.certificatePem, key: self.tlsKeyPem }
-    const knocked = await knock(socket, { alpn: ['mesh-libp2p/1'], credentials, words: 'hello' })
+    const knocked = await dialTls(socket, {
+      alpn: ['mesh-libp2p/1'],
+      credentials,
+      payload: 'hello',
+    })
     assert.ok(knocked.isClosed)
-    assert.equal(knocked.answer.length, 0)
+    assert.equal(knocked.response.length, 0)
   }
   assert.deepEqual(inside.connected(), [])
 })

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LocalMeshNode } from '../../../mesh/node/local-mesh-node.ts'
-import { eventually } from '../../support/daemon.ts'
+import { waitUntil } from '../../support/daemon.ts'
 import { RealNodes } from '../../mesh/node/real-nodes.ts'
 
 function aliveAt(node: LocalMeshNode): number {
@@ -31,10 +31,10 @@ test('machines found, join and come back as one cluster', async () => {
     ['manager', 'manager', 'manager', 'worker'],
   )
   for (const node of [first, second, third, worker]) {
-    await eventually('it sees four alive', 10_000, () => aliveAt(node) === 4)
+    await waitUntil('it sees four alive', 10_000, () => aliveAt(node) === 4)
   }
 
-  await eventually('a follower knows the leader', 5000, () => second.leader().leader !== null)
+  await waitUntil('a follower knows the leader', 5000, () => second.leader().leader !== null)
   const result = await second.propose([
     {
       kind: 'create',
@@ -43,17 +43,17 @@ test('machines found, join and come back as one cluster', async () => {
   ])
   assert.equal(result.kind, 'applied')
   for (const node of [first, second, third]) {
-    await eventually('every manager has it', 5000, () => names(node).includes('web'))
+    await waitUntil('every manager has it', 5000, () => names(node).includes('web'))
   }
   await assert.rejects(worker.propose([]), /raft\/not-a-manager/)
 
   const heard: string[] = []
   worker.watchRecords((records) => heard.push(...records.map(({ key }) => key)))
   first.publish('task/1', { state: 'running' })
-  await eventually('a record reaches the worker', 5000, () => heard.includes('task/1'))
+  await waitUntil('a record reaches the worker', 5000, () => heard.includes('task/1'))
 
   await cluster.get(2).stop()
   const { node: back } = await cluster.start(2)
   assert.equal(back.self, second.self)
-  await eventually('it is back', 10_000, () => names(back).includes('web') && aliveAt(first) === 4)
+  await waitUntil('it is back', 10_000, () => names(back).includes('web') && aliveAt(first) === 4)
 })

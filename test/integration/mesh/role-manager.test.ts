@@ -7,7 +7,7 @@ import { issueChain } from '../../../mesh/node/pki/issue-chain.ts'
 import { saveIdentity } from '../../../mesh/node/node-state.ts'
 import { FsDisk } from '../../../mesh/storage/fs-disk.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
-import { eventually } from '../../support/daemon.ts'
+import { waitUntil } from '../../support/daemon.ts'
 import { RealNodes, type RealNode } from '../../mesh/node/real-nodes.ts'
 
 const dayMs = 24 * 3600 * 1000
@@ -40,13 +40,13 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
     const second = await nodes.join(2, 'worker')
     const third = await nodes.join(3, 'worker')
     await createService(first, 'before')
-    await eventually('the workers know of it', 5000, () => has(second, 'before'))
+    await waitUntil('the workers know of it', 5000, () => has(second, 'before'))
     const seen: number[] = []
     second.node.watchCatalog(() => seen.push(second.view.index))
 
     for (const { node } of [second, third]) await nodes.setRole(node.self, 'manager')
     for (const { node } of [second, third]) {
-      await eventually('it is a manager', 10_000, () => node.role === 'manager')
+      await waitUntil('it is a manager', 10_000, () => node.role === 'manager')
       assert.equal(node.identity.role, 'manager')
     }
     assert.deepEqual(
@@ -57,34 +57,34 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
     assert.equal((await createService(second, 'through a promoted one')).kind, 'applied')
     const votes = () =>
       [first, second, third].every(({ node }) => first.node.isRaftMember(node.self))
-    await eventually('all three are in Raft', 5000, votes)
+    await waitUntil('all three are in Raft', 5000, votes)
 
     await nodes.setRole(first.node.self, 'worker')
-    await eventually('the leader became a worker', 15_000, () => first.node.role === 'worker')
-    await eventually('another leads', 5000, () =>
+    await waitUntil('the leader became a worker', 15_000, () => first.node.role === 'worker')
+    await waitUntil('another leads', 5000, () =>
       [second, third].some(({ node }) => node.leader().isSelf),
     )
     assert.equal(second.node.isRaftMember(first.node.self), false)
     assert.equal(first.node.identity.role, 'worker')
     // It is a worker before the last of that is gone.
-    await eventually('nothing of the log stays', 5000, () => walFiles(nodes, 1).length === 0)
+    await waitUntil('nothing of the log stays', 5000, () => walFiles(nodes, 1).length === 0)
     assert.equal(has(first, 'before'), true, 'it goes on from what it knew')
     await assert.rejects(first.node.propose([]), /raft\/not-a-manager/)
     await createService(second, 'while it was a worker')
-    await eventually('it is fed', 5000, () => has(first, 'while it was a worker'))
+    await waitUntil('it is fed', 5000, () => has(first, 'while it was a worker'))
 
     await nodes.setRole(first.node.self, 'manager')
-    await eventually('it is a manager again', 15_000, () => first.node.role === 'manager')
+    await waitUntil('it is a manager again', 15_000, () => first.node.role === 'manager')
     assert.equal((await createService(first, 'after')).kind, 'applied')
-    await eventually('all have it', 5000, () =>
+    await waitUntil('all have it', 5000, () =>
       [first, second, third].every((node) => has(node, 'after')),
     )
 
     await first.stop()
     const again = await nodes.start(1)
-    await eventually('a restart resumes its new life', 5000, () => has(again, 'after'))
+    await waitUntil('a restart resumes its new life', 5000, () => has(again, 'after'))
     await createService(second, 'after its restart')
-    await eventually('and follows', 5000, () => has(again, 'after its restart'))
+    await waitUntil('and follows', 5000, () => has(again, 'after its restart'))
     assert.equal(again.node.role, 'manager')
   })
 
@@ -94,16 +94,16 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
     for (const number of [2, 3]) await nodes.join(number, 'manager')
     const third = nodes.get(3)
     const { self } = third.node
-    await eventually('it is in Raft', 5000, () => nodes.get(1).node.isRaftMember(self))
-    await eventually('it has a table', 5000, () => third.view.index > 0)
+    await waitUntil('it is in Raft', 5000, () => nodes.get(1).node.isRaftMember(self))
+    await waitUntil('it has a table', 5000, () => third.view.index > 0)
     await third.stop()
     await nodes.setRole(self, 'worker')
-    await eventually('Raft let it go', 10_000, () => !nodes.get(1).node.isRaftMember(self))
+    await waitUntil('Raft let it go', 10_000, () => !nodes.get(1).node.isRaftMember(self))
     const back = await nodes.start(3)
     assert.equal(back.node.role, 'manager')
-    await eventually('it asked, and is a worker', 20_000, () => back.node.role === 'worker')
+    await waitUntil('it asked, and is a worker', 20_000, () => back.node.role === 'worker')
     await createService(nodes.get(1), 'web')
-    await eventually('it is fed', 10_000, () => has(back, 'web'))
+    await waitUntil('it is fed', 10_000, () => has(back, 'web'))
   })
 
   test('a node that was removed learns it, online or when it comes back', async () => {
@@ -112,17 +112,17 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
     const online = await nodes.join(2, 'worker')
     const away = await nodes.join(3, 'worker')
     for (const { view } of [online, away]) {
-      await eventually('it has a table', 5000, () => view.index > 0)
+      await waitUntil('it has a table', 5000, () => view.index > 0)
     }
     await away.stop()
     let told = 0
     void online.node.removed.then(() => told++)
     await nodes.removeNode(away.node.self)
     await nodes.removeNode(online.node.self)
-    await eventually('it knows', 15_000, () => told === 1)
+    await waitUntil('it knows', 15_000, () => told === 1)
     const back = await nodes.start(3)
     void back.node.removed.then(() => told++)
-    await eventually('this one too', 20_000, () => told === 2)
+    await waitUntil('this one too', 20_000, () => told === 2)
   })
 
   test('certificates are renewed in time, by every role, and stay on the disk', async () => {
@@ -133,11 +133,11 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
     await nodes.join(2, 'manager')
     await nodes.join(3, 'worker')
     const all = [1, 2, 3].map((number) => nodes.get(number))
-    for (const { view } of all) await eventually('it has a table', 5000, () => view.index > 0)
+    for (const { view } of all) await waitUntil('it has a table', 5000, () => view.index > 0)
     const before = all.map(serial)
     nodes.offsetMs = 0
     for (const [at, each] of all.entries()) {
-      await eventually(`node ${at + 1} has a new one`, 10_000, () => serial(each) !== before[at])
+      await waitUntil(`node ${at + 1} has a new one`, 10_000, () => serial(each) !== before[at])
       const certificate = new X509Certificate(each.node.identity.certificatePem)
       assert.ok(certificate.validToDate.getTime() > Date.now() + 89 * dayMs)
     }
@@ -148,7 +148,7 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
     await nodes.get(3).stop()
     await nodes.start(3)
     await createService(nodes.get(1), 'web')
-    await eventually('members meet with the new ones', 10_000, () => has(nodes.get(3), 'web'))
+    await waitUntil('members meet with the new ones', 10_000, () => has(nodes.get(3), 'web'))
   })
 
   test('a cluster that was off for longer than its certificates last comes back by itself', async () => {
@@ -157,10 +157,10 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
     for (const number of [2, 3]) await nodes.join(number, 'manager')
     await nodes.join(4, 'worker')
     const numbers = [1, 2, 3, 4]
-    await eventually('all know all', 10_000, () =>
+    await waitUntil('all know all', 10_000, () =>
       numbers.every((number) => nodes.get(number).view.list('node').length === 4),
     )
-    await eventually('all managers vote', 10_000, () =>
+    await waitUntil('all managers vote', 10_000, () =>
       [2, 3].every((number) => first.node.isRaftMember(nodes.get(number).node.self)),
     )
     const authority = meshPolicy.authority(first.view)
@@ -175,8 +175,8 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
       await saveIdentity(disk, { ...identity, certificatePem })
     }
     const back = await Promise.all(numbers.map((number) => nodes.start(number)))
-    await eventually('somebody leads', 30_000, () => back.some(({ node }) => node.leader().isSelf))
-    await eventually('all follow', 30_000, () => back.every(({ node }) => node.isCurrent))
+    await waitUntil('somebody leads', 30_000, () => back.some(({ node }) => node.leader().isSelf))
+    await waitUntil('all follow', 30_000, () => back.every(({ node }) => node.isCurrent))
     for (const { node } of back) {
       const { validToDate } = new X509Certificate(node.identity.certificatePem)
       assert.ok(validToDate.getTime() > Date.now())
@@ -189,7 +189,7 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
     const second = await nodes.join(2, 'manager')
     const awayManager = await nodes.join(3, 'manager')
     const awayWorker = await nodes.join(4, 'worker')
-    await eventually('all know all', 10_000, () =>
+    await waitUntil('all know all', 10_000, () =>
       [first, second, awayManager, awayWorker].every(({ view }) => view.list('node').length === 4),
     )
     await awayManager.stop()
@@ -197,21 +197,17 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
 
     for (const number of [5, 6]) {
       const { node } = await nodes.join(number, 'manager')
-      await eventually(
-        'it is counted',
-        15_000,
-        () => node.isCurrent && node.isRaftMember(node.self),
-      )
+      await waitUntil('it is counted', 15_000, () => node.isCurrent && node.isRaftMember(node.self))
     }
     for (const old of [second, first]) {
       await nodes.setRole(old.node.self, 'worker')
-      await eventually('it is a worker', 15_000, () => old.node.role === 'worker')
+      await waitUntil('it is a worker', 15_000, () => old.node.role === 'worker')
       await old.stop()
     }
 
     for (const number of [3, 4]) {
       const { node, view } = await nodes.start(number)
-      await eventually(`node ${number} hears of all that happened`, 20_000, () => {
+      await waitUntil(`node ${number} hears of all that happened`, 20_000, () => {
         return node.isCurrent && view.list('node').length === 6
       })
     }

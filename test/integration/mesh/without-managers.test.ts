@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Json } from '../../../mesh/base/json.ts'
 import type { Member } from '../../../mesh/membership/types.ts'
-import { comesTrue } from '../../support/eventually.ts'
+import { waitFor } from '../../support/eventually.ts'
 import { RealNodes, type RealNode } from '../../mesh/node/real-nodes.ts'
 
 /** What a node hears, kept up to date. */
@@ -23,7 +23,7 @@ test('a worker that restarts while no manager runs knows the cluster, and hears 
   const founder = await nodes.found()
   const second = await nodes.join(2, 'worker')
   const third = await nodes.join(3, 'worker')
-  await comesTrue('node 2 knows all nodes', () => second.view.list('node').length === 3)
+  await waitFor('node 2 knows all nodes', () => second.view.list('node').length === 3)
   assert.ok(second.node.isCurrent)
   const known = second.view.index
   await second.stop()
@@ -36,18 +36,18 @@ test('a worker that restarts while no manager runs knows the cluster, and hears 
   assert.equal(restarted.node.role, 'worker')
   const { members, records } = ears(restarted)
   third.node.publish('task/x', { state: 'running' })
-  await comesTrue('node 3 is heard', () => records.has(`${third.node.self} task/x`))
-  await comesTrue('the manager is known to be gone', () => {
+  await waitFor('node 3 is heard', () => records.has(`${third.node.self} task/x`))
+  await waitFor('the manager is known to be gone', () => {
     return members.get(founder.node.self) !== 'alive' && members.get(third.node.self) === 'alive'
   })
   third.node.publish('task/x', null)
-  await comesTrue('what is over goes', () => {
+  await waitFor('what is over goes', () => {
     return records.get(`${third.node.self} task/x`) === null
   })
 
   // And a manager that comes back is believed.
   await nodes.start(1)
-  await comesTrue('a manager feeds it', () => restarted.node.isCurrent)
+  await waitFor('a manager feeds it', () => restarted.node.isCurrent)
 })
 
 test('a manager that restarts alone knows the cluster from its log, and hears of the workers', async () => {
@@ -56,7 +56,7 @@ test('a manager that restarts alone knows the cluster from its log, and hears of
   const second = await nodes.join(2, 'manager')
   const third = await nodes.join(3, 'manager')
   const worker = await nodes.join(4, 'worker')
-  await comesTrue('all know all', () =>
+  await waitFor('all know all', () =>
     [first, second, third, worker].every(({ view }) => view.list('node').length === 4),
   )
   await third.stop()
@@ -67,11 +67,11 @@ test('a manager that restarts alone knows the cluster from its log, and hears of
   assert.equal(restarted.view.list('node').length, 4)
   const { members, records } = ears(restarted)
   worker.node.publish('task/x', { state: 'running' })
-  await comesTrue('the worker is heard', () => records.has(`${worker.node.self} task/x`))
+  await waitFor('the worker is heard', () => records.has(`${worker.node.self} task/x`))
   assert.equal(restarted.node.leader().leader, null)
   assert.ok(!restarted.node.isCurrent)
   await worker.stop()
-  await comesTrue('who goes is seen to go', () => {
+  await waitFor('who goes is seen to go', () => {
     return members.get(worker.node.self) !== 'alive'
   })
 })

@@ -18,7 +18,7 @@ import type { Node } from '../../../src/model/docker.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
-import { comesTrue } from '../../support/eventually.ts'
+import { waitFor } from '../../support/eventually.ts'
 
 const description = {
   Hostname: 'test',
@@ -72,7 +72,7 @@ export class RealNodes implements AsyncDisposable {
 
   async found(): Promise<RealNode> {
     const founder = await this.start(1, null)
-    await comesTrue('the founder leads', () => founder.node.leader().isSelf)
+    await waitFor('the founder leads', () => founder.node.leader().isSelf)
     return founder
   }
 

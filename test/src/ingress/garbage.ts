@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { allocationsOf } from '../../support/load/allocations.ts'
+import { sampleAllocations } from '../../support/load/allocations.ts'
 
 /** Of all clients together. */
 const perRound = 4000
@@ -21,7 +21,7 @@ export async function garbagePerRequest(
   let least = Number.POSITIVE_INFINITY
   // Code that has not run often yet makes more objects than it says.
   for (let round = 0; round < 30 && least > enough; round++) {
-    least = Math.min(least, bytesOfOurs(await allocationsOf(askAll)) / perRound)
+    least = Math.min(least, bytesOfOurs(await sampleAllocations(askAll)) / perRound)
   }
   return least
 }

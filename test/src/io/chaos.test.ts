@@ -15,7 +15,7 @@ import { DownstreamSocket, UpstreamSocket } from '../../../src/io/socket-stream.
 import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { eventually } from '../../support/eventually.ts'
-import { behave, misbehave } from '../../support/load/chaos-clients.ts'
+import { runEchoClient, runAbortingClient } from '../../support/load/chaos-clients.ts'
 
 const host = '127.0.0.1'
 const skip = ringRefusal() ?? false
@@ -88,9 +88,9 @@ for (const AnyLoop of [RingLoop, NetLoop]) {
       let served = 0
       const one = async (): Promise<void> => {
         const socket = connect({ host, port, allowHalfOpen: true }).on('error', () => {})
-        if (random.below(3) === 0) return misbehave(socket, random)
+        if (random.below(3) === 0) return runAbortingClient(socket, random)
         try {
-          await behave(socket, { random, waitMs: 100 })
+          await runEchoClient(socket, { random, waitMs: 100 })
           served += 1
         } catch (error) {
           // The task resets some.

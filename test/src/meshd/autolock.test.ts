@@ -15,7 +15,7 @@ import { unlockKeyOf } from '../../../src/model/cluster/autolock.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
-import { comesTrue } from '../../support/eventually.ts'
+import { waitFor } from '../../support/eventually.ts'
 
 const host = '127.0.55.9'
 const facts = {
@@ -56,7 +56,7 @@ test('a founder’s keys are locked at once, and with its key it is again who it
   const fileOf = (path: string): string => readFileSync(join(dir, path), 'latin1')
   try {
     const founder = await start(await openVault())
-    await comesTrue('it is locked', () => {
+    await waitFor('it is locked', () => {
       const isWritten = guardedFiles.paths.every((path) => fileOf(path).startsWith('MESHLCK1'))
       return isWritten && fileOf('lock.json').includes('"isSealed":true')
     })
@@ -69,7 +69,7 @@ test('a founder’s keys are locked at once, and with its key it is again who it
     const back = await start(vault)
     assert.equal(back.how, 'resumed')
     assert.equal(back.node.self, founder.node.self)
-    await comesTrue('it leads', () => back.node.leader().isSelf)
+    await waitFor('it leads', () => back.node.leader().isSelf)
     await back.stop()
     assert.equal((await openVault()).isLocked, true)
   } finally {

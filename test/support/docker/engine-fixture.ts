@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { MeshClient } from '../../../src/client/mesh-client.ts'
 import { minorOf } from '../../../src/containers/docker/min-api-version.ts'
-import { Cluster, isUp, sleep, type Daemon } from '../daemon.ts'
+import { Cluster, waitUntilUp, sleep, type Daemon } from '../daemon.ts'
 import { EngineApiDouble } from './engine-api-double.ts'
-import { getOver, type Answer } from '../http.ts'
+import { getOver, type TestResponse } from '../http.ts'
 import { LanEngine, type EngineKind } from './lan-engine.ts'
 import { NamespaceSockets } from '../namespace-sockets.ts'
 import { Lan, type LanHost } from '../namespaces.ts'
@@ -26,7 +26,7 @@ export interface Machine {
 interface Web {
   readonly words: readonly string[]
   readonly connect: (host: string, port: number) => Promise<Socket>
-  readonly byWhom: (answer: Answer) => string
+  readonly byWhom: (answer: TestResponse) => string
 }
 
 export interface Visit {
@@ -176,7 +176,7 @@ export class EngineFixture implements AsyncDisposable {
   async powerOn({ daemon, engine }: Machine): Promise<void> {
     await engine?.restart()
     daemon.start()
-    await isUp(daemon)
+    await waitUntilUp(daemon)
   }
 
   /** Ids of the service's containers there, as the engine itself lists them; sorted. */
@@ -248,7 +248,7 @@ const whoami: Web = {
     await once(socket, 'connect')
     return socket
   },
-  byWhom: ({ facts }) => facts['task'] ?? '',
+  byWhom: ({ fields: facts }) => facts['task'] ?? '',
 }
 
 export interface Unserved {

@@ -1,5 +1,5 @@
 import type { Random } from '../../../mesh/base/random.ts'
-import { noise, pick } from '../fuzz-mutations.ts'
+import { randomBytes, pick } from '../fuzz-mutations.ts'
 
 /** All files of a disk by path. */
 export type Files = ReadonlyMap<string, Buffer>
@@ -33,10 +33,10 @@ const damages: readonly Damage[] = [
   loseBlock,
   cutOff,
   cutOff,
-  (file, random) => Buffer.concat([file, noise(random, 1 + random.below(200))]),
+  (file, random) => Buffer.concat([file, randomBytes(random, 1 + random.below(200))]),
   (file, random) => Buffer.concat([file, Buffer.alloc(1 + random.below(200))]),
   putAnother,
-  (_, random) => Buffer.from(noise(random, random.below(300))),
+  (_, random) => Buffer.from(randomBytes(random, random.below(300))),
   (_, random) => (random.below(4) === 0 ? null : Buffer.alloc(0)),
 ]
 
@@ -52,7 +52,7 @@ function flipBits(file: Buffer, random: Random): Buffer {
 function overwrite(file: Buffer, random: Random): Buffer {
   const at = random.below(file.length + 1)
   const length = Math.min(file.length - at, 1 + random.below(100))
-  Buffer.from(noise(random, length)).copy(file, at)
+  Buffer.from(randomBytes(random, length)).copy(file, at)
   return file
 }
 

@@ -7,12 +7,12 @@ interface Timer {
   cancelled: boolean
 }
 
-/** Far from zero, so that a test which mixes the two clocks up fails. */
+/** Far from zero, so that code that confuses wall-clock and monotonic time fails its tests. */
 const bootMs = 1_700_000_000_000
 
 /**
- * Time that moves only when a test says so. Timers of one instant run in the order in which they
- * were set, so a run depends on nothing but its inputs.
+ * A clock that advances only when the test advances it. Timers that are due at the same instant run
+ * in the order in which they were set, so a run is deterministic.
  */
 export class FakeClock implements Clock {
   readonly #settle: () => Promise<void>
@@ -21,7 +21,10 @@ export class FakeClock implements Clock {
   /** A binary heap, earliest first. */
   readonly #timers: Timer[] = []
 
-  /** `settleMicrotasks` is faster, and enough where nothing waits for the real world. */
+  /**
+   * @param settle - Lets pending promises settle. `settleMicrotasks` is faster, and enough if
+   *   there is no real I/O.
+   */
   constructor(settle: () => Promise<void> = settleEventLoop) {
     this.#settle = settle
   }
@@ -48,45 +51,48 @@ export class FakeClock implements Clock {
   }
 
   every(periodMs: number, action: () => void): () => void {
-    if (!(periodMs > 0)) throw new Error('a period must be longer than nothing')
+    if (!(periodMs > 0)) throw new Error('the period must be positive')
     let cancel: (() => void) | null = null
-    let ended = false
-    const again = (): void => {
+    let isCancelled = false
+    const schedule = (): void => {
       cancel = this.after(periodMs, () => {
-        if (!ended) again()
+        if (!isCancelled) schedule()
         action()
       })
     }
-    again()
+    schedule()
     return () => {
-      ended = true
+      isCancelled = true
       cancel?.()
     }
   }
 
-  /** Lets time pass and runs what falls due, without giving promises a turn. */
+  /**
+   * Advances the time and runs the timers that are due, synchronously: promise callbacks do not
+   * run.
+   */
   advance(ms: number): void {
     const untilMs = this.#elapsedMs + ms
     while (this.#runNext(untilMs)) {
-      // Everything that is due by then, also what these timers set.
+      // Includes timers that these timers set.
     }
     this.#elapsedMs = untilMs
   }
 
-  /** As `advance`, but lets promises settle after every instant at which something ran. */
+  /** Like `advance`, but lets promises settle after every instant at which a timer ran. */
   async run(ms: number): Promise<void> {
     const untilMs = this.#elapsedMs + ms
     await this.#settle()
     while (this.#runNext(untilMs)) {
       while (this.#runNext(this.#elapsedMs)) {
-        // The whole instant first.
+        // Runs all timers of this instant first.
       }
       await this.#settle()
     }
     this.#elapsedMs = untilMs
   }
 
-  /** Runs until the condition holds, at most `limitMs`; false when it never did. */
+  /** Advances until `condition` holds, for at most `limitMs`. Returns whether it holds. */
   async runUntil(condition: () => boolean, limitMs: number, stepMs = 10): Promise<boolean> {
     for (let passedMs = 0; passedMs < limitMs; passedMs += stepMs) {
       if (condition()) return true
@@ -137,14 +143,14 @@ export class FakeClock implements Clock {
 const isBefore = (left: Timer, right: Timer): boolean =>
   left.atMs === right.atMs ? left.order < right.order : left.atMs < right.atMs
 
-/** One turn of the real event loop: every promise that can settle has settled. */
+/** Waits for one iteration of the real event loop. */
 async function settleEventLoop(): Promise<void> {
   await new Promise<void>((resolve) => {
     setImmediate(resolve)
   })
 }
 
-/** Every promise that needs no I/O has settled: a tick is taken only when no microtask is left. */
+/** Waits until the microtask queue is empty, so every promise that needs no I/O has settled. */
 export function settleMicrotasks(): Promise<void> {
   return new Promise<void>((resolve) => {
     process.nextTick(resolve)

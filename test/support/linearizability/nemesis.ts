@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import type { Random } from '../../../mesh/base/random.ts'
-import { eventually, sleep, type Daemon } from '../daemon.ts'
+import { waitUntil, sleep, type Daemon } from '../daemon.ts'
 
 export type FaultKind = 'kill' | 'pause' | 'cut'
 
@@ -72,7 +72,7 @@ export class Nemesis {
     await daemon.killNode()
     await sleep(this.#options.random.below(1500))
     daemon.start()
-    await eventually(`${daemon.options.name} is up again`, upWithinMs, () => {
+    await waitUntil(`${daemon.options.name} is up again`, upWithinMs, () => {
       if (!daemon.isRunning) throw new Error(`it ended:\n${daemon.log().slice(-2000)}`)
       return this.#options.isActive(daemon)
     })

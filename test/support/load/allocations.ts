@@ -3,8 +3,11 @@ import { Session, type HeapProfiler } from 'node:inspector/promises'
 /** Small enough for thousands of samples, large enough to cost little. */
 const samplingInterval = 2048
 
-/** By place in the sources, the bytes of all objects that were made there, garbage included. */
-export async function allocationsOf(action: () => Promise<void>): Promise<Map<string, number>> {
+/**
+ * Samples the heap during `action`. Returns the bytes allocated per source location, including
+ * garbage.
+ */
+export async function sampleAllocations(action: () => Promise<void>): Promise<Map<string, number>> {
   using session = new InspectorSession()
   await session.post('HeapProfiler.startSampling', {
     samplingInterval,
@@ -14,12 +17,12 @@ export async function allocationsOf(action: () => Promise<void>): Promise<Map<st
   await action()
   const { profile } = await session.post('HeapProfiler.stopSampling')
   const bytes = new Map<string, number>()
-  /** What has no source of its own, as `slice`, is whoever called it. */
+  /** A built-in function such as `slice` has no source location, so it counts for its caller. */
   const add = (node: HeapProfiler.SamplingHeapProfileNode, caller: string): void => {
     const { url, functionName, lineNumber } = node.callFrame
-    const place = url === '' ? caller : `${url}:${lineNumber + 1} ${functionName}`
-    bytes.set(place, (bytes.get(place) ?? 0) + node.selfSize)
-    for (const callee of node.children) add(callee, place)
+    const location = url === '' ? caller : `${url}:${lineNumber + 1} ${functionName}`
+    bytes.set(location, (bytes.get(location) ?? 0) + node.selfSize)
+    for (const callee of node.children) add(callee, location)
   }
   add(profile.head, '')
   return bytes

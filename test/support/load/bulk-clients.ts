@@ -1,30 +1,30 @@
 import { once } from 'node:events'
 import { Worker } from 'node:worker_threads'
 
-export interface Place {
+export interface BulkTarget {
   readonly host: string
   readonly port: number
 }
 
-/** When an exchange was cut short, and why. */
-export interface Cut {
+/** A request that did not complete: when it started, when it failed, and why. */
+export interface BulkFailure {
   readonly fromMs: number
   readonly toMs: number
-  readonly because: string
+  readonly reason: string
 }
 
 export interface BulkResult {
-  readonly heardBytes: number
-  readonly cuts: readonly Cut[]
+  readonly receivedBytes: number
+  readonly failures: readonly BulkFailure[]
 }
 
 /**
- * Clients that take all that ingresses can carry, in a thread of their own, from a task that is
- * there, too. They compare every byte.
+ * Clients that download as much as an ingress can carry and verify every byte. They run in a worker
+ * thread, together with the task that serves them.
  */
 export class BulkClients implements AsyncDisposable {
   readonly #thread: Worker
-  /** Of their task. */
+  /** The address of the task. */
   readonly address: string
 
   private constructor(thread: Worker, port: number) {
@@ -38,20 +38,23 @@ export class BulkClients implements AsyncDisposable {
     return new BulkClients(thread, port)
   }
 
-  /** One to each place. */
-  come(places: readonly Place[]): void {
-    this.#thread.postMessage(places, [])
+  /** Starts one client for each target. */
+  startClients(targets: readonly BulkTarget[]): void {
+    this.#thread.postMessage(targets, [])
   }
 
-  /** Once each has its last answer. */
-  async leave(): Promise<BulkResult> {
+  /**
+   * Stops the clients after their current responses. Times are relative to this thread's
+   * `performance.now()`.
+   */
+  async stopClients(): Promise<BulkResult> {
     this.#thread.postMessage('leave', [])
-    const [{ heardBytes, cuts }] = (await once(this.#thread, 'message')) as [BulkResult]
+    const [{ receivedBytes, failures }] = (await once(this.#thread, 'message')) as [BulkResult]
     const { timeOrigin } = performance
-    const own = cuts.map(({ fromMs, toMs, because }) => {
-      return { fromMs: fromMs - timeOrigin, toMs: toMs - timeOrigin, because }
+    const relative = failures.map(({ fromMs, toMs, reason }) => {
+      return { fromMs: fromMs - timeOrigin, toMs: toMs - timeOrigin, reason }
     })
-    return { heardBytes, cuts: own }
+    return { receivedBytes, failures: relative }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -1,6 +1,6 @@
 /**
- * The thread of `HungryClients`: the task that they ask, and they themselves. Bytes that pass from
- * node to node cost the ingresses several times what they cost here.
+ * The worker thread of `BulkClients`. It runs the clients and the task that they download from. A
+ * byte costs the ingresses several times the CPU that it costs here.
  */
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -8,93 +8,96 @@ import { once } from 'node:events'
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 import { parentPort } from 'node:worker_threads'
 import { sleep } from '../daemon.ts'
-import type { Cut, BulkResult, Place } from './bulk-clients.ts'
+import type { BulkFailure, BulkResult, BulkTarget } from './bulk-clients.ts'
 
 const lengths = [1000, 30_000, 1_000_000]
 const strideBytes = 4096
-const known = randomBytes(255 * strideBytes + Math.max(...lengths))
-/** Before whoever was cut comes again. */
-const pauseMs = 100
+const payload = randomBytes(255 * strideBytes + Math.max(...lengths))
+/** The delay before a client reconnects after a failure. */
+const reconnectDelayMs = 100
 
-/** A question is one byte, and no two have the same answer. */
-function answerTo(question: number): Buffer {
-  const from = question * strideBytes
-  return known.subarray(from, from + (lengths[question % lengths.length] ?? 0))
+/** A request is one byte. Each of its 256 values has a different response. */
+function responseFor(request: number): Buffer {
+  const from = request * strideBytes
+  return payload.subarray(from, from + (lengths[request % lengths.length] ?? 0))
 }
 
-let isOver = false
-let heardBytes = 0
-let cuts: Cut[] = []
+let isStopping = false
+let receivedBytes = 0
+let failures: BulkFailure[] = []
 
 const nowMs = (): number => performance.timeOrigin + performance.now()
 
-/** One question after the other on one connection, until it breaks or all is over. */
-class Visit {
+/** Sends requests one after another on one connection, until it breaks or the run stops. */
+class BulkConnection {
   readonly #socket: Socket
-  #question: number
-  #heard = 0
-  #askedMs = nowMs()
-  #isServed = false
+  #request: number
+  #received = 0
+  #sentAtMs = nowMs()
+  #isComplete = false
 
-  constructor(place: Place, firstQuestion: number) {
-    this.#question = firstQuestion
+  constructor(target: BulkTarget, firstRequest: number) {
+    this.#request = firstRequest
     const buffer = Buffer.allocUnsafe(2 ** 18)
-    const callback = (length: number): boolean => this.#hear(buffer.subarray(0, length))
-    this.#socket = connect({ ...place, onread: { buffer, callback } })
-    this.#socket.write(Buffer.of(firstQuestion))
+    const callback = (length: number): boolean => this.#onData(buffer.subarray(0, length))
+    this.#socket = connect({ ...target, onread: { buffer, callback } })
+    this.#socket.write(Buffer.of(firstRequest))
   }
 
-  async end(): Promise<void> {
-    let because = 'closed'
-    this.#socket.once('error', (error) => (because = error.message))
+  async closed(): Promise<void> {
+    let reason = 'closed'
+    this.#socket.once('error', (error) => (reason = error.message))
     await new Promise((resolve) => this.#socket.once('close', resolve))
-    if (!this.#isServed) cuts.push({ fromMs: this.#askedMs, toMs: nowMs(), because })
+    if (!this.#isComplete) failures.push({ fromMs: this.#sentAtMs, toMs: nowMs(), reason })
   }
 
-  #hear(bytes: Buffer): boolean {
-    const answer = answerTo(this.#question)
-    const due = answer.subarray(this.#heard, this.#heard + bytes.length)
-    assert.ok(due.equals(bytes), `other bytes than the task sent, after ${this.#heard}`)
-    this.#heard += bytes.length
-    heardBytes += bytes.length
-    if (this.#heard === answer.length) this.#askNext()
+  #onData(bytes: Buffer): boolean {
+    const response = responseFor(this.#request)
+    const expected = response.subarray(this.#received, this.#received + bytes.length)
+    assert.ok(
+      expected.equals(bytes),
+      `received bytes differ from those sent, after ${this.#received}`,
+    )
+    this.#received += bytes.length
+    receivedBytes += bytes.length
+    if (this.#received === response.length) this.#sendNext()
     return true
   }
 
-  #askNext(): void {
-    this.#isServed = isOver
-    if (isOver) return void this.#socket.end()
-    this.#heard = 0
-    this.#question = (this.#question + 1) % 256
-    this.#askedMs = nowMs()
-    this.#socket.write(Buffer.of(this.#question))
+  #sendNext(): void {
+    this.#isComplete = isStopping
+    if (isStopping) return void this.#socket.end()
+    this.#received = 0
+    this.#request = (this.#request + 1) % 256
+    this.#sentAtMs = nowMs()
+    this.#socket.write(Buffer.of(this.#request))
   }
 }
 
-async function comeAgain(place: Place, number: number): Promise<void> {
-  while (!isOver) {
-    await new Visit(place, number % 256).end()
-    if (!isOver) await sleep(pauseMs)
+async function runClient(target: BulkTarget, number: number): Promise<void> {
+  while (!isStopping) {
+    await new BulkConnection(target, number % 256).closed()
+    if (!isStopping) await sleep(reconnectDelayMs)
   }
 }
 
 const task = createServer((socket) => {
   socket.on('error', () => {})
-  socket.on('data', (questions) => {
-    for (const question of questions as Buffer) socket.write(answerTo(question))
+  socket.on('data', (requests) => {
+    for (const request of requests as Buffer) socket.write(responseFor(request))
   })
 })
 await once(task.listen(0, '127.0.0.1'), 'listening')
-assert.ok(parentPort !== null, 'this is a thread')
+assert.ok(parentPort !== null, 'must run in a worker thread')
 parentPort.postMessage((task.address() as AddressInfo).port, [])
 for (;;) {
-  const [places] = (await once(parentPort, 'message')) as [readonly Place[]]
-  isOver = false
-  const all = Promise.all(places.map(comeAgain))
+  const [targets] = (await once(parentPort, 'message')) as [readonly BulkTarget[]]
+  isStopping = false
+  const all = Promise.all(targets.map(runClient))
   await once(parentPort, 'message')
-  isOver = true
+  isStopping = true
   await all
-  parentPort.postMessage({ heardBytes, cuts } satisfies BulkResult, [])
-  heardBytes = 0
-  cuts = []
+  parentPort.postMessage({ receivedBytes, failures } satisfies BulkResult, [])
+  receivedBytes = 0
+  failures = []
 }

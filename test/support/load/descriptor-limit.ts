@@ -3,7 +3,10 @@ import { once } from 'node:events'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { turn } from '../io/loop-recorder.ts'
 
-/** Leaves this process only so many descriptors more than it has, until they are given back. */
+/**
+ * Lowers this process's `RLIMIT_NOFILE` so that only a few descriptors are free, until it is
+ * restored.
+ */
 export class DescriptorLimit implements AsyncDisposable {
   readonly #shell: ChildProcess
 
@@ -11,13 +14,13 @@ export class DescriptorLimit implements AsyncDisposable {
     this.#shell = shell
   }
 
-  static async lower(spare: number): Promise<DescriptorLimit> {
+  static async lower(available: number): Promise<DescriptorLimit> {
     const set = `prlimit --pid ${process.pid} --nofile`
     const old = /open files\s+(\d+)/.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1]
-    // Started before the limit is low: nothing could be started afterwards.
+    // The shell starts first, because no process can be started under the low limit.
     const shell = spawn('sh', ['-c', `read n; ${set}=$n:; echo done; read x; ${set}=${old}:`])
     await turn()
-    shell.stdin.write(`${limitFor(spare)}\n`)
+    shell.stdin.write(`${limitFor(available)}\n`)
     await once(shell.stdout, 'data')
     return new DescriptorLimit(shell)
   }
@@ -35,11 +38,11 @@ export class DescriptorLimit implements AsyncDisposable {
 
 const isOpen = (fd: string): boolean => existsSync(`/proc/self/fdinfo/${fd}`)
 
-/** The limit under which so many descriptors are free. */
-function limitFor(spare: number): number {
-  // Without the one that the directory was read through.
-  const taken = new Set(readdirSync('/proc/self/fd').filter(isOpen).map(Number))
+/** Returns the limit that leaves `available` descriptors free. */
+function limitFor(available: number): number {
+  // The filter drops the descriptor that was used to read the directory.
+  const used = new Set(readdirSync('/proc/self/fd').filter(isOpen).map(Number))
   let limit = 0
-  for (let free = 0; free < spare; limit++) if (!taken.has(limit)) free += 1
+  for (let free = 0; free < available; limit++) if (!used.has(limit)) free += 1
   return limit
 }

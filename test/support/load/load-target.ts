@@ -1,14 +1,14 @@
 /**
- * What a service under load runs as a process: it answers requests with its pid, counts what is
- * uploaded, and echoes over WebSocket. Told to end, it lets everybody finish what they began.
+ * The program that tasks run in load tests. It responds with its pid and the size of the request
+ * body, and echoes over WebSocket. On SIGTERM it completes the requests in progress.
  */
 import { createHash } from 'node:crypto'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createTcpServer, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 
-/** The words that run it. */
-export const busyApp: readonly string[] = [process.execPath, import.meta.filename]
+/** The command line that runs this program. */
+export const loadTargetCommand: readonly string[] = [process.execPath, import.meta.filename]
 
 const webSocketGuid = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 const textFrame = 0x81
@@ -16,45 +16,49 @@ const closeFrame = 0x88
 const goingAway = Buffer.from([0x03, 0xe9])
 
 function serve(port: number, host: string): void {
-  const silent = new Set<Socket>()
+  const unused = new Set<Socket>()
   const webSockets = new Set<Duplex>()
-  let isEnding = false
+  let isStopping = false
   const http = createServer((request, response) => {
-    silent.delete(request.socket)
-    if (isEnding) response.setHeader('Connection', 'close')
-    answer(request, response)
+    unused.delete(request.socket)
+    if (isStopping) response.setHeader('Connection', 'close')
+    respond(request, response)
   })
   http.keepAliveTimeout = 75_000
   http.requestTimeout = 0
-  // An HTTP server that closes hangs up on clients that were not told; this one does not.
+  // `http.Server.close` would close idle keep-alive connections without notice, so a TCP server
+  // accepts.
   const server = createTcpServer({ allowHalfOpen: true }, (socket) => {
-    silent.add(socket)
-    socket.once('close', () => silent.delete(socket))
+    unused.add(socket)
+    socket.once('close', () => unused.delete(socket))
     http.emit('connection', socket)
   })
   http.on('upgrade', (request, socket) => {
-    silent.delete(request.socket)
+    unused.delete(request.socket)
     webSockets.add(socket)
     socket.once('close', () => webSockets.delete(socket))
     echo(request, socket)
-    if (isEnding) socket.write(frame(closeFrame, goingAway))
+    if (isStopping) socket.write(frame(closeFrame, goingAway))
   })
   process.once('SIGTERM', () => {
-    isEnding = true
+    isStopping = true
     server.close()
     for (const socket of webSockets) socket.write(frame(closeFrame, goingAway))
-    for (const socket of silent) socket.destroy()
+    for (const socket of unused) socket.destroy()
   })
   server.listen(port, host)
 }
 
-function answer(request: IncomingMessage, response: ServerResponse): void {
+function respond(request: IncomingMessage, response: ServerResponse): void {
   let received = 0
-  request.on('data', (piece: Buffer) => (received += piece.length))
+  request.on('data', (chunk: Buffer) => (received += chunk.length))
   request.once('end', () => response.end(`pid: ${process.pid}\nreceived: ${received}\n`))
 }
 
-/** Frames of at most 125 bytes: no client here sends longer ones. */
+/**
+ * A minimal WebSocket echo (RFC 6455). It supports only the frames of up to 125 bytes that the
+ * tests send.
+ */
 function echo(request: IncomingMessage, socket: Duplex): void {
   const key = `${request.headers['sec-websocket-key']}${webSocketGuid}`
   const accept = createHash('sha1').update(key).digest('base64')
@@ -65,8 +69,8 @@ function echo(request: IncomingMessage, socket: Duplex): void {
   let read = Buffer.alloc(0)
   socket.on('error', () => socket.destroy())
   socket.on('end', () => socket.end())
-  socket.on('data', (piece: Buffer) => {
-    read = Buffer.concat([read, piece])
+  socket.on('data', (chunk: Buffer) => {
+    read = Buffer.concat([read, chunk])
     for (;;) {
       const length = (read[1] ?? 0) & 0x7f
       if (read.length < 6 + length) return

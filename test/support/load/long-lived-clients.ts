@@ -8,27 +8,27 @@ import { sleep } from '../daemon.ts'
 const uploadBytes = 100 * 1024 * 1024
 const block = Buffer.alloc(256 * 1024, 'x')
 const uploadPauseMs = 2000
-const answerLimitMs = 60_000
+const responseTimeoutMs = 60_000
 
-/** Bodies of 100 MB, one after the other, to the URLs in turn. */
-export class Uploads {
+/** Uploads bodies of 100 MB one after another, to the URLs in rotation. */
+export class UploadClient {
   readonly failed: string[] = []
   done = 0
   readonly #run: Promise<void>
-  #isOver = false
+  #isStopping = false
 
   constructor(urls: readonly string[]) {
     this.#run = this.#sendAll(urls)
   }
 
-  /** Waits for the one under way. */
+  /** Stops after the upload in progress. */
   async end(): Promise<void> {
-    this.#isOver = true
+    this.#isStopping = true
     await this.#run
   }
 
   async #sendAll(urls: readonly string[]): Promise<void> {
-    for (let at = 0; !this.#isOver; at++) {
+    for (let at = 0; !this.#isStopping; at++) {
       const url = urls[at % urls.length] ?? ''
       try {
         await upload(url)
@@ -37,19 +37,19 @@ export class Uploads {
         this.failed.push(`${url}: ${String(error)}`)
       }
       const pauseUntilMs = performance.now() + uploadPauseMs
-      while (!this.#isOver && performance.now() < pauseUntilMs) await sleep(100)
+      while (!this.#isStopping && performance.now() < pauseUntilMs) await sleep(100)
     }
   }
 }
 
 async function upload(url: string): Promise<void> {
   const headers = { 'Content-Length': uploadBytes }
-  const signal = AbortSignal.timeout(answerLimitMs)
+  const signal = AbortSignal.timeout(responseTimeoutMs)
   const sending = request(url, { agent: false, method: 'POST', headers, signal })
-  const answered = once(sending, 'response') as Promise<[IncomingMessage]>
-  const [[response]] = await Promise.all([answered, pipeline(Readable.from(blocks()), sending)])
+  const responded = once(sending, 'response') as Promise<[IncomingMessage]>
+  const [[response]] = await Promise.all([responded, pipeline(Readable.from(blocks()), sending)])
   let body = ''
-  for await (const piece of response) body += String(piece)
+  for await (const chunk of response) body += String(chunk)
   if (response.statusCode !== 200 || !body.includes(`received: ${uploadBytes}\n`)) {
     throw new Error(`${response.statusCode} ${body}`)
   }
@@ -58,30 +58,30 @@ async function upload(url: string): Promise<void> {
 const blocks = (): Buffer[] => Array.from({ length: uploadBytes / block.length }, () => block)
 
 const echoPeriodMs = 100
-const echoLimitMs = 5000
+const echoTimeoutMs = 5000
 
-/** One WebSocket to each URL, on which everything said must come back, in order. */
-export class Echoes {
+/** Keeps one WebSocket open to each URL, and checks that every message is echoed in order. */
+export class WebSocketEchoClients {
   readonly failed: string[] = []
-  /** Closed in order by a task that ended; whoever was told opens another. */
-  toldToGo = 0
+  /** Clean closes with status 1001 by a task that stopped. The client then reconnects. */
+  goingAwayCloses = 0
   done = 0
   readonly #runs: readonly Promise<void>[]
-  #isOver = false
+  #isStopping = false
 
   constructor(urls: readonly string[]) {
-    this.#runs = urls.map((url) => this.#talk(url.replace('http:', 'ws:')))
+    this.#runs = urls.map((url) => this.#echoLoop(url.replace('http:', 'ws:')))
   }
 
   async end(): Promise<void> {
-    this.#isOver = true
+    this.#isStopping = true
     await Promise.all(this.#runs)
   }
 
-  async #talk(url: string): Promise<void> {
-    while (!this.#isOver) {
+  async #echoLoop(url: string): Promise<void> {
+    while (!this.#isStopping) {
       try {
-        await this.#talkOnce(url)
+        await this.#echoOnce(url)
       } catch (error) {
         this.failed.push(`${url}: ${String(error)}`)
         await sleep(echoPeriodMs)
@@ -89,7 +89,7 @@ export class Echoes {
     }
   }
 
-  async #talkOnce(url: string): Promise<void> {
+  async #echoOnce(url: string): Promise<void> {
     const socket = new WebSocket(url)
     const closed = new Promise<CloseEvent>((resolve) => {
       socket.addEventListener('close', resolve, { once: true })
@@ -97,50 +97,54 @@ export class Echoes {
     const opened = new Promise<void>((resolve) => {
       socket.addEventListener('open', () => resolve(), { once: true })
     })
-    await within('no connection', Promise.race([opened, closed]))
-    for (let said = 0; !this.#isOver && socket.readyState === WebSocket.OPEN; said++) {
-      const heard = heardOn(socket)
-      socket.send(`word ${said}`)
-      const word = await within('no echo', Promise.race([heard, closed.then(() => null)]))
-      if (word === null) break
-      if (word !== `word ${said}`) throw new Error(`heard ${word} for word ${said}`)
+    await withEchoTimeout('no connection', Promise.race([opened, closed]))
+    for (let sequence = 0; !this.#isStopping && socket.readyState === WebSocket.OPEN; sequence++) {
+      const received = nextMessage(socket)
+      socket.send(`message ${sequence}`)
+      const message = await withEchoTimeout(
+        'no echo',
+        Promise.race([received, closed.then(() => null)]),
+      )
+      if (message === null) break
+      if (message !== `message ${sequence}`)
+        throw new Error(`received ${message} for message ${sequence}`)
       this.done++
       await sleep(echoPeriodMs)
     }
-    if (this.#isOver) socket.close(1000)
-    const { code, wasClean } = await within('no close', closed)
-    if (!wasClean) throw new Error(`cut with ${code}`)
-    if (code === 1001) this.toldToGo++
+    if (this.#isStopping) socket.close(1000)
+    const { code, wasClean } = await withEchoTimeout('no close', closed)
+    if (!wasClean) throw new Error(`closed uncleanly with ${code}`)
+    if (code === 1001) this.goingAwayCloses++
   }
 }
 
-/** Connections to tasks that echo, on which a word goes there and back all the time. */
+/** Sends a message on each TCP connection every 100 ms, and checks that the task echoes it. */
 export class TcpEchoClients {
   readonly failed: string[] = []
   done = 0
   readonly #runs: readonly Promise<void>[]
-  #isOver = false
+  #isStopping = false
 
   constructor(sockets: readonly Socket[]) {
-    this.#runs = sockets.map((socket) => this.#talk(socket))
+    this.#runs = sockets.map((socket) => this.#echoLoop(socket))
   }
 
   async end(): Promise<void> {
-    this.#isOver = true
+    this.#isStopping = true
     await Promise.all(this.#runs)
   }
 
-  async #talk(socket: Socket): Promise<void> {
+  async #echoLoop(socket: Socket): Promise<void> {
     const closed = new Promise<string>((resolve) => {
-      socket.once('close', () => resolve('nothing: it was cut'))
+      socket.once('close', () => resolve('nothing: the connection closed'))
     })
     try {
-      for (let said = 0; !this.#isOver; said++) {
-        const word = `word ${said}`
+      for (let sequence = 0; !this.#isStopping; sequence++) {
+        const message = `message ${sequence}`
         const echo = once(socket, 'data') as Promise<[Buffer]>
-        socket.write(word)
-        const heard = await within('no echo', Promise.race([echo.then(String), closed]))
-        if (heard !== word) throw new Error(`heard ${heard} for ${word}`)
+        socket.write(message)
+        const received = await withEchoTimeout('no echo', Promise.race([echo.then(String), closed]))
+        if (received !== message) throw new Error(`received ${received} for ${message}`)
         this.done++
         await sleep(echoPeriodMs)
       }
@@ -151,14 +155,14 @@ export class TcpEchoClients {
   }
 }
 
-const heardOn = (socket: WebSocket): Promise<string> =>
+const nextMessage = (socket: WebSocket): Promise<string> =>
   new Promise((resolve) => {
     socket.addEventListener('message', ({ data }) => resolve(String(data)), { once: true })
   })
 
-async function within<T>(what: string, promise: Promise<T>): Promise<T> {
+async function withEchoTimeout<T>(description: string, promise: Promise<T>): Promise<T> {
   const timer = Promise.withResolvers<never>()
-  const timeout = setTimeout(() => timer.reject(new Error(what)), echoLimitMs)
+  const timeout = setTimeout(() => timer.reject(new Error(description)), echoTimeoutMs)
   try {
     return await Promise.race([promise, timer.promise])
   } finally {

@@ -3,52 +3,54 @@ import { connect, type Socket } from 'node:net'
 import { get } from '../http.ts'
 
 export interface RequestResult {
-  /** In the order in which they were asked, from 1 on. */
+  /** The sequence number of the request, from 1. */
   readonly number: number
   readonly atMs: number
-  /** `new`: on a connection of its own; `kept`: on one that is used as long as the server lets it. */
+  /** `new`: on a new connection. `kept`: on a keep-alive connection. */
   readonly kind: 'new' | 'kept'
   readonly to: string
-  /** Refused, reset, cut short, late, or an answer that is no 200; null when all was well. */
+  /** The failure (refused, reset, truncated, timed out, or a status other than 200), or null. */
   readonly error: string | null
 }
 
-export interface CutConnection {
+export interface ClosedConnection {
   readonly atMs: number
   readonly to: string
-  /** For how long nobody had asked anything on it. */
+  /** The time since the last request on the connection. */
   readonly idleMs: number
 }
 
 export interface OpenLoopOptions {
-  /** Where requests go, in turn. */
+  /** Requests go to these in rotation. */
   readonly urls: readonly string[]
   readonly periodMs: number
-  /** Clients that keep one connection each, to the URLs in turn, and ask on it every 100 ms. */
+  /** The number of clients that each keep one connection and send a request on it every 100 ms. */
   readonly keepAliveClients: number
 }
 
-const keptPeriodMs = 100
-const answerLimitMs = 5000
+const keepAlivePeriodMs = 100
+const responseTimeoutMs = 5000
 
 /**
- * Requests that come when they come, whether earlier ones were answered or not, from clients that
- * never try twice. A kept connection is left when the server says `Connection: close`.
+ * Open-loop load: requests are sent on schedule whether or not earlier ones have completed, and are
+ * never retried. A keep-alive connection is given up when the server sends `Connection: close`.
  */
-export class OpenLoop {
-  readonly shots: RequestResult[] = []
-  /** Kept connections that the server closed without having said so in its last answer. */
-  readonly cutConnections: CutConnection[] = []
+export class OpenLoopLoad {
+  readonly results: RequestResult[] = []
+  /**
+   * Keep-alive connections that the server closed without `Connection: close` in its last response.
+   */
+  readonly closedConnections: ClosedConnection[] = []
   readonly #startedMs = performance.now()
   readonly #timers: NodeJS.Timeout[]
   readonly #agents: readonly Agent[]
   readonly #pending = new Set<Promise<void>>()
-  readonly #askedAtMs = new WeakMap<Socket, number>()
-  readonly #told = new WeakSet<Socket>()
+  readonly #lastRequestAtMs = new WeakMap<Socket, number>()
+  readonly #closeAnnounced = new WeakSet<Socket>()
   readonly #urls: readonly string[]
   #count = 0
-  #asked = 0
-  #isOver = false
+  #sent = 0
+  #isStopped = false
 
   constructor({ urls, periodMs, keepAliveClients }: OpenLoopOptions) {
     this.#urls = urls
@@ -57,74 +59,75 @@ export class OpenLoop {
       () => new Agent({ keepAlive: true, maxSockets: 1 }),
     )
     this.#timers = [
-      setInterval(() => this.#shootNew(), periodMs),
-      // Whoever took turns would leave a connection idle for long, and then it may be cut.
+      setInterval(() => this.#sendOnNewConnection(), periodMs),
+      // Each client stays on one URL. Rotation would leave connections idle long enough to be
+      // closed.
       ...this.#agents.map((agent, at) =>
-        setInterval(() => this.#shootKept(this.#urlOf(at), agent), keptPeriodMs),
+        setInterval(() => this.#sendOnKeptConnection(this.#urlOf(at), agent), keepAlivePeriodMs),
       ),
     ]
   }
 
   get failed(): RequestResult[] {
-    return this.shots.filter((shot) => shot.error !== null)
+    return this.results.filter((result) => result.error !== null)
   }
 
-  /** Answered or not. */
-  get asked(): number {
-    return this.#asked
+  /** The number of requests sent, including those still in flight. */
+  get sent(): number {
+    return this.#sent
   }
 
-  /** Since it began, as `atMs` of a shot is. */
+  /** The time since the start, on the scale of `RequestResult.atMs`. */
   get nowMs(): number {
     return Math.round(performance.now() - this.#startedMs)
   }
 
-  /** Waits for every answer. */
+  /** Stops sending and waits for the requests in flight. */
   async end(): Promise<void> {
     for (const timer of this.#timers) clearInterval(timer)
     await Promise.all(this.#pending)
-    this.#isOver = true
+    this.#isStopped = true
     for (const agent of this.#agents) agent.destroy()
   }
 
-  #shootNew(): void {
+  #sendOnNewConnection(): void {
     const to = this.#urlOf(this.#count++)
-    this.#shoot('new', to, get(to, answerLimitMs))
+    this.#track('new', to, get(to, responseTimeoutMs))
   }
 
-  #shootKept(to: string, agent: Agent): void {
-    this.#shoot('kept', to, this.#ask(to, agent))
+  #sendOnKeptConnection(to: string, agent: Agent): void {
+    this.#track('kept', to, this.#request(to, agent))
   }
 
   #urlOf(number: number): string {
     return this.#urls[number % this.#urls.length] ?? ''
   }
 
-  #shoot(
+  #track(
     kind: RequestResult['kind'],
     to: string,
-    asked: Promise<{ readonly status: number }>,
+    response: Promise<{ readonly status: number }>,
   ): void {
-    const shot = { number: ++this.#asked, atMs: this.nowMs, kind, to }
-    const done = asked.then(
-      ({ status }) => this.#record({ ...shot, error: status === 200 ? null : `${status}` }),
-      (error: unknown) => this.#record({ ...shot, error: String(error) }),
+    const result = { number: ++this.#sent, atMs: this.nowMs, kind, to }
+    const done = response.then(
+      ({ status }) => this.#record({ ...result, error: status === 200 ? null : `${status}` }),
+      (error: unknown) => this.#record({ ...result, error: String(error) }),
     )
     this.#pending.add(done)
     void done.then(() => this.#pending.delete(done))
   }
 
-  #record(shot: RequestResult): void {
-    this.shots.push(shot)
+  #record(result: RequestResult): void {
+    this.results.push(result)
   }
 
-  #ask(url: string, agent: Agent): Promise<{ readonly status: number }> {
+  #request(url: string, agent: Agent): Promise<{ readonly status: number }> {
     return new Promise((resolve, reject) => {
-      const asked = request(url, { agent, timeout: answerLimitMs })
-      asked.once('socket', (socket) => this.#follow(socket, url))
-      asked.once('response', (response) => {
+      const outgoing = request(url, { agent, timeout: responseTimeoutMs })
+      outgoing.once('socket', (socket) => this.#watchSocket(socket, url))
+      outgoing.once('response', (response) => {
         const { socket, headers, statusCode = 0 } = response
-        if (headers.connection === 'close') this.#told.add(socket)
+        if (headers.connection === 'close') this.#closeAnnounced.add(socket)
         response.resume()
         response.once('error', reject)
         response.once('end', () => {
@@ -132,30 +135,32 @@ export class OpenLoop {
           else reject(new Error('short body'))
         })
       })
-      asked.once('timeout', () => asked.destroy(new Error(`no answer in ${answerLimitMs} ms`)))
-      asked.once('error', reject)
-      asked.end()
+      outgoing.once('timeout', () =>
+        outgoing.destroy(new Error(`no response in ${responseTimeoutMs} ms`)),
+      )
+      outgoing.once('error', reject)
+      outgoing.end()
     })
   }
 
-  #follow(socket: Socket, to: string): void {
-    const isKnown = this.#askedAtMs.has(socket)
-    this.#askedAtMs.set(socket, performance.now())
+  #watchSocket(socket: Socket, to: string): void {
+    const isKnown = this.#lastRequestAtMs.has(socket)
+    this.#lastRequestAtMs.set(socket, performance.now())
     if (isKnown) return
     socket.once('close', () => {
-      if (this.#told.has(socket) || this.#isOver) return
+      if (this.#closeAnnounced.has(socket) || this.#isStopped) return
       const nowMs = performance.now()
-      const idleMs = Math.round(nowMs - (this.#askedAtMs.get(socket) ?? nowMs))
-      this.cutConnections.push({ atMs: Math.round(nowMs - this.#startedMs), to, idleMs })
+      const idleMs = Math.round(nowMs - (this.#lastRequestAtMs.get(socket) ?? nowMs))
+      this.closedConnections.push({ atMs: Math.round(nowMs - this.#startedMs), to, idleMs })
     })
   }
 }
 
-/** Connections that say half a request and then nothing: open until the other side ends them. */
+/** Connections that send an incomplete request and stay open until the server closes them. */
 export class HeldConnections {
   readonly #sockets = new Set<Socket>()
-  /** When each one was cut, in ms since they were opened. */
-  readonly cutAfterMs: number[] = []
+  /** For each connection that the server closed, the time since it was opened. */
+  readonly closedAfterMs: number[] = []
 
   static async open(
     count: number,
@@ -193,7 +198,7 @@ export class HeldConnections {
       })
       socket.once('close', () => {
         if (!this.#sockets.delete(socket)) return
-        this.cutAfterMs.push(Math.round(performance.now() - openedMs))
+        this.closedAfterMs.push(Math.round(performance.now() - openedMs))
       })
       socket.resume()
     })

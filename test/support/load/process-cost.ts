@@ -1,23 +1,23 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 
-/** The kernel counts in these on every Linux that Node runs on. */
+/** `USER_HZ`, which is 100 on every Linux platform that Node supports (proc_pid_stat(5)). */
 const ticksPerSecond = 100
 
 /** Seconds of CPU, in user and kernel mode, that a process has used so far. */
 export const cpuSeconds = (pid: number): number => statSeconds(pid, 11)
 
-/** The same of all processes that this one has started and that have ended. */
-export const endedSeconds = (): number => statSeconds(process.pid, 13)
+/** The CPU seconds of all child processes of this process that have exited. */
+export const exitedChildrenSeconds = (): number => statSeconds(process.pid, 13)
 
 function statSeconds(pid: number, field: number): number {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-  // The name before the last bracket may contain anything.
+  // The command name is in parentheses and may contain any character.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   return (Number(fields[field]) + Number(fields[field + 1])) / ticksPerSecond
 }
 
-/** The same of each thread with that name, oldest first, and exact where a tick says nothing. */
+/** The CPU seconds of each thread with that name, oldest first, at nanosecond resolution. */
 export function threadSeconds(pid: number, name: string): number[] {
   const folders = readdirSync(`/proc/${pid}/task`).map((thread) => `/proc/${pid}/task/${thread}`)
   return folders
@@ -30,14 +30,17 @@ export function residentBytes(pid: number): number {
   return Number(match?.[1]) * 1024
 }
 
-/** What the machine would have back if the process ended: nothing that others use, too. */
+/** The memory that only this process maps (its unique set size). */
 export function privateBytes(pid: number): number {
   const rollup = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8')
   const found = [...rollup.matchAll(/^Private_\w+:\s+(\d+) kB/gm)]
   return found.reduce((sum, [, kilobytes]) => sum + Number(kilobytes) * 1024, 0)
 }
 
-/** How busy the whole machine was since this was made, in cores: our figures share it with others. */
+/**
+ * Measures how many cores the whole machine has used since construction, to show whether other
+ * processes disturbed a benchmark.
+ */
 export class MachineLoad {
   readonly #startedMs = performance.now()
   readonly #startedBusy = busySeconds()

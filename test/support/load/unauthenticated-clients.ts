@@ -7,14 +7,14 @@ import { createAuthority, issueCertificate } from '../../../mesh/identity/certif
 import { drawTlsKey } from '../../../mesh/identity/node-keys.ts'
 import { agreeOnSecurity as agreeWithin } from '../../../mesh/transport/control/identity-probe.ts'
 
-/** What somebody shows in a handshake; empty for who has nothing. */
+/** The PEM certificate and key that a client presents. Both are absent for an anonymous client. */
 export interface Credentials {
   readonly cert?: string
   readonly key?: string
 }
 
-/** The certificate that a server shows to everybody. */
-export async function shownCertificate(socket: Socket): Promise<X509Certificate> {
+/** Returns the certificate that a server presents to any client. */
+export async function fetchServerCertificate(socket: Socket): Promise<X509Certificate> {
   const tls = connect({ socket, ALPNProtocols: ['mesh-join/1'], rejectUnauthorized: false })
   await new Promise<void>((resolve, reject) => {
     tls.once('secureConnect', () => resolve())
@@ -22,43 +22,51 @@ export async function shownCertificate(socket: Socket): Promise<X509Certificate>
   })
   const certificate = tls.getPeerX509Certificate()
   tls.destroy()
-  if (certificate === undefined) throw new Error('the server showed no certificate')
+  if (certificate === undefined) throw new Error('the server presented no certificate')
   return certificate
 }
 
-/** The same cluster, node, peer and role as in a member's certificate, from an authority of our own. */
+/**
+ * Makes certificates that the cluster must reject: one with a member's names from another CA, and a
+ * self-signed one.
+ */
 export function forge(member: X509Certificate): { foreign: Credentials; selfSigned: Credentials } {
   const names = member.subjectAltName ?? ''
   const [, clusterId = '', node = ''] = /URI:spiffe:\/\/(\w+)\/node\/(\w+)/.exec(names) ?? []
   const [, peerId = ''] = /URI:meshd:peer:(\w+)/.exec(names) ?? []
   const nowMs = Date.now()
-  const authority = createAuthority(clusterId, nowMs)
+  const ca = createAuthority(clusterId, nowMs)
   const key = drawTlsKey()
   const publicKey = createPublicKey(key).export({ type: 'spki', format: 'der' })
   const subject = { node: nodeId(node), clusterId, role: 'manager', peerId, publicKey } as const
   return {
-    foreign: { cert: issueCertificate(authority, subject, nowMs), key },
-    selfSigned: { cert: authority.caCertificatePem, key: authority.caKeyPem },
+    foreign: { cert: issueCertificate(ca, subject, nowMs), key },
+    selfSigned: { cert: ca.caCertificatePem, key: ca.caKeyPem },
   }
 }
 
 export interface DialResult {
-  /** What came back inside TLS. */
-  readonly answer: Buffer
+  /** The first data received over TLS. */
+  readonly response: Buffer
   readonly isClosed: boolean
 }
 
-export interface Knocking {
+export interface TlsDialOptions {
   readonly alpn: readonly string[]
   readonly credentials: Credentials
-  /** Said as soon as our side of the handshake is done. */
-  readonly words: Uint8Array | string
+  /** Sent as soon as the client's side of the handshake is complete. */
+  readonly payload: Uint8Array | string
 }
 
-const patienceMs = 3000
+const timeoutMs = 3000
 
-/** Shakes hands, says its words, and waits for the first answer or the end. */
-export function knock(socket: Socket, { alpn, credentials, words }: Knocking): Promise<DialResult> {
+/**
+ * Does a TLS handshake, sends the payload, and waits for the first data, the close or a timeout.
+ */
+export function dialTls(
+  socket: Socket,
+  { alpn, credentials, payload }: TlsDialOptions,
+): Promise<DialResult> {
   const tls = connect({
     socket,
     ...credentials,
@@ -67,30 +75,30 @@ export function knock(socket: Socket, { alpn, credentials, words }: Knocking): P
     rejectUnauthorized: false,
     checkServerIdentity: () => undefined,
   })
-  tls.once('secureConnect', () => tls.write(words))
-  return firstAnswer(tls)
+  tls.once('secureConnect', () => tls.write(payload))
+  return firstResponse(tls)
 }
 
-function firstAnswer(socket: Socket): Promise<DialResult> {
+function firstResponse(socket: Socket): Promise<DialResult> {
   return new Promise((resolve) => {
-    const settle = (knocked: DialResult): void => {
+    const finish = (result: DialResult): void => {
       clearTimeout(timer)
       socket.destroy()
-      resolve(knocked)
+      resolve(result)
     }
-    const timer = setTimeout(() => settle({ answer: nothing, isClosed: false }), patienceMs)
+    const timer = setTimeout(() => finish({ response: empty, isClosed: false }), timeoutMs)
     socket.on('error', () => {})
-    socket.once('data', (answer: Buffer) => settle({ answer, isClosed: false }))
-    socket.once('close', () => settle({ answer: nothing, isClosed: true }))
+    socket.once('data', (response: Buffer) => finish({ response, isClosed: false }))
+    socket.once('close', () => finish({ response: empty, isClosed: true }))
   })
 }
 
-/** Says something without TLS; whether the other side then ends the connection. */
-export async function isHungUpOn(socket: Socket, words: string): Promise<boolean> {
-  socket.write(words)
+/** Sends `payload` without TLS, and returns whether the server then closes the connection. */
+export async function isClosedAfterPlaintext(socket: Socket, payload: string): Promise<boolean> {
+  socket.write(payload)
   socket.resume()
   try {
-    await once(socket, 'close', { signal: AbortSignal.timeout(patienceMs) })
+    await once(socket, 'close', { signal: AbortSignal.timeout(timeoutMs) })
     return true
   } catch (error) {
     return (error as NodeJS.ErrnoException).code === 'ECONNRESET'
@@ -99,8 +107,8 @@ export async function isHungUpOn(socket: Socket, words: string): Promise<boolean
   }
 }
 
-const nothing: Buffer = Buffer.alloc(0)
+const empty: Buffer = Buffer.alloc(0)
 
-/** What a libp2p listener wants to hear before it shakes hands. */
+/** Negotiates the security protocol, which a libp2p listener expects before the TLS handshake. */
 export const agreeOnSecurity = (socket: Socket): Promise<void> =>
-  agreeWithin(socket, AbortSignal.timeout(patienceMs))
+  agreeWithin(socket, AbortSignal.timeout(timeoutMs))

@@ -11,7 +11,7 @@ import { lockedApi, lockedUpgrade } from '../../../../src/api/cluster/locked-api
 import { LocalEngine } from '../../../../src/api/engine/local-engine.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { callApi, startApi } from '../../../support/api-server.ts'
-import { comesTrue } from '../../../support/eventually.ts'
+import { waitFor } from '../../../support/eventually.ts'
 import { dockerAt, startEngine } from '../fake-engine-api.ts'
 import { webSpec } from '../service-spec.ts'
 
@@ -245,7 +245,7 @@ test('a rejected upgrade ends the connection, and closing the API ends an accept
   const rejected = await raw(server.socketPath, upgradeOf('/containers/missing/attach'))
   assert.match(rejected, /^HTTP\/1\.1 404 .*connection: close\r\n\r\nmissing$/s)
   const accepted = raw(server.socketPath, upgradeOf('/containers/a/attach'))
-  await comesTrue('the engine has the call', () => engine.seen.length === 1)
+  await waitFor('the engine has the call', () => engine.seen.length === 1)
   server.api.close()
   await accepted
 })
@@ -288,7 +288,7 @@ test('past events of the engine and the cluster are merged by time, and filters 
   await server.call('POST', '/services/create', webSpec)
   const createdMs = Date.now()
   engine.emit(createdMs + 1)
-  await comesTrue('both are past', () => Date.now() > createdMs + 2)
+  await waitFor('both are past', () => Date.now() > createdMs + 2)
   const types = async (filters: object, sinceMs = 1000): Promise<string[]> => {
     const range = `since=${sinceMs / 1000}&until=${(createdMs + 2) / 1000}`
     const query = `${range}&filters=${encodeURIComponent(JSON.stringify(filters))}`
@@ -315,7 +315,7 @@ test('live events of both come in one stream, which outlasts a restart of the en
     '/events?filters={"type":["container","service"]}',
   )
   stream.on('data', (chunk: Buffer) => (text += chunk.toString()))
-  const received = (count: number) => comesTrue('it arrives', () => typesIn(text).length >= count)
+  const received = (count: number) => waitFor('it arrives', () => typesIn(text).length >= count)
   engine.emit(Date.now() + 1)
   await received(1)
   engine.server.closeAllConnections()

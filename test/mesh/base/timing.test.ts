@@ -1,0 +1,78 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { backoffMs, jitterMs } from '../../../mesh/base/backoff.ts'
+import { sleep, Watchdog, withTimeout } from '../../../mesh/base/clock.ts'
+import { LogThrottle, TokenBucket } from '../../../mesh/base/rate-limit.ts'
+import { FakeClock } from '../../support/fakes/fake-clock.ts'
+
+test('the back-off doubles up to its maximum', () => {
+  const delays = [-1, 0, 1, 2, 3, 5000].map((attempt) => backoffMs(attempt, 100, 500))
+  assert.deepEqual(delays, [100, 100, 200, 400, 500, 500])
+})
+
+test('jitter spans half of the delay to the whole delay', () => {
+  assert.equal(jitterMs(100, { below: () => 0 }), 50)
+  assert.equal(jitterMs(100, { below: (bound) => bound - 1 }), 100)
+})
+
+test('sleep resolves after the delay, or early when its signal is aborted', async () => {
+  const clock = new FakeClock()
+  const abort = new AbortController()
+  const woken: string[] = []
+  void sleep(clock, 100).then(() => woken.push('timer'))
+  void sleep(clock, 1000, abort.signal).then(() => woken.push('signal'))
+  await clock.run(99)
+  assert.equal(woken.length, 0)
+  abort.abort()
+  await clock.run(1)
+  assert.deepEqual(woken, ['signal', 'timer'])
+  await sleep(clock, 1000, abort.signal)
+})
+
+test('withTimeout gives the result of the work, or what onTimeout returns or throws', async () => {
+  const clock = new FakeClock()
+  const never = new Promise<string>(() => {})
+  let timeouts = 0
+  assert.equal(await withTimeout(clock, 10, Promise.resolve('done'), () => timeouts++), 'done')
+  const results = Promise.allSettled([
+    withTimeout(clock, 10, never, () => 'late'),
+    withTimeout(clock, 10, never, () => assert.fail('timed out')),
+  ])
+  await clock.run(10)
+  const [fallback, failure] = await results
+  assert.deepEqual(fallback, { status: 'fulfilled', value: 'late' })
+  assert.equal(failure.status, 'rejected')
+  assert.equal(timeouts, 0)
+})
+
+test('a watchdog reports the silence since it was last fed, until it is disposed of', () => {
+  const clock = new FakeClock()
+  const reports: number[] = []
+  {
+    using watchdog = new Watchdog(clock, 100, (silentMs) => reports.push(silentMs))
+    clock.advance(200)
+    watchdog.feed()
+    clock.advance(200)
+  }
+  clock.advance(200)
+  assert.deepEqual(reports, [100, 200, 0, 100])
+})
+
+test('a token bucket starts full and refills up to its capacity', () => {
+  const bucket = new TokenBucket(2, 1)
+  const taken = [0, 0, 0, 500, 1000, 60_000, 60_000, 60_000].map((nowMs) => bucket.take(nowMs))
+  assert.deepEqual(taken, [true, true, false, false, true, true, true, false])
+})
+
+test('the log throttle passes each key once a minute', () => {
+  const clock = new FakeClock()
+  const throttle = new LogThrottle(clock)
+  assert.deepEqual(
+    ['a', 'a', 'b'].map((key) => throttle.shouldLog(key)),
+    [true, false, true],
+  )
+  clock.advance(59_999)
+  assert.equal(throttle.shouldLog('a'), false)
+  clock.advance(1)
+  assert.equal(throttle.shouldLog('a'), true)
+})
