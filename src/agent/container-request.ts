@@ -2,7 +2,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { ContainerRequest } from '../containers/container-engine.ts'
 import type { NodeDescription } from '../model/docker.ts'
 import { type TaskView, taskName } from '../model/task-view.ts'
-import { expandContainer, type TemplateFacts } from '../formats/template.ts'
+import { expandContainer, type TemplateContext } from '../model/container-template.ts'
 
 export interface RequestPlace {
   readonly cluster: string
@@ -54,7 +54,10 @@ export function containerRequest(task: TaskView, place: RequestPlace): RequestOr
   return { kind: 'request', request }
 }
 
-function templateFacts(task: TaskView, { node, hostname, platform }: RequestPlace): TemplateFacts {
+function templateFacts(
+  task: TaskView,
+  { node, hostname, platform }: RequestPlace,
+): TemplateContext {
   const { serviceId: ID, serviceName: Name, body } = task
   return {
     Service: { ID, Name, Labels: body.ServiceLabels ?? {} },

@@ -4,7 +4,7 @@ import type { Json } from '../../mesh/base/json.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { ContainerState, ContainerSummary } from '../containers/container-engine.ts'
 import type { TaskRecord } from '../model/docker.ts'
-import { rfc3339 } from '../formats/rfc3339.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import { portsOfTask, type TaskPorts } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task-view.ts'
@@ -198,7 +198,7 @@ export class TaskRunner {
 
   #report(report: TaskReport): void {
     const isNewState = report.state !== this.#last?.state
-    const at = isNewState ? rfc3339(this.#deps.clock.nowMs()) : (this.#last?.at ?? '')
+    const at = isNewState ? formatRfc3339(this.#deps.clock.nowMs()) : (this.#last?.at ?? '')
     const { serviceId, generation } = this.#task
     this.#last = { service: serviceId, generation, at, ...report }
     void this.#publish()

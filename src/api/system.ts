@@ -1,5 +1,5 @@
 import type { Node, NodeDescription, Task } from '../model/docker.ts'
-import { rfc3339 } from '../formats/rfc3339.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
 import type { ClusterView } from '../model/observed.ts'
 import type { ApiContext } from './server/api-context.ts'
 import { mergedInfo, mergedVersion, sendPing } from './engine/system-info.ts'
@@ -60,7 +60,7 @@ export async function info(context: ApiContext, exchange: RequestContext): Promi
     Images: 0,
     Driver: deps.engine.runtime,
     DriverStatus: [],
-    SystemTime: rfc3339(deps.clock.nowMs()),
+    SystemTime: formatRfc3339(deps.clock.nowMs()),
     OperatingSystem: description.Platform.OS,
     OSType: description.Platform.OS,
     Architecture: description.Platform.Architecture,

@@ -1,106 +1,134 @@
-import { usage } from '../meshctl/command-error.ts'
+// A subset of Go's text/template, shared by `meshctl --format` and the templates in a service spec.
+//
+// An action is one operand, `{{.A.B}}`, or one function call, `{{index .Labels "a"}}`. An operand is
+// a field path or a string literal. `{{-` and `-}}` trim the adjacent white space. Pipelines,
+// variables and control structures are not supported.
 
-/** The part of Go's templates that scripts use: fields, `json`, `upper`, `lower`, `len`, `index`. */
-export interface Template {
-  render(value: unknown): string
-  /** Paths of plain fields in order, for the header of a table. */
-  readonly fields: readonly string[]
+/** A template is malformed, or an action cannot be evaluated. */
+export class TemplateError extends Error {
+  override readonly name = 'TemplateError'
+  /** The offending action with its braces, or null if an action is not closed. */
+  readonly action: string | null
+
+  constructor(action: string | null) {
+    super(action === null ? `'{{' is not closed` : `${action} is not a supported action`)
+    this.action = action
+  }
 }
 
-type Piece =
-  | { readonly kind: 'text'; readonly text: string }
-  | { readonly kind: 'action'; readonly action: Action }
+/** A function that actions may call. */
+export interface TemplateFunction {
+  /** The number of arguments; absent if the function is variadic. */
+  readonly arity?: number
+  /** Returns null if an argument has the wrong type. */
+  readonly call: (...args: unknown[]) => string | null
+}
+
+/**
+ * Returns the value of a field, or throws if there is no such field.
+ *
+ * @param path - `['A', 'B']` for `.A.B`; empty for `.`.
+ * @param action - The action with its braces, for error messages.
+ */
+export type FieldResolver = (path: readonly string[], action: string) => unknown
+
+/** A parsed template. */
+export interface GoTemplate {
+  /** The field paths that the template uses, in order and without the leading dot: `A.B`. */
+  readonly fields: readonly string[]
+  /** @throws TemplateError if a function rejects its arguments, and whatever `resolve` throws. */
+  render(resolve: FieldResolver): string
+}
+
+/** A string literal, or the path of a field. */
+type Operand = string | readonly string[]
 
 interface Action {
   readonly source: string
-  readonly path: string
-  readonly evaluate: (root: unknown) => string
+  readonly call: TemplateFunction['call']
+  readonly operands: readonly Operand[]
 }
 
-export function parseTemplate(text: string): Template {
-  const pieces = cut(unescape(text))
+/**
+ * Parses a template whose actions may call `functions`.
+ *
+ * @throws TemplateError if an action is not closed or is outside the supported subset.
+ */
+export function parseGoTemplate(
+  text: string,
+  functions: Readonly<Record<string, TemplateFunction>>,
+): GoTemplate {
+  const parts: (string | Action)[] = []
+  let rest = text
+  for (let open = rest.indexOf('{{'); open >= 0; open = rest.indexOf('{{')) {
+    const close = rest.indexOf('}}', open)
+    if (close < 0) throw new TemplateError(null)
+    const source = rest.slice(open, close + 2)
+    const [before, after] = [rest.slice(0, open), rest.slice(close + 2)]
+    parts.push(
+      source.startsWith('{{- ') ? before.trimEnd() : before,
+      parseAction(source, functions),
+    )
+    rest = source.endsWith(' -}}') ? after.trimStart() : after
+  }
+  parts.push(rest)
   return {
-    render: (value) =>
-      pieces
-        .map((piece) => (piece.kind === 'text' ? piece.text : piece.action.evaluate(value)))
-        .join(''),
-    fields: pieces.flatMap((piece) =>
-      piece.kind === 'action' && piece.action.path !== '' ? [piece.action.path] : [],
-    ),
+    fields: parts
+      .flatMap((part) => (typeof part === 'string' ? [] : part.operands))
+      .flatMap((path) => (typeof path === 'string' || path.length === 0 ? [] : path.join('.'))),
+    render: (resolve) =>
+      parts.map((part) => (typeof part === 'string' ? part : evaluate(part, resolve))).join(''),
   }
 }
 
-/** Shells hand `\t` over as two characters; docker reads them as one. */
-const unescape = (text: string): string =>
-  text.replaceAll('\\t', '\t').replaceAll('\\n', '\n').replaceAll('\\"', '"')
-
-function cut(text: string): Piece[] {
-  const pieces: Piece[] = []
-  let at = 0
-  for (;;) {
-    const open = text.indexOf('{{', at)
-    if (open < 0) return [...pieces, { kind: 'text', text: text.slice(at) }]
-    const close = text.indexOf('}}', open)
-    if (close < 0) throw usage(`invalid --format: '{{' is not closed`)
-    pieces.push({ kind: 'text', text: text.slice(at, open) })
-    pieces.push({ kind: 'action', action: parseAction(text.slice(open + 2, close).trim()) })
-    at = close + 2
-  }
-}
-
-const fieldPattern = /^(?:\.|(?:\.[A-Za-z_]\w*)+)$/
-const callPattern = /^(json|upper|lower|title|len|println)\s+(\.\S*)$/
-const indexPattern = /^index\s+(\.\S*)\s+"([^"]*)"$/
-
-function parseAction(source: string): Action {
-  if (fieldPattern.test(source)) return action(source, source, (value) => show(value))
-  const call = callPattern.exec(source)
-  if (call?.[2] !== undefined && fieldPattern.test(call[2])) {
-    return action(source, call[2], functions[call[1] ?? ''] ?? show)
-  }
-  const index = indexPattern.exec(source)
-  if (index?.[1] !== undefined && fieldPattern.test(index[1])) {
-    const key = index[2] ?? ''
-    return action(source, index[1], (value) => (isMap(value) ? show(value[key] ?? '') : ''))
-  }
-  throw usage(
-    `invalid --format: {{${source}}} is not understood`,
-    'use {{.Field}}, {{.A.B}}, {{json .}}, upper, lower, len or index',
-  )
-}
-
-const functions: Readonly<Record<string, (value: unknown) => string>> = {
-  json: (value) => JSON.stringify(value),
-  upper: (value) => show(value).toUpperCase(),
-  lower: (value) => show(value).toLowerCase(),
-  title: (value) => show(value).replace(/\b[a-z]/g, (letter) => letter.toUpperCase()),
-  len: (value) => String(isMap(value) ? Object.keys(value).length : show(value).length),
-  println: (value) => `${show(value)}\n`,
-}
-
-function action(source: string, path: string, finish: (value: unknown) => string): Action {
-  const names = path.split('.').filter((name) => name !== '')
-  const evaluate = (root: unknown): string => finish(names.reduce(step(source), root))
-  return { source, path: names.join('.'), evaluate }
-}
-
-const step =
-  (source: string) =>
-  (value: unknown, name: string): unknown => {
-    if (isMap(value) && Object.hasOwn(value, name)) return value[name]
-    const known = isMap(value) ? Object.keys(value).slice(0, 20).join(', ') : 'none'
-    throw usage(`--format: {{${source}}}: there is no field ${name}`, `fields here: ${known}`)
-  }
-
-/** As Go prints values: lists in brackets, maps as `map[key:value]`. */
-function show(value: unknown): string {
+/** Formats a JSON value as Go prints it: a list as `[a b]`, an object as `map[key:value]`. */
+export function formatGoValue(value: unknown): string {
   if (value === null || value === undefined) return '<no value>'
-  if (Array.isArray(value)) return `[${value.map(show).join(' ')}]`
   if (typeof value === 'string') return value
-  if (!isMap(value)) return JSON.stringify(value)
+  if (Array.isArray(value)) return `[${value.map(formatGoValue).join(' ')}]`
+  if (!isRecord(value)) return JSON.stringify(value)
   const entries = Object.entries(value).sort(([left], [right]) => (left < right ? -1 : 1))
-  return `map[${entries.map(([key, inner]) => `${key}:${show(inner)}`).join(' ')}]`
+  return `map[${entries.map(([key, inner]) => `${key}:${formatGoValue(inner)}`).join(' ')}]`
 }
 
-const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
+/** Whether a value has fields that a path can name. This includes arrays. */
+export const isRecord = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null
+
+/** The last alternative takes an unclosed quote to the end, so that the scan stays linear. */
+const tokenPattern = /"(?:[^"\\]|\\.)*"|`[^`]*`|[^\s"`]+|\S.*/gs
+const fieldPattern = /^(?:\.|(?:\.[^.|()]+)+)$/
+const printOperand: TemplateFunction = { arity: 1, call: formatGoValue }
+
+function parseAction(
+  source: string,
+  functions: Readonly<Record<string, TemplateFunction>>,
+): Action {
+  const body = source.slice(2, -2).replace(/^- | -$/g, '')
+  const tokens: readonly string[] = body.match(tokenPattern) ?? []
+  const [name = ''] = tokens
+  const callee = Object.hasOwn(functions, name) ? functions[name] : undefined
+  const operands = tokens.slice(callee === undefined ? 0 : 1).map(parseOperand)
+  const { call, arity = operands.length } = callee ?? printOperand
+  if (operands.length !== arity || !operands.every((operand) => operand !== null)) {
+    throw new TemplateError(source)
+  }
+  return { source, call, operands }
+}
+
+function parseOperand(token: string): Operand | null {
+  if (fieldPattern.test(token)) return token.split('.').filter((name) => name !== '')
+  if (/^`[^`]*`$/.test(token)) return token.slice(1, -1)
+  try {
+    return token.startsWith('"') ? String(JSON.parse(token)) : null
+  } catch {
+    return null
+  }
+}
+
+function evaluate({ source, call, operands }: Action, resolve: FieldResolver): string {
+  const args = operands.map((path) => (typeof path === 'string' ? path : resolve(path, source)))
+  const text = call(...args)
+  if (text === null) throw new TemplateError(source)
+  return text
+}

@@ -1,12 +1,17 @@
-/** The grammar is that of the OCI distribution specification, with Docker's rule for registries. */
+// Image references, `[registry/]repository[:tag][@digest]`. The grammar is that of the OCI
+// distribution specification, with Docker's rule for the registry part.
 const registryPattern = /^(?:[a-zA-Z0-9][a-zA-Z0-9.-]*|\[[0-9a-fA-F:]+\])(?::\d+)?$/
 const componentPattern = /^[a-z0-9]+(?:(?:\.|_{1,2}|-+)[a-z0-9]+)*$/
 const tagPattern = /^\w[\w.-]{0,127}$/
 const digestPattern = /^[a-zA-Z][a-zA-Z0-9+._-]*:[0-9a-fA-F]{32,}$/
 const maxNameLength = 255
 
-/** Why `[registry/]repository[:tag][@digest]` is malformed; null if it is valid. */
-export function imageReferenceProblem(reference: string): string | null {
+/**
+ * Checks the syntax of an image reference, so that the API can reject one that no node could pull.
+ *
+ * @returns An error message, or null if the reference is valid.
+ */
+export function validateImageReference(reference: string): string | null {
   const [tagged = '', ...digests] = reference.split('@')
   if (digests.length > 0 && !digestPattern.test(digests.join('@'))) return 'the digest is malformed'
   const tagAt = tagged.lastIndexOf(':')
@@ -20,6 +25,6 @@ export function imageReferenceProblem(reference: string): string | null {
   return 'a repository name has lowercase letters and digits, separated by ".", "_", "-" or "/"'
 }
 
-/** Whether `image` always means the same content: it has a digest, or it is an image id. */
+/** Whether `image` always names the same content: it has a digest, or it is an image id. */
 export const isImmutableImage = (image: string): boolean =>
   image.includes('@') || /^(?:sha256:)?[0-9a-f]{64}$/.test(image)

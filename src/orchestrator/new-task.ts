@@ -1,5 +1,5 @@
 import type { Task } from '../model/docker.ts'
-import { rfc3339 } from '../formats/rfc3339.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
 import type { ServiceView } from '../model/service-view.ts'
 import { portRangesOf } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task-view.ts'
@@ -31,7 +31,7 @@ export function createTask(
     ...(slot > 0 && { Slot: slot }),
     Labels: meshLabels(service),
     Spec: service.body.Spec.TaskTemplate,
-    Status: { Timestamp: rfc3339(sheet.nowMs), State: 'new', Message: 'created' },
+    Status: { Timestamp: formatRfc3339(sheet.nowMs), State: 'new', Message: 'created' },
     DesiredState: 'ready',
     ServiceName: service.name,
     ...portsOf(service),
@@ -51,7 +51,7 @@ function afterFailure(
   nowMs: number,
 ): Pick<Task, 'NotBefore' | 'Restarts' | 'PreviousErr'> {
   return {
-    ...(delayMs > 0 && { NotBefore: rfc3339(nowMs + delayMs) }),
+    ...(delayMs > 0 && { NotBefore: formatRfc3339(nowMs + delayMs) }),
     ...(failures > 0 && { Restarts: failures }),
     ...(err !== undefined && { PreviousErr: err }),
   }

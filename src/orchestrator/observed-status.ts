@@ -1,6 +1,6 @@
 import type { HostPort, PortConfig, TaskRecord, TaskStatus } from '../model/docker.ts'
 import { taskRecordOf, type Observed } from '../model/observed.ts'
-import { rfc3339 } from '../formats/rfc3339.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { portKey } from '../model/task-ports.ts'
 import { compareTaskStates, hasEnded } from '../model/task-state.ts'
 import type { TaskView } from '../model/task-view.ts'
@@ -80,7 +80,7 @@ const isOrphaned = (sheet: ChangeSet, task: TaskView): boolean =>
 function orphan(sheet: ChangeSet, task: TaskView): void {
   const Status: TaskStatus = {
     ...task.body.Status,
-    Timestamp: rfc3339(sheet.nowMs),
+    Timestamp: formatRfc3339(sheet.nowMs),
     State: 'orphaned',
     Message: 'its node was removed',
   }

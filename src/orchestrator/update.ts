@@ -1,5 +1,5 @@
 import type { UpdateStatus } from '../model/docker.ts'
-import { rfc3339 } from '../formats/rfc3339.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { rollBack } from '../model/rollback.ts'
 import type { ServiceView } from '../model/service-view.ts'
 import { taskName } from '../model/task-view.ts'
@@ -32,7 +32,7 @@ function mayBegin({ updateStatus }: ServiceView, places: readonly UpdateProgress
 }
 
 function begin(sheet: ChangeSet, service: ServiceView): ServiceView {
-  const StartedAt = rfc3339(sheet.nowMs)
+  const StartedAt = formatRfc3339(sheet.nowMs)
   return setStatus(sheet, service, { State: 'updating', StartedAt, Message: 'update in progress' })
 }
 
@@ -100,7 +100,7 @@ function complete(sheet: ChangeSet, service: ServiceView): ServiceView {
   return setStatus(sheet, service, {
     ...status,
     State: isRollback ? 'rollback_completed' : 'completed',
-    CompletedAt: rfc3339(sheet.nowMs),
+    CompletedAt: formatRfc3339(sheet.nowMs),
     Message: isRollback ? rollbackCompleted(status.Message) : 'update completed',
   })
 }
@@ -126,7 +126,7 @@ function wakeFor(
 }
 
 const statusOf = ({ updateStatus }: ServiceView, nowMs: number): UpdateStatus =>
-  updateStatus ?? { State: 'updating', StartedAt: rfc3339(nowMs), Message: '' }
+  updateStatus ?? { State: 'updating', StartedAt: formatRfc3339(nowMs), Message: '' }
 
 const setStatus = (sheet: ChangeSet, service: ServiceView, status: UpdateStatus): ServiceView =>
   sheet.replaceService(service, { ...service.body, UpdateStatus: status })

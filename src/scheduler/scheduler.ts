@@ -1,6 +1,6 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Random } from '../../mesh/base/random.ts'
-import { rfc3339 } from '../formats/rfc3339.ts'
+import { formatRfc3339 } from '../formats/rfc3339.ts'
 import type { NodeView } from '../model/node-view.ts'
 import type { Observed } from '../model/observed.ts'
 import type { TaskView } from '../model/task-view.ts'
@@ -86,7 +86,7 @@ export class Placement {
       NodeID: node,
       Generation: this.#sheet.catalog.index + 1,
       Status: {
-        Timestamp: rfc3339(this.#sheet.nowMs),
+        Timestamp: formatRfc3339(this.#sheet.nowMs),
         State: 'assigned',
         Message: 'assigned to a node',
       },
@@ -131,7 +131,7 @@ export function placeTasks(sheet: ChangeSet, placement: Placement): Map<string, 
 function markPending(sheet: ChangeSet, task: TaskView, err: string): void {
   const { State, Timestamp, Err } = task.body.Status
   if (State === 'pending' && Err === err) return
-  const since = State === 'pending' ? Timestamp : rfc3339(sheet.nowMs)
+  const since = State === 'pending' ? Timestamp : formatRfc3339(sheet.nowMs)
   const status = {
     Timestamp: since,
     State: 'pending',

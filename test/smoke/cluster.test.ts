@@ -93,11 +93,11 @@ describe('three managers and a worker', () => {
   })
 
   test('an unknown label is rejected with the nearest valid one', async () => {
-    const misspelt = await addLabel('head-timout=3s')
+    const misspelt = await addLabel('header-timout=3s')
     assert.equal(misspelt.code, 1)
-    assert.match(misspelt.stderr, /did you mean mesh\.ingress\.18082\.head-timeout\?/)
-    assert.match((await addLabel('max-head=1')).stderr, /must be 1k to 64k/)
-    const set = await addLabel('head-timeout=3s')
+    assert.match(misspelt.stderr, /did you mean mesh\.ingress\.18082\.header-timeout\?/)
+    assert.match((await addLabel('max-header-size=1')).stderr, /must be 1k to 64k/)
+    const set = await addLabel('header-timeout=3s')
     assert.equal(set.code, 0, set.stderr)
   })
 

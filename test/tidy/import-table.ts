@@ -48,7 +48,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/client': [],
   'src/containers': ['mesh/base', 'src/formats', 'src/model', 'src/runtime'],
   'src/dev': ['mesh/base', 'src/client', 'src/meshd', 'src/runtime'],
-  'src/formats': ['src/meshctl', 'src/model'],
+  'src/formats': [],
   'src/ingress': [
     'mesh/base',
     'mesh/identity',

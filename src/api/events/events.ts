@@ -1,12 +1,12 @@
+import { parseTimestampNs } from '../../formats/rfc3339.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
+import { parseFilters, passes, passesLabels, type Filters } from '../server/filters.ts'
+import type { RequestContext } from '../server/request-context.ts'
+import { closingSignal, write } from '../server/streaming.ts'
 import { EngineEvents, type EventLine } from './engine-events.ts'
 import type { ApiEvent } from './journal.ts'
 import type { EventLog } from './log.ts'
-import type { RequestContext } from '../server/request-context.ts'
-import { parseFilters, passes, passesLabels, type Filters } from '../server/filters.ts'
-import { parseRfc3339 } from '../../formats/rfc3339.ts'
-import { closingSignal, write } from '../server/streaming.ts'
 
 const kinds = ['service', 'node', 'task', 'network', 'secret', 'config'] as const
 /** Filters that only the engine's events can match. */
@@ -155,9 +155,7 @@ const isOfService = (attributes: Readonly<Record<string, string>>, reference: st
 function parseTime(query: URLSearchParams, name: string): bigint | null {
   const text = query.get(name) ?? ''
   if (text === '' || text === '0') return null
-  const [, seconds, fraction = ''] = /^(\d{1,12})(?:\.(\d+))?$/.exec(text) ?? []
-  if (seconds !== undefined) return BigInt(seconds + fraction.padEnd(9, '0').slice(0, 9))
-  const ms = parseRfc3339(text)
-  if (ms === null) throw badRequest(`invalid ${name} ${JSON.stringify(text)}`)
-  return BigInt(Math.floor(ms)) * 1_000_000n
+  const epochNs = parseTimestampNs(text)
+  if (epochNs === null) throw badRequest(`invalid ${name} ${JSON.stringify(text)}`)
+  return epochNs
 }

@@ -1,5 +1,5 @@
+import { formatRfc3339Nano, msToNs } from '../../formats/rfc3339.ts'
 import type { LogLine } from '../../model/log-line.ts'
-import { logTime } from './time.ts'
 
 /** A `note` is meshd's own word about a log, to be shown on stderr. */
 export interface TaskLine extends Omit<LogLine, 'stream'> {
@@ -21,7 +21,7 @@ export interface Note {
 
 export const note = ({ task, text, nowMs }: Note): TaskLine => ({
   task,
-  at: logTime(nowMs),
+  at: formatRfc3339Nano(msToNs(nowMs)),
   stream: 'note',
   attributes: '',
   text: Buffer.from(`meshd: ${text}\n`),

@@ -1,5 +1,6 @@
 import { sleep } from '../../../mesh/base/clock.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
+import { formatRfc3339Nano, msToNs } from '../../formats/rfc3339.ts'
 import type { LogLine, LogQuery } from '../../model/log-line.ts'
 import { nodeById } from '../../model/node-view.ts'
 import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
@@ -8,7 +9,6 @@ import { taskById } from '../../model/task-view.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { LogCursor, type LogPlace } from './cursor.ts'
 import { note, type TaskLine } from './line.ts'
-import { logTime } from './time.ts'
 
 /** Which log, and from where on. */
 export interface TaskLog {
@@ -42,7 +42,7 @@ export class LocalLog {
     while (!signal.aborted) {
       // Asked before it is read: what it printed until its end is then there, too.
       const isLast = !this.#isFollowed || hasTaskEnded(this.#deps.view(), this.#task)
-      const askedAt = logTime(this.#deps.clock.nowMs())
+      const askedAt = formatRfc3339Nano(msToNs(this.#deps.clock.nowMs()))
       yield null
       try {
         yield* this.#lines(signal)

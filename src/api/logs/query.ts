@@ -1,7 +1,7 @@
+import { formatRfc3339Nano, parseTimestampNs } from '../../formats/rfc3339.ts'
+import type { LogQuery } from '../../model/log-line.ts'
 import { badRequest } from '../server/api-error.ts'
 import { isSet } from '../server/request-context.ts'
-import type { LogQuery } from '../../model/log-line.ts'
-import { parseLogTime } from './time.ts'
 
 export function parseLogQuery(query: URLSearchParams): LogQuery {
   const stdout = isSet(query, 'stdout')
@@ -41,8 +41,8 @@ function parseTail(text: string): number | null {
 function parseTime(query: URLSearchParams, name: string): string | null {
   const text = query.get(name) ?? ''
   if (text === '' || text === '0') return null
-  const time = parseLogTime(text)
-  if (time !== null) return time
+  const epochNs = parseTimestampNs(text)
+  if (epochNs !== null) return formatRfc3339Nano(epochNs)
   throw badRequest(
     `invalid ${name} ${JSON.stringify(text)}`,
     'it is seconds since 1970, or RFC 3339 such as 2026-01-02T03:04:05Z',

@@ -1,5 +1,5 @@
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import { rfc3339 } from '../../formats/rfc3339.ts'
+import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import type { Node, Service, Task, TaskStatus } from '../../model/docker.ts'
 import { nodeById } from '../../model/node-view.ts'
 import type { ClusterView } from '../../model/observed.ts'
@@ -19,8 +19,8 @@ export function envelope(found: Found<unknown>): Envelope {
   return {
     ID: found.id,
     Version: { Index: found.version },
-    CreatedAt: rfc3339(found.createdAtMs),
-    UpdatedAt: rfc3339(found.updatedAtMs),
+    CreatedAt: formatRfc3339(found.createdAtMs),
+    UpdatedAt: formatRfc3339(found.updatedAtMs),
   }
 }
 

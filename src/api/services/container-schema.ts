@@ -2,8 +2,8 @@ import { isIP } from 'node:net'
 import { posix } from 'node:path'
 import * as z from 'zod'
 import type { ContainerSpec } from '../../model/container-spec.ts'
-import { imageReferenceProblem } from '../../formats/image-reference.ts'
-import { templateProblem } from '../../formats/template.ts'
+import { validateImageReference } from '../../formats/image-reference.ts'
+import { validateTemplate } from '../../model/container-template.ts'
 import { later, only } from '../server/decode.ts'
 
 /** Docker's ContainerSpec: what meshd acts on is typed, what it does not is `later` or `only`. */
@@ -17,7 +17,7 @@ const count = durationNs
 
 /** Where Swarm expands templates: a wrong one is refused now, not by every task. */
 const template = text.superRefine((value, context) => {
-  const problem = templateProblem(value)
+  const problem = validateTemplate(value)
   if (problem !== null) context.addIssue({ code: 'custom', message: problem })
 })
 
@@ -94,7 +94,7 @@ const image = z
   .min(1, { error: 'an image is needed', abort: true })
   .max(4096, { abort: true })
   .superRefine((reference, context) => {
-    const problem = imageReferenceProblem(reference)
+    const problem = validateImageReference(reference)
     if (problem === null) return
     const message = `${JSON.stringify(reference)} is not a valid repository/tag: ${problem}`
     context.addIssue({ code: 'custom', message })

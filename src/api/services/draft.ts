@@ -7,7 +7,7 @@ import type { ClusterView } from '../../model/observed.ts'
 import { hostCommandOf } from '../../model/process-limits.ts'
 import { formatPortList } from '../../model/port-list.ts'
 import { publishPorts } from '../../model/published-ports.ts'
-import { rfc3339 } from '../../formats/rfc3339.ts'
+import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import { rollBack } from '../../model/rollback.ts'
 import { constraintProblem } from '../../scheduler/constraint.ts'
 import { preferenceProblem } from '../../scheduler/spread.ts'
@@ -62,7 +62,7 @@ export function rollBackService(old: Found<Service>, around: Surroundings): Serv
     random: around.deps.random,
     status: {
       State: 'rollback_started',
-      StartedAt: rfc3339(around.deps.clock.nowMs()),
+      StartedAt: formatRfc3339(around.deps.clock.nowMs()),
       Message: 'manually requested rollback',
     },
     isByHand: true,

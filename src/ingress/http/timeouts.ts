@@ -19,7 +19,7 @@ export type WaitingFor =
 /** Beyond what `Keep-Alive` promises: a request that is on its way meets an open connection. */
 const keepAliveGraceMs = 2000
 /**
- * Limits after the client's FIN if no `answer-timeout` is set. Without them, every abandoned long poll
+ * Limits after the client's FIN if no `response-timeout` is set. Without them, every abandoned long poll
  * or event stream would hold two sockets for as long as its task stays silent.
  */
 const halfClosedHeadMs = 60_000

@@ -1,5 +1,5 @@
 import type { ApiEvent } from '../../client/types.ts'
-import { parseTemplate } from '../../formats/go-template.ts'
+import { parseTemplate } from '../output/template.ts'
 import { parseMoment } from '../flags/timestamp.ts'
 import { parseFilterFlags, type Session } from '../session.ts'
 

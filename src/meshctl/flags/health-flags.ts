@@ -1,7 +1,7 @@
 import { usage } from '../command-error.ts'
 import { onOff } from './flag.ts'
 import { type FlagRow, type Parse, value } from './flag-specs.ts'
-import { count, durationNs } from '../../formats/quantities.ts'
+import { count, durationNs } from './quantities.ts'
 import { container, valueAt, withValue } from './spec-path.ts'
 
 const off = 'no-healthcheck'

@@ -2,7 +2,7 @@ import { resolve } from 'node:path'
 import type { Mount } from '../../client/types.ts'
 import { usage } from '../command-error.ts'
 import type { ListChange } from './flag-specs.ts'
-import { sizeBytes } from '../../formats/quantities.ts'
+import { sizeBytes } from './quantities.ts'
 import { fieldsOf } from './shell-split.ts'
 
 /** Throws what is wrong with the whole, and why. */

@@ -1,7 +1,7 @@
 import type { UpdateConfig } from '../../client/types.ts'
 import { usage } from '../command-error.ts'
 import { type FlagRow, type Parse, value } from './flag-specs.ts'
-import { count, durationNs } from '../../formats/quantities.ts'
+import { count, durationNs } from './quantities.ts'
 import { oneOf } from './spec-parts.ts'
 
 /** Docker's, filled in as soon as one of the flags is there. */

@@ -4,7 +4,7 @@ import { onOff, several, single } from './flag.ts'
 import { asText, type FlagRow, list, map, noEffectYet, type Parse, value } from './flag-specs.ts'
 import { samePreference, parsePreference } from './placement-flags.ts'
 import { mergedPorts, parsePublish } from './publish.ts'
-import { count, durationNs, nanoCpus, sizeBytes } from '../../formats/quantities.ts'
+import { count, durationNs, nanoCpus, sizeBytes } from './quantities.ts'
 import { oneOf, pairs, without } from './spec-parts.ts'
 import { valueAt, withValue } from './spec-path.ts'
 

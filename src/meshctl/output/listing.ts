@@ -1,4 +1,4 @@
-import { parseTemplate } from '../../formats/go-template.ts'
+import { parseTemplate } from './template.ts'
 import type { Io } from '../io.ts'
 import { table } from './table.ts'
 

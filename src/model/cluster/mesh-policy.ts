@@ -7,7 +7,7 @@ import type {
   Newcomer,
 } from '../../../mesh/catalog/policy.ts'
 import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
-import { rfc3339 } from '../../formats/rfc3339.ts'
+import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import { clusterClaims, nodeClaims } from '../claims.ts'
 import type { Cluster, Node } from '../docker.ts'
 import { hostOf } from '../host-port.ts'
@@ -69,7 +69,7 @@ const defaultClusterSpec: JsonObject = {
 function newCluster(given: ClusterAuthority, atMs: number): Cluster {
   const cluster: Cluster = {
     Spec: defaultClusterSpec,
-    CreatedAt: rfc3339(atMs),
+    CreatedAt: formatRfc3339(atMs),
     Secrets: {
       CaKeyPem: given.caKeyPem,
       JoinSecrets: { Manager: given.joinSecrets.manager, Worker: given.joinSecrets.worker },

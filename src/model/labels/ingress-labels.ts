@@ -1,12 +1,13 @@
+import { closestMatch } from '../../formats/did-you-mean.ts'
+import { parseGoDuration } from '../../formats/units.ts'
 import type { PortConfig } from '../docker.ts'
-import { parseGoDuration } from '../../formats/go-duration.ts'
 import {
   defaultIngressOptions,
   ingressOptions,
+  renamedOptions,
   udpOptions,
   type IngressOptions,
 } from './ingress-options.ts'
-import { nearest } from '../../formats/did-you-mean.ts'
 
 /** What the labels of a service ask of the ingress. */
 export interface MeshLabels {
@@ -22,7 +23,7 @@ export interface MeshLabels {
 
 export interface LabelProblem {
   /** `not-yet` is a documented label that has no effect, yet or beside the others. */
-  readonly kind: 'not-yet' | 'unknown' | 'malformed'
+  readonly kind: 'not-yet' | 'unknown' | 'malformed' | 'renamed'
   readonly label: string
   /** For people: what is wrong with it, and the nearest label that would do; sought when it is read. */
   readonly text: string
@@ -46,6 +47,12 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
   const durations = new Map<string, number>()
   for (const [label, value] of Object.entries(labels)) {
     if (!label.startsWith(prefix)) continue
+    const currentName = currentNameOf(label)
+    if (currentName !== label) {
+      const text = `${label} was renamed to ${currentName}; replace it (service update --label-rm ${label} --label-add ${currentName}=${value})`
+      problems.push({ kind: 'renamed', label, text })
+      if (Object.hasOwn(labels, currentName)) continue
+    }
     const isDuration = durationLabels.includes(label)
     const read = isDuration ? readDuration(label, value) : readIngress(label, value)
     if (read.kind === 'problem') problems.push(read.problem)
@@ -107,6 +114,13 @@ type Reading =
   | { readonly kind: 'option'; readonly port: number; readonly set: Partial<IngressOptions> }
   | { readonly kind: 'problem'; readonly problem: LabelProblem }
 
+/** Returns the label with a former option name replaced. Other labels are returned unchanged. */
+function currentNameOf(label: string): string {
+  const [, port, option = ''] = ingressPattern.exec(label) ?? []
+  const replacement = renamedOptions.get(option)
+  return replacement === undefined ? label : `mesh.ingress.${port}.${replacement}`
+}
+
 function readDuration(label: string, value: string): Reading {
   const durationMs = parseGoDuration(value)
   if (durationMs !== null && durationMs >= 0) return { kind: 'duration', durationMs }
@@ -117,7 +131,8 @@ function readDuration(label: string, value: string): Reading {
 function readIngress(label: string, value: string): Reading {
   const match = ingressPattern.exec(label)
   const port = Number(match?.[1])
-  const option = match?.[2] ?? ''
+  const name = match?.[2] ?? ''
+  const option = renamedOptions.get(name) ?? name
   if (match === null || port > 65_535) return unknown(label)
   const known = Object.hasOwn(ingressOptions, option) ? ingressOptions[option] : undefined
   if (known === undefined) return unknown(label)
@@ -147,7 +162,7 @@ function unknown(label: string): Reading {
     const port = portDigits.exec(label)?.[0] ?? '<published port>'
     const ofPort = Object.keys(ingressOptions).map((option) => `mesh.ingress.${port}.${option}`)
     const valid = label.startsWith('mesh.ingress.') ? ofPort : [...durationLabels, ...ofPort]
-    return `${label}: unknown; did you mean ${nearest(label, valid)}?`
+    return `${label}: unknown; did you mean ${closestMatch(label, valid)}?`
   })
 }
 
@@ -156,7 +171,7 @@ function malformed(label: string, value: string, values: readonly string[] | str
     return problem('malformed', label, () => `${label}=${value}: must be ${values}`)
   }
   const text = (): string =>
-    `${label}=${value}: must be ${values.join(' or ')}; did you mean ${label}=${nearest(value, values)}?`
+    `${label}=${value}: must be ${values.join(' or ')}; did you mean ${label}=${closestMatch(value, values)}?`
   return problem('malformed', label, text)
 }
 

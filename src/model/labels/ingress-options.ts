@@ -1,6 +1,5 @@
 import { canonicalIp, isBindableIp, parseIpRange } from '../../../mesh/base/ip-address.ts'
-import { parseByteSize } from '../../formats/byte-size.ts'
-import { parseGoDuration } from '../../formats/go-duration.ts'
+import { parseByteSize, parseGoDuration } from '../../formats/units.ts'
 
 /** What the labels `mesh.ingress.<published>.<option>` of a service ask for one of its ports. */
 export interface IngressOptions {
@@ -92,12 +91,12 @@ export const ingressOptions: Readonly<Record<string, IngressOption>> = {
   'idle-timeout': optionalTimeout((idleTimeoutMs) => ({ idleTimeoutMs }), null),
   'max-connections': amount((maxConnections) => ({ maxConnections })),
   'max-connections-per-source': amount((maxConnectionsPerSource) => ({ maxConnectionsPerSource })),
-  'head-timeout': duration((headTimeoutMs) => ({ headTimeoutMs })),
+  'header-timeout': duration((headTimeoutMs) => ({ headTimeoutMs })),
   'body-timeout': duration((bodyTimeoutMs) => ({ bodyTimeoutMs })),
-  'answer-timeout': optionalTimeout((ms) => ({ answerTimeoutMs: ms === 0 ? null : ms }), 'http'),
+  'response-timeout': optionalTimeout((ms) => ({ answerTimeoutMs: ms === 0 ? null : ms }), 'http'),
   'keep-alive-timeout': duration((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
-  'max-head': size([1024, 64 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 64k'),
-  'max-body': size([0, 2 ** 50], (maxBodyBytes) => ({ maxBodyBytes }), 'a size such as 10m'),
+  'max-header-size': size([1024, 64 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 64k'),
+  'max-body-size': size([0, 2 ** 50], (maxBodyBytes) => ({ maxBodyBytes }), 'a size such as 10m'),
   'access-log': share((accessLogEvery) => ({ accessLogEvery })),
 }
 
@@ -200,3 +199,14 @@ export const udpOptions: readonly string[] = [
   'max-connections',
   'max-connections-per-source',
 ]
+
+/**
+ * Former option names, with their replacements. The API rejects them in a new or updated spec, but
+ * they stay in effect for a service that an earlier version stored.
+ */
+export const renamedOptions: ReadonlyMap<string, string> = new Map([
+  ['answer-timeout', 'response-timeout'],
+  ['head-timeout', 'header-timeout'],
+  ['max-head', 'max-header-size'],
+  ['max-body', 'max-body-size'],
+])

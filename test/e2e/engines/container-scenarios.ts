@@ -165,7 +165,7 @@ export const storiesOfContainers: readonly Scenario[] = [
       assert.match(mount, /Mounts\.0\.Type .*no effect yet/)
       const nobody = await refusal('--env', 'A={{.Nobody.ID}}')
       assert.match(await refusal('app:${TAG}'), /Image.* is not a valid repository\/tag/)
-      assert.match(nobody, /Env\.0.*\{\{\.Nobody\.ID\}\} names nothing known/)
+      assert.match(nobody, /Env\.0.*\{\{\.Nobody\.ID\}\} uses an unknown field or function/)
     },
   },
   {

@@ -34,7 +34,7 @@ async function readSlowly(socket: Socket, forMs: number): Promise<void> {
   socket.resume()
 }
 
-test('head-timeout: a head that does not end is answered 408, however it trickles', async () => {
+test('header-timeout: a head that does not end is answered 408, however it trickles', async () => {
   const task = await routeWith({ headTimeoutMs: 300 })
   const socket = entrance.client()
   socket.write('GET / HTTP/1.1\r\n')
@@ -45,12 +45,12 @@ test('head-timeout: a head that does not end is answered 408, however it trickle
   assert.equal(task.all, '')
 })
 
-test('head-timeout: a connection on which nothing comes is closed without a word', async () => {
+test('header-timeout: a connection on which nothing comes is closed without a word', async () => {
   await routeWith({ headTimeoutMs: 200 })
   assert.equal(await allOf(entrance.client()), '')
 })
 
-test('max-head: a larger one is answered 431 as soon as it is larger', async () => {
+test('max-header-size: a larger one is answered 431 as soon as it is larger', async () => {
   await routeWith({ maxHeadBytes: 1024 })
   const fits = get('GET / HTTP/1.1', `A: ${'a'.repeat(900)}`)
   assert.equal(statusOf(await say(entrance, fits)), 200)
@@ -98,7 +98,7 @@ test('body-timeout: a client that reads slowly, but does, gets all of it', async
   assert.equal(got.slice(got.indexOf('\r\n\r\n') + 4).length, bytes)
 })
 
-test('answer-timeout: begins once the task has taken the whole request, however slowly', async () => {
+test('response-timeout: begins once the task has taken the whole request, however slowly', async () => {
   const bytes = 12 * 1024 * 1024
   let taken = 0
   const task = await entrance.tasks.serve((socket) => {
@@ -121,7 +121,7 @@ test('a client that has said its last waits for its answer as long as any other'
   assert.equal(statusOf(await allOf(socket)), 200)
 })
 
-test('answer-timeout: who may be gone does not keep a quiet stream, and no task is blamed', async () => {
+test('response-timeout: who may be gone does not keep a quiet stream, and no task is blamed', async () => {
   const task = await routeWith({ answerTimeoutMs: 300 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\n\r\nfirst event')
   })
@@ -140,7 +140,7 @@ test('answer-timeout: who may be gone does not keep a quiet stream, and no task 
   )
 })
 
-test('answer-timeout: a task that does not begin is given up, 504', async () => {
+test('response-timeout: a task that does not begin is given up, 504', async () => {
   const task = await routeWith({ answerTimeoutMs: 300 }, () => {})
   const got = await say(entrance, get())
   assert.equal(statusOf(got), 504)
@@ -149,13 +149,13 @@ test('answer-timeout: a task that does not begin is given up, 504', async () => 
   assert.equal(task.requests, 1, 'time is up: nobody else is asked')
 })
 
-test('answer-timeout: a task that leaves 100-continue unsaid is to blame, not the client', async () => {
+test('response-timeout: a task that leaves 100-continue unsaid is to blame, not the client', async () => {
   await routeWith({ answerTimeoutMs: 300, bodyTimeoutMs: 300 }, () => {})
   const asked = get('POST / HTTP/1.1', 'Expect: 100-continue', 'Content-Length: 5')
   assert.equal(statusOf(await say(entrance, asked)), 504)
 })
 
-test('answer-timeout: once an answer has begun it may take its time', async () => {
+test('response-timeout: once an answer has begun it may take its time', async () => {
   await routeWith({ answerTimeoutMs: 200 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nok')
     setTimeout(() => socket.write('ok'), 600)
@@ -181,7 +181,7 @@ test('keep-alive-timeout: announced, and kept a little longer than that', async 
   assert.ok(performance.now() - sinceMs > 1500)
 })
 
-test('max-body: more is answered 413, announced or not', async () => {
+test('max-body-size: more is answered 413, announced or not', async () => {
   const task = await routeWith({ maxBodyBytes: 10 })
   const fits = `${get('POST / HTTP/1.1', 'Content-Length: 10')}0123456789`
   assert.equal(statusOf(await say(entrance, fits)), 200)
@@ -196,7 +196,7 @@ test('max-body: more is answered 413, announced or not', async () => {
   assert.equal(statusOf(await allOf(socket)), 413)
 })
 
-test('max-body: a client that reads once it has sent all finds its 413', async () => {
+test('max-body-size: a client that reads once it has sent all finds its 413', async () => {
   await routeWith({ maxBodyBytes: 1000 }, () => {})
   const socket = entrance.client().pause()
   const answer = allOf(socket)

@@ -148,7 +148,7 @@ const cases: readonly Case[] = [
   },
   {
     what: 'a label that does nothing without another one',
-    spec: { ...webSpec, Labels: { 'mesh.ingress.8080.max-body': '1m' } },
+    spec: { ...webSpec, Labels: { 'mesh.ingress.8080.max-body-size': '1m' } },
     status: 501,
     says: /no effect without mesh\.ingress\.8080\.protocol=http/,
   },

@@ -83,7 +83,7 @@ test('what is wrong is refused, and says where', () => {
     [{ Healthcheck: { Interval: 1000 } }, /^400 .*1 ms/],
     [{ Hosts: ['db'] }, /^400 .*Hosts\.0/],
     [{ DNSConfig: { Nameservers: ['one'] } }, /^400 .*IP address/],
-    [{ Env: ['A={{.Nothing}}'] }, /^400 .*names nothing known/],
+    [{ Env: ['A={{.Nothing}}'] }, /^400 .*uses an unknown field or function/],
     [{ Hostname: '{{' }, /^400 .*not closed/],
     [{ CapabilityAdd: ['a b'] }, /^400 .*capability/],
     [{ OomScoreAdj: 5000 }, /^400 .*OomScoreAdj/],

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { imageReferenceProblem, isImmutableImage } from '../../../src/formats/image-reference.ts'
+import { validateImageReference, isImmutableImage } from '../../../src/formats/image-reference.ts'
 
 const digest = `sha256:${'0a'.repeat(32)}`
 
@@ -8,16 +8,16 @@ test('accepts the references that the engine accepts', () => {
   const names = ['app', 'a/b__c/d--e.f', 'Registry.example:5000/app', '[fd00::1]:5000/app']
   for (const name of names) {
     for (const suffix of ['', ':V1.0_a-b', `@${digest}`, `:1@${digest}`]) {
-      assert.ok(imageReferenceProblem(name + suffix) === null, name + suffix)
+      assert.ok(validateImageReference(name + suffix) === null, name + suffix)
     }
   }
-  assert.ok(imageReferenceProblem(digest) === null)
+  assert.ok(validateImageReference(digest) === null)
 })
 
 test('rejects references that can never be pulled', () => {
   const invalid = ['my app', 'app:', 'app:${TAG}', 'App', 'r/App:1', 'app\n', 'é', '/app', 'a//b']
   for (const image of [...invalid, '../info?', 'https://r/app', 'app@sha256:00', ':1']) {
-    assert.ok(!(imageReferenceProblem(image) === null), image)
+    assert.ok(!(validateImageReference(image) === null), image)
   }
 })
 

@@ -147,9 +147,14 @@ test('applies the body timeout to a client that expects 100 Continue and sends n
 
 const failures: readonly [string, number, RegExp, ((socket: Socket) => void) | null][] = [
   ['is not HTTP', 502, /status line/, (socket) => socket.write('SSH-2.0-x\r\n\r\n')],
-  ['has a huge head', 502, /max-head/, (socket) => socket.write(`${'x'.repeat(20_000)}\r\n`)],
+  [
+    'has a huge head',
+    502,
+    /max-header-size/,
+    (socket) => socket.write(`${'x'.repeat(20_000)}\r\n`),
+  ],
   ['closes', 502, /closed the connection/, (socket) => socket.end()],
-  ['is silent', 504, /answer-timeout \(5000 ms\)/, () => {}],
+  ['is silent', 504, /response-timeout \(5000 ms\)/, () => {}],
   ['is missing', 503, /no reachable task/, null],
 ]
 

@@ -16,7 +16,7 @@ import type {
 } from '../../../src/model/docker.ts'
 import { nodeById } from '../../../src/model/node-view.ts'
 import type { ClusterView, Contact } from '../../../src/model/observed.ts'
-import { rfc3339 } from '../../../src/formats/rfc3339.ts'
+import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
 import { type ServiceView, serviceByName } from '../../../src/model/service-view.ts'
 import { compareTaskStates } from '../../../src/model/task-state.ts'
 import { taskById, type TaskView, tasksOf } from '../../../src/model/task-view.ts'
@@ -251,7 +251,7 @@ export class FakeCluster {
       service: task.serviceId,
       generation: task.generation,
       state,
-      at: rfc3339(this.nowMs),
+      at: formatRfc3339(this.nowMs),
       message: state,
       err: state === 'failed' ? err : '',
       containerId: `container of ${task.id}`,

@@ -19,7 +19,7 @@ import type { Node, NodeRecord, Service, Task } from '../../../src/model/docker.
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { nodesOf, type NodeView } from '../../../src/model/node-view.ts'
 import type { ClusterView, Contact } from '../../../src/model/observed.ts'
-import { rfc3339 } from '../../../src/formats/rfc3339.ts'
+import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
 
 /**
  * A cluster in memory, as its first node's API sees it: the real table and the real model, without
@@ -200,7 +200,7 @@ export class FakeMesh {
     const why = this.stuck.get(service.Spec.Name)
     const nodes = this.nodeIds
     const node = nodes[(slot ?? 0) % nodes.length] ?? this.self
-    const Timestamp = rfc3339(this.#clock.nowMs())
+    const Timestamp = formatRfc3339(this.#clock.nowMs())
     const task: Task = {
       ServiceID: serviceId,
       ServiceName: service.Spec.Name,

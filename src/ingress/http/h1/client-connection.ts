@@ -354,7 +354,7 @@ export class ClientConnection implements StreamHandler, ExchangeHost, Indexed {
     // Without a timeout label only a client that has sent FIN gets here. The task is not at fault.
     const isLabelled = answerTimeoutMs !== null
     const detail = isLabelled
-      ? `no response within answer-timeout (${answerTimeoutMs} ms)`
+      ? `no response within response-timeout (${answerTimeoutMs} ms)`
       : 'no response yet, and the client has closed its side'
     this.#exchange.report(verdicts.slowTask, detail)
     this.#giveUp(verdicts.slowTask, isLabelled ? 'answer-timeout' : 'client-timeout')

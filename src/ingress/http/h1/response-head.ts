@@ -49,7 +49,8 @@ export class ResponseHead {
 
   /** Empty if the head is valid. */
   #problemOf(progress: HeadProgress): string {
-    if (progress === 'too-large') return 'the response head exceeds max-head or has too many fields'
+    if (progress === 'too-large')
+      return 'the response head exceeds max-header-size or has too many fields'
     if (progress === 'wrong') return 'the response is not HTTP/1.x, or a header line is malformed'
     if (!this.#readStatus()) return 'the status line is not HTTP/1.0 or HTTP/1.1'
     return this.#readFields() ? '' : 'invalid Content-Length, Transfer-Encoding or Connection'

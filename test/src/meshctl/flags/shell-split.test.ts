@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ApiService, ApiTask } from '../../../../src/client/types.ts'
-import { parseTemplate } from '../../../../src/formats/go-template.ts'
+import { parseTemplate } from '../../../../src/meshctl/output/template.ts'
 import { humanBytes, humanDuration } from '../../../../src/meshctl/output/format.ts'
 import { type Progress, progressOf } from '../../../../src/meshctl/output/progress.ts'
 import { parsePublish } from '../../../../src/meshctl/flags/publish.ts'
-import { durationNs, nanoCpus, sizeBytes } from '../../../../src/formats/quantities.ts'
+import { durationNs, nanoCpus, sizeBytes } from '../../../../src/meshctl/flags/quantities.ts'
 import { table } from '../../../../src/meshctl/output/table.ts'
 import { fieldsOf, wordsOf } from '../../../../src/meshctl/flags/shell-split.ts'
 

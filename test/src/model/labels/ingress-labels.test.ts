@@ -90,10 +90,10 @@ const wrong = [
   ['mesh.ingress.80.listen', 'fe80::1', 'malformed', 'link-local'],
   ['mesh.ingress.80.listen', '224.0.0.1', 'malformed', 'unicast'],
   ['mesh.ingress.80.trust', '', 'malformed', 'addresses or CIDRs'],
-  ['mesh.ingress.80.head-timeout', '0s', 'malformed', 'a duration such as 10s'],
-  ['mesh.ingress.80.head-timout', '5s', 'unknown', 'mesh.ingress.80.head-timeout?'],
-  ['mesh.ingress.80.max-head', '1m', 'malformed', '1k to 64k'],
-  ['mesh.ingress.80.max-body', 'lots', 'malformed', 'a size such as 10m'],
+  ['mesh.ingress.80.header-timeout', '0s', 'malformed', 'a duration such as 10s'],
+  ['mesh.ingress.80.header-timout', '5s', 'unknown', 'mesh.ingress.80.header-timeout?'],
+  ['mesh.ingress.80.max-header-size', '1m', 'malformed', '1k to 64k'],
+  ['mesh.ingress.80.max-body-size', 'lots', 'malformed', 'a size such as 10m'],
   ['mesh.ingress.80.listen', 'eth0', 'malformed', 'IP addresses'],
   ['mesh.ingress.80.listen', '10.0.0.0/8', 'malformed', 'IP addresses'],
   ['mesh.ingress.80.listen', '', 'malformed', 'IP addresses'],
@@ -134,12 +134,12 @@ test('the options of HTTP are read, with units', () => {
     'mesh.ingress.80.protocol': 'http',
     'mesh.ingress.80.balance': 'least',
     'mesh.ingress.80.trust': '10.0.0.0/8,fd00::/8',
-    'mesh.ingress.80.head-timeout': '3s',
+    'mesh.ingress.80.header-timeout': '3s',
     'mesh.ingress.80.body-timeout': '1m',
-    'mesh.ingress.80.answer-timeout': '1h',
+    'mesh.ingress.80.response-timeout': '1h',
     'mesh.ingress.80.keep-alive-timeout': '1.5s',
-    'mesh.ingress.80.max-head': '32k',
-    'mesh.ingress.80.max-body': '10MB',
+    'mesh.ingress.80.max-header-size': '32k',
+    'mesh.ingress.80.max-body-size': '10MB',
     'mesh.ingress.80.access-log': '1/100',
   })
   assert.deepEqual(read.problems, [])
@@ -172,7 +172,7 @@ test('the access log is for all requests, or for a share of them', () => {
 })
 
 test('an option of HTTP on a port that is none is refused, and why', () => {
-  const read = parseMeshLabels({ 'mesh.ingress.80.max-body': '1m' })
+  const read = parseMeshLabels({ 'mesh.ingress.80.max-body-size': '1m' })
   assert.equal(read.problems[0]?.kind, 'not-yet')
   assert.match(read.problems[0]?.text ?? '', /without mesh\.ingress\.80\.protocol=http/)
 })
@@ -221,7 +221,7 @@ test('reads 0 as no timeout, and durations beyond a day', () => {
     const { ingress, problems } = parseMeshLabels({
       'mesh.ingress.80.protocol': 'http',
       'mesh.ingress.80.idle-timeout': value,
-      'mesh.ingress.80.answer-timeout': value,
+      'mesh.ingress.80.response-timeout': value,
     })
     assert.deepEqual(problems, [])
     assert.equal(ingress.get(80)?.idleTimeoutMs, ms)

@@ -3,23 +3,24 @@ import { test } from 'node:test'
 import {
   expandContainer,
   expandTemplate,
-  type TemplateFacts,
-  templateProblem,
-} from '../../../src/formats/template.ts'
+  type TemplateContext,
+  validateTemplate,
+} from '../../../src/model/container-template.ts'
 
-const facts: TemplateFacts = {
+const context: TemplateContext = {
   Service: { ID: 's1', Name: 'web', Labels: { tier: 'gold', 'a.b': 'c' } },
   Node: { ID: 'n1', Hostname: 'alpha', Platform: { Architecture: 'x86_64', OS: 'linux' } },
   Task: { ID: 't1', Name: 'web.2.t1', Slot: '2' },
 }
 
-function expanded(text: string): string {
-  const result = expandTemplate(text, facts)
+/** Expands a template that must be valid. */
+function expand(text: string): string {
+  const result = expandTemplate(text, context)
   assert.ok(result.kind === 'text', text)
   return result.text
 }
 
-test("Swarm's templates are expanded as Go does it", () => {
+test("expands Swarm's templates as Go does", () => {
   const cases: readonly (readonly [string, string])[] = [
     ['plain', 'plain'],
     ['{{.Service.ID}}/{{ .Service.Name }}', 's1/web'],
@@ -35,27 +36,27 @@ test("Swarm's templates are expanded as Go does it", () => {
     ['a {{- .Task.Slot -}} b', 'a2b'],
   ]
   for (const [template, text] of cases) {
-    assert.equal(expanded(template), text, template)
+    assert.equal(expand(template), text, template)
   }
 })
 
-test('what names nothing is refused, and says where', () => {
-  const wrong = [
-    '{{.Nobody}}',
+test('rejects unknown fields and functions, and quotes the template', () => {
+  const invalid = [
+    '{{.Unknown}}',
     '{{.Service}}',
     '{{.Task.Slot',
     '{{}}',
     '{{env "X"}}',
     '{{index .Task.ID "x"}}',
   ]
-  for (const template of wrong) {
-    const problem = templateProblem(template)
+  for (const template of invalid) {
+    const problem = validateTemplate(template)
     assert.ok(problem?.includes(JSON.stringify(template)), template)
   }
-  assert.equal(templateProblem('{{.Service.Labels.any}} {{index .Service.Labels "x"}}'), null)
+  assert.equal(validateTemplate('{{.Service.Labels.any}} {{index .Service.Labels "x"}}'), null)
 })
 
-test('environment, hostname and mounts are expanded, and nothing else', () => {
+test('expands only the environment, the hostname and mounts', () => {
   const result = expandContainer(
     {
       Env: ['A={{.Task.Slot}}', 'B'],
@@ -73,7 +74,7 @@ test('environment, hostname and mounts are expanded, and nothing else', () => {
         },
       ],
     },
-    facts,
+    context,
   )
   assert.deepEqual(result, {
     kind: 'spec',
@@ -94,6 +95,6 @@ test('environment, hostname and mounts are expanded, and nothing else', () => {
       ],
     },
   })
-  const wrong = expandContainer({ Env: ['A={{.Nothing}}'] }, facts)
-  assert.equal(wrong.kind, 'malformed')
+  const invalid = expandContainer({ Env: ['A={{.Nothing}}'] }, context)
+  assert.equal(invalid.kind, 'malformed')
 })

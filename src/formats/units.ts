@@ -1,0 +1,50 @@
+// Durations and sizes in the notation of Docker's flags and labels.
+
+const msPerUnit: Readonly<Record<string, number>> = {
+  ns: 1e-6,
+  us: 1e-3,
+  // Go accepts both U+00B5 (micro sign) and U+03BC (Greek mu).
+  µs: 1e-3,
+  μs: 1e-3,
+  ms: 1,
+  s: 1000,
+  m: 60_000,
+  h: 3_600_000,
+  d: 86_400_000,
+}
+
+const durationTerm = /(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|μs|ms|s|m|h|d)/gy
+
+/**
+ * Parses a duration such as `1m30s` or `-1.5h`, with the grammar of Go's `time.ParseDuration`.
+ *
+ * @param options - `allowDays` also accepts the unit `d` (24 hours), which Go lacks.
+ * @returns Milliseconds, possibly fractional or negative, or null if the text is malformed.
+ */
+export function parseGoDuration(text: string, options?: { allowDays: boolean }): number | null {
+  const unsigned = text.replace(/^[+-]/, '')
+  if (unsigned === '0') return 0
+  let totalMs = 0
+  let parsedLength = 0
+  for (const [term, amount, unit = ''] of unsigned.matchAll(durationTerm)) {
+    if (unit === 'd' && options?.allowDays !== true) return null
+    totalMs += Number(amount) * (msPerUnit[unit] ?? 0)
+    parsedLength += term.length
+  }
+  if (parsedLength === 0 || parsedLength < unsigned.length) return null
+  return text.startsWith('-') ? -totalMs : totalMs
+}
+
+const sizePrefixes = ['', 'k', 'm', 'g', 't', 'p']
+
+/**
+ * Parses a size such as `512`, `16k`, `1.5gb` or `64MiB`. As in Docker's memory flags, every prefix
+ * is a power of 1024, with or without the `i`.
+ *
+ * @returns Bytes, rounded down, or null if the text is malformed or the result is not a safe integer.
+ */
+export function parseByteSize(text: string): number | null {
+  const [, amount, prefix = ''] = /^(\d+(?:\.\d+)?) ?([kmgtp]?)(?:i?b)?$/i.exec(text) ?? []
+  const bytes = Math.floor(Number(amount) * 1024 ** sizePrefixes.indexOf(prefix.toLowerCase()))
+  return Number.isSafeInteger(bytes) ? bytes : null
+}

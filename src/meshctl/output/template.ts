@@ -1,0 +1,68 @@
+// The `--format` flag: Go templates with the functions that scripts commonly use with docker.
+import {
+  formatGoValue,
+  type GoTemplate,
+  isRecord,
+  parseGoTemplate,
+  TemplateError,
+  type TemplateFunction,
+} from '../../formats/go-template.ts'
+import { usage } from '../command-error.ts'
+
+/** A parsed `--format` value. */
+export interface Template {
+  /** @throws CommandError (usage) if `value` lacks a field that the template uses. */
+  render(value: unknown): string
+  /** The field paths in order, for the header of a table. */
+  readonly fields: readonly string[]
+}
+
+const unary = (call: (value: unknown) => string): TemplateFunction => ({ arity: 1, call })
+
+const functions: Readonly<Record<string, TemplateFunction>> = {
+  json: unary((value) => JSON.stringify(value)),
+  upper: unary((value) => formatGoValue(value).toUpperCase()),
+  lower: unary((value) => formatGoValue(value).toLowerCase()),
+  title: unary((value) => formatGoValue(value).replace(/\b[a-z]/g, (first) => first.toUpperCase())),
+  len: unary((value) => `${(isRecord(value) ? Object.keys(value) : formatGoValue(value)).length}`),
+  println: unary((value) => `${formatGoValue(value)}\n`),
+  index: {
+    arity: 2,
+    call: (map, key) => (isRecord(map) ? formatGoValue(map[formatGoValue(key)] ?? '') : ''),
+  },
+}
+
+/** @throws CommandError (usage) if the template is malformed. */
+export function parseTemplate(text: string): Template {
+  const template = parseOrThrowUsage(unescape(text))
+  return {
+    fields: template.fields,
+    render: (root) =>
+      template.render((path, action) =>
+        path.reduce((value, name) => readField(value, name, action), root),
+      ),
+  }
+}
+
+/** A shell passes `\t` as two characters. Docker reads them as a tab. */
+const unescape = (text: string): string =>
+  text.replaceAll('\\t', '\t').replaceAll('\\n', '\n').replaceAll('\\"', '"')
+
+function parseOrThrowUsage(text: string): GoTemplate {
+  try {
+    return parseGoTemplate(text, functions)
+  } catch (error) {
+    if (!(error instanceof TemplateError)) throw error
+    if (error.action === null) throw usage(`invalid --format: ${error.message}`)
+    throw usage(
+      `invalid --format: ${error.action} is not understood`,
+      'use {{.Field}}, {{.A.B}}, {{json .}}, upper, lower, len or index',
+    )
+  }
+}
+
+function readField(value: unknown, name: string, action: string): unknown {
+  if (isRecord(value) && Object.hasOwn(value, name)) return value[name]
+  const known = isRecord(value) ? Object.keys(value).slice(0, 20).join(', ') : 'none'
+  throw usage(`--format: ${action}: there is no field ${name}`, `fields here: ${known}`)
+}

@@ -1,0 +1,136 @@
+// Swarm's templates in a service spec, such as `--hostname '{{.Node.Hostname}}'`. The API validates
+// them, and the agent expands them when it creates the container.
+import {
+  isRecord,
+  parseGoTemplate,
+  TemplateError,
+  type TemplateFunction,
+} from '../formats/go-template.ts'
+import type { ContainerSettings, ContainerSpec, Mount } from './container-spec.ts'
+
+/** The fields that a template can use. */
+export interface TemplateContext {
+  readonly Service: {
+    readonly ID: string
+    readonly Name: string
+    readonly Labels: Readonly<Record<string, string>>
+  }
+  readonly Node: {
+    readonly ID: string
+    readonly Hostname: string
+    readonly Platform: { readonly Architecture: string; readonly OS: string }
+  }
+  readonly Task: { readonly ID: string; readonly Name: string; readonly Slot: string }
+}
+
+/** The expanded text, or an error message that quotes the template. */
+export type ExpansionResult =
+  | { readonly kind: 'text'; readonly text: string }
+  | { readonly kind: 'malformed'; readonly problem: string }
+
+/** Expands one string. Actions may use fields, string literals, `index` and `join`. */
+export function expandTemplate(template: string, context: TemplateContext): ExpansionResult {
+  try {
+    const parsed = parseGoTemplate(template, functions)
+    return { kind: 'text', text: parsed.render((path, action) => readField(context, path, action)) }
+  } catch (error) {
+    if (!(error instanceof TemplateError)) throw error
+    const { action, message } = error
+    const reason = action === null ? message : `${action} uses an unknown field or function`
+    return { kind: 'malformed', problem: `template ${JSON.stringify(template)}: ${reason}` }
+  }
+}
+
+/** Expands the fields in which Swarm allows templates: the environment, the hostname and mounts. */
+export function expandContainer<Spec extends ContainerSettings & Pick<ContainerSpec, 'Env'>>(
+  spec: Spec,
+  context: TemplateContext,
+):
+  | { readonly kind: 'spec'; readonly spec: Spec }
+  | Extract<ExpansionResult, { kind: 'malformed' }> {
+  const problems: string[] = []
+  const expand = (text: string): string => {
+    const expanded = expandTemplate(text, context)
+    if (expanded.kind === 'text') return expanded.text
+    problems.push(expanded.problem)
+    return text
+  }
+  const result = {
+    ...spec,
+    ...(spec.Env !== undefined && { Env: spec.Env.map(expand) }),
+    ...(spec.Hostname !== undefined && { Hostname: expand(spec.Hostname) }),
+    ...(spec.Mounts !== undefined && {
+      Mounts: spec.Mounts.map((mount) => expandMount(mount, expand)),
+    }),
+  }
+  const [problem] = problems
+  return problem === undefined ? { kind: 'spec', spec: result } : { kind: 'malformed', problem }
+}
+
+/** @returns An error message if the template cannot be expanded for any task; otherwise null. */
+export function validateTemplate(text: string): string | null {
+  const expanded = expandTemplate(text, emptyContext)
+  return expanded.kind === 'malformed' ? expanded.problem : null
+}
+
+const emptyContext: TemplateContext = {
+  Service: { ID: '', Name: '', Labels: {} },
+  Node: { ID: '', Hostname: '', Platform: { Architecture: '', OS: '' } },
+  Task: { ID: '', Name: '', Slot: '' },
+}
+
+const functions: Readonly<Record<string, TemplateFunction>> = {
+  index: {
+    arity: 2,
+    call(labels, key) {
+      if (!isRecord(labels) || typeof key !== 'string') return null
+      return Object.hasOwn(labels, key) ? String(labels[key]) : ''
+    },
+  },
+  join: {
+    call: (separator, ...parts) =>
+      typeof separator === 'string' && parts.every((part) => typeof part === 'string')
+        ? parts.join(separator)
+        : null,
+  },
+}
+
+/** A path must lead to a string or to the labels. A missing label is empty and not an error. */
+function readField(context: TemplateContext, path: readonly string[], action: string): unknown {
+  const { Labels: labels } = context.Service
+  const value = path.reduce<unknown>((parent, name) => {
+    if (isRecord(parent) && Object.hasOwn(parent, name)) return parent[name]
+    return parent === labels ? '' : undefined
+  }, context)
+  if (typeof value !== 'string' && value !== labels) throw new TemplateError(action)
+  return value
+}
+
+function expandMount(mount: Mount, expand: (text: string) => string): Mount {
+  const { Source, Target, VolumeOptions } = mount
+  return {
+    ...mount,
+    Target: expand(Target),
+    ...(Source !== undefined && { Source: expand(Source) }),
+    ...(VolumeOptions !== undefined && {
+      VolumeOptions: {
+        ...VolumeOptions,
+        ...(VolumeOptions.Labels !== undefined && {
+          Labels: mapValues(VolumeOptions.Labels, expand),
+        }),
+        ...(VolumeOptions.DriverConfig !== undefined && {
+          DriverConfig: {
+            ...VolumeOptions.DriverConfig,
+            Options: mapValues(VolumeOptions.DriverConfig.Options ?? {}, expand),
+          },
+        }),
+      },
+    }),
+  }
+}
+
+const mapValues = (
+  map: Readonly<Record<string, string>>,
+  transform: (text: string) => string,
+): Record<string, string> =>
+  Object.fromEntries(Object.entries(map).map(([key, value]) => [key, transform(value)]))
