@@ -1,7 +1,7 @@
 import { parseArgs } from 'node:util'
-import * as z from 'zod'
 import type { Engine } from '../src/io/engine.ts'
 import { rows, type Row } from './ingress/rows.ts'
+import * as z from 'zod'
 
 /** The parsed command line of `npm run bench`. */
 export interface BenchArguments {
@@ -28,7 +28,7 @@ const options = z
     seconds: positiveInteger(60),
     'warm-seconds': positiveInteger(60),
     rows: listOf(rows.map(({ id }) => id)),
-    engines: listOf(['ring', 'net']),
+    engines: listOf(['io_uring', 'node']),
   })
   .transform(({ 'warm-seconds': warmSeconds, rows: ids, ...others }) => ({
     ...others,
@@ -59,6 +59,6 @@ export function parseArguments(
 }
 
 export const usage = (benchmarks: readonly string[]): string =>
-  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--engines ring,net] [--rows …]]
+  `npm run bench [-- name … [--rounds N] [--seconds N] [--warm-seconds N] [--engines io_uring,node] [--rows …]]
   names: ${benchmarks.join(', ')} (default: all)
   rows of ingress: ${rows.map(({ id }) => id).join(', ')}`

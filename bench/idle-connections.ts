@@ -1,12 +1,12 @@
 import type { Engine } from '../src/io/engine.ts'
-import { waitUntil, sleep } from '../test/support/daemon.ts'
+import { sleep, waitUntil } from '../test/support/daemon.ts'
 import { privateBytes } from '../test/support/load/process-cost.ts'
-import { formatSpread, quantile, ratiosOf, absoluteResult, type Result } from './result.ts'
-import { proxiesServing, printSettings, type ProxyUnderTest } from './ingress/proxy-under-test.ts'
 import { IdleClients } from './ingress/idle-clients.ts'
-import { startProxies } from './ingress/proxy-set.ts'
 import { readBackendCounters } from './ingress/nginx.ts'
+import { startProxies } from './ingress/proxy-set.ts'
+import { printSettings, proxiesServing, type ProxyUnderTest } from './ingress/proxy-under-test.ts'
 import { Sandbox } from './ingress/sandbox.ts'
+import { absoluteResult, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
 
 export interface IdleConnectionsOptions {
   readonly rounds: number
@@ -16,7 +16,7 @@ export interface IdleConnectionsOptions {
 const connections = 8000
 /** Time for a proxy to free the memory that it needed only to open the connections. */
 const cooldownMs = 2000
-const maxRatio: Readonly<Record<Engine, number>> = { ring: 1, net: 4.5 }
+const maxRatio: Readonly<Record<Engine, number>> = { io_uring: 1, node: 4.5 }
 
 /**
  * Measures the memory that idle connections add to each proxy. Every round starts new processes,

@@ -7,8 +7,8 @@ import { buildRouteTables } from './route-tables.ts'
 
 /** For each engine, the addresses of the entry node and the remote node. */
 const hosts = {
-  net: ['127.0.57.1', '127.0.57.2'],
-  ring: ['127.0.57.6', '127.0.57.7'],
+  node: ['127.0.57.1', '127.0.57.2'],
+  io_uring: ['127.0.57.6', '127.0.57.7'],
 } as const
 
 /** Starts the ingress processes of two nodes. Each node has one task. */

@@ -14,7 +14,7 @@ import { ControlServer } from './process/control-server.ts'
 import { chooseEngine } from '../io/engine.ts'
 import { IngressMain } from './process/ingress-main.ts'
 import { localAddresses } from './upstream/local-addresses.ts'
-import { NetLoop } from '../io/node/net-loop.ts'
+import { NodeLoop } from '../io/node/node-loop.ts'
 import { placeTrier } from './listener/bind-probe.ts'
 import { NetDatagrams } from './udp/net-datagrams.ts'
 import { flowLimit } from './udp/flow-limit.ts'
@@ -47,7 +47,7 @@ const settings = z
     'publish-addr': z.union([z.ipv4(), z.ipv6()]),
     'data-path-port': port,
     workers: z.coerce.number().int().min(1).max(256).nullable().default(null),
-    engine: z.enum(['auto', 'ring', 'net']).default('auto'),
+    engine: z.enum(['auto', 'io_uring', 'node']).default('auto'),
     'log-format': z.enum(['json', 'pretty']).default('json'),
     'log-level': z.enum(['debug', 'info', 'warn', 'error']).default('info'),
     'log-name': z.string().default(''),
@@ -88,7 +88,7 @@ const planeOptions: PlaneOptions = {
 const threads = new WorkerThreads(workers, engine, planeOptions)
 let hasToldLoaded = false
 
-const loop = new NetLoop(systemClock)
+const loop = new NodeLoop(systemClock)
 const ingress = new IngressMain(
   {
     ...planeOptions,

@@ -20,7 +20,7 @@ const tell = (message: FromThread): void => port.postMessage(message)
 
 const { engine: chosen, options, census, shares, estates } = workerData as WorkerData
 const estate = new ThreadResources(estates, census.own)
-if (chosen === 'ring') keepEstate(estate)
+if (chosen === 'io_uring') keepEstate(estate)
 const ownShares = new ConnectionBalancer(shares, census.own, systemClock)
 const { engine, loop, refusal } = workerLoopOf(chosen, systemClock, {
   shares: ownShares,
@@ -47,7 +47,7 @@ port.on('message', (message: ToThread) => {
   const { client, countedAt } = message
   if (countedAt !== null) ownShares.received(countedAt)
   // With a ring it is in the estate until that closes it, else it is Node's from here on.
-  if (engine === 'ring') estate.opened(client)
+  if (engine === 'io_uring') estate.opened(client)
   else estate.leave(client)
   loop.adopt(client)
 })

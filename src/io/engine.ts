@@ -3,11 +3,11 @@ import { KernelError, keepEstate } from '../kernel/syscalls.ts'
 import { ringRefusal, whyRefused } from '../kernel/uring/ring-probe.ts'
 import { ConnectionHandoff, type Handoff } from './connection-handoff.ts'
 import type { Loop } from './loop.ts'
-import { NetLoop } from './node/net-loop.ts'
+import { NodeLoop } from './node/node-loop.ts'
 import { RingLoop } from './uring/ring-loop.ts'
 import type { ConnectionBalancer } from './connection-balancer.ts'
 
-export type Engine = 'ring' | 'net'
+export type Engine = 'io_uring' | 'node'
 
 export interface EngineChoice {
   readonly engine: Engine
@@ -28,21 +28,21 @@ export function chooseEngine(
   asked: Engine | 'auto',
   refusal: () => string | null = ringRefusal,
 ): EngineChoice {
-  if (asked === 'net') return { engine: 'net', because: 'asked for', isInstead: false }
+  if (asked === 'node') return { engine: 'node', because: 'asked for', isInstead: false }
   const because = refusal()
   if (because !== null) {
-    return { engine: 'net', because: `no ring: ${because}`, isInstead: asked === 'ring' }
+    return { engine: 'node', because: `no ring: ${because}`, isInstead: asked === 'io_uring' }
   }
   return {
-    engine: 'ring',
-    because: asked === 'ring' ? 'asked for' : 'the kernel allows it',
+    engine: 'io_uring',
+    because: asked === 'io_uring' ? 'asked for' : 'the kernel allows it',
     isInstead: false,
   }
 }
 
 /** Of a thread that shares its clients with nobody. */
 export function loopOf(engine: Engine, clock: Clock): Loop {
-  return engine === 'ring' ? new RingLoop(clock) : new NetLoop(clock)
+  return engine === 'io_uring' ? new RingLoop(clock) : new NodeLoop(clock)
 }
 
 /**
@@ -57,17 +57,17 @@ export function workerLoopOf(
     send,
   }: { readonly shares: ConnectionBalancer; readonly send: (guest: Handoff) => void },
 ): WorkerLoop {
-  if (chosen === 'net') {
-    const loop = new NetLoop(clock, new ConnectionHandoff(shares, send))
-    return { engine: 'net', loop, refusal: null }
+  if (chosen === 'node') {
+    const loop = new NodeLoop(clock, new ConnectionHandoff(shares, send))
+    return { engine: 'node', loop, refusal: null }
   }
   try {
-    return { engine: 'ring', loop: new RingLoop(clock, shares), refusal: null }
+    return { engine: 'io_uring', loop: new RingLoop(clock, shares), refusal: null }
   } catch (error) {
     if (!(error instanceof KernelError)) throw error
     // Node closes what it opened itself.
     keepEstate(null)
     // Rings hear of clients from rings: this one keeps whomever the kernel gives it.
-    return { engine: 'net', loop: new NetLoop(clock), refusal: whyRefused(error) }
+    return { engine: 'node', loop: new NodeLoop(clock), refusal: whyRefused(error) }
   }
 }

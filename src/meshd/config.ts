@@ -2,6 +2,7 @@ import * as z from 'zod'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '../../mesh/base/ip-address.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { isWildcard } from '../../mesh/transport/local-address.ts'
+import { currentEngineName } from '../wire/ingress-settings.ts'
 
 type RawSettings = Readonly<Record<string, unknown>>
 
@@ -39,7 +40,7 @@ export interface Config {
   readonly labels: Readonly<Record<string, string>>
   /** Null: one per core. */
   readonly ingressWorkers: number | null
-  readonly ingressEngine: 'auto' | 'ring' | 'net'
+  readonly ingressEngine: 'auto' | 'io_uring' | 'node'
   readonly availability: 'active' | 'pause' | 'drain'
   readonly logFormat: 'json' | 'pretty'
   readonly logLevel: 'debug' | 'info' | 'warn' | 'error'
@@ -76,6 +77,13 @@ const toggle = z
 const label = z.string().regex(/^[^=\s]+=.*$/, 'must be KEY=VALUE')
 const nodeName = z.string().regex(/^[a-zA-Z0-9](?:[a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$/)
 
+const ingressEngine = z.enum(['auto', 'io_uring', 'node'], {
+  error: ({ input }) =>
+    currentEngineName(input) === input
+      ? 'must be auto, io_uring or node'
+      : `${String(input)} was renamed to ${String(currentEngineName(input))}`,
+})
+
 const settings = z.strictObject({
   dataDir: z.string().min(1).default('/var/lib/meshd'),
   socket: z.string().min(1).max(100).default('/run/meshd.sock'),
@@ -102,7 +110,7 @@ const settings = z.strictObject({
   dockerSocket: z.string().min(1).default('/var/run/docker.sock'),
   label: z.array(label).max(100).default([]),
   ingressWorkers: number(1, 256).nullable().default(null),
-  ingressEngine: z.enum(['auto', 'ring', 'net']).default('auto'),
+  ingressEngine: ingressEngine.default('auto'),
   availability: z.enum(['active', 'pause', 'drain']).default('active'),
   logFormat: z.enum(['json', 'pretty']).nullable().default(null),
   logLevel: z.enum(['debug', 'info', 'warn', 'error']).default('info'),

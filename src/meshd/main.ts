@@ -77,7 +77,7 @@ program
   .option('--docker-socket <path>', "the engine's socket (default: /var/run/docker.sock)", once)
   .option('--label <key=value>', 'engine label, may be repeated', collect)
   .option('--ingress-workers <n>', 'threads of the data plane (default: one per core)', once)
-  .option('--ingress-engine <auto|ring|net>', 'how the data plane talks to the kernel', once)
+  .option('--ingress-engine <auto|io_uring|node>', 'how the data plane talks to the kernel', once)
   .option(
     '--availability <active|pause|drain>',
     'whether a new node takes tasks (default: active)',

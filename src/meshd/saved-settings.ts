@@ -1,12 +1,13 @@
 import { resolve } from 'node:path'
-import * as z from 'zod'
 import type { Disk } from '../../mesh/base/disk.ts'
 import { isLoopbackIp } from '../../mesh/base/ip-address.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '../../mesh/wire/frames.ts'
 import { jsonEqual } from '../model/json-equal.ts'
+import { currentEngineName } from '../wire/ingress-settings.ts'
 import { flagName, settingNames, type Config } from './config.ts'
+import * as z from 'zod'
 
 const path = 'settings.json'
 
@@ -55,7 +56,7 @@ export async function loadSettings(disk: Disk): Promise<SavedSettings | null> {
   const bytes = await disk.read(path).catch(() => null)
   if (bytes === null) return null
   const saved = decodeJson(savedSettings, bytes)
-  if (!isRefused(saved)) return { ...saved, flags: savable(saved.flags) }
+  if (!isRefused(saved)) return { ...saved, flags: savable(migrate(saved.flags)) }
   const remedy = `delete ${path} from the data directory, and start with all of this node's flags`
   throw new MeshError({ code: 'storage/corrupt', path, what: saved.refused, remedy })
 }
@@ -70,6 +71,12 @@ export async function saveSettings(disk: Disk, startup: Startup, log: Log): Prom
 }
 
 export const forgetSettings = (disk: Disk): Promise<void> => disk.remove(path)
+
+/** Translates values that an earlier version saved under another name. */
+const migrate = (flags: SavedSettings['flags']): SavedSettings['flags'] =>
+  'ingressEngine' in flags
+    ? { ...flags, ingressEngine: currentEngineName(flags['ingressEngine']) }
+    : flags
 
 const savable = (flags: Readonly<Record<string, unknown>>): Record<string, unknown> =>
   Object.fromEntries(

@@ -11,8 +11,12 @@ export interface StartupSettings {
   readonly dataPathPort: number
   /** Null: one per core. */
   readonly workers: number | null
-  readonly engine: 'auto' | 'ring' | 'net'
+  readonly engine: 'auto' | 'io_uring' | 'node'
 }
+
+/** Maps the former engine names `ring` and `net` to the current ones. Other values pass unchanged. */
+export const currentEngineName = (value: unknown): unknown =>
+  value === 'ring' ? 'io_uring' : value === 'net' ? 'node' : value
 
 export const lastingSettings: z.ZodType<StartupSettings> = z.object({
   listenAddr: z.string(),
@@ -20,5 +24,6 @@ export const lastingSettings: z.ZodType<StartupSettings> = z.object({
   publishAddr: z.string().default(''),
   dataPathPort: z.int(),
   workers: z.int().nullable(),
-  engine: z.enum(['auto', 'ring', 'net']),
+  // An ingress of an older build may still be running, and reports the former name.
+  engine: z.preprocess(currentEngineName, z.enum(['auto', 'io_uring', 'node'])),
 })

@@ -226,7 +226,7 @@ const fromMessages: FromIngress[] = [
       publishAddr: '::1',
       dataPathPort: 4789,
       workers: null,
-      engine: 'ring',
+      engine: 'io_uring',
     },
   },
   { kind: 'applied', version: 3 },

@@ -312,7 +312,7 @@ test(
   { skip: ringRefusal() ?? false },
   async (t) => {
     using probes = new RingProbes()
-    await using pair = await IngressPair.start(hosts, { engine: 'ring', workers })
+    await using pair = await IngressPair.start(hosts, { engine: 'io_uring', workers })
     const tasks = new TestTasks()
     const web = createServer((asked, answer) => void asked.pipe(answer))
     t.after(() => {

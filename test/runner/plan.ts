@@ -83,8 +83,8 @@ function imports(file: string, target: string): boolean {
 /** Adds a run on Node's sockets for a job whose tests use the ingress's configurable engine. */
 function onBothEngines(job: Job): Job[] {
   if (ringRefusal() !== null || !imports(job.name, 'test/support/io/test-loop.ts')) return [job]
-  const env = { ...job.env, MESHD_INGRESS_ENGINE: 'net' }
-  return [job, { ...job, name: `${job.name} (net)`, env }]
+  const env = { ...job.env, MESHD_INGRESS_ENGINE: 'node' }
+  return [job, { ...job, name: `${job.name} (node)`, env }]
 }
 
 function computeLane(files: readonly string[], env: Env): Lane {

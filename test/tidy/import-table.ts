@@ -92,6 +92,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/model',
     'src/runtime',
     'src/state',
+    'src/wire',
   ],
   'src/model': ['mesh/base', 'mesh/catalog', 'mesh/membership', 'src/formats'],
   'src/orchestrator': [

@@ -200,7 +200,7 @@ export class IngressMain {
 
   #loaded(refusal: string | null): void {
     const { engine } = this.#options
-    const instead = refusal === null ? '' : `; net where a worker got no ring: ${refusal}`
+    const instead = refusal === null ? '' : `; node where a worker got no ring: ${refusal}`
     this.#engineIs(engine + instead)
     this.#deps.onLoaded()
   }

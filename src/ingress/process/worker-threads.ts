@@ -182,7 +182,7 @@ export class WorkerThreads {
 
   /** Node's own server of tunnels takes no clients of others: peers dial again, and reach those. */
   get #handsPeersOn(): boolean {
-    return this.#engine === 'ring' || !this.#options.isShared
+    return this.#engine === 'io_uring' || !this.#options.isShared
   }
 }
 

@@ -7,4 +7,4 @@ import { NodeTlsChannels } from './node-tls-channels.ts'
 
 /** Where there is a ring there is `node:ffi`, and with it the OpenSSL inside Node. */
 export const channelsOf = (engine: Engine, loop: Loop, clock: Clock): SecureChannels =>
-  engine === 'ring' ? new OpenSslChannels(loop, clock) : new NodeTlsChannels(clock)
+  engine === 'io_uring' ? new OpenSslChannels(loop, clock) : new NodeTlsChannels(clock)

@@ -32,6 +32,6 @@ test("workers that get no ring serve with Node's sockets, and say why", { skip }
   supervisor.setRoutes(tableOf(identity.nodeId, { port, endpoints, localTasks }))
   await eventually(async () => {
     assert.equal(await ask(tasks.client(host, port), ''), 'a')
-    assert.match(supervisor.engine, /net where a worker got no ring: .*io_uring_setup: ENOMEM/)
+    assert.match(supervisor.engine, /node where a worker got no ring: .*io_uring_setup: ENOMEM/)
   })
 })

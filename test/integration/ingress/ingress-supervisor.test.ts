@@ -181,8 +181,8 @@ test('an ingress of another version is replaced; its open connections live on', 
 })
 
 test('so is one with other settings, and the new one has ours', async () => {
-  const after = await replaced({ engine: 'net', dataPathPort: await freePort() })
-  assert.match(after.engine, /^net \(asked for\)/)
+  const after = await replaced({ engine: 'node', dataPathPort: await freePort() })
+  assert.match(after.engine, /^node \(asked for\)/)
 })
 
 /** By the next daemon, which wants another ingress. */

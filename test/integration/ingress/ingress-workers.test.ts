@@ -86,7 +86,7 @@ function stories(engine: Engine): void {
       unblock()
       const lost = (await all).filter((each) => each.status === 'rejected' || each.value !== 'a')
       // Node accepts one more client of each port for a thread that it has stopped.
-      const most = engine === 'net' && end === 'vanish' ? 1 : 0
+      const most = engine === 'node' && end === 'vanish' ? 1 : 0
       assert.ok(lost.length <= most, `${lost.length} of ${answers.length}`)
     })
   }
@@ -122,5 +122,5 @@ function stories(engine: Engine): void {
   })
 }
 
-describe('workers on sockets of Node', () => stories('net'))
-describe('workers on rings', { skip: ringRefusal() ?? false }, () => stories('ring'))
+describe('workers on sockets of Node', () => stories('node'))
+describe('workers on rings', { skip: ringRefusal() ?? false }, () => stories('io_uring'))

@@ -135,7 +135,7 @@ export class ControlMachine {
       },
     )
     await agent.start()
-    agent.setIngress({ ingressReady: true, ingressEngine: 'net', portConflicts: {} })
+    agent.setIngress({ ingressReady: true, ingressEngine: 'node', portConflicts: {} })
     const barrier = (): Promise<void> => managers.barrier(id)
     await feedAgent(agent, { node: { self: id, role, barrier, isCurrent: true }, store, clock })
   }

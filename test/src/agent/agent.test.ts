@@ -512,7 +512,7 @@ test('a node that stops says so at once, and takes nothing more', async () => {
   await world.assign('t2')
   assert.equal(world.task('t2'), null)
   // News of its engine or ingress does not take that back.
-  world.agent.setIngress({ ingressReady: false, ingressEngine: 'net', portConflicts: {} })
+  world.agent.setIngress({ ingressReady: false, ingressEngine: 'node', portConflicts: {} })
   await world.clock.run(60_000)
   assert.equal(world.node()?.engineReady, false)
   world.drains[0]?.resolve()
@@ -537,11 +537,11 @@ test('the node says what its ingress cannot bind, and how it speaks to the kerne
   const world = await started()
   world.agent.setIngress({
     ingressReady: true,
-    ingressEngine: 'net',
+    ingressEngine: 'node',
     portConflicts: { '80': 'in use' },
   })
   assert.equal(world.node()?.ingressReady, true)
-  assert.equal(world.node()?.ingressEngine, 'net')
+  assert.equal(world.node()?.ingressEngine, 'node')
   assert.deepEqual(world.node()?.portConflicts, { '80': 'in use' })
 })
 

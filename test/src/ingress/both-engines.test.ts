@@ -18,8 +18,8 @@ test(
     const [port, dataPathPort] = [await freePort(), await freePort()]
     const open = async (address: string, engine: Engine): Promise<TestNode> =>
       new TestNode(await cluster.member(), { address, port: dataPathPort, engine })
-    const first = await open('127.0.50.61', 'ring')
-    const second = await open('127.0.50.62', 'net')
+    const first = await open('127.0.50.61', 'io_uring')
+    const second = await open('127.0.50.62', 'node')
     try {
       for (const [entry, far] of [
         [first, second],

@@ -101,7 +101,7 @@ test('a client waits while the node of the task has no descriptor', { skip }, as
 })
 
 /** Node's own sockets refuse whom they cannot accept. */
-if (testEngine === 'ring') {
+if (testEngine === 'io_uring') {
   test('a client that cannot be accepted waits, too', async () => {
     // The ring keeps the limit that there was when it began to listen.
     await using limit = await DescriptorLimit.lower(100)
@@ -116,7 +116,7 @@ if (testEngine === 'ring') {
   })
 }
 
-if (testEngine === 'net') {
+if (testEngine === 'node') {
   test('strangers at the data path leave the last descriptors, too', { skip }, async (t) => {
     await using limit = await DescriptorLimit.lower(20)
     const channels = new NodeTlsChannels(clock)

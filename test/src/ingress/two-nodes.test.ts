@@ -50,7 +50,7 @@ test('a client of one node reaches a task of another, both ways, to both ends', 
 })
 
 // Node's own sockets make objects for every read and write.
-if (testEngine === 'ring') {
+if (testEngine === 'io_uring') {
   test('a question and its answer cross a tunnel, and leave next to no garbage', async () => {
     await routeToSecond(await tasks.echo())
     const clients = Array.from({ length: 100 }, () => tasks.client(entry, port))

@@ -8,7 +8,7 @@ import { SeededRandom } from '../../../mesh/base/random.ts'
 import { TrafficStats } from '../../../src/ingress/stats/traffic-stats.ts'
 import { BidirectionalCopy } from '../../../src/io/bidirectional-copy.ts'
 import type { Conn, Loop } from '../../../src/io/loop.ts'
-import { NetLoop } from '../../../src/io/node/net-loop.ts'
+import { NodeLoop } from '../../../src/io/node/node-loop.ts'
 import { sparePipes } from '../../../src/io/uring/splicer.ts'
 import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
 import { DownstreamSocket, UpstreamSocket } from '../../../src/io/socket-stream.ts'
@@ -69,7 +69,7 @@ function relay(loop: Loop, taskPort: number, traffic = new TrafficStats()): Prom
   })
 }
 
-for (const AnyLoop of [RingLoop, NetLoop]) {
+for (const AnyLoop of [RingLoop, NodeLoop]) {
   test(
     `${AnyLoop.name}: whatever clients do, bytes are right, and slabs and descriptors come back`,
     { skip: AnyLoop === RingLoop && skip },

@@ -6,7 +6,7 @@ import { SeededRandom } from '../../../mesh/base/random.ts'
 import { unheard } from '../../../src/io/close-cause.ts'
 import type { Engine } from '../../../src/io/engine.ts'
 import type { Loop } from '../../../src/io/loop.ts'
-import { NetLoop } from '../../../src/io/node/net-loop.ts'
+import { NodeLoop } from '../../../src/io/node/node-loop.ts'
 import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
 import { ConnectionBalancer } from '../../../src/io/connection-balancer.ts'
 import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
@@ -15,7 +15,7 @@ import { eventually } from '../../support/eventually.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
 /** Loops that share a port as those of several threads do. */
-const skips = { ring: ringRefusal() ?? false, net: process.platform !== 'linux' }
+const skips = { io_uring: ringRefusal() ?? false, node: process.platform !== 'linux' }
 const threads = 3
 const host = '127.0.0.1'
 let memory: SharedArrayBuffer
@@ -40,9 +40,9 @@ afterEach(() => {
 
 function open(engine: Engine): void {
   loops = shares.map((own) =>
-    engine === 'ring'
+    engine === 'io_uring'
       ? new RingLoop(systemClock, own)
-      : new NetLoop(systemClock, new ConnectionHandoff(own, send)),
+      : new NodeLoop(systemClock, new ConnectionHandoff(own, send)),
   )
 }
 
@@ -87,7 +87,7 @@ function assertEven(): void {
   assert.ok(isEven, clients.join())
 }
 
-for (const engine of ['ring', 'net'] as const) {
+for (const engine of ['io_uring', 'node'] as const) {
   const options = { skip: skips[engine] }
 
   test(`${engine}: 64 clients are spread within 20 %, also if some leave`, options, async () => {

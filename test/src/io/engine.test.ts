@@ -8,23 +8,31 @@ test('there is a ring where the kernel allows it, and nobody asks it who wants n
     asked.push('probed')
     return null
   }
-  assert.equal(chooseEngine('net', refusal).engine, 'net')
+  assert.equal(chooseEngine('node', refusal).engine, 'node')
   assert.deepEqual(asked, [])
   for (const [engine, because] of [
     ['auto', 'the kernel allows it'],
-    ['ring', 'asked for'],
+    ['io_uring', 'asked for'],
   ] as const) {
-    assert.deepEqual(chooseEngine(engine, refusal), { engine: 'ring', because, isInstead: false })
+    assert.deepEqual(chooseEngine(engine, refusal), {
+      engine: 'io_uring',
+      because,
+      isInstead: false,
+    })
   }
 })
 
 test('where there is no ring, the sockets of Node take over and say why', () => {
-  const choice = chooseEngine('ring', () => 'io_uring_setup: EPERM')
+  const choice = chooseEngine('io_uring', () => 'io_uring_setup: EPERM')
   assert.deepEqual(choice, {
-    engine: 'net',
+    engine: 'node',
     because: 'no ring: io_uring_setup: EPERM',
     isInstead: true,
   })
   const { engine, isInstead } = chooseEngine('auto', () => 'io_uring_setup: EPERM')
-  assert.deepEqual({ engine, isInstead }, { engine: 'net', isInstead: false }, 'nothing to warn of')
+  assert.deepEqual(
+    { engine, isInstead },
+    { engine: 'node', isInstead: false },
+    'nothing to warn of',
+  )
 })

@@ -22,4 +22,4 @@ const program = new BigUint64Array([BigInt(filter.length / 2), getRawPointer(fil
 prctl(noNewPrivileges, 1n, 0n, 0n, 0n)
 const result = prctl(setSeccomp, filterMode, getRawPointer(program), 0n, 0n)
 if (result !== 0) throw new Error('no filter')
-console.log(JSON.stringify(chooseEngine('ring')))
+console.log(JSON.stringify(chooseEngine('io_uring')))

@@ -145,3 +145,8 @@ test('a port that another program holds is told with its purpose', async () => {
   await once(server, 'close')
   await checkPorts([wanted])
 })
+
+test('rejects a former ingress engine name and gives the current one', () => {
+  assert.throws(() => parse({ ingressEngine: 'ring' }), /ring was renamed to io_uring/)
+  assert.throws(() => parse({}, { MESHD_INGRESS_ENGINE: 'net' }), /net was renamed to node/)
+})

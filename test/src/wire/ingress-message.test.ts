@@ -27,3 +27,12 @@ test('decodes the greeting of an ingress that predates --publish-addr', () => {
   const message = fromIngress.parse({ kind: 'ready', version: '1', pid: 1, settings })
   assert.equal(message.kind === 'ready' && message.settings?.publishAddr, '')
 })
+
+test('reads the former engine name from an ingress of an older build', () => {
+  const settings = { listenAddr: '::', publishAddr: '::', dataPathPort: 4789, workers: null }
+  const ready = { kind: 'ready', version: '1', pid: 1 }
+  assert.deepEqual(fromIngress.parse({ ...ready, settings: { ...settings, engine: 'ring' } }), {
+    ...ready,
+    settings: { ...settings, engine: 'io_uring' },
+  })
+})

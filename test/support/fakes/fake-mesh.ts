@@ -131,7 +131,7 @@ export class FakeMesh {
       engineReady: true,
       message: '',
       ingressReady: true,
-      ingressEngine: 'net (asked for)',
+      ingressEngine: 'node (asked for)',
       portConflicts: id === this.self ? this.portConflicts : {},
     }
   }

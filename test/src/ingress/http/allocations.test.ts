@@ -24,7 +24,7 @@ for (const [what, answer] of Object.entries(answers)) {
     `a request over connections that stay leaves next to no garbage: ${what}`,
     { skip },
     async () => {
-      const entrance = await TestEntrance.open(systemClock, 'ring')
+      const entrance = await TestEntrance.open(systemClock, 'io_uring')
       const serve = (): Promise<string> =>
         entrance.tasks.serve((socket) => socket.on('data', () => socket.write(answer)))
       entrance.route({ a: await serve(), b: await serve(), c: await serve() })

@@ -82,7 +82,7 @@ function create(publishAddr: string): void {
       workers: 1,
       settings: { ...settings, publishAddr },
       version: '1',
-      engine: 'net',
+      engine: 'node',
     },
     {
       tryPlace,
@@ -261,7 +261,7 @@ test('whoever greets it hears what it speaks to the kernel through', () => {
   ingress.receive({ kind: 'hello', version: '1' })
   assert.deepEqual(
     told.find(({ kind }) => kind === 'ready'),
-    { kind: 'ready', version: '1', pid: 1, engine: 'net', settings },
+    { kind: 'ready', version: '1', pid: 1, engine: 'node', settings },
   )
 })
 
@@ -271,7 +271,7 @@ test('a worker without a ring is told of until its successor has one', () => {
   clock.advance(1000)
   workers[1]?.onMessage({ kind: 'loaded', refusal: null })
   const engines = told.flatMap((message) => (message.kind === 'ready' ? [message.engine] : []))
-  assert.deepEqual(engines, ['net; net where a worker got no ring: ENOMEM', 'net'])
+  assert.deepEqual(engines, ['node; node where a worker got no ring: ENOMEM', 'node'])
 })
 
 test('alone for ten minutes it ends; with a daemon it does not', () => {

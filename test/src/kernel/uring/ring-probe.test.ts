@@ -25,7 +25,7 @@ for (const [errno, because] of [
     { skip },
     async () => {
       const { because: told, ...taken } = await choice(script, calls.ringSetup, errno)
-      assert.deepEqual(taken, { engine: 'net', isInstead: true })
+      assert.deepEqual(taken, { engine: 'node', isInstead: true })
       assert.match(told, /^no ring: a seccomp filter forbids io_uring/)
       assert.ok(told.endsWith(`(io_uring_setup: ${because})`))
     },
@@ -33,7 +33,7 @@ for (const [errno, because] of [
 }
 
 test('a filter that kills whoever chooses how it is scheduled kills nobody', { skip }, async () => {
-  assert.equal((await choice(script, calls.setScheduler, 'kill')).engine, 'ring')
+  assert.equal((await choice(script, calls.setScheduler, 'kill')).engine, 'io_uring')
 })
 
 const root = 'CapEff:\t000001ffffffffff\nSeccomp:\t0\n'
@@ -62,10 +62,10 @@ for (const [code, release, disabled, status, told] of [
 test('so does a Node without node:ffi', { skip }, async () => {
   const engine = new URL('../../../../src/io/engine.ts', import.meta.url).href
   const source = `import { chooseEngine } from '${engine}'
-    console.log(JSON.stringify(chooseEngine('ring')))`
+    console.log(JSON.stringify(chooseEngine('io_uring')))`
   const choose = ['--no-experimental-ffi', '--input-type=module', '--eval', source]
   assert.deepEqual(await choice(...choose), {
-    engine: 'net',
+    engine: 'node',
     because: 'no ring: this Node has no node:ffi',
     isInstead: true,
   })

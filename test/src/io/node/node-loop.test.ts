@@ -6,13 +6,13 @@ import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { unheard } from '../../../../src/io/close-cause.ts'
 import { crowd } from '../../../../src/io/limits.ts'
-import { NetLoop } from '../../../../src/io/node/net-loop.ts'
+import { NodeLoop } from '../../../../src/io/node/node-loop.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { DescriptorLimit } from '../../../support/load/descriptor-limit.ts'
 import { loopContract } from '../../../support/io/loop-contract.ts'
 import { freePort, listen, Recorder, turn } from '../../../support/io/loop-recorder.ts'
 
-loopContract('NetLoop', () => new NetLoop(systemClock))
+loopContract('NetLoop', () => new NodeLoop(systemClock))
 
 const skip = process.platform !== 'linux'
 
@@ -21,7 +21,7 @@ test(
   { skip },
   async (t) => {
     await using limit = await DescriptorLimit.lower(100)
-    const loop = new NetLoop(systemClock)
+    const loop = new NodeLoop(systemClock)
     t.after(() => loop.stop())
     const host = '127.0.0.1'
     const shortages = new Set<string>()
@@ -49,7 +49,7 @@ test(
 )
 
 test('as many clients may wait in a held socket as in any other', { skip }, async (t) => {
-  const loop = new NetLoop(systemClock)
+  const loop = new NodeLoop(systemClock)
   t.after(() => loop.stop())
   const at = { host: '127.0.0.1', port: await freePort() }
   const held = new BoundSocket(at)
@@ -64,7 +64,7 @@ const backlogAt = (port: number): string | undefined =>
   execFileSync('ss', ['-Hltn', `src 127.0.0.1:${port}`], { encoding: 'utf8' }).split(/\s+/)[2]
 
 test('in a crowd, whose turns are long, a turn lets in more than one', { skip }, async (t) => {
-  const loop = new NetLoop(systemClock)
+  const loop = new NodeLoop(systemClock)
   t.after(() => loop.stop())
   const at = { host: '127.0.0.1', port: await freePort() }
   let accepted = 0

@@ -11,15 +11,15 @@ import type { ReadBufferPool } from './read-buffer-pool.ts'
 import { addressOf, readInto, shutDown, type Reader, type TcpHandle } from './tcp-handle.ts'
 
 /** What a connection asks of its loop. */
-export interface NetHost {
+export interface NodeConnectionHost {
   readonly clock: Clock
   readonly rooms: ReadBufferPool
   release(slab: Slab): void
   defer(action: () => void): void
   /** Makes a slab of what was read into the room, and tells the connection's handler. */
-  deliver(connection: NetConnection, room: Uint8Array, length: number): void
+  deliver(connection: NodeConnection, room: Uint8Array, length: number): void
   /** Its number is dead. */
-  forget(connection: NetConnection): void
+  forget(connection: NodeConnection): void
 }
 
 const noTimeout = (): void => {}
@@ -28,7 +28,7 @@ const noTimeout = (): void => {}
  * One connection of `net`. Whatever might end in an event is only noted when its user asks for it, and
  * done at the end of the turn.
  */
-export class NetConnection implements Reader {
+export class NodeConnection implements Reader {
   readonly conn: Conn
   handler: ConnectionHandler
   /** Where a client came in; 0: it is none. */
@@ -40,7 +40,7 @@ export class NetConnection implements Reader {
   isPaused = true
   lastWords: ReadAfterReset | null = null
   readonly #handle: TcpHandle
-  readonly #host: NetHost
+  readonly #host: NodeConnectionHost
   readonly #sender: NetSender
   /** Where its next read goes, and the part of that which libuv knows. */
   #room: Uint8Array
@@ -61,7 +61,7 @@ export class NetConnection implements Reader {
 
   constructor(
     of: { readonly conn: Conn; readonly handle: TcpHandle; readonly handler: ConnectionHandler },
-    host: NetHost,
+    host: NodeConnectionHost,
   ) {
     this.conn = of.conn
     this.handler = of.handler

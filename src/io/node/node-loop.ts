@@ -19,8 +19,8 @@ import {
   type Slab,
   type SlabOwner,
 } from '../loop.ts'
-import { NetConnection, type NetHost } from './net-connection.ts'
-import { NetListeners } from './net-listeners.ts'
+import { NodeConnection, type NodeConnectionHost } from './node-connection.ts'
+import { NodeListeners } from './node-listeners.ts'
 import { ReadBufferPool } from './read-buffer-pool.ts'
 import { BufferPool } from '../buffer-pool.ts'
 import { SlabTable } from '../uring/slab-table.ts'
@@ -31,15 +31,15 @@ import { DeferredKeepalive } from '../deferred-keepalive.ts'
 const recordBytes = 16 * 1024
 
 /** The loop over Node's own sockets: works everywhere, and calls the kernel for each read and write. */
-export class NetLoop implements Loop {
-  readonly #host: NetHost
+export class NodeLoop implements Loop {
+  readonly #host: NodeConnectionHost
   /** Null: this thread is alone. */
   readonly #sharing: ConnectionHandoff | null
-  readonly #connections: (NetConnection | null)[] = []
+  readonly #connections: (NodeConnection | null)[] = []
   /** What the next ones are called. */
   readonly #free: Conn[] = []
   readonly #slabs = new SlabTable()
-  readonly #listeners: NetListeners
+  readonly #listeners: NodeListeners
   readonly #unsettled: DeferredKeepalive
   readonly #rooms = new ReadBufferPool()
   /** For `allocate`: 4 MB at most. */
@@ -59,7 +59,7 @@ export class NetLoop implements Loop {
       deliver: (connection, room, length) => this.#deliver(connection, room, length),
       forget: (connection) => this.#forget(connection),
     }
-    this.#listeners = new NetListeners(sharing, {
+    this.#listeners = new NodeListeners(sharing, {
       onClient: (client, through) => this.#accept(client, through),
       isCrowded: () => this.#count > crowd,
     })
@@ -214,7 +214,7 @@ export class NetLoop implements Loop {
     else connection.handler = handler
   }
 
-  #dialled(connection: NetConnection, handle: TcpHandle, code: string | null): void {
+  #dialled(connection: NodeConnection, handle: TcpHandle, code: string | null): void {
     if (!connection.isDialling) return
     if (code !== null) return connection.fail(causeOf(code, false))
     const { fd } = handle
@@ -223,7 +223,7 @@ export class NetLoop implements Loop {
     if (!connection.isSilent) connection.handler.onConnected(connection.conn)
   }
 
-  #deliver({ conn, handler }: NetConnection, room: Uint8Array, length: number): void {
+  #deliver({ conn, handler }: NodeConnection, room: Uint8Array, length: number): void {
     if (room !== this.#rooms.landing) {
       const slab = this.wrap(room, { onFreed: () => this.#rooms.giveBack(room) })
       return handler.onReceive(conn, slab, 0, length)
@@ -240,21 +240,21 @@ export class NetLoop implements Loop {
     this.#landed = null
   }
 
-  #add(handle: TcpHandle, handler: ConnectionHandler): NetConnection {
+  #add(handle: TcpHandle, handler: ConnectionHandler): NodeConnection {
     const conn = this.#free.pop() ?? firstOf(this.#connections.length)
-    const connection = new NetConnection({ conn, handle, handler }, this.#host)
+    const connection = new NodeConnection({ conn, handle, handler }, this.#host)
     this.#connections[slotOf(conn)] = connection
     this.#unsettled.add(conn)
     return connection
   }
 
-  #forget({ conn, entryPort }: NetConnection): void {
+  #forget({ conn, entryPort }: NodeConnection): void {
     this.#connections[slotOf(conn)] = null
     this.#free.push(successorOf(conn))
     if (entryPort !== 0) this.#sharing?.shares.left(entryPort)
   }
 
-  #find(conn: Conn): NetConnection | null {
+  #find(conn: Conn): NodeConnection | null {
     const connection = this.#connections[slotOf(conn)] ?? null
     return connection !== null && connection.conn === conn && !connection.isSilent
       ? connection

@@ -20,7 +20,7 @@ interface Listener extends AcceptTarget {
 }
 
 /** Whom servers of Node's accept for. Their numbers are never used again. */
-export class NetListeners {
+export class NodeListeners {
   readonly #listeners = new Map<ListenerId, Listener>()
   /** Those that do listen. */
   readonly #byPort = new Map<number, readonly Listener[]>()
