@@ -40,7 +40,13 @@ export const rows: readonly Row[] = [
     ...newConnection,
     maxRatio: { io_uring: 1, node: 2 },
   },
-  { id: 'tcp-bulk', name: 'TCP bulk', path: 'tcp', ...bulk, maxRatio: { io_uring: 0.35, node: 1.2 } },
+  {
+    id: 'tcp-bulk',
+    name: 'TCP bulk',
+    path: 'tcp',
+    ...bulk,
+    maxRatio: { io_uring: 0.35, node: 1.2 },
+  },
   {
     id: 'http',
     name: 'HTTP keep-alive 1 kB, 64 connections',

@@ -1,7 +1,7 @@
 import { flushCompileCache } from 'node:module'
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../mesh/base/assert.ts'
-import { keepEstate } from '../kernel/syscalls.ts'
+import { trackResources } from '../kernel/syscalls.ts'
 import { ThreadResources } from '../kernel/thread-resources.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { systemRandom } from '../runtime/system-random.ts'
@@ -20,12 +20,12 @@ const tell = (message: FromThread): void => port.postMessage(message)
 
 const { engine: chosen, options, census, shares, estates } = workerData as WorkerData
 const estate = new ThreadResources(estates, census.own)
-if (chosen === 'io_uring') keepEstate(estate)
+if (chosen === 'io_uring') trackResources(estate)
 const ownShares = new ConnectionBalancer(shares, census.own, systemClock)
 const { engine, loop, refusal } = workerLoopOf(chosen, systemClock, {
   shares: ownShares,
   send: (guest) => {
-    estate.onItsWay(guest.client)
+    estate.trackInTransit(guest.client)
     tell({ kind: 'guest', ...guest })
   },
 })
@@ -47,8 +47,8 @@ port.on('message', (message: ToThread) => {
   const { client, countedAt } = message
   if (countedAt !== null) ownShares.received(countedAt)
   // With a ring it is in the estate until that closes it, else it is Node's from here on.
-  if (engine === 'io_uring') estate.opened(client)
-  else estate.leave(client)
+  if (engine === 'io_uring') estate.trackFd(client)
+  else estate.transferToNode(client)
   loop.adopt(client)
 })
 flushCompileCache()

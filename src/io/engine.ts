@@ -1,6 +1,6 @@
 import type { Clock } from '../../mesh/base/clock.ts'
-import { KernelError, keepEstate } from '../kernel/syscalls.ts'
-import { ringRefusal, whyRefused } from '../kernel/uring/ring-probe.ts'
+import { KernelError, trackResources } from '../kernel/syscalls.ts'
+import { probeRing, describeRingError } from '../kernel/uring/ring-probe.ts'
 import { ConnectionHandoff, type Handoff } from './connection-handoff.ts'
 import type { Loop } from './loop.ts'
 import { NodeLoop } from './node/node-loop.ts'
@@ -26,7 +26,7 @@ export interface WorkerLoop {
 /** What the kernel is spoken to through: a ring where it allows one, unless `net` is asked for. */
 export function chooseEngine(
   asked: Engine | 'auto',
-  refusal: () => string | null = ringRefusal,
+  refusal: () => string | null = probeRing,
 ): EngineChoice {
   if (asked === 'node') return { engine: 'node', because: 'asked for', isInstead: false }
   const because = refusal()
@@ -66,8 +66,8 @@ export function workerLoopOf(
   } catch (error) {
     if (!(error instanceof KernelError)) throw error
     // Node closes what it opened itself.
-    keepEstate(null)
+    trackResources(null)
     // Rings hear of clients from rings: this one keeps whomever the kernel gives it.
-    return { engine: 'node', loop: new NodeLoop(clock), refusal: whyRefused(error) }
+    return { engine: 'node', loop: new NodeLoop(clock), refusal: describeRingError(error) }
   }
 }

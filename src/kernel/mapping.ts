@@ -1,44 +1,57 @@
-import { KernelError, type Calls } from './syscalls.ts'
+import { KernelError, type Syscalls } from './syscalls.ts'
 
-const readWrite = 3
-const privateAnonymous = 0x22
-const fixed = 0x10
-export const sharedPopulated = 0x8001
+const PROT_READ_WRITE = 3
+const MAP_PRIVATE_ANONYMOUS = 0x22
+const MAP_FIXED = 0x10
+/** `MAP_SHARED | MAP_POPULATE`, the flags for a ring's queues. */
+export const MAP_SHARED_POPULATE = 0x8001
 
-/** Memory of the kernel's making: it never moves, and no garbage collection knows of it. */
+/** Memory from mmap(2). It never moves, and the garbage collector does not manage it. */
 export interface Mapping {
   readonly address: bigint
   readonly buffer: ArrayBuffer
 }
 
-export function mapAnonymous(calls: Calls, length: number): Mapping {
-  return map(calls, { length, flags: privateAnonymous, fd: -1, offset: 0n })
+/**
+ * Maps `length` zeroed bytes.
+ *
+ * @throws KernelError if `mmap` fails.
+ */
+export function mapAnonymous(calls: Syscalls, length: number): Mapping {
+  return mapMemory(calls, { length, flags: MAP_PRIVATE_ANONYMOUS, fd: -1, offset: 0n })
 }
 
-export function map(
-  calls: Calls,
-  of: {
+/**
+ * Creates a read-write mapping and records it with the thread's resource tracker.
+ *
+ * @throws KernelError if `mmap` fails.
+ */
+export function mapMemory(
+  calls: Syscalls,
+  options: {
     readonly length: number
     readonly flags: number
     readonly fd: number
     readonly offset: bigint
   },
 ): Mapping {
-  const { length, flags, fd, offset } = of
-  const address = calls.mmap(0n, BigInt(length), readWrite, flags, fd, offset)
+  const { length, flags, fd, offset } = options
+  const address = calls.mmap(0n, BigInt(length), PROT_READ_WRITE, flags, fd, offset)
   if (BigInt.asIntN(64, address) === -1n) throw new KernelError('mmap', calls.errno())
-  calls.estate?.mapped(address, length)
+  calls.estate?.trackMapping(address, length)
   return { address, buffer: calls.view(address, length) }
 }
 
-/** As the kernel and C read it: two words, the lower one first. */
+/** Stores a 64-bit pointer in two 32-bit words, little-endian. */
 export function writePointer(words: Int32Array, at: number, address: number): void {
   words[at] = address | 0
   words[at + 1] = Math.floor(address / 2 ** 32)
 }
 
-/** What lies there is let go of; the addresses stay, for whoever still looks at them. */
-export function empty(calls: Calls, { address, buffer }: Mapping): void {
-  const flags = privateAnonymous | fixed
-  calls.mmap(address, BigInt(buffer.byteLength), readWrite, flags, -1, 0n)
+/**
+ * Drops what the mapping refers to. The range stays mapped, so remaining views are safe to read.
+ */
+export function replaceWithAnonymous(calls: Syscalls, { address, buffer }: Mapping): void {
+  const flags = MAP_PRIVATE_ANONYMOUS | MAP_FIXED
+  calls.mmap(address, BigInt(buffer.byteLength), PROT_READ_WRITE, flags, -1, 0n)
 }

@@ -1,6 +1,6 @@
 /**
- * Every function that is called and is not JavaScript's, by whose it is, with its signature. A wrong
- * one ends the process, and here is the only place to look.
+ * The signature of every native function that is called through `node:ffi`, grouped by library. A
+ * wrong signature crashes the process, so all of them are kept in this one table.
  */
 export const nativeFunctions = {
   libc: {
@@ -40,7 +40,7 @@ export const nativeFunctions = {
     __errno_location: { return: 'pointer', arguments: [] },
   },
 
-  // What glibc has no name for: `syscall` has a signature for each, which wants its own handle.
+  // glibc has no wrappers for these. Each signature of syscall(2) needs its own library handle.
   io_uring_setup: { syscall: { return: 'int32', arguments: ['int32', 'uint32', 'pointer'] } },
   io_uring_register: {
     syscall: { return: 'int32', arguments: ['int32', 'int32', 'uint32', 'pointer', 'uint32'] },
@@ -52,7 +52,7 @@ export const nativeFunctions = {
     },
   },
 
-  /** The one inside Node. */
+  /** The OpenSSL that is linked into Node. */
   openssl: {
     TLS_method: { return: 'pointer', arguments: [] },
     SSL_CTX_new: { return: 'pointer', arguments: ['pointer'] },
@@ -108,11 +108,11 @@ export const nativeFunctions = {
   },
 } as const
 
-/** Every function of ours that OpenSSL calls. */
+/** The signature of every JavaScript function that OpenSSL calls back. */
 export const nativeCallbacks = {
-  /** Of `SSL_CTX_set_cert_verify_callback`. */
+  /** For `SSL_CTX_set_cert_verify_callback`. */
   verifyCertificate: { return: 'int32', arguments: ['pointer', 'pointer'] },
-  /** Of `SSL_CTX_set_alpn_select_cb`. All but one are addresses. */
+  /** For `SSL_CTX_set_alpn_select_cb`. The `uint64` arguments are pointers. */
   selectProtocol: {
     return: 'int32',
     arguments: ['uint64', 'uint64', 'uint64', 'uint64', 'uint32', 'uint64'],

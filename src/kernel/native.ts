@@ -5,46 +5,48 @@ type Ffi = typeof import('node:ffi')
 type FunctionTable = typeof nativeFunctions
 type CallbackTable = typeof nativeCallbacks
 
-/** What the tables name, bound for this thread: callbacks and errno are the thread's own. */
-export class Native {
-  /** To read and write where an address leads. */
-  readonly memory: Ffi
-  /** What OpenSSL calls goes when this does. */
-  readonly #own: DynamicLibrary
+/** Binds the functions of `native-table.ts` for one thread. Callbacks and errno are per thread. */
+export class NativeBinder {
+  /** The `node:ffi` module, for reading and writing native memory. */
+  readonly ffi: Ffi
+  /** Owns the registered callbacks, which are freed with it. */
+  readonly #callbackLibrary: DynamicLibrary
 
   constructor(ffi: Ffi) {
-    this.memory = ffi
-    this.#own = ffi.dlopen(null).lib
+    this.ffi = ffi
+    this.#callbackLibrary = ffi.dlopen(null).lib
   }
 
-  functionsOf<Whose extends keyof FunctionTable>(
-    whose: Whose,
-  ): DynamicLibraryResult<FunctionTable[Whose]>['functions'] {
-    return this.memory.dlopen(null, nativeFunctions[whose]).functions
+  bindFunctions<Group extends keyof FunctionTable>(
+    group: Group,
+  ): DynamicLibraryResult<FunctionTable[Group]>['functions'] {
+    return this.ffi.dlopen(null, nativeFunctions[group]).functions
   }
 
-  /** The memory itself, no copy: good for as long as its owner keeps it. */
+  /** Views native memory without a copy. The view is valid until that memory is freed. */
   readonly view = (address: bigint, length: number): ArrayBuffer =>
-    this.memory.toArrayBuffer(address, length, false)
+    this.ffi.toArrayBuffer(address, length, false)
 
-  callback<Name extends keyof CallbackTable>(
+  registerCallback<Name extends keyof CallbackTable>(
     name: Name,
     run: CallbackFunctionFromSignature<CallbackTable[Name]>,
   ): bigint {
-    return this.#own.registerCallback(nativeCallbacks[name], run)
+    return this.#callbackLibrary.registerCallback(nativeCallbacks[name], run)
   }
 }
 
-let bound: Native | null = null
+let binder: NativeBinder | null = null
 
-/** Made once a thread; null where Node has no `node:ffi`. */
-export function native<Made>(make: (from: Native) => Made): () => Made | null {
-  let made: Made | null = null
+/** Returns a getter that calls `bind` once per thread. It yields null if Node lacks `node:ffi`. */
+export function lazyNative<Bindings>(
+  bind: (binder: NativeBinder) => Bindings,
+): () => Bindings | null {
+  let bindings: Bindings | null = null
   return () => {
     const ffi = process.getBuiltinModule('node:ffi') as Ffi | undefined
     if (ffi === undefined) return null
-    bound ??= new Native(ffi)
-    made ??= make(bound)
-    return made
+    binder ??= new NativeBinder(ffi)
+    bindings ??= bind(binder)
+    return bindings
   }
 }

@@ -1,46 +1,48 @@
-import type { Calls } from './syscalls.ts'
+import type { Syscalls } from './syscalls.ts'
 
-/** Never waits, and moves pages instead of bytes where it can. */
+/** `SPLICE_F_MOVE | SPLICE_F_NONBLOCK`. */
 const spliceFlags = 3
 
-/** A way from one socket to another for bytes that nobody looks at. */
+/** A kernel pipe that carries bytes from one socket to another with splice(2), without a copy. */
 export class Pipe {
-  /** What lies in it. */
+  /** The number of bytes in the pipe. */
   bytes = 0
-  readonly #calls: Calls
-  readonly #out: number
-  readonly #in: number
-  readonly #room: number
+  readonly #calls: Syscalls
+  readonly #readFd: number
+  readonly #writeFd: number
+  readonly #capacity: number
 
   constructor(
-    calls: Calls,
-    of: { readonly out: number; readonly in: number; readonly room: number },
+    calls: Syscalls,
+    options: { readonly readFd: number; readonly writeFd: number; readonly capacity: number },
   ) {
     this.#calls = calls
-    this.#out = of.out
-    this.#in = of.in
-    this.#room = of.room
-    calls.estate?.opened(of.out)
-    calls.estate?.opened(of.in)
+    this.#readFd = options.readFd
+    this.#writeFd = options.writeFd
+    this.#capacity = options.capacity
+    calls.estate?.trackFd(options.readFd)
+    calls.estate?.trackFd(options.writeFd)
   }
 
-  /** Takes what a socket has; 0 at its end or at an urgent byte, negative: an errno. */
+  /**
+   * Splices from a socket. Returns the byte count, 0 at EOF or urgent data, or a negative errno.
+   */
   fill(fd: number): number {
-    const taken = this.#splice(fd, this.#in, this.#room)
-    if (taken > 0) this.bytes += taken
-    return taken
+    const moved = this.#splice(fd, this.#writeFd, this.#capacity)
+    if (moved > 0) this.bytes += moved
+    return moved
   }
 
-  /** Gives a socket what it takes; negative: an errno. */
-  empty(fd: number): number {
-    const given = this.#splice(this.#out, fd, this.bytes)
-    if (given > 0) this.bytes -= given
-    return given
+  /** Splices to a socket. Returns the byte count or a negative errno. */
+  drain(fd: number): number {
+    const moved = this.#splice(this.#readFd, fd, this.bytes)
+    if (moved > 0) this.bytes -= moved
+    return moved
   }
 
   close(): void {
-    this.#calls.close(this.#out)
-    this.#calls.close(this.#in)
+    this.#calls.close(this.#readFd)
+    this.#calls.close(this.#writeFd)
   }
 
   #splice(from: number, to: number, length: number): number {

@@ -1,74 +1,84 @@
 import { isIPv4, isIPv6 } from 'node:net'
-import { errorName, nonBlockingOnExec, type Calls } from './syscalls.ts'
+import { errorName, O_NONBLOCK_CLOEXEC, type Syscalls } from './syscalls.ts'
 import { mapAnonymous, type Mapping } from './mapping.ts'
 import { Pipe } from './pipe.ts'
 
-const family4 = 2
-const family6 = 10
-const stream = 1
-const datagrams = 2
-const levelSocket = 1
-const levelTcp = 6
-const levelV6 = 41
-const option = {
-  reuseAddress: 2,
-  type: 3,
-  error: 4,
-  keepAlive: 9,
-  linger: 13,
-  reusePort: 15,
-  peerCredentials: 17,
-} as const
-const tcpOption = { noDelay: 1, keepIdle: 4, keepInterval: 5, keepCount: 6 } as const
-const v6Only = 26
-/** Of `struct tcp_info`, in words of eight bytes; `state` is its first byte. */
-const tcpInfo = { option: 11, words: 19, unacked: 3, acked: 15, notSent: 18 } as const
-const closedState = 7
-const lowerHalf = 0xffff_ffffn
-const inProgress = 115
-const setPipeSize = 1031
-const duplicateOnExec = 1030
+const AF_INET = 2
+const AF_INET6 = 10
+const SOCK_STREAM = 1
+const SOCK_DGRAM = 2
+const SOL_SOCKET = 1
+const IPPROTO_TCP = 6
+const IPPROTO_IPV6 = 41
+const SO_REUSEADDR = 2
+const SO_TYPE = 3
+const SO_ERROR = 4
+const SO_KEEPALIVE = 9
+const SO_LINGER = 13
+const SO_REUSEPORT = 15
+const SO_PEERCRED = 17
+const TCP_NODELAY = 1
+const TCP_KEEPIDLE = 4
+const TCP_KEEPINTVL = 5
+const TCP_KEEPCNT = 6
+const TCP_INFO = 11
+const IPV6_V6ONLY = 26
+/** Size of and offsets in `struct tcp_info`, in 64-bit words. `tcpi_state` is its first byte. */
+const tcpInfo = { words: 19, unacked: 3, acked: 15, notSent: 18 } as const
+const TCP_CLOSE = 7
+const low32Bits = 0xffff_ffffn
+const EINPROGRESS = 115
+const F_SETPIPE_SZ = 1031
+const F_DUPFD_CLOEXEC = 1030
 const pipeBytes = 1024 * 1024
-/** Where a user has too many large ones. */
+/** The size that a pipe keeps if the user has exceeded the limit on pipe memory. */
 const defaultPipeBytes = 65_536
-const noSuchFamily = 97
-/** Of silence, before the kernel asks whether a peer is still there. */
+const EAFNOSUPPORT = 97
+/** Idle time before the first TCP keepalive probe. */
 export const keepAliveSeconds = 15
-/** Tasks are dialled again and again. */
-const knownHosts = 1024
+/** Encoded addresses are cached, because the same tasks are dialled repeatedly. */
+const maxCachedHosts = 1024
 const keepAliveIntervalSeconds = 1
 const keepAliveCount = 10
 
-export interface SocketAddress {
+/** The decoded form of a `struct sockaddr_in` or `sockaddr_in6`. */
+export interface Sockaddr {
   readonly host: string
   readonly port: number
 }
 
-export interface ListenOptions extends SocketAddress {
+/** The address and socket options of a TCP listener. */
+export interface ListenOptions extends Sockaddr {
   readonly reusePort: boolean
   readonly isV6Only: boolean
   readonly backlog: number
-  /** A socket that is bound there, for `join`. */
+  /**
+   * A socket that is already bound to the address. A duplicate of it is used if it is still open.
+   */
   readonly boundFd?: number | undefined
 }
 
-/** A descriptor, or why there is none. */
-export type Opened = { readonly fd: number } | { readonly code: string }
+/** A descriptor, or the errno name of the failure. */
+export type OpenResult = { readonly fd: number } | { readonly code: string }
 
-/** Sockets by number, of TCP unless they say otherwise. None of these calls waits. */
+/**
+ * Non-blocking socket calls on raw descriptors. Sockets are TCP unless the method says otherwise.
+ */
 export class Sockets {
-  readonly #calls: Calls
-  /** An address, then its length, an option's value and its length, and what TCP says of itself. */
+  readonly #calls: Syscalls
+  /**
+   * Argument memory: a sockaddr at 0, an option value at 64, its length at 68, `tcp_info` at 128.
+   */
   readonly #scratch: Mapping
   readonly #address: Uint8Array
   readonly #words: Int32Array
   readonly #info: BigUint64Array
-  /** Where an option's value lies, or an address's length; and where that value's length does. */
+  /** Pointers to the option value (also used for a sockaddr's length) and to the value's length. */
   readonly #value: bigint
   readonly #length: bigint
-  readonly #known = new Map<string, Uint8Array>()
+  readonly #sockaddrByHost = new Map<string, Uint8Array>()
 
-  constructor(calls: Calls) {
+  constructor(calls: Syscalls) {
     this.#calls = calls
     this.#scratch = mapAnonymous(calls, 4096)
     this.#address = new Uint8Array(this.#scratch.buffer, 0, 28)
@@ -78,234 +88,247 @@ export class Sockets {
     this.#length = this.#scratch.address + 68n
   }
 
-  listen(options: ListenOptions): Opened {
-    const joined = options.boundFd === undefined ? null : this.join(options.boundFd, options.port)
-    if (joined !== null) {
-      this.#calls.estate?.opened(joined)
-      return this.#listenOn(joined, options.backlog)
+  listen(options: ListenOptions): OpenResult {
+    const duplicate =
+      options.boundFd === undefined ? null : this.duplicateBoundTcp(options.boundFd, options.port)
+    if (duplicate !== null) {
+      this.#calls.estate?.trackFd(duplicate)
+      return this.#listenOn(duplicate, options.backlog)
     }
-    const length = this.#write(options)
+    const length = this.#writeSockaddr(options)
     const opened = this.#open(length)
     if ('code' in opened) return opened
     const { fd } = opened
-    this.#set(fd, levelSocket, option.reuseAddress, 1)
-    if (options.reusePort) this.#set(fd, levelSocket, option.reusePort, 1)
-    if (isIPv6(options.host)) this.#set(fd, levelV6, v6Only, options.isV6Only ? 1 : 0)
-    if (this.#calls.bind(fd, this.#scratch.address, length) < 0) return this.#giveUp(fd)
+    this.#setOption(fd, SOL_SOCKET, SO_REUSEADDR, 1)
+    if (options.reusePort) this.#setOption(fd, SOL_SOCKET, SO_REUSEPORT, 1)
+    if (isIPv6(options.host))
+      this.#setOption(fd, IPPROTO_IPV6, IPV6_V6ONLY, options.isV6Only ? 1 : 0)
+    if (this.#calls.bind(fd, this.#scratch.address, length) < 0) return this.#closeAfterError(fd)
     return this.#listenOn(fd, options.backlog)
   }
 
-  /** For UDP, on one address. What comes waits until somebody joins, and reads it. */
-  bindDatagrams(at: SocketAddress): Opened {
-    const length = this.#write(at)
-    const opened = this.#open(length, datagrams)
+  /** Binds a UDP socket. Datagrams queue in it until a thread reads from a duplicate. */
+  bindUdp(address: Sockaddr): OpenResult {
+    const length = this.#writeSockaddr(address)
+    const opened = this.#open(length, SOCK_DGRAM)
     if ('code' in opened) return opened
     const { fd } = opened
-    if (isIPv6(at.host)) this.#set(fd, levelV6, v6Only, 1)
-    return this.#calls.bind(fd, this.#scratch.address, length) < 0 ? this.#giveUp(fd) : opened
+    if (isIPv6(address.host)) this.#setOption(fd, IPPROTO_IPV6, IPV6_V6ONLY, 1)
+    return this.#calls.bind(fd, this.#scratch.address, length) < 0
+      ? this.#closeAfterError(fd)
+      : opened
   }
 
-  /** As another user of a socket that is bound; null when its owner has given it up meanwhile. */
-  join(held: number, port: number): number | null {
-    return this.#join(held, port, stream)
+  /**
+   * Duplicates a bound socket. Null if `boundFd` was closed or reused for something else meanwhile.
+   */
+  duplicateBoundTcp(boundFd: number, port: number): number | null {
+    return this.#duplicateBound(boundFd, port, SOCK_STREAM)
   }
 
-  joinDatagrams(held: number, port: number): number | null {
-    return this.#join(held, port, datagrams)
+  duplicateBoundUdp(boundFd: number, port: number): number | null {
+    return this.#duplicateBound(boundFd, port, SOCK_DGRAM)
   }
 
-  /** Another descriptor of the same socket; null when there is none left. */
+  /** Duplicates a descriptor. Returns null if the process is out of descriptors. */
   duplicate(fd: number): number | null {
-    const another = this.#calls.fcntl(fd, duplicateOnExec, 0)
-    return another < 0 ? null : another
+    const duplicate = this.#calls.fcntl(fd, F_DUPFD_CLOEXEC, 0)
+    return duplicate < 0 ? null : duplicate
   }
 
-  /** For Node, which closes it; null when nobody waits, or there is no descriptor. */
+  /**
+   * Accepts a connection for Node to own, so it is not tracked. Null if there is none, or on error.
+   */
   accept(listener: number): number | null {
-    const client = this.#calls.accept4(listener, 0n, 0n, nonBlockingOnExec)
+    const client = this.#calls.accept4(listener, 0n, 0n, O_NONBLOCK_CLOEXEC)
     return client < 0 ? null : client
   }
 
-  /** Nobody else binds to its address, whatever they ask for. */
-  keepAlone(fd: number): void {
-    this.#set(fd, levelSocket, option.reuseAddress, 0)
+  /** Clears SO_REUSEADDR, so that no other socket can bind to the same address. */
+  disableReuseAddress(fd: number): void {
+    this.#setOption(fd, SOL_SOCKET, SO_REUSEADDR, 0)
   }
 
   close(fd: number): void {
     this.#calls.close(fd)
   }
 
-  /** Under way, not there yet: whether it got there is for `fault` to say, once it can be written. */
-  connect(to: SocketAddress): Opened {
-    const length = this.#write(to)
+  /** Starts to connect. When the socket becomes writable, `pendingError` gives the result. */
+  connect(to: Sockaddr): OpenResult {
+    const length = this.#writeSockaddr(to)
     const opened = this.#open(length)
     if ('code' in opened) return opened
     const result = this.#calls.connect(opened.fd, this.#scratch.address, length)
-    return result === 0 || this.#calls.errno() === inProgress ? opened : this.#giveUp(opened.fd)
+    return result === 0 || this.#calls.errno() === EINPROGRESS
+      ? opened
+      : this.#closeAfterError(opened.fd)
   }
 
-  /** Small packets wait for nothing from here on. */
-  sendAtOnce(fd: number): void {
-    this.#set(fd, levelTcp, tcpOption.noDelay, 1)
+  /** Disables Nagle's algorithm. */
+  setNoDelay(fd: number): void {
+    this.#setOption(fd, IPPROTO_TCP, TCP_NODELAY, 1)
   }
 
-  /** The kernel asks a silent peer now and then whether it is still there. */
-  keepAlive(fd: number): void {
-    this.#set(fd, levelSocket, option.keepAlive, 1)
-    this.#set(fd, levelTcp, tcpOption.keepIdle, keepAliveSeconds)
-    this.#set(fd, levelTcp, tcpOption.keepInterval, keepAliveIntervalSeconds)
-    this.#set(fd, levelTcp, tcpOption.keepCount, keepAliveCount)
+  enableKeepAlive(fd: number): void {
+    this.#setOption(fd, SOL_SOCKET, SO_KEEPALIVE, 1)
+    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPIDLE, keepAliveSeconds)
+    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPINTVL, keepAliveIntervalSeconds)
+    this.#setOption(fd, IPPROTO_TCP, TCP_KEEPCNT, keepAliveCount)
   }
 
-  /** Whoever closes it sends RST instead of FIN, and what has not left is lost. */
-  resetOnClose(fd: number, isOn: boolean): void {
-    // `struct linger`: on, for no time.
+  /** Sets SO_LINGER to zero: `close` then sends RST instead of FIN and discards unsent data. */
+  setResetOnClose(fd: number, isOn: boolean): void {
+    // `struct linger { l_onoff, l_linger }`
     this.#words.set([Number(isOn), 0])
-    this.#calls.setsockopt(fd, levelSocket, option.linger, this.#value, 8)
+    this.#calls.setsockopt(fd, SOL_SOCKET, SO_LINGER, this.#value, 8)
   }
 
-  /** The error that waits on a socket, as a code; null when it is well. */
-  fault(fd: number): string | null {
-    const errno = this.#get(fd, option.error) ?? this.#calls.errno()
+  /** Returns the errno name from SO_ERROR, or null if there is no error. */
+  pendingError(fd: number): string | null {
+    const errno = this.#getOption(fd, SO_ERROR) ?? this.#calls.errno()
     return errno === 0 ? null : errorName(errno)
   }
 
-  /** What the peer has confirmed of all that was sent to it. */
-  takenBytes(fd: number): number {
-    return this.#askTcp(fd) ? Number(this.#info[tcpInfo.acked]) : 0
+  /** Returns the number of bytes that the peer has acknowledged (`tcpi_bytes_acked`). */
+  ackedBytes(fd: number): number {
+    return this.#readTcpInfo(fd) ? Number(this.#info[tcpInfo.acked]) : 0
   }
 
-  /** The peer has confirmed all that was sent to it, or is gone. */
-  hasSentAll(fd: number): boolean {
-    if (!this.#askTcp(fd)) return true
+  /** Whether the peer has acknowledged everything that was written, or the connection is closed. */
+  isFullyAcked(fd: number): boolean {
+    if (!this.#readTcpInfo(fd)) return true
     const [first = 0n] = this.#info
-    const unacked = (this.#info[tcpInfo.unacked] ?? 0n) & lowerHalf
-    const notSent = (this.#info[tcpInfo.notSent] ?? 0n) & lowerHalf
-    return (first & 0xffn) === BigInt(closedState) || (unacked === 0n && notSent === 0n)
+    const unacked = (this.#info[tcpInfo.unacked] ?? 0n) & low32Bits
+    const notSent = (this.#info[tcpInfo.notSent] ?? 0n) & low32Bits
+    return (first & 0xffn) === BigInt(TCP_CLOSE) || (unacked === 0n && notSent === 0n)
   }
 
-  localAddress(fd: number): SocketAddress | null {
-    return this.#named(this.#calls.getsockname, fd)
+  localAddress(fd: number): Sockaddr | null {
+    return this.#readName(this.#calls.getsockname, fd)
   }
 
-  remoteAddress(fd: number): SocketAddress | null {
-    return this.#named(this.#calls.getpeername, fd)
+  remoteAddress(fd: number): Sockaddr | null {
+    return this.#readName(this.#calls.getpeername, fd)
   }
 
-  /** Of a unix socket; null when this process cannot see it. */
-  peerProcess(fd: number): number | null {
+  /** Returns the pid of a unix socket's peer, or null if it is outside this pid namespace. */
+  peerPid(fd: number): number | null {
     // The first word of `struct ucred`.
-    const pid = this.#get(fd, option.peerCredentials) ?? 0
+    const pid = this.#getOption(fd, SO_PEERCRED) ?? 0
     return pid > 0 ? pid : null
   }
 
-  /** FIN. */
-  shutdownSending(fd: number): void {
+  /** Sends FIN (`SHUT_WR`). */
+  shutdownWrite(fd: number): void {
     this.#calls.shutdown(fd, 1)
   }
 
-  /** FIN, and whatever waits on the socket ends. A listener refuses from here on. */
+  /**
+   * `SHUT_RDWR`: sends FIN and completes pending operations. A listener starts to refuse clients.
+   */
   shutdown(fd: number): void {
     this.#calls.shutdown(fd, 2)
   }
 
-  /** RST at once, whoever else still holds the socket: it is connected to nothing from here on. */
+  /**
+   * Sends RST at once, even if other references to the socket exist, by connecting to `AF_UNSPEC`.
+   */
   disconnect(fd: number): void {
     this.#address.fill(0)
     this.#calls.connect(fd, this.#scratch.address, 16)
   }
 
-  /** Null when there is no descriptor for it. */
-  pipe(): Pipe | null {
-    if (this.#calls.pipe2(this.#value, nonBlockingOnExec) < 0) return null
-    const [out = -1, into = -1] = this.#words
-    const room = this.#calls.fcntl(into, setPipeSize, pipeBytes)
-    return new Pipe(this.#calls, { out, in: into, room: room > 0 ? room : defaultPipeBytes })
+  /** Creates a pipe for splicing. Returns null if the process is out of descriptors. */
+  createPipe(): Pipe | null {
+    if (this.#calls.pipe2(this.#value, O_NONBLOCK_CLOEXEC) < 0) return null
+    const [readFd = -1, writeFd = -1] = this.#words
+    const size = this.#calls.fcntl(writeFd, F_SETPIPE_SZ, pipeBytes)
+    return new Pipe(this.#calls, { readFd, writeFd, capacity: size > 0 ? size : defaultPipeBytes })
   }
 
-  #listenOn(fd: number, backlog: number): Opened {
-    // Who is accepted inherits both.
-    this.sendAtOnce(fd)
-    this.keepAlive(fd)
-    return this.#calls.listen(fd, backlog) === 0 ? { fd } : this.#giveUp(fd)
+  #listenOn(fd: number, backlog: number): OpenResult {
+    // Accepted sockets inherit both options.
+    this.setNoDelay(fd)
+    this.enableKeepAlive(fd)
+    return this.#calls.listen(fd, backlog) === 0 ? { fd } : this.#closeAfterError(fd)
   }
 
-  #join(held: number, port: number, type: number): number | null {
-    const fd = this.duplicate(held)
+  #duplicateBound(boundFd: number, port: number, type: number): number | null {
+    const fd = this.duplicate(boundFd)
     if (fd === null) return null
-    if (this.#get(fd, option.type) === type && this.localAddress(fd)?.port === port) return fd
+    if (this.#getOption(fd, SO_TYPE) === type && this.localAddress(fd)?.port === port) return fd
     this.#calls.close(fd)
     return null
   }
 
-  /** For the address that was written. */
-  #open(length: number, type = stream): Opened {
-    if (length === 0) return { code: errorName(noSuchFamily) }
-    const fd = this.#calls.socket(this.#address[0] ?? 0, type | nonBlockingOnExec, 0)
+  /** Creates a socket of the family of the sockaddr in the scratch memory. */
+  #open(length: number, type = SOCK_STREAM): OpenResult {
+    if (length === 0) return { code: errorName(EAFNOSUPPORT) }
+    const fd = this.#calls.socket(this.#address[0] ?? 0, type | O_NONBLOCK_CLOEXEC, 0)
     if (fd < 0) return { code: errorName(this.#calls.errno()) }
-    this.#calls.estate?.opened(fd)
+    this.#calls.estate?.trackFd(fd)
     return { fd }
   }
 
-  #giveUp(fd: number): Opened {
+  #closeAfterError(fd: number): OpenResult {
     const code = errorName(this.#calls.errno())
     this.#calls.close(fd)
     return { code }
   }
 
-  #set(fd: number, level: number, name: number, value: number): void {
+  #setOption(fd: number, level: number, name: number, value: number): void {
     this.#words[0] = value
     this.#calls.setsockopt(fd, level, name, this.#value, 4)
   }
 
-  /** False when the kernel does not say. */
-  #askTcp(fd: number): boolean {
+  /** Fills `#info`. Returns false if `getsockopt` fails. */
+  #readTcpInfo(fd: number): boolean {
     this.#words[1] = this.#info.byteLength
     const into = this.#scratch.address + 128n
-    return this.#calls.getsockopt(fd, levelTcp, tcpInfo.option, into, this.#length) === 0
+    return this.#calls.getsockopt(fd, IPPROTO_TCP, TCP_INFO, into, this.#length) === 0
   }
 
-  /** Null when the kernel does not say. */
-  #get(fd: number, name: number): number | null {
+  /** Reads an integer option of level SOL_SOCKET. Returns null if `getsockopt` fails. */
+  #getOption(fd: number, name: number): number | null {
     this.#words[0] = 0
     this.#words[1] = 4
-    const result = this.#calls.getsockopt(fd, levelSocket, name, this.#value, this.#length)
+    const result = this.#calls.getsockopt(fd, SOL_SOCKET, name, this.#value, this.#length)
     return result < 0 ? null : (this.#words[0] ?? null)
   }
 
-  #named(ask: Calls['getsockname'], fd: number): SocketAddress | null {
+  #readName(getName: Syscalls['getsockname'], fd: number): Sockaddr | null {
     this.#words[0] = 28
-    return ask(fd, this.#scratch.address, this.#value) < 0 ? null : readAddress(this.#address)
+    return getName(fd, this.#scratch.address, this.#value) < 0 ? null : readAddress(this.#address)
   }
 
-  /** How long it is; 0 when it is none. */
-  #write({ host, port }: SocketAddress): number {
-    let known = this.#known.get(host)
-    if (known === undefined) {
+  /** Writes the sockaddr to the scratch memory. Returns its length, or 0 if `host` is not an IP. */
+  #writeSockaddr({ host, port }: Sockaddr): number {
+    let sockaddr = this.#sockaddrByHost.get(host)
+    if (sockaddr === undefined) {
       if (!isIPv4(host) && !isIPv6(host)) return 0
       const bytes = new Uint8Array(28)
-      known = bytes.subarray(0, writeAddress(bytes, { host, port: 0 }))
-      if (this.#known.size >= knownHosts) this.#known.clear()
-      this.#known.set(host, known)
+      sockaddr = bytes.subarray(0, writeAddress(bytes, { host, port: 0 }))
+      if (this.#sockaddrByHost.size >= maxCachedHosts) this.#sockaddrByHost.clear()
+      this.#sockaddrByHost.set(host, sockaddr)
     }
-    this.#address.set(known)
+    this.#address.set(sockaddr)
     this.#address[2] = port >> 8
     this.#address[3] = port & 0xff
-    return known.length
+    return sockaddr.length
   }
 }
 
-/** As `struct sockaddr_in` or `sockaddr_in6`; how long it is. */
-export function writeAddress(into: Uint8Array, { host, port }: SocketAddress): number {
+/** Encodes a `struct sockaddr_in` or `sockaddr_in6` and returns its length. */
+export function writeAddress(into: Uint8Array, { host, port }: Sockaddr): number {
   into.fill(0)
   into[2] = port >> 8
   into[3] = port & 0xff
   if (isIPv4(host)) {
-    into[0] = family4
+    into[0] = AF_INET
     into.set(host.split('.').map(Number), 4)
     return 16
   }
-  into[0] = family6
+  into[0] = AF_INET6
   groupsOf(host).forEach((group, at) => {
     into[8 + at * 2] = group >> 8
     into[9 + at * 2] = group & 0xff
@@ -313,25 +336,26 @@ export function writeAddress(into: Uint8Array, { host, port }: SocketAddress): n
   return 28
 }
 
-export function readAddress(from: Uint8Array): SocketAddress {
+/** Decodes a `struct sockaddr_in` or `sockaddr_in6`. */
+export function readAddress(from: Uint8Array): Sockaddr {
   const port = ((from[2] ?? 0) << 8) | (from[3] ?? 0)
-  if (from[0] === family4) return { host: `${from[4]}.${from[5]}.${from[6]}.${from[7]}`, port }
+  if (from[0] === AF_INET) return { host: `${from[4]}.${from[5]}.${from[6]}.${from[7]}`, port }
   const groups = Array.from({ length: 8 }, (_, at) =>
     (((from[8 + at * 2] ?? 0) << 8) | (from[9 + at * 2] ?? 0)).toString(16),
   )
   const isMapped = groups.slice(0, 6).join(':') === '0:0:0:0:0:ffff'
   if (isMapped) return { host: `::ffff:${from.subarray(20, 24).join('.')}`, port }
-  return { host: plainV6(groups.join(':')), port }
+  return { host: canonicalV6(groups.join(':')), port }
 }
 
-/** The shortest spelling; a URL's rules are those of RFC 5952. */
-function plainV6(host: string): string {
+/** Returns the canonical text of an IPv6 address (RFC 5952), using the URL parser. */
+function canonicalV6(host: string): string {
   return new URL(`http://[${host}]`).hostname.slice(1, -1)
 }
 
 function groupsOf(host: string): number[] {
   const [zoneless = ''] = host.split('%')
-  const [left = '', right = ''] = plainV6(zoneless).split('::')
+  const [left = '', right = ''] = canonicalV6(zoneless).split('::')
   const [first, last] = [hexGroups(left), hexGroups(right)]
   const between = Array.from({ length: 8 - first.length - last.length }, () => 0)
   return [...first, ...between, ...last]

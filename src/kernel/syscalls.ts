@@ -1,49 +1,69 @@
 import { getSystemErrorName } from 'node:util'
-import type { ThreadResources } from './thread-resources.ts'
-import { native, type Native } from './native.ts'
+import type { RingMappings, RingOffsets } from './uring/completion-queue.ts'
+import { lazyNative, type NativeBinder } from './native.ts'
+import { readFileSync } from 'node:fs'
 
-/** Of a new descriptor: no call waits for it, and no other program inherits it. */
-export const nonBlockingOnExec = 0x80800
-/** -EAGAIN: nothing now, perhaps later. */
-export const tryAgain = -11
+/** `O_NONBLOCK | O_CLOEXEC`, for every new descriptor. */
+export const O_NONBLOCK_CLOEXEC = 0x80800
+/** `-EAGAIN`, as io_uring and `Pipe` report it. */
+export const wouldBlock = -11
 
-export type Calls = ReturnType<typeof bindCalls>
+/**
+ * The OpenSSL objects that a thread must free: sessions, and contexts, which hold the private key.
+ */
+export type TlsObjectType = 'SSL' | 'SSL_CTX'
 
-export const nativeCalls: () => Calls | null = native(bindCalls)
-
-/** This thread writes down what it opens from here on; null: no more. */
-export function keepEstate(estate: ThreadResources | null): void {
-  const calls = nativeCalls()
-  if (calls !== null) calls.estate = estate
+/** Is notified of the native resources that a thread acquires and frees. See `ThreadResources`. */
+export interface ResourceTracker {
+  trackFd(fd: number): void
+  untrackFd(fd: number): void
+  trackMapping(address: bigint, length: number): void
+  trackTlsObject(type: TlsObjectType, address: bigint): void
+  untrackTlsObject(type: TlsObjectType, address: bigint): void
+  /** Returns the shared counter in which the ring records how many CQEs it has consumed. */
+  trackRing(fd: number, mappings: RingMappings, offsets: RingOffsets): Int32Array
 }
 
-function bindCalls(from: Native) {
-  const libc = from.functionsOf('libc')
-  const { view } = from
+/** The libc functions and io_uring system calls, bound for one thread. */
+export type Syscalls = ReturnType<typeof bindSyscalls>
+
+/** Returns this thread's system calls, or null if Node lacks `node:ffi`. */
+export const getSyscalls: () => Syscalls | null = lazyNative(bindSyscalls)
+
+/** Reports the resources that this thread acquires from now on to `tracker`. Null stops that. */
+export function trackResources(tracker: ResourceTracker | null): void {
+  const calls = getSyscalls()
+  if (calls !== null) calls.estate = tracker
+}
+
+function bindSyscalls(binder: NativeBinder) {
+  const libc = binder.bindFunctions('libc')
+  const { view } = binder
   const errno = new Int32Array(view(libc['__errno_location'](), 4))
   const calls = {
     ...libc,
-    /** Null: nobody would settle it. */
-    estate: null as ThreadResources | null,
+    /** Null if nothing would reclaim this thread's resources. */
+    tracker: null as ResourceTracker | null,
     close: (fd: number): number => {
-      calls.estate?.closed(fd)
+      calls.estate?.untrackFd(fd)
       return libc.close(fd)
     },
-    setup: from.functionsOf('io_uring_setup').syscall,
-    register: from.functionsOf('io_uring_register').syscall,
-    enter: from.functionsOf('io_uring_enter').syscall,
-    /** Of the call just made. */
+    setup: binder.bindFunctions('io_uring_setup').syscall,
+    register: binder.bindFunctions('io_uring_register').syscall,
+    enter: binder.bindFunctions('io_uring_enter').syscall,
+    /** The errno of the last call on this thread. */
     errno: (): number => errno[0] ?? 0,
     view,
   }
   return calls
 }
 
+/** Returns the name of a positive errno, such as `ECONNRESET`. */
 export function errorName(errno: number): string {
   return getSystemErrorName(-errno)
 }
 
-/** A call that failed, by the kernel's name for why. */
+/** A failed system call. `code` is the errno name. */
 export class KernelError extends Error {
   override readonly name = 'KernelError'
   readonly code: string
@@ -52,5 +72,24 @@ export class KernelError extends Error {
     const code = errorName(errno)
     super(`${call}: ${code}`)
     this.code = code
+  }
+}
+
+/** Reads the calling thread's status file (proc_pid_status(5)). Empty if there is no `/proc`. */
+export function readThreadStatus(): string {
+  return readProcFile('/proc/thread-self/status') ?? ''
+}
+
+/** Whether `status` shows a seccomp filter. The filter's rules cannot be inspected. */
+export function hasSeccompFilter(status: string): boolean {
+  return /^Seccomp:\s*2$/m.test(status)
+}
+
+/** Reads a file under `/proc`. Returns null if it cannot be read. */
+export function readProcFile(path: string): string | null {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch {
+    return null
   }
 }

@@ -1,227 +1,254 @@
 import { fstatSync } from 'node:fs'
-import type { Calls } from './syscalls.ts'
-import { CompletionQueue, type CqOffsets } from './uring/completion-queue.ts'
-import { enterNumber, getEvents } from './uring/opcodes.ts'
 import type { Sockets } from './sockets.ts'
-import { tlsCalls } from './tls/openssl-calls.ts'
-import { untaken, type SqOffsets } from './uring/unsubmitted-sqes.ts'
+import type { ResourceTracker, Syscalls, TlsObjectType } from './syscalls.ts'
+import { getOpenSsl } from './tls/openssl-calls.ts'
+import { CompletionQueue, type RingMappings, type RingOffsets } from './uring/completion-queue.ts'
+import {
+  IORING_ENTER_GETEVENTS,
+  IORING_OP_CLOSE,
+  IORING_OP_MSG_RING,
+  SYS_io_uring_enter,
+} from './uring/opcodes.ts'
 
-/** Numbers are the lowest that are free: nobody has as many open. */
-const descriptorsMost = 2 ** 20
-const mappingsMost = 32
+/** The kernel assigns the lowest free descriptor, so numbers stay below the count of open ones. */
+const maxDescriptors = 2 ** 20
+const maxMappings = 32
 const mappingBytes = 16
 /**
- * Of its ring: how much it has heard, its number, in which mappings its queues and the entries lie,
- * and where in the first of them.
+ * The ring record: the count of consumed CQEs, the ring's descriptor, the indexes of its two
+ * mappings, two SQ offsets, and four CQ offsets.
  */
 const ringWords = 10
-const doneFrom = 6
-/** More than a thread has at once. */
-const sessionsMost = 2 ** 14
-const contextsMost = 16
-const leftWords = 2
-/** With the number of its thread: nobody has heard of this client yet. */
-const isUnheard = 2 ** 15
-/** What there is of a thread, one behind the other. */
-const ringFrom = mappingsMost * mappingBytes
-const sessionsFrom = ringFrom + 8 * Math.ceil(ringWords / 2)
-const contextsFrom = sessionsFrom + 8 * sessionsMost
-const leftFrom = contextsFrom + 8 * contextsMost
-const threadBytes = leftFrom + 8 * leftWords
+const cqOffsetsIndex = 6
+/** More than one thread holds at a time. */
+const maxSessions = 2 ** 14
+const maxContexts = 16
+const transferWords = 2
+/** Added to the owner id of a client socket that no loop serves yet. */
+const inTransitFlag = 2 ** 15
+/** The layout of one thread's record, in bytes. It starts with the mappings. */
+const ringOffset = maxMappings * mappingBytes
+const sessionsOffset = ringOffset + 8 * Math.ceil(ringWords / 2)
+const contextsOffset = sessionsOffset + 8 * maxSessions
+const transferOffset = contextsOffset + 8 * maxContexts
+const threadBytes = transferOffset + 8 * transferWords
 
-/** Sessions of OpenSSL, and what they are made from, which holds the key. */
-export type TlsType = 'SSL' | 'SSL_CTX'
-
-/** A client that the thread did not serve, and the ring that expects it from there; 0: none. */
-export interface Orphan {
+/** A client socket that a dead thread had not started to serve. Another thread can serve it. */
+export interface OrphanedClient {
+  /** The socket's descriptor. */
   readonly client: number
+  /** The descriptor of the ring that already counts the client as its own, or 0. */
   readonly ring: number
 }
 
-/** Where the memory of a ring begins. */
-export interface MappedRing {
-  readonly queues: bigint
-  readonly entries: bigint
-}
-
 /**
- * What a thread has of the kernel's and of OpenSSL's. Descriptors and memory are the process's and
- * outlive a thread that could not clear up, as when its memory ran out: its clients would wait for
- * ever, new ones still come to it, and its key can be read. So it is written down here, and whoever
- * started the thread settles it.
+ * Records a worker thread's descriptors, mappings and OpenSSL objects in shared memory, so that the
+ * main thread can free them if the worker dies, for example when it runs out of heap. They belong
+ * to
+ * the process and would outlive the thread: its clients would hang, its listeners would still get
+ * connections, and its private key would stay in memory.
  */
-export class ThreadResources {
-  /** By descriptor: the thread that has it, counted from 1; 0: none of these. See `onItsWay`. */
+export class ThreadResources implements ResourceTracker {
+  /** The owner id (thread index + 1) of each descriptor, or 0. Shared by all threads. */
   readonly #owners: Uint16Array
-  readonly #own: number
-  /** Of this thread: address and length of each. */
+  readonly #ownerId: number
+  /** Pairs of address and length. */
   readonly #mappings: BigUint64Array
   readonly #ring: Int32Array
-  /** Addresses, and zeros. */
-  readonly #tls: Readonly<Record<TlsType, BigUint64Array>>
-  /** The last descriptor that was left to Node, and which file it was. */
-  readonly #left: BigUint64Array
+  /** Addresses of live objects. Zero marks a free entry. */
+  readonly #tls: Readonly<Record<TlsObjectType, BigUint64Array>>
+  /** The last descriptor that was transferred to Node, and its inode. */
+  readonly #transferred: BigUint64Array
 
-  constructor(memory: SharedArrayBuffer, own: number) {
-    this.#owners = new Uint16Array(memory, 0, descriptorsMost)
-    this.#own = own + 1
-    const at = this.#owners.byteLength + own * threadBytes
-    this.#mappings = new BigUint64Array(memory, at, mappingsMost * 2)
-    this.#ring = new Int32Array(memory, at + ringFrom, ringWords)
+  constructor(memory: SharedArrayBuffer, threadIndex: number) {
+    this.#owners = new Uint16Array(memory, 0, maxDescriptors)
+    this.#ownerId = threadIndex + 1
+    const at = this.#owners.byteLength + threadIndex * threadBytes
+    this.#mappings = new BigUint64Array(memory, at, maxMappings * 2)
+    this.#ring = new Int32Array(memory, at + ringOffset, ringWords)
     this.#tls = {
-      SSL: new BigUint64Array(memory, at + sessionsFrom, sessionsMost),
-      SSL_CTX: new BigUint64Array(memory, at + contextsFrom, contextsMost),
+      SSL: new BigUint64Array(memory, at + sessionsOffset, maxSessions),
+      SSL_CTX: new BigUint64Array(memory, at + contextsOffset, maxContexts),
     }
-    this.#left = new BigUint64Array(memory, at + leftFrom, leftWords)
+    this.#transferred = new BigUint64Array(memory, at + transferOffset, transferWords)
   }
 
-  static memory(threads: number): SharedArrayBuffer {
-    const ownersBytes = descriptorsMost * Uint16Array.BYTES_PER_ELEMENT
+  static createMemory(threads: number): SharedArrayBuffer {
+    const ownersBytes = maxDescriptors * Uint16Array.BYTES_PER_ELEMENT
     return new SharedArrayBuffer(ownersBytes + threads * threadBytes)
   }
 
-  /** The number of its ring; 0: it has none. */
-  get ring(): number {
+  /** The descriptor of the thread's ring, or 0 if it has none. */
+  get ringFd(): number {
     return this.#ring[1] ?? 0
   }
 
-  opened(fd: number): void {
-    this.#owners[fd] = this.#own
+  trackFd(fd: number): void {
+    this.#owners[fd] = this.#ownerId
   }
 
-  /** A client that this thread is to hear of, or that it gives away: others serve it if that fails. */
-  onItsWay(client: number): void {
-    this.#owners[client] = this.#own | isUnheard
+  /**
+   * Records a client socket that is moving to or from this thread. It becomes an orphan, and is not
+   * reset, if the thread dies.
+   */
+  trackInTransit(client: number): void {
+    this.#owners[client] = this.#ownerId | inTransitFlag
   }
 
-  /** Or its ring was asked to, or to give it away: once the kernel hears of that, it is anybody's. */
-  closed(fd: number): void {
+  /**
+   * Also called when a close or a hand-off is queued, because the number may be reused from then
+   * on.
+   */
+  untrackFd(fd: number): void {
     this.#owners[fd] = 0
   }
 
-  /** Node has it next, and closes it with the thread; should that end before, it is still open. */
-  leave(fd: number): void {
-    this.#left.set([BigInt(fd), fileOf(fd)])
-    this.closed(fd)
+  /**
+   * Call just before Node takes over `fd`. If the thread dies in between, `reclaim` finds it open.
+   */
+  transferToNode(fd: number): void {
+    this.#transferred.set([BigInt(fd), inodeOf(fd)])
+    this.untrackFd(fd)
   }
 
-  mapped(address: bigint, length: number): void {
+  trackMapping(address: bigint, length: number): void {
     const at = this.#mappings.indexOf(0n)
     if (at >= 0) this.#mappings.set([address, BigInt(length)], at)
   }
 
-  made(type: TlsType, address: bigint): void {
-    this.#replace(type, 0n, address)
+  trackTlsObject(type: TlsObjectType, address: bigint): void {
+    this.#replaceTlsObject(type, 0n, address)
   }
 
-  /** Or will be next: a thread that ends in between leaves it behind, but nothing is freed twice. */
-  freed(type: TlsType, address: bigint): void {
-    this.#replace(type, address, 0n)
+  /**
+   * Call before freeing. If the thread dies in between, the object leaks but is not freed twice.
+   */
+  untrackTlsObject(type: TlsObjectType, address: bigint): void {
+    this.#replaceTlsObject(type, address, 0n)
   }
 
-  /** Of its ring; it counts there what it hears. */
-  ringAt(fd: number, mapped: MappedRing, places: CqOffsets & SqOffsets): Int32Array {
-    const { doneHeadAt, doneTailAt, doneMask, doneAt, headAt, tailAt } = places
-    const queues = this.#mappings.indexOf(mapped.queues)
-    const entries = this.#mappings.indexOf(mapped.entries)
-    this.#ring.set([0, fd, queues, entries, headAt, tailAt])
-    this.#ring.set([doneHeadAt, doneTailAt, doneMask, doneAt], doneFrom)
+  trackRing(fd: number, mappings: RingMappings, offsets: RingOffsets): Int32Array {
+    const { cqHead, cqTail, cqMask, cqes, sqHead, sqTail } = offsets
+    const queues = this.#mappings.indexOf(mappings.queues)
+    const sqes = this.#mappings.indexOf(mappings.sqes)
+    this.#ring.set([0, fd, queues, sqes, sqHead, sqTail])
+    this.#ring.set([cqHead, cqTail, cqMask, cqes], cqOffsetsIndex)
     return this.#ring
   }
 
   /**
-   * The thread has ended, and nobody looks at its memory any more. Whoever was on the way to it can
-   * still be served by others.
+   * Frees everything that the thread held. Call it only after the thread has exited.
+   *
+   * @returns The clients that the thread had not started to serve.
    */
-  reclaim(calls: Calls, sockets: Sockets): Orphan[] {
-    this.#takeBack()
-    const clients = [...this.#unheard(calls), ...this.#part(calls)]
-    for (const client of this.#all(this.#own | isUnheard)) clients.push({ client, ring: 0 })
-    for (const fd of this.#all(this.#own)) {
-      // An end in order would tell a client that it had heard all.
+  reclaim(calls: Syscalls, sockets: Sockets): OrphanedClient[] {
+    this.#recoverTransferred()
+    const clients = [...this.#drainCompletions(calls), ...this.#finishUnsubmitted(calls)]
+    for (const client of this.#untrackAll(this.#ownerId | inTransitFlag))
+      clients.push({ client, ring: 0 })
+    for (const fd of this.#untrackAll(this.#ownerId)) {
+      // Reset the connection. A FIN would make a truncated response look complete.
       if (sockets.remoteAddress(fd) !== null) sockets.disconnect(fd)
       calls.close(fd)
     }
-    // Now that the ring is closed, nobody comes to it any more.
-    clients.push(...this.#unheard(calls))
+    // The ring is closed now, so no further client can arrive after this second pass.
+    clients.push(...this.#drainCompletions(calls))
     for (let at = 0; at < this.#mappings.length; at += 2) {
       const [address = 0n, length = 0n] = this.#mappings.subarray(at, at + 2)
       if (length > 0n) calls.munmap(address, length)
     }
     this.#mappings.fill(0n)
     this.#ring.fill(0)
-    this.#free('SSL')
-    this.#free('SSL_CTX')
+    this.#freeTlsObjects('SSL')
+    this.#freeTlsObjects('SSL_CTX')
     return clients
   }
 
-  /** Under its number somebody else's may be open by now. */
-  #takeBack(): void {
-    const [fd = 0n, file = 0n] = this.#left
-    if (file !== 0n && fileOf(Number(fd)) === file) this.onItsWay(Number(fd))
-    this.#left.fill(0n)
+  /** The number may have been closed and reused meanwhile, so the inode is compared. */
+  #recoverTransferred(): void {
+    const [fd = 0n, inode = 0n] = this.#transferred
+    if (inode !== 0n && inodeOf(Number(fd)) === inode) this.trackInTransit(Number(fd))
+    this.#transferred.fill(0n)
   }
 
-  #free(type: TlsType): void {
+  #freeTlsObjects(type: TlsObjectType): void {
     const addresses = this.#tls[type]
-    for (const each of addresses) if (each !== 0n) tlsCalls()?.[`${type}_free`](each)
+    for (const address of addresses) if (address !== 0n) getOpenSsl()?.[`${type}_free`](address)
     addresses.fill(0n)
   }
 
-  #replace(type: TlsType, address: bigint, by: bigint): void {
+  #replaceTlsObject(type: TlsObjectType, address: bigint, replacement: bigint): void {
     const at = this.#tls[type].indexOf(address)
-    if (at >= 0) this.#tls[type][at] = by
+    if (at >= 0) this.#tls[type][at] = replacement
   }
 
-  /** Closes what the kernel was still to close; whom it was to give to another ring, others serve. */
-  #part(calls: Calls): Orphan[] {
-    const [, , queues = 0, entries = 0, headAt = 0, tailAt = 0] = this.#ring
-    const words = this.#wordsOf(calls, queues)
-    const asked = this.#wordsOf(calls, entries)
-    if (tailAt === 0 || words === null || asked === null) return []
-    const clients: Orphan[] = []
-    for (const { fd, ring } of untaken(words, asked, { headAt, tailAt })) {
-      this.closed(fd)
-      if (ring === null) calls.close(fd)
-      else clients.push({ client: fd, ring })
+  /**
+   * Handles the SQEs that the kernel had not consumed: performs the closes, and returns the clients
+   * of
+   * the hand-offs. The kernel advances the head before `io_uring_enter` returns, so none is missed
+   * or
+   * handled twice.
+   */
+  #finishUnsubmitted(calls: Syscalls): OrphanedClient[] {
+    const [, , queuesMapping = 0, sqesMapping = 0, sqHead = 0, sqTail = 0] = this.#ring
+    const words = this.#wordsOf(calls, queuesMapping)
+    const sqes = this.#wordsOf(calls, sqesMapping)
+    if (sqTail === 0 || words === null || sqes === null) return []
+    const clients: OrphanedClient[] = []
+    const head = Atomics.load(words, sqHead)
+    const count = (Atomics.load(words, sqTail) - head) | 0
+    for (let index = 0; index < count; index++) {
+      const at = ((head + index) << 4) & (sqes.length - 1)
+      const opcode = (sqes[at] ?? 0) & 0xff
+      const fd = sqes[at + 1] ?? -1
+      if (opcode === IORING_OP_CLOSE) {
+        this.untrackFd(fd)
+        calls.close(fd)
+      } else if (opcode === IORING_OP_MSG_RING) {
+        // `Ring.handOff` stores the client in the upper half of `user_data`.
+        const client = sqes[at + 9] ?? -1
+        this.untrackFd(client)
+        clients.push({ client, ring: fd })
+      }
     }
     return clients
   }
 
-  #unheard(calls: Calls): Orphan[] {
+  /** Returns the clients in the CQEs that the thread had not consumed. */
+  #drainCompletions(calls: Syscalls): OrphanedClient[] {
     const [, fd = 0, queues = 0] = this.#ring
-    const [doneHeadAt = 0, doneTailAt = 0, doneMask = 0, doneAt = 0] = this.#ring.subarray(doneFrom)
+    const [cqHead = 0, cqTail = 0, cqMask = 0, cqes = 0] = this.#ring.subarray(cqOffsetsIndex)
     const words = this.#wordsOf(calls, queues)
-    if (doneAt === 0 || words === null) return []
-    const places = { doneHeadAt, doneTailAt, doneMask, doneAt }
-    const isOpen = this.#owners[fd] === this.#own
-    const collect = (): void => {
-      if (isOpen) calls.enter(enterNumber, fd, 0, 0, getEvents, 0n, 0n)
+    if (cqes === 0 || words === null) return []
+    const offsets = { cqHead, cqTail, cqMask, cqes }
+    const isOpen = this.#owners[fd] === this.#ownerId
+    const flushOverflow = (): void => {
+      if (isOpen) calls.enter(SYS_io_uring_enter, fd, 0, 0, IORING_ENTER_GETEVENTS, 0n, 0n)
     }
-    const clients = [...new CompletionQueue(words, places, this.#ring).clients(collect)]
-    // The last one may have been written down already.
-    for (const client of clients) this.closed(client)
+    const clients = [...new CompletionQueue(words, offsets, this.#ring).drainClients(flushOverflow)]
+    // The thread may have tracked the last one before it consumed the CQE.
+    for (const client of clients) this.untrackFd(client)
     return clients.map((client) => ({ client, ring: 0 }))
   }
 
-  #wordsOf(calls: Calls, mapping: number): Int32Array | null {
+  #wordsOf(calls: Syscalls, mapping: number): Int32Array | null {
     const [address = 0n, length = 0n] = this.#mappings.subarray(mapping, mapping + 2)
     return length === 0n ? null : new Int32Array(calls.view(address, Number(length)))
   }
 
-  /** With this mark, which they lose. */
-  #all(mark: number): number[] {
+  /** Untracks and returns the descriptors whose owner entry equals `mark`. */
+  #untrackAll(mark: number): number[] {
     const found: number[] = []
     for (let fd = this.#owners.indexOf(mark); fd >= 0; fd = this.#owners.indexOf(mark, fd)) {
-      this.closed(fd)
+      this.untrackFd(fd)
       found.push(fd)
     }
     return found
   }
 }
 
-/** No other socket that is open has the same number; 0: it is closed. */
-function fileOf(fd: number): bigint {
+/** Returns the inode, which is unique among open sockets, or 0 if `fd` is closed. */
+function inodeOf(fd: number): bigint {
   try {
     return fstatSync(fd, { bigint: true }).ino
   } catch {

@@ -5,7 +5,7 @@ import { connect, type AddressInfo } from 'node:net'
 import { availableParallelism } from 'node:os'
 import { test } from 'node:test'
 import { SeededRandom } from '../../mesh/base/random.ts'
-import { ringRefusal } from '../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../src/kernel/uring/ring-probe.ts'
 import type { ListenerConfig } from '../../src/routing/route-table.ts'
 import { endpointOf, tableOf, taskAt } from '../src/ingress/test-routes.ts'
 import { ask, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
@@ -309,7 +309,7 @@ async function serve(tasks: TestTasks, web: Server, clients: BulkClients): Promi
 
 test(
   `whatever happens to an ingress on the ring in ${seconds} s, it loses and keeps nothing`,
-  { skip: ringRefusal() ?? false },
+  { skip: probeRing() ?? false },
   async (t) => {
     using probes = new RingProbes()
     await using pair = await IngressPair.start(hosts, { engine: 'io_uring', workers })

@@ -11,7 +11,7 @@
  */
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { ringRefusal } from '../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../src/kernel/uring/ring-probe.ts'
 
 export const root = join(import.meta.dirname, '../..')
 
@@ -82,7 +82,7 @@ function imports(file: string, target: string): boolean {
 
 /** Adds a run on Node's sockets for a job whose tests use the ingress's configurable engine. */
 function onBothEngines(job: Job): Job[] {
-  if (ringRefusal() !== null || !imports(job.name, 'test/support/io/test-loop.ts')) return [job]
+  if (probeRing() !== null || !imports(job.name, 'test/support/io/test-loop.ts')) return [job]
   const env = { ...job.env, MESHD_INGRESS_ENGINE: 'node' }
   return [job, { ...job, name: `${job.name} (node)`, env }]
 }

@@ -91,7 +91,7 @@ function holdTcp(place: BindAddress, isShared: boolean): Held | null {
 }
 
 function holdUdp(place: BindAddress): Held | null {
-  const opened = askable()?.bindDatagrams(place) ?? null
+  const opened = askable()?.bindUdp(place) ?? null
   if (opened === null || 'code' in opened) return null
   const { fd } = opened
   return { place: { ...place, boundFd: fd }, close: () => askable()?.close(fd), standIn: null }

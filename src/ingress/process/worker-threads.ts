@@ -5,8 +5,8 @@ import { ConnectionBalancer } from '../../io/connection-balancer.ts'
 import type { Handoff } from '../../io/connection-handoff.ts'
 import type { Engine } from '../../io/engine.ts'
 import { Sockets } from '../../kernel/sockets.ts'
-import { nativeCalls } from '../../kernel/syscalls.ts'
-import { ThreadResources, type Orphan } from '../../kernel/thread-resources.ts'
+import { getSyscalls } from '../../kernel/syscalls.ts'
+import { ThreadResources, type OrphanedClient } from '../../kernel/thread-resources.ts'
 import { entryScripts } from '../../runtime/paths.ts'
 import { systemClock } from '../../runtime/system-clock.ts'
 import { dataPathOf } from '../listener/bind-address.ts'
@@ -51,7 +51,7 @@ export class WorkerThreads {
     this.#options = options
     this.#memories = Array.from({ length: count }, () => ConnectionLimiter.memory())
     this.#shares = ConnectionBalancer.memory(count)
-    this.#estates = ThreadResources.memory(count)
+    this.#estates = ThreadResources.createMemory(count)
     this.#seats = Array.from({ length: count }, (_, at) => ({
       at,
       sockets: new ListenSockets(options.isShared),
@@ -132,16 +132,16 @@ export class WorkerThreads {
   }
 
   /** Whom the thread had not heard of yet. */
-  #settle(estate: ThreadResources): Orphan[] {
-    const calls = process.platform === 'linux' ? nativeCalls() : null
+  #settle(estate: ThreadResources): OrphanedClient[] {
+    const calls = process.platform === 'linux' ? getSyscalls() : null
     if (calls === null) return []
     this.#sockets ??= new Sockets(calls)
     return estate.reclaim(calls, this.#sockets)
   }
 
   /** Where it is expected, it is counted, too. */
-  #place({ client, ring }: Orphan): void {
-    const to = ring === 0 ? -1 : this.#seats.findIndex(({ estate }) => estate.ring === ring)
+  #place({ client, ring }: OrphanedClient): void {
+    const to = ring === 0 ? -1 : this.#seats.findIndex(({ estate }) => estate.ringFd === ring)
     const port = this.#sockets?.localAddress(client)?.port
     if (to < 0 || port === undefined) this.#giveAway([client])
     else this.#passOn({ client, port, to })
@@ -159,7 +159,7 @@ export class WorkerThreads {
     const seat = this.#seats[to]
     assert(seat !== undefined, 'workers know how many they are')
     // Its first owner may be dying.
-    seat.estate.closed(client)
+    seat.estate.untrackFd(client)
     if (seat.worker === null) this.#giveAway([client])
     else this.#give(seat, client, port)
   }
@@ -175,7 +175,7 @@ export class WorkerThreads {
   }
 
   #give({ estate, worker }: Seat, client: number, countedAt: number | null): void {
-    estate.onItsWay(client)
+    estate.trackInTransit(client)
     const message: ToThread = { kind: 'client', client, countedAt }
     worker?.postMessage(message, [])
   }

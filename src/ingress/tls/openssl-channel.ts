@@ -72,7 +72,7 @@ export class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwn
       this.#flush(portion)
     }
     this.onFreed()
-    if (this.session.fault !== null) this.#giveUpLater(this.session.fault)
+    if (this.session.error !== null) this.#giveUpLater(this.session.error)
   }
 
   pause(): void {
@@ -140,10 +140,10 @@ export class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwn
   }
 
   #shakeHands(): void {
-    this.#isShaken = this.session.shakeHands()
+    this.#isShaken = this.session.handshake()
     // Also when it failed: the peer is told why.
     this.#flush(handshakeBytes)
-    if (this.session.fault !== null) this.giveUp(this.session.fault)
+    if (this.session.error !== null) this.giveUp(this.session.error)
     else if (this.#isShaken) this.#watcher.onShaken()
   }
 
@@ -154,7 +154,7 @@ export class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwn
       if (length > 0) this.#handler.onBytes(plain, length)
       if (length < plain.length) break
     }
-    if (!this.#isOver && this.session.fault !== null) this.giveUp(this.session.fault)
+    if (!this.#isOver && this.session.error !== null) this.giveUp(this.session.error)
   }
 
   /** Sends all that is sealed, which is about so much. */
@@ -165,7 +165,7 @@ export class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwn
     for (let length = room; length === room;) {
       const slab = this.#loop.allocate(room, this)
       this.#unsent += 1
-      length = this.session.takeSealed(this.#loop.bytesOf(slab), headroom, room)
+      length = this.session.readCiphertext(this.#loop.bytesOf(slab), headroom, room)
       this.#loop.send(conn, slab, headroom, length)
     }
   }

@@ -165,7 +165,7 @@ export class OpenSslChannels implements SecureChannels {
   #authenticate(session: TlsSession): PeerIdentity | PeerRefused {
     assert(this.#identity !== null, 'channels need an identity')
     if (!session.hasProtocol) return { refused: 'does not speak the tunnel protocol' }
-    const [own, ...above] = session.shownCertificates
+    const [own, ...above] = session.peerCertificates
     const trust = trustOf(this.#identity, this.#clock.nowMs())
     return verifyPeer(
       own,

@@ -122,12 +122,12 @@ class NetDatagramSocket implements DatagramSocket {
 
 function bindTo({ host, port, boundFd }: ListenSpec, socket: Socket): void {
   const kernel = askable()
-  const fd = boundFd === undefined ? null : (kernel?.joinDatagrams(boundFd, port) ?? null)
+  const fd = boundFd === undefined ? null : (kernel?.duplicateBoundUdp(boundFd, port) ?? null)
   if (fd === null) socket.bind({ address: host, port, exclusive: true })
   else {
     socket.bind({ fd, exclusive: true })
     // Node has just allowed others to bind there, too.
-    kernel?.keepAlone(fd)
+    kernel?.disableReuseAddress(fd)
   }
 }
 

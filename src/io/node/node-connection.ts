@@ -88,7 +88,7 @@ export class NodeConnection implements Reader {
 
   /** What the peer has taken; where the kernel cannot be asked, what that has. */
   get takenBytes(): number {
-    return this.fd < 0 ? 0 : (askable()?.takenBytes(this.fd) ?? this.#sender.takenBytes)
+    return this.fd < 0 ? 0 : (askable()?.ackedBytes(this.fd) ?? this.#sender.takenBytes)
   }
 
   get remoteAddress(): Address {
@@ -234,7 +234,7 @@ export class NodeConnection implements Reader {
   #resetOnClose(isOn: boolean): void {
     if (isOn === this.#resetsOnClose) return
     this.#resetsOnClose = isOn
-    askable()?.resetOnClose(this.#handle.fd, isOn)
+    askable()?.setResetOnClose(this.#handle.fd, isOn)
   }
 
   #sendFin(): void {
@@ -265,7 +265,7 @@ export class NodeConnection implements Reader {
   /** Where the kernel cannot be asked, that it has left. */
   #hasSentAll(): boolean {
     if (this.queuedBytes > 0 || this.#fin === 'due' || this.#fin === 'leaving') return false
-    return askable()?.hasSentAll(this.fd) ?? true
+    return askable()?.isFullyAcked(this.fd) ?? true
   }
 
   #adjustReading(): void {

@@ -1,5 +1,5 @@
 import type { Server } from 'node:net'
-import { nativeCalls } from '../../kernel/syscalls.ts'
+import { getSyscalls } from '../../kernel/syscalls.ts'
 import { Sockets } from '../../kernel/sockets.ts'
 import { acceptBacklog } from '../limits.ts'
 import type { ListenSpec } from '../loop.ts'
@@ -10,7 +10,7 @@ let asked: Sockets | null | undefined
 
 export function listenOn(server: Server, spec: ListenSpec): Server {
   const { host, port, reusePort: shared, isV6Only = false, boundFd: held } = spec
-  const fd = held === undefined ? null : (askable()?.join(held, port) ?? null)
+  const fd = held === undefined ? null : (askable()?.duplicateBoundTcp(held, port) ?? null)
   const where = fd === null ? { host, port, reusePort: shared, ipv6Only: isV6Only } : { fd }
   // Beside a descriptor, Node overlooks a backlog among the options.
   return server.listen({ ...where, exclusive: true }, acceptBacklog)
@@ -31,7 +31,7 @@ export function refuse(listener: number): void {
 /** What Node has no words for; null where there is only Node. */
 export function askable(): Sockets | null {
   if (asked !== undefined) return asked
-  const calls = process.platform === 'linux' ? nativeCalls() : null
+  const calls = process.platform === 'linux' ? getSyscalls() : null
   asked = calls === null ? null : new Sockets(calls)
   return asked
 }

@@ -1,15 +1,14 @@
 import { headroom, slabBytes } from '../../kernel/arena.ts'
-import type { Ring } from '../../kernel/uring/ring.ts'
-import type { Completion } from '../../kernel/uring/ring-events.ts'
+import type { Completion, Ring } from '../../kernel/uring/ring.ts'
 import type { ConnectionTable } from '../connection-table.ts'
-import { isHeldBack } from './read-after-reset.ts'
 import { crowdReadBytes } from '../limits.ts'
 import type { Slab } from '../loop.ts'
-import type { Splicer } from './splicer.ts'
-import type { RingConnection } from './ring-connection.ts'
-import type { SlabAllocator } from './slab-allocator.ts'
 import type { BufferWaitQueue } from './buffer-wait-queue.ts'
+import { isHeldBack } from './read-after-reset.ts'
+import type { RingConnection } from './ring-connection.ts'
 import type { RingScheduler } from './ring-scheduler.ts'
+import type { SlabAllocator } from './slab-allocator.ts'
+import type { Splicer } from './splicer.ts'
 
 /** ENOBUFS, ECANCELED. */
 const failure = { noBuffers: -105, cancelled: -125 } as const
@@ -51,16 +50,16 @@ export class Receiver {
     const { isCrowded } = this.#deps.connections
     connection.isReceiving = true
     connection.isReceivingAll = connection.isEmpty && !connection.isBulk && !isCrowded
-    if (connection.isReceivingAll) this.#deps.ring.receiveAll(connection)
-    else this.#deps.ring.receive(connection, isCrowded ? crowdReadBytes : 0)
+    if (connection.isReceivingAll) this.#deps.ring.recvMultishot(connection)
+    else this.#deps.ring.recv(connection, isCrowded ? crowdReadBytes : 0)
     this.#deps.turns.want()
   }
 
   received(connection: RingConnection, completion: Completion): void {
-    const { value, slab, hasMore } = completion
+    const { result: value, slab, hasMore } = completion
     if (!hasMore) connection.isReceiving = false
-    connection.isEmpty = !completion.isNonEmpty
-    if (slab >= 0 && (value <= 0 || connection.isSilent)) this.#deps.ring.arena.give(slab)
+    connection.isEmpty = !completion.hasPendingData
+    if (slab >= 0 && (value <= 0 || connection.isSilent)) this.#deps.ring.arena.release(slab)
     if (connection.isGone) return
     if (value > 0) this.#takeIn(connection, slab, value)
     else if (value === 0) connection.hasEnded = true
@@ -82,7 +81,7 @@ export class Receiver {
     const isOver = isHeld || isCrowded || connection.isBulk
     if (connection.isReceiving && connection.isReceivingAll && isOver) {
       connection.isReceivingAll = false
-      this.#deps.ring.stopReceiving(connection)
+      this.#deps.ring.cancelMultishot(connection)
     }
     if (!isHeld) this.#tell(connection, slab, length)
   }

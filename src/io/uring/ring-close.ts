@@ -52,7 +52,7 @@ export class RingCloser {
     connection.isCloseDue = true
     connection.endTimeout()
     connection.cancelTimeout = limitClosing(clock, {
-      takenBytes: () => sockets.takenBytes(connection.fd),
+      takenBytes: () => sockets.ackedBytes(connection.fd),
       giveUp: () => this.drop(connection),
     })
     flushLater(connection)
@@ -65,8 +65,8 @@ export class RingCloser {
     if (connection.fault !== 0) return this.drop(connection)
     connection.endTimeout()
     connection.cancelTimeout = giveUpOnceTaken(clock, {
-      takenBytes: () => sockets.takenBytes(fd),
-      hasAll: () => outgoing.isEmpty && !connection.isFinOwed && sockets.hasSentAll(fd),
+      takenBytes: () => sockets.ackedBytes(fd),
+      hasAll: () => outgoing.isEmpty && !connection.isFinOwed && sockets.isFullyAcked(fd),
       giveUp: () => this.drop(connection),
     })
   }
@@ -155,14 +155,14 @@ export class RingCloser {
     connection.cancelTimeout = limitClosing(clock, {
       takenBytes: () =>
         (connection.lastWords?.toldBytes ?? 0) +
-        sockets.takenBytes(connection.passage?.target.fd ?? -1),
+        sockets.ackedBytes(connection.passage?.target.fd ?? -1),
       giveUp: () => this.failed(connection, errno),
     })
   }
 
   /** Once nothing that names it waits to be handed over: the ring keeps the order. */
   giveUp(fd: number): void {
-    this.#deps.ring.closeDescriptor(fd)
+    this.#deps.ring.closeFd(fd)
     this.#deps.turns.want()
   }
 }

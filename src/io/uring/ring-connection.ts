@@ -1,5 +1,5 @@
 import type { Pipe } from '../../kernel/pipe.ts'
-import type { Target } from '../../kernel/uring/ring.ts'
+import type { OpTarget } from '../../kernel/uring/ring.ts'
 import { isHeldBack, type ReadAfterReset } from './read-after-reset.ts'
 import type { Address, Conn, ConnectionHandler, Slab } from '../loop.ts'
 import { SliceQueue } from './slice-queue.ts'
@@ -24,7 +24,7 @@ export interface Passage {
  * What the ring's loop knows of one connection. It stays in its slot until the kernel has said its
  * last word about it: so no completion can ever meet a successor.
  */
-export class RingConnection implements Target {
+export class RingConnection implements OpTarget {
   readonly conn: Conn
   readonly fd: number
   readonly slot: number
@@ -80,7 +80,7 @@ export class RingConnection implements Target {
   feeder: RingConnection | null = null
   cancelTimeout = nothing
 
-  constructor(conn: Conn, handler: ConnectionHandler, { fd, slot, generation }: Target) {
+  constructor(conn: Conn, handler: ConnectionHandler, { fd, slot, generation }: OpTarget) {
     this.conn = conn
     this.handler = handler
     this.fd = fd

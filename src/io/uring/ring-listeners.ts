@@ -2,7 +2,7 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import { plainHost } from '../../../mesh/base/host-port.ts'
 import type { Sockets } from '../../kernel/sockets.ts'
 import { errorName } from '../../kernel/syscalls.ts'
-import type { Completion } from '../../kernel/uring/ring-events.ts'
+import type { Completion } from '../../kernel/uring/ring.ts'
 import type { AcceptTarget } from '../accept-target.ts'
 import type { ConnectionBalancer } from '../connection-balancer.ts'
 import { acceptBacklog } from '../limits.ts'
@@ -93,7 +93,7 @@ export class RingListeners {
     for (const listening of this.#listeners.keys()) this.close(listening)
   }
 
-  accepted(tag: number, { value, hasMore }: Completion): void {
+  accepted(tag: number, { result: value, hasMore }: Completion): void {
     const listener = this.#listeners.get(tag as ListenerId)
     if (listener === undefined) {
       if (value >= 0) this.#refuse(value)

@@ -1,18 +1,25 @@
 import { assert } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
-import { writable } from '../../kernel/uring/opcodes.ts'
-import { Ring, type NextTurn } from '../../kernel/uring/ring.ts'
-import type { Completion, RingEvents } from '../../kernel/uring/ring-events.ts'
 import { Sockets } from '../../kernel/sockets.ts'
+import { POLLOUT } from '../../kernel/uring/opcodes.ts'
+import {
+  Ring,
+  type Completion,
+  type NextIteration,
+  type RingEvents,
+} from '../../kernel/uring/ring.ts'
 import type { AcceptTarget } from '../accept-target.ts'
 import { causeOf } from '../close-cause.ts'
+import type { ConnectionBalancer } from '../connection-balancer.ts'
+import { ConnectionTable } from '../connection-table.ts'
+import { DeferredKeepalive } from '../deferred-keepalive.ts'
 import { loopLimits } from '../limits.ts'
 import {
   normalizeAddress,
-  type ListenerHandler,
   type Address,
   type Conn,
   type ConnectionHandler,
+  type ListenerHandler,
   type ListenerId,
   type ListenSpec,
   type Loop,
@@ -20,18 +27,15 @@ import {
   type SlabOwner,
 } from '../loop.ts'
 import { BufferWaitQueue } from './buffer-wait-queue.ts'
-import type { RingConnection } from './ring-connection.ts'
-import { SendBatcher } from './send-batcher.ts'
-import { Splicer } from './splicer.ts'
 import { Receiver } from './receiver.ts'
 import { RingCloser } from './ring-close.ts'
+import type { RingConnection } from './ring-connection.ts'
 import { RingListeners } from './ring-listeners.ts'
-import { Sender } from './sender.ts'
-import type { ConnectionBalancer } from '../connection-balancer.ts'
-import { SlabAllocator } from './slab-allocator.ts'
-import { ConnectionTable } from '../connection-table.ts'
 import { RingScheduler } from './ring-scheduler.ts'
-import { DeferredKeepalive } from '../deferred-keepalive.ts'
+import { SendBatcher } from './send-batcher.ts'
+import { Sender } from './sender.ts'
+import { SlabAllocator } from './slab-allocator.ts'
+import { Splicer } from './splicer.ts'
 
 const slabs = { small: 1024, large: 32 }
 
@@ -62,7 +66,7 @@ export class RingLoop implements Loop, RingEvents {
     this.#sockets = new Sockets(this.#ring.calls)
     this.#book = new SlabAllocator(this.#ring.arena)
     this.#connections = new ConnectionTable(shares)
-    this.#packer = new SendBatcher(this.#book, this.#ring.gathering)
+    this.#packer = new SendBatcher(this.#book, this.#ring.iovecs)
     const onSendFailed = (connection: RingConnection, value: number): void =>
       this.#endings.sendingFailed(connection, value)
     const onReceiveFailed = (connection: RingConnection, value: number): void =>
@@ -115,15 +119,15 @@ export class RingLoop implements Loop, RingEvents {
       arm: (fd, generation, port) => {
         this.#ring.accept({ fd, slot: 0, generation })
         // Not before: a thread without clients is given all that come.
-        shares?.open(port, this.#ring.number)
+        shares?.open(port, this.#ring.fd)
         this.#turns.want()
       },
-      disarm: (fd, generation) => this.#ring.stopReceiving({ fd, slot: 0, generation }, 'accept'),
+      disarm: (fd, generation) => this.#ring.cancelMultishot({ fd, slot: 0, generation }, 'accept'),
       giveUp: (fd) => this.#endings.giveUp(fd),
       onClient: (fd, listener) => this.#adoptClient(fd, listener),
       shares,
       handOver: (fd, ring) => {
-        this.#ring.handOver(fd, ring)
+        this.#ring.handOff(fd, ring)
         this.#turns.want()
       },
     })
@@ -241,7 +245,7 @@ export class RingLoop implements Loop, RingEvents {
   }
 
   ackedBytes(conn: Conn): number {
-    return this.#sockets.takenBytes(this.#connections.find(conn)?.fd ?? -1)
+    return this.#sockets.ackedBytes(this.#connections.find(conn)?.fd ?? -1)
   }
 
   hasUnsent(): boolean {
@@ -287,7 +291,7 @@ export class RingLoop implements Loop, RingEvents {
     this.#listeners.accepted(generation, completion)
   }
 
-  onGuest(fd: number, isExpected: boolean): void {
+  onHandoff(fd: number, isExpected: boolean): void {
     this.#listeners.visited(fd, isExpected)
   }
 
@@ -315,9 +319,9 @@ export class RingLoop implements Loop, RingEvents {
     this.#endings.freeIfOver(connection)
   }
 
-  #collect(mayWait: boolean): NextTurn {
-    const next = this.#ring.turn(mayWait && !this.#sender.isAwaited)
-    if (this.#ring.isHandedOver) this.#sender.settle()
+  #collect(mayWait: boolean): NextIteration {
+    const next = this.#ring.runOnce(mayWait && !this.#sender.isAwaited)
+    if (this.#ring.isSubmitted) this.#sender.settle()
     return next
   }
 
@@ -330,12 +334,12 @@ export class RingLoop implements Loop, RingEvents {
 
   #feed(): void {
     const { arena } = this.#ring
-    for (const each of this.#starved.take(arena.free)) {
+    for (const each of this.#starved.take(arena.freeCount)) {
       this.#receiver.receive(each)
       this.#sender.flushLater(each)
     }
     // Some of them may have gone, and need none.
-    if (!this.#starved.isEmpty && arena.free > 0) this.#turns.want()
+    if (!this.#starved.isEmpty && arena.freeCount > 0) this.#turns.want()
   }
 
   #adoptClient(fd: number, { port, acceptor }: AcceptTarget): boolean {
@@ -352,7 +356,7 @@ export class RingLoop implements Loop, RingEvents {
     if (connection.isGone) return
     if (connection.isConnected) return this.#sender.flushLater(connection)
     connection.endTimeout()
-    const code = value === writable ? null : this.#sockets.fault(connection.fd)
+    const code = value === POLLOUT ? null : this.#sockets.pendingError(connection.fd)
     if (code !== null) return this.#endings.fail(connection, causeOf(code, false))
     connection.isConnected = true
     this.#sender.flushLater(connection)
@@ -363,6 +367,6 @@ export class RingLoop implements Loop, RingEvents {
 
   #keepAlive(conn: Conn): void {
     const connection = this.#connections.find(conn)
-    if (connection !== null && connection.fd >= 0) this.#sockets.keepAlive(connection.fd)
+    if (connection !== null && connection.fd >= 0) this.#sockets.enableKeepAlive(connection.fd)
   }
 }

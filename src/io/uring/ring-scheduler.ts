@@ -1,9 +1,9 @@
-import type { NextTurn } from '../../kernel/uring/ring.ts'
+import type { NextIteration } from '../../kernel/uring/ring.ts'
 import { DeferredQueue } from '../deferred-queue.ts'
 
 export interface IterationWork {
   /** Hears what is done, and tells the handlers. It may wait for that while nothing else is due. */
-  collect(mayWait: boolean): NextTurn
+  collect(mayWait: boolean): NextIteration
   /** Does what they asked for. */
   handOver(): void
 }
@@ -54,13 +54,13 @@ export class RingScheduler {
   run(): void {
     this.#isDue = true
     this.#isNodeDue = false
-    let next: NextTurn = 'now'
+    let next: NextIteration = 'now'
     while (next === 'now' && !this.isStopped && !this.#isNodeDue) next = this.#turn()
     this.#isDue = false
     if (next !== 'when-woken' || this.#isAsked) this.want()
   }
 
-  #turn(): NextTurn {
+  #turn(): NextIteration {
     this.#isAsked = false
     this.#later.run()
     if (this.isStopped) return 'when-woken'

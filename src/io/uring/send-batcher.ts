@@ -33,7 +33,7 @@ export class SendBatcher {
   pack(connection: RingConnection): boolean {
     const { outgoing } = connection
     const gathering = this.#gathering
-    for (let at = 0; at < outgoing.count && gathering.hasRoom; at++) {
+    for (let at = 0; at < outgoing.count && gathering.hasCapacity; at++) {
       const place = this.#book.placeOf(outgoing.slab(at))
       if (place < 0) break
       gathering.add(place, outgoing.offset(at), outgoing.length(at))
@@ -64,7 +64,7 @@ export class SendBatcher {
   /** In the place of what was gathered; where it lies. -1: there is no slab, and all is as it was. */
   #gatherCopy(queue: SliceQueue): number {
     const { arena } = this.#book
-    const place = (queue.bytes > slabBytes ? arena.takeLarge() : null) ?? arena.take()
+    const place = (queue.bytes > slabBytes ? arena.acquireLarge() : null) ?? arena.acquire()
     if (place === null) return -1
     this.#gathering.clear()
     this.#gathering.add(place, 0, queue.copyInto(arena.view(place), this.#book))

@@ -1,4 +1,4 @@
-import { tryAgain } from '../../kernel/syscalls.ts'
+import { wouldBlock } from '../../kernel/syscalls.ts'
 import type { Ring } from '../../kernel/uring/ring.ts'
 import type { Sockets } from '../../kernel/sockets.ts'
 import type { SendBatcher } from './send-batcher.ts'
@@ -90,18 +90,18 @@ export class Sender {
   /** The kernel says when it takes more, or that it is connected. */
   awaitRoom(connection: RingConnection): void {
     connection.isStalled = true
-    if (connection.isConnected) this.#deps.ring.whenWritable(connection, 'writable')
-    else this.#deps.ring.whenConnected(connection)
+    if (connection.isConnected) this.#deps.ring.pollWritable(connection, 'writable')
+    else this.#deps.ring.pollConnected(connection)
     this.#deps.turns.want()
   }
 
   sent(connection: RingConnection, value: number): void {
     const { outgoing, sendingCopy } = connection
     connection.isSending = false
-    if (sendingCopy >= 0) this.#deps.ring.arena.give(sendingCopy)
+    if (sendingCopy >= 0) this.#deps.ring.arena.release(sendingCopy)
     if (connection.isGone) return
     if (value > 0) this.#deps.packer.sent(outgoing, value)
-    if (value === tryAgain) return this.awaitRoom(connection)
+    if (value === wouldBlock) return this.awaitRoom(connection)
     if (value < 0) return this.#deps.onFailed(connection, value)
     if (!outgoing.isEmpty || connection.isFinDue || connection.isCloseDue) {
       this.flushLater(connection)
@@ -126,7 +126,7 @@ export class Sender {
     // A short question is not kept back, being the first: most connections are saved a call.
     if (connection.mayDelay && (connection.hasSent || connection.sendingBytes > shortBytes)) {
       connection.mayDelay = false
-      this.#deps.sockets.sendAtOnce(connection.fd)
+      this.#deps.sockets.setNoDelay(connection.fd)
     }
     connection.hasSent = true
     this.#sending[this.#sendingCount] = connection
@@ -145,7 +145,7 @@ export class Sender {
     connection.hasSentFin = true
     // Else it is closed now, which says the same; but not of whom a reset follows.
     if (!connection.hasToldEnd || connection.isSilent)
-      this.#deps.sockets.shutdownSending(connection.fd)
+      this.#deps.sockets.shutdownWrite(connection.fd)
     this.#deps.onFinSent(connection)
   }
 }

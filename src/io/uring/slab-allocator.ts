@@ -1,5 +1,4 @@
-import { headroom, slabBytes, type Arena } from '../../kernel/arena.ts'
-import { slotOf } from '../../kernel/slab-id.ts'
+import { headroom, slabBytes, slabSlot, type Arena } from '../../kernel/arena.ts'
 import { copyBytes } from '../../wire/copy-bytes.ts'
 import type { Slab, SlabOwner } from '../loop.ts'
 import { nowhere, SlabTable, type SlabEntry } from './slab-table.ts'
@@ -54,7 +53,7 @@ export class SlabAllocator {
   /** In the arena, while that has room to spare. */
   allocate(length: number, owner?: SlabOwner): Slab {
     const fits = headroom + length <= slabBytes && !this.#isScarce()
-    const place = fits ? this.arena.take() : null
+    const place = fits ? this.arena.acquire() : null
     if (place !== null) return this.#hold(place, length, owner)
     return this.#table.add(new Uint8Array(headroom + length), owner, length).slab
   }
@@ -95,12 +94,12 @@ export class SlabAllocator {
   }
 
   #isScarce(): boolean {
-    return 4 * this.arena.free < this.arena.count
+    return 4 * this.arena.freeCount < this.arena.count
   }
 
   #leave(entry: SlabEntry): void {
-    this.#slabs[slotOf(entry.place)] = nowhere
-    this.arena.give(entry.place)
+    this.#slabs[slabSlot(entry.place)] = nowhere
+    this.arena.release(entry.place)
     entry.place = nowhere
   }
 
@@ -109,7 +108,7 @@ export class SlabAllocator {
     entry.place = place
     entry.filled = headroom + length
     entry.cameIn = this.#turn
-    this.#slabs[slotOf(place)] = entry.slab
+    this.#slabs[slabSlot(place)] = entry.slab
     return entry.slab
   }
 }

@@ -1,5 +1,5 @@
 import { assert } from '../../../mesh/base/assert.ts'
-import { slabSlots, slotOf, successorOf } from '../../kernel/slab-id.ts'
+import { maxSlabSlots, slabSlot, nextSlabId } from '../../kernel/arena.ts'
 import type { Slab, SlabOwner } from '../loop.ts'
 
 export const nowhere = -1
@@ -43,14 +43,14 @@ export class SlabTable {
   }
 
   of(slab: Slab): SlabEntry {
-    const entry = this.#entries[slotOf(slab)]
+    const entry = this.#entries[slabSlot(slab)]
     assert(entry?.slab === slab && entry.isHeld, 'a slab is not used after it was given back')
     return entry
   }
 
   release(entry: SlabEntry): void {
     const { owner } = entry
-    entry.slab = successorOf(entry.slab) as Slab
+    entry.slab = nextSlabId(entry.slab) as Slab
     entry.isHeld = false
     entry.memory = nothing
     entry.owner = undefined
@@ -59,7 +59,7 @@ export class SlabTable {
   }
 
   #newEntry(): SlabEntry {
-    assert(this.#entries.length < slabSlots, 'no loop has as many slabs at once')
+    assert(this.#entries.length < maxSlabSlots, 'no loop has as many slabs at once')
     const entry = new SlabEntry(this.#entries.length)
     this.#entries.push(entry)
     return entry

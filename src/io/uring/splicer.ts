@@ -1,4 +1,4 @@
-import { tryAgain } from '../../kernel/syscalls.ts'
+import { wouldBlock } from '../../kernel/syscalls.ts'
 import type { Pipe } from '../../kernel/pipe.ts'
 import type { Ring } from '../../kernel/uring/ring.ts'
 import type { Sockets } from '../../kernel/sockets.ts'
@@ -49,7 +49,7 @@ export class Splicer {
     const { passage } = source
     // Whoever joined them ends the other one as well.
     if (source.isGone || passage === null || passage.target.isSilent) return
-    passage.pipe ??= this.#pipes.pop() ?? this.#deps.sockets.pipe()
+    passage.pipe ??= this.#pipes.pop() ?? this.#deps.sockets.createPipe()
     if (passage.pipe === null) this.#end(source)
     else this.#move(source, passage, passage.pipe)
   }
@@ -70,13 +70,13 @@ export class Splicer {
       if (pipe.bytes === 0) {
         const taken = pipe.fill(source.fd)
         // At an urgent byte splice finds nothing, or an end that is none. Only a receive gets past it.
-        if (taken === 0 || (taken === tryAgain && round === 0)) return this.#end(source)
-        if (taken === tryAgain) break
+        if (taken === 0 || (taken === wouldBlock && round === 0)) return this.#end(source)
+        if (taken === wouldBlock) break
         if (taken < 0) return this.#deps.onSourceFailed(source, taken)
         if (taken < streamBytes) passage.isLast = true
       }
-      const given = pipe.empty(target.fd)
-      if (given === tryAgain) break
+      const given = pipe.drain(target.fd)
+      if (given === wouldBlock) break
       if (given < 0) {
         this.#deps.onTargetFailed(target, given)
         return this.#end(source)
@@ -106,8 +106,8 @@ export class Splicer {
   #await(source: RingConnection, full?: RingConnection): void {
     const { slot, generation } = source
     source.isReceiving = true
-    if (full === undefined) this.#deps.ring.whenReadable(source)
-    else this.#deps.ring.whenWritable({ fd: full.fd, slot, generation }, 'ready')
+    if (full === undefined) this.#deps.ring.pollReadable(source)
+    else this.#deps.ring.pollWritable({ fd: full.fd, slot, generation }, 'ready')
     this.#deps.turns.want()
   }
 }

@@ -1,72 +1,81 @@
 import { assert } from '../../../mesh/base/assert.ts'
-import { nativeCalls } from '../syscalls.ts'
-import type { TlsType } from '../thread-resources.ts'
-import { native, type Native } from '../native.ts'
+import { lazyNative, type NativeBinder } from '../native.ts'
+import { getSyscalls, type TlsObjectType } from '../syscalls.ts'
 
-export type TlsCalls = ReturnType<typeof bindCalls>
+/** The functions of Node's OpenSSL, with helpers for native memory, bound for one thread. */
+export type OpenSsl = ReturnType<typeof bindOpenSsl>
 
-export const tlsCalls: () => TlsCalls | null = native(bindCalls)
+/** Returns this thread's OpenSSL bindings, or null if Node lacks `node:ffi`. */
+export const getOpenSsl: () => OpenSsl | null = lazyNative(bindOpenSsl)
 
-function bindCalls(from: Native) {
-  const { memory, view } = from
+function bindOpenSsl(binder: NativeBinder) {
+  const { ffi, view } = binder
   const read = (address: bigint, length: number): Buffer =>
-    Buffer.from(memory.toArrayBuffer(address, length))
-  const openssl = from.functionsOf('openssl')
-  const kernel = nativeCalls()
-  const made = (type: TlsType, address: bigint): bigint => {
-    kernel?.estate?.made(type, address)
+    Buffer.from(ffi.toArrayBuffer(address, length))
+  const openssl = binder.bindFunctions('openssl')
+  const kernel = getSyscalls()
+  const track = (type: TlsObjectType, address: bigint): bigint => {
+    kernel?.estate?.trackTlsObject(type, address)
     return address
   }
-  const free = (type: TlsType, address: bigint): void => {
-    kernel?.estate?.freed(type, address)
+  const free = (type: TlsObjectType, address: bigint): void => {
+    kernel?.estate?.untrackTlsObject(type, address)
     openssl[`${type}_free`](address)
   }
-  // The same few slabs come again and again, and to ask Node costs more than the call they are for.
+  // Addresses are cached: the same slabs recur, and `getRawPointer` costs more than the OpenSSL
+  // call.
   const addresses = new WeakMap<Uint8Array, bigint>()
-  const locate = (bytes: Uint8Array): bigint => {
-    const address = memory.getRawPointer(bytes)
+  const lookUpAddress = (bytes: Uint8Array): bigint => {
+    const address = ffi.getRawPointer(bytes)
     addresses.set(bytes, address)
     return address
   }
   return {
     ...openssl,
-    SSL_CTX_new: (method: bigint): bigint => made('SSL_CTX', openssl.SSL_CTX_new(method)),
+    SSL_CTX_new: (method: bigint): bigint => track('SSL_CTX', openssl.SSL_CTX_new(method)),
     SSL_CTX_free: (context: bigint): void => free('SSL_CTX', context),
-    SSL_new: (context: bigint): bigint => made('SSL', openssl.SSL_new(context)),
+    SSL_new: (context: bigint): bigint => track('SSL', openssl.SSL_new(context)),
     SSL_free: (session: bigint): void => free('SSL', session),
-    text: (address: bigint): string => memory.toString(address) ?? '',
+    readString: (address: bigint): string => ffi.toString(address) ?? '',
     read,
     view,
-    /** Of a part of these bytes. Whoever calls it keeps them for as long as the address is used. */
+    /**
+     * Returns the address of a slice. The caller must keep `bytes` alive while the address is in
+     * use.
+     */
     address: (bytes: Uint8Array, offset: number, length: number): bigint => {
-      assert(offset >= 0 && length >= 0 && offset + length <= bytes.length, 'a part lies within')
-      const first = addresses.get(bytes) ?? locate(bytes)
-      return offset === 0 ? first : BigInt.asUintN(64, first + BigInt(offset))
+      assert(
+        offset >= 0 && length >= 0 && offset + length <= bytes.length,
+        'the slice is within its buffer',
+      )
+      const base = addresses.get(bytes) ?? lookUpAddress(bytes)
+      return offset === 0 ? base : BigInt.asUintN(64, base + BigInt(offset))
     },
-    /** For `SSL_CTX_set_cert_verify_callback`: who it is, is asked once hands are shaken. */
-    takeAnyCertificate: from.callback('verifyCertificate', () => 1),
-    /** For `SSL_CTX_set_alpn_select_cb`, whose last argument is the one name that is spoken. */
-    chooseProtocol: from.callback(
+    /** For `SSL_CTX_set_cert_verify_callback`. The caller verifies the peer after the handshake. */
+    acceptAnyCertificate: binder.registerCallback('verifyCertificate', () => 1),
+    /**
+     * For `SSL_CTX_set_alpn_select_cb`. Its last argument points to the only supported protocol.
+     */
+    selectAlpn: binder.registerCallback(
       'selectProtocol',
       (_session, chosen, chosenLength, offered, length, wanted) => {
-        const name = read(wanted, 1 + memory.getUint8(wanted))
-        const at = nameAt(read(offered, length), name)
-        if (at < 0) return refuseProtocol
-        memory.setUint64(chosen, 0, offered + BigInt(at + 1))
-        memory.setUint8(chosenLength, 0, name.length - 1)
+        const name = read(wanted, 1 + ffi.getUint8(wanted))
+        const at = findProtocol(read(offered, length), name)
+        if (at < 0) return SSL_TLSEXT_ERR_ALERT_FATAL
+        ffi.setUint64(chosen, 0, offered + BigInt(at + 1))
+        ffi.setUint8(chosenLength, 0, name.length - 1)
         return 0
       },
     ),
   }
 }
 
-/** Where it stands among others, each with its length ahead; -1 when it does not. */
-function nameAt(names: Buffer, name: Buffer): number {
+/** Returns the offset of `name` in an ALPN list of length-prefixed names (RFC 7301 §3.1), or -1. */
+function findProtocol(names: Buffer, name: Buffer): number {
   for (let at = 0; at < names.length; at += 1 + (names[at] ?? 0)) {
     if (name.equals(names.subarray(at, at + name.length))) return at
   }
   return -1
 }
 
-/** SSL_TLSEXT_ERR_ALERT_FATAL. */
-const refuseProtocol = 2
+const SSL_TLSEXT_ERR_ALERT_FATAL = 2

@@ -1,55 +1,54 @@
 import { assert } from '../../../mesh/base/assert.ts'
-import { tlsCalls, type TlsCalls } from './openssl-calls.ts'
+import { getOpenSsl, type OpenSsl } from './openssl-calls.ts'
 
-const control = { mode: 33, chainCertificate: 89, leastVersion: 123 } as const
-const version13 = 0x304n
-/** What is written again after a pause may lie elsewhere by then. */
-const movingWriteBuffer = 2n
-const askForCertificate = 1
+const SSL_CTRL_MODE = 33
+const SSL_CTRL_CHAIN_CERT = 89
+const SSL_CTRL_SET_MIN_PROTO_VERSION = 123
+const TLS1_3_VERSION = 0x304n
+const SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER = 2n
+const SSL_VERIFY_PEER = 1
 
+/** The credentials and the protocol of a `TlsContext`. */
 export interface TlsOptions {
-  /** The own certificate first, then what leads from it to an authority. */
+  /** This node's certificate, followed by its chain towards the CA. */
   readonly certificatesPem: string
   readonly keyPem: string
-  /** The one protocol that is spoken inside. */
+  /** The only ALPN protocol that is offered and accepted. */
   readonly protocol: string
 }
 
 /**
- * Keys and manners of TLS 1.3 between members, both of them with a certificate, for sessions from
- * now on. Nothing is resumed, and nothing that the peer shows is verified here. The key stays in
- * memory.
+ * An `SSL_CTX` for mutual TLS 1.3 between cluster members. Session resumption is off. The peer's
+ * certificate is requested but not verified here; the caller does that after the handshake. The
+ * private key is never written to disk.
  */
 export class TlsContext {
-  readonly calls: TlsCalls
-  /** Null once it is freed; sessions that it was made for live on. */
+  readonly calls: OpenSsl
+  /** Null once freed. Sessions that were created from it remain valid. */
   #context: bigint | null
 
+  /** @throws Error if the key cannot be parsed or does not match the certificate. */
   constructor({ certificatesPem, keyPem, protocol }: TlsOptions) {
-    const calls = tlsCalls()
-    assert(calls !== null, 'whoever has a ring has node:ffi')
+    const calls = getOpenSsl()
+    assert(calls !== null, 'node:ffi is available wherever io_uring is used')
     this.calls = calls
     const name = protocolName(protocol)
     const context = calls.SSL_CTX_new(calls.TLS_method())
     this.#context = context
-    calls.SSL_CTX_ctrl(context, control.leastVersion, version13, 0n)
-    calls.SSL_CTX_ctrl(context, control.mode, movingWriteBuffer, 0n)
+    calls.SSL_CTX_ctrl(context, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_3_VERSION, 0n)
+    calls.SSL_CTX_ctrl(context, SSL_CTRL_MODE, SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER, 0n)
     calls.SSL_CTX_set_num_tickets(context, 0n)
-    calls.SSL_CTX_set_verify(context, askForCertificate, 0n)
-    calls.SSL_CTX_set_cert_verify_callback(context, calls.takeAnyCertificate, 0n)
+    calls.SSL_CTX_set_verify(context, SSL_VERIFY_PEER, 0n)
+    calls.SSL_CTX_set_cert_verify_callback(context, calls.acceptAnyCertificate, 0n)
     calls.SSL_CTX_set_alpn_protos(context, name, name.length)
-    calls.SSL_CTX_set_alpn_select_cb(
-      context,
-      calls.chooseProtocol,
-      calls.address(name, 0, name.length),
-    )
+    calls.SSL_CTX_set_alpn_select_cb(context, calls.selectAlpn, calls.address(name, 0, name.length))
     this.#useCertificates(context, certificatesPem)
     this.#useKey(context, keyPem)
   }
 
-  /** For a session, which frees it. */
-  open(): bigint {
-    if (this.#context === null) throw new Error('this TLS context is no more')
+  /** Creates an `SSL`, which the caller must free. */
+  createSsl(): bigint {
+    if (this.#context === null) throw new Error('the TLS context was freed')
     return this.calls.SSL_new(this.#context)
   }
 
@@ -60,61 +59,61 @@ export class TlsContext {
 
   #useCertificates(context: bigint, pem: string): void {
     const { calls } = this
-    const text = this.#textOf(pem)
+    const bio = this.#bioOf(pem)
     for (let count = 0; ; count++) {
-      const certificate = calls.PEM_read_bio_X509(text, 0n, 0n, 0n)
+      const certificate = calls.PEM_read_bio_X509(bio, 0n, 0n, 0n)
       if (certificate === 0n) break
       if (count > 0) {
-        // Takes it over.
-        calls.SSL_CTX_ctrl(context, control.chainCertificate, 0n, certificate)
+        // `SSL_CTX_add0_chain_cert` takes ownership of the certificate.
+        calls.SSL_CTX_ctrl(context, SSL_CTRL_CHAIN_CERT, 0n, certificate)
         continue
       }
       calls.SSL_CTX_use_certificate(context, certificate)
       calls.X509_free(certificate)
     }
-    calls.BIO_free(text)
-    // That there was nothing more to read is no error.
+    calls.BIO_free(bio)
+    // Reading past the last certificate leaves an error in the queue.
     calls.ERR_clear_error()
   }
 
   #useKey(context: bigint, pem: string): void {
     const { calls } = this
-    const text = this.#textOf(pem)
-    const key = calls.PEM_read_bio_PrivateKey(text, 0n, 0n, 0n)
-    calls.BIO_free(text)
+    const bio = this.#bioOf(pem)
+    const key = calls.PEM_read_bio_PrivateKey(bio, 0n, 0n, 0n)
+    calls.BIO_free(bio)
     const isUsed = key !== 0n && calls.SSL_CTX_use_PrivateKey(context, key) === 1
     calls.EVP_PKEY_free(key)
     if (isUsed) return
     this.free()
-    throw new Error(`the key of this node does not serve: ${lastError(calls)}`)
+    throw new Error(`cannot use this node's TLS key: ${takeError(calls)}`)
   }
 
-  /** A BIO to read it from. */
-  #textOf(pem: string): bigint {
+  /** Copies `pem` into a memory BIO, which the caller must free. */
+  #bioOf(pem: string): bigint {
     const { calls } = this
     const bytes = Buffer.from(pem, 'latin1')
-    const text = calls.BIO_new(calls.BIO_s_mem())
-    calls.BIO_write(text, bytes, bytes.length)
+    const bio = calls.BIO_new(calls.BIO_s_mem())
+    calls.BIO_write(bio, bytes, bytes.length)
     bytes.fill(0)
-    return text
+    return bio
   }
 }
 
-/** OpenSSL looks at them in every handshake, for as long as the process lives. */
+/** OpenSSL reads these buffers in every handshake, so they are never freed. */
 const protocolNames = new Map<string, Buffer>()
 
-/** Behind its length. */
+/** Returns the length-prefixed ALPN name. */
 function protocolName(protocol: string): Buffer {
-  const known = protocolNames.get(protocol)
-  if (known !== undefined) return known
+  const cached = protocolNames.get(protocol)
+  if (cached !== undefined) return cached
   const name = Buffer.from(`${String.fromCharCode(protocol.length)}${protocol}`, 'latin1')
   protocolNames.set(protocol, name)
   return name
 }
 
-/** OpenSSL's own words for what went wrong first; forgets the rest. */
-export function lastError(calls: TlsCalls): string {
+/** Returns the reason of the oldest error in OpenSSL's error queue, and clears the queue. */
+export function takeError(calls: OpenSsl): string {
   const reason = calls.ERR_reason_error_string(calls.ERR_get_error())
   calls.ERR_clear_error()
-  return reason === 0n ? 'no reason given' : calls.text(reason)
+  return reason === 0n ? 'no reason given' : calls.readString(reason)
 }

@@ -1,110 +1,118 @@
 import { assert } from '../../../mesh/base/assert.ts'
-import type { TlsCalls } from './openssl-calls.ts'
-import { lastError, type TlsContext } from './tls-context.ts'
-import { ReadBio } from './read-bio.ts'
+import type { OpenSsl } from './openssl-calls.ts'
+import { takeError, type TlsContext } from './tls-context.ts'
 
-/** Of `SSL_get_error`. */
-const outcome = { wantsMore: 2, farewell: 6 } as const
-const certificateBytes = 16 * 1024
-const shownMax = 16
+const SSL_ERROR_WANT_READ = 2
+const SSL_ERROR_ZERO_RETURN = 6
+const maxCertificateBytes = 16 * 1024
+const maxChainLength = 16
 
 /**
- * One TLS connection that knows nothing of sockets: what came is fed to it, what it seals is taken
- * from it, and in between lie the bytes that are meant.
+ * One TLS connection over memory BIOs, independent of any socket. Ciphertext goes in through `feed`
+ * and out through `readCiphertext`. Plaintext goes through `read` and `write`.
  */
 export class TlsSession {
-  /** Why nothing more can be read or written; null while all is well. */
-  fault: string | null = null
-  readonly #calls: TlsCalls
+  /** Why the session can no longer read or write. Null while it works. */
+  error: string | null = null
+  readonly #calls: OpenSsl
   readonly #isServer: boolean
-  readonly #incoming: ReadBio
-  readonly #outgoing: bigint
+  readonly #readBio: ReadBio
+  readonly #writeBio: bigint
   /** Null once it is freed. */
   #session: bigint | null
 
   constructor(context: TlsContext, isServer: boolean) {
     const { calls } = context
-    const session = context.open()
+    const session = context.createSsl()
     this.#calls = calls
     this.#isServer = isServer
     this.#session = session
-    this.#incoming = new ReadBio(calls)
-    this.#outgoing = calls.BIO_new(calls.BIO_s_mem())
+    this.#readBio = new ReadBio(calls)
+    this.#writeBio = calls.BIO_new(calls.BIO_s_mem())
     // Both are freed with the session.
-    calls.SSL_set_bio(session, this.#incoming.bio, this.#outgoing)
+    calls.SSL_set_bio(session, this.#readBio.bio, this.#writeBio)
     if (isServer) calls.SSL_set_accept_state(session)
     else calls.SSL_set_connect_state(session)
   }
 
-  /** What the peer has sent. It is not copied: it stays as it is until `read` has no more. */
-  feed(sealed: Uint8Array, offset: number, length: number): void {
-    this.#use()
-    this.#incoming.lend(sealed, offset, length)
+  /**
+   * Supplies ciphertext from the peer. It is not copied, and must not change until `read` returns
+   * 0.
+   */
+  feed(ciphertext: Uint8Array, offset: number, length: number): void {
+    this.#ssl()
+    this.#readBio.setBuffer(ciphertext, offset, length)
   }
 
-  /** Takes at most so much of what is to be sent to the peer; 0 when there is nothing more. */
-  takeSealed(into: Uint8Array, offset: number, most: number): number {
-    this.#use()
-    const room = this.#calls.address(into, offset, most)
-    return Math.max(0, this.#calls.BIO_read(this.#outgoing, room, most))
+  /**
+   * Takes up to `maxBytes` of the ciphertext for the peer. Returns the count, 0 if none is pending.
+   */
+  readCiphertext(into: Uint8Array, offset: number, maxBytes: number): number {
+    this.#ssl()
+    const address = this.#calls.address(into, offset, maxBytes)
+    return Math.max(0, this.#calls.BIO_read(this.#writeBio, address, maxBytes))
   }
 
-  /** True once hands are shaken; until then, and after a fault, false. */
-  shakeHands(): boolean {
-    const session = this.#useAfresh()
+  /** Advances the handshake. Returns true when it is complete. A failure sets `error`. */
+  handshake(): boolean {
+    const session = this.#sslWithoutErrors()
     const result = this.#calls.SSL_do_handshake(session)
-    if (result !== 1) this.#judge(session, result)
+    if (result !== 1) this.#recordError(session, result)
     return result === 1
   }
 
-  /** Fills it as far as there is something to read; how far. */
+  /** Decrypts as much as is available and fits. Returns the byte count. A failure sets `error`. */
   read(into: Uint8Array): number {
-    const session = this.#useAfresh()
+    const session = this.#sslWithoutErrors()
     let length = 0
     while (length < into.length) {
-      const room = into.length - length
-      const count = this.#calls.SSL_read(session, this.#calls.address(into, length, room), room)
+      const capacity = into.length - length
+      const count = this.#calls.SSL_read(
+        session,
+        this.#calls.address(into, length, capacity),
+        capacity,
+      )
       if (count <= 0) {
-        this.#judge(session, count)
+        this.#recordError(session, count)
         break
       }
       length += count
-      // Else it would look for the next record, find none and say so at length.
-      if (this.#incoming.isEmpty) break
+      // Skip the call that would only fail with SSL_ERROR_WANT_READ, which is expensive.
+      if (this.#readBio.isEmpty) break
     }
     return length
   }
 
   write(bytes: Uint8Array, offset: number, length: number): void {
-    const session = this.#use()
+    const session = this.#ssl()
     const count = this.#calls.SSL_write(session, this.#calls.address(bytes, offset, length), length)
-    // Memory takes all: there is nothing to wait for.
-    if (count !== length) this.fault ??= lastError(this.#calls)
+    // A memory BIO accepts everything, so a short write is an error.
+    if (count !== length) this.error ??= takeError(this.#calls)
   }
 
-  /** Whether the peer asked for the protocol that is spoken inside. */
+  /** Whether ALPN selected the protocol. */
   get hasProtocol(): boolean {
     const name = new BigUint64Array(1)
     const length = new Uint32Array(1)
-    this.#calls.SSL_get0_alpn_selected(this.#use(), name, length)
+    this.#calls.SSL_get0_alpn_selected(this.#ssl(), name, length)
     return length[0] !== 0
   }
 
-  /** What the peer has shown, its own first, in DER; nothing of it is verified. */
-  get shownCertificates(): readonly Uint8Array[] {
-    const session = this.#use()
+  /** The peer's certificates in DER, leaf first. They are not verified. */
+  get peerCertificates(): readonly Uint8Array[] {
+    const session = this.#ssl()
     const calls = this.#calls
-    const own = calls.SSL_get1_peer_certificate(session)
-    if (own === 0n) return []
-    const shown = [this.#encoded(own)]
-    calls.X509_free(own)
+    const leaf = calls.SSL_get1_peer_certificate(session)
+    if (leaf === 0n) return []
+    const certificates = [this.#toDer(leaf)]
+    calls.X509_free(leaf)
     const chain = calls.SSL_get_peer_cert_chain(session)
-    const count = chain === 0n ? 0 : Math.min(calls.OPENSSL_sk_num(chain), shownMax)
-    // Only a client finds the peer's own there once more.
+    const count = chain === 0n ? 0 : Math.min(calls.OPENSSL_sk_num(chain), maxChainLength)
+    // On the client side, the chain also includes the leaf.
     for (let at = this.#isServer ? 0 : 1; at < count; at++) {
-      shown.push(this.#encoded(calls.OPENSSL_sk_value(chain, at)))
+      certificates.push(this.#toDer(calls.OPENSSL_sk_value(chain, at)))
     }
-    return shown
+    return certificates
   }
 
   free(): void {
@@ -112,31 +120,78 @@ export class TlsSession {
     this.#session = null
   }
 
-  #use(): bigint {
-    assert(this.#session !== null, 'a session is used until it is freed')
+  #ssl(): bigint {
+    assert(this.#session !== null, 'the session is not freed')
     return this.#session
   }
 
-  /** For a call whose outcome is asked for: Node's own errors must not be taken for it. */
-  #useAfresh(): bigint {
-    // To look costs a fifth of what it costs to clear.
+  /** Use before a call whose error is inspected: Node shares this thread's OpenSSL error queue. */
+  #sslWithoutErrors(): bigint {
+    // Peeking costs a fifth as much as clearing.
     if (this.#calls.ERR_peek_error() !== 0) this.#calls.ERR_clear_error()
-    return this.#use()
+    return this.#ssl()
   }
 
-  #judge(session: bigint, result: number): void {
-    const found = this.#calls.SSL_get_error(session, result)
-    if (found === outcome.wantsMore && this.#incoming.isEmpty) return
-    this.fault ??= found === outcome.farewell ? 'closed by the peer' : lastError(this.#calls)
+  #recordError(session: bigint, result: number): void {
+    const code = this.#calls.SSL_get_error(session, result)
+    if (code === SSL_ERROR_WANT_READ && this.#readBio.isEmpty) return
+    this.error ??= code === SSL_ERROR_ZERO_RETURN ? 'closed by the peer' : takeError(this.#calls)
   }
 
-  #encoded(certificate: bigint): Uint8Array {
+  #toDer(certificate: bigint): Uint8Array {
     const calls = this.#calls
-    const room = Buffer.alloc(certificateBytes)
-    const text = calls.BIO_new(calls.BIO_s_mem())
-    calls.i2d_X509_bio(text, certificate)
-    const length = calls.BIO_read(text, room, room.length)
-    calls.BIO_free(text)
-    return room.subarray(0, Math.max(0, length))
+    const der = Buffer.alloc(maxCertificateBytes)
+    const bio = calls.BIO_new(calls.BIO_s_mem())
+    calls.i2d_X509_bio(bio, certificate)
+    const length = calls.BIO_read(bio, der, der.length)
+    calls.BIO_free(bio)
+    return der.subarray(0, Math.max(0, length))
+  }
+}
+
+const BIO_C_GET_BUF_MEM_PTR = 115
+const BIO_C_SET_BUF_MEM_EOF_RETURN = 130
+const retryAtEof = -1n
+/**
+ * `BUF_MEM` of <openssl/buffer.h>. `length` and `max` index 32-bit words, and `data` 64-bit words.
+ */
+const bufMem = { bytes: 24, length: 0, data: 1, max: 4 } as const
+const emptyBuffer: Uint8Array = new Uint8Array(1)
+
+/**
+ * A read-only memory BIO that is pointed at received bytes, so that OpenSSL reads them in place.
+ * Writing to an ordinary memory BIO would cost a call, a `memset` and a copy.
+ */
+class ReadBio {
+  /** The session takes ownership and frees it. This object must not be used after that. */
+  readonly bio: bigint
+  readonly #calls: OpenSsl
+  readonly #words: Int32Array
+  readonly #pointers: BigUint64Array
+  /** Keeps the bytes alive while OpenSSL has their address. */
+  #buffer = emptyBuffer
+
+  constructor(calls: OpenSsl) {
+    this.#calls = calls
+    this.bio = calls.BIO_new_mem_buf(this.#buffer, 0)
+    assert(this.bio !== 0n, 'OpenSSL allocated the BIO')
+    calls.BIO_ctrl(this.bio, BIO_C_SET_BUF_MEM_EOF_RETURN, retryAtEof, 0n)
+    const pointer = new BigUint64Array(1)
+    calls.BIO_ctrl(this.bio, BIO_C_GET_BUF_MEM_PTR, 0n, pointer)
+    const memory = calls.view(pointer[0] ?? 0n, bufMem.bytes)
+    this.#words = new Int32Array(memory)
+    this.#pointers = new BigUint64Array(memory)
+  }
+
+  get isEmpty(): boolean {
+    return this.#words[bufMem.length] === 0
+  }
+
+  setBuffer(bytes: Uint8Array, offset: number, length: number): void {
+    assert(this.isEmpty, 'the previous input was consumed')
+    this.#buffer = bytes
+    this.#pointers[bufMem.data] = this.#calls.address(bytes, offset, length)
+    this.#words[bufMem.length] = length
+    this.#words[bufMem.max] = length
   }
 }

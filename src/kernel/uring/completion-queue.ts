@@ -1,90 +1,111 @@
-/** What an operation was, in the bits of its tag above the slot. */
-export const kind = {
+/**
+ * The kind of an operation. The low word of `user_data` (the tag) holds it above the 20-bit slot.
+ */
+export const opKind = {
   receive: 0,
   send: 1,
   writable: 2,
   accept: 3,
   ready: 4,
-  guest: 5,
-  stranded: 6,
-  node: 7,
+  handoff: 5,
+  handoffFailed: 6,
+  nodeEvent: 7,
   tick: 8,
   ignored: 9,
 } as const
 
-/** A queue full each: more than a process can have descriptors. */
-const roundsMost = 64
+/** Each round drains a full queue. 64 of them hold more CQEs than a process has descriptors. */
+const maxDrainRounds = 64
 
-/** Where in a ring's memory it lies, counted in words. */
+/**
+ * The completion queue's fields in the ring mapping, as 32-bit word offsets, and its index mask.
+ */
 export interface CqOffsets {
-  readonly doneHeadAt: number
-  readonly doneTailAt: number
-  readonly doneMask: number
-  readonly doneAt: number
+  readonly cqHead: number
+  readonly cqTail: number
+  readonly cqMask: number
+  readonly cqes: number
 }
 
-/** What the kernel says that it has done: it adds at one end, we take from the other. */
+/** Adds the word offsets of the submission queue's head and tail. */
+export interface RingOffsets extends CqOffsets {
+  readonly sqHead: number
+  readonly sqTail: number
+}
+
+/** The addresses of a ring's two mappings: the queues, and the array of SQEs. */
+export interface RingMappings {
+  readonly queues: bigint
+  readonly sqes: bigint
+}
+
+/** The consumer side of io_uring's completion queue (CQ). See io_uring(7). */
 export class CompletionQueue {
   readonly #words: Int32Array
-  readonly #places: CqOffsets
-  /** How many were taken. Others may see it: who dies of what it was told has heard it. */
-  readonly #taken: Int32Array
+  readonly #offsets: CqOffsets
+  /**
+   * The count of consumed CQEs. It may be in shared memory, so that a CQE whose handler kills the
+   * thread is not processed again by `ThreadResources.reclaim`.
+   */
+  readonly #head: Int32Array
 
-  constructor(words: Int32Array, places: CqOffsets, taken: Int32Array) {
+  constructor(words: Int32Array, offsets: CqOffsets, head: Int32Array) {
     this.#words = words
-    this.#places = places
-    this.#taken = taken
+    this.#offsets = offsets
+    this.#head = head
   }
 
-  /** Of those that are there now. */
-  get end(): number {
-    return Atomics.load(this.#words, this.#places.doneTailAt)
+  /** The position after the last CQE that the kernel has posted. */
+  get tail(): number {
+    return Atomics.load(this.#words, this.#offsets.cqTail)
   }
 
-  get taken(): number {
-    return this.#taken[0] ?? 0
+  get head(): number {
+    return this.#head[0] ?? 0
   }
 
-  /** Of whom the next one tells, and nobody else hears; negative: of none. */
-  get client(): number {
+  /** The client socket that only the next CQE refers to, or a negative number if it has none. */
+  get nextClient(): number {
     return this.#clientAt(this.#nextAt())
   }
 
-  /** Where among the words the next one lies: its tag, then its generation, value and flags. */
-  take(): number {
+  /**
+   * Consumes a CQE and returns its word offset. Its words are tag, generation, `res` and `flags`.
+   */
+  consume(): number {
     const next = this.#nextAt()
-    this.#taken[0] = this.taken + 1
+    this.#head[0] = this.head + 1
     return next
   }
 
-  /** The kernel may write over what was taken. */
-  free(): void {
-    Atomics.store(this.#words, this.#places.doneHeadAt, this.taken)
+  /** Publishes the head, so that the kernel may overwrite the consumed CQEs. */
+  advance(): void {
+    Atomics.store(this.#words, this.#offsets.cqHead, this.head)
   }
 
-  /** All that are left. For whom there was no room here, the kernel is asked to `collect`. */
-  *clients(collect: () => void): Generator<number> {
-    for (let round = 0; round < roundsMost && this.taken !== this.end; round++) {
-      const { end } = this
-      while (this.taken !== end) {
-        const { client } = this
-        this.take()
+  /** Consumes all CQEs and yields their client sockets. `flushOverflow` must enter the ring. */
+  *drainClients(flushOverflow: () => void): Generator<number> {
+    for (let round = 0; round < maxDrainRounds && this.head !== this.tail; round++) {
+      const { tail } = this
+      while (this.head !== tail) {
+        const { nextClient: client } = this
+        this.consume()
         if (client >= 0) yield client
       }
-      this.free()
-      collect()
+      this.advance()
+      flushOverflow()
     }
   }
 
   #nextAt(): number {
-    const { doneAt, doneMask } = this.#places
-    return doneAt + ((this.taken & doneMask) << 2)
+    const { cqes, cqMask } = this.#offsets
+    return cqes + ((this.head & cqMask) << 2)
   }
 
-  /** Whom the kernel accepted, or another ring gave or did not take. */
+  /** A CQE carries a client after an accept, a hand-off from another ring, or a failed hand-off. */
   #clientAt(at: number): number {
-    const what = (this.#words[at] ?? 0) >>> 20
-    if (what === kind.stranded) return this.#words[at + 1] ?? -1
-    return what === kind.accept || what === kind.guest ? (this.#words[at + 2] ?? -1) : -1
+    const kind = (this.#words[at] ?? 0) >>> 20
+    if (kind === opKind.handoffFailed) return this.#words[at + 1] ?? -1
+    return kind === opKind.accept || kind === opKind.handoff ? (this.#words[at + 2] ?? -1) : -1
   }
 }

@@ -1,43 +1,46 @@
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { Socket } from 'node:net'
-import { KernelError, nonBlockingOnExec, type Calls } from '../syscalls.ts'
+import { KernelError, O_NONBLOCK_CLOEXEC, type Syscalls } from '../syscalls.ts'
 import type { Mapping } from '../mapping.ts'
 
-const closeOnExec = 0x80000
+const O_CLOEXEC = 0x80000
 
 /**
- * An eventfd that wakes Node's own loop. Node watches pipes but no eventfd: so the eventfd takes the
- * place of a pipe's descriptor before Node looks at it for the first time.
+ * An eventfd through which io_uring wakes Node's event loop.
+ *
+ * This relies on undocumented behaviour of Node. `net.Socket` accepts a pipe but not an eventfd, so
+ * the socket is created on a pipe, and `dup3` replaces the descriptor before libuv first polls it.
+ * libuv's epoll descriptor is then found through `/proc`. `eventfd-waker.test.ts` checks both.
  */
 export class EventfdWaker {
   readonly fd: number
   readonly #socket: Socket
-  /** Unknown while undefined; null: not to be found. */
-  #poller: number | null | undefined
+  /** Undefined until the first wake-up. Null if it was not found. */
+  #epollFd: number | null | undefined
 
-  /** Writes two descriptors into the room. */
-  constructor(calls: Calls, room: Mapping, onRing: () => void) {
-    const words = new Int32Array(room.buffer, 0, 2)
-    const piped = calls.pipe2(room.address, nonBlockingOnExec)
-    const [readable = -1, other = -1] = words
-    const event = calls.eventfd(0, nonBlockingOnExec)
-    if (piped < 0 || event < 0) throw new KernelError('eventfd', calls.errno())
+  /** @param scratch - Memory for the two descriptors that `pipe2` returns. */
+  constructor(calls: Syscalls, scratch: Mapping, onWake: () => void) {
+    const words = new Int32Array(scratch.buffer, 0, 2)
+    const piped = calls.pipe2(scratch.address, O_NONBLOCK_CLOEXEC)
+    const [readFd = -1, writeFd = -1] = words
+    const eventFd = calls.eventfd(0, O_NONBLOCK_CLOEXEC)
+    if (piped < 0 || eventFd < 0) throw new KernelError('eventfd', calls.errno())
     const callback = (): boolean => {
-      this.#poller ??= pollerOf(readable)
-      onRing()
+      this.#epollFd ??= findEpollFd(readFd)
+      onWake()
       return true
     }
     const onread = { buffer: new Uint8Array(8), callback }
-    this.#socket = new Socket({ fd: readable, readable: true, writable: false, onread })
-    calls.dup3(event, readable, closeOnExec)
-    calls.close(event)
-    calls.close(other)
-    this.fd = readable
+    this.#socket = new Socket({ fd: readFd, readable: true, writable: false, onread })
+    calls.dup3(eventFd, readFd, O_CLOEXEC)
+    calls.close(eventFd)
+    calls.close(writeFd)
+    this.fd = readFd
   }
 
-  /** What Node sleeps on, all that it watches: readable when there is something for it. */
-  get poller(): number | null {
-    return this.#poller ?? null
+  /** libuv's epoll descriptor, which is readable when Node has events. Null while it is unknown. */
+  get epollFd(): number | null {
+    return this.#epollFd ?? null
   }
 
   destroy(): void {
@@ -45,24 +48,27 @@ export class EventfdWaker {
   }
 }
 
-/** The epoll instance that watches a descriptor; its own was made shortly before. */
-function pollerOf(fd: number): number | null {
+/**
+ * Finds the epoll instance that watches `fd`. Nearby numbers come first, as it was opened shortly
+ * before.
+ */
+function findEpollFd(fd: number): number | null {
   try {
     const candidates = readdirSync('/proc/self/fd').map(Number)
     candidates.sort((a, b) => Math.abs(a - fd) - Math.abs(b - fd))
     const watched = new RegExp(`^tfd:\\s+${fd} `, 'm')
-    return candidates.find((each) => isPoller(each, watched)) ?? null
+    return candidates.find((candidate) => isEpollWatching(candidate, watched)) ?? null
   } catch {
     return null
   }
 }
 
-function isPoller(fd: number, watched: RegExp): boolean {
+function isEpollWatching(fd: number, watched: RegExp): boolean {
   try {
     if (readlinkSync(`/proc/self/fd/${fd}`) !== 'anon_inode:[eventpoll]') return false
     return watched.test(readFileSync(`/proc/self/fdinfo/${fd}`, 'utf8'))
   } catch {
-    // Closed since the list was made.
+    // The descriptor was closed after the directory was listed.
     return false
   }
 }

@@ -1,32 +1,35 @@
-/** The system call that hands over and collects, and its flag for the latter. */
-export const enterNumber = 426
-export const getEvents = 1
-/** What one asks of a ring, in the kernel's numbers. */
-export const operation = {
-  pollAdd: 6,
-  sendMessage: 9,
-  timeout: 11,
-  accept: 13,
-  cancel: 14,
-  close: 19,
-  send: 26,
-  receive: 27,
-  message: 40,
-} as const
-export const selectBuffer = 1 << 13
-export const silentSuccess = 1 << 14
-/** In the word of the operation: try nothing before there is something. */
-export const pollFirst = 1 << 16
-export const repeatedAccept = 1 << 16
-export const repeatedReceive = 1 << 17
-export const readable = 1
-/** The event of a socket that has room, and no error. */
-export const writable = 4
-/** POLLRDHUP: the peer has half-closed. A ring tells of it whether it was asked for or not. */
-export const halfClosed = 0x2000
-/** In the length of a poll: it tells of every change, until it is cancelled. */
-export const repeatedPoll = 1
-/** MSG_DONTWAIT, MSG_NOSIGNAL, and MSG_WAITALL: to take a part only is a failure, and told. */
+// Constants of the io_uring ABI, under their names in <linux/io_uring.h>. See io_uring_enter(2).
+
+export const SYS_io_uring_setup = 425
+export const SYS_io_uring_enter = 426
+export const SYS_io_uring_register = 427
+export const IORING_ENTER_GETEVENTS = 1
+
+export const IORING_OP_POLL_ADD = 6
+export const IORING_OP_SENDMSG = 9
+export const IORING_OP_TIMEOUT = 11
+export const IORING_OP_ACCEPT = 13
+export const IORING_OP_ASYNC_CANCEL = 14
+export const IORING_OP_CLOSE = 19
+export const IORING_OP_SEND = 26
+export const IORING_OP_RECV = 27
+export const IORING_OP_MSG_RING = 40
+
+// The first word of an SQE holds `opcode`, `flags` (from bit 8) and `ioprio` (from bit 16). These
+// flags are already shifted to their position in that word.
+export const IOSQE_BUFFER_SELECT = 1 << 13
+export const IOSQE_CQE_SKIP_SUCCESS = 1 << 14
+export const IORING_RECVSEND_POLL_FIRST = 1 << 16
+export const IORING_ACCEPT_MULTISHOT = 1 << 16
+export const IORING_RECV_MULTISHOT = 1 << 17
+
+/** Goes into the `len` field of a poll. */
+export const IORING_POLL_ADD_MULTI = 1
+export const POLLIN = 1
+export const POLLOUT = 4
+/** The peer has half-closed. io_uring reports this even if the poll did not ask for it. */
+export const POLLRDHUP = 0x2000
+
+/** `MSG_DONTWAIT | MSG_NOSIGNAL | MSG_WAITALL`. A partial send counts as failed and posts a CQE. */
 export const sendFlags = 0x4140
-/** MSG_MORE. */
-export const moreFollows = 0x8000
+export const MSG_MORE = 0x8000

@@ -1,65 +1,68 @@
-import { headroom, type Arena } from '../arena.ts'
-import type { Calls } from '../syscalls.ts'
+import { headroom, slabSlot, type Arena } from '../arena.ts'
 import { mapAnonymous, writePointer } from '../mapping.ts'
-import { slotOf } from '../slab-id.ts'
+import type { Syscalls } from '../syscalls.ts'
 
-/** Slabs that the kernel holds to receive into, at most. */
-export const heldSmall = 256
-export const heldLarge = 8
-/** What operations know them by. */
+/** The maximum number of slabs of each size that the kernel holds for receiving. */
+export const providedSmallSlabs = 256
+export const providedLargeSlabs = 8
+/** Buffer group ids (`bgid`). */
 export const smallGroup = 0
 export const largeGroup = 1
 
-/** The slabs of one size that the kernel may receive into, in a ring that both sides see. */
+/**
+ * A ring of provided buffers (io_uring_register_buf_ring(3)): the slabs of one size from which the
+ * kernel picks one when data arrives, so that idle connections hold no buffer.
+ */
 export class ProvidedBufferRing {
   readonly address: bigint
-  /** How many the kernel holds at most. */
+  /** The capacity of the ring. */
   readonly count: number
   readonly #arena: Arena
   readonly #isLarge: boolean
   readonly #entries: Int32Array
   readonly #words: Uint16Array
   #tail = 0
-  #held = 0
+  #provided = 0
 
-  /** The count is a power of two. */
+  /** `options.count` must be a power of two. */
   constructor(
-    calls: Calls,
+    calls: Syscalls,
     arena: Arena,
-    of: { readonly count: number; readonly isLarge: boolean },
+    options: { readonly count: number; readonly isLarge: boolean },
   ) {
-    const { address, buffer } = mapAnonymous(calls, of.count * 16)
+    const { address, buffer } = mapAnonymous(calls, options.count * 16)
     this.address = address
-    this.count = of.count
+    this.count = options.count
     this.#arena = arena
-    this.#isLarge = of.isLarge
+    this.#isLarge = options.isLarge
     this.#entries = new Int32Array(buffer)
     this.#words = new Uint16Array(buffer)
   }
 
-  get held(): number {
-    return this.#held
+  get provided(): number {
+    return this.#provided
   }
 
-  /** The kernel has filled one, which is its receiver's now. */
-  taken(): void {
-    this.#held -= 1
+  /** Records that the kernel filled a slab, which now belongs to the receiver. */
+  markConsumed(): void {
+    this.#provided -= 1
   }
 
-  /** As far as there are any. */
+  /** Provides free slabs until the ring is full or the arena is empty. */
   refill(): void {
-    while (this.#held < this.count) {
-      const slab = this.#isLarge ? this.#arena.takeLarge() : this.#arena.take()
+    while (this.#provided < this.count) {
+      const slab = this.#isLarge ? this.#arena.acquireLarge() : this.#arena.acquire()
       if (slab === null) break
       const length = this.#arena.view(slab).length - headroom
       const address = this.#arena.address(slab, headroom, length)
+      // `struct io_uring_buf { addr, len, bid }`. The tail overlays the first entry's last field.
       const at = (this.#tail & (this.count - 1)) * 4
       writePointer(this.#entries, at, address)
       this.#entries[at + 2] = length
-      this.#words[at * 2 + 6] = slotOf(slab)
+      this.#words[at * 2 + 6] = slabSlot(slab)
       this.#tail = (this.#tail + 1) & 0xffff
       this.#words[7] = this.#tail
-      this.#held += 1
+      this.#provided += 1
     }
   }
 }

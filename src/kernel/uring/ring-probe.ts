@@ -1,87 +1,89 @@
 import { release } from 'node:os'
-import { KernelError } from '../syscalls.ts'
-import { heldLarge, heldSmall } from './provided-buffer-ring.ts'
-import { isFiltered, textOf, threadStatus } from '../proc.ts'
-import { Ring } from './ring.ts'
-import { unheard } from './ring-events.ts'
+import { hasSeccompFilter, KernelError, readProcFile, readThreadStatus } from '../syscalls.ts'
+import { providedLargeSlabs, providedSmallSlabs } from './provided-buffer-ring.ts'
+import { noopRingEvents, Ring } from './ring.ts'
 
-/** What a machine says of itself that tells one refusal from another. */
-export interface RingFacts {
-  /** `6.18.44-…` */
+/** The host settings that distinguish the reasons why io_uring is unavailable. */
+export interface KernelInfo {
+  /** The kernel release, such as `6.18.44-generic`. */
   readonly release: string
-  /** Of `kernel.io_uring_disabled`; null before Linux 6.6, which has no such setting. */
+  /** The value of `kernel.io_uring_disabled`. Null before Linux 6.6, which added it. */
   readonly disabled: string | null
-  /** Of this thread, as in `/proc/thread-self/status`. */
+  /** The content of `/proc/thread-self/status`. */
   readonly status: string
 }
 
-const switchName = 'kernel.io_uring_disabled'
-const [firstMajor, firstMinor] = [6, 1] as const
-/** CAP_SYS_ADMIN: to whom has it, a switch at 1 means nothing. */
-const adminBit = 21n
-/** CAP_IPC_LOCK: whoever has it may lock all memory there is. */
-const lockBit = 14n
+const sysctlName = 'kernel.io_uring_disabled'
+const [minMajor, minMinor] = [6, 1] as const
+/** Exempts a process from `io_uring_disabled=1`. */
+const CAP_SYS_ADMIN = 21n
+/** Exempts a process from RLIMIT_MEMLOCK. */
+const CAP_IPC_LOCK = 14n
 
-/** Why there is no ring here, in words for the log. */
-export function ringRefusal(): string | null {
-  if (process.platform !== 'linux') return 'io_uring is a thing of Linux'
+/** Tests whether io_uring works here. Returns null if it does, or else the reason, for the log. */
+export function probeRing(): string | null {
+  if (process.platform !== 'linux') return 'io_uring requires Linux'
   try {
-    return isServed() ? null : 'the kernel makes a ring, but does not do what it is asked'
+    return runSelfTest() ? null : 'the kernel creates a ring but does not complete its operations'
   } catch (error) {
-    if (error instanceof KernelError) return whyRefused(error)
+    if (error instanceof KernelError) return describeRingError(error)
     return error instanceof Error ? error.message : String(error)
   }
 }
 
-export function whyRefused({ code, message }: KernelError): string {
-  return `${explain(code, facts())} (${message})`
+/** Describes a failure to set up a ring, with its likely cause on this host. */
+export function describeRingError({ code, message }: KernelError): string {
+  return `${explainRingError(code, readKernelInfo())} (${message})`
 }
 
-/** Of two things that fail at once it tells in order: of one it would also by chance. */
-function isServed(): boolean {
-  const told: number[] = []
-  const onWritable = (slot: number): number => told.push(slot)
-  const ring = new Ring({ small: heldSmall, large: heldLarge }, { ...unheard, onWritable })
-  for (const slot of [1, 2]) ring.whenConnected({ fd: -1, slot, generation: 0 })
-  ring.turn()
+/** Submits two polls that fail at once and expects both CQEs in order. One could pass by chance. */
+function runSelfTest(): boolean {
+  const completed: number[] = []
+  const onWritable = (slot: number): number => completed.push(slot)
+  const ring = new Ring(
+    { small: providedSmallSlabs, large: providedLargeSlabs },
+    { ...noopRingEvents, onWritable },
+  )
+  for (const slot of [1, 2]) ring.pollConnected({ fd: -1, slot, generation: 0 })
+  ring.runOnce()
   ring.close()
-  return told.join() === '1,2'
+  return completed.join() === '1,2'
 }
 
-/** The kernel answers EPERM, EINVAL or ENOSYS for more than one reason each: what to try differs. */
-export function explain(code: string, { release, disabled, status }: RingFacts): string {
+/** Returns the cause and remedy for an errno name. EPERM, EINVAL and ENOSYS each have several. */
+export function explainRingError(code: string, { release, disabled, status }: KernelInfo): string {
   if (code === 'EPERM' && disabled === '2') {
-    return `the sysctl ${switchName} is 2, which forbids io_uring to all; 0 allows it`
+    return `the sysctl ${sysctlName} is 2, which disables io_uring; set it to 0`
   }
-  if (code === 'EPERM' && disabled === '1' && !isCapable(status, adminBit)) {
-    return `the sysctl ${switchName} is 1, which leaves io_uring to root; 0 allows it`
+  if (code === 'EPERM' && disabled === '1' && !hasCapability(status, CAP_SYS_ADMIN)) {
+    return `the sysctl ${sysctlName} is 1, which restricts io_uring to root; set it to 0`
   }
-  if (code === 'ENOMEM' && !isCapable(status, lockBit)) {
-    return 'rings take more memory than this user may lock; raise `ulimit -l` (LimitMEMLOCK of systemd)'
+  if (code === 'ENOMEM' && !hasCapability(status, CAP_IPC_LOCK)) {
+    return 'io_uring needs more memory than this user may lock; raise `ulimit -l` (LimitMEMLOCK in systemd)'
   }
-  if (code !== 'EPERM' && isOld(release)) {
-    return `Linux ${release} is too old; ${firstMajor}.${firstMinor} or newer has what we need`
+  if (code !== 'EPERM' && isTooOld(release)) {
+    return `Linux ${release} is too old; ${minMajor}.${minMinor} or newer is required`
   }
-  if (isFiltered(status) && ['EPERM', 'EINVAL', 'ENOSYS'].includes(code)) {
-    return 'a seccomp filter forbids io_uring, as that of containers does; allow io_uring_setup, io_uring_enter and io_uring_register in its profile'
+  if (hasSeccompFilter(status) && ['EPERM', 'EINVAL', 'ENOSYS'].includes(code)) {
+    return 'a seccomp filter forbids io_uring, as is usual in containers; allow io_uring_setup, io_uring_enter and io_uring_register in its profile'
   }
-  return 'the kernel refuses'
+  return 'the kernel rejected the call'
 }
 
-function isOld(release: string): boolean {
-  const [major = 0, minor = 0] = release.split('.', 2).map((each) => Number.parseInt(each, 10))
-  return major < firstMajor || (major === firstMajor && minor < firstMinor)
+function isTooOld(release: string): boolean {
+  const [major = 0, minor = 0] = release.split('.', 2).map((part) => Number.parseInt(part, 10))
+  return major < minMajor || (major === minMajor && minor < minMinor)
 }
 
-function isCapable(status: string, bit: bigint): boolean {
+function hasCapability(status: string, bit: bigint): boolean {
   const [, capabilities = '0'] = /^CapEff:\s*([0-9a-f]+)$/m.exec(status) ?? []
   return ((BigInt(`0x${capabilities}`) >> bit) & 1n) === 1n
 }
 
-function facts(): RingFacts {
+function readKernelInfo(): KernelInfo {
   return {
     release: release(),
-    disabled: textOf(`/proc/sys/${switchName.replace('.', '/')}`)?.trim() ?? null,
-    status: threadStatus(),
+    disabled: readProcFile(`/proc/sys/${sysctlName.replace('.', '/')}`)?.trim() ?? null,
+    status: readThreadStatus(),
   }
 }

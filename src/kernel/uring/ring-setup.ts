@@ -1,89 +1,104 @@
-import { KernelError, type Calls } from '../syscalls.ts'
+import { KernelError, type Syscalls } from '../syscalls.ts'
 import { CompletionQueue } from './completion-queue.ts'
-import { empty, map, mapAnonymous, sharedPopulated, type Mapping } from '../mapping.ts'
+import {
+  replaceWithAnonymous,
+  mapMemory,
+  mapAnonymous,
+  MAP_SHARED_POPULATE,
+  type Mapping,
+} from '../mapping.ts'
 
-const setupNumber = 425
-export const submissions = 4096
-export const completions = 16_384
+import { SYS_io_uring_setup } from './opcodes.ts'
+
+/** The sizes of the submission queue and the completion queue. */
+export const sqEntries = 4096
+export const cqEntries = 16_384
 /**
- * CQSIZE, SUBMIT_ALL, COOP_TASKRUN, SINGLE_ISSUER; the last, NO_SQARRAY, is of 6.6. DEFER_TASKRUN
- * would leave a thread that sleeps in Node's loop asleep: newer kernels ring its eventfd 15 ms late.
+ * `IORING_SETUP_` CQSIZE, SUBMIT_ALL, COOP_TASKRUN and SINGLE_ISSUER. DEFER_TASKRUN is not used:
+ * with it, newer kernels signal the eventfd 15 ms late while the thread sleeps in Node's event
+ * loop.
  */
 const setupFlags = (1 << 3) | (1 << 7) | (1 << 8) | (1 << 12)
-const noSubmissionArray = 1 << 16
-const invalid = 22
-const submissionRingOffset = 0n
-const entriesOffset = 0x1000_0000n
+const IORING_SETUP_NO_SQARRAY = 1 << 16
+const EINVAL = 22
+const IORING_OFF_SQ_RING = 0n
+const IORING_OFF_SQES = 0x1000_0000n
 
-/** A ring's memory, shared with the kernel, and where in it things lie, counted in words. */
+/** The memory that a ring shares with the kernel. The numbers are offsets into `words`. */
 export interface RingMemory {
   readonly fd: number
   readonly words: Int32Array
-  readonly entries: Int32Array
-  readonly tailAt: number
-  readonly flagsAt: number
-  readonly done: CompletionQueue
-  readonly doneFlagsAt: number
+  readonly sqes: Int32Array
+  readonly sqTail: number
+  readonly sqFlags: number
+  readonly cq: CompletionQueue
+  readonly cqFlags: number
   readonly mappings: readonly Mapping[]
 }
 
-export function setUpRing(calls: Calls): RingMemory {
-  const { fd, params } = setUp(calls)
-  calls.estate?.opened(fd)
-  const at = (index: number): number => params[index] ?? 0
-  const [entryCount, completionCount] = [at(0), at(1)]
-  const own = 10
-  const done = 20
-  const hasArray = (at(2) & noSubmissionArray) === 0
-  // The array lies behind the completions.
-  const arrayEnd = hasArray ? at(own + 6) + entryCount * 4 : 0
-  const length = Math.max(at(done + 5) + completionCount * 16, arrayEnd)
-  const shared = { flags: sharedPopulated, fd }
-  const ring = map(calls, { ...shared, length, offset: submissionRingOffset })
-  const entries = map(calls, { ...shared, length: entryCount * 64, offset: entriesOffset })
+/**
+ * Creates an io_uring instance and maps its queues. See io_uring_setup(2).
+ *
+ * @throws KernelError if `io_uring_setup` or `mmap` fails.
+ */
+export function setUpRing(calls: Syscalls): RingMemory {
+  const { fd, params } = createRing(calls)
+  calls.estate?.trackFd(fd)
+  const param = (index: number): number => params[index] ?? 0
+  const [entryCount, completionCount] = [param(0), param(1)]
+  // Word offsets of `sq_off` and `cq_off` in `struct io_uring_params`.
+  const sqOff = 10
+  const cqOff = 20
+  const hasArray = (param(2) & IORING_SETUP_NO_SQARRAY) === 0
+  // The SQ index array follows the CQEs.
+  const arrayEnd = hasArray ? param(sqOff + 6) + entryCount * 4 : 0
+  const length = Math.max(param(cqOff + 5) + completionCount * 16, arrayEnd)
+  const shared = { flags: MAP_SHARED_POPULATE, fd }
+  const ring = mapMemory(calls, { ...shared, length, offset: IORING_OFF_SQ_RING })
+  const sqes = mapMemory(calls, { ...shared, length: entryCount * 64, offset: IORING_OFF_SQES })
   const words = new Int32Array(ring.buffer, 0, length >> 2)
   if (hasArray) {
-    const array = at(own + 6) >> 2
-    for (let each = 0; each < entryCount; each++) words[array + each] = each
+    const array = param(sqOff + 6) >> 2
+    for (let index = 0; index < entryCount; index++) words[array + index] = index
   }
-  const places = {
-    doneHeadAt: at(done) >> 2,
-    doneTailAt: at(done + 1) >> 2,
+  const offsets = {
+    doneHeadAt: param(cqOff) >> 2,
+    doneTailAt: param(cqOff + 1) >> 2,
     doneMask: completionCount - 1,
-    doneAt: at(done + 5) >> 2,
-    headAt: at(own) >> 2,
-    tailAt: at(own + 1) >> 2,
+    doneAt: param(cqOff + 5) >> 2,
+    sqHead: param(sqOff) >> 2,
+    sqTail: param(sqOff + 1) >> 2,
   }
-  const mapped = { queues: ring.address, entries: entries.address }
-  const taken = calls.estate?.ringAt(fd, mapped, places) ?? new Int32Array(1)
+  const mapped = { queues: ring.address, sqes: sqes.address }
+  const cqHead = calls.estate?.trackRing(fd, mapped, offsets) ?? new Int32Array(1)
   return {
     fd,
     words,
-    entries: new Int32Array(entries.buffer),
-    tailAt: places.tailAt,
-    flagsAt: at(own + 4) >> 2,
-    done: new CompletionQueue(words, places, taken),
-    doneFlagsAt: at(done + 6) >> 2,
-    mappings: [ring, entries],
+    sqes: new Int32Array(sqes.buffer),
+    sqTail: offsets.sqTail,
+    sqFlags: param(sqOff + 4) >> 2,
+    cq: new CompletionQueue(words, offsets, cqHead),
+    cqFlags: param(cqOff + 6) >> 2,
+    mappings: [ring, sqes],
   }
 }
 
-/** The kernel keeps a closed ring, too, while somebody sees its memory. */
-export function giveBack(calls: Calls, { mappings }: RingMemory): void {
-  for (const each of mappings) empty(calls, each)
+/** Drops the ring's mappings. The kernel keeps even a closed ring alive while it is mapped. */
+export function releaseRingMemory(calls: Syscalls, { mappings }: RingMemory): void {
+  for (const mapping of mappings) replaceWithAnonymous(calls, mapping)
 }
 
-/** The kernel before 6.6 does not know the newest flag; before 6.1, not the others. */
-function setUp(calls: Calls): { readonly fd: number; readonly params: Int32Array } {
-  const room = mapAnonymous(calls, 4096)
-  const params = new Int32Array(room.buffer, 0, 30)
-  for (const flags of [setupFlags | noSubmissionArray, setupFlags]) {
+/** Retries without NO_SQARRAY, which needs Linux 6.6. The other flags are available in 6.1. */
+function createRing(calls: Syscalls): { readonly fd: number; readonly params: Int32Array } {
+  const scratch = mapAnonymous(calls, 4096)
+  const params = new Int32Array(scratch.buffer, 0, 30)
+  for (const flags of [setupFlags | IORING_SETUP_NO_SQARRAY, setupFlags]) {
     params.fill(0)
-    params[1] = completions
+    params[1] = cqEntries
     params[2] = flags
-    const fd = calls.setup(setupNumber, submissions, room.address)
+    const fd = calls.setup(SYS_io_uring_setup, sqEntries, scratch.address)
     if (fd >= 0) return { fd, params }
-    if (calls.errno() !== invalid) break
+    if (calls.errno() !== EINVAL) break
   }
   throw new KernelError('io_uring_setup', calls.errno())
 }

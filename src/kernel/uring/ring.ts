@@ -1,396 +1,486 @@
 import { assert } from '../../../mesh/base/assert.ts'
 import { Arena, type SlabCounts } from '../arena.ts'
-import { EventfdWaker } from './eventfd-waker.ts'
-import { KernelError, nativeCalls, nonBlockingOnExec, type Calls } from '../syscalls.ts'
-import { kind } from './completion-queue.ts'
-import { IovecBuilder } from './iovec-builder.ts'
 import { mapAnonymous, writePointer, type Mapping } from '../mapping.ts'
+import { getSyscalls, KernelError, O_NONBLOCK_CLOEXEC, type Syscalls } from '../syscalls.ts'
+import { opKind } from './completion-queue.ts'
+import { EventfdWaker } from './eventfd-waker.ts'
+import { IovecBuilder } from './iovec-builder.ts'
 import {
-  heldLarge,
-  heldSmall,
+  IORING_ACCEPT_MULTISHOT,
+  IORING_ENTER_GETEVENTS,
+  IORING_OP_ACCEPT,
+  IORING_OP_ASYNC_CANCEL,
+  IORING_OP_CLOSE,
+  IORING_OP_MSG_RING,
+  IORING_OP_POLL_ADD,
+  IORING_OP_RECV,
+  IORING_OP_SEND,
+  IORING_OP_SENDMSG,
+  IORING_OP_TIMEOUT,
+  IORING_POLL_ADD_MULTI,
+  IORING_RECV_MULTISHOT,
+  IORING_RECVSEND_POLL_FIRST,
+  IOSQE_BUFFER_SELECT,
+  IOSQE_CQE_SKIP_SUCCESS,
+  MSG_MORE,
+  POLLIN,
+  POLLOUT,
+  POLLRDHUP,
+  sendFlags,
+  SYS_io_uring_enter,
+  SYS_io_uring_register,
+} from './opcodes.ts'
+import {
   largeGroup,
   ProvidedBufferRing,
+  providedLargeSlabs,
+  providedSmallSlabs,
   smallGroup,
 } from './provided-buffer-ring.ts'
-import {
-  enterNumber,
-  getEvents,
-  halfClosed,
-  moreFollows,
-  operation,
-  pollFirst,
-  readable,
-  repeatedAccept,
-  repeatedPoll,
-  repeatedReceive,
-  selectBuffer,
-  sendFlags,
-  silentSuccess,
-  writable,
-} from './opcodes.ts'
+import { releaseRingMemory, setUpRing, sqEntries, type RingMemory } from './ring-setup.ts'
 import { WaitPolicy } from './wait-policy.ts'
-import type { Completion, RingEvents } from './ring-events.ts'
-import { giveBack, setUpRing, submissions, type RingMemory } from './ring-setup.ts'
 
-const registerNumber = 427
-const registerEventFd = 4
-const registerBuffers = 22
-/** In the flags of the ring: the kernel keeps completions that found no room, for the next call. */
-const hasOverflow = 2
-/** In the flags of the completions: the eventfd stays quiet. */
-const bellDisabled = 1
+const IORING_REGISTER_EVENTFD = 4
+const IORING_REGISTER_PBUF_RING = 22
+/** The kernel holds CQEs that did not fit the queue, until the next `io_uring_enter`. */
+const IORING_SQ_CQ_OVERFLOW = 2
+const IORING_CQ_EVENTFD_DISABLED = 1
+const IORING_CQE_F_BUFFER = 1
+const IORING_CQE_F_MORE = 2
+const IORING_CQE_F_SOCK_NONEMPTY = 4
 
-const longBytes = 96 * 1024
+/** From this size on, a send posts a CQE also when it succeeds. */
+const largeSendBytes = 96 * 1024
 const slotMask = 2 ** 20 - 1
 
-/** EINTR, EAGAIN, EBUSY: the kernel takes the rest the next time. */
-const passing: readonly number[] = [4, 11, 16]
+/** EINTR, EAGAIN and EBUSY. The remaining SQEs are submitted by the next call. */
+const transientErrnos: readonly number[] = [4, 11, 16]
 
-/** Whom an operation is about: `slot` is below 2 ** 20, and comes back with its generation. */
-export interface Target {
+/** The socket of an operation. `slot` (below 2 ** 20) and `generation` return in the CQE. */
+export interface OpTarget {
   readonly fd: number
   readonly slot: number
   readonly generation: number
 }
 
-/** Of what one receive follows another. */
-export interface Source extends Target {
-  /** The last one has taken all there was. */
+/** A socket with the state that one receive leaves for the next. */
+export interface RecvTarget extends OpTarget {
+  /** The last receive emptied the socket, so the next one polls first. */
   readonly isEmpty: boolean
-  /** The next one may fill a large slab. */
+  /** The next receive may use a large slab. */
   readonly isBulk: boolean
 }
 
-/** `now` while Node has nothing to do, `when-woken` while the ring has nothing to do. */
-export type NextTurn = 'now' | 'after-node' | 'when-woken'
+/** When to run the ring again: at once, after Node's event loop has run, or on `onWake`. */
+export type NextIteration = 'now' | 'after-node' | 'when-woken'
 
 /**
- * One io_uring. Operations are written into memory, and one call hands them over, waits and collects
- * what is done. While there is work the thread sleeps in that call, which ends for Node's events and
- * after a tick, too; otherwise it sleeps in Node's own loop, and an eventfd wakes it.
+ * One io_uring instance. Its methods queue SQEs, and `runOnce` submits them, waits and dispatches
+ * the CQEs with a single `io_uring_enter`.
+ *
+ * While the ring is active the thread sleeps in that call, which also returns for Node's events and
+ * after a tick. While it is idle the thread sleeps in Node's event loop, and an eventfd wakes it.
  */
 export class Ring {
   readonly arena: Arena
-  readonly calls: Calls
-  /** What the next `send` sends. */
-  readonly gathering: IovecBuilder
+  readonly calls: Syscalls
+  /** The slices for the next `send`. */
+  readonly iovecs: IovecBuilder
   readonly #events: RingEvents
   readonly #memory: RingMemory
   readonly #words: Int32Array
-  readonly #entries: Int32Array
-  readonly #offers: ProvidedBufferRing
-  readonly #largeOffers: ProvidedBufferRing
-  readonly #completion: Completion = { value: 0, hasMore: false, slab: -1, isNonEmpty: false }
-  readonly #bell: EventfdWaker
-  readonly #pace: WaitPolicy
+  readonly #sqes: Int32Array
+  readonly #smallBuffers: ProvidedBufferRing
+  readonly #largeBuffers: ProvidedBufferRing
+  readonly #completion: Completion = { result: 0, hasMore: false, slab: -1, hasPendingData: false }
+  readonly #waker: EventfdWaker
+  readonly #waitPolicy: WaitPolicy
   #tail = 0
   #queued = 0
-  /** The kernel has more to tell of what was begun. */
-  #isBehind = false
-  #isAwake = false
+  #hasOverflow = false
+  #isActive = false
   #isNodeWatched = false
   #isTicking = false
-  /** Since the last tick. */
+  /** Whether anything was submitted or completed since the last tick. */
   #hasWorked = false
   #isClosed = false
 
+  /** @throws KernelError if the kernel refuses the ring, or Error if Node lacks `node:ffi`. */
   constructor(slabs: SlabCounts, events: RingEvents) {
-    const calls = nativeCalls()
+    const calls = getSyscalls()
     if (calls === null) throw new Error('this Node has no node:ffi')
     this.calls = calls
     this.#events = events
     this.#memory = setUpRing(calls)
     this.#words = this.#memory.words
-    this.#entries = this.#memory.entries
+    this.#sqes = this.#memory.sqes
     this.arena = new Arena(calls, slabs)
-    this.gathering = new IovecBuilder(calls, this.arena)
-    this.#offers = new ProvidedBufferRing(calls, this.arena, { count: heldSmall, isLarge: false })
-    this.#largeOffers = new ProvidedBufferRing(calls, this.arena, {
-      count: heldLarge,
+    this.iovecs = new IovecBuilder(calls, this.arena)
+    this.#smallBuffers = new ProvidedBufferRing(calls, this.arena, {
+      count: providedSmallSlabs,
+      isLarge: false,
+    })
+    this.#largeBuffers = new ProvidedBufferRing(calls, this.arena, {
+      count: providedLargeSlabs,
       isLarge: true,
     })
-    const room = mapAnonymous(calls, 4096)
-    this.#offer(this.#offers, smallGroup, room)
-    this.#offer(this.#largeOffers, largeGroup, room)
-    this.#bell = new EventfdWaker(calls, room, () => events.onWake())
-    new Int32Array(room.buffer, 0, 1)[0] = this.#bell.fd
-    this.#register(registerEventFd, room.address)
-    this.#pace = new WaitPolicy(calls)
+    const scratch = mapAnonymous(calls, 4096)
+    this.#registerBuffers(this.#smallBuffers, smallGroup, scratch)
+    this.#registerBuffers(this.#largeBuffers, largeGroup, scratch)
+    this.#waker = new EventfdWaker(calls, scratch, () => events.onWake())
+    new Int32Array(scratch.buffer, 0, 1)[0] = this.#waker.fd
+    this.#register(IORING_REGISTER_EVENTFD, scratch.address)
+    this.#waitPolicy = new WaitPolicy(calls)
   }
 
-  /** What other rings of this process know it by. */
-  get number(): number {
+  /** The ring's descriptor, by which other rings of this process address it. */
+  get fd(): number {
     return this.#memory.fd
   }
 
-  /** Slabs that somebody outside of the ring holds. */
+  /** The number of slabs that are held outside the ring. */
   get slabsInUse(): number {
-    return this.arena.taken - this.#offers.held - this.#largeOffers.held
+    return this.arena.usedCount - this.#smallBuffers.provided - this.#largeBuffers.provided
   }
 
-  /** Clients, one after the other, until told otherwise. */
-  accept(target: Target): void {
-    const entry = this.#entry(operation.accept | repeatedAccept, target, kind.accept)
-    this.#entries[entry + 7] = nonBlockingOnExec
+  /** Starts a multishot accept. */
+  accept(target: OpTarget): void {
+    const sqe = this.#pushSqe(IORING_OP_ACCEPT | IORING_ACCEPT_MULTISHOT, target, opKind.accept)
+    this.#sqes[sqe + 7] = O_NONBLOCK_CLOEXEC
   }
 
-  /** Gives a client to another ring, which expects it. */
-  handOver(fd: number, ring: number): void {
-    const target = { fd: ring, slot: 0, generation: fd }
-    const entry = this.#entry(operation.message | silentSuccess, target, kind.stranded)
-    this.#entries[entry + 2] = kind.guest << 20
-    this.#entries[entry + 6] = fd
-    this.calls.estate?.closed(fd)
+  /** Passes a client socket to another ring, which reports it through `onHandoff`. */
+  handOff(fd: number, ringFd: number): void {
+    const target = { fd: ringFd, slot: 0, generation: fd }
+    const sqe = this.#pushSqe(
+      IORING_OP_MSG_RING | IOSQE_CQE_SKIP_SUCCESS,
+      target,
+      opKind.handoffFailed,
+    )
+    this.#sqes[sqe + 2] = opKind.handoff << 20
+    this.#sqes[sqe + 6] = fd
+    this.calls.estate?.untrackFd(fd)
   }
 
-  /** Whatever comes, until there is no slab or no more to come. */
-  receiveAll(target: Target): void {
-    this.#entry(operation.receive | selectBuffer | repeatedReceive, target, kind.receive)
+  /** Starts a multishot receive. It ends at EOF, on an error, or when no slab is left. */
+  recvMultishot(target: OpTarget): void {
+    this.#pushSqe(
+      IORING_OP_RECV | IOSQE_BUFFER_SELECT | IORING_RECV_MULTISHOT,
+      target,
+      opKind.receive,
+    )
   }
 
-  /** Once, and no more than `most` unless a large slab is there for it; 0: what a slab holds. */
-  receive(source: Source, most: number): void {
-    const word = operation.receive | selectBuffer | (source.isEmpty ? pollFirst : 0)
-    const entry = this.#entry(word, source, kind.receive)
-    if (source.isBulk && this.#largeOffers.held > 0) this.#entries[entry + 10] = largeGroup
-    else this.#entries[entry + 6] = most
+  /** Receives once. `maxBytes` does not apply to a large slab, and 0 means the size of the slab. */
+  recv(source: RecvTarget, maxBytes: number): void {
+    const word =
+      IORING_OP_RECV | IOSQE_BUFFER_SELECT | (source.isEmpty ? IORING_RECVSEND_POLL_FIRST : 0)
+    const sqe = this.#pushSqe(word, source, opKind.receive)
+    if (source.isBulk && this.#largeBuffers.provided > 0) this.#sqes[sqe + 10] = largeGroup
+    else this.#sqes[sqe + 6] = maxBytes
   }
 
-  /** Ends `receiveAll`, or `accept`, which says so. */
-  stopReceiving(target: Target, what: 'receive' | 'accept' = 'receive'): void {
-    this.#cancel(target.slot | (kind[what] << 20), target.generation)
-  }
-
-  /**
-   * What the kernel takes at once; -EAGAIN when nothing. Of a short one it says nothing when it took
-   * all, which it has once `isHandedOver`; behind a long one more waits, and the next turn is due.
-   * Where FIN is next, the last bytes wait for it and share its packet.
-   */
-  send(target: Target, isFinNext = false): void {
-    const { count, bytes } = this.gathering
-    assert(count > 0, 'something was gathered')
-    const silence = bytes < longBytes ? silentSuccess : 0
-    const word = count === 1 ? operation.send : operation.sendMessage
-    const entry = this.#entry(word | silence, target, kind.send)
-    this.gathering.finish(this.#entries, entry + 4)
-    this.#entries[entry + 6] = count === 1 ? bytes : 1
-    this.#entries[entry + 7] = isFinNext ? sendFlags | moreFollows : sendFlags
-  }
-
-  /** Or has failed to: `onWritable` is told the socket's events. */
-  whenConnected(target: Target): void {
-    this.#poll(target, kind.writable, writable)
+  /** Cancels a multishot receive or accept, which then posts a last CQE. */
+  cancelMultishot(target: OpTarget, kind: 'receive' | 'accept' = 'receive'): void {
+    this.#cancel(target.slot | (opKind[kind] << 20), target.generation)
   }
 
   /**
-   * Or has failed. Of a peer that has half-closed a single poll would tell at once, each time: so this
-   * one stays until there is more to say, is cancelled then, and its end is what is told.
+   * Sends the slices in `iovecs` without waiting. The result is `-EAGAIN` if the socket buffer is
+   * full. A small send that succeeds posts no CQE: it is complete once `isSubmitted` is true. A
+   * large one always does, because more data usually follows and needs another iteration.
+   *
+   * @param isFinNext - Sets MSG_MORE, so that the last bytes share a segment with the FIN.
    */
-  whenWritable(target: Target, toldAs: 'writable' | 'ready'): void {
-    this.#entries[this.#poll(target, kind[toldAs], writable) + 6] = repeatedPoll
+  send(target: OpTarget, isFinNext = false): void {
+    const { count, bytes } = this.iovecs
+    assert(count > 0, 'the send has at least one slice')
+    const skipSuccess = bytes < largeSendBytes ? IOSQE_CQE_SKIP_SUCCESS : 0
+    const word = count === 1 ? IORING_OP_SEND : IORING_OP_SENDMSG
+    const sqe = this.#pushSqe(word | skipSuccess, target, opKind.send)
+    this.iovecs.finish(this.#sqes, sqe + 4)
+    this.#sqes[sqe + 6] = count === 1 ? bytes : 1
+    this.#sqes[sqe + 7] = isFinNext ? sendFlags | MSG_MORE : sendFlags
   }
 
-  /** Or has ended; told by `onReady`. */
-  whenReadable(target: Target): void {
-    this.#poll(target, kind.ready, readable)
+  /** Waits until a connect succeeds or fails. `onWritable` receives the poll events. */
+  pollConnected(target: OpTarget): void {
+    this.#poll(target, opKind.writable, POLLOUT)
   }
 
-  /** After everything that was asked for before. */
-  closeDescriptor(fd: number): void {
-    this.#entry(operation.close | silentSuccess, { fd, slot: 0, generation: 0 }, kind.ignored)
-    this.calls.estate?.closed(fd)
+  /**
+   * Waits until the socket is writable or has failed. After a peer's half-close, a one-shot poll
+   * would always complete at once with POLLRDHUP. So a multishot poll is used and cancelled at the
+   * first other event, and its last CQE is reported.
+   */
+  pollWritable(target: OpTarget, reportAs: 'writable' | 'ready'): void {
+    this.#sqes[this.#poll(target, opKind[reportAs], POLLOUT) + 6] = IORING_POLL_ADD_MULTI
   }
 
-  /** Everything that was asked for has been begun, and what failed of it at once was told. */
-  get isHandedOver(): boolean {
-    return this.#queued === 0 && !this.#isBehind
+  /** Waits for data or EOF, and then calls `onReady`. */
+  pollReadable(target: OpTarget): void {
+    this.#poll(target, opKind.ready, POLLIN)
   }
 
-  /** Hands over what is queued, waits a moment for something to be done if it may, and tells of it. */
-  turn(mayWait = true): NextTurn {
+  /** Closes `fd` after the operations that were queued before. */
+  closeFd(fd: number): void {
+    this.#pushSqe(
+      IORING_OP_CLOSE | IOSQE_CQE_SKIP_SUCCESS,
+      { fd, slot: 0, generation: 0 },
+      opKind.ignored,
+    )
+    this.calls.estate?.untrackFd(fd)
+  }
+
+  /** Whether all SQEs were submitted, and all immediate failures were dispatched. */
+  get isSubmitted(): boolean {
+    return this.#queued === 0 && !this.#hasOverflow
+  }
+
+  /** Submits the queued SQEs, waits for up to one tick if `mayWait`, and dispatches the CQEs. */
+  runOnce(mayWait = true): NextIteration {
     if (this.#isClosed) return 'when-woken'
     const queued = this.#queued
-    const watches = this.#isAwake && this.#watchNode()
-    this.#enter(watches && mayWait ? 1 : 0)
+    const isWatching = this.#isActive && this.#watchNode()
+    this.#enter(isWatching && mayWait ? 1 : 0)
     if (this.#reap() + queued > 0) {
       this.#hasWorked = true
-      this.#setAwake(true)
-      // Node hears of its own events at once, and of time after a tick.
-      return watches && this.#isTicking && this.#isNodeWatched ? 'now' : 'after-node'
+      this.#setActive(true)
+      // Node runs at once if it has I/O events, and after each tick for its timers.
+      return isWatching && this.#isTicking && this.#isNodeWatched ? 'now' : 'after-node'
     }
-    if (!this.#isAwake) return 'when-woken'
-    if (watches && (this.#isTicking || this.#hasWorked)) {
+    if (!this.#isActive) return 'when-woken'
+    if (isWatching && (this.#isTicking || this.#hasWorked)) {
       if (!this.#isTicking) this.#hasWorked = false
       return 'after-node'
     }
-    return this.#fallAsleep() ? 'when-woken' : 'after-node'
+    return this.#tryGoIdle() ? 'when-woken' : 'after-node'
   }
 
-  /** Hands over what is queued, and ends everything that is under way. */
+  /** Submits the queued SQEs and then ends all pending operations. */
   close(): void {
     if (this.#isClosed) return
     this.#enter(0)
     this.#isClosed = true
-    this.#pace.rest()
-    this.#bell.destroy()
-    this.arena.empty()
-    // Whoever settles the estate finds clients in there of whom nobody has heard, and closes it.
+    this.#waitPolicy.goIdle()
+    this.#waker.destroy()
+    this.arena.discardPages()
+    // A tracked ring is closed by `ThreadResources.reclaim`, which first rescues the clients in its
+    // CQ.
     if (this.calls.estate !== null) return
-    const { done, fd } = this.#memory
-    for (const client of done.clients(() => this.#enter(0))) this.calls.close(client)
+    const { cq: done, fd } = this.#memory
+    for (const client of done.drainClients(() => this.#enter(0))) this.calls.close(client)
     this.calls.close(fd)
-    giveBack(this.calls, this.#memory)
+    releaseRingMemory(this.calls, this.#memory)
   }
 
-  /** False when something came before the bell could ring for it. */
-  #fallAsleep(): boolean {
-    this.#pace.rest()
-    this.#setAwake(false)
+  /**
+   * Enables the eventfd. Returns false if a CQE arrived before that, and so would not signal it.
+   */
+  #tryGoIdle(): boolean {
+    this.#waitPolicy.goIdle()
+    this.#setActive(false)
     this.#enter(0)
-    const { done } = this.#memory
-    const isIdle = done.taken === done.end
-    if (!isIdle) this.#setAwake(true)
+    const { cq: done } = this.#memory
+    const isIdle = done.head === done.tail
+    if (!isIdle) this.#setActive(true)
     return isIdle
   }
 
-  #setAwake(isAwake: boolean): void {
-    if (this.#isAwake === isAwake) return
-    this.#isAwake = isAwake
-    Atomics.store(this.#words, this.#memory.doneFlagsAt, isAwake ? bellDisabled : 0)
+  #setActive(isActive: boolean): void {
+    if (this.#isActive === isActive) return
+    this.#isActive = isActive
+    Atomics.store(this.#words, this.#memory.cqFlags, isActive ? IORING_CQ_EVENTFD_DISABLED : 0)
   }
 
-  /** Node's own events end our waiting, and so does time. False when there is no way to see to it. */
+  /**
+   * Arms the poll on Node's epoll descriptor and the tick timeout. False if that descriptor is
+   * unknown.
+   */
   #watchNode(): boolean {
-    const { poller } = this.#bell
+    const { epollFd: poller } = this.#waker
     if (poller === null) return false
     if (!this.#isNodeWatched) {
-      this.#poll({ ...noTarget, fd: poller }, kind.node, readable)
+      this.#poll({ ...noTarget, fd: poller }, opKind.nodeEvent, POLLIN)
       this.#isNodeWatched = true
     }
     if (!this.#isTicking) {
-      const entry = this.#entry(operation.timeout, noTarget, kind.tick)
-      writePointer(this.#entries, entry + 4, this.#pace.tick())
-      this.#entries[entry + 6] = 1
+      const sqe = this.#pushSqe(IORING_OP_TIMEOUT, noTarget, opKind.tick)
+      writePointer(this.#sqes, sqe + 4, this.#waitPolicy.startTick())
+      this.#sqes[sqe + 6] = 1
       this.#isTicking = true
     }
     return true
   }
 
-  #enter(least: number): void {
-    this.#offers.refill()
-    this.#largeOffers.refill()
+  #enter(minComplete: number): void {
+    this.#smallBuffers.refill()
+    this.#largeBuffers.refill()
     const count = this.#queued
-    const taken = this.calls.enter(enterNumber, this.#memory.fd, count, least, getEvents, 0n, 0n)
-    if (taken >= 0) {
-      this.#queued = count - taken
-      if (this.#queued === 0) this.gathering.rewind()
+    const submitted = this.calls.enter(
+      SYS_io_uring_enter,
+      this.#memory.fd,
+      count,
+      minComplete,
+      IORING_ENTER_GETEVENTS,
+      0n,
+      0n,
+    )
+    if (submitted >= 0) {
+      this.#queued = count - submitted
+      if (this.#queued === 0) this.iovecs.rewind()
       return
     }
     const errno = this.calls.errno()
-    if (!passing.includes(errno)) throw new KernelError('io_uring_enter', errno)
+    if (!transientErrnos.includes(errno)) throw new KernelError('io_uring_enter', errno)
   }
 
-  /** How much was done of what others asked for. */
+  /** Dispatches the CQEs and returns their count, not including the ring's own polls and ticks. */
   #reap(): number {
-    const { done, flagsAt } = this.#memory
-    this.#isBehind = ((this.#words[flagsAt] ?? 0) & hasOverflow) !== 0
-    const { end } = done
+    const { cq: done, sqFlags: flagsAt } = this.#memory
+    this.#hasOverflow = ((this.#words[flagsAt] ?? 0) & IORING_SQ_CQ_OVERFLOW) !== 0
+    const { tail: end } = done
     let count = 0
-    // Whoever closes the ring on hearing of something has taken the rest.
-    while (done.taken !== end && !this.#isClosed) {
-      // Before it counts as heard: wherever the thread ends, the client is found.
-      const { client } = done
-      if (client >= 0) this.calls.estate?.opened(client)
-      const at = done.take()
+    // A handler may close the ring, which consumes the remaining CQEs.
+    while (done.head !== end && !this.#isClosed) {
+      // Track the client before the CQE is consumed, so that it is found wherever the thread dies.
+      const { nextClient: client } = done
+      if (client >= 0) this.calls.estate?.trackFd(client)
+      const at = done.consume()
       const tag = this.#words[at] ?? 0
-      if (tag >>> 20 < kind.node) {
+      if (tag >>> 20 < opKind.nodeEvent) {
         count += 1
-        this.#tell(tag, at)
-      } else if (tag >>> 20 === kind.node) this.#isNodeWatched = false
-      else if (tag >>> 20 === kind.tick) this.#isTicking = false
+        this.#dispatch(tag, at)
+      } else if (tag >>> 20 === opKind.nodeEvent) this.#isNodeWatched = false
+      else if (tag >>> 20 === opKind.tick) this.#isTicking = false
     }
-    done.free()
-    this.#pace.countTurn(count)
+    done.advance()
+    this.#waitPolicy.countIteration(count)
     return count
   }
 
-  #tell(tag: number, at: number): void {
+  #dispatch(tag: number, at: number): void {
     const words = this.#words
     const completion = this.#completion
     const generation = words[at + 1] ?? 0
-    const value = words[at + 2] ?? 0
+    const result = words[at + 2] ?? 0
     const flags = words[at + 3] ?? 0
     const slot = tag & slotMask
-    const what = tag >>> 20
-    if (what === kind.send) return this.#events.onSent(slot, generation, value)
-    const hasMore = (flags & 2) !== 0
-    if (hasMore && (what === kind.writable || what === kind.ready)) {
-      if (value !== halfClosed) this.#cancel(tag, generation)
+    const kind = tag >>> 20
+    if (kind === opKind.send) return this.#events.onSent(slot, generation, result)
+    const hasMore = (flags & IORING_CQE_F_MORE) !== 0
+    if (hasMore && (kind === opKind.writable || kind === opKind.ready)) {
+      if (result !== POLLRDHUP) this.#cancel(tag, generation)
       return
     }
-    if (what === kind.writable) return this.#events.onWritable(slot, generation, value)
-    if (what === kind.ready) return this.#events.onReady(slot, generation)
-    if (what === kind.guest) return this.#events.onGuest(value, true)
-    // The other ring is gone.
-    if (what === kind.stranded) return this.#events.onGuest(generation, false)
-    completion.value = value
+    if (kind === opKind.writable) return this.#events.onWritable(slot, generation, result)
+    if (kind === opKind.ready) return this.#events.onReady(slot, generation)
+    if (kind === opKind.handoff) return this.#events.onHandoff(result, true)
+    // The target ring no longer exists.
+    if (kind === opKind.handoffFailed) return this.#events.onHandoff(generation, false)
+    completion.result = result
     completion.hasMore = hasMore
-    completion.isNonEmpty = (flags & 4) !== 0
-    completion.slab = (flags & 1) === 0 ? -1 : this.arena.heldIn(flags >>> 16)
-    if (completion.slab >= 0) this.#offersLike(completion.slab).taken()
-    if (what === kind.receive) this.#events.onReceived(slot, generation, completion)
+    completion.hasPendingData = (flags & IORING_CQE_F_SOCK_NONEMPTY) !== 0
+    completion.slab = (flags & IORING_CQE_F_BUFFER) === 0 ? -1 : this.arena.slabInSlot(flags >>> 16)
+    if (completion.slab >= 0) this.#buffersOf(completion.slab).markConsumed()
+    if (kind === opKind.receive) this.#events.onReceived(slot, generation, completion)
     else this.#events.onAccepted(generation, completion)
   }
 
-  #poll(target: Target, what: number, events: number): number {
-    const entry = this.#entry(operation.pollAdd, target, what)
-    this.#entries[entry + 7] = events
-    return entry
+  #poll(target: OpTarget, kind: number, events: number): number {
+    const sqe = this.#pushSqe(IORING_OP_POLL_ADD, target, kind)
+    this.#sqes[sqe + 7] = events
+    return sqe
   }
 
   #cancel(tag: number, generation: number): void {
-    const entry = this.#entry(operation.cancel, noTarget, kind.ignored)
-    this.#entries[entry + 4] = tag
-    this.#entries[entry + 5] = generation
+    const sqe = this.#pushSqe(IORING_OP_ASYNC_CANCEL, noTarget, opKind.ignored)
+    this.#sqes[sqe + 4] = tag
+    this.#sqes[sqe + 5] = generation
   }
 
-  #entry(word: number, { fd, slot, generation }: Target, what: number): number {
-    if (this.#queued >= submissions - 8) this.#enter(0)
-    assert(this.#queued < submissions, 'the kernel takes what was asked for')
-    const entries = this.#entries
-    const at = (this.#tail & (submissions - 1)) << 4
-    entries[at] = word
-    entries[at + 1] = fd
-    for (let each = 2; each < 8; each++) entries[at + each] = 0
-    entries[at + 8] = slot | (what << 20)
-    entries[at + 9] = generation
-    entries[at + 10] = 0
-    entries[at + 11] = 0
+  /**
+   * Queues an SQE and returns its word offset. The words are: 0 opcode and flags, 1 `fd`, 2 `off`,
+   * 4 `addr`, 6 `len`, 7 operation flags, 8 and 9 `user_data`, 10 `buf_group`.
+   */
+  #pushSqe(word: number, { fd, slot, generation }: OpTarget, kind: number): number {
+    if (this.#queued >= sqEntries - 8) this.#enter(0)
+    assert(this.#queued < sqEntries, 'the submission queue has space')
+    const sqes = this.#sqes
+    const at = (this.#tail & (sqEntries - 1)) << 4
+    sqes[at] = word
+    sqes[at + 1] = fd
+    for (let index = 2; index < 8; index++) sqes[at + index] = 0
+    sqes[at + 8] = slot | (kind << 20)
+    sqes[at + 9] = generation
+    sqes[at + 10] = 0
+    sqes[at + 11] = 0
     this.#tail = (this.#tail + 1) | 0
-    // At once: should the thread end before the kernel looks, whoever settles its estate does.
-    this.#words[this.#memory.tailAt] = this.#tail
+    // Publish the tail at once, so that `ThreadResources.reclaim` sees the SQE if the thread dies.
+    this.#words[this.#memory.sqTail] = this.#tail
     this.#queued += 1
     return at
   }
 
-  #offersLike(slab: number): ProvidedBufferRing {
-    return this.arena.isLarge(slab) ? this.#largeOffers : this.#offers
+  #buffersOf(slab: number): ProvidedBufferRing {
+    return this.arena.isLarge(slab) ? this.#largeBuffers : this.#smallBuffers
   }
 
-  /** They are known to operations by the number of their group. */
-  #offer({ address, count }: ProvidedBufferRing, group: number, room: Mapping): void {
-    new BigUint64Array(room.buffer, 0, 2).set([address, BigInt(count) | (BigInt(group) << 32n)])
-    this.#register(registerBuffers, room.address)
+  #registerBuffers({ address, count }: ProvidedBufferRing, group: number, scratch: Mapping): void {
+    new BigUint64Array(scratch.buffer, 0, 2).set([address, BigInt(count) | (BigInt(group) << 32n)])
+    this.#register(IORING_REGISTER_PBUF_RING, scratch.address)
   }
 
-  #register(what: number, address: bigint): void {
-    const result = this.calls.register(registerNumber, this.#memory.fd, what, address, 1)
+  #register(opcode: number, address: bigint): void {
+    const result = this.calls.register(SYS_io_uring_register, this.#memory.fd, opcode, address, 1)
     if (result >= 0) return
     const error = new KernelError('io_uring_register', this.calls.errno())
     this.calls.close(this.#memory.fd)
-    giveBack(this.calls, this.#memory)
+    releaseRingMemory(this.calls, this.#memory)
     throw error
   }
 }
 
-const noTarget: Target = { fd: -1, slot: 0, generation: 0 }
+const noTarget: OpTarget = { fd: -1, slot: 0, generation: 0 }
+
+/** A decoded CQE. The ring reuses one object for all of them. */
+export interface Completion {
+  /** A byte count, a descriptor or poll events. A negative value is an errno. */
+  result: number
+  /** `IORING_CQE_F_MORE`: the multishot operation stays armed. */
+  hasMore: boolean
+  /** The slab that the kernel received into, or -1. The handler owns it. */
+  slab: number
+  /** `IORING_CQE_F_SOCK_NONEMPTY`: the socket holds more data. */
+  hasPendingData: boolean
+}
+
+/** Receives a ring's completions. `slot` and `generation` are those of the operation's `Target`. */
+export interface RingEvents {
+  /** `generation` identifies the listener. */
+  onAccepted(generation: number, completion: Completion): void
+  /**
+   * A client from another ring, already counted for this one, or a client whose hand-off failed.
+   */
+  onHandoff(fd: number, isCounted: boolean): void
+  onReceived(slot: number, generation: number, completion: Completion): void
+  /** Called for a large send, and for any send that was partial or failed. */
+  onSent(slot: number, generation: number, result: number): void
+  onWritable(slot: number, generation: number, result: number): void
+  onReady(slot: number, generation: number): void
+  /** CQEs are waiting: call `Ring.runOnce`. */
+  onWake(): void
+}
+
+const noop = (): void => {}
+
+/** Defaults for a user that handles only some events. */
+export const noopRingEvents: RingEvents = {
+  onAccepted: noop,
+  onReceived: noop,
+  onSent: noop,
+  onWritable: noop,
+  onReady: noop,
+  onHandoff: noop,
+  onWake: noop,
+}

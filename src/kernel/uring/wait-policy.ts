@@ -1,74 +1,84 @@
-import type { Calls } from '../syscalls.ts'
 import { mapAnonymous } from '../mapping.ts'
-import { isFiltered, threadStatus } from '../proc.ts'
+import { hasSeccompFilter, readThreadStatus, type Syscalls } from '../syscalls.ts'
 
-/** How long the ring waits for more before Node sleeps: its timers are late by as much. */
+/**
+ * How long the ring waits for CQEs before Node's event loop runs. Node's timers are late by as
+ * much.
+ */
 const tickNs = 4_000_000n
-/** After a tick in which so much was done: a round of Node's loop costs as much as a few requests. */
+/**
+ * The longer tick after a busy one, because a pass of Node's loop costs as much as a few requests.
+ */
 const busy = { completions: 16, tickNs: 20_000_000n } as const
-/** Of a tick in which work waited for the thread anyway. One client alone never gets there. */
-const crowded = { completions: 64, perTurn: 3 } as const
+/** The threshold for a tick in which work queued up. A single client never reaches it. */
+const highLoad = { completions: 64, perIteration: 3 } as const
 const timespecBytes = 16
 /** SCHED_OTHER and SCHED_BATCH of sched(7). */
-const policy = { usual: 0, batch: 3 } as const
+const policy = { normal: 0, batch: 3 } as const
 const thisThread = 0
 
 /**
- * How promptly the thread of a ring reacts, by how much there was to do in the last tick.
+ * Chooses the tick length and the scheduling policy of a ring's thread from the load in the last
+ * tick.
  *
- * Where no core is free, a thread that is woken takes that of whoever woke it, often a task with more
- * answers to give, and makes a turn for each. In a crowd it lets them finish: it has the same share of
- * the machine, and does more with it. Where a core is free nothing changes.
+ * If no core is free, a woken thread preempts the one that woke it. That is often a task with more
+ * responses to write, so the ring runs one iteration for each response. Under high load SCHED_BATCH
+ * lets the task finish first: the thread gets the same CPU share and does more with it. With a free
+ * core the policy has no effect.
  */
 export class WaitPolicy {
-  readonly #calls: Calls
-  /** Where the kernel reads how long a tick is: the short one, then the long one. */
-  readonly #ticks: number
+  readonly #calls: Syscalls
+  /** The address of two timespecs: the short tick and the long tick. */
+  readonly #timespecs: number
   /** A `struct sched_param` of priority 0. */
-  readonly #priority: bigint
-  /** Null: the operator has chosen one, or none may be chosen. */
+  readonly #schedParam: bigint
+  /** The current policy. Null if the operator has set another one, or it may not be changed. */
   #policy: number | null = null
   #completions = 0
-  #turns = 0
+  #iterations = 0
 
-  constructor(calls: Calls, status: string = threadStatus()) {
+  constructor(calls: Syscalls, status: string = readThreadStatus()) {
     const { address, buffer } = mapAnonymous(calls, 4096)
     new BigUint64Array(buffer).set([0n, tickNs, 0n, busy.tickNs])
     this.#calls = calls
-    this.#ticks = Number(address)
-    this.#priority = address + BigInt(2 * timespecBytes)
-    // A filter may kill for the attempt: `SystemCallFilter=~@resources` of systemd does.
-    if (!isFiltered(status)) this.#policy = policy.usual
+    this.#timespecs = Number(address)
+    this.#schedParam = address + BigInt(2 * timespecBytes)
+    // A seccomp filter may kill the process for trying, as systemd's `SystemCallFilter=~@resources`
+    // does.
+    if (!hasSeccompFilter(status)) this.#policy = policy.normal
   }
 
-  countTurn(completions: number): void {
+  countIteration(completions: number): void {
     this.#completions += completions
-    if (completions > 0) this.#turns += 1
+    if (completions > 0) this.#iterations += 1
   }
 
-  /** Begins a tick; the address of its length. */
-  tick(): number {
-    const done = this.#completions
-    const isCrowded = done >= Math.max(crowded.completions, crowded.perTurn * this.#turns)
-    this.#follow(isCrowded ? policy.batch : policy.usual)
+  /** Starts a tick and returns the address of its timespec. */
+  startTick(): number {
+    const completions = this.#completions
+    const isHighLoad =
+      completions >= Math.max(highLoad.completions, highLoad.perIteration * this.#iterations)
+    this.#switchPolicy(isHighLoad ? policy.batch : policy.normal)
     this.#completions = 0
-    this.#turns = 0
-    return this.#ticks + (done >= busy.completions ? timespecBytes : 0)
+    this.#iterations = 0
+    return this.#timespecs + (completions >= busy.completions ? timespecBytes : 0)
   }
 
-  /** No tick follows: whoever comes next is served at once. */
-  rest(): void {
-    this.#follow(policy.usual)
+  /**
+   * Restores the normal policy when the ring goes idle, so that the next client is served at once.
+   */
+  goIdle(): void {
+    this.#switchPolicy(policy.normal)
   }
 
-  #follow(wanted: number): void {
+  #switchPolicy(wanted: number): void {
     if (this.#policy === null || this.#policy === wanted) return
-    if (this.#calls.sched_getscheduler(thisThread) === this.#policy) this.#set(wanted)
+    if (this.#calls.sched_getscheduler(thisThread) === this.#policy) this.#setPolicy(wanted)
     else this.#policy = null
   }
 
-  #set(wanted: number): void {
-    const isSet = this.#calls.sched_setscheduler(thisThread, wanted, this.#priority) === 0
+  #setPolicy(wanted: number): void {
+    const isSet = this.#calls.sched_setscheduler(thisThread, wanted, this.#schedParam) === 0
     this.#policy = isSet ? wanted : null
   }
 }

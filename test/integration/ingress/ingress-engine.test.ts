@@ -3,7 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { IngressSupervisor } from '../../../src/ingress-control/ingress-supervisor.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
@@ -11,7 +11,7 @@ import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
 import { ask, freePort, TestTasks } from '../../src/ingress/test-tasks.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 
-const skip = ringRefusal() ?? false
+const skip = probeRing() ?? false
 const host = '127.0.0.1'
 
 test("workers that get no ring serve with Node's sockets, and say why", { skip }, async (t) => {

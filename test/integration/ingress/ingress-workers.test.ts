@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, afterEach, beforeEach, describe, test } from 'node:test'
 import type { Engine } from '../../../src/io/engine.ts'
-import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { IngressSupervisor } from '../../../src/ingress-control/ingress-supervisor.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
@@ -123,4 +123,4 @@ function stories(engine: Engine): void {
 }
 
 describe('workers on sockets of Node', () => stories('node'))
-describe('workers on rings', { skip: ringRefusal() ?? false }, () => stories('io_uring'))
+describe('workers on rings', { skip: probeRing() ?? false }, () => stories('io_uring'))

@@ -3,8 +3,8 @@
  * others take all memory that the user may lock, and no worker gets one.
  */
 import { isMainThread } from 'node:worker_threads'
-import { nativeCalls } from '../../../src/kernel/syscalls.ts'
+import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 
 const outOfMemory = 12
-const calls = isMainThread ? null : nativeCalls()
+const calls = isMainThread ? null : getSyscalls()
 if (calls !== null) Object.assign(calls, { setup: () => -1, errno: () => outOfMemory })

@@ -7,9 +7,9 @@ import { Worker } from 'node:worker_threads'
 import { ConnectionLimiter } from '../../../src/ingress/listener/connection-limiter.ts'
 import { ConnectionBalancer } from '../../../src/io/connection-balancer.ts'
 import type { WorkerData } from '../../../src/ingress/process/worker-message.ts'
-import { nativeCalls } from '../../../src/kernel/syscalls.ts'
+import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 import { ThreadResources } from '../../../src/kernel/thread-resources.ts'
-import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { Sockets } from '../../../src/kernel/sockets.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
@@ -18,7 +18,7 @@ import { RawPeer } from '../../src/ingress/raw-peer.ts'
 import { tableOf } from '../../src/ingress/test-routes.ts'
 import { freePort } from '../../src/ingress/test-tasks.ts'
 
-const skip = ringRefusal() ?? false
+const skip = probeRing() ?? false
 const host = '127.0.0.1'
 
 const dataOf = (estates: SharedArrayBuffer, dataPathPort = 0): WorkerData => ({
@@ -43,15 +43,15 @@ async function meetBug(worker: Worker): Promise<void> {
 }
 
 test('a client that a worker has heard of ends with it, served or not', { skip }, async () => {
-  const calls = nativeCalls()
+  const calls = getSyscalls()
   assert.ok(calls !== null)
-  const estates = ThreadResources.memory(1)
+  const estates = ThreadResources.createMemory(1)
   const worker = new Worker(new URL('../../../src/ingress/worker.ts', import.meta.url), {
     workerData: dataOf(estates),
   })
   const estate = new ThreadResources(estates, 0)
   const client = openSync('/dev/null', 'r')
-  estate.onItsWay(client)
+  estate.trackInTransit(client)
   worker.postMessage({ kind: 'client', client, countedAt: null }, [])
   // It meets a bug in the same breath.
   await meetBug(worker)
@@ -71,7 +71,7 @@ test(
   'no TLS session outlives its worker, whatever that died of, nor a key',
   { skip },
   async (t) => {
-    const calls = nativeCalls()
+    const calls = getSyscalls()
     assert.ok(calls !== null)
     const cluster = new TestCluster()
     const [own, peer] = [await cluster.member(), await cluster.member()]
@@ -80,7 +80,7 @@ test(
     const dataPath = { protocol: 'tcp', host, port: at.dataPathPort }
     const held = new Int32Array(new SharedArrayBuffer(8))
     countTls(held)
-    const estates = ThreadResources.memory(1)
+    const estates = ThreadResources.createMemory(1)
     for (const [how, end] of Object.entries(ends)) {
       const worker = new Worker(new URL('counted-worker.ts', import.meta.url), {
         workerData: { ...dataOf(estates, at.dataPathPort), held },

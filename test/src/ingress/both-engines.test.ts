@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Engine } from '../../../src/io/engine.ts'
-import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
@@ -12,7 +12,7 @@ const cluster = new TestCluster()
 
 test(
   'a node on the ring and one on node:net serve each other',
-  { skip: ringRefusal() ?? false },
+  { skip: probeRing() ?? false },
   async () => {
     const tasks = new TestTasks()
     const [port, dataPathPort] = [await freePort(), await freePort()]

@@ -12,13 +12,13 @@ import { NodeLoop } from '../../../src/io/node/node-loop.ts'
 import { sparePipes } from '../../../src/io/uring/splicer.ts'
 import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
 import { DownstreamSocket, UpstreamSocket } from '../../../src/io/socket-stream.ts'
-import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { eventually } from '../../support/eventually.ts'
 import { runEchoClient, runAbortingClient } from '../../support/load/chaos-clients.ts'
 
 const host = '127.0.0.1'
-const skip = ringRefusal() ?? false
+const skip = probeRing() ?? false
 const clients = Number(process.env['MESH_RING_CLIENTS'] ?? '600')
 const atOnce = 40
 const random = new SeededRandom(Number(process.env['MESH_SEED'] ?? '1'))

@@ -9,13 +9,13 @@ import type { Loop } from '../../../src/io/loop.ts'
 import { NodeLoop } from '../../../src/io/node/node-loop.ts'
 import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
 import { ConnectionBalancer } from '../../../src/io/connection-balancer.ts'
-import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { eventually } from '../../support/eventually.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
 /** Loops that share a port as those of several threads do. */
-const skips = { io_uring: ringRefusal() ?? false, node: process.platform !== 'linux' }
+const skips = { io_uring: probeRing() ?? false, node: process.platform !== 'linux' }
 const threads = 3
 const host = '127.0.0.1'
 let memory: SharedArrayBuffer

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { Arena, largeSlabBytes, slabBytes } from '../../../src/kernel/arena.ts'
-import { nativeCalls } from '../../../src/kernel/syscalls.ts'
+import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 
-const calls = process.platform === 'linux' ? nativeCalls() : null
+const calls = process.platform === 'linux' ? getSyscalls() : null
 
 function made(): Arena {
   assert.ok(calls !== null)
@@ -13,37 +13,37 @@ function made(): Arena {
 describe('Arena', { skip: calls === null }, () => {
   test('hands out each slab once, and says when there is none', () => {
     const arena = made()
-    const taken = [arena.take(), arena.take(), arena.take(), arena.take()]
+    const taken = [arena.acquire(), arena.acquire(), arena.acquire(), arena.acquire()]
     assert.equal(new Set(taken).size, 4)
-    assert.equal(arena.take(), null)
-    assert.equal(arena.free, 0)
+    assert.equal(arena.acquire(), null)
+    assert.equal(arena.freeCount, 0)
   })
 
   test('a slab given back twice is a bug', () => {
     const arena = made()
-    const slab = arena.take() ?? -1
-    arena.give(slab)
-    assert.throws(() => arena.give(slab), /given back once/)
+    const slab = arena.acquire() ?? -1
+    arena.release(slab)
+    assert.throws(() => arena.release(slab), /given back once/)
     assert.throws(() => arena.view(slab), /while it is held/)
     assert.throws(() => arena.address(slab, 0, 1), /while it is held/)
   })
 
   test("so it is once the slab is another one's, who keeps it", () => {
     const arena = made()
-    const first = arena.take() ?? -1
+    const first = arena.acquire() ?? -1
     const memory = arena.view(first)
-    arena.give(first)
-    const second = arena.take() ?? -1
+    arena.release(first)
+    const second = arena.acquire() ?? -1
     assert.equal(arena.view(second), memory)
-    assert.throws(() => arena.give(first), /given back once/)
+    assert.throws(() => arena.release(first), /given back once/)
     assert.throws(() => arena.view(first), /while it is held/)
-    arena.give(second)
-    assert.equal(arena.taken, 0)
+    arena.release(second)
+    assert.equal(arena.usedCount, 0)
   })
 
   test('no part reaches beyond its slab', () => {
     const arena = made()
-    const slab = arena.take() ?? -1
+    const slab = arena.acquire() ?? -1
     assert.doesNotThrow(() => arena.address(slab, 0, slabBytes))
     assert.throws(() => arena.address(slab, 1, slabBytes), /lies in its slab/)
     assert.throws(() => arena.address(slab, -1, 1), /lies in its slab/)
@@ -51,9 +51,11 @@ describe('Arena', { skip: calls === null }, () => {
 
   test('large slabs are slabs of their own, behind the small ones', () => {
     const arena = made()
-    const small = [arena.take(), arena.take(), arena.take(), arena.take()].map((slab) => slab ?? -1)
-    const large = [arena.takeLarge() ?? -1, arena.takeLarge() ?? -1]
-    assert.equal(arena.takeLarge(), null)
+    const small = [arena.acquire(), arena.acquire(), arena.acquire(), arena.acquire()].map(
+      (slab) => slab ?? -1,
+    )
+    const large = [arena.acquireLarge() ?? -1, arena.acquireLarge() ?? -1]
+    assert.equal(arena.acquireLarge(), null)
     const all = [...small, ...large]
     for (const slab of all) arena.view(slab).fill(slab)
     for (const slab of all) {
@@ -66,15 +68,15 @@ describe('Arena', { skip: calls === null }, () => {
       starts.map((start) => start - (starts[0] ?? 0)),
       [...[0, 1, 2, 3, 4].map((at) => at * slabBytes), 4 * slabBytes + largeSlabBytes],
     )
-    for (const slab of all) arena.give(slab)
-    assert.equal(arena.taken, 0)
+    for (const slab of all) arena.release(slab)
+    assert.equal(arena.usedCount, 0)
   })
 
   test('bytes of an emptied arena can still be looked at', () => {
     const arena = made()
-    const view = arena.view(arena.take() ?? -1)
+    const view = arena.view(arena.acquire() ?? -1)
     view[0] = 7
-    arena.empty()
+    arena.discardPages()
     assert.equal(view[0], 0)
   })
 })

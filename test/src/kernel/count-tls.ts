@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
-import { tlsCalls } from '../../../src/kernel/tls/openssl-calls.ts'
+import { getOpenSsl } from '../../../src/kernel/tls/openssl-calls.ts'
 
 /** Counts what this thread makes and frees of OpenSSL's from now on: sessions, then contexts. */
 export function countTls(held: Int32Array): void {
-  const calls = tlsCalls()
+  const calls = getOpenSsl()
   assert.ok(calls !== null)
   const counted =
     <Given extends unknown[], Made>(at: number, by: 1 | -1, call: (...given: Given) => Made) =>

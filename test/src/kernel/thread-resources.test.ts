@@ -3,19 +3,19 @@ import { once } from 'node:events'
 import { fstatSync, openSync } from 'node:fs'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
-import { nativeCalls } from '../../../src/kernel/syscalls.ts'
+import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 import { ThreadResources } from '../../../src/kernel/thread-resources.ts'
-import { ringRefusal } from '../../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { Sockets } from '../../../src/kernel/sockets.ts'
 
-const skip = ringRefusal() ?? false
+const skip = probeRing() ?? false
 
 for (const isClosed of [true, false]) {
   const how = isClosed ? 'closed its ring' : 'could not close its ring'
   test(`every client is found that a thread had not heard of, which ${how}`, { skip }, async () => {
-    const calls = nativeCalls()
+    const calls = getSyscalls()
     assert.ok(calls !== null)
-    const memory = ThreadResources.memory(1)
+    const memory = ThreadResources.createMemory(1)
     const worker = new Worker(new URL('crowded-ring.ts', import.meta.url), {
       workerData: { memory, isClosed },
       trackUnmanagedFds: false,
@@ -33,9 +33,9 @@ for (const isClosed of [true, false]) {
 for (const isWritten of [false, true]) {
   const when = isWritten ? 'just after' : 'just before'
   test(`a client is found whose thread ends ${when} it writes it down`, { skip }, async () => {
-    const calls = nativeCalls()
+    const calls = getSyscalls()
     assert.ok(calls !== null)
-    const memory = ThreadResources.memory(1)
+    const memory = ThreadResources.createMemory(1)
     const worker = new Worker(new URL('startled-ring.ts', import.meta.url), {
       workerData: { memory, isWritten },
       trackUnmanagedFds: false,
@@ -51,9 +51,9 @@ test(
   'what a thread asked for is done when the kernel had not taken it, and only then',
   { skip },
   async () => {
-    const calls = nativeCalls()
+    const calls = getSyscalls()
     assert.ok(calls !== null)
-    const memory = ThreadResources.memory(1)
+    const memory = ThreadResources.createMemory(1)
     const worker = new Worker(new URL('hasty-ring.ts', import.meta.url), {
       workerData: memory,
       trackUnmanagedFds: false,
@@ -74,12 +74,12 @@ for (const isClosed of [false, true]) {
     ? 'is left as it is once Node has closed it'
     : 'goes to others if Node never had it'
   test(`a descriptor that was left to Node ${how}`, { skip }, () => {
-    const calls = nativeCalls()
+    const calls = getSyscalls()
     assert.ok(calls !== null)
-    const estate = new ThreadResources(ThreadResources.memory(1), 0)
+    const estate = new ThreadResources(ThreadResources.createMemory(1), 0)
     const client = openSync(import.meta.filename, 'r')
-    estate.opened(client)
-    estate.leave(client)
+    estate.trackFd(client)
+    estate.transferToNode(client)
     const other = openSync('/dev/null', 'r')
     // Somebody else has that number now.
     if (isClosed) calls.dup3(other, client, 0)

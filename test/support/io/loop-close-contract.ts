@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Conn, Loop } from '../../../src/io/loop.ts'
 import { askable } from '../../../src/io/node/node-socket.ts'
 import { handleOf } from '../../../src/io/node/tcp-handle.ts'
-import { nativeCalls } from '../../../src/kernel/syscalls.ts'
+import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 import { eventually } from '../eventually.ts'
 import { closeAll, isStalled, listen, Recorder, sendText, turn } from './loop-recorder.ts'
 
@@ -99,7 +99,7 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
       widen(port)
       const saidBytes = 450_000
       await new Promise((resolve) => void socket.write(Buffer.alloc(saidBytes), resolve))
-      await eventually(() => assert.ok(askable()?.hasSentAll(handleOf(socket)?.fd ?? -1)))
+      await eventually(() => assert.ok(askable()?.isFullyAcked(handleOf(socket)?.fd ?? -1)))
       socket.resetAndDestroy()
       await sendInVain(end.conn)
       await sleep(100)
@@ -197,7 +197,7 @@ function widen(port: number): void {
   for (const fd of readdirSync('/proc/self/fd').map(Number)) {
     if (askable()?.localAddress(fd)?.port !== port) continue
     for (const bytes of [2 ** 20, 1]) {
-      nativeCalls()?.setsockopt(fd, levelSocket, lowWater, Int32Array.of(bytes), 4)
+      getSyscalls()?.setsockopt(fd, levelSocket, lowWater, Int32Array.of(bytes), 4)
     }
   }
 }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ringRefusal } from '../../../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { garbagePerRequest } from '../garbage.ts'
 import { get, ok } from './raw-task.ts'
@@ -17,7 +17,7 @@ const answers = {
 }
 
 // Only on io_uring: Node's sockets allocate for every read and write.
-const skip = ringRefusal() ?? false
+const skip = probeRing() ?? false
 
 for (const [what, answer] of Object.entries(answers)) {
   test(

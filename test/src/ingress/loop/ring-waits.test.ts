@@ -3,12 +3,12 @@ import { afterEach, beforeEach, test, type TestContext } from 'node:test'
 import type { Conn, Slab } from '../../../../src/io/loop.ts'
 import { RingLoop } from '../../../../src/io/uring/ring-loop.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
-import { nativeCalls } from '../../../../src/kernel/syscalls.ts'
-import { ringRefusal } from '../../../../src/kernel/uring/ring-probe.ts'
+import { getSyscalls } from '../../../../src/kernel/syscalls.ts'
+import { probeRing } from '../../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { listen, Recorder, sendText, turn } from '../../../support/io/loop-recorder.ts'
 
-const skip = ringRefusal() ?? false
+const skip = probeRing() ?? false
 let loop: RingLoop
 
 beforeEach(() => {
@@ -42,7 +42,7 @@ async function waitsUntil(
   t: TestContext,
   act: (conn: Conn, over: () => void) => void,
 ): Promise<number> {
-  const calls = nativeCalls()
+  const calls = getSyscalls()
   assert.ok(calls !== null)
   let waits = 0
   const { enter } = calls
@@ -95,7 +95,7 @@ test('what the end of one turn leaves to the next one waits for nothing', { skip
 })
 
 test('nor does the end of a connection behind its last bytes', { skip }, async (t) => {
-  const calls = nativeCalls()
+  const calls = getSyscalls()
   assert.ok(calls !== null)
   const waits = await waitsUntil(t, (conn, over) => {
     const { shutdown } = calls

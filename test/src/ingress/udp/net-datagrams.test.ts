@@ -14,7 +14,7 @@ const skip = kernel === null
 datagramContract('NetDatagrams', () => new NetDatagrams(beside))
 
 test('reads what has waited in a held socket, whose place nobody shares', { skip }, async (t) => {
-  const opened = kernel?.bindDatagrams({ host, port: 0 })
+  const opened = kernel?.bindUdp({ host, port: 0 })
   assert.ok(opened !== undefined && 'fd' in opened)
   const port = kernel?.localAddress(opened.fd)?.port ?? 0
   const loop = new NetDatagrams(beside)

@@ -7,7 +7,7 @@ import { BidirectionalCopy } from '../../../../src/io/bidirectional-copy.ts'
 import type { CloseCause } from '../../../../src/io/loop.ts'
 import { RingLoop } from '../../../../src/io/uring/ring-loop.ts'
 import { DownstreamSocket, UpstreamSocket } from '../../../../src/io/socket-stream.ts'
-import { ringRefusal } from '../../../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../../../src/kernel/uring/ring-probe.ts'
 import { eventually } from '../../../support/eventually.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 
@@ -15,7 +15,7 @@ const host = '127.0.0.1'
 
 test(
   'a client that is gone is not heard out for ever by a task that reads nothing',
-  { skip: ringRefusal() ?? false },
+  { skip: probeRing() ?? false },
   async () => {
     const clock = new FakeClock()
     const loop = new RingLoop(clock)

@@ -1,9 +1,9 @@
 import { test } from 'node:test'
 import { RingLoop } from '../../../../src/io/uring/ring-loop.ts'
-import { ringRefusal } from '../../../../src/kernel/uring/ring-probe.ts'
+import { probeRing } from '../../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { loopContract } from '../../../support/io/loop-contract.ts'
 
-const refusal = ringRefusal()
+const refusal = probeRing()
 if (refusal === null) loopContract('RingLoop', () => new RingLoop(systemClock))
 else test('io_uring serves', { skip: refusal }, () => {})

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { Arena } from '../../../../src/kernel/arena.ts'
-import { nativeCalls } from '../../../../src/kernel/syscalls.ts'
+import { getSyscalls } from '../../../../src/kernel/syscalls.ts'
 import { SlabAllocator } from '../../../../src/io/uring/slab-allocator.ts'
 
-const calls = process.platform === 'linux' ? nativeCalls() : null
+const calls = process.platform === 'linux' ? getSyscalls() : null
 
 function made(): SlabAllocator {
   assert.ok(calls !== null)
@@ -14,13 +14,13 @@ function made(): SlabAllocator {
 describe('SlabBook', { skip: calls === null }, () => {
   test('what waits leaves small slabs when they become scarce, and stays in large ones', () => {
     const book = made()
-    const large = book.received(book.arena.takeLarge() ?? -1, 200_000)
-    const small = Array.from({ length: 8 }, () => book.received(book.arena.take() ?? -1, 1000))
-    assert.equal(book.arena.free, 0)
+    const large = book.received(book.arena.acquireLarge() ?? -1, 200_000)
+    const small = Array.from({ length: 8 }, () => book.received(book.arena.acquire() ?? -1, 1000))
+    assert.equal(book.arena.freeCount, 0)
     book.makeRoom()
-    assert.equal(book.arena.free, 0, 'it came in this turn')
+    assert.equal(book.arena.freeCount, 0, 'it came in this turn')
     book.makeRoom()
-    assert.equal(book.arena.free, 8)
+    assert.equal(book.arena.freeCount, 8)
     assert.deepEqual(
       small.map((slab) => book.placeOf(slab) < 0),
       small.map(() => true),

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
 import { test } from 'node:test'
 import type { NodeIdentity } from '../../../../mesh/identity/node-identity.ts'
-import { nativeCalls } from '../../../../src/kernel/syscalls.ts'
+import { getSyscalls } from '../../../../src/kernel/syscalls.ts'
 import { TlsContext } from '../../../../src/kernel/tls/tls-context.ts'
 import { TlsSession } from '../../../../src/kernel/tls/tls-session.ts'
 import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
 
-const skip = nativeCalls() === null ? 'this Node has no node:ffi' : false
+const skip = getSyscalls() === null ? 'this Node has no node:ffi' : false
 const cluster = new TestCluster()
 
 const contextOf = (identity: NodeIdentity, protocol = 'mesh-test/1'): TlsContext =>
@@ -33,7 +33,7 @@ function pairOf(client: TlsContext, server: TlsContext): Pair {
 function carry(from: TlsSession, to: TlsSession, pieceBytes: number, onFed: () => void): void {
   const room = Buffer.alloc(7 + pieceBytes)
   for (;;) {
-    const length = from.takeSealed(room, 7, pieceBytes)
+    const length = from.readCiphertext(room, 7, pieceBytes)
     if (length === 0) return
     to.feed(room, 7, length)
     onFed()
@@ -42,9 +42,9 @@ function carry(from: TlsSession, to: TlsSession, pieceBytes: number, onFed: () =
 
 function shake({ client, server }: Pair): boolean {
   for (let round = 0; round < 4; round++) {
-    if ([client.shakeHands(), server.shakeHands()].every(Boolean)) return true
-    carry(client, server, 65_536, () => server.shakeHands())
-    carry(server, client, 65_536, () => client.shakeHands())
+    if ([client.handshake(), server.handshake()].every(Boolean)) return true
+    carry(client, server, 65_536, () => server.handshake())
+    carry(server, client, 65_536, () => client.handshake())
   }
   return false
 }
@@ -56,7 +56,8 @@ function freeAll({ client, server }: Pair): void {
 
 const plain = (certificate: string | Uint8Array): string =>
   new X509Certificate(certificate).toString()
-const shown = ({ shownCertificates }: TlsSession): string[] => shownCertificates.map(plain)
+const shown = ({ peerCertificates: shownCertificates }: TlsSession): string[] =>
+  shownCertificates.map(plain)
 
 test('two members shake hands, know each other, and understand each other', { skip }, async () => {
   const [near, far] = [await cluster.member(), await cluster.member()]
@@ -75,7 +76,7 @@ test('two members shake hands, know each other, and understand each other', { sk
     length += pair.server.read(heard.subarray(length))
   })
   assert.equal(heard.subarray(0, length).equals(said), true)
-  assert.equal(pair.server.fault, null)
+  assert.equal(pair.server.error, null)
   freeAll(pair)
 })
 
@@ -83,8 +84,8 @@ test('who speaks another protocol is refused, and both are told why', { skip }, 
   const member = await cluster.member()
   const pair = pairOf(contextOf(member, 'http/1.1'), contextOf(member))
   assert.equal(shake(pair), false)
-  assert.match(pair.server.fault ?? '', /no application protocol/)
-  assert.match(pair.client.fault ?? '', /no application protocol/)
+  assert.match(pair.server.error ?? '', /no application protocol/)
+  assert.match(pair.client.error ?? '', /no application protocol/)
   freeAll(pair)
 })
 
@@ -92,18 +93,18 @@ test('noise is a fault, and so is a byte that was changed on its way', { skip },
   const member = await cluster.member()
   const deaf = new TlsSession(contextOf(member), true)
   deaf.feed(Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n'), 0, 27)
-  assert.equal(deaf.shakeHands(), false)
-  assert.match(deaf.fault ?? '', /http request/)
+  assert.equal(deaf.handshake(), false)
+  assert.match(deaf.error ?? '', /http request/)
   deaf.free()
   const pair = pairOf(contextOf(member), contextOf(member))
   assert.equal(shake(pair), true)
   pair.client.write(Buffer.from('question'), 0, 8)
   const room = Buffer.alloc(1000)
-  const length = pair.client.takeSealed(room, 0, room.length)
+  const length = pair.client.readCiphertext(room, 0, room.length)
   room[length - 1] = (room[length - 1] ?? 0) ^ 1
   pair.server.feed(room, 0, length)
   assert.equal(pair.server.read(Buffer.alloc(100)), 0)
-  assert.match(pair.server.fault ?? '', /bad record mac/)
+  assert.match(pair.server.error ?? '', /bad record mac/)
   freeAll(pair)
 })
 
@@ -117,7 +118,7 @@ test(
     const room = new Uint8Array(100)
     assert.throws(() => client.feed(room, 1, 100), /lies within/)
     assert.throws(() => client.write(room, -1, 10), /lies within/)
-    assert.throws(() => client.takeSealed(room, 0, 101), /lies within/)
+    assert.throws(() => client.readCiphertext(room, 0, 101), /lies within/)
     client.feed(room, 0, 100)
     assert.throws(() => client.feed(room, 0, 100), /was read/)
     freeAll(pair)
@@ -138,7 +139,7 @@ test(
     calls.PEM_read_bio_X509(empty, 0n, 0n, 0n)
     calls.BIO_free(empty)
     assert.notEqual(calls.ERR_peek_error(), 0)
-    assert.deepEqual([pair.server.read(Buffer.alloc(100)), pair.server.fault], [0, null])
+    assert.deepEqual([pair.server.read(Buffer.alloc(100)), pair.server.error], [0, null])
     freeAll(pair)
   },
 )

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Arena, slabBytes } from '../../../../src/kernel/arena.ts'
-import { nativeCalls } from '../../../../src/kernel/syscalls.ts'
+import { getSyscalls } from '../../../../src/kernel/syscalls.ts'
 import { IovecBuilder } from '../../../../src/kernel/uring/iovec-builder.ts'
 
-const calls = process.platform === 'linux' ? nativeCalls() : null
+const calls = process.platform === 'linux' ? getSyscalls() : null
 const skip = calls === null
 
 test(
@@ -14,9 +14,9 @@ test(
     assert.ok(calls !== null)
     const arena = new Arena(calls, { small: 1, large: 0 })
     const gathering = new IovecBuilder(calls, arena)
-    const slab = arena.take() ?? -1
+    const slab = arena.acquire() ?? -1
     const fill = (): number => {
-      while (gathering.hasRoom) gathering.add(slab, 0, 1)
+      while (gathering.hasCapacity) gathering.add(slab, 0, 1)
       const { count } = gathering
       gathering.finish(new Int32Array(2), 0)
       return count

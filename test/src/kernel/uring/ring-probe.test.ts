@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import type { EngineChoice } from '../../../../src/io/engine.ts'
-import { explain, ringRefusal } from '../../../../src/kernel/uring/ring-probe.ts'
+import { explainRingError, probeRing } from '../../../../src/kernel/uring/ring-probe.ts'
 import { runProgram } from '../../../support/daemon.ts'
 
-const skip = ringRefusal() ?? false
+const skip = probeRing() ?? false
 const script = fileURLToPath(new URL('../filtered.ts', import.meta.url))
 const calls = { ringSetup: '425', setScheduler: process.arch === 'arm64' ? '119' : '144' }
 
@@ -55,7 +55,7 @@ for (const [code, release, disabled, status, told] of [
   ['ENOMEM', '6.10.3', '0', root, /^the kernel refuses$/],
 ] as const) {
   test(`${code} of Linux ${release}, io_uring_disabled ${disabled}: ${told.source}`, () => {
-    assert.match(explain(code, { release, disabled, status }), told)
+    assert.match(explainRingError(code, { release, disabled, status }), told)
   })
 }
 

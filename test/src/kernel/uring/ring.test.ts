@@ -3,13 +3,12 @@ import { once } from 'node:events'
 import { fstatSync, openSync, readFileSync } from 'node:fs'
 import { connect, createServer, type AddressInfo } from 'node:net'
 import { test, type TestContext } from 'node:test'
-import { nativeCalls } from '../../../../src/kernel/syscalls.ts'
-import { Ring } from '../../../../src/kernel/uring/ring.ts'
-import { unheard } from '../../../../src/kernel/uring/ring-events.ts'
-import { ringRefusal } from '../../../../src/kernel/uring/ring-probe.ts'
-import { completions } from '../../../../src/kernel/uring/ring-setup.ts'
+import { getSyscalls } from '../../../../src/kernel/syscalls.ts'
+import { probeRing } from '../../../../src/kernel/uring/ring-probe.ts'
+import { cqEntries } from '../../../../src/kernel/uring/ring-setup.ts'
+import { noopRingEvents, Ring } from '../../../../src/kernel/uring/ring.ts'
 
-const skip = ringRefusal() ?? false
+const skip = probeRing() ?? false
 const slabs = { small: 512, large: 16 }
 /** -EBADF. */
 const badDescriptor = -9
@@ -26,13 +25,13 @@ test(
     const { fd } = handle
     const sent: number[] = []
     const onSent = (_slot: number, _generation: number, value: number): number => sent.push(value)
-    const ring = new Ring(slabs, { ...unheard, onSent })
-    const slab = ring.arena.takeLarge() ?? -1
+    const ring = new Ring(slabs, { ...noopRingEvents, onSent })
+    const slab = ring.arena.acquireLarge() ?? -1
     for (const length of [1000, 100_000, 2000]) {
-      ring.gathering.add(slab, 0, length)
+      ring.iovecs.add(slab, 0, length)
       ring.send({ fd, slot: 0, generation: 1 })
-      ring.turn()
-      assert.equal(ring.isHandedOver, true)
+      ring.runOnce()
+      assert.equal(ring.isSubmitted, true)
     }
     assert.deepEqual(sent, [100_000])
     ring.close()
@@ -43,7 +42,7 @@ test(
 
 /** Linux before 6.6 refuses a ring without an array of submissions, as all that it does not know. */
 function useOldKernel(t: TestContext): void {
-  const calls = nativeCalls()
+  const calls = getSyscalls()
   assert.ok(calls !== null)
   const { setup } = calls
   const [flagsAt, noSubmissionArray, unknown] = [2, 1 << 16, 1 << 31]
@@ -58,18 +57,18 @@ function useOldKernel(t: TestContext): void {
 test('Linux 6.1 does each thing that it is asked for, not the first again', { skip }, (t) => {
   useOldKernel(t)
   const heard: number[] = []
-  const ring = new Ring(slabs, { ...unheard, onWritable: (slot) => heard.push(slot) })
-  for (const slot of [1, 2, 3]) ring.whenConnected({ fd: -1, slot, generation: 0 })
-  ring.turn()
+  const ring = new Ring(slabs, { ...noopRingEvents, onWritable: (slot) => heard.push(slot) })
+  for (const slot of [1, 2, 3]) ring.pollConnected({ fd: -1, slot, generation: 0 })
+  ring.runOnce()
   ring.close()
   assert.deepEqual(heard, [1, 2, 3])
 })
 
 test('a ring that does nothing is none', { skip }, (t) => {
-  const calls = nativeCalls()
+  const calls = getSyscalls()
   assert.ok(calls !== null)
   t.mock.method(calls, 'enter', (_number: number, _ring: number, count: number) => count)
-  assert.match(ringRefusal() ?? '', /does not do what it is asked/)
+  assert.match(probeRing() ?? '', /does not do what it is asked/)
 })
 
 /** The kernel keeps a ring for as long as somebody sees its memory. */
@@ -81,55 +80,55 @@ test(
   { skip },
   () => {
     const before = keptRings()
-    const ring = new Ring(slabs, unheard)
+    const ring = new Ring(slabs, noopRingEvents)
     assert.ok(keptRings() > before)
     ring.close()
     assert.equal(keptRings(), before)
-    ring.whenConnected({ fd: -1, slot: 1, generation: 0 })
-    assert.equal(ring.turn(), 'when-woken')
+    ring.pollConnected({ fd: -1, slot: 1, generation: 0 })
+    assert.equal(ring.runOnce(), 'when-woken')
   },
 )
 
 test('so is one that could not be finished', { skip }, (t) => {
-  const calls = nativeCalls()
+  const calls = getSyscalls()
   assert.ok(calls !== null)
   const before = keptRings()
   const { register } = calls
   t.mock.method(calls, 'register', (number: number) => register(number, -1, 0, 0n, 0))
-  assert.throws(() => new Ring(slabs, unheard), /io_uring_register/)
+  assert.throws(() => new Ring(slabs, noopRingEvents), /io_uring_register/)
   assert.equal(keptRings(), before)
 })
 
 test('all is handed over once that is told, too, for which the queue had no room', { skip }, () => {
   const sent: number[] = []
   const onSent = (_slot: number, _generation: number, value: number): number => sent.push(value)
-  const ring = new Ring(slabs, { ...unheard, onSent })
+  const ring = new Ring(slabs, { ...noopRingEvents, onSent })
   const nowhere = { fd: -1, slot: 0, generation: 0 }
-  for (let at = 0; at < completions; at++) ring.whenConnected(nowhere)
-  ring.gathering.add(ring.arena.take() ?? -1, 0, 1000)
+  for (let at = 0; at < cqEntries; at++) ring.pollConnected(nowhere)
+  ring.iovecs.add(ring.arena.acquire() ?? -1, 0, 1000)
   ring.send(nowhere)
   let turns = 0
-  do ring.turn()
-  while (!ring.isHandedOver && ++turns < 10)
+  do ring.runOnce()
+  while (!ring.isSubmitted && ++turns < 10)
   ring.close()
   assert.deepEqual(sent, [badDescriptor])
 })
 
 test('a client that no other ring takes while its own closes is closed with it', { skip }, () => {
   const client = openSync('/dev/null', 'r')
-  const ring = new Ring(slabs, unheard)
-  ring.handOver(client, -1)
+  const ring = new Ring(slabs, noopRingEvents)
+  ring.handOff(client, -1)
   ring.close()
   assert.throws(() => fstatSync(client), { code: 'EBADF' })
 })
 
 test('so is one of whom the kernel could not tell, as nobody had taken the rest', { skip }, () => {
   const clients = [0, 1].map(() => openSync('/dev/null', 'r'))
-  const ring = new Ring(slabs, unheard)
+  const ring = new Ring(slabs, noopRingEvents)
   const nowhere = { fd: -1, slot: 0, generation: 0 }
   for (const client of clients) {
-    ring.handOver(client, -1)
-    for (let at = 0; at < completions; at++) ring.whenConnected(nowhere)
+    ring.handOff(client, -1)
+    for (let at = 0; at < cqEntries; at++) ring.pollConnected(nowhere)
   }
   ring.close()
   for (const client of clients) assert.throws(() => fstatSync(client), { code: 'EBADF' })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nativeCalls } from '../../../../src/kernel/syscalls.ts'
+import { getSyscalls } from '../../../../src/kernel/syscalls.ts'
 import { WaitPolicy } from '../../../../src/kernel/uring/wait-policy.ts'
 
 const skip = process.platform !== 'linux'
@@ -8,7 +8,7 @@ const [usual, realTime, batch] = [0, 1, 3]
 
 /** Of a thread whose policy is a number here. */
 function paced(policy: number) {
-  const calls = nativeCalls()
+  const calls = getSyscalls()
   assert.ok(calls !== null)
   const thread = { policy }
   const scheduler = {
@@ -20,8 +20,8 @@ function paced(policy: number) {
   }
   const pace = new WaitPolicy(Object.assign({ ...calls }, scheduler), 'Seccomp:\t0\n')
   const policyAfter = (turns: number, completionsEach: number): number => {
-    for (let turn = 0; turn < turns; turn++) pace.countTurn(completionsEach)
-    pace.tick()
+    for (let turn = 0; turn < turns; turn++) pace.countIteration(completionsEach)
+    pace.startTick()
     return thread.policy
   }
   return { thread, pace, policyAfter }
@@ -37,7 +37,7 @@ test('a thread gives way in a crowd, not to one quick client or a short burst', 
 test('it falls asleep as a prompt one', { skip }, () => {
   const { thread, pace, policyAfter } = paced(usual)
   assert.equal(policyAfter(50, 8), batch)
-  pace.rest()
+  pace.goIdle()
   assert.equal(thread.policy, usual)
 })
 
