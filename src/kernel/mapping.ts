@@ -38,7 +38,7 @@ export function mapMemory(
   const { length, flags, fd, offset } = options
   const address = calls.mmap(0n, BigInt(length), PROT_READ_WRITE, flags, fd, offset)
   if (BigInt.asIntN(64, address) === -1n) throw new KernelError('mmap', calls.errno())
-  calls.estate?.trackMapping(address, length)
+  calls.tracker?.trackMapping(address, length)
   return { address, buffer: calls.view(address, length) }
 }
 

@@ -20,8 +20,8 @@ export class Pipe {
     this.#readFd = options.readFd
     this.#writeFd = options.writeFd
     this.#capacity = options.capacity
-    calls.estate?.trackFd(options.readFd)
-    calls.estate?.trackFd(options.writeFd)
+    calls.tracker?.trackFd(options.readFd)
+    calls.tracker?.trackFd(options.writeFd)
   }
 
   /**

@@ -92,7 +92,7 @@ export class Sockets {
     const duplicate =
       options.boundFd === undefined ? null : this.duplicateBoundTcp(options.boundFd, options.port)
     if (duplicate !== null) {
-      this.#calls.estate?.trackFd(duplicate)
+      this.#calls.tracker?.trackFd(duplicate)
       return this.#listenOn(duplicate, options.backlog)
     }
     const length = this.#writeSockaddr(options)
@@ -266,7 +266,7 @@ export class Sockets {
     if (length === 0) return { code: errorName(EAFNOSUPPORT) }
     const fd = this.#calls.socket(this.#address[0] ?? 0, type | O_NONBLOCK_CLOEXEC, 0)
     if (fd < 0) return { code: errorName(this.#calls.errno()) }
-    this.#calls.estate?.trackFd(fd)
+    this.#calls.tracker?.trackFd(fd)
     return { fd }
   }
 

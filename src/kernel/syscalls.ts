@@ -33,7 +33,7 @@ export const getSyscalls: () => Syscalls | null = lazyNative(bindSyscalls)
 /** Reports the resources that this thread acquires from now on to `tracker`. Null stops that. */
 export function trackResources(tracker: ResourceTracker | null): void {
   const calls = getSyscalls()
-  if (calls !== null) calls.estate = tracker
+  if (calls !== null) calls.tracker = tracker
 }
 
 function bindSyscalls(binder: NativeBinder) {
@@ -45,7 +45,7 @@ function bindSyscalls(binder: NativeBinder) {
     /** Null if nothing would reclaim this thread's resources. */
     tracker: null as ResourceTracker | null,
     close: (fd: number): number => {
-      calls.estate?.untrackFd(fd)
+      calls.tracker?.untrackFd(fd)
       return libc.close(fd)
     },
     setup: binder.bindFunctions('io_uring_setup').syscall,

@@ -15,11 +15,11 @@ function bindOpenSsl(binder: NativeBinder) {
   const openssl = binder.bindFunctions('openssl')
   const kernel = getSyscalls()
   const track = (type: TlsObjectType, address: bigint): bigint => {
-    kernel?.estate?.trackTlsObject(type, address)
+    kernel?.tracker?.trackTlsObject(type, address)
     return address
   }
   const free = (type: TlsObjectType, address: bigint): void => {
-    kernel?.estate?.untrackTlsObject(type, address)
+    kernel?.tracker?.untrackTlsObject(type, address)
     openssl[`${type}_free`](address)
   }
   // Addresses are cached: the same slabs recur, and `getRawPointer` costs more than the OpenSSL

@@ -43,7 +43,7 @@ export interface RingMemory {
  */
 export function setUpRing(calls: Syscalls): RingMemory {
   const { fd, params } = createRing(calls)
-  calls.estate?.trackFd(fd)
+  calls.tracker?.trackFd(fd)
   const param = (index: number): number => params[index] ?? 0
   const [entryCount, completionCount] = [param(0), param(1)]
   // Word offsets of `sq_off` and `cq_off` in `struct io_uring_params`.
@@ -62,15 +62,15 @@ export function setUpRing(calls: Syscalls): RingMemory {
     for (let index = 0; index < entryCount; index++) words[array + index] = index
   }
   const offsets = {
-    doneHeadAt: param(cqOff) >> 2,
-    doneTailAt: param(cqOff + 1) >> 2,
-    doneMask: completionCount - 1,
-    doneAt: param(cqOff + 5) >> 2,
+    cqHead: param(cqOff) >> 2,
+    cqTail: param(cqOff + 1) >> 2,
+    cqMask: completionCount - 1,
+    cqes: param(cqOff + 5) >> 2,
     sqHead: param(sqOff) >> 2,
     sqTail: param(sqOff + 1) >> 2,
   }
   const mapped = { queues: ring.address, sqes: sqes.address }
-  const cqHead = calls.estate?.trackRing(fd, mapped, offsets) ?? new Int32Array(1)
+  const cqHead = calls.tracker?.trackRing(fd, mapped, offsets) ?? new Int32Array(1)
   return {
     fd,
     words,

@@ -159,7 +159,7 @@ export class Ring {
     )
     this.#sqes[sqe + 2] = opKind.handoff << 20
     this.#sqes[sqe + 6] = fd
-    this.calls.estate?.untrackFd(fd)
+    this.calls.tracker?.untrackFd(fd)
   }
 
   /** Starts a multishot receive. It ends at EOF, on an error, or when no slab is left. */
@@ -229,7 +229,7 @@ export class Ring {
       { fd, slot: 0, generation: 0 },
       opKind.ignored,
     )
-    this.calls.estate?.untrackFd(fd)
+    this.calls.tracker?.untrackFd(fd)
   }
 
   /** Whether all SQEs were submitted, and all immediate failures were dispatched. */
@@ -267,7 +267,7 @@ export class Ring {
     this.arena.discardPages()
     // A tracked ring is closed by `ThreadResources.reclaim`, which first rescues the clients in its
     // CQ.
-    if (this.calls.estate !== null) return
+    if (this.calls.tracker !== null) return
     const { cq: done, fd } = this.#memory
     for (const client of done.drainClients(() => this.#enter(0))) this.calls.close(client)
     this.calls.close(fd)
@@ -345,7 +345,7 @@ export class Ring {
     while (done.head !== end && !this.#isClosed) {
       // Track the client before the CQE is consumed, so that it is found wherever the thread dies.
       const { nextClient: client } = done
-      if (client >= 0) this.calls.estate?.trackFd(client)
+      if (client >= 0) this.calls.tracker?.trackFd(client)
       const at = done.consume()
       const tag = this.#words[at] ?? 0
       if (tag >>> 20 < opKind.nodeEvent) {
