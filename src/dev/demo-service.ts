@@ -1,37 +1,45 @@
+// The service that `meshd dev` deploys, so that there is something to try at once.
 import { request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import type { MeshClient } from '../client/mesh-client.ts'
 
+/** The demo service's published port. */
 export const demoPort = 8080
 const name = 'demo'
 
-/** The built-in whoami, one task a node or more, told the caller's own address by PROXY protocol. */
-export async function createDemo(client: MeshClient, nodes: number): Promise<void> {
+/**
+ * Creates the demo service unless it exists. It runs the built-in whoami server, which learns each
+ * client's address through the PROXY protocol.
+ */
+export async function createDemo(client: MeshClient, replicas: number): Promise<void> {
   const existing = await client.services({ name: [name] })
   if (existing.length > 0) return
   await client.createService({
     Name: name,
     Labels: { [`mesh.ingress.${demoPort}.proxy-protocol`]: 'v2' },
     TaskTemplate: { ContainerSpec: { Image: 'meshd/whoami' } },
-    Mode: { Replicated: { Replicas: nodes } },
+    Mode: { Replicated: { Replicas: replicas } },
     EndpointSpec: { Ports: [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: demoPort }] },
   })
 }
 
-/** Which task answers at the demo's port of that node; null when none does. */
-export function answeringTask(address: string): Promise<string | null> {
+/**
+ * Requests the demo's port at `address`. Returns the responding task's name, or null on any
+ * failure.
+ */
+export function fetchTaskName(address: string): Promise<string | null> {
   return new Promise((resolve) => {
     const options = { host: address, port: demoPort, timeout: 2000, agent: false } as const
-    const asked = request(options, (response) => {
+    const outgoing = request(options, (response) => {
       text(response).then(
-        (body) => resolve(taskOf(body)),
+        (body) => resolve(parseTaskName(body)),
         () => resolve(null),
       )
     })
-    asked.once('timeout', () => asked.destroy())
-    asked.once('error', () => resolve(null))
-    asked.end()
+    outgoing.once('timeout', () => outgoing.destroy())
+    outgoing.once('error', () => resolve(null))
+    outgoing.end()
   })
 }
 
-const taskOf = (answer: string): string | null => /^task: (.+)$/m.exec(answer)?.[1] ?? null
+const parseTaskName = (body: string): string | null => /^task: (.+)$/m.exec(body)?.[1] ?? null

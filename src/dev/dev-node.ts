@@ -3,17 +3,20 @@ import { closeSync, mkdirSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { entryScripts } from '../runtime/paths.ts'
 
+/** Settings of one node of a `meshd dev` cluster. */
 export interface DevNodeOptions {
+  /** From 1. It selects the name `node<index>` and the address `127.0.0.<index>`. */
   readonly index: number
   readonly baseDir: string
   readonly runtime: string
   readonly hostCommands: 'allow' | 'deny'
   readonly dockerSocket: string
+  /** The value of `--join`, or null for the first node. */
   readonly join: string | null
   readonly isVerbose: boolean
 }
 
-/** One `meshd up` of a cluster on this machine, on a loopback address of its own. */
+/** One node of a `meshd dev` cluster: a `meshd up` child process on its own loopback address. */
 export class DevNode {
   readonly name: string
   readonly address: string
@@ -29,7 +32,7 @@ export class DevNode {
     mkdirSync(dir, { recursive: true, mode: 0o700 })
     this.socketPath = join(dir, 'meshd.sock')
     this.logPath = join(dir, 'meshd.log')
-    this.#child = start(this, dir, options)
+    this.#child = spawnDaemon(this, dir, options)
     this.#exited = new Promise((resolve) => this.#child.once('exit', () => resolve()))
   }
 
@@ -37,12 +40,12 @@ export class DevNode {
     return this.#child.exitCode !== null || this.#child.signalCode !== null
   }
 
-  /** The end of its log: why it did not start. */
-  lastWords(): string {
+  /** Returns the last five lines of the node's log, which explain a failed start. */
+  logTail(): string {
     return readFileSync(this.logPath, 'utf8').trimEnd().split('\n').slice(-5).join('\n')
   }
 
-  /** Graceful; after `graceMs` the kernel ends it. */
+  /** Sends SIGTERM, then SIGKILL after `graceMs`, and waits for the exit. */
   async stop(graceMs: number): Promise<void> {
     if (this.hasExited) return
     this.#child.kill('SIGTERM')
@@ -52,18 +55,18 @@ export class DevNode {
   }
 }
 
-function start(node: DevNode, dir: string, options: DevNodeOptions): ChildProcess {
+function spawnDaemon(node: DevNode, dir: string, options: DevNodeOptions): ChildProcess {
   const flags = ['up', '--name', node.name, '--data-dir', dir, '--socket', node.socketPath]
   flags.push('--listen-addr', node.address, '--runtime', options.runtime)
   flags.push('--docker-socket', options.dockerSocket, '--ingress-workers', '1')
   flags.push('--host-commands', options.hostCommands)
   const log = openSync(node.logPath, 'a', 0o600)
   const main = entryScripts.meshd
-  // The token in the environment: arguments can be read by everybody on the machine.
-  const joining = options.join === null ? {} : { MESHD_JOIN: options.join }
+  // The token goes in the environment, because every user of the machine can read arguments.
+  const joinEnv = options.join === null ? {} : { MESHD_JOIN: options.join }
   const child = spawn(process.execPath, [...process.execArgv, main, ...flags], {
-    env: { ...process.env, ...joining },
-    // The channel is its tie to us: a daemon whose starter is gone stops in order.
+    env: { ...process.env, ...joinEnv },
+    // The daemon shuts down when this IPC channel closes, so it cannot outlive `meshd dev`.
     stdio: ['ignore', log, options.isVerbose ? 'inherit' : log, 'ipc'],
   })
   closeSync(log)

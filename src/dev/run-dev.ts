@@ -4,13 +4,14 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { MeshClient } from '../client/mesh-client.ts'
-import { firstSignal } from '../runtime/signals.ts'
-import { answeringTask, createDemo, demoPort } from './demo-service.ts'
+import { waitForSignal } from '../runtime/shutdown.ts'
+import { fetchTaskName, createDemo, demoPort } from './demo-service.ts'
 import { DevNode } from './dev-node.ts'
-import { checkPorts, type WantedPort } from '../meshd/port-check.ts'
+import { checkPorts, type RequiredPort } from './port-check.ts'
 
+/** The flags of `meshd dev`, as commander returns them. */
 export interface DevFlags {
-  /** As typed. */
+  /** The number of nodes, not yet parsed. */
   readonly nodes: string
   readonly runtime: 'docker' | 'process'
   readonly dockerSocket: string
@@ -18,17 +19,22 @@ export interface DevFlags {
   readonly verbose?: true
 }
 
-const startLimitMs = 60_000
+const startTimeoutMs = 60_000
 const stopGraceMs = 15_000
 
-/** Several nodes on this machine and a service on them, until a signal; leaves nothing behind. */
+/**
+ * Runs `meshd dev`: starts several nodes and a demo service on this machine, and waits for a
+ * signal. It then stops the nodes and deletes their data.
+ *
+ * @throws MeshError `config/invalid`, `daemon/port-taken` or `dev/not-started`.
+ */
 export async function runDev(flags: DevFlags): Promise<void> {
   const count = Number(flags.nodes)
   if (!Number.isInteger(count) || count < 1 || count > 9) {
     throw new MeshError({ code: 'config/invalid', reason: '--nodes must be 1 to 9' })
   }
-  await checkPorts(portsOf(count))
-  const signal = firstSignal(['SIGINT', 'SIGTERM', 'SIGHUP'])
+  await checkPorts(requiredPorts(count))
+  const signal = waitForSignal(['SIGINT', 'SIGTERM', 'SIGHUP'])
   await using scope = new AsyncDisposableStack()
   const baseDir = mkdtempSync(join(tmpdir(), 'meshd-dev-'))
   scope.defer(() => rmSync(baseDir, { recursive: true, force: true, maxRetries: 5 }))
@@ -36,17 +42,18 @@ export async function runDev(flags: DevFlags): Promise<void> {
   scope.defer(async () => {
     await Promise.all(nodes.map((node) => node.stop(stopGraceMs)))
   })
-  const started = startAll(count, { ...flags, baseDir }, nodes)
+  const started = startCluster(count, { ...flags, baseDir }, nodes)
   const isStarted = await Promise.race([started.then(() => true), signal.then(() => false)])
-  // Its faults are of no interest any more once a signal ends the nodes under it.
+  // After a signal the nodes are stopped under the start, whose error no longer matters.
   started.catch(() => {})
-  if (isStarted) say(`${whatToTry(nodes)}\nCtrl-C stops everything and leaves nothing behind.`)
+  if (isStarted)
+    print(`${formatSuggestions(nodes)}\nPress Ctrl-C to stop the nodes and delete their data.`)
   await signal
-  say('\nstopping ...')
+  print('\nstopping ...')
 }
 
-/** Loopback addresses are the machine's: another cluster, or the demo's port in use, is found here. */
-const portsOf = (count: number): WantedPort[] =>
+/** The TCP ports that `count` nodes bind. Checking them finds another cluster on this machine. */
+const requiredPorts = (count: number): RequiredPort[] =>
   Array.from({ length: count }, (_, at) => `127.0.0.${at + 1}`).flatMap((host) => [
     { host, port: 2377, purpose: 'API between nodes' },
     { host, port: 7946, purpose: 'gossip' },
@@ -54,42 +61,53 @@ const portsOf = (count: number): WantedPort[] =>
     { host, port: demoPort, purpose: 'the demo service' },
   ])
 
-interface Surroundings extends DevFlags {
+interface ClusterOptions extends DevFlags {
   readonly baseDir: string
 }
 
-async function startAll(count: number, around: Surroundings, nodes: DevNode[]): Promise<void> {
-  const first = await startOne(1, null, around, nodes)
+async function startCluster(
+  count: number,
+  cluster: ClusterOptions,
+  nodes: DevNode[],
+): Promise<void> {
+  const first = await startNode(1, null, cluster, nodes)
   using client = clientOf(first)
-  await until(first, 'it leads', async (asked) => (await asked.nodes()).length > 0)
+  await waitUntil(first, 'a leader to be elected', async (api) => (await api.nodes()).length > 0)
   const { JoinTokens } = await client.swarm()
   const others = Array.from({ length: count - 1 }, (_, at) => at + 2)
   await Promise.all(
     others.map((index) => {
       const joinLine = `${JoinTokens[roleOf(index)]}@${first.address}:2377`
-      return startOne(index, joinLine, around, nodes)
+      return startNode(index, joinLine, cluster, nodes)
     }),
   )
-  await until(first, 'all are ready', async (asked) => (await readyNodes(asked)) === count)
+  await waitUntil(
+    first,
+    'all nodes to be ready',
+    async (api) => (await countReadyNodes(api)) === count,
+  )
   await createDemo(client, count)
-  say('the demo service starts ...')
-  await Promise.all(nodes.map((node) => untilAllAnswer(node, count)))
+  print('starting the demo service ...')
+  await Promise.all(nodes.map((node) => waitForAllTasks(node, count)))
 }
 
-/** Whoever tries it is to see the mesh at work, not the one task that was quickest to start. */
-function untilAllAnswer(node: DevNode, tasks: number): Promise<void> {
-  const heard = new Set<string>()
-  return until(node, `all tasks answer at ${node.address}:${demoPort}`, async () => {
-    const task = await answeringTask(node.address)
-    if (task !== null) heard.add(task)
-    return heard.size >= tasks
+/**
+ * Waits until every task has responded through `node`, so that the first requests show load
+ * balancing.
+ */
+function waitForAllTasks(node: DevNode, tasks: number): Promise<void> {
+  const seenTasks = new Set<string>()
+  return waitUntil(node, `all tasks to respond at ${node.address}:${demoPort}`, async () => {
+    const task = await fetchTaskName(node.address)
+    if (task !== null) seenTasks.add(task)
+    return seenTasks.size >= tasks
   })
 }
 
-async function startOne(
+async function startNode(
   index: number,
   joinLine: string | null,
-  { baseDir, runtime, dockerSocket, verbose, allowHostCommands }: Surroundings,
+  { baseDir, runtime, dockerSocket, verbose, allowHostCommands }: ClusterOptions,
   nodes: DevNode[],
 ): Promise<DevNode> {
   const isVerbose = verbose === true
@@ -97,8 +115,8 @@ async function startOne(
   const options = { index, baseDir, runtime, hostCommands, dockerSocket, isVerbose } as const
   const node = new DevNode({ ...options, join: joinLine })
   nodes.push(node)
-  say(`${node.name} starts on ${node.address} ...`)
-  await until(node, 'it is a member', (client) => isMember(client))
+  print(`starting ${node.name} on ${node.address} ...`)
+  await waitUntil(node, 'it to become a member', (client) => isMember(client))
   return node
 }
 
@@ -108,39 +126,44 @@ const clientOf = (node: DevNode): MeshClient =>
 const isMember = async (client: MeshClient): Promise<boolean> =>
   (await client.info()).Swarm.LocalNodeState === 'active'
 
-/** Three agree; more managers would only make every write slower. */
+/** The first three nodes are managers. More managers would only slow down writes. */
 const roleOf = (index: number): 'Manager' | 'Worker' => (index <= 3 ? 'Manager' : 'Worker')
 
-async function readyNodes(client: MeshClient): Promise<number> {
+async function countReadyNodes(client: MeshClient): Promise<number> {
   const nodes = await client.nodes()
   return nodes.filter(({ Status }) => Status.State === 'ready').length
 }
 
-/** Asks again until `isTrue`; a fault of the client only means not yet. */
-async function until(
+/**
+ * Polls `condition` every 50 ms. A rejection counts as false, because the API may not be up yet.
+ *
+ * @throws MeshError `dev/not-started` if the node exits or the start timeout passes.
+ */
+async function waitUntil(
   node: DevNode,
-  what: string,
-  isTrue: (client: MeshClient) => Promise<boolean>,
+  description: string,
+  condition: (client: MeshClient) => Promise<boolean>,
 ): Promise<void> {
   using client = clientOf(node)
-  const deadlineMs = performance.now() + startLimitMs
+  const deadlineMs = performance.now() + startTimeoutMs
   while (performance.now() < deadlineMs) {
     if (node.hasExited) break
-    if (await isTrue(client).catch(() => false)) return
+    if (await condition(client).catch(() => false)) return
     await sleep(50)
   }
-  const reason = `${node.name}: not within ${startLimitMs / 1000} s: ${what}`
-  throw new MeshError({ code: 'dev/not-started', reason, lastWords: node.lastWords() })
+  const outcome = node.hasExited ? 'exited' : `timed out after ${startTimeoutMs / 1000} s`
+  const reason = `${node.name} ${outcome} while waiting for ${description}`
+  throw new MeshError({ code: 'dev/not-started', reason, logTail: node.logTail() })
 }
 
-function whatToTry(nodes: readonly DevNode[]): string {
+function formatSuggestions(nodes: readonly DevNode[]): string {
   const [first] = nodes as [DevNode]
   return [
     '',
-    `${nodes.length} nodes are up; the service "demo" answers on every one of them:`,
+    `${nodes.length} nodes are up; the service "demo" is published on each of them:`,
     ...nodes.map((node) => `  http://${node.address}:${demoPort}`),
     '',
-    'Worth trying in another terminal:',
+    'Try these in another terminal:',
     `  export MESH_HOST=unix://${first.socketPath}`,
     `  curl http://${first.address}:${demoPort}`,
     '  bin/meshctl node ls',
@@ -151,4 +174,4 @@ function whatToTry(nodes: readonly DevNode[]): string {
   ].join('\n')
 }
 
-const say = (text: string): void => void process.stdout.write(`${text}\n`)
+const print = (text: string): void => void process.stdout.write(`${text}\n`)

@@ -7,7 +7,7 @@ import * as z from 'zod'
 import { namesIn, type RouteTable } from '../routing/route-table.ts'
 import { createLog } from '../runtime/logger.ts'
 import { StreamedLog } from '../runtime/streamed-log.ts'
-import { firstSignal } from '../runtime/signals.ts'
+import { waitForSignal } from '../runtime/shutdown.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { productVersion } from '../runtime/paths.ts'
 import { ControlServer } from './process/control-server.ts'
@@ -114,7 +114,7 @@ const ingress = new IngressMain(
     onLoaded: tellLoaded,
     onFinished: () => {
       removePid()
-      void accessLog.settled(systemClock).then(() => process.exit(0))
+      void accessLog.flush(systemClock).then(() => process.exit(0))
     },
   },
 )
@@ -130,7 +130,7 @@ writeFileSync(pidPath, `${process.pid}\n`, { mode: 0o600 })
 if (isInstead) log.warn({ engine, because }, 'the engine that was asked for cannot be had')
 log.info({ workers, address: settings['publish-addr'], engine, because }, 'ingress is up')
 
-ingress.finish(await firstSignal(['SIGTERM', 'SIGINT']))
+ingress.finish(await waitForSignal(['SIGTERM', 'SIGINT']))
 
 /** False when whoever had started it is gone. */
 function toldToServe(): Promise<boolean> {

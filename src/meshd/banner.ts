@@ -1,63 +1,75 @@
-import { caDigest, formatJoinToken } from '../../mesh/identity/join-token.ts'
+// The text that `meshd up` prints on standard output once the node is running.
 
-export interface BannerFacts {
-  readonly version: string
+import { caDigest, formatJoinToken } from '../../mesh/identity/join-token.ts'
+import { unlockKeyOf } from '../model/cluster/autolock.ts'
+import { meshPolicy } from '../model/cluster/mesh-policy.ts'
+import { productVersion } from '../runtime/paths.ts'
+import type { ClusterStore } from '../state/cluster-store.ts'
+
+/** The node as the banner describes it. */
+export interface NodeSummary {
+  /** How this start entered the cluster. */
   readonly how: 'founded' | 'joined' | 'resumed'
-  readonly nodeId: string
   readonly name: string
+  readonly nodeId: string
   readonly role: string
   readonly clusterId: string
-  readonly socketPath: string
-  readonly controlAddress: string
   readonly runtime: string
-}
-
-const verbs = { founded: 'founded', joined: 'joined', resumed: 'is back in' } as const
-
-/** What a person wants to see when the daemon is up. */
-export function banner(facts: BannerFacts): string {
-  const { version, name, nodeId, role, how, clusterId } = facts
-  return [
-    `meshd ${version}: ${name} (${nodeId}) ${verbs[how]} cluster ${clusterId} as ${role}`,
-    `  tasks run by  ${facts.runtime}`,
-    `  other nodes   ${facts.controlAddress}`,
-    `  API           unix://${facts.socketPath}   (meshctl -H unix://${facts.socketPath} node ls)`,
-    '',
-  ].join('\n')
-}
-
-export interface JoinLines {
-  readonly caCertificatePem: string
-  readonly managerSecret: string
-  readonly workerSecret: string
+  /** The `host:port` through which other nodes join and call the API. */
   readonly controlAddress: string
+  readonly socketPath: string
 }
 
-/** How the next machines come in. For the operator's eyes: never into a log. */
-export function joinLines(given: JoinLines): string {
-  const digest = caDigest(given.caCertificatePem)
-  const line = (secret: string): string =>
-    `    meshd up --join ${formatJoinToken({ caDigest: digest, secret })}@${given.controlAddress}`
-  return [
-    'To add a worker, run on another machine:',
-    line(given.workerSecret),
-    'To add a manager:',
-    line(given.managerSecret),
-    '',
-  ].join('\n')
+const verbs = { founded: 'created', joined: 'joined', resumed: 'rejoined' } as const
+
+/**
+ * Prints the node's summary and, for a new cluster, how to add machines to it.
+ *
+ * Join tokens and the unlock key are printed only on a terminal, because a file or the journal would
+ * keep them.
+ */
+export function printBanner(node: NodeSummary, store: ClusterStore): void {
+  print(
+    `meshd ${productVersion}: ${node.name} ${verbs[node.how]} cluster ${node.clusterId} as a ${node.role}`,
+    `  Node ID:  ${node.nodeId}`,
+    `  Address:  ${node.controlAddress}`,
+    `  Runtime:  ${node.runtime}`,
+    `  API:      unix://${node.socketPath}`,
+    `  Try:      meshctl -H unix://${node.socketPath} ${node.role === 'manager' ? 'node ls' : 'info'}`,
+  )
+  if (node.how !== 'founded') return
+  if (!process.stdout.isTTY) {
+    print(
+      'To get the command that adds a machine, run: meshctl swarm join-token worker (or manager)',
+      'If autolock is enabled, save the unlock key: meshctl swarm unlock-key',
+    )
+  } else if (!printSecrets(store, node.controlAddress)) {
+    // The secrets reach the catalog once this node has become the leader, which takes a moment.
+    const unsubscribe = store.onChange(() => {
+      if (printSecrets(store, node.controlAddress)) unsubscribe()
+    })
+  }
 }
 
-/** For the operator's eyes: never into a log. */
-export const unlockLines = (unlockKey: string): string =>
-  [
-    'A manager that restarts waits for meshctl swarm unlock and this key; keep it in a safe place:',
-    `    ${unlockKey}`,
-    '',
-  ].join('\n')
+/** Prints the join commands and the unlock key. Returns false if the catalog lacks them so far. */
+function printSecrets({ view }: ClusterStore, controlAddress: string): boolean {
+  const ca = meshPolicy.authority(view.catalog)
+  if (ca === null) return false
+  const digest = caDigest(ca.caCertificatePem)
+  const joinCommand = (secret: string): string =>
+    `    meshd up --join ${formatJoinToken({ caDigest: digest, secret })}@${controlAddress}`
+  print('', 'To add a worker, run this on another machine:', joinCommand(ca.joinSecrets.worker))
+  print('', 'To add a manager:', joinCommand(ca.joinSecrets.manager))
+  const unlockKey = unlockKeyOf(view.catalog)?.key ?? null
+  if (unlockKey !== null) {
+    print(
+      '',
+      'Autolock is enabled. After a restart, a manager waits for `meshctl swarm unlock` and this key.',
+      'Store the key in a safe place; a manager cannot start without it:',
+      `    ${unlockKey}`,
+    )
+  }
+  return true
+}
 
-/** The same for an output that is kept: it must not hold what lets others in. */
-export const whereToLookLines = [
-  'meshctl swarm join-token worker (or manager) tells how other machines join;',
-  'with --autolock, meshctl swarm unlock-key the key that a restarted manager waits for.',
-  '',
-].join('\n')
+const print = (...lines: string[]): void => void process.stdout.write(`${lines.join('\n')}\n`)

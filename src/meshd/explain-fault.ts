@@ -1,187 +1,211 @@
+// Turns the errors that end `meshd` into three lines for the operator: error, why, try.
+
 import { MeshError, type Fault } from '../../mesh/base/mesh-error.ts'
 import { explainBindError } from '../ingress/listener/bind-error.ts'
 
 interface Explanation {
-  readonly what: string
+  /** What failed, in the operator's terms. */
+  readonly error: string
   readonly why: string
-  readonly hint: string
+  /** The next step, usually a command or a flag. */
+  readonly remedy: string
 }
 
-/** A fact of the fault, as text. */
-type Fact = (name: string) => string
+/** Returns a field of the fault as text. */
+type FieldReader = (name: string) => string
 
-const explanations: Readonly<Record<string, (fact: Fact) => Explanation>> = {
-  'config/invalid': (fact) => ({
-    what: 'the settings make no sense',
-    why: fact('reason'),
-    hint: 'meshd up --help',
+const printToken = 'run `meshctl swarm join-token worker` (or manager) on a manager'
+
+/** By fault code. */
+const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>> = {
+  'config/invalid': (field) => ({
+    error: 'invalid settings',
+    why: field('reason'),
+    remedy: 'correct the flag or its MESHD_ variable; `meshd up --help` lists them',
   }),
-  'daemon/data-dir-in-use': (fact) => ({
-    what: 'another meshd runs on this data directory',
-    why: `a process holds ${fact('dataDir')}`,
-    hint: 'stop it, or give this one its own --data-dir',
+  'daemon/data-dir-in-use': (field) => ({
+    error: 'another meshd is already running on this data directory',
+    why: `a running process holds the lock in ${field('dataDir')}`,
+    remedy: 'stop it (its pid is in meshd.pid there), or use a different --data-dir',
   }),
-  'daemon/data-dir-unusable': (fact) => ({
-    what: `cannot use the data directory ${fact('dataDir')}`,
-    why: fact('reason'),
-    hint: 'name one that this user may write with --data-dir (100 characters at most)',
+  'daemon/data-dir-unusable': (field) => ({
+    error: `cannot use the data directory ${field('dataDir')}`,
+    why: field('reason'),
+    remedy: 'set --data-dir to a path that this user can write to, of at most 100 characters',
   }),
-  'daemon/engine-missing': (fact) => ({
-    what: 'no container engine answers',
-    why: `${fact('socket')}: ${fact('reason')}`,
-    hint: 'start Docker or name its socket with --docker-socket; to try meshd without one: --runtime process',
+  'daemon/engine-missing': (field) => ({
+    error: 'cannot reach the Docker engine',
+    why: `${field('socket')}: ${field('reason')}`,
+    remedy:
+      'start Docker or set --docker-socket; to try meshd without Docker, use --runtime process',
   }),
-  'transport/cannot-listen': (fact) => ({
-    what: `cannot listen on ${fact('host')}:${fact('port')}/${fact('protocol')}`,
-    why: fact('reason'),
-    hint: fact('reason').includes('EADDRNOTAVAIL')
-      ? 'this machine does not have that address: give another --listen-addr, or 0.0.0.0 for all'
-      : 'stop the program that holds it, or choose another port (--port, --gossip-port) or --listen-addr',
-  }),
-  'daemon/engine-in-swarm': (fact) => ({
-    what: `cannot listen on port ${fact('port')}`,
+  'daemon/engine-in-swarm': (field) => ({
+    error: `cannot listen on port ${field('port')}`,
     why: "this machine's Docker engine is in a Swarm, and dockerd holds Swarm's ports",
-    hint: 'docker swarm leave (--force on a manager), which stops the Swarm tasks here; or run beside it with --port 2378 --gossip-port 7947',
+    remedy:
+      'docker swarm leave (--force on a manager), which stops the Swarm tasks here; or run beside it with --port 2378 --gossip-port 7947',
   }),
-  'join/member-elsewhere': (fact) => ({
-    what: 'this node is a member of another cluster than the token is for',
-    why: `its data directory holds the identity of node ${fact('node')}`,
-    hint: 'start without --join to resume, or join with an empty --data-dir',
+  'daemon/port-taken': (field) => ({
+    error: `cannot listen on ${field('address')} (${field('purpose')})`,
+    why: field('reason'),
+    remedy: `stop the program that holds the port (\`ss -lntup\` shows it), or change ${
+      field('purpose') === 'metrics'
+        ? '--metrics-addr'
+        : '--port, --gossip-port, --data-path-port or --listen-addr'
+    }`,
   }),
-  'daemon/removed': (fact) => ({
-    what: 'this node was removed from its cluster',
-    why: `a manager says that it knows no node ${fact('node')}; the tasks of the cluster were stopped here`,
-    hint: 'empty the data directory and start with --join to become a member again',
+  'daemon/removed': (field) => ({
+    error: 'this node was removed from its cluster',
+    why: `a manager reports that node ${field('node')} is no longer a member; its tasks were stopped`,
+    remedy: 'to become a member again, empty the data directory and start with --join',
   }),
-  'membership/identity-in-use': (fact) => ({
-    what: `node ${fact('node')} already runs, on another machine`,
-    why: `a process at ${fact('at')} has the same identity: this data directory is a copy of its`,
-    hint: 'stop the other one, or empty this data directory and start with --join',
+  'dev/not-started': (field) => ({
+    error: 'the local cluster did not start',
+    why: `${field('reason')}; its log ends with:\n${field('logTail')}`,
+    remedy:
+      'check that nothing else uses ports 2377, 7946, 4789 and 8080 on 127.0.0.1; --verbose shows all logs',
   }),
-  'daemon/port-taken': (fact) => ({
-    what: `cannot listen on ${fact('address')} (${fact('purpose')})`,
-    why: fact('reason'),
-    hint: 'stop the program that holds it, or choose another port (--port, --gossip-port, --data-path-port) or --listen-addr',
+  'ingress/not-started': (field) => ({
+    error: 'the ingress process did not start',
+    why:
+      field('exit') === 'null' ? 'it did not respond in time' : `it exited with ${field('exit')}`,
+    remedy: 'look for its own error in the log above',
   }),
-  'dev/not-started': (fact) => ({
-    what: 'the cluster did not start',
-    why: `${fact('reason')}\n${fact('lastWords')}`,
-    hint: 'is another meshd running on 127.0.0.1 (ports 2377, 7946, 4789, 8080)? --verbose shows the logs',
+  'join/bad-reply': (field) => ({
+    error: 'the manager sent an invalid response to the join request',
+    why: field('reason'),
+    remedy: 'check that both machines run the same version (`meshd --version`)',
   }),
-  'join/token-malformed': (fact) => ({
-    what: 'the join token is not one',
-    why: fact('reason'),
-    hint: 'meshctl swarm join-token worker   (on a manager) prints it',
+  'join/clocks-differ': (field) => ({
+    error: "this machine's clock and the manager's are too far apart",
+    why: field('reason'),
+    remedy: 'correct the wrong clock (`timedatectl set-ntp true`), then join again',
+  }),
+  'join/member-elsewhere': (field) => ({
+    error: 'this node is already a member of another cluster',
+    why: `its data directory holds the identity of node ${field('node')}, and the token is not for that node's cluster`,
+    remedy: 'start without --join to stay in that cluster, or join with an empty --data-dir',
+  }),
+  'join/not-now': (field) => ({
+    error: 'the cluster cannot admit a node right now',
+    why: field('reason'),
+    remedy: 'join again later with the same token; a majority of the managers must be running',
   }),
   'join/other-cluster': () => ({
-    what: 'the machine that answered belongs to another cluster than the token',
-    why: "the digest in the token is not that of the cluster's CA certificate",
-    hint: 'compare the address and the token with what `meshctl swarm join-token` prints there',
+    error: 'the token is for another cluster than the one at this address',
+    why: "the digest in the token does not match that cluster's CA certificate",
+    remedy: `${printToken}, and compare both the token and the address`,
   }),
-  'join/refused': (fact) => ({
-    what: 'the manager refused the join',
-    why: fact('reason'),
-    hint: 'mend that; if it is the token: meshctl swarm join-token worker|manager   (on a manager) prints a valid one',
+  'join/refused': (field) => ({
+    error: 'the manager refused the join',
+    why: field('reason'),
+    remedy: `correct that and join again; for a valid token, ${printToken}`,
   }),
-  'join/not-now': (fact) => ({
-    what: 'the cluster can take no new member at this moment',
-    why: fact('reason'),
-    hint: 'join again with the same token once that is over; a leader needs a majority of the managers',
+  'join/server-not-trusted': (field) => ({
+    error: 'the server at this address cannot prove that it is a manager',
+    why: field('reason'),
+    remedy: 'check the address, and that no proxy between the machines intercepts TLS',
   }),
-  'join/unreachable': (fact) => ({
-    what: 'no manager answered',
-    why: fact('reason'),
-    hint: `is meshd running there, and is ${fact('port')} its port for joins (--port, 2377 if not told), open from here?`,
+  'join/token-malformed': (field) => ({
+    error: 'the join token is malformed',
+    why: field('reason'),
+    remedy: `${printToken}, and copy the whole token`,
   }),
-  'join/server-not-trusted': (fact) => ({
-    what: 'the machine that answered cannot prove that it is a manager',
-    why: fact('reason'),
-    hint: 'is that the right address, and is nothing between the machines that breaks up TLS?',
+  'join/unreachable': (field) => ({
+    error: 'cannot reach the manager',
+    why: field('reason'),
+    remedy: `check that meshd is running there, that its --port (default 2377) is ${field('port')}, and that no firewall blocks it`,
   }),
-  'join/clocks-differ': (fact) => ({
-    what: "this machine's clock and the manager's are too far apart",
-    why: fact('reason'),
-    hint: 'set the clock that is wrong (timedatectl; an NTP service keeps it right), then join again',
-  }),
-  'join/bad-reply': (fact) => ({
-    what: 'the manager answered something that makes no sense',
-    why: fact('reason'),
-    hint: 'do both machines run the same version of meshd?',
-  }),
-  'ingress/not-started': (fact) => ({
-    what: 'the data plane of this node did not start',
-    why: `its process ended with ${fact('exit')}`,
-    hint: 'its own lines in the log above say why',
+  'membership/identity-in-use': (field) => ({
+    error: `node ${field('node')} is already running on another machine`,
+    why: `a process at ${field('at')} has the same identity, so one data directory is a copy of the other`,
+    remedy: 'stop the other node, or empty this data directory and start with --join',
   }),
   'recovery/no-state': () => ({
-    what: 'there is no cluster here to go on with',
-    why: 'the data directory holds no state of a manager',
-    hint: 'use --force-new-cluster on a manager that survived; meshctl cluster snapshot restore on an empty cluster',
+    error: 'there is no cluster state to recover on this node',
+    why: "the data directory does not hold a manager's Raft log",
+    remedy:
+      'use --force-new-cluster on a surviving manager, or run `meshctl cluster snapshot restore` on a new cluster',
   }),
   'recovery/not-a-manager': () => ({
-    what: 'this node is a worker, and knows too little to go on alone',
-    why: 'only managers hold the state of the cluster',
-    hint: 'use --force-new-cluster on a manager that survived',
+    error: 'a worker cannot recover the cluster',
+    why: 'only managers hold the cluster state',
+    remedy: 'use --force-new-cluster on a surviving manager',
   }),
   'recovery/too-often': () => ({
-    what: 'this node cannot begin another life as a manager',
-    why: 'the numbers by which Raft may know it are used up',
-    hint: 'recover on another manager, or restore a snapshot on an empty cluster',
+    error: 'this node cannot be recovered as a manager again',
+    why: 'each recovery needs a new Raft id, and this node has used all of its ids',
+    remedy: 'recover on another manager, or restore a snapshot on a new cluster',
   }),
-  'storage/sync-failed': (fact) => ({
-    what: 'the disk failed to keep what it was given',
-    why: fact('reason'),
-    hint: 'check the disk; started again, the node reads what is really on it',
+  'storage/corrupt': (field) => ({
+    error: "this node's data directory is damaged",
+    why: `${field('path')}: ${field('what')}`,
+    remedy: field('remedy'),
   }),
-  'storage/io': (fact) => ({
-    what: `cannot ${fact('operation')} ${fact('path')} in the data directory`,
-    why: fact('reason'),
-    hint: 'is there room on its disk (ENOSPC), and may this user write there (EACCES)?',
+  'storage/io': (field) => ({
+    error: `cannot ${field('operation')} ${field('path')} in the data directory`,
+    why: field('reason'),
+    remedy:
+      'check that the disk has free space (ENOSPC) and that this user can write to it (EACCES)',
   }),
-  'storage/corrupt': (fact) => ({
-    what: 'what this node keeps on its disk is damaged',
-    why: `${fact('path')}: ${fact('what')}`,
-    hint: fact('remedy'),
+  'storage/key-missing': (field) => ({
+    error: "the key that decrypts this node's data is missing",
+    why: `there is no ${field('path')} in the data directory`,
+    remedy: field('remedy'),
   }),
-  'storage/wrong-key': (fact) => ({
-    what: 'the key of this node does not open its log',
-    why: `${fact('path')} was sealed with another storage.key`,
-    hint: 'restore the storage.key that belongs to this log; or remove this node, empty its data directory and join again',
+  'storage/newer-format': (field) => ({
+    error: 'this version of meshd cannot read the Raft log',
+    why: `${field('path')} was written by a newer version`,
+    remedy: 'start the version that last ran on this node, or a newer one',
   }),
-  'storage/newer-format': (fact) => ({
-    what: 'this meshd cannot read the log of this node',
-    why: `${fact('path')} was written by a newer one`,
-    hint: 'start the version that ran here last, or a newer one',
+  'storage/sync-failed': (field) => ({
+    error: 'fsync failed, so recent writes may not be on the disk',
+    why: field('reason'),
+    remedy: 'check the disk, then start meshd again; it continues from what the disk really holds',
   }),
-  'storage/key-missing': (fact) => ({
-    what: 'the key to the data of this node is missing',
-    why: `there is no ${fact('path')} in the data directory`,
-    hint: fact('remedy'),
+  'storage/wrong-key': (field) => ({
+    error: 'cannot decrypt the Raft log',
+    why: `${field('path')} was encrypted with a different storage.key`,
+    remedy:
+      'restore the storage.key that belongs to this log; or remove this node, empty its data directory and join again',
+  }),
+  'transport/cannot-listen': (field) => ({
+    error: `cannot listen on ${field('host')}:${field('port')}/${field('protocol')}`,
+    why: field('reason'),
+    remedy: field('reason').includes('EADDRNOTAVAIL')
+      ? missingAddressRemedy('--listen-addr')
+      : 'stop the program that holds the port (`ss -lntup` shows it), or change --port, --gossip-port or --listen-addr',
   }),
 }
 
-/** What went wrong, why, and what to try: three lines for the operator. */
-export function explainFault(error: unknown): string {
-  const known = error instanceof MeshError ? explanations[error.fault.code] : undefined
-  if (!(error instanceof MeshError) || known === undefined) {
-    return `error: ${error instanceof Error ? error.message : String(error)}`
+/**
+ * Formats an error for the operator. A fault with a known code gives three lines (`error:`, `why:`,
+ * `try:`); any other error gives one line with its message.
+ */
+export function explainFault(cause: unknown): string {
+  const explain = cause instanceof MeshError ? explanations[cause.fault.code] : undefined
+  if (!(cause instanceof MeshError) || explain === undefined) {
+    return `error: ${cause instanceof Error ? cause.message : String(cause)}`
   }
-  const { fault } = error
-  const { what, why, hint } = known((name) => asText(fault[name]))
-  return `error: ${what}\n  why: ${why}\n  try: ${bindRemedyOf(fault) ?? hint}`
+  const { fault } = cause
+  const { error, why, remedy } = explain((name) => asText(fault[name]))
+  return `error: ${error}\n  why: ${why}\n  try: ${bindRemedyOf(fault) ?? remedy}`
 }
 
-/** The remedy for a failed bind of one of the daemon's own ports; null if the fault's hint applies. */
+/** Returns the errno-specific remedy for a failed bind, or null if the fault's general one applies. */
 function bindRemedyOf(fault: Fault): string | null {
   if (fault.code !== 'transport/cannot-listen' && fault.code !== 'daemon/port-taken') return null
   const code = /\b(?:listen|bind) (E[A-Z]+)\b/.exec(asText(fault['reason']))?.[1]
   if (code === undefined || code === 'EADDRINUSE') return null
+  if (code === 'EADDRNOTAVAIL') {
+    return missingAddressRemedy(fault['purpose'] === 'metrics' ? '--metrics-addr' : '--listen-addr')
+  }
   const port = Number(fault['port'] ?? asText(fault['address']).split(':').at(-1))
-  const { remedy } = explainBindError(code, { host: asText(fault['host']), port })
-  if (code !== 'EADDRNOTAVAIL') return remedy
-  const flag = fault['purpose'] === 'metrics' ? '--metrics-addr' : '--listen-addr'
-  return `this machine does not have that address: give another ${flag}, or 0.0.0.0 for all`
+  return explainBindError(code, { host: asText(fault['host']), port }).remedy
 }
 
-const asText = (fact: unknown): string =>
-  typeof fact === 'string' ? fact : fact === undefined ? 'unknown' : JSON.stringify(fact)
+const missingAddressRemedy = (flag: string): string =>
+  `this machine does not have that address; use another ${flag}, or 0.0.0.0 for all addresses`
+
+const asText = (value: unknown): string =>
+  typeof value === 'string' ? value : value === undefined ? 'unknown' : JSON.stringify(value)

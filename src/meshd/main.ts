@@ -1,143 +1,208 @@
+// Entry point of `meshd`: defines the command line, runs a subcommand and sets the exit code.
+
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander'
 import { isFault } from '../../mesh/base/mesh-error.ts'
 import { FsDisk } from '../../mesh/storage/fs-disk.ts'
-import { blameSwarm } from './choose-runtime.ts'
-import { parseConfig, parseDataDir } from './config.ts'
+import { diagnoseSwarmConflict } from '../config/choose-runtime.ts'
+import { parseConfig, parseDataDir } from '../config/config.ts'
+import { loadSettings } from '../config/saved-settings.ts'
+import { runDev } from '../dev/run-dev.ts'
+import { productVersion } from '../runtime/paths.ts'
 import { explainFault } from './explain-fault.ts'
 import { runDaemon } from './run-daemon.ts'
-import { runDev } from '../dev/run-dev.ts'
-import { loadSettings } from './saved-settings.ts'
-import { productVersion as version } from '../runtime/paths.ts'
 
-/** Two values for one setting: neither may win in silence. */
+/** After the daemon has stopped, pending output gets this long before the process is ended. */
+const exitDelayMs = 500
+
+/** Parser of a single-valued flag. It rejects a repeated flag instead of silently using one value. */
 function once(value: string, previous: string | undefined): string {
-  if (previous !== undefined) throw new InvalidArgumentError('It was given twice.')
+  if (previous !== undefined) throw new InvalidArgumentError('The flag was given twice.')
   return value
 }
 
-/** Time for the last lines of output to leave. */
-const exitDelayMs = 500
-
-const collect = (value: string, all: readonly string[] = []): string[] => [...all, value]
+/** Parser of a repeatable flag. */
+const collect = (value: string, values: readonly string[] = []): string[] => [...values, value]
 
 const program = new Command('meshd')
-  .description('one node of the mesh: membership, consensus, scheduling and ingress')
-  .version(version)
+  .description('Run a node of a cluster that schedules containers and routes traffic to them')
+  .version(productVersion, '-V, --version', 'Print the version')
+  .helpOption('-h, --help', 'Show help')
+  .helpCommand('help [command]', 'Show help for a command')
+  .addHelpText(
+    'after',
+    `
+Run "meshd dev" to try a cluster on this machine, and "meshd up --help" for the flags of a node.
+Use meshctl, or docker -H, to manage a running cluster.`,
+  )
   .enablePositionalOptions()
   .exitOverride()
 
+// Defaults are only named in the texts: `parseConfig` must know which flags were really given.
 program
   .command('up')
-  .description('start this node: a new cluster, a member of one (--join), or what it was before')
-  .option('--join <token@host:port>', 'join the cluster that this line belongs to', once)
+  .summary('Start this node: create, join or rejoin a cluster')
+  .description(
+    'Start this node. The first start creates a cluster, or joins one with --join. Later starts ' +
+      'rejoin that cluster and need no flags.',
+  )
+  .optionsGroup('Cluster:')
   .option(
-    '--force-new-cluster',
-    'on one manager, when a majority is gone for good: goes on alone with all that it knows and ' +
-      'demotes the other managers. Say it once, and on one node only',
+    '--join <token@host:port>',
+    'Join an existing cluster; "meshctl swarm join-token" on a manager prints the value',
+    once,
   )
   .option(
     '--autolock',
-    'of a new cluster: the keys of its managers are locked, and each one that restarts waits for ' +
-      'meshctl swarm unlock',
+    'Encrypt the keys of managers on disk, so that a restarted manager waits for "meshctl swarm ' +
+      'unlock" (new cluster only)',
   )
-  .option('--reset-settings', 'use the defaults, not the saved settings, for flags that are absent')
-  .option('--data-dir <dir>', 'where this node keeps its state (default: /var/lib/meshd)', once)
   .option(
-    '--max-log-bytes <n>',
-    "what a manager's log may take there, beside two snapshots (default: 67108864)",
+    '--force-new-cluster',
+    'Recover from a lost quorum: keep the cluster state and continue as the only manager. Use it ' +
+      'once, on one manager',
+  )
+  .optionsGroup('Node:')
+  .option('--name <name>', 'Node name (default: the host name)', once)
+  .option('--label <key=value>', 'Engine label for placement constraints (repeatable)', collect)
+  .option(
+    '--availability <active|pause|drain>',
+    'Whether the node accepts tasks (first start only; default: active)',
     once,
   )
-  .option('--socket <path>', 'where the API answers (default: /run/meshd.sock)', once)
+  .option('--data-dir <dir>', "Directory for the node's state (default: /var/lib/meshd)", once)
+  .option(
+    '--max-log-bytes <n>',
+    "Maximum size of a manager's Raft log, not counting two snapshots (default: 67108864)",
+    once,
+  )
+  .option('--reset-settings', 'Discard the saved settings and use defaults for absent flags')
+  .optionsGroup('Network:')
+  .option('--socket <path>', 'Unix socket of the API (default: /run/meshd.sock)', once)
   .option(
     '--listen-addr <ip>',
-    "address of the cluster's own ports: API, gossip, data path (default: 0.0.0.0)",
+    'Address to listen on for traffic from other nodes (default: 0.0.0.0)',
+    once,
+  )
+  .option(
+    '--advertise-addr <ip>',
+    'Address that other nodes use to reach this one (default: --listen-addr if it is a single ' +
+      "address, otherwise chosen from the machine's routes)",
     once,
   )
   .option(
     '--publish-addr <ip>',
-    'address of published ports, host mode included (default: all addresses, IPv4 and IPv6; ' +
+    'Address of published ports, including host mode (default: all IPv4 and IPv6 addresses, or ' +
       '--listen-addr if that is loopback)',
     once,
   )
-  .option('--advertise-addr <ip>', 'address by which the other nodes reach this one', once)
-  .option('--port <port>', 'API and joins between nodes (default: 2377)', once)
-  .option('--gossip-port <port>', 'membership and records, tcp and udp (default: 7946)', once)
-  .option('--data-path-port <port>', 'traffic between nodes, tcp (default: 4789)', once)
+  .option('--port <port>', 'TCP port for joins and API calls between nodes (default: 2377)', once)
+  .option('--gossip-port <port>', 'TCP and UDP port for Raft and gossip (default: 7946)', once)
   .option(
-    '--metrics-addr <ip:port>',
-    'plain HTTP for Prometheus, /metrics only (default: none)',
+    '--data-path-port <port>',
+    'TCP port for service traffic between nodes (default: 4789)',
     once,
   )
-  .option('--runtime <docker|process>', 'what runs tasks (default: docker)', once)
+  .optionsGroup('Tasks and ingress:')
+  .option(
+    '--runtime <docker|process>',
+    'Run tasks as Docker containers or as plain processes (default: docker)',
+    once,
+  )
+  .option(
+    '--docker-socket <path>',
+    'Unix socket of the Docker engine (default: /var/run/docker.sock)',
+    once,
+  )
   .option(
     '--host-commands <allow|deny>',
-    'with --runtime process, deny runs only the built-in image (default: allow)',
+    'Whether --runtime process may run commands other than the built-in image (default: allow)',
     once,
   )
-  .option('--docker-socket <path>', "the engine's socket (default: /var/run/docker.sock)", once)
-  .option('--label <key=value>', 'engine label, may be repeated', collect)
-  .option('--ingress-workers <n>', 'threads of the data plane (default: one per core)', once)
-  .option('--ingress-engine <auto|io_uring|node>', 'how the data plane talks to the kernel', once)
+  .option('--ingress-workers <n>', 'Number of ingress threads (default: one per core)', once)
   .option(
-    '--availability <active|pause|drain>',
-    'whether a new node takes tasks (default: active)',
+    '--ingress-engine <auto|io_uring|node>',
+    'I/O engine of the ingress (default: auto, which uses io_uring where it is available)',
     once,
   )
-  .option('--name <name>', "this node's name (default: the machine's)", once)
-  .option('--log-format <json|pretty>', 'default: pretty on a terminal', once)
-  .option('--log-level <level>', 'debug, info, warn or error (default: info)', once)
+  .optionsGroup('Monitoring:')
+  .option(
+    '--metrics-addr <ip:port>',
+    'Serve Prometheus metrics at /metrics, without TLS or authentication (default: off)',
+    once,
+  )
+  .option(
+    '--log-format <json|pretty>',
+    'Log format (default: pretty on a terminal, otherwise json)',
+    once,
+  )
+  .option('--log-level <debug|info|warn|error>', 'Minimum log level (default: info)', once)
   .addHelpText(
     'after',
     `
-Every flag is also an environment variable: MESHD_DATA_DIR=/srv/meshd, MESHD_AUTOLOCK=true,
-MESHD_LABEL=a=1,b=2. Settings are saved in the data directory and apply to later starts, except
---join, --force-new-cluster, --autolock, --availability, --log-format and --log-level.`,
+Every flag is also an environment variable, such as MESHD_DATA_DIR=/srv/meshd,
+MESHD_AUTOLOCK=true or MESHD_LABEL=a=1,b=2. A flag overrides its variable.
+
+Settings are saved in the data directory and apply to later starts, except
+--join, --force-new-cluster, --autolock, --availability, --log-format and
+--log-level.
+
+Signals:
+  SIGTERM, SIGINT  Stop the daemon and its ingress, after connections drain
+  SIGUSR2          Stop only the daemon; the next one adopts the running ingress
+
+Examples:
+  meshd up                                       Create a cluster, or restart
+  meshd up --join SWMTKN-1-...@10.0.0.1:2377     Join a cluster`,
   )
-  .action(up)
+  .action(runUp)
 
 program
   .command('dev')
-  .description('a real cluster on this machine, one node per loopback address, with a demo service')
-  .option('--nodes <n>', 'how many nodes', '3')
+  .summary('Run a local cluster with a demo service')
+  .description(
+    'Run a cluster on this machine, with one node per loopback address and a demo service. ' +
+      'Ctrl-C stops it and deletes its data.',
+  )
+  .option('--nodes <n>', 'Number of nodes, 1 to 9', '3')
   .addOption(
-    new Option('--runtime <runtime>', 'what runs tasks')
+    new Option('--runtime <runtime>', 'Run tasks as Docker containers or as plain processes')
       .choices(['docker', 'process'])
       .default('process'),
   )
-  .option('--docker-socket <path>', "the engine's socket", '/var/run/docker.sock')
+  .option('--docker-socket <path>', 'Unix socket of the Docker engine', '/var/run/docker.sock')
   .option(
     '--allow-host-commands',
-    'let services run their commands on this machine, as you and without isolation',
+    'Let services run their commands on this machine, as the current user and without isolation',
   )
-  .option('--verbose', 'show the logs of the nodes')
+  .option('--verbose', "Show the nodes' logs")
   .action(runDev)
 
-// Whoever is on this machine can read the command line of every process.
+// Every user of the machine can read a process's command line, so hide the join token.
 process.title = process.argv.join(' ').replace(/SWMTKN-[^@\s]*/g, 'SWMTKN-…')
 
 try {
   await program.parseAsync()
 } catch (error) {
-  process.exitCode = tell(error)
+  process.exitCode = reportError(error)
 }
 
-async function up(flags: Record<string, unknown>): Promise<void> {
+async function runUp(flags: Record<string, unknown>): Promise<void> {
   const sources = { flags, env: process.env, isTerminal: process.stderr.isTTY }
   const saved = await loadSettings(new FsDisk(parseDataDir(sources)))
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
   try {
     await runDaemon(config, saved)
   } catch (error) {
-    throw await blameSwarm(error, config.dockerSocket)
+    throw await diagnoseSwarmConflict(error, config.dockerSocket)
   } finally {
     // A leftover timer or socket must not keep a stopped daemon alive.
     setTimeout(() => process.exit(), exitDelayMs).unref()
   }
 }
 
-/** The exit code: 2 for a command line that makes no sense, 1 for everything else. */
-function tell(error: unknown): number {
-  // Commander has said it already; asking for help is no mistake.
+/** Prints `error` and returns the exit code: 2 for invalid usage, 1 for any other failure. */
+function reportError(error: unknown): number {
+  // Commander has printed its own message. It also throws after --help, with exit code 0.
   if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2
   process.stderr.write(`${explainFault(error)}\n`)
   return isFault(error, 'config/invalid') ? 2 : 1

@@ -1,72 +1,72 @@
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { formatHostPort } from '../../mesh/base/host-port.ts'
+import type { Log } from '../../mesh/base/log.ts'
+import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
+import { productVersion } from '../runtime/paths.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { forgetMembership, guardedFiles, loadNodeState } from '../../mesh/node/node-state.ts'
 import { startMeshNode } from '../../mesh/node/start-mesh-node.ts'
 import { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { FsDisk } from '../../mesh/storage/fs-disk.ts'
+import { AdvertiseAddress, hostNetwork } from '../config/advertise-address.ts'
+import { chooseRuntime } from '../config/choose-runtime.ts'
+import type { Config } from '../config/config.ts'
+import { buildRegistration } from '../config/registration.ts'
+import {
+  inheritedFlags,
+  removeSettings,
+  saveSettings,
+  settingWarnings,
+  type SavedSettings,
+} from '../config/saved-settings.ts'
 import { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { Leader } from '../leader/leader.ts'
 import { meshPolicy } from '../model/cluster/mesh-policy.ts'
 import { LogNames } from '../model/log-names.ts'
-import { lockDataDir } from '../runtime/data-lock.ts'
+import { lockDataDir, writePidFile } from '../runtime/data-dir.ts'
+import { watchEventLoopDelay } from '../runtime/event-loop-delay.ts'
 import { createLog } from '../runtime/logger.ts'
-import { firstSignal } from '../runtime/signals.ts'
+import { closeTimeoutMs, ShutdownSteps, waitForSignal } from '../runtime/shutdown.ts'
 import { systemClock as clock } from '../runtime/system-clock.ts'
 import { systemRandom as random } from '../runtime/system-random.ts'
+import { feedAutolock } from '../state/autolock-feed.ts'
 import { ClusterStore } from '../state/cluster-store.ts'
 import { RouteFeed } from '../state/route-feed.ts'
-import {
-  chooseAdvertiseAddress,
-  hostNetwork as network,
-  knownHosts,
-  watchAdvertiseAddress,
-} from './advertise-address.ts'
-import { keepLocked } from './autolock.ts'
-import { chooseRuntime } from './choose-runtime.ts'
-import type { Config } from './config.ts'
-import { watchEventLoopDelay } from './event-loop-delay.ts'
 import { explainFault } from './explain-fault.ts'
-import { greet } from './greet.ts'
-import { nodeFacts } from './node-facts.ts'
-import { writePidFile } from './pid-file.ts'
-import {
-  forgetSettings,
-  inheritedFlags,
-  saveSettings,
-  settingWarnings,
-  type SavedSettings,
-} from './saved-settings.ts'
-import { closeTimeoutMs, ShutdownSteps } from './shutdown.ts'
+import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
 import { startApi } from './start-api.ts'
-import { tellDemotion } from './tell-demotion.ts'
 import { waitForUnlock } from './wait-for-unlock.ts'
 
-/** SIGUSR2 leaves the ingress and docker's tasks to the next daemon; the others end the node. */
-const signals = ['SIGINT', 'SIGTERM', 'SIGUSR2'] as const
-
-interface Ending {
+/** How the daemon is to stop. */
+interface StopRequest {
+  /** Leave the ingress process running, for the next daemon to adopt. */
   readonly leaveRunning: boolean
-  /** Whoever is no member any more leaves no task behind; whoever left, no state either. */
+  /** A node that left or was removed stops its tasks. One that left also deletes its state. */
   readonly membership: 'kept' | 'left' | 'removed'
 }
 
-/** For the tasks of a node that leaves its cluster to drain and stop. */
+const normalStop: StopRequest = { leaveRunning: false, membership: 'kept' }
+
+/** Time for the tasks of a node that leaves its cluster to drain and stop. */
 const retireTimeoutMs = 60_000
 
-const plainEnd: Ending = { leaveRunning: false, membership: 'kept' }
-
-/** One node from start to stop. Reading order is start order; what was started last ends first. */
+/**
+ * Runs one node until it is asked to stop. This is the composition root: the parts start in the order
+ * in which they appear here, and `scope` stops them in reverse order.
+ *
+ * @param saved - The settings of the previous start, or null on the first one.
+ * @throws MeshError if the node cannot start, or `daemon/removed` if its cluster removes it.
+ */
 export async function runDaemon(config: Config, saved: SavedSettings | null): Promise<void> {
-  const stopped = Promise.withResolvers<Ending>()
-  void firstSignal(signals).then((signal) => {
+  const stopped = Promise.withResolvers<StopRequest>()
+  void waitForSignal(['SIGINT', 'SIGTERM', 'SIGUSR2']).then((signal) => {
     stopped.resolve({ leaveRunning: signal === 'SIGUSR2', membership: 'kept' })
   })
-  // Started by a program that is gone now: nobody would stop us.
-  if (process.connected) process.once('disconnect', () => stopped.resolve(plainEnd))
-  // Listening for that must not keep a stopped daemon alive.
+  // A daemon that was started with an IPC channel, as by `meshd dev`, stops when its parent exits.
+  if (process.connected) process.once('disconnect', () => stopped.resolve(normalStop))
+  // The channel must not keep a stopped daemon alive.
   process.channel?.unref()
 
   const name = config.name ?? hostname()
@@ -82,37 +82,27 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   const loopDelay = scope.use(watchEventLoopDelay(clock))
 
   const disk = await AutolockDisk.open(new FsDisk(config.dataDir), guardedFiles)
-  const lockedStart = { config, name, runtime, vault: disk, log, stopped: stopped.promise }
+  const lockedOptions = { config, name, runtime, disk, log, stopped: stopped.promise }
   const wasLocked = disk.isLocked
-  if (wasLocked && !(await waitForUnlock(lockedStart))) return
-  let ending = plainEnd
+  if (wasLocked && !(await waitForUnlock(lockedOptions))) return
+  let stopRequest = normalStop
   scope.defer(async () => {
-    if (ending.membership !== 'left') return
+    if (stopRequest.membership !== 'left') return
     await forgetMembership(disk)
-    await forgetSettings(disk)
+    await removeSettings(disk)
     await disk.forget()
   })
 
   const state = await loadNodeState(disk)
-  const known =
-    state === null
-      ? { current: null, peers: config.join === null ? [] : [config.join.host] }
-      : knownHosts(state.acquaintance.members, state.identity.nodeId)
-  const configured = config.advertiseAddr
-  const former = state === null ? null : (saved?.preferredAddress ?? known.current)
-  let advertiseAddr = await chooseAdvertiseAddress(
-    { ...known, configured, preferred: former },
-    network,
-  )
-  const logMove = (from: string | null): void => {
-    if (from === null || from === advertiseAddr) return
-    log.warn({ from, to: advertiseAddr }, 'this node advertises another address')
-  }
-  logMove(known.current)
+  const membership = state && { members: state.acquaintance.members, self: state.identity.nodeId }
+  const preferred = saved?.preferredAddress ?? null
+  const address = await AdvertiseAddress.choose(config, membership, preferred, log)
+  const describeNode = () =>
+    buildRegistration({ config, name, advertiseAddr: address.current, runtime })
 
   const { node, how } = await startMeshNode(
     {
-      facts: nodeFacts({ config, name, advertiseAddr, runtime }),
+      facts: describeNode(),
       listenHost: config.listenAddr,
       gossipPort: config.gossipPort,
       join: config.join === null ? null : { ...config.join, timeoutMs: 15_000 },
@@ -128,40 +118,21 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
       log,
       eventLoopDelayMs: () => loopDelay.sample(),
       fatal: (error) => {
-        log.error({ err: error }, 'this node cannot go on')
+        log.error({ err: error }, 'fatal error; exiting')
         process.stderr.write(`${explainFault(error)}\n`)
         process.exit(1)
       },
     },
   )
   scope.defer(() => shutdown.run('mesh', node.stop()))
-  const preferred = former ?? advertiseAddr
-  scope.defer(
-    watchAdvertiseAddress({
-      facts: () => ({
-        ...knownHosts(node.members, node.self),
-        current: advertiseAddr,
-        configured,
-        preferred,
-      }),
-      onChange: (address) => {
-        const from = advertiseAddr
-        advertiseAddr = address
-        node.advertise(nodeFacts({ config, name, advertiseAddr, runtime }))
-        logMove(from)
-      },
-      network,
-      clock,
-      log,
-    }),
-  )
+  scope.defer(address.watch(node, clock, () => node.advertise(describeNode())))
   void node.removed.then(() => stopped.resolve({ leaveRunning: false, membership: 'removed' }))
   scope.defer(node.watchCatalog((delta) => names.apply(delta)))
-  tellDemotion(node, name, log)
+  warnOnDemotion(node, name, log)
   const store = scope.use(new ClusterStore(node))
   scope.defer(node.watchContacts((contacts) => store.setContacts(contacts)))
   scope.use(
-    shutdown.bound('autolock', keepLocked({ node, store, vault: disk, log: log.child('lock') })),
+    shutdown.withDeadline('autolock', feedAutolock({ node, store, disk, log: log.child('lock') })),
   )
 
   const leader = new Leader({
@@ -188,21 +159,26 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
     log: log.child('ingress'),
     clock,
   })
-  scope.defer(() => ingress.stop(ending))
+  scope.defer(() => ingress.stop(stopRequest))
   ingress.setIdentity(node.identity)
   node.onIdentity((identity) => ingress.setIdentity(identity))
-  ingress.onPeerStatus((peer, answers) => store.setDataPath(peer, answers))
-  ingress.onStopRequested(() => stopped.resolve(plainEnd))
+  ingress.onPeerStatus((peer, isReachable) => store.setDataPath(peer, isReachable))
+  ingress.onStopRequested(() => stopped.resolve(normalStop))
 
-  // Ends after the agent: while its tasks drain, clients that come in here are sent elsewhere.
-  const settleMs = ingress.wasRunning ? 2000 : 0
-  const setRoutes = ingress.setRoutes.bind(ingress)
-  // A manager's log is never far behind, and its ports are to answer at once.
-  const isCurrent = (): boolean => node.role === 'manager' || node.isCurrent
-  const feedDeps = { self: node.self, store, clock, setRoutes, settleMs, isCurrent }
-  const routes = scope.use(new RouteFeed(feedDeps))
+  // Stops after the agent, so that clients are routed to other nodes while the local tasks drain.
+  const routes = scope.use(
+    new RouteFeed({
+      self: node.self,
+      store,
+      clock,
+      setRoutes: (table) => ingress.setRoutes(table),
+      initialDelayMs: ingress.wasRunning ? 2000 : 0,
+      // A manager's log is never far behind, so its ports can open at once.
+      isCurrent: () => node.role === 'manager' || node.isCurrent,
+    }),
+  )
 
-  const controlAddress = formatHostPort({ host: advertiseAddr, port: config.controlPort })
+  const controlAddress = formatHostPort({ host: address.current, port: config.controlPort })
   const agent = await startAgent(
     { config, runtime, name, controlAddress, node, store, disk, ingress },
     { clock, log },
@@ -211,30 +187,58 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )
   routes.start()
-  const { taskLogs } = agent
-  const leave = (): void => stopped.resolve({ leaveRunning: false, membership: 'left' })
-  const eventLoopDelayMs = (): number => loopDelay.recentMs()
-  const around = { config, advertiseAddr: () => advertiseAddr, runtime, eventLoopDelayMs }
-  const apiOptions = { ...around, node, store, ingress, taskLogs, leave }
-  const isLocalAddress = await network.has(advertiseAddr)
-  const startup = { config, saved, name, runtime, address: advertiseAddr, isLocalAddress }
-  scope.use(shutdown.bound('api', await startApi(apiOptions, { clock, random, log })))
-  // Only now: a flag that keeps the node from starting must not be inherited.
+
+  const isLocalAddress = await hostNetwork.has(address.current)
+  const startup = { config, saved, name, runtime, address: address.current, isLocalAddress }
+  const api = await startApi(
+    {
+      config,
+      runtime,
+      node,
+      store,
+      ingress,
+      taskLogs: agent.taskLogs,
+      advertiseAddr: () => address.current,
+      eventLoopDelayMs: () => loopDelay.recentMs(),
+      leave: () => stopped.resolve({ leaveRunning: false, membership: 'left' }),
+    },
+    { clock, random, log },
+  )
+  scope.use(shutdown.withDeadline('api', api))
+
+  // Saved last, so that a flag that prevents the start is not inherited by the next one.
   await saveSettings(disk, startup, log)
-  const facts = {
+  const warnings = settingWarnings(startup, {
     isResumed: how === 'resumed',
     wasLocked,
     hasAdoptedIngress: ingress.wasRunning,
-    hasPublishAddr: config.publishAddr === '0.0.0.0' || (await network.has(config.publishAddr)),
-  }
-  for (const warning of settingWarnings(startup, facts)) log.warn({}, warning)
-  greet({ config, name, how, node, store, runtime, advertiseAddr, log })
+    hasPublishAddr: config.publishAddr === '0.0.0.0' || (await hostNetwork.has(config.publishAddr)),
+  })
+  for (const warning of warnings) log.warn({}, warning)
+  const summary = { how, name, nodeId: node.self, role: node.role, runtime }
+  log.info({ version: productVersion, ...summary, cluster: node.clusterId }, 'meshd is up')
+  const { socketPath } = config
+  printBanner({ ...summary, clusterId: node.clusterId, controlAddress, socketPath }, store)
 
-  ending = await stopped.promise
-  log.info({ ...ending }, 'stopping')
-  if (ending.membership !== 'kept') await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
-  // Its connections drain while those of the tasks do, not after them.
-  if (!ending.leaveRunning) ingress.finish(agent.drainMs())
-  if (ending.membership === 'removed')
+  stopRequest = await stopped.promise
+  log.info({ ...stopRequest }, 'stopping')
+  if (stopRequest.membership !== 'kept')
+    await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
+  // Start draining the ingress now, so that it drains in parallel with the tasks.
+  if (!stopRequest.leaveRunning) ingress.finish(agent.drainMs())
+  if (stopRequest.membership === 'removed') {
     throw new MeshError({ code: 'daemon/removed', node: node.self })
+  }
+}
+
+/** A manager may find itself demoted when it returns to a cluster that was recovered without it. */
+function warnOnDemotion(node: LocalMeshNode, name: string, log: Log): void {
+  let { role } = node
+  node.onIdentity((identity) => {
+    if (role === 'manager' && identity.role === 'worker') {
+      const command = `meshctl node promote ${name}`
+      log.warn({}, `this node was demoted to a worker; to undo that, run on a manager: ${command}`)
+    }
+    role = identity.role
+  })
 }

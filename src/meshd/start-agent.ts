@@ -3,20 +3,19 @@ import type { Disk } from '../../mesh/base/disk.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
 import { Agent } from '../agent/agent.ts'
+import { probe } from '../agent/probe.ts'
+import type { Config } from '../config/config.ts'
 import type { ContainerEngine } from '../containers/container-engine.ts'
 import { DockerEngine } from '../containers/docker/docker-engine.ts'
 import { ProcessEngine } from '../containers/process/process-engine.ts'
+import { watchIngressStatus } from '../ingress-control/ingress-status.ts'
+import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { nodesOf } from '../model/node-view.ts'
 import { taskById, tasksOf } from '../model/task-view.ts'
-import { feedAgent } from '../state/agent-feed.ts'
+import { feedAgent, feedCertificate } from '../state/agent-feed.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'
-import type { Config } from './config.ts'
-import { closedPortReasons } from '../ingress-control/ingress-ports.ts'
-import { dataPathCheckMs, DataPathMonitor } from '../ingress-control/data-path-monitor.ts'
-import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
-import { probe } from '../agent/probe.ts'
-import { tlsInfoOf } from './tls-info.ts'
 
+/** The settings and running parts of the daemon that the agent needs. */
 export interface StartAgentOptions {
   readonly config: Config
   readonly runtime: 'docker' | 'process'
@@ -28,12 +27,13 @@ export interface StartAgentOptions {
   readonly ingress: IngressSupervisor
 }
 
+/** A started agent with its container engine. Disposal stops both. */
 export interface RunningAgent extends AsyncDisposable {
-  /** What a task of this node printed, as its engine has it. */
+  /** Reads the output of one of this node's tasks from the container engine. */
   readonly taskLogs: ContainerEngine['logs']
-  /** The longest time that open connections of its tasks may last once these are to stop. */
+  /** Returns the longest drain timeout among this node's tasks. */
   drainMs(): number
-  /** The longest time that its tasks may take to drain and stop when it is disposed. */
+  /** Returns the longest time that disposal may spend on draining and stopping tasks. */
   stopMs(): number
   /** Stops and removes every task, because the node leaves its cluster. */
   retire(): Promise<void>
@@ -44,7 +44,7 @@ interface Deps {
   readonly log: Log
 }
 
-/** The agent of this node, fed with its tasks as soon as they are known for sure. */
+/** Creates this node's container engine and agent, and connects them to the store and the ingress. */
 export async function startAgent(options: StartAgentOptions, deps: Deps): Promise<RunningAgent> {
   const { node, store, ingress, name } = options
   const engine = createEngine(options, deps)
@@ -68,25 +68,13 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
       probe,
     },
   )
-  const dataPath = new DataPathMonitor(() => store.view.observed)
-  const showIngress = (): void => {
-    agent.setIngress({
-      ingressReady: ingress.pid !== null,
-      ingressEngine: ingress.engine,
-      portConflicts: closedPortReasons(ingress.portConflicts, ingress.places),
-      ...(options.config.publishAddr !== '0.0.0.0' && { publishAddr: options.config.publishAddr }),
-      unreachablePeers: dataPath.unreachablePeers,
-    })
-  }
-  ingress.onReady(showIngress)
-  ingress.onPortConflicts(showIngress)
-  node.onIdentity((identity) => agent.setCertificate(tlsInfoOf(identity)))
   await agent.start()
-  agent.setCertificate(tlsInfoOf(node.identity))
-  showIngress()
-  const stopChecks = deps.clock.every(dataPathCheckMs, () => {
-    dataPath.check()
-    showIngress()
+  feedCertificate(agent, node)
+  const stopWatching = watchIngressStatus(ingress, {
+    clock: deps.clock,
+    publishAddr: options.config.publishAddr,
+    observed: () => store.view.observed,
+    onStatus: (status) => agent.setIngress(status),
   })
   const stopped = new AbortController()
   void feedAgent(agent, { node, store, clock: deps.clock, signal: stopped.signal })
@@ -96,12 +84,12 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
     stopMs: () => {
       // Containers outlive the daemon; only processes are stopped.
       if (engine.kind !== 'process') return 0
-      const own = tasksOf(store.view.catalog).filter((task) => task.node === node.self)
-      return agent.drainMs + Math.max(0, ...own.map(({ spec }) => spec.stopGraceMs))
+      const tasks = tasksOf(store.view.catalog).filter((task) => task.node === node.self)
+      return agent.drainMs + Math.max(0, ...tasks.map(({ spec }) => spec.stopGraceMs))
     },
     retire: () => agent.retire(),
     async [Symbol.asyncDispose]() {
-      stopChecks()
+      stopWatching()
       stopped.abort()
       await agent.stop()
       await engine.close()

@@ -8,22 +8,23 @@ import { caDigest, formatJoinToken } from '../../mesh/identity/join-token.ts'
 import { drawUnlockKey } from '../../mesh/identity/unlock-key.ts'
 import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
 import { ControlListener } from '../../mesh/transport/control/control-listener.ts'
+import { nextRoot } from '../api/cluster/next-ca.ts'
 import { createApi } from '../api/create-api.ts'
-import type { ApiDeps, Caller } from '../api/server/deps.ts'
+import { EventFile } from '../api/events/event-file.ts'
 import { EventLog } from '../api/events/log.ts'
-import { nodeById } from '../model/node-view.ts'
-import type { ClusterView } from '../model/observed.ts'
+import { ingressMetrics } from '../api/metrics/ingress-metrics.ts'
 import { ApiDialer } from '../api/server/api-dialer.ts'
 import { handOver, listenOnAddress, listenOnSocket, serverFor } from '../api/server/api-listener.ts'
-import type { ClusterStore } from '../state/cluster-store.ts'
-import type { Config } from './config.ts'
-import { EventFile } from '../api/events/event-file.ts'
-import { ingressMetrics } from '../api/metrics/ingress-metrics.ts'
-import { ingressPorts } from '../ingress-control/ingress-ports.ts'
+import type { ApiDeps, Caller } from '../api/server/deps.ts'
+import { ingressPorts } from '../ingress-control/port-status.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
-import { nextRoot } from '../api/cluster/next-ca.ts'
-import { productVersion as version } from '../runtime/paths.ts'
+import { nodeById } from '../model/node-view.ts'
+import type { ClusterView } from '../model/observed.ts'
+import { productVersion } from '../runtime/paths.ts'
+import type { ClusterStore } from '../state/cluster-store.ts'
+import type { Config } from '../config/config.ts'
 
+/** The running parts of the daemon that the API reads and controls. */
 export interface StartApiOptions {
   readonly config: Config
   readonly advertiseAddr: () => string
@@ -42,17 +43,23 @@ interface Deps {
   readonly log: Log
 }
 
-const maxStreamsANode = 256
-/** As the engine's: `docker build` sends its arguments and all registry logins in the head. */
+const maxStreamsPerNode = 256
+/**
+ * The same limit as dockerd's: `docker build` sends its arguments and all registry logins as
+ * headers.
+ */
 const maxOperatorHeaderBytes = 1 << 20
 
-/** The API for the operator (unix socket) and for the other nodes (2377, which also admits new ones). */
+/**
+ * Starts the API on the unix socket (operators), the control port (other nodes, joins and
+ * certificate renewals) and, if configured, the metrics address. Disposal closes all of them.
+ */
 export async function startApi(options: StartApiOptions, deps: Deps): Promise<AsyncDisposable> {
   await using scope = new AsyncDisposableStack()
   const { config, node, store, runtime, ingress } = options
   const dialer = scope.use(new ApiDialer(node, deps.clock))
-  // A stream holds its connection: calls must not wait for one behind it.
-  const streamDialer = scope.use(new ApiDialer(node, deps.clock, maxStreamsANode))
+  // A log stream occupies its connection, so streams get their own pool and never delay a request.
+  const streamDialer = scope.use(new ApiDialer(node, deps.clock, maxStreamsPerNode))
   const view = (): ClusterView => store.view
   const watchView: ApiDeps['watchView'] = (listener) => store.onChange(listener)
   const eventFile = scope.use(await EventFile.open(config.dataDir, deps.log.child('events')))
@@ -67,7 +74,7 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
     engine: { runtime, socketPath: runtime === 'docker' ? config.dockerSocket : null },
     hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
     taskLogs: options.taskLogs,
-    version,
+    version: productVersion,
     get advertiseAddress() {
       return options.advertiseAddr()
     },
@@ -85,7 +92,7 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
   })
 
   const callers = new WeakMap<object, Caller>()
-  const serve = (callerOf: (socket: object) => Caller, maxHeaderSize?: number) => {
+  const createHttpServer = (callerOf: (socket: object) => Caller, maxHeaderSize?: number) => {
     const server = serverFor(
       (req, res) => api.request(callerOf(req.socket), req, res),
       maxHeaderSize,
@@ -94,10 +101,12 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
       api.upgrade(callerOf(req.socket), req, socket, head)
     })
   }
-  const forOperators = serve(() => ({ kind: 'local' }), maxOperatorHeaderBytes)
-  // A socket that nobody vouched for has no caller, and no node has this id.
-  const forNodes = serve((socket) => callers.get(socket) ?? { kind: 'peer', node: nodeId('') })
-  scope.defer(() => forNodes.closeAllConnections())
+  const localServer = createHttpServer(() => ({ kind: 'local' }), maxOperatorHeaderBytes)
+  // An unauthenticated socket gets the empty node id, which is never authorised.
+  const peerServer = createHttpServer(
+    (socket) => callers.get(socket) ?? { kind: 'peer', node: nodeId('') },
+  )
+  scope.defer(() => peerServer.closeAllConnections())
   const control = await ControlListener.open(
     {
       identity: node.identity,
@@ -107,7 +116,7 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
       onRenewal: (request) => node.answerRenewal(request),
       onApiConnection: (socket: TLSSocket, peer) => {
         callers.set(socket, { kind: 'peer', node: peer.nodeId })
-        handOver(forNodes, socket)
+        handOver(peerServer, socket)
       },
     },
     { ...deps, log: deps.log.child('control') },
@@ -119,10 +128,10 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
     streamDialer.renew()
   })
   if (config.metricsAddr !== null) {
-    const forScrapers = serve(() => ({ kind: 'scraper' }))
-    scope.use(await listenOnAddress(forScrapers, config.metricsAddr))
+    const metricsServer = createHttpServer(() => ({ kind: 'scraper' }))
+    scope.use(await listenOnAddress(metricsServer, config.metricsAddr))
   }
-  scope.use(await listenOnSocket(forOperators, config.socketPath))
+  scope.use(await listenOnSocket(localServer, config.socketPath))
   // Runs first: a listener does not close while an upgraded connection is open.
   scope.defer(() => api.close())
   return scope.move()

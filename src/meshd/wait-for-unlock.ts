@@ -3,45 +3,54 @@ import { parseUnlockKey } from '../../mesh/identity/unlock-key.ts'
 import type { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { lockedApi, lockedUpgrade } from '../api/cluster/locked-api.ts'
 import { LocalEngine } from '../api/engine/local-engine.ts'
-import { systemClock } from '../runtime/system-clock.ts'
 import { listenOnSocket, serverFor } from '../api/server/api-listener.ts'
-import type { Config } from './config.ts'
-import { productVersion as version } from '../runtime/paths.ts'
+import { productVersion } from '../runtime/paths.ts'
+import { systemClock } from '../runtime/system-clock.ts'
+import type { Config } from '../config/config.ts'
 
-export interface LockedStart {
+/** What the daemon knows before its keys are unlocked. */
+export interface LockedApiOptions {
   readonly config: Config
   readonly name: string
   readonly runtime: 'docker' | 'process'
-  readonly vault: AutolockDisk
+  readonly disk: AutolockDisk
   readonly log: Log
-  /** Somebody wants the daemon to end. */
+  /** Resolves when the daemon is asked to stop. */
   readonly stopped: Promise<unknown>
 }
 
-/** Until an operator has given the key; false when the daemon is to end before. */
-export async function waitForUnlock({ vault, stopped, ...start }: LockedStart): Promise<boolean> {
-  const { config, name, runtime, log } = start
+/**
+ * Serves the API of a locked manager on the unix socket until an operator provides the unlock key.
+ *
+ * @returns False if the daemon was asked to stop first.
+ */
+export async function waitForUnlock({
+  disk,
+  stopped,
+  ...options
+}: LockedApiOptions): Promise<boolean> {
+  const { config, name, runtime, log } = options
   const unlocked = Promise.withResolvers<void>()
   const unlock = (text: string): boolean => {
     const key = parseUnlockKey(text)
-    const isKey = key !== null && vault.unlock(key)
-    if (!isKey) log.warn({}, 'somebody tried to unlock this node with a key that is not its own')
-    return isKey
+    const isValid = key !== null && disk.unlock(key)
+    if (!isValid) log.warn({}, 'rejected an invalid unlock key')
+    return isValid
   }
   const engine = runtime === 'docker' ? new LocalEngine(config.dockerSocket, systemClock) : null
-  const answer = lockedApi({ name, version, runtime, engine, unlock })
+  const handleRequest = lockedApi({ name, version: productVersion, runtime, engine, unlock })
   const server = serverFor((req, res) => {
-    // The answer is out before its connection goes.
-    res.once('close', () => vault.isLocked || unlocked.resolve())
-    answer(req, res)
+    // Continue only after the response is sent, because closing the listener ends the connection.
+    res.once('close', () => disk.isLocked || unlocked.resolve())
+    handleRequest(req, res)
   })
   server.on('upgrade', lockedUpgrade(engine))
   await using _ = await listenOnSocket(server, config.socketPath)
-  const call = `meshctl -H unix://${config.socketPath} swarm unlock`
-  log.warn({ run: call }, 'the keys of this manager are locked: it waits for the unlock key')
+  const command = `meshctl -H unix://${config.socketPath} swarm unlock`
+  log.warn({ run: command }, 'this manager is locked; waiting for the unlock key')
   await Promise.race([unlocked.promise, stopped])
   engine?.close()
-  if (vault.isLocked) return false
+  if (disk.isLocked) return false
   log.info({}, 'unlocked')
   return true
 }

@@ -1,42 +1,44 @@
+// The product's logger: pino with redaction of secrets, names for ids, and an optional text format.
 import { pino, type Logger } from 'pino'
 import { isId } from '../../mesh/base/ids.ts'
 import type { Log, LogFields } from '../../mesh/base/log.ts'
-import { prettyLine } from './pretty-line.ts'
-import { redactFacts } from './redact.ts'
+import { formatPrettyLine } from './pretty-line.ts'
+import { redact } from './redact.ts'
 
+/** Options of `createLog`. */
 export interface LogOptions {
   readonly format: 'json' | 'pretty'
   readonly level: 'debug' | 'info' | 'warn' | 'error'
-  /** Names the node in every line when several share a terminal; empty otherwise. */
+  /** The node's name, written as `hostname` in every line. Empty: the field is omitted. */
   readonly name: string
-  readonly nameOf?: NameOf
+  readonly nameOf?: NameResolver
 }
 
-/** The name of the node, service or task that has this id; undefined for any other text. */
-export type NameOf = (id: string) => string | undefined
+/** Returns the name of the node, service or task with this id, or undefined if there is none. */
+export type NameResolver = (id: string) => string | undefined
 
 /**
- * Logs to standard error, synchronously: the line before a crash is the one that matters. A reader
- * that goes away costs the lines, never the node.
+ * Creates a log that writes synchronously to standard error, so that the last line before a crash
+ * is not lost. Write errors are ignored: a closed pipe loses lines but does not stop the node.
  */
 export function createLog(options: LogOptions): Log {
   for (const stream of [process.stderr, process.stdout]) {
     if (stream.listenerCount('error', ignore) === 0) stream.on('error', ignore)
   }
   const write = (line: string): void => {
-    process.stderr.write(options.format === 'json' ? line : prettyLine(line))
+    process.stderr.write(options.format === 'json' ? line : formatPrettyLine(line))
   }
   const base = options.name === '' ? {} : { hostname: options.name }
-  const formatters = { log: (facts: LogFields) => withNames(redactFacts(facts), options.nameOf) }
+  const formatters = { log: (fields: LogFields) => withNames(redact(fields), options.nameOf) }
   // Errors were serialised when they were redacted.
   const serializers = { err: (error: unknown) => error }
   return adapt(pino({ level: options.level, base, formatters, serializers }, { write }))
 }
 
 /** Adds `<field>Name` after each field that holds the id of something with a name. */
-export function withNames(facts: LogFields, nameOf: NameOf | undefined): LogFields {
+export function withNames(fields: LogFields, nameOf: NameResolver | undefined): LogFields {
   const named: Record<string, unknown> = {}
-  for (const [field, value] of Object.entries(facts)) {
+  for (const [field, value] of Object.entries(fields)) {
     named[field] = value
     const name = typeof value === 'string' && isId(value) ? nameOf?.(value) : undefined
     if (name !== undefined) named[`${field}Name`] = name
@@ -48,10 +50,10 @@ const ignore = (): void => {}
 
 function adapt(logger: Logger): Log {
   return {
-    debug: (facts, message) => logger.debug(facts, message),
-    info: (facts, message) => logger.info(facts, message),
-    warn: (facts, message) => logger.warn(facts, message),
-    error: (facts, message) => logger.error(facts, message),
+    debug: (fields, message) => logger.debug(fields, message),
+    info: (fields, message) => logger.info(fields, message),
+    warn: (fields, message) => logger.warn(fields, message),
+    error: (fields, message) => logger.error(fields, message),
     child: (area) => adapt(logger.child({ area })),
   }
 }

@@ -2,7 +2,7 @@ import { stdSerializers } from 'pino'
 import type { LogFields } from '../../mesh/base/log.ts'
 
 const censor = '[Redacted]'
-/** Bounds the walk; it also ends a cycle. */
+/** Limits the recursion, which also ends it on a cyclic object. */
 const maxDepth = 8
 
 /** Field names are matched in lower case and without `-` and `_`. */
@@ -13,11 +13,11 @@ const harmlessName = /(?:public|record|label)keys?$|(?:secret|token)(?:id|name)s
 const secretText = /SWM(?:TKN|KEY)-1-[\w+/=-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----[\s\S]*/g
 
 /**
- * A copy of `facts` without secrets, at any depth. Errors become plain objects. Binary data is
+ * Copies `fields` without secrets, at any depth. Errors become plain objects. Binary data is
  * always removed, because keys are held as bytes. A field named just `key` is kept: it is the name
  * of a record or a label.
  */
-export const redactFacts = (facts: LogFields): LogFields => redactFields(facts, 0)
+export const redact = (fields: LogFields): LogFields => redactFields(fields, 0)
 
 function redactFields(fields: object, depth: number): LogFields {
   return Object.fromEntries(

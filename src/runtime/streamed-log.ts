@@ -1,34 +1,40 @@
 import { write } from 'node:fs'
 import { promisify } from 'node:util'
 import { pino } from 'pino'
-import type { Clock } from '../../mesh/base/clock.ts'
+import { sleep, withTimeout, type Clock } from '../../mesh/base/clock.ts'
 import type { LogFields } from '../../mesh/base/log.ts'
-import { withNames, type NameOf } from './logger.ts'
-import { prettyLine } from './pretty-line.ts'
+import { withNames, type NameResolver } from './logger.ts'
+import { formatPrettyLine } from './pretty-line.ts'
+import { systemClock } from './system-clock.ts'
 
+/** Options of a `StreamedLog`. */
 export interface StreamedLogOptions {
   readonly format: 'json' | 'pretty'
-  /** As in `LogOptions`. */
+  /** The node's name, written as `hostname` in every line. Empty: the field is omitted. */
   readonly name: string
-  readonly nameOf?: NameOf
+  readonly nameOf?: NameResolver
   readonly area: string
-  /** The same for all lines. */
+  /** The message of every line. Lines differ only in their fields. */
   readonly message: string
-  /** Standard error, if absent. */
+  /** The file descriptor to write to. Default: standard error. */
   readonly descriptor?: number
 }
 
 const writeTo = promisify(write)
-/** What a pipe takes at once, so that no other writer's line comes in between. */
-const pieceBytes = 4096
+/**
+ * `PIPE_BUF` on Linux. A pipe write up to this size is atomic, so other writers cannot split a line
+ * (pipe(7)).
+ */
+const maxChunkBytes = 4096
 const retryMs = 20
-const retriesMax = 50
-const settleLimitMs = 1000
+const maxRetries = 50
+const flushTimeoutMs = 1000
 
 /**
- * Lines of which there may be many, in the shape of the log's, written without holding anything up:
- * a reader that is slow is waited for by whoever has more lines, and by nobody else. They are
- * wanted for themselves: no level silences them.
+ * An asynchronous log for high volumes, such as the access log, in the same format as the main log.
+ *
+ * A slow reader delays only the promise of `write`, which callers use as back-pressure; it never
+ * blocks the event loop. The log level does not apply, because these lines are enabled explicitly.
  */
 export class StreamedLog {
   readonly #options: StreamedLogOptions
@@ -40,59 +46,58 @@ export class StreamedLog {
     this.#options = options
   }
 
-  /** Resolves once they are written, or nobody would take them. */
+  /** Resolves once the lines are written, or dropped after a write error. It never rejects. */
   write(lines: readonly LogFields[]): Promise<void> {
     const { name, area, message, format, nameOf } = this.#options
     const base = name === '' ? { area } : { hostname: name, area }
-    for (const facts of lines) this.#logger.info({ ...base, ...withNames(facts, nameOf) }, message)
-    const texts = this.#lines.map((line) => (format === 'json' ? line : prettyLine(line)))
+    for (const fields of lines)
+      this.#logger.info({ ...base, ...withNames(fields, nameOf) }, message)
+    const texts = this.#lines.map((line) => (format === 'json' ? line : formatPrettyLine(line)))
     this.#lines = []
     this.#written = this.#written.then(() => this.#writeAll(texts))
     return this.#written
   }
 
-  /** For whoever is about to end: what is under way is written, or will not be. */
-  settled(clock: Clock): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>()
-    const cancel = clock.after(settleLimitMs, resolve)
-    return Promise.race([this.#written, promise]).finally(cancel)
+  /** Waits up to one second for pending lines to be written. Call it before the process exits. */
+  flush(clock: Clock): Promise<void> {
+    return withTimeout(clock, flushTimeoutMs, this.#written, () => {})
   }
 
   async #writeAll(texts: readonly string[]): Promise<void> {
-    for (const piece of piecesOf(texts)) {
-      if (!(await this.#writeWhole(piece))) return
+    for (const chunk of joinIntoChunks(texts)) {
+      if (!(await this.#writeChunk(chunk))) return
     }
   }
 
-  async #writeWhole(piece: Buffer): Promise<boolean> {
+  async #writeChunk(chunk: Buffer): Promise<boolean> {
     const descriptor = this.#options.descriptor ?? 2
     let at = 0
-    for (let tries = 0; at < piece.length && tries < retriesMax;) {
+    for (let tries = 0; at < chunk.length && tries < maxRetries;) {
       try {
-        at += (await writeTo(descriptor, piece, at)).bytesWritten
+        at += (await writeTo(descriptor, chunk, at)).bytesWritten
       } catch (error) {
         if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') return false
         tries += 1
-        await new Promise((resolve) => setTimeout(resolve, retryMs))
+        await sleep(systemClock, retryMs)
       }
     }
-    return at === piece.length
+    return at === chunk.length
   }
 }
 
-/** As many whole lines in each as a pipe takes at once. */
-function piecesOf(texts: readonly string[]): Buffer[] {
-  const pieces: Buffer[] = []
-  let gathered: Buffer[] = []
+/** Packs whole lines into chunks of at most `maxChunkBytes`. A longer line is a chunk by itself. */
+function joinIntoChunks(texts: readonly string[]): Buffer[] {
+  const chunks: Buffer[] = []
+  let pending: Buffer[] = []
   let bytes = 0
   for (const line of texts.map((text) => Buffer.from(text))) {
-    if (bytes > 0 && bytes + line.length > pieceBytes) {
-      pieces.push(Buffer.concat(gathered))
-      gathered = []
+    if (bytes > 0 && bytes + line.length > maxChunkBytes) {
+      chunks.push(Buffer.concat(pending))
+      pending = []
       bytes = 0
     }
-    gathered.push(line)
+    pending.push(line)
     bytes += line.length
   }
-  return bytes === 0 ? pieces : [...pieces, Buffer.concat(gathered)]
+  return bytes === 0 ? chunks : [...chunks, Buffer.concat(pending)]
 }

@@ -5,21 +5,21 @@ const maxTimeoutMs = 2 ** 31 - 1
 /** Upper bound of what alignment adds to one period. */
 const maxAlignStepMs = 100
 
-/** The machine's own time. A timer keeps the process alive until it fires or is cancelled. */
+/** The real clock. A timer keeps the process alive until it fires or is cancelled. */
 export const systemClock: Clock = {
   nowMs: () => Date.now(),
   monotonicMs: () => performance.now(),
   after,
   every(periodMs, action) {
-    const wholeMs = Math.max(1, Math.ceil(periodMs))
-    let dueMs = Math.ceil(performance.now()) + wholeMs
+    const roundedMs = Math.max(1, Math.ceil(periodMs))
+    let dueMs = Math.ceil(performance.now()) + roundedMs
     const tick = (): void => {
       const nowMs = performance.now()
-      dueMs = nextTickMs(wholeMs, dueMs, nowMs)
+      dueMs = nextTickMs(roundedMs, dueMs, nowMs)
       cancel = after(Math.ceil(dueMs - nowMs), tick)
       action()
     }
-    let cancel = after(wholeMs, tick)
+    let cancel = after(roundedMs, tick)
     return () => cancel()
   },
 }
@@ -37,7 +37,7 @@ function after(delayMs: number, action: () => void): () => void {
 }
 
 /**
- * When a periodic timer fires next, after the tick that was due at `dueMs` and ran at `nowMs`.
+ * Returns when a periodic timer fires next, after the tick that was due at `dueMs` and ran at `nowMs`.
  *
  * Ticks move towards multiples of the period, by at most a tenth of it each, so that the timers of
  * an idle process wake it together. Ticks that were missed are skipped, not made up for.

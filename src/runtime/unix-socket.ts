@@ -2,12 +2,15 @@ import { unlink } from 'node:fs/promises'
 import { connect, type Server } from 'node:net'
 
 /**
- * Listens on a path in the file system. One that a crash left behind, where nobody answers, is
- * replaced; false when somebody does. Other faults reject.
+ * Makes `server` listen on the unix socket `path`. A stale socket file, such as a crash leaves, is
+ * replaced.
+ *
+ * @returns False if another process is listening there.
+ * @throws The error of listen(2), unless it is `EADDRINUSE`.
  */
 export async function listenOnPath(server: Server, path: string): Promise<boolean> {
   if (await tryListen(server, path)) return true
-  if (await answers(path)) return false
+  if (await isListening(path)) return false
   await unlink(path).catch(() => {})
   return tryListen(server, path)
 }
@@ -26,7 +29,7 @@ function tryListen(server: Server, path: string): Promise<boolean> {
   })
 }
 
-function answers(path: string): Promise<boolean> {
+function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(path)
     socket.once('connect', () => {

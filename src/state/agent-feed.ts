@@ -1,45 +1,53 @@
-import type { Clock } from '../../mesh/base/clock.ts'
+// Supplies this node's agent with its assigned tasks and its certificate.
+
+import { sleep, type Clock } from '../../mesh/base/clock.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import type { StoredObject } from '../../mesh/catalog/types.ts'
+import { issuerOfNode } from '../../mesh/identity/issuer.ts'
+import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
+import { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import type { Agent } from '../agent/agent.ts'
+import type { TlsInfo } from '../model/docker.ts'
 import { taskView } from '../model/task-view.ts'
-import type { ClusterStore } from './cluster-store.ts'
-import { coalesce } from './coalesce.ts'
+import { coalesce, type ClusterStore } from './cluster-store.ts'
 
+/** Dependencies of `feedAgent`. */
 export interface AgentFeedDeps {
   readonly node: Pick<MeshNode, 'self' | 'role' | 'barrier' | 'isCurrent'>
   readonly store: ClusterStore
   readonly clock: Clock
-  /** Ends the wait for a current catalog, which without a quorum lasts for ever. */
+  /** Aborts the wait for a current catalog, which never ends without a quorum. */
   readonly signal?: AbortSignal
 }
 
-/** Changes within this time are looked at together. */
-const quietMs = 10
+/** Minimum time between two updates of the agent. */
+const coalesceMs = 10
 const barrierRetryMs = 500
-/** A manager that can be heard at all is heard by then. */
-const forsakenMs = 4000
+/** A reachable manager has responded within this time. */
+const managerTimeoutMs = 4000
 
 /**
- * Shows an agent its tasks, as soon as they are known for sure and whenever they change. A table that
- * is only as new as the last crash would make containers of newer tasks look foreign; but when no
- * manager can be heard, what was known before the restart goes on.
+ * Passes this node's tasks to the agent once the catalog is current, and again after every change.
+ *
+ * A catalog that was only read from disk must not be used for that: the containers of newer tasks
+ * would look orphaned and be removed. If no manager responds in time, the agent only resumes the
+ * tasks that were known before the restart.
  */
 export async function feedAgent(agent: Agent, deps: AgentFeedDeps): Promise<void> {
   const { node, store, clock, signal } = deps
-  const own = (): StoredObject[] =>
+  const assignedTasks = (): StoredObject[] =>
     store.view.catalog.list('task').filter((task) => taskView(task).node === node.self)
-  const cancel = clock.after(forsakenMs, () => agent.resume(own()))
-  await isCurrent(deps)
+  const cancel = clock.after(managerTimeoutMs, () => agent.resume(assignedTasks()))
+  await waitForCurrentCatalog(deps)
   cancel()
   if (signal?.aborted === true) return
-  const update = coalesce(clock, quietMs, () => agent.update(own()))
+  const update = coalesce(clock, coalesceMs, () => agent.update(assignedTasks()))
   store.onChange(update)
   update()
 }
 
-async function isCurrent({ node, store, clock, signal }: AgentFeedDeps): Promise<void> {
+async function waitForCurrentCatalog({ node, store, clock, signal }: AgentFeedDeps): Promise<void> {
   while (signal?.aborted !== true) {
     try {
       if (node.role === 'manager') await node.barrier()
@@ -47,9 +55,30 @@ async function isCurrent({ node, store, clock, signal }: AgentFeedDeps): Promise
     } catch (error) {
       if (!(error instanceof MeshError)) throw error
     }
-    await pause(clock, barrierRetryMs)
+    await sleep(clock, barrierRetryMs)
   }
 }
 
-const pause = (clock: Clock, delayMs: number): Promise<void> =>
-  new Promise((resolve) => void clock.after(delayMs, resolve))
+/** Passes the issuer of this node's certificate to the agent, now and after every renewal. */
+export function feedCertificate(
+  agent: Agent,
+  node: Pick<LocalMeshNode, 'identity' | 'onIdentity'>,
+): void {
+  agent.setCertificate(tlsInfoOf(node.identity))
+  node.onIdentity((identity) => agent.setCertificate(tlsInfoOf(identity)))
+}
+
+/**
+ * Returns the `TLSInfo` of Docker's node description: the trust root and the certificate's issuer.
+ */
+function tlsInfoOf(identity: NodeIdentity): TlsInfo {
+  const issuer = issuerOfNode(identity)
+  return {
+    TrustRoot: identity.caCertificatesPem.join(''),
+    CertIssuerSubject: base64(issuer?.subject),
+    CertIssuerPublicKey: base64(issuer?.publicKey),
+  }
+}
+
+const base64 = (bytes: Uint8Array | undefined): string =>
+  bytes === undefined ? '' : Buffer.from(bytes).toString('base64')

@@ -6,40 +6,45 @@ import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import type { NodeRecord, TaskRecord } from '../model/docker.ts'
 import type { ClusterView, Contact } from '../model/observed.ts'
 import { decodeNodeRecord, decodeTaskRecord } from '../wire/records.ts'
+import type { Clock } from '../../mesh/base/clock.ts'
 
 const taskPrefix = 'task/'
 
 /**
- * What this node knows, kept up to date: the one place where catalog, records, members and data
- * path meet. Readers take `view` and look; they are told that something changed, not what.
+ * This node's current view of the cluster. It combines the replicated catalog with observed state:
+ * gossiped task and node records, SWIM membership, and data path and manager probes.
+ *
+ * It is level-triggered: listeners learn only that something changed, and read `view` again.
  */
 export class ClusterStore implements Disposable {
   readonly #catalog = new CatalogView()
   readonly #members = new Map<NodeId, Member>()
+  /** By publishing node, then by task id, so that no node can overwrite another node's record. */
   readonly #tasks = new Map<NodeId, Map<string, TaskRecord>>()
   readonly #nodes = new Map<NodeId, NodeRecord>()
   readonly #dataPath = new Map<NodeId, boolean>()
   readonly #contacts = new Map<NodeId, Contact>()
   readonly #listeners = new Set<() => void>()
-  readonly #ends: readonly (() => void)[]
+  readonly #unsubscribes: readonly (() => void)[]
 
   constructor(node: Pick<MeshNode, 'watchCatalog' | 'watchMembers' | 'watchRecords'>) {
-    this.#ends = [
+    this.#unsubscribes = [
       node.watchCatalog((delta) => {
         this.#catalog.apply(delta)
-        this.#changed()
+        this.#notify()
       }),
       node.watchMembers((members) => {
         for (const member of members) this.#members.set(member.id, member)
-        this.#changed()
+        this.#notify()
       }),
       node.watchRecords((records) => {
-        for (const record of records) this.#takeRecord(record)
-        this.#changed()
+        for (const record of records) this.#applyRecord(record)
+        this.#notify()
       }),
     ]
   }
 
+  /** A live view, not a snapshot: its maps change with the store. */
   get view(): ClusterView {
     return {
       catalog: this.#catalog,
@@ -53,32 +58,32 @@ export class ClusterStore implements Disposable {
     }
   }
 
-  /** Calls `listener` after each change; returns the function that ends it. */
+  /** Calls `listener` after each change. Returns a function that unsubscribes it. */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
   }
 
-  /** What this node's ingress found out about another node's data path. */
-  setDataPath(node: NodeId, isAnswering: boolean): void {
-    if (this.#dataPath.get(node) === isAnswering) return
-    this.#dataPath.set(node, isAnswering)
-    this.#changed()
+  /** Records whether this node's ingress reaches the data path of `node`. */
+  setDataPath(node: NodeId, isReachable: boolean): void {
+    if (this.#dataPath.get(node) === isReachable) return
+    this.#dataPath.set(node, isReachable)
+    this.#notify()
   }
 
-  /** What this node found out when it called others. */
+  /** Records the results of this node's probes of other nodes. */
   setContacts(changed: readonly (Contact & { readonly node: NodeId })[]): void {
     for (const { node, ...contact } of changed) this.#contacts.set(node, contact)
-    if (changed.length > 0) this.#changed()
+    if (changed.length > 0) this.#notify()
   }
 
   [Symbol.dispose](): void {
-    for (const end of this.#ends) end()
+    for (const unsubscribe of this.#unsubscribes) unsubscribe()
     this.#listeners.clear()
   }
 
-  #takeRecord(record: DiscoveryRecord): void {
-    if (record.key === 'node/status') return this.#takeNodeRecord(record)
+  #applyRecord(record: DiscoveryRecord): void {
+    if (record.key === 'node/status') return this.#applyNodeRecord(record)
     if (!record.key.startsWith(taskPrefix)) return
     const taskId = record.key.slice(taskPrefix.length)
     const decoded = record.value === null ? null : decodeTaskRecord(record.value)
@@ -89,13 +94,32 @@ export class ClusterStore implements Disposable {
     else this.#tasks.set(record.node, ofNode)
   }
 
-  #takeNodeRecord(record: DiscoveryRecord): void {
+  #applyNodeRecord(record: DiscoveryRecord): void {
     const decoded = record.value === null ? null : decodeNodeRecord(record.value)
     if (decoded === null) this.#nodes.delete(record.node)
     else this.#nodes.set(record.node, decoded)
   }
 
-  #changed(): void {
+  #notify(): void {
     for (const listener of this.#listeners) listener()
+  }
+}
+
+/**
+ * Returns a function that schedules `action` and merges calls. The action runs on a timer, never
+ * synchronously, and at most once every `minIntervalMs`.
+ */
+export function coalesce(clock: Clock, minIntervalMs: number, action: () => void): () => void {
+  let lastRunMs = -minIntervalMs
+  let isWaiting = false
+  return () => {
+    if (isWaiting) return
+    isWaiting = true
+    const waitMs = Math.max(0, lastRunMs + minIntervalMs - clock.monotonicMs())
+    clock.after(waitMs, () => {
+      isWaiting = false
+      lastRunMs = clock.monotonicMs()
+      action()
+    })
   }
 }

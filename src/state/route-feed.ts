@@ -2,82 +2,91 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Observed } from '../model/observed.ts'
 import { deriveRoutes } from '../routing/derive-routes.ts'
-import type { RouteTable } from '../routing/route-table.ts'
 import { FlapDamper, type NodeHealth } from '../routing/node-health.ts'
-import type { ClusterStore } from './cluster-store.ts'
-import { coalesce } from './coalesce.ts'
+import type { RouteTable } from '../routing/route-table.ts'
+import { coalesce, type ClusterStore } from './cluster-store.ts'
 
+/** Dependencies of a `RouteFeed`. */
 export interface RouteFeedDeps {
   readonly self: NodeId
   readonly store: ClusterStore
   readonly clock: Clock
   readonly setRoutes: (table: RouteTable) => void
-  /** Whether the table was heard of in this life of the daemon, not only read from its disk. */
+  /** Whether the catalog was updated since this daemon started, and not only read from disk. */
   readonly isCurrent: () => boolean
-  /** How long the other nodes get to tell what they run before an ingress in use gets a new table. */
-  readonly settleMs: number
+  /**
+   * Delay of the first table. It lets task records arrive before an adopted ingress loses its old
+   * table.
+   */
+  readonly initialDelayMs: number
 }
 
-/** A table of an earlier life is used when no manager was heard of by then. */
-const forsakenMs = 3000
-/** Changes within this time make one table. */
-const quietMs = 20
+/**
+ * After this time without a manager, routes are derived from the catalog that was read from disk.
+ */
+const managerTimeoutMs = 3000
+/** Minimum time between two tables. */
+const coalesceMs = 20
 
 /**
- * Derives the route table after every change, and hands it on when it differs. Says nothing before
- * there is a catalog: an ingress that outlived its daemon goes on with the table it has.
+ * Derives the route table after every change of the store, and passes it to the ingress if it
+ * differs. It sends nothing before there is a catalog, so an ingress that outlived its daemon keeps
+ * its table.
  */
 export class RouteFeed implements Disposable {
   readonly #deps: RouteFeedDeps
-  readonly #derive: () => void
-  #end = (): void => {}
-  #settledAtMs = Infinity
-  #forsakenAtMs = Infinity
-  /** Grows also over restarts of the daemon: an ingress may know an older one's table. */
+  readonly #scheduleUpdate: () => void
+  #unsubscribe = (): void => {}
+  #startAtMs = Infinity
+  #managerDeadlineMs = Infinity
+  /** Starts at the wall-clock time, so that it exceeds the versions that an earlier daemon sent. */
   #version: number
-  readonly #trust = new FlapDamper()
-  #last = ''
-  #cancelLook = (): void => {}
+  readonly #health = new FlapDamper()
+  #lastJson = ''
+  #cancelRecheck = (): void => {}
 
   constructor(deps: RouteFeedDeps) {
     this.#deps = deps
     this.#version = deps.clock.nowMs()
-    this.#derive = coalesce(deps.clock, quietMs, () => this.#feed())
+    this.#scheduleUpdate = coalesce(deps.clock, coalesceMs, () => this.#update())
   }
 
   start(): void {
-    const { clock, store, settleMs } = this.#deps
-    this.#settledAtMs = clock.monotonicMs() + settleMs
-    this.#forsakenAtMs = clock.monotonicMs() + forsakenMs
-    this.#end = store.onChange(this.#derive)
-    for (const delayMs of [settleMs, forsakenMs]) clock.after(delayMs, this.#derive)
+    const { clock, store, initialDelayMs } = this.#deps
+    this.#startAtMs = clock.monotonicMs() + initialDelayMs
+    this.#managerDeadlineMs = clock.monotonicMs() + managerTimeoutMs
+    this.#unsubscribe = store.onChange(this.#scheduleUpdate)
+    for (const delayMs of [initialDelayMs, managerTimeoutMs])
+      clock.after(delayMs, this.#scheduleUpdate)
   }
 
   [Symbol.dispose](): void {
-    this.#end()
-    this.#cancelLook()
+    this.#unsubscribe()
+    this.#cancelRecheck()
   }
 
-  #feed(): void {
+  #update(): void {
     const { store, self, clock, isCurrent, setRoutes } = this.#deps
     const { view } = store
     const nowMs = clock.monotonicMs()
-    if (view.catalog.index === 0 || nowMs < this.#settledAtMs) return
-    if (!isCurrent() && nowMs < this.#forsakenAtMs) return
-    const trust = this.#look(view.observed, nowMs)
+    if (view.catalog.index === 0 || nowMs < this.#startAtMs) return
+    if (!isCurrent() && nowMs < this.#managerDeadlineMs) return
+    const trust = this.#updateHealth(view.observed, nowMs)
     const table = deriveRoutes({ view, self, version: 0, trust })
     const text = JSON.stringify(table)
-    if (text === this.#last) return
-    this.#last = text
+    if (text === this.#lastJson) return
+    this.#lastJson = text
     this.#version++
     setRoutes({ ...table, version: this.#version })
   }
 
-  /** What is not believed yet may be true later, although nothing changes. */
-  #look(observed: Observed, nowMs: number): (node: NodeId) => NodeHealth {
-    this.#cancelLook()
-    const waitMs = this.#trust.look(observed, nowMs)
-    if (waitMs !== null) this.#cancelLook = this.#deps.clock.after(waitMs, this.#derive)
-    return (node) => this.#trust.of(node)
+  /**
+   * Updates the damped node health, and schedules another update if a change is still held back.
+   */
+  #updateHealth(observed: Observed, nowMs: number): (node: NodeId) => NodeHealth {
+    this.#cancelRecheck()
+    const waitMs = this.#health.look(observed, nowMs)
+    if (waitMs !== null) this.#cancelRecheck = this.#deps.clock.after(waitMs, this.#scheduleUpdate)
+    return (node) => this.#health.of(node)
   }
 }

@@ -106,7 +106,7 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
   late.start(oldLine)
   await late.exited()
   assert.notEqual(late.exitCode, 0)
-  assert.match(late.log(), /belongs to another cluster than the token/)
+  assert.match(late.log(), /the token is for another cluster/)
   const n5 = await cluster.startNode('worker')
   await waitUntil('who has the new token is in', 20_000, () => isReady(n1, n5.options.name))
 

@@ -88,7 +88,7 @@ test('a second daemon on the same data directory is rejected', async () => {
   const second = cluster.add({ dir: nodes[0].options.dir, flags: ['--port', '23770'] })
   second.start()
   await second.exited()
-  assert.match(second.log(), /another meshd runs on this data directory/)
+  assert.match(second.log(), /another meshd is already running on this data directory/)
   assert.equal(await runningTasks(nodes[0], 'web'), replicas)
 })
 

@@ -100,7 +100,7 @@ test('only a manager with a state goes on alone', async () => {
   daemon.start(undefined, ['--force-new-cluster'])
   await daemon.exited()
   assert.equal(daemon.exitCode, 1)
-  assert.match(daemon.log(), /no cluster here to go on with/)
+  assert.match(daemon.log(), /no cluster state to recover/)
 })
 
 test('a manager whose log is damaged says so and ends, and the others see that it is down', async () => {
@@ -118,7 +118,7 @@ test('a manager whose log is damaged says so and ends, and the others see that i
   n2.start()
   await waitUntil('its process ends', 30_000, () => !n2.isRunning)
   assert.equal(n2.exitCode, 1)
-  assert.match(n2.log(), /keeps on its disk is damaged/)
+  assert.match(n2.log(), /data directory is damaged/)
   await waitUntil('it is shown as down', 20_000, async () => {
     const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
     return /n2 Down/.test(lines)

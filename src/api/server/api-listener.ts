@@ -3,7 +3,7 @@ import { createServer, type RequestListener, type Server } from 'node:http'
 import { dirname } from 'node:path'
 import type { Duplex } from 'node:stream'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import type { ListenAddress } from '../../meshd/config.ts'
+import type { HostPort } from '../../../mesh/base/host-port.ts'
 import { listenOnPath } from '../../runtime/unix-socket.ts'
 
 /** Group may use it, others may not: whoever reaches the socket is root of the cluster. */
@@ -23,7 +23,7 @@ export async function listenOnSocket(server: Server, path: string): Promise<Asyn
 /** The same on a TCP port. */
 export async function listenOnAddress(
   server: Server,
-  { host, port }: ListenAddress,
+  { host, port }: HostPort,
 ): Promise<AsyncDisposable> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   server.once('error', reject)

@@ -4,20 +4,20 @@ import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { explainFault } from '../../../src/meshd/explain-fault.ts'
 
 test("gives a failed bind of the daemon's own ports the remedy for its errno", () => {
-  const own = { code: 'transport/cannot-listen', host: '10.0.0.1', port: 80, protocol: 'tcp' }
+  const control = { code: 'transport/cannot-listen', host: '10.0.0.1', port: 80, protocol: 'tcp' }
   const metrics = { code: 'daemon/port-taken', address: '10.0.0.1:80', purpose: 'metrics' }
   for (const [fault, errno, hint] of [
-    [own, 'EACCES', /try: .*CAP_NET_BIND_SERVICE/],
+    [control, 'EACCES', /try: .*CAP_NET_BIND_SERVICE/],
     [metrics, 'EACCES', /try: .*CAP_NET_BIND_SERVICE/],
-    [own, 'EADDRNOTAVAIL', /try: .*another --listen-addr/],
+    [control, 'EADDRNOTAVAIL', /try: .*another --listen-addr/],
     [metrics, 'EADDRNOTAVAIL', /try: .*another --metrics-addr/],
-    [own, 'EADDRINUSE', /try: stop the program/],
+    [control, 'EADDRINUSE', /try: stop the program/],
   ] as const) {
     assert.match(explainFault(new MeshError({ ...fault, reason: `listen ${errno}: …` })), hint)
   }
 })
 
-test('a log that cannot be read says whose fault it is and what to try', () => {
+test('explains an unreadable Raft log with its path and a remedy', () => {
   const remedies = { 'storage/wrong-key': /storage\.key/, 'storage/newer-format': /version/ }
   for (const [code, remedy] of Object.entries(remedies)) {
     const [what, why, hint] = explainFault(new MeshError({ code, path: 'raft/wal/7' })).split('\n')

@@ -21,17 +21,17 @@ afterEach(() => {
   rmSync(dir, { recursive: true })
 })
 
-function open(more: Partial<StreamedLogOptions> = {}): StreamedLog {
-  const facts = { name: 'n1', area: 'access', message: 'request' } as const
-  return new StreamedLog({ format: 'json', ...facts, descriptor, ...more })
+function open(overrides: Partial<StreamedLogOptions> = {}): StreamedLog {
+  const defaults = { name: 'n1', area: 'access', message: 'request' } as const
+  return new StreamedLog({ format: 'json', ...defaults, descriptor, ...overrides })
 }
 
-test('lines have the shape of the log, each a JSON object', async () => {
+test('writes each line as a JSON object with the fields of the main log', async () => {
   await open().write([{ path: '/a' }, { path: '/b\n' }])
   const lines = readFileSync(path, 'utf8').trimEnd().split('\n')
   const parsed = lines.map((line) => JSON.parse(line) as Record<string, unknown>)
   assert.deepEqual(
-    parsed.map(({ hostname, area, msg, path: asked }) => [hostname, area, msg, asked]),
+    parsed.map(({ hostname, area, msg, path: requested }) => [hostname, area, msg, requested]),
     [
       ['n1', 'access', 'request', '/a'],
       ['n1', 'access', 'request', '/b\n'],
@@ -39,19 +39,19 @@ test('lines have the shape of the log, each a JSON object', async () => {
   )
 })
 
-test('many lines come whole and in order, however many calls they come in', async () => {
+test('writes the lines of concurrent calls complete and in order', async () => {
   const log = open()
   const calls = Array.from({ length: 20 }, (_, call) =>
     log.write(Array.from({ length: 50 }, (_each, at) => ({ at: 50 * call + at }))),
   )
-  await log.settled(new FakeClock())
+  await log.flush(new FakeClock())
   await Promise.all(calls)
   const lines = readFileSync(path, 'utf8').trimEnd().split('\n')
   const numbers = lines.map((line) => (JSON.parse(line) as { at: number }).at)
   assert.deepEqual(numbers, [...Array.from({ length: 1000 }).keys()])
 })
 
-test('people read them as they read the log', async () => {
+test('writes the pretty format of the main log', async () => {
   await open({ format: 'pretty' }).write([{ path: '/a', status: 200 }])
   assert.match(readFileSync(path, 'utf8'), / info {2}n1 access request path=\/a status=200\n$/)
 })

@@ -10,7 +10,7 @@ import { idOf } from '../orchestrator/fake-cluster.ts'
 const watch = () => () => {}
 const barrier = () => Promise.reject(new MeshError({ code: 'raft/no-leader' }))
 
-test('a manager that stops before it has seen a quorum stops waiting for one', async () => {
+test('stops waiting for a quorum when the signal is aborted', async () => {
   const clock = new FakeClock()
   const store = new ClusterStore({ watchCatalog: watch, watchMembers: watch, watchRecords: watch })
   const node = { self: idOf('n1'), role: 'manager', isCurrent: false, barrier } as const

@@ -10,13 +10,15 @@ import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
 
 for (const order of ['before', 'after'] as const) {
   test(`a task record that another node publishes ${order} the owner's has no effect`, () => {
-    const twin = new FakeCluster()
-    twin.addNode('owner')
-    twin.addService('web', { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] } })
-    twin.settle()
-    twin.addNode('other')
-    const [task] = twin.tasks
-    const real = twin.records.get(task?.id ?? '')?.record
+    const cluster = new FakeCluster()
+    cluster.addNode('owner')
+    cluster.addService('web', {
+      EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] },
+    })
+    cluster.settle()
+    cluster.addNode('other')
+    const [task] = cluster.tasks
+    const real = cluster.records.get(task?.id ?? '')?.record
     assert.ok(task !== undefined && real !== undefined)
 
     let receive: ((records: readonly DiscoveryRecord[]) => void) | undefined
@@ -30,9 +32,9 @@ for (const order of ['before', 'after'] as const) {
     })
     const publish = (node: NodeId, value: unknown): void =>
       receive?.([{ node, epoch: 1, version: 1, key: `task/${task.id}`, value: value as Json }])
-    const assertUnharmed = (): void => {
-      const observed = { ...twin.view.observed, tasks: store.view.observed.tasks }
-      const view: ClusterView = { catalog: twin.view.catalog, observed }
+    const assertOwnerRecordInUse = (): void => {
+      const observed = { ...cluster.view.observed, tasks: store.view.observed.tasks }
+      const view: ClusterView = { catalog: cluster.view.catalog, observed }
       const table = deriveRoutes({ view, self: idOf('owner'), version: 1 })
       assert.deepEqual(
         table.listeners[0]?.endpoints.map(({ node }) => node),
@@ -48,9 +50,9 @@ for (const order of ['before', 'after'] as const) {
     if (order === 'after') publish(idOf('owner'), real)
     publish(idOf('other'), { ...real, state: 'failed', serving: false })
     if (order === 'before') publish(idOf('owner'), real)
-    assertUnharmed()
+    assertOwnerRecordInUse()
     publish(idOf('other'), null)
-    assertUnharmed()
+    assertOwnerRecordInUse()
     publish(idOf('owner'), null)
     assert.equal(store.view.observed.tasks.size, 0)
   })

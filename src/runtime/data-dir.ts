@@ -1,12 +1,17 @@
-import { mkdir } from 'node:fs/promises'
+// Exclusive use of a node's data directory: its lock and its pid file.
+
+import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { listenOnPath } from './unix-socket.ts'
 
 /**
- * Holds a directory for this process until it ends, however it ends: a unix socket in it that
- * answers while the process lives.
+ * Creates the data directory and locks it for this process. The lock is a listening unix socket, so
+ * it ends with the process even after a crash.
+ *
+ * @throws MeshError `daemon/data-dir-in-use` if another process holds the lock, or
+ *   `daemon/data-dir-unusable` if the directory or the socket cannot be created.
  */
 export async function lockDataDir(dataDir: string): Promise<AsyncDisposable> {
   const server = createServer((socket) => socket.destroy())
@@ -24,4 +29,10 @@ export async function lockDataDir(dataDir: string): Promise<AsyncDisposable> {
     await mkdir(dataDir, { recursive: true, mode: 0o700 })
     return listenOnPath(server, join(dataDir, 'lock.sock'))
   }
+}
+
+/** Writes this process's id to `path`, for operators and supervisors. Disposal removes the file. */
+export async function writePidFile(path: string): Promise<AsyncDisposable> {
+  await writeFile(path, `${process.pid}\n`, { mode: 0o644 })
+  return { [Symbol.asyncDispose]: () => rm(path, { force: true }) }
 }

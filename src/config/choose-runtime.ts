@@ -1,3 +1,4 @@
+// Start-up checks of the local Docker engine, made before the node enters a cluster.
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
@@ -5,7 +6,7 @@ import * as z from 'zod'
 import { isFault, MeshError } from '../../mesh/base/mesh-error.ts'
 import type { Config } from './config.ts'
 
-const pingLimitMs = 5000
+const requestTimeoutMs = 5000
 /** The ports that dockerd listens on while it is in a Swarm: cluster management and gossip. */
 const swarmPorts: readonly unknown[] = [2377, 7946]
 
@@ -14,8 +15,11 @@ const swarmInfo = z.object({
 })
 
 /**
- * Docker unless told otherwise; a node that should run docker and finds no engine says so before it
- * enters a cluster. One that has been told `docker` by name starts all the same: engines come back.
+ * Returns the task runtime of this start: the one given with `--runtime`, else `docker` if the
+ * engine responds. An explicit or saved `docker` is not checked, because the engine may come back
+ * later.
+ *
+ * @throws MeshError `daemon/engine-missing` if no runtime is set and the engine does not respond.
  */
 export async function chooseRuntime(config: Config): Promise<'docker' | 'process'> {
   if (config.runtime !== null) return config.runtime
@@ -29,7 +33,7 @@ export async function chooseRuntime(config: Config): Promise<'docker' | 'process
  *
  * @returns A `daemon/engine-in-swarm` error, or `error` itself.
  */
-export async function blameSwarm(error: unknown, socketPath: string): Promise<unknown> {
+export async function diagnoseSwarmConflict(error: unknown, socketPath: string): Promise<unknown> {
   if (!isFault(error, 'transport/cannot-listen')) return error
   const { port, reason } = error.fault
   if (!swarmPorts.includes(port) || !String(reason).includes('EADDRINUSE')) return error
@@ -40,19 +44,21 @@ export async function blameSwarm(error: unknown, socketPath: string): Promise<un
   return new MeshError({ code: 'daemon/engine-in-swarm', port: Number(port) }, { cause: error })
 }
 
-/** Null when it answers, else why not. */
+/** Returns null if the engine responds to `GET /_ping`, else the reason why it does not. */
 async function pingEngine(socketPath: string): Promise<string | null> {
   try {
     const { statusCode } = (await callEngine(socketPath, '/_ping')).resume()
-    return statusCode === 200 ? null : `it answers ${statusCode}`
+    return statusCode === 200 ? null : `GET /_ping returned status ${statusCode}`
   } catch (error) {
     return error instanceof Error ? error.message : String(error)
   }
 }
 
 async function callEngine(socketPath: string, path: string): Promise<IncomingMessage> {
-  const request = get({ socketPath, path, timeout: pingLimitMs, agent: false })
-  request.once('timeout', () => request.destroy(new Error(`no answer in ${pingLimitMs} ms`)))
+  const request = get({ socketPath, path, timeout: requestTimeoutMs, agent: false })
+  request.once('timeout', () =>
+    request.destroy(new Error(`no response within ${requestTimeoutMs} ms`)),
+  )
   // After the response has begun, its stream reports the error.
   request.on('error', () => {})
   const [response] = (await once(request, 'response')) as [IncomingMessage]

@@ -1,37 +1,42 @@
 import { arch, availableParallelism, totalmem } from 'node:os'
 import { formatHostPort } from '../../mesh/base/host-port.ts'
 import type { NodeRegistration } from '../../mesh/node/node-registration.ts'
+import { productVersion } from '../runtime/paths.ts'
 import type { Config } from './config.ts'
-import { productVersion as version } from '../runtime/paths.ts'
 
-export interface NodeFactsInput {
+/** The settings and start-up choices that describe this node. */
+export interface RegistrationInputs {
   readonly config: Config
   readonly name: string
   readonly advertiseAddr: string
   readonly runtime: 'docker' | 'process'
 }
 
+/** Node's architecture names mapped to those of `uname -m`, which Docker reports. */
 const architectures: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' }
 
-/** What this machine says of itself when it enters a cluster; the agent corrects it as it learns more. */
-export function nodeFacts({
+/**
+ * Builds the addresses and the description that this node registers with its cluster. The agent
+ * later replaces the description with what the container engine reports.
+ */
+export function buildRegistration({
   config,
   name,
   advertiseAddr,
   runtime,
-}: NodeFactsInput): NodeRegistration {
-  const at = (port: number): string => formatHostPort({ host: advertiseAddr, port })
+}: RegistrationInputs): NodeRegistration {
+  const addressOf = (port: number): string => formatHostPort({ host: advertiseAddr, port })
   return {
     name,
-    gossipAddress: at(config.gossipPort),
-    controlAddress: at(config.controlPort),
-    dataPathAddress: at(config.dataPathPort),
+    gossipAddress: addressOf(config.gossipPort),
+    controlAddress: addressOf(config.controlPort),
+    dataPathAddress: addressOf(config.dataPathPort),
     availability: config.availability,
     description: {
       Hostname: name,
       Platform: { Architecture: architectures[arch()] ?? arch(), OS: process.platform },
       Resources: { NanoCPUs: availableParallelism() * 1e9, MemoryBytes: totalmem() },
-      Engine: { EngineVersion: version, Labels: config.labels },
+      Engine: { EngineVersion: productVersion, Labels: config.labels },
       Runtime: runtime,
     },
   }

@@ -2,17 +2,17 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { silentLog, type Log } from '../../../mesh/base/log.ts'
-import { closeTimeoutMs, ShutdownSteps } from '../../../src/meshd/shutdown.ts'
+import { closeTimeoutMs, ShutdownSteps } from '../../../src/runtime/shutdown.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
-test('a step that hangs is named, and the later steps still run', async () => {
+test('logs a step that hangs and still runs the later steps', async () => {
   const clock = new FakeClock()
   const events: unknown[] = []
-  const log: Log = { ...silentLog, warn: (facts) => events.push(facts['step']) }
+  const log: Log = { ...silentLog, warn: (fields) => events.push(fields['step']) }
   const shutdown = new ShutdownSteps(clock, log)
   const scope = new AsyncDisposableStack()
   scope.defer(() => shutdown.run('last', Promise.resolve()).then(() => void events.push('done')))
-  scope.use(shutdown.bound('hung', { [Symbol.asyncDispose]: () => new Promise(() => {}) }))
+  scope.use(shutdown.withDeadline('hung', { [Symbol.asyncDispose]: () => new Promise(() => {}) }))
   const disposed = scope.disposeAsync()
   await setImmediate()
   clock.advance(closeTimeoutMs)

@@ -1,3 +1,6 @@
+// Saves the settings of `meshd up` in the data directory, so that a restart needs no flags, and
+// warns
+// about flags that a restart ignores or changes.
 import { resolve } from 'node:path'
 import type { Disk } from '../../mesh/base/disk.ts'
 import { isLoopbackIp } from '../../mesh/base/ip-address.ts'
@@ -12,7 +15,7 @@ import * as z from 'zod'
 const path = 'settings.json'
 
 /** These apply to one start. Every other setting is saved, and is the default of later starts. */
-const notSaved: ReadonlySet<string> = new Set([
+const unsavedNames: ReadonlySet<string> = new Set([
   'dataDir',
   'join',
   'forceNewCluster',
@@ -24,23 +27,27 @@ const notSaved: ReadonlySet<string> = new Set([
 ])
 
 const savedSettings = z.object({
-  /** As they were typed, by their camelCase names. */
+  /** The values as they were typed, by camelCase name. */
   flags: z.record(z.string(), z.unknown()),
-  /** An address that this machine had; advertised whenever it has it. */
+  /** An address that this machine once had. It is advertised whenever the machine has it. */
   preferredAddress: z.string().nullable(),
-  /** What the last start derived or was given for itself, to tell the operator of changes. */
+  /**
+   * Values that the last start used but that are not inherited. They are kept to warn of changes.
+   */
   last: z.object({ name: z.string(), logFormat: z.string(), logLevel: z.string() }),
 })
 
+/** The content of `settings.json`. */
 export type SavedSettings = z.infer<typeof savedSettings>
 
-/** What a start has settled on. */
+/** The settings of the current start, with the choices that were derived from them. */
 export interface Startup {
   readonly config: Config
-  /** Of the previous start; null if there was none. */
+  /** The settings of the previous start, or null if there was none. */
   readonly saved: SavedSettings | null
   readonly name: string
   readonly runtime: 'docker' | 'process'
+  /** The advertise address. */
   readonly address: string
   /** Whether the machine has that address; behind NAT it does not. */
   readonly isLocalAddress: boolean
@@ -49,14 +56,14 @@ export interface Startup {
 /**
  * Reads the settings of the previous start. Settings of a newer version are left out.
  *
- * @returns Null if there are none, or if the directory cannot be read, which its lock reports.
+ * @returns Null if there are none, or if the directory is unreadable. `lockDataDir` reports that.
  * @throws MeshError `storage/corrupt`
  */
 export async function loadSettings(disk: Disk): Promise<SavedSettings | null> {
   const bytes = await disk.read(path).catch(() => null)
   if (bytes === null) return null
   const saved = decodeJson(savedSettings, bytes)
-  if (!isRefused(saved)) return { ...saved, flags: savable(migrate(saved.flags)) }
+  if (!isRefused(saved)) return { ...saved, flags: pickSavable(migrate(saved.flags)) }
   const remedy = `delete ${path} from the data directory, and start with all of this node's flags`
   throw new MeshError({ code: 'storage/corrupt', path, what: saved.refused, remedy })
 }
@@ -70,7 +77,8 @@ export async function saveSettings(disk: Disk, startup: Startup, log: Log): Prom
     .catch((error: unknown) => log.warn({ err: error }, 'cannot save the settings'))
 }
 
-export const forgetSettings = (disk: Disk): Promise<void> => disk.remove(path)
+/** Deletes the saved settings, after the node has left its cluster. */
+export const removeSettings = (disk: Disk): Promise<void> => disk.remove(path)
 
 /** Translates values that an earlier version saved under another name. */
 const migrate = (flags: SavedSettings['flags']): SavedSettings['flags'] =>
@@ -78,31 +86,39 @@ const migrate = (flags: SavedSettings['flags']): SavedSettings['flags'] =>
     ? { ...flags, ingressEngine: currentEngineName(flags['ingressEngine']) }
     : flags
 
-const savable = (flags: Readonly<Record<string, unknown>>): Record<string, unknown> =>
+const pickSavable = (flags: Readonly<Record<string, unknown>>): Record<string, unknown> =>
   Object.fromEntries(
-    Object.entries(flags).filter(([name]) => settingNames.includes(name) && !notSaved.has(name)),
+    Object.entries(flags).filter(
+      ([name]) => settingNames.includes(name) && !unsavedNames.has(name),
+    ),
   )
 
 function settingsToSave(startup: Startup): SavedSettings {
   const { config, saved, name, runtime, address, isLocalAddress } = startup
-  const { advertiseAddr, ...flags } = savable({ ...config.inherited, ...config.given, runtime })
+  const { advertiseAddr, ...flags } = pickSavable({
+    ...config.inherited,
+    ...config.explicit,
+    runtime,
+  })
   for (const key of ['socket', 'dockerSocket']) {
     if (typeof flags[key] === 'string') flags[key] = resolve(flags[key])
   }
-  const former = saved?.preferredAddress ?? null
+  const previous = saved?.preferredAddress ?? null
   // An address of the machine is only preferred, so that the node follows when it is renumbered.
-  const isOwn = isLocalAddress || address === former
+  const isMachineAddress = isLocalAddress || address === previous
   const isPreferred =
-    isOwn && (config.advertiseAddr !== null || former === null || isLoopbackIp(former))
+    isMachineAddress &&
+    (config.advertiseAddr !== null || previous === null || isLoopbackIp(previous))
   return {
-    flags: { ...flags, ...(advertiseAddr !== undefined && !isOwn && { advertiseAddr }) },
-    preferredAddress: isPreferred ? address : former,
+    flags: { ...flags, ...(advertiseAddr !== undefined && !isMachineAddress && { advertiseAddr }) },
+    preferredAddress: isPreferred ? address : previous,
     last: { name, logFormat: config.logFormat, logLevel: config.logLevel },
   }
 }
 
-/** How the node started. */
-export interface StartFacts {
+/** The state in which the node was found at start. */
+export interface StartState {
+  /** The node was already a member of a cluster. */
   readonly isResumed: boolean
   /** Its keys were locked on disk. */
   readonly wasLocked: boolean
@@ -112,30 +128,30 @@ export interface StartFacts {
   readonly hasPublishAddr: boolean
 }
 
-/** Warnings about the flags of this start that have no effect, or that change a saved setting. */
-export function settingWarnings(startup: Startup, facts: StartFacts): string[] {
+/** Returns warnings about the flags of this start that have no effect or change a saved setting. */
+export function settingWarnings(startup: Startup, state: StartState): string[] {
   const { config, saved, name, runtime, address, isLocalAddress } = startup
   const warnings: string[] = []
   const warnIf = (applies: boolean, text: string): void => void (applies && warnings.push(text))
   warnIf(
-    runtime === 'process' && 'dockerSocket' in config.given,
+    runtime === 'process' && 'dockerSocket' in config.explicit,
     '--docker-socket is ignored: the runtime is process',
   )
   warnIf(
-    !facts.hasPublishAddr,
+    !state.hasPublishAddr,
     `this machine does not have the address ${config.publishAddr} of --publish-addr: published ports stay closed and host-mode tasks fail until it does; --publish-addr :: selects all addresses`,
   )
-  if (!facts.isResumed) return warnings
+  if (!state.isResumed) return warnings
   warnIf(
     config.join !== null,
     '--join is ignored: this node is already a member of that cluster; to change its role, run meshctl node promote or demote',
   )
   warnIf(
-    config.autolock && !facts.wasLocked,
+    config.autolock && !state.wasLocked,
     "--autolock is ignored, and this node's keys are not locked: it applies only to a new cluster; run meshctl swarm update --autolock=true",
   )
   warnIf(
-    'availability' in config.given,
+    'availability' in config.explicit,
     `--availability is ignored: it applies only to a node's first start; run meshctl node update --availability ${config.availability} ${name}`,
   )
   warnIf(
@@ -148,26 +164,28 @@ export function settingWarnings(startup: Startup, facts: StartFacts): string[] {
     `this node's name follows the host name, from ${saved.last.name} to ${name}; --name keeps it fixed`,
   )
   warnIf(
-    facts.hasAdoptedIngress &&
+    state.hasAdoptedIngress &&
       (config.logLevel !== saved.last.logLevel || config.logFormat !== saved.last.logFormat),
     'the running ingress process keeps its --log-level and --log-format until meshd is stopped with SIGTERM',
   )
-  return [...warnings, ...changesOf(saved.flags, settingsToSave(startup).flags)]
+  return [...warnings, ...describeChanges(saved.flags, settingsToSave(startup).flags)]
 }
 
-function changesOf(before: SavedSettings['flags'], after: SavedSettings['flags']): string[] {
+function describeChanges(before: SavedSettings['flags'], after: SavedSettings['flags']): string[] {
   return Object.keys({ ...before, ...after })
     .filter((key) => !jsonEqual(before[key], after[key]))
     .map((key) => {
-      const [from, to] = [before[key], after[key]].map((value) => textOf(value ?? 'its default'))
+      const [from, to] = [before[key], after[key]].map((value) =>
+        formatValue(value ?? 'its default'),
+      )
       const leavesEngine = before['runtime'] === 'docker' && /^(?:runtime|dockerSocket)$/.test(key)
       const effect = leavesEngine ? '; containers on the former engine are no longer managed' : ''
       return `${flagName(key)} changes from ${from} to ${to}${effect}`
     })
 }
 
-const textOf = (value: unknown): string => [value].flat().join(',')
+const formatValue = (value: unknown): string => [value].flat().join(',')
 
-/** The saved flags that this start uses, as they would be typed. */
+/** Formats the saved flags that this start uses as they would be typed. */
 export const inheritedFlags = ({ inherited }: Config): string[] =>
-  Object.entries(inherited).map(([key, value]) => `${flagName(key)} ${textOf(value)}`)
+  Object.entries(inherited).map(([key, value]) => `${flagName(key)} ${formatValue(value)}`)

@@ -1,15 +1,12 @@
 import assert from 'node:assert/strict'
-import { createServer } from 'node:net'
-import { once } from 'node:events'
 import { test } from 'node:test'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
-import { flagName, parseConfig, settingNames } from '../../../src/meshd/config.ts'
-import { checkPorts } from '../../../src/meshd/port-check.ts'
+import { flagName, parseConfig, settingNames } from '../../../src/config/config.ts'
 
 const parse = (flags: Record<string, unknown>, env: Record<string, string> = {}) =>
   parseConfig({ flags, env, isTerminal: false })
 
-test('without a word the settings are the defaults that the help tells', () => {
+test('uses the documented defaults when no setting is given', () => {
   const config = parse({})
   assert.equal(config.dataDir, '/var/lib/meshd')
   assert.equal(config.socketPath, '/run/meshd.sock')
@@ -58,9 +55,10 @@ test('a switch is set by its environment variable', () => {
   }
 })
 
+/** Returns whether `variable=text` parses and sets exactly one setting. */
 function accepts(variable: string, text: string): boolean {
   try {
-    return Object.keys(parse({}, { [variable]: text }).given).length === 1
+    return Object.keys(parse({}, { [variable]: text }).explicit).length === 1
   } catch {
     return false
   }
@@ -79,7 +77,7 @@ test('every setting has an environment variable that accepts some text', () => {
   )
 })
 
-test('metrics are served to whoever comes only where that was asked for', () => {
+test('parses --metrics-addr, which is off by default', () => {
   assert.equal(parse({}).metricsAddr, null)
   const address = { host: '127.0.0.1', port: 9323 }
   assert.deepEqual(parse({ metricsAddr: '127.0.0.1:9323' }).metricsAddr, address)
@@ -88,33 +86,43 @@ test('metrics are served to whoever comes only where that was asked for', () => 
 
 const joinOf = (join: string) => parse({ join }).join
 
-test('a join line is token, host and port', () => {
+test('parses --join into token, host and port', () => {
   assert.deepEqual(joinOf('T@10.0.0.1:99'), { token: 'T', host: '10.0.0.1', port: 99 })
   assert.deepEqual(joinOf('T@name'), { token: 'T', host: 'name', port: 2377 })
   assert.deepEqual(joinOf('T@[fd00::1]:99'), { token: 'T', host: 'fd00::1', port: 99 })
 })
 
-const mistakes: readonly [string, Record<string, unknown>, Record<string, string>, RegExp][] = [
+const invalidSettings: readonly [
+  string,
+  Record<string, unknown>,
+  Record<string, string>,
+  RegExp,
+][] = [
   ['a hexadecimal port', { port: '0x10' }, {}, /--port: must be a number/],
   ['a port with an exponent', { gossipPort: '1e3' }, {}, /--gossip-port/],
-  ['a port that no machine has', { port: '70000' }, {}, /--port/],
+  ['a port above 65535', { port: '70000' }, {}, /--port/],
   ['the same port twice', { port: '7946' }, {}, /must differ/],
-  ['an address that is none', { listenAddr: 'localhost' }, {}, /--listen-addr: must be an IP/],
-  ['an address that is every address', { advertiseAddr: '0.0.0.0' }, {}, /--advertise-addr/],
-  ['an address of metrics without a port', { metricsAddr: '127.0.0.1' }, {}, /IP:PORT/],
-  ['an address of metrics that is none', { metricsAddr: 'here:80' }, {}, /IP:PORT/],
+  [
+    'a listen address that is a name',
+    { listenAddr: 'localhost' },
+    {},
+    /--listen-addr: must be an IP/,
+  ],
+  ['a wildcard advertise address', { advertiseAddr: '0.0.0.0' }, {}, /--advertise-addr/],
+  ['a metrics address without a port', { metricsAddr: '127.0.0.1' }, {}, /IP:PORT/],
+  ['a metrics address that is a name', { metricsAddr: 'here:80' }, {}, /IP:PORT/],
   ['a label without a value', { label: ['a'] }, {}, /KEY=VALUE/],
-  ['a variable that means nothing', {}, { MESHD_PROT: '1' }, /unknown setting prot/],
+  ['an unknown MESHD_ variable', {}, { MESHD_PROT: '1' }, /unknown setting prot/],
   [
     'a switch that is neither on nor off',
     {},
     { MESHD_AUTOLOCK: 'maybe' },
     /--autolock: must be true or/,
   ],
-  ['a join line without a token', { join: '@10.0.0.1:2377' }, {}, /TOKEN@HOST:PORT/],
+  ['a --join value without a token', { join: '@10.0.0.1:2377' }, {}, /TOKEN@HOST:PORT/],
 ]
-for (const [name, flags, env, reason] of mistakes) {
-  test(`${name} is refused by name`, () => {
+for (const [name, flags, env, reason] of invalidSettings) {
+  test(`rejects ${name} and names the setting`, () => {
     assert.throws(
       () => parse(flags, env),
       (error) => isFault(error, 'config/invalid') && reason.test(String(error.fault['reason'])),
@@ -122,28 +130,11 @@ for (const [name, flags, env, reason] of mistakes) {
   })
 }
 
-test('a join line that makes no sense is not repeated: it may hold a secret', () => {
+test('does not quote an invalid --join value, which may hold a secret', () => {
   assert.throws(
     () => parse({ join: 'SECRET 10.0.0.1' }),
     (error) => error instanceof Error && !error.message.includes('SECRET'),
   )
-})
-
-test('a port that another program holds is told with its purpose', async () => {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const address = server.address()
-  assert.ok(address !== null && typeof address === 'object')
-  const wanted = { host: '127.0.0.1', port: address.port, purpose: 'gossip' }
-  try {
-    await assert.rejects(checkPorts([wanted]), (error) => {
-      return isFault(error, 'daemon/port-taken') && error.fault['purpose'] === 'gossip'
-    })
-  } finally {
-    server.close()
-  }
-  await once(server, 'close')
-  await checkPorts([wanted])
 })
 
 test('rejects a former ingress engine name and gives the current one', () => {

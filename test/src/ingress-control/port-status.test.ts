@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '../../../mesh/base/ids.ts'
 import { reportOf } from '../../../src/api/metrics/report.ts'
-import { closedPortReasons, ingressPorts } from '../../../src/ingress-control/ingress-ports.ts'
+import { closedPortReasons, ingressPorts } from '../../../src/ingress-control/port-status.ts'
 import { defaultIngressOptions } from '../../../src/model/labels/ingress-options.ts'
 import type { PlaceState } from '../../../src/wire/ingress-message.ts'
 

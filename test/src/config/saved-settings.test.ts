@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { silentLog } from '../../../mesh/base/log.ts'
-import { parseConfig } from '../../../src/meshd/config.ts'
-import { loadSettings, saveSettings, settingWarnings } from '../../../src/meshd/saved-settings.ts'
+import { parseConfig } from '../../../src/config/config.ts'
+import { loadSettings, saveSettings, settingWarnings } from '../../../src/config/saved-settings.ts'
 import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
 
 const defaults = {
@@ -12,13 +12,13 @@ const defaults = {
   hasAdoptedIngress: false,
 }
 
-/** Starts a node on `disk` as the daemon does, as far as settings go. */
+/** Loads, parses and saves settings on `disk` as a start of the daemon does. */
 async function start(
   disk: MemoryDisk,
   flags: Record<string, unknown>,
   machine: Partial<typeof defaults> = {},
 ) {
-  const { hostname, addresses, ...facts } = { ...defaults, ...machine }
+  const { hostname, addresses, ...state } = { ...defaults, ...machine }
   const saved = await loadSettings(disk)
   const config = parseConfig({ flags, env: {}, isTerminal: false, saved: saved?.flags ?? {} })
   const address = config.advertiseAddr ?? addresses[0] ?? ''
@@ -34,11 +34,11 @@ async function start(
   const hasPublishAddr = [...addresses, '0.0.0.0'].includes(config.publishAddr)
   return {
     config,
-    warnings: settingWarnings(startup, { ...facts, isResumed: saved !== null, hasPublishAddr }),
+    warnings: settingWarnings(startup, { ...state, isResumed: saved !== null, hasPublishAddr }),
   }
 }
 
-const lasting = {
+const savedFlags = {
   name: 'db1',
   label: ['zone=a'],
   socket: '/tmp/m.sock',
@@ -52,17 +52,17 @@ const lasting = {
   ingressWorkers: '3',
 }
 
-test('a start without flags has the settings of the first, and no warning', async () => {
+test('a restart without flags inherits the saved settings and gives no warning', async () => {
   const disk = new MemoryDisk()
-  const first = await start(disk, lasting)
+  const first = await start(disk, savedFlags)
   await start(disk, {})
   const third = await start(disk, {})
-  const raw = { given: null, inherited: null }
+  const raw = { explicit: null, inherited: null }
   assert.deepEqual({ ...third.config, ...raw }, { ...first.config, ...raw })
   assert.deepEqual([first.warnings, third.warnings], [[], []])
 })
 
-test('flags of one start are not saved, least of all the join token', async () => {
+test('does not save one-time flags such as the join token', async () => {
   const disk = new MemoryDisk()
   await start(disk, { join: 'SECRET@10.0.0.1', availability: 'drain', logLevel: 'debug' })
   await start(disk, { forceNewCluster: true, autolock: true })
@@ -71,7 +71,7 @@ test('flags of one start are not saved, least of all the join token', async () =
 
 test('a flag replaces the saved one, with a warning', async () => {
   const disk = new MemoryDisk()
-  await start(disk, lasting)
+  await start(disk, savedFlags)
   const { warnings } = await start(disk, { port: '2500', label: ['disk=ssd'] })
   assert.deepEqual(warnings, [
     '--label changes from zone=a to disk=ssd',
@@ -90,7 +90,7 @@ test('--reset-settings goes back to the defaults', async () => {
   assert.deepEqual([config.metricsAddr, config.name], [null, 'db1'])
 })
 
-test('an advertise address behind NAT stays fixed; one of the machine is only preferred', async () => {
+test('keeps an advertise address behind NAT fixed, and only prefers a local one', async () => {
   const [nat, direct] = [new MemoryDisk(), new MemoryDisk()]
   await start(nat, { advertiseAddr: '203.0.113.5' })
   const again = await start(nat, {})

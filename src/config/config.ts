@@ -1,4 +1,6 @@
+// Parses and validates the settings of `meshd up`: flags, `MESHD_*` variables and saved settings.
 import * as z from 'zod'
+import { parseHostPort, type HostPort } from '../../mesh/base/host-port.ts'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '../../mesh/base/ip-address.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { isWildcard } from '../../mesh/transport/local-address.ts'
@@ -6,33 +8,34 @@ import { currentEngineName } from '../wire/ingress-settings.ts'
 
 type RawSettings = Readonly<Record<string, unknown>>
 
-/** All that `meshd up` can be told, parsed once; nobody asks for a default after this. */
+/** The settings of `meshd up`, validated and with all defaults applied. */
 export interface Config {
   /** The flags and variables of this start, unparsed, by camelCase name. May hold the join token. */
-  readonly given: RawSettings
+  readonly explicit: RawSettings
   /** The saved flags of earlier starts that this one does not override. */
   readonly inherited: RawSettings
   readonly dataDir: string
   readonly socketPath: string
+  /** The cluster to join on the first start. */
   readonly join: JoinTarget | null
-  /** Recovery: the other managers are gone for good. */
+  /** Recover from the permanent loss of a quorum by continuing as the only manager. */
   readonly forceNewCluster: boolean
-  /** Of a new cluster: managers lock their keys. */
+  /** Enable autolock. It applies only when this start creates a cluster. */
   readonly autolock: boolean
-  /** What a manager's log may take on the disk, beside its two snapshots. */
+  /** Disk quota of a manager's Raft log, not counting its two snapshots. */
   readonly maxLogBytes: number
-  /** Of the cluster's own ports. */
+  /** Bind address of the control, gossip and data path ports. */
   readonly listenAddr: string
-  /** Of published ports, in canonical form; `0.0.0.0` stands for all addresses, IPv6 included. */
+  /** Bind address of published ports, in canonical form. `0.0.0.0` includes all IPv6 addresses. */
   readonly publishAddr: string
-  /** Null: the address by which this machine reaches the others. */
+  /** Null: chosen from the machine's routes; see `chooseAdvertiseAddress`. */
   readonly advertiseAddr: string | null
   readonly controlPort: number
   readonly gossipPort: number
   readonly dataPathPort: number
-  /** Where whoever comes may read the metrics, by plain HTTP; null: nowhere but in the API. */
-  readonly metricsAddr: ListenAddress | null
-  /** Null: docker when its engine answers, else a refusal. */
+  /** Where `/metrics` is served without TLS or authentication. Null: only through the API. */
+  readonly metricsAddr: HostPort | null
+  /** Null: `docker` if the engine responds, otherwise the start fails. */
   readonly runtime: 'docker' | 'process' | null
   /** `deny`: the `process` runtime runs only the built-in image. */
   readonly hostCommands: 'allow' | 'deny'
@@ -48,25 +51,19 @@ export interface Config {
   readonly name: string | null
 }
 
-export interface ListenAddress {
-  readonly host: string
-  readonly port: number
-}
-
-export interface JoinTarget {
+/** The parsed value of `--join`: a join token and the control address of a manager. */
+export interface JoinTarget extends HostPort {
   readonly token: string
-  readonly host: string
-  readonly port: number
 }
 
-/** Decimal digits and nothing else: `0x10` and `1e3` are typing errors, not numbers. */
-const number = (min: number, max: number) =>
+/** Accepts decimal digits only: `0x10` and `1e3` are more likely typing errors than numbers. */
+const integer = (min: number, max: number) =>
   z
     .string()
     .regex(/^\d{1,9}$/, `must be a number from ${min} to ${max}`)
     .transform(Number)
     .pipe(z.int().min(min).max(max))
-const port = number(1, 65_535)
+const port = integer(1, 65_535)
 const ip = z.union([z.ipv4(), z.ipv6()], { error: 'must be an IP address' })
 
 /** A flag without a value is `true`; its environment variable is text. */
@@ -91,7 +88,7 @@ const settings = z.strictObject({
   forceNewCluster: toggle,
   resetSettings: toggle,
   autolock: toggle,
-  maxLogBytes: number(16 << 20, 999_999_999).default(64 << 20),
+  maxLogBytes: integer(16 << 20, 999_999_999).default(64 << 20),
   listenAddr: ip.default('0.0.0.0'),
   publishAddr: ip
     .refine(isBindableIp, 'must be a unicast address, and not IPv6 link-local')
@@ -104,12 +101,12 @@ const settings = z.strictObject({
   port: port.default(2377),
   gossipPort: port.default(7946),
   dataPathPort: port.default(4789),
-  metricsAddr: z.string().transform(readMetricsAddr).nullable().default(null),
+  metricsAddr: z.string().transform(parseMetricsAddr).nullable().default(null),
   runtime: z.enum(['docker', 'process']).nullable().default(null),
   hostCommands: z.enum(['allow', 'deny']).default('allow'),
   dockerSocket: z.string().min(1).default('/var/run/docker.sock'),
   label: z.array(label).max(100).default([]),
-  ingressWorkers: number(1, 256).nullable().default(null),
+  ingressWorkers: integer(1, 256).nullable().default(null),
   ingressEngine: ingressEngine.default('auto'),
   availability: z.enum(['active', 'pause', 'drain']).default('active'),
   logFormat: z.enum(['json', 'pretty']).nullable().default(null),
@@ -119,80 +116,91 @@ const settings = z.strictObject({
 
 type Settings = z.infer<typeof settings>
 
+/** The camelCase names of all settings. */
 export const settingNames: readonly string[] = Object.keys(settings.shape)
 
-export interface Sources {
-  /** As commander hands them over: camelCase, only those that were given. */
+/** The places that settings come from. */
+export interface ConfigSources {
+  /** The flags that were given, by camelCase name, as commander returns them. */
   readonly flags: Readonly<Record<string, unknown>>
   /** `MESHD_DATA_DIR=…` and so on; unknown `MESHD_` names are errors. */
   readonly env: Readonly<Record<string, string | undefined>>
+  /** Whether standard error is a terminal, which selects the default log format. */
   readonly isTerminal: boolean
   /** Flags of earlier starts; see `saved-settings.ts`. */
   readonly saved?: RawSettings
 }
 
 /**
- * The data directory alone: it holds the saved settings that `parseConfig` needs.
+ * Parses only the data directory, which holds the saved settings that `parseConfig` needs.
  *
  * @throws MeshError `config/invalid`
  */
-export const parseDataDir = (sources: Sources): string =>
-  parseConfig({ flags: { dataDir: givenIn(sources)['dataDir'] }, env: {}, isTerminal: false })
-    .dataDir
+export const parseDataDir = (sources: ConfigSources): string =>
+  parseConfig({
+    flags: { dataDir: explicitSettings(sources)['dataDir'] },
+    env: {},
+    isTerminal: false,
+  }).dataDir
 
-const givenIn = ({ env, flags }: Sources): RawSettings => ({ ...fromEnvironment(env), ...flags })
+const explicitSettings = ({ env, flags }: ConfigSources): RawSettings => ({
+  ...fromEnvironment(env),
+  ...flags,
+})
 
 /**
- * Flags win over the environment, that over saved settings, and those over defaults.
+ * Parses all settings. Precedence, highest first: flags, environment, saved settings, defaults.
  *
  * @throws MeshError `config/invalid`
  */
-export function parseConfig(sources: Sources): Config {
-  const raw = givenIn(sources)
+export function parseConfig(sources: ConfigSources): Config {
+  const raw = explicitSettings(sources)
   const saved = toggle.safeParse(raw['resetSettings']).data === true ? {} : (sources.saved ?? {})
   const inherited = Object.fromEntries(Object.entries(saved).filter(([key]) => !(key in raw)))
   const result = settings.safeParse({ ...inherited, ...raw })
-  if (!result.success) throw invalid(result.error)
-  const given = result.data
-  if (new Set([given.port, given.gossipPort, given.dataPathPort]).size < 3) {
+  if (!result.success) throw configError(result.error)
+  const values = result.data
+  if (new Set([values.port, values.gossipPort, values.dataPathPort]).size < 3) {
     const reason = '--port, --gossip-port and --data-path-port must differ'
     throw new MeshError({ code: 'config/invalid', reason })
   }
-  if (given.forceNewCluster && given.join !== null) {
-    const reason = '--force-new-cluster goes on with the cluster of this data directory: no --join'
+  if (values.forceNewCluster && values.join !== null) {
+    const reason =
+      '--force-new-cluster cannot be combined with --join: it recovers the cluster in this data directory'
     throw new MeshError({ code: 'config/invalid', reason })
   }
-  if (given.autolock && given.join !== null) {
+  if (values.autolock && values.join !== null) {
     const reason =
-      '--autolock is for a new cluster: a node that joins follows the setting of its cluster'
+      '--autolock cannot be combined with --join: a joining node follows the setting of its cluster'
     throw new MeshError({ code: 'config/invalid', reason })
   }
   return {
-    given: raw,
+    explicit: raw,
     inherited,
-    dataDir: given.dataDir,
-    socketPath: given.socket,
-    join: given.join === null ? null : parseJoin(given.join),
-    forceNewCluster: given.forceNewCluster,
-    autolock: given.autolock,
-    maxLogBytes: given.maxLogBytes,
-    listenAddr: given.listenAddr,
-    publishAddr: publishAddrOf(given),
-    advertiseAddr: given.advertiseAddr ?? (isWildcard(given.listenAddr) ? null : given.listenAddr),
-    controlPort: given.port,
-    gossipPort: given.gossipPort,
-    dataPathPort: given.dataPathPort,
-    metricsAddr: given.metricsAddr,
-    runtime: given.runtime,
-    hostCommands: given.hostCommands,
-    dockerSocket: given.dockerSocket,
-    labels: parseLabels(given),
-    ingressWorkers: given.ingressWorkers,
-    ingressEngine: given.ingressEngine,
-    availability: given.availability,
-    logFormat: given.logFormat ?? (sources.isTerminal ? 'pretty' : 'json'),
-    logLevel: given.logLevel,
-    name: given.name,
+    dataDir: values.dataDir,
+    socketPath: values.socket,
+    join: values.join === null ? null : parseJoin(values.join),
+    forceNewCluster: values.forceNewCluster,
+    autolock: values.autolock,
+    maxLogBytes: values.maxLogBytes,
+    listenAddr: values.listenAddr,
+    publishAddr: publishAddrOf(values),
+    advertiseAddr:
+      values.advertiseAddr ?? (isWildcard(values.listenAddr) ? null : values.listenAddr),
+    controlPort: values.port,
+    gossipPort: values.gossipPort,
+    dataPathPort: values.dataPathPort,
+    metricsAddr: values.metricsAddr,
+    runtime: values.runtime,
+    hostCommands: values.hostCommands,
+    dockerSocket: values.dockerSocket,
+    labels: parseLabels(values),
+    ingressWorkers: values.ingressWorkers,
+    ingressEngine: values.ingressEngine,
+    availability: values.availability,
+    logFormat: values.logFormat ?? (sources.isTerminal ? 'pretty' : 'json'),
+    logLevel: values.logLevel,
+    name: values.name,
   }
 }
 
@@ -202,15 +210,18 @@ function publishAddrOf({ publishAddr, listenAddr }: Settings): string {
   return address === null || isWildcard(address) ? '0.0.0.0' : address
 }
 
-/** An empty variable counts as unset, as templates of unit and Compose files leave it. */
-function fromEnvironment(env: Sources['env']): Record<string, unknown> {
-  const found: Record<string, unknown> = {}
+/**
+ * Reads `MESHD_*` variables. An empty one counts as unset, because unit and Compose templates leave
+ * them so.
+ */
+function fromEnvironment(env: ConfigSources['env']): Record<string, unknown> {
+  const values: Record<string, unknown> = {}
   for (const [name, value] of Object.entries(env)) {
     if (!name.startsWith('MESHD_') || value === undefined || value === '') continue
     const key = camelCase(name.slice('MESHD_'.length))
-    found[key] = key === 'label' ? value.split(',') : value
+    values[key] = key === 'label' ? value.split(',') : value
   }
-  return found
+  return values
 }
 
 const camelCase = (name: string): string =>
@@ -219,39 +230,38 @@ const camelCase = (name: string): string =>
 const kebabCase = (name: string): string =>
   name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
 
+/** Converts a setting's name to its flag: `dataDir` becomes `--data-dir`. */
 export const flagName = (setting: string): string => `--${kebabCase(setting)}`
 
-function parseLabels(given: Settings): Record<string, string> {
+function parseLabels(values: Settings): Record<string, string> {
   return Object.fromEntries(
-    given.label.map((text) => [
+    values.label.map((text) => [
       text.slice(0, text.indexOf('=')),
       text.slice(text.indexOf('=') + 1),
     ]),
   )
 }
 
-/** `IP:PORT`, IPv6 in brackets. */
-function readMetricsAddr(text: string, context: z.RefinementCtx): ListenAddress {
-  const [, bracketed, plain, digits] = /^(?:\[([^\]]+)\]|([^:]+)):(\d{1,5})$/.exec(text) ?? []
-  const host = bracketed ?? plain ?? ''
-  const parsed = port.safeParse(digits)
-  if (ip.safeParse(host).success && parsed.success) return { host, port: parsed.data }
+/** Parses `IP:PORT`, with an IPv6 address in brackets. */
+function parseMetricsAddr(text: string, context: z.RefinementCtx): HostPort {
+  const address = parseHostPort(text)
+  if (address !== null && address.port > 0 && ip.safeParse(address.host).success) return address
   context.addIssue({ code: 'custom', message: 'must be IP:PORT such as 127.0.0.1:9323' })
   return z.NEVER
 }
 
-/** `TOKEN@HOST[:PORT]`, IPv6 in brackets. */
+/** Parses `TOKEN@HOST[:PORT]`, with an IPv6 address in brackets. */
 function parseJoin(text: string): JoinTarget {
-  const match = /^([^@\s]+)@(\[[0-9a-fA-F:.]+\]|[^:\s]+)(?::(\d{1,5}))?$/.exec(text)
-  const parsedPort = port.safeParse(match?.[3] ?? '2377')
-  if (match?.[1] === undefined || match[2] === undefined || !parsedPort.success) {
-    // The text holds a secret: it is not repeated.
+  const [, token, target = ''] = /^([^@\s]+)@(\S+)$/.exec(text) ?? []
+  const address = parseHostPort(target) ?? parseHostPort(`${target}:2377`)
+  if (token === undefined || address === null || address.port === 0) {
+    // The text is not quoted in the error, because it holds a secret.
     throw new MeshError({ code: 'config/invalid', reason: '--join must be TOKEN@HOST:PORT' })
   }
-  return { token: match[1], host: match[2].replace(/^\[|\]$/g, ''), port: parsedPort.data }
+  return { token, ...address }
 }
 
-function invalid(error: z.ZodError): MeshError {
+function configError(error: z.ZodError): MeshError {
   const reasons = error.issues.map((issue) => {
     if (issue.code === 'unrecognized_keys')
       return `unknown setting ${issue.keys.map(kebabCase).join(', ')}`

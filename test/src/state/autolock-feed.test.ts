@@ -7,14 +7,14 @@ import { silentLog } from '../../../mesh/base/log.ts'
 import { parseUnlockKey } from '../../../mesh/identity/unlock-key.ts'
 import { guardedFiles } from '../../../mesh/node/node-state.ts'
 import { startMeshNode } from '../../../mesh/node/start-mesh-node.ts'
-import { FsDisk } from '../../../mesh/storage/fs-disk.ts'
 import { AutolockDisk } from '../../../mesh/storage/autolock-disk.ts'
-import { ClusterStore } from '../../../src/state/cluster-store.ts'
-import { keepLocked } from '../../../src/meshd/autolock.ts'
+import { FsDisk } from '../../../mesh/storage/fs-disk.ts'
+import { feedAutolock } from '../../../src/state/autolock-feed.ts'
 import { unlockKeyOf } from '../../../src/model/cluster/autolock.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
+import { ClusterStore } from '../../../src/state/cluster-store.ts'
 import { waitFor } from '../../support/eventually.ts'
 
 const host = '127.0.55.9'
@@ -27,11 +27,12 @@ const facts = {
   description: { Hostname: 'n1', Platform: {}, Resources: {}, Engine: {}, Runtime: 'process' },
 } as const
 
-async function start(vault: AutolockDisk) {
+/** Starts a single-node cluster with autolock on `disk`, and feeds the setting to that disk. */
+async function start(disk: AutolockDisk) {
   const { node, how } = await startMeshNode(
     { facts, listenHost: host, gossipPort: 7946, join: null, autolock: true },
     {
-      disk: vault,
+      disk: disk,
       policy: meshPolicy,
       clock: systemClock,
       random: systemRandom,
@@ -41,37 +42,37 @@ async function start(vault: AutolockDisk) {
     },
   )
   const store = new ClusterStore(node)
-  const keeping = keepLocked({ node, store, vault, log: silentLog })
+  const feed = feedAutolock({ node, store, disk, log: silentLog })
   const stop = async (): Promise<void> => {
-    await keeping[Symbol.asyncDispose]()
+    await feed[Symbol.asyncDispose]()
     store[Symbol.dispose]()
     await node.stop()
   }
   return { node, how, store, stop }
 }
 
-test('a founder’s keys are locked at once, and with its key it is again who it was', async () => {
+test('locks the keys of a new autolock cluster, and resumes the same node after an unlock', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-locked-'))
-  const openVault = (): Promise<AutolockDisk> => AutolockDisk.open(new FsDisk(dir), guardedFiles)
-  const fileOf = (path: string): string => readFileSync(join(dir, path), 'latin1')
+  const openDisk = (): Promise<AutolockDisk> => AutolockDisk.open(new FsDisk(dir), guardedFiles)
+  const readFile = (path: string): string => readFileSync(join(dir, path), 'latin1')
   try {
-    const founder = await start(await openVault())
-    await waitFor('it is locked', () => {
-      const isWritten = guardedFiles.paths.every((path) => fileOf(path).startsWith('MESHLCK1'))
-      return isWritten && fileOf('lock.json').includes('"isSealed":true')
+    const first = await start(await openDisk())
+    await waitFor('the key files are encrypted', () => {
+      const isWritten = guardedFiles.paths.every((path) => readFile(path).startsWith('MESHLCK1'))
+      return isWritten && readFile('lock.json').includes('"isSealed":true')
     })
-    const key = unlockKeyOf(founder.store.view.catalog)?.key ?? ''
-    await founder.stop()
+    const key = unlockKeyOf(first.store.view.catalog)?.key ?? ''
+    await first.stop()
 
-    const vault = await openVault()
-    assert.equal(vault.isLocked, true)
-    assert.equal(vault.unlock(parseUnlockKey(key) ?? new Uint8Array(32)), true)
-    const back = await start(vault)
-    assert.equal(back.how, 'resumed')
-    assert.equal(back.node.self, founder.node.self)
-    await waitFor('it leads', () => back.node.leader().isSelf)
-    await back.stop()
-    assert.equal((await openVault()).isLocked, true)
+    const disk = await openDisk()
+    assert.equal(disk.isLocked, true)
+    assert.equal(disk.unlock(parseUnlockKey(key) ?? new Uint8Array(32)), true)
+    const restarted = await start(disk)
+    assert.equal(restarted.how, 'resumed')
+    assert.equal(restarted.node.self, first.node.self)
+    await waitFor('the node is the leader', () => restarted.node.leader().isSelf)
+    await restarted.stop()
+    assert.equal((await openDisk()).isLocked, true)
   } finally {
     rmSync(dir, { recursive: true })
   }

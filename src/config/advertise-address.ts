@@ -1,3 +1,5 @@
+// Chooses the address that other nodes use to reach this one, and follows it when the machine is
+// renumbered.
 import { networkInterfaces } from 'node:os'
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
@@ -7,9 +9,11 @@ import { MeshError } from '../../mesh/base/mesh-error.ts'
 import type { MemberAddress } from '../../mesh/catalog/policy.ts'
 import { isLocalAddress, sourceAddressFor } from '../../mesh/transport/local-address.ts'
 import { hostOf } from '../model/host-port.ts'
+import type { Config } from './config.ts'
 
-/** This machine's addresses and routes. */
+/** This machine's addresses and routes, as an interface so that tests can fake them. */
 export interface HostNetwork {
+  /** Returns whether `address` is assigned to this machine. */
   has(address: string): Promise<boolean>
   /** The source address of the route to `target`; null if there is no route. */
   sourceFor(target: string): Promise<string | null>
@@ -17,6 +21,7 @@ export interface HostNetwork {
   addresses(): readonly string[]
 }
 
+/** The real network configuration of this machine. */
 export const hostNetwork: HostNetwork = {
   has: isLocalAddress,
   sourceFor: sourceAddressFor,
@@ -28,10 +33,11 @@ export const hostNetwork: HostNetwork = {
       .map(({ address }) => address),
 }
 
-export interface AddressFacts {
+/** The inputs of `chooseAdvertiseAddress`. All addresses are IP addresses without a port. */
+export interface AddressInputs {
   /** From `--advertise-addr` or a specific `--listen-addr`. */
   readonly configured: string | null
-  /** The address that the node was given or chose at first. */
+  /** The address that the node was given or chose at its first start. */
   readonly preferred: string | null
   /** The address that the node advertised last. */
   readonly current: string | null
@@ -39,22 +45,22 @@ export interface AddressFacts {
   readonly peers: readonly string[]
 }
 
-/** Documentation address (RFC 5737): it takes the default route. */
+/** A documentation address (RFC 5737), which only the default route matches. */
 const internetHost = '192.0.2.1'
 const maxPeersTried = 5
 const checkPeriodMs = 2000
 
-/** The hosts of a node and of the others, as its cluster knows them. */
-export function knownHosts(
+/** Extracts this node's host and the other members' hosts from the cluster's member list. */
+function knownHosts(
   members: readonly MemberAddress[],
   self: NodeId,
-): Pick<AddressFacts, 'current' | 'peers'> {
-  const own = members.find(({ node }) => node === self)
+): Pick<AddressInputs, 'current' | 'peers'> {
+  const selfMember = members.find(({ node }) => node === self)
   const peers = members
-    .filter((member) => member !== own)
+    .filter((member) => member !== selfMember)
     .sort((left, right) => left.role.localeCompare(right.role))
     .map(({ gossipAddress }) => hostOf(gossipAddress))
-  return { current: own === undefined ? null : hostOf(own.gossipAddress), peers }
+  return { current: selfMember === undefined ? null : hostOf(selfMember.gossipAddress), peers }
 }
 
 /**
@@ -66,7 +72,7 @@ export function knownHosts(
  * @throws MeshError `config/invalid` if a loopback address would cut the node off from its cluster.
  */
 export async function chooseAdvertiseAddress(
-  { configured, preferred, current, peers }: AddressFacts,
+  { configured, preferred, current, peers }: AddressInputs,
   network: HostNetwork,
 ): Promise<string> {
   const remotePeers = peers.filter((peer) => !isLoopbackIp(peer))
@@ -87,8 +93,9 @@ export async function chooseAdvertiseAddress(
   return (await network.sourceFor(internetHost)) ?? network.addresses()[0] ?? last ?? '127.0.0.1'
 }
 
+/** Dependencies of `watchAdvertiseAddress`. */
 export interface AddressWatchDeps {
-  readonly facts: () => AddressFacts
+  readonly inputs: () => AddressInputs
   readonly onChange: (address: string) => void
   readonly network: HostNetwork
   readonly clock: Clock
@@ -107,25 +114,99 @@ export function watchAdvertiseAddress(deps: AddressWatchDeps): () => void {
   let wasLocal = false
   let isStopped = false
   const check = async (): Promise<void> => {
-    const facts = deps.facts()
-    if (facts.configured !== null) {
-      const isLocal = await network.has(facts.configured)
+    const inputs = deps.inputs()
+    if (inputs.configured !== null) {
+      const isLocal = await network.has(inputs.configured)
       if (wasLocal && !isLocal) {
         const message = 'this machine lost its configured address; restart meshd with the new one'
-        log.warn({ address: facts.configured }, message)
+        log.warn({ address: inputs.configured }, message)
       }
       wasLocal = isLocal
       return
     }
-    const chosen = await chooseAdvertiseAddress(facts, network)
-    if (chosen === candidate && chosen !== facts.current && !isStopped) deps.onChange(chosen)
+    const chosen = await chooseAdvertiseAddress(inputs, network)
+    if (chosen === candidate && chosen !== inputs.current && !isStopped) deps.onChange(chosen)
     candidate = chosen
   }
   const cancel = deps.clock.every(checkPeriodMs, () => {
-    check().catch((error: unknown) => log.warn({ err: error }, 'cannot check the address'))
+    check().catch((error: unknown) =>
+      log.warn({ err: error }, 'cannot check the advertise address'),
+    )
   })
   return () => {
     isStopped = true
     cancel()
+  }
+}
+
+/** Tracks the address that a daemon advertises: chosen at start, then checked periodically. */
+export class AdvertiseAddress {
+  readonly #configured: string | null
+  readonly #preferred: string
+  readonly #log: Log
+  #current: string
+
+  private constructor(inputs: AddressInputs, address: string, log: Log) {
+    this.#configured = inputs.configured
+    this.#preferred = inputs.preferred ?? address
+    this.#current = address
+    this.#log = log
+    this.#logChange(inputs.current)
+  }
+
+  /**
+   * Makes the choice at start.
+   *
+   * @param membership - The members that the data directory lists. Null on a node's first start.
+   * @param savedPreference - The preferred address of the saved settings, if there is one.
+   * @throws MeshError `config/invalid`, as `chooseAdvertiseAddress` does.
+   */
+  static async choose(
+    config: Pick<Config, 'advertiseAddr' | 'join'>,
+    membership: { readonly members: readonly MemberAddress[]; readonly self: NodeId } | null,
+    savedPreference: string | null,
+    log: Log,
+  ): Promise<AdvertiseAddress> {
+    const known =
+      membership === null
+        ? { current: null, peers: config.join === null ? [] : [config.join.host] }
+        : knownHosts(membership.members, membership.self)
+    const preferred = membership === null ? null : (savedPreference ?? known.current)
+    const inputs = { ...known, configured: config.advertiseAddr, preferred }
+    return new AdvertiseAddress(inputs, await chooseAdvertiseAddress(inputs, hostNetwork), log)
+  }
+
+  get current(): string {
+    return this.#current
+  }
+
+  /** Updates `current` when the address changes, then calls `onChange`. Returns a stop function. */
+  watch(
+    node: { readonly members: readonly MemberAddress[]; readonly self: NodeId },
+    clock: Clock,
+    onChange: () => void,
+  ): () => void {
+    return watchAdvertiseAddress({
+      inputs: () => ({
+        peers: knownHosts(node.members, node.self).peers,
+        current: this.#current,
+        configured: this.#configured,
+        preferred: this.#preferred,
+      }),
+      onChange: (address) => {
+        const from = this.#current
+        this.#current = address
+        onChange()
+        this.#logChange(from)
+      },
+      network: hostNetwork,
+      clock,
+      log: this.#log,
+    })
+  }
+
+  #logChange(from: string | null): void {
+    if (from === null || from === this.#current) return
+    this.#log.warn({ from, to: this.#current }, 'the advertise address has changed')
   }
 }

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import { blameSwarm } from '../../../src/meshd/choose-runtime.ts'
+import { diagnoseSwarmConflict } from '../../../src/config/choose-runtime.ts'
 import { explainFault } from '../../../src/meshd/explain-fault.ts'
 
 const conflict = (port: number): MeshError =>
@@ -15,7 +15,8 @@ const conflict = (port: number): MeshError =>
 test("a conflict on Swarm's ports is explained if the engine is in a Swarm", async () => {
   using dir = mkdtempDisposableSync(join(tmpdir(), 'meshd-'))
   const socket = join(dir.path, 'docker.sock')
-  const explain = async (port: number) => explainFault(await blameSwarm(conflict(port), socket))
+  const explain = async (port: number) =>
+    explainFault(await diagnoseSwarmConflict(conflict(port), socket))
   assert.doesNotMatch(await explain(2377), /Swarm/, 'there is no engine')
 
   let LocalNodeState = 'inactive'

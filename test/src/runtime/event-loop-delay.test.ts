@@ -1,24 +1,24 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Clock } from '../../../mesh/base/clock.ts'
-import { watchEventLoopDelay } from '../../../src/meshd/event-loop-delay.ts'
+import { watchEventLoopDelay } from '../../../src/runtime/event-loop-delay.ts'
 
-test('the worst delay is told once, and remembered for a while', () => {
+test('samples the largest delay once and keeps it in the recent maximum', () => {
   let nowMs = 0
-  const beats: (() => void)[] = []
+  const ticks: (() => void)[] = []
   const clock: Clock = {
     nowMs: () => nowMs,
     monotonicMs: () => nowMs,
     after: () => () => {},
     every: (_, action) => {
-      beats.push(action)
+      ticks.push(action)
       return () => {}
     },
   }
   const delay = watchEventLoopDelay(clock)
   for (const atMs of [100, 280, 380]) {
     nowMs = atMs
-    for (const beat of beats) beat()
+    for (const tick of ticks) tick()
   }
   assert.equal(delay.sample(), 80)
   assert.equal(delay.sample(), 0)
