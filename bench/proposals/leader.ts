@@ -40,7 +40,7 @@ async function measure(): Promise<Result[]> {
 }
 
 async function startFollower(number: number, { view }: RealNode): Promise<ChildProcess> {
-  const cluster = meshPolicy.authority(view)
+  const cluster = meshPolicy.clusterCa(view)
   if (cluster === null) throw new Error('the leader has no CA')
   const digest = caDigest(cluster.caCertificatePem)
   const token = formatJoinToken({ caDigest: digest, secret: cluster.joinSecrets.manager })

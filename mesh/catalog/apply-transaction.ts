@@ -1,6 +1,6 @@
+import { Map as ImmutableMap } from 'immutable'
 import { unreachable } from '../base/assert.ts'
 import { Catalog, KindTable } from './catalog.ts'
-import { PersistentMap } from './persistent-map.ts'
 import type {
   ApplyResult,
   CatalogDelta,
@@ -13,65 +13,68 @@ import type {
   Transaction,
 } from './types.ts'
 
-export interface Applied {
+/** The next catalog, the result for the proposer, and the delta for watchers. */
+export interface TransactionOutcome {
   readonly catalog: Catalog
   readonly result: ApplyResult
-  /** Empty when refused, or when the request was applied before. */
+  /** Empty if the transaction was refused, or if the request had been applied before. */
   readonly delta: CatalogDelta
 }
 
 /**
- * The agreed state after one more entry of the log: all changes of the transaction or none. Every
- * manager computes the same from the same log, so nothing but the arguments may have a say here.
+ * Applies the transaction of the Raft entry at `index`: either all of its changes or none. A
+ * repeated request id changes nothing and returns the original result. Every manager must reach the
+ * same state, so the outcome depends only on the arguments.
  */
 export function applyTransaction(
   catalog: Catalog,
   transaction: Transaction,
   index: number,
-): Applied {
-  const first = catalog.parts.requests.resultOf(transaction.request)
-  if (first !== undefined) return unchanged(advanceTo(catalog, index), first)
+): TransactionOutcome {
+  const earlier = catalog.parts.requests.resultOf(transaction.request)
+  if (earlier !== undefined) return unchanged(advanceTo(catalog, index), earlier)
   const draft = new Draft(catalog, { index, atMs: transaction.atMs })
-  const refusal = draft.changeAll(transaction.changes) ?? draft.settleClaims()
+  const refusal = draft.applyChanges(transaction.changes) ?? draft.applyClaims()
   if (refusal !== null) {
     const result: ApplyResult = { kind: 'refused', index, refusal }
-    return unchanged(remember(advanceTo(catalog, index), transaction.request, result), result)
+    return unchanged(recordResult(advanceTo(catalog, index), transaction.request, result), result)
   }
   const result: ApplyResult = { kind: 'applied', index }
-  const changed = remember(draft.toCatalog(), transaction.request, result)
+  const changed = recordResult(draft.toCatalog(), transaction.request, result)
   return { catalog: changed, result, delta: draft.toDelta() }
 }
 
-/** Entries that change nothing (a new leader's empty one, a membership change) still move the index. */
+/** Advances the index for an entry without a transaction, such as a conf change. */
 export function advanceTo(catalog: Catalog, index: number): Catalog {
   return new Catalog({ ...catalog.parts, index })
 }
 
-function remember(catalog: Catalog, request: string, result: ApplyResult): Catalog {
-  const requests = catalog.parts.requests.remember(request, result)
+function recordResult(catalog: Catalog, request: string, result: ApplyResult): Catalog {
+  const requests = catalog.parts.requests.record(request, result)
   return new Catalog({ ...catalog.parts, requests })
 }
 
-function unchanged(catalog: Catalog, result: ApplyResult): Applied {
+function unchanged(catalog: Catalog, result: ApplyResult): TransactionOutcome {
   const delta = { index: catalog.index, reset: false, upserts: [], removals: [] }
   return { catalog, result, delta }
 }
 
-interface Touched {
+interface TouchedObject {
   readonly ref: ObjectRef
   readonly before: StoredObject | undefined
   after: StoredObject | undefined
 }
 
 /**
- * One transaction on its way. Existence and versions are judged change by change, claims by the end
- * state alone, so that two objects may swap their names in one transaction.
+ * The pending changes of one transaction. Existence and versions are checked for each change.
+ * Claims are checked only on the final state, so that two objects can swap names in one
+ * transaction.
  */
 class Draft {
   readonly #catalog: Catalog
   readonly #stamp: { readonly index: number; readonly atMs: number }
-  readonly #touched = new Map<string, Touched>()
-  #claims: PersistentMap<ObjectRef>
+  readonly #touched = new Map<string, TouchedObject>()
+  #claims: ImmutableMap<string, ObjectRef>
 
   constructor(catalog: Catalog, stamp: { readonly index: number; readonly atMs: number }) {
     this.#catalog = catalog
@@ -79,36 +82,36 @@ class Draft {
     this.#claims = catalog.parts.claims
   }
 
-  changeAll(changes: readonly Change[]): Refusal | null {
+  applyChanges(changes: readonly Change[]): Refusal | null {
     for (const change of changes) {
-      const refusal = this.#change(change)
+      const refusal = this.#applyChange(change)
       if (refusal !== null) return refusal
     }
     return null
   }
 
-  settleClaims(): Refusal | null {
+  applyClaims(): Refusal | null {
     for (const { before } of this.#touched.values()) {
-      for (const claim of before?.claims ?? []) this.#claims = this.#claims.without(claim)
+      for (const claim of before?.claims ?? []) this.#claims = this.#claims.delete(claim)
     }
     for (const { ref, after } of this.#touched.values()) {
       for (const claim of after?.claims ?? []) {
         const holder = this.#claims.get(claim)
-        if (holder !== undefined && !isSame(holder, ref)) {
+        if (holder !== undefined && !isSameRef(holder, ref)) {
           return { code: 'catalog/claim-taken', claim, holder }
         }
-        this.#claims = this.#claims.with(claim, ref)
+        this.#claims = this.#claims.set(claim, ref)
       }
     }
     return null
   }
 
   toCatalog(): Catalog {
-    const objects = new Map<ObjectKind, PersistentMap<StoredObject>>()
+    const objects = new Map<ObjectKind, ImmutableMap<string, StoredObject>>()
     const tables = new Map(this.#catalog.parts.tables)
     for (const { ref, after } of this.#touched.values()) {
-      const table = objects.get(ref.kind) ?? tables.get(ref.kind)?.objects ?? PersistentMap.empty()
-      objects.set(ref.kind, after === undefined ? table.without(ref.id) : table.with(ref.id, after))
+      const table = objects.get(ref.kind) ?? tables.get(ref.kind)?.objects ?? ImmutableMap()
+      objects.set(ref.kind, after === undefined ? table.delete(ref.id) : table.set(ref.id, after))
     }
     for (const [kind, ofKind] of objects) tables.set(kind, new KindTable(ofKind))
     const { requests } = this.#catalog.parts
@@ -124,7 +127,7 @@ class Draft {
     return { index: this.#stamp.index, reset: false, upserts, removals }
   }
 
-  #change(change: Change): Refusal | null {
+  #applyChange(change: Change): Refusal | null {
     switch (change.kind) {
       case 'create':
         return this.#create(change.object)
@@ -141,44 +144,44 @@ class Draft {
     const ref = { kind: object.kind, id: object.id }
     const touched = this.#touch(ref)
     if (touched.after !== undefined) return { code: 'catalog/exists', ref }
-    touched.after = this.#stored(object, this.#stamp.atMs)
+    touched.after = this.#toStored(object, this.#stamp.atMs)
     return null
   }
 
   #update(object: NewObject, ifVersion: number | null): Refusal | null {
     const ref = { kind: object.kind, id: object.id }
     const touched = this.#touch(ref)
-    const refusal = refuseVersion(ref, touched.after, ifVersion)
+    const refusal = checkVersion(ref, touched.after, ifVersion)
     if (refusal !== null || touched.after === undefined) return refusal
-    touched.after = this.#stored(object, touched.after.createdAtMs)
+    touched.after = this.#toStored(object, touched.after.createdAtMs)
     return null
   }
 
   #delete({ kind, id }: ObjectRef, ifVersion: number | null): Refusal | null {
     const ref = { kind, id }
     const touched = this.#touch(ref)
-    const refusal = refuseVersion(ref, touched.after, ifVersion)
+    const refusal = checkVersion(ref, touched.after, ifVersion)
     if (refusal === null) touched.after = undefined
     return refusal
   }
 
-  #touch(ref: ObjectRef): Touched {
+  #touch(ref: ObjectRef): TouchedObject {
     const key = `${ref.kind}/${ref.id}`
-    const known = this.#touched.get(key)
-    if (known !== undefined) return known
+    const existing = this.#touched.get(key)
+    if (existing !== undefined) return existing
     const before = this.#catalog.get(ref.kind, ref.id)
     const touched = { ref, before, after: before }
     this.#touched.set(key, touched)
     return touched
   }
 
-  #stored({ kind, id, claims, body }: NewObject, createdAtMs: number): StoredObject {
+  #toStored({ kind, id, claims, body }: NewObject, createdAtMs: number): StoredObject {
     const { index, atMs } = this.#stamp
     return { kind, id, claims, body, version: index, createdAtMs, updatedAtMs: atMs }
   }
 }
 
-function refuseVersion(
+function checkVersion(
   ref: ObjectRef,
   object: StoredObject | undefined,
   expected: number | null,
@@ -188,5 +191,5 @@ function refuseVersion(
   return { code: 'catalog/version-conflict', ref, expected, actual: object.version }
 }
 
-const isSame = (left: ObjectRef, right: ObjectRef): boolean =>
+const isSameRef = (left: ObjectRef, right: ObjectRef): boolean =>
   left.kind === right.kind && left.id === right.id

@@ -1,6 +1,9 @@
+import { byCreation } from './catalog.ts'
 import type { CatalogDelta, CatalogReader, ObjectKind, ObjectRef, StoredObject } from './types.ts'
 
-/** A copy of the service table that follows deltas: what everybody outside of consensus reads. */
+/**
+ * A mutable replica of the catalog that is updated by deltas. Code outside consensus reads this.
+ */
 export class CatalogView implements CatalogReader {
   #index = 0
   readonly #objects = new Map<ObjectKind, Map<string, StoredObject>>()
@@ -16,8 +19,8 @@ export class CatalogView implements CatalogReader {
   }
 
   list(kind: ObjectKind): readonly StoredObject[] {
-    const known = this.#sorted.get(kind)
-    if (known !== undefined) return known
+    const cached = this.#sorted.get(kind)
+    if (cached !== undefined) return cached
     const sorted = [...(this.#objects.get(kind)?.values() ?? [])].sort(byCreation)
     this.#sorted.set(kind, sorted)
     return sorted
@@ -29,7 +32,7 @@ export class CatalogView implements CatalogReader {
 
   apply(delta: CatalogDelta): void {
     if (delta.reset) this.#clear()
-    // Removals first: a claim that one object gave up may have gone to another in the same delta.
+    // Remove first, because a delta may move a claim from one object to another.
     for (const ref of delta.removals) this.#remove(ref)
     for (const object of delta.upserts) this.#remove(object)
     for (const object of delta.upserts) this.#add(object)
@@ -57,9 +60,4 @@ export class CatalogView implements CatalogReader {
     this.#sorted.delete(object.kind)
     for (const claim of object.claims) this.#claims.set(claim, { kind: object.kind, id: object.id })
   }
-}
-
-function byCreation(left: StoredObject, right: StoredObject): number {
-  if (left.createdAtMs !== right.createdAtMs) return left.createdAtMs - right.createdAtMs
-  return left.id < right.id ? -1 : 1
 }

@@ -1,16 +1,16 @@
-import { PersistentMap } from './persistent-map.ts'
-import { RequestHistory, type RememberedRequest } from './request-history.ts'
+import { Map as ImmutableMap } from 'immutable'
+import { RequestHistory, type RecordedRequest } from './request-history.ts'
 import type { CatalogReader, ObjectKind, ObjectRef, StoredObject } from './types.ts'
 
 /**
- * The service table as managers agree on it, at one index. Immutable: `applyTransaction` answers
- * with another one, and whoever holds this one keeps reading the past.
+ * The replicated cluster state at one Raft index. It is immutable: `applyTransaction` returns a new
+ * catalog that shares most of its structure, so a snapshot can be written while changes continue.
  */
 export class Catalog implements CatalogReader {
   static readonly empty: Catalog = new Catalog({
     index: 0,
     tables: new Map(),
-    claims: PersistentMap.empty(),
+    claims: ImmutableMap(),
     requests: RequestHistory.empty,
   })
 
@@ -40,26 +40,27 @@ export class Catalog implements CatalogReader {
     return this.#parts.claims.get(claim)
   }
 
-  /** Everything there is, kind by kind. */
+  /** Returns all objects, ordered by kind and then as in `list`. */
   all(): StoredObject[] {
     const kinds = [...this.#parts.tables.keys()].sort()
     return kinds.flatMap((kind) => this.list(kind))
   }
 }
 
+/** The fields of a `Catalog`, from which the next one is derived. */
 export interface CatalogParts {
   readonly index: number
   readonly tables: ReadonlyMap<ObjectKind, KindTable>
-  readonly claims: PersistentMap<ObjectRef>
+  readonly claims: ImmutableMap<string, ObjectRef>
   readonly requests: RequestHistory
 }
 
-/** All objects of one kind; sorted once, when first asked, for all catalogs that share it. */
+/** The objects of one kind. The sorted list is computed once for all catalogs that share it. */
 export class KindTable {
-  readonly objects: PersistentMap<StoredObject>
+  readonly objects: ImmutableMap<string, StoredObject>
   #sorted: readonly StoredObject[] | null = null
 
-  constructor(objects: PersistentMap<StoredObject>) {
+  constructor(objects: ImmutableMap<string, StoredObject>) {
     this.objects = objects
   }
 
@@ -69,26 +70,26 @@ export class KindTable {
   }
 }
 
-/** A catalog as plain JSON, for the disk and for managers that are too far behind. */
+/** A catalog as JSON, as stored in Raft snapshots. */
 export interface CatalogSnapshot {
   readonly index: number
   readonly objects: readonly StoredObject[]
-  readonly requests: readonly RememberedRequest[]
+  readonly requests: readonly RecordedRequest[]
 }
 
 /**
- * The text of a catalog's snapshot, piece by piece: catalogs never change, so a long one may be
- * written out between other things.
+ * Yields the JSON text of a `CatalogSnapshot` in chunks, so that the caller can yield to the event
+ * loop while it serialises a large catalog.
  */
-export function* snapshotText(catalog: Catalog): Generator<string> {
+export function* serializeSnapshot(catalog: Catalog): Generator<string> {
   yield `{"index":${catalog.index},"objects":[`
-  yield* listText(catalog.all())
+  yield* serializeList(catalog.all())
   yield '],"requests":['
-  yield* listText(catalog.parts.requests.entries())
+  yield* serializeList(catalog.parts.requests.entries())
   yield ']}'
 }
 
-function* listText(items: Iterable<StoredObject | RememberedRequest>): Generator<string> {
+function* serializeList(items: Iterable<StoredObject | RecordedRequest>): Generator<string> {
   let separator = ''
   for (const item of items) {
     yield separator + JSON.stringify(item)
@@ -96,22 +97,24 @@ function* listText(items: Iterable<StoredObject | RememberedRequest>): Generator
   }
 }
 
+/** Rebuilds a catalog, including its claims, from a snapshot. */
 export function fromSnapshot(snapshot: CatalogSnapshot): Catalog {
-  const objects = new Map<ObjectKind, PersistentMap<StoredObject>>()
-  let claims = PersistentMap.empty<ObjectRef>()
+  const objects = new Map<ObjectKind, ImmutableMap<string, StoredObject>>()
+  let claims = ImmutableMap<string, ObjectRef>()
   for (const object of snapshot.objects) {
-    const ofKind = objects.get(object.kind) ?? PersistentMap.empty<StoredObject>()
-    objects.set(object.kind, ofKind.with(object.id, object))
+    const ofKind = objects.get(object.kind) ?? ImmutableMap<string, StoredObject>()
+    objects.set(object.kind, ofKind.set(object.id, object))
     const ref = { kind: object.kind, id: object.id }
-    for (const claim of object.claims) claims = claims.with(claim, ref)
+    for (const claim of object.claims) claims = claims.set(claim, ref)
   }
   let requests = RequestHistory.empty
-  for (const { request, result } of snapshot.requests) requests = requests.remember(request, result)
+  for (const { request, result } of snapshot.requests) requests = requests.record(request, result)
   const tables = new Map([...objects].map(([kind, ofKind]) => [kind, new KindTable(ofKind)]))
   return new Catalog({ index: snapshot.index, tables, claims, requests })
 }
 
-function byCreation(left: StoredObject, right: StoredObject): number {
+/** Orders by creation time, then by id. The order is total, so it is the same on every node. */
+export function byCreation(left: StoredObject, right: StoredObject): number {
   if (left.createdAtMs !== right.createdAtMs) return left.createdAtMs - right.createdAtMs
   return left.id < right.id ? -1 : 1
 }

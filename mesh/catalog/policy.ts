@@ -1,57 +1,58 @@
+/** The interface through which the mesh reads nodes, the CA and gossip keys from the catalog. */
 import type { NodeId, NodeRole } from '../base/ids.ts'
 import type { JsonObject } from '../base/json.ts'
 import type { CatalogReader, Change, StoredObject } from './types.ts'
 
-/** What managers keep in the catalog to admit new members. */
-export interface ClusterAuthority {
+/** The secrets that a cluster is bootstrapped with. Managers need them to admit nodes. */
+export interface ClusterSecrets {
   readonly clusterId: string
   readonly caCertificatePem: string
   readonly caKeyPem: string
   readonly joinSecrets: { readonly manager: string; readonly worker: string }
-  /** AES-256 keys, base64; the first one seals. */
+  /** AES-256 keys in base64. The first one encrypts. */
   readonly gossipKeys: readonly string[]
-  /** Of a founder whose managers' keys are to be locked. */
+  /** Set if the cluster is bootstrapped with autolock. */
   readonly unlockKey?: string
 }
 
-/** The authority as it is now: how it was founded, and what its rotation has made of it. */
-export interface PresentAuthority extends ClusterAuthority {
-  /** Signs certificates now, and `caKeyPem` is its key; another than the root, perhaps. */
+/** The current state of the cluster's CA, which reflects any root rotation. */
+export interface ClusterCa extends ClusterSecrets {
+  /** The certificate that signs node certificates, with `caKeyPem`. It may be an intermediate. */
   readonly signerPem: string
-  /** What a node shows between its own certificate and the roots. */
+  /** The intermediates that a node presents after its own certificate. */
   readonly chainPem: readonly string[]
-  /** Roots that count now. */
+  /** The roots that are currently trusted. */
   readonly trustedPem: readonly string[]
 }
 
-/** What every node has to know of the authority. */
-export interface AuthorityTrust {
+/** The public part of the CA state, which every node needs. */
+export interface TrustBundle {
   readonly trustedPem: readonly string[]
-  /** Signs certificates now. */
+  /** The certificate that currently signs node certificates. */
   readonly signerPem: string
-  /** The authority is being replaced. */
+  /** The root rotation in progress, if any. */
   readonly rotation: RotationMark | null
 }
 
-/** Up to where a rotation has got, or a node with it. */
+/** The step that a root rotation has reached, or that a node has completed. */
 export interface RotationMark {
   readonly id: string
-  /** The next root is trusted; then it issues, too. */
+  /** `trust`: the new root is trusted. `issue`: it also issues the certificates. */
   readonly step: 'trust' | 'issue'
 }
 
-/** What the leader knows that is not in the catalog. */
-export interface RotationSeen {
+/** The leader's inputs to a rotation step, besides the catalog. */
+export interface RotationContext {
   readonly nowMs: number
-  /** What that node has said that it has done. */
+  /** Returns the step that the node reports as completed. */
   readonly markOf: (node: NodeId) => RotationMark | null
   readonly isDown: (node: NodeId) => boolean
-  /** Newly drawn, for when it ends. */
-  readonly joinSecrets: ClusterAuthority['joinSecrets']
+  /** New random secrets, which take effect when the rotation ends. */
+  readonly joinSecrets: ClusterSecrets['joinSecrets']
 }
 
-/** What a node says of itself when it joins. */
-export interface Newcomer {
+/** The details of a node that is being admitted. */
+export interface JoiningNode {
   readonly node: NodeId
   readonly role: NodeRole
   readonly name: string
@@ -62,11 +63,11 @@ export interface Newcomer {
   readonly controlAddress: string
   readonly dataPathAddress: string
   readonly availability: 'active' | 'pause' | 'drain'
-  /** Opaque here: `src/model`'s NodeDescription. */
+  /** The `NodeDescription` of `src/model`, which the mesh does not interpret. */
   readonly description: JsonObject
 }
 
-/** Where a member can be found, as the catalog has it. */
+/** The identity and addresses of a member, as recorded in the catalog. */
 export interface MemberAddress {
   readonly node: NodeId
   readonly name: string
@@ -75,43 +76,51 @@ export interface MemberAddress {
   readonly gossipAddress: string
   readonly controlAddress: string
   readonly dataPathAddress: string
-  /** By which Raft knows it when it is a manager; that of a node's first life when absent. */
+  /** The node's Raft id as a manager. If absent, it is that of its first incarnation. */
   readonly raftId?: number
-  /** Of the TLS key that it joined with: proves it when authorities have changed meanwhile. */
+  /** The digest of the node's TLS key at joining. It authenticates the node after a CA rotation. */
   readonly keyDigest?: string
 }
 
-/** What the objects of the catalog mean for the mesh itself; pure, given by `src/model`. */
+/**
+ * Interprets catalog objects for the mesh, which does not know their bodies. All methods are pure.
+ * `src/model` implements it.
+ */
 export interface MeshPolicy {
-  /** Null when nobody by that id may be here (removed, or never admitted). */
+  /** Returns null if the node was removed or never admitted. */
   roleOf(catalog: CatalogReader, node: NodeId): NodeRole | null
   members(catalog: CatalogReader): readonly MemberAddress[]
-  /** It was a worker at that time or later: what said before that it is a manager counts no more. */
+  /**
+   * Whether the node was a worker at `atMs` or later. An older manager certificate is then stale.
+   */
   wasWorkerSince(catalog: CatalogReader, node: NodeId, atMs: number): boolean
-  /** It is not in the catalog, which is newer than that time: it did not join since. */
+  /** Whether the node is absent from a catalog newer than `atMs`, so it is not merely too new. */
   wasRemovedSince(catalog: CatalogReader, node: NodeId, atMs: number): boolean
-  /** Null on a worker's projection. */
-  authority(catalog: CatalogReader): PresentAuthority | null
-  /** Also on a worker; null where it is not known yet. */
-  authorityTrust(catalog: CatalogReader): AuthorityTrust | null
-  /** The next step of a rotation of the authority, when it is due; the leader asks now and then. */
-  rotationDue(catalog: CatalogReader, seen: RotationSeen): readonly Change[]
-  /** The first transaction of a new cluster. */
-  found(authority: ClusterAuthority, founder: Newcomer, atMs: number): readonly Change[]
-  admit(newcomer: Newcomer, atMs: number): readonly Change[]
-  /** The node is the only manager left, by another number: what the table must say then. */
-  survive(
+  /** Returns null for a worker's projection. */
+  clusterCa(catalog: CatalogReader): ClusterCa | null
+  /** Also available on workers. Returns null until the catalog has been received. */
+  trustBundle(catalog: CatalogReader): TrustBundle | null
+  /** Returns the changes for the next step of a root rotation, if due. The leader polls this. */
+  nextRotationStep(catalog: CatalogReader, context: RotationContext): readonly Change[]
+  /** Returns the first transaction of a new cluster. */
+  bootstrap(secrets: ClusterSecrets, node: JoiningNode, atMs: number): readonly Change[]
+  /** Returns the changes that add a node. */
+  admit(node: JoiningNode, atMs: number): readonly Change[]
+  /** Returns the changes that make `survivor` the only manager, under a new Raft id. */
+  forceNewCluster(
     catalog: CatalogReader,
     survivor: { readonly node: NodeId; readonly raftId: number },
   ): readonly Change[]
-  /** What seals and opens the gossip now, the first one sealing; null where it is not known yet. */
+  /** Returns the gossip keys, of which the first encrypts. Returns null until they are known. */
   gossipKeys(catalog: CatalogReader): readonly string[] | null
-  /** Begins to replace the key of the gossip by this one. */
+  /** Returns the changes that start a rotation of the gossip key to `key`. */
   beginKeyChange(catalog: CatalogReader, key: string, atMs: number): readonly Change[]
-  /** The next step of that, when it is due; the leader asks now and then. */
-  keyChangeDue(catalog: CatalogReader, nowMs: number): readonly Change[]
-  /** The key is due to be replaced by a new one. */
-  isKeyWorn(catalog: CatalogReader, nowMs: number): boolean
-  /** What a worker may see; only objects of which something may be seen, bodies reduced. */
+  /**
+   * Returns the changes for the next step of a gossip key rotation, if due. The leader polls this.
+   */
+  nextKeyChangeStep(catalog: CatalogReader, nowMs: number): readonly Change[]
+  /** Whether the gossip key is old enough to be rotated. */
+  isKeyExpiring(catalog: CatalogReader, nowMs: number): boolean
+  /** Returns the objects that a worker may see, with their bodies reduced to the allowed fields. */
   project(catalog: CatalogReader, worker: NodeId): readonly StoredObject[]
 }

@@ -1,78 +1,79 @@
 import type { ApplyResult } from './types.ts'
 
 /**
- * For how many entries of the log a request is remembered at least, and for not even twice as many:
- * far more than can be in flight, so a retry always meets its first.
+ * A result is retained for at least this many log entries, and fewer than twice as many. That is
+ * far more than can be in flight, so a retry always finds the original result.
  */
-export const requestsRemembered = 10_000
+export const requestWindowEntries = 10_000
 
-export interface RememberedRequest {
+/** A request id and the result of its transaction, as stored in snapshots. */
+export interface RecordedRequest {
   readonly request: string
   readonly result: ApplyResult
 }
 
-/** By request, in the order of the log. */
+/** Results by request id, in log order. */
 type Results = Map<string, ApplyResult>
 
-/** The log is cut into stretches of equal length. */
-const stretchOf = (index: number): number => Math.floor(index / requestsRemembered)
+/** The log is divided into windows of equal length. */
+const windowOf = (index: number): number => Math.floor(index / requestWindowEntries)
 
 /**
- * What became of the latest requests. It is part of the agreed state: a retried transaction must
- * meet its first result on every manager and after every restart. So it is the index alone that
- * says what is forgotten: what came before the stretch that came before this one.
+ * The results of recent transactions by request id, which makes retries idempotent. It is part of
+ * the replicated state, so eviction depends only on the index: the current window and the previous
+ * one are retained.
  *
- * A history never changes. Those that follow one another share their maps, which only grow: each
- * sees no further than its own last index.
+ * A history is immutable. Successive histories share append-only maps, and each one ignores the
+ * results after its own last index.
  */
 export class RequestHistory {
   static readonly empty: RequestHistory = new RequestHistory(0, new Map(), new Map())
 
   readonly #lastIndex: number
-  readonly #recent: Results
-  /** Of the stretch before. */
-  readonly #former: Results
-  /** How many of the recent ones belong to this history. */
+  readonly #current: Results
+  /** The results of the previous window. */
+  readonly #previous: Results
+  /** The number of results in `#current` that belong to this history. */
   readonly #count: number
 
-  private constructor(lastIndex: number, recent: Results, former: Results) {
+  private constructor(lastIndex: number, current: Results, previous: Results) {
     this.#lastIndex = lastIndex
-    this.#recent = recent
-    this.#former = former
-    this.#count = recent.size
+    this.#current = current
+    this.#previous = previous
+    this.#count = current.size
   }
 
   resultOf(request: string): ApplyResult | undefined {
-    const recent = this.#recent.get(request)
-    if (recent !== undefined && recent.index <= this.#lastIndex) return recent
-    return this.#former.get(request)
+    const current = this.#current.get(request)
+    if (current !== undefined && current.index <= this.#lastIndex) return current
+    return this.#previous.get(request)
   }
 
-  /** To be called in the order of the log. */
-  remember(request: string, result: ApplyResult): RequestHistory {
+  /** Returns a history that includes this result. Results must be recorded in log order. */
+  record(request: string, result: ApplyResult): RequestHistory {
     const { index } = result
-    const begun = stretchOf(index) - stretchOf(this.#lastIndex)
-    if (begun > 0) {
-      const former: Results = new Map(begun === 1 ? this.#ownRecent() : [])
-      return new RequestHistory(index, new Map([[request, result]]), former)
+    const windowsAdvanced = windowOf(index) - windowOf(this.#lastIndex)
+    if (windowsAdvanced > 0) {
+      const previous: Results = new Map(windowsAdvanced === 1 ? this.#writableCurrent() : [])
+      return new RequestHistory(index, new Map([[request, result]]), previous)
     }
-    const recent = this.#ownRecent()
-    recent.set(request, result)
-    return new RequestHistory(index, recent, this.#former)
+    const current = this.#writableCurrent()
+    current.set(request, result)
+    return new RequestHistory(index, current, this.#previous)
   }
 
-  /** Oldest first; those who come later do not disturb. */
-  *entries(): Generator<RememberedRequest> {
-    for (const [request, result] of this.#former) yield { request, result }
-    for (const [request, result] of this.#recent) {
+  /** Yields the results, oldest first. Results recorded during the iteration are not included. */
+  *entries(): Generator<RecordedRequest> {
+    for (const [request, result] of this.#previous) yield { request, result }
+    for (const [request, result] of this.#current) {
       if (result.index > this.#lastIndex) return
       yield { request, result }
     }
   }
 
-  /** A copy when another history has gone on from here. */
-  #ownRecent(): Results {
-    if (this.#recent.size === this.#count) return this.#recent
-    return new Map([...this.#recent].slice(0, this.#count))
+  /** Returns the shared map, or a copy if another history has already appended to it. */
+  #writableCurrent(): Results {
+    if (this.#current.size === this.#count) return this.#current
+    return new Map([...this.#current].slice(0, this.#count))
   }
 }

@@ -1,9 +1,10 @@
+/** The objects, transactions and results of the catalog. All are sent and stored as JSON. */
 import type { Json } from '../base/json.ts'
 
-/** What an object is, such as `service`; the catalog compares it, `src/model` knows what it means. */
+/** The type of an object, such as `service`. Only `src/model` knows what the kinds mean. */
 export type ObjectKind = string
 
-/** An object of the service table. `body` is opaque here; `version` is the Raft index of its last change. */
+/** An object in the catalog. `body` is opaque here. `version` is the index of its last change. */
 export interface StoredObject {
   readonly kind: ObjectKind
   readonly id: string
@@ -11,22 +12,25 @@ export interface StoredObject {
   readonly claims: readonly string[]
   readonly body: Json
   readonly version: number
-  /** Raft index and leader's wall clock (ms) of its creation and its last change. */
+  /** The `atMs` of the transactions that created it and last changed it. */
   readonly createdAtMs: number
   readonly updatedAtMs: number
 }
 
+/** Identifies an object. */
 export interface ObjectRef {
   readonly kind: ObjectKind
   readonly id: string
 }
 
+/** One operation of a transaction. */
 export type Change =
   | { readonly kind: 'create'; readonly object: NewObject }
-  /** `ifVersion`: refused unless it is the object's version; null when any will do. */
+  /** The change is refused unless `ifVersion` is null or equals the object's version. */
   | { readonly kind: 'update'; readonly object: NewObject; readonly ifVersion: number | null }
   | { readonly kind: 'delete'; readonly ref: ObjectRef; readonly ifVersion: number | null }
 
+/** An object as proposed. The catalog adds the version and the timestamps. */
 export interface NewObject {
   readonly kind: ObjectKind
   readonly id: string
@@ -34,14 +38,15 @@ export interface NewObject {
   readonly body: Json
 }
 
-/** All changes or none. The request id makes a retried transaction apply once. */
+/** An atomic list of changes. The `request` id ensures that a retry is applied only once. */
 export interface Transaction {
   readonly request: string
-  /** The proposer's wall clock: apply never reads one. */
+  /** The proposer's wall-clock time. Applying must be deterministic, so it reads no clock. */
   readonly atMs: number
   readonly changes: readonly Change[]
 }
 
+/** Why a transaction was not applied. */
 export type Refusal =
   | { readonly code: 'catalog/claim-taken'; readonly claim: string; readonly holder: ObjectRef }
   | {
@@ -53,11 +58,12 @@ export type Refusal =
   | { readonly code: 'catalog/not-found'; readonly ref: ObjectRef }
   | { readonly code: 'catalog/exists'; readonly ref: ObjectRef }
 
+/** The result of a transaction, with the index of its Raft entry. */
 export type ApplyResult =
   | { readonly kind: 'applied'; readonly index: number }
   | { readonly kind: 'refused'; readonly index: number; readonly refusal: Refusal }
 
-/** What one applied index changed; cloneable. With `reset`, `upserts` is everything there is. */
+/** The changes up to `index`, as plain data. With `reset`, `upserts` replaces all objects. */
 export interface CatalogDelta {
   readonly index: number
   readonly reset: boolean
@@ -65,12 +71,13 @@ export interface CatalogDelta {
   readonly removals: readonly ObjectRef[]
 }
 
-/** How rules look at a table, whoever holds it. */
+/** Read access to a catalog or to a replica of it. */
 export interface CatalogReader {
-  /** Raft index up to which it is true. */
+  /** The last Raft index that it reflects. */
   readonly index: number
   get(kind: ObjectKind, id: string): StoredObject | undefined
-  /** In order of creation, then id. */
+  /** Returns the objects ordered by creation time, then by id. */
   list(kind: ObjectKind): readonly StoredObject[]
+  /** Returns the object that holds the claim. */
   holder(claim: string): ObjectRef | undefined
 }

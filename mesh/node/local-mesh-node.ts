@@ -292,8 +292,8 @@ export class LocalMeshNode implements MeshNode {
     if (!this.#table.leader().isSelf || this.#isTurningKeys) return
     const { policy, clock, log } = this.#deps
     const catalog = this.#table.catalog()
-    const changes = policy.keyChangeDue(catalog, clock.nowMs())
-    const isWorn = policy.isKeyWorn(catalog, clock.nowMs())
+    const changes = policy.nextKeyChangeStep(catalog, clock.nowMs())
+    const isWorn = policy.isKeyExpiring(catalog, clock.nowMs())
     if (changes.length === 0 && !isWorn) return
     this.#isTurningKeys = true
     const turned = isWorn ? this.changeGossipKey() : this.propose(changes)

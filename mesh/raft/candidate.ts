@@ -1,21 +1,20 @@
 import { campaign, recordVote } from './election.ts'
 import { handleAppend, handleHeartbeat, handleSnapshot } from './follower.ts'
-import type { Handlers } from './handlers.ts'
-import type { Raft } from './raft.ts'
+import type { Handlers, Raft } from './raft.ts'
 import { broadcastAppend } from './replication.ts'
 import type { Message, Role } from './types.ts'
 
-/** Candidates and pre-candidates; they differ in the answers that they wait for. */
+/** Message handlers of candidates and pre-candidates (etcd's `stepCandidate`). */
 export const candidateHandlers: Handlers = {
-  append: afterYielding(handleAppend),
-  heartbeat: afterYielding(handleHeartbeat),
-  snapshot: afterYielding(handleSnapshot),
+  append: asFollower(handleAppend),
+  heartbeat: asFollower(handleHeartbeat),
+  snapshot: asFollower(handleSnapshot),
   'vote-response': (raft, message) => countVote(raft, message, 'candidate'),
   'pre-vote-response': (raft, message) => countVote(raft, message, 'pre-candidate'),
 }
 
-/** Whoever speaks as leader of our own term has won it. */
-function afterYielding(
+/** A message from a leader of the current term ends the campaign (Raft paper §5.2). */
+function asFollower(
   handle: (raft: Raft, message: Message) => void,
 ): (raft: Raft, message: Message) => void {
   return (raft, message) => {
@@ -24,13 +23,13 @@ function afterYielding(
   }
 }
 
-function countVote(raft: Raft, message: Message, by: Role): void {
-  // A candidate may still get answers to its pre-votes.
-  if (raft.role !== by) return
+function countVote(raft: Raft, message: Message, expectedRole: Role): void {
+  // A candidate may still receive late responses to its pre-votes.
+  if (raft.role !== expectedRole) return
   const { result } = recordVote(raft, message)
   if (result === 'lost') {
     raft.becomeFollower(raft.term, 0)
-  } else if (result === 'won' && by === 'pre-candidate') {
+  } else if (result === 'won' && expectedRole === 'pre-candidate') {
     campaign(raft, 'election')
   } else if (result === 'won') {
     raft.becomeLeader()

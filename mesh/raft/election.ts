@@ -1,27 +1,31 @@
+/** Leader election: starting a campaign, and granting or rejecting votes (Raft paper §5.2). */
 import { isTransfer, makeMessage, transferContext } from './message.ts'
 import { jointIds } from './tracker/quorum.ts'
 import type { Raft } from './raft.ts'
-import type { VoteTally } from './tracker/tracker.ts'
+import type { VoteCount } from './tracker/tracker.ts'
 import type { Message, MessageKind } from './types.ts'
 
-/** `transfer`: the leader asked for it, so it goes without a pre-vote and past everybody's lease. */
+/**
+ * A `transfer` is requested by the leader, so it skips the pre-vote and overrides leader leases.
+ */
 export type CampaignKind = 'pre-election' | 'election' | 'transfer'
 
-/** Starts an election, if this node may lead at all. */
+/** Starts a campaign, unless this node is the leader already or is not eligible. */
 export function startElection(raft: Raft, kind: CampaignKind): void {
   if (raft.role === 'leader') return
   if (!raft.isPromotable) {
-    raft.say('warn', 'is no voter and cannot campaign')
+    raft.trace('warn', 'cannot campaign: not a voter')
     return
   }
   if (hasUnappliedConfChange(raft)) {
-    raft.say('warn', 'cannot campaign before it has applied a pending change of membership')
+    raft.trace('warn', 'cannot campaign: a committed conf change is not applied yet')
     return
   }
-  raft.say('info', `starts an election at term ${raft.term}`)
+  raft.trace('info', `starting an election at term ${raft.term}`)
   campaign(raft, kind)
 }
 
+/** Becomes a candidate or pre-candidate, and requests the votes of all voters. */
 export function campaign(raft: Raft, kind: CampaignKind): void {
   const isPreElection = kind === 'pre-election'
   if (isPreElection) raft.becomePreCandidate()
@@ -31,8 +35,8 @@ export function campaign(raft: Raft, kind: CampaignKind): void {
   const last = raft.log.last
   for (const id of jointIds(raft.tracker.configuration)) {
     if (id === raft.id) {
-      // Our own vote counts like any other: once it is on disk.
-      raft.send(makeMessage(responseTo(request), id, { term }))
+      // The node's own vote counts only once it is on disk, like any other.
+      raft.send(makeMessage(responseKindOf(request), id, { term }))
       continue
     }
     raft.send(
@@ -46,56 +50,61 @@ export function campaign(raft: Raft, kind: CampaignKind): void {
   }
 }
 
-export function recordVote(raft: Raft, message: Message): VoteTally {
+/** Records a vote or pre-vote response, and returns the count so far. */
+export function recordVote(raft: Raft, message: Message): VoteCount {
   raft.tracker.recordVote(message.from, !message.reject)
-  const tally = raft.tracker.tallyVotes()
-  raft.say(
+  const votes = raft.tracker.countVotes()
+  raft.trace(
     'info',
-    `${message.reject ? 'was refused' : 'got'} a ${message.kind} of ${message.from} ` +
-      `at term ${raft.term}: ${tally.granted} for, ${tally.rejected} against`,
+    `received ${message.kind} (${message.reject ? 'rejected' : 'granted'}) from ${message.from} ` +
+      `at term ${raft.term}: ${votes.granted} for, ${votes.rejected} against`,
   )
-  return tally
+  return votes
 }
 
-/** Whether a leader was heard so recently that nobody's campaign is of interest. */
+/**
+ * Whether a vote request must be ignored because the leader was active within the election timeout
+ * (Raft thesis §4.2.3).
+ */
 export function isInLease(raft: Raft, message: Message): boolean {
   const { isCheckQuorumOn, electionTicks } = raft.options
   if (isTransfer(message.context)) return false
   return isCheckQuorumOn && raft.lead !== 0 && raft.electionElapsed < electionTicks
 }
 
-/** Answers a vote or pre-vote of our own or, for a pre-vote, a later term. */
-export function answerVote(raft: Raft, message: Message): void {
+/** Responds to a vote request of the current term, or a pre-vote of the current or a later term. */
+export function handleVoteRequest(raft: Raft, message: Message): void {
   const { kind, from, term } = message
   const isRepeated = raft.vote === from
-  const isFree = raft.vote === 0 && raft.lead === 0
-  const isForLater = kind === 'pre-vote' && term > raft.term
+  const canVote = raft.vote === 0 && raft.lead === 0
+  const isFuturePreVote = kind === 'pre-vote' && term > raft.term
   const candidate = { term: message.logTerm, index: message.index }
-  // Learners vote as well: one that was promoted may be the last to know, and be needed.
-  const isGranted = (isRepeated || isFree || isForLater) && raft.log.isUpToDate(candidate)
-  raft.say('info', `${isGranted ? 'grants' : 'refuses'} the ${kind} of ${from} for term ${term}`)
+  // Learners vote too. A promoted learner may not know of its promotion, yet be needed for a
+  // quorum.
+  const isGranted = (isRepeated || canVote || isFuturePreVote) && raft.log.isUpToDate(candidate)
+  raft.trace('info', `${isGranted ? 'granted' : 'rejected'} ${kind} from ${from} for term ${term}`)
   if (!isGranted) {
-    raft.send(makeMessage(responseTo(kind), from, { term: raft.term, reject: true }))
+    raft.send(makeMessage(responseKindOf(kind), from, { term: raft.term, reject: true }))
     return
   }
-  // With the term asked for, not ours: a pre-candidate ignores answers of an older term.
-  raft.send(makeMessage(responseTo(kind), from, { term }))
+  // Respond with the requested term, because a pre-candidate ignores responses of an older term.
+  raft.send(makeMessage(responseKindOf(kind), from, { term }))
   if (kind === 'vote') {
     raft.electionElapsed = 0
     raft.vote = from
   }
 }
 
-const responseTo = (request: MessageKind): MessageKind =>
+const responseKindOf = (request: MessageKind): MessageKind =>
   request === 'pre-vote' ? 'pre-vote-response' : 'vote-response'
 
 function hasUnappliedConfChange(raft: Raft): boolean {
   const { log, options } = raft
   let low = log.applied + 1
   while (low <= log.committed) {
-    // Page by page: the unapplied part may be large.
+    // Read in pages, because the unapplied range may be large.
     const page = log.slice(low, log.committed + 1, options.maxCommittedBytesPerReady)
-    // Compacted means that a snapshot stands in for it, with its membership.
+    // Compacted entries are covered by a snapshot, which includes their configuration.
     if (page === 'compacted' || page.length === 0) return false
     if (page.some((entry) => entry.kind !== 'normal')) return true
     low += page.length

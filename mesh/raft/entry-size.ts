@@ -1,10 +1,9 @@
 import { assert } from '../base/assert.ts'
-import { varintLength } from './varint.ts'
 import type { Entry } from './types.ts'
 
 /**
- * The size that all limits count: what the entry takes in protobuf, so that limits mean the same
- * as etcd's. A field at its zero is absent, as etcd leaves it for the entries that it makes.
+ * Returns the entry's protobuf size in bytes, so that size limits mean the same as in etcd. Fields
+ * with a zero value are left out, as in the entries that etcd creates.
  */
 export function entrySize(entry: Entry): number {
   const kind = entry.kind === 'normal' ? 0 : 2
@@ -13,20 +12,21 @@ export function entrySize(entry: Entry): number {
   return kind + 1 + varintLength(entry.term) + 1 + varintLength(entry.index) + data
 }
 
+/** Returns the sum of `entrySize` over `entries`. */
 export function entriesSize(entries: readonly Entry[]): number {
   return entries.reduce((size, entry) => size + entrySize(entry), 0)
 }
 
-/** Only what the proposer gave: an empty entry weighs nothing, and is therefore never refused. */
+/** Counts only the data bytes. An empty entry has size 0, so no size limit can drop it. */
 export function payloadSize(entries: readonly Entry[]): number {
   return entries.reduce((size, entry) => size + entry.data.length, 0)
 }
 
-/** The longest prefix within `maxBytes`, but at least one entry. */
+/** Returns the longest prefix within `maxBytes`, but at least one entry. */
 export const limitSize = (entries: readonly Entry[], maxBytes: number): readonly Entry[] =>
   sliceWithin(entries, { from: 0, to: entries.length }, maxBytes)
 
-/** The same for a part of a log, which may be long: only what is taken is looked at. */
+/** Like `limitSize`, for the range [from, to) of a long array. It copies only the result. */
 export function sliceWithin(
   entries: readonly Entry[],
   { from, to }: { readonly from: number; readonly to: number },
@@ -40,4 +40,10 @@ export function sliceWithin(
     if (at > from && size > maxBytes) return entries.slice(from, at)
   }
   return entries.slice(from, to)
+}
+
+function varintLength(value: number): number {
+  let length = 1
+  for (let rest = value; rest >= 128; rest = Math.floor(rest / 128)) length++
+  return length
 }

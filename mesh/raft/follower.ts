@@ -1,18 +1,18 @@
 import { startElection } from './election.ts'
-import type { Handlers } from './handlers.ts'
 import { makeMessage } from './message.ts'
-import type { Raft } from './raft.ts'
+import type { Handlers, Raft } from './raft.ts'
 import { restoreSnapshot } from './reconfiguration.ts'
 import type { Message } from './types.ts'
 
+/** Message handlers of a follower (etcd's `stepFollower`). */
 export const followerHandlers: Handlers = {
-  append: afterHearing(handleAppend),
-  heartbeat: afterHearing(handleHeartbeat),
-  snapshot: afterHearing(handleSnapshot),
+  append: fromLeader(handleAppend),
+  heartbeat: fromLeader(handleHeartbeat),
+  snapshot: fromLeader(handleSnapshot),
   'transfer-leader': forwardToLeader,
   'read-index': forwardToLeader,
   'timeout-now': (raft, message) => {
-    raft.say('info', `is asked by ${message.from} to take over at term ${raft.term}`)
+    raft.trace('info', `received timeout-now from ${message.from} at term ${raft.term}`)
     startElection(raft, 'transfer')
   },
   'read-index-response': (raft, { index, context }) => {
@@ -20,7 +20,8 @@ export const followerHandlers: Handlers = {
   },
 }
 
-function afterHearing(
+/** A message from the leader resets the election timer. */
+function fromLeader(
   handle: (raft: Raft, message: Message) => void,
 ): (raft: Raft, message: Message) => void {
   return (raft, message) => {
@@ -31,35 +32,38 @@ function afterHearing(
 }
 
 function forwardToLeader(raft: Raft, message: Message): void {
-  if (raft.lead === 0) raft.say('info', `drops a ${message.kind}: no leader is known`)
+  if (raft.lead === 0) raft.trace('info', `dropped ${message.kind}: no leader is known`)
   else raft.send({ ...message, to: raft.lead, term: 0 })
 }
 
+/** Appends the leader's entries if they continue the local log (Raft paper §5.3). */
 export function handleAppend(raft: Raft, message: Message): void {
   const { from, index, logTerm, entries, commit } = message
-  const answer = (fields: Partial<Message>): void =>
+  const respond = (fields: Partial<Message>): void =>
     raft.send(makeMessage('append-response', from, fields))
 
-  // What is committed cannot differ: no need to look at it.
-  if (index < raft.log.committed) return answer({ index: raft.log.committed })
+  // Committed entries cannot conflict, so they need no check.
+  if (index < raft.log.committed) return respond({ index: raft.log.committed })
   const last = raft.log.maybeAppend({ index, term: logTerm }, entries, commit)
-  if (last !== null) return answer({ index: last })
+  if (last !== null) return respond({ index: last })
 
-  raft.say('debug', `rejects an append after ${index} of term ${logTerm} from ${from}`)
-  // A hint where the logs may meet; see `findConflictByTerm` for what it saves.
+  raft.trace('debug', `rejected an append from ${from} after index ${index}, term ${logTerm}`)
+  // Hint at the last index where the logs may agree. See `findConflictByTerm`.
   const guess = Math.min(index, raft.log.lastIndex)
   const hint = raft.log.findConflictByTerm(guess, logTerm)
-  return answer({ index, reject: true, rejectHint: hint.index, logTerm: hint.term })
+  return respond({ index, reject: true, rejectHint: hint.index, logTerm: hint.term })
 }
 
+/** Advances the commit index and echoes the context, which confirms the leader's pending reads. */
 export function handleHeartbeat(raft: Raft, message: Message): void {
   raft.log.commitTo(message.commit)
   raft.send(makeMessage('heartbeat-response', message.from, { context: message.context }))
 }
 
+/** Restores the leader's snapshot, and responds with the index up to which the logs agree. */
 export function handleSnapshot(raft: Raft, message: Message): void {
   const isRestored = message.snapshot !== null && restoreSnapshot(raft, message.snapshot)
   const index = isRestored ? raft.log.lastIndex : raft.log.committed
-  raft.say('info', `${isRestored ? 'restored' : 'ignored'} a snapshot from ${message.from}`)
+  raft.trace('info', `${isRestored ? 'restored' : 'ignored'} a snapshot from ${message.from}`)
   raft.send(makeMessage('append-response', message.from, { index }))
 }

@@ -10,11 +10,11 @@ const emptyConfState: ConfState = {
   autoLeave: false,
 }
 
-/** A log in memory: for tests, and in the product the mirror of what stands on the disk. */
+/** An in-memory Raft log (etcd's `MemoryStorage`). `RaftStorage` uses it to mirror the disk. */
 export class MemoryLog implements LogStorage {
   #hardState: HardState = { term: 0, vote: 0, commit: 0 }
   #snapshot: Snapshot | null = null
-  /** The entry before the first one that is kept: known by index and term alone. */
+  /** Index and term of the entry before the first retained one. */
   #base = { index: 0, term: 0 }
   #entries: Entry[] = []
 
@@ -58,18 +58,18 @@ export class MemoryLog implements LogStorage {
     this.#hardState = hardState
   }
 
-  /** New entries replace what stands at their index and everything after it. */
+  /** Appends entries. They replace any existing entry at their first index and all later ones. */
   append(entries: readonly Entry[]): void {
     const first = this.firstIndex()
-    const fresh = entries.filter((entry) => entry.index >= first)
-    const start = fresh[0]
+    const uncompacted = entries.filter((entry) => entry.index >= first)
+    const start = uncompacted[0]
     if (start === undefined) return
     assert(start.index <= this.lastIndex() + 1, `a gap before the appended entry ${start.index}`)
     this.#entries.length = start.index - first
-    for (const entry of fresh) this.#entries.push(entry)
+    for (const entry of uncompacted) this.#entries.push(entry)
   }
 
-  /** Takes over a snapshot from the leader; the whole log gives way to it. */
+  /** Installs a snapshot from the leader and discards all entries. */
   applySnapshot(snapshot: Snapshot): 'ok' | 'out-of-date' {
     if (this.#snapshot !== null && this.#snapshot.meta.index >= snapshot.meta.index) {
       return 'out-of-date'
@@ -80,7 +80,7 @@ export class MemoryLog implements LogStorage {
     return 'ok'
   }
 
-  /** Records the state machine as it was after `index`; the log stays until `compact`. */
+  /** Records a snapshot of the state machine at `index`. The entries remain until `compact`. */
   createSnapshot(index: number, confState: ConfState, data: Uint8Array): Snapshot | 'out-of-date' {
     if (index <= (this.#snapshot?.meta.index ?? 0)) return 'out-of-date'
     const term = this.term(index)
@@ -89,7 +89,7 @@ export class MemoryLog implements LogStorage {
     return this.#snapshot
   }
 
-  /** Forgets the entries up to and with `index`, which a snapshot must cover. */
+  /** Discards the entries up to and including `index`. A snapshot must cover them. */
   compact(index: number): 'ok' | 'compacted' {
     if (index <= this.#base.index) return 'compacted'
     const term = this.term(index)

@@ -1,10 +1,12 @@
+/** Construction and classification of Raft messages. */
 import type { Message, MessageKind, RaftId } from './types.ts'
 
+/** A shared empty array, for absent entry data and contexts. */
 export const noBytes: Uint8Array = new Uint8Array(0)
 
 type Fields = Partial<Omit<Message, 'kind' | 'to'>>
 
-/** A message with every field that is not given at its zero; `send` fills in sender and term. */
+/** Creates a message whose omitted fields are zero. `Raft.send` fills in the sender and term. */
 export function makeMessage(kind: MessageKind, to: RaftId, fields: Fields = {}): Message {
   return {
     kind,
@@ -41,25 +43,26 @@ const responseKinds: ReadonlySet<MessageKind> = new Set([
   'pre-vote-response',
 ])
 
-/** Kinds by which a node speaks to itself; nobody else may send them. */
+/** Whether the kind is internal to a node and must not arrive from the network. */
 export const isLocalKind = (kind: MessageKind): boolean => localKinds.has(kind)
 
-/** Kinds that mean something only when they come from a member. */
+/** Whether the kind is a response, which is valid only from a member of the configuration. */
 export const isResponseKind = (kind: MessageKind): boolean => responseKinds.has(kind)
 
-/** Answers that promise something: they leave only after what they promise is on disk. */
-export const isPromise = (kind: MessageKind): boolean =>
+/** Whether the kind acknowledges entries or a vote, which must be on disk before it is sent. */
+export const requiresPersistence = (kind: MessageKind): boolean =>
   kind === 'append-response' || kind === 'vote-response' || kind === 'pre-vote-response'
 
-/** Elections speak of the term being campaigned for, which need not be the sender's. */
-export const hasOwnTerm = (kind: MessageKind): boolean =>
+/** Election messages carry the term of the campaign, which may differ from the sender's term. */
+export const hasExplicitTerm = (kind: MessageKind): boolean =>
   kind === 'vote' || kind === 'vote-response' || kind === 'pre-vote' || kind === 'pre-vote-response'
 
-/** Marks votes of an election that the leader itself asked for: they break its lease. */
-export const transferContext: Uint8Array = Uint8Array.from('CampaignTransfer', (letter) =>
-  letter.charCodeAt(0),
+/** Marks the vote requests of a leadership transfer, which override the leader's lease. */
+export const transferContext: Uint8Array = Uint8Array.from('CampaignTransfer', (char) =>
+  char.charCodeAt(0),
 )
 
+/** Whether `context` equals `transferContext`. */
 export const isTransfer = (context: Uint8Array): boolean =>
   context.length === transferContext.length &&
   context.every((byte, at) => byte === transferContext[at])

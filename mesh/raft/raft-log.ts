@@ -3,19 +3,22 @@ import { entriesSize, limitSize } from './entry-size.ts'
 import { Unstable } from './unstable.ts'
 import type { Entry, LogStorage, Snapshot } from './types.ts'
 
+/** An index and a term. Together they identify an entry in all logs (Raft paper §5.3). */
 export interface EntryId {
   readonly term: number
   readonly index: number
 }
 
-/** The whole log: what the storage holds, and behind it what is still to be written. */
+/**
+ * A node's log: the entries in stable storage, followed by the unstable ones (etcd's `raftLog`).
+ */
 export class RaftLog {
   readonly #storage: LogStorage
   readonly #maxApplyingBytes: number
   readonly unstable: Unstable
-  /** A quorum holds everything up to here. Always `applied <= applying <= committed`. */
+  /** The highest index known to be stored on a quorum. `applied <= applying <= committed`. */
   #committed: number
-  /** Handed out to be applied. */
+  /** The highest index returned in a `Ready` for applying. */
   #applying: number
   #applied: number
   #applyingBytes = 0
@@ -54,7 +57,7 @@ export class RaftLog {
     return { term, index }
   }
 
-  /** The newest snapshot at hand; null when the storage has none just now. */
+  /** The latest snapshot, or null if none is available. */
   get snapshot(): Snapshot | null {
     return this.unstable.snapshot ?? this.#storage.snapshot()
   }
@@ -67,13 +70,13 @@ export class RaftLog {
     return this.#storage.term(index)
   }
 
-  /** From `low` to the end, within `maxBytes`, but never none unless the log ends before it. */
+  /** Returns the entries from `low` on, limited to `maxBytes` but at least one if there is any. */
   entriesFrom(low: number, maxBytes: number): readonly Entry[] | 'compacted' {
     const { lastIndex } = this
     return low > lastIndex ? [] : this.slice(low, lastIndex + 1, maxBytes)
   }
 
-  /** Entries in [low, high), within `maxBytes`, but never none. */
+  /** Returns the entries in [low, high), limited to `maxBytes` but at least one if there is any. */
   slice(low: number, high: number, maxBytes: number): readonly Entry[] | 'compacted' {
     assert(low <= high && high <= this.lastIndex + 1, `entries [${low}, ${high}) out of bounds`)
     if (low < this.firstIndex) return 'compacted'
@@ -96,10 +99,14 @@ export class RaftLog {
     return this.term(id.index) === id.term
   }
 
-  /** Whether a candidate whose log ends there may lead: it holds everything that we hold. */
-  isUpToDate(their: EntryId): boolean {
+  /**
+   * Whether a log that ends at `candidate` is at least as up to date as this (Raft paper §5.4.1).
+   */
+  isUpToDate(candidate: EntryId): boolean {
     const { last } = this
-    return their.term > last.term || (their.term === last.term && their.index >= last.index)
+    return (
+      candidate.term > last.term || (candidate.term === last.term && candidate.index >= last.index)
+    )
   }
 
   append(entries: readonly Entry[]): void {
@@ -109,36 +116,47 @@ export class RaftLog {
     this.unstable.truncateAndAppend(entries)
   }
 
-  /** A follower's append: null when our log does not continue the leader's at `previous`. */
+  /**
+   * Appends the leader's entries on a follower, replacing any that conflict.
+   *
+   * @returns The index of the last of `entries`, or null if this log does not contain `previous`.
+   */
   maybeAppend(previous: EntryId, entries: readonly Entry[], commit: number): number | null {
     if (!this.matches(previous)) return null
     const last = previous.index + entries.length
-    const fresh = entries.findIndex((entry) => !this.matches(entry))
-    if (fresh >= 0) this.append(entries.slice(fresh))
+    const firstNew = entries.findIndex((entry) => !this.matches(entry))
+    if (firstNew >= 0) this.append(entries.slice(firstNew))
     this.commitTo(Math.min(commit, last))
     return last
   }
 
   /**
-   * The last index up to `index` at which our term is not above `term`: all later ones must differ
-   * from a log that has `term` at `index`, so whoever probes may skip them. Term 0 means unknown.
+   * Finds the last entry at or before `index` whose term is at most `term`. All later entries must
+   * conflict with a log that has `term` at `index`, so a probe may skip them. A result with term 0
+   * means that the term is unknown.
    */
   findConflictByTerm(index: number, term: number): EntryId {
     for (let at = index; at > 0; at--) {
-      const ours = this.term(at)
-      if (typeof ours !== 'number') return { index: at, term: 0 }
-      if (ours <= term) return { index: at, term: ours }
+      const localTerm = this.term(at)
+      if (typeof localTerm !== 'number') return { index: at, term: 0 }
+      if (localTerm <= term) return { index: at, term: localTerm }
     }
     return { index: 0, term: 0 }
   }
 
   commitTo(index: number): void {
     if (index <= this.#committed) return
-    assert(index <= this.lastIndex, `commit ${index} is beyond the log: was it cut or lost?`)
+    assert(
+      index <= this.lastIndex,
+      `commit ${index} is beyond the log, which may be truncated or lost`,
+    )
     this.#committed = index
   }
 
-  /** Only an entry of the leader's own term commits by being counted (Raft §5.4.2, figure 8). */
+  /**
+   * Commits `at` if it matches. Only entries of the leader's term commit by counting replicas (Raft
+   * paper §5.4.2, figure 8).
+   */
   maybeCommit(at: EntryId): boolean {
     if (at.term === 0 || at.index <= this.#committed || !this.matches(at)) return false
     this.commitTo(at.index)
@@ -156,7 +174,9 @@ export class RaftLog {
     )
   }
 
-  /** What may be applied next. The caller persists a Ready's entries before it applies any. */
+  /**
+   * Returns the next entries to apply. The caller persists a Ready's entries before it applies any.
+   */
   nextCommitted(): readonly Entry[] {
     if (!this.hasNextCommitted) return []
     const budget = this.#maxApplyingBytes - this.#applyingBytes
@@ -170,7 +190,7 @@ export class RaftLog {
     if (last === undefined) return
     this.#applying = last.index
     this.#applyingBytes += entriesSize(entries)
-    // What did not fit now would not fit either before something has been applied.
+    // If the size limit cut the batch short, pause until some entries have been applied.
     this.#isApplyingPaused =
       this.#applyingBytes >= this.#maxApplyingBytes || last.index < this.#committed
   }

@@ -1,16 +1,14 @@
 import { assert } from '../base/assert.ts'
 import { encodeConfChange } from './confchange/conf-change.ts'
-import { isJoint } from './tracker/configuration.ts'
 import { entriesSize, payloadSize } from './entry-size.ts'
 import { isLocalKind, isResponseKind, makeMessage, noBytes } from './message.ts'
 import type { EntryId } from './raft-log.ts'
 import type { RaftOptions } from './raft-options.ts'
-import type { RaftStatus } from './raft-status.ts'
+import { getRaftStatus, type RaftStatus } from './raft-status.ts'
 import { Raft, type EntryDraft, type RaftDeps } from './raft.ts'
 import { applyConfChange } from './reconfiguration.ts'
-import { describeRaft } from './describe-raft.ts'
-import { step, type StepResult } from './step.ts'
-import { tick } from './tick.ts'
+import { step, tick, type StepResult } from './step.ts'
+import { isJoint } from './tracker/configuration.ts'
 import type {
   ConfChange,
   ConfState,
@@ -22,30 +20,34 @@ import type {
   SoftState,
 } from './types.ts'
 
-/** `local-message`: a kind that no other node may send. `unknown-peer`: an answer of no member. */
+/**
+ * `local-message`: the kind is internal to a node. `unknown-peer`: a response from a non-member.
+ */
 export type StepRefusal = 'local-message' | 'unknown-peer'
 
-/** What became true when the caller had done the work of a Ready. */
-interface Accepted {
-  /** Our own votes and acknowledgements, which count now. */
+/** The effects of a Ready, which take place when the caller calls `advance`. */
+interface AcceptedReady {
+  /** The node's own votes and acknowledgements, which count once they are persisted. */
   readonly toSelf: readonly Message[]
-  /** The end of the log as it was written, and in which term that was. */
+  /** The last entry written, and the node's term at that time. */
   readonly stable: { readonly term: number; readonly last: EntryId } | null
   readonly snapshotIndex: number | null
   readonly applied: readonly Entry[]
 }
 
 /**
- * One member of a Raft group, pure: inputs go in by methods, and what they ask of the world comes
- * out of `ready()`. The caller performs a Ready in the order that its type says, calls
- * `applyConfChange` for each committed change of membership, then `advance()`; only then may it
- * take the next Ready. Other inputs may come in between.
+ * One member of a Raft group, as a deterministic state machine without I/O (etcd's `RawNode`).
+ * Methods feed it inputs, and `ready()` returns the work that results.
+ *
+ * The caller processes a Ready in the order that the type documents, calls `applyConfChange` for
+ * each committed conf change, and then calls `advance()`. Only then may it take the next Ready.
+ * Other inputs may arrive in between.
  */
 export class RaftNode {
   readonly #raft: Raft
   #previousSoftState: SoftState
   #previousHardState: HardState
-  #accepted: Accepted | null = null
+  #accepted: AcceptedReady | null = null
 
   constructor(options: RaftOptions, deps: RaftDeps) {
     this.#raft = new Raft(options, deps)
@@ -53,11 +55,12 @@ export class RaftNode {
     this.#previousHardState = this.#raft.hardState
   }
 
+  /** Advances the logical clock by one tick. */
   tick(): void {
     tick(this.#raft)
   }
 
-  /** A message from the network. */
+  /** Handles a message from the network. */
   step(message: Message): StepResult | StepRefusal {
     if (isLocalKind(message.kind)) return 'local-message'
     if (isResponseKind(message.kind) && !this.#raft.tracker.progress.has(message.from)) {
@@ -66,32 +69,36 @@ export class RaftNode {
     return step(this.#raft, message)
   }
 
-  /** Starts an election now, without waiting for silence. */
+  /** Starts an election without waiting for the election timeout. */
   campaign(): void {
     this.#stepLocal('hup')
   }
 
-  /** `ok` promises nothing yet: the entry is in the log of a leader, or on its way to one. */
+  /**
+   * Proposes an entry. `ok` means that it was appended or forwarded, and not that it will commit.
+   */
   propose(data: Uint8Array): StepResult {
     return this.#propose([{ kind: 'normal', data }])
   }
 
-  /** One entry each, in this order; they travel together, and all are taken or none. */
+  /** Proposes one entry per element, in order. Either all are accepted or none. */
   proposeAll(data: readonly Uint8Array[]): StepResult {
     return this.#propose(data.map((each) => ({ kind: 'normal', data: each })))
   }
 
-  /** One at a time: a change proposed before the last one is applied becomes an empty entry. */
+  /** Proposes a conf change. It becomes an empty entry if an earlier change is not applied yet. */
   proposeConfChange(change: ConfChange): StepResult {
     return this.#propose([{ kind: 'conf-change-v2', data: encodeConfChange(change) }])
   }
 
-  /** To be called for every committed change of membership, when it is applied. */
+  /** Switches to the new configuration. Call it when applying each committed conf change. */
   applyConfChange(change: ConfChange): ConfState {
     return applyConfChange(this.#raft, change)
   }
 
-  /** The answer comes as a read state with this context, or never: the caller asks again. */
+  /**
+   * Requests a `ReadState` with this context. The request may be lost, so the caller must retry.
+   */
   readIndex(context: Uint8Array): void {
     this.#stepLocal('read-index', { context })
   }
@@ -100,7 +107,7 @@ export class RaftNode {
     this.#stepLocal('transfer-leader', { from: to })
   }
 
-  /** For transcripts and simulations: campaign after so many silent ticks, until the role changes. */
+  /** For tests: sets the randomised election timeout until the next change of role. */
   overrideElectionTicks(ticks: number): void {
     this.#raft.randomizedElectionTicks = ticks
   }
@@ -109,7 +116,7 @@ export class RaftNode {
     this.#stepLocal('unreachable', { from: id })
   }
 
-  /** How the sending of a snapshot message ended; until then the peer gets nothing else. */
+  /** Reports whether a snapshot message was sent. Appends to that peer are paused until then. */
   reportSnapshot(id: RaftId, isOk: boolean): void {
     this.#stepLocal('snapshot-status', { from: id, reject: !isOk })
   }
@@ -119,7 +126,7 @@ export class RaftNode {
   }
 
   status(): RaftStatus {
-    return describeRaft(this.#raft)
+    return getRaftStatus(this.#raft)
   }
 
   hasReady(): boolean {
@@ -160,14 +167,14 @@ export class RaftNode {
     return ready
   }
 
-  /** The last Ready has been performed. */
+  /** Reports that the last Ready has been processed. */
   advance(): void {
     assert(this.#accepted !== null, 'there is no Ready to advance')
     const { toSelf, stable, snapshotIndex, applied } = this.#accepted
     this.#accepted = null
     const raft = this.#raft
     for (const message of toSelf) step(raft, message)
-    // In a later term those entries may have been replaced since: they are written again.
+    // If the term has changed, a new leader may have replaced those entries, so they stay unstable.
     if (stable !== null && stable.term === raft.term) {
       raft.log.unstable.stableTo(stable.last.index, stable.last.term)
     }
@@ -206,8 +213,8 @@ export class RaftNode {
     const { configuration } = raft.tracker
     if (!configuration.autoLeave || !isJoint(configuration) || raft.role !== 'leader') return
     if (applied < raft.pendingConfIndex) return
-    // Of no size, so that nothing but a transfer of leadership can drop it; the next applied entry
-    // tries again.
+    // Propose leaving the joint configuration. The entry is empty, so only a leadership transfer
+    // can drop it. In that case the next applied entry retries.
     this.#propose([{ kind: 'conf-change-v2', data: noBytes }])
   }
 

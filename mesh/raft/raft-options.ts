@@ -1,17 +1,19 @@
 import { assert } from '../base/assert.ts'
 import type { RaftId } from './types.ts'
 
-/** What one Raft node is told at its start. Sizes may be `Infinity`: no limit. */
+/** The settings of one Raft node (etcd's `Config`). A size of `Infinity` means no limit. */
 export interface RaftOptions {
-  /** Never 0, and never used by another node before or after. */
+  /** Must be positive, and must never be reused by another node. */
   readonly id: RaftId
-  /** A follower campaigns after this many silent ticks, up to twice as many, drawn anew each time. */
+  /**
+   * The election timeout. Each timeout is chosen at random from [electionTicks, 2 × electionTicks).
+   */
   readonly electionTicks: number
   readonly heartbeatTicks: number
-  /** Entries in one append message; at least one goes however large it is. */
+  /** Limits the entries in one append message. A message always has room for one entry. */
   readonly maxBytesPerMessage: number
   readonly maxCommittedBytesPerReady: number
-  /** A leader drops proposals while its uncommitted tail holds more. */
+  /** The leader drops proposals that would take its uncommitted entries above this size. */
   readonly maxUncommittedBytes: number
   readonly maxInflightMessages: number
   readonly maxInflightBytes: number
@@ -19,18 +21,21 @@ export interface RaftOptions {
   readonly isCheckQuorumOn: boolean
   /** A leader that is removed or demoted becomes a follower at once. */
   readonly stepDownOnRemoval: boolean
-  /** For tests only: an invalid change that is applied ends the process. */
+  /** For tests only. Applying an invalid change ends the process. */
   readonly disableConfChangeValidation: boolean
   readonly disableProposalForwarding: boolean
-  /** Joins by a snapshot that is older than its joining, and thus does not name it: the log will. */
-  readonly acceptsSnapshotOfOthers: boolean
-  /** `lease-based` trusts clocks that a paused process does not have; the product never uses it. */
+  /**
+   * Accepts a snapshot whose configuration lacks this node, unlike etcd. A new member may be sent a
+   * snapshot from before it was added; the entries that follow add it.
+   */
+  readonly acceptsSnapshotWithoutSelf: boolean
+  /** `lease-based` is unsafe if the process is paused, so meshd always uses `safe`. */
   readonly readOnly: 'safe' | 'lease-based'
-  /** The last entry that the caller has applied; set when restarting. */
+  /** The last index that the caller has applied. Set it when restarting. */
   readonly applied?: number
 }
 
-/** What the product runs with on a LAN, where a tick is 100 ms. */
+/** meshd's settings, for a LAN and a tick of 100 ms. */
 export const lanRaftOptions: Omit<RaftOptions, 'id'> = {
   electionTicks: 5,
   heartbeatTicks: 1,
@@ -44,12 +49,17 @@ export const lanRaftOptions: Omit<RaftOptions, 'id'> = {
   stepDownOnRemoval: true,
   disableConfChangeValidation: false,
   disableProposalForwarding: false,
-  acceptsSnapshotOfOthers: true,
+  acceptsSnapshotWithoutSelf: true,
   readOnly: 'safe',
 }
 
+/**
+ * Checks that the options are consistent.
+ *
+ * @throws InvariantError if they are not.
+ */
 export function checkRaftOptions(options: RaftOptions): void {
-  assert(Number.isSafeInteger(options.id) && options.id > 0, 'a raft id is a positive integer')
+  assert(Number.isSafeInteger(options.id) && options.id > 0, 'id must be a positive integer')
   assert(options.heartbeatTicks > 0, 'heartbeatTicks must be positive')
   assert(
     options.electionTicks > options.heartbeatTicks,
@@ -63,6 +73,6 @@ export function checkRaftOptions(options: RaftOptions): void {
   )
   assert(
     options.readOnly === 'safe' || options.isCheckQuorumOn,
-    'reads by lease need isCheckQuorumOn',
+    'lease-based reads require isCheckQuorumOn',
   )
 }

@@ -1,8 +1,9 @@
+import type { Raft } from './raft.ts'
 import type { Configuration } from './tracker/configuration.ts'
-import type { ProgressState } from './tracker/progress.ts'
+import type { Progress, ProgressState } from './tracker/progress.ts'
 import type { RaftId, Role } from './types.ts'
 
-/** What a leader knows about one peer (itself included). */
+/** The leader's replication state for one member, which may be the leader itself. */
 export interface PeerStatus {
   readonly id: RaftId
   readonly match: number
@@ -10,14 +11,14 @@ export interface PeerStatus {
   readonly state: ProgressState
   readonly isLearner: boolean
   readonly isPaused: boolean
-  /** 0 when no snapshot is under way. */
+  /** The index of the snapshot in flight, or 0. */
   readonly pendingSnapshot: number
   readonly isRecentlyActive: boolean
   readonly inflightMessages: number
   readonly isInflightFull: boolean
 }
 
-/** A copy: it does not change while the node goes on. */
+/** A point-in-time copy of a Raft node's state (etcd's `Status`). */
 export interface RaftStatus {
   readonly id: RaftId
   readonly term: number
@@ -25,12 +26,50 @@ export interface RaftStatus {
   readonly commit: number
   readonly applied: number
   readonly lead: RaftId
-  /** Where leadership is being transferred to; 0 when it is not. */
+  /** The target of the leadership transfer in progress, or 0. */
   readonly leadTransferee: RaftId
   readonly role: Role
   readonly firstIndex: number
   readonly lastIndex: number
   readonly configuration: Configuration
-  /** By rising id; empty unless this node leads. */
+  /** In ascending id order. Empty unless this node is the leader. */
   readonly peers: readonly PeerStatus[]
+}
+
+/** Copies the node's current state, for callers outside this folder. */
+export function getRaftStatus(raft: Raft): RaftStatus {
+  const { id, term, vote, lead, leadTransferee, role, log, tracker } = raft
+  return {
+    id,
+    term,
+    vote,
+    commit: log.committed,
+    applied: log.applied,
+    lead,
+    leadTransferee,
+    role,
+    firstIndex: log.firstIndex,
+    lastIndex: log.lastIndex,
+    configuration: tracker.configuration,
+    peers: role === 'leader' ? getPeerStatuses(raft) : [],
+  }
+}
+
+const getPeerStatuses = ({ tracker }: Raft): PeerStatus[] =>
+  Array.from(tracker.progress, ([id, peer]) => getPeerStatus(id, peer))
+
+/** Copies the leader's progress record of one peer. */
+export function getPeerStatus(id: RaftId, peer: Progress): PeerStatus {
+  return {
+    id,
+    match: peer.match,
+    next: peer.next,
+    state: peer.state,
+    isLearner: peer.isLearner,
+    isPaused: peer.isPaused,
+    pendingSnapshot: peer.pendingSnapshot,
+    isRecentlyActive: peer.isRecentlyActive,
+    inflightMessages: peer.inflights.count,
+    isInflightFull: peer.inflights.isFull,
+  }
 }

@@ -1,39 +1,42 @@
 import { assert } from '../base/assert.ts'
 import type { Random } from '../base/random.ts'
-import { describeConfiguration } from './tracker/configuration.ts'
-import { restoreMembership } from './confchange/conf-restore.ts'
+import { restoreMembership } from './confchange/conf-changer.ts'
 import { payloadSize } from './entry-size.ts'
-import { hasOwnTerm, isPromise, makeMessage } from './message.ts'
+import { hasExplicitTerm, makeMessage, requiresPersistence } from './message.ts'
 import { RaftLog } from './raft-log.ts'
 import { checkRaftOptions, type RaftOptions } from './raft-options.ts'
 import { ReadOnly } from './read-only.ts'
+import { describeConfiguration } from './tracker/configuration.ts'
 import { ProgressTracker } from './tracker/tracker.ts'
 import type {
   Entry,
   HardState,
   LogStorage,
   Message,
+  MessageKind,
   RaftId,
   ReadState,
   Role,
   SoftState,
 } from './types.ts'
 
+/** The severity of a diagnostic message from the core. */
 export type RaftLogLevel = 'debug' | 'info' | 'warn'
 
+/** What the core needs from its host. `random` spreads the election timeouts. */
 export interface RaftDeps {
   readonly storage: LogStorage
   readonly random: Random
   readonly log?: (level: RaftLogLevel, text: string) => void
 }
 
-/** What a proposer gives; term and index are the leader's to assign. */
+/** A proposed entry, before the leader assigns its term and index. */
 export type EntryDraft = Pick<Entry, 'kind' | 'data'>
 
 /**
- * The state that all roles share, and the transitions between them. What a role does with a message
- * stands in a file of its own (`leader.ts`, `follower.ts` …), as functions over this. Only
- * `RaftNode` is seen from outside of the folder.
+ * The state that all roles share, and the transitions between roles (etcd's `raft` struct). Each
+ * role's message handlers are functions over this state, in `leader.ts`, `candidate.ts` and
+ * `follower.ts`. Code outside this folder uses `RaftNode`.
  */
 export class Raft {
   readonly id: RaftId
@@ -46,27 +49,29 @@ export class Raft {
   vote: RaftId = 0
   role: Role = 'follower'
   lead: RaftId = 0
-  /** Where leadership is being transferred to; 0 when it is not. */
+  /** The target of the leadership transfer in progress, or 0. */
   leadTransferee: RaftId = 0
 
-  /** Ticks since the leader was last heard or, for a leader, since CheckQuorum last looked. */
+  /** Ticks since the last message from the leader. On the leader, since the last quorum check. */
   electionElapsed = 0
   heartbeatElapsed = 0
-  /** In [electionTicks, 2 * electionTicks): so that followers do not campaign all at once. */
+  /** In [electionTicks, 2 × electionTicks), so that followers do not all campaign at once. */
   randomizedElectionTicks = 0
 
-  /** At or beyond the last change of membership that may not have been applied yet. */
+  /** An upper bound on the index of the latest conf change, which may not be applied yet. */
   pendingConfIndex = 0
   uncommittedBytes = 0
 
   reads: ReadOnly = new ReadOnly()
-  /** Reads that came before this leader has committed anything of its own term. */
-  earlyReads: Message[] = []
+  /** Read requests that arrived before this leader committed an entry of its term. */
+  postponedReads: Message[] = []
   readStates: ReadState[] = []
 
-  /** May leave at once. */
+  /** Outgoing messages that may be sent at once. */
   messages: Message[] = []
-  /** Must wait until term, vote and entries of this moment are on disk; some are to ourselves. */
+  /**
+   * Messages that must wait until the term, vote and entries are on disk. Some are to this node.
+   */
   messagesAfterAppend: Message[] = []
 
   constructor(options: RaftOptions, deps: RaftDeps) {
@@ -78,14 +83,14 @@ export class Raft {
     const limits = { maxMessages: options.maxInflightMessages, maxBytes: options.maxInflightBytes }
     this.tracker = new ProgressTracker(limits)
     const { hardState, confState } = deps.storage.initialState()
-    this.tracker.adopt(restoreMembership(confState, limits, this.log.lastIndex))
+    this.tracker.setMembership(restoreMembership(confState, limits, this.log.lastIndex))
     this.#load(hardState)
     if (options.applied !== undefined && options.applied > 0) this.log.appliedTo(options.applied, 0)
     this.becomeFollower(this.term, 0)
     const { last } = this.log
-    this.say(
+    this.trace(
       'info',
-      `starts at term ${this.term} with ${describeConfiguration(this.tracker.configuration)}, ` +
+      `started at term ${this.term} with ${describeConfiguration(this.tracker.configuration)}, ` +
         `commit ${this.log.committed}, log up to ${last.index} of term ${last.term}`,
     )
   }
@@ -106,36 +111,39 @@ export class Raft {
     return { term: this.term, vote: this.vote, commit: this.log.committed }
   }
 
-  /** May become leader: a voter that does not stand on a snapshot still to be written. */
+  /**
+   * Whether this node may become leader: it is a voter and has no snapshot waiting to be written.
+   */
   get isPromotable(): boolean {
     const self = this.tracker.progress.get(this.id)
     return self !== undefined && !self.isLearner && this.log.unstable.snapshot === null
   }
 
-  /** Until then a leader does not know what is committed, and may not answer reads. */
+  /** Until this is true, a leader may not know the latest commit index and must not serve reads. */
   get hasCommittedInTerm(): boolean {
     return this.log.term(this.log.committed) === this.term
   }
 
-  say(level: RaftLogLevel, text: string): void {
+  /** Writes a diagnostic message, prefixed with the node's id in hexadecimal. */
+  trace(level: RaftLogLevel, text: string): void {
     this.#deps.log?.(level, `${this.id.toString(16)} ${text}`)
   }
 
-  /** Queues a message, with our id and term on it, for the next Ready. */
+  /** Sets the sender and term of a message, and queues it for the next Ready. */
   send(message: Message): void {
     const from = message.from === 0 ? this.id : message.from
     const isForwarded = message.kind === 'propose' || message.kind === 'read-index'
-    if (hasOwnTerm(message.kind)) {
-      assert(message.term !== 0, `a ${message.kind} says which term it is for`)
+    if (hasExplicitTerm(message.kind)) {
+      assert(message.term !== 0, `a ${message.kind} must have a term`)
     } else {
-      assert(message.term === 0, `the term of a ${message.kind} is not the sender's to choose`)
+      assert(message.term === 0, `a ${message.kind} must not have a term yet`)
     }
-    const term = hasOwnTerm(message.kind) || isForwarded ? message.term : this.term
+    const term = hasExplicitTerm(message.kind) || isForwarded ? message.term : this.term
     const queued = { ...message, from, term }
-    if (isPromise(message.kind)) {
+    if (requiresPersistence(message.kind)) {
       this.messagesAfterAppend.push(queued)
     } else {
-      assert(message.to !== this.id, `a ${message.kind} to ourselves`)
+      assert(message.to !== this.id, `a ${message.kind} must not be addressed to its sender`)
       this.messages.push(queued)
     }
   }
@@ -144,40 +152,40 @@ export class Raft {
     this.#reset(term)
     this.lead = lead
     this.role = 'follower'
-    this.say('info', `became follower at term ${this.term}`)
+    this.trace('info', `became follower at term ${this.term}`)
   }
 
   becomeCandidate(): void {
-    assert(this.role !== 'leader', 'a leader does not campaign')
+    assert(this.role !== 'leader', 'a leader cannot become a candidate')
     this.#reset(this.term + 1)
     this.vote = this.id
     this.role = 'candidate'
-    this.say('info', `became candidate at term ${this.term}`)
+    this.trace('info', `became candidate at term ${this.term}`)
   }
 
-  /** Asks whether it would win, and changes neither term nor vote by that. */
+  /** Enters the pre-vote phase, which changes neither term nor vote (Raft thesis §9.6). */
   becomePreCandidate(): void {
-    assert(this.role !== 'leader', 'a leader does not campaign')
+    assert(this.role !== 'leader', 'a leader cannot become a candidate')
     this.tracker.resetVotes()
     this.lead = 0
     this.role = 'pre-candidate'
-    this.say('info', `became pre-candidate at term ${this.term}`)
+    this.trace('info', `became pre-candidate at term ${this.term}`)
   }
 
   becomeLeader(): void {
-    assert(this.role !== 'follower', 'a follower campaigns before it leads')
+    assert(this.role !== 'follower', 'a follower cannot become leader directly')
     this.#reset(this.term)
     this.lead = this.id
     this.role = 'leader'
     const self = this.tracker.progress.get(this.id)
-    assert(self !== undefined, 'a leader is a member when it is elected')
+    assert(self !== undefined, 'a new leader must be in the configuration')
     self.becomeReplicate()
     self.isRecentlyActive = true
-    // Any entry of an earlier term may be a change of membership not yet applied.
+    // Any entry of an earlier term may be an unapplied conf change.
     this.pendingConfIndex = this.log.lastIndex
     const isAppended = this.appendEntries([{ kind: 'normal', data: new Uint8Array(0) }])
-    assert(isAppended, 'the empty entry of a new leader is never refused')
-    this.say('info', `became leader at term ${this.term}`)
+    assert(isAppended, 'the empty entry of a new leader must not be dropped')
+    this.trace('info', `became leader at term ${this.term}`)
   }
 
   #reset(term: number): void {
@@ -192,14 +200,14 @@ export class Raft {
     this.randomizedElectionTicks = electionTicks + this.#deps.random.below(electionTicks)
     this.leadTransferee = 0
     this.tracker.resetVotes()
-    this.tracker.restart(this.id, this.log.lastIndex)
+    this.tracker.resetProgress(this.id, this.log.lastIndex)
     this.pendingConfIndex = 0
     this.uncommittedBytes = 0
     this.reads = new ReadOnly()
-    this.earlyReads = []
+    this.postponedReads = []
   }
 
-  /** False when the uncommitted tail has no room for them. */
+  /** Appends entries on the leader. Returns false if they would exceed `maxUncommittedBytes`. */
   appendEntries(drafts: readonly EntryDraft[]): boolean {
     const { lastIndex } = this.log
     const entries = drafts.map(({ kind, data }, at) => ({
@@ -210,30 +218,35 @@ export class Raft {
     }))
     if (!this.#increaseUncommitted(payloadSize(entries))) return false
     this.log.append(entries)
-    // A leader counts itself only once its own write is done: this comes back with `advance`.
+    // The leader counts towards the quorum only after its own write. `advance` delivers this.
     this.send(makeMessage('append-response', this.id, { index: this.log.lastIndex }))
     return true
   }
 
-  /** An empty tail takes any proposal, and an empty proposal always fits. */
+  /** A proposal is always accepted if it is empty, or if nothing is uncommitted. */
   #increaseUncommitted(bytes: number): boolean {
     const after = this.uncommittedBytes + bytes
     const isOver = after > this.options.maxUncommittedBytes
     if (this.uncommittedBytes > 0 && bytes > 0 && isOver) {
-      this.say('warn', 'drops a proposal: too much is uncommitted')
+      this.trace('warn', 'dropped a proposal: too many uncommitted bytes')
       return false
     }
     this.uncommittedBytes = after
     return true
   }
 
-  /** What was appended by earlier leaders was never counted: hence not below zero. */
+  /** Clamps at zero, because entries appended by earlier leaders were never counted. */
   reduceUncommitted(bytes: number): void {
     this.uncommittedBytes = Math.max(0, this.uncommittedBytes - bytes)
   }
 
-  /** True when the commit index moved: then everybody should hear of it. */
+  /** Advances the commit index if possible. If it returns true, the caller should broadcast. */
   maybeCommit(): boolean {
     return this.log.maybeCommit({ term: this.term, index: this.tracker.committed() })
   }
+}
+
+/** The message handlers of one role. The role ignores kinds without a handler. */
+export type Handlers = {
+  readonly [Kind in MessageKind]?: (raft: Raft, message: Message) => void
 }

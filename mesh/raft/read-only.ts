@@ -2,49 +2,51 @@ import { noBytes } from './message.ts'
 import { jointCommitted, type JointVoters } from './tracker/quorum.ts'
 import type { Message, RaftId } from './types.ts'
 
-/** Reads that wait at once; further ones are dropped, and their callers ask again. */
-const maxWaiting = 4096
+/** Further reads are dropped, and their callers retry. */
+const maxPendingReads = 4096
 
-export interface WaitingRead {
+/** A read request that waits for a quorum to confirm the leader. */
+export interface PendingRead {
   readonly request: Message
-  /** The commit index when it was asked for: the answer may not be older. */
+  /** The commit index when the request arrived. The read must reflect at least this index. */
   readonly index: number
 }
 
 /**
- * ReadIndex: a leader answers reads once a quorum has confirmed, by heartbeats sent after they
- * arrived, that it still leads. Reads are numbered; a heartbeat carries the number of the last one,
- * so one round confirms all that wait.
+ * The leader's queue of pending ReadIndex requests. A read is confirmed when a quorum has
+ * acknowledged a heartbeat sent after the read arrived. Reads are numbered and each heartbeat
+ * carries the latest number, so one round confirms all pending reads.
  */
 export class ReadOnly {
   readonly #acks = new Map<RaftId, number>()
-  #waiting: WaitingRead[] = []
+  #pending: PendingRead[] = []
   #confirmed = 0
 
+  /** Queues a read. Returns false if the queue is full. */
   add(request: Message, index: number): boolean {
-    if (this.#waiting.length >= maxWaiting) return false
-    this.#waiting.push({ request, index })
+    if (this.#pending.length >= maxPendingReads) return false
+    this.#pending.push({ request, index })
     return true
   }
 
-  /** What heartbeats carry: empty while nobody waits. */
+  /** Returns the context for the next heartbeat. It is empty if no read is pending. */
   heartbeatContext(): Uint8Array {
-    return this.#waiting.length === 0
+    return this.#pending.length === 0
       ? noBytes
-      : encodeNumber(this.#confirmed + this.#waiting.length)
+      : encodeNumber(this.#confirmed + this.#pending.length)
   }
 
-  /** `from` has seen our heartbeat with that context. */
+  /** Records that `from` responded to a heartbeat with this context. */
   acknowledge(from: RaftId, context: Uint8Array): void {
     if (context.length !== numberBytes) return
     this.#acks.set(from, Math.max(this.#acks.get(from) ?? 0, decodeNumber(context)))
   }
 
-  /** The reads that a quorum has confirmed since the last call. */
-  takeConfirmed(voters: JointVoters): readonly WaitingRead[] {
+  /** Removes and returns the reads that a quorum has confirmed. */
+  takeConfirmed(voters: JointVoters): readonly PendingRead[] {
     const confirmed = jointCommitted(voters, (voter) => this.#acks.get(voter))
     if (confirmed <= this.#confirmed) return []
-    const reads = this.#waiting.splice(0, confirmed - this.#confirmed)
+    const reads = this.#pending.splice(0, confirmed - this.#confirmed)
     this.#confirmed += reads.length
     return reads
   }

@@ -1,15 +1,20 @@
+/** Switches a node to a new configuration, from a committed conf change or from a snapshot. */
 import { assert } from '../base/assert.ts'
-import { ConfChanger } from './confchange/conf-changer.ts'
 import { isLeaveJoint, wantsJoint } from './confchange/conf-change.ts'
-import { restoreMembership } from './confchange/conf-restore.ts'
-import { describeConfiguration } from './tracker/configuration.ts'
-import { isJointVoter } from './tracker/quorum.ts'
+import { ConfChanger, restoreMembership } from './confchange/conf-changer.ts'
 import type { Raft } from './raft.ts'
 import { broadcastAppend, probeAll } from './replication.ts'
-import type { Membership } from './tracker/tracker.ts'
+import { describeConfiguration } from './tracker/configuration.ts'
+import { isJointVoter } from './tracker/quorum.ts'
+import type { RaftMembership } from './tracker/tracker.ts'
 import type { ConfChange, ConfState, RaftId, Snapshot } from './types.ts'
 
-/** A change of membership takes effect when it is applied, on every node at the same index. */
+/**
+ * Applies a committed conf change. As in etcd, a change takes effect when it is applied, not when
+ * it is appended.
+ *
+ * @throws InvariantError if the change is invalid for the current configuration.
+ */
 export function applyConfChange(raft: Raft, change: ConfChange): ConfState {
   const changer = new ConfChanger(raft.tracker, raft.tracker.limits, raft.log.lastIndex)
   const joint = wantsJoint(change)
@@ -18,40 +23,41 @@ export function applyConfChange(raft: Raft, change: ConfChange): ConfState {
     : joint === null
       ? changer.simple(change.changes)
       : changer.enterJoint(joint.autoLeave, change.changes)
-  // Every node applies the same entry to the same membership: one cannot go on where others stop.
-  assert(outcome.kind === 'changed', 'a committed change of membership cannot be applied')
+  // Every node applies the same entry to the same configuration, so all of them fail here or none.
+  assert(outcome.kind === 'changed', 'a committed conf change must be applicable')
   switchTo(raft, outcome.membership)
   return raft.tracker.confState
 }
 
-function switchTo(raft: Raft, membership: Membership): void {
-  raft.tracker.adopt(membership)
-  raft.say('info', `switched to configuration ${describeConfiguration(membership.configuration)}`)
+function switchTo(raft: Raft, membership: RaftMembership): void {
+  raft.tracker.setMembership(membership)
+  raft.trace('info', `switched to configuration ${describeConfiguration(membership.configuration)}`)
   if (raft.role !== 'leader') return
   const self = raft.tracker.progress.get(raft.id)
   if (self === undefined || self.isLearner) {
     if (raft.options.stepDownOnRemoval) raft.becomeFollower(raft.term, 0)
     return
   }
-  // Fewer may be needed now than before.
+  // The quorum may have shrunk, so more entries may be committed now.
   if (raft.maybeCommit()) broadcastAppend(raft)
   else probeAll(raft)
   if (!isJointVoter(membership.configuration, raft.leadTransferee)) raft.leadTransferee = 0
 }
 
 /**
- * Takes over a leader's snapshot; false when there was nothing to take over. etcd takes none that
- * does not name the node itself.
+ * Restores the leader's snapshot on a follower.
+ *
+ * @returns False if it was ignored, for example because the log already covers it.
  */
 export function restoreSnapshot(raft: Raft, snapshot: Snapshot): boolean {
   const { index, term, confState } = snapshot.meta
   if (index <= raft.log.committed) return false
-  assert(raft.role === 'follower', 'only followers take over snapshots')
-  if (!raft.options.acceptsSnapshotOfOthers && !isNamedIn(confState, raft.id)) {
-    raft.say('warn', 'ignores a snapshot of a membership that it is not in')
+  assert(raft.role === 'follower', 'only a follower may restore a snapshot')
+  if (!raft.options.acceptsSnapshotWithoutSelf && !isNamedIn(confState, raft.id)) {
+    raft.trace('warn', 'ignored a snapshot: this node is not in its configuration')
     return false
   }
-  // The log agrees with it already: nothing is lost but the commit index that came too late.
+  // The log already contains the snapshot's last entry, so only the commit index is new.
   if (raft.log.matches({ index, term })) {
     raft.log.commitTo(index)
     return false
@@ -61,6 +67,6 @@ export function restoreSnapshot(raft: Raft, snapshot: Snapshot): boolean {
   return true
 }
 
-/** Who listens from the next configuration on still votes in the outgoing one. */
+/** `learnersNext` needs no check, because its members are also in `votersOutgoing`. */
 const isNamedIn = ({ voters, votersOutgoing, learners }: ConfState, id: RaftId): boolean =>
   [voters, votersOutgoing, learners].some((ids) => ids.includes(id))

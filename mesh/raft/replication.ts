@@ -1,16 +1,20 @@
+/** The messages that a leader sends to replicate its log: appends, snapshots and heartbeats. */
 import { payloadSize } from './entry-size.ts'
 import { makeMessage } from './message.ts'
 import type { Progress } from './tracker/progress.ts'
 import type { Raft } from './raft.ts'
 import type { RaftId } from './types.ts'
 
-/** What a leader sends: appends, snapshots to those who are too far behind, heartbeats. */
-
+/** Sends an append to a peer unless it is paused. An empty append carries the commit index. */
 export function sendAppend(raft: Raft, to: RaftId): void {
   maybeSendAppend(raft, to, { evenIfEmpty: true })
 }
 
-/** An empty append carries the commit index; false when nothing was sent. */
+/**
+ * Sends the next entries to a peer, or a snapshot if they are compacted.
+ *
+ * @returns False if nothing was sent.
+ */
 export function maybeSendAppend(
   raft: Raft,
   to: RaftId,
@@ -22,8 +26,8 @@ export function maybeSendAppend(
   const logTerm = raft.log.term(index)
   if (typeof logTerm !== 'number') return maybeSendSnapshot(raft, to, peer)
 
-  // With a full window only an empty append goes, when a heartbeat answer asks for it: were all the
-  // messages in flight lost, its answer alone would get things moving again.
+  // With a full window only an empty append is sent, after a heartbeat response. If all messages in
+  // flight were lost, the response to that append restarts replication.
   const isFull = peer.state === 'replicate' && peer.inflights.isFull
   const { maxBytesPerMessage } = raft.options
   const entries = isFull ? [] : raft.log.entriesFrom(peer.next, maxBytesPerMessage)
@@ -39,41 +43,42 @@ export function maybeSendAppend(
 
 function maybeSendSnapshot(raft: Raft, to: RaftId, peer: Progress): boolean {
   if (!peer.isRecentlyActive) {
-    raft.say('debug', `sends no snapshot to ${to}, which has not been heard of lately`)
+    raft.trace('debug', `not sending a snapshot to ${to}: it is not recently active`)
     return false
   }
   const { snapshot } = raft.log
   if (snapshot === null) {
-    raft.say('debug', `has no snapshot at hand for ${to}`)
+    raft.trace('debug', `no snapshot is available for ${to}`)
     return false
   }
   const { index, term } = snapshot.meta
-  raft.say('debug', `sends the snapshot at ${index} of term ${term} to ${to}`)
+  raft.trace('debug', `sending the snapshot at index ${index}, term ${term} to ${to}`)
   peer.becomeSnapshot(index)
   raft.send(makeMessage('snapshot', to, { snapshot }))
   return true
 }
 
+/** Calls `sendAppend` for every other member. */
 export function broadcastAppend(raft: Raft): void {
-  for (const id of others(raft)) sendAppend(raft, id)
+  for (const id of otherMembers(raft)) sendAppend(raft, id)
 }
 
-/** Asks for no answer but the pulse, unless reads wait for a quorum to confirm our lead. */
+/** Sends a heartbeat to every other member. Its context identifies the pending reads, if any. */
 export function broadcastHeartbeat(raft: Raft): void {
   const context = raft.reads.heartbeatContext()
   for (const [id, peer] of raft.tracker.progress) {
     if (id === raft.id) continue
-    // Never beyond what the peer is known to hold: its log may differ from ours there.
+    // Do not commit beyond `match`, because the peer's log may conflict with the leader's there.
     const commit = Math.min(peer.match, raft.log.committed)
     raft.send(makeMessage('heartbeat', id, { commit, context }))
     peer.sentCommit(commit)
   }
 }
 
-/** After a change of membership: newcomers need not wait for a heartbeat or a proposal. */
+/** Probes new members after a conf change, so that they need not wait for the next heartbeat. */
 export function probeAll(raft: Raft): void {
-  for (const id of others(raft)) maybeSendAppend(raft, id, { evenIfEmpty: false })
+  for (const id of otherMembers(raft)) maybeSendAppend(raft, id, { evenIfEmpty: false })
 }
 
-const others = (raft: Raft): RaftId[] =>
+const otherMembers = (raft: Raft): RaftId[] =>
   [...raft.tracker.progress.keys()].filter((id) => id !== raft.id)

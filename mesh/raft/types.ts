@@ -1,13 +1,12 @@
-/**
- * Raft in the shape of etcd's: a pure core that is stepped with inputs and answers with `Ready`,
- * what the caller must persist, send and apply, in that order. Ids are positive integers; 0 is none.
- */
+/** The data types of the Raft core, after etcd's `raftpb` package and its `Ready` and `Storage`. */
 
-/** A voter or learner; the product derives it from the node id (`mesh/node`). */
+/** Identifies a voter or learner. It is a positive integer; 0 means none. */
 export type RaftId = number
 
+/** `conf-change` is etcd's version 1 format, which meshd reads but does not write. */
 export type EntryKind = 'normal' | 'conf-change' | 'conf-change-v2'
 
+/** A log entry. The core does not interpret the data of a `normal` entry. */
 export interface Entry {
   readonly term: number
   readonly index: number
@@ -15,14 +14,14 @@ export interface Entry {
   readonly data: Uint8Array
 }
 
-/** What must survive a crash besides the log. */
+/** The state that must be persisted besides the log. */
 export interface HardState {
   readonly term: number
   readonly vote: RaftId
   readonly commit: number
 }
 
-/** Who votes and who listens, also in the middle of a joint change (etcd's ConfState). */
+/** A configuration as stored in snapshots. `votersOutgoing` is empty unless it is joint. */
 export interface ConfState {
   readonly voters: readonly RaftId[]
   readonly votersOutgoing: readonly RaftId[]
@@ -31,31 +30,36 @@ export interface ConfState {
   readonly autoLeave: boolean
 }
 
+/** The last entry that a snapshot covers, and the configuration at that entry. */
 export interface SnapshotMeta {
   readonly index: number
   readonly term: number
   readonly confState: ConfState
 }
 
+/** The serialised state machine, which replaces the log up to `meta.index`. */
 export interface Snapshot {
   readonly meta: SnapshotMeta
   readonly data: Uint8Array
 }
 
+/** `add-node` adds a voter or promotes a learner. `update-node` has no effect in the core. */
 export type ConfChangeKind = 'add-node' | 'remove-node' | 'update-node' | 'add-learner'
 
+/** A change to one member. */
 export interface ConfChangeSingle {
   readonly kind: ConfChangeKind
   readonly node: RaftId
 }
 
-/** etcd's ConfChangeV2; `context` is the caller's and comes back when the change is applied. */
+/** A membership change (etcd's `ConfChangeV2`). `context` is opaque data for the application. */
 export interface ConfChange {
   readonly transition: 'auto' | 'joint-implicit' | 'joint-explicit'
   readonly changes: readonly ConfChangeSingle[]
   readonly context: Uint8Array
 }
 
+/** The equivalents of etcd's `MessageType`. `hup` starts a campaign and `beat` sends heartbeats. */
 export type MessageKind =
   | 'hup'
   | 'beat'
@@ -77,7 +81,7 @@ export type MessageKind =
   | 'pre-vote'
   | 'pre-vote-response'
 
-/** One shape for all messages, as etcd has it; unused fields hold their zero. */
+/** A Raft message. As in etcd, all kinds share one shape, and unused fields are zero. */
 export interface Message {
   readonly kind: MessageKind
   readonly to: RaftId
@@ -94,22 +98,25 @@ export interface Message {
   readonly context: Uint8Array
 }
 
+/** The role of a node in its current term. A learner is a follower. */
 export type Role = 'follower' | 'pre-candidate' | 'candidate' | 'leader'
 
+/** Volatile state that the application may observe. It is not persisted. */
 export interface SoftState {
   readonly lead: RaftId
   readonly role: Role
 }
 
-/** A read asked for with `readIndex(context)` may be answered once `index` is applied. */
+/** The result of `readIndex(context)`. The read may be served once `index` is applied. */
 export interface ReadState {
   readonly index: number
   readonly context: Uint8Array
 }
 
 /**
- * One batch of work, to be done in this order: persist `hardState`, `entries`, `snapshot` (fdatasync
- * when `mustSync`), send `messages`, apply `snapshot`, then `committed`; then call `advance()`.
+ * One batch of work for the caller, in this order: persist `hardState`, `entries` and `snapshot`
+ * (with fdatasync if `mustSync`), send `messages`, apply `snapshot`, apply `committed`, and call
+ * `advance()`.
  */
 export interface Ready {
   readonly softState: SoftState | null
@@ -122,10 +129,10 @@ export interface Ready {
   readonly mustSync: boolean
 }
 
-/** What the core reads of the stable log (etcd's Storage). The caller appends what Ready told it to. */
+/** Read access to the stable log (etcd's `Storage`). The caller writes to it for each Ready. */
 export interface LogStorage {
   initialState(): { hardState: HardState; confState: ConfState }
-  /** Entries in [low, high), at most about `maxBytes` but never none; 'compacted' or 'unavailable' when out of range. */
+  /** Returns the entries in [low, high), limited to `maxBytes` but at least one. */
   entries(
     low: number,
     high: number,
@@ -134,8 +141,9 @@ export interface LogStorage {
   term(index: number): number | 'compacted' | 'unavailable'
   firstIndex(): number
   lastIndex(): number
-  /** The latest snapshot; null when one is not at hand now. */
+  /** Returns the latest snapshot, or null if none is available. */
   snapshot(): Snapshot | null
 }
 
+/** Why a proposal was not accepted. */
 export type ProposalRefusal = 'no-leader' | 'proposal-dropped' | 'too-large'

@@ -2,17 +2,17 @@ import { assert } from '../base/assert.ts'
 import type { Entry, Snapshot } from './types.ts'
 
 /**
- * The end of the log that is not yet known to be on disk: entries from `offset` on, or a snapshot
- * just received. `Ready` hands them out ("in progress"), and they stay here until they are stable,
- * for a newer leader may still replace them.
+ * The tail of the log that is not known to be on disk: the entries from `offset` on, and possibly a
+ * snapshot from the leader. They are "in progress" once a Ready has returned them. They remain here
+ * until they are stable, because a new leader may still replace them.
  */
 export class Unstable {
   #snapshot: Snapshot | null = null
   #isSnapshotInProgress = false
   #entries: readonly Entry[] = []
-  /** The index of the first entry here. */
+  /** The index of the first unstable entry. */
   #offset: number
-  /** Entries before it have been handed out. */
+  /** Entries before this index are in progress. */
   #offsetInProgress: number
 
   constructor(offset: number) {
@@ -44,18 +44,18 @@ export class Unstable {
     return this.#isSnapshotInProgress ? null : this.#snapshot
   }
 
-  /** Undefined when only the stable log knows. */
+  /** Returns undefined if there is no unstable snapshot. */
   firstIndex(): number | undefined {
     return this.#snapshot === null ? undefined : this.#snapshot.meta.index + 1
   }
 
-  /** Undefined when only the stable log knows. */
+  /** Returns undefined if there are no unstable entries and no unstable snapshot. */
   lastIndex(): number | undefined {
     if (this.#entries.length > 0) return this.#offset + this.#entries.length - 1
     return this.#snapshot?.meta.index
   }
 
-  /** Undefined when the entry is not here. */
+  /** Returns undefined if the entry is not unstable. */
   term(index: number): number | undefined {
     if (index >= this.#offset) return this.#entries[index - this.#offset]?.term
     return this.#snapshot?.meta.index === index ? this.#snapshot.meta.term : undefined
@@ -67,13 +67,15 @@ export class Unstable {
     return this.#entries.slice(low - this.#offset, high - this.#offset)
   }
 
-  /** Everything here is being written now. */
+  /** Marks all entries and the snapshot as being written. */
   acceptInProgress(): void {
     this.#offsetInProgress = this.#offset + this.#entries.length
     if (this.#snapshot !== null) this.#isSnapshotInProgress = true
   }
 
-  /** The write up to `index` is done; it counts only if nothing replaced those entries meanwhile. */
+  /**
+   * Drops the entries up to `index` after their write, unless they were replaced in the meantime.
+   */
   stableTo(index: number, term: number): void {
     if (index < this.#offset || this.term(index) !== term) return
     this.#entries = this.#entries.slice(index + 1 - this.#offset)
@@ -99,14 +101,14 @@ export class Unstable {
     const from = entries[0]?.index
     if (from === undefined) return
     if (from <= this.#offset) {
-      // The stable log is cut as well: the caller replaces what it holds from here on.
+      // This also truncates the stable log: the caller overwrites it from this index on.
       this.#entries = entries
       this.#offset = from
       this.#offsetInProgress = from
       return
     }
     this.#entries = [...this.slice(this.#offset, from), ...entries]
-    // What is being written from here on has been replaced and must be written again.
+    // In-progress entries from this index on were replaced, and must be written again.
     this.#offsetInProgress = Math.min(this.#offsetInProgress, from)
   }
 }

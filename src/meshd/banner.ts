@@ -53,7 +53,7 @@ export function printBanner(node: NodeSummary, store: ClusterStore): void {
 
 /** Prints the join commands and the unlock key. Returns false if the catalog lacks them so far. */
 function printSecrets({ view }: ClusterStore, controlAddress: string): boolean {
-  const ca = meshPolicy.authority(view.catalog)
+  const ca = meshPolicy.clusterCa(view.catalog)
   if (ca === null) return false
   const digest = caDigest(ca.caCertificatePem)
   const joinCommand = (secret: string): string =>

@@ -1,5 +1,5 @@
 import type { Json } from '../../mesh/base/json.ts'
-import type { Newcomer } from '../../mesh/catalog/policy.ts'
+import type { JoiningNode } from '../../mesh/catalog/policy.ts'
 import type { NodeDescription } from './docker.ts'
 
 type Facts = Readonly<Record<string, Json>>
@@ -8,7 +8,7 @@ type Facts = Readonly<Record<string, Json>>
  * What a newcomer says of itself, as far as it is a description: whoever has a token may say what
  * it likes, and rules and clients must be able to read it. Its agent tells the rest.
  */
-export function describedBy({ name, description }: Newcomer): NodeDescription {
+export function describedBy({ name, description }: JoiningNode): NodeDescription {
   const { Platform, Resources, Engine, Runtime } = description
   const [platform, resources, engine] = [Platform, Resources, Engine].map(factsOf)
   return {

@@ -1,6 +1,6 @@
-import { ConfChanger, type MembershipChange } from '../../mesh/raft/confchange/conf-changer.ts'
+import { ConfChanger, type ConfChangeResult } from '../../mesh/raft/confchange/conf-changer.ts'
 import { describeConfiguration } from '../../mesh/raft/tracker/configuration.ts'
-import { describePeer } from '../../mesh/raft/describe-raft.ts'
+import { getPeerStatus } from '../../mesh/raft/raft-status.ts'
 import { ProgressTracker } from '../../mesh/raft/tracker/tracker.ts'
 import type { ConfChangeKind, ConfChangeSingle } from '../../mesh/raft/types.ts'
 import type { Case } from './data-driven.ts'
@@ -17,18 +17,18 @@ export class ConfChangeCases {
   run(given: Case): string {
     const changer = new ConfChanger(this.#tracker, limits, this.#lastIndex++)
     const change = perform(changer, given)
-    if (change.kind === 'refused') return `${change.because}\n`
-    this.#tracker.adopt(change.membership)
+    if (change.kind === 'refused') return `${change.reason}\n`
+    this.#tracker.setMembership(change.membership)
     const { configuration, progress } = this.#tracker
     const peers = Array.from(
       progress,
-      ([id, peer]) => `${id}: ${renderPeer(describePeer(id, peer))}\n`,
+      ([id, peer]) => `${id}: ${renderPeer(getPeerStatus(id, peer))}\n`,
     )
     return `${describeConfiguration(configuration)}\n${peers.join('')}`
   }
 }
 
-function perform(changer: ConfChanger, { command, args, input }: Case): MembershipChange {
+function perform(changer: ConfChanger, { command, args, input }: Case): ConfChangeResult {
   const changes = parseConfChanges(input)
   switch (command) {
     case 'simple':
@@ -39,7 +39,7 @@ function perform(changer: ConfChanger, { command, args, input }: Case): Membersh
     }
     case 'leave-joint':
       return changes.length > 0
-        ? { kind: 'refused', because: 'this command takes no input' }
+        ? { kind: 'refused', reason: 'this command takes no input' }
         : changer.leaveJoint()
     default:
       throw new Error(`unknown command ${command}`)

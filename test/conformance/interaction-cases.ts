@@ -77,7 +77,7 @@ const optionsStub: Omit<RaftOptions, 'id'> = {
   stepDownOnRemoval: false,
   disableConfChangeValidation: false,
   disableProposalForwarding: false,
-  acceptsSnapshotOfOthers: false,
+  acceptsSnapshotWithoutSelf: false,
   readOnly: 'safe',
 }
 

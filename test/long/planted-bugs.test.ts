@@ -1,26 +1,23 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bugsInElections } from '../sim/planted/bugs-in-elections.ts'
-import { bugsInSnapshotsAndReads } from '../sim/planted/bugs-in-snapshots-and-reads.ts'
-import { bugsInTheLog } from '../sim/planted/bugs-in-the-log.ts'
-import { hunt } from '../sim/planted/plant.ts'
+import { plantedBugs } from '../sim/planted/bugs.ts'
+import { searchForBug } from '../sim/planted/plant.ts'
 
 const seedsWanted = 3
-/** Of processor time, for each seed that finds the bug. */
+/** The CPU budget for each seed that must find the bug. */
 const cpuSecondsPerSeed = 60
 
-// Two at a time: the hunts are processes of their own, and machines have two cores at least.
+// Each search is a separate process, and test machines have at least two cores.
 test('every planted bug is found by three seeds', { concurrency: 2 }, async (context) => {
-  const bugs = [...bugsInElections, ...bugsInTheLog, ...bugsInSnapshotsAndReads]
-  const hunts = bugs.map((bug) =>
+  const searches = plantedBugs.map((bug) =>
     context.test(bug.name, async () => {
-      const found = await hunt(bug, {
+      const result = await searchForBug(bug, {
         failuresWanted: seedsWanted,
         cpuSeconds: seedsWanted * cpuSecondsPerSeed,
       })
-      const facts = `${found.seeds} seeds in ${found.cpuSeconds} CPU seconds`
-      assert.equal(found.failedSeeds.length, seedsWanted, facts)
+      const summary = `${result.seeds} seeds in ${result.cpuSeconds} CPU seconds`
+      assert.equal(result.failedSeeds.length, seedsWanted, summary)
     }),
   )
-  await Promise.all(hunts)
+  await Promise.all(searches)
 })

@@ -1,7 +1,7 @@
 import type { NodeId } from '../../base/ids.ts'
 import type { ApplyResult, CatalogDelta, CatalogReader, Transaction } from '../../catalog/types.ts'
 import { decodeConfChange } from '../../raft/confchange/conf-change.ts'
-import { isPromise } from '../../raft/message.ts'
+import { requiresPersistence } from '../../raft/message.ts'
 import type { RaftNode } from '../../raft/raft-node.ts'
 import type { Entry, Message, RaftId, Ready, Snapshot, SoftState } from '../../raft/types.ts'
 import type { ConsensusOptions } from './options.ts'
@@ -304,10 +304,10 @@ export class Consensus {
     const ready = this.#raft.ready()
     if (!this.#recovery.isForsaken) this.#noteSoftState(ready.softState)
     // Followers may write at the same time as their leader; nothing of this depends on our disk.
-    this.#sendAll(ready.messages.filter(({ kind }) => !isPromise(kind)))
+    this.#sendAll(ready.messages.filter(({ kind }) => !requiresPersistence(kind)))
     await this.#persist(ready)
     if (this.#isStopped) return false
-    this.#sendAll(ready.messages.filter(({ kind }) => isPromise(kind)))
+    this.#sendAll(ready.messages.filter(({ kind }) => requiresPersistence(kind)))
     if (ready.snapshot !== null) this.#install(ready.snapshot)
     for (const entry of ready.committed) this.#apply(entry)
     this.#reads.answered(ready.readStates)

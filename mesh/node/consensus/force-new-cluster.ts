@@ -38,7 +38,7 @@ export async function surviveAlone(identity: NodeIdentity, deps: MeshNodeDeps): 
   const index = storage.lastIndex() + indexesSkipped
   const term = storage.initialState().hardState.term + 1
   const request = generateId(deps.random)
-  const changes = policy.survive(state.catalog, { node: self, raftId })
+  const changes = policy.forceNewCluster(state.catalog, { node: self, raftId })
   const data = encodeTransaction({ request, atMs: deps.clock.nowMs(), changes })
   const { outcome } = state.apply({ term, index, kind: 'normal', data })
   if (outcome?.result.kind !== 'applied') throw new MeshError({ code: 'recovery/refused' })

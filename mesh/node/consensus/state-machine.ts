@@ -3,7 +3,12 @@ import * as z from 'zod'
 import { isId, nodeId, type NodeId } from '../../base/ids.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { advanceTo, applyTransaction } from '../../catalog/apply-transaction.ts'
-import { Catalog, fromSnapshot, snapshotText, type CatalogSnapshot } from '../../catalog/catalog.ts'
+import {
+  Catalog,
+  fromSnapshot,
+  serializeSnapshot,
+  type CatalogSnapshot,
+} from '../../catalog/catalog.ts'
 import type { ApplyResult, CatalogDelta, Transaction } from '../../catalog/types.ts'
 import type { Entry } from '../../raft/types.ts'
 import { decodeJson, isRefused } from '../../wire/frames.ts'
@@ -78,7 +83,7 @@ export class StateMachine {
   async encode(peers: readonly NodeId[]): Promise<Uint8Array> {
     const pieces: Uint8Array[] = []
     let text = `{"version":1,"peers":${JSON.stringify(peers)},"catalog":`
-    for (const part of snapshotText(this.#catalog)) {
+    for (const part of serializeSnapshot(this.#catalog)) {
       text += part
       if (text.length < pieceLength) continue
       pieces.push(Buffer.from(text))

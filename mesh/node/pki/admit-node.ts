@@ -5,7 +5,7 @@ import { isLoopbackIp } from '../../base/ip-address.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
-import type { ClusterAuthority, MeshPolicy, Newcomer } from '../../catalog/policy.ts'
+import type { ClusterSecrets, MeshPolicy, JoiningNode } from '../../catalog/policy.ts'
 import type { ApplyResult, CatalogReader, Change } from '../../catalog/types.ts'
 import { checkCertificateRequest } from '../../identity/certificate-request.ts'
 import { isSameSecret } from '../../identity/join-token.ts'
@@ -63,7 +63,7 @@ export async function admitNode(
 function whyNotNow({ fault }: MeshError, { secret }: JoinRequest, deps: AdmitDeps): string {
   const { code, unreachable } = fault
   if (code !== 'raft/no-leader') return `${deps.selfName()} could not finish it: ${code}`
-  const authority = deps.policy.authority(deps.catalog())
+  const authority = deps.policy.clusterCa(deps.catalog())
   const isInvited = authority !== null && roleOfSecret(secret, authority) !== null
   const missing = isInvited ? [unreachable].flat().join(', ') : ''
   const what = 'the cluster has no leader now'
@@ -75,9 +75,9 @@ async function admit(
   remoteHost: string,
   deps: AdmitDeps,
 ): Promise<JoinReply> {
-  if (deps.policy.authority(deps.catalog()) === null) return refuse(notHere(deps))
+  if (deps.policy.clusterCa(deps.catalog()) === null) return refuse(notHere(deps))
   await deps.barrier()
-  const authority = deps.policy.authority(deps.catalog())
+  const authority = deps.policy.clusterCa(deps.catalog())
   if (authority === null) return refuse(notHere(deps))
   const role = roleOfSecret(request.secret, authority)
   if (role === null) return refuse('the token is not valid (wrong, or rotated since)')
@@ -134,7 +134,7 @@ function loopbackFault(request: JoinRequest, { policy, catalog }: AdmitDeps): st
 const isLocalOnly = ({ gossipAddress }: { readonly gossipAddress: string }): boolean =>
   isLoopbackIp(parseHostPort(gossipAddress)?.host ?? '')
 
-function roleOfSecret(secret: string, authority: ClusterAuthority): NodeRole | null {
+function roleOfSecret(secret: string, authority: ClusterSecrets): NodeRole | null {
   if (isSameSecret(secret, authority.joinSecrets.manager)) return 'manager'
   if (isSameSecret(secret, authority.joinSecrets.worker)) return 'worker'
   return null
@@ -144,7 +144,7 @@ function describe(
   request: JoinRequest,
   proven: { readonly role: NodeRole; readonly peerId: string; readonly publicKey: Uint8Array },
   random: Random,
-): Newcomer {
+): JoiningNode {
   const node = nodeId(generateId(random))
   return {
     node,

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import type { Clock } from '../../base/clock.ts'
 import { generateId, nodeId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
-import type { ClusterAuthority, MeshPolicy, Newcomer } from '../../catalog/policy.ts'
+import type { ClusterSecrets, MeshPolicy, JoiningNode } from '../../catalog/policy.ts'
 import type { Change } from '../../catalog/types.ts'
 import { assert } from '../../base/assert.ts'
 import { createAuthority, issueCertificate } from '../../identity/certificate-authority.ts'
@@ -37,7 +37,7 @@ export async function foundCluster(
   const proven = checkCertificateRequest(createCertificateRequest(keys))
   assert('peerId' in proven, 'keys prove themselves')
   const subject = { node, clusterId, role: 'manager', ...proven } as const
-  const authority: ClusterAuthority = {
+  const authority: ClusterSecrets = {
     clusterId,
     ...ca,
     joinSecrets: { manager: drawJoinSecret(), worker: drawJoinSecret() },
@@ -54,7 +54,7 @@ export async function foundCluster(
     caCertificatesPem: [ca.caCertificatePem],
     libp2pPrivateKey: keys.libp2pPrivateKey,
   }
-  const founder: Newcomer = {
+  const founder: JoiningNode = {
     ...facts,
     node,
     role: 'manager',
@@ -64,6 +64,6 @@ export async function foundCluster(
   }
   return {
     state: { identity, acquaintance: { gossipKeys: authority.gossipKeys, members: [] } },
-    changes: deps.policy.found(authority, founder, nowMs),
+    changes: deps.policy.bootstrap(authority, founder, nowMs),
   }
 }

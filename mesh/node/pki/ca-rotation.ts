@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
-import type { AuthorityTrust, MeshPolicy, RotationMark } from '../../catalog/policy.ts'
+import type { TrustBundle, MeshPolicy, RotationMark } from '../../catalog/policy.ts'
 import type { ApplyResult, Change } from '../../catalog/types.ts'
 import type { DiscoveryRecord } from '../../discovery/types.ts'
 import { drawJoinSecret } from '../../identity/join-token.ts'
@@ -53,7 +53,7 @@ export class CaRotation {
 
   #check(): void {
     const { standing, policy } = this.#deps
-    const trust = policy.authorityTrust(standing.table.catalog())
+    const trust = policy.trustBundle(standing.table.catalog())
     // A catalog of a former life says what counted then.
     if (trust === null || !standing.isInTouch) return
     this.#follow(trust)
@@ -61,7 +61,7 @@ export class CaRotation {
     this.#goOn(trust)
   }
 
-  #follow({ trustedPem, signerPem, rotation }: AuthorityTrust): void {
+  #follow({ trustedPem, signerPem, rotation }: TrustBundle): void {
     const { standing, log } = this.#deps
     const { identity } = standing
     if (this.#isTrusting || trustedPem.join('') === identity.caCertificatesPem.join('')) return
@@ -78,7 +78,7 @@ export class CaRotation {
   }
 
   /** Once it is so, on the disk too. */
-  #tell({ trustedPem, signerPem, rotation }: AuthorityTrust): void {
+  #tell({ trustedPem, signerPem, rotation }: TrustBundle): void {
     const { standing, discovery } = this.#deps
     const { identity } = standing
     const isDone =
@@ -92,11 +92,11 @@ export class CaRotation {
   }
 
   /** The catalog holds how far it has got, so the next leader goes on with it. */
-  #goOn({ rotation }: AuthorityTrust): void {
+  #goOn({ rotation }: TrustBundle): void {
     const { standing, policy, clock, log, propose } = this.#deps
     const { table } = standing
     if (rotation === null || this.#isTurning || !table.leader().isSelf) return
-    const changes = policy.rotationDue(table.catalog(), {
+    const changes = policy.nextRotationStep(table.catalog(), {
       nowMs: clock.nowMs(),
       markOf: (node) => this.#marks.get(node) ?? null,
       isDown: (node) => !this.#up.has(node),

@@ -1,9 +1,9 @@
-import type { PresentAuthority } from '../../catalog/policy.ts'
+import type { ClusterCa } from '../../catalog/policy.ts'
 import { issueCertificate, type LeafSubject } from '../../identity/certificate-authority.ts'
 
 /** A node's certificate, and what leads from it to authorities that others may know. */
 export function issueChain(
-  { signerPem, caKeyPem, chainPem }: PresentAuthority,
+  { signerPem, caKeyPem, chainPem }: ClusterCa,
   subject: LeafSubject,
   nowMs: number,
   sinceMs?: number,

@@ -67,7 +67,7 @@ function hasOtherRole({ standing, policy }: OpenRenewalsDeps): boolean {
 function otherIssuerCheck({ standing, policy }: OpenRenewalsDeps): () => boolean {
   let verified = { certificatePem: '', signerPem: '', isIssued: false }
   return () => {
-    const signerPem = policy.authorityTrust(standing.table.catalog())?.signerPem
+    const signerPem = policy.trustBundle(standing.table.catalog())?.signerPem
     if (signerPem === undefined) return false
     const { identity } = standing
     const { certificatePem } = identity

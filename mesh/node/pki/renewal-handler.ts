@@ -65,7 +65,7 @@ function answerByCatalog(
 ): RenewalReply {
   const { policy, self } = deps
   const catalog = deps.catalog()
-  const authority = policy.authority(catalog)
+  const authority = policy.clusterCa(catalog)
   if (authority === null || policy.roleOf(catalog, self) !== 'manager') {
     return refuse('this node is not a manager')
   }

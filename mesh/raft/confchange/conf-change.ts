@@ -1,12 +1,12 @@
+/**
+ * Encodes conf changes as entry data, in the protobuf formats of etcd's `ConfChange` (version 1,
+ * one
+ * change) and `ConfChangeV2`. Empty data is the empty change, which leaves a joint configuration.
+ */
 import { noBytes } from '../message.ts'
-import { readVarint, writeVarint } from '../varint.ts'
 import type { ConfChange, ConfChangeKind, ConfChangeSingle, Entry } from '../types.ts'
 
-/**
- * Conf changes as entry data: the protobuf of etcd's ConfChange (version 1, a single change) and
- * ConfChangeV2. The empty entry is the empty change, the way out of a joint configuration.
- */
-
+/** The positions in these lists are etcd's enum values. */
 const kinds: readonly ConfChangeKind[] = ['add-node', 'remove-node', 'update-node', 'add-learner']
 const transitions: readonly ConfChange['transition'][] = [
   'auto',
@@ -14,15 +14,17 @@ const transitions: readonly ConfChange['transition'][] = [
   'joint-explicit',
 ]
 
+/** Whether the change is the empty one, which leaves a joint configuration. */
 export const isLeaveJoint = (change: ConfChange): boolean =>
   change.transition === 'auto' && change.changes.length === 0
 
-/** Null when one step will do; else whether the joint configuration is left without being asked. */
+/** Returns how to enter a joint configuration for the change, or null if it needs none. */
 export function wantsJoint(change: ConfChange): { readonly autoLeave: boolean } | null {
   if (change.transition === 'auto' && change.changes.length <= 1) return null
   return { autoLeave: change.transition !== 'joint-explicit' }
 }
 
+/** Encodes the data of a `conf-change-v2` entry. */
 export function encodeConfChange(change: ConfChange): Uint8Array {
   const bytes: number[] = []
   writeNumber(bytes, 1, transitions.indexOf(change.transition))
@@ -36,7 +38,7 @@ export function encodeConfChange(change: ConfChange): Uint8Array {
   return Uint8Array.from(bytes)
 }
 
-/** For nodes that know only version 1; the product does not write it. */
+/** Encodes the data of a `conf-change` entry. Only tests write this format. */
 export function encodeConfChangeV1(change: ConfChangeSingle, context: Uint8Array): Uint8Array {
   const bytes: number[] = []
   writeNumber(bytes, 2, kinds.indexOf(change.kind))
@@ -45,7 +47,7 @@ export function encodeConfChangeV1(change: ConfChangeSingle, context: Uint8Array
   return Uint8Array.from(bytes)
 }
 
-/** The change that an entry carries; null when it carries none, or one that cannot be read. */
+/** Decodes either format. Returns null for a normal entry and for malformed data. */
 export function decodeConfChange(entry: Pick<Entry, 'kind' | 'data'>): ConfChange | null {
   if (entry.kind === 'normal') return null
   const fields = readFields(entry.data)
@@ -122,7 +124,7 @@ function readFields(bytes: Uint8Array): Field[] | null {
   return fields
 }
 
-/** An absent number is 0, and so is one that is no number: the reader refuses it by its meaning. */
+/** Returns 0 if the field is absent or has another wire type. */
 function numberOf(fields: readonly Field[], tag: number): number {
   const value = fields.findLast((field) => field.tag === tag)?.value
   return typeof value === 'number' ? value : 0
@@ -131,4 +133,31 @@ function numberOf(fields: readonly Field[], tag: number): number {
 function bytesOf(fields: readonly Field[], tag: number): Uint8Array {
   const value = fields.findLast((field) => field.tag === tag)?.value
   return value instanceof Uint8Array ? value : noBytes
+}
+
+/** Varints hold numbers up to 2^53, so the code uses arithmetic and not 32-bit operators. */
+const maxVarintBytes = 8
+
+function writeVarint(into: number[], value: number): void {
+  let rest = value
+  while (rest >= 128) {
+    into.push((rest % 128) + 128)
+    rest = Math.floor(rest / 128)
+  }
+  into.push(rest)
+}
+
+/** Returns the value and its end offset, or null if it is truncated or above 2^53 - 1. */
+function readVarint(
+  bytes: Uint8Array,
+  at: number,
+): { readonly value: number; readonly end: number } | null {
+  let value = 0
+  let weight = 1
+  for (let end = at; end < Math.min(bytes.length, at + maxVarintBytes); end++, weight *= 128) {
+    const byte = bytes[end] ?? 0
+    value += (byte % 128) * weight
+    if (byte < 128) return Number.isSafeInteger(value) ? { value, end: end + 1 } : null
+  }
+  return null
 }

@@ -1,13 +1,20 @@
 import { assert, unreachable } from '../../base/assert.ts'
-import { isJoint, type Configuration } from '../tracker/configuration.ts'
+import {
+  areConfStatesEquivalent,
+  emptyConfiguration,
+  isJoint,
+  toConfState,
+  type Configuration,
+} from '../tracker/configuration.ts'
 import type { InflightLimits } from '../tracker/inflights.ts'
 import { Progress } from '../tracker/progress.ts'
-import type { Membership } from '../tracker/tracker.ts'
-import type { ConfChangeSingle, RaftId } from '../types.ts'
+import type { RaftMembership } from '../tracker/tracker.ts'
+import type { ConfChangeKind, ConfChangeSingle, ConfState, RaftId } from '../types.ts'
 
-export type MembershipChange =
-  | { readonly kind: 'changed'; readonly membership: Membership }
-  | { readonly kind: 'refused'; readonly because: string }
+/** The new membership, or the reason why the change is invalid. */
+export type ConfChangeResult =
+  | { readonly kind: 'changed'; readonly membership: RaftMembership }
+  | { readonly kind: 'refused'; readonly reason: string }
 
 interface Draft {
   readonly incoming: Set<RaftId>
@@ -18,21 +25,24 @@ interface Draft {
   readonly progress: Map<RaftId, Progress>
 }
 
-/** Computes the membership that a change leads to, or says why it may not be made. */
+/**
+ * Computes the membership that results from a conf change, without modifying the current one
+ * (etcd's `confchange.Changer`).
+ */
 export class ConfChanger {
-  readonly #current: Membership
+  readonly #current: RaftMembership
   readonly #limits: InflightLimits
   readonly #lastIndex: number
 
-  /** Peers that join are probed from about `lastIndex` on: the end of the log as it is now. */
-  constructor(current: Membership, limits: InflightLimits, lastIndex: number) {
+  /** @param lastIndex - The end of the local log, where probing of new members starts. */
+  constructor(current: RaftMembership, limits: InflightLimits, lastIndex: number) {
     this.#current = current
     this.#limits = limits
     this.#lastIndex = lastIndex
   }
 
-  /** A change of at most one voter, whose old and new majorities always meet. */
-  simple(changes: readonly ConfChangeSingle[]): MembershipChange {
+  /** Changes at most one voter, so that the old and new majorities overlap (Raft thesis §4.1). */
+  simple(changes: readonly ConfChangeSingle[]): ConfChangeResult {
     if (isJoint(this.#current.configuration)) {
       return refused("can't apply simple config change in joint config")
     }
@@ -45,8 +55,8 @@ export class ConfChanger {
     return changed(draft)
   }
 
-  /** The first half of any larger change: from now on both majorities must agree. */
-  enterJoint(autoLeave: boolean, changes: readonly ConfChangeSingle[]): MembershipChange {
+  /** Enters a joint configuration, in which both majorities must agree (Raft thesis §4.3). */
+  enterJoint(autoLeave: boolean, changes: readonly ConfChangeSingle[]): ConfChangeResult {
     const { configuration } = this.#current
     if (isJoint(configuration)) return refused('config is already joint')
     if (configuration.incoming.size === 0) {
@@ -60,8 +70,10 @@ export class ConfChanger {
     return changed(draft)
   }
 
-  /** The second half: the outgoing majority is dismissed, and demoted voters become learners. */
-  leaveJoint(): MembershipChange {
+  /**
+   * Leaves the joint configuration. Outgoing voters are dropped, and demoted ones become learners.
+   */
+  leaveJoint(): ConfChangeResult {
     if (!isJoint(this.#current.configuration)) return refused("can't leave a non-joint config")
     const draft = this.#draft()
     for (const id of draft.learnersNext) {
@@ -93,7 +105,7 @@ export class ConfChanger {
 
   #apply(draft: Draft, changes: readonly ConfChangeSingle[]): void {
     for (const { kind, node } of changes) {
-      // 0 names nobody: callers cancel a change that they no longer want by zeroing it.
+      // As in etcd, an application cancels a change by setting its node id to 0.
       if (node === 0) continue
       switch (kind) {
         case 'add-node':
@@ -114,7 +126,7 @@ export class ConfChanger {
   }
 
   #makeVoter(draft: Draft, id: RaftId): void {
-    const progress = draft.progress.get(id) ?? this.#join(draft, id, false)
+    const progress = draft.progress.get(id) ?? this.#initProgress(draft, id, false)
     progress.isLearner = false
     draft.learners.delete(id)
     draft.learnersNext.delete(id)
@@ -122,7 +134,7 @@ export class ConfChanger {
   }
 
   #makeLearner(draft: Draft, id: RaftId): void {
-    const progress = draft.progress.get(id) ?? this.#join(draft, id, true)
+    const progress = draft.progress.get(id) ?? this.#initProgress(draft, id, true)
     remove(draft, id)
     draft.progress.set(id, progress)
     if (draft.outgoing.has(id)) {
@@ -133,9 +145,9 @@ export class ConfChanger {
     }
   }
 
-  #join(draft: Draft, id: RaftId, isLearner: boolean): Progress {
+  #initProgress(draft: Draft, id: RaftId, isLearner: boolean): Progress {
     const next = Math.max(this.#lastIndex, 1)
-    // A newcomer counts as active: else CheckQuorum would end the term in which it is added.
+    // A new member starts as active. Otherwise CheckQuorum could depose the leader that adds it.
     const start = { match: 0, next, isLearner, isRecentlyActive: true }
     const progress = new Progress(start, this.#limits)
     draft.progress.set(id, progress)
@@ -147,33 +159,33 @@ function remove(draft: Draft, id: RaftId): void {
   draft.incoming.delete(id)
   draft.learners.delete(id)
   draft.learnersNext.delete(id)
-  // An outgoing voter is still needed, and fed, until the joint configuration is left.
+  // An outgoing voter keeps its progress until the joint configuration is left.
   if (!draft.outgoing.has(id)) draft.progress.delete(id)
 }
 
-function changed(draft: Draft): MembershipChange {
+function changed(draft: Draft): ConfChangeResult {
   const { progress, ...configuration } = draft
   checkMembership({ configuration, progress })
   return { kind: 'changed', membership: { configuration, progress } }
 }
 
-/** How many are in one of the two, but not in both. */
+/** Returns the size of the symmetric difference. */
 const countDifferences = (one: ReadonlySet<RaftId>, other: ReadonlySet<RaftId>): number =>
   countMissing(one, other) + countMissing(other, one)
 
 const countMissing = (these: ReadonlySet<RaftId>, from: ReadonlySet<RaftId>): number =>
   [...these].filter((id) => !from.has(id)).length
 
-const refused = (because: string): MembershipChange => ({ kind: 'refused', because })
+const refused = (reason: string): ConfChangeResult => ({ kind: 'refused', reason })
 
-/** What holds after every change, whoever asked for it. */
-function checkMembership({ configuration, progress }: Membership): void {
+/** Asserts the invariants that hold after every change. */
+function checkMembership({ configuration, progress }: RaftMembership): void {
   const { incoming, outgoing, learners, learnersNext, autoLeave }: Configuration = configuration
   for (const ids of [incoming, outgoing, learners, learnersNext]) {
     for (const id of ids) assert(progress.has(id), `no progress for ${id}`)
   }
   for (const id of learnersNext) {
-    assert(outgoing.has(id), `${id} waits to be a learner, but is no outgoing voter`)
+    assert(outgoing.has(id), `${id} is in learnersNext but is not an outgoing voter`)
     assert(progress.get(id)?.isLearner === false, `${id} still votes, but is marked as learner`)
   }
   for (const id of learners) {
@@ -181,7 +193,48 @@ function checkMembership({ configuration, progress }: Membership): void {
     assert(progress.get(id)?.isLearner === true, `learner ${id} is not marked as one`)
   }
   if (!isJoint(configuration)) {
-    assert(learnersNext.size === 0, 'nobody waits to be a learner outside of a joint configuration')
-    assert(!autoLeave, 'there is nothing to leave outside of a joint configuration')
+    assert(learnersNext.size === 0, 'learnersNext must be empty unless the configuration is joint')
+    assert(!autoLeave, 'autoLeave must be false unless the configuration is joint')
   }
 }
+
+/**
+ * Rebuilds the membership of a stored `ConfState` with the changes that a running node would apply.
+ * If it is joint, the outgoing voters are added one by one, and a joint change leads to the rest.
+ *
+ * @throws InvariantError if `confState` is not a valid configuration.
+ */
+export function restoreMembership(
+  confState: ConfState,
+  limits: InflightLimits,
+  lastIndex: number,
+): RaftMembership {
+  let membership: RaftMembership = { configuration: emptyConfiguration, progress: new Map() }
+  const applyStep = (step: (changer: ConfChanger) => ConfChangeResult): void => {
+    const change = step(new ConfChanger(membership, limits, lastIndex))
+    assert(change.kind === 'changed', `a stored configuration cannot be restored`)
+    membership = change.membership
+  }
+  const incoming: ConfChangeSingle[] = [
+    ...changesOf('remove-node', confState.votersOutgoing),
+    ...changesOf('add-node', confState.voters),
+    ...changesOf('add-learner', confState.learners),
+    ...changesOf('add-learner', confState.learnersNext),
+  ]
+  if (confState.votersOutgoing.length === 0) {
+    for (const change of incoming) applyStep((changer) => changer.simple([change]))
+  } else {
+    for (const change of changesOf('add-node', confState.votersOutgoing)) {
+      applyStep((changer) => changer.simple([change]))
+    }
+    applyStep((changer) => changer.enterJoint(confState.autoLeave, incoming))
+  }
+  assert(
+    areConfStatesEquivalent(confState, toConfState(membership.configuration)),
+    'the restored configuration differs from the stored one',
+  )
+  return membership
+}
+
+const changesOf = (kind: ConfChangeKind, ids: readonly RaftId[]): ConfChangeSingle[] =>
+  ids.map((node) => ({ kind, node }))

@@ -2,16 +2,18 @@ import type { JointVoters } from './quorum.ts'
 import type { ConfState, RaftId } from '../types.ts'
 
 /**
- * Who takes part. While a change is under way (`outgoing` not empty) a voter that becomes a learner
- * waits in `learnersNext`: it still votes with the outgoing majority, and nobody may be both.
+ * The voters and learners of a Raft group (etcd's `tracker.Config`). In a joint configuration a
+ * demoted voter waits in `learnersNext`, because it still votes in the outgoing majority and a node
+ * cannot be both voter and learner.
  */
 export interface Configuration extends JointVoters {
   readonly learners: ReadonlySet<RaftId>
   readonly learnersNext: ReadonlySet<RaftId>
-  /** The leader itself proposes the way out of the joint configuration once it is applied. */
+  /** The leader proposes to leave the joint configuration as soon as it is applied. */
   readonly autoLeave: boolean
 }
 
+/** The configuration of a node that has not joined a group yet. */
 export const emptyConfiguration: Configuration = {
   incoming: new Set(),
   outgoing: new Set(),
@@ -20,23 +22,25 @@ export const emptyConfiguration: Configuration = {
   autoLeave: false,
 }
 
+/** Whether a joint change is in progress. */
 export const isJoint = (configuration: Configuration): boolean => configuration.outgoing.size > 0
 
-/** One voter, alone: what it holds is committed. */
+/** Whether there is a single voter, which is a quorum by itself. */
 export const isSingleton = (configuration: Configuration): boolean =>
   configuration.incoming.size === 1 && configuration.outgoing.size === 0
 
+/** Converts to the stored form, with ids in ascending order. */
 export function toConfState(configuration: Configuration): ConfState {
   return {
-    voters: rising(configuration.incoming),
-    votersOutgoing: rising(configuration.outgoing),
-    learners: rising(configuration.learners),
-    learnersNext: rising(configuration.learnersNext),
+    voters: ascending(configuration.incoming),
+    votersOutgoing: ascending(configuration.outgoing),
+    learners: ascending(configuration.learners),
+    learnersNext: ascending(configuration.learnersNext),
     autoLeave: configuration.autoLeave,
   }
 }
 
-/** The same members, in whatever order. */
+/** Compares two `ConfState`s, ignoring the order of ids. */
 export function areConfStatesEquivalent(one: ConfState, other: ConfState): boolean {
   return (
     areSameIds(one.voters, other.voters) &&
@@ -47,7 +51,7 @@ export function areConfStatesEquivalent(one: ConfState, other: ConfState): boole
   )
 }
 
-/** For logs: `voters=(1 2 3)&&(1) learners=(4) autoleave`, as etcd writes it. */
+/** Formats a configuration as etcd does, such as `voters=(1 2 3)&&(1) learners=(4) autoleave`. */
 export function describeConfiguration(configuration: Configuration): string {
   const { incoming, outgoing, learners, learnersNext, autoLeave } = configuration
   let text = `voters=${describeIds(incoming)}`
@@ -58,11 +62,11 @@ export function describeConfiguration(configuration: Configuration): string {
 }
 
 const areSameIds = (one: readonly RaftId[], other: readonly RaftId[]): boolean =>
-  String(rising(one)) === String(rising(other))
+  String(ascending(one)) === String(ascending(other))
 
-const rising = (ids: Iterable<RaftId>): RaftId[] => [...ids].sort((a, b) => a - b)
+const ascending = (ids: Iterable<RaftId>): RaftId[] => [...ids].sort((a, b) => a - b)
 
 const describeIds = (ids: Iterable<RaftId>): string =>
-  `(${rising(ids)
+  `(${ascending(ids)
     .map((id) => id.toString(16))
     .join(' ')})`

@@ -1,17 +1,18 @@
 import { assert } from '../../base/assert.ts'
 
+/** The size of the replication window for one peer. */
 export interface InflightLimits {
   readonly maxMessages: number
   readonly maxBytes: number
 }
 
 interface Inflight {
-  /** The last entry in the message. */
+  /** The index of the last entry in the message. */
   readonly index: number
   readonly bytes: number
 }
 
-/** Append messages sent to one peer and not yet answered: the window of the replication pipeline. */
+/** The unacknowledged append messages to one peer, which form its flow control window. */
 export class Inflights {
   readonly #limits: InflightLimits
   #messages: Inflight[] = []
@@ -25,26 +26,26 @@ export class Inflights {
     return this.#messages.length
   }
 
-  /** The last message may overshoot the bytes: otherwise one large entry could never be sent. */
+  /** The last message may exceed `maxBytes`. Otherwise a large entry could never be sent. */
   get isFull(): boolean {
     return this.#messages.length >= this.#limits.maxMessages || this.#bytes >= this.#limits.maxBytes
   }
 
   add(index: number, bytes: number): void {
-    assert(!this.isFull, 'nothing is sent to a peer whose window is full')
+    assert(!this.isFull, 'cannot add to a full inflight window')
     this.#messages.push({ index, bytes })
     this.#bytes += bytes
   }
 
-  /** An answer for `index` answers everything before it too. */
+  /** Frees the messages up to `index`, because acknowledgements are cumulative. */
   freeUpTo(index: number): void {
-    let answered = 0
+    let acked = 0
     for (const message of this.#messages) {
       if (message.index > index) break
-      answered++
+      acked++
       this.#bytes -= message.bytes
     }
-    if (answered > 0) this.#messages = this.#messages.slice(answered)
+    if (acked > 0) this.#messages = this.#messages.slice(acked)
   }
 
   reset(): void {

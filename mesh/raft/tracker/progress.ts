@@ -2,12 +2,14 @@ import { InvariantError, unreachable } from '../../base/assert.ts'
 import { Inflights, type InflightLimits } from './inflights.ts'
 
 /**
- * How a leader feeds one peer. `probe`: it does not know where the logs meet, and sends one message
- * a round. `replicate`: it sends ahead, as far as the window allows. `snapshot`: the log no longer
- * reaches back far enough, and appends wait for the snapshot.
+ * How the leader replicates to one peer.
+ * - `probe`: the point where the logs agree is unknown, so it sends one append per heartbeat.
+ * - `replicate`: it pipelines appends, up to the inflight window.
+ * - `snapshot`: the entries are compacted, so appends wait until a snapshot has been sent.
  */
 export type ProgressState = 'probe' | 'replicate' | 'snapshot'
 
+/** The initial values of a `Progress`. */
 export interface ProgressStart {
   readonly match: number
   readonly next: number
@@ -15,18 +17,18 @@ export interface ProgressStart {
   readonly isRecentlyActive: boolean
 }
 
-/** What a leader knows of a peer's log. Always `match < next`. */
+/** The leader's view of one peer's log (etcd's `tracker.Progress`). Invariant: `match < next`. */
 export class Progress {
-  /** The peer's log is known to agree up to here. */
+  /** The highest index at which the peer's log is known to match the leader's. */
   match: number
-  /** The next entry to send; what lies between it and `match` is in flight. */
+  /** The next index to send. Entries between `match` and `next` are in flight. */
   next: number
   state: ProgressState = 'probe'
-  /** The index of the snapshot that is on its way; 0 outside of `snapshot`. */
+  /** The index of the snapshot in flight. It is 0 in other states. */
   pendingSnapshot = 0
-  /** Something was heard of it since CheckQuorum last looked. */
+  /** The peer has responded since the last quorum check. */
   isRecentlyActive: boolean
-  /** Sending waits until the next heartbeat or answer. */
+  /** Appends are paused until the next heartbeat response or append response. */
   isFlowPaused = false
   isLearner: boolean
   readonly inflights: Inflights
@@ -41,7 +43,7 @@ export class Progress {
     this.inflights = inflights instanceof Inflights ? inflights : new Inflights(inflights)
   }
 
-  /** For a membership change that may still be refused; the window is shared. */
+  /** Returns a copy for a conf change that may still be refused. The inflight window is shared. */
   copy(): Progress {
     const copy = new Progress(this, this.inflights)
     copy.state = this.state
@@ -56,11 +58,12 @@ export class Progress {
   }
 
   becomeProbe(): void {
-    // After a snapshot we know that the peer holds all of it, even when it has not said so yet.
-    const held = this.state === 'snapshot' ? Math.max(this.match, this.pendingSnapshot) : this.match
+    // After a snapshot was sent, probe from its index even if the peer has not acknowledged it yet.
+    const knownIndex =
+      this.state === 'snapshot' ? Math.max(this.match, this.pendingSnapshot) : this.match
     this.#enter('probe')
-    this.next = held + 1
-    this.#sentCommit = Math.min(this.#sentCommit, held)
+    this.next = knownIndex + 1
+    this.#sentCommit = Math.min(this.#sentCommit, knownIndex)
   }
 
   becomeReplicate(): void {
@@ -75,7 +78,7 @@ export class Progress {
     this.#sentCommit = index
   }
 
-  /** Accounts for an append message that leaves now. */
+  /** Records that an append with `count` entries was sent. */
   sentEntries(count: number, bytes: number): void {
     switch (this.state) {
       case 'replicate':
@@ -86,11 +89,11 @@ export class Progress {
         this.isFlowPaused = this.inflights.isFull
         return
       case 'probe':
-        // An empty probe does not pause: it only carries the commit index.
+        // An empty append only carries the commit index, so it does not pause the probing.
         if (count > 0) this.isFlowPaused = true
         return
       case 'snapshot':
-        throw new InvariantError('no appends are sent while a snapshot is on its way')
+        throw new InvariantError('cannot send appends while a snapshot is in flight')
       default:
         unreachable(this.state)
     }
@@ -100,12 +103,12 @@ export class Progress {
     this.#sentCommit = commit
   }
 
-  /** Whether a message with this commit index could move the peer's own forward. */
+  /** Whether sending this commit index could advance the peer's commit index. */
   canBumpCommit(commit: number): boolean {
     return commit > this.#sentCommit && this.#sentCommit < this.next - 1
   }
 
-  /** The peer holds everything up to `index`; false when that is old news. */
+  /** Records that the peer has the entries up to `index`. Returns false for a stale response. */
   maybeUpdate(index: number): boolean {
     if (index <= this.match) return false
     this.match = index
@@ -114,7 +117,7 @@ export class Progress {
     return true
   }
 
-  /** The peer refused entries after `rejected`; false when that answers an older message. */
+  /** Lowers `next` after the peer rejected the append after `rejected`. Returns false if stale. */
   maybeDecrease(rejected: number, matchHint: number): boolean {
     if (this.state === 'replicate') {
       if (rejected <= this.match) return false

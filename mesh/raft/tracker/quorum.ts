@@ -1,20 +1,21 @@
 import type { RaftId } from '../types.ts'
 
 /**
- * Majorities. In the middle of a membership change two of them must agree: the incoming and the
- * outgoing voters. Outside of one `outgoing` is empty, and an empty majority agrees to everything.
+ * The voters of a possibly joint configuration. During a membership change a decision needs a
+ * majority of both sets. Otherwise `outgoing` is empty, and an empty set agrees to everything.
  */
 export interface JointVoters {
   readonly incoming: ReadonlySet<RaftId>
   readonly outgoing: ReadonlySet<RaftId>
 }
 
+/** `pending` means that the missing votes can still decide the election. */
 export type VoteResult = 'pending' | 'lost' | 'won'
 
-/** The highest index that a voter is known to hold; undefined when nothing is known. */
+/** Returns the highest index that a voter has acknowledged, or undefined if it is unknown. */
 export type AckedIndex = (voter: RaftId) => number | undefined
 
-/** The highest index that a majority holds; `Infinity` when there are no voters. */
+/** Returns the highest index that a majority has acknowledged, or `Infinity` without voters. */
 export function majorityCommitted(voters: ReadonlySet<RaftId>, ackedIndex: AckedIndex): number {
   if (voters.size === 0) return Infinity
   const indexes = Array.from(voters, (voter) => ackedIndex(voter) ?? 0)
@@ -22,6 +23,7 @@ export function majorityCommitted(voters: ReadonlySet<RaftId>, ackedIndex: Acked
   return indexes[Math.floor(voters.size / 2)] ?? 0
 }
 
+/** Decides an election in one set of voters. An empty set counts as won. */
 export function majorityVote(
   voters: ReadonlySet<RaftId>,
   votes: ReadonlyMap<RaftId, boolean>,
@@ -39,7 +41,7 @@ export function majorityVote(
   return granted + missing >= needed ? 'pending' : 'lost'
 }
 
-/** What both majorities hold. */
+/** Returns the highest index that both majorities have acknowledged. */
 export function jointCommitted(voters: JointVoters, ackedIndex: AckedIndex): number {
   return Math.min(
     majorityCommitted(voters.incoming, ackedIndex),
@@ -47,7 +49,7 @@ export function jointCommitted(voters: JointVoters, ackedIndex: AckedIndex): num
   )
 }
 
-/** Won when both majorities grant, lost as soon as one of them refuses. */
+/** The election is won when both majorities grant, and lost as soon as one cannot. */
 export function jointVote(voters: JointVoters, votes: ReadonlyMap<RaftId, boolean>): VoteResult {
   const incoming = majorityVote(voters.incoming, votes)
   const outgoing = majorityVote(voters.outgoing, votes)
@@ -55,11 +57,12 @@ export function jointVote(voters: JointVoters, votes: ReadonlyMap<RaftId, boolea
   return incoming === 'lost' || outgoing === 'lost' ? 'lost' : 'pending'
 }
 
-/** Everybody who votes, by rising id. */
+/** Returns the voters of both sets in ascending order. */
 export function jointIds(voters: JointVoters): RaftId[] {
   return [...new Set([...voters.incoming, ...voters.outgoing])].sort((a, b) => a - b)
 }
 
+/** Whether `id` is a voter in either set. */
 export function isJointVoter(voters: JointVoters, id: RaftId): boolean {
   return voters.incoming.has(id) || voters.outgoing.has(id)
 }

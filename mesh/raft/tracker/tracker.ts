@@ -4,20 +4,21 @@ import { Progress } from './progress.ts'
 import { jointCommitted, jointVote, type VoteResult } from './quorum.ts'
 import type { ConfState, RaftId } from '../types.ts'
 
-/** Who takes part and how far each of them is: the outcome of a membership change. */
-export interface Membership {
+/** A configuration together with the progress of each of its members. */
+export interface RaftMembership {
   readonly configuration: Configuration
   readonly progress: ReadonlyMap<RaftId, Progress>
 }
 
-export interface VoteTally {
+/** The state of an election. Learners are not counted. */
+export interface VoteCount {
   readonly granted: number
   readonly rejected: number
   readonly result: VoteResult
 }
 
-/** The members, what is known of their logs, and the votes of the election under way. */
-export class ProgressTracker implements Membership {
+/** Tracks the configuration, each member's progress, and the votes of the current election. */
+export class ProgressTracker implements RaftMembership {
   readonly limits: InflightLimits
   #configuration: Configuration = emptyConfiguration
   #progress = new Map<RaftId, Progress>()
@@ -31,7 +32,7 @@ export class ProgressTracker implements Membership {
     return this.#configuration
   }
 
-  /** In the order of ids, which is the order in which messages leave. */
+  /** In ascending id order, so that messages are sent in a deterministic order. */
   get progress(): ReadonlyMap<RaftId, Progress> {
     return this.#progress
   }
@@ -40,13 +41,13 @@ export class ProgressTracker implements Membership {
     return toConfState(this.#configuration)
   }
 
-  adopt(membership: Membership): void {
+  setMembership(membership: RaftMembership): void {
     this.#configuration = membership.configuration
     this.#progress = new Map([...membership.progress].sort(([a], [b]) => a - b))
   }
 
-  /** A new term: nothing is known of any log but our own. */
-  restart(self: RaftId, lastIndex: number): void {
+  /** Resets all progress for a new term, in which only the local log is known. */
+  resetProgress(self: RaftId, lastIndex: number): void {
     for (const [id, { isLearner }] of this.#progress) {
       const match = id === self ? lastIndex : 0
       const start = { match, next: lastIndex + 1, isLearner, isRecentlyActive: false }
@@ -54,7 +55,7 @@ export class ProgressTracker implements Membership {
     }
   }
 
-  /** The highest index that a quorum holds. */
+  /** Returns the highest index that a quorum has acknowledged. */
   committed(): number {
     return jointCommitted(this.#configuration, (id) => this.#progress.get(id)?.match)
   }
@@ -71,12 +72,12 @@ export class ProgressTracker implements Membership {
     this.#votes = new Map()
   }
 
-  /** The first word of a voter counts; a repeated answer changes nothing. */
+  /** Records a voter's first response. Later responses are ignored. */
   recordVote(id: RaftId, isGranted: boolean): void {
     if (!this.#votes.has(id)) this.#votes.set(id, isGranted)
   }
 
-  tallyVotes(): VoteTally {
+  countVotes(): VoteCount {
     let granted = 0
     let rejected = 0
     for (const [id, { isLearner }] of this.#progress) {

@@ -1,5 +1,5 @@
 import { assert } from '../../../mesh/base/assert.ts'
-import type { PresentAuthority } from '../../../mesh/catalog/policy.ts'
+import type { ClusterCa } from '../../../mesh/catalog/policy.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import { createAuthority, crossSign } from '../../../mesh/identity/certificate-authority.ts'
 import {
@@ -23,7 +23,7 @@ export function nextRoot(
   drawn: { readonly id: string; readonly nowMs: number },
 ): NextRoot | ExternalRootError {
   const { id, nowMs } = drawn
-  const present = meshPolicy.authority(catalog)
+  const present = meshPolicy.clusterCa(catalog)
   assert(present !== null, 'a manager knows the authority')
   const next = given === null ? newAuthority(present, nowMs) : readNextAuthority(given, nowMs)
   if ('refused' in next) return next
@@ -42,7 +42,7 @@ export function nextRoot(
   }
 }
 
-function newAuthority({ clusterId }: PresentAuthority, nowMs: number): ExternalRoot {
+function newAuthority({ clusterId }: ClusterCa, nowMs: number): ExternalRoot {
   const signer = createAuthority(clusterId, nowMs)
   return { signer, rootPem: signer.caCertificatePem }
 }

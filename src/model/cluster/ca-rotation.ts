@@ -1,10 +1,10 @@
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import type { Json } from '../../../mesh/base/json.ts'
 import type {
-  AuthorityTrust,
-  PresentAuthority,
+  TrustBundle,
+  ClusterCa,
   RotationMark,
-  RotationSeen,
+  RotationContext,
 } from '../../../mesh/catalog/policy.ts'
 import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
 import type { CaRotation, Cluster } from '../docker.ts'
@@ -47,7 +47,7 @@ export function beginRotation(cluster: Cluster, next: NextRoot, atMs: number): C
 }
 
 /** What managers issue certificates with now; null on a worker. */
-export function presentAuthority(catalog: CatalogReader): PresentAuthority | null {
+export function presentAuthority(catalog: CatalogReader): ClusterCa | null {
   const object = clusterObject(catalog)
   if (object === undefined) return null
   const cluster = bodyOf(object)
@@ -66,7 +66,7 @@ export function presentAuthority(catalog: CatalogReader): PresentAuthority | nul
   }
 }
 
-export function authorityTrust(catalog: CatalogReader): AuthorityTrust | null {
+export function authorityTrust(catalog: CatalogReader): TrustBundle | null {
   const object = clusterObject(catalog)
   if (object === undefined) return null
   const cluster = bodyOf(object)
@@ -79,7 +79,7 @@ export function authorityTrust(catalog: CatalogReader): AuthorityTrust | null {
 }
 
 /** The next step of a rotation, when its time has come. */
-export function rotationDue(catalog: CatalogReader, seen: RotationSeen): Change[] {
+export function rotationDue(catalog: CatalogReader, seen: RotationContext): Change[] {
   const object = clusterObject(catalog)
   if (object === undefined) return []
   const cluster = bodyOf(object)
@@ -95,7 +95,7 @@ export function rotationDue(catalog: CatalogReader, seen: RotationSeen): Change[
   }
 }
 
-function isStepOver(change: CaRotation, catalog: CatalogReader, seen: RotationSeen): boolean {
+function isStepOver(change: CaRotation, catalog: CatalogReader, seen: RotationContext): boolean {
   // A clock that was set back must not hold it up for ever.
   const passedMs = Math.abs(seen.nowMs - change.AtMs)
   if (passedMs < stepMsMin) return false
@@ -112,7 +112,11 @@ const hasTaken = (mark: RotationMark | null, { Id, Step }: CaRotation): boolean 
 
 const withStep = (cluster: Cluster, CaRotation: CaRotation): Cluster => ({ ...cluster, CaRotation })
 
-function completed(cluster: Cluster, change: CaRotation, { joinSecrets }: RotationSeen): Cluster {
+function completed(
+  cluster: Cluster,
+  change: CaRotation,
+  { joinSecrets }: RotationContext,
+): Cluster {
   const { CaRotation: _, CaIntermediatePem: _former, ...rest } = cluster
   const { NextCaKeyPem, ...secrets } = cluster.Secrets
   const { CaCertificatePem, CaIntermediatePem, CrossPem } = change

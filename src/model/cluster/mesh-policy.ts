@@ -1,10 +1,10 @@
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import type { Json, JsonObject } from '../../../mesh/base/json.ts'
 import type {
-  ClusterAuthority,
+  ClusterSecrets,
   MemberAddress,
   MeshPolicy,
-  Newcomer,
+  JoiningNode,
 } from '../../../mesh/catalog/policy.ts'
 import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
@@ -32,19 +32,19 @@ export const meshPolicy: MeshPolicy = {
     const [cluster] = catalog.list('cluster')
     return nodeById(catalog, node) === undefined && (cluster?.updatedAtMs ?? 0) > atMs
   },
-  authority: presentAuthority,
-  authorityTrust,
-  rotationDue,
-  found: (given, founder, atMs) => [
+  clusterCa: presentAuthority,
+  trustBundle: authorityTrust,
+  nextRotationStep: rotationDue,
+  bootstrap: (given, founder, atMs) => [
     createChange('cluster', given.clusterId, clusterClaims, newCluster(given, atMs)),
     ...admit(founder),
   ],
   admit,
-  survive,
+  forceNewCluster: survive,
   gossipKeys,
   beginKeyChange,
-  keyChangeDue,
-  isKeyWorn,
+  nextKeyChangeStep: keyChangeDue,
+  isKeyExpiring: isKeyWorn,
   project: (catalog: CatalogReader, worker: NodeId) => project(catalog, worker),
 }
 
@@ -66,7 +66,7 @@ const defaultClusterSpec: JsonObject = {
   EncryptionConfig: { AutoLockManagers: false },
 }
 
-function newCluster(given: ClusterAuthority, atMs: number): Cluster {
+function newCluster(given: ClusterSecrets, atMs: number): Cluster {
   const cluster: Cluster = {
     Spec: defaultClusterSpec,
     CreatedAt: formatRfc3339(atMs),
@@ -81,7 +81,7 @@ function newCluster(given: ClusterAuthority, atMs: number): Cluster {
   return given.unlockKey === undefined ? cluster : withUnlockKey(cluster, given.unlockKey)
 }
 
-function admit(newcomer: Newcomer): Change[] {
+function admit(newcomer: JoiningNode): Change[] {
   const node = newNode(newcomer)
   return [createChange('node', newcomer.node, nodeClaims(node), node)]
 }
@@ -120,7 +120,7 @@ function asLost(node: Node): Node | null {
 }
 
 /** Its state is unknown until the leader sees it among the members. */
-function newNode(newcomer: Newcomer): Node {
+function newNode(newcomer: JoiningNode): Node {
   return {
     Spec: {
       Labels: {},

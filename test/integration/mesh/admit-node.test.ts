@@ -32,7 +32,7 @@ async function requestOf(host: string): Promise<Request> {
 }
 
 async function worker(cluster: RealNodes) {
-  const authority = meshPolicy.authority(cluster.get(1).view)
+  const authority = meshPolicy.clusterCa(cluster.get(1).view)
   assert.ok(authority !== null)
   const digest = caDigest(authority.caCertificatePem)
   const token = formatJoinToken({ caDigest: digest, secret: authority.joinSecrets.worker })

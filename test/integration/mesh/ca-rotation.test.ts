@@ -36,7 +36,7 @@ test('the authority is replaced again and again while a node is away, and that o
   const away = await nodes.join(3, 'worker')
   const all = [manager, worker]
   const [first = ''] = rootsOf(manager)
-  const secret = meshPolicy.authority(manager.view)?.joinSecrets.worker ?? ''
+  const secret = meshPolicy.clusterCa(manager.view)?.joinSecrets.worker ?? ''
   const token = formatJoinToken({ caDigest: caDigest(first), secret })
   const oldWay = { token, host: nodes.hostOf(1), port: 2377, timeoutMs: 10_000 }
   await waitFor('the worker is fed', () => worker.view.list('node').length === 3)
@@ -56,7 +56,7 @@ test('the authority is replaced again and again while a node is away, and that o
     // Who is down is waited for as long as a restart takes.
     nodes.offsetMs += 20_000
     await waitFor(`the next one issues, round ${round}`, () => {
-      const signer = meshPolicy.authorityTrust(worker.view)?.signerPem ?? before
+      const signer = meshPolicy.trustBundle(worker.view)?.signerPem ?? before
       return signer !== before && all.every(({ node }) => isIssuedWith(node.identity, signer))
     })
     nodes.offsetMs += 20_000
@@ -69,7 +69,7 @@ test('the authority is replaced again and again while a node is away, and that o
     '2 roots, issued by another',
     '1 root, issued by another',
   ])
-  const present = meshPolicy.authority(manager.view)
+  const present = meshPolicy.clusterCa(manager.view)
   assert.ok(present !== null && present.joinSecrets.worker !== secret)
   assert.equal(JSON.stringify(worker.view.list('cluster')).includes('PRIVATE KEY'), false)
 

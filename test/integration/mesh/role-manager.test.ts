@@ -163,7 +163,7 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
     await waitUntil('all managers vote', 10_000, () =>
       [2, 3].every((number) => first.node.isRaftMember(nodes.get(number).node.self)),
     )
-    const authority = meshPolicy.authority(first.view)
+    const authority = meshPolicy.clusterCa(first.view)
     assert.ok(authority !== null)
     for (const number of numbers) {
       const { identity } = nodes.get(number).node

@@ -1,15 +1,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { applyTransaction, type Applied } from '../../../mesh/catalog/apply-transaction.ts'
+import {
+  applyTransaction,
+  type TransactionOutcome,
+} from '../../../mesh/catalog/apply-transaction.ts'
 import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
 import {
   Catalog,
   fromSnapshot,
-  snapshotText,
+  serializeSnapshot,
   type CatalogSnapshot,
 } from '../../../mesh/catalog/catalog.ts'
-import { requestsRemembered } from '../../../mesh/catalog/request-history.ts'
+import { requestWindowEntries } from '../../../mesh/catalog/request-history.ts'
 import type { CatalogReader, Change, NewObject, Transaction } from '../../../mesh/catalog/types.ts'
 
 const object = (id: string, claims: string[] = [], body = 1): NewObject => ({
@@ -28,8 +31,11 @@ const transaction = (request: string, ...changes: Change[]): Transaction => ({
   changes,
 })
 
-function applyAll(transactions: readonly Transaction[], from = Catalog.empty): Applied[] {
-  const steps: Applied[] = []
+function applyAll(
+  transactions: readonly Transaction[],
+  from = Catalog.empty,
+): TransactionOutcome[] {
+  const steps: TransactionOutcome[] = []
   let catalog = from
   for (const each of transactions) {
     const step = applyTransaction(catalog, each, catalog.index + 1)
@@ -40,9 +46,10 @@ function applyAll(transactions: readonly Transaction[], from = Catalog.empty): A
 }
 
 const toSnapshot = (catalog: Catalog): CatalogSnapshot =>
-  JSON.parse([...snapshotText(catalog)].join('')) as CatalogSnapshot
+  JSON.parse([...serializeSnapshot(catalog)].join('')) as CatalogSnapshot
 
-const last = (steps: readonly Applied[]): Catalog => steps.at(-1)?.catalog ?? Catalog.empty
+const last = (steps: readonly TransactionOutcome[]): Catalog =>
+  steps.at(-1)?.catalog ?? Catalog.empty
 
 test('a created object carries the index as version and the leader’s time', () => {
   const { catalog, result } = applyTransaction(
@@ -124,15 +131,15 @@ test('a retried request gets its first result, refused ones too', () => {
 })
 
 test('a request is remembered for the promised number of entries, and not for twice as many', () => {
-  const count = 3 * requestsRemembered
+  const count = 3 * requestWindowEntries
   const many = Array.from({ length: count }, (_, at) => transaction(`r${at}`))
   const steps = applyAll(many)
   const remembers = (after: number, request: number): boolean =>
     steps[after]?.catalog.parts.requests.resultOf(`r${request}`) !== undefined
   for (let request = 0; request < count; request += 997) {
-    const kept = request + requestsRemembered
+    const kept = request + requestWindowEntries
     if (kept < count) assert.ok(remembers(kept, request), `${request} after as many`)
-    const gone = request + 2 * requestsRemembered
+    const gone = request + 2 * requestWindowEntries
     if (gone < count) assert.ok(!remembers(gone, request), `${request} after twice as many`)
   }
 })
@@ -221,7 +228,7 @@ test('law: the same log gives the same catalog, also through a snapshot in its m
       const whole = toSnapshot(last(applyAll([...early, ...late])))
       const saved = JSON.stringify(toSnapshot(last(applyAll(early))))
       const resumed = last([
-        { catalog: fromSnapshot(JSON.parse(saved)) } as Applied,
+        { catalog: fromSnapshot(JSON.parse(saved)) } as TransactionOutcome,
         ...applyAll(late, fromSnapshot(JSON.parse(saved))),
       ])
       assert.deepEqual(toSnapshot(resumed), whole)

@@ -78,7 +78,7 @@ export class RealNodes implements AsyncDisposable {
 
   /** Through node 1. */
   join(number: number, role: NodeRole): Promise<RealNode> {
-    const cluster = meshPolicy.authority(this.get(1).view)
+    const cluster = meshPolicy.clusterCa(this.get(1).view)
     assert.ok(cluster !== null)
     const digest = caDigest(cluster.caCertificatePem)
     const token = formatJoinToken({ caDigest: digest, secret: cluster.joinSecrets[role] })

@@ -100,7 +100,7 @@ export class ControlWorld {
       gossipKeys: [],
     }
     const changes = [
-      ...meshPolicy.found(authority, founder, atMs),
+      ...meshPolicy.bootstrap(authority, founder, atMs),
       ...joiners.flatMap((joiner) => meshPolicy.admit(joiner, atMs)),
     ]
     this.agreement.append({ request: 'founding', atMs, changes })

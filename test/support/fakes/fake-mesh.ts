@@ -14,7 +14,7 @@ import type {
 import type { Member, MemberState } from '../../../mesh/membership/types.ts'
 import { raftIdOf } from '../../../mesh/node/consensus/raft-id.ts'
 import type { LeaderView, NodeRole } from '../../../mesh/node/mesh-node.ts'
-import type { Newcomer } from '../../../mesh/catalog/policy.ts'
+import type { JoiningNode } from '../../../mesh/catalog/policy.ts'
 import type { Node, NodeRecord, Service, Task } from '../../../src/model/docker.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { nodesOf, type NodeView } from '../../../src/model/node-view.ts'
@@ -53,7 +53,7 @@ export class FakeMesh {
     if (founder === undefined) throw new Error('a cluster needs a node')
     this.self = founder.node
     this.leaderId = founder.node
-    this.apply(meshPolicy.found(this.#authority(), founder, clock.nowMs()))
+    this.apply(meshPolicy.bootstrap(this.#authority(), founder, clock.nowMs()))
     for (const joiner of joiners) this.apply(meshPolicy.admit(joiner, clock.nowMs()))
     for (const newcomer of newcomers) this.setMember(newcomer.node, 'alive')
     this.apply(this.#catalog.list('node').map(becomesReady))
@@ -136,7 +136,7 @@ export class FakeMesh {
     }
   }
 
-  #newcomer(name: string, at: number): Newcomer {
+  #newcomer(name: string, at: number): JoiningNode {
     const host = `127.0.0.${at + 1}`
     const node = nodeId(generateId(this.#random))
     return {
@@ -160,7 +160,7 @@ export class FakeMesh {
     }
   }
 
-  #authority(): Parameters<typeof meshPolicy.found>[0] {
+  #authority(): Parameters<typeof meshPolicy.bootstrap>[0] {
     return {
       clusterId: this.clusterId,
       caCertificatePem: 'CERTIFICATE OF THE TEST',

@@ -37,12 +37,12 @@ export const testPolicy: MeshPolicy = {
   members: (catalog) => catalog.list('node').map((object) => addressOf(object.id, object.body)),
   wasWorkerSince: () => false,
   wasRemovedSince: () => false,
-  authority: () => null,
-  authorityTrust: () => null,
-  rotationDue: () => [],
-  found: () => [],
+  clusterCa: () => null,
+  trustBundle: () => null,
+  nextRotationStep: () => [],
+  bootstrap: () => [],
   admit: () => [],
-  survive: (catalog, { node: survivor, raftId }) =>
+  forceNewCluster: (catalog, { node: survivor, raftId }) =>
     catalog.list('node').map(({ id, claims, body }) => {
       const now = id === survivor ? { role: 'manager', raftId } : { role: 'worker' }
       const object = { kind: 'node', id, claims, body: { ...(body as object), ...now } }
@@ -50,8 +50,8 @@ export const testPolicy: MeshPolicy = {
     }),
   gossipKeys: () => null,
   beginKeyChange: () => [],
-  keyChangeDue: () => [],
-  isKeyWorn: () => false,
+  nextKeyChangeStep: () => [],
+  isKeyExpiring: () => false,
   project: (catalog, worker) => [
     ...catalog.list('service'),
     ...catalog.list('task').filter((task) => (task.body as { node: string }).node === worker),

@@ -5,7 +5,7 @@ import { silentLog } from '../../../../mesh/base/log.ts'
 import { applyTransaction } from '../../../../mesh/catalog/apply-transaction.ts'
 import { Catalog } from '../../../../mesh/catalog/catalog.ts'
 import { CatalogView } from '../../../../mesh/catalog/catalog-view.ts'
-import type { ClusterAuthority, Newcomer } from '../../../../mesh/catalog/policy.ts'
+import type { ClusterSecrets, JoiningNode } from '../../../../mesh/catalog/policy.ts'
 import type { CatalogDelta, CatalogReader, Change } from '../../../../mesh/catalog/types.ts'
 import { CatalogFeed } from '../../../../mesh/node/replica/catalog-feed.ts'
 import type { FrameStream, Transport } from '../../../../mesh/transport/transport.ts'
@@ -18,7 +18,7 @@ import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '../../orchestrator/fake-cluster.ts'
 
 const atMs = 1_700_000_000_000
-const authority: ClusterAuthority = {
+const authority: ClusterSecrets = {
   clusterId: 'cluster'.padEnd(25, '0'),
   caCertificatePem: 'the certificate of the authority',
   caKeyPem: 'planted-ca-key',
@@ -26,7 +26,7 @@ const authority: ClusterAuthority = {
   gossipKeys: ['planted-gossip-key'],
 }
 
-function newcomer(name: string, patch: Partial<Newcomer> = {}): Newcomer {
+function newcomer(name: string, patch: Partial<JoiningNode> = {}): JoiningNode {
   return {
     node: nodeId(name.padEnd(25, '0')),
     role: 'manager',
@@ -57,13 +57,13 @@ function write(catalog: Catalog, changes: readonly Change[]): Catalog {
 }
 
 const founded = (): Catalog =>
-  write(Catalog.empty, meshPolicy.found(authority, newcomer('founder'), atMs))
+  write(Catalog.empty, meshPolicy.bootstrap(authority, newcomer('founder'), atMs))
 
 test('a founded cluster has its authority, its first manager and the settings of Docker', () => {
   const catalog = founded()
   const pem = authority.caCertificatePem
   const present = { signerPem: pem, trustedPem: [pem], chainPem: [] }
-  assert.deepEqual(meshPolicy.authority(catalog), { ...authority, ...present })
+  assert.deepEqual(meshPolicy.clusterCa(catalog), { ...authority, ...present })
   assert.equal(meshPolicy.roleOf(catalog, newcomer('founder').node), 'manager')
   assert.deepEqual(meshPolicy.members(catalog), [
     {
@@ -88,7 +88,7 @@ test('a founded cluster has its authority, its first manager and the settings of
 
 test('there is one cluster, and a Raft id belongs to one node', () => {
   const catalog = founded()
-  const again = meshPolicy.found({ ...authority, clusterId: 'other' }, newcomer('second'), atMs)
+  const again = meshPolicy.bootstrap({ ...authority, clusterId: 'other' }, newcomer('second'), atMs)
   const twice = meshPolicy.admit(newcomer('third', { raftId: newcomer('founder').raftId }), atMs)
   for (const changes of [again, twice]) {
     const { result } = applyTransaction(catalog, { request: 'r', atMs, changes }, 2)
@@ -110,7 +110,7 @@ test('two nodes may have the same name, and each has the role it was admitted wi
 /** A cluster with something to hide in every corner. */
 function cluster(): { readonly twin: FakeCluster; readonly catalog: CatalogReader } {
   const twin = new FakeCluster()
-  twin.apply(meshPolicy.found(authority, newcomer('founder'), atMs))
+  twin.apply(meshPolicy.bootstrap(authority, newcomer('founder'), atMs))
   twin.addNode('n1', { labels: { note: 'planted-node-label' } })
   twin.addNode('n2', { labels: { note: 'planted-own-label' } })
   twin.addService('web', {
@@ -214,7 +214,7 @@ test('rules read a projection as they read the whole', () => {
   const projection = new CatalogView()
   const upserts = meshPolicy.project(catalog, idOf('n2'))
   projection.apply({ index: catalog.index, reset: true, upserts, removals: [] })
-  assert.equal(meshPolicy.authority(projection), null)
+  assert.equal(meshPolicy.clusterCa(projection), null)
   assert.equal(clusterOf(projection)?.caCertificatePem, authority.caCertificatePem)
   assert.deepEqual(meshPolicy.members(projection), meshPolicy.members(catalog))
   const web = serviceByName(projection, 'web')
@@ -241,7 +241,7 @@ test('a survivor is the only manager, and nothing else of anybody changes', () =
   const [first, ...others] = nodesOf(before)
   assert.ok(first !== undefined)
   const survivor = { node: nodeId(first.id), raftId: 1234 }
-  const after = write(before, meshPolicy.survive(before, survivor))
+  const after = write(before, meshPolicy.forceNewCluster(before, survivor))
   assert.deepEqual(
     nodesOf(after).map(({ id, role, mesh }) => [id, role, mesh.RaftId]),
     [[first.id, 'manager', 1234], ...others.map(({ id, mesh }) => [id, 'worker', mesh.RaftId])],
@@ -252,7 +252,7 @@ test('a survivor is the only manager, and nothing else of anybody changes', () =
 
 test('who was a worker after a certificate was issued leads with it no more', () => {
   const [boss, helper] = [newcomer('boss'), newcomer('helper', { role: 'worker' })]
-  const catalog = write(write(Catalog.empty, meshPolicy.found(authority, boss, atMs)), [
+  const catalog = write(write(Catalog.empty, meshPolicy.bootstrap(authority, boss, atMs)), [
     ...meshPolicy.admit(helper, atMs),
   ])
   assert.ok(meshPolicy.wasWorkerSince(catalog, helper.node, atMs - 1))

@@ -1,0 +1,101 @@
+/** A plausible mistake in the product's source, as a text replacement. */
+export interface PlantedBug {
+  readonly name: string
+  readonly file: string
+  /** Must occur exactly once in the file. */
+  readonly find: string
+  readonly replace: string
+}
+
+/** Bugs that the Raft simulation must detect. They show that its checks and faults are effective. */
+export const plantedBugs: readonly PlantedBug[] = [
+  {
+    name: 'a vote is not synced to disk',
+    file: 'mesh/raft/raft-node.ts',
+    find: 'entries.length > 0 || hardState.vote !== previous.vote || hardState.term !== previous.term,',
+    replace: 'entries.length > 0,',
+  },
+  {
+    name: 'a vote is granted to a shorter log',
+    file: 'mesh/raft/raft-log.ts',
+    find: 'return candidate.term > last.term || (candidate.term === last.term && candidate.index >= last.index)',
+    replace: 'return candidate.term >= last.term',
+  },
+  {
+    name: 'a leader does not step down for a later term',
+    file: 'mesh/raft/step.ts',
+    find: '  raft.becomeFollower(term, isFromLeader ? from : 0)\n  return true',
+    replace:
+      "  if (raft.role === 'leader') raft.term = term\n  else raft.becomeFollower(term, isFromLeader ? from : 0)\n  return true",
+  },
+  {
+    name: 'one of two joint majorities is enough',
+    file: 'mesh/raft/tracker/quorum.ts',
+    find: "  return incoming === 'lost' || outgoing === 'lost' ? 'lost' : 'pending'",
+    replace:
+      "  return voters.outgoing.size > 0 && (incoming === 'won' || outgoing === 'won') ? 'won' : 'pending'",
+  },
+  {
+    name: 'a node votes twice in one term',
+    file: 'mesh/raft/election.ts',
+    find: 'const canVote = raft.vote === 0 && raft.lead === 0',
+    replace: 'const canVote = raft.lead === 0',
+  },
+  {
+    name: 'an entry of an earlier term commits by counting replicas',
+    file: 'mesh/raft/raft.ts',
+    find: 'return this.log.maybeCommit({ term: this.term, index: this.tracker.committed() })',
+    replace:
+      'const index = this.tracker.committed()\n    return this.log.maybeCommit({ term: Number(this.log.term(index)), index })',
+  },
+  {
+    name: 'a duplicate append truncates later entries',
+    file: 'mesh/raft/raft-log.ts',
+    find: 'if (firstNew >= 0) this.append(entries.slice(firstNew))',
+    replace: 'if (entries.length > 0) this.append(entries.slice(Math.max(0, firstNew)))',
+  },
+  {
+    name: 'a heartbeat commits beyond the match index',
+    file: 'mesh/raft/replication.ts',
+    find: 'const commit = Math.min(peer.match, raft.log.committed)',
+    replace: 'const commit = raft.log.committed',
+  },
+  {
+    name: 'entries are applied before they are durable',
+    file: 'mesh/node/consensus/consensus.ts',
+    find: '    await this.#persist(ready)\n',
+    replace:
+      '    for (const entry of ready.committed) this.#apply(entry)\n    await this.#persist(ready)\n    ;(ready as { committed: readonly Entry[] }).committed = []\n',
+  },
+  {
+    name: 'acknowledgements are sent before the fsync',
+    file: 'mesh/node/consensus/consensus.ts',
+    find: 'this.#sendAll(ready.messages.filter(({ kind }) => !requiresPersistence(kind)))',
+    replace: 'this.#sendAll(ready.messages)',
+  },
+  {
+    name: 'truncated entries reappear after a restart',
+    file: 'mesh/storage/wal-recovery.ts',
+    find: 'this.#entries.length = Math.max(0, entry.index - first.index)\n    this.#entries.push(entry)',
+    replace:
+      'this.#entries.length *= Number(entry.index >= first.index)\n    this.#entries[first === undefined ? 0 : Math.max(0, entry.index - first.index)] = entry',
+  },
+  {
+    name: 'snapshots omit the request history',
+    file: 'mesh/catalog/catalog.ts',
+    find: 'yield* serializeList(catalog.parts.requests.entries())',
+    replace: 'yield* serializeList([])',
+  },
+  {
+    name: 'a stale snapshot is restored',
+    file: 'mesh/raft/reconfiguration.ts',
+    find: '  if (index <= raft.log.committed) return false\n',
+    replace: '',
+  },
+  {
+    name: 'a read is served without a quorum',
+    file: 'mesh/raft/read-index.ts',
+    find: "if (raft.options.readOnly === 'lease-based') {",
+    replace: "if (raft.role === 'leader') {",
+  },
+]
