@@ -1,98 +1,110 @@
 import { hash32 } from '../base/hash.ts'
 import type { NodeId } from '../base/ids.ts'
 import type { Json } from '../base/json.ts'
-import type { DiscoveryOptions } from './options.ts'
-import { jsonBytes, recordBytes, utf8Bytes } from './record-bytes.ts'
-import type { DiscoveryRecord, PublishRefusal } from './types.ts'
-import type { Digest, VersionRange, Summary } from './version-range.ts'
+import { jsonBytes, recordBytes, utf8Bytes, type DiscoveryOptions } from './limits.ts'
+import type {
+  Digest,
+  DigestSummary,
+  DiscoveryRecord,
+  PublishRefusal,
+  VersionRange,
+} from './types.ts'
 import { WriterLog } from './writer-log.ts'
 
-/** Into how many groups the writers are divided, by the hash of their ids. */
+/** Writers are divided into this many groups by the hash of their id. See `Summary`. */
 export const writerGroups = 64
 
-export interface RecordSetGiven {
+export interface RecordSetOptions {
   readonly self: NodeId
-  /** This life of the node: the wall clock when it started, in milliseconds. */
+  /** The wall-clock time at which this process started, in milliseconds. */
   readonly epoch: number
   readonly options: DiscoveryOptions
-  /** Whose records are kept at all. */
+  /** Records are kept only for writers that pass this check. */
   readonly isMember: (node: NodeId) => boolean
 }
 
+/** The outcome of `RecordSet.publish`. */
 export type PublishResult =
   | { readonly kind: 'published'; readonly record: DiscoveryRecord }
   | { readonly kind: 'unchanged' }
-  | { readonly kind: 'refused'; readonly because: PublishRefusal }
+  | { readonly kind: 'refused'; readonly reason: PublishRefusal }
 
-export interface Portion {
+/** Restricts what one anti-entropy response contains. */
+export interface SyncScope {
   readonly maxBytes: number
-  /** Only of writers in these groups; of all when absent. */
+  /** Only writers in these groups. The default is all groups. */
   readonly groups?: ReadonlySet<number>
-  /** Only what this node itself says. */
-  readonly isOwnOnly?: boolean
+  /** Only this node's own records. */
+  readonly isLocalOnly?: boolean
 }
 
-export interface Missing {
-  readonly sections: VersionRange[]
-  readonly isWhole: boolean
+/** The records that a peer lacks. */
+export interface SyncDelta {
+  readonly ranges: VersionRange[]
+  /** False if the byte limit left some writers out. */
+  readonly isComplete: boolean
 }
 
+/** The outcome of `RecordSet.merge`. */
 export type MergeResult =
-  /** Null values are withdrawals. */
+  /** A null value in `changed` means that the key was deleted. */
   | { readonly kind: 'merged'; readonly changed: readonly DiscoveryRecord[] }
   | { readonly kind: 'not-a-member' }
 
 /**
- * What all nodes say of themselves: a map of single-writer logs. Sections may arrive in any order,
- * twice, or not at all; who compares digests and exchanges what is missing ends up with the same map.
+ * The gossiped key-value records of all nodes, as one single-writer log per node.
+ *
+ * It is reconciled by Scuttlebutt anti-entropy (van Renesse et al. 2008). Version ranges may be
+ * reordered, duplicated or lost. Nodes converge by comparing digests and exchanging deltas.
  */
 export class RecordSet {
   readonly #self: NodeId
   readonly #options: DiscoveryOptions
   readonly #isMember: (node: NodeId) => boolean
   readonly #logs = new Map<NodeId, WriterLog>()
-  #own: WriterLog
+  #localLog: WriterLog
 
-  constructor({ self, epoch, options, isMember }: RecordSetGiven) {
+  constructor({ self, epoch, options, isMember }: RecordSetOptions) {
     this.#self = self
     this.#options = options
     this.#isMember = isMember
-    this.#own = new WriterLog(self, epoch, options)
-    this.#logs.set(self, this.#own)
+    this.#localLog = new WriterLog(self, epoch, options)
+    this.#logs.set(self, this.#localLog)
   }
 
-  /** Of this node; changes when an earlier life of it turns out to have been later by the clock. */
+  /** This node's epoch. It changes only through `bumpEpoch`. */
   get epoch(): number {
-    return this.#own.known.epoch
+    return this.#localLog.highWaterMark.epoch
   }
 
-  /** What everybody says now. */
+  /** Returns the live records of all writers. */
   records(): DiscoveryRecord[] {
-    return [...this.#logs.values()].flatMap((log) => log.alive())
+    return [...this.#logs.values()].flatMap((log) => log.liveRecords())
   }
 
-  /** Of the writers in these groups; of all when absent. */
+  /** Returns the high-water marks of the writers in `groups`, or of all writers. */
   digest(groups?: ReadonlySet<number>): Digest {
-    return this.#logsIn(groups).map(([, { known }]) => known)
+    return this.#logsIn(groups).map(([, { highWaterMark }]) => highWaterMark)
   }
 
-  summary(salt: number): Summary {
+  /** Returns one salted checksum of the digest for each group of writers. */
+  summary(salt: number): DigestSummary {
     const sums = Array.from({ length: writerGroups }, () => 0)
-    for (const [, { known }] of this.#logs) {
-      const { node, epoch, through } = known
+    for (const [, { highWaterMark }] of this.#logs) {
+      const { node, epoch, through } = highWaterMark
       const group = groupOf(node)
       sums[group] = ((sums[group] ?? 0) + hash32(`${node} ${epoch} ${through} ${salt}`)) % 2 ** 32
     }
     return { salt, sums }
   }
 
-  /** Groups of which somebody with this summary knows something else. */
-  differences({ salt, sums }: Summary): number[] {
+  /** Returns the groups in which a peer's summary differs from the local one. */
+  differingGroups({ salt, sums }: DigestSummary): number[] {
     return this.summary(salt).sums.flatMap((sum, group) => (sum === sums[group] ? [] : [group]))
   }
 
-  /** Writers of whom something in between was lost. */
-  gaps(): NodeId[] {
+  /** Returns the writers for which some versions are missing below a received one. */
+  writersWithGaps(): NodeId[] {
     return [...this.#logs].filter(([, log]) => log.hasGap).map(([node]) => node)
   }
 
@@ -100,79 +112,89 @@ export class RecordSet {
     return this.#logs.get(writer)?.hasGap === true
   }
 
-  /** Says something of this node, or (null) no longer. */
+  /** Sets one of this node's records. A null value deletes it. */
   publish(key: string, value: Json, nowMs: number): PublishResult {
     const { maxKeyBytes, maxValueBytes } = this.#options
-    if (utf8Bytes(key) > maxKeyBytes) return { kind: 'refused', because: 'key-too-long' }
-    if (jsonBytes(value) > maxValueBytes) return { kind: 'refused', because: 'value-too-long' }
-    if (isSame(this.#own.value(key), value)) return { kind: 'unchanged' }
-    if (!this.#own.hasRoom(key, value)) return { kind: 'refused', because: 'full' }
-    return { kind: 'published', record: this.#own.append(key, value, nowMs) }
+    if (utf8Bytes(key) > maxKeyBytes) return { kind: 'refused', reason: 'key-too-long' }
+    if (jsonBytes(value) > maxValueBytes) return { kind: 'refused', reason: 'value-too-long' }
+    if (isJsonEqual(this.#localLog.value(key), value)) return { kind: 'unchanged' }
+    if (!this.#localLog.hasCapacity(key, value)) return { kind: 'refused', reason: 'full' }
+    return { kind: 'published', record: this.#localLog.append(key, value, nowMs) }
   }
 
-  /** This node's news after `since`, in pieces to send; one empty piece when there are none. */
-  ownNews(since: number, maxBytes: number): VersionRange[] {
-    return this.#own.newsSince(since, maxBytes)
+  /**
+   * Returns this node's changes after version `since`, split for broadcast. With no changes, it
+   * returns one empty range.
+   */
+  localChangesSince(since: number, maxBytes: number): VersionRange[] {
+    return this.#localLog.changesSince(since, maxBytes)
   }
 
-  merge(section: VersionRange, nowMs: number): MergeResult {
-    if (section.node === this.#self) {
-      return { kind: 'merged', changed: this.outlive(section.epoch, nowMs) }
+  /** Applies a received range. A range of this node's own records can only bump its epoch. */
+  merge(range: VersionRange, nowMs: number): MergeResult {
+    if (range.node === this.#self) {
+      return { kind: 'merged', changed: this.bumpEpoch(range.epoch, nowMs) }
     }
-    if (!this.#isMember(section.node)) return { kind: 'not-a-member' }
-    const log =
-      this.#logs.get(section.node) ?? new WriterLog(section.node, section.epoch, this.#options)
-    this.#logs.set(section.node, log)
-    return { kind: 'merged', changed: log.merge(section, nowMs) }
+    if (!this.#isMember(range.node)) return { kind: 'not-a-member' }
+    const log = this.#logs.get(range.node) ?? new WriterLog(range.node, range.epoch, this.#options)
+    this.#logs.set(range.node, log)
+    return { kind: 'merged', changed: log.merge(range, nowMs) }
   }
 
   /**
-   * Somebody has heard us in this epoch. If that was a life with a clock ahead of ours, nobody would
-   * believe this one: it moves to the epoch after, and says everything again.
+   * Moves past `observedEpoch` if a peer knows this node under a later epoch. That happens when the
+   * clock went back across a restart, and peers would then ignore all new records.
+   *
+   * @returns This node's records, republished in the new epoch, or nothing if the epoch is kept.
    */
-  outlive(heardEpoch: number, nowMs: number): DiscoveryRecord[] {
-    if (heardEpoch <= this.epoch) return []
-    const said = this.#own.alive()
-    this.#own = new WriterLog(this.#self, heardEpoch + 1, this.#options)
-    this.#logs.set(this.#self, this.#own)
-    return said.map(({ key, value }) => this.#own.append(key, value, nowMs))
+  bumpEpoch(observedEpoch: number, nowMs: number): DiscoveryRecord[] {
+    if (observedEpoch <= this.epoch) return []
+    const live = this.#localLog.liveRecords()
+    this.#localLog = new WriterLog(this.#self, observedEpoch + 1, this.#options)
+    this.#logs.set(this.#self, this.#localLog)
+    return live.map(({ key, value }) => this.#localLog.append(key, value, nowMs))
   }
 
   /**
-   * What somebody with this digest misses: whole sections, as many as `maxBytes` hold, but at least
-   * one. `isWhole` when that was all.
+   * Returns what a peer with `digest` lacks: as many complete ranges as fit into `maxBytes`, but at
+   * least one.
    */
-  missingFor(digest: Digest, { maxBytes, groups, isOwnOnly }: Portion): Missing {
-    const theirs = new Map(digest.map((known) => [known.node, known]))
-    const sections: VersionRange[] = []
+  deltaFor(digest: Digest, { maxBytes, groups, isLocalOnly }: SyncScope): SyncDelta {
+    const theirs = new Map(digest.map((mark) => [mark.node, mark]))
+    const ranges: VersionRange[] = []
     let bytes = 0
     for (const [node, log] of this.#logsIn(groups)) {
-      if (isOwnOnly === true && node !== this.#self) continue
-      const section = log.missingFor(theirs.get(node))
-      if (section === null) continue
-      for (const { key, value } of section.records) bytes += recordBytes(key, value)
-      if (bytes > maxBytes && sections.length > 0) return { sections, isWhole: false }
-      sections.push(section)
+      if (isLocalOnly === true && node !== this.#self) continue
+      const range = log.deltaFor(theirs.get(node))
+      if (range === null) continue
+      for (const { key, value } of range.records) bytes += recordBytes(key, value)
+      if (bytes > maxBytes && ranges.length > 0) return { ranges, isComplete: false }
+      ranges.push(range)
     }
-    return { sections, isWhole: true }
+    return { ranges, isComplete: true }
   }
 
-  /** The passing of time, about once a second: what is over is dropped, and who is no member. */
+  /**
+   * Expires tombstones, records of old epochs, and writers that are no longer members. Call it
+   * about once a second.
+   *
+   * @returns The deleted records, with null values.
+   */
   tick(nowMs: number): DiscoveryRecord[] {
-    const withdrawn: DiscoveryRecord[] = []
+    const deleted: DiscoveryRecord[] = []
     for (const [node, log] of this.#logs) {
-      if (node !== this.#self && !this.#isMember(node)) withdrawn.push(...this.forget(node))
-      else withdrawn.push(...log.tick(nowMs))
+      if (node !== this.#self && !this.#isMember(node)) deleted.push(...this.forget(node))
+      else deleted.push(...log.tick(nowMs))
     }
-    return withdrawn
+    return deleted
   }
 
-  /** Drops everything a node said; its records come back as withdrawals. */
+  /** Drops all records of `node`, and returns them with null values. */
   forget(node: NodeId): DiscoveryRecord[] {
     const log = this.#logs.get(node)
     if (log === undefined || node === this.#self) return []
     this.#logs.delete(node)
-    return log.alive().map((record) => ({ ...record, value: null }))
+    return log.liveRecords().map((record) => ({ ...record, value: null }))
   }
 
   #logsIn(groups: ReadonlySet<number> | undefined): [NodeId, WriterLog][] {
@@ -181,6 +203,8 @@ export class RecordSet {
   }
 }
 
+/** Returns the summary group of a writer. */
 export const groupOf = (node: NodeId): number => hash32(node) % writerGroups
 
-const isSame = (left: Json, right: Json): boolean => JSON.stringify(left) === JSON.stringify(right)
+const isJsonEqual = (left: Json, right: Json): boolean =>
+  JSON.stringify(left) === JSON.stringify(right)

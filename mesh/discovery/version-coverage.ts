@@ -1,46 +1,51 @@
-interface Stretch {
+/** The versions in (since, through]. */
+interface Interval {
   readonly since: number
   readonly through: number
 }
 
-/** Which versions of a writer are accounted for: all up to `through`, and stretches further on. */
+/**
+ * Tracks which versions of one writer have been received: all up to a high-water mark, and some
+ * intervals beyond it, like TCP's cumulative ACK with SACK blocks.
+ */
 export class VersionCoverage {
-  readonly #maxStretches: number
+  readonly #maxIntervals: number
   #through = 0
-  #ahead: Stretch[] = []
+  #ahead: Interval[] = []
 
-  constructor(maxStretches: number) {
-    this.#maxStretches = maxStretches
+  constructor(maxIntervals: number) {
+    this.#maxIntervals = maxIntervals
   }
 
+  /** The high-water mark. No version up to it is missing. */
   get through(): number {
     return this.#through
   }
 
-  /** Something in between was lost. */
+  /** Whether a version is missing between the high-water mark and a later interval. */
   get hasGap(): boolean {
     return this.#ahead.length > 0
   }
 
-  /** Everything in (since, through] is accounted for. */
+  /** Marks the versions in (since, through] as received. */
   cover(since: number, through: number): void {
-    const stretches = [...this.#ahead, { since, through }]
-    stretches.sort((left, right) => left.since - right.since)
+    const intervals = [...this.#ahead, { since, through }]
+    intervals.sort((left, right) => left.since - right.since)
     this.#ahead = []
-    for (const stretch of stretches) this.#extend(stretch)
-    // What does not fit is only asked for again.
-    this.#ahead.splice(this.#maxStretches)
+    for (const interval of intervals) this.#extend(interval)
+    // Dropping an interval is safe. It is only requested again.
+    this.#ahead.splice(this.#maxIntervals)
   }
 
-  /** Stretches come in order: the next one begins after, or within, the last. */
-  #extend({ since, through }: Stretch): void {
+  /** Adds an interval. Calls must be ordered by `since`. */
+  #extend({ since, through }: Interval): void {
     const last = this.#ahead.at(-1)
     if (since <= this.#through) this.#through = Math.max(this.#through, through)
     else if (last === undefined || since > last.through) this.#ahead.push({ since, through })
     else this.#ahead.splice(-1, 1, { ...last, through: Math.max(last.through, through) })
   }
 
-  restart(): void {
+  reset(): void {
     this.#through = 0
     this.#ahead = []
   }

@@ -1,81 +1,99 @@
 import type { NodeId } from '../base/ids.ts'
 import type { MemberUpdate } from './message.ts'
 
-interface Waiting {
-  readonly rumour: MemberUpdate
+interface QueuedUpdate {
+  readonly update: MemberUpdate
   readonly bytes: number
-  sent: number
+  transmits: number
 }
 
 /**
- * What is still to be told. A rumour rides on every message until it has been sent often enough; the
- * least told one goes first, so fresh news never waits behind old.
+ * The member updates that this node still has to gossip, like memberlist's `TransmitLimitedQueue`.
+ *
+ * An update is piggybacked on outgoing messages until it reaches the retransmit limit. The least
+ * transmitted update goes first, so a new update never waits behind an old one.
  */
 export class BroadcastQueue {
   readonly #capacity: number
-  readonly #bytesOf: (rumour: MemberUpdate) => number
-  #waiting: Waiting[] = []
+  readonly #bytesOf: (update: MemberUpdate) => number
+  #queued: QueuedUpdate[] = []
 
-  constructor(capacity: number, bytesOf: (rumour: MemberUpdate) => number) {
+  constructor(capacity: number, bytesOf: (update: MemberUpdate) => number) {
     this.#capacity = capacity
     this.#bytesOf = bytesOf
   }
 
   get length(): number {
-    return this.#waiting.length
-  }
-
-  /** Whether something was never told: news that should not wait for its turn. */
-  get hasNews(): boolean {
-    return this.#waiting[0]?.sent === 0
-  }
-
-  /** Replaces what it makes obsolete; accusations of one suspect by several accusers all count. */
-  add(rumour: MemberUpdate): void {
-    this.#waiting = this.#waiting.filter(({ rumour: old }) => !isObsolete(old, rumour))
-    this.#waiting.unshift({ rumour, bytes: this.#bytesOf(rumour), sent: 0 })
-    // The tail has been told most often.
-    if (this.#waiting.length > this.#capacity) this.#waiting.pop()
-  }
-
-  dropAbout(node: NodeId): void {
-    this.#waiting = this.#waiting.filter(({ rumour }) => rumour.node !== node)
+    return this.#queued.length
   }
 
   /**
-   * As many as fit into `budgetBytes`, `first` before the others; `first` is not counted as told,
-   * since it is said to one member only.
+   * Whether an update was never transmitted. It should be sent without waiting for the gossip
+   * period.
    */
-  take(budgetBytes: number, first: readonly MemberUpdate[], limit: number): MemberUpdate[] {
+  get hasUnsent(): boolean {
+    return this.#queued[0]?.transmits === 0
+  }
+
+  /**
+   * Queues `update` and drops the updates that it invalidates. Suspicions of one member by
+   * different nodes are all kept, because each is a confirmation.
+   */
+  add(update: MemberUpdate): void {
+    this.#queued = this.#queued.filter(({ update: old }) => !isObsolete(old, update))
+    this.#queued.unshift({ update, bytes: this.#bytesOf(update), transmits: 0 })
+    // The last update has the most transmits.
+    if (this.#queued.length > this.#capacity) this.#queued.pop()
+  }
+
+  removeFor(node: NodeId): void {
+    this.#queued = this.#queued.filter(({ update }) => update.node !== node)
+  }
+
+  /**
+   * Returns as many updates as fit into `budgetBytes`, and counts a transmit for each.
+   *
+   * @param priority - Updates for this recipient only. They go first, and are not counted.
+   * @param limit - An update leaves the queue after this many transmits.
+   */
+  take(budgetBytes: number, priority: readonly MemberUpdate[], limit: number): MemberUpdate[] {
     const taken: MemberUpdate[] = []
-    let leftBytes = budgetBytes
-    for (const rumour of first) {
-      const bytes = this.#bytesOf(rumour)
-      if (bytes > leftBytes) continue
-      taken.push(rumour)
-      leftBytes -= bytes
+    let remainingBytes = budgetBytes
+    for (const update of priority) {
+      const bytes = this.#bytesOf(update)
+      if (bytes > remainingBytes) continue
+      taken.push(update)
+      remainingBytes -= bytes
     }
-    for (const waiting of this.#waiting) {
-      if (waiting.bytes > leftBytes || isTold(waiting.rumour, first)) continue
-      taken.push(waiting.rumour)
-      leftBytes -= waiting.bytes
-      waiting.sent++
+    for (const queued of this.#queued) {
+      if (queued.bytes > remainingBytes || isCoveredBy(queued.update, priority)) continue
+      taken.push(queued.update)
+      remainingBytes -= queued.bytes
+      queued.transmits++
     }
-    this.#settle(limit)
+    this.#prune(limit)
     return taken
   }
 
-  #settle(limit: number): void {
-    this.#waiting = this.#waiting.filter(({ sent }) => sent < limit)
-    this.#waiting.sort((left, right) => left.sent - right.sent)
+  #prune(limit: number): void {
+    this.#queued = this.#queued.filter(({ transmits }) => transmits < limit)
+    this.#queued.sort((left, right) => left.transmits - right.transmits)
   }
 }
 
-function isObsolete(old: MemberUpdate, fresh: MemberUpdate): boolean {
-  if (old.node !== fresh.node) return false
-  if (old.kind !== 'suspect' || fresh.kind !== 'suspect') return true
-  return old.by === fresh.by || old.incarnation < fresh.incarnation
+function isObsolete(old: MemberUpdate, newer: MemberUpdate): boolean {
+  if (old.node !== newer.node) return false
+  if (old.kind !== 'suspect' || newer.kind !== 'suspect') return true
+  return old.by === newer.by || old.incarnation < newer.incarnation
 }
 
-const isTold = (rumour: MemberUpdate, first: readonly MemberUpdate[]): boolean =>
-  first.some((told) => told.node === rumour.node && told.kind === rumour.kind)
+const isCoveredBy = (update: MemberUpdate, priority: readonly MemberUpdate[]): boolean =>
+  priority.some((other) => other.node === update.node && other.kind === update.kind)
+
+/**
+ * How many times each member transmits an update, so that it reaches all members with high
+ * probability (SWIM §4.1).
+ */
+export function retransmitLimit(mult: number, members: number): number {
+  return mult * Math.ceil(Math.log10(members + 1))
+}

@@ -1,37 +1,42 @@
 /**
- * Lifeguard's local health multiplier: who hears nobody should first doubt himself. A node in doubt
- * probes more slowly and waits longer, so that it accuses fewer of the innocent.
+ * Lifeguard's Local Health Multiplier (Dadgar, Phillips and Currey 2018), which memberlist calls
+ * awareness.
+ *
+ * A node that receives no acks, or whose event loop is late, may itself be the problem. It then
+ * probes less often and waits longer, so that it suspects fewer healthy members.
  */
 export class LocalHealth {
-  readonly #worst: number
+  readonly #maxScore: number
   readonly #stallStepMs: number
   #probeScore = 0
   #stallScore = 0
 
-  /** `stallStepMs`: an event loop that is late by so much costs one point. */
+  /** @param stallStepMs - Each multiple of this much event loop delay adds one point. */
   constructor(levels: number, stallStepMs: number) {
-    this.#worst = levels - 1
+    this.#maxScore = levels - 1
     this.#stallStepMs = stallStepMs
   }
 
-  /** 0 is well. */
+  /** From 0 (healthy) to `levels - 1`. */
   get score(): number {
-    return Math.min(this.#worst, this.#probeScore + this.#stallScore)
+    return Math.min(this.#maxScore, this.#probeScore + this.#stallScore)
   }
 
-  stretch(durationMs: number): number {
+  /** Multiplies a timeout or period by `score + 1`. */
+  scale(durationMs: number): number {
     return durationMs * (this.score + 1)
   }
 
-  worsen(points: number): void {
-    this.#probeScore = Math.min(this.#worst, this.#probeScore + points)
+  penalize(points: number): void {
+    this.#probeScore = Math.min(this.#maxScore, this.#probeScore + points)
   }
 
-  improve(): void {
+  reward(): void {
     this.#probeScore = Math.max(0, this.#probeScore - 1)
   }
 
-  stalled(delayMs: number): void {
-    this.#stallScore = Math.min(this.#worst, Math.floor(delayMs / this.#stallStepMs))
+  /** Replaces the previous sample of the event loop delay. */
+  recordStall(delayMs: number): void {
+    this.#stallScore = Math.min(this.#maxScore, Math.floor(delayMs / this.#stallStepMs))
   }
 }

@@ -3,28 +3,32 @@ import { shuffled, type Random } from '../base/random.ts'
 import type { MemberUpdate } from './message.ts'
 import type { Member, MemberMeta, MemberState } from './types.ts'
 
-/** What we know of a member, and how we came to know it. */
+/** The local state of one member: the gossiped fields, and what this node's own probes found. */
 export interface MemberEntry {
   readonly id: NodeId
   state: MemberState
   incarnation: number
   meta: MemberMeta
   sinceMs: number
-  /** When we last had proof that messages go there and back. */
-  heardMs: number
-  /** Who accuses it of the present incarnation; empty unless it is suspect. */
-  readonly accusers: Set<NodeId>
-  /** When we look after it again while it is suspect. */
-  lookAgainMs: number
-  /** What our own ping and our redial met since we last heard of it. */
+  /** Monotonic time of the last proof that messages travel in both directions. */
+  lastAckMs: number
+  /** The nodes that suspect the current incarnation. Empty unless the state is `suspect`. */
+  readonly suspectedBy: Set<NodeId>
+  /** Monotonic time at which a suspect is probed again. */
+  nextProbeMs: number
+  /** Whether the last probe failed. Cleared by the next ack, like `isRedialRefused`. */
   isPingLost: boolean
+  /** Whether a TCP redial got `ECONNREFUSED`, which means that the process is gone. */
   isRedialRefused: boolean
-  /** Probes in a row to which no packet came back, though the stream answered. */
-  unheardPackets: number
+  /** Consecutive probes that were acked over TCP but not over UDP. */
+  missedUdpAcks: number
   isUdpBlocked: boolean
 }
 
-/** Everybody known, oneself included. Bounded: a new member takes the place of one long gone. */
+/**
+ * All known members, including this node. When the table is full, a new member replaces the one
+ * that has been dead or left for longest.
+ */
 export class MemberTable {
   readonly #capacity: number
   readonly #entries = new Map<NodeId, MemberEntry>()
@@ -45,8 +49,8 @@ export class MemberTable {
     return this.all().filter(({ state }) => states.includes(state))
   }
 
-  /** Those that take part: alive and suspect. */
-  get presentCount(): number {
+  /** The number of members that are alive or suspect. */
+  get activeCount(): number {
     let count = 0
     for (const { state } of this.#entries.values()) {
       if (state === 'alive' || state === 'suspect') count++
@@ -54,31 +58,31 @@ export class MemberTable {
     return count
   }
 
-  /** Living members but for the given ones, in a random order, at most `count`. */
-  pick(count: number, except: readonly NodeId[], random: Random): MemberEntry[] {
-    const living = this.inState('alive').filter(({ id }) => !except.includes(id))
-    return shuffled(living, random).slice(0, count)
+  /** Returns at most `count` alive members in random order, none of them in `except`. */
+  pickRandom(count: number, except: readonly NodeId[], random: Random): MemberEntry[] {
+    const alive = this.inState('alive').filter(({ id }) => !except.includes(id))
+    return shuffled(alive, random).slice(0, count)
   }
 
-  /** Null when the table is full of members that are not gone. */
+  /** Adds an alive member. Returns null if the table is full of alive and suspect members. */
   add(
-    known: { id: NodeId; incarnation: number; meta: MemberMeta },
+    member: { id: NodeId; incarnation: number; meta: MemberMeta },
     nowMs: number,
   ): MemberEntry | null {
-    if (this.#entries.size >= this.#capacity && !this.#evictGone()) return null
+    if (this.#entries.size >= this.#capacity && !this.#evictInactive()) return null
     const entry: MemberEntry = {
-      ...known,
+      ...member,
       state: 'alive',
       sinceMs: nowMs,
-      heardMs: Number.NEGATIVE_INFINITY,
-      accusers: new Set(),
-      lookAgainMs: nowMs,
+      lastAckMs: Number.NEGATIVE_INFINITY,
+      suspectedBy: new Set(),
+      nextProbeMs: nowMs,
       isPingLost: false,
       isRedialRefused: false,
-      unheardPackets: 0,
+      missedUdpAcks: 0,
       isUdpBlocked: false,
     }
-    this.#entries.set(known.id, entry)
+    this.#entries.set(member.id, entry)
     return entry
   }
 
@@ -86,30 +90,31 @@ export class MemberTable {
     this.#entries.delete(id)
   }
 
-  #evictGone(): boolean {
-    const gone = this.inState('dead', 'left').toSorted((a, b) => a.sinceMs - b.sinceMs)[0]
-    if (gone === undefined) return false
-    return this.#entries.delete(gone.id)
+  #evictInactive(): boolean {
+    const oldest = this.inState('dead', 'left').toSorted((a, b) => a.sinceMs - b.sinceMs)[0]
+    if (oldest === undefined) return false
+    return this.#entries.delete(oldest.id)
   }
 }
 
-export function memberOf(entry: MemberEntry): Member {
+/** Returns a snapshot of the entry's public fields. */
+export function toMember(entry: MemberEntry): Member {
   const { id, state, incarnation, meta, sinceMs, isUdpBlocked } = entry
   return { id, state, incarnation, meta, sinceMs, isUdpBlocked }
 }
 
-/** What we hold against a member, so that it can refute; null when nothing. */
-export const accusationOf = (entry: MemberEntry, self: NodeId): MemberUpdate | null =>
-  entry.state === 'alive' ? null : rumourOf(entry, self)
+/** Returns the update that the member should refute, or null if it is considered alive. */
+export const suspicionOf = (entry: MemberEntry, self: NodeId): MemberUpdate | null =>
+  entry.state === 'alive' ? null : toUpdate(entry, self)
 
-/** What we hold of a member, as we would tell it. */
-export function rumourOf(entry: MemberEntry, self: NodeId): MemberUpdate {
+/** Returns the update that describes the entry's current state. */
+export function toUpdate(entry: MemberEntry, self: NodeId): MemberUpdate {
   const { id: node, incarnation, meta } = entry
   switch (entry.state) {
     case 'alive':
       return { kind: 'alive', node, incarnation, meta }
     case 'suspect': {
-      const [by] = entry.accusers
+      const [by] = entry.suspectedBy
       return { kind: 'suspect', node, incarnation, by: by ?? self }
     }
     case 'dead':
@@ -119,8 +124,39 @@ export function rumourOf(entry: MemberEntry, self: NodeId): MemberUpdate {
   }
 }
 
-export const sameMeta = (left: MemberMeta, right: MemberMeta): boolean =>
+/** Compares two metadata values field by field. */
+export const isSameMeta = (left: MemberMeta, right: MemberMeta): boolean =>
   left.name === right.name &&
   left.gossipAddress === right.gossipAddress &&
   left.controlAddress === right.controlAddress &&
   left.dataPathAddress === right.dataPathAddress
+
+/**
+ * Ids of nodes that were removed from the cluster. Gossip about them is ignored, so that a late
+ * update cannot bring them back.
+ *
+ * At capacity the oldest id is dropped, long after gossip about it has ended.
+ */
+export class RemovedNodes {
+  readonly #capacity: number
+  readonly #nodes = new Set<NodeId>()
+
+  constructor(capacity: number) {
+    this.#capacity = capacity
+  }
+
+  has(node: NodeId): boolean {
+    return this.#nodes.has(node)
+  }
+
+  add(node: NodeId): void {
+    this.#nodes.delete(node)
+    this.#nodes.add(node)
+    const [oldest] = this.#nodes
+    if (oldest !== undefined && this.#nodes.size > this.#capacity) this.#nodes.delete(oldest)
+  }
+
+  delete(node: NodeId): void {
+    this.#nodes.delete(node)
+  }
+}

@@ -1,173 +1,192 @@
 import { assert, unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/ids.ts'
 import type { Random } from '../base/random.ts'
-import { RemovedNodes } from './removed-nodes.ts'
-import { MessageHandler } from './message-handler.ts'
+import { BroadcastQueue, retransmitLimit } from './broadcast-queue.ts'
+import { byBestPath, EffectQueue, type Recipient, type WireSizes } from './effect-queue.ts'
 import { LocalHealth } from './local-health.ts'
-import { memberOf, rumourOf, MemberTable, type MemberEntry } from './member-table.ts'
-import type { Effect, Input, MemberUpdate, Seed, Sender } from './message.ts'
+import { MemberTable, RemovedNodes, toMember, toUpdate, type MemberEntry } from './member-table.ts'
+import { MessageHandler } from './message-handler.ts'
+import type { MembershipEffect, MembershipInput, MemberUpdate, Seed, Sender } from './message.ts'
 import type { MembershipOptions } from './options.ts'
-import { Piggyback, recipientOf, type Recipient, type Sizes } from './piggyback.ts'
 import { Prober } from './prober.ts'
-import { retransmitLimit } from './retransmit-limit.ts'
+import {
+  buildDigest,
+  diffDigest,
+  fingerprintTable,
+  type DigestDiff,
+  type MemberVersion,
+} from './push-pull.ts'
 import { StateMerge } from './state-merge.ts'
-import { BroadcastQueue } from './broadcast-queue.ts'
 import { suspicionMinMs, suspicionTimeoutMs } from './suspicion.ts'
-import { differenceTo, digestOf, fingerprintOf, type Difference, type Held } from './push-pull.ts'
 import type { Member, MemberMeta } from './types.ts'
 
 export interface MembershipDeps {
   readonly self: NodeId
   readonly meta: MemberMeta
-  /** Higher than in any earlier life, such as the wall clock at start: refutes our own last death. */
+  /**
+   * Must be higher than in any earlier run, such as the wall clock at start, so that it refutes
+   * this node's previous death.
+   */
   readonly incarnation: number
   /**
-   * The highest that any member can have reached by now. It rises with time, so whoever is spoken of
-   * in an incarnation that others believed can outdo it a moment later.
+   * Updates with a higher incarnation are ignored. The limit rises with time, so a member can
+   * always refute an accepted update a moment later.
    */
-  readonly highestIncarnation: () => number
+  readonly maxIncarnation: () => number
   readonly random: Random
-  readonly sizes: Sizes
+  readonly sizes: WireSizes
   readonly options: MembershipOptions
 }
 
 /**
- * SWIM with Lifeguard: who is alive, suspect or dead, found out by pings and spread by rumours that
- * ride on them. Inputs go in with the time of a clock that never goes back; effects come out.
+ * SWIM failure detection and dissemination (Das, Gupta and Motivala 2002) with the Lifeguard
+ * extensions, as a pure state machine.
+ *
+ * `step` takes an input and the monotonic time, and returns effects. `MembershipDriver` connects it
+ * to sockets and timers.
  */
 export class Membership {
   readonly #self: NodeId
   readonly #random: Random
   readonly #options: MembershipOptions
   readonly #table: MemberTable
-  readonly #rumours: BroadcastQueue
-  readonly #banned: RemovedNodes
+  readonly #broadcasts: BroadcastQueue
+  readonly #removed: RemovedNodes
   readonly #health: LocalHealth
-  readonly #outbox: Piggyback
+  readonly #effects: EffectQueue
   readonly #prober: Prober
-  readonly #mill: StateMerge
-  readonly #conversation: MessageHandler
+  readonly #merge: StateMerge
+  readonly #handler: MessageHandler
   #isLeaving = false
   #lastTickMs: number | null = null
   #nextProbeMs = 0
-  #nextWatchMs = 0
+  #nextSuccessorProbeMs = 0
   #nextGossipMs = 0
   #nextReconnectMs = 0
 
   constructor(deps: MembershipDeps) {
-    const { self, meta, incarnation, highestIncarnation, random, sizes, options } = deps
+    const { self, meta, incarnation, maxIncarnation, random, sizes, options } = deps
     this.#self = self
     this.#random = random
     this.#options = options
     this.#table = new MemberTable(options.maxMembers)
-    this.#rumours = new BroadcastQueue(options.maxRumours, (rumour) => sizes.rumourBytes(rumour))
-    this.#banned = new RemovedNodes(options.maxBanned)
+    this.#broadcasts = new BroadcastQueue(options.maxBroadcasts, (update) =>
+      sizes.updateBytes(update),
+    )
+    this.#removed = new RemovedNodes(options.maxRemovedNodes)
     this.#health = new LocalHealth(options.healthLevels, options.probeTimeoutMs)
-    this.#outbox = new Piggyback({
+    this.#effects = new EffectQueue({
       sender: () => this.#sender(),
-      rumours: this.#rumours,
+      broadcasts: this.#broadcasts,
       sizes,
       maxPayloadBytes: options.maxPayloadBytes,
-      retransmitLimit: () => retransmitLimit(options.retransmitMult, this.#table.presentCount),
+      retransmitLimit: () => retransmitLimit(options.retransmitMult, this.#table.activeCount),
     })
-    const shared = { self, table: this.#table, outbox: this.#outbox, random, options }
+    const shared = { self, table: this.#table, effects: this.#effects, random, options }
     this.#prober = new Prober({ ...shared, health: this.#health })
-    this.#mill = new StateMerge({
+    this.#merge = new StateMerge({
       ...shared,
-      rumours: this.#rumours,
-      banned: this.#banned,
-      highestIncarnation,
-      onAccused: () => this.#health.worsen(1),
-      onLookalike: (address) => this.#conversation.challenge(address),
+      broadcasts: this.#broadcasts,
+      removed: this.#removed,
+      maxIncarnation,
+      onSuspected: () => this.#health.penalize(1),
+      onAddressConflict: (address) => this.#handler.challenge(address),
     })
-    this.#conversation = new MessageHandler({
+    this.#handler = new MessageHandler({
       ...shared,
-      banned: this.#banned,
+      removed: this.#removed,
       prober: this.#prober,
-      mill: this.#mill,
+      merge: this.#merge,
     })
-    this.#mill.announce(meta, incarnation)
-    // Nobody waits for effects yet; whoever watches begins with `members()`.
-    this.#outbox.take()
+    this.#merge.announce(meta, incarnation)
+    // There are no watchers yet. A new watcher starts from `members()`.
+    this.#effects.drain()
   }
 
-  /** Everybody known, oneself included, in no order. */
+  /** Returns all known members, including this node, in no particular order. */
   members(): Member[] {
-    return this.#table.all().map(memberOf)
+    return this.#table.all().map(toMember)
   }
 
-  /** What we hold, in short; the same wherever the same is held. */
+  /** A hash of the member table. It is equal on nodes whose tables agree. */
   get fingerprint(): number {
-    return fingerprintOf(this.#table)
+    return fingerprintTable(this.#table)
   }
 
-  digest(): readonly Held[] {
-    return digestOf(this.#table)
+  /** Returns the incarnation and state of each member, for a push-pull exchange. */
+  digest(): readonly MemberVersion[] {
+    return buildDigest(this.#table)
   }
 
-  /** What we know better than whoever sent this, and where it knows better. */
-  differenceTo(digest: readonly Held[]): Difference {
-    return differenceTo(digest, { table: this.#table, self: this.#self })
+  /** Compares the member table with a peer's digest. */
+  diffDigest(digest: readonly MemberVersion[]): DigestDiff {
+    return diffDigest(digest, { table: this.#table, self: this.#self })
   }
 
-  /** What we hold of these members, as news to whoever wants it. */
-  newsOf(nodes: readonly NodeId[]): readonly MemberUpdate[] {
+  /** Returns the current state of `nodes` as updates. Unknown nodes are skipped. */
+  updatesFor(nodes: readonly NodeId[]): readonly MemberUpdate[] {
     const entries = nodes.map((node) => this.#table.get(node))
     return entries
       .filter((entry) => entry !== undefined)
-      .map((entry) => rumourOf(entry, this.#self))
+      .map((entry) => toUpdate(entry, this.#self))
   }
 
-  /** Lifeguard's score of ourselves; 0 is well. */
+  /** Lifeguard's local health score. 0 is healthy. */
   get health(): number {
     return this.#health.score
   }
 
-  /** When a tick has something to do next, should nothing else happen before. */
+  /** The monotonic time at which a tick next has work to do, unless another input arrives first. */
   get dueMs(): number {
-    const gossipMs = this.#rumours.hasNews ? 0 : this.#nextGossipMs
+    const gossipMs = this.#broadcasts.hasUnsent ? 0 : this.#nextGossipMs
     const isAlone = this.#table.inState('alive').length <= 1
-    const sayMs = this.#rumours.length === 0 || isAlone ? Infinity : gossipMs
-    if (this.#isLeaving) return sayMs
+    const broadcastMs = this.#broadcasts.length === 0 || isAlone ? Infinity : gossipMs
+    if (this.#isLeaving) return broadcastMs
     const suspects = this.#table.inState('suspect').map((suspect) => {
-      const overMs = suspect.sinceMs + this.#suspicionMs(suspect)
-      return this.#prober.isProbing(suspect.id) ? overMs : Math.min(overMs, suspect.lookAgainMs)
+      const expiresAtMs = suspect.sinceMs + this.#suspicionMs(suspect)
+      return this.#prober.isProbing(suspect.id)
+        ? expiresAtMs
+        : Math.min(expiresAtMs, suspect.nextProbeMs)
     })
-    const looks = [this.#nextProbeMs, this.#nextWatchMs, this.#nextReconnectMs]
-    return Math.min(sayMs, this.#prober.dueMs, ...looks, ...suspects)
+    const timers = [this.#nextProbeMs, this.#nextSuccessorProbeMs, this.#nextReconnectMs]
+    return Math.min(broadcastMs, this.#prober.dueMs, ...timers, ...suspects)
   }
 
-  /** `nowMs` is monotonic; a tick is due at `dueMs`, and 100 ms after the last one at the latest. */
-  step(input: Input, nowMs: number): Effect[] {
+  /**
+   * Applies one input. The caller must send a `tick` at `dueMs`, and at least every 100 ms.
+   *
+   * @param nowMs - Monotonic time.
+   */
+  step(input: MembershipInput, nowMs: number): MembershipEffect[] {
     switch (input.kind) {
       case 'tick':
         this.#tick(nowMs)
         break
       case 'packet':
       case 'frame':
-        this.#conversation.receive(input.message, wayBack(input), nowMs)
+        this.#handler.receive(input.message, replyRecipient(input), nowMs)
         break
-      case 'news':
-        for (const rumour of input.rumours) this.#mill.hear(rumour, nowMs)
-        this.#mill.takeRefuted()
+      case 'merge':
+        for (const update of input.updates) this.#merge.apply(update, nowMs)
+        this.#merge.takeRefuted()
         break
       case 'connection':
-        this.#connection(input.node, input.event, nowMs)
+        this.#onConnection(input.node, input.event, nowMs)
         break
       case 'join':
         this.#join(input.seeds, nowMs)
         break
       case 'challenge':
-        this.#conversation.challenge(input.address)
+        this.#handler.challenge(input.address)
         break
       case 'leave':
         this.#leave(nowMs)
         break
       case 'update-meta':
-        this.#mill.announce(input.meta, this.#selfEntry().incarnation + 1)
+        this.#merge.announce(input.meta, this.#selfEntry().incarnation + 1)
         break
       case 'event-loop-delay':
-        this.#health.stalled(input.delayMs)
+        this.#health.recordStall(input.delayMs)
         break
       case 'forget':
         this.#forget(input.node, nowMs)
@@ -175,50 +194,53 @@ export class Membership {
       default:
         return unreachable(input)
     }
-    return this.#outbox.take()
+    return this.#effects.drain()
   }
 
   #tick(nowMs: number): void {
-    this.#forgiveStall(nowMs)
+    this.#compensateStall(nowMs)
     if (!this.#isLeaving) {
-      for (const entry of this.#prober.tick(nowMs)) this.#probeFailed(entry, nowMs)
+      for (const entry of this.#prober.tick(nowMs)) this.#onProbeFailed(entry, nowMs)
       this.#tickSuspects(nowMs)
       this.#tickProbes(nowMs)
-      this.#tickWatch(nowMs)
+      this.#tickSuccessorProbe(nowMs)
       this.#tickReconnects(nowMs)
     }
     this.#tickGossip(nowMs)
   }
 
-  /** Acks may lie unread in the socket after a pause: nobody is accused for our own standstill. */
-  #forgiveStall(nowMs: number): void {
+  /**
+   * Extends all deadlines by the length of a pause of this process, because acks may still be
+   * unread in the socket.
+   */
+  #compensateStall(nowMs: number): void {
     const stallMs = this.#lastTickMs === null ? 0 : nowMs - this.#lastTickMs
     this.#lastTickMs = nowMs
     if (stallMs <= this.#options.stallToleranceMs) return
-    this.#prober.shift(stallMs)
+    this.#prober.extendDeadlines(stallMs)
     for (const suspect of this.#table.inState('suspect')) suspect.sinceMs += stallMs
   }
 
   #tickProbes(nowMs: number): void {
     if (nowMs < this.#nextProbeMs) return
     const isFirst = this.#nextProbeMs === 0
-    const periodMs = this.#health.stretch(this.#options.probePeriodMs)
+    const periodMs = this.#health.scale(this.#options.probePeriodMs)
     // Nodes that start together must not probe together.
     this.#nextProbeMs = nowMs + (isFirst ? 1 + this.#random.below(periodMs) : periodMs)
-    const target = this.#longestUnheard()
-    if (target === null) this.#health.improve()
+    const target = this.#pickProbeTarget()
+    if (target === null) this.#health.reward()
     else this.#prober.start(target, nowMs)
-    // In the middle between two probes.
-    this.#nextWatchMs = nowMs + periodMs / 2
+    // Halfway between two regular probes.
+    this.#nextSuccessorProbeMs = nowMs + periodMs / 2
   }
 
   /**
-   * Besides the round robin, every member watches the next one in the order of ids: chance alone
-   * leaves some member of a large cluster unobserved for longer than its failure may take.
+   * Probes this node's successor in the order of ids, in addition to the round robin. In a large
+   * cluster, random choice alone leaves some member unprobed for longer than the detection target.
    */
-  #tickWatch(nowMs: number): void {
-    if (nowMs < this.#nextWatchMs) return
-    this.#nextWatchMs = Number.POSITIVE_INFINITY
+  #tickSuccessorProbe(nowMs: number): void {
+    if (nowMs < this.#nextSuccessorProbeMs) return
+    this.#nextSuccessorProbeMs = Number.POSITIVE_INFINITY
     let next: MemberEntry | null = null
     let first: MemberEntry | null = null
     for (const entry of this.#table.inState('alive')) {
@@ -226,24 +248,25 @@ export class Membership {
       if (first === null || entry.id < first.id) first = entry
       if (entry.id > this.#self && (next === null || entry.id < next.id)) next = entry
     }
-    const watched = next ?? first
-    if (watched === null) return
-    // Where members are few, all hear one another all the time.
-    const isHeard = nowMs - watched.heardMs < this.#options.probePeriodMs / 2
-    if (!isHeard) this.#prober.start(watched, nowMs)
+    const successor = next ?? first
+    if (successor === null) return
+    // In a small cluster, the regular probes already cover every member.
+    const hasRecentAck = nowMs - successor.lastAckMs < this.#options.probePeriodMs / 2
+    if (!hasRecentAck) this.#prober.start(successor, nowMs)
   }
 
   /**
-   * Whom we heard of least recently, drawn among equals. It is a round robin in which members that
-   * probed us, and are well, have had their turn: so every member is looked at more evenly in time.
+   * Picks the member with the oldest ack, and breaks ties at random. This is a round robin in which
+   * a ping from a healthy member counts as a probe of it, which spreads probes more evenly over
+   * time.
    */
-  #longestUnheard(): MemberEntry | null {
+  #pickProbeTarget(): MemberEntry | null {
     let oldest: MemberEntry[] = []
     for (const entry of this.#table.inState('alive')) {
       if (entry.id === this.#self || this.#prober.isProbing(entry.id)) continue
       const [best] = oldest
-      if (best === undefined || entry.heardMs < best.heardMs) oldest = [entry]
-      else if (entry.heardMs === best.heardMs) oldest.push(entry)
+      if (best === undefined || entry.lastAckMs < best.lastAckMs) oldest = [entry]
+      else if (entry.lastAckMs === best.lastAckMs) oldest.push(entry)
     }
     if (oldest.length === 0) return null
     return oldest[this.#random.below(oldest.length)] ?? null
@@ -253,46 +276,50 @@ export class Membership {
     for (const suspect of this.#table.inState('suspect')) {
       if (nowMs >= suspect.sinceMs + this.#suspicionMs(suspect)) {
         const { id: node, incarnation } = suspect
-        this.#mill.hear({ kind: 'dead', node, incarnation, by: this.#self }, nowMs)
+        this.#merge.apply({ kind: 'dead', node, incarnation, by: this.#self }, nowMs)
         this.#prober.cancel(node)
         continue
       }
-      if (nowMs < suspect.lookAgainMs || this.#prober.isProbing(suspect.id)) continue
-      suspect.lookAgainMs = nowMs + this.#mill.lookPeriodMs()
+      if (nowMs < suspect.nextProbeMs || this.#prober.isProbing(suspect.id)) continue
+      suspect.nextProbeMs = nowMs + this.#merge.suspectProbePeriodMs()
       this.#prober.start(suspect, nowMs)
     }
   }
 
   #suspicionMs(suspect: MemberEntry): number {
-    const { suspicionMult, suspicionMaxMult, probePeriodMs, confirmationsWanted } = this.#options
+    const { suspicionMult, suspicionMaxMult, probePeriodMs, expectedConfirmations } = this.#options
     if (suspect.isPingLost && suspect.isRedialRefused) return this.#options.refusedSuspicionMs
-    const members = this.#table.presentCount
+    const members = this.#table.activeCount
     const minMs = suspicionMinMs({ mult: suspicionMult, probePeriodMs, members })
     const others = this.#table.inState('alive').length - 1
     return suspicionTimeoutMs({
-      confirmations: Math.max(0, suspect.accusers.size - 1),
-      confirmationsNeeded: Math.min(confirmationsWanted, Math.max(0, others)),
+      confirmations: Math.max(0, suspect.suspectedBy.size - 1),
+      confirmationsNeeded: Math.min(expectedConfirmations, Math.max(0, others)),
       minMs,
       maxMs: minMs * suspicionMaxMult,
     })
   }
 
-  #probeFailed(entry: MemberEntry, nowMs: number): void {
+  #onProbeFailed(entry: MemberEntry, nowMs: number): void {
     if (entry.state !== 'alive' && entry.state !== 'suspect') return
     const { id: node, incarnation } = entry
-    this.#mill.hear({ kind: 'suspect', node, incarnation, by: this.#self }, nowMs)
+    this.#merge.apply({ kind: 'suspect', node, incarnation, by: this.#self }, nowMs)
   }
 
   #tickGossip(nowMs: number): void {
-    if (this.#rumours.length === 0) return
-    if (nowMs < this.#nextGossipMs && !this.#rumours.hasNews) return
+    if (this.#broadcasts.length === 0) return
+    if (nowMs < this.#nextGossipMs && !this.#broadcasts.hasUnsent) return
     this.#nextGossipMs = nowMs + this.#options.gossipPeriodMs
     this.#gossip([])
   }
 
-  #gossip(first: readonly MemberUpdate[]): void {
-    for (const peer of this.#table.pick(this.#options.gossipFanout, [this.#self], this.#random)) {
-      this.#outbox.send(recipientOf(peer), { kind: 'gossip' }, first)
+  #gossip(priority: readonly MemberUpdate[]): void {
+    for (const peer of this.#table.pickRandom(
+      this.#options.gossipFanout,
+      [this.#self],
+      this.#random,
+    )) {
+      this.#effects.send(byBestPath(peer), { kind: 'gossip' }, priority)
     }
   }
 
@@ -300,51 +327,51 @@ export class Membership {
     if (nowMs < this.#nextReconnectMs) return
     const periodMs = this.#options.reconnectPeriodMs
     this.#nextReconnectMs = nowMs + periodMs / 2 + this.#random.below(periodMs)
-    const gone = this.#table.inState('dead', 'left')
-    const one = gone.length === 0 ? undefined : gone[this.#random.below(gone.length)]
-    if (one !== undefined) this.#prober.knock(one)
+    const inactive = this.#table.inState('dead', 'left')
+    const target = inactive.length === 0 ? undefined : inactive[this.#random.below(inactive.length)]
+    if (target !== undefined) this.#prober.pingOnce(target)
   }
 
-  #connection(node: NodeId, event: 'up' | 'down' | 'refused', nowMs: number): void {
+  #onConnection(node: NodeId, event: 'up' | 'down' | 'refused', nowMs: number): void {
     const entry = this.#table.get(node)
     if (entry === undefined || node === this.#self || this.#isLeaving) return
-    const isGone = entry.state === 'dead' || entry.state === 'left'
+    const isInactive = entry.state === 'dead' || entry.state === 'left'
     if (event === 'up') {
       entry.isRedialRefused = false
-      if (isGone) this.#prober.knock(entry)
+      if (isInactive) this.#prober.pingOnce(entry)
       return
     }
-    if (isGone) return
+    if (isInactive) return
     if (event === 'refused') entry.isRedialRefused = true
     this.#prober.start(entry, nowMs)
   }
 
   #join(seeds: readonly Seed[], nowMs: number): void {
     for (const { id, meta } of seeds) {
-      this.#banned.lift(id)
+      this.#removed.delete(id)
       if (id !== this.#self)
-        this.#mill.hear({ kind: 'alive', node: id, incarnation: 0, meta }, nowMs)
+        this.#merge.apply({ kind: 'alive', node: id, incarnation: 0, meta }, nowMs)
     }
   }
 
   #leave(nowMs: number): void {
     if (this.#isLeaving) return
     this.#isLeaving = true
-    const { incarnation } = this.#mill.leave(nowMs)
+    const { incarnation } = this.#merge.leave(nowMs)
     this.#gossip([{ kind: 'left', node: this.#self, incarnation }])
   }
 
   #forget(node: NodeId, nowMs: number): void {
     if (node === this.#self) return
-    this.#banned.add(node)
-    this.#rumours.dropAbout(node)
+    this.#removed.add(node)
+    this.#broadcasts.removeFor(node)
     this.#prober.cancel(node)
     const entry = this.#table.get(node)
     if (entry === undefined) return
     this.#table.remove(node)
     entry.state = 'left'
     entry.sinceMs = nowMs
-    this.#outbox.changed(entry)
+    this.#effects.emitMemberChanged(entry)
   }
 
   #sender(): Sender {
@@ -354,12 +381,14 @@ export class Membership {
 
   #selfEntry(): MemberEntry {
     const entry = this.#table.get(this.#self)
-    assert(entry !== undefined, 'a member knows itself')
+    assert(entry !== undefined, 'the member table contains this node')
     return entry
   }
 }
 
-const wayBack = (input: Extract<Input, { readonly kind: 'packet' | 'frame' }>): Recipient => {
+const replyRecipient = (
+  input: Extract<MembershipInput, { readonly kind: 'packet' | 'frame' }>,
+): Recipient => {
   const member = input.message.sender.id
   return input.kind === 'frame'
     ? { over: 'stream', member }

@@ -1,71 +1,74 @@
 import { unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/ids.ts'
-import type { RemovedNodes } from './removed-nodes.ts'
-import { rumourOf, type MemberEntry, type MemberTable } from './member-table.ts'
+import type { EffectQueue, Recipient } from './effect-queue.ts'
+import { toUpdate, type MemberEntry, type MemberTable, type RemovedNodes } from './member-table.ts'
 import type { MemberUpdate, Sender, SwimMessage } from './message.ts'
-import type { Piggyback, Recipient } from './piggyback.ts'
 import type { Prober } from './prober.ts'
 import type { StateMerge } from './state-merge.ts'
 
 export interface MessageHandlerDeps {
   readonly self: NodeId
   readonly table: MemberTable
-  readonly banned: RemovedNodes
+  readonly removed: RemovedNodes
   readonly prober: Prober
-  readonly mill: StateMerge
-  readonly outbox: Piggyback
+  readonly merge: StateMerge
+  readonly effects: EffectQueue
 }
 
-/** What is answered to what another member says. */
+/**
+ * Handles an incoming SWIM message: merges its piggybacked updates, and replies to pings and ping
+ * requests.
+ */
 export class MessageHandler {
   readonly #deps: MessageHandlerDeps
-  /** Our question to whoever has the address of somebody who is taken for us. */
-  #challenged: number | null = null
+  /** Sequence number of the outstanding challenge ping, or null. */
+  #challengeSeq: number | null = null
 
   constructor(deps: MessageHandlerDeps) {
     this.#deps = deps
   }
 
-  /** `back` is the way the message came. */
-  receive(message: SwimMessage, back: Recipient, nowMs: number): void {
+  /** @param replyTo - The path on which the message arrived. */
+  receive(message: SwimMessage, replyTo: Recipient, nowMs: number): void {
     const { sender } = message
-    if (sender.id === this.#deps.self) return this.#receiveFromTwin(message, back)
-    if (this.#deps.banned.has(sender.id)) return
+    if (sender.id === this.#deps.self) return this.#receiveFromDuplicate(message, replyTo)
+    if (this.#deps.removed.has(sender.id)) return
     const { id: node, incarnation, meta } = sender
-    this.#deps.mill.hear({ kind: 'alive', node, incarnation, meta }, nowMs)
-    for (const rumour of message.rumours) this.#deps.mill.hear(rumour, nowMs)
-    const wasAccused = this.#deps.mill.takeRefuted()
-    const isTold = this.#answer(message, back, nowMs)
-    if (!isTold) this.#setRight(sender, back, wasAccused)
+    this.#deps.merge.apply({ kind: 'alive', node, incarnation, meta }, nowMs)
+    for (const update of message.updates) this.#deps.merge.apply(update, nowMs)
+    const wasRefuted = this.#deps.merge.takeRefuted()
+    const hasReplied = this.#dispatch(message, replyTo, nowMs)
+    if (!hasReplied) this.#sendCorrections(sender, replyTo, wasRefuted)
   }
 
-  /** True when what we hold against the sender went out with an answer. */
-  #answer(message: SwimMessage, back: Recipient, nowMs: number): boolean {
+  /** Returns true if a reply was sent, which then carried the corrections for the sender. */
+  #dispatch(message: SwimMessage, replyTo: Recipient, nowMs: number): boolean {
     const { sender } = message
     switch (message.kind) {
       case 'ping': {
         if (message.target !== this.#deps.self) return false
-        // Its own pings are answered, so messages reach it: as good as a probe of ours.
+        // A healthy sender receives acks, so messages reach it. Its ping counts as a probe of it.
         const entry = this.#deps.table.get(sender.id)
-        const isWell = sender.health === 0 && entry?.isUdpBlocked === false
-        if (entry !== undefined && isWell) entry.heardMs = nowMs
+        const isHealthy = sender.health === 0 && entry?.isUdpBlocked === false
+        if (entry !== undefined && isHealthy) entry.lastAckMs = nowMs
         const body = { kind: 'ack', seq: message.seq, subject: this.#deps.self } as const
-        this.#deps.outbox.send(back, body, this.#objections(sender))
+        this.#deps.effects.send(replyTo, body, this.#correctionsFor(sender))
         return true
       }
       case 'ping-request': {
-        const asked = { seq: message.seq, target: message.target, address: message.targetAddress }
-        if (!this.#deps.banned.has(message.target)) this.#deps.prober.relay(back, asked, nowMs)
+        const request = { seq: message.seq, target: message.target, address: message.targetAddress }
+        if (!this.#deps.removed.has(message.target))
+          this.#deps.prober.relay(replyTo, request, nowMs)
         return false
       }
       case 'ack': {
         const { seq, subject } = message
-        const ack = { seq, subject, sender: sender.id, over: back.over }
-        this.#heardFrom(this.#deps.prober.acked(ack), back, nowMs)
+        const ack = { seq, subject, sender: sender.id, over: replyTo.over }
+        this.#recordAck(this.#deps.prober.onAck(ack), replyTo, nowMs)
         return false
       }
       case 'nack':
-        this.#deps.prober.nacked(message.seq, message.subject)
+        this.#deps.prober.onNack(message.seq, message.subject)
         return false
       case 'gossip':
         return false
@@ -74,46 +77,55 @@ export class MessageHandler {
     }
   }
 
-  #heardFrom(entry: MemberEntry | null, back: Recipient, nowMs: number): void {
+  #recordAck(entry: MemberEntry | null, replyTo: Recipient, nowMs: number): void {
     if (entry === null) return
-    // Whom only the stream reaches is looked at again at once, until we know that it stays so.
-    if (back.over === 'datagram' || entry.isUdpBlocked) entry.heardMs = nowMs
+    // After an ack over TCP only, the member is probed again soon, until UDP counts as blocked.
+    if (replyTo.over === 'datagram' || entry.isUdpBlocked) entry.lastAckMs = nowMs
     entry.isPingLost = false
     entry.isRedialRefused = false
   }
 
-  /** Whoever was wrong about us, or is himself taken for gone or for another, is told at once. */
-  #setRight(sender: Sender, back: Recipient, wasAccused: boolean): void {
-    const objections = this.#objections(sender)
-    if (!wasAccused && objections.length === 0) return
-    this.#deps.outbox.send(back, { kind: 'gossip' }, objections)
+  /**
+   * Replies at once if this node refuted the sender's update, or if the sender has something to
+   * refute.
+   */
+  #sendCorrections(sender: Sender, replyTo: Recipient, wasRefuted: boolean): void {
+    const corrections = this.#correctionsFor(sender)
+    if (!wasRefuted && corrections.length === 0) return
+    this.#deps.effects.send(replyTo, { kind: 'gossip' }, corrections)
   }
 
-  /** A member whose clock went back over a restart says less than its former life: it must know. */
-  #objections(sender: Sender): MemberUpdate[] {
+  /**
+   * Returns the update that the sender must refute: it is not considered alive, or an earlier run
+   * had a higher incarnation because its clock went back across a restart.
+   */
+  #correctionsFor(sender: Sender): MemberUpdate[] {
     const entry = this.#deps.table.get(sender.id)
     if (entry === undefined) return []
-    const isOutdone = entry.state !== 'alive' || entry.incarnation > sender.incarnation
-    return isOutdone ? [rumourOf(entry, this.#deps.self)] : []
+    const isStale = entry.state !== 'alive' || entry.incarnation > sender.incarnation
+    return isStale ? [toUpdate(entry, this.#deps.self)] : []
   }
 
-  /** Somebody there is taken for us. */
+  /** Pings `address` under this node's own id, to find out whether a duplicate runs there. */
   challenge(address: string): void {
-    this.#challenged = this.#deps.prober.challenge(address)
+    this.#challengeSeq = this.#deps.prober.challenge(address)
   }
 
-  /** An earlier life of ours answers nothing, and to a repeated packet nobody can make up our number. */
-  #receiveFromTwin(message: SwimMessage, back: Recipient): void {
+  /**
+   * Handles a message with this node's own id. Only an ack to the challenge proves a duplicate: an
+   * earlier run cannot reply, and a replayed packet has another sequence number.
+   */
+  #receiveFromDuplicate(message: SwimMessage, replyTo: Recipient): void {
     if (
       message.sender.meta.gossipAddress ===
       this.#deps.table.get(this.#deps.self)?.meta.gossipAddress
     )
       return
     if (message.kind === 'ping' && message.target === this.#deps.self) {
-      this.#deps.outbox.send(back, { kind: 'ack', seq: message.seq, subject: this.#deps.self })
+      this.#deps.effects.send(replyTo, { kind: 'ack', seq: message.seq, subject: this.#deps.self })
     }
-    if (message.kind !== 'ack' || message.seq !== this.#challenged) return
-    this.#challenged = null
-    this.#deps.outbox.twin(message.sender.meta.gossipAddress)
+    if (message.kind !== 'ack' || message.seq !== this.#challengeSeq) return
+    this.#challengeSeq = null
+    this.#deps.effects.emitDuplicateIdentity(message.sender.meta.gossipAddress)
   }
 }

@@ -1,10 +1,12 @@
+// The messages of the SWIM protocol, and the inputs and effects of the `Membership` state machine.
 import type { NodeId } from '../base/ids.ts'
 import type { Member, MemberMeta } from './types.ts'
 
 /**
- * News about one member. Of two, the higher incarnation is true; of one incarnation the later in the
- * order alive, suspect, dead, left. Only the member itself raises its incarnation: that is how it
- * refutes what others say of it.
+ * A gossiped state change of one member (SWIM §4.2).
+ *
+ * The higher incarnation wins. Within one incarnation, the order is alive < suspect < dead < left.
+ * Only the member itself raises its incarnation, which is how it refutes a suspicion.
  */
 export type MemberUpdate =
   | {
@@ -13,35 +15,38 @@ export type MemberUpdate =
       readonly incarnation: number
       readonly meta: MemberMeta
     }
-  | Suspected
-  | Dead
+  | SuspectUpdate
+  | DeadUpdate
   | { readonly kind: 'left'; readonly node: NodeId; readonly incarnation: number }
 
-export interface Suspected {
+/** The node `by` failed to probe `node`. */
+export interface SuspectUpdate {
   readonly kind: 'suspect'
   readonly node: NodeId
   readonly incarnation: number
   readonly by: NodeId
 }
 
-export interface Dead {
+/** The suspicion of `node` timed out at the node `by`. */
+export interface DeadUpdate {
   readonly kind: 'dead'
   readonly node: NodeId
   readonly incarnation: number
   readonly by: NodeId
 }
 
-/** Every message begins with who sends it: whoever is in touch with a member knows its latest. */
+/** The header of every message, so that direct peers always have the sender's latest state. */
 export interface Sender {
   readonly id: NodeId
   readonly incarnation: number
   readonly meta: MemberMeta
-  /** Lifeguard's local health: 0 is well, so its own pings are being answered. */
+  /** Lifeguard's local health score. 0 means that the sender's own pings are acked. */
   readonly health: number
 }
 
+/** The part of a message that depends on its kind. */
 export type MessageBody =
-  /** `target` tells a node that took over another one's address that it is not meant. */
+  /** `target` lets a node that took over another node's address ignore the ping. */
   | { readonly kind: 'ping'; readonly seq: number; readonly target: NodeId }
   | {
       readonly kind: 'ping-request'
@@ -49,46 +54,52 @@ export type MessageBody =
       readonly target: NodeId
       readonly targetAddress: string
     }
-  /** `subject` is who answered; a relay passes the answer on in its own name. */
+  /** `subject` is the probed member. It differs from the sender if a relay forwards the ack. */
   | { readonly kind: 'ack'; readonly seq: number; readonly subject: NodeId }
-  /** A relay lives, but heard nothing from the subject either. */
+  /** The relay is reachable, but got no ack from `subject` either (Lifeguard). */
   | { readonly kind: 'nack'; readonly seq: number; readonly subject: NodeId }
   | { readonly kind: 'gossip' }
 
+/** A complete message: body, sender and piggybacked updates. */
 export type SwimMessage = MessageBody & {
   readonly sender: Sender
-  readonly rumours: readonly MemberUpdate[]
+  readonly updates: readonly MemberUpdate[]
 }
 
-export type Input =
+/** An event for `Membership.step`. */
+export type MembershipInput =
   | { readonly kind: 'tick' }
   | { readonly kind: 'packet'; readonly from: string; readonly message: SwimMessage }
-  /** The same over the stream to its sender, which the transport has proved. */
+  /** A message that arrived over TCP. The transport has authenticated its sender. */
   | { readonly kind: 'frame'; readonly message: SwimMessage }
-  /** What another member's table has that ours had not. */
-  | { readonly kind: 'news'; readonly rumours: readonly MemberUpdate[] }
+  /** Updates from a push-pull exchange. */
+  | { readonly kind: 'merge'; readonly updates: readonly MemberUpdate[] }
   | {
       readonly kind: 'connection'
       readonly node: NodeId
       readonly event: 'up' | 'down' | 'refused'
     }
-  /** Members that the catalog or a join told of: taken for alive, and asked. */
+  /** Members known from the catalog or a join. They are assumed alive until a probe fails. */
   | { readonly kind: 'join'; readonly seeds: readonly Seed[] }
   | { readonly kind: 'leave' }
-  /** Asks whoever has that address whether it lives under our id. */
+  /** Checks whether a process at `address` uses this node's id. */
   | { readonly kind: 'challenge'; readonly address: string }
   | { readonly kind: 'update-meta'; readonly meta: MemberMeta }
   | { readonly kind: 'event-loop-delay'; readonly delayMs: number }
-  /** Removed from the cluster: no rumour brings it back. */
+  /** The node was removed from the cluster. Later updates about it are ignored. */
   | { readonly kind: 'forget'; readonly node: NodeId }
 
+/** A member to contact before any gossip about it has arrived. */
 export interface Seed {
   readonly id: NodeId
   readonly meta: MemberMeta
 }
 
-export type Effect =
-  /** `member` is whom it is meant for; null when only the address is known. */
+/** An action that the driver must perform after a step. */
+export type MembershipEffect =
+  /**
+   * Sends a UDP packet. `member` is the intended recipient, or null if only the address is known.
+   */
   | {
       readonly kind: 'send'
       readonly to: string
@@ -97,5 +108,5 @@ export type Effect =
     }
   | { readonly kind: 'send-by-stream'; readonly to: NodeId; readonly message: SwimMessage }
   | { readonly kind: 'member-changed'; readonly member: Member }
-  /** Another process lives under our id: it answered a question that only it was asked. */
-  | { readonly kind: 'twin'; readonly address: string }
+  /** Another process uses this node's id. It acked a challenge. */
+  | { readonly kind: 'duplicate-identity'; readonly address: string }

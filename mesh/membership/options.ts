@@ -1,41 +1,47 @@
-/** Everything in membership that is a number. Times are milliseconds at local health 0. */
+/** The tunables of SWIM and Lifeguard. Probe times apply at a local health score of 0. */
 export interface MembershipOptions {
   readonly probePeriodMs: number
-  /** How long a direct ping may take before others are asked to try. */
+  /** How long to wait for a direct ack before probing indirectly. */
   readonly probeTimeoutMs: number
-  /** Members asked to ping in our stead, and how long they wait before they say that they failed, too. */
+  /** How many relays receive a ping request. */
   readonly indirectProbes: number
+  /** How long a relay waits for the ack before it sends a nack. */
   readonly nackAfterMs: number
-  /** Shortest suspicion, in probe periods; the longest is `suspicionMaxMult` times as long. */
+  /**
+   * The minimum suspicion timeout, in probe periods. The maximum is `suspicionMaxMult` times that.
+   */
   readonly suspicionMult: number
   readonly suspicionMaxMult: number
-  /** Other accusers that bring a suspicion down to its shortest. */
-  readonly confirmationsWanted: number
-  /** Suspicion of a member whose machine refused both our ping and our redial: its process is gone. */
+  /** How many independent confirmations reduce the suspicion timeout to its minimum. */
+  readonly expectedConfirmations: number
+  /**
+   * The suspicion timeout after a failed probe and a refused redial, which show that the process is
+   * gone.
+   */
   readonly refusedSuspicionMs: number
-  /** About so many members a period look after the same suspect, however large the cluster. */
+  /** About this many members probe a suspect in each period, whatever the cluster size. */
   readonly suspectProbers: number
   readonly gossipPeriodMs: number
   readonly gossipFanout: number
   readonly retransmitMult: number
-  /** Probes in a row that only the stream answered, after which packets count as blocked. */
+  /** UDP counts as blocked after this many consecutive probes were acked only over TCP. */
   readonly udpBlockedAfter: number
-  /** How often one of the dead is asked whether it is back: what heals a partition. */
+  /** How often a random dead or left member is pinged. This heals partitions. */
   readonly reconnectPeriodMs: number
-  /** A tick this late means that this process stood still, and no one else is to blame. */
+  /** A longer gap between two ticks means that this process was paused. */
   readonly stallToleranceMs: number
-  /** One above the worst score; every wait is stretched by `score + 1`. */
+  /** The maximum local health score plus one. Probe times are multiplied by `score + 1`. */
   readonly healthLevels: number
-  /** Probes and relayed probes under way at a time. */
+  /** The limit of concurrent probes, and separately of relayed probes. */
   readonly maxProbes: number
   readonly maxMembers: number
-  readonly maxRumours: number
-  readonly maxBanned: number
-  /** A message never encodes to more. */
+  readonly maxBroadcasts: number
+  readonly maxRemovedNodes: number
+  /** The maximum size of an encoded message. */
   readonly maxPayloadBytes: number
 }
 
-/** For machines that reach each other within a few milliseconds: dead within 2.5 s of silence. */
+/** For round trips of a few milliseconds. A silent member is declared dead within 2.5 s. */
 export const lanDefaults: MembershipOptions = {
   probePeriodMs: 400,
   probeTimeoutMs: 200,
@@ -43,7 +49,7 @@ export const lanDefaults: MembershipOptions = {
   nackAfterMs: 150,
   suspicionMult: 3,
   suspicionMaxMult: 6,
-  confirmationsWanted: 2,
+  expectedConfirmations: 2,
   refusedSuspicionMs: 300,
   suspectProbers: 8,
   gossipPeriodMs: 100,
@@ -55,7 +61,7 @@ export const lanDefaults: MembershipOptions = {
   healthLevels: 8,
   maxProbes: 64,
   maxMembers: 1024,
-  maxRumours: 1024,
-  maxBanned: 1024,
+  maxBroadcasts: 1024,
+  maxRemovedNodes: 1024,
   maxPayloadBytes: 1150,
 }

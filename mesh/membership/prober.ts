@@ -1,15 +1,15 @@
 import type { NodeId } from '../base/ids.ts'
 import type { Random } from '../base/random.ts'
 import type { LocalHealth } from './local-health.ts'
-import { accusationOf, type MemberEntry, type MemberTable } from './member-table.ts'
+import { suspicionOf, type MemberEntry, type MemberTable } from './member-table.ts'
 import type { MemberUpdate } from './message.ts'
 import type { MembershipOptions } from './options.ts'
-import { byDatagram, byStream, type Piggyback, type Recipient } from './piggyback.ts'
+import { byDatagram, byStream, type EffectQueue, type Recipient } from './effect-queue.ts'
 
 export interface ProberDeps {
   readonly self: NodeId
   readonly table: MemberTable
-  readonly outbox: Piggyback
+  readonly effects: EffectQueue
   readonly health: LocalHealth
   readonly random: Random
   readonly options: MembershipOptions
@@ -21,19 +21,19 @@ interface Probe {
   directUntilMs: number
   endsAtMs: number
   isIndirect: boolean
-  /** The stream answered: the target lives, whatever becomes of packets. */
-  isHeardByStream: boolean
-  /** Relays that were asked, and those that said they failed, too: we are not deaf, then. */
-  asked: number
+  /** The target acked over TCP, so it is alive even if UDP is lost. */
+  hasStreamAck: boolean
+  /** How many relays got a ping request. Each one that sends no nack lowers local health. */
+  relayCount: number
   nacks: number
 }
 
-/** A ping that we do for another node. */
+/** A ping that this node sends on behalf of another member. */
 interface Relay {
   readonly seq: number
   readonly target: NodeId
-  readonly asker: Recipient
-  readonly askerSeq: number
+  readonly requester: Recipient
+  readonly requesterSeq: number
   nackAtMs: number
   endsAtMs: number
   isNacked: boolean
@@ -41,18 +41,20 @@ interface Relay {
 
 const maxSeq = 2 ** 32
 
-/** An answer to a ping. */
+/** A received ack. */
 export interface Ack {
   readonly seq: number
-  /** Who answered, and who passes the answer on. */
+  /** The probed member. It differs from `sender` if a relay forwarded the ack. */
   readonly subject: NodeId
   readonly sender: NodeId
   readonly over: 'datagram' | 'stream'
 }
 
 /**
- * The life of a probe: a direct ping, then the same through others and over the stream, then
- * failure.
+ * SWIM's failure detector (SWIM §3.1). A probe starts with a direct UDP ping. If that times out, it
+ * sends ping requests to relays and a fallback ping over TCP. Without any ack, the probe fails.
+ *
+ * It also relays the ping requests of other members.
  */
 export class Prober {
   readonly #deps: ProberDeps
@@ -62,7 +64,7 @@ export class Prober {
 
   constructor(deps: ProberDeps) {
     this.#deps = deps
-    // A late answer to the process that had this address before must not pass for one to us.
+    // A random start keeps a late ack to the previous process at this address from matching.
     this.#seq = deps.random.below(maxSeq)
   }
 
@@ -70,7 +72,7 @@ export class Prober {
     return this.#probes.has(target)
   }
 
-  /** Does nothing when it is being probed already, or when too many probes are under way. */
+  /** Starts a probe, unless the member is already being probed or `maxProbes` is reached. */
   start(entry: MemberEntry, nowMs: number): void {
     const { options, health } = this.#deps
     if (this.#probes.has(entry.id) || this.#probes.size >= options.maxProbes) return
@@ -78,20 +80,20 @@ export class Prober {
     this.#probes.set(entry.id, {
       seq,
       target: entry.id,
-      directUntilMs: nowMs + health.stretch(options.probeTimeoutMs),
-      endsAtMs: nowMs + health.stretch(options.probePeriodMs),
+      directUntilMs: nowMs + health.scale(options.probeTimeoutMs),
+      endsAtMs: nowMs + health.scale(options.probePeriodMs),
       isIndirect: false,
-      isHeardByStream: false,
-      asked: 0,
+      hasStreamAck: false,
+      relayCount: 0,
       nacks: 0,
     })
-    // Both: the packet finds out when the way is free again.
+    // UDP is tried even while it is blocked, to detect when it works again.
     this.#ping(entry, seq, byDatagram(entry))
     if (entry.isUdpBlocked) this.#ping(entry, seq, byStream(entry))
   }
 
-  /** One ping outside of any probe, answered with news if it is: what we say to the dead. */
-  knock(entry: MemberEntry): void {
+  /** Pings a dead or left member without a deadline. If it is running, it refutes in its ack. */
+  pingOnce(entry: MemberEntry): void {
     const seq = this.#nextSeq()
     this.#ping(entry, seq, byDatagram(entry))
     this.#ping(entry, seq, byStream(entry))
@@ -101,8 +103,8 @@ export class Prober {
     this.#probes.delete(target)
   }
 
-  /** This process stood still for so long: whatever it waited for gets the time again. */
-  shift(byMs: number): void {
+  /** Postpones all deadlines after a pause of this process. */
+  extendDeadlines(byMs: number): void {
     for (const probe of this.#probes.values()) {
       probe.directUntilMs += byMs
       probe.endsAtMs += byMs
@@ -113,7 +115,7 @@ export class Prober {
     }
   }
 
-  /** When the next probe, ours or for others, goes one step further without an answer. */
+  /** The earliest deadline of any probe or relay, or `Infinity`. */
   get dueMs(): number {
     let dueMs = Infinity
     for (const probe of this.#probes.values()) {
@@ -127,7 +129,7 @@ export class Prober {
     return dueMs
   }
 
-  /** Members whose probe failed by now. */
+  /** Advances probes and relays. Returns the members whose probe has failed. */
   tick(nowMs: number): MemberEntry[] {
     this.#tickRelays(nowMs)
     const failed: MemberEntry[] = []
@@ -135,132 +137,133 @@ export class Prober {
       const entry = this.#deps.table.get(probe.target)
       if (entry === undefined) this.#probes.delete(probe.target)
       else if (this.#hasFailed(probe, entry, nowMs)) failed.push(entry)
-      else if (!probe.isIndirect && nowMs >= probe.directUntilMs) this.#askOthers(probe, entry)
+      else if (!probe.isIndirect && nowMs >= probe.directUntilMs)
+        this.#probeIndirectly(probe, entry)
     }
     return failed
   }
 
-  /** Who is proved to live by this answer; null when nobody waits for it. */
-  acked({ seq, subject, sender, over }: Ack): MemberEntry | null {
+  /** Returns the member that the ack proves alive, or null if it matches no probe or relay. */
+  onAck({ seq, subject, sender, over }: Ack): MemberEntry | null {
     const entry = this.#deps.table.get(subject)
     if (entry === undefined) return null
     const relay = this.#relays.get(seq)
-    if (relay?.target === subject) return this.#passOn(relay, entry)
+    if (relay?.target === subject) return this.#forwardAck(relay, entry)
     const probe = this.#probes.get(subject)
     if (probe?.seq !== seq) return null
     if (over === 'stream') {
-      // A packet may still come: that it does not is worth knowing.
-      probe.isHeardByStream = true
+      // The probe stays open, to find out whether a UDP ack arrives too.
+      probe.hasStreamAck = true
       return entry
     }
-    this.#end(probe, entry)
-    if (sender === subject) this.#packetCame(entry)
+    this.#succeed(probe, entry)
+    if (sender === subject) this.#onUdpAck(entry)
     return entry
   }
 
-  nacked(seq: number, subject: NodeId): void {
+  onNack(seq: number, subject: NodeId): void {
     const probe = this.#probes.get(subject)
-    if (probe?.seq === seq && probe.nacks < probe.asked) probe.nacks++
+    if (probe?.seq === seq && probe.nacks < probe.relayCount) probe.nacks++
   }
 
-  /** Somebody asks us to ping in its stead. */
+  /** Handles a ping request: pings the target, then forwards its ack or sends a nack. */
   relay(
-    asker: Recipient,
-    asked: { seq: number; target: NodeId; address: string },
+    requester: Recipient,
+    request: { seq: number; target: NodeId; address: string },
     nowMs: number,
   ): void {
-    const { table, options, outbox } = this.#deps
+    const { table, options, effects } = this.#deps
     if (this.#relays.size >= options.maxProbes) return
     const seq = this.#nextSeq()
     this.#relays.set(seq, {
       seq,
-      target: asked.target,
-      asker,
-      askerSeq: asked.seq,
+      target: request.target,
+      requester,
+      requesterSeq: request.seq,
       nackAtMs: nowMs + options.nackAfterMs,
       endsAtMs: nowMs + options.probePeriodMs * options.healthLevels,
       isNacked: false,
     })
-    const entry = table.get(asked.target)
+    const entry = table.get(request.target)
     if (entry !== undefined) return this.#ping(entry, seq, byDatagram(entry))
-    const to = { over: 'datagram', address: asked.address, member: asked.target } as const
-    outbox.send(to, { kind: 'ping', seq, target: asked.target })
+    const to = { over: 'datagram', address: request.address, member: request.target } as const
+    effects.send(to, { kind: 'ping', seq, target: request.target })
   }
 
-  /** Asks whoever has that address whether it is us. */
+  /** Pings `address` with this node's own id as the target. Returns the sequence number. */
   challenge(address: string): number {
-    const { outbox, self } = this.#deps
+    const { effects, self } = this.#deps
     const seq = this.#nextSeq()
     const to = { over: 'datagram', address, member: self } as const
-    outbox.send(to, { kind: 'ping', seq, target: self })
+    effects.send(to, { kind: 'ping', seq, target: self })
     return seq
   }
 
   #ping(entry: MemberEntry, seq: number, to: Recipient): void {
     const body = { kind: 'ping', seq, target: entry.id } as const
-    this.#deps.outbox.send(to, body, this.#accusations(entry))
+    this.#deps.effects.send(to, body, this.#suspicions(entry))
   }
 
-  /** Somebody heard the target: the probe is over, and we are not deaf. */
-  #end(probe: Probe, entry: MemberEntry): void {
+  /** Ends an acked probe. The ack also shows that this node receives messages. */
+  #succeed(probe: Probe, entry: MemberEntry): void {
     this.#probes.delete(probe.target)
-    this.#deps.health.improve()
-    if (probe.isHeardByStream) this.#onlyStreamCame(entry)
+    this.#deps.health.reward()
+    if (probe.hasStreamAck) this.#onStreamOnlyAck(entry)
   }
 
-  #packetCame(entry: MemberEntry): void {
-    entry.unheardPackets = 0
+  #onUdpAck(entry: MemberEntry): void {
+    entry.missedUdpAcks = 0
     if (!entry.isUdpBlocked) return
     entry.isUdpBlocked = false
-    this.#deps.outbox.changed(entry)
+    this.#deps.effects.emitMemberChanged(entry)
   }
 
-  #onlyStreamCame(entry: MemberEntry): void {
-    entry.unheardPackets++
-    if (entry.isUdpBlocked || entry.unheardPackets < this.#deps.options.udpBlockedAfter) return
+  #onStreamOnlyAck(entry: MemberEntry): void {
+    entry.missedUdpAcks++
+    if (entry.isUdpBlocked || entry.missedUdpAcks < this.#deps.options.udpBlockedAfter) return
     entry.isUdpBlocked = true
-    this.#deps.outbox.changed(entry)
+    this.#deps.effects.emitMemberChanged(entry)
   }
 
   #hasFailed(probe: Probe, entry: MemberEntry, nowMs: number): boolean {
-    // Its machine refuses our redial, so it would have answered the ping by now: no need to ask others.
-    const isOver = entry.isRedialRefused ? nowMs >= probe.directUntilMs : nowMs >= probe.endsAtMs
-    if (!isOver) return false
-    if (probe.isHeardByStream) {
-      this.#end(probe, entry)
+    // After a refused redial, a missing direct ack is enough evidence. Relays are not needed.
+    const isExpired = entry.isRedialRefused ? nowMs >= probe.directUntilMs : nowMs >= probe.endsAtMs
+    if (!isExpired) return false
+    if (probe.hasStreamAck) {
+      this.#succeed(probe, entry)
       return false
     }
     this.#probes.delete(probe.target)
     entry.isPingLost = true
     if (entry.isRedialRefused) return true
-    this.#deps.health.worsen(probe.asked > 0 ? probe.asked - probe.nacks : 1)
+    this.#deps.health.penalize(probe.relayCount > 0 ? probe.relayCount - probe.nacks : 1)
     return true
   }
 
-  /** And over the stream, which a firewall for packets, or a lossy link, does not touch. */
-  #askOthers(probe: Probe, entry: MemberEntry): void {
-    const { table, options, outbox, random, self } = this.#deps
+  /** Also pings over TCP, which is not affected by a UDP firewall or by packet loss. */
+  #probeIndirectly(probe: Probe, entry: MemberEntry): void {
+    const { table, options, effects, random, self } = this.#deps
     probe.isIndirect = true
     if (!entry.isUdpBlocked) this.#ping(entry, probe.seq, byStream(entry))
-    for (const relay of table.pick(options.indirectProbes, [self, probe.target], random)) {
+    for (const relay of table.pickRandom(options.indirectProbes, [self, probe.target], random)) {
       const body = {
         kind: 'ping-request',
         seq: probe.seq,
         target: probe.target,
         targetAddress: entry.meta.gossipAddress,
       } as const
-      outbox.send(byDatagram(relay), body, this.#accusations(entry))
-      probe.asked++
+      effects.send(byDatagram(relay), body, this.#suspicions(entry))
+      probe.relayCount++
     }
   }
 
-  #passOn(relay: Relay, entry: MemberEntry): MemberEntry {
+  #forwardAck(relay: Relay, entry: MemberEntry): MemberEntry {
     this.#relays.delete(relay.seq)
     const { id: node, incarnation, meta } = entry
-    // With the answer goes what the subject last said of itself, perhaps its refutation.
-    const news: MemberUpdate[] = [{ kind: 'alive', node, incarnation, meta }]
-    const body = { kind: 'ack', seq: relay.askerSeq, subject: node } as const
-    this.#deps.outbox.send(relay.asker, body, entry.state === 'alive' ? news : [])
+    // The ack carries the target's latest alive update, which may be a refutation.
+    const updates: MemberUpdate[] = [{ kind: 'alive', node, incarnation, meta }]
+    const body = { kind: 'ack', seq: relay.requesterSeq, subject: node } as const
+    this.#deps.effects.send(relay.requester, body, entry.state === 'alive' ? updates : [])
     return entry
   }
 
@@ -269,15 +272,17 @@ export class Prober {
       if (nowMs >= relay.endsAtMs) this.#relays.delete(relay.seq)
       if (relay.isNacked || nowMs < relay.nackAtMs) continue
       relay.isNacked = true
-      const body = { kind: 'nack', seq: relay.askerSeq, subject: relay.target } as const
-      this.#deps.outbox.send(relay.asker, body)
+      const body = { kind: 'nack', seq: relay.requesterSeq, subject: relay.target } as const
+      this.#deps.effects.send(relay.requester, body)
     }
   }
 
-  /** Lifeguard's buddy system: who is accused hears it with the ping and refutes with the answer. */
-  #accusations(entry: MemberEntry): MemberUpdate[] {
-    const accusation = accusationOf(entry, this.#deps.self)
-    return accusation === null ? [] : [accusation]
+  /**
+   * Lifeguard's Buddy System: a ping carries the suspicion, so the suspect can refute in its ack.
+   */
+  #suspicions(entry: MemberEntry): MemberUpdate[] {
+    const suspicion = suspicionOf(entry, this.#deps.self)
+    return suspicion === null ? [] : [suspicion]
   }
 
   #nextSeq(): number {

@@ -1,24 +1,27 @@
+// Push-pull anti-entropy for the member table, as in memberlist. Two nodes compare fingerprints,
+// then digests, and exchange only the updates that differ. `PushPullDriver` runs the exchange.
 import { hash32 } from '../base/hash.ts'
 import type { NodeId } from '../base/ids.ts'
-import { rumourOf, type MemberEntry, type MemberTable } from './member-table.ts'
+import { toUpdate, type MemberEntry, type MemberTable } from './member-table.ts'
 import type { MemberUpdate } from './message.ts'
 import type { MemberState } from './types.ts'
 
-/** What somebody holds of a member, without the words. */
-export interface Held {
+/** One entry of a digest: a member's state without its metadata. */
+export interface MemberVersion {
   readonly node: NodeId
   readonly incarnation: number
   readonly state: MemberState
 }
 
-export interface Difference {
-  /** What whoever sent the digest does not know. */
-  readonly news: readonly MemberUpdate[]
-  /** Of whom it knows more than we. */
+/** The result of comparing the local table with a peer's digest. */
+export interface DigestDiff {
+  /** Updates that the peer lacks. */
+  readonly updates: readonly MemberUpdate[]
+  /** Members for which the peer has newer state. */
   readonly wanted: readonly NodeId[]
 }
 
-/** In one incarnation, the later state wins. */
+/** Within one incarnation, the state with the higher rank wins. */
 export const stateRank: { readonly [State in MemberState]: number } = {
   alive: 0,
   suspect: 1,
@@ -26,53 +29,55 @@ export const stateRank: { readonly [State in MemberState]: number } = {
   left: 3,
 }
 
-/** Whom a member said something of; what a catalog told us of them is hearsay. */
-const told = (table: MemberTable): MemberEntry[] =>
+/** Excludes seeds (incarnation 0), which come from the catalog and not from the member itself. */
+const gossipedEntries = (table: MemberTable): MemberEntry[] =>
   table.all().filter(({ incarnation }) => incarnation > 0)
 
-export const digestOf = (table: MemberTable): Held[] =>
-  told(table).map(({ id: node, incarnation, state }) => ({ node, incarnation, state }))
+/** Returns the version of every gossiped member. */
+export const buildDigest = (table: MemberTable): MemberVersion[] =>
+  gossipedEntries(table).map(({ id: node, incarnation, state }) => ({ node, incarnation, state }))
 
-/** The same for tables that say the same, in whatever order. */
-export function fingerprintOf(table: MemberTable): number {
+/** Returns a 52-bit hash of the digest that does not depend on the order of its entries. */
+export function fingerprintTable(table: MemberTable): number {
   let sum = 0
-  for (const { id, incarnation, state } of told(table)) {
-    sum = (sum + hashOf(`${id} ${incarnation} ${state}`)) % 2 ** 52
+  for (const { id, incarnation, state } of gossipedEntries(table)) {
+    sum = (sum + hash52(`${id} ${incarnation} ${state}`)) % 2 ** 52
   }
   return sum
 }
 
-export function differenceTo(
-  digest: readonly Held[],
+/** Compares a peer's digest with the local table, in both directions. */
+export function diffDigest(
+  digest: readonly MemberVersion[],
   { table, self }: { readonly table: MemberTable; readonly self: NodeId },
-): Difference {
-  const theirs = new Map(digest.map((held) => [held.node, held]))
-  const news = told(table)
-    .filter((entry) => isNewer(heldOf(entry), theirs.get(entry.id)))
-    .map((entry) => rumourOf(entry, self))
+): DigestDiff {
+  const theirs = new Map(digest.map((version) => [version.node, version]))
+  const updates = gossipedEntries(table)
+    .filter((entry) => isNewer(versionOf(entry), theirs.get(entry.id)))
+    .map((entry) => toUpdate(entry, self))
   const wanted = digest
-    .filter((held) => isNewer(held, heldOf(table.get(held.node))))
+    .filter((version) => isNewer(version, versionOf(table.get(version.node))))
     .map(({ node }) => node)
-  return { news, wanted }
+  return { updates, wanted }
 }
 
-function heldOf(entry: MemberEntry): Held
-function heldOf(entry: MemberEntry | undefined): Held | undefined
-function heldOf(entry: MemberEntry | undefined): Held | undefined {
+function versionOf(entry: MemberEntry): MemberVersion
+function versionOf(entry: MemberEntry | undefined): MemberVersion | undefined
+function versionOf(entry: MemberEntry | undefined): MemberVersion | undefined {
   if (entry === undefined) return undefined
   const { id: node, incarnation, state } = entry
   return { node, incarnation, state }
 }
 
-/** Nobody is introduced to the dead. */
-function isNewer(held: Held, than: Held | undefined): boolean {
-  if (than === undefined) return held.state === 'alive' || held.state === 'suspect'
-  if (held.incarnation !== than.incarnation) return held.incarnation > than.incarnation
-  return stateRank[held.state] > stateRank[than.state]
+/** A dead or left member is not sent to a node that does not know it. */
+function isNewer(version: MemberVersion, other: MemberVersion | undefined): boolean {
+  if (other === undefined) return version.state === 'alive' || version.state === 'suspect'
+  if (version.incarnation !== other.incarnation) return version.incarnation > other.incarnation
+  return stateRank[version.state] > stateRank[other.state]
 }
 
-const otherBasis = 0x050c5d1f
+const secondBasis = 0x050c5d1f
 
-/** 52 bits: a difference that goes unnoticed is one in millions of millions. */
-const hashOf = (text: string): number =>
-  (hash32(text, otherBasis) % 2 ** 20) * 2 ** 32 + hash32(text)
+/** With 52 bits, a collision that hides a difference is negligible. */
+const hash52 = (text: string): number =>
+  (hash32(text, secondBasis) % 2 ** 20) * 2 ** 32 + hash32(text)

@@ -1,24 +1,32 @@
+// The view of cluster membership that code outside this folder sees.
 import type { NodeId } from '../base/ids.ts'
 
-/** `left` was said by the node itself; `dead` was found out. */
+/** `left` is announced by the node itself. `dead` is detected by other members. */
 export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
 
-/** What a node says of itself with every rumour; small (a packet holds several), single writer. */
+/**
+ * Metadata that a node gossips about itself. Only that node changes it, and several fit in a
+ * packet.
+ */
 export interface MemberMeta {
   readonly name: string
-  /** Where its SWIM socket and libp2p listen: `host:port`. */
+  /** `host:port` of its SWIM socket (UDP) and its libp2p listener (TCP). */
   readonly gossipAddress: string
+  /** `host:port` for the API and for joins. */
   readonly controlAddress: string
+  /** `host:port` for tunnels between ingress processes. */
   readonly dataPathAddress: string
 }
 
+/** A snapshot of one member, as this node sees it. */
 export interface Member {
   readonly id: NodeId
   readonly state: MemberState
+  /** Orders the updates about this member. It is 0 until the member has announced itself. */
   readonly incarnation: number
   readonly meta: MemberMeta
-  /** Local monotonic ms when the state was last changed here. */
+  /** Local monotonic time of the last state change. */
   readonly sinceMs: number
-  /** It answers over the stream, but for a while now no packet has come back from it. */
+  /** The member acks probes over TCP, but has not acked recent ones over UDP. */
   readonly isUdpBlocked?: boolean
 }

@@ -5,9 +5,9 @@ import type {
   Digest,
   HighWaterMark,
   VersionRange,
-  Summary,
+  DigestSummary,
   VersionedValue,
-} from '../discovery/version-range.ts'
+} from '../discovery/types.ts'
 import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
 import { isNestedWithin } from './nesting.ts'
 
@@ -84,15 +84,15 @@ const sections = z.array(section).max(maxNodes)
 const groups = z.array(z.int().min(0).max(maxGroups)).max(maxGroups)
 const question: z.ZodType<SyncQuestion> = z.object({ groups, digest, sections })
 const answer: z.ZodType<SyncAnswer> = z.object({ digest, sections, isWhole: z.boolean() })
-const summary: z.ZodType<Summary> = z.object({
+const summary: z.ZodType<DigestSummary> = z.object({
   salt: z.uint32(),
   sums: z.array(z.uint32()).max(maxGroups),
 })
 const differences: z.ZodType<readonly number[]> = groups
 
-export const encodeSummary = (told: Summary): Uint8Array => encodeJson(told)
+export const encodeSummary = (told: DigestSummary): Uint8Array => encodeJson(told)
 
-export const decodeSummary = (bytes: Uint8Array): Summary | FrameRefused =>
+export const decodeSummary = (bytes: Uint8Array): DigestSummary | FrameRefused =>
   decodeBounded(summary, bytes, maxSummaryBytes)
 
 export const encodeDifferences = (groups: readonly number[]): Uint8Array => encodeJson(groups)
@@ -131,7 +131,14 @@ function decodeBounded<T>(
 
 const wireKnown = ({ node, epoch, through }: HighWaterMark): unknown => [node, epoch, through]
 
-const wireSection = ({ node, epoch, since, through, isWhole, records }: VersionRange): unknown => [
+const wireSection = ({
+  node,
+  epoch,
+  since,
+  through,
+  isComplete: isWhole,
+  records,
+}: VersionRange): unknown => [
   node,
   epoch,
   since,

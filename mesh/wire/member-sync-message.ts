@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import type { MemberUpdate } from '../membership/message.ts'
-import type { Held } from '../membership/push-pull.ts'
+import type { MemberVersion } from '../membership/push-pull.ts'
 import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
 import { nodeIdText } from './member-address.ts'
 import { rumourLists, wireRumours } from './swim-message.ts'
@@ -15,7 +15,7 @@ export type MemberSyncQuestion =
   /** "Is this what you hold?" */
   | { readonly kind: 'compare'; readonly fingerprint: number }
   /** "What do I miss, and what do you?" */
-  | { readonly kind: 'digest'; readonly digest: readonly Held[] }
+  | { readonly kind: 'digest'; readonly digest: readonly MemberVersion[] }
   /** "This is what you missed." */
   | { readonly kind: 'news'; readonly rumours: readonly MemberUpdate[] }
 
@@ -34,7 +34,7 @@ const count = z
 
 const held = z
   .tuple([nodeIdText, count, z.enum(['alive', 'suspect', 'dead', 'left'])])
-  .transform(([node, incarnation, state]): Held => ({ node, incarnation, state }))
+  .transform(([node, incarnation, state]): MemberVersion => ({ node, incarnation, state }))
 
 const rumours: z.ZodType<readonly MemberUpdate[]> = z
   .tuple([...rumourLists(maxMembers)])

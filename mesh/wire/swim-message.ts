@@ -2,7 +2,7 @@ import * as z from 'zod'
 import { unreachable } from '../base/assert.ts'
 import { isId, nodeId } from '../base/ids.ts'
 import type { MessageBody, MemberUpdate, Sender, SwimMessage } from '../membership/message.ts'
-import type { Sizes } from '../membership/piggyback.ts'
+import type { WireSizes } from '../membership/effect-queue.ts'
 import type { MemberMeta } from '../membership/types.ts'
 import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
 import { hostPortText } from './member-address.ts'
@@ -104,14 +104,14 @@ export function decodeSwimMessage(bytes: Uint8Array): SwimMessage | FrameRefused
 }
 
 /** What the membership rules need to know of this encoding to fill a packet. */
-export const swimSizes: Sizes = {
+export const swimSizes: WireSizes = {
   messageBytes: (message) => encodeSwimMessage(message).length,
   // And the comma before the next one.
-  rumourBytes: (rumour) => encodeJson(wireRumour(rumour)).length + 1,
+  updateBytes: (rumour) => encodeJson(wireRumour(rumour)).length + 1,
 }
 
 function wirePacket(message: SwimMessage): unknown {
-  const { sender, rumours } = message
+  const { sender, updates: rumours } = message
   const { id, incarnation, health, meta } = sender
   const wireSender = [id, incarnation, health, wireMeta(meta)]
   return [version, wireBody(message), wireSender, ...wireRumours(rumours)]

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '../../mesh/base/ids.ts'
-import type { VersionRange } from '../../mesh/discovery/version-range.ts'
+import type { VersionRange } from '../../mesh/discovery/types.ts'
 import type { MessageBody, SwimMessage } from '../../mesh/membership/message.ts'
 import { lanDefaults } from '../../mesh/membership/options.ts'
 import {
@@ -65,7 +65,7 @@ const bodies: MessageBody[] = [
 const swimMessages = bodies.map((body): SwimMessage => ({
   ...body,
   sender: { id: n1, incarnation: 3, health: 0, meta },
-  rumours: [
+  updates: [
     { kind: 'alive', node: n2, incarnation: 1, meta },
     { kind: 'suspect', node: n2, incarnation: 1, by: n1 },
     { kind: 'dead', node: n2, incarnation: 2, by: n1 },
@@ -74,7 +74,7 @@ const swimMessages = bodies.map((body): SwimMessage => ({
 }))
 
 const [anyMessage] = swimMessages
-const rumours = anyMessage?.rumours ?? []
+const rumours = anyMessage?.updates ?? []
 const memberQuestions: MemberSyncQuestion[] = [
   { kind: 'compare', fingerprint: 2 ** 51 },
   { kind: 'digest', digest: [{ node: n1, incarnation: 3, state: 'suspect' }] },
@@ -86,7 +86,7 @@ const memberAnswers: MemberSyncAnswer[] = [
 ]
 
 const section: VersionRange = {
-  ...{ node: n1, epoch: 1_795_000_000_000, since: 0, through: 4, isWhole: true },
+  ...{ node: n1, epoch: 1_795_000_000_000, since: 0, through: 4, isComplete: true },
   records: [
     { version: 2, key: 'task/a', value: { state: 'running', targets: { '80': '127.0.0.1:1' } } },
     { version: 4, key: 'task/b', value: null },
@@ -134,14 +134,14 @@ const renewalReplies: RenewalReply[] = [
 
 /** A member that hears of another asks others to ping it: its longest message, made of their words. */
 function assertRepeatable(heard: SwimMessage): void {
-  const told = heard.rumours.flatMap((rumour) => (rumour.kind === 'alive' ? [rumour.meta] : []))
+  const told = heard.updates.flatMap((rumour) => (rumour.kind === 'alive' ? [rumour.meta] : []))
   const metas = [heard.sender.meta, ...told]
   const addresses = metas.map(({ gossipAddress }) => gossipAddress)
   if (heard.kind === 'ping-request') addresses.push(heard.targetAddress)
   const targetAddress = longest(addresses)
   const sender = { ...heard.sender, meta: longest(metas) }
   const question = { kind: 'ping-request', seq: 2 ** 32 - 1, target: n2, targetAddress } as const
-  const { length } = encodeSwimMessage({ ...question, sender, rumours: [] })
+  const { length } = encodeSwimMessage({ ...question, sender, updates: [] })
   assert.ok(length <= lanDefaults.maxPayloadBytes, `${length} bytes do not fit into a packet`)
 }
 

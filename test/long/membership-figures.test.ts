@@ -103,7 +103,7 @@ test('gossip costs a node of a hundred at most 3 kB a second when nothing happen
 const plainSwim: Partial<MembershipOptions> = {
   healthLevels: 1,
   suspicionMaxMult: 1,
-  confirmationsWanted: 0,
+  expectedConfirmations: 0,
   stallToleranceMs: Infinity,
 }
 

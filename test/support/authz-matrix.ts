@@ -229,7 +229,7 @@ async function pingBySwim(to: Daemon, { identity, gossipKeys }: Member): Promise
   const answered = new Promise<Outcome>((resolve) => {
     datagrams.onPacket(() => resolve('yes'))
   })
-  const ping = encodeSwimMessage({ kind: 'ping', seq: 1, target, sender, rumours: [] })
+  const ping = encodeSwimMessage({ kind: 'ping', seq: 1, target, sender, updates: [] })
   for (let tries = 0; tries < 3; tries++) datagrams.send(at, ping)
   const outcome = await Promise.race([answered, sleep(patienceMs, 'cut off' as const)])
   await datagrams.close()

@@ -1,13 +1,17 @@
 import type { Clock } from '../../base/clock.ts'
-import type { Json } from '../../base/json.ts'
 import type { NodeId } from '../../base/ids.ts'
+import type { Json } from '../../base/json.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
-import { discoveryDefaults, type DiscoveryOptions } from '../../discovery/options.ts'
-import { groupOf, RecordSet, writerGroups, type Portion } from '../../discovery/record-set.ts'
-import type { Digest, VersionRange } from '../../discovery/version-range.ts'
-import type { DiscoveryRecord, PublishRefusal } from '../../discovery/types.ts'
+import { discoveryDefaults, type DiscoveryOptions } from '../../discovery/limits.ts'
+import { groupOf, RecordSet, writerGroups, type SyncScope } from '../../discovery/record-set.ts'
+import type {
+  Digest,
+  DiscoveryRecord,
+  PublishRefusal,
+  VersionRange,
+} from '../../discovery/types.ts'
 import { signatureBytes } from '../../identity/peer-key.ts'
 import type { Transport } from '../../transport/transport.ts'
 import {
@@ -23,13 +27,13 @@ import {
   encodeSyncQuestion,
   maxPublishedRecordsBytes,
   recordsProtocol,
-  recordSumsProtocol,
   recordsTopic,
+  recordSumsProtocol,
 } from '../../wire/discovery-message.ts'
 import { isRefused } from '../../wire/frames.ts'
+import { Watchers } from '../watchers.ts'
 import { clockAheadMsMax } from './clock-ahead.ts'
 import type { RecordSigner } from './record-signer.ts'
-import { Watchers } from '../watchers.ts'
 
 export interface DiscoveryDriverDeps {
   readonly transport: Transport
@@ -123,8 +127,8 @@ export class DiscoveryDriver {
         return null
       case 'refused':
         // Losing one record must not end the daemon, but it is a fault of whoever published it.
-        this.#log.error({ key, because: result.because }, 'a record cannot be published')
-        return result.because
+        this.#log.error({ key, because: result.reason }, 'a record cannot be published')
+        return result.reason
       case 'published':
         this.#publishSoon()
         this.#tell([result.record])
@@ -172,7 +176,7 @@ export class DiscoveryDriver {
   #publishNews(): void {
     const { epoch } = this.#records
     const since = this.#published.epoch === epoch ? this.#published.through : 0
-    for (const section of this.#records.ownNews(since, maxPublishedRecordsBytes)) {
+    for (const section of this.#records.localChangesSince(since, maxPublishedRecordsBytes)) {
       this.#broadcast(section)
       this.#published = { epoch, through: section.through }
     }
@@ -190,7 +194,7 @@ export class DiscoveryDriver {
     this.#cancelHeads = headDelaysMs.map((delayMs) =>
       this.#clock.after(delayMs, () => {
         const { through } = this.#published
-        for (const head of this.#records.ownNews(through, maxPublishedRecordsBytes)) {
+        for (const head of this.#records.localChangesSince(through, maxPublishedRecordsBytes)) {
           this.#broadcast(head)
         }
       }),
@@ -234,7 +238,7 @@ export class DiscoveryDriver {
     const fullMs = Math.min(repairMsMax, repairMs * 2 ** Math.min(this.#fruitless, 10))
     this.#clock.after(fullMs + this.#random.below(repairMs), () => {
       this.#isRepairDue = false
-      const gaps = this.#records.gaps()
+      const gaps = this.#records.writersWithGaps()
       const connected = new Set(this.#transport.connected())
       const inReach = gaps.filter((writer) => connected.has(writer))
       for (const writer of inReach) this.#startSync(writer)
@@ -244,7 +248,7 @@ export class DiscoveryDriver {
 
   /** Several writers may have been missed. */
   #repairFurther(): void {
-    const isWhole = this.#records.gaps().length === 0
+    const isWhole = this.#records.writersWithGaps().length === 0
     this.#fruitless = isWhole ? 0 : this.#fruitless + 1
     if (!isWhole && !this.#isStopped) this.#repairSoon()
   }
@@ -295,9 +299,9 @@ export class DiscoveryDriver {
   }
 
   /** What may be told to somebody who asks. */
-  #portion(groups: readonly number[]): Portion {
+  #portion(groups: readonly number[]): SyncScope {
     const isOwnOnly = !this.#trust.isManager(this.#self)
-    return { maxBytes: answerBytes, groups: new Set(groups), isOwnOnly }
+    return { maxBytes: answerBytes, groups: new Set(groups), isLocalOnly: isOwnOnly }
   }
 
   /** Asks for what we miss and gives what the peer misses, until neither gets any further. */
@@ -315,7 +319,7 @@ export class DiscoveryDriver {
       const merged = this.#merge(answer.sections, peer)
       this.#outlive(answer.digest)
       // A peer that refuses a section goes on missing it: nothing is given twice.
-      const missing = this.#records.missingFor(answer.digest, portion).sections
+      const missing = this.#records.deltaFor(answer.digest, portion).ranges
       sections = missing.filter((one) => !given.has(nameOf(one)))
       for (const section of sections) given.add(nameOf(section))
       const isDone = answer.isWhole || merged === 0
@@ -326,7 +330,7 @@ export class DiscoveryDriver {
   async #answerSummary(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
     const summary = decodeSummary(frame)
     if (isRefused(summary)) throw this.#refuse(from, summary.refused)
-    return encodeDifferences(this.#records.differences(summary))
+    return encodeDifferences(this.#records.differingGroups(summary))
   }
 
   async #answer(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
@@ -335,8 +339,9 @@ export class DiscoveryDriver {
     const portion = this.#portion(question.groups.slice(0, writerGroups))
     this.#merge(question.sections, from)
     this.#outlive(question.digest)
-    const missing = this.#records.missingFor(question.digest, portion)
-    return encodeSyncAnswer({ digest: this.#records.digest(portion.groups), ...missing })
+    const { ranges, isComplete } = this.#records.deltaFor(question.digest, portion)
+    const digest = this.#records.digest(portion.groups)
+    return encodeSyncAnswer({ digest, sections: ranges, isWhole: isComplete })
   }
 
   #refuse(node: NodeId, refused: string): MeshError {
@@ -348,7 +353,7 @@ export class DiscoveryDriver {
   #outlive(digest: Digest): void {
     const ours = digest.find(({ node }) => node === this.#self)
     if (ours === undefined || !this.#isReached(ours.epoch)) return
-    this.#tell(this.#records.outlive(ours.epoch, this.#clock.monotonicMs()))
+    this.#tell(this.#records.bumpEpoch(ours.epoch, this.#clock.monotonicMs()))
     if (this.#published.epoch !== this.#records.epoch) this.#publishSoon()
   }
 

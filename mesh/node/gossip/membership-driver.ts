@@ -6,7 +6,7 @@ import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import { Membership } from '../../membership/membership.ts'
-import type { Effect, Input, Seed } from '../../membership/message.ts'
+import type { MembershipEffect, MembershipInput, Seed } from '../../membership/message.ts'
 import { lanDefaults, type MembershipOptions } from '../../membership/options.ts'
 import type { Member, MemberMeta } from '../../membership/types.ts'
 import type { Transport } from '../../transport/transport.ts'
@@ -79,7 +79,7 @@ export class MembershipDriver {
       self,
       meta,
       incarnation: Math.floor(clock.nowMs()),
-      highestIncarnation: () => clock.nowMs() + clockAheadMsMax,
+      maxIncarnation: () => clock.nowMs() + clockAheadMsMax,
       random,
       sizes: swimSizes,
       options: { ...lanDefaults, ...membership },
@@ -90,7 +90,7 @@ export class MembershipDriver {
       random,
       log: this.#log,
       membership: this.#membership,
-      hear: (rumours) => this.#step({ kind: 'news', rumours }),
+      hear: (rumours) => this.#step({ kind: 'merge', updates: rumours }),
     })
     datagrams.onPacket((from, packet) => this.#receive(from, packet))
     transport.onFrame(swimProtocol, (from, frame) => this.#receiveFrame(from, frame))
@@ -182,7 +182,7 @@ export class MembershipDriver {
     else if (message.sender.id === from) this.#step({ kind: 'frame', message })
   }
 
-  #step(input: Input): void {
+  #step(input: MembershipInput): void {
     if (this.#isStopped) return
     const changed: Member[] = []
     for (const effect of this.#membership.step(input, this.#clock.monotonicMs())) {
@@ -209,7 +209,7 @@ export class MembershipDriver {
     this.#nextTick = { atMs, cancel: this.#clock.after(delayMs, () => this.#tick()) }
   }
 
-  #perform(effect: Effect, changed: Member[]): void {
+  #perform(effect: MembershipEffect, changed: Member[]): void {
     switch (effect.kind) {
       case 'send':
         return this.#datagrams.send(effect.to, encodeSwimMessage(effect.message))
@@ -221,7 +221,7 @@ export class MembershipDriver {
         this.#note(effect.member)
         changed.push(effect.member)
         return
-      case 'twin':
+      case 'duplicate-identity':
         return this.#twinListener(effect.address)
       default:
         return unreachable(effect)

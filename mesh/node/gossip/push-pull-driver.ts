@@ -103,7 +103,7 @@ export class PushPullDriver {
     if (this.#isStopped) return
     hear(news)
     if (wanted.length === 0) return
-    await this.#ask(peer, { kind: 'news', rumours: membership.newsOf(wanted) })
+    await this.#ask(peer, { kind: 'news', rumours: membership.updatesFor(wanted) })
   }
 
   async #ask(peer: NodeId, question: MemberSyncQuestion): Promise<MemberSyncAnswer> {
@@ -130,8 +130,10 @@ export class PushPullDriver {
         const isSame = question.fingerprint === membership.fingerprint
         return { isSame, news: [], wanted: [] }
       }
-      case 'digest':
-        return { isSame: false, ...membership.differenceTo(question.digest) }
+      case 'digest': {
+        const { updates, wanted } = membership.diffDigest(question.digest)
+        return { isSame: false, news: updates, wanted }
+      }
       case 'news':
         if (!this.#isStopped) hear(question.rumours)
         return { isSame: true, news: [], wanted: [] }

@@ -3,9 +3,9 @@ import { test } from 'node:test'
 import * as fc from 'fast-check'
 import type { Json } from '../../../mesh/base/json.ts'
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import { discoveryDefaults, type DiscoveryOptions } from '../../../mesh/discovery/options.ts'
+import { discoveryDefaults, type DiscoveryOptions } from '../../../mesh/discovery/limits.ts'
 import { RecordSet } from '../../../mesh/discovery/record-set.ts'
-import type { VersionRange } from '../../../mesh/discovery/version-range.ts'
+import type { VersionRange } from '../../../mesh/discovery/types.ts'
 
 const idOf = (name: string): NodeId => nodeId(name.padEnd(25, '0'))
 const [a, b, c] = [idOf('a'), idOf('b'), idOf('c')]
@@ -28,7 +28,7 @@ function said(set: RecordSet, node: NodeId): Record<string, Json> {
 
 /** `to` asks `from` and gets all that it misses. */
 function pull(to: RecordSet, from: RecordSet, nowMs = 0): number {
-  const { sections } = from.missingFor(to.digest(), { maxBytes: plenty })
+  const { ranges: sections } = from.deltaFor(to.digest(), { maxBytes: plenty })
   for (const section of sections) to.merge(section, nowMs)
   return sections.length
 }
@@ -38,7 +38,7 @@ test('what a node says reaches others with its version, and saying it again is n
   assert.equal(one.publish('x', { port: 1 }, 0).kind, 'published')
   assert.equal(one.publish('x', { port: 1 }, 0).kind, 'unchanged')
   one.publish('x', { port: 2 }, 0)
-  for (const section of one.ownNews(0, plenty)) two.merge(section, 0)
+  for (const section of one.localChangesSince(0, plenty)) two.merge(section, 0)
   assert.deepEqual(two.records(), [
     { node: a, epoch: 1000, version: 2, key: 'x', value: { port: 2 } },
   ])
@@ -48,14 +48,14 @@ test('what a node says reaches others with its version, and saying it again is n
 test('a lost piece shows as a gap, which any other node can fill', () => {
   const [one, two, three] = [setOf(a), setOf(b), setOf(c)]
   for (const key of ['x', 'y', 'z']) one.publish(key, key, 0)
-  const pieces = one.ownNews(0, 1)
+  const pieces = one.localChangesSince(0, 1)
   assert.equal(pieces.length, 3)
   for (const piece of pieces) three.merge(piece, 0)
   for (const piece of [pieces[2], pieces[0]]) if (piece !== undefined) two.merge(piece, 0)
-  assert.deepEqual(two.gaps(), [a])
+  assert.deepEqual(two.writersWithGaps(), [a])
   assert.deepEqual(said(two, a), { x: 'x', z: 'z' })
   pull(two, three)
-  assert.deepEqual([two.gaps(), said(two, a)], [[], { x: 'x', y: 'y', z: 'z' }])
+  assert.deepEqual([two.writersWithGaps(), said(two, a)], [[], { x: 'x', y: 'y', z: 'z' }])
 })
 
 test('pieces that arrive in another order, or twice, lead to the same set', () => {
@@ -63,14 +63,14 @@ test('pieces that arrive in another order, or twice, lead to the same set', () =
   const pieces: VersionRange[] = []
   for (let at = 0; at < 20; at++) {
     one.publish(`k${at % 7}`, at < 18 ? at : null, 0)
-    pieces.push(...one.ownNews(at, plenty))
+    pieces.push(...one.localChangesSince(at, plenty))
   }
   fc.assert(
     fc.property(fc.shuffledSubarray([...pieces, ...pieces], { minLength: 12 }), (order) => {
       const two = setOf(b)
       for (const piece of [...order, ...pieces.toReversed()]) two.merge(piece, 0)
       assert.deepEqual(said(two, a), said(one, a))
-      assert.deepEqual([two.gaps(), pull(two, one)], [[], 0])
+      assert.deepEqual([two.writersWithGaps(), pull(two, one)], [[], 0])
     }),
     { numRuns: 50 },
   )
@@ -82,7 +82,7 @@ test('a piece of news withdraws nothing that a later piece replaces', () => {
   pull(two, one)
   one.publish('y', 1, 0)
   one.publish('x', 2, 0)
-  const [first] = one.ownNews(0, 1)
+  const [first] = one.localChangesSince(0, 1)
   assert.ok(first !== undefined && first.through === 2)
   two.merge(first, 0)
   assert.deepEqual(said(two, a), { x: 1, y: 1 })
@@ -93,7 +93,7 @@ test('a withdrawal is told, and removes the record even where nobody remembers i
   for (const key of ['x', 'y']) one.publish(key, 1, 0)
   for (const other of [two, away]) pull(other, one)
   one.publish('x', null, 0)
-  const [section] = one.ownNews(2, plenty)
+  const [section] = one.localChangesSince(2, plenty)
   assert.ok(section !== undefined)
   assert.deepEqual(two.merge(section, 0), {
     kind: 'merged',
@@ -135,7 +135,7 @@ test('a node whose clock went back outlives what it said in the future', () => {
   pull(two, before)
   const after = setOf(a, 1000)
   after.publish('x', 'new', 0)
-  for (const section of two.missingFor(after.digest(), { maxBytes: plenty }).sections)
+  for (const section of two.deltaFor(after.digest(), { maxBytes: plenty }).ranges)
     after.merge(section, 0)
   assert.equal(after.epoch, 9001)
   pull(two, after)
@@ -150,7 +150,7 @@ test('records of nodes that are no members are refused, and dropped once they ar
   one.publish('x', 1, 0)
   stranger.publish('x', 1, 0)
   pull(two, one)
-  for (const section of stranger.ownNews(0, plenty)) {
+  for (const section of stranger.localChangesSince(0, plenty)) {
     assert.deepEqual(two.merge(section, 0), { kind: 'not-a-member' })
   }
   assert.deepEqual(
@@ -166,7 +166,7 @@ test('what is too long or too much is refused to the publisher, by name', () => 
   const set = setOf(a, 1, { maxRecordsPerNode: 2, maxKeyBytes: 4, maxValueBytes: 20 })
   const because = (key: string, value: Json): string => {
     const result = set.publish(key, value, 0)
-    return result.kind === 'refused' ? result.because : result.kind
+    return result.kind === 'refused' ? result.reason : result.kind
   }
   assert.equal(because('äää', 1), 'key-too-long')
   assert.equal(because('x', 'y'.repeat(19)), 'value-too-long')
@@ -184,7 +184,7 @@ test('a writer that keeps no limit cannot fill our memory', () => {
     key: `k${at}`,
     value: at,
   }))
-  set.merge({ node: a, epoch: 1, since: 0, through: 1000, isWhole: true, records }, 0)
+  set.merge({ node: a, epoch: 1, since: 0, through: 1000, isComplete: true, records }, 0)
   assert.ok(set.records().length <= 20)
 })
 
@@ -199,9 +199,9 @@ test('an answer holds whole sections, as many as fit and at least one', () => {
   let rounds = 0
   for (let isWhole = false; !isWhole; rounds++) {
     assert.ok(rounds < 20)
-    const missing = hub.missingFor(reader.digest(), { maxBytes: 7000 })
-    isWhole = missing.isWhole
-    for (const section of missing.sections) reader.merge(section, 0)
+    const missing = hub.deltaFor(reader.digest(), { maxBytes: 7000 })
+    isWhole = missing.isComplete
+    for (const section of missing.ranges) reader.merge(section, 0)
   }
   assert.ok(rounds > 2)
   assert.equal(reader.records().length, 200)
@@ -233,7 +233,7 @@ test('whatever is said, lost and compared, in the end all hold what the writers 
           told[who] = 0
         }
         if (kind === 'broadcast') {
-          const news = set.ownNews(told[who] ?? 0, 40)
+          const news = set.localChangesSince(told[who] ?? 0, 40)
           told[who] = news.at(-1)?.through ?? 0
           // Every other receiver loses it.
           if (other !== who) for (const one of news) sets[other]?.merge(one, nowMs)

@@ -24,7 +24,7 @@ test('at most so many stretches are held, the nearest ones', () => {
   coverage.cover(0, 20)
   coverage.cover(25, 50)
   assert.equal(coverage.through, 50)
-  coverage.restart()
+  coverage.reset()
   for (const since of [10, 20, 30, 40]) coverage.cover(since, since + 5)
   coverage.cover(0, 30)
   assert.equal(coverage.through, 30)

@@ -1,9 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RemovedNodes } from '../../../mesh/membership/removed-nodes.ts'
+import { BroadcastQueue, retransmitLimit } from '../../../mesh/membership/broadcast-queue.ts'
 import { LocalHealth } from '../../../mesh/membership/local-health.ts'
-import { retransmitLimit } from '../../../mesh/membership/retransmit-limit.ts'
-import { BroadcastQueue } from '../../../mesh/membership/broadcast-queue.ts'
+import { RemovedNodes } from '../../../mesh/membership/member-table.ts'
 import { suspicionMinMs, suspicionTimeoutMs } from '../../../mesh/membership/suspicion.ts'
 import { aliveOf, idOf, suspectOf } from './membership-fixture.ts'
 
@@ -36,13 +35,13 @@ test('a rumour is repeated more often in a larger cluster', () => {
 
 test('health stays within its levels and stretches every wait', () => {
   const health = new LocalHealth(8, 200)
-  health.worsen(50)
-  assert.deepEqual([health.score, health.stretch(100)], [7, 800])
-  for (let at = 0; at < 10; at++) health.improve()
+  health.penalize(50)
+  assert.deepEqual([health.score, health.scale(100)], [7, 800])
+  for (let at = 0; at < 10; at++) health.reward()
   assert.equal(health.score, 0)
-  health.stalled(450)
+  health.recordStall(450)
   assert.equal(health.score, 2)
-  health.stalled(0)
+  health.recordStall(0)
   assert.equal(health.score, 0)
 })
 

@@ -2,8 +2,8 @@ import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import { SeededRandom } from '../../../mesh/base/random.ts'
 import { Membership } from '../../../mesh/membership/membership.ts'
 import type {
-  Effect,
-  Input,
+  MembershipEffect,
+  MembershipInput,
   MessageBody,
   MemberUpdate,
   SwimMessage,
@@ -37,7 +37,7 @@ export const suspectOf = (name: string, incarnation: number, by: string): Member
 export class OneMember {
   readonly membership: Membership
   nowMs = 1000
-  readonly effects: Effect[] = []
+  readonly effects: MembershipEffect[] = []
   #unanswered: SwimMessage[] = []
 
   constructor(options: Partial<MembershipOptions> = {}) {
@@ -45,14 +45,14 @@ export class OneMember {
       self: idOf('a'),
       meta: metaOf('a'),
       incarnation: 100,
-      highestIncarnation: () => this.nowMs + 2 ** 50,
+      maxIncarnation: () => this.nowMs + 2 ** 50,
       random: new SeededRandom(7),
       sizes: swimSizes,
       options: { ...lanDefaults, ...options },
     })
   }
 
-  step(input: Input): Effect[] {
+  step(input: MembershipInput): MembershipEffect[] {
     const effects = this.membership.step(input, this.nowMs)
     this.effects.push(...effects)
     this.#unanswered.push(...sentIn(effects).filter(({ kind }) => kind === 'ping'))
@@ -86,9 +86,9 @@ export class OneMember {
     body: MessageBody,
     rumours: readonly MemberUpdate[] = [],
     incarnation = 1,
-  ): Effect[] {
+  ): MembershipEffect[] {
     const sender = { id: idOf(name), incarnation, meta: metaOf(name), health: 0 }
-    const message: SwimMessage = { ...body, sender, rumours }
+    const message: SwimMessage = { ...body, sender, updates: rumours }
     return this.step({ kind: 'packet', from: `${name}:7946`, message })
   }
 
@@ -101,7 +101,9 @@ export class OneMember {
   }
 }
 
-export function sentIn(effects: readonly Effect[]): (SwimMessage & { readonly to: string })[] {
+export function sentIn(
+  effects: readonly MembershipEffect[],
+): (SwimMessage & { readonly to: string })[] {
   return effects.flatMap((effect) =>
     effect.kind === 'send' ? [{ ...effect.message, to: effect.to }] : [],
   )

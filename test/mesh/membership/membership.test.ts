@@ -64,7 +64,7 @@ test('who is accused hears it with the next ping, and its higher incarnation cle
   a.pass(100)
   const pings = sentIn(a.effects).filter(({ kind, to }) => kind === 'ping' && to === 'b:7946')
   assert.ok(pings.length > 0)
-  assert.ok(pings.every(({ rumours }) => rumours.some(({ kind }) => kind === 'suspect')))
+  assert.ok(pings.every(({ updates: rumours }) => rumours.some(({ kind }) => kind === 'suspect')))
   a.hear('b', gossip, [], 2)
   assert.equal(a.state('b'), 'alive')
   a.hear('c', gossip, [accusation])
@@ -182,7 +182,7 @@ test('the dead are asked now and then, and come back with a higher incarnation',
   a.pass(4000)
   const knocks = sentIn(a.effects).filter(({ kind, to }) => kind === 'ping' && to === 'b:7946')
   assert.ok(knocks.length >= 1 && knocks.length <= 4)
-  assert.ok(knocks.every(({ rumours }) => rumours.some(({ kind }) => kind === 'dead')))
+  assert.ok(knocks.every(({ updates: rumours }) => rumours.some(({ kind }) => kind === 'dead')))
   a.hear('b', gossip, [], 1)
   assert.equal(a.state('b'), 'alive')
 })
@@ -193,7 +193,7 @@ test('leaving tells three peers, and nothing that is said of us is refuted any m
   const goodbyes = sentIn(a.step({ kind: 'leave' }))
   assert.equal(goodbyes.length, 3)
   const left = { kind: 'left', node: idOf('a'), incarnation: 100 }
-  for (const { rumours } of goodbyes) assert.deepEqual(rumours[0], left)
+  for (const { updates: rumours } of goodbyes) assert.deepEqual(rumours[0], left)
   a.hear('b', gossip, [{ kind: 'dead', node: idOf('a'), incarnation: 100, by: idOf('b') }])
   assert.equal(a.state('a'), 'left')
   assert.equal(a.get('a')?.incarnation, 100)
@@ -245,7 +245,7 @@ test('a member that comes back with an older clock is told what its former life 
   a.join('b')
   a.hear('b', { kind: 'gossip' }, [], 500)
   const told = sentIn(a.hear('b', { kind: 'ping', seq: 9, target: idOf('a') }, [], 20))
-  assert.deepEqual(told[0]?.rumours[0], aliveOf('b', 500))
+  assert.deepEqual(told[0]?.updates[0], aliveOf('b', 500))
   // And who is told so goes beyond it.
   a.hear('b', { kind: 'gossip' }, [aliveOf('a', 700)], 501)
   assert.equal(a.get('a')?.incarnation, 701)
@@ -269,7 +269,7 @@ test('a copy of a member is found out by asking it, and an earlier life of it is
   const say = (body: { kind: 'ack' | 'ping'; seq: number }) => {
     const words =
       body.kind === 'ack' ? { ...body, subject: idOf('a') } : { ...body, target: idOf('a') }
-    const message = { ...words, sender: elsewhere, rumours: [] } as SwimMessage
+    const message = { ...words, sender: elsewhere, updates: [] } as SwimMessage
     return a.step({ kind: 'packet', from: 'x:7946', message })
   }
   // A packet of a former life that somebody repeats answers no question of ours.
@@ -294,9 +294,9 @@ test('tables are compared by digest, and each side learns what the other knows b
   one.hear('c', { kind: 'gossip' }, [], 7)
   two.hear('d', { kind: 'gossip' }, [suspectOf('b', 5, 'd')], 8)
   assert.notEqual(one.membership.fingerprint, two.membership.fingerprint)
-  const { news, wanted } = two.membership.differenceTo(one.membership.digest())
-  one.step({ kind: 'news', rumours: news })
-  two.step({ kind: 'news', rumours: one.membership.newsOf(wanted) })
+  const { updates: news, wanted } = two.membership.diffDigest(one.membership.digest())
+  one.step({ kind: 'news', updates: news })
+  two.step({ kind: 'news', updates: one.membership.updatesFor(wanted) })
   assert.equal(one.membership.fingerprint, two.membership.fingerprint)
   assert.equal(one.state('b'), 'suspect')
   assert.equal(two.get('c')?.incarnation, 7)

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import * as fc from 'fast-check'
 import type { Json } from '../../../mesh/base/json.ts'
 import { nodeId } from '../../../mesh/base/ids.ts'
-import type { VersionRange } from '../../../mesh/discovery/version-range.ts'
+import type { VersionRange } from '../../../mesh/discovery/types.ts'
 import {
   decodeDifferences,
   decodePublishedRecords,

@@ -38,15 +38,15 @@ const body = fc.oneof(
 const sender = fc.record({ id, incarnation, meta, health: fc.integer({ min: 0, max: 7 }) })
 const message = fc
   .tuple(body, sender, fc.array(rumour, { maxLength: 5 }))
-  .map(([body, sender, rumours]): SwimMessage => ({ ...body, sender, rumours }))
+  .map(([body, sender, rumours]): SwimMessage => ({ ...body, sender, updates: rumours }))
 
 /** fast-check makes objects without a prototype. */
 const plain = (given: SwimMessage): SwimMessage => structuredClone(given)
 
 const sorted = (given: SwimMessage): SwimMessage => {
   const order = ['alive', 'suspect', 'dead', 'left']
-  const rumours = given.rumours.toSorted((a, b) => order.indexOf(a.kind) - order.indexOf(b.kind))
-  return { ...given, rumours }
+  const rumours = given.updates.toSorted((a, b) => order.indexOf(a.kind) - order.indexOf(b.kind))
+  return { ...given, updates: rumours }
 }
 
 test('a message comes back as it was sent, its rumours sorted by kind', () => {
@@ -61,8 +61,8 @@ test('a message comes back as it was sent, its rumours sorted by kind', () => {
 test('a message is never longer than the packer counts', () => {
   fc.assert(
     fc.property(message, (given) => {
-      const bare = swimSizes.messageBytes({ ...given, rumours: [] })
-      const rumours = given.rumours.reduce((sum, one) => sum + swimSizes.rumourBytes(one), 0)
+      const bare = swimSizes.messageBytes({ ...given, updates: [] })
+      const rumours = given.updates.reduce((sum, one) => sum + swimSizes.updateBytes(one), 0)
       assert.ok(encodeSwimMessage(given).length <= bare + rumours)
     }),
     { numRuns: 100 },

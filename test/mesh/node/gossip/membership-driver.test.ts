@@ -138,7 +138,7 @@ test('one rumour of an incarnation that nobody can outdo buries nobody', () => {
   const { datagrams } = network.attach(liar.id, liar.meta.gossipAddress)
   for (const incarnation of [2 ** 52, clock.nowMs() + 80 * 24 * 3600 * 1000]) {
     const lie = { kind: 'dead', node: c.id, incarnation, by: liar.id } as const
-    const packet = encodeSwimMessage({ kind: 'gossip', sender: liar, rumours: [lie] })
+    const packet = encodeSwimMessage({ kind: 'gossip', sender: liar, updates: [lie] })
     for (const { meta } of seeds) datagrams.send(meta.gossipAddress, packet)
     clock.advance(2000)
     for (const driver of drivers) {

@@ -1,0 +1,84 @@
+import type { NodeId } from '../base/ids.ts'
+import type { BroadcastQueue } from './broadcast-queue.ts'
+import { toMember, type MemberEntry } from './member-table.ts'
+import type { MembershipEffect, MessageBody, MemberUpdate, Sender, SwimMessage } from './message.ts'
+
+/** Encoded sizes in bytes. The codec supplies them, so that this folder does not depend on it. */
+export interface WireSizes {
+  messageBytes(message: SwimMessage): number
+  /** Includes the separator from the next update. */
+  updateBytes(update: MemberUpdate): number
+}
+
+/** Where a message goes, and whether over UDP (`datagram`) or TCP (`stream`). */
+export type Recipient =
+  | { readonly over: 'datagram'; readonly address: string; readonly member: NodeId | null }
+  | { readonly over: 'stream'; readonly member: NodeId }
+
+export interface EffectQueueDeps {
+  readonly sender: () => Sender
+  readonly broadcasts: BroadcastQueue
+  readonly sizes: WireSizes
+  readonly maxPayloadBytes: number
+  /** How many times an update is transmitted before it is dropped. */
+  readonly retransmitLimit: () => number
+}
+
+/**
+ * Collects the effects of one membership step, and piggybacks queued updates on every outgoing
+ * message.
+ */
+export class EffectQueue {
+  readonly #deps: EffectQueueDeps
+  #effects: MembershipEffect[] = []
+
+  constructor(deps: EffectQueueDeps) {
+    this.#deps = deps
+  }
+
+  /** @param priority - Updates that this recipient needs now. They go before the queued ones. */
+  send(to: Recipient, body: MessageBody, priority: readonly MemberUpdate[] = []): void {
+    const { sender, broadcasts, sizes, maxPayloadBytes, retransmitLimit } = this.#deps
+    const bare: SwimMessage = { ...body, sender: sender(), updates: [] }
+    const budgetBytes = maxPayloadBytes - sizes.messageBytes(bare)
+    // The catalog may name a member whose address alone fills a packet. It cannot be probed
+    // indirectly.
+    if (budgetBytes < 0) return
+    const updates = broadcasts.take(budgetBytes, priority, retransmitLimit())
+    const message = { ...bare, updates }
+    if (to.over === 'stream') {
+      this.#effects.push({ kind: 'send-by-stream', to: to.member, message })
+    } else {
+      this.#effects.push({ kind: 'send', to: to.address, message, member: to.member })
+    }
+  }
+
+  emitMemberChanged(entry: MemberEntry): void {
+    this.#effects.push({ kind: 'member-changed', member: toMember(entry) })
+  }
+
+  emitDuplicateIdentity(address: string): void {
+    this.#effects.push({ kind: 'duplicate-identity', address })
+  }
+
+  /** Returns the collected effects in order, and empties the queue. */
+  drain(): MembershipEffect[] {
+    const effects = this.#effects
+    this.#effects = []
+    return effects
+  }
+}
+
+/** Addresses a member over UDP. */
+export const byDatagram = ({ id, meta }: MemberEntry): Recipient => ({
+  over: 'datagram',
+  address: meta.gossipAddress,
+  member: id,
+})
+
+/** Addresses a member over TCP. */
+export const byStream = ({ id }: MemberEntry): Recipient => ({ over: 'stream', member: id })
+
+/** Addresses a member over UDP, or over TCP if UDP is blocked. */
+export const byBestPath = (entry: MemberEntry): Recipient =>
+  entry.isUdpBlocked ? byStream(entry) : byDatagram(entry)
