@@ -1,3 +1,5 @@
+// The cluster's certificate authority (CA): creates a root, cross-signs its successor, and issues
+// node certificates (X.509 v3, RFC 5280).
 import {
   createHash,
   createPrivateKey,
@@ -9,27 +11,27 @@ import {
 } from 'node:crypto'
 import { assert } from '../base/assert.ts'
 import { isId, type NodeId, type NodeRole } from '../base/ids.ts'
-import { readParts } from './certificate-parts.ts'
+import { readCertificateParts } from './certificate-parts.ts'
 import * as der from './der.ts'
 import { certificatePem } from './pem.ts'
 
 const dayMs = 24 * 3600 * 1000
-const authorityDays = 20 * 365
+const rootDays = 20 * 365
 const leafDays = 90
-/** A node whose clock is a little behind ours must not find its new certificate "not yet valid". */
+/** `notBefore` is backdated, so that a node with a slow clock accepts a new certificate. */
 const backdatedMs = 3600 * 1000
 
-/** By the issuer's clock. */
+/** Returns when one of our certificates was issued, by the issuer's wall clock. */
 export const issuedAtMs = (certificate: X509Certificate): number =>
   certificate.validFromDate.getTime() + backdatedMs
 
-/** A root, or what a root has set under it to sign in its place. */
-export interface Authority {
+/** The certificate and private key that sign leaf certificates: a root or an intermediate CA. */
+export interface SigningCa {
   readonly caCertificatePem: string
   readonly caKeyPem: string
 }
 
-/** Whom a certificate names; the caller has decided that it may exist. */
+/** The node that a leaf certificate names. The caller must have authorised it. */
 export interface LeafSubject {
   readonly node: NodeId
   readonly clusterId: string
@@ -39,84 +41,91 @@ export interface LeafSubject {
   readonly publicKey: Uint8Array
 }
 
-/** A new certificate authority for one cluster: a P-256 key and its self-signed certificate. */
-export function createAuthority(clusterId: string, nowMs: number): Authority {
+/** Creates a cluster's root CA: a P-256 key and a self-signed certificate, valid for 20 years. */
+export function createRootCa(clusterId: string, nowMs: number): SigningCa {
   assert(isId(clusterId), 'a cluster id is 25 base-36 characters')
   const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
   const spki = publicKey.export({ type: 'spki', format: 'der' })
   const caCertificatePem = signCertificate({
     signer: privateKey,
-    issuer: authorityName(clusterId),
-    subject: authorityName(clusterId),
+    issuer: rootName(clusterId),
+    subject: rootName(clusterId),
     spki,
     notBeforeMs: nowMs - backdatedMs,
-    notAfterMs: nowMs + authorityDays * dayMs,
+    notAfterMs: nowMs + rootDays * dayMs,
     extensions: [
-      ...authorityExtensions,
-      plainExtension(der.oids.subjectKeyIdentifier, der.octets(keyIdentifier(spki))),
+      ...caExtensions,
+      nonCriticalExtension(der.oids.subjectKeyIdentifier, der.octets(keyIdentifier(spki))),
     ],
   })
   return { caCertificatePem, caKeyPem: pkcs8Pem(privateKey) }
 }
 
 /**
- * The next authority's name and key in a certificate of the present one: with it, whoever knows
- * only the present one can verify what the next one issues.
+ * Cross-signs the next CA's subject and key with the current CA. During a rotation, this lets a
+ * node that trusts only the current root verify certificates from the next one.
+ *
+ * @returns The cross certificate as PEM.
  */
-export function crossSign(present: Authority, nextPem: string, nowMs: number): string {
-  const issuer = new X509Certificate(present.caCertificatePem)
+export function crossSign(current: SigningCa, nextPem: string, nowMs: number): string {
+  const issuer = new X509Certificate(current.caCertificatePem)
   const next = new X509Certificate(nextPem)
-  const parts = readParts(next)
-  const ends = [issuer, next].map(({ validToDate }) => validToDate.getTime())
+  const parts = readCertificateParts(next)
+  const expiries = [issuer, next].map(({ validToDate }) => validToDate.getTime())
   return signCertificate({
-    signer: createPrivateKey(present.caKeyPem),
-    issuer: readParts(issuer).subject,
+    signer: createPrivateKey(current.caKeyPem),
+    issuer: readCertificateParts(issuer).subject,
     subject: parts.subject,
     spki: next.publicKey.export({ type: 'spki', format: 'der' }),
     notBeforeMs: nowMs - backdatedMs,
-    notAfterMs: Math.min(...ends),
+    notAfterMs: Math.min(...expiries),
     extensions: [
-      ...authorityExtensions,
+      ...caExtensions,
       ...(parts.keyIdentifier === null
         ? []
-        : [plainExtension(der.oids.subjectKeyIdentifier, der.octets(parts.keyIdentifier))]),
+        : [nonCriticalExtension(der.oids.subjectKeyIdentifier, der.octets(parts.keyIdentifier))]),
       ...issuerKeyIdentifier(issuer),
     ],
   })
 }
 
 /**
- * A node's certificate, valid for 90 days, if its issuer is. `sinceMs`, when it is no newer word
- * about the node than one of that time.
+ * Issues a node's leaf certificate as PEM. It is valid for 90 days, or until the CA expires.
+ *
+ * @param sinceMs - The issue time that the certificate states. Pass an earlier one if the node's
+ *   role was last confirmed then, because peers compare it with demotions and removals.
  */
 export function issueCertificate(
-  authority: Authority,
+  ca: SigningCa,
   subject: LeafSubject,
   nowMs: number,
   sinceMs: number = nowMs,
 ): string {
   const { node, clusterId, role, peerId } = subject
   assert(isId(node) && isId(clusterId), 'node and cluster ids are 25 base-36 characters')
-  const issuer = new X509Certificate(authority.caCertificatePem)
+  const issuer = new X509Certificate(ca.caCertificatePem)
   const names = [`spiffe://${clusterId}/node/${node}`, `meshd:peer:${peerId}`, `meshd:role:${role}`]
   const uriTag = 6
   return signCertificate({
-    signer: createPrivateKey(authority.caKeyPem),
-    issuer: readParts(issuer).subject,
+    signer: createPrivateKey(ca.caKeyPem),
+    issuer: readCertificateParts(issuer).subject,
     subject: leafName(subject),
     spki: subject.publicKey,
     notBeforeMs: sinceMs - backdatedMs,
     notAfterMs: Math.min(nowMs + leafDays * dayMs, issuer.validToDate.getTime()),
     extensions: [
-      extension(der.oids.basicConstraints, der.sequence()),
-      extension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
-      plainExtension(
+      criticalExtension(der.oids.basicConstraints, der.sequence()),
+      criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b1000_0000), 7)),
+      nonCriticalExtension(
         der.oids.extendedKeyUsage,
         der.sequence(der.oid(der.oids.serverAuth), der.oid(der.oids.clientAuth)),
       ),
-      plainExtension(der.oids.subjectKeyIdentifier, der.octets(keyIdentifier(subject.publicKey))),
+      nonCriticalExtension(
+        der.oids.subjectKeyIdentifier,
+        der.octets(keyIdentifier(subject.publicKey)),
+      ),
       ...issuerKeyIdentifier(issuer),
-      plainExtension(
+      nonCriticalExtension(
         der.oids.subjectAltName,
         der.sequence(...names.map((name) => der.taggedBytes(uriTag, Buffer.from(name)))),
       ),
@@ -124,7 +133,25 @@ export function issueCertificate(
   })
 }
 
-interface Unsigned {
+/** A CA as the catalog stores it. */
+interface IssuingCa {
+  readonly signerPem: string
+  readonly caKeyPem: string
+  /** Intermediate and cross certificates that lead from the signer to the trusted roots. */
+  readonly chainPem: readonly string[]
+}
+
+/** Like `issueCertificate`, but appends the CA's chain to the leaf. */
+export function issueChain(
+  { signerPem, caKeyPem, chainPem }: IssuingCa,
+  subject: LeafSubject,
+  nowMs: number,
+  sinceMs?: number,
+): string {
+  const signer = { caCertificatePem: signerPem, caKeyPem }
+  return [issueCertificate(signer, subject, nowMs, sinceMs), ...chainPem].join('')
+}
+interface CertificateTemplate {
   readonly signer: KeyObject
   readonly issuer: der.Der
   readonly subject: der.Der
@@ -134,51 +161,54 @@ interface Unsigned {
   readonly extensions: readonly der.Der[]
 }
 
-function signCertificate(given: Unsigned): string {
+function signCertificate(template: CertificateTemplate): string {
   const version3 = 2
-  const isRsa = given.signer.asymmetricKeyType === 'rsa'
+  const isRsa = template.signer.asymmetricKeyType === 'rsa'
   const algorithm = isRsa
-    ? der.sequence(der.oid(der.oids.sha256WithRsa), der.nothing())
+    ? der.sequence(der.oid(der.oids.sha256WithRsa), der.nullValue())
     : der.sequence(der.oid(der.oids.ecdsaWithSha256))
   const body = der.sequence(
     der.tagged(0, smallInteger(version3)),
-    der.integer(drawSerial()),
+    der.integer(generateSerial()),
     algorithm,
-    given.issuer,
-    der.sequence(der.time(given.notBeforeMs), der.time(given.notAfterMs)),
-    given.subject,
-    der.embedded(given.spki),
-    der.tagged(3, der.sequence(...given.extensions)),
+    template.issuer,
+    der.sequence(der.time(template.notBeforeMs), der.time(template.notAfterMs)),
+    template.subject,
+    der.fromBytes(template.spki),
+    der.tagged(3, der.sequence(...template.extensions)),
   )
-  const signature = sign('sha256', der.toBytes(body), given.signer)
+  const signature = sign('sha256', der.toBytes(body), template.signer)
   return certificatePem(der.toBytes(der.sequence(body, algorithm, der.bits(signature))))
 }
 
-/** CA, and no CA below it; may sign certificates and revocation lists. */
-const authorityExtensions: readonly der.Der[] = [
-  extension(der.oids.basicConstraints, der.sequence(der.boolean(true), smallInteger(0))),
-  extension(der.oids.keyUsage, der.bits(Uint8Array.of(0b0000_0110), 1)),
+/** `CA:TRUE, pathlen:0`, with the key usages `keyCertSign` and `cRLSign`. */
+const caExtensions: readonly der.Der[] = [
+  criticalExtension(der.oids.basicConstraints, der.sequence(der.boolean(true), smallInteger(0))),
+  criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b0000_0110), 1)),
 ]
 
-/** As the issuer's own certificate has it: others compute it in other ways than we do. */
+/**
+ * Copies the identifier from the issuer's certificate, because an external CA may derive it
+ * differently.
+ */
 function issuerKeyIdentifier(issuer: X509Certificate): der.Der[] {
-  const { keyIdentifier: known } = readParts(issuer)
-  if (known === null) return []
-  const value = der.sequence(der.taggedBytes(0, known))
-  return [plainExtension(der.oids.authorityKeyIdentifier, value)]
+  const { keyIdentifier: identifier } = readCertificateParts(issuer)
+  if (identifier === null) return []
+  const value = der.sequence(der.taggedBytes(0, identifier))
+  return [nonCriticalExtension(der.oids.authorityKeyIdentifier, value)]
 }
 
-function extension(id: string, value: der.Der): der.Der {
+function criticalExtension(id: string, value: der.Der): der.Der {
   return der.sequence(der.oid(id), der.boolean(true), der.octets(der.toBytes(value)))
 }
 
-/** One that a verifier which does not know it may pass over. */
-function plainExtension(id: string, value: der.Der): der.Der {
+/** A verifier may ignore a non-critical extension that it does not know. */
+function nonCriticalExtension(id: string, value: der.Der): der.Der {
   return der.sequence(der.oid(id), der.octets(der.toBytes(value)))
 }
 
-/** Positive, not zero, and without a leading zero byte: 16 bytes in every encoding. */
-function drawSerial(): Uint8Array {
+/** The serial is positive and has no leading zero byte, so DER always encodes it in 16 bytes. */
+function generateSerial(): Uint8Array {
   const serial = Uint8Array.from(randomBytes(16))
   serial[0] = ((serial[0] ?? 0) & 0x3f) | 0x40
   return serial
@@ -194,7 +224,7 @@ const keyIdentifier = (spki: Uint8Array): Uint8Array =>
 const attribute = (id: string, text: string): der.Der =>
   der.set(der.sequence(der.oid(id), der.utf8(text)))
 
-const authorityName = (clusterId: string): der.Der =>
+const rootName = (clusterId: string): der.Der =>
   der.sequence(
     attribute(der.oids.organization, clusterId),
     attribute(der.oids.commonName, 'meshd cluster authority'),

@@ -1,25 +1,29 @@
 import { X509Certificate } from 'node:crypto'
 import forge from 'node-forge'
-import { embedded, oids, type Der } from './der.ts'
+import { fromBytes, oids, type Der } from './der.ts'
 
-/** What `node:crypto` does not tell of a certificate, and an authority must know of one. */
+/** The fields of a CA certificate that issuing needs and that `node:crypto` does not expose. */
 export interface CertificateParts {
-  /** As it stands there: whatever this one issues must name it byte for byte. */
+  /** The subject as encoded. Issued certificates must repeat it byte for byte as their issuer. */
   readonly subject: Der
-  /** Null when the certificate has none. */
+  /** The subject key identifier, or null if the extension is absent. */
   readonly keyIdentifier: Uint8Array | null
-  /** How many authorities may stand between it and a node's certificate; null: any number. */
+  /** `pathLenConstraint`: how many intermediate CAs may follow. Null means no limit. */
   readonly pathLength: number | null
 }
 
 const versionTag = 0
 const extensionsTag = 3
 
-/** Of a certificate that `node:crypto` has read; throws when its structure is another one. */
-export function readParts(certificate: X509Certificate): CertificateParts {
-  const [body] = children(embedded(certificate.raw))
+/**
+ * Reads the fields from the certificate's DER (RFC 5280 §4.1).
+ *
+ * @throws Error if the ASN.1 structure is not that of a certificate.
+ */
+export function readCertificateParts(certificate: X509Certificate): CertificateParts {
+  const [body] = children(fromBytes(certificate.raw))
   const fields = children(body)
-  // The version comes first only where it is not 1, and has a tag of its own.
+  // The version field is absent in a v1 certificate. It is recognised by its context tag.
   const subject = fields[contextTag(fields[0]) === versionTag ? 5 : 4]
   if (subject === undefined) throw new Error('the certificate has no subject')
   const extensions = readExtensions(fields)
@@ -31,19 +35,19 @@ export function readParts(certificate: X509Certificate): CertificateParts {
   }
 }
 
-/** By their names; the values are DER inside octets. */
+/** Returns the parsed value of each extension, keyed by OID. */
 function readExtensions(fields: readonly Der[]): Map<string, Der> {
   const holder = fields.find((field) => contextTag(field) === extensionsTag)
   const [list] = holder === undefined ? [] : children(holder)
-  const found = new Map<string, Der>()
+  const extensions = new Map<string, Der>()
   for (const extension of list === undefined ? [] : children(list)) {
     const parts = children(extension)
     const [name] = parts
     const value = parts.at(-1)
     if (name === undefined || value === undefined) continue
-    found.set(forge.asn1.derToOid(binaryOf(name)), embedded(contentOf(value)))
+    extensions.set(forge.asn1.derToOid(binaryOf(name)), fromBytes(contentOf(value)))
   }
-  return found
+  return extensions
 }
 
 function pathLengthOf(constraints: Der | undefined): number | null {
@@ -52,7 +56,7 @@ function pathLengthOf(constraints: Der | undefined): number | null {
   return contentOf(length).reduce((value, byte) => value * 256 + byte, 0)
 }
 
-/** Inside a context any small number is a tag; null for what stands in none. */
+/** Returns the number of a context-specific tag, or null for any other class. */
 function contextTag(item: Der | undefined): number | null {
   return item?.tagClass === forge.asn1.Class.CONTEXT_SPECIFIC ? item.type : null
 }

@@ -1,14 +1,14 @@
+// Builders for the DER values (ITU-T X.690) that a certificate needs, on top of node-forge's ASN.1
+// codec. Keys, signatures and verification are left to `node:crypto`.
 import forge from 'node-forge'
 
-/**
- * The few DER structures that a certificate needs, written with forge's ASN.1 writer. Only written:
- * reading and verifying is `node:crypto`'s job everywhere.
- */
+/** An ASN.1 value. */
 export type Der = forge.asn1.Asn1
 
 const { asn1 } = forge
 const { Class, Type } = asn1
 
+/** Object identifiers of the algorithms, name attributes and extensions in our certificates. */
 export const oids = {
   ecdsaWithSha256: '1.2.840.10045.4.3.2',
   sha256WithRsa: '1.2.840.113549.1.1.11',
@@ -30,53 +30,62 @@ const binary = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin
 const primitive = (type: forge.asn1.Type, bytes: Uint8Array): Der =>
   asn1.create(Class.UNIVERSAL, type, false, binary(bytes))
 
+/** A SEQUENCE. */
 export const sequence = (...items: Der[]): Der =>
   asn1.create(Class.UNIVERSAL, Type.SEQUENCE, true, items)
 
+/** A SET. The items are not sorted, so pass them in DER order. */
 export const set = (...items: Der[]): Der => asn1.create(Class.UNIVERSAL, Type.SET, true, items)
 
+/** An OBJECT IDENTIFIER from its dotted form, such as `2.5.4.3`. */
 export const oid = (dotted: string): Der =>
   asn1.create(Class.UNIVERSAL, Type.OID, false, asn1.oidToDer(dotted).getBytes())
 
+/** An INTEGER from big-endian two's-complement bytes. */
 export const integer = (bytes: Uint8Array): Der => primitive(Type.INTEGER, bytes)
 
+/** A BOOLEAN. DER encodes true as 0xff. */
 export const boolean = (value: boolean): Der =>
   primitive(Type.BOOLEAN, Uint8Array.of(value ? 0xff : 0))
 
-export const nothing = (): Der => primitive(Type.NULL, new Uint8Array(0))
+/** The NULL value. */
+export const nullValue = (): Der => primitive(Type.NULL, new Uint8Array(0))
 
+/** An OCTET STRING. */
 export const octets = (bytes: Uint8Array): Der => primitive(Type.OCTETSTRING, bytes)
 
-/** Of whole bytes, or with the given number of unused low bits in the last one. */
+/** A BIT STRING. The lowest `unusedBits` of the last byte are not part of it. */
 export const bits = (bytes: Uint8Array, unusedBits = 0): Der =>
   primitive(Type.BITSTRING, Uint8Array.of(unusedBits, ...bytes))
 
+/** A UTF8String. */
 export const utf8 = (text: string): Der => primitive(Type.UTF8, Buffer.from(text, 'utf8'))
 
-/** A context-specific tag around other structures (explicit). */
+/** An EXPLICIT context-specific tag around other values. */
 export const tagged = (tag: number, ...items: Der[]): Der => inContext(tag, true, items)
 
-/** A context-specific tag around bytes (implicit). */
+/** An IMPLICIT context-specific tag on primitive content. */
 export const taggedBytes = (tag: number, bytes: Uint8Array): Der =>
   inContext(tag, false, binary(bytes))
 
 function inContext(tag: number, isConstructed: boolean, value: Der[] | string): Der {
-  // forge names universal types only; inside a context any small number is one.
+  // forge's enum lists only universal types, but a context tag can be any small number.
   // oxlint-disable-next-line typescript/no-unsafe-enum-assignment
   return asn1.create(Class.CONTEXT_SPECIFIC, tag, isConstructed, value)
 }
 
-/** X.509 writes years before 2050 with two digits, later ones with four. */
+/** UTCTime before 2050, and GeneralizedTime from then on (RFC 5280 §4.1.2.5). */
 export function time(atMs: number): Der {
   const date = new Date(atMs)
-  const late = date.getUTCFullYear() >= 2050
-  const type = late ? Type.GENERALIZEDTIME : Type.UTCTIME
-  const text = late ? asn1.dateToGeneralizedTime(date) : asn1.dateToUtcTime(date)
+  const isGeneralized = date.getUTCFullYear() >= 2050
+  const type = isGeneralized ? Type.GENERALIZEDTIME : Type.UTCTIME
+  const text = isGeneralized ? asn1.dateToGeneralizedTime(date) : asn1.dateToUtcTime(date)
   return asn1.create(Class.UNIVERSAL, type, false, text)
 }
 
-/** DER that somebody else wrote, such as a key exported by `node:crypto`, as a part of ours. */
-export const embedded = (der: Uint8Array): Der => asn1.fromDer(binary(der))
+/** Parses encoded DER, such as a key exported by `node:crypto`. */
+export const fromBytes = (der: Uint8Array): Der => asn1.fromDer(binary(der))
 
+/** Encodes a value as DER. */
 export const toBytes = (item: Der): Uint8Array =>
   Uint8Array.from(Buffer.from(asn1.toDer(item).getBytes(), 'latin1'))

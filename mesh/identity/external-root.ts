@@ -1,23 +1,27 @@
 import { createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
-import type { Authority } from './certificate-authority.ts'
-import { readParts } from './certificate-parts.ts'
+import type { SigningCa } from './certificate-authority.ts'
+import { readCertificateParts } from './certificate-parts.ts'
 import { splitCertificates } from './pem.ts'
 import { isIssuedBy } from './verify-peer.ts'
 
-/** An authority as an operator made it; who signs is the root, or one that the root vouches for. */
+/**
+ * A CA that an operator supplied for a rotation. The signer is the root itself or an intermediate
+ * under it.
+ */
 export interface ExternalRoot {
-  readonly signer: Authority
+  readonly signer: SigningCa
   readonly rootPem: string
 }
 
+/** Why an external CA was rejected, as text for the operator. */
 export interface ExternalRootError {
   readonly refused: string
 }
 
 const maxTextLength = 64 * 1024
-/** A node's certificate ends with its authority: less than this and none would last. */
-const lifeLeftMsMin = 24 * 3600 * 1000
-const rsaBitsMin = 2048
+/** A leaf expires with its CA, so a CA with less time left could issue no useful certificate. */
+const minRemainingMs = 24 * 3600 * 1000
+const minRsaBits = 2048
 const curves = ['prime256v1', 'secp384r1', 'secp521r1']
 const signatureAlgorithms: Readonly<Record<string, string>> = {
   '1.2.840.10045.4.3.2': 'ECDSA with SHA-256',
@@ -29,30 +33,32 @@ const signatureAlgorithms: Readonly<Record<string, string>> = {
 }
 
 /**
- * What an operator gave: the certificate that signs, after it the root when that is another one,
- * and the key of the first. Says what is wrong with it, never what stands in the key.
+ * Parses and validates an external CA. The error text never contains key material.
+ *
+ * @param input - `certificatesPem` holds the signing certificate, followed by the root if that is
+ *   another certificate. `keyPem` is the private key of the first.
  */
-export function readNextAuthority(
-  given: { readonly certificatesPem: string; readonly keyPem: string },
+export function parseExternalRoot(
+  input: { readonly certificatesPem: string; readonly keyPem: string },
   nowMs: number,
 ): ExternalRoot | ExternalRootError {
-  if (given.certificatesPem.length > maxTextLength || given.keyPem.length > maxTextLength) {
+  if (input.certificatesPem.length > maxTextLength || input.keyPem.length > maxTextLength) {
     return { refused: 'the certificate or the key is too long' }
   }
-  const chain = readChain(given.certificatesPem)
+  const chain = readSignerAndRoot(input.certificatesPem)
   if ('refused' in chain) return chain
-  const key = readKey(given.keyPem)
+  const key = readKey(input.keyPem)
   if (key === null) return { refused: 'the key cannot be read; it must be PEM and not encrypted' }
   for (const certificate of chain.certificates) {
-    const fault = faultOf(certificate, nowMs)
-    if (fault !== null) return { refused: `${nameOf(certificate)} ${fault}` }
+    const problem = checkCaCertificate(certificate, nowMs)
+    if (problem !== null) return { refused: `${nameOf(certificate)} ${problem}` }
   }
   const { signer, root } = chain
   if (!signer.checkPrivateKey(key)) {
-    return { refused: `the key is not that of the first certificate, ${nameOf(signer)}` }
+    return { refused: `the key does not match the first certificate, ${nameOf(signer)}` }
   }
-  const broken = breakIn(signer, root)
-  if (broken !== null) return { refused: broken }
+  const chainProblem = checkChain(signer, root)
+  if (chainProblem !== null) return { refused: chainProblem }
   const caKeyPem = key.export({ type: 'pkcs8', format: 'pem' })
   return {
     signer: { caCertificatePem: signer.toString(), caKeyPem },
@@ -66,10 +72,12 @@ interface Chain {
   readonly root: X509Certificate
 }
 
-function readChain(text: string): Chain | ExternalRootError {
+function readSignerAndRoot(text: string): Chain | ExternalRootError {
   const texts = splitCertificates(text)
   if (texts.length > 2) {
-    return { refused: `${texts.length} certificates are too many: one that signs, then its root` }
+    return {
+      refused: `${texts.length} certificates are too many; expected the signing certificate and its root`,
+    }
   }
   try {
     const certificates = texts.map((each) => new X509Certificate(each))
@@ -89,48 +97,50 @@ function readKey(text: string): KeyObject | null {
   }
 }
 
-/** What keeps it from being an authority, as the end of a sentence about it. */
-function faultOf(certificate: X509Certificate, nowMs: number): string | null {
+/** Returns why the certificate cannot act as a CA, as a phrase to follow its name, or null. */
+function checkCaCertificate(certificate: X509Certificate, nowMs: number): string | null {
   if (!certificate.subject) return 'has no name'
-  if (!certificate.ca || partsOf(certificate) === null) {
+  if (!certificate.ca || tryReadParts(certificate) === null) {
     return 'is not a certificate authority (basicConstraints CA:TRUE, keyUsage keyCertSign)'
   }
   if (nowMs < certificate.validFromDate.getTime()) {
     return `is not valid before ${certificate.validFrom}`
   }
-  if (nowMs + lifeLeftMsMin > certificate.validToDate.getTime()) {
-    return `expires or expired on ${certificate.validTo}; it must last a day at least`
+  if (nowMs + minRemainingMs > certificate.validToDate.getTime()) {
+    return `expires or expired on ${certificate.validTo}; it must be valid for at least one more day`
   }
   const { signatureAlgorithmOid, signatureAlgorithm } = certificate
   if (signatureAlgorithms[signatureAlgorithmOid] === undefined) {
     return `is signed with ${signatureAlgorithm}; use one of ${Object.values(signatureAlgorithms).join(', ')}`
   }
-  return keyFault(certificate.publicKey)
+  return checkKeyType(certificate.publicKey)
 }
 
-function keyFault({ asymmetricKeyType, asymmetricKeyDetails }: KeyObject): string | null {
+function checkKeyType({ asymmetricKeyType, asymmetricKeyDetails }: KeyObject): string | null {
   const { namedCurve = '', modulusLength = 0 } = asymmetricKeyDetails ?? {}
   if (asymmetricKeyType === 'ec' && curves.includes(namedCurve)) return null
-  if (asymmetricKeyType === 'rsa' && modulusLength >= rsaBitsMin) return null
-  return `has a key of another kind than RSA (from ${rsaBitsMin} bits) or EC (P-256, P-384, P-521)`
+  if (asymmetricKeyType === 'rsa' && modulusLength >= minRsaBits) return null
+  return `has an unsupported key; use RSA (at least ${minRsaBits} bits) or EC (P-256, P-384, P-521)`
 }
 
-/** Why the one does not stand under the other, or the other not on its own feet. */
-function breakIn(signer: X509Certificate, root: X509Certificate): string | null {
+/** Returns why `root` is not self-signed or cannot be the issuer of `signer`, or null. */
+function checkChain(signer: X509Certificate, root: X509Certificate): string | null {
   if (!isIssuedBy(root, root)) {
     return `${nameOf(root)} is not a root (self-signed); add the root after it`
   }
   if (signer === root) return null
   if (!isIssuedBy(signer, root)) return `${nameOf(signer)} was not issued by ${nameOf(root)}`
-  if (partsOf(root)?.pathLength === 0) {
-    return `${nameOf(root)} allows no authority under it (its path length is 0)`
+  if (tryReadParts(root)?.pathLength === 0) {
+    return `${nameOf(root)} allows no intermediate CA (its path length is 0)`
   }
   return null
 }
 
-function partsOf(certificate: X509Certificate): ReturnType<typeof readParts> | null {
+function tryReadParts(
+  certificate: X509Certificate,
+): ReturnType<typeof readCertificateParts> | null {
   try {
-    return readParts(certificate)
+    return readCertificateParts(certificate)
   } catch {
     return null
   }

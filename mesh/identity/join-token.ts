@@ -4,19 +4,23 @@ import { assert } from '../base/assert.ts'
 const digestLength = 50
 const secretLength = 25
 
-/** What an operator carries from a member to a newcomer: which cluster, and the right to join it. */
+/**
+ * The parts of a join token, in Swarm's format `SWMTKN-1-<CA digest>-<secret>`. The digest
+ * authenticates the cluster to a joining node, and the secret authorises the join.
+ */
 export interface JoinToken {
-  /** Base 36, 50 characters: pins the cluster's authority. */
+  /** 50 base-36 characters. It pins the root CA. */
   readonly caDigest: string
-  /** Base 36, 25 characters: one a role. */
+  /** 25 base-36 characters. Each role has its own secret. */
   readonly secret: string
 }
 
+/** The inverse of `parseJoinToken`. */
 export function formatJoinToken(token: JoinToken): string {
   return `SWMTKN-1-${token.caDigest}-${token.secret}`
 }
 
-/** Strict: a token that was cut or mistyped says what is wrong with it. */
+/** Parses a token. For a truncated or mistyped one, it returns which part is wrong. */
 export function parseJoinToken(text: string): JoinToken | { readonly refused: string } {
   const parts = text.trim().split('-')
   const [prefix, version, digest, secret] = parts
@@ -34,7 +38,7 @@ export function parseJoinToken(text: string): JoinToken | { readonly refused: st
   return { caDigest: digest, secret }
 }
 
-/** SHA-256 of the authority's certificate (DER), as the token carries it. */
+/** Returns the SHA-256 of a CA certificate's DER in base 36, as a token carries it. */
 export function caDigest(caCertificatePem: string): string {
   const { raw } = new X509Certificate(caCertificatePem)
   const hex = createHash('sha256').update(raw).digest('hex')
@@ -43,13 +47,14 @@ export function caDigest(caCertificatePem: string): string {
   return digest
 }
 
-export function drawJoinSecret(): string {
+/** Generates the secret part of a token, with about 129 bits of entropy. */
+export function generateJoinSecret(): string {
   let secret = ''
   for (let at = 0; at < secretLength; at++) secret += randomInt(36).toString(36)
   return secret
 }
 
-/** In a time that tells nothing about where two secrets differ, or how long they are. */
+/** Compares in constant time. Hashing first also hides the lengths. */
 export function isSameSecret(one: string, other: string): boolean {
   return timingSafeEqual(sha256(one), sha256(other))
 }

@@ -3,29 +3,35 @@ import { X509Certificate } from 'node:crypto'
 import { isId, nodeId, type NodeId, type NodeRole } from '../base/ids.ts'
 import type { JsonObject } from '../base/json.ts'
 import type { Random } from '../base/random.ts'
+import { readCertificateParts } from './certificate-parts.ts'
+import { toBytes } from './der.ts'
 import { caDigest } from './join-token.ts'
+import { readChain } from './pem.ts'
 import { isIssuedBy } from './verify-peer.ts'
 
-const formerKept = 8
+const maxFormerDigests = 8
 
-/** All that a node needs to prove itself, and to check others. */
+/**
+ * A node's keys, certificate and trusted roots: everything it needs for mutual TLS. The field names
+ * are those of `identity.json`.
+ */
 export interface NodeIdentity {
   readonly nodeId: NodeId
   readonly clusterId: string
   readonly role: NodeRole
   readonly peerId: string
-  /** Followed by what leads from it to an authority that others may know. */
+  /** The leaf, followed by any intermediate and cross certificates. */
   readonly certificatePem: string
   readonly tlsKeyPem: string
-  /** More than one while the authority is being replaced. */
+  /** The trusted roots. There are several during a CA rotation. */
   readonly caCertificatesPem: readonly string[]
-  /** Digests of authorities that are trusted no more, the latest first: join tokens of before name them. */
+  /** Digests of formerly trusted roots, newest first. An old join token may still name one. */
   readonly formerDigests?: readonly string[]
   /** Ed25519, in libp2p's protobuf form. */
   readonly libp2pPrivateKey: Uint8Array
 }
 
-/** The identity as a file's content; writing it (0600) is the caller's. */
+/** Returns the content of `identity.json`. It holds private keys, so write it with mode 0600. */
 export function encodeIdentity(identity: NodeIdentity): JsonObject {
   return {
     version: 1,
@@ -37,7 +43,7 @@ export function encodeIdentity(identity: NodeIdentity): JsonObject {
 const id = z.string().refine(isId, 'must be an id of 25 base-36 characters')
 const pem = z.string().startsWith('-----BEGIN ')
 
-/** Reads what `encodeIdentity` wrote; unknown keys and damaged certificates are errors. */
+/** Parses the output of `encodeIdentity`. Unknown keys and damaged certificates are errors. */
 export const identityFile: z.ZodType<NodeIdentity> = z
   .strictObject({
     version: z.literal(1),
@@ -48,7 +54,7 @@ export const identityFile: z.ZodType<NodeIdentity> = z
     certificatePem: pem.refine(isCertificate, 'must be a certificate'),
     tlsKeyPem: pem,
     caCertificatesPem: z.array(pem.refine(isCertificate, 'must be a certificate')).min(1),
-    formerDigests: z.array(z.string()).max(formerKept).optional(),
+    formerDigests: z.array(z.string()).max(maxFormerDigests).optional(),
     libp2pPrivateKey: z.base64().transform((text) => Uint8Array.from(Buffer.from(text, 'base64'))),
   })
   .transform((file) => ({
@@ -63,15 +69,15 @@ export const identityFile: z.ZodType<NodeIdentity> = z
     libp2pPrivateKey: file.libp2pPrivateKey,
   }))
 
-/** The same node with other roots; it still knows those that it had, by their digests. */
-export function withAuthorities(
+/** Replaces the trusted roots, and records the digests of the dropped ones in `formerDigests`. */
+export function withTrustedRoots(
   identity: NodeIdentity,
   caCertificatesPem: readonly string[],
 ): NodeIdentity {
   const dropped = identity.caCertificatesPem.filter((pem) => !caCertificatesPem.includes(pem))
   if (dropped.length === 0) return { ...identity, caCertificatesPem }
-  const known = [...dropped.map(caDigest), ...(identity.formerDigests ?? [])]
-  return { ...identity, caCertificatesPem, formerDigests: known.slice(0, formerKept) }
+  const digests = [...dropped.map(caDigest), ...(identity.formerDigests ?? [])]
+  return { ...identity, caCertificatesPem, formerDigests: digests.slice(0, maxFormerDigests) }
 }
 
 function isCertificate(text: string): boolean {
@@ -82,14 +88,38 @@ function isCertificate(text: string): boolean {
   }
 }
 
-/** Whether that authority has issued the node's certificate. */
+/** Whether the CA `signerPem` issued the node's leaf. */
 export const isIssuedWith = ({ certificatePem }: NodeIdentity, signerPem: string): boolean =>
   isIssuedBy(new X509Certificate(certificatePem), new X509Certificate(signerPem))
 
-/** When to ask for the next certificate: drawn between 50 and 80 % of this one's life. */
+/**
+ * Picks the wall-clock time of the next renewal, at random between 50 % and 80 % of the
+ * certificate's lifetime.
+ */
 export function renewalTimeMs(certificatePem: string, random: Random): number {
   const certificate = new X509Certificate(certificatePem)
   const fromMs = certificate.validFromDate.getTime()
   const lifeMs = certificate.validToDate.getTime() - fromMs
   return fromMs + (lifeMs * (500 + random.below(301))) / 1000
 }
+
+/** A CA's subject and public key as DER. Its root and cross certificates share both. */
+export interface Issuer {
+  readonly subject: Uint8Array
+  readonly publicKey: Uint8Array
+}
+
+/** Returns the subject and key of a CA certificate. */
+export const issuerOf = (caPem: string): Issuer => describeIssuer(new X509Certificate(caPem))
+
+/** Returns the issuer of the node's leaf, or null if it is in neither the chain nor the roots. */
+export function issuerOfNode({ certificatePem, caCertificatesPem }: NodeIdentity): Issuer | null {
+  const [leaf, ...chain] = readChain([certificatePem, ...caCertificatesPem].join('')) ?? []
+  const issuer = chain.find((each) => leaf !== undefined && isIssuedBy(leaf, each))
+  return issuer === undefined ? null : describeIssuer(issuer)
+}
+
+const describeIssuer = (ca: X509Certificate): Issuer => ({
+  subject: toBytes(readCertificateParts(ca).subject),
+  publicKey: ca.publicKey.export({ type: 'spki', format: 'der' }),
+})

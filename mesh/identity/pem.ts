@@ -1,12 +1,15 @@
-import { X509Certificate } from 'node:crypto'
+import { createHash, X509Certificate } from 'node:crypto'
 
-const block = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g
+// Encodings of certificates and public keys: PEM (RFC 7468) and key digests. The ingress process
+// loads this file, so it must not import libp2p, as `keys.ts` does.
 
-/** The certificates in a text, one text each, in their order. */
+const certificateBlock = /-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g
+
+/** Returns each certificate in `text` as its own PEM string, in order. */
 export const splitCertificates = (text: string): string[] =>
-  (text.match(block) ?? []).map((each) => `${each}\n`)
+  (text.match(certificateBlock) ?? []).map((each) => `${each}\n`)
 
-/** Null when one of them cannot be read. */
+/** Parses all certificates in `text`. Returns null if one is malformed. */
 export function readChain(text: string): readonly X509Certificate[] | null {
   try {
     return splitCertificates(text).map((each) => new X509Certificate(each))
@@ -15,6 +18,7 @@ export function readChain(text: string): readonly X509Certificate[] | null {
   }
 }
 
+/** Wraps a DER certificate as PEM. */
 export function certificatePem(bytes: Uint8Array): string {
   const lines =
     Buffer.from(bytes)
@@ -22,3 +26,10 @@ export function certificatePem(bytes: Uint8Array): string {
       .match(/.{1,64}/g) ?? []
   return `-----BEGIN CERTIFICATE-----\n${lines.join('\n')}\n-----END CERTIFICATE-----\n`
 }
+
+/**
+ * Returns the hexadecimal SHA-256 of a SubjectPublicKeyInfo (DER). It identifies a key across
+ * renewals.
+ */
+export const keyDigest = (publicKey: Uint8Array): string =>
+  createHash('sha256').update(publicKey).digest('hex')

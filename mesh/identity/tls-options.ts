@@ -1,3 +1,4 @@
+// `node:tls` settings for mutual TLS 1.3 between cluster members.
 import { constants, type X509Certificate } from 'node:crypto'
 import {
   createSecureContext,
@@ -8,10 +9,11 @@ import {
   type TLSSocket,
 } from 'node:tls'
 import type { NodeIdentity } from './node-identity.ts'
-import type { PeerIdentity } from './peer-identity.ts'
-import { verifyPeer, type PeerRefused, type PeerTrust } from './verify-peer.ts'
+import { verifyPeer, type PeerIdentity, type PeerRefused, type PeerTrust } from './verify-peer.ts'
 
-/** Both ends of a connection between members. Callers must ask `authenticatedPeer` before they use it. */
+/**
+ * Shared by client and server. Both must call `authenticatePeer` before they use the connection.
+ */
 const memberOptions = (identity: NodeIdentity): SecureContextOptions => ({
   cert: certificateChain(identity),
   key: identity.tlsKeyPem,
@@ -22,55 +24,62 @@ const memberOptions = (identity: NodeIdentity): SecureContextOptions => ({
 
 const contexts = new WeakMap<NodeIdentity, SecureContext>()
 
-/** Reading keys and certificates takes longer than all the rest of a handshake: done once for each identity. */
+/**
+ * Returns the identity's `SecureContext`. It is cached, because parsing keys and certificates costs
+ * more than the rest of a handshake.
+ */
 export function memberContext(identity: NodeIdentity): SecureContext {
-  const known = contexts.get(identity) ?? createSecureContext(memberOptions(identity))
-  contexts.set(identity, known)
-  return known
+  const context = contexts.get(identity) ?? createSecureContext(memberOptions(identity))
+  contexts.set(identity, context)
+  return context
 }
 
-type Chained = Pick<NodeIdentity, 'certificatePem' | 'caCertificatesPem'>
+type ChainParts = Pick<NodeIdentity, 'certificatePem' | 'caCertificatesPem'>
 
-/** Leaf, what leads from it to an authority, then that: a newcomer checks the token's digest. */
-export const certificateChain = (identity: Chained): string =>
+/**
+ * Returns the leaf, its chain and the roots. A joining node needs the root to check its token's
+ * digest.
+ */
+export const certificateChain = (identity: ChainParts): string =>
   [identity.certificatePem, ...identity.caCertificatesPem].join('')
 
+/** What differs between the cluster's TLS ports. */
 export interface MemberTlsOptions {
   readonly alpn: readonly string[]
 }
 
 /**
- * For `tls.createServer` or a server-side `TLSSocket` that speaks with members only. No tickets: a
- * resumed session would carry a trust that was checked in the past.
+ * Options for `tls.createServer` or a server-side `TLSSocket` that accepts only members. Session
+ * tickets are off, because a resumed session would skip certificate verification.
  */
-export function serverTlsOptions(identity: NodeIdentity, given: MemberTlsOptions): TlsOptions {
+export function serverTlsOptions(identity: NodeIdentity, options: MemberTlsOptions): TlsOptions {
   return {
     ...memberOptions(identity),
-    ALPNProtocols: [...given.alpn],
+    ALPNProtocols: [...options.alpn],
     requestCert: true,
     rejectUnauthorized: true,
     handshakeTimeout: 5000,
   }
 }
 
-/** For `tls.connect` to a member; its name is checked by `authenticatedPeer`, not by TLS. */
+/** Options for `tls.connect` to a member. `authenticatePeer` replaces the host name check. */
 export function clientTlsOptions(
   identity: NodeIdentity,
-  given: MemberTlsOptions,
+  options: MemberTlsOptions,
 ): ConnectionOptions {
   return {
     secureContext: memberContext(identity),
-    ALPNProtocols: [...given.alpn],
+    ALPNProtocols: [...options.alpn],
     rejectUnauthorized: true,
     checkServerIdentity: () => undefined,
   }
 }
 
-/** Why a handshake failed: OpenSSL's own words, without the places in its sources. */
-export const handshakeFault = (error: Error): string =>
+/** Returns OpenSSL's reason for a failed handshake, without its source file and line. */
+export const handshakeErrorReason = (error: Error): string =>
   'reason' in error && typeof error.reason === 'string' ? error.reason : error.message
 
-/** What of an identity is trusted, at a moment. */
+/** Returns what `verifyPeer` checks a certificate against, for this identity at `nowMs`. */
 export const trustOf = (
   identity: Pick<NodeIdentity, 'caCertificatesPem' | 'clusterId'>,
   nowMs: number,
@@ -80,22 +89,25 @@ export const trustOf = (
   nowMs,
 })
 
-/** Who is at the other end, verified by hand; after `secure`, `secureConnect` or `secureConnection`. */
-export function authenticatedPeer(socket: TLSSocket, trust: PeerTrust): PeerIdentity | PeerRefused {
-  const [certificate, ...shown] = shownCertificates(socket)
-  return verifyPeer(certificate?.raw, trust, shown)
+/**
+ * Runs `verifyPeer` on the socket's peer. Call it after `secure`, `secureConnect` or
+ * `secureConnection`.
+ */
+export function authenticatePeer(socket: TLSSocket, trust: PeerTrust): PeerIdentity | PeerRefused {
+  const [certificate, ...chain] = peerCertificates(socket)
+  return verifyPeer(certificate?.raw, trust, chain)
 }
 
-/** More than any node shows: a peer must not make us read for ever. */
-const maxShown = 16
+/** More than any node sends. It bounds the work that a peer can cause. */
+const maxPeerCertificates = 16
 
-/** What the peer showed, in its order, its own first; nothing of it is verified. */
-export function shownCertificates(socket: TLSSocket): readonly X509Certificate[] {
-  const shown: X509Certificate[] = []
+/** Returns the unverified certificates that the peer sent, leaf first. */
+export function peerCertificates(socket: TLSSocket): readonly X509Certificate[] {
+  const chain: X509Certificate[] = []
   let next = socket.getPeerX509Certificate()
-  while (next !== undefined && shown.length < maxShown) {
-    shown.push(next)
+  while (next !== undefined && chain.length < maxPeerCertificates) {
+    chain.push(next)
     next = next.issuerCertificate
   }
-  return shown
+  return chain
 }

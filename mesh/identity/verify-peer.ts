@@ -1,37 +1,56 @@
 import { X509Certificate } from 'node:crypto'
-import { isId, nodeId, type NodeRole } from '../base/ids.ts'
+import { isId, nodeId, type NodeId, type NodeRole } from '../base/ids.ts'
 import { issuedAtMs } from './certificate-authority.ts'
-import { keyDigest } from './key-digest.ts'
-import type { PeerIdentity } from './peer-identity.ts'
+import { keyDigest } from './pem.ts'
 
-/** Against what a peer's certificate is held. */
+/** What a verified certificate states about a peer. It authenticates; the catalog authorises. */
+export interface PeerIdentity {
+  readonly nodeId: NodeId
+  readonly clusterId: string
+  readonly role: NodeRole
+  /** The libp2p peer id, which embeds the node's Ed25519 public key. */
+  readonly peerId: string
+  /** Hexadecimal, lower case. */
+  readonly serial: string
+  /** SHA-256 of the SubjectPublicKeyInfo, hexadecimal. */
+  readonly keyDigest: string
+  /** By the issuer's clock, with a resolution of one second. */
+  readonly issuedAtMs: number
+  readonly notAfterMs: number
+}
+
+/** What a peer's certificate is verified against. */
 export interface PeerTrust {
-  /** More than one while the authority is being replaced. */
+  /** The trusted roots. There are several during a CA rotation. */
   readonly caCertificatesPem: readonly string[]
   readonly clusterId: string
   readonly nowMs: number
 }
 
+/** Why a peer's certificate was rejected. */
 export interface PeerRefused {
   readonly refused: string
 }
 
 const maxCertificateBytes = 8192
-/** An intermediate, some cross certificates and roots; beyond that nobody is listened to. */
-const maxShown = 8
+/** Enough for an intermediate, some cross certificates and the roots. The rest is ignored. */
+const maxChainLength = 8
 const peerIdPattern = /^[A-Za-z0-9]{40,70}$/
 
 /**
- * The one place where a certificate becomes an identity. Done by hand on both sides of every
- * connection, since a raw `TLSSocket` on the server side accepts a foreign authority's certificate,
- * and a resumed session skips `checkServerIdentity`. `shown` is what the peer says leads from its
- * certificate to an authority that we trust: an intermediate, or that authority's word for its
- * successor.
+ * Verifies a peer's certificate and returns the identity that it names.
+ *
+ * Both ends of every connection call this instead of relying on `node:tls`. A bare server-side
+ * `TLSSocket` accepts certificates of a foreign CA, and a resumed session skips
+ * `checkServerIdentity`.
+ *
+ * @param chain - The intermediate and cross certificates that the peer sent. They are not
+ *   trusted.
  */
 export function verifyPeer(
   rawDer: Uint8Array | undefined,
   trust: PeerTrust,
-  shown: readonly X509Certificate[] = [],
+  chain: readonly X509Certificate[] = [],
 ): PeerIdentity | PeerRefused {
   if (rawDer === undefined || rawDer.length === 0) return { refused: 'no certificate' }
   if (rawDer.length > maxCertificateBytes) return { refused: 'the certificate is too large' }
@@ -41,46 +60,46 @@ export function verifyPeer(
   } catch {
     return { refused: 'the certificate cannot be read' }
   }
-  if (!isTrusted(certificate, trust, shown)) {
-    return { refused: 'not issued by the authority of this cluster' }
+  if (!isTrusted(certificate, trust, chain)) {
+    return { refused: 'not issued by the CA of this cluster' }
   }
-  if (certificate.ca) return { refused: 'the certificate of an authority is not a node' }
+  if (certificate.ca) return { refused: 'a CA certificate cannot identify a node' }
   const dates = checkDates(certificate, trust.nowMs)
   return dates ?? readIdentity(certificate, trust.clusterId)
 }
 
 /**
- * Whether a way leads from the certificate to an authority that we trust. Each certificate that is
- * shown is taken at most once, so there is an end to it. An authority's path length does not count
- * here: its successor stands beside it, not under it.
+ * Whether a path leads from the certificate to a trusted root. Each certificate of the chain is
+ * used at most once, so the search ends. Path length constraints are ignored, because a
+ * cross-signed successor is not a subordinate CA.
  */
 function isTrusted(
   certificate: X509Certificate,
   { caCertificatesPem, nowMs }: PeerTrust,
-  shown: readonly X509Certificate[],
+  chain: readonly X509Certificate[],
 ): boolean {
-  const authorities = caCertificatesPem.map((pem) => new X509Certificate(pem))
-  let left = shown.slice(0, maxShown).filter((each) => mayIssue(each, nowMs))
+  const roots = caCertificatesPem.map((pem) => new X509Certificate(pem))
+  let unused = chain.slice(0, maxChainLength).filter((each) => isUsableCa(each, nowMs))
   let reached = [certificate]
   while (reached.length > 0) {
-    const ends = reached
-    if (authorities.some((authority) => ends.some((each) => isIssuedBy(each, authority)))) {
+    const frontier = reached
+    if (roots.some((root) => frontier.some((each) => isIssuedBy(each, root)))) {
       return true
     }
-    reached = left.filter((issuer) => ends.some((each) => isIssuedBy(each, issuer)))
-    left = left.filter((each) => !reached.includes(each))
+    reached = unused.filter((issuer) => frontier.some((each) => isIssuedBy(each, issuer)))
+    unused = unused.filter((each) => !reached.includes(each))
   }
   return false
 }
 
-function mayIssue(certificate: X509Certificate, nowMs: number): boolean {
+function isUsableCa(certificate: X509Certificate, nowMs: number): boolean {
   const isSmall = certificate.raw.length <= maxCertificateBytes
   return isSmall && certificate.ca && checkDates(certificate, nowMs) === null
 }
 
-/** Names, key identifiers and signature; says nothing about dates. */
-export function isIssuedBy(certificate: X509Certificate, authority: X509Certificate): boolean {
-  return certificate.checkIssued(authority) && certificate.verify(authority.publicKey)
+/** Checks names, key identifiers and the signature, but not the validity period. */
+export function isIssuedBy(certificate: X509Certificate, ca: X509Certificate): boolean {
+  return certificate.checkIssued(ca) && certificate.verify(ca.publicKey)
 }
 
 function checkDates(certificate: X509Certificate, nowMs: number): PeerRefused | null {
@@ -96,7 +115,7 @@ function checkDates(certificate: X509Certificate, nowMs: number): PeerRefused | 
 function readIdentity(certificate: X509Certificate, clusterId: string): PeerIdentity | PeerRefused {
   const names = readNames(certificate.subjectAltName ?? '')
   if (names === null) return { refused: 'the certificate does not name exactly one node' }
-  if (names.cluster !== clusterId) return { refused: 'the certificate is of another cluster' }
+  if (names.cluster !== clusterId) return { refused: 'the certificate belongs to another cluster' }
   return {
     nodeId: nodeId(names.node),
     clusterId,
@@ -109,11 +128,11 @@ function readIdentity(certificate: X509Certificate, clusterId: string): PeerIden
   }
 }
 
-/** Of which cluster the certificate says to be, nothing of it verified; null when of none. */
-export const clusterOf = (certificate: X509Certificate): string | null =>
+/** Returns the cluster id in the certificate without verifying it, or null if there is none. */
+export const claimedClusterId = (certificate: X509Certificate): string | null =>
   readNames(certificate.subjectAltName ?? '')?.cluster ?? null
 
-interface Names {
+interface AltNames {
   readonly cluster: string
   readonly node: string
   readonly peer: string
@@ -121,8 +140,8 @@ interface Names {
 }
 
 /** Null unless there is exactly one node, one peer id and one role among the alternative names. */
-function readNames(subjectAltName: string): Names | null {
-  // Node quotes a name in which a separator could hide; none of ours needs quotes.
+function readNames(subjectAltName: string): AltNames | null {
+  // Node quotes a name that contains a separator. None of our names does.
   if (subjectAltName.includes('"')) return null
   const entries = subjectAltName.split(', ')
   const [, cluster, node] = onlyMatch(entries, /^URI:spiffe:\/\/([^/]*)\/node\/([^/]*)$/) ?? []

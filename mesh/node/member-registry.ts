@@ -1,7 +1,7 @@
 import type { NodeId } from '../base/ids.ts'
 import type { MemberAddress, MeshPolicy } from '../catalog/policy.ts'
 import type { CatalogReader } from '../catalog/types.ts'
-import type { PeerIdentity } from '../identity/peer-identity.ts'
+import type { PeerIdentity } from '../identity/verify-peer.ts'
 
 type Certified = Pick<PeerIdentity, 'nodeId' | 'peerId' | 'issuedAtMs'>
 

@@ -1,5 +1,5 @@
 import type { NodeId, NodeRole } from '../base/ids.ts'
-import { withAuthorities, type NodeIdentity } from '../identity/node-identity.ts'
+import { withTrustedRoots, type NodeIdentity } from '../identity/node-identity.ts'
 import type { RaftId } from '../raft/types.ts'
 import type { RenewalIssued } from '../wire/renewal-message.ts'
 import { ActiveSource } from './replica/active-source.ts'
@@ -86,7 +86,7 @@ export class RoleManager {
   trust(caCertificatesPem: readonly string[]): Promise<void> {
     const change = this.#changing.then(async () => {
       if (this.#isStopped) return
-      await this.#adopt(withAuthorities(this.#identity, caCertificatesPem))
+      await this.#adopt(withTrustedRoots(this.#identity, caCertificatesPem))
     })
     this.#changing = change.catch(() => {})
     return change
@@ -102,7 +102,7 @@ export class RoleManager {
   async #take({ role, raftId, ...certificates }: RenewalIssued): Promise<void> {
     if (this.#isStopped) return
     const { certificatePem, caCertificatesPem } = certificates
-    const known = withAuthorities(this.#identity, caCertificatesPem)
+    const known = withTrustedRoots(this.#identity, caCertificatesPem)
     const identity = { ...known, role, certificatePem }
     if (role === 'worker') await this.#becomeWorker(identity)
     else if ((this.#coming ?? this.#part).raftId === raftId) await this.#adopt(identity)

@@ -1,8 +1,8 @@
 import type { TLSSocket } from 'node:tls'
 import type { NodeRole } from '../base/ids.ts'
 import type { NodeIdentity } from '../identity/node-identity.ts'
-import type { PeerIdentity } from '../identity/peer-identity.ts'
-import { authenticatedPeer, trustOf } from '../identity/tls-options.ts'
+import type { PeerIdentity } from '../identity/verify-peer.ts'
+import { authenticatePeer, trustOf } from '../identity/tls-options.ts'
 
 /** Whoever proved at the other end of an open connection to be a node, for as long as that is believed. */
 export class AuthenticatedPeer {
@@ -24,7 +24,7 @@ export class AuthenticatedPeer {
   disbelief(identity: NodeIdentity, nowMs: number): string | null {
     const { caCertificatesPem } = identity
     if (this.#believedBy === caCertificatesPem) return null
-    const found = authenticatedPeer(this.#socket, trustOf(identity, nowMs))
+    const found = authenticatePeer(this.#socket, trustOf(identity, nowMs))
     if ('refused' in found) return found.refused
     this.#believedBy = caCertificatesPem
     return null

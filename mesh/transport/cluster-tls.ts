@@ -10,11 +10,11 @@ import {
 import { peerIdFromString } from '@libp2p/peer-id'
 import type { Clock } from '../base/clock.ts'
 import type { NodeIdentity } from '../identity/node-identity.ts'
-import type { PeerIdentity } from '../identity/peer-identity.ts'
+import type { PeerIdentity } from '../identity/verify-peer.ts'
 import {
-  authenticatedPeer,
+  authenticatePeer,
   clientTlsOptions,
-  handshakeFault,
+  handshakeErrorReason,
   memberContext,
   serverTlsOptions,
   trustOf,
@@ -89,7 +89,7 @@ export class ClusterTls implements ConnectionEncrypter {
     try {
       await handshake(socket, { connection, event: 'secure', signal: options?.signal })
     } catch (error) {
-      const reason = error instanceof Error ? handshakeFault(error) : String(error)
+      const reason = error instanceof Error ? handshakeErrorReason(error) : String(error)
       this.#options.onRefused(connection, reason)
       throw error
     }
@@ -119,7 +119,7 @@ export class ClusterTls implements ConnectionEncrypter {
       socket.destroy()
       return new UnexpectedPeerError(reason)
     }
-    const peer = authenticatedPeer(socket, trustOf(identity(), clock.nowMs()))
+    const peer = authenticatePeer(socket, trustOf(identity(), clock.nowMs()))
     if ('refused' in peer) throw refuse(peer.refused)
     if (socket.alpnProtocol !== securedAlpn) throw refuse('another protocol inside TLS')
     const remotePeer = peerIdFromString(peer.peerId)

@@ -71,8 +71,8 @@ const section: z.ZodType<VersionRange> = z
     ([, , since, , , records]) => records.every(({ version }) => version > since),
     'must hold only what came after its beginning',
   )
-  .transform(([node, epoch, since, through, isWhole, records]) => {
-    return { node, epoch, since, through, isWhole, records }
+  .transform(([node, epoch, since, through, isComplete, records]) => {
+    return { node, epoch, since, through, isComplete, records }
   })
 
 const known: z.ZodType<HighWaterMark> = z
@@ -136,13 +136,13 @@ const wireSection = ({
   epoch,
   since,
   through,
-  isComplete: isWhole,
+  isComplete: isComplete,
   records,
 }: VersionRange): unknown => [
   node,
   epoch,
   since,
   through,
-  isWhole,
+  isComplete,
   records.map(({ version, key, value }) => [version, key, value]),
 ]

@@ -91,7 +91,7 @@ export function rumourLists(max: number) {
 
 const packet: z.ZodType<SwimMessage> = z
   .tuple([z.literal(version), body, sender, ...rumourLists(maxRumours)])
-  .transform(([, body, sender, ...rumours]) => ({ ...body, sender, rumours: rumours.flat() }))
+  .transform(([, body, sender, ...rumours]) => ({ ...body, sender, updates: rumours.flat() }))
 
 export function encodeSwimMessage(message: SwimMessage): Uint8Array {
   return encodeJson(wirePacket(message))

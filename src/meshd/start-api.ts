@@ -3,9 +3,9 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { Random } from '../../mesh/base/random.ts'
-import { issuerOf } from '../../mesh/identity/issuer.ts'
+import { issuerOf } from '../../mesh/identity/node-identity.ts'
 import { caDigest, formatJoinToken } from '../../mesh/identity/join-token.ts'
-import { drawUnlockKey } from '../../mesh/identity/unlock-key.ts'
+import { generateUnlockKey } from '../../mesh/identity/keys.ts'
 import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
 import { ControlListener } from '../../mesh/transport/control/control-listener.ts'
 import { nextRoot } from '../api/cluster/next-ca.ts'
@@ -85,7 +85,7 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
     eventLoopDelayMs: options.eventLoopDelayMs,
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : ingressPorts(ingress)),
-    drawUnlockKey,
+    drawUnlockKey: generateUnlockKey,
     joinToken: (pem, secret) => formatJoinToken({ caDigest: caDigest(pem), secret }),
     issuerOf,
     nextRoot,

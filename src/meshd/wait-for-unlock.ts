@@ -1,5 +1,5 @@
 import type { Log } from '../../mesh/base/log.ts'
-import { parseUnlockKey } from '../../mesh/identity/unlock-key.ts'
+import { parseUnlockKey } from '../../mesh/identity/keys.ts'
 import type { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { lockedApi, lockedUpgrade } from '../api/cluster/locked-api.ts'
 import { LocalEngine } from '../api/engine/local-engine.ts'

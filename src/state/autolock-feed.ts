@@ -1,5 +1,5 @@
 import type { Log } from '../../mesh/base/log.ts'
-import { parseUnlockKey } from '../../mesh/identity/unlock-key.ts'
+import { parseUnlockKey } from '../../mesh/identity/keys.ts'
 import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
 import type { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { unlockKeyOf } from '../model/cluster/autolock.ts'

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createCertificateRequest } from '../../mesh/identity/certificate-request.ts'
-import { drawJoinSecret } from '../../mesh/identity/join-token.ts'
-import { drawNodeKeys } from '../../mesh/identity/node-keys.ts'
+import { generateJoinSecret } from '../../mesh/identity/join-token.ts'
+import { generateNodeKeys } from '../../mesh/identity/keys.ts'
 import { controlFrame } from '../../mesh/transport/control/control-protocol.ts'
 import { multistream } from '../../mesh/transport/control/identity-probe.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '../../src/wire/tunnel-frame.ts'
@@ -203,8 +203,8 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
       const shown = await fetchServerCertificate(await reach(foreignAddress, node(3).address, 2377))
       const { foreign, selfSigned } = forge(shown)
       const cases = [
-        { from: foreignAddress, credentials: foreign, reason: /not issued by the authority/ },
-        { from: selfSignedAddress, credentials: selfSigned, reason: /not issued by the authority/ },
+        { from: foreignAddress, credentials: foreign, reason: /not issued by the CA/ },
+        { from: selfSignedAddress, credentials: selfSigned, reason: /not issued by the CA/ },
         { from: namelessAddress, credentials: {}, reason: /certificate/ },
       ]
       await amongVisitors(async () => {
@@ -243,10 +243,10 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
       const socket = await reach(joinerAddress, node(2).address, 2377)
       return dialTls(socket, { alpn: ['mesh-join/1'], credentials: {}, payload: words })
     }
-    const keys = await drawNodeKeys()
+    const keys = await generateNodeKeys()
     const asked = {
       version: 1,
-      secret: drawJoinSecret(),
+      secret: generateJoinSecret(),
       certificateRequest: createCertificateRequest(keys),
       name: 'n9',
       gossipAddress: ':7946',

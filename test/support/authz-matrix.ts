@@ -7,10 +7,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connect as connectTls } from 'node:tls'
 import type { NodeRole } from '../../mesh/base/ids.ts'
 import { silentLog } from '../../mesh/base/log.ts'
-import { issueCertificate, type Authority } from '../../mesh/identity/certificate-authority.ts'
+import { issueCertificate, type SigningCa } from '../../mesh/identity/certificate-authority.ts'
 import { identityFile, type NodeIdentity } from '../../mesh/identity/node-identity.ts'
 import { createCertificateRequest } from '../../mesh/identity/certificate-request.ts'
-import { drawNodeKeys } from '../../mesh/identity/node-keys.ts'
+import { generateNodeKeys } from '../../mesh/identity/keys.ts'
 import { clientTlsOptions } from '../../mesh/identity/tls-options.ts'
 import { controlFrame, joinAlpn, renewAlpn } from '../../mesh/transport/control/control-protocol.ts'
 import { Libp2pTransport } from '../../mesh/transport/libp2p/libp2p-transport.ts'
@@ -71,7 +71,7 @@ interface Cast {
   readonly manager: Member
   readonly worker: Member
   readonly removed: Member
-  readonly authority: Authority
+  readonly authority: SigningCa
 }
 
 /** Whoever may come to a port, with what it shows there. */
@@ -262,7 +262,7 @@ export async function holdConnections(
 }
 
 async function questions(node: NodeIdentity): Promise<Door[]> {
-  const certificateRequest = createCertificateRequest(await drawNodeKeys())
+  const certificateRequest = createCertificateRequest(await generateNodeKeys())
   const addresses = { gossipAddress: ':1', controlAddress: ':2', dataPathAddress: ':3' }
   const machine = { name: 'n9', word: '0123456789abcdef'.repeat(2), ...addresses }
   const more = { availability: 'active', description: {}, secret: 'x'.repeat(25) }

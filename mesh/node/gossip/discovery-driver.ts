@@ -12,7 +12,7 @@ import type {
   PublishRefusal,
   VersionRange,
 } from '../../discovery/types.ts'
-import { signatureBytes } from '../../identity/peer-key.ts'
+import { signatureBytes } from '../../identity/keys.ts'
 import type { Transport } from '../../transport/transport.ts'
 import {
   decodeDifferences,

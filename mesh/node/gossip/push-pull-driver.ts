@@ -30,7 +30,7 @@ export interface PushPullDriverDeps {
   readonly clock: Clock
   readonly random: Random
   readonly log: Log
-  readonly membership: Pick<Membership, 'fingerprint' | 'digest' | 'differenceTo' | 'newsOf'>
+  readonly membership: Pick<Membership, 'fingerprint' | 'digest' | 'diffDigest' | 'updatesFor'>
   /** Hears what somebody else knows. */
   readonly hear: (news: readonly MemberUpdate[]) => void
 }

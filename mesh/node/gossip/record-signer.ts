@@ -2,7 +2,7 @@ import { sign, verify, type KeyObject } from 'node:crypto'
 import type { NodeId } from '../../base/ids.ts'
 import type { MemberAddress } from '../../catalog/policy.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
-import { privatePeerKey, publicPeerKey } from '../../identity/peer-key.ts'
+import { privatePeerKey, publicPeerKey } from '../../identity/keys.ts'
 
 /**
  * Whose word counts on whose records. They have a single writer: what is broadcast carries its

@@ -7,9 +7,10 @@ import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import type { ClusterSecrets, MeshPolicy, JoiningNode } from '../../catalog/policy.ts'
 import type { ApplyResult, CatalogReader, Change } from '../../catalog/types.ts'
-import { checkCertificateRequest } from '../../identity/certificate-request.ts'
+import { issueChain } from '../../identity/certificate-authority.ts'
+import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import { isSameSecret } from '../../identity/join-token.ts'
-import { keyDigest } from '../../identity/key-digest.ts'
+import { keyDigest } from '../../identity/pem.ts'
 import { knock, type PortAddress } from '../../transport/control/reachability-probe.ts'
 import {
   withSeenHost,
@@ -18,7 +19,6 @@ import {
   type JoinRequest,
 } from '../../wire/join-message.ts'
 import { raftIdOf } from '../consensus/raft-id.ts'
-import { issueChain } from './issue-chain.ts'
 
 /**
  * Certificates are dated back by an hour: two nodes whose clocks are further apart could not believe
@@ -83,7 +83,7 @@ async function admit(
   if (role === null) return refuse('the token is not valid (wrong, or rotated since)')
   const wrongClock = clockFault(request, deps)
   if (wrongClock !== null) return { ...refuse(wrongClock), isForClock: true }
-  const keys = checkCertificateRequest(request.certificateRequest)
+  const keys = verifyCertificateRequest(request.certificateRequest)
   if ('refused' in keys) return refuse(keys.refused)
   const loopback = loopbackFault(request, deps)
   if (loopback !== null) return refuse(loopback)

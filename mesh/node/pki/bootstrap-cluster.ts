@@ -1,22 +1,21 @@
 import { randomBytes } from 'node:crypto'
+import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import { generateId, nodeId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import type { ClusterSecrets, MeshPolicy, JoiningNode } from '../../catalog/policy.ts'
 import type { Change } from '../../catalog/types.ts'
-import { assert } from '../../base/assert.ts'
-import { createAuthority, issueCertificate } from '../../identity/certificate-authority.ts'
+import { createRootCa, issueCertificate } from '../../identity/certificate-authority.ts'
 import {
-  checkCertificateRequest,
   createCertificateRequest,
+  verifyCertificateRequest,
 } from '../../identity/certificate-request.ts'
-import { drawJoinSecret } from '../../identity/join-token.ts'
-import { keyDigest } from '../../identity/key-digest.ts'
-import { drawNodeKeys } from '../../identity/node-keys.ts'
-import { drawUnlockKey } from '../../identity/unlock-key.ts'
+import { generateJoinSecret } from '../../identity/join-token.ts'
+import { generateNodeKeys, generateUnlockKey } from '../../identity/keys.ts'
+import { keyDigest } from '../../identity/pem.ts'
+import { raftIdOf } from '../consensus/raft-id.ts'
 import type { MeshNodeOptions } from '../mesh-node-options.ts'
 import type { NodeState } from '../node-state.ts'
-import { raftIdOf } from '../consensus/raft-id.ts'
 
 export interface Founding {
   readonly state: NodeState
@@ -32,17 +31,17 @@ export async function foundCluster(
   const nowMs = deps.clock.nowMs()
   const clusterId = generateId(deps.random)
   const node = nodeId(generateId(deps.random))
-  const keys = await drawNodeKeys()
-  const ca = createAuthority(clusterId, nowMs)
-  const proven = checkCertificateRequest(createCertificateRequest(keys))
+  const keys = await generateNodeKeys()
+  const ca = createRootCa(clusterId, nowMs)
+  const proven = verifyCertificateRequest(createCertificateRequest(keys))
   assert('peerId' in proven, 'keys prove themselves')
   const subject = { node, clusterId, role: 'manager', ...proven } as const
   const authority: ClusterSecrets = {
     clusterId,
     ...ca,
-    joinSecrets: { manager: drawJoinSecret(), worker: drawJoinSecret() },
+    joinSecrets: { manager: generateJoinSecret(), worker: generateJoinSecret() },
     gossipKeys: [randomBytes(32).toString('base64')],
-    ...(autolock && { unlockKey: drawUnlockKey() }),
+    ...(autolock && { unlockKey: generateUnlockKey() }),
   }
   const identity = {
     nodeId: node,

@@ -4,7 +4,7 @@ import type { Log } from '../../base/log.ts'
 import type { TrustBundle, MeshPolicy, RotationMark } from '../../catalog/policy.ts'
 import type { ApplyResult, Change } from '../../catalog/types.ts'
 import type { DiscoveryRecord } from '../../discovery/types.ts'
-import { drawJoinSecret } from '../../identity/join-token.ts'
+import { generateJoinSecret } from '../../identity/join-token.ts'
 import { isIssuedWith } from '../../identity/node-identity.ts'
 import type { Member } from '../../membership/types.ts'
 import { rotationMark } from '../../wire/rotation-mark.ts'
@@ -100,7 +100,7 @@ export class CaRotation {
       nowMs: clock.nowMs(),
       markOf: (node) => this.#marks.get(node) ?? null,
       isDown: (node) => !this.#up.has(node),
-      joinSecrets: { manager: drawJoinSecret(), worker: drawJoinSecret() },
+      joinSecrets: { manager: generateJoinSecret(), worker: generateJoinSecret() },
     })
     if (changes.length === 0) return
     this.#isTurning = true

@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.ts'
 import type { Log } from '../../base/log.ts'
 import type { MemberAddress } from '../../catalog/policy.ts'
 import { createCertificateRequest } from '../../identity/certificate-request.ts'
-import { drawNodeKeys } from '../../identity/node-keys.ts'
+import { generateNodeKeys } from '../../identity/keys.ts'
 import { requestJoin } from '../../transport/control/join-client.ts'
 import { tryDoor } from '../../transport/control/reachability-probe.ts'
 import type { NodeRegistration } from '../node-registration.ts'
@@ -32,7 +32,7 @@ export async function joinCluster(
   facts: JoinFacts,
   deps: { readonly clock: Clock; readonly log: Log },
 ): Promise<NodeState> {
-  const keys = await drawNodeKeys()
+  const keys = await generateNodeKeys()
   const joined = await requestJoin({
     ...target,
     clock: deps.clock,

@@ -5,10 +5,9 @@ import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { MeshPolicy } from '../../catalog/policy.ts'
 import type { CatalogReader } from '../../catalog/types.ts'
-import { issuedAtMs } from '../../identity/certificate-authority.ts'
-import { checkCertificateRequest } from '../../identity/certificate-request.ts'
+import { issueChain, issuedAtMs } from '../../identity/certificate-authority.ts'
+import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import type { RenewalReply, RenewalRequest } from '../../wire/renewal-message.ts'
-import { issueChain } from './issue-chain.ts'
 import { raftIdOf } from '../consensus/raft-id.ts'
 
 export interface AnswerRenewalDeps {
@@ -69,7 +68,7 @@ function answerByCatalog(
   if (authority === null || policy.roleOf(catalog, self) !== 'manager') {
     return refuse('this node is not a manager')
   }
-  const keys = checkCertificateRequest(request.certificateRequest)
+  const keys = verifyCertificateRequest(request.certificateRequest)
   if ('refused' in keys) return refuse(keys.refused)
   const { node } = request
   const member = policy.members(catalog).find((each) => each.node === node)

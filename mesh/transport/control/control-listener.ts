@@ -6,10 +6,10 @@ import { assert } from '../../base/assert.ts'
 import { formatHostPort, plainHost, type HostPort } from '../../base/host-port.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
-import type { PeerIdentity } from '../../identity/peer-identity.ts'
+import type { PeerIdentity } from '../../identity/verify-peer.ts'
 import {
-  authenticatedPeer,
-  handshakeFault,
+  authenticatePeer,
+  handshakeErrorReason,
   serverTlsOptions,
   trustOf,
 } from '../../identity/tls-options.ts'
@@ -84,7 +84,7 @@ export class ControlListener {
     this.#server.maxConnections = maxConnections
     this.#server.on('connection', (socket) => this.#greet(socket))
     this.#server.on('tlsClientError', (error, socket) => {
-      this.#refuse(socket, `no handshake: ${handshakeFault(error)}`)
+      this.#refuse(socket, `no handshake: ${handshakeErrorReason(error)}`)
     })
   }
 
@@ -156,7 +156,7 @@ export class ControlListener {
   }
 
   #admitMember(socket: TLSSocket): void {
-    const peer = authenticatedPeer(socket, trustOf(this.#identity, this.#deps.clock.nowMs()))
+    const peer = authenticatePeer(socket, trustOf(this.#identity, this.#deps.clock.nowMs()))
     if ('refused' in peer) return this.#refuse(socket, peer.refused)
     if (!this.#options.isMember(peer)) {
       return this.#refuse(socket, `node ${peer.nodeId} is not a member`)

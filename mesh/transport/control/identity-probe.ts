@@ -4,7 +4,7 @@ import { connect as connectTls } from 'node:tls'
 import { parseHostPort } from '../../base/host-port.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
-import { authenticatedPeer, clientTlsOptions, trustOf } from '../../identity/tls-options.ts'
+import { authenticatePeer, clientTlsOptions, trustOf } from '../../identity/tls-options.ts'
 
 /** What libp2p agrees on before it secures a connection, and TLS within it. */
 export const securityProtocol = '/mesh-tls/1'
@@ -33,7 +33,7 @@ export async function whoAnswers(address: string, asking: Asking): Promise<NodeI
     const own = clientTlsOptions(identity, { alpn: [securedAlpn] })
     const socket = connectTls({ ...own, socket: raw }).on('error', () => {})
     await once(socket, 'secureConnect', { signal })
-    const peer = authenticatedPeer(socket, trustOf(identity, nowMs))
+    const peer = authenticatePeer(socket, trustOf(identity, nowMs))
     return 'refused' in peer ? null : peer.nodeId
   } catch {
     return null

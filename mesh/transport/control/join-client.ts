@@ -4,8 +4,8 @@ import type { Clock } from '../../base/clock.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { caDigest, parseJoinToken, type JoinToken } from '../../identity/join-token.ts'
 import { readChain } from '../../identity/pem.ts'
-import { shownCertificates } from '../../identity/tls-options.ts'
-import { clusterOf, verifyPeer } from '../../identity/verify-peer.ts'
+import { peerCertificates } from '../../identity/tls-options.ts'
+import { claimedClusterId, verifyPeer } from '../../identity/verify-peer.ts'
 import {
   joinReply,
   maxJoinReplyBytes,
@@ -80,8 +80,8 @@ async function openSocket({ host, port, timeoutMs, clock }: JoinOptions): Promis
 
 /** The id of the cluster that the server belongs to, once it is the token's cluster. */
 function checkServer(socket: TLSSocket, token: JoinToken, nowMs: number): string {
-  const [leaf, ...above] = shownCertificates(socket)
-  const clusterId = leaf === undefined ? null : clusterOf(leaf)
+  const [leaf, ...above] = peerCertificates(socket)
+  const clusterId = leaf === undefined ? null : claimedClusterId(leaf)
   if (socket.alpnProtocol !== joinAlpn || clusterId === null || above.length === 0) {
     throw new MeshError({ code: 'join/server-not-trusted', reason: 'not a node of a cluster' })
   }

@@ -3,10 +3,9 @@ import type { Clock } from '../../base/clock.ts'
 import { parseHostPort } from '../../base/host-port.ts'
 import type { NodeId } from '../../base/ids.ts'
 import { MeshError } from '../../base/mesh-error.ts'
-import { keyDigest } from '../../identity/key-digest.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
-import { readChain } from '../../identity/pem.ts'
-import { authenticatedPeer, trustOf } from '../../identity/tls-options.ts'
+import { keyDigest, readChain } from '../../identity/pem.ts'
+import { authenticatePeer, trustOf } from '../../identity/tls-options.ts'
 import { verifyPeer } from '../../identity/verify-peer.ts'
 import {
   maxRenewalReplyBytes,
@@ -59,7 +58,7 @@ export async function requestRenewal(options: RenewalOptions): Promise<RenewalRe
 /** By what the manager has proved to be the one that we ask. */
 function proofOf(socket: TLSSocket, options: RenewalOptions): 'certificate' | 'key' {
   const { manager, identity, clock } = options
-  const server = authenticatedPeer(socket, trustOf(identity, clock.nowMs()))
+  const server = authenticatePeer(socket, trustOf(identity, clock.nowMs()))
   if (!('refused' in server)) {
     if (server.nodeId !== manager.node) throw notTrusted('another node answered')
     return 'certificate'

@@ -3,7 +3,7 @@ import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Log } from '../../base/log.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
-import type { PeerIdentity } from '../../identity/peer-identity.ts'
+import type { PeerIdentity } from '../../identity/verify-peer.ts'
 import { AuthenticatedPeer } from '../authenticated-peer.ts'
 
 const checkMs = 1000

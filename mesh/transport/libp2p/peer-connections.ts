@@ -1,6 +1,6 @@
 import type { Connection } from '@libp2p/interface'
 import type { NodeId } from '../../base/ids.ts'
-import type { PeerIdentity } from '../../identity/peer-identity.ts'
+import type { PeerIdentity } from '../../identity/verify-peer.ts'
 
 /** Which connections lead to which node. Two nodes that dial at once have two; both are used. */
 export class PeerConnections {

@@ -1,11 +1,11 @@
 import { assert } from '../../../mesh/base/assert.ts'
 import type { ClusterCa } from '../../../mesh/catalog/policy.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
-import { createAuthority, crossSign } from '../../../mesh/identity/certificate-authority.ts'
+import { createRootCa, crossSign } from '../../../mesh/identity/certificate-authority.ts'
 import {
-  readNextAuthority,
-  type ExternalRootError,
+  parseExternalRoot,
   type ExternalRoot,
+  type ExternalRootError,
 } from '../../../mesh/identity/external-root.ts'
 import type { NextRoot } from '../../model/cluster/ca-rotation.ts'
 import { meshPolicy } from '../../model/cluster/mesh-policy.ts'
@@ -25,7 +25,7 @@ export function nextRoot(
   const { id, nowMs } = drawn
   const present = meshPolicy.clusterCa(catalog)
   assert(present !== null, 'a manager knows the authority')
-  const next = given === null ? newAuthority(present, nowMs) : readNextAuthority(given, nowMs)
+  const next = given === null ? newAuthority(present, nowMs) : parseExternalRoot(given, nowMs)
   if ('refused' in next) return next
   const { signer, rootPem } = next
   const { signerPem, caKeyPem } = present
@@ -43,6 +43,6 @@ export function nextRoot(
 }
 
 function newAuthority({ clusterId }: ClusterCa, nowMs: number): ExternalRoot {
-  const signer = createAuthority(clusterId, nowMs)
+  const signer = createRootCa(clusterId, nowMs)
   return { signer, rootPem: signer.caCertificatePem }
 }

@@ -3,7 +3,7 @@ import { connect, type TLSSocket } from 'node:tls'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
-import { authenticatedPeer, clientTlsOptions, trustOf } from '../../../mesh/identity/tls-options.ts'
+import { authenticatePeer, clientTlsOptions, trustOf } from '../../../mesh/identity/tls-options.ts'
 
 export interface ApiRoute {
   /** `https://host:port`. */
@@ -90,7 +90,7 @@ class MemberAgent extends Agent {
     const member = clientTlsOptions(identity, { alpn: ['http/1.1'] })
     const socket = connect({ ...member, host, port, timeout: 10_000 })
     socket.once('secureConnect', () => {
-      const peer = authenticatedPeer(socket, trustOf(identity, clock.nowMs()))
+      const peer = authenticatePeer(socket, trustOf(identity, clock.nowMs()))
       if ('refused' in peer) socket.destroy(new Error(`not a member: ${peer.refused}`))
       else if (peer.nodeId !== expected) socket.destroy(new Error('another node answered'))
     })

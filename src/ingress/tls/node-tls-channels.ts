@@ -6,15 +6,14 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import { plainHost } from '../../../mesh/base/host-port.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
-import type { PeerIdentity } from '../../../mesh/identity/peer-identity.ts'
 import {
-  authenticatedPeer,
+  authenticatePeer,
   clientTlsOptions,
-  handshakeFault,
+  handshakeErrorReason,
   serverTlsOptions,
   trustOf,
 } from '../../../mesh/identity/tls-options.ts'
-import type { PeerRefused } from '../../../mesh/identity/verify-peer.ts'
+import type { PeerIdentity, PeerRefused } from '../../../mesh/identity/verify-peer.ts'
 import { DescriptorReserve } from '../../io/descriptor-limit.ts'
 import type { Address, ListenSpec } from '../../io/loop.ts'
 import { listenOn } from '../../io/node/node-socket.ts'
@@ -73,7 +72,7 @@ export class NodeTlsChannels implements SecureChannels {
     })
     server.on('secureConnection', (socket) => this.#accept(socket, acceptor))
     server.on('tlsClientError', (error, socket) => {
-      const because = `no handshake: ${handshakeFault(error)}`
+      const because = `no handshake: ${handshakeErrorReason(error)}`
       // A port check, as a joining node makes one, connects and closes: nothing was refused.
       const isClosedByPeer = 'code' in error && error.code === 'ECONNRESET'
       if (!isClosedByPeer) acceptor.onRefused(socket.remoteAddress ?? 'unknown', because)
@@ -149,7 +148,7 @@ export class NodeTlsChannels implements SecureChannels {
 
   #authenticate(socket: TLSSocket): PeerIdentity | PeerRefused {
     if (socket.alpnProtocol !== alpn[0]) return { refused: 'does not speak the tunnel protocol' }
-    return authenticatedPeer(socket, trustOf(this.#known(), this.#clock.nowMs()))
+    return authenticatePeer(socket, trustOf(this.#known(), this.#clock.nowMs()))
   }
 
   #serverOptions() {

@@ -3,12 +3,12 @@ import { ConcurrencyLimiter, handshakeLimits } from '../../../mesh/base/admissio
 import { assert } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { PeerIdentity } from '../../../mesh/identity/peer-identity.ts'
 import { certificateChain, trustOf } from '../../../mesh/identity/tls-options.ts'
-import { verifyPeer, type PeerRefused } from '../../../mesh/identity/verify-peer.ts'
-import { TlsContext } from '../../kernel/tls/tls-context.ts'
-import { TlsSession } from '../../kernel/tls/tls-session.ts'
-import type { TunnelIdentity } from '../../wire/ingress-message.ts'
+import {
+  verifyPeer,
+  type PeerIdentity,
+  type PeerRefused,
+} from '../../../mesh/identity/verify-peer.ts'
 import type {
   Address,
   Conn,
@@ -17,14 +17,17 @@ import type {
   ListenSpec,
   Loop,
 } from '../../io/loop.ts'
+import { TlsContext } from '../../kernel/tls/tls-context.ts'
+import { TlsSession } from '../../kernel/tls/tls-session.ts'
+import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import { OpenSslChannel } from './openssl-channel.ts'
 import {
-  wrongNodePrefix,
   acceptTimeoutMs,
   connectionsLimit,
   handshakeRefusals,
   openTimeoutMs,
   tunnelProtocol,
+  wrongNodePrefix,
   type ChannelAcceptor,
   type ChannelHandler,
   type SecureChannel,

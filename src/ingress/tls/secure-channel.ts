@@ -1,5 +1,5 @@
 import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { PeerIdentity } from '../../../mesh/identity/peer-identity.ts'
+import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import type { Address, ListenSpec } from '../../io/loop.ts'
 

@@ -1,6 +1,6 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { PeerIdentity } from '../../../mesh/identity/peer-identity.ts'
+import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
 import type { CancelDial, DialRequest, TaskDialer } from '../upstream/local-dialer.ts'
 import type { DialFailure, DialHandler, ByteStream, StreamHandler } from '../../io/byte-stream.ts'
 import { BidirectionalCopy } from '../../io/bidirectional-copy.ts'

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
 import { createCertificateRequest } from '../../../mesh/identity/certificate-request.ts'
 import { caDigest, formatJoinToken } from '../../../mesh/identity/join-token.ts'
-import { drawNodeKeys } from '../../../mesh/identity/node-keys.ts'
+import { generateNodeKeys } from '../../../mesh/identity/keys.ts'
 import { standOnDoorstep } from '../../../mesh/transport/control/reachability-responder.ts'
 import { requestJoin, type JoinOptions } from '../../../mesh/transport/control/join-client.ts'
 import { explainFault } from '../../../src/meshd/explain-fault.ts'
@@ -20,7 +20,7 @@ type Request = JoinOptions['request']
 
 async function requestOf(host: string): Promise<Request> {
   return {
-    certificateRequest: createCertificateRequest(await drawNodeKeys()),
+    certificateRequest: createCertificateRequest(await generateNodeKeys()),
     name: 'n2',
     gossipAddress: `${host}:7946`,
     controlAddress: `${host}:2377`,
@@ -69,7 +69,7 @@ test('a joiner that lies about its address, its name or its role is refused or c
   )
   assert.equal(cluster.get(1).view.list('node').length, 1, 'nobody was let in for that')
 
-  const others = createCertificateRequest(await drawNodeKeys())
+  const others = createCertificateRequest(await generateNodeKeys())
   const { publicKey } = honest.certificateRequest
   const mixed = { ...others, publicKey }
   await assert.rejects(join({ ...honest, certificateRequest: mixed }), refusedFor(/proof|key/))

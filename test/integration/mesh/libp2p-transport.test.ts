@@ -7,7 +7,7 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import { silentLog, type Log } from '../../../mesh/base/log.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
-import type { PeerIdentity } from '../../../mesh/identity/peer-identity.ts'
+import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
 import { maxFrameBytes } from '../../../mesh/transport/libp2p/framed-stream.ts'
 import { Libp2pTransport } from '../../../mesh/transport/libp2p/libp2p-transport.ts'
 import type { DialTarget, FrameStream } from '../../../mesh/transport/transport.ts'
@@ -260,7 +260,7 @@ test('a stranger with the same names is refused, and the reason is logged', asyn
   const trusting = { ...impostor, caCertificatesPem: [cluster.authority.caCertificatePem] }
   const outside = await start(trusting)
   outside.setTargets([targetOf(member, inside)])
-  await eventually(() => assert.match(String(reasons[0]), /not issued by the authority/))
+  await eventually(() => assert.match(String(reasons[0]), /not issued by the CA/))
   assert.deepEqual(inside.connected(), [])
   inside.setTargets([targetOf(impostor, outside)])
   await new Promise((resolve) => setTimeout(resolve, 300))

@@ -4,10 +4,10 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../mesh/base/random.ts'
 import { issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
 import {
-  checkCertificateRequest,
+  verifyCertificateRequest,
   createCertificateRequest,
 } from '../../../mesh/identity/certificate-request.ts'
-import { drawNodeKeys } from '../../../mesh/identity/node-keys.ts'
+import { generateNodeKeys } from '../../../mesh/identity/keys.ts'
 import {
   encodeIdentity,
   identityFile,
@@ -102,7 +102,7 @@ test('the same authority cannot vouch for another cluster', async () => {
 test('the authority itself, nothing and garbage are not members', () => {
   const cluster = new TestCluster(1, nowMs)
   const trust = trustIn(cluster)
-  assertRefused(verifyPeer(rawOf(cluster.authority.caCertificatePem), trust), /authority/)
+  assertRefused(verifyPeer(rawOf(cluster.authority.caCertificatePem), trust), /a CA certificate/)
   assertRefused(verifyPeer(undefined, trust), /no certificate/)
   assertRefused(verifyPeer(Uint8Array.of(1, 2, 3), trust), /cannot be read/)
   assertRefused(verifyPeer(new Uint8Array(10_000), trust), /too large/)
@@ -139,27 +139,27 @@ test('a role or peer id with a separator in it cannot smuggle in a second name',
 })
 
 test('a request proves both keys, and only the keys that it names', async () => {
-  const [keys, others] = [await drawNodeKeys(), await drawNodeKeys()]
+  const [keys, others] = [await generateNodeKeys(), await generateNodeKeys()]
   const request = createCertificateRequest(keys)
   const foreign = createCertificateRequest(others)
-  const proven = checkCertificateRequest(request)
+  const proven = verifyCertificateRequest(request)
   assert.ok(!('refused' in proven))
   assert.equal(proven.peerId, keys.peerId)
 
   const { peerId, peerProof, publicKey, tlsProof } = foreign
-  assertRefused(checkCertificateRequest({ ...request, peerId, peerProof }), /its TLS key/)
-  assertRefused(checkCertificateRequest({ ...request, publicKey, tlsProof }), /its TLS key/)
-  assertRefused(checkCertificateRequest({ ...request, peerProof }), /key of its peer id/)
-  assertRefused(checkCertificateRequest({ ...request, tlsProof: 'AAAA' }), /TLS key/)
-  assertRefused(checkCertificateRequest({ ...request, publicKey: 'AAAA' }), /cannot be read/)
+  assertRefused(verifyCertificateRequest({ ...request, peerId, peerProof }), /its TLS key/)
+  assertRefused(verifyCertificateRequest({ ...request, publicKey, tlsProof }), /its TLS key/)
+  assertRefused(verifyCertificateRequest({ ...request, peerProof }), /key of its peer id/)
+  assertRefused(verifyCertificateRequest({ ...request, tlsProof: 'AAAA' }), /TLS key/)
+  assertRefused(verifyCertificateRequest({ ...request, publicKey: 'AAAA' }), /cannot be read/)
 })
 
 test('a request with a key of another kind is refused', async () => {
-  const keys = await drawNodeKeys()
+  const keys = await generateNodeKeys()
   const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-384' })
   const tlsKeyPem = privateKey.export({ type: 'pkcs8', format: 'pem' })
   const request = createCertificateRequest({ ...keys, tlsKeyPem })
-  assertRefused(checkCertificateRequest(request), /not P-256/)
+  assertRefused(verifyCertificateRequest(request), /not P-256/)
 })
 
 test('an identity survives the disk, and a damaged one is refused', async () => {

@@ -7,11 +7,11 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { crossSign, issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
 import {
-  checkCertificateRequest,
+  verifyCertificateRequest,
   createCertificateRequest,
 } from '../../../mesh/identity/certificate-request.ts'
-import { readNextAuthority, type ExternalRoot } from '../../../mesh/identity/external-root.ts'
-import { issuerOf, issuerOfNode } from '../../../mesh/identity/issuer.ts'
+import { parseExternalRoot, type ExternalRoot } from '../../../mesh/identity/external-root.ts'
+import { issuerOf, issuerOfNode } from '../../../mesh/identity/node-identity.ts'
 import { isIssuedBy, verifyPeer } from '../../../mesh/identity/verify-peer.ts'
 import { TestCluster } from './test-cluster.ts'
 
@@ -55,7 +55,7 @@ makeUnder('cramped', 'narrow', authority + identified)
 makeUnder('leaf', 'root', 'basicConstraints=critical,CA:FALSE\n')
 
 const read = (certificates: string, key: string, nowMs = Date.now()) =>
-  readNextAuthority({ certificatesPem: certificates, keyPem: key }, nowMs)
+  parseExternalRoot({ certificatesPem: certificates, keyPem: key }, nowMs)
 
 function accepted(certificates: string, key: string): ExternalRoot {
   const result = read(certificates, key)
@@ -75,7 +75,7 @@ for (const [name, certificates, key] of kinds) {
     const cluster = new TestCluster()
     const member = await cluster.member()
     const { signer, rootPem } = accepted(certificates.map(file).join(''), file(key))
-    const keys = checkCertificateRequest(createCertificateRequest(member))
+    const keys = verifyCertificateRequest(createCertificateRequest(member))
     assert.ok('publicKey' in keys)
     const { nodeId: node, clusterId, role } = member
     const nowMs = Date.now()

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   caDigest,
-  drawJoinSecret,
+  generateJoinSecret,
   formatJoinToken,
   isSameSecret,
   parseJoinToken,
@@ -11,7 +11,7 @@ import { TestCluster } from './test-cluster.ts'
 
 test('a token comes back as it was made', () => {
   const digest = caDigest(new TestCluster().authority.caCertificatePem)
-  const secret = drawJoinSecret()
+  const secret = generateJoinSecret()
   const text = formatJoinToken({ caDigest: digest, secret })
   assert.match(text, /^SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}$/)
   assert.deepEqual(parseJoinToken(` ${text}\n`), { caDigest: digest, secret })
@@ -43,7 +43,7 @@ test('different authorities have different digests, and secrets differ', () => {
     caDigest(one.authority.caCertificatePem),
     caDigest(other.authority.caCertificatePem),
   )
-  assert.notEqual(drawJoinSecret(), drawJoinSecret())
+  assert.notEqual(generateJoinSecret(), generateJoinSecret())
 })
 
 test('secrets are compared whole, whatever their length', () => {

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { connect, createServer, type TLSSocket } from 'node:tls'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import {
-  authenticatedPeer,
+  authenticatePeer,
   clientTlsOptions,
   serverTlsOptions,
   trustOf,
@@ -36,8 +36,8 @@ test('both ends of a connection learn who the other one is', async () => {
   const cluster = new TestCluster()
   const [server, client] = [await cluster.member(), await cluster.member({ role: 'worker' })]
   const { inbound, dialled, close } = await handshake(server, client)
-  const seenByServer = authenticatedPeer(inbound, trustOf(server, Date.now()))
-  const seenByClient = authenticatedPeer(dialled, trustOf(client, Date.now()))
+  const seenByServer = authenticatePeer(inbound, trustOf(server, Date.now()))
+  const seenByClient = authenticatePeer(dialled, trustOf(client, Date.now()))
   assert.ok(!('refused' in seenByServer) && !('refused' in seenByClient))
   assert.equal(seenByServer.nodeId, client.nodeId)
   assert.equal(seenByClient.nodeId, server.nodeId)

@@ -281,7 +281,7 @@ test('a copy of a member is found out by asking it, and an earlier life of it is
     [['ack', 'x:7946']],
   )
   const found = say({ kind: 'ack', seq: asked.seq })
-  assert.deepEqual(found, [{ kind: 'twin', address: 'x:7946' }])
+  assert.deepEqual(found, [{ kind: 'duplicate-identity', address: 'x:7946' }])
   assert.deepEqual(say({ kind: 'ack', seq: asked.seq }), [], 'said once')
 })
 
@@ -295,8 +295,8 @@ test('tables are compared by digest, and each side learns what the other knows b
   two.hear('d', { kind: 'gossip' }, [suspectOf('b', 5, 'd')], 8)
   assert.notEqual(one.membership.fingerprint, two.membership.fingerprint)
   const { updates: news, wanted } = two.membership.diffDigest(one.membership.digest())
-  one.step({ kind: 'news', updates: news })
-  two.step({ kind: 'news', updates: one.membership.updatesFor(wanted) })
+  one.step({ kind: 'merge', updates: news })
+  two.step({ kind: 'merge', updates: one.membership.updatesFor(wanted) })
   assert.equal(one.membership.fingerprint, two.membership.fingerprint)
   assert.equal(one.state('b'), 'suspect')
   assert.equal(two.get('c')?.incarnation, 7)

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { test } from 'node:test'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
-import { drawUnlockKey, parseUnlockKey } from '../../../mesh/identity/unlock-key.ts'
+import { generateUnlockKey, parseUnlockKey } from '../../../mesh/identity/keys.ts'
 import { AutolockDisk } from '../../../mesh/storage/autolock-disk.ts'
 import { FailingDisk } from '../../support/fakes/failing-disk.ts'
 import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
@@ -158,7 +158,7 @@ test('what was to be forgotten or begun long ago takes no lock and no key with i
 })
 
 test('an unlock key is written as Docker writes it, and anything else is none', () => {
-  const key = drawUnlockKey()
+  const key = generateUnlockKey()
   assert.match(key, /^SWMKEY-1-[A-Za-z0-9+/]{43}$/)
   assert.equal(parseUnlockKey(` ${key}\n`)?.length, 32)
   for (const other of ['', 'SWMKEY-1-', key.slice(0, -1), `${key}A`, key.replace('1', '2')]) {

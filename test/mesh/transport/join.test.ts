@@ -10,13 +10,13 @@ import { silentLog, type Log, type LogFields } from '../../../mesh/base/log.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
 import {
-  checkCertificateRequest,
+  verifyCertificateRequest,
   createCertificateRequest,
 } from '../../../mesh/identity/certificate-request.ts'
-import { caDigest, drawJoinSecret, formatJoinToken } from '../../../mesh/identity/join-token.ts'
+import { caDigest, generateJoinSecret, formatJoinToken } from '../../../mesh/identity/join-token.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
-import { drawNodeKeys } from '../../../mesh/identity/node-keys.ts'
-import type { PeerIdentity } from '../../../mesh/identity/peer-identity.ts'
+import { generateNodeKeys } from '../../../mesh/identity/keys.ts'
+import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
 import { clientTlsOptions } from '../../../mesh/identity/tls-options.ts'
 import {
   ControlListener,
@@ -29,7 +29,7 @@ import { eventually } from '../../support/eventually.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { TestCluster } from '../identity/test-cluster.ts'
 
-const secret = drawJoinSecret()
+const secret = generateJoinSecret()
 const cleanups: (() => unknown)[] = []
 
 afterEach(async () => {
@@ -43,7 +43,7 @@ function admit(
 ): ControlListenerOptions['onJoin'] {
   return async (request, remoteAddress) => {
     if (request.secret !== secret) return { kind: 'refused', reason: 'wrong secret' }
-    const keys = checkCertificateRequest(request.certificateRequest)
+    const keys = verifyCertificateRequest(request.certificateRequest)
     if ('refused' in keys) return { kind: 'refused', reason: keys.refused }
     const node = cluster.drawNodeId()
     const { clusterId, authority } = cluster
@@ -108,7 +108,7 @@ const tokenOf = (cluster: TestCluster, given = secret): string =>
 
 async function newcomer() {
   return {
-    certificateRequest: createCertificateRequest(await drawNodeKeys()),
+    certificateRequest: createCertificateRequest(await generateNodeKeys()),
     name: 'n2',
     gossipAddress: ':7946',
     controlAddress: '10.0.0.2:2377',
@@ -207,7 +207,7 @@ test('a wrong secret is refused with the reason', async () => {
   const cluster = new TestCluster()
   const server = await listen(cluster)
   await assert.rejects(
-    join(tokenOf(cluster, drawJoinSecret()), server),
+    join(tokenOf(cluster, generateJoinSecret()), server),
     failsWith('join/refused', /wrong secret/),
   )
 })

@@ -30,7 +30,7 @@ const section: fc.Arbitrary<VersionRange> = fc
     epoch: 5,
     since,
     through: since + extra,
-    isWhole: extra % 2 === 0,
+    isComplete: extra % 2 === 0,
     records: values.map(([key, value], at) => ({
       version: since + 1 + at,
       key,

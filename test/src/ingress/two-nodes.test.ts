@@ -260,7 +260,7 @@ test('foreign, absent and wrong certificates get nowhere, and the log says why',
     const said = second.warnings().join('\n')
     for (const because of [
       'no certificate',
-      'not issued by the authority of this cluster',
+      'not issued by the CA of this cluster',
       'the node is no member of this cluster',
     ]) {
       assert.ok(said.includes(because), `${because}?\n${said}`)

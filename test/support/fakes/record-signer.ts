@@ -1,5 +1,5 @@
 import type { NodeId } from '../../../mesh/base/ids.ts'
-import { signatureBytes } from '../../../mesh/identity/peer-key.ts'
+import { signatureBytes } from '../../../mesh/identity/keys.ts'
 import type { RecordSigner } from '../../../mesh/node/gossip/record-signer.ts'
 
 const signatureOf = (node: NodeId): Uint8Array => Buffer.from(node.padEnd(signatureBytes))

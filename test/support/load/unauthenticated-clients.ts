@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { connect } from 'node:tls'
 import { nodeId } from '../../../mesh/base/ids.ts'
-import { createAuthority, issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
-import { drawTlsKey } from '../../../mesh/identity/node-keys.ts'
+import { createRootCa, issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
+import { generateTlsKey } from '../../../mesh/identity/keys.ts'
 import { agreeOnSecurity as agreeWithin } from '../../../mesh/transport/control/identity-probe.ts'
 
 /** The PEM certificate and key that a client presents. Both are absent for an anonymous client. */
@@ -35,8 +35,8 @@ export function forge(member: X509Certificate): { foreign: Credentials; selfSign
   const [, clusterId = '', node = ''] = /URI:spiffe:\/\/(\w+)\/node\/(\w+)/.exec(names) ?? []
   const [, peerId = ''] = /URI:meshd:peer:(\w+)/.exec(names) ?? []
   const nowMs = Date.now()
-  const ca = createAuthority(clusterId, nowMs)
-  const key = drawTlsKey()
+  const ca = createRootCa(clusterId, nowMs)
+  const key = generateTlsKey()
   const publicKey = createPublicKey(key).export({ type: 'spki', format: 'der' })
   const subject = { node: nodeId(node), clusterId, role: 'manager', peerId, publicKey } as const
   return {

@@ -203,7 +203,7 @@ test('nobody but a manager tells of others, and nobody speaks in their name', as
   const liar = simpleTrust(idOf(1), [])
   for (const epoch of [2 ** 52, cluster.clock.nowMs() + 1000]) {
     const records = [{ version: 1, key: 'x', value: 'forged' }]
-    const section = { node: idOf(3), epoch, since: 0, through: 1, isWhole: true, records }
+    const section = { node: idOf(3), epoch, since: 0, through: 1, isComplete: true, records }
     const digest = [{ node: idOf(3), epoch, through: 1 }]
     const question = encodeSyncQuestion({ groups: [], digest, sections: [section] })
     for (const to of [0, 2, 3]) {

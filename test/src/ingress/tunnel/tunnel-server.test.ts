@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
 import { nodeId } from '../../../../mesh/base/ids.ts'
-import type { PeerIdentity } from '../../../../mesh/identity/peer-identity.ts'
+import type { PeerIdentity } from '../../../../mesh/identity/verify-peer.ts'
 import type { Loop } from '../../../../src/io/loop.ts'
 import { TaskDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
 import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
