@@ -40,7 +40,7 @@ export async function startIngress(
   const link = await connectTo(dataDir)
   sandbox.onCleanup(() => link.close())
   let awaited = { version: 0, resolve: (): void => {}, reject: (_error: Error): void => {} }
-  link.listen({
+  link.setHandler({
     onMessage: (message) => {
       if (message.kind === 'applied' && message.version >= awaited.version) awaited.resolve()
     },

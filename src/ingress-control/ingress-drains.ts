@@ -3,35 +3,40 @@ import { othersId } from '../wire/ingress-counts.ts'
 
 interface Drain {
   readonly task: string
-  /** It has waited for its open connections for as long as it may. */
+  /** The drain deadline has passed. */
   isOverdue: boolean
-  /** Every node has dropped the task. */
+  /** Every node has dropped the task from its routes. */
   isDropped: boolean
   readonly count: DrainCount
   readonly end: () => void
 }
 
+/** The drains of one service's tasks. */
 export interface DrainCount {
   begun: number
-  /** Connections were still open when the time was over. */
+  /** Drains that reached their deadline with connections still open. */
   overdue: number
 }
 
-/** Since the daemon started. */
+/** Drain counters since the daemon started, for `/metrics`. */
 export interface DrainCounts {
   readonly underWay: number
   readonly byService: ReadonlyMap<string, Readonly<DrainCount>>
 }
 
-export interface DrainSubject {
+/** The task to drain, and the service under which the drain is counted. */
+export interface DrainTarget {
   readonly task: string
   readonly serviceId: string
 }
 
-/** Services come and go: later ones are counted as one. */
-const servicesLimit = 256
+/** Cardinality limit. Services beyond it are counted together under `othersId`. */
+const maxServices = 256
 
-/** Tasks that may not stop yet, because clients are still sent to them or connected with them. */
+/**
+ * Tracks this node's draining tasks. A task may stop only after every node has dropped it from its
+ * routes, and its connections have closed or its deadline has passed.
+ */
 export class IngressDrains {
   readonly #clock: Clock
   readonly #drains = new Set<Drain>()
@@ -50,10 +55,11 @@ export class IngressDrains {
   }
 
   /**
-   * Resolves once every node has dropped the task and its last connection is gone, or `deadlineMs`
-   * are over. The ingress bounds the first wait, whatever the deadline.
+   * Resolves once every node has dropped the task, and either its last connection has closed or
+   * `deadlineMs` has passed. The deadline does not cut the first wait short; the ingress limits
+   * that.
    */
-  begin({ task, serviceId }: DrainSubject, deadlineMs: number): Promise<void> {
+  begin({ task, serviceId }: DrainTarget, deadlineMs: number): Promise<void> {
     const count = this.#countOf(serviceId)
     count.begun += 1
     const { promise, resolve } = Promise.withResolvers<void>()
@@ -70,37 +76,40 @@ export class IngressDrains {
     }
     const cancel = this.#clock.after(deadlineMs, () => {
       drain.isOverdue = true
-      if (drain.isDropped) cutShort(drain)
+      if (drain.isDropped) endOverdue(drain)
     })
     this.#drains.add(drain)
     return promise
   }
 
-  /** The ingress speaks of a task once every node has dropped it. */
-  openConnections(task: string, open: number): void {
+  /**
+   * Handles the ingress's connection count, which it sends only after every node has dropped the
+   * task.
+   */
+  reportOpenConnections(task: string, open: number): void {
     for (const drain of this.#drains) {
       if (drain.task !== task) continue
       drain.isDropped = true
       if (open === 0) drain.end()
-      else if (drain.isOverdue) cutShort(drain)
+      else if (drain.isOverdue) endOverdue(drain)
     }
   }
 
   #countOf(serviceId: string): DrainCount {
-    const isNamed = this.#counts.has(serviceId) || this.#counts.size < servicesLimit
-    const id = isNamed ? serviceId : othersId
+    const hasOwnCount = this.#counts.has(serviceId) || this.#counts.size < maxServices
+    const id = hasOwnCount ? serviceId : othersId
     const count = this.#counts.get(id) ?? { begun: 0, overdue: 0 }
     this.#counts.set(id, count)
     return count
   }
 
-  /** There is no ingress any more, and hence no connection. */
+  /** Ends all drains, because the ingress is gone and its connections with it. */
   endAll(): void {
     for (const drain of this.#drains) drain.end()
   }
 }
 
-function cutShort(drain: Drain): void {
+function endOverdue(drain: Drain): void {
   drain.count.overdue += 1
   drain.end()
 }

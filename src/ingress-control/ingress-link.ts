@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
-import type { Clock } from '../../mesh/base/clock.ts'
+import { Watchdog, type Clock } from '../../mesh/base/clock.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import {
   decodeJson,
@@ -12,90 +12,110 @@ import {
 import { changeOf } from '../routing/route-delta.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import {
-  fromIngress,
-  ingressMessageLimit,
+  fromIngressSchema,
+  maxIngressMessageBytes,
   type FromIngress,
   type ToIngress,
 } from '../wire/ingress-message.ts'
 import type { StartupSettings } from '../wire/ingress-settings.ts'
 import { peerProcess } from './peer-process.ts'
-import { Silence } from './watchdog.ts'
 
+/** Options of `IngressLink.connect`. */
 export interface IngressLinkOptions {
   readonly dataDir: string
+  /** The daemon's version, sent in `hello`. */
   readonly version: string
   readonly clock: Clock
   readonly log: Log
-  /** For how long an ingress may say nothing: it has something to say every second. */
-  readonly silenceLimitMs?: number
+  /**
+   * An ingress that is silent for this long is killed. A healthy one sends counters every second.
+   */
+  readonly hangTimeoutMs?: number
 }
 
-export interface IngressLinkListener {
+/** Receives the events of an `IngressLink`. */
+export interface IngressLinkHandler {
   onMessage(message: FromIngress): void
-  onClosed(because: string): void
+  onClosed(reason: string): void
 }
 
-/** A disk or a reader of the log that stands still for a while may hold it up, and clients do not notice. */
-const defaultSilenceLimitMs = 10_000
-/** What the kernel may take to end a process. */
-const killLimitMs = 5000
-const tip = 'unless somebody had stopped it, this is a fault of meshd: please report it'
-/** Beyond this, only the newest table is worth sending. */
-const queuedBytesMark = 1024 * 1024
+/**
+ * Generous, because a stalled disk or log reader can block the main thread without affecting
+ * clients.
+ */
+const defaultHangTimeoutMs = 10_000
+/** Time for a process to disappear after SIGKILL. */
+const killTimeoutMs = 5000
+/**
+ * Equal to the period of the event-loop delay timer, so that an idle process wakes once for both.
+ */
+const watchdogTickMs = 100
+/** Above this many unsent bytes, route tables are held back and only the newest one is sent. */
+const highWaterBytes = 1024 * 1024
 
-/** The daemon's end of the control socket, after the greeting. */
+/**
+ * The daemon's end of the control socket. It performs the handshake, sends route tables as deltas,
+ * and kills an ingress that hangs.
+ */
 export class IngressLink {
   readonly #socket: Socket
   readonly #options: IngressLinkOptions
-  readonly #silence: Silence
-  readonly #splitter = new FrameSplitter(ingressMessageLimit)
-  #waiting: FromIngress[] = []
-  #listener: IngressLinkListener | null = null
-  #laterTable: RouteTable | null = null
-  /** What the ingress knows once it has read everything. */
+  readonly #watchdog: Watchdog
+  readonly #splitter = new FrameSplitter(maxIngressMessageBytes)
+  #pendingMessages: FromIngress[] = []
+  #handler: IngressLinkHandler | null = null
+  #pendingTable: RouteTable | null = null
+  /** The table that the ingress has once it has read everything sent so far. */
   #sentTable: RouteTable | null = null
-  #because: string | null = null
+  #closeReason: string | null = null
   #cancelClose = (): void => {}
+  /** Monotonic time of the last data from the ingress. */
+  lastMessageAtMs: number
+  // These four come from the ingress's `ready` message.
   version = ''
   pid = 0
   engine = ''
-  /** Null: it is too old to tell. */
+  /** Null if the ingress is of a build that does not report them. */
   settings: StartupSettings | null = null
 
   private constructor(socket: Socket, options: IngressLinkOptions) {
     this.#socket = socket
     this.#options = options
-    this.#silence = new Silence(options.clock, options.silenceLimitMs ?? defaultSilenceLimitMs, {
-      onDoubt: () => this.#doubt(),
-      onHung: () => this.#endHung(),
+    this.lastMessageAtMs = options.clock.monotonicMs()
+    this.#watchdog = watchForHang(options.clock, options.hangTimeoutMs ?? defaultHangTimeoutMs, {
+      onSuspect: () => this.#warnSilent(),
+      onHung: () => this.#killHung(),
     })
     socket.on('data', (chunk: Buffer) => this.#receive(chunk))
-    socket.on('drain', () => this.#sendLaterTable())
+    socket.on('drain', () => this.#flushTable())
     socket.on('error', (error) => {
-      this.#because ??= error.message
+      this.#closeReason ??= error.message
     })
   }
 
-  /** Null when no ingress answers there. One that hangs has been killed by then. */
+  /**
+   * Connects and waits for `ready`. Resolves with null if no ingress responds; a hung one is killed
+   * first.
+   */
   static connect(options: IngressLinkOptions): Promise<IngressLink | null> {
     return new Promise((resolve) => {
       const socket = connect(join(options.dataDir, 'ingress.sock'))
       const link = new IngressLink(socket, options)
       socket.once('connect', () => link.send({ kind: 'hello', version: options.version }))
       socket.once('close', () => {
-        link.#silence.end()
+        link.#watchdog[Symbol.dispose]()
         link.#cancelClose()
         resolve(null)
-        link.#listener?.onClosed(link.#because ?? 'closed')
+        link.#handler?.onClosed(link.#closeReason ?? 'closed')
       })
-      link.#listener = {
+      link.#handler = {
         onMessage: (message) => {
-          if (message.kind !== 'ready') return link.#refuse('it did not greet')
+          if (message.kind !== 'ready') return link.#fail('the first message was not "ready"')
           link.version = message.version
           link.pid = message.pid
           link.engine = message.engine ?? ''
           link.settings = message.settings ?? null
-          link.#listener = null
+          link.#handler = null
           resolve(link)
         },
         onClosed: () => {},
@@ -103,25 +123,21 @@ export class IngressLink {
     })
   }
 
-  /** When it last said anything. */
-  get heardAtMs(): number {
-    return this.#silence.heardAtMs
-  }
-
-  listen(listener: IngressLinkListener): void {
-    this.#listener = listener
-    for (const message of this.#waiting.splice(0)) listener.onMessage(message)
-    if (this.#socket.destroyed) listener.onClosed(this.#because ?? 'closed')
+  /** Delivers events to `handler`, starting with those that arrived since the handshake. */
+  setHandler(handler: IngressLinkHandler): void {
+    this.#handler = handler
+    for (const message of this.#pendingMessages.splice(0)) handler.onMessage(message)
+    if (this.#socket.destroyed) handler.onClosed(this.#closeReason ?? 'closed')
   }
 
   send(message: ToIngress): void {
     if (this.#socket.writable) this.#socket.write(encodeFrame(encodeJson(message)))
   }
 
-  /** Tables replace each other: while the ingress is behind, only the newest waits. */
+  /** Sends a route table. While the ingress is slow to read, only the newest table is kept. */
   sendRoutes(table: RouteTable): void {
-    this.#laterTable = table
-    if (this.#socket.writableLength < queuedBytesMark) this.#sendLaterTable()
+    this.#pendingTable = table
+    if (this.#socket.writableLength < highWaterBytes) this.#flushTable()
   }
 
   close(): void {
@@ -133,15 +149,18 @@ export class IngressLink {
     this.close()
   }
 
-  /** Tells it to end, and waits until it accepts nothing more; what is open there lives on. */
-  retire(clock: Clock, limitMs: number): Promise<void> {
+  /**
+   * Shuts the ingress down gracefully, and resolves once it has stopped accepting. Its open
+   * connections continue to drain. After `timeoutMs` it is killed instead.
+   */
+  retire(clock: Clock, timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
-      const cancel = clock.after(limitMs, () => this.kill())
+      const cancel = clock.after(timeoutMs, () => this.kill())
       const done = (): void => {
         cancel()
         resolve()
       }
-      this.listen({
+      this.setHandler({
         onMessage: (message) => {
           if (message.kind !== 'stopping') return
           done()
@@ -153,66 +172,91 @@ export class IngressLink {
     })
   }
 
-  #doubt(): void {
-    const facts = { pid: this.#process }
-    this.#options.log.warn(facts, 'the ingress says nothing; it is killed if it goes on like this')
+  #warnSilent(): void {
+    const fields = { pid: this.#knownPid }
+    this.#options.log.warn(
+      fields,
+      'the ingress is not responding; it will be killed if this continues',
+    )
   }
 
-  /** The socket closes once the process has ended: by then its places are free. */
-  #endHung(): void {
+  /**
+   * Leaves the socket open: it closes when the process has exited, and the ports are free by then.
+   */
+  #killHung(): void {
     const { clock, log } = this.#options
-    const pid = this.#process
-    this.#because = 'it hung'
+    const pid = this.#knownPid
+    this.#closeReason = 'killed after a hang'
     if (pid === null) {
-      log.error({}, 'the ingress hangs, and nothing says which process it is: kill it by hand')
+      log.error({}, 'the ingress is hung and its pid is unknown; kill it manually')
       this.close()
       return
     }
-    log.error({ pid, tip }, 'the ingress hangs: it has said nothing for too long; killing it')
-    this.#cancelClose = clock.after(killLimitMs, () => this.close())
+    const tip = 'unless the process was suspended, this is a bug in meshd; please report it'
+    log.error({ pid, tip }, 'the ingress is hung; killing it')
+    this.#cancelClose = clock.after(killTimeoutMs, () => this.close())
     kill(pid)
   }
 
-  /** By its own word, or else the kernel's. */
-  get #process(): number | null {
+  /** The pid from `ready`, or before that the one that the kernel reports for the socket's peer. */
+  get #knownPid(): number | null {
     return this.pid > 0 ? this.pid : peerProcess(this.#socket)
   }
 
-  #sendLaterTable(): void {
-    const table = this.#laterTable
+  #flushTable(): void {
+    const table = this.#pendingTable
     if (table === null) return
-    const before = this.#sentTable
-    this.#laterTable = null
+    const previous = this.#sentTable
+    this.#pendingTable = null
     this.#sentTable = table
-    if (before === null) this.send({ kind: 'routes', table })
-    else this.send({ kind: 'routes-changed', change: changeOf(before, table) })
+    if (previous === null) this.send({ kind: 'routes', table })
+    else this.send({ kind: 'routes-changed', change: changeOf(previous, table) })
   }
 
   #receive(chunk: Buffer): void {
-    this.#silence.heard()
+    this.lastMessageAtMs = this.#options.clock.monotonicMs()
+    this.#watchdog.feed()
     const payloads = this.#splitter.push(chunk)
     if (isRefused(payloads)) {
-      this.#refuse(payloads.refused)
+      this.#fail(payloads.refused)
       return
     }
     for (const payload of payloads) {
-      const message = decodeJson(fromIngress, payload)
-      if (isRefused(message)) this.#refuse(message.refused)
-      else if (this.#listener === null) this.#waiting.push(message)
-      else this.#listener.onMessage(message)
+      const message = decodeJson(fromIngressSchema, payload)
+      if (isRefused(message)) this.#fail(message.refused)
+      else if (this.#handler === null) this.#pendingMessages.push(message)
+      else this.#handler.onMessage(message)
     }
   }
 
-  #refuse(because: string): void {
-    this.#because = because
+  #fail(reason: string): void {
+    this.#closeReason = reason
     this.#socket.destroy()
   }
 }
 
+/**
+ * Calls `onSuspect` after half of `timeoutMs` without a `feed`, and `onHung` after all of it, once
+ * each.
+ * Time in which this process was blocked or suspended does not count.
+ */
+export function watchForHang(
+  clock: Clock,
+  timeoutMs: number,
+  events: { onSuspect(): void; onHung(): void },
+): Watchdog {
+  const watchdog = new Watchdog(clock, watchdogTickMs, (silentMs) => {
+    const hasJustReached = (ms: number): boolean => silentMs >= ms && silentMs - watchdogTickMs < ms
+    if (hasJustReached(timeoutMs)) events.onHung()
+    else if (hasJustReached(timeoutMs / 2)) events.onSuspect()
+  })
+  watchdog.feed()
+  return watchdog
+}
 function kill(pid: number): void {
   try {
     process.kill(pid, 'SIGKILL')
   } catch {
-    // It has ended in the meantime.
+    // The process has already exited.
   }
 }

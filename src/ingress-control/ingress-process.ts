@@ -1,60 +1,70 @@
+// Spawns the ingress as a child process. It starts as a standby and binds nothing until it is
+// activated.
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { entryScripts } from '../runtime/paths.ts'
 import type { StartupSettings } from '../wire/ingress-settings.ts'
 
+/** Everything that is passed to an ingress process on its command line. */
 export interface IngressSettings extends StartupSettings {
   readonly dataDir: string
   readonly logFormat: 'json' | 'pretty'
   readonly logLevel: 'debug' | 'info' | 'warn' | 'error'
+  /** The node's name, for its log lines. */
   readonly logName: string
 }
 
+/** A handle on a spawned ingress process. */
 export interface IngressProcess {
   readonly pid: number
-  /** It could serve at once. */
+  /** The process is running and has loaded its code, so it could serve at once. */
   readonly isLoaded: boolean
-  /** Resolves when it could, or has ended. */
+  /** Resolves when the process has loaded its code, or has exited. */
   readonly loaded: Promise<void>
-  readonly hasEnded: boolean
-  /** Its exit code or signal, once it has ended. */
-  readonly exit: number | string | null
-  /** Resolves with that. */
-  readonly ended: Promise<number | string>
-  /** Until then it owns no port and no file, and ends with this process. */
+  readonly hasExited: boolean
+  /** The exit code, the signal or the spawn error. Null while the process runs. */
+  readonly exitStatus: number | string | null
+  /** Resolves with `exitStatus`. */
+  readonly exited: Promise<number | string>
+  /**
+   * Activates the process. Until then it holds no port and no file, and exits with this process.
+   */
   serve(): void
   kill(): void
-  /** Lets this process end while the ingress goes on. */
-  leave(): void
+  /** Lets this process exit while the ingress keeps running. */
+  detach(): void
 }
 
-/** Exit codes and signals of an ingress that somebody told to end. */
-export const orderlyEnds: readonly (number | string | null)[] = [0, 'SIGTERM', 'SIGINT']
-
-/** Node calls `node:ffi` an experiment each time; the exact version is pinned for that reason. */
-const quiet = ['--disable-warning=ExperimentalWarning']
+/** Exit codes and signals of an ingress that was asked to stop. */
+export const cleanExitStatuses: readonly (number | string | null)[] = [0, 'SIGTERM', 'SIGINT']
 
 /**
- * Starts an ingress with this Node, in this process group, with this standard error. It loads, and
- * waits for the word to serve.
+ * Node warns at every start that `node:ffi` is experimental. Its version is pinned for that reason.
+ */
+const nodeFlags = ['--disable-warning=ExperimentalWarning']
+
+/**
+ * Starts a standby ingress with the same Node, process group and standard error as this process.
+ * The ingress reports on standard output that it has loaded, and is activated through standard
+ * input.
  */
 export function spawnIngress(settings: IngressSettings): IngressProcess {
-  const main = entryScripts.ingressMain
-  const child = spawn(process.execPath, [...quiet, main, ...flags(settings)], {
+  const args = [...nodeFlags, entryScripts.ingressMain, ...formatFlags(settings)]
+  const child = spawn(process.execPath, args, {
     stdio: ['pipe', 'pipe', 'inherit'],
     env: { NODE_COMPILE_CACHE: join(settings.dataDir, 'compiled'), ...process.env },
   })
-  let exit: number | string | null = null
+  let exitStatus: number | string | null = null
   let isLoaded = false
   const loaded = Promise.withResolvers<void>()
-  const ended = Promise.withResolvers<number | string>()
-  const end = (how: number | string): void => {
-    exit = how
-    ended.resolve(how)
+  const exited = Promise.withResolvers<number | string>()
+  const onExit = (status: number | string): void => {
+    exitStatus = status
+    exited.resolve(status)
     loaded.resolve()
   }
-  child.once('error', (error) => end(error.message))
-  child.once('exit', (code, signal) => end(code ?? signal ?? 0))
+  child.once('error', (error) => onExit(error.message))
+  child.once('exit', (code, signal) => onExit(code ?? signal ?? 0))
   child.stdin.on('error', () => {})
   child.stdout.on('error', () => {})
   child.stdout.once('data', () => {
@@ -65,27 +75,27 @@ export function spawnIngress(settings: IngressSettings): IngressProcess {
   return {
     pid: child.pid ?? 0,
     get isLoaded() {
-      return isLoaded && exit === null
+      return isLoaded && exitStatus === null
     },
-    get hasEnded() {
-      return exit !== null
+    get hasExited() {
+      return exitStatus !== null
     },
-    get exit() {
-      return exit
+    get exitStatus() {
+      return exitStatus
     },
     loaded: loaded.promise,
-    ended: ended.promise,
+    exited: exited.promise,
     serve: () => void child.stdin.end('serve\n'),
     kill: () => void child.kill('SIGKILL'),
-    leave: () => {
+    detach: () => {
       child.stdout.destroy()
       child.unref()
     },
   }
 }
 
-function flags(settings: IngressSettings): string[] {
-  const given: Record<string, string> = {
+function formatFlags(settings: IngressSettings): string[] {
+  const values: Record<string, string> = {
     'data-dir': settings.dataDir,
     'listen-addr': settings.listenAddr,
     'publish-addr': settings.publishAddr,
@@ -96,5 +106,5 @@ function flags(settings: IngressSettings): string[] {
     ...(settings.logName === '' ? {} : { 'log-name': settings.logName }),
     ...(settings.workers === null ? {} : { workers: String(settings.workers) }),
   }
-  return Object.entries(given).flatMap(([flag, value]) => [`--${flag}`, value])
+  return Object.entries(values).flatMap(([flag, value]) => [`--${flag}`, value])
 }

@@ -37,7 +37,7 @@ export function watchIngressStatus(
     deps.onStatus({
       ingressReady: ingress.pid !== null,
       ingressEngine: ingress.engine,
-      portConflicts: closedPortReasons(ingress.portConflicts, ingress.places),
+      portConflicts: closedPortReasons(ingress.portConflicts, ingress.bindStates),
       ...(publishAddr !== '0.0.0.0' && { publishAddr }),
       unreachablePeers: dataPath.unreachablePeers,
     })

@@ -1,149 +1,159 @@
 import { unreachable } from '../../mesh/base/assert.ts'
+import { backoffMs } from '../../mesh/base/backoff.ts'
+import { sleep, withTimeout } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
 import type { RouteTable } from '../routing/route-table.ts'
+import { productVersion } from '../runtime/paths.ts'
 import type { IngressCounts } from '../wire/ingress-counts.ts'
 import {
-  finishLimitMs,
+  defaultShutdownTimeoutMs,
+  type BindState,
   type FromIngress,
-  type PlaceState,
   type TunnelIdentity,
 } from '../wire/ingress-message.ts'
-import { productVersion } from '../runtime/paths.ts'
-import { changesOf } from './settings-diff.ts'
-import { IngressDrains, type DrainCounts, type DrainSubject } from './ingress-drains.ts'
+import type { StartupSettings } from '../wire/ingress-settings.ts'
+import { IngressDrains, type DrainCounts, type DrainTarget } from './ingress-drains.ts'
 import { IngressLink, type IngressLinkOptions } from './ingress-link.ts'
-import { orderlyEnds, type IngressProcess } from './ingress-process.ts'
+import { cleanExitStatuses, type IngressProcess } from './ingress-process.ts'
 import { StandbyIngress, type StandbyIngressOptions } from './standby-ingress.ts'
 
+/** Failover counters, for `/metrics`. */
 export interface Replacement {
   readonly takeOvers: number
   readonly isSpareReady: boolean
 }
 
+/** Options of `IngressSupervisor.start`. */
 export interface IngressSupervisorOptions
   extends StandbyIngressOptions, Omit<IngressLinkOptions, 'version'> {
-  /** An ingress of another version is replaced. */
+  /** An ingress of any other version is replaced. Default: this build's version. */
   readonly version?: string
 }
 
-const startLimitMs = 15_000
-/** For an old ingress to close its listeners. */
-const retireLimitMs = 3000
+const startTimeoutMs = 15_000
+/** Time for an outdated ingress to close its listeners. */
+const retireTimeoutMs = 3000
 const connectRetryMs = 25
-const firstRestartMs = 100
-const longestRestartMs = 5000
-/** An ingress that has lived for so long did not end because of how it was started. */
-const goodLifeMs = 5000
-/** What an ingress may take to end beyond the time that its connections have. */
+const initialRestartMs = 100
+const maxRestartMs = 5000
+/** An ingress that ran this long resets the restart back-off. */
+const stableUptimeMs = 5000
+/** Time for an ingress to exit after its drain timeout, before it is killed. */
 const stopMarginMs = 2000
 
 /**
- * The daemon's hold on its ingress process: finds the one that runs or starts one, tells it what
- * this node knows, and has a spare take over when it dies. What was told last is told again to
- * every new one.
+ * Supervises this node's ingress process on behalf of the daemon. It adopts a running ingress or
+ * starts one, sends it the identity, routes and drains, and fails over to a standby when it dies.
+ * Every new ingress receives the latest of that state.
  */
 export class IngressSupervisor {
   readonly #options: IngressSupervisorOptions
   readonly #log: Log
   #link: IngressLink | null = null
   #process: IngressProcess | null = null
-  readonly #spare: StandbyIngress
-  #usedAtMs = 0
-  #takeOvers = 0
+  readonly #standby: StandbyIngress
+  #attachedAtMs = 0
+  #failovers = 0
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
   readonly #drains: IngressDrains
-  readonly #peerListeners: ((node: NodeId, answers: boolean) => void)[] = []
+  readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #conflictListeners: ((ports: readonly string[]) => void)[] = []
   readonly #readyListeners: (() => void)[] = []
   readonly #stopListeners: (() => void)[] = []
   readonly #peerStatus = new Map<NodeId, boolean>()
   #conflicts: readonly string[] = []
   #counts: IngressCounts = { ports: [], tasks: [], http: [], httpTasks: [], peers: [] }
-  #places: readonly PlaceState[] = []
+  #bindStates: readonly BindState[] = []
   #appliedVersion = 0
   #restarts = 0
-  #wasRunning = false
+  #isAdopted = false
   #isStopping = false
-  #finishLimitMs = finishLimitMs
-  #ended = Promise.withResolvers<void>()
+  #shutdownTimeoutMs = defaultShutdownTimeoutMs
+  #exited = Promise.withResolvers<void>()
 
   private constructor(options: IngressSupervisorOptions) {
     this.#options = options
     this.#log = options.log
     this.#drains = new IngressDrains(options.clock)
-    this.#spare = new StandbyIngress(options)
+    this.#standby = new StandbyIngress(options)
   }
 
-  /** Resolves once an ingress can serve; rejects with `ingress/not-started`. */
+  /**
+   * Adopts or starts an ingress, and resolves once it can serve.
+   *
+   * @throws MeshError `ingress/not-started` if the process exits or does not respond in time.
+   */
   static async start(options: IngressSupervisorOptions): Promise<IngressSupervisor> {
     const supervisor = new IngressSupervisor(options)
-    supervisor.#wasRunning = await supervisor.#adopt()
-    if (supervisor.#wasRunning) return supervisor
-    // It would speak to us before its workers have loaded, and the node get tasks that nobody reaches.
-    await supervisor.#spare.load(startLimitMs)
+    supervisor.#isAdopted = await supervisor.#adopt()
+    if (supervisor.#isAdopted) return supervisor
+    // An ingress responds before its workers have loaded. Wait for them, or the node would get
+    // tasks that no client can reach.
+    await supervisor.#standby.load(startTimeoutMs)
     await supervisor.#spawn()
     return supervisor
   }
 
-  /** It had outlived an earlier daemon, and serves with that one's table. */
-  get wasRunning(): boolean {
-    return this.#wasRunning
+  /** Whether the ingress was left by an earlier daemon, and so already had a route table. */
+  get isAdopted(): boolean {
+    return this.#isAdopted
   }
 
-  /** The last table that every worker of the ingress follows. */
+  /** The version of the last route table that all workers of the ingress have applied. */
   get appliedVersion(): number {
     return this.#appliedVersion
   }
 
+  /** The ports (`80`, `53/udp`) that the ingress cannot bind. */
   get portConflicts(): readonly string[] {
     return this.#conflicts
   }
 
-  /** As of the last second. */
+  /** The latest counters, at most a second old. */
   get counts(): IngressCounts {
     return this.#counts
   }
 
-  /** Where it listens or would like to, as of the last second; empty while there is none. */
-  get places(): readonly PlaceState[] {
-    return this.#link === null ? [] : this.#places
+  /** The state of every bind address, at most a second old. Empty while no ingress is connected. */
+  get bindStates(): readonly BindState[] {
+    return this.#link === null ? [] : this.#bindStates
   }
 
   get table(): RouteTable | null {
     return this.#table
   }
 
-  /** How often an ingress was lost and followed by another one, and what stands by. */
   get replacement(): Replacement {
-    return { takeOvers: this.#takeOvers, isSpareReady: this.#spare.isReady }
+    return { takeOvers: this.#failovers, isSpareReady: this.#standby.isReady }
   }
 
   get drains(): DrainCounts {
     return this.#drains.counts
   }
 
-  /** What the ingress speaks to the kernel through, and why; empty while there is none. */
+  /** The I/O engine and why it was chosen. Empty while no ingress is connected. */
   get engine(): string {
     return this.#link?.engine ?? ''
   }
 
+  /** Null while no ingress is connected. */
   get pid(): number | null {
     return this.#link?.pid ?? null
   }
 
-  /** The process that would take over at once; null while none could. */
-  get sparePid(): number | null {
-    return this.#spare.isReady ? this.#spare.pid : null
+  /** The pid of the standby, or null if none is ready to take over. */
+  get standbyPid(): number | null {
+    return this.#standby.isReady ? this.#standby.pid : null
   }
 
   setIdentity(identity: NodeIdentity): void {
-    const { libp2pPrivateKey: _, ...needed } = identity
-    this.#identity = needed
-    this.#link?.send({ kind: 'identity', identity: needed })
+    const { libp2pPrivateKey: _, ...tunnelIdentity } = identity
+    this.#identity = tunnelIdentity
+    this.#link?.send({ kind: 'identity', identity: tunnelIdentity })
   }
 
   setRoutes(table: RouteTable): void {
@@ -156,78 +166,92 @@ export class IngressSupervisor {
   }
 
   /**
-   * Refuses new connections to a task of this node; resolves when no node sends it any and none is
-   * open any more, or after `deadlineMs` all the same.
+   * Drains one of this node's tasks. Resolves once no node routes to it, and its connections have
+   * closed or `deadlineMs` has passed.
    */
-  drained(subject: DrainSubject, deadlineMs: number): Promise<void> {
+  drain(target: DrainTarget, deadlineMs: number): Promise<void> {
     // Without an ingress there are no connections either.
     if (this.#link === null) return Promise.resolve()
-    this.#link.send({ kind: 'drain', task: subject.task })
-    return this.#drains.begin(subject, deadlineMs)
+    this.#link.send({ kind: 'drain', task: target.task })
+    return this.#drains.begin(target, deadlineMs)
   }
 
-  /** Whether a peer's data path answers: what is known now, then every change. */
-  onPeerStatus(listener: (node: NodeId, answers: boolean) => void): void {
+  /**
+   * Reports whether each peer's data path is reachable: first the current state, then every change.
+   */
+  onPeerStatus(listener: (node: NodeId, isReachable: boolean) => void): void {
     this.#peerListeners.push(listener)
-    for (const [node, answers] of this.#peerStatus) listener(node, answers)
+    for (const [node, isReachable] of this.#peerStatus) listener(node, isReachable)
   }
 
-  /** All ports (`80`, `53/udp`) that this node should listen on and cannot, whenever they change. */
+  /** Reports `portConflicts` whenever they change. */
   onPortConflicts(listener: (ports: readonly string[]) => void): void {
     this.#conflictListeners.push(listener)
   }
 
-  /** An ingress, the first or a new one, is there, or runs on another engine than it had said. */
+  /** Calls `listener` when an ingress connects, and when its I/O engine changes. */
   onReady(listener: () => void): void {
     this.#readyListeners.push(listener)
   }
 
-  /** Somebody told the ingress to end, and meant the node. */
+  /**
+   * Calls `listener` when a signal stops the ingress. That is taken as a request to stop the node.
+   */
   onStopRequested(listener: () => void): void {
     this.#stopListeners.push(listener)
   }
 
-  /** Accepts nothing more; the ingress ends once what is open in it has, or its time is over. */
-  finish(grantedMs = 0): void {
+  /**
+   * Makes the ingress stop accepting. It exits when its connections have closed, or at a timeout.
+   *
+   * @param drainMs - Extends that timeout if it is longer than the default.
+   */
+  beginShutdown(drainMs = 0): void {
     this.#isStopping = true
-    this.#finishLimitMs = Math.max(this.#finishLimitMs, grantedMs)
-    this.#link?.send({ kind: 'shutdown', graceful: true, limitMs: this.#finishLimitMs })
+    this.#shutdownTimeoutMs = Math.max(this.#shutdownTimeoutMs, drainMs)
+    this.#link?.send({ kind: 'shutdown', graceful: true, limitMs: this.#shutdownTimeoutMs })
   }
 
-  /** With `leaveRunning` the ingress goes on without a daemon, for the next one to adopt. */
-  async stop(given: { readonly leaveRunning: boolean }): Promise<void> {
+  /**
+   * Shuts the ingress down and waits for it, or with `leaveRunning` leaves it for the next daemon.
+   */
+  async stop(options: { readonly leaveRunning: boolean }): Promise<void> {
     this.#drains.endAll()
-    this.#spare.stop()
+    this.#standby.stop()
     const link = this.#link
-    if (given.leaveRunning || link === null) {
+    if (options.leaveRunning || link === null) {
       this.#isStopping = true
       link?.close()
-      if (!given.leaveRunning) this.#process?.kill()
-      this.#process?.leave()
+      if (!options.leaveRunning) this.#process?.kill()
+      this.#process?.detach()
       return
     }
-    this.finish()
-    const limitMs = this.#finishLimitMs + stopMarginMs
-    const cancel = this.#options.clock.after(limitMs, () => this.#giveUp(link))
-    await this.#ended.promise
-    cancel()
+    this.beginShutdown()
+    const timeoutMs = this.#shutdownTimeoutMs + stopMarginMs
+    await withTimeout(this.#options.clock, timeoutMs, this.#exited.promise, () => {
+      this.#log.warn({ pid: link.pid }, 'the ingress did not exit in time; killing it')
+      link.kill()
+    })
   }
 
+  /**
+   * Attaches to a running ingress, or retires it if it is outdated. Returns whether it was adopted.
+   */
   async #adopt(): Promise<boolean> {
     const link = await this.#connect()
     if (link === null) return false
     const running = { ...link.settings, version: link.version }
-    const changes = changesOf(running, { ...this.#options, version: this.#version })
+    const changes = diffSettings(running, { ...this.#options, version: this.#version })
     if (Object.keys(changes).length === 0) {
-      this.#log.info({ pid: link.pid }, 'took over the ingress that was running')
-      this.#use(link)
+      this.#log.info({ pid: link.pid }, 'adopted the running ingress')
+      this.#attach(link)
       return true
     }
-    const facts = { pid: link.pid, ...changes }
-    this.#log.info(facts, 'the running ingress is of another version or setting; replacing it')
-    // It serves until its successor could.
-    await this.#spare.load(startLimitMs)
-    await link.retire(this.#options.clock, retireLimitMs)
+    const fields = { pid: link.pid, ...changes }
+    this.#log.info(fields, 'the running ingress has a different version or settings; replacing it')
+    // The old ingress keeps serving until its successor has loaded.
+    await this.#standby.load(startTimeoutMs)
+    await link.retire(this.#options.clock, retireTimeoutMs)
     return false
   }
 
@@ -237,42 +261,42 @@ export class IngressSupervisor {
 
   async #spawn(): Promise<void> {
     const { clock } = this.#options
-    const child = this.#spare.take()
+    const child = this.#standby.take()
     this.#process = child
     child.serve()
-    const deadlineMs = clock.monotonicMs() + startLimitMs
-    while (clock.monotonicMs() < deadlineMs && !child.hasEnded) {
+    const deadlineMs = clock.monotonicMs() + startTimeoutMs
+    while (clock.monotonicMs() < deadlineMs && !child.hasExited) {
       const link = await this.#connect()
       if (link !== null) {
-        this.#use(link)
+        this.#attach(link)
         return
       }
-      await new Promise<void>((resolve) => void clock.after(connectRetryMs, resolve))
+      await sleep(clock, connectRetryMs)
     }
     child.kill()
-    throw new MeshError({ code: 'ingress/not-started', exit: child.exit })
+    throw new MeshError({ code: 'ingress/not-started', exit: child.exitStatus })
   }
 
   #connect(): Promise<IngressLink | null> {
     return IngressLink.connect({ ...this.#options, version: this.#version })
   }
 
-  #use(link: IngressLink): void {
+  #attach(link: IngressLink): void {
     this.#link = link
-    this.#usedAtMs = this.#options.clock.monotonicMs()
-    this.#spare.keep()
+    this.#attachedAtMs = this.#options.clock.monotonicMs()
+    this.#standby.schedule()
     this.#appliedVersion = 0
-    link.listen({
+    link.setHandler({
       onMessage: (message) => this.#receive(message),
-      onClosed: (because) => this.#lost(link, because),
+      onClosed: (reason) => this.#onLinkClosed(link, reason),
     })
     if (this.#identity !== null) link.send({ kind: 'identity', identity: this.#identity })
     if (this.#table !== null) link.sendRoutes(this.#table)
     for (const task of this.#drains.tasks) link.send({ kind: 'drain', task })
-    this.#tellReady()
+    this.#emitReady()
   }
 
-  #tellReady(): void {
+  #emitReady(): void {
     for (const listener of this.#readyListeners) listener()
   }
 
@@ -280,7 +304,7 @@ export class IngressSupervisor {
     switch (message.kind) {
       case 'ready':
         if (this.#link !== null) this.#link.engine = message.engine ?? ''
-        return this.#tellReady()
+        return this.#emitReady()
       case 'applied':
         this.#appliedVersion = message.version
         return
@@ -289,84 +313,107 @@ export class IngressSupervisor {
         for (const listener of this.#conflictListeners) listener(message.ports)
         return
       case 'places':
-        this.#places = message.places
+        this.#bindStates = message.places
         return
       case 'peer-status':
-        return this.#peerAnswers(message.node, message.answers)
+        return this.#onPeerStatus(message.node, message.answers)
       case 'open-connections':
-        return this.#drains.openConnections(message.task, message.open)
+        return this.#drains.reportOpenConnections(message.task, message.open)
       case 'counters':
         this.#counts = message.counts
         return
       case 'stopping':
-        return this.#stopping()
+        return this.#onStopping()
       case 'warning':
-        // The ingress has logged it itself, on the same standard error.
+        // The ingress has already logged it, to the same standard error.
         return
       default:
         return unreachable(message)
     }
   }
 
-  #peerAnswers(node: NodeId, answers: boolean): void {
-    this.#peerStatus.set(node, answers)
-    for (const listener of this.#peerListeners) listener(node, answers)
+  #onPeerStatus(node: NodeId, isReachable: boolean): void {
+    this.#peerStatus.set(node, isReachable)
+    for (const listener of this.#peerListeners) listener(node, isReachable)
   }
 
-  #stopping(): void {
+  #onStopping(): void {
     if (this.#isStopping) return
     this.#isStopping = true
     for (const listener of this.#stopListeners) listener()
   }
 
-  #lost(link: IngressLink, because: string): void {
+  #onLinkClosed(link: IngressLink, reason: string): void {
     if (this.#link !== link) return
     this.#link = null
-    // Its connections went with it: nothing is left to drain.
+    // Its connections closed with it, so nothing is left to drain.
     this.#drains.endAll()
     if (this.#isStopping) {
-      this.#ended.resolve()
+      this.#exited.resolve()
       return
     }
-    // One that hung was of no use from then on.
-    const lifeMs = link.heardAtMs - this.#usedAtMs
-    if (lifeMs >= goodLifeMs) this.#restarts = 0
-    const facts = { because, pid: link.pid, spare: this.sparePid }
-    this.#log.error(facts, 'the ingress is gone; another takes over')
+    // Uptime ends at the last message, so that the time of a hang does not count.
+    const uptimeMs = link.lastMessageAtMs - this.#attachedAtMs
+    if (uptimeMs >= stableUptimeMs) this.#restarts = 0
+    const fields = { reason, pid: link.pid, standby: this.standbyPid }
+    this.#log.error(fields, 'lost the ingress; failing over')
     void this.#restart()
   }
 
   async #restart(): Promise<void> {
-    this.#spare.hurry()
-    await this.#restartDue()
+    this.#standby.startNow()
+    await this.#waitBeforeRestart()
     if (this.#isStopping) return
-    // Its last word was lost, or a signal came before it could hear one: the node was meant.
-    if (orderlyEnds.includes(this.#process?.exit ?? null)) return this.#stopping()
+    // A clean exit means a signal for the node, whose `stopping` message was lost or never sent.
+    if (cleanExitStatuses.includes(this.#process?.exitStatus ?? null)) return this.#onStopping()
     try {
-      // It may live and only have lost the connection.
+      // The process may still be running, with only the connection lost.
       if (await this.#adopt()) return
       await this.#spawn()
-      this.#takeOvers += 1
+      this.#failovers += 1
     } catch (error) {
       this.#log.error({ error: String(error) }, 'the ingress did not start')
       void this.#restart()
     }
-    if (this.#isStopping) this.finish()
+    if (this.#isStopping) this.beginShutdown()
   }
 
-  /** The first time: as soon as it is known how the last one ended. */
-  async #restartDue(): Promise<void> {
-    const delayMs = Math.min(firstRestartMs * 2 ** this.#restarts, longestRestartMs)
-    const delay = new Promise<void>((resolve) => void this.#options.clock.after(delayMs, resolve))
+  /**
+   * Waits for the back-off. The first restart waits only until the old process's exit status is
+   * known.
+   */
+  async #waitBeforeRestart(): Promise<void> {
     const isFirst = this.#restarts === 0
-    this.#restarts += 1
-    const ended = this.#process?.ended
-    await (isFirst && ended !== undefined ? Promise.race([ended, delay]) : delay)
+    const delay = sleep(
+      this.#options.clock,
+      backoffMs(this.#restarts++, initialRestartMs, maxRestartMs),
+    )
+    const exited = this.#process?.exited
+    await (isFirst && exited !== undefined ? Promise.race([exited, delay]) : delay)
   }
+}
 
-  #giveUp(link: IngressLink): void {
-    this.#log.warn({ pid: link.pid }, 'the ingress did not end in time; killing it')
-    link.kill()
-    this.#ended.resolve()
-  }
+/** The properties of an ingress process that cannot change while it runs. */
+interface FixedProperties extends StartupSettings {
+  readonly version: string
+}
+
+const comparedSettings = [
+  'version',
+  'listenAddr',
+  'publishAddr',
+  'dataPathPort',
+  'workers',
+  'engine',
+] as const
+
+/**
+ * Returns each property in which a running ingress differs from the desired one, as `old -> new`.
+ */
+function diffSettings(
+  running: Partial<FixedProperties>,
+  desired: FixedProperties,
+): Record<string, string> {
+  const changed = comparedSettings.filter((name) => running[name] !== desired[name])
+  return Object.fromEntries(changed.map((name) => [name, `${running[name]} -> ${desired[name]}`]))
 }

@@ -1,24 +1,25 @@
+// Turns the ingress's bind states into what operators see in `meshctl ingress ls` and node records.
 import type { IngressPort } from '../api/metrics/report.ts'
 import { explainBindError } from '../ingress/listener/bind-error.ts'
 import { portName } from '../ingress/listener/bind-address.ts'
 import type { ListenerConfig, RouteTable } from '../routing/route-table.ts'
-import type { PlaceState } from '../wire/ingress-message.ts'
+import type { BindState } from '../wire/ingress-message.ts'
 
-interface Known {
+interface IngressState {
   readonly table: RouteTable | null
-  readonly places: readonly PlaceState[]
+  readonly bindStates: readonly BindState[]
 }
 
 /** The share of a node's record (16 KiB) that closed ports may take. */
 const maxConflictBytes = 4096
-/** Below the limit of a text in a node's record. */
+/** Below the length limit of a text field in a node's record. */
 const maxReasonLength = 512
 
-/** What this node was told to publish, and where its ingress listens for it. */
-export function ingressPorts({ table, places }: Known): IngressPort[] {
-  const byPort = Map.groupBy(places, portName)
+/** Lists the published ports of this node's route table, each with its bind states and errors. */
+export function listIngressPorts({ table, bindStates }: IngressState): IngressPort[] {
+  const byPort = Map.groupBy(bindStates, portName)
   return (table?.listeners ?? []).map((listener) =>
-    portOf(listener, byPort.get(portName(listener)) ?? []),
+    describePort(listener, byPort.get(portName(listener)) ?? []),
   )
 }
 
@@ -28,13 +29,13 @@ export function ingressPorts({ table, places }: Known): IngressPort[] {
  */
 export function closedPortReasons(
   ports: readonly string[],
-  places: readonly PlaceState[],
+  bindStates: readonly BindState[],
 ): Record<string, string> {
-  const byPort = Map.groupBy(places, portName)
+  const byPort = Map.groupBy(bindStates, portName)
   const reasons: Record<string, string> = {}
   let bytes = 0
   for (const [at, port] of ports.entries()) {
-    const errors = errorsOf(byPort.get(port) ?? []).join('; ')
+    const errors = describeErrors(byPort.get(port) ?? []).join('; ')
     const reason = errors.slice(0, maxReasonLength) || 'cannot be bound'
     bytes += Buffer.byteLength(JSON.stringify([port, reason]))
     if (bytes > maxConflictBytes) {
@@ -45,7 +46,7 @@ export function closedPortReasons(
   return reasons
 }
 
-function portOf(listener: ListenerConfig, places: readonly PlaceState[]): IngressPort {
+function describePort(listener: ListenerConfig, bindStates: readonly BindState[]): IngressPort {
   const { port, protocol, serviceId, serviceName, options, endpoints, error, closedTargets } =
     listener
   return {
@@ -56,19 +57,21 @@ function portOf(listener: ListenerConfig, places: readonly PlaceState[]): Ingres
     serviceName,
     tasks: closedTargets?.isFallback === true ? 0 : endpoints.length,
     ...(closedTargets !== undefined && { closedTargets }),
-    places: error === undefined ? places.map(({ host, state }) => ({ host, state })) : [],
-    errors: error === undefined ? errorsOf(places) : [error],
+    places: error === undefined ? bindStates.map(({ host, state }) => ({ host, state })) : [],
+    errors: error === undefined ? describeErrors(bindStates) : [error],
   }
 }
 
-/** One line for each distinct error among the addresses of one port. */
-function errorsOf(places: readonly PlaceState[]): string[] {
-  const invalid = places.flatMap(({ state, error }) => (state === 'invalid' ? (error ?? []) : []))
-  const failed = places.filter(({ state }) => state === 'failed' || state === 'taken')
+/** Returns one line for each distinct error among the addresses of one port. */
+function describeErrors(bindStates: readonly BindState[]): string[] {
+  const invalid = bindStates.flatMap(({ state, error }) =>
+    state === 'invalid' ? (error ?? []) : [],
+  )
+  const failed = bindStates.filter(({ state }) => state === 'failed' || state === 'taken')
   const byCode = Map.groupBy(failed, ({ error = 'EADDRINUSE' }) => error)
-  const bindErrors = [...byCode].map(([code, alike]) => {
-    const host = alike.map((place) => place.host).join(', ')
-    const { reason, remedy } = explainBindError(code, { host, port: alike[0]?.port ?? 0 })
+  const bindErrors = [...byCode].map(([code, states]) => {
+    const host = states.map((state) => state.host).join(', ')
+    const { reason, remedy } = explainBindError(code, { host, port: states[0]?.port ?? 0 })
     return `${reason} (try: ${remedy})`
   })
   return [...invalid, ...bindErrors]

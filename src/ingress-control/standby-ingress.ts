@@ -1,44 +1,51 @@
-import type { Clock } from '../../mesh/base/clock.ts'
+import { backoffMs } from '../../mesh/base/backoff.ts'
+import { withTimeout, type Clock } from '../../mesh/base/clock.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import {
-  orderlyEnds,
+  cleanExitStatuses,
   spawnIngress,
   type IngressProcess,
   type IngressSettings,
 } from './ingress-process.ts'
 
+/** Options of a `StandbyIngress`. */
 export interface StandbyIngressOptions extends IngressSettings {
   readonly log: Log
   readonly clock: Clock
-  /** How long the ingress that serves has the machine to itself before its spare is started. */
-  readonly spareAfterMs?: number
+  /**
+   * Delay before a standby is started, so that it does not compete with the start of the active
+   * ingress.
+   */
+  readonly standbyDelayMs?: number
 }
 
-const defaultAfterMs = 1000
-const firstRetryMs = 1000
-const longestRetryMs = 60_000
-const goodLifeMs = 60_000
+const defaultDelayMs = 1000
+const initialRetryMs = 1000
+const maxRetryMs = 60_000
+/** A standby that ran this long resets the back-off. */
+const stableUptimeMs = 60_000
 
 /**
- * An ingress process kept ahead of need: to start one and to load its code takes about a second,
- * for which nobody would listen. It holds no socket, no secret and no table; it is told everything
- * when it takes over, so that nothing in it can be out of date. Sockets that outlive the ingress
- * would not be better: clients would queue in them before a process that is not there yet, a ring
- * could not take them over, and the daemon would have to know every port.
+ * Keeps a second ingress process loaded, so that a failover skips the second that a start takes.
+ *
+ * The standby holds no socket, secret or route table. It receives all of them when it takes over,
+ * so nothing in it can be stale. Keeping the listen sockets open across ingresses would be no
+ * better: clients would queue for a process that is not running yet, an io_uring could not take
+ * them over, and the daemon would have to know every port.
  */
 export class StandbyIngress {
   readonly #options: StandbyIngressOptions
   #process: IngressProcess | null = null
   #cancelStart = (): void => {}
-  #isPlanned = false
+  #isScheduled = false
   #isStopped = false
-  #deaths = 0
+  #failures = 0
 
   constructor(options: StandbyIngressOptions) {
     this.#options = options
   }
 
-  /** There is one, and it could serve at once. */
+  /** Whether a standby has loaded and could serve at once. */
   get isReady(): boolean {
     return this.#process?.isLoaded ?? false
   }
@@ -47,29 +54,29 @@ export class StandbyIngress {
     return this.#process?.pid ?? null
   }
 
-  /** From a moment on there is to be one. */
-  keep(): void {
-    this.#deaths = 0
-    this.#plan(this.#options.spareAfterMs ?? defaultAfterMs)
+  /** Starts a standby after `standbyDelayMs`, and restarts it whenever it crashes. */
+  schedule(): void {
+    this.#failures = 0
+    this.#scheduleStart(this.#options.standbyDelayMs ?? defaultDelayMs)
   }
 
-  /** It is needed soon: it loads from now on. */
-  hurry(): void {
+  /** Starts a standby without delay, unless there is one. */
+  startNow(): void {
     if (!this.#isStopped && this.#process === null) this.#start()
   }
 
-  /** Whoever takes it afterwards does not wait, unless it takes longer than that to load. */
-  async load(limitMs: number): Promise<void> {
-    this.hurry()
-    const { promise: tooLate, resolve } = Promise.withResolvers<void>()
-    const cancel = this.#options.clock.after(limitMs, resolve)
-    await Promise.race([this.#process?.loaded, tooLate])
-    cancel()
+  /** Starts a standby if there is none, and waits up to `timeoutMs` for it to load. */
+  async load(timeoutMs: number): Promise<void> {
+    this.startNow()
+    if (this.#process === null) return
+    await withTimeout(this.#options.clock, timeoutMs, this.#process.loaded, () => {})
   }
 
-  /** The spare, or else an ingress that begins to load now. Nobody keeps another until `keep`. */
+  /**
+   * Returns the standby, or a new process if there is none. No other is started until `schedule`.
+   */
   take(): IngressProcess {
-    this.#forgetPlan()
+    this.#unschedule()
     const process = this.#process ?? spawnIngress(this.#options)
     this.#process = null
     return process
@@ -81,35 +88,35 @@ export class StandbyIngress {
     const process = this.#process
     this.#process = null
     process?.kill()
-    process?.leave()
+    process?.detach()
   }
 
-  #plan(delayMs: number): void {
-    if (this.#isStopped || this.#isPlanned || this.#process !== null) return
-    this.#isPlanned = true
+  #scheduleStart(delayMs: number): void {
+    if (this.#isStopped || this.#isScheduled || this.#process !== null) return
+    this.#isScheduled = true
     this.#cancelStart = this.#options.clock.after(delayMs, () => this.#start())
   }
 
-  #forgetPlan(): void {
+  #unschedule(): void {
     this.#cancelStart()
-    this.#isPlanned = false
+    this.#isScheduled = false
   }
 
   #start(): void {
-    this.#forgetPlan()
+    this.#unschedule()
     const { clock, log } = this.#options
     const startedMs = clock.monotonicMs()
     const process = spawnIngress(this.#options)
     this.#process = process
-    void process.ended.then((exit) => {
+    void process.exited.then((exit) => {
       if (this.#process !== process) return
       this.#process = null
-      // Signals of a terminal come to all: it ends here a moment before the daemon does.
-      if (this.#isStopped || orderlyEnds.includes(exit)) return
-      const isYoung = clock.monotonicMs() - startedMs < goodLifeMs
-      this.#deaths = isYoung ? this.#deaths + 1 : 1
-      log.warn({ exit, deaths: this.#deaths }, 'the spare ingress ended; starting another later')
-      this.#plan(Math.min(firstRetryMs * 2 ** (this.#deaths - 1), longestRetryMs))
+      // A terminal signals the whole process group, so the standby may exit just before the daemon.
+      if (this.#isStopped || cleanExitStatuses.includes(exit)) return
+      const wasShortLived = clock.monotonicMs() - startedMs < stableUptimeMs
+      this.#failures = wasShortLived ? this.#failures + 1 : 1
+      log.warn({ exit, failures: this.#failures }, 'the standby ingress exited; restarting it')
+      this.#scheduleStart(backoffMs(this.#failures - 1, initialRetryMs, maxRetryMs))
     })
   }
 }

@@ -172,7 +172,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
       store,
       clock,
       setRoutes: (table) => ingress.setRoutes(table),
-      initialDelayMs: ingress.wasRunning ? 2000 : 0,
+      initialDelayMs: ingress.isAdopted ? 2000 : 0,
       // A manager's log is never far behind, so its ports can open at once.
       isCurrent: () => node.role === 'manager' || node.isCurrent,
     }),
@@ -211,7 +211,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   const warnings = settingWarnings(startup, {
     isResumed: how === 'resumed',
     wasLocked,
-    hasAdoptedIngress: ingress.wasRunning,
+    hasAdoptedIngress: ingress.isAdopted,
     hasPublishAddr: config.publishAddr === '0.0.0.0' || (await hostNetwork.has(config.publishAddr)),
   })
   for (const warning of warnings) log.warn({}, warning)
@@ -225,7 +225,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   if (stopRequest.membership !== 'kept')
     await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
   // Start draining the ingress now, so that it drains in parallel with the tasks.
-  if (!stopRequest.leaveRunning) ingress.finish(agent.drainMs())
+  if (!stopRequest.leaveRunning) ingress.beginShutdown(agent.drainMs())
   if (stopRequest.membership === 'removed') {
     throw new MeshError({ code: 'daemon/removed', node: node.self })
   }

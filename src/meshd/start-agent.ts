@@ -63,7 +63,7 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
       publish: (key, value) => node.publish(key, value),
       drained: (task, deadlineMs) => {
         const serviceId = taskById(store.view.catalog, task)?.serviceId ?? ''
-        return ingress.drained({ task, serviceId }, deadlineMs)
+        return ingress.drain({ task, serviceId }, deadlineMs)
       },
       probe,
     },

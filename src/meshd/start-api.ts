@@ -3,9 +3,9 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { Random } from '../../mesh/base/random.ts'
-import { issuerOf } from '../../mesh/identity/node-identity.ts'
 import { caDigest, formatJoinToken } from '../../mesh/identity/join-token.ts'
 import { generateUnlockKey } from '../../mesh/identity/keys.ts'
+import { issuerOf } from '../../mesh/identity/node-identity.ts'
 import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
 import { ControlListener } from '../../mesh/transport/control/control-listener.ts'
 import { nextRoot } from '../api/cluster/next-ca.ts'
@@ -16,13 +16,13 @@ import { ingressMetrics } from '../api/metrics/ingress-metrics.ts'
 import { ApiDialer } from '../api/server/api-dialer.ts'
 import { handOver, listenOnAddress, listenOnSocket, serverFor } from '../api/server/api-listener.ts'
 import type { ApiDeps, Caller } from '../api/server/deps.ts'
-import { ingressPorts } from '../ingress-control/port-status.ts'
+import type { Config } from '../config/config.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
+import { listIngressPorts } from '../ingress-control/port-status.ts'
 import { nodeById } from '../model/node-view.ts'
 import type { ClusterView } from '../model/observed.ts'
 import { productVersion } from '../runtime/paths.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'
-import type { Config } from '../config/config.ts'
 
 /** The running parts of the daemon that the API reads and controls. */
 export interface StartApiOptions {
@@ -84,7 +84,7 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
     leave: options.leave,
     eventLoopDelayMs: options.eventLoopDelayMs,
     ingressMetrics: () => ingressMetrics(ingress, store.view),
-    ingressPorts: () => (ingress.pid === null ? null : ingressPorts(ingress)),
+    ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
     drawUnlockKey: generateUnlockKey,
     joinToken: (pem, secret) => formatJoinToken({ caDigest: caDigest(pem), secret }),
     issuerOf,

@@ -1,17 +1,22 @@
-/** Below this a loop costs less than a call. */
-const shortBytes = 32
+/** For fewer bytes, a loop is faster than the call of `Buffer.prototype.copy`. */
+const minNativeCopyBytes = 32
 
-// oxlint-disable-next-line typescript/unbound-method -- it takes any Uint8Array for `this`
+// oxlint-disable-next-line typescript/unbound-method -- `copy` accepts any Uint8Array as `this`
 const { copy } = Buffer.prototype as Buffer
 
-/** As `into.set(from.subarray(start, end), at)`, without making that view. The caller sees to room. */
+/**
+ * Copies bytes like `target.set(source.subarray(start, end), targetStart)`, but without allocating
+ * a view, for the hot paths of the ingress. The caller ensures that `target` is large enough.
+ */
 export function copyBytes(
-  from: Uint8Array,
+  source: Uint8Array,
   start: number,
   end: number,
-  into: Uint8Array,
-  at: number,
+  target: Uint8Array,
+  targetStart: number,
 ): void {
-  if (end - start >= shortBytes) copy.call(from, into, at, start, end)
-  else for (let next = start; next < end; next++) into[at + next - start] = from[next] ?? 0
+  if (end - start >= minNativeCopyBytes) copy.call(source, target, targetStart, start, end)
+  else
+    for (let next = start; next < end; next++)
+      target[targetStart + next - start] = source[next] ?? 0
 }

@@ -1,73 +1,89 @@
+// The counters that an ingress process sends to its daemon once a second, for `/metrics`. All field
+// names are wire names, because the ingress may be of an older build than the daemon.
 import * as z from 'zod'
 
 /**
- * What an ingress has counted since it started, of what it serves now. Each list is bounded; what
- * finds no place in it is added up under `othersId`.
+ * Totals since the ingress process started, for the listeners, tasks and peers of its current
+ * routes.
+ * Each list is limited by `maxSeries`; further series are summed under `othersId`.
  */
 export interface IngressCounts {
-  /** By entry, where clients come in. */
-  readonly ports: readonly TrafficOf[]
-  /** By task, where it runs. */
-  readonly tasks: readonly TrafficOf[]
-  /** By entry that speaks HTTP. */
-  readonly http: readonly HttpCountOf[]
-  /** By entry and task behind it, wherever that runs. */
-  readonly httpTasks: readonly HttpCountOf[]
-  /** By node at the other end of tunnels. */
-  readonly peers: readonly PeerCountOf[]
+  /** Client traffic, by `listenerKey`. */
+  readonly ports: readonly KeyedTrafficCount[]
+  /** Traffic into this node's tasks, by task id. */
+  readonly tasks: readonly KeyedTrafficCount[]
+  /** Requests of HTTP listeners, by `listenerKey`. */
+  readonly http: readonly KeyedHttpCount[]
+  /** Requests of HTTP listeners to each local or remote task, by `listenerTaskKey`. */
+  readonly httpTasks: readonly KeyedHttpCount[]
+  /** Tunnel traffic, by the peer's node id. */
+  readonly peers: readonly KeyedPeerCount[]
 }
 
+/** The id of the series that sums everything beyond a cardinality limit. */
 export const othersId = 'others'
 
+/** Counters of TCP connections or UDP flows. */
 export interface TrafficCount {
   readonly opened: number
+  /** Gauge: open now. */
   readonly open: number
   /** Connections that never reached a task. */
   readonly failed: number
-  /** From clients towards tasks, and back. */
+  /** `bytesIn` flows from clients to tasks, `bytesOut` from tasks to clients. */
   readonly bytesIn: number
   readonly bytesOut: number
-  /** Datagrams that found no room, either way. */
+  /** Datagrams dropped in either direction because a buffer was full. */
   readonly dropped: number
 }
 
+/** Counters of HTTP requests. */
 export interface HttpCount {
   readonly requests: number
+  /** Gauge: requests without a complete response. */
   readonly inFlight: number
   readonly retries: number
   readonly ejections: number
   readonly latencySumMs: number
-  /** By the first digit of the status. */
+  /** Responses, indexed by the first digit of the status code. */
   readonly statusClasses: readonly number[]
-  /** As many as bounds, and one: not cumulative. */
+  /** One bucket for each of `latencyBoundsMs`, plus one for the rest. Not cumulative. */
   readonly latencies: readonly number[]
   /** In the order of `failureKinds`. */
   readonly failures: readonly number[]
 }
 
+/** Counters of the tunnels to and from one other node. */
 export interface PeerCount {
-  /** Streams and flows that this node opened, or was asked to open. */
+  /** Streams and UDP flows that either side opened. */
   readonly opened: number
+  /** Gauge: open now. */
   readonly open: number
-  /** The peer said that its task is gone. */
+  /** Streams that were refused with a GONE frame. */
   readonly gone: number
   readonly bytesIn: number
   readonly bytesOut: number
   readonly pings: number
-  /** Pings that were not answered in time. */
+  /** PING frames whose PONG did not arrive in time. */
   readonly latePings: number
 }
 
-export type TrafficOf = TrafficCount & { readonly id: string }
-export type HttpCountOf = HttpCount & { readonly id: string }
-export type PeerCountOf = PeerCount & { readonly id: string }
+/** A `TrafficCount` with the id of its series. */
+export type KeyedTrafficCount = TrafficCount & { readonly id: string }
+/** An `HttpCount` with the id of its series. */
+export type KeyedHttpCount = HttpCount & { readonly id: string }
+/** A `PeerCount` with the id of its series. */
+export type KeyedPeerCount = PeerCount & { readonly id: string }
 
 /** Upper bounds of the latency histogram, in milliseconds; the last bucket has none. */
 export const latencyBoundsMs: readonly number[] = [
   1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000,
 ]
 
-/** Why a request got an answer of ours, or none. */
+/**
+ * Why a request got a local reply or no complete response. The order is part of the wire format,
+ * and the strings are values of the metric label `reason`.
+ */
 export const failureKinds = [
   'bad-request',
   'client-timeout',
@@ -79,31 +95,38 @@ export const failureKinds = [
   'answer-timeout',
 ] as const
 
+/** One of `failureKinds`. */
 export type FailureKind = (typeof failureKinds)[number]
 
-/** A published port of one service: whoever publishes it next starts from nothing. */
+/**
+ * Identifies a listener. It includes the service, so counters restart when a port changes hands.
+ */
 export interface ListenerKey {
   readonly serviceId: string
   readonly protocol: 'tcp' | 'udp'
   readonly port: number
 }
 
+/** Formats the id of a listener's series: `<service id>/<protocol>/<port>`. */
 export const listenerKey = ({ serviceId, protocol, port }: ListenerKey): string =>
   `${serviceId}/${protocol}/${port}`
 
-export const entryTaskId = (entry: ListenerKey, task: string): string =>
-  `${listenerKey(entry)}/${task}`
+/** Formats the id of the series of one task behind a listener: `<listener key>/<task id>`. */
+export const listenerTaskKey = (listener: ListenerKey, task: string): string =>
+  `${listenerKey(listener)}/${task}`
 
-/** Null when it is `othersId`. */
-export function parseEntryId(id: string): (ListenerKey & { readonly task: string | null }) | null {
+/** The inverse of `listenerKey` and `listenerTaskKey`. Returns null for `othersId`. */
+export function parseListenerKey(
+  id: string,
+): (ListenerKey & { readonly task: string | null }) | null {
   const match = /^([^/]*)\/(tcp|udp)\/(\d{1,5})(?:\/(.+))?$/.exec(id)
   if (match === null) return null
   const protocol = match[2] === 'udp' ? 'udp' : 'tcp'
   return { serviceId: match[1] ?? '', protocol, port: Number(match[3]), task: match[4] ?? null }
 }
 
-/** How many of each an ingress tells by name: a bound of what a scrape of one node can cost. */
-export const countLimits = {
+/** The maximum number of series in each list. It bounds the cost of scraping one node. */
+export const maxSeries = {
   ports: 512,
   tasks: 512,
   http: 256,
@@ -144,10 +167,11 @@ const peer = z.object({
   latePings: count,
 })
 
-export const ingressCounts: z.ZodType<IngressCounts> = z.object({
-  ports: z.array(traffic).max(countLimits.ports + 1),
-  tasks: z.array(traffic).max(countLimits.tasks + 1),
-  http: z.array(http).max(countLimits.http + 1),
-  httpTasks: z.array(http).max(countLimits.httpTasks + 1),
-  peers: z.array(peer).max(countLimits.peers + 1),
+/** Validates `IngressCounts`. Each list has one extra entry for `othersId`. */
+export const ingressCountsSchema: z.ZodType<IngressCounts> = z.object({
+  ports: z.array(traffic).max(maxSeries.ports + 1),
+  tasks: z.array(traffic).max(maxSeries.tasks + 1),
+  http: z.array(http).max(maxSeries.http + 1),
+  httpTasks: z.array(http).max(maxSeries.httpTasks + 1),
+  peers: z.array(peer).max(maxSeries.peers + 1),
 })

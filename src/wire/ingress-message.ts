@@ -1,20 +1,23 @@
+// The control protocol between the daemon and its ingress process: length-prefixed JSON on the unix
+// socket `ingress.sock` in the data directory. The daemon sends `hello` and the ingress replies
+// with
+// `ready`. If their versions or settings differ, the daemon replaces the ingress.
+//
+// An ingress outlives its daemon, also across an upgrade. Every field name and string value here is
+// therefore a wire name and must not change.
 import * as z from 'zod'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import { canonicalIp } from '../../mesh/base/ip-address.ts'
 import { defaultIngressOptions } from '../model/labels/ingress-options.ts'
 import type { RouteDelta } from '../routing/route-delta.ts'
 import type { ListenerConfig, ListenerOptions, RouteTable } from '../routing/route-table.ts'
-import { ingressCounts, type IngressCounts } from './ingress-counts.ts'
-import { lastingSettings, type StartupSettings } from './ingress-settings.ts'
+import { ingressCountsSchema, type IngressCounts } from './ingress-counts.ts'
+import { startupSettingsSchema, type StartupSettings } from './ingress-settings.ts'
 
-/**
- * What meshd and its ingress say to each other on the unix socket in the data directory:
- * length-prefixed JSON. The first message each way is `hello` and `ready`; when their versions or
- * settings differ, meshd replaces the ingress.
- */
-export const ingressMessageLimit = 16 * 1024 * 1024
+/** The maximum size of one message. It has to fit a full route table. */
+export const maxIngressMessageBytes = 16 * 1024 * 1024
 
-/** All of a node's identity that the data path needs: the libp2p key stays with meshd. */
+/** The part of a node's identity that tunnels need. The libp2p key stays in the daemon. */
 export interface TunnelIdentity {
   readonly nodeId: NodeId
   readonly clusterId: string
@@ -25,44 +28,50 @@ export interface TunnelIdentity {
   readonly caCertificatesPem: readonly string[]
 }
 
-/** How long open connections may live once the ingress is to end, unless a task grants them more. */
-export const finishLimitMs = 10_000
+/** How long open connections may drain when the ingress shuts down, unless a task allows longer. */
+export const defaultShutdownTimeoutMs = 10_000
 
+/** A message from the daemon to the ingress. */
 export type ToIngress =
   | { readonly kind: 'hello'; readonly version: string }
   | { readonly kind: 'identity'; readonly identity: TunnelIdentity }
   | { readonly kind: 'routes'; readonly table: RouteTable }
-  /** To the table that was sent last on this connection. */
+  /** A delta against the table that was last sent on this connection. */
   | { readonly kind: 'routes-changed'; readonly change: RouteDelta }
   /** Refuse new connections to the task, and report the open ones until there are none. */
   | { readonly kind: 'drain'; readonly task: string }
-  /** Open connections may live for `limitMs`, for `finishLimitMs` when it is left out. */
+  /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
   | { readonly kind: 'shutdown'; readonly graceful: boolean; readonly limitMs?: number }
 
+/** A message from the ingress to the daemon. */
 export type FromIngress =
-  /** Once more when its engine is another than it had said. */
+  /** The reply to `hello`. It is sent again when `engine` changes. */
   | {
       readonly kind: 'ready'
       readonly version: string
       readonly pid: number
-      /** What it speaks to the kernel through, and why, for people. */
+      /** The I/O engine in use and why it was chosen, as text for operators. */
       readonly engine?: string
       readonly settings?: StartupSettings
     }
+  /** Every worker thread uses the route table of this version. */
   | { readonly kind: 'applied'; readonly version: number }
   /** All ports (`80`, `53/udp`) that cannot be opened now. The preceding `places` has the reasons. */
   | { readonly kind: 'port-conflicts'; readonly ports: readonly string[] }
-  /** All that the ingress listens on, or would like to; a moment after they change. */
-  | { readonly kind: 'places'; readonly places: readonly PlaceState[] }
-  /** Whether a peer's data path answers. */
+  /** The state of every bind address. It is sent within a second of a change. */
+  | { readonly kind: 'places'; readonly places: readonly BindState[] }
+  /** `answers` is true if the peer's data path is reachable. */
   | { readonly kind: 'peer-status'; readonly node: NodeId; readonly answers: boolean }
+  /** The open connections of a draining task. First sent once no node routes to it any more. */
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   | { readonly kind: 'counters'; readonly counts: IngressCounts }
-  /** It accepts nothing more and ends soon. When meshd did not ask for it, a signal did. */
+  /** The ingress has stopped accepting and exits soon. Unless the daemon asked, a signal did. */
   | { readonly kind: 'stopping' }
-  | { readonly kind: 'warning'; readonly message: string; readonly facts: Facts }
+  /** The ingress has already logged the warning, with `facts` as its fields. */
+  | { readonly kind: 'warning'; readonly message: string; readonly facts: WarningFields }
 
-export type Facts = Readonly<Record<string, string | number | boolean>>
+/** The log fields of a warning. */
+export type WarningFields = Readonly<Record<string, string | number | boolean>>
 
 /**
  * The state of one address of a port.
@@ -72,7 +81,7 @@ export type Facts = Readonly<Record<string, string | number | boolean>>
  * - `failed`: binding failed with another errno, named by `error`.
  * - `invalid`: the listener cannot be set up on any address; `error` says why and `host` is empty.
  */
-export interface PlaceState {
+export interface BindState {
   readonly protocol: 'tcp' | 'udp'
   readonly host: string
   readonly port: number
@@ -179,7 +188,8 @@ const change: z.ZodType<RouteDelta> = table.extend({
   closed: z.array(z.object({ protocol, port })),
 })
 
-export const toIngress: z.ZodType<ToIngress> = z.discriminatedUnion('kind', [
+/** Validates a message from the daemon. */
+export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('hello'), version: z.string() }),
   z.object({ kind: z.literal('identity'), identity }),
   z.object({ kind: z.literal('routes'), table }),
@@ -192,7 +202,7 @@ export const toIngress: z.ZodType<ToIngress> = z.discriminatedUnion('kind', [
   }),
 ])
 
-const placeState: z.ZodType<PlaceState> = z.object({
+const bindState: z.ZodType<BindState> = z.object({
   protocol,
   host: z.string(),
   port,
@@ -200,20 +210,21 @@ const placeState: z.ZodType<PlaceState> = z.object({
   error: z.string().exactOptional(),
 })
 
-export const fromIngress: z.ZodType<FromIngress> = z.discriminatedUnion('kind', [
+/** Validates a message from the ingress. */
+export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('ready'),
     version: z.string(),
     pid: z.int(),
     engine: z.string().exactOptional(),
-    settings: lastingSettings.exactOptional(),
+    settings: startupSettingsSchema.exactOptional(),
   }),
   z.object({ kind: z.literal('applied'), version: count }),
   z.object({ kind: z.literal('port-conflicts'), ports: z.array(z.string()) }),
-  z.object({ kind: z.literal('places'), places: z.array(placeState) }),
+  z.object({ kind: z.literal('places'), places: z.array(bindState) }),
   z.object({ kind: z.literal('peer-status'), node, answers: z.boolean() }),
   z.object({ kind: z.literal('open-connections'), task: z.string(), open: count }),
-  z.object({ kind: z.literal('counters'), counts: ingressCounts }),
+  z.object({ kind: z.literal('counters'), counts: ingressCountsSchema }),
   z.object({ kind: z.literal('stopping') }),
   z.object({
     kind: z.literal('warning'),

@@ -1,15 +1,15 @@
 import * as z from 'zod'
 
 /**
- * What an ingress is started with and keeps while it runs. How it writes its log is not among it: no
- * connection is worth that.
+ * The settings that an ingress process keeps for its lifetime. The daemon replaces an ingress whose
+ * settings differ from its own. Log settings are left out, because they do not justify a restart.
  */
 export interface StartupSettings {
   readonly listenAddr: string
   /** Where published ports listen; `0.0.0.0` stands for all addresses, IPv6 included. */
   readonly publishAddr: string
   readonly dataPathPort: number
-  /** Null: one per core. */
+  /** The number of worker threads. Null: one per core. */
   readonly workers: number | null
   readonly engine: 'auto' | 'io_uring' | 'node'
 }
@@ -18,7 +18,8 @@ export interface StartupSettings {
 export const currentEngineName = (value: unknown): unknown =>
   value === 'ring' ? 'io_uring' : value === 'net' ? 'node' : value
 
-export const lastingSettings: z.ZodType<StartupSettings> = z.object({
+/** Validates the settings that an ingress reports in `ready`. */
+export const startupSettingsSchema: z.ZodType<StartupSettings> = z.object({
   listenAddr: z.string(),
   // An ingress of an older build does not send it. It then differs from any setting, and is replaced.
   publishAddr: z.string().default(''),

@@ -1,12 +1,11 @@
+// Validates the task and node records that other nodes gossip. An invalid record is treated as
+// absent:
+// its writer may be newer than this node, or faulty, and neither may stop this node.
 import * as z from 'zod'
 import type { Json } from '../../mesh/base/json.ts'
 import type { HostPort, NodeDescription, NodeRecord, TaskRecord, TlsInfo } from '../model/docker.ts'
 import { parsePortList } from '../model/port-list.ts'
 
-/**
- * What nodes say about themselves, as others read it. A value that is not one is as good as none:
- * its writer may be newer than we are, or broken, and neither may stop us.
- */
 const maxTextLength = 1024
 const maxLabels = 256
 const maxPorts = 1024
@@ -25,7 +24,9 @@ const boundedRecord = <K extends z.ZodString, V extends z.ZodType>(
   value: V,
   max: number,
 ): z.ZodRecord<K, V> =>
-  z.record(key, value).refine((found) => Object.keys(found).length <= max, `at most ${max} entries`)
+  z
+    .record(key, value)
+    .refine((entries) => Object.keys(entries).length <= max, `at most ${max} entries`)
 
 const taskState = z.enum([
   'new',
@@ -70,10 +71,10 @@ const taskRecord: z.ZodType<TaskRecord> = z.object({
   hostPorts: z.array(publishedPort).max(maxPorts).exactOptional(),
 })
 
-const maxTrustRoot = 32_768
+const maxTrustRootLength = 32_768
 
 const tlsInfo: z.ZodType<TlsInfo> = z.object({
-  TrustRoot: z.string().max(maxTrustRoot),
+  TrustRoot: z.string().max(maxTrustRootLength),
   CertIssuerSubject: text,
   CertIssuerPublicKey: text,
 })
@@ -102,9 +103,16 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   unreachablePeers: z.array(text).max(maxPeers).exactOptional(),
 })
 
-/** Null when it is none. */
+/**
+ * Decodes the value of a `task/<id>` record. Returns null if it is invalid; unknown fields are
+ * dropped.
+ */
 export const decodeTaskRecord = (json: Json): TaskRecord | null =>
   taskRecord.safeParse(json).data ?? null
 
+/**
+ * Decodes the value of a `node/status` record. Returns null if it is invalid; unknown fields are
+ * dropped.
+ */
 export const decodeNodeRecord = (json: Json): NodeRecord | null =>
   nodeRecord.safeParse(json).data ?? null

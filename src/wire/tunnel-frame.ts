@@ -1,15 +1,20 @@
+// Frames of the tunnel protocol, which multiplexes streams between two ingresses over one TLS
+// connection. A frame is a big-endian header followed by its payload:
+//
+// stream (4 bytes) | type (1) | payload length (3) | payload
+//
+// The dialling side numbers the streams. Stream 0 stands for the connection itself.
+import type { HostPort } from '../../mesh/base/host-port.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { copyBytes } from './copy-bytes.ts'
-import { hostBytes, hostText } from './proxy-protocol.ts'
+import { encodeIp, decodeIp } from './proxy-protocol.ts'
 
-/**
- * What two ingresses say to each other inside one TLS connection: `stream(4) type(1) length(3)`,
- * big endian, then the payload. The dialler numbers the streams; stream 0 is the connection itself.
- */
+/** The size of a frame's header. */
 export const frameHeaderBytes = 8
-/** Longer payloads are refused. */
-export const framePayloadLimit = 64 * 1024
+/** A frame with a longer payload is a protocol error. */
+export const maxFramePayloadBytes = 64 * 1024
 
+/** The type codes. PING, PONG, DRAIN and DROPPED use stream 0; all others name a stream. */
 export const frameType = {
   open: 1,
   data: 2,
@@ -25,37 +30,47 @@ export const frameType = {
   datagram: 12,
 } as const
 
+/** A value of `frameType`. */
 export type FrameType = (typeof frameType)[keyof typeof frameType]
 
-/** It, and all in it, is valid until whoever is told of it returns. */
+/**
+ * A decoded frame. The object and its bytes are reused, so both are valid only during the callback.
+ */
 export interface Frame {
   readonly stream: number
   readonly type: FrameType
-  /** Where its payload lies. */
+  /** The payload is `length` bytes of this buffer, starting at `offset`. */
   readonly bytes: Uint8Array
   readonly offset: number
   readonly length: number
 }
 
+/** Returns a view of the frame's payload, without copying it. */
 export const payloadOf = ({ bytes, offset, length }: Frame): Uint8Array =>
   bytes.subarray(offset, offset + length)
 
-/** A connection, or a flow of datagrams, that wants to reach one task of the peer. */
+/**
+ * The payload of OPEN, which asks the peer to connect a TCP connection or UDP flow to one of its
+ * tasks.
+ */
 export interface OpenPayload {
   readonly task: string
   readonly generation: number
   readonly targetPort: number
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
-  readonly client: { readonly host: string; readonly port: number }
-  readonly destination: { readonly host: string; readonly port: number }
-  /** Datagrams instead of bytes: READY, GONE and RESET as ever, DATAGRAM for the rest. */
+  readonly client: HostPort
+  readonly destination: HostPort
+  /**
+   * Present for a UDP flow. It uses READY, GONE and RESET as TCP does, and DATAGRAM instead of
+   * DATA.
+   */
   readonly protocol?: 'udp'
 }
 
-/** Payload length by type: [least, most]. */
+/** The valid payload length by type: [min, max]. */
 const payloadLengths: Readonly<Record<FrameType, readonly [number, number]>> = {
   [frameType.open]: [25, 256],
-  [frameType.data]: [1, framePayloadLimit],
+  [frameType.data]: [1, maxFramePayloadBytes],
   [frameType.fin]: [0, 0],
   [frameType.reset]: [0, 0],
   [frameType.credit]: [4, 4],
@@ -65,20 +80,21 @@ const payloadLengths: Readonly<Record<FrameType, readonly [number, number]>> = {
   [frameType.pong]: [4, 4],
   [frameType.drain]: [1, 128],
   [frameType.dropped]: [1, 128],
-  [frameType.datagram]: [0, framePayloadLimit],
+  [frameType.datagram]: [0, maxFramePayloadBytes],
 }
 
-const isOfConnection = (type: number): boolean =>
+const isConnectionFrame = (type: number): boolean =>
   type >= frameType.ping && type <= frameType.dropped
 
-/** Of DATA, so much is worth telling before the rest is there. */
-const partBytes = 4 * 1024
+/** A partial DATA payload is delivered once this much of it has arrived. */
+const minDataPartBytes = 4 * 1024
 const noPayload: Uint8Array = new Uint8Array(0)
 
 /**
- * Cuts a stream of chunks into frames; long DATA is told in parts, as it comes. Holds back a copy of
- * at most one frame, however small the chunks are in which it comes, and no chunk itself: its memory
- * is somebody else's. Makes no objects. Throws `tunnel/malformed`.
+ * Splits a byte stream into frames. A long DATA frame is delivered in parts, as it arrives.
+ *
+ * The decoder allocates no object per frame. It copies at most one incomplete frame, however small
+ * the chunks are, and never keeps a chunk, because the caller reuses that memory.
  */
 export class FrameDecoder {
   readonly #onFrame: (frame: Frame) => void
@@ -89,55 +105,60 @@ export class FrameDecoder {
     offset: 0,
     length: 0,
   }
-  /** What is still to come of that frame; with none, a header is next. */
-  #restBytes = 0
-  /** What must be there, in one piece, before it is worth looking. */
+  /** Payload bytes of the current frame that are still to come. At 0, a header is next. */
+  #remainingBytes = 0
+  /** Contiguous bytes needed for the next step. */
   #neededBytes = frameHeaderBytes
-  #held = noPayload
-  #heldBytes = 0
+  #buffer = noPayload
+  #bufferedBytes = 0
 
   constructor(onFrame: (frame: Frame) => void) {
     this.#onFrame = onFrame
   }
 
-  /** So many bytes at its beginning. */
+  /**
+   * Decodes the first `length` bytes of `chunk`.
+   *
+   * @throws MeshError `tunnel/malformed` for an invalid frame header.
+   */
   push(chunk: Uint8Array, length = chunk.length): void {
     for (let at = 0; at < length;) {
-      const isEnough = this.#heldBytes === 0 && length - at >= this.#neededBytes
-      at += isEnough ? this.#read(chunk, at, length) : this.#hold(chunk, at, length)
+      const isContiguous = this.#bufferedBytes === 0 && length - at >= this.#neededBytes
+      at += isContiguous ? this.#read(chunk, at, length) : this.#accumulate(chunk, at, length)
     }
   }
 
-  /** How much it has taken. */
-  #hold(chunk: Uint8Array, from: number, to: number): number {
+  /** Buffers bytes until the next step has enough. Returns the number of bytes consumed. */
+  #accumulate(chunk: Uint8Array, from: number, to: number): number {
     const needed = this.#neededBytes
-    if (this.#held.length < needed) this.#held = new Uint8Array(needed)
-    const length = Math.min(needed - this.#heldBytes, to - from)
-    copyBytes(chunk, from, from + length, this.#held, this.#heldBytes)
-    this.#heldBytes += length
-    if (this.#heldBytes < needed) return length
-    this.#heldBytes = 0
-    this.#read(this.#held, 0, needed)
+    if (this.#buffer.length < needed) this.#buffer = new Uint8Array(needed)
+    const length = Math.min(needed - this.#bufferedBytes, to - from)
+    copyBytes(chunk, from, from + length, this.#buffer, this.#bufferedBytes)
+    this.#bufferedBytes += length
+    if (this.#bufferedBytes < needed) return length
+    this.#bufferedBytes = 0
+    this.#read(this.#buffer, 0, needed)
     return length
   }
 
-  /** Likewise. */
+  /** Decodes a header or delivers payload. Returns the number of bytes consumed. */
   #read(bytes: Uint8Array, from: number, to: number): number {
-    if (this.#restBytes > 0) return this.#tell(bytes, from, Math.min(this.#restBytes, to - from))
-    const stream = readWord(bytes, from)
-    const length = readWord(bytes, from + 4) & 0xffffff
-    const type = checkedType(bytes[from + 4] ?? 0, stream, length)
+    if (this.#remainingBytes > 0)
+      return this.#emit(bytes, from, Math.min(this.#remainingBytes, to - from))
+    const stream = readUint32(bytes, from)
+    const length = readUint32(bytes, from + 4) & 0xffffff
+    const type = validateHeader(bytes[from + 4] ?? 0, stream, length)
     this.#frame.stream = stream
     this.#frame.type = type
-    this.#restBytes = length
-    this.#neededBytes = type === frameType.data ? Math.min(length, partBytes) : length
-    if (length === 0) this.#tell(bytes, from, 0)
+    this.#remainingBytes = length
+    this.#neededBytes = type === frameType.data ? Math.min(length, minDataPartBytes) : length
+    if (length === 0) this.#emit(bytes, from, 0)
     return frameHeaderBytes
   }
 
-  #tell(bytes: Uint8Array, offset: number, length: number): number {
-    this.#restBytes -= length
-    this.#neededBytes = this.#restBytes === 0 ? frameHeaderBytes : 1
+  #emit(bytes: Uint8Array, offset: number, length: number): number {
+    this.#remainingBytes -= length
+    this.#neededBytes = this.#remainingBytes === 0 ? frameHeaderBytes : 1
     this.#frame.bytes = bytes
     this.#frame.offset = offset
     this.#frame.length = length
@@ -146,37 +167,42 @@ export class FrameDecoder {
   }
 }
 
-function checkedType(type: number, stream: number, length: number): FrameType {
+function validateHeader(type: number, stream: number, length: number): FrameType {
   const limits = payloadLengths[type as FrameType] as readonly [number, number] | undefined
   if (limits === undefined) throw malformed(`unknown type ${type}`)
   if (length < limits[0] || length > limits[1]) throw malformed(`type ${type} of ${length} bytes`)
-  if ((stream === 0) !== isOfConnection(type)) throw malformed(`type ${type} on ${stream}`)
+  if ((stream === 0) !== isConnectionFrame(type))
+    throw malformed(`type ${type} on stream ${stream}`)
   return type as FrameType
 }
 
+/** Writes a frame header into `target` at offset `at`. */
 export function writeHeader(
-  into: Uint8Array,
+  target: Uint8Array,
   at: number,
-  head: { readonly stream: number; readonly type: FrameType; readonly length: number },
+  header: { readonly stream: number; readonly type: FrameType; readonly length: number },
 ): void {
-  writeWord(into, at, head.stream)
-  writeWord(into, at + 4, (head.type << 24) | head.length)
+  writeUint32(target, at, header.stream)
+  writeUint32(target, at + 4, (header.type << 24) | header.length)
 }
 
-/** By hand: there is a header to each request and answer, and a view of eight bytes costs more. */
-function readWord(bytes: Uint8Array, at: number): number {
-  let word = 0
-  for (let next = at; next < at + 4; next++) word = (word << 8) | (bytes[next] ?? 0)
-  return word >>> 0
+/**
+ * Reads big-endian by hand: every request and response has a header, and a `DataView` costs more.
+ */
+function readUint32(bytes: Uint8Array, at: number): number {
+  let value = 0
+  for (let next = at; next < at + 4; next++) value = (value << 8) | (bytes[next] ?? 0)
+  return value >>> 0
 }
 
-function writeWord(into: Uint8Array, at: number, word: number): void {
-  into[at] = word >>> 24
-  into[at + 1] = word >>> 16
-  into[at + 2] = word >>> 8
-  into[at + 3] = word
+function writeUint32(target: Uint8Array, at: number, value: number): void {
+  target[at] = value >>> 24
+  target[at + 1] = value >>> 16
+  target[at + 2] = value >>> 8
+  target[at + 3] = value
 }
 
+/** Encodes a whole frame into a new buffer. */
 export function encodeTunnelFrame(
   stream: number,
   type: FrameType,
@@ -188,26 +214,31 @@ export function encodeTunnelFrame(
   return bytes
 }
 
-/** Payload of CREDIT, PING and PONG. */
+/** Encodes the payload of CREDIT, PING and PONG: one unsigned 32-bit number. */
 export function encodeCount(count: number): Uint8Array {
   const bytes = new Uint8Array(4)
-  writeWord(bytes, 0, count)
+  writeUint32(bytes, 0, count)
   return bytes
 }
 
+/** The inverse of `encodeCount`. */
 export function decodeCount(payload: Uint8Array): number {
-  return readWord(payload, 0)
+  return readUint32(payload, 0)
 }
 
-/** Payload of DRAIN and DROPPED. */
+/** Encodes the payload of DRAIN and DROPPED: a task id. */
 export function encodeTask(task: string): Uint8Array {
   return Buffer.from(task, 'latin1')
 }
 
-/** Throws `tunnel/malformed`. */
+/**
+ * The inverse of `encodeTask`.
+ *
+ * @throws MeshError `tunnel/malformed`
+ */
 export function decodeTask(payload: Uint8Array): string {
   const task = Buffer.from(payload).toString('latin1')
-  if (!taskPattern.test(task)) throw malformed('no name of a task')
+  if (!taskPattern.test(task)) throw malformed('invalid task id')
   return task
 }
 
@@ -216,7 +247,12 @@ const taskPattern = /^[\w.-]+$/
 const proxyCodes = ['none', 'v1', 'v2'] as const
 const udpFlag = 0x80
 
-/** generation(6) targetPort(2) proxyProtocol(1), with a flag for UDP, client destination task(1 + …) */
+/**
+ * Encodes the payload of OPEN:
+ *
+ *     generation (6 bytes) | target port (2) | PROXY version, 0x80 for UDP (1)
+ *     client address | destination address | task id length (1) | task id
+ */
 export function encodeOpen(open: OpenPayload): Uint8Array {
   const head = Buffer.alloc(9)
   head.writeUIntBE(open.generation, 0, 6)
@@ -227,12 +263,16 @@ export function encodeOpen(open: OpenPayload): Uint8Array {
   return Buffer.concat([head, ...addresses, Buffer.from([task.length]), task])
 }
 
-/** Throws `tunnel/malformed`. */
+/**
+ * The inverse of `encodeOpen`.
+ *
+ * @throws MeshError `tunnel/malformed`
+ */
 export function decodeOpen(payload: Uint8Array): OpenPayload {
   const bytes = Buffer.from(payload.buffer, payload.byteOffset, payload.byteLength)
   const code = bytes[8] ?? 0
   const proxyProtocol = proxyCodes[code & ~udpFlag]
-  if (proxyProtocol === undefined) throw malformed('OPEN with an unknown preface')
+  if (proxyProtocol === undefined) throw malformed('OPEN with an unknown PROXY protocol version')
   const client = decodeSocketAddress(bytes, 9)
   const destination = decodeSocketAddress(bytes, client.end)
   const taskAt = destination.end + 1
@@ -252,9 +292,9 @@ export function decodeOpen(payload: Uint8Array): OpenPayload {
   }
 }
 
-/** length of the host (4 or 16), host, port(2) */
-function encodeSocketAddress(address: { readonly host: string; readonly port: number }): Buffer {
-  const host = hostBytes(address.host)
+/** Encodes an address as: IP length (1 byte, 4 or 16) | IP | port (2). */
+function encodeSocketAddress(address: HostPort): Buffer {
+  const host = encodeIp(address.host)
   return Buffer.concat([
     Buffer.from([host.length]),
     host,
@@ -265,16 +305,16 @@ function encodeSocketAddress(address: { readonly host: string; readonly port: nu
 function decodeSocketAddress(
   bytes: Buffer,
   at: number,
-): { readonly address: { readonly host: string; readonly port: number }; readonly end: number } {
+): { readonly address: HostPort; readonly end: number } {
   const hostLength = bytes[at]
   const portAt = at + 1 + (hostLength ?? 0)
   if ((hostLength !== 4 && hostLength !== 16) || portAt + 2 > bytes.length) {
     throw malformed('OPEN with a bad address')
   }
-  const host = hostText(bytes.subarray(at + 1, portAt))
+  const host = decodeIp(bytes.subarray(at + 1, portAt))
   return { address: { host, port: bytes.readUInt16BE(portAt) }, end: portAt + 2 }
 }
 
-function malformed(because: string): MeshError {
-  return new MeshError({ code: 'tunnel/malformed', because })
+function malformed(reason: string): MeshError {
+  return new MeshError({ code: 'tunnel/malformed', because: reason })
 }

@@ -8,8 +8,8 @@ import type { NodeRecord, TaskRecord } from '../../src/model/docker.ts'
 import { defaultIngressOptions } from '../../src/model/labels/ingress-options.ts'
 import { failureKinds, latencyBoundsMs } from '../../src/wire/ingress-counts.ts'
 import {
-  fromIngress,
-  toIngress,
+  fromIngressSchema,
+  toIngressSchema,
   type FromIngress,
   type ToIngress,
 } from '../../src/wire/ingress-message.ts'
@@ -26,7 +26,7 @@ import {
   encodeOpen,
   encodeTunnelFrame,
   frameHeaderBytes,
-  framePayloadLimit,
+  maxFramePayloadBytes,
   frameType,
   type OpenPayload,
 } from '../../src/wire/tunnel-frame.ts'
@@ -88,7 +88,7 @@ const frameCorpus = [
 function framesIn(chunks: readonly Uint8Array[]): { frames: KeptFrame[]; isRefused: boolean } {
   const frames: KeptFrame[] = []
   const take = (frame: KeptFrame): void => {
-    assert.ok(frame.payload.length <= framePayloadLimit)
+    assert.ok(frame.payload.length <= maxFramePayloadBytes)
     if (frame.type === frameType.credit) decodeCount(frame.payload)
     if (frame.type === frameType.open) unless('tunnel/malformed', () => decodeOpen(frame.payload))
     const last = frames.at(-1)
@@ -287,8 +287,8 @@ const targets: readonly FuzzTarget[] = [
   frames,
   opens,
   proxy,
-  json('messages to the ingress', toMessages, (bytes) => decodeJson(toIngress, bytes)),
-  json('messages from the ingress', fromMessages, (bytes) => decodeJson(fromIngress, bytes)),
+  json('messages to the ingress', toMessages, (bytes) => decodeJson(toIngressSchema, bytes)),
+  json('messages from the ingress', fromMessages, (bytes) => decodeJson(fromIngressSchema, bytes)),
   json('task records', [taskRecord], asRecord(decodeTaskRecord)),
   json('node records', [nodeRecord], asRecord(decodeNodeRecord)),
 ]

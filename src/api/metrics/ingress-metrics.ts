@@ -8,7 +8,7 @@ import {
   failureKinds,
   latencyBoundsMs,
   othersId,
-  parseEntryId,
+  parseListenerKey,
   type HttpCount,
   type IngressCounts,
   type PeerCount,
@@ -202,7 +202,7 @@ class Names {
   }
 
   entry(id: string): Labels {
-    const entry = parseEntryId(id)
+    const entry = parseListenerKey(id)
     if (entry === null) return { service: othersId, port: '', protocol: '' }
     const { serviceId, protocol, port, task } = entry
     const labels = { service: this.service(serviceId), port: String(port), protocol }

@@ -2,7 +2,7 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import { RetryBudget } from '../../routing/retry-budget.ts'
 import type { Endpoint, ListenerConfig, ListenerOptions } from '../../routing/route-table.ts'
-import { listenerKey, entryTaskId, type HttpCountOf } from '../../wire/ingress-counts.ts'
+import { listenerKey, listenerTaskKey, type KeyedHttpCount } from '../../wire/ingress-counts.ts'
 import type { Loop } from '../../io/loop.ts'
 import type { Dialer } from '../tcp/relay.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
@@ -84,16 +84,16 @@ export class HttpPort implements HostStats {
   }
 
   /** Null once the port is nobody's. */
-  count(): HttpCountOf | null {
+  count(): KeyedHttpCount | null {
     const { listener } = this
     return listener === undefined ? null : { id: listenerKey(listener), ...this.counters.count() }
   }
 
-  taskCounts(): HttpCountOf[] {
+  taskCounts(): KeyedHttpCount[] {
     const { listener } = this
     if (listener === undefined) return []
     return [...this.backends].map(({ task, counters }) => ({
-      id: entryTaskId(listener, task),
+      id: listenerTaskKey(listener, task),
       ...counters.count(),
     }))
   }

@@ -3,7 +3,7 @@ import type { Log, LogFields } from '../../../mesh/base/log.ts'
 import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
 import { exhaustionByErrno } from '../../io/resource-exhaustion.ts'
 import type { ListenerConfig } from '../../routing/route-table.ts'
-import type { PlaceState } from '../../wire/ingress-message.ts'
+import type { BindState } from '../../wire/ingress-message.ts'
 import {
   placeKey,
   portName,
@@ -74,7 +74,7 @@ export class BindManager {
   }
 
   /** All that are wanted, and how it stands with each. */
-  get states(): readonly PlaceState[] {
+  get states(): readonly BindState[] {
     const wanted = [...this.#wanted].map(([key, place]) => ({ ...place, ...this.#stateOf(key) }))
     const invalid = [...this.#invalid.values()].map(
       ({ protocol, port, error = '' }) =>
@@ -122,7 +122,7 @@ export class BindManager {
     }
   }
 
-  #stateOf(key: string): Pick<PlaceState, 'state' | 'error'> {
+  #stateOf(key: string): Pick<BindState, 'state' | 'error'> {
     if (this.#free.has(key)) return { state: 'bound' }
     const code = this.#failed.get(key)?.code
     if (code === undefined) return { state: this.#absent.has(key) ? 'absent' : 'opening' }

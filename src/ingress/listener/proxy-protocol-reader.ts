@@ -2,7 +2,7 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
 import {
   decodeProxyHeader,
-  type ProxyDecoded,
+  type ProxyDecodeResult,
   type ProxyHeader,
 } from '../../wire/proxy-protocol.ts'
 import type { StreamHandler } from '../../io/byte-stream.ts'
@@ -87,12 +87,12 @@ export class ProxyProtocolReader implements StreamHandler {
   }
 
   /** Or why it is none. The decoder asks for more only within its own bounds. */
-  #decode(): ProxyDecoded | string {
+  #decode(): ProxyDecodeResult | string {
     try {
       return decodeProxyHeader(this.#bytes)
     } catch (error) {
       if (!isFault(error, 'proxy-protocol/malformed')) throw error
-      return String(error.fault['because'])
+      return String(error.fault['reason'])
     }
   }
 

@@ -3,7 +3,7 @@ import type { ListenerHandler, ListenerId } from '../../io/loop.ts'
 import { PortRefcount } from '../../io/port-refcount.ts'
 import type { ResourceExhaustion } from '../../io/resource-exhaustion.ts'
 import { placeKey, type BindAddress, type PortKey } from './bind-address.ts'
-import type { HttpCountOf } from '../../wire/ingress-counts.ts'
+import type { KeyedHttpCount } from '../../wire/ingress-counts.ts'
 
 export interface TcpListenerManagerOptions {
   /** Whether other threads listen in the same places. */
@@ -70,7 +70,7 @@ export class TcpListenerManager {
   }
 
   /** What was asked over HTTP, by port, and by task behind it. */
-  httpCounts(): { readonly http: HttpCountOf[]; readonly httpTasks: HttpCountOf[] } {
+  httpCounts(): { readonly http: KeyedHttpCount[]; readonly httpTasks: KeyedHttpCount[] } {
     const asked = [...this.#entrances.values()].flatMap(({ httpPort }) => httpPort ?? [])
     return {
       http: asked.flatMap((port) => port.count() ?? []),

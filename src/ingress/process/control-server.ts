@@ -11,8 +11,8 @@ import {
 } from '../../../mesh/wire/frames.ts'
 import { listenOnPath } from '../../runtime/unix-socket.ts'
 import {
-  ingressMessageLimit,
-  toIngress,
+  maxIngressMessageBytes,
+  toIngressSchema,
   type FromIngress,
   type ToIngress,
 } from '../../wire/ingress-message.ts'
@@ -62,7 +62,7 @@ export class ControlServer {
   }
 
   #accept(socket: Socket): void {
-    const splitter = new FrameSplitter(ingressMessageLimit)
+    const splitter = new FrameSplitter(maxIngressMessageBytes)
     socket.on('data', (chunk: Buffer) => {
       const payloads = splitter.push(chunk)
       if (isRefused(payloads)) this.#refuse(socket, payloads.refused)
@@ -77,7 +77,7 @@ export class ControlServer {
   }
 
   #receive(socket: Socket, payload: Uint8Array): void {
-    const message = decodeJson(toIngress, payload)
+    const message = decodeJson(toIngressSchema, payload)
     if (isRefused(message)) {
       this.#refuse(socket, message.refused)
       return

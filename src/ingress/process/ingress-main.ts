@@ -4,7 +4,11 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log, LogFields } from '../../../mesh/base/log.ts'
 import { changed } from '../../routing/route-delta.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
-import { finishLimitMs, type FromIngress, type ToIngress } from '../../wire/ingress-message.ts'
+import {
+  defaultShutdownTimeoutMs,
+  type FromIngress,
+  type ToIngress,
+} from '../../wire/ingress-message.ts'
 import type { StartupSettings } from '../../wire/ingress-settings.ts'
 import type { ControlServer } from './control-server.ts'
 import { WorkerPool, type WorkerEvents, type WorkerHandle } from './worker-pool.ts'
@@ -162,7 +166,7 @@ export class IngressMain {
   }
 
   /** Accepts nothing more, and ends with its last connection or after `limitMs`: the last word counts. */
-  finish(because: string, limitMs = finishLimitMs): void {
+  finish(because: string, limitMs = defaultShutdownTimeoutMs): void {
     this.#cancelFinish()
     this.#cancelFinish = this.#deps.clock.after(limitMs, () => this.#end())
     if (this.#isFinishing) return

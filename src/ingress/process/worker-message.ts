@@ -5,7 +5,7 @@ import type { AccessBatch } from '../http/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'
 import type { ListenerConfig } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
-import type { Facts, ToIngress, TunnelIdentity } from '../../wire/ingress-message.ts'
+import type { WarningFields, ToIngress, TunnelIdentity } from '../../wire/ingress-message.ts'
 
 /** Passed on as meshd said it. */
 export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-changed' }>
@@ -44,7 +44,7 @@ export type FromWorker =
   /** All of this worker: bounds are for the sum of them. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts }
   | { readonly kind: 'access'; readonly batch: AccessBatch }
-  | { readonly kind: 'warning'; readonly message: string; readonly facts: Facts }
+  | { readonly kind: 'warning'; readonly message: string; readonly facts: WarningFields }
   | { readonly kind: 'finished' }
 
 /** What its thread says besides: whose client one is that it has accepted. */

@@ -4,7 +4,7 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
-import type { Facts, TunnelIdentity } from '../../wire/ingress-message.ts'
+import type { WarningFields, TunnelIdentity } from '../../wire/ingress-message.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import { placeKey, type BindAddress, type BindChange } from '../listener/bind-address.ts'
 import { StatsAggregator } from '../stats/stats-aggregator.ts'
@@ -45,7 +45,7 @@ export interface WorkerPoolEvents {
   onOpenConnections(task: string, open: number): void
   /** Resolves once they are written: until then the thread keeps the next ones to itself. */
   onAccess(batch: AccessBatch): Promise<void>
-  onWarning(message: string, facts: Facts): void
+  onWarning(message: string, facts: WarningFields): void
   onFinished(): void
 }
 

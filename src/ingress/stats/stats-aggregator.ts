@@ -1,8 +1,8 @@
 import type { RouteTable } from '../../routing/route-table.ts'
 import {
-  countLimits,
+  maxSeries,
   listenerKey,
-  entryTaskId,
+  listenerTaskKey,
   type IngressCounts,
 } from '../../wire/ingress-counts.ts'
 import { CardinalityLimiter } from './cardinality-limiter.ts'
@@ -10,11 +10,11 @@ import { closedCounts, sumById, type Counted } from './sum-counts.ts'
 
 /** Sums what the workers report, those that died included. */
 export class StatsAggregator {
-  readonly #ports = new Ledger<IngressCounts['ports'][number]>(countLimits.ports)
-  readonly #tasks = new Ledger<IngressCounts['tasks'][number]>(countLimits.tasks)
-  readonly #http = new Ledger<IngressCounts['http'][number]>(countLimits.http)
-  readonly #httpTasks = new Ledger<IngressCounts['httpTasks'][number]>(countLimits.httpTasks)
-  readonly #peers = new Ledger<IngressCounts['peers'][number]>(countLimits.peers)
+  readonly #ports = new Ledger<IngressCounts['ports'][number]>(maxSeries.ports)
+  readonly #tasks = new Ledger<IngressCounts['tasks'][number]>(maxSeries.tasks)
+  readonly #http = new Ledger<IngressCounts['http'][number]>(maxSeries.http)
+  readonly #httpTasks = new Ledger<IngressCounts['httpTasks'][number]>(maxSeries.httpTasks)
+  readonly #peers = new Ledger<IngressCounts['peers'][number]>(maxSeries.peers)
 
   readonly #ledgers = [this.#ports, this.#tasks, this.#http, this.#httpTasks, this.#peers]
 
@@ -53,7 +53,7 @@ function idsIn({ listeners, localTasks, peers }: RouteTable): Set<string> {
   return new Set([
     ...listeners.flatMap((listener) => [
       listenerKey(listener),
-      ...listener.endpoints.map(({ task }) => entryTaskId(listener, task)),
+      ...listener.endpoints.map(({ task }) => listenerTaskKey(listener, task)),
     ]),
     ...localTasks.map(({ task }) => task),
     ...peers.map(({ node }) => node),

@@ -1,4 +1,4 @@
-import { framePayloadLimit, frameType } from '../../wire/tunnel-frame.ts'
+import { maxFramePayloadBytes, frameType } from '../../wire/tunnel-frame.ts'
 import type { Loop, Slab } from '../../io/loop.ts'
 import { SliceQueue } from '../../io/uring/slice-queue.ts'
 import { piecesMax } from './receive-buffer.ts'
@@ -33,7 +33,7 @@ export class SendBuffer {
       const whole = pieces.length(0)
       // The crumb of a longer piece leaves with the rest.
       if (left < crumbBytes && left < most && left < whole) break
-      const length = Math.min(whole, left, framePayloadLimit)
+      const length = Math.min(whole, left, maxFramePayloadBytes)
       into.header(stream, frameType.data, length)
       into.add(this.#loop.bytesOf(pieces.slab(0)), pieces.offset(0), length)
       if (length < whole) pieces.skip(length)

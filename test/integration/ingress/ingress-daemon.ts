@@ -30,10 +30,10 @@ async function lead(order: Order): Promise<void> {
     logName: '',
     log: silentLog,
     clock: systemClock,
-    spareAfterMs: 0,
+    standbyDelayMs: 0,
   })
   supervisor.setIdentity(order.identity)
   supervisor.setRoutes(order.table)
-  await eventually(() => assert.ok(supervisor.sparePid !== null))
-  process.send?.({ sparePid: supervisor.sparePid })
+  await eventually(() => assert.ok(supervisor.standbyPid !== null))
+  process.send?.({ sparePid: supervisor.standbyPid })
 }

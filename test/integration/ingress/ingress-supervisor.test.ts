@@ -12,7 +12,7 @@ import {
   IngressSupervisor,
   type IngressSupervisorOptions,
 } from '../../../src/ingress-control/ingress-supervisor.ts'
-import { finishLimitMs } from '../../../src/wire/ingress-message.ts'
+import { defaultShutdownTimeoutMs } from '../../../src/wire/ingress-message.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
 import { cpuSeconds } from '../../support/load/process-cost.ts'
@@ -63,7 +63,7 @@ function routeTo(supervisor: IngressSupervisor, address: string): void {
   )
 }
 
-function loadedSpare({ sparePid }: IngressSupervisor): number {
+function loadedSpare({ standbyPid: sparePid }: IngressSupervisor): number {
   assert.ok(sparePid !== null)
   return sparePid
 }
@@ -206,7 +206,7 @@ async function replaced(more: Partial<IngressSupervisorOptions>): Promise<Ingres
 }
 
 test('a spare takes over from an ingress that is killed, with everything that it was told', async (t) => {
-  const supervisor = await start({ spareAfterMs: 0 })
+  const supervisor = await start({ standbyDelayMs: 0 })
   routeTo(supervisor, await tasks.echo())
   await answers('x')
   const spare = await eventually(() => loadedSpare(supervisor))
@@ -222,7 +222,7 @@ test('a spare takes over from an ingress that is killed, with everything that it
 test('an ingress that hangs is killed, by the daemon that it serves and by the next one', async () => {
   const silenceLimitMs = 3000
   const address = await tasks.echo()
-  let supervisor = await start({ silenceLimitMs })
+  let supervisor = await start({ hangTimeoutMs: silenceLimitMs })
   routeTo(supervisor, address)
   await answers('before')
   const first = stopped(supervisor)
@@ -231,7 +231,7 @@ test('an ingress that hangs is killed, by the daemon that it serves and by the n
   const second = stopped(supervisor)
   await supervisor.stop({ leaveRunning: true })
   running = []
-  supervisor = await start({ silenceLimitMs })
+  supervisor = await start({ hangTimeoutMs: silenceLimitMs })
   routeTo(supervisor, address)
   await answers('the next daemon')
   assert.equal(isAlive(second), false)
@@ -260,7 +260,7 @@ test('an ingress that is started has loaded: little is left to do for its first 
 test('a spare that dies is replaced, and none is left behind', async () => {
   // As for a daemon without a home, whose ingress leaves its compiled code in the data directory.
   delete process.env['NODE_COMPILE_CACHE']
-  const supervisor = await start({ spareAfterMs: 0 })
+  const supervisor = await start({ standbyDelayMs: 0 })
   const first = await eventually(() => loadedSpare(supervisor))
   process.kill(first, 'SIGKILL')
   const second = await eventually(() => {
@@ -378,16 +378,16 @@ test('a task has drained when its last connection is gone, or at the deadline', 
   const client = tasks.client(host, port)
   client.write('x')
   await once(client, 'data')
-  await supervisor.drained({ task: 'a', serviceId: 'web' }, 50)
+  await supervisor.drain({ task: 'a', serviceId: 'web' }, 50)
   let hasDrained = false
   const drained = supervisor
-    .drained({ task: 'a', serviceId: 'web' }, 60_000)
+    .drain({ task: 'a', serviceId: 'web' }, 60_000)
     .then(() => (hasDrained = true))
   await new Promise((resolve) => setTimeout(resolve, 100))
   assert.equal(hasDrained, false)
   client.end()
   await drained
-  await supervisor.drained({ task: 'never heard of', serviceId: 'web' }, 60_000)
+  await supervisor.drain({ task: 'never heard of', serviceId: 'web' }, 60_000)
 })
 
 test('SIGTERM to the ingress asks the daemon to stop too, and wakes workers that sleep', async () => {
@@ -404,7 +404,7 @@ test('SIGTERM to the ingress asks the daemon to stop too, and wakes workers that
   await supervisor.stop({ leaveRunning: false })
   running = []
   await eventually(() => assert.equal(isAlive(pid), false))
-  assert.ok(performance.now() - toldMs < finishLimitMs, 'their time ran out')
+  assert.ok(performance.now() - toldMs < defaultShutdownTimeoutMs, 'their time ran out')
 })
 
 test('a message that is none ends the connection, not the ingress', async () => {

@@ -17,58 +17,59 @@ function begin(task: string, deadlineMs: number): void {
   void drains.begin({ task, serviceId: `of ${task}` }, deadlineMs).then(() => ended.push(task))
 }
 
-const settle = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve))
+const flushPromises = (): Promise<void> => new Promise((resolve) => void setImmediate(resolve))
 
-async function hasEnded(...tasks: string[]): Promise<void> {
-  await settle()
+/** Asserts that exactly these drains have ended, in this order. */
+async function assertEnded(...tasks: string[]): Promise<void> {
+  await flushPromises()
   assert.deepEqual(ended, tasks)
 }
 
 test('a drain ends with the last connection of its own task', async () => {
   begin('a', 10_000)
   begin('b', 10_000)
-  drains.openConnections('a', 2)
-  await hasEnded()
-  drains.openConnections('b', 0)
-  await hasEnded('b')
-  drains.openConnections('a', 0)
-  await hasEnded('b', 'a')
+  drains.reportOpenConnections('a', 2)
+  await assertEnded()
+  drains.reportOpenConnections('b', 0)
+  await assertEnded('b')
+  drains.reportOpenConnections('a', 0)
+  await assertEnded('b', 'a')
   assert.deepEqual(drains.tasks, [])
 })
 
-test('open connections are waited for until the deadline, not longer', async () => {
+test('waits for open connections until the deadline and no longer', async () => {
   begin('a', 10_000)
-  drains.openConnections('a', 2)
+  drains.reportOpenConnections('a', 2)
   clock.advance(9999)
-  await hasEnded()
+  await assertEnded()
   clock.advance(1)
-  await hasEnded('a')
+  await assertEnded('a')
 })
 
-test('even without any time to drain, a task stops only once every node has dropped it', async () => {
+test('waits for every node to drop the task, even with a deadline of zero', async () => {
   begin('a', 0)
   clock.advance(1000)
-  await hasEnded()
-  drains.openConnections('a', 2)
-  await hasEnded('a')
+  await assertEnded()
+  drains.reportOpenConnections('a', 2)
+  await assertEnded('a')
 })
 
-test('without an ingress nothing is left to wait for', async () => {
+test('ends all drains when the ingress is gone', async () => {
   begin('a', 10_000)
   begin('b', 10_000)
   drains.endAll()
-  await hasEnded('a', 'b')
+  await assertEnded('a', 'b')
 })
 
-test('drains are counted by service, and those that were cut short', () => {
+test('counts begun and overdue drains by service', () => {
   begin('a', 10_000)
   begin('b', 10_000)
   begin('c', 0)
   assert.equal(drains.counts.underWay, 3)
-  drains.openConnections('a', 2)
-  drains.openConnections('b', 0)
+  drains.reportOpenConnections('a', 2)
+  drains.reportOpenConnections('b', 0)
   clock.advance(10_000)
-  drains.openConnections('c', 0)
+  drains.reportOpenConnections('c', 0)
   assert.equal(drains.counts.underWay, 0)
   assert.deepEqual(
     [...drains.counts.byService],
@@ -80,7 +81,7 @@ test('drains are counted by service, and those that were cut short', () => {
   )
 })
 
-test('services beyond a bound are counted as one', () => {
+test('counts services beyond the cardinality limit together', () => {
   for (let at = 0; at < 300; at++) begin(`task-${at}`, 0)
   assert.equal(drains.counts.byService.size, 257)
   assert.equal(drains.counts.byService.get('others')?.begun, 44)

@@ -4,13 +4,13 @@ import { DataPathMonitor } from '../../../src/ingress-control/ingress-status.ts'
 import { FakeCluster } from '../orchestrator/fake-cluster.ts'
 
 test('reports a live peer after three failed checks in a row, and no dead one', () => {
-  const twin = new FakeCluster()
-  const [live, dead] = [twin.addNode('live'), twin.addNode('dead')]
-  twin.setMember('dead', 'dead')
-  twin.dataPath.set(dead, false)
-  const monitor = new DataPathMonitor(() => twin.view.observed)
+  const cluster = new FakeCluster()
+  const [live, dead] = [cluster.addNode('live'), cluster.addNode('dead')]
+  cluster.setMember('dead', 'dead')
+  cluster.dataPath.set(dead, false)
+  const monitor = new DataPathMonitor(() => cluster.view.observed)
   const reports = [false, false, true, false, false, false, true].map((isReachable) => {
-    twin.dataPath.set(live, isReachable)
+    cluster.dataPath.set(live, isReachable)
     monitor.check()
     return monitor.unreachablePeers
   })

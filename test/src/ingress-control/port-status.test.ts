@@ -2,21 +2,21 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '../../../mesh/base/ids.ts'
 import { reportOf } from '../../../src/api/metrics/report.ts'
-import { closedPortReasons, ingressPorts } from '../../../src/ingress-control/port-status.ts'
+import { closedPortReasons, listIngressPorts } from '../../../src/ingress-control/port-status.ts'
 import { defaultIngressOptions } from '../../../src/model/labels/ingress-options.ts'
-import type { PlaceState } from '../../../src/wire/ingress-message.ts'
+import type { BindState } from '../../../src/wire/ingress-message.ts'
 
 const self = nodeId('0'.repeat(25))
-const place = { protocol: 'tcp', host: '::', port: 80 } as const
+const address = { protocol: 'tcp', host: '::', port: 80 } as const
 
 /** The warnings that `ingress ls` shows for a port whose only address is in this state. */
-function warningsOf(state: PlaceState): string {
+function warningsOf(state: BindState): string {
   const { protocol, port } = state
   const endpoints = [{ task: 't', node: self, generation: 1, targetPort: 80, preferred: true }]
   const service = { serviceId: 's', serviceName: 'web', options: defaultIngressOptions }
   const listeners = [{ protocol, port, ...service, endpoints }]
   const table = { version: 1, self, listeners, peers: [], localTasks: [] }
-  const [report] = reportOf(ingressPorts({ table, places: [state] })).Ports
+  const [report] = reportOf(listIngressPorts({ table, bindStates: [state] })).Ports
   assert.equal(report?.Bound, false)
   return report.Warnings.join('; ')
 }
@@ -31,27 +31,27 @@ for (const [error, port, expected] of [
   ['EINVAL', 80, /^cannot bind :: \(EINVAL\)/],
 ] as const) {
   test(`explains ${error} on port ${port} in ingress ls and in the node's record`, () => {
-    const failed = { ...place, port, state: 'failed', error } as const
+    const failed = { ...address, port, state: 'failed', error } as const
     assert.match(warningsOf(failed), expected)
     assert.match(closedPortReasons([String(port)], [failed])[port] ?? '', expected)
   })
 }
 
 test('blames another program only for EADDRINUSE', () => {
-  assert.match(warningsOf({ ...place, state: 'taken' }), /^another program listens at :: \(try: /)
+  assert.match(warningsOf({ ...address, state: 'taken' }), /^another program listens at :: \(try: /)
 })
 
 test('shows the error of an invalid listener', () => {
   assert.equal(
-    warningsOf({ ...place, host: '', state: 'invalid', error: 'bad label' }),
+    warningsOf({ ...address, host: '', state: 'invalid', error: 'bad label' }),
     'bad label',
   )
 })
 
 test("keeps thousands of closed ports within the size of a node's record", () => {
   const ports = Array.from({ length: 2000 }, (_, at) => at + 1)
-  const places = ports.map((port) => ({ ...place, port, state: 'taken' }) as const)
-  const { more, ...listed } = closedPortReasons(ports.map(String), places)
+  const bindStates = ports.map((port) => ({ ...address, port, state: 'taken' }) as const)
+  const { more, ...listed } = closedPortReasons(ports.map(String), bindStates)
   assert.ok(JSON.stringify(listed).length <= 4096)
   assert.match(more ?? '', new RegExp(`^${2000 - Object.keys(listed).length} ports`))
 })

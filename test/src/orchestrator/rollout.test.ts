@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
 import { transactionBytesMax } from '../../../mesh/wire/transaction.ts'
-import { ingressPorts } from '../../../src/ingress-control/port-status.ts'
+import { listIngressPorts } from '../../../src/ingress-control/port-status.ts'
 import { renderTask } from '../../../src/api/server/render.ts'
 import { findTask } from '../../../src/api/services/tasks.ts'
 import { reportOf } from '../../../src/api/metrics/report.ts'
@@ -121,7 +121,7 @@ test('swapping two target ports replaces the tasks', () => {
 test('a closed port gets traffic only if it is closed in every task, and is a warning', () => {
   const twin = cluster({ ...replicas(2), ...publish(port(8080, 80), port(8081, 81)) })
   const warnings = (): string[] | undefined =>
-    reportOf(ingressPorts({ table: routes(twin), places: [] })).Ports[1]?.Warnings.slice(1)
+    reportOf(listIngressPorts({ table: routes(twin), bindStates: [] })).Ports[1]?.Warnings.slice(1)
   for (const task of twin.running) patchRecord(twin, task, { targets: { '80-81': '10.0.0.9' } })
   patchRecord(twin, twin.running[0], { closedPorts: '81' })
   assert.deepEqual([targetsOf(twin, 8080).length, targetsOf(twin, 8081).length], [2, 1])

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { defaultIngressOptions } from '../../../src/model/labels/ingress-options.ts'
-import { fromIngress, toIngress } from '../../../src/wire/ingress-message.ts'
+import { fromIngressSchema, toIngressSchema } from '../../../src/wire/ingress-message.ts'
 
 test('decodes a route table although some of its listeners are invalid', () => {
   const good = {
@@ -14,7 +14,7 @@ test('decodes a route table although some of its listeners are invalid', () => {
     good,
   ]
   const table = { version: 1, self: '0'.repeat(25), listeners, peers: [], localTasks: [] }
-  const message = toIngress.parse({ kind: 'routes', table })
+  const message = toIngressSchema.parse({ kind: 'routes', table })
   assert.ok(message.kind === 'routes')
   assert.deepEqual(message.table.listeners, [
     { ...good, port: 81, error: 'invalid route: options.listen.0: not an IP address' },
@@ -22,17 +22,20 @@ test('decodes a route table although some of its listeners are invalid', () => {
   ])
 })
 
-test('decodes the greeting of an ingress that predates --publish-addr', () => {
+test('decodes the ready message of an ingress that predates --publish-addr', () => {
   const settings = { listenAddr: '0.0.0.0', dataPathPort: 4789, workers: null, engine: 'auto' }
-  const message = fromIngress.parse({ kind: 'ready', version: '1', pid: 1, settings })
+  const message = fromIngressSchema.parse({ kind: 'ready', version: '1', pid: 1, settings })
   assert.equal(message.kind === 'ready' && message.settings?.publishAddr, '')
 })
 
 test('reads the former engine name from an ingress of an older build', () => {
   const settings = { listenAddr: '::', publishAddr: '::', dataPathPort: 4789, workers: null }
   const ready = { kind: 'ready', version: '1', pid: 1 }
-  assert.deepEqual(fromIngress.parse({ ...ready, settings: { ...settings, engine: 'ring' } }), {
-    ...ready,
-    settings: { ...settings, engine: 'io_uring' },
-  })
+  assert.deepEqual(
+    fromIngressSchema.parse({ ...ready, settings: { ...settings, engine: 'ring' } }),
+    {
+      ...ready,
+      settings: { ...settings, engine: 'io_uring' },
+    },
+  )
 })

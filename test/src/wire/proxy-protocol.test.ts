@@ -17,12 +17,12 @@ const v6: ProxyHeader = {
   destination: { host: '::1', port: 443 },
 }
 
-test('version 1 is the line that the specification shows', () => {
+test('encodes version 1 as the text line of the specification', () => {
   const line = Buffer.from(encodeProxyHeader('v1', v4)).toString()
   assert.equal(line, 'PROXY TCP4 192.0.2.7 198.51.100.1 51234 80\r\n')
 })
 
-test('version 2 is signature, command, family, length, addresses and ports', () => {
+test('encodes version 2 as signature, command, family, length, addresses and ports', () => {
   const bytes = Buffer.from(encodeProxyHeader('v2', v4))
   const expected = '0d0a0d0a000d0a515549540a.2111000c.c0000207c6336401.c8220050'
   assert.equal(bytes.toString('hex'), expected.replaceAll('.', ''))
@@ -30,7 +30,7 @@ test('version 2 is signature, command, family, length, addresses and ports', () 
 
 for (const version of ['v1', 'v2'] as const) {
   for (const header of [v4, v6]) {
-    test(`${version} brings ${header.source.host} back, and says where the payload starts`, () => {
+    test(`${version} round-trips ${header.source.host} and reports the header's length`, () => {
       const bytes = encodeProxyHeader(version, header)
       const followed = Buffer.concat([bytes, Buffer.from('GET /')])
       assert.deepEqual(decodeProxyHeader(followed), {
@@ -40,7 +40,7 @@ for (const version of ['v1', 'v2'] as const) {
       })
     })
 
-    test(`${version} of ${header.source.host} waits for the rest, wherever it is cut`, () => {
+    test(`${version} asks for more bytes after any prefix of a header for ${header.source.host}`, () => {
       const bytes = encodeProxyHeader(version, header)
       for (let cut = 0; cut < bytes.length; cut++) {
         assert.deepEqual(decodeProxyHeader(bytes.subarray(0, cut)), { kind: 'more' })
@@ -48,7 +48,7 @@ for (const version of ['v1', 'v2'] as const) {
     })
   }
 
-  test(`${version} of two families says nothing rather than something wrong`, () => {
+  test(`${version} omits the addresses if their families differ`, () => {
     const mixed = { source: v4.source, destination: v6.destination }
     const decoded = decodeProxyHeader(encodeProxyHeader(version, mixed))
     assert.equal(decoded.kind === 'header' && decoded.header, null)
@@ -66,12 +66,12 @@ for (const line of [
   'PROXY TCP4  1.2.3.4 1.2.3.4 1 2\r\n',
   `PROXY TCP4 ${'1'.repeat(120)}`,
 ]) {
-  test(`refuses ${JSON.stringify(line.slice(0, 40))}`, () => {
+  test(`rejects ${JSON.stringify(line.slice(0, 40))}`, () => {
     assert.throws(() => decodeProxyHeader(Buffer.from(line)), isMalformed)
   })
 }
 
-test('refuses a version 2 header with another version, or too long, or cut addresses', () => {
+test('rejects a version 2 header with a bad version, command or length', () => {
   const good = Buffer.from(encodeProxyHeader('v2', v4))
   for (const [at, value] of [
     [12, 0x31],
@@ -85,7 +85,7 @@ test('refuses a version 2 header with another version, or too long, or cut addre
   }
 })
 
-test('no bytes make it fail in another way', () => {
+test('throws only proxy-protocol/malformed for arbitrary bytes', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.boolean(), (noise, isLine) => {
       const start = isLine ? Buffer.from('PROXY ') : Buffer.from('0d0a0d0a000d0a515549540a', 'hex')

@@ -36,16 +36,16 @@ const node: NodeRecord = {
 
 const asJson = (value: unknown): Json => JSON.parse(JSON.stringify(value)) as Json
 
-test('records arrive as they were sent', () => {
+test('decodes valid records unchanged', () => {
   assert.deepEqual(decodeTaskRecord(asJson(task)), task)
   assert.deepEqual(decodeNodeRecord(asJson(node)), node)
 })
 
-test('fields that we do not know are left out, not refused', () => {
+test('drops unknown fields instead of rejecting the record', () => {
   assert.deepEqual(decodeTaskRecord(asJson({ ...task, load: 1 })), task)
 })
 
-test('what is not a task record is none', () => {
+test('returns null for an invalid task record', () => {
   const wrong: readonly object[] = [
     { state: 'walking' },
     { generation: -1 },
@@ -67,7 +67,7 @@ test('what is not a task record is none', () => {
   for (const value of [null, 1, 'x', []]) assert.equal(decodeTaskRecord(value), null)
 })
 
-test('what is not a node record is none', () => {
+test('returns null for an invalid node record', () => {
   for (const fields of [
     { engineReady: 1 },
     { description: null },

@@ -8,7 +8,7 @@ import {
   encodeOpen,
   encodeTunnelFrame,
   frameHeaderBytes,
-  framePayloadLimit,
+  maxFramePayloadBytes,
   frameType,
   type OpenPayload,
 } from '../../../src/wire/tunnel-frame.ts'
@@ -23,11 +23,11 @@ const open: OpenPayload = {
   destination: { host: '2001:db8::1', port: 80 },
 }
 
-test('OPEN carries task, generation, port, preface and both addresses', () => {
+test('OPEN carries task, generation, port, PROXY version and both addresses', () => {
   assert.deepEqual(decodeOpen(encodeOpen(open)), open)
 })
 
-test('OPEN says when it is datagrams that follow, and nothing of it otherwise', () => {
+test('OPEN carries the protocol only for a UDP flow', () => {
   for (const proxyProtocol of ['none', 'v1', 'v2'] as const) {
     const flow: OpenPayload = { ...open, proxyProtocol, protocol: 'udp' }
     assert.deepEqual(decodeOpen(encodeOpen(flow)), flow)
@@ -35,7 +35,7 @@ test('OPEN says when it is datagrams that follow, and nothing of it otherwise', 
   assert.equal('protocol' in decodeOpen(encodeOpen(open)), false)
 })
 
-test('OPEN cut short, or with something behind it, is refused', () => {
+test('rejects an OPEN payload that is truncated or has trailing bytes', () => {
   const payload = encodeOpen(open)
   for (let cut = 0; cut < payload.length; cut++) {
     assert.throws(() => decodeOpen(payload.subarray(0, cut)), isMalformed, `cut at ${cut}`)
@@ -43,7 +43,7 @@ test('OPEN cut short, or with something behind it, is refused', () => {
   assert.throws(() => decodeOpen(Buffer.concat([payload, Buffer.from('x')])), isMalformed)
 })
 
-test('frames come back whole, in order, however the bytes are cut', () => {
+test('decodes the same frames in order, however the bytes are split into chunks', () => {
   const frames = [
     encodeTunnelFrame(1, frameType.open, encodeOpen(open)),
     encodeTunnelFrame(0, frameType.ping, encodeCount(7)),
@@ -51,9 +51,9 @@ test('frames come back whole, in order, however the bytes are cut', () => {
     encodeTunnelFrame(1, frameType.fin),
   ]
   const bytes = Buffer.concat(frames)
-  const whole = decodeAll([bytes])
+  const expected = decodeAll([bytes])
   assert.deepEqual(
-    whole.map((frame) => [frame.stream, frame.type, frame.payload.length]),
+    expected.map((frame) => [frame.stream, frame.type, frame.payload.length]),
     [
       [1, frameType.open, encodeOpen(open).length],
       [0, frameType.ping, 4],
@@ -65,30 +65,30 @@ test('frames come back whole, in order, however the bytes are cut', () => {
     fc.property(fc.array(fc.nat(bytes.length), { maxLength: 8 }), (cuts) => {
       const at = [0, ...cuts.sort((left, right) => left - right), bytes.length]
       const chunks = at.slice(1).map((end, index) => bytes.subarray(at[index], end))
-      assert.deepEqual(decodeAll(chunks).map(plain), whole.map(plain))
+      assert.deepEqual(decodeAll(chunks).map(toComparable), expected.map(toComparable))
     }),
   )
 })
 
-const bad: Readonly<Record<string, Uint8Array>> = {
-  'an unknown type': header(1, 77, 0),
-  'a payload beyond the limit': header(1, frameType.data, framePayloadLimit + 1),
-  'DATA without data': header(1, frameType.data, 0),
-  'FIN with a payload': header(1, frameType.fin, 1),
-  'CREDIT of three bytes': header(1, frameType.credit, 3),
-  'DATA on the connection itself': header(0, frameType.data, 1),
-  'PING on a stream': header(1, frameType.ping, 4),
-  'DRAIN without a task': header(0, frameType.drain, 0),
-  'DROPPED on a stream': header(1, frameType.dropped, 25),
+const invalidHeaders: Readonly<Record<string, Uint8Array>> = {
+  'an unknown type': rawHeader(1, 77, 0),
+  'a payload beyond the limit': rawHeader(1, frameType.data, maxFramePayloadBytes + 1),
+  'DATA without data': rawHeader(1, frameType.data, 0),
+  'FIN with a payload': rawHeader(1, frameType.fin, 1),
+  'CREDIT of three bytes': rawHeader(1, frameType.credit, 3),
+  'DATA on the connection itself': rawHeader(0, frameType.data, 1),
+  'PING on a stream': rawHeader(1, frameType.ping, 4),
+  'DRAIN without a task': rawHeader(0, frameType.drain, 0),
+  'DROPPED on a stream': rawHeader(1, frameType.dropped, 25),
 }
 
-for (const [name, bytes] of Object.entries(bad)) {
-  test(`refuses ${name} before waiting for its payload`, () => {
+for (const [name, bytes] of Object.entries(invalidHeaders)) {
+  test(`rejects ${name} before waiting for its payload`, () => {
     assert.throws(() => decodeAll([bytes]), isMalformed)
   })
 }
 
-test('no bytes make the decoder or OPEN fail in another way', () => {
+test('throws only tunnel/malformed for arbitrary frames and OPEN payloads', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (noise) => {
       for (const read of [() => decodeAll([noise]), () => decodeOpen(noise)]) {
@@ -102,9 +102,10 @@ test('no bytes make the decoder or OPEN fail in another way', () => {
   )
 })
 
-const plain = (frame: KeptFrame): unknown => ({ ...frame, payload: [...frame.payload] })
+const toComparable = (frame: KeptFrame): unknown => ({ ...frame, payload: [...frame.payload] })
 
-function header(stream: number, type: number, length: number): Uint8Array {
+/** Builds a frame header without validation. */
+function rawHeader(stream: number, type: number, length: number): Uint8Array {
   const bytes = Buffer.alloc(8)
   bytes.writeUInt32BE(stream, 0)
   bytes.writeUInt8(type, 4)
@@ -114,18 +115,18 @@ function header(stream: number, type: number, length: number): Uint8Array {
 
 const isMalformed = (error: unknown): boolean => isFault(error, 'tunnel/malformed')
 
-test('a frame that comes in single bytes is gathered, whatever becomes of their memory', () => {
-  const frame = encodeTunnelFrame(1, frameType.data, new Uint8Array(framePayloadLimit).fill(7))
+test('reassembles a frame from single bytes whose buffer is reused', () => {
+  const frame = encodeTunnelFrame(1, frameType.data, new Uint8Array(maxFramePayloadBytes).fill(7))
   const payloads: Uint8Array[] = []
   const decoder = keepingDecoder(({ payload }) => payloads.push(payload))
   const chunk = new Uint8Array(2)
   for (const byte of frame) decoder.push(chunk.fill(byte), 1)
   assert.equal(payloads[0]?.length, 4096)
-  assert.ok(Buffer.concat(payloads).equals(Buffer.alloc(framePayloadLimit, 7)))
+  assert.ok(Buffer.concat(payloads).equals(Buffer.alloc(maxFramePayloadBytes, 7)))
 })
 
-test('long DATA is told as it comes, and what follows it is a frame of its own', () => {
-  const payload = Uint8Array.from({ length: framePayloadLimit }, (_, at) => at % 251)
+test('delivers long DATA in parts as it arrives, and then the next frame', () => {
+  const payload = Uint8Array.from({ length: maxFramePayloadBytes }, (_, at) => at % 251)
   const last = encodeTunnelFrame(1, frameType.fin)
   const bytes = Buffer.concat([encodeTunnelFrame(1, frameType.data, payload), last])
   const parts = decodeAll([bytes.subarray(0, 20_000), bytes.subarray(20_000, 20_001)])

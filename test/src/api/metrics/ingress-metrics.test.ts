@@ -4,9 +4,9 @@ import { expose } from '../../../../src/api/metrics/exposition.ts'
 import { ingressMetrics } from '../../../../src/api/metrics/ingress-metrics.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import {
-  countLimits,
+  maxSeries,
   failureKinds,
-  ingressCounts,
+  ingressCountsSchema,
   latencyBoundsMs,
   type HttpCount,
   type IngressCounts,
@@ -100,13 +100,13 @@ test('however much there is to count, a scrape has a bound', () => {
   const [port, asked, peer] = [counts.ports[0], counts.http[0], counts.peers[0]]
   assert.ok(port !== undefined && asked !== undefined && peer !== undefined)
   const most = {
-    ports: full(countLimits.ports, port),
-    tasks: full(countLimits.tasks, port),
-    http: full(countLimits.http, asked),
-    httpTasks: full(countLimits.httpTasks, asked),
-    peers: full(countLimits.peers, peer),
+    ports: full(maxSeries.ports, port),
+    tasks: full(maxSeries.tasks, port),
+    http: full(maxSeries.http, asked),
+    httpTasks: full(maxSeries.httpTasks, asked),
+    peers: full(maxSeries.peers, peer),
   }
-  assert.deepEqual(ingressCounts.parse(most), most)
+  assert.deepEqual(ingressCountsSchema.parse(most), most)
   const series = expose(ingressMetrics({ counts: most, drains, replacement }, mesh.view()))
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))

@@ -11,7 +11,7 @@ import type { ToWorker } from '../../../../src/ingress/process/worker-message.ts
 import { defaultIngressOptions } from '../../../../src/model/labels/ingress-options.ts'
 import { changeOf } from '../../../../src/routing/route-delta.ts'
 import type { ListenerConfig } from '../../../../src/routing/route-table.ts'
-import type { FromIngress, PlaceState } from '../../../../src/wire/ingress-message.ts'
+import type { FromIngress, BindState } from '../../../../src/wire/ingress-message.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { tableOf } from '../test-routes.ts'
 
@@ -344,7 +344,7 @@ test('where it listens is told when that changes, once a second at most', () => 
   assert.ok(toldPlaces().length <= 3)
 })
 
-const lastPlaces = (): readonly PlaceState[] =>
+const lastPlaces = (): readonly BindState[] =>
   told.findLast((message) => message.kind === 'places')?.places.slice(1) ?? []
 const lastConflicts = (): readonly string[] | undefined =>
   told.findLast((message) => message.kind === 'port-conflicts')?.ports

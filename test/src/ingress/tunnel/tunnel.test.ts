@@ -25,7 +25,7 @@ import {
   encodeOpen,
   encodeTask,
   encodeTunnelFrame,
-  framePayloadLimit,
+  maxFramePayloadBytes,
   frameType,
   type FrameType,
 } from '../../../../src/wire/tunnel-frame.ts'
@@ -375,7 +375,7 @@ test('a peer that sends all it may to 4096 tasks that take nothing makes us hold
     onDrained: () => {},
     onClosed: () => {},
   }
-  const piece = new Uint8Array(framePayloadLimit)
+  const piece = new Uint8Array(maxFramePayloadBytes)
   for (let id = 1; id <= tunnelLimits.streams; id++) {
     tunnel.receive(openFrame(id))
     const stream = streams.at(-1)
