@@ -9,7 +9,7 @@ import {
   FrameSplitter,
   isRefused,
 } from '../../mesh/wire/frames.ts'
-import { changeOf } from '../routing/route-delta.ts'
+import { diffRoutes } from '../routing/route-delta.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import {
   fromIngressSchema,
@@ -210,7 +210,7 @@ export class IngressLink {
     this.#pendingTable = null
     this.#sentTable = table
     if (previous === null) this.send({ kind: 'routes', table })
-    else this.send({ kind: 'routes-changed', change: changeOf(previous, table) })
+    else this.send({ kind: 'routes-changed', change: diffRoutes(previous, table) })
   }
 
   #receive(chunk: Buffer): void {

@@ -1,7 +1,7 @@
 // Turns the ingress's bind states into what operators see in `meshctl ingress ls` and node records.
 import type { IngressPort } from '../api/metrics/report.ts'
+import { formatPort } from '../ingress/listener/bind-address.ts'
 import { explainBindError } from '../ingress/listener/bind-error.ts'
-import { portName } from '../ingress/listener/bind-address.ts'
 import type { ListenerConfig, RouteTable } from '../routing/route-table.ts'
 import type { BindState } from '../wire/ingress-message.ts'
 
@@ -17,9 +17,9 @@ const maxReasonLength = 512
 
 /** Lists the published ports of this node's route table, each with its bind states and errors. */
 export function listIngressPorts({ table, bindStates }: IngressState): IngressPort[] {
-  const byPort = Map.groupBy(bindStates, portName)
+  const byPort = Map.groupBy(bindStates, formatPort)
   return (table?.listeners ?? []).map((listener) =>
-    describePort(listener, byPort.get(portName(listener)) ?? []),
+    describePort(listener, byPort.get(formatPort(listener)) ?? []),
   )
 }
 
@@ -31,7 +31,7 @@ export function closedPortReasons(
   ports: readonly string[],
   bindStates: readonly BindState[],
 ): Record<string, string> {
-  const byPort = Map.groupBy(bindStates, portName)
+  const byPort = Map.groupBy(bindStates, formatPort)
   const reasons: Record<string, string> = {}
   let bytes = 0
   for (const [at, port] of ports.entries()) {

@@ -3,23 +3,23 @@ import { flushCompileCache } from 'node:module'
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import * as z from 'zod'
-import { namesIn, type RouteTable } from '../routing/route-table.ts'
-import { createLog } from '../runtime/logger.ts'
-import { StreamedLog } from '../runtime/streamed-log.ts'
-import { waitForSignal } from '../runtime/shutdown.ts'
-import { systemClock } from '../runtime/system-clock.ts'
-import { productVersion } from '../runtime/paths.ts'
-import { ControlServer } from './process/control-server.ts'
 import { chooseEngine } from '../io/engine.ts'
-import { IngressMain } from './process/ingress-main.ts'
-import { localAddresses } from './upstream/local-addresses.ts'
 import { NodeLoop } from '../io/node/node-loop.ts'
-import { placeTrier } from './listener/bind-probe.ts'
-import { NetDatagrams } from './udp/net-datagrams.ts'
-import { flowLimit } from './udp/flow-limit.ts'
+import { displayNames, type RouteTable } from '../routing/route-table.ts'
+import { createLog } from '../runtime/logger.ts'
+import { productVersion } from '../runtime/paths.ts'
+import { waitForSignal } from '../runtime/shutdown.ts'
+import { StreamedLog } from '../runtime/streamed-log.ts'
+import { systemClock } from '../runtime/system-clock.ts'
+import { localAddresses } from './listener/bind-address.ts'
+import { createBindProbe } from './listener/bind-probe.ts'
+import { ControlServer } from './process/control-server.ts'
+import { IngressMain } from './process/ingress-main.ts'
 import type { PlaneOptions } from './process/worker-message.ts'
 import { WorkerThreads } from './process/worker-threads.ts'
+import { NetDatagrams } from './udp/net-datagrams.ts'
+import { flowLimit } from './udp/task-flow.ts'
+import * as z from 'zod'
 
 /**
  * The ingress process, started by meshd. It loads, says so on standard output, and is a spare until
@@ -63,7 +63,7 @@ const logOptions = {
     const { table } = ingress
     if (table === null) return undefined
     return namesByTable
-      .getOrInsertComputed(table, () => namesIn(table, settings['log-name']))
+      .getOrInsertComputed(table, () => displayNames(table, settings['log-name']))
       .get(id)
   },
 }
@@ -104,7 +104,7 @@ const ingress = new IngressMain(
     engine: `${engine} (${because})`,
   },
   {
-    tryPlace: placeTrier({ loop, datagrams: new NetDatagrams(loop) }),
+    tryPlace: createBindProbe({ loop, datagrams: new NetDatagrams(loop) }),
     localAddresses,
     clock: systemClock,
     log,

@@ -37,11 +37,11 @@ const plane = new IngressWorker(options, {
   channels: channelsOf(engine, loop, systemClock),
   clock: systemClock,
   random: systemRandom,
-  census: new ConnectionLimiter(census.memories, census.own, census.seed),
-  tell,
+  limiter: new ConnectionLimiter(census.memories, census.own, census.seed),
+  send: tell,
 })
 // Hears of a bug, and changes nothing: the thread dies of it as if nobody had listened.
-process.once('uncaughtExceptionMonitor', () => plane.tellCounters())
+process.once('uncaughtExceptionMonitor', () => plane.reportCounters())
 port.on('message', (message: ToThread) => {
   if (message.kind !== 'client') return plane.receive(message)
   const { client, countedAt } = message

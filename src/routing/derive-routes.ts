@@ -15,51 +15,60 @@ import { hasEnded } from '../model/task-state.ts'
 import { portKey, type PortMappings, portsOfRecord, portsOfTask } from '../model/task-ports.ts'
 import { taskById } from '../model/task-view.ts'
 import type { Endpoint, ListenerConfig, LocalTask, Peer, RouteTable } from './route-table.ts'
-import { trustOf, type NodeHealth } from './node-health.ts'
+import { observedHealth, type NodeHealth } from './node-health.ts'
 
+/** The input of `deriveRoutes`. */
 export interface RouteInput {
   readonly view: ClusterView
   readonly self: NodeId
-  /** Must grow from table to table. */
+  /** Must increase with every table. */
   readonly version: number
-  /** What to think of other nodes; as they are seen this moment when absent. */
-  readonly trust?: (node: NodeId) => NodeHealth
+  /** Returns the damped health of another node. The default is its currently observed health. */
+  readonly healthOf?: (node: NodeId) => NodeHealth
 }
 
-/** What the ingress of this node needs to know now; the same view gives the same table. */
-export function deriveRoutes({ view, self, version, trust }: RouteInput): RouteTable {
-  const trustIn = trust ?? ((node: NodeId): NodeHealth => trustOf(view.observed, node))
-  const serving = servingByService(view, (node) => (node === self ? 'good' : trustIn(node)))
-  const ownNode = nodesOf(view.catalog).find(({ id }) => id === self)
+/**
+ * Derives the route table of one node from the catalog, the gossiped task records and membership.
+ * The same input always gives the same table, in the same order.
+ */
+export function deriveRoutes({ view, self, version, healthOf }: RouteInput): RouteTable {
+  const nodeHealth = healthOf ?? ((node: NodeId): NodeHealth => observedHealth(view.observed, node))
+  const serving = servingTasksByService(view, (node) =>
+    node === self ? 'healthy' : nodeHealth(node),
+  )
+  const localNode = nodesOf(view.catalog).find(({ id }) => id === self)
   const listeners = servicesOf(view.catalog).flatMap((service) =>
-    listenersOf(service, serving.get(service.id) ?? [], ownNode),
+    deriveListeners(service, serving.get(service.id) ?? [], localNode),
   )
   return {
     version,
     self,
     listeners: listeners.sort((left, right) => left.port - right.port),
-    peers: peersOf(view, self),
-    localTasks: localTasksOf(view.observed, self),
+    peers: derivePeers(view, self),
+    localTasks: deriveLocalTasks(view.observed, self),
   }
 }
 
-/** Every published port is listened on, whether a task accepts or not. */
-function listenersOf(
+/** Every published port gets a listener, even if no task accepts connections. */
+function deriveListeners(
   service: ServiceView,
   serving: readonly ServingTask[],
   node: NodeView | undefined,
 ): ListenerConfig[] {
   return ingressPortsOf(service)
-    .filter(isRouted)
-    .map((port) => ({ ...listenerOf(service, port, serving), ...errorOf(service, port, node) }))
+    .filter(isPublished)
+    .map((port) => ({
+      ...deriveListener(service, port, serving),
+      ...listenerError(service, port, node),
+    }))
 }
 
 /**
- * Each task is dialled as its own spec says, and only on ports that have accepted a connection. If
- * no task has, running tasks are tried anyway: some programs, such as passive FTP, listen only for
- * a moment, which no probe can see.
+ * A task is dialled at the target port of its own spec, and only once that port has accepted a
+ * connection. If no task's port has, running tasks are tried anyway: some programs, such as passive
+ * FTP, listen too briefly for a probe to notice.
  */
-function listenerOf(
+function deriveListener(
   service: ServiceView,
   port: PortView,
   serving: readonly ServingTask[],
@@ -79,7 +88,7 @@ function listenerOf(
       targetPort,
       ...(proxyProtocol !== options.proxyProtocol && { proxyProtocol }),
     }
-    // UDP cannot be probed: it is served once the task runs.
+    // UDP cannot be probed, so a UDP port is served as soon as the task runs.
     const isRunning = task.record.state === 'running'
     if (protocol === 'udp' ? isRunning : !reported.closed.has(targetPort)) open.push(endpoint)
     else if (isRunning) closed.push(endpoint)
@@ -98,14 +107,14 @@ function listenerOf(
   }
 }
 
-/** A label's value may be as long as a spec. */
+/** Bounds the label text in an error, because a label value can be as long as a spec. */
 const maxLabelTextLength = 300
 
 /**
  * A port with a malformed label stays closed: without its `listen` label, for example, it would open
  * on addresses that it must not answer on. So does a port that the node needs for the cluster.
  */
-function errorOf(
+function listenerError(
   service: ServiceView,
   { publishedPort, protocol }: PortView,
   node: NodeView | undefined,
@@ -117,7 +126,7 @@ function errorOf(
   return { error: `invalid label ${text} (try: service update --label-add or --label-rm)` }
 }
 
-const isRouted = (port: PortView): boolean => port.publishedPort > 0
+const isPublished = (port: PortView): boolean => port.publishedPort > 0
 
 interface ServingTask {
   readonly endpoint: Omit<Endpoint, 'targetPort'>
@@ -125,45 +134,45 @@ interface ServingTask {
   readonly record: TaskRecord
 }
 
-/** Most tasks of a cluster may have no port at all. */
-const isDialled = ({ targets }: TaskRecord): boolean => Object.keys(targets).length > 0
+/** Filters early, because most tasks of a cluster may have no port at all. */
+const hasTargets = ({ targets }: TaskRecord): boolean => Object.keys(targets).length > 0
 
-function servingByService(
+function servingTasksByService(
   view: ClusterView,
-  trustIn: (node: NodeId) => NodeHealth,
+  nodeHealth: (node: NodeId) => NodeHealth,
 ): Map<string, ServingTask[]> {
   const serving = new Map<string, ServingTask[]>()
   const tasks = [...view.observed.tasks]
     .flatMap(([node, records]) =>
       [...records].map(([id, record]) => [id, { node, record }] as const),
     )
-    .filter(([, { record }]) => record.serving && !record.draining && isDialled(record))
+    .filter(([, { record }]) => record.serving && !record.draining && hasTargets(record))
     .sort(([left], [right]) => (left < right ? -1 : 1))
   for (const [id, { node, record }] of tasks) {
-    // The catalog has the last word: whose task it is, where, of which assignment, and whether it
-    // is still meant to run. A record alone may be late.
+    // A record may be stale. The catalog decides the task's service, node and generation, and
+    // whether it should still run.
     const task = taskById(view.catalog, id)
     if (task === undefined || task.node !== node || !task.isWanted) continue
     if (task.generation !== record.generation) continue
-    const trust = trustIn(node)
-    if (trust === 'gone') continue
+    const health = nodeHealth(node)
+    if (health === 'down') continue
     const { generation, slot } = task
     const endpoint = {
       task: id,
       node,
       generation,
-      preferred: trust === 'good',
+      preferred: health === 'healthy',
       ...(slot > 0 && { slot }),
     }
     const { mappings } = portsOfTask(task.body)
-    const others = serving.get(task.serviceId) ?? []
-    serving.set(task.serviceId, [...others, { endpoint, mappings, record }])
+    const serviceTasks = serving.get(task.serviceId) ?? []
+    serving.set(task.serviceId, [...serviceTasks, { endpoint, mappings, record }])
   }
   return serving
 }
 
-/** Dead ones too: the ingress finds out whether their data path answers. */
-function peersOf({ catalog, observed }: ClusterView, self: NodeId): Peer[] {
+/** Includes dead nodes, because the ingress checks whether their data path still responds. */
+function derivePeers({ catalog, observed }: ClusterView, self: NodeId): Peer[] {
   return nodesOf(catalog)
     .filter((node) => node.id !== self)
     .map((node) => {
@@ -175,8 +184,10 @@ function peersOf({ catalog, observed }: ClusterView, self: NodeId): Peer[] {
     .sort((left, right) => (left.node < right.node ? -1 : 1))
 }
 
-/** What this node's agent says is all there is: an OPEN is judged by the node that runs the task. */
-function localTasksOf(observed: Observed, self: NodeId): LocalTask[] {
+/**
+ * Uses only the local agent's records: the node that runs a task decides on a peer's OPEN frame.
+ */
+function deriveLocalTasks(observed: Observed, self: NodeId): LocalTask[] {
   const local: LocalTask[] = []
   for (const [task, record] of observed.tasks.get(self) ?? []) {
     if (hasEnded(record.state)) continue

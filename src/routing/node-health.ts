@@ -1,105 +1,112 @@
+import { backoffMs } from '../../mesh/base/backoff.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Observed } from '../model/observed.ts'
 
-/** `doubtful`: used when there is nothing better. `gone`: not used at all. */
-export type NodeHealth = 'good' | 'doubtful' | 'gone'
+/** Tasks on a `degraded` node are a last resort. Tasks on a node that is `down` get no traffic. */
+export type NodeHealth = 'healthy' | 'degraded' | 'down'
 
 /**
- * A dead daemon is not a dead node: while its data path answers, its tasks can be reached, but
- * others come first. Nobody has heard of an unseen node yet; that is no news of its death.
+ * Returns a node's health from its membership state. A dead daemon is not a dead node: its tasks
+ * stay reachable while its data path responds. A node that membership has not seen yet is degraded,
+ * not down.
  */
-export function trustOf(observed: Observed, node: NodeId): NodeHealth {
+export function observedHealth(observed: Observed, node: NodeId): NodeHealth {
   switch (observed.members.get(node)?.state) {
     case 'alive':
-      return 'good'
+      return 'healthy'
     case 'suspect':
     case undefined:
-      return 'doubtful'
+      return 'degraded'
     case 'dead':
     case 'left':
-      return observed.dataPath.get(node) === true ? 'doubtful' : 'gone'
+      return observed.dataPath.get(node) === true ? 'degraded' : 'down'
   }
 }
 
-/** A suspicion that is refuted within this time was the link's fault. */
+/** A suspicion that is refuted within this time is attributed to packet loss and ignored. */
 const graceMs = 300
-/** How long a node that was doubted must be well before it is as good as others. */
-const holdMs = 2000
-/** Each relapse doubles that, up to this. */
-const holdMsMax = 30_000
-/** Who was well for so long has no past. */
-const forgiveMs = 60_000
+/** How long a degraded node must be observed healthy before it counts as healthy again. */
+const initialHoldMs = 2000
+/** Each further flap doubles the hold time, up to this bound. */
+const maxHoldMs = 30_000
+/** A node's flap count is reset after it has been healthy for this long. */
+const flapResetMs = 60_000
 
-interface History {
-  trust: NodeHealth
-  /** When what is seen now, which may not be believed yet, began. */
-  seen: NodeHealth
-  seenSinceMs: number
-  /** How often it fell from grace of late. */
-  falls: number
+interface NodeHistory {
+  /** The damped health, which routes use. */
+  health: NodeHealth
+  /** The latest observation, which may not have taken effect yet. */
+  observed: NodeHealth
+  observedSinceMs: number
+  /** How often the node has recently left the healthy state. */
+  flaps: number
 }
 
 /**
- * What to think of nodes, slow to change where haste would swing the routes: a lossy link raises
- * suspicions that are refuted at once, and a node that flaps is well every few seconds. Only a death
- * counts at once.
+ * Damps changes of node health so that routes do not oscillate. A lossy link raises suspicions that
+ * are refuted at once, and a flapping node recovers every few seconds. Only `down` takes effect
+ * immediately.
  */
 export class FlapDamper {
-  readonly #histories = new Map<NodeId, History>()
+  readonly #histories = new Map<NodeId, NodeHistory>()
 
-  /** Takes in what is seen now; answers in how many ms to look again, null when nothing is pending. */
-  look(observed: Observed, nowMs: number): number | null {
+  /**
+   * Applies the current observations.
+   *
+   * @returns The delay in ms until the next pending transition, or null if there is none.
+   */
+  update(observed: Observed, nowMs: number): number | null {
     let nextMs: number | null = null
     for (const node of this.#histories.keys()) {
       if (!observed.members.has(node)) this.#histories.delete(node)
     }
     for (const node of observed.members.keys()) {
-      const waitMs = this.#lookAt(node, trustOf(observed, node), nowMs)
+      const waitMs = this.#updateNode(node, observedHealth(observed, node), nowMs)
       if (waitMs !== null) nextMs = Math.min(waitMs, nextMs ?? waitMs)
     }
     return nextMs
   }
 
-  /** Of a node that nobody has heard of, too. */
-  of(node: NodeId): NodeHealth {
-    return this.#histories.get(node)?.trust ?? 'doubtful'
+  /** Returns the damped health. An unknown node is degraded. */
+  healthOf(node: NodeId): NodeHealth {
+    return this.#histories.get(node)?.health ?? 'degraded'
   }
 
-  #lookAt(node: NodeId, seen: NodeHealth, nowMs: number): number | null {
+  #updateNode(node: NodeId, observed: NodeHealth, nowMs: number): number | null {
     const history = this.#histories.get(node)
     if (history === undefined) {
-      this.#histories.set(node, { trust: seen, seen, seenSinceMs: nowMs, falls: 0 })
+      this.#histories.set(node, { health: observed, observed, observedSinceMs: nowMs, flaps: 0 })
       return null
     }
-    if (history.seen !== seen) {
-      history.seen = seen
-      history.seenSinceMs = nowMs
+    if (history.observed !== observed) {
+      history.observed = observed
+      history.observedSinceMs = nowMs
     }
-    const waitMs = history.seenSinceMs + patienceMs(history) - nowMs
-    if (history.trust === seen) {
-      if (seen === 'good' && nowMs - history.seenSinceMs >= forgiveMs) {
-        history.falls = 0
+    const waitMs = history.observedSinceMs + transitionDelayMs(history) - nowMs
+    if (history.health === observed) {
+      if (observed === 'healthy' && nowMs - history.observedSinceMs >= flapResetMs) {
+        history.flaps = 0
       }
       return null
     }
     if (waitMs > 0) {
-      // Until it is well for long enough, the dead that come back are a last resort.
-      if (history.trust === 'gone') history.trust = 'doubtful'
+      // A node that returns from `down` is a last resort until its hold time has passed.
+      if (history.health === 'down') history.health = 'degraded'
       return waitMs
     }
-    if (history.trust === 'good') history.falls++
-    history.trust = seen
+    if (history.health === 'healthy') history.flaps++
+    history.health = observed
     return null
   }
 }
 
-function patienceMs({ trust, seen, falls }: History): number {
-  switch (seen) {
-    case 'gone':
+function transitionDelayMs({ health, observed, flaps }: NodeHistory): number {
+  switch (observed) {
+    case 'down':
       return 0
-    case 'doubtful':
-      return trust === 'good' ? graceMs : 0
-    case 'good':
-      return Math.min(holdMsMax, holdMs * 2 ** Math.min(Math.max(0, falls - 1), 10))
+    case 'degraded':
+      return health === 'healthy' ? graceMs : 0
+    case 'healthy':
+      return backoffMs(flaps - 1, initialHoldMs, maxHoldMs)
   }
 }

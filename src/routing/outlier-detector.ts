@@ -1,60 +1,68 @@
+import { backoffMs } from '../../mesh/base/backoff.ts'
+
 /**
- * `refusal`: nobody is there at all. `loss`: no answer, or half of one. `error`: an answer that says
- * that the task is at fault; one request of a client's may bring it about, so it takes more of them.
+ * - `refusal`: the connection attempt failed.
+ * - `loss`: the response was missing or incomplete.
+ * - `error`: the status was a server error. One client's request can cause that, so more are
+ * needed.
  */
-export type TaskFailure = 'refusal' | 'loss' | 'error'
+export type HostFailure = 'refusal' | 'loss' | 'error'
 
-/** In a row, of whatever kind; the last one says how many it takes. */
-const failuresToEject: Readonly<Record<TaskFailure, number>> = { refusal: 1, loss: 3, error: 5 }
-const firstEjectionMs = 1000
-const longestEjectionMs = 30_000
+/** Consecutive failures of any kind that eject a host. The latest failure selects the threshold. */
+const failuresToEject: Readonly<Record<HostFailure, number>> = { refusal: 1, loss: 3, error: 5 }
+const initialEjectionMs = 1000
+const maxEjectionMs = 30_000
 
-/** 501 and 505 are about the request: every task would say the same. */
-export const isTaskError = (status: number): boolean =>
+/**
+ * Whether a status counts against the host. 501 and 505 do not, because they describe the request.
+ */
+export const isServerError = (status: number): boolean =>
   status === 500 || (status >= 502 && status <= 504)
 
 /**
- * Whether a task is worth asking, judged by what became of those who did. After some failures in a
- * row, or one refusal, it is left alone for a while; then one request tries it, and the others wait
- * for what becomes of that one.
+ * Passive health checking of one upstream host, like Envoy's outlier detection. Consecutive
+ * failures eject the host for a time that doubles with each ejection. After that time one request
+ * probes the host, and it stays ejected for other requests until the probe has a result.
  */
 export class OutlierDetector {
-  #failures = 0
-  #times = 0
-  #untilMs = 0
-  #isProbed = false
+  #consecutiveFailures = 0
+  #ejections = 0
+  #ejectedUntilMs = 0
+  #isProbing = false
 
-  isOpenAt(nowMs: number): boolean {
-    return this.#times === 0 || (nowMs >= this.#untilMs && !this.#isProbed)
+  /** Whether the host is not ejected, or is due for a probe. */
+  isAvailable(nowMs: number): boolean {
+    return this.#ejections === 0 || (nowMs >= this.#ejectedUntilMs && !this.#isProbing)
   }
 
-  /** Somebody is on the way to it. */
-  asked(): void {
-    if (this.#times > 0) this.#isProbed = true
+  /**
+   * Records that a request was assigned to the host. After an ejection, that request is the probe.
+   */
+  recordAttempt(): void {
+    if (this.#ejections > 0) this.#isProbing = true
   }
 
-  succeeded(): void {
-    this.#failures = 0
-    this.#times = 0
-    this.#isProbed = false
+  recordSuccess(): void {
+    this.#consecutiveFailures = 0
+    this.#ejections = 0
+    this.#isProbing = false
   }
 
-  /** Nothing was learnt: whoever asked went away. */
-  abandoned(): void {
-    this.#isProbed = false
+  /** Records that a request ended without a result, so that another one can probe. */
+  recordCancel(): void {
+    this.#isProbing = false
   }
 
-  /** True when this ejects it. */
-  failed(nowMs: number, failure: TaskFailure): boolean {
-    this.#failures += 1
-    const wasProbe = this.#isProbed
-    this.#isProbed = false
-    if (!wasProbe && this.#failures < failuresToEject[failure]) return false
-    // Those who were already on their way when it was ejected prove nothing new.
-    if (nowMs < this.#untilMs) return false
-    const lengthMs = Math.min(firstEjectionMs * 2 ** this.#times, longestEjectionMs)
-    this.#times = Math.min(this.#times + 1, 16)
-    this.#untilMs = nowMs + lengthMs
+  /** Returns true if this failure ejects the host. */
+  recordFailure(nowMs: number, failure: HostFailure): boolean {
+    this.#consecutiveFailures += 1
+    const wasProbe = this.#isProbing
+    this.#isProbing = false
+    if (!wasProbe && this.#consecutiveFailures < failuresToEject[failure]) return false
+    // Failures of requests that were in flight at the ejection do not extend it.
+    if (nowMs < this.#ejectedUntilMs) return false
+    this.#ejectedUntilMs = nowMs + backoffMs(this.#ejections, initialEjectionMs, maxEjectionMs)
+    this.#ejections += 1
     return true
   }
 }

@@ -1,26 +1,30 @@
-const perRequest = 0.2
-const perSecond = 10
-const most = 100
+import { TokenBucket } from '../../mesh/base/rate-limit.ts'
+
+/** Retries may add a fifth to the number of requests. */
+const retriesPerRequest = 0.2
+/** Allowed in addition, so that a service with little traffic can retry too. */
+const minRetriesPerSecond = 10
+const maxBurst = 100
 
 /**
- * How many requests may be sent a second time: a fifth of all, and a few more where there are not
- * many. Without it, retries finish off what is merely slow.
+ * Limits the retries of one upstream to a share of its requests, like Finagle's `RetryBudget`.
+ * Without a budget, retries would overload a service that is only slow.
  */
 export class RetryBudget {
-  #tokens = most
-  #atMs = 0
+  readonly #bucket = new TokenBucket(maxBurst, minRetriesPerSecond)
 
-  requested(): void {
-    this.#tokens = Math.min(most, this.#tokens + perRequest)
+  /** Credits the budget for one request. Retries are not requests. */
+  recordRequest(): void {
+    this.#bucket.add(retriesPerRequest)
   }
 
-  /** False when it is used up. */
-  take(nowMs: number): boolean {
-    const gained = (Math.max(0, nowMs - this.#atMs) / 1000) * perSecond
-    this.#tokens = Math.min(most, this.#tokens + gained)
-    this.#atMs = nowMs
-    if (this.#tokens < 1) return false
-    this.#tokens -= 1
-    return true
+  /**
+   * Withdraws one retry.
+   *
+   * @param nowMs - Monotonic time.
+   * @returns False if the budget is exhausted.
+   */
+  tryRetry(nowMs: number): boolean {
+    return this.#bucket.take(nowMs)
   }
 }

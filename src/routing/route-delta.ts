@@ -1,31 +1,39 @@
 import { jsonEqual } from '../model/json-equal.ts'
 import type { ListenerConfig, RouteTable } from './route-table.ts'
 
-type Door = Pick<ListenerConfig, 'protocol' | 'port'>
+type ListenerPort = Pick<ListenerConfig, 'protocol' | 'port'>
 
-/** A table for whoever has the one before: of thousands of services, few change at once. */
+/**
+ * The difference between two route tables. Only the listeners are a delta, because few of thousands
+ * change at once. All other fields are complete.
+ */
 export interface RouteDelta extends RouteTable {
-  /** Those that are new, or say something else than before. */
+  /** The listeners that were added or changed. */
   readonly listeners: readonly ListenerConfig[]
-  readonly closed: readonly Door[]
+  /** The listeners that were removed. */
+  readonly closed: readonly ListenerPort[]
 }
 
-export function changeOf(before: RouteTable, after: RouteTable): RouteDelta {
-  const known = new Map(before.listeners.map((listener) => [keyOf(listener), listener]))
+/** Returns the delta that turns `before` into `after`. */
+export function diffRoutes(before: RouteTable, after: RouteTable): RouteDelta {
+  const previous = new Map(before.listeners.map((listener) => [keyOf(listener), listener]))
   const listeners = after.listeners.filter(
-    (listener) => !jsonEqual(known.get(keyOf(listener)), listener),
+    (listener) => !jsonEqual(previous.get(keyOf(listener)), listener),
   )
-  for (const listener of after.listeners) known.delete(keyOf(listener))
-  const closed = [...known.values()].map(({ protocol, port }) => ({ protocol, port }))
+  for (const listener of after.listeners) previous.delete(keyOf(listener))
+  const closed = [...previous.values()].map(({ protocol, port }) => ({ protocol, port }))
   return { ...after, listeners, closed }
 }
 
-/** The table after the change; what did not change is the same object as before. */
-export function changed(before: RouteTable | null, { closed, ...change }: RouteDelta): RouteTable {
+/** Returns the table after the delta. Unchanged listeners keep their object identity. */
+export function applyRouteDelta(
+  before: RouteTable | null,
+  { closed, ...change }: RouteDelta,
+): RouteTable {
   const replaced = new Set([...closed, ...change.listeners].map(keyOf))
   const kept = before?.listeners.filter((listener) => !replaced.has(keyOf(listener))) ?? []
   return { ...change, listeners: [...kept, ...change.listeners] }
 }
 
-/** A port has one listener of each protocol. */
-const keyOf = ({ protocol, port }: Door): number => (protocol === 'udp' ? -port : port)
+/** A port has at most one listener for each protocol. */
+const keyOf = ({ protocol, port }: ListenerPort): number => (protocol === 'udp' ? -port : port)

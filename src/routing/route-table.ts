@@ -1,31 +1,38 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { IngressOptions } from '../model/labels/ingress-options.ts'
 
-/** What the ingress of one node needs to know, derived and immutable; swapped whole. */
+/**
+ * The configuration of one node's ingress. It is derived from the cluster state and is immutable.
+ *
+ * The table is saved to disk and sent to the ingress process as JSON, so all field names in this
+ * file are wire names. Each worker builds its listeners, routes and upstreams from it.
+ */
 export interface RouteTable {
-  /** Grows with every table that this daemon makes. */
+  /** Increases with every table that this daemon derives. */
   readonly version: number
   readonly self: NodeId
   readonly listeners: readonly ListenerConfig[]
-  /** Other nodes, and where their data path listens. */
+  /** All other nodes. */
   readonly peers: readonly Peer[]
-  /** Tasks that run on this node: what an OPEN from a peer may reach. */
+  /** The tasks on this node, which local clients and the OPEN frames of peers may reach. */
   readonly localTasks: readonly LocalTask[]
 }
 
+/** One published port, with the service and the tasks behind it. */
 export interface ListenerConfig {
   readonly protocol: 'tcp' | 'udp'
   readonly port: number
   readonly serviceId: string
   readonly serviceName: string
-  readonly options: ListenerOptions
+  readonly options: IngressOptions
   readonly endpoints: readonly Endpoint[]
   /** Why the port must stay closed, for operators. Other listeners are not affected. */
   readonly error?: string
-  /** Running tasks whose target port has not accepted yet. For diagnosis; absent: none. */
+  /** For diagnosis. Absent if every running task has accepted a connection. */
   readonly closedTargets?: ClosedTargets
 }
 
+/** The running tasks whose target port has not accepted a connection yet. */
 export interface ClosedTargets {
   readonly tasks: number
   readonly targetPort: number
@@ -33,45 +40,60 @@ export interface ClosedTargets {
   readonly isFallback: boolean
 }
 
-/** From the service's labels `mesh.ingress.<published>.<option>`. */
-export type ListenerOptions = IngressOptions
+/** The options that apply once a route is chosen. */
+export type RouteOptions = Pick<
+  IngressOptions,
+  'balance' | 'prefer' | 'answerTimeoutMs' | 'maxBodyBytes'
+>
 
-/** A task that accepts connections. */
+/** The options for connections to the tasks of an upstream. */
+export type UpstreamOptions = Pick<IngressOptions, 'proxyProtocol' | 'connectTimeoutMs'>
+
+/** The options that apply to a client's connection, whatever route it takes. */
+export type ListenerOptions = Omit<IngressOptions, keyof RouteOptions | keyof UpstreamOptions>
+
+/** A task that accepts connections: one host of an upstream. */
 export interface Endpoint {
   readonly task: string
   readonly node: NodeId
+  /** Identifies the task's assignment. The task's node rejects a dial for another generation. */
   readonly generation: number
   readonly targetPort: number
   /** Overrides the listener's option for a task of an older spec. */
-  readonly proxyProtocol?: ListenerOptions['proxyProtocol']
-  /** False while its node is suspect, or dead with a data path that still answers. */
+  readonly proxyProtocol?: UpstreamOptions['proxyProtocol']
+  /** False while its node is degraded: suspect, or dead with a data path that still responds. */
   readonly preferred: boolean
   /** For its name in logs; absent for a task of a global service. */
   readonly slot?: number
 }
 
+/** Another node, to which the ingress keeps tunnels. */
 export interface Peer {
   readonly node: NodeId
   /** For logs. */
   readonly hostname?: string
   /** `host:port` of its data path. */
   readonly address: string
-  /** Membership calls it dead: one that does not answer either has lost its open connections. */
+  /** Membership reports the node dead. If its tunnels are silent too, their streams are reset. */
   readonly isDead?: boolean
 }
 
+/** A task on this node, and the addresses at which it is dialled. */
 export interface LocalTask {
   readonly task: string
   readonly generation: number
-  /** No new connections; the open ones live on. */
+  /** The task gets no new connections. Open ones continue. */
   readonly draining: boolean
   /** Target port → `host:port`. */
   readonly targets: Readonly<Record<string, string>>
 }
 
-/** Names of the peers, services and tasks of a table by id, for logs. */
-export function namesIn(table: RouteTable, ownName: string): ReadonlyMap<string, string> {
-  const names = new Map<string, string>([[table.self, ownName || table.self]])
+/** Maps the ids of a table's nodes, services and tasks to their names, for logs. */
+export function displayNames(
+  table: RouteTable,
+  localHostname: string,
+): ReadonlyMap<string, string> {
+  const names = new Map<string, string>([[table.self, localHostname || table.self]])
   for (const { node, hostname } of table.peers) if (hostname) names.set(node, hostname)
   for (const { serviceId, serviceName, endpoints } of table.listeners) {
     names.set(serviceId, serviceName)

@@ -72,7 +72,7 @@ export class RouteFeed implements Disposable {
     if (view.catalog.index === 0 || nowMs < this.#startAtMs) return
     if (!isCurrent() && nowMs < this.#managerDeadlineMs) return
     const trust = this.#updateHealth(view.observed, nowMs)
-    const table = deriveRoutes({ view, self, version: 0, trust })
+    const table = deriveRoutes({ view, self, version: 0, healthOf: trust })
     const text = JSON.stringify(table)
     if (text === this.#lastJson) return
     this.#lastJson = text
@@ -85,8 +85,8 @@ export class RouteFeed implements Disposable {
    */
   #updateHealth(observed: Observed, nowMs: number): (node: NodeId) => NodeHealth {
     this.#cancelRecheck()
-    const waitMs = this.#health.look(observed, nowMs)
+    const waitMs = this.#health.update(observed, nowMs)
     if (waitMs !== null) this.#cancelRecheck = this.#deps.clock.after(waitMs, this.#scheduleUpdate)
-    return (node) => this.#health.of(node)
+    return (node) => this.#health.healthOf(node)
   }
 }

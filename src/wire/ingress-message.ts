@@ -10,7 +10,7 @@ import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import { canonicalIp } from '../../mesh/base/ip-address.ts'
 import { defaultIngressOptions } from '../model/labels/ingress-options.ts'
 import type { RouteDelta } from '../routing/route-delta.ts'
-import type { ListenerConfig, ListenerOptions, RouteTable } from '../routing/route-table.ts'
+import type { ListenerConfig, RouteTable } from '../routing/route-table.ts'
 import { ingressCountsSchema, type IngressCounts } from './ingress-counts.ts'
 import { startupSettingsSchema, type StartupSettings } from './ingress-settings.ts'
 
@@ -93,7 +93,7 @@ const node = z.string().transform((text) => nodeId(text))
 const port = z.int().min(1).max(65_535)
 const count = z.int().min(0)
 
-const options: z.ZodType<ListenerOptions> = z.object({
+const options: z.ZodType<ListenerConfig['options']> = z.object({
   protocol: z.enum(['tcp', 'http']),
   balance: z.enum(['draws', 'least', 'round-robin', 'source-hash']),
   prefer: z.enum(['any', 'local']),

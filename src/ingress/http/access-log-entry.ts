@@ -1,7 +1,7 @@
 import type { ListenerConfig } from '../../routing/route-table.ts'
 import type { Exchange } from './exchange.ts'
 import type { HttpPort } from './http-port.ts'
-import type { RequestHead } from './h1/request-head.ts'
+import type { RequestHead } from './h1/request-parser.ts'
 
 const pathBytesMax = 512
 const questionMark = 0x3f

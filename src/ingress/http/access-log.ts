@@ -1,81 +1,83 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 
 /**
- * What became of one request. Neither its query nor any header is told: both may hold secrets, and
- * logs are read by more people than services are.
+ * The access log record of one request. It omits the query and all headers, because they may hold
+ * secrets and logs have many readers. The field names appear in the log output.
  */
 export interface AccessLine {
-  /** By the wall clock, when its head was whole. */
+  /** The wall-clock time at which the request head was complete. */
   readonly startedAtMs: number
   readonly requestId: string
   readonly service: string
   readonly port: number
   readonly client: string
-  /** Empty, like the path, when the head was none. */
+  /** Empty, like `path`, if the request head was malformed. */
   readonly method: string
   readonly path: string
-  /** 0 when nothing was answered. */
+  /** 0 if no response was sent. */
   readonly status: number
-  /** Of bodies, as far as they came. */
+  /** Body bytes received and sent. */
   readonly bytesIn: number
   readonly bytesOut: number
-  /** To the head of the answer; null when there was none. */
+  /** The time until the response head. Null if there was none. */
   readonly answeredAfterMs: number | null
   readonly durationMs: number
-  /** Whom it was last sent to; null when no task had it. */
+  /** The last task that received the request. Null if none did. */
   readonly task: string | null
   readonly taskNode: string | null
-  /** False when the client did not get all of the answer. */
+  /** False if the response was incomplete. */
   readonly isWhole: boolean
 }
 
+/** Lines that a worker sends to the main thread in one message. */
 export interface AccessBatch {
   readonly lines: readonly AccessLine[]
-  /** That found no room since the last batch. */
+  /** The number of lines dropped since the previous batch because the queue was full. */
   readonly dropped: number
 }
 
-const waitingMax = 2000
-const batchMax = 250
-const gatherMs = 100
+const maxQueuedLines = 2000
+const maxBatchLines = 250
+const batchDelayMs = 100
 
 /**
- * Lines of one thread on their way to the log. One batch is under way at a time, and who reads the
- * log slowly costs lines, which are counted, and nothing else.
+ * Queues one worker's access log lines and sends them in batches, one at a time. If the log is
+ * consumed too slowly, lines are dropped and counted, and requests are not delayed.
  */
 export class AccessLog {
   readonly #clock: Clock
-  readonly #tell: (batch: AccessBatch) => void
-  #waiting: AccessLine[] = []
+  readonly #send: (batch: AccessBatch) => void
+  #queue: AccessLine[] = []
   #dropped = 0
-  #isUnderWay = false
-  #cancelGather: (() => void) | null = null
+  #isBatchInFlight = false
+  #cancelFlush: (() => void) | null = null
 
-  constructor(clock: Clock, tell: (batch: AccessBatch) => void) {
+  constructor(clock: Clock, send: (batch: AccessBatch) => void) {
     this.#clock = clock
-    this.#tell = tell
+    this.#send = send
   }
 
   add(line: AccessLine): void {
-    if (this.#waiting.length >= waitingMax) this.#dropped += 1
-    else this.#waiting.push(line)
-    if (!this.#isUnderWay) this.#cancelGather ??= this.#clock.after(gatherMs, () => this.flush())
+    if (this.#queue.length >= maxQueuedLines) this.#dropped += 1
+    else this.#queue.push(line)
+    if (!this.#isBatchInFlight)
+      this.#cancelFlush ??= this.#clock.after(batchDelayMs, () => this.flush())
   }
 
-  /** The last batch is written. */
-  taken(): void {
-    this.#isUnderWay = false
+  /** Reports that the last batch has been written, and sends the next. */
+  acknowledge(): void {
+    this.#isBatchInFlight = false
     this.flush()
   }
 
-  /** Sends what there is, unless a batch is under way. */
+  /** Sends a batch now, unless one is in flight. */
   flush(): void {
-    this.#cancelGather?.()
-    this.#cancelGather = null
-    if (this.#isUnderWay || this.#waiting.length === 0) return
-    this.#isUnderWay = true
-    const batch = { lines: this.#waiting.splice(0, batchMax), dropped: this.#dropped }
+    this.#cancelFlush?.()
+    this.#cancelFlush = null
+    if (this.#isBatchInFlight || this.#queue.length === 0) return
+    this.#isBatchInFlight = true
+    const batch = { lines: this.#queue.splice(0, maxBatchLines), dropped: this.#dropped }
     this.#dropped = 0
-    this.#tell(batch)
+    this.#send(batch)
   }
 }

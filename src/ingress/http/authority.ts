@@ -1,6 +1,6 @@
 import { canonicalIp } from '../../../mesh/base/ip-address.ts'
 import { copyBytes } from '../../wire/copy-bytes.ts'
-import { colon, hexValue, isRegNameByte, skip } from './h1/char-classes.ts'
+import { colon, hexValue, isRegNameByte, skip } from './char-classes.ts'
 
 const openBracket = 0x5b
 const closeBracket = 0x5d

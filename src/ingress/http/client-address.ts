@@ -1,6 +1,6 @@
 import { isIP } from 'node:net'
 import type { TrustedProxies } from '../listener/trusted-proxies.ts'
-import { field } from './h1/known-headers.ts'
+import { field } from './known-headers.ts'
 import type { HeadParser } from './h1/head-parser.ts'
 
 /** Whose connection a request came over, and whose word for other addresses is taken. */

@@ -1,4 +1,4 @@
-import { isTaskError, type TaskFailure } from '../../routing/outlier-detector.ts'
+import { isServerError, type HostFailure } from '../../routing/outlier-detector.ts'
 import type { ByteStream } from '../../io/byte-stream.ts'
 import type { ByteBuffer } from '../../io/byte-buffer.ts'
 import type { Slab } from '../../io/loop.ts'
@@ -11,9 +11,9 @@ import type { SavedHead } from './h1/saved-head.ts'
 import type { MessageWriter } from './h1/message-writer.ts'
 import type { LocalReply } from './local-reply.ts'
 import { RetryBuffer } from './retry-buffer.ts'
-import type { RequestHead } from './h1/request-head.ts'
-import type { ResponseHead } from './h1/response-head.ts'
-import { rewriteInterim, rewriteResponse, type ClientSide } from './h1/rewrite-response.ts'
+import type { RequestHead } from './h1/request-parser.ts'
+import type { ResponseHead } from './h1/response-parser.ts'
+import { rewriteInterim, rewriteResponse, type ClientSide } from './h1/response-encoder.ts'
 import {
   UpstreamConnector,
   type ConnectorHandler,
@@ -119,7 +119,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler {
     this.#startedAtMs = this.#port.nowMs()
     this.#port.counters.requests += 1
     this.#port.counters.inFlight += 1
-    this.#port.budget.requested()
+    this.#port.budget.recordRequest()
     this.#seeker.begin(head.isIdempotent, this.#host.asker)
   }
 
@@ -171,7 +171,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler {
     if (!this.isRunning) return
     this.#seeker.cancel()
     this.#upstream?.reset()
-    this.#backend?.ejection.abandoned()
+    this.#backend?.ejection.recordCancel()
     if (kind === 'answer-timeout') this.#blame('loss')
     this.#port.counters.failed(kind)
     this.#backend?.counters.failed(kind)
@@ -304,18 +304,18 @@ export class Exchange implements ResponseHandler, ConnectorHandler {
     const latencyMs = nowMs - this.#startedAtMs
     this.#port.counters.answered(status, latencyMs)
     this.#backend?.counters.answered(status, latencyMs)
-    if (isTaskError(status)) {
+    if (isServerError(status)) {
       this.#backend?.latency.observeError(latencyMs, nowMs)
       this.#blame('error')
     } else {
       this.#backend?.latency.observe(latencyMs, nowMs)
-      this.#backend?.ejection.succeeded()
+      this.#backend?.ejection.recordSuccess()
     }
   }
 
   #mayRepeat(): boolean {
     if (!this.#replay.isPossible || this.#attempts >= attemptsMax) return false
-    return this.#port.budget.take(this.#port.nowMs())
+    return this.#port.budget.tryRetry(this.#port.nowMs())
   }
 
   #repeat(backend: UpstreamHost, isBackendFine: boolean): void {
@@ -327,9 +327,9 @@ export class Exchange implements ResponseHandler, ConnectorHandler {
     this.#seeker.again(backend, isBackendFine)
   }
 
-  #blame(failure: TaskFailure): void {
+  #blame(failure: HostFailure): void {
     const backend = this.#backend
-    if (!backend?.ejection.failed(this.#port.nowMs(), failure)) return
+    if (!backend?.ejection.recordFailure(this.#port.nowMs(), failure)) return
     backend.counters.ejections += 1
     this.#port.counters.ejections += 1
   }

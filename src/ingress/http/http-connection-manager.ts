@@ -5,8 +5,8 @@ import { IndexedSet } from '../../io/indexed-set.ts'
 import type { TrustedProxies } from '../listener/trusted-proxies.ts'
 import { ClientConnection } from './h1/client-connection.ts'
 import { HttpPort, type HttpDeps } from './http-port.ts'
-import { ascii } from './h1/char-classes.ts'
-import type { Hop } from './h1/rewrite-request.ts'
+import { ascii } from './char-classes.ts'
+import type { Hop } from './h1/request-encoder.ts'
 
 /** Time-outs are as exact as this: one look at all connections instead of a timer for each. */
 const sweepMs = 100

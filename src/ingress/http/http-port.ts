@@ -1,18 +1,19 @@
+type AllOptions = import('../../routing/route-table.ts').ListenerConfig['options']
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Random } from '../../../mesh/base/random.ts'
-import { RetryBudget } from '../../routing/retry-budget.ts'
-import type { Endpoint, ListenerConfig, ListenerOptions } from '../../routing/route-table.ts'
-import { listenerKey, listenerTaskKey, type KeyedHttpCount } from '../../wire/ingress-counts.ts'
 import type { Loop } from '../../io/loop.ts'
+import { RetryBudget } from '../../routing/retry-budget.ts'
+import type { Endpoint, ListenerConfig } from '../../routing/route-table.ts'
+import { listenerKey, listenerTaskKey, type KeyedHttpCount } from '../../wire/ingress-counts.ts'
 import type { Dialer } from '../tcp/relay.ts'
-import type { RouteIndex } from '../upstream/route-index.ts'
 import { LoadBalancer, type HostStats } from '../upstream/load-balancer.ts'
+import type { RouteIndex } from '../upstream/route-index.ts'
 import type { AccessLog } from './access-log.ts'
-import { UpstreamHost } from './upstream-host.ts'
+import { ascii } from './char-classes.ts'
 import { HttpCounters } from './counters.ts'
 import { HeadPool } from './h1/head-pool.ts'
 import { HeadWriter } from './h1/head-writer.ts'
-import { ascii } from './h1/char-classes.ts'
+import { UpstreamHost } from './upstream-host.ts'
 
 export interface HttpDeps {
   readonly loop: Loop
@@ -109,7 +110,7 @@ export class HttpPort implements HostStats {
   }
 
   /** How an answer says that the connection stays, and for how long. */
-  keepAlive({ keepAliveTimeoutMs }: ListenerOptions): Uint8Array {
+  keepAlive({ keepAliveTimeoutMs }: AllOptions): Uint8Array {
     if (this.#keepAliveOf !== keepAliveTimeoutMs) {
       this.#keepAliveOf = keepAliveTimeoutMs
       const seconds = Math.max(1, Math.floor(keepAliveTimeoutMs / 1000))
@@ -152,10 +153,10 @@ export class HttpPort implements HostStats {
   }
 
   isEjected(task: string): boolean {
-    return this.#backends.get(task)?.ejection.isOpenAt(this.nowMs()) === false
+    return this.#backends.get(task)?.ejection.isAvailable(this.nowMs()) === false
   }
 
-  costOf(task: string, balance: ListenerOptions['balance']): number {
+  costOf(task: string, balance: AllOptions['balance']): number {
     const backend = this.#backends.get(task)
     if (balance === 'draws') return backend?.cost(this.nowMs()) ?? 0
     return backend?.counters.inFlight ?? 0

@@ -1,6 +1,6 @@
 import { STATUS_CODES } from 'node:http'
-import { ascii } from './h1/char-classes.ts'
-import type { HeadProblem } from './h1/request-head.ts'
+import { ascii } from './char-classes.ts'
+import type { HeadProblem } from './h1/request-parser.ts'
 
 type OwnStatus = 200 | 400 | 404 | 408 | 413 | 414 | 417 | 431 | 501 | 502 | 503 | 504 | 505 | 508
 

@@ -1,4 +1,4 @@
-import type { ListenerOptions } from '../../routing/route-table.ts'
+type AllOptions = import('../../routing/route-table.ts').ListenerConfig['options']
 
 /**
  * What a request in progress waits for. `room`: the task to read more of the request body.
@@ -35,7 +35,7 @@ const lingerMs = 30_000
 
 /** How long a connection may be without a request. */
 export function idleWaitMs(
-  options: ListenerOptions,
+  options: AllOptions,
   given: { readonly isNew: boolean; readonly isEnding: boolean },
 ): number {
   if (given.isEnding) return endingIdleMs
@@ -48,11 +48,11 @@ export function lingerDeadlineMs(sinceMs: number, nowMs: number): number {
 }
 
 /** How long a WebSocket or a response body may be idle: without limit, unless a label sets one. */
-export function joinedWaitMs({ idleTimeoutMs }: ListenerOptions): number {
+export function joinedWaitMs({ idleTimeoutMs }: AllOptions): number {
   return idleTimeoutMs || Number.POSITIVE_INFINITY
 }
 
-export function exchangeWaitMs(options: ListenerOptions, waitsFor: WaitingFor): number {
+export function exchangeWaitMs(options: AllOptions, waitsFor: WaitingFor): number {
   switch (waitsFor) {
     case 'task':
       // The search has limits of its own.

@@ -64,7 +64,7 @@ export class UpstreamConnector implements DialHandler, RetryHandler {
     this.#isSeeking = false
     this.#cancelDial?.()
     this.#cancelDial = null
-    this.#dialled?.ejection.abandoned()
+    this.#dialled?.ejection.recordCancel()
     this.#letGo()
     this.#search.end()
   }
@@ -92,7 +92,7 @@ export class UpstreamConnector implements DialHandler, RetryHandler {
     const cause = failure.kind === 'failed' ? failure.cause : failure.kind
     this.lastFailure = { task: backend.task, cause }
     if (failure.kind === 'failed') this.#countFailure(backend)
-    else backend.ejection.abandoned()
+    else backend.ejection.recordCancel()
     if (this.#search.failed(backend.task, failure)) this.#seek()
     else this.#nothing('connect')
   }
@@ -108,7 +108,7 @@ export class UpstreamConnector implements DialHandler, RetryHandler {
   #countFailure(backend: UpstreamHost): void {
     backend.counters.failed('connect')
     const nowMs = this.#port.nowMs()
-    if (!backend.ejection.failed(nowMs, 'refusal')) return
+    if (!backend.ejection.recordFailure(nowMs, 'refusal')) return
     backend.counters.ejections += 1
     this.#port.counters.ejections += 1
   }
@@ -129,7 +129,7 @@ export class UpstreamConnector implements DialHandler, RetryHandler {
     const backend = this.#port.backendOf(endpoint)
     this.#search.offer(endpoint.task)
     backend.counters.inFlight += 1
-    backend.ejection.asked()
+    backend.ejection.recordAttempt()
     // A PROXY header is true for one client's connection only: there is nothing to share.
     const { proxyProtocol = listener.options.proxyProtocol } = endpoint
     const isShared = proxyProtocol === 'none'

@@ -49,7 +49,7 @@ export class UpstreamHost {
 
   /** What one more request costs: how long it would wait for those before it. */
   cost(nowMs: number): number {
-    return Math.max(latencyFloorMs, this.latency.at(nowMs)) * (this.counters.inFlight + 1)
+    return Math.max(latencyFloorMs, this.latency.estimateMs(nowMs)) * (this.counters.inFlight + 1)
   }
 
   /** The one used last, which is the least likely to be closed. */

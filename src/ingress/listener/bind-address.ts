@@ -1,57 +1,66 @@
+// Decides which addresses a node binds for its published ports.
+import { networkInterfaces } from 'node:os'
+import type { ListenSpec } from '../../io/loop.ts'
 import type { ListenerConfig } from '../../routing/route-table.ts'
-import type { Address } from '../../io/loop.ts'
 
-/** Something to listen on. */
-export interface BindAddress extends Address {
+/**
+ * An address to listen on. It may carry the descriptor of a socket that the main thread has bound.
+ */
+export interface BindAddress extends Pick<ListenSpec, 'host' | 'port' | 'boundFd'> {
   readonly protocol: 'tcp' | 'udp'
-  /** A socket that is bound there; see `HeldSockets`. */
-  readonly boundFd?: number
 }
 
 /** Identifies a published port. */
 export type PortKey = Pick<BindAddress, 'protocol' | 'port'>
 
-/** Of thousands of places, few change at once. Those that close go first. */
+/** A change of the set of bound addresses. `closed` is applied before `opened`. */
 export interface BindChange {
   readonly closed: readonly BindAddress[]
   readonly opened: readonly BindAddress[]
 }
 
-export const placeKey = ({ protocol, host, port }: BindAddress): string =>
+/** Returns a map key for an address. */
+export const bindKey = ({ protocol, host, port }: BindAddress): string =>
   `${protocol} ${host} ${port}`
 
-/** Where a node listens for its peers. */
-export const dataPathOf = (node: {
+/** Returns the address on which a node accepts tunnels from its peers. */
+export const dataPathAddress = (node: {
   readonly listenAddress: string
   readonly dataPathPort: number
 }): BindAddress => ({ protocol: 'tcp', host: node.listenAddress, port: node.dataPathPort })
 
-/** As people call a published port; TCP goes without saying. */
-export const portName = ({ protocol, port }: PortKey): string =>
+/** Formats a published port for operators: `80` or `53/udp`. */
+export const formatPort = ({ protocol, port }: PortKey): string =>
   protocol === 'tcp' ? String(port) : `${port}/${protocol}`
 
-export interface OwnAddresses {
-  /** Where this node serves what asks for no address of its own. */
+/** The addresses of this node. */
+export interface NodeAddresses {
+  /** The address for ports without a `listen` label. */
   readonly listen: string
   /** All addresses of this machine. */
   readonly local: readonly string[]
 }
 
 /**
- * Where a node listens for its published ports. An answer to a datagram must leave from the address
- * that was asked, which only a socket of that very address makes sure of: UDP gets one for each.
+ * Returns the addresses to bind for `listeners`. For UDP, a wildcard is expanded to one socket per
+ * local address: a reply must come from the address that the client sent to, and only a socket
+ * bound to that address guarantees it.
  */
-export function placesOf(listeners: readonly ListenerConfig[], own: OwnAddresses): BindAddress[] {
-  const places = new Map<string, BindAddress>()
+export function bindAddressesOf(
+  listeners: readonly ListenerConfig[],
+  node: NodeAddresses,
+): BindAddress[] {
+  const addresses = new Map<string, BindAddress>()
   for (const { protocol, port, options } of listeners) {
-    const hosts = options.listen.length > 0 ? withoutCovered(options.listen) : [own.listen]
-    const each = protocol === 'udp' ? hosts.flatMap((host) => addressesIn(host, own.local)) : hosts
-    for (const host of each) {
-      const place = { protocol, host, port }
-      places.set(placeKey(place), place)
+    const hosts = options.listen.length > 0 ? withoutCovered(options.listen) : [node.listen]
+    const bindHosts =
+      protocol === 'udp' ? hosts.flatMap((host) => expandWildcard(host, node.local)) : hosts
+    for (const host of bindHosts) {
+      const address = { protocol, host, port }
+      addresses.set(bindKey(address), address)
     }
   }
-  return [...places.values()]
+  return [...addresses.values()]
 }
 
 /** Drops the addresses that a wildcard in the list covers: binding both fails with `EADDRINUSE`. */
@@ -61,8 +70,23 @@ function withoutCovered(hosts: readonly string[]): readonly string[] {
   return hosts.filter((host) => host === '0.0.0.0' || host.includes(':'))
 }
 
-function addressesIn(host: string, local: readonly string[]): readonly string[] {
+function expandWildcard(host: string, local: readonly string[]): readonly string[] {
   if (host === '::') return local
   if (host === '0.0.0.0') return local.filter((address) => !address.includes(':'))
   return [host]
+}
+
+let lastLocalAddresses: string[] = []
+
+/** Returns the IP addresses of this machine, except IPv6 link-local ones, which need a zone id. */
+export function localAddresses(): string[] {
+  try {
+    lastLocalAddresses = Object.values(networkInterfaces())
+      .flatMap((addresses) => addresses ?? [])
+      .map(({ address }) => address)
+      .filter((address) => !/^fe[89ab]/i.test(address))
+  } catch {
+    // getifaddrs(3) needs a descriptor, and none may be left. The previous result stays valid.
+  }
+  return lastLocalAddresses
 }

@@ -5,203 +5,227 @@ import { exhaustionByErrno } from '../../io/resource-exhaustion.ts'
 import type { ListenerConfig } from '../../routing/route-table.ts'
 import type { BindState } from '../../wire/ingress-message.ts'
 import {
-  placeKey,
-  portName,
+  bindKey,
+  formatPort,
   type BindAddress,
   type BindChange,
   type PortKey,
 } from './bind-address.ts'
 import { explainBindError } from './bind-error.ts'
 
-/** Tries to listen for a moment, alone, and tells in a later turn; the returned function gives it up. */
-export type BindProbe = (place: BindAddress, outcome: BindProbeResult) => () => void
+/**
+ * Binds an address exclusively and releases it again. The result is reported in a later loop
+ * iteration. Returns a cancel function.
+ */
+export type BindProbe = (address: BindAddress, result: BindProbeResult) => () => void
 
+/** Receives the result of a `BindProbe`. `code` is an errno name. */
 export interface BindProbeResult {
   readonly onFree: () => void
-  readonly onTaken: (code: string) => void
+  readonly onFailed: (code: string) => void
 }
 
+/** Dependencies and callbacks of `BindManager`. */
 export interface BindManagerOptions {
-  readonly tryPlace: BindProbe
+  readonly probe: BindProbe
   readonly clock: Clock
   readonly log: Log
-  /** Whether a node must have this address; others may be of one node alone, or come and go. */
-  isOwn(host: string): boolean
+  /**
+   * Whether this node must have the address. Other addresses may exist on one node only, or move.
+   */
+  isRequiredHost(host: string): boolean
   /** The name of the service that publishes a port, for the log. */
   serviceOf(port: PortKey): string | undefined
-  /** The places that are ours to listen in have changed. */
+  /** Called when the set of addresses that the workers should listen on changes. */
   onChanged(change: BindChange): void
-  /** The ports that cannot be opened, or the reason for one of them, have changed. */
+  /** Called when the ports that cannot be opened, or the reason for one of them, change. */
   onConflicts(ports: readonly string[]): void
 }
 
 const retryMs = 250
-/** Between two rounds this thread hears signals, and its daemon. */
-const probesAtOnce = 32
+/** Bounds a round of probes, so that the thread handles signals and daemon messages in between. */
+const maxConcurrentProbes = 32
 
 /**
- * Finds out whether a place is free before the workers share it: with SO_REUSEPORT alone, another
- * program of the same user, another meshd too, would silently get a part of the connections.
+ * Checks that an address is free before the workers listen on it, and retries those that are not.
+ * With SO_REUSEPORT alone, another program of the same user, such as a second meshd, would silently
+ * receive a share of the connections. It runs on the main thread of the ingress process.
  */
 export class BindManager {
   readonly #options: BindManagerOptions
-  #wanted: ReadonlyMap<string, BindAddress> = new Map()
-  readonly #free = new Map<string, BindAddress>()
-  /** Places whose last probe failed, with the errno name. */
+  #desired: ReadonlyMap<string, BindAddress> = new Map()
+  readonly #bound = new Map<string, BindAddress>()
+  /** Addresses whose last probe failed, with the errno name. */
   readonly #failed = new Map<string, BindAddress & { readonly code: string }>()
-  /** Listeners that are not tried at all, by port name. */
+  /** Listeners with a configuration error, by formatted port. They are never probed. */
   #invalid: ReadonlyMap<string, ListenerConfig> = new Map()
-  /** At addresses that this node does not have, now. */
+  /** Addresses that this node does not have at the moment, and need not have. */
   readonly #absent = new Map<string, BindAddress>()
+  /** The cancel functions of running probes. */
   readonly #probes = new Map<string, () => void>()
-  /** For their probe. */
-  readonly #waiting = new Map<string, BindAddress>()
-  #hasOtherConflicts = false
-  readonly #reminder: LogThrottle
-  readonly #endRetries: () => void
+  readonly #probeQueue = new Map<string, BindAddress>()
+  #hasConflictsChanged = false
+  readonly #logThrottle: LogThrottle
+  readonly #cancelRetries: () => void
 
   constructor(options: BindManagerOptions) {
     this.#options = options
-    this.#reminder = new LogThrottle(options.clock)
-    this.#endRetries = options.clock.every(retryMs, () => this.#retry())
+    this.#logThrottle = new LogThrottle(options.clock)
+    this.#cancelRetries = options.clock.every(retryMs, () => this.#retry())
   }
 
   /** Names of the ports that are invalid, or that cannot be bound on at least one address. */
   get conflicts(): readonly string[] {
     const failed = [...this.#failed.values()].filter(({ code }) => !isShortage(code))
     const ports: PortKey[] = [...failed, ...this.#invalid.values()]
-    return [...new Set(ports.sort((left, right) => left.port - right.port).map(portName))]
+    return [...new Set(ports.sort((left, right) => left.port - right.port).map(formatPort))]
   }
 
-  /** All that are wanted, and how it stands with each. */
+  /** The state of every desired address and every invalid listener. */
   get states(): readonly BindState[] {
-    const wanted = [...this.#wanted].map(([key, place]) => ({ ...place, ...this.#stateOf(key) }))
+    const desired = [...this.#desired].map(([key, address]) => ({
+      ...address,
+      ...this.#stateOf(key),
+    }))
     const invalid = [...this.#invalid.values()].map(
       ({ protocol, port, error = '' }) =>
         ({ protocol, host: '', port, state: 'invalid', error }) as const,
     )
-    return [...wanted, ...invalid]
+    return [...desired, ...invalid]
   }
 
-  /** @param invalid - Listeners with an `error`: they have no places, and are only reported. */
-  setWanted(places: readonly BindAddress[], invalid: readonly ListenerConfig[]): void {
+  /**
+   * Replaces the set of addresses to bind.
+   *
+   * @param invalid - Listeners with an `error`. They have no addresses and are only reported.
+   */
+  setDesired(addresses: readonly BindAddress[], invalid: readonly ListenerConfig[]): void {
     this.#setInvalid(invalid)
-    this.#wanted = new Map(places.map((place) => [placeKey(place), place]))
-    const isUnwanted = (key: string): boolean => !this.#wanted.has(key)
-    this.#close(deleteWhere(this.#free, isUnwanted))
-    deleteWhere(this.#absent, isUnwanted)
-    deleteWhere(this.#waiting, isUnwanted)
-    if (deleteWhere(this.#failed, isUnwanted).length > 0) this.#hasOtherConflicts = true
-    this.#probeWhere((key) => !this.#isKnown(key))
+    this.#desired = new Map(addresses.map((address) => [bindKey(address), address]))
+    const isObsolete = (key: string): boolean => !this.#desired.has(key)
+    this.#close(deleteWhere(this.#bound, isObsolete))
+    deleteWhere(this.#absent, isObsolete)
+    deleteWhere(this.#probeQueue, isObsolete)
+    if (deleteWhere(this.#failed, isObsolete).length > 0) this.#hasConflictsChanged = true
+    this.#probeWhere((key) => !this.#isProbed(key))
   }
 
-  /** A worker could not listen after all: somebody was quicker. */
-  lost(place: BindAddress, code: string): void {
-    const key = placeKey(place)
-    if (!this.#free.delete(key)) return
-    this.#close([place])
-    this.#taken(key, place, code)
-    this.#proceed()
+  /**
+   * Records that a worker could not listen, usually because another program bound the address after
+   * the probe.
+   */
+  reportListenFailure(address: BindAddress, code: string): void {
+    const key = bindKey(address)
+    if (!this.#bound.delete(key)) return
+    this.#close([address])
+    this.#markFailed(key, address, code)
+    this.#runProbes()
   }
 
   stop(): void {
-    this.#endRetries()
-    for (const giveUp of this.#probes.values()) giveUp()
+    this.#cancelRetries()
+    for (const cancel of this.#probes.values()) cancel()
     this.#probes.clear()
-    this.#waiting.clear()
+    this.#probeQueue.clear()
   }
 
   #setInvalid(listeners: readonly ListenerConfig[]): void {
     const before = this.#invalid
-    this.#invalid = new Map(listeners.map((listener) => [portName(listener), listener]))
-    if (this.#invalid.size !== before.size) this.#hasOtherConflicts = true
+    this.#invalid = new Map(listeners.map((listener) => [formatPort(listener), listener]))
+    if (this.#invalid.size !== before.size) this.#hasConflictsChanged = true
     for (const [port, { serviceName: service, error: reason }] of this.#invalid) {
       if (before.get(port)?.error === reason) continue
-      this.#hasOtherConflicts = true
+      this.#hasConflictsChanged = true
       this.#options.log.error({ service, port, reason }, 'published port stays closed')
     }
   }
 
   #stateOf(key: string): Pick<BindState, 'state' | 'error'> {
-    if (this.#free.has(key)) return { state: 'bound' }
+    if (this.#bound.has(key)) return { state: 'bound' }
     const code = this.#failed.get(key)?.code
     if (code === undefined) return { state: this.#absent.has(key) ? 'absent' : 'opening' }
     return code === 'EADDRINUSE' ? { state: 'taken' } : { state: 'failed', error: code }
   }
 
-  #isKnown(key: string): boolean {
-    return this.#free.has(key) || this.#failed.has(key) || this.#absent.has(key)
+  #isProbed(key: string): boolean {
+    return this.#bound.has(key) || this.#failed.has(key) || this.#absent.has(key)
   }
 
   #retry(): void {
-    if (this.#probes.size === 0) this.#probeWhere((key) => !this.#free.has(key))
+    if (this.#probes.size === 0) this.#probeWhere((key) => !this.#bound.has(key))
   }
 
   #probeWhere(isDue: (key: string) => boolean): void {
-    for (const [key, place] of this.#wanted) {
-      if (isDue(key) && !this.#probes.has(key)) this.#waiting.set(key, place)
+    for (const [key, address] of this.#desired) {
+      if (isDue(key) && !this.#probes.has(key)) this.#probeQueue.set(key, address)
     }
-    this.#proceed()
+    this.#runProbes()
   }
 
-  /** Once a round of probes is over: the next one, or what all of them have found. */
-  #proceed(): void {
+  /**
+   * When a round of probes has ended, starts the next one. After the last, reports the conflicts.
+   */
+  #runProbes(): void {
     if (this.#probes.size > 0) return
-    for (const [key, place] of this.#waiting) {
-      if (this.#probes.size === probesAtOnce) break
-      this.#waiting.delete(key)
-      this.#probe(key, place)
+    for (const [key, address] of this.#probeQueue) {
+      if (this.#probes.size === maxConcurrentProbes) break
+      this.#probeQueue.delete(key)
+      this.#probe(key, address)
     }
-    if (this.#probes.size > 0 || !this.#hasOtherConflicts) return
-    this.#hasOtherConflicts = false
+    if (this.#probes.size > 0 || !this.#hasConflictsChanged) return
+    this.#hasConflictsChanged = false
     this.#options.onConflicts(this.conflicts)
   }
 
-  #probe(key: string, place: BindAddress): void {
-    const answered = (note: () => void): void => {
-      if (this.#probes.delete(key) && this.#wanted.has(key)) note()
-      this.#proceed()
+  #probe(key: string, address: BindAddress): void {
+    const finish = (record: () => void): void => {
+      if (this.#probes.delete(key) && this.#desired.has(key)) record()
+      this.#runProbes()
     }
-    const giveUp = this.#options.tryPlace(place, {
-      onFree: () => answered(() => this.#isFree(key, place)),
-      onTaken: (code) => answered(() => this.#taken(key, place, code)),
+    const cancel = this.#options.probe(address, {
+      onFree: () => finish(() => this.#markBound(key, address)),
+      onFailed: (code) => finish(() => this.#markFailed(key, address, code)),
     })
-    this.#probes.set(key, giveUp)
+    this.#probes.set(key, cancel)
   }
 
-  #isFree(key: string, place: BindAddress): void {
+  #markBound(key: string, address: BindAddress): void {
     this.#absent.delete(key)
-    this.#free.set(key, place)
-    this.#options.onChanged({ closed: [], opened: [place] })
+    this.#bound.set(key, address)
+    this.#options.onChanged({ closed: [], opened: [address] })
     const code = this.#failed.get(key)?.code
     this.#failed.delete(key)
     if (code === undefined || isShortage(code)) return
-    this.#options.log.info(this.#factsOf(place), 'port is free again')
-    this.#hasOtherConflicts = true
+    this.#options.log.info(this.#logFields(address), 'port is free again')
+    this.#hasConflictsChanged = true
   }
 
-  #taken(key: string, place: BindAddress, code: string): void {
-    if (code === 'EADDRNOTAVAIL' && !this.#options.isOwn(place.host)) {
-      this.#absent.set(key, place)
-      if (this.#failed.delete(key)) this.#hasOtherConflicts = true
+  #markFailed(key: string, address: BindAddress, code: string): void {
+    if (code === 'EADDRNOTAVAIL' && !this.#options.isRequiredHost(address.host)) {
+      this.#absent.set(key, address)
+      if (this.#failed.delete(key)) this.#hasConflictsChanged = true
       return
     }
     this.#absent.delete(key)
     const before = this.#failed.get(key)?.code
     if (before === code) return
-    this.#failed.set(key, { ...place, code })
+    this.#failed.set(key, { ...address, code })
     const wasConflict = before !== undefined && !isShortage(before)
-    if (wasConflict || !isShortage(code)) this.#hasOtherConflicts = true
-    // A shortage hits all ports at once.
-    if (isShortage(code) && !this.#reminder.shouldLog(code)) return
-    const { reason, remedy } = explainBindError(code, place)
-    const facts = { ...this.#factsOf(place), code, reason, try: remedy }
-    this.#options.log.warn(facts, 'cannot listen on port; retrying')
+    if (wasConflict || !isShortage(code)) this.#hasConflictsChanged = true
+    // Resource exhaustion affects all ports at once, so it is logged once.
+    if (isShortage(code) && !this.#logThrottle.shouldLog(code)) return
+    const { reason, remedy } = explainBindError(code, address)
+    const fields = { ...this.#logFields(address), code, reason, try: remedy }
+    this.#options.log.warn(fields, 'cannot listen on port; retrying')
   }
 
-  #factsOf(place: BindAddress): LogFields {
-    const service = this.#options.serviceOf(place)
-    return { ...(service !== undefined && { service }), port: portName(place), address: place.host }
+  #logFields(address: BindAddress): LogFields {
+    const service = this.#options.serviceOf(address)
+    return {
+      ...(service !== undefined && { service }),
+      port: formatPort(address),
+      address: address.host,
+    }
   }
 
   #close(closed: readonly BindAddress[]): void {
@@ -209,15 +233,18 @@ export class BindManager {
   }
 }
 
-/** A shortage passes by itself and is no conflict. For bind(2), `EADDRNOTAVAIL` is not a shortage. */
+/**
+ * Resource exhaustion is temporary and is no conflict. For bind(2), `EADDRNOTAVAIL` is not
+ * exhaustion.
+ */
 const isShortage = (code: string): boolean => code !== 'EADDRNOTAVAIL' && code in exhaustionByErrno
 
-/** Those that went. */
+/** Deletes the matching entries and returns their addresses. */
 function deleteWhere<P extends BindAddress>(
-  places: Map<string, P>,
-  isUnwanted: (key: string) => boolean,
+  addresses: Map<string, P>,
+  shouldDelete: (key: string) => boolean,
 ): BindAddress[] {
-  const unwanted = [...places].filter(([key]) => isUnwanted(key))
-  for (const [key] of unwanted) places.delete(key)
-  return unwanted.map(([, place]) => place)
+  const deleted = [...addresses].filter(([key]) => shouldDelete(key))
+  for (const [key] of deleted) addresses.delete(key)
+  return deleted.map(([, address]) => address)
 }

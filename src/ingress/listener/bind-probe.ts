@@ -1,26 +1,30 @@
 import type { Loop } from '../../io/loop.ts'
-import type { BindAddress } from './bind-address.ts'
-import type { BindProbeResult, BindProbe } from './bind-manager.ts'
 import type { DatagramLoop } from '../udp/datagram-loop.ts'
+import type { BindAddress } from './bind-address.ts'
+import type { BindProbe, BindProbeResult } from './bind-manager.ts'
 
-/** Tries places on the machine. */
-export function placeTrier(on: {
+/** Returns the `BindProbe` that uses real sockets. It binds without SO_REUSEPORT. */
+export function createBindProbe(io: {
   readonly loop: Loop
   readonly datagrams: DatagramLoop
 }): BindProbe {
-  return (place, { onFree, onTaken }) => {
-    const outcome: BindProbeResult = {
-      onFree: () => on.loop.defer(onFree),
-      onTaken: (code) => on.loop.defer(() => onTaken(code)),
+  return (address, { onFree, onFailed: onTaken }) => {
+    const result: BindProbeResult = {
+      onFree: () => io.loop.defer(onFree),
+      onFailed: (code) => io.loop.defer(() => onTaken(code)),
     }
-    if (place.protocol === 'tcp') return tryTcp(on.loop, place, outcome)
-    return tryUdp(on.datagrams, place, outcome)
+    if (address.protocol === 'tcp') return probeTcp(io.loop, address, result)
+    return probeUdp(io.datagrams, address, result)
   }
 }
 
-function tryTcp(loop: Loop, place: BindAddress, { onFree, onTaken }: BindProbeResult): () => void {
+function probeTcp(
+  loop: Loop,
+  address: BindAddress,
+  { onFree, onFailed: onTaken }: BindProbeResult,
+): () => void {
   const listening = loop.listen(
-    { ...place, reusePort: false },
+    { ...address, reusePort: false },
     {
       onListening: () => {
         loop.unlisten(listening)
@@ -33,9 +37,13 @@ function tryTcp(loop: Loop, place: BindAddress, { onFree, onTaken }: BindProbeRe
   return () => loop.unlisten(listening)
 }
 
-function tryUdp(datagrams: DatagramLoop, place: BindAddress, { onFree, onTaken }: BindProbeResult) {
+function probeUdp(
+  datagrams: DatagramLoop,
+  address: BindAddress,
+  { onFree, onFailed: onTaken }: BindProbeResult,
+) {
   const socket = datagrams.bind(
-    { ...place, reusePort: false },
+    { ...address, reusePort: false },
     {
       onBound: () => {
         socket.close()

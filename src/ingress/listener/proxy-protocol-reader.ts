@@ -1,45 +1,50 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
+import type { StreamHandler } from '../../io/byte-stream.ts'
+import type { Loop, Slab } from '../../io/loop.ts'
+import type { DownstreamSocket } from '../../io/socket-stream.ts'
 import {
   decodeProxyHeader,
   type ProxyDecodeResult,
   type ProxyHeader,
 } from '../../wire/proxy-protocol.ts'
-import type { StreamHandler } from '../../io/byte-stream.ts'
-import type { Loop, Slab } from '../../io/loop.ts'
-import type { DownstreamSocket } from '../../io/socket-stream.ts'
 
+/** Options and callbacks of `ProxyProtocolReader`. At most one callback is called. */
 export interface ProxyProtocolReaderDeps {
-  /** What does not begin with a header is passed on as it is. */
+  /** If true, a connection that does not start with a header is accepted unchanged. */
   readonly isOptional: boolean
   readonly loop: Loop
   readonly clock: Clock
-  /** The client is who the header said; what followed it waits in its end. */
-  onKnown(): void
-  /** It is reset. */
-  onRefused(because: string): void
-  /** It went away by itself. */
-  onLost(): void
+  /**
+   * The socket now reports the header's addresses. It is paused, and holds the bytes after the
+   * header.
+   */
+  onAccepted(): void
+  /** The header was missing or invalid, and the socket has been reset. */
+  onRejected(reason: string): void
+  /** The proxy closed the connection first. */
+  onClosed(): void
 }
 
-/** Nobody who has something to say needs longer for its first bytes. */
-const greetingLimitMs = 3000
+/** A proxy sends the header immediately after connecting, so this is generous. */
+const headerTimeoutMs = 3000
 
 /**
- * The start of a connection that a trusted proxy opened. With TCP the header is not optional: where
- * it could be left out, whoever the proxy speaks for could write it.
+ * Reads the PROXY protocol header (version 1 or 2) from a connection that a trusted proxy opened.
+ * On a TCP port the header is mandatory: if the proxy could omit it, the proxy's client could forge
+ * it.
  */
 export class ProxyProtocolReader implements StreamHandler {
   readonly #client: DownstreamSocket
   readonly #deps: ProxyProtocolReaderDeps
-  readonly #cancelLimit: () => void
+  readonly #cancelTimeout: () => void
   #bytes = Buffer.alloc(0)
-  #isOver = false
+  #isFinished = false
 
   constructor(client: DownstreamSocket, deps: ProxyProtocolReaderDeps) {
     this.#client = client
     this.#deps = deps
-    this.#cancelLimit = deps.clock.after(greetingLimitMs, () =>
+    this.#cancelTimeout = deps.clock.after(headerTimeoutMs, () =>
       this.#fail('no PROXY header in time'),
     )
     client.setHandler(this)
@@ -50,43 +55,45 @@ export class ProxyProtocolReader implements StreamHandler {
   }
 
   reset(): void {
-    if (this.#end()) this.#client.reset()
+    if (this.#finish()) this.#client.reset()
   }
 
-  onReceive(_end: unknown, slab: Slab, offset: number, length: number): void {
+  onReceive(_stream: unknown, slab: Slab, offset: number, length: number): void {
     const { loop } = this.#deps
     const bytes = loop.bytesOf(slab).subarray(offset, offset + length)
     this.#bytes = Buffer.concat([this.#bytes, bytes])
     loop.release(slab)
     const decoded = this.#decode()
     if (typeof decoded === 'string') return this.#fail(`no PROXY header: ${decoded}`)
-    if (decoded.kind === 'header') this.#introduce(decoded.header, decoded.length)
+    if (decoded.kind === 'header') this.#accept(decoded.header, decoded.length)
   }
 
   onEnd(): void {
-    this.#refuse('no PROXY header before its end')
+    this.#reject('no PROXY header before the connection was closed')
   }
 
   onDrained(): void {}
 
   onClosed(): void {
-    if (this.#end()) this.#deps.onLost()
+    if (this.#finish()) this.#deps.onClosed()
   }
 
-  #fail(because: string): void {
-    if (this.#deps.isOptional) this.#introduce(null, 0)
-    else this.#refuse(because)
+  #fail(reason: string): void {
+    if (this.#deps.isOptional) this.#accept(null, 0)
+    else this.#reject(reason)
   }
 
-  #introduce(header: ProxyHeader | null, length: number): void {
-    if (!this.#end()) return
+  #accept(header: ProxyHeader | null, length: number): void {
+    if (!this.#finish()) return
     this.#client.pause()
     const rest = this.#bytes.subarray(length)
     this.#client.applyProxyHeader({ header, rest: rest.length === 0 ? null : rest })
-    this.#deps.onKnown()
+    this.#deps.onAccepted()
   }
 
-  /** Or why it is none. The decoder asks for more only within its own bounds. */
+  /**
+   * Returns the result, or the reason why the bytes are no header. The decoder bounds the length.
+   */
   #decode(): ProxyDecodeResult | string {
     try {
       return decodeProxyHeader(this.#bytes)
@@ -96,16 +103,16 @@ export class ProxyProtocolReader implements StreamHandler {
     }
   }
 
-  #refuse(because: string): void {
-    if (!this.#end()) return
+  #reject(reason: string): void {
+    if (!this.#finish()) return
     this.#client.reset()
-    this.#deps.onRefused(because)
+    this.#deps.onRejected(reason)
   }
 
-  #end(): boolean {
-    if (this.#isOver) return false
-    this.#isOver = true
-    this.#cancelLimit()
+  #finish(): boolean {
+    if (this.#isFinished) return false
+    this.#isFinished = true
+    this.#cancelTimeout()
     return true
   }
 }

@@ -1,9 +1,9 @@
-import { TcpListener, type TcpListenerDeps } from './tcp-listener.ts'
 import type { ListenerHandler, ListenerId } from '../../io/loop.ts'
 import { PortRefcount } from '../../io/port-refcount.ts'
 import type { ResourceExhaustion } from '../../io/resource-exhaustion.ts'
-import { placeKey, type BindAddress, type PortKey } from './bind-address.ts'
 import type { KeyedHttpCount } from '../../wire/ingress-counts.ts'
+import { TcpListener, type TcpListenerDeps } from '../tcp/tcp-listener.ts'
+import { bindKey, type BindAddress, type PortKey } from './bind-address.ts'
 
 export interface TcpListenerManagerOptions {
   /** Whether other threads listen in the same places. */
@@ -40,7 +40,7 @@ export class TcpListenerManager {
   }
 
   open(place: BindAddress): void {
-    const key = placeKey(place)
+    const key = bindKey(place)
     if (this.#listeners.has(key)) return
     const { port } = place
     const entrance = this.#entrances.get(port) ?? new TcpListener(port, this.#deps)
@@ -61,7 +61,7 @@ export class TcpListenerManager {
 
   /** Its connections live on. */
   close(place: BindAddress): void {
-    const key = placeKey(place)
+    const key = bindKey(place)
     const listener = this.#listeners.get(key)
     if (listener === undefined) return
     this.#listeners.delete(key)

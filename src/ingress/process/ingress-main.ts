@@ -2,7 +2,7 @@ import { isIPv6 } from 'node:net'
 import { unreachable } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log, LogFields } from '../../../mesh/base/log.ts'
-import { changed } from '../../routing/route-delta.ts'
+import { applyRouteDelta } from '../../routing/route-delta.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import {
   defaultShutdownTimeoutMs,
@@ -13,7 +13,7 @@ import type { StartupSettings } from '../../wire/ingress-settings.ts'
 import type { ControlServer } from './control-server.ts'
 import { WorkerPool, type WorkerEvents, type WorkerHandle } from './worker-pool.ts'
 import type { AccessBatch } from '../http/access-log.ts'
-import { dataPathOf, placesOf, portName } from '../listener/bind-address.ts'
+import { dataPathAddress, bindAddressesOf, formatPort } from '../listener/bind-address.ts'
 import { BindManager, type BindProbe } from '../listener/bind-manager.ts'
 import type { RoutesMessage } from './worker-message.ts'
 
@@ -78,10 +78,11 @@ export class IngressMain {
     this.#engine = options.engine
     const { tryPlace, clock, log, spawn } = deps
     this.#keeper = new BindManager({
-      tryPlace,
+      probe: tryPlace,
       clock,
       log,
-      isOwn: (host) => [options.listenAddress, options.settings.publishAddr, '::'].includes(host),
+      isRequiredHost: (host) =>
+        [options.listenAddress, options.settings.publishAddr, '::'].includes(host),
       serviceOf: ({ protocol, port }) =>
         this.#table?.listeners.find((each) => each.port === port && each.protocol === protocol)
           ?.serviceName,
@@ -96,9 +97,9 @@ export class IngressMain {
       listener: {
         onLoaded: (refusal) => this.#loaded(refusal),
         onApplied: (version) => this.#tell({ kind: 'applied', version }),
-        onListenFailed: (place, code) => this.#keeper.lost(place, code),
+        onListenFailed: (place, code) => this.#keeper.reportListenFailure(place, code),
         onListenerFailed: (listener, error) => {
-          this.#setupErrors.set(portName(listener), { config: configOf(listener), error })
+          this.#setupErrors.set(formatPort(listener), { config: configOf(listener), error })
           this.#want()
         },
         onPeerStatus: (node, answers) => this.#tell({ kind: 'peer-status', node, answers }),
@@ -140,7 +141,7 @@ export class IngressMain {
       case 'routes':
         return this.#setRoutes(message.table, message)
       case 'routes-changed':
-        return this.#setRoutes(changed(this.#table, message.change), message)
+        return this.#setRoutes(applyRouteDelta(this.#table, message.change), message)
       case 'drain':
         return this.#crew.drain(message.task)
       case 'shutdown':
@@ -231,8 +232,8 @@ export class IngressMain {
     const listeners = this.#withSetupErrors(this.#table?.listeners ?? [])
     const valid = listeners.filter(({ error }) => error === undefined)
     const invalid = listeners.filter(({ error }) => error !== undefined)
-    const published = placesOf(valid, { listen, local })
-    this.#keeper.setWanted([dataPathOf(this.#options), ...published], invalid)
+    const published = bindAddressesOf(valid, { listen, local })
+    this.#keeper.setDesired([dataPathAddress(this.#options), ...published], invalid)
   }
 
   /** Adds the errors that workers reported, and forgets those of listeners that have changed. */
@@ -241,9 +242,9 @@ export class IngressMain {
     const known = new Map(this.#setupErrors)
     this.#setupErrors.clear()
     return listeners.map((listener) => {
-      const failed = known.get(portName(listener))
+      const failed = known.get(formatPort(listener))
       if (failed === undefined || failed.config !== configOf(listener)) return listener
-      this.#setupErrors.set(portName(listener), failed)
+      this.#setupErrors.set(formatPort(listener), failed)
       return { ...listener, error: failed.error }
     })
   }

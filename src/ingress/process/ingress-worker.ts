@@ -5,14 +5,14 @@ import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
 import type { DialHandler } from '../../io/byte-stream.ts'
 import type { Loop } from '../../io/loop.ts'
 import { exhaustionAdvice, type ResourceExhaustion } from '../../io/resource-exhaustion.ts'
-import { changed } from '../../routing/route-delta.ts'
+import { applyRouteDelta } from '../../routing/route-delta.ts'
 import type { Endpoint, ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import { AccessLog } from '../http/access-log.ts'
 import type { GatewayError } from '../http/http-port.ts'
 import {
-  dataPathOf,
-  placeKey,
+  dataPathAddress,
+  bindKey,
   type BindAddress,
   type BindChange,
   type PortKey,
@@ -34,7 +34,7 @@ import { ConnectTimeout } from '../upstream/connect-timeout.ts'
 import { LoadBalancer } from '../upstream/load-balancer.ts'
 import {
   defaultConnectTimeoutMs,
-  TaskDialer,
+  LocalDialer,
   type CancelDial,
   type DialRequest,
 } from '../upstream/local-dialer.ts'
@@ -48,8 +48,8 @@ export interface IngressWorkerDeps {
   readonly channels: SecureChannels
   readonly clock: Clock
   readonly random: Random
-  readonly census: ConnectionLimiter
-  readonly tell: (message: FromWorker) => void
+  readonly limiter: ConnectionLimiter
+  readonly send: (message: FromWorker) => void
 }
 
 const countersPeriodMs = 1000
@@ -66,7 +66,7 @@ export class IngressWorker implements Dialer, FlowDialer {
   readonly #ports = new TrafficStatsMap()
   readonly #tasks = new TrafficStatsMap()
   readonly #peers = new PeerStatsMap()
-  readonly #taskDialer: TaskDialer
+  readonly #taskDialer: LocalDialer
   readonly #entrances: TcpListenerManager
   readonly #udpEntrances: UdpListenerManager
   readonly #server: TunnelServer
@@ -86,15 +86,22 @@ export class IngressWorker implements Dialer, FlowDialer {
   constructor(options: PlaneOptions, deps: IngressWorkerDeps) {
     this.#options = options
     this.#deps = deps
-    const { loop, datagrams, clock, random, channels, census, tell } = deps
+    const { loop, datagrams, clock, random, channels, limiter, send } = deps
     const { flowsMost } = options
     const routes = this.#routes
     const windows = WindowPool.ofWorker()
     this.#reminder = new LogThrottle(clock)
     this.#gatewayErrors = new LogThrottle(clock)
     const onExhausted = (of: ResourceExhaustion): void => this.#lacks(of)
-    const taskDeps = { loop, datagrams, routes, flowsMost, traffic: this.#tasks, onExhausted }
-    this.#taskDialer = new TaskDialer(taskDeps)
+    const taskDeps = {
+      loop,
+      datagrams,
+      routes,
+      maxFlows: flowsMost,
+      traffic: this.#tasks,
+      onExhausted,
+    }
+    this.#taskDialer = new LocalDialer(taskDeps)
     this.#pool = new TunnelPool({
       loop,
       clock,
@@ -102,12 +109,12 @@ export class IngressWorker implements Dialer, FlowDialer {
       channels,
       peers: this.#peers,
       windows,
-      onReachable: () => routes.wake(),
+      onReachable: () => routes.notifyWaiters(),
       onDrain: (node, task) => {
-        routes.drainRemote(node, task)
+        routes.markRemoteDraining(node, task)
         this.#tasksChanged()
       },
-      onStatus: (node, answers) => tell({ kind: 'peer-status', node, answers }),
+      onStatus: (node, answers) => send({ kind: 'peer-status', node, answers }),
       onRefused: (node, because) => this.#warn('no tunnel to a peer', node, because),
     })
     this.#server = new TunnelServer({
@@ -119,14 +126,14 @@ export class IngressWorker implements Dialer, FlowDialer {
       peers: this.#peers,
       windows,
       onListening: () => {},
-      onListenFailed: (code) => this.#listenFailed(dataPathOf(this.#options), code),
+      onListenFailed: (code) => this.#listenFailed(dataPathAddress(this.#options), code),
       onRefused: (remote, because) => this.#warn('refused on the data path', remote, because),
       onMet: (peer) => this.#pool.met(peer),
     })
-    this.#accessLog = new AccessLog(clock, (batch) => tell({ kind: 'access', batch }))
+    this.#accessLog = new AccessLog(clock, (batch) => send({ kind: 'access', batch }))
     const load = new ActiveConnections()
     const picker = new LoadBalancer({ routes, dialer: this, random }, load)
-    const shared = { routes, dialer: this, picker, load, clock, random, census }
+    const shared = { routes, dialer: this, picker, load, clock, random, census: limiter }
     const ports = this.#ports
     const listening = {
       isShared: options.isShared,
@@ -153,9 +160,9 @@ export class IngressWorker implements Dialer, FlowDialer {
       clock,
       isDropped: (task) => this.#server.isDropped(task),
       openOf: (task) => this.#tasks.openOf(task),
-      tell: (task, open) => tell({ kind: 'open-connections', task, open }),
+      tell: (task, open) => send({ kind: 'open-connections', task, open }),
     })
-    this.#endCounters = clock.every(countersPeriodMs, () => this.tellCounters())
+    this.#endCounters = clock.every(countersPeriodMs, () => this.reportCounters())
   }
 
   receive(message: ToWorker): void {
@@ -165,18 +172,18 @@ export class IngressWorker implements Dialer, FlowDialer {
       case 'routes':
         return this.#setRoutes(message.table)
       case 'routes-changed':
-        return this.#setRoutes(changed(this.#routes.table, message.change))
+        return this.#setRoutes(applyRouteDelta(this.#routes.table, message.change))
       case 'ports':
         return this.#changePlaces(message)
       case 'drain':
-        this.#routes.drain(message.task)
+        this.#routes.markDraining(message.task)
         this.#tasksChanged()
         this.#server.drain(message.task)
         return this.#drains.watch(message.task)
       case 'finish':
         return this.#finish()
       case 'access-taken':
-        return this.#accessLog.taken()
+        return this.#accessLog.acknowledge()
       default:
         return unreachable(message)
     }
@@ -188,7 +195,7 @@ export class IngressWorker implements Dialer, FlowDialer {
     const guard = new ConnectTimeout(handler, this.#deps, limitMs)
     const cancel = this.#pool.dial(endpoint.node, request, guard)
     if (cancel === null) guard.onFailed({ kind: 'gone' })
-    return guard.guard(cancel ?? nothing)
+    return guard.attach(cancel ?? nothing)
   }
 
   dialFlow(endpoint: Endpoint, request: DialRequest, handler: FlowDialHandler): CancelDial {
@@ -204,14 +211,14 @@ export class IngressWorker implements Dialer, FlowDialer {
   }
 
   /** Now and then, and before a death that can be foreseen: what is not told dies with the thread. */
-  tellCounters(): void {
+  reportCounters(): void {
     const counts = {
       ports: this.#ports.counts(),
       tasks: this.#tasks.counts(),
       ...this.#entrances.httpCounts(),
       peers: this.#peers.counts(),
     }
-    this.#deps.tell({ kind: 'counters', counts })
+    this.#deps.send({ kind: 'counters', counts })
   }
 
   /** Resets everything that is open. */
@@ -244,7 +251,7 @@ export class IngressWorker implements Dialer, FlowDialer {
     this.#tasksChanged()
     this.#server.recheckPeers()
     this.#dialPeers()
-    this.#deps.tell({ kind: 'applied', version: table.version })
+    this.#deps.send({ kind: 'applied', version: table.version })
   }
 
   #tasksChanged(): void {
@@ -274,7 +281,7 @@ export class IngressWorker implements Dialer, FlowDialer {
       if (listener === undefined) return
       const message = cause instanceof Error ? cause.message : String(cause)
       const error = `cannot be set up: ${message} (try: check the port's mesh.ingress labels)`
-      this.#deps.tell({ kind: 'listener-failed', listener, error })
+      this.#deps.send({ kind: 'listener-failed', listener, error })
     }
   }
 
@@ -306,17 +313,17 @@ export class IngressWorker implements Dialer, FlowDialer {
   }
 
   #isDataPath(place: BindAddress): boolean {
-    return placeKey(place) === placeKey(dataPathOf(this.#options))
+    return bindKey(place) === bindKey(dataPathAddress(this.#options))
   }
 
   #listenFailed(place: BindAddress, code: string): void {
     if (this.#isDataPath(place)) this.#isListeningForPeers = false
-    this.#deps.tell({ kind: 'listen-failed', place, code })
+    this.#deps.send({ kind: 'listen-failed', place, code })
   }
 
   #warn(message: string, peer: string, because: string): void {
     if (!this.#reminder.shouldLog(`${peer} ${because}`)) return
-    this.#deps.tell({ kind: 'warning', message, facts: { peer, because } })
+    this.#deps.send({ kind: 'warning', message, facts: { peer, because } })
   }
 
   /** Logs each distinct cause of a port at most once a minute. */
@@ -324,13 +331,13 @@ export class IngressWorker implements Dialer, FlowDialer {
     const { status, reason, detail, task } = error
     if (!this.#gatewayErrors.shouldLog(`${service} ${port} ${reason} ${detail}`)) return
     const facts = { service, port, status, reason, detail, ...(task !== undefined && { task }) }
-    this.#deps.tell({ kind: 'warning', message: 'HTTP request failed', facts })
+    this.#deps.send({ kind: 'warning', message: 'HTTP request failed', facts })
   }
 
   #lacks(what: ResourceExhaustion): void {
     if (!this.#reminder.shouldLog(what)) return
     const message = 'this node cannot open more connections'
-    this.#deps.tell({ kind: 'warning', message, facts: { ...exhaustionAdvice[what] } })
+    this.#deps.send({ kind: 'warning', message, facts: { ...exhaustionAdvice[what] } })
   }
 
   #finish(): void {
@@ -345,7 +352,7 @@ export class IngressWorker implements Dialer, FlowDialer {
       if (this.#deps.loop.hasUnsent()) return
       endLooking()
       this.#accessLog.flush()
-      this.#deps.tell({ kind: 'finished' })
+      this.#deps.send({ kind: 'finished' })
     })
   }
 }

@@ -1,7 +1,7 @@
 import { BoundSocket, type Server } from 'node:net'
 import { serve } from '../../io/node/node-server.ts'
 import { askable, detach, refuse } from '../../io/node/node-socket.ts'
-import { placeKey, type BindAddress } from '../listener/bind-address.ts'
+import { bindKey, type BindAddress } from '../listener/bind-address.ts'
 
 interface Held {
   readonly place: BindAddress
@@ -33,7 +33,7 @@ export class ListenSockets {
 
   /** Whoever waits there is refused, and may come again. */
   giveUp(place: BindAddress): void {
-    this.#giveUp(placeKey(place))
+    this.#giveUp(bindKey(place))
   }
 
   /** Whoever comes, or waits already, is given away, by descriptor. */
@@ -64,7 +64,7 @@ export class ListenSockets {
   }
 
   #bind(place: BindAddress): BindAddress {
-    const key = placeKey(place)
+    const key = bindKey(place)
     const known = this.#held.get(key)
     if (known !== undefined) return known.place
     const held = place.protocol === 'tcp' ? holdTcp(place, this.#isShared) : holdUdp(place)

@@ -6,7 +6,7 @@ import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
 import type { WarningFields, TunnelIdentity } from '../../wire/ingress-message.ts'
 import type { AccessBatch } from '../http/access-log.ts'
-import { placeKey, type BindAddress, type BindChange } from '../listener/bind-address.ts'
+import { bindKey, type BindAddress, type BindChange } from '../listener/bind-address.ts'
 import { StatsAggregator } from '../stats/stats-aggregator.ts'
 import type { FromWorker, RoutesMessage, ToWorker } from './worker-message.ts'
 
@@ -139,8 +139,8 @@ export class WorkerPool {
   }
 
   changePlaces(change: BindChange): void {
-    for (const place of change.closed) this.#places.delete(placeKey(place))
-    for (const place of change.opened) this.#places.set(placeKey(place), place)
+    for (const place of change.closed) this.#places.delete(bindKey(place))
+    for (const place of change.opened) this.#places.set(bindKey(place), place)
     this.#tellAll({ kind: 'ports', ...change })
   }
 

@@ -9,7 +9,7 @@ import { getSyscalls } from '../../kernel/syscalls.ts'
 import { ThreadResources, type OrphanedClient } from '../../kernel/thread-resources.ts'
 import { entryScripts } from '../../runtime/paths.ts'
 import { systemClock } from '../../runtime/system-clock.ts'
-import { dataPathOf } from '../listener/bind-address.ts'
+import { dataPathAddress } from '../listener/bind-address.ts'
 import { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import { ListenSockets } from './listen-sockets.ts'
 import type { FromThread, PlaneOptions, ToThread, ToWorker, WorkerData } from './worker-message.ts'
@@ -49,7 +49,7 @@ export class WorkerThreads {
   constructor(count: number, engine: Engine, options: PlaneOptions) {
     this.#engine = engine
     this.#options = options
-    this.#memories = Array.from({ length: count }, () => ConnectionLimiter.memory())
+    this.#memories = Array.from({ length: count }, () => ConnectionLimiter.allocateMemory())
     this.#shares = ConnectionBalancer.memory(count)
     this.#estates = ThreadResources.createMemory(count)
     this.#seats = Array.from({ length: count }, (_, at) => ({
@@ -123,10 +123,10 @@ export class WorkerThreads {
   #clear(seat: Seat): void {
     seat.worker = null
     // Whom it had counted went with it.
-    new Int32Array(this.#memories[seat.at] ?? ConnectionLimiter.memory()).fill(0)
+    new Int32Array(this.#memories[seat.at] ?? ConnectionLimiter.allocateMemory()).fill(0)
     new ConnectionBalancer(this.#shares, seat.at, systemClock).clear()
     this.#free.push(seat)
-    if (!this.#handsPeersOn) seat.sockets.giveUp(dataPathOf(this.#options))
+    if (!this.#handsPeersOn) seat.sockets.giveUp(dataPathAddress(this.#options))
     for (const orphan of this.#settle(seat.estate)) this.#place(orphan)
     this.#standIn()
   }

@@ -1,24 +1,23 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
-import type { CancelDial, DialRequest, TaskDialer } from '../upstream/local-dialer.ts'
-import type { DialFailure, DialHandler, ByteStream, StreamHandler } from '../../io/byte-stream.ts'
 import { BidirectionalCopy } from '../../io/bidirectional-copy.ts'
+import type { ByteStream, DialFailure, DialHandler, StreamHandler } from '../../io/byte-stream.ts'
 import type { CloseCause, Loop, Slab } from '../../io/loop.ts'
-import type { RouteIndex } from '../upstream/route-index.ts'
-import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
 import type { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
-import { Tunnel, type TunnelLimits } from './tunnel.ts'
+import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
+import { acceptInboundFlow, type TunnelFlow } from '../udp/tunnel-flow.ts'
+import type { CancelDial, DialRequest, LocalDialer } from '../upstream/local-dialer.ts'
+import type { RouteIndex } from '../upstream/route-index.ts'
 import type { TunnelStream } from './tunnel-stream.ts'
+import { Tunnel, type TunnelLimits } from './tunnel.ts'
 import type { WindowPool } from './window-pool.ts'
-import { offerFlow } from '../udp/inbound-flow.ts'
-import type { TunnelFlow } from '../udp/tunnel-flow.ts'
 
 export interface TunnelServerDeps {
   readonly loop: Loop
   readonly clock: Clock
   readonly routes: RouteIndex
-  readonly dialer: TaskDialer
+  readonly dialer: LocalDialer
   /** Of the tasks of this node. */
   readonly traffic: TrafficStatsMap
   readonly peers: PeerStatsMap
@@ -190,7 +189,8 @@ export class TunnelServer implements ChannelAcceptor {
 
   #offeredFlow(entry: Entry, request: DialRequest, flow: TunnelFlow): void {
     if (this.#unwelcome(entry) === 'refuse') flow.refuse()
-    else offerFlow(flow, request, { dialer: this.#deps.dialer, traffic: this.#deps.traffic })
+    else
+      acceptInboundFlow(flow, request, { dialer: this.#deps.dialer, traffic: this.#deps.traffic })
   }
 
   #sweep(): void {
@@ -210,10 +210,10 @@ export class TunnelServer implements ChannelAcceptor {
 /** One OPEN of a peer: dials the task, then joins it with the stream. */
 class OfferedStream implements StreamHandler, DialHandler {
   readonly #stream: TunnelStream
-  readonly #dialer: TaskDialer
+  readonly #dialer: LocalDialer
   #cancelDial: CancelDial = () => {}
 
-  constructor(stream: TunnelStream, dialer: TaskDialer) {
+  constructor(stream: TunnelStream, dialer: LocalDialer) {
     this.#stream = stream
     this.#dialer = dialer
   }

@@ -139,7 +139,7 @@ export class Tunnel implements StreamHost {
   /** Only while `hasRoomForFlow`. */
   dialFlow(request: DialRequest, handler: FlowDialHandler): CancelDial {
     this.#lastStream += 1
-    const flow = TunnelFlow.dialled(this.#lastStream, this, handler)
+    const flow = TunnelFlow.outbound(this.#lastStream, this, handler)
     this.#add(flow)
     this.control(encodeTunnelFrame(flow.id, frameType.open, encodeOpen(request)))
     return () => flow.cancel()
@@ -272,7 +272,7 @@ export class Tunnel implements StreamHost {
       return this.answered(false)
     }
     if (isFlow) {
-      const flow = TunnelFlow.offered(frame.stream, this)
+      const flow = TunnelFlow.inbound(frame.stream, this)
       this.#add(flow)
       this.#listener.onOfferFlow(request, flow)
       return

@@ -1,27 +1,32 @@
 import type { Address, ListenSpec } from '../../io/loop.ts'
 
-/** The kernel's UDP as the ingress sees it, beside the loop. No method calls a handler by itself. */
+/** The UDP counterpart of `Loop`. No method calls a handler before it returns. */
 export interface DatagramLoop {
-  /** Receives from everybody, and answers from the address that it is bound to. */
+  /** Opens a socket that receives from any peer and sends from the bound address. */
   bind(spec: ListenSpec, handler: DatagramHandler): DatagramSocket
-  /** Talks with one address: nobody else's datagrams come in. */
+  /** Opens a connected socket, which receives only from `to`. */
   connect(to: Address, handler: DatagramHandler): DatagramSocket
-  /** Closes everything. */
+  /** Closes all sockets. */
   stop(): void
 }
 
+/** A UDP socket of a `DatagramLoop`. */
 export interface DatagramSocket {
-  /** To whom it is connected, or to `to`. False: dropped, since too much waits. */
+  /**
+   * Sends to `to`, or to the connected peer. Returns false if the queue is full and the datagram
+   * was dropped.
+   */
   send(bytes: Uint8Array, to?: Address): boolean
-  /** No event follows. */
+  /** Closes the socket. No event follows. */
   close(): void
 }
 
+/** Receives the events of a `DatagramSocket`. */
 export interface DatagramHandler {
-  /** It is bound; comes first. A connected one is ready from the start. */
+  /** The first event of a socket from `bind`. A socket from `connect` is usable at once. */
   onBound(): void
-  /** The bytes are the receiver's. */
+  /** The handler owns `bytes`. */
   onDatagram(bytes: Uint8Array, from: Address): void
-  /** The last event. A connected one hears here that nobody listens there. */
+  /** The last event. A connected socket gets `ECONNREFUSED` here if the peer's port is closed. */
   onFailed(code: string): void
 }

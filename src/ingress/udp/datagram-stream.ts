@@ -1,22 +1,28 @@
 import type { DialFailure } from '../../io/byte-stream.ts'
 
-/** One end of a relayed flow of datagrams: a socket, or a flow of a tunnel. */
+/**
+ * The path of one UDP flow to or from a task: a connected socket, or a flow inside a tunnel. It is
+ * the datagram counterpart of `ByteStream`, without flow control.
+ */
 export interface DatagramStream {
   setHandler(handler: FlowHandler): void
-  /** False: dropped, since too much waits. */
+  /** Returns false if the queue is full and the datagram was dropped. */
   send(bytes: Uint8Array): boolean
-  /** No event follows. */
+  /** Closes the stream. No event follows. */
   close(): void
 }
 
+/** Receives the events of a `DatagramStream`. */
 export interface FlowHandler {
   onDatagram(bytes: Uint8Array): void
-  /** The last event: the task is gone, or the way to it. */
+  /** The last event: the task or the tunnel to it is gone. */
   onClosed(): void
 }
 
-/** What becomes of a dial: exactly one of the two is called, unless it is given up first. */
+/**
+ * Receives the result of a dial. Exactly one method is called, unless the dial is cancelled first.
+ */
 export interface FlowDialHandler {
-  onOpen(end: DatagramStream): void
+  onOpen(stream: DatagramStream): void
   onFailed(failure: DialFailure): void
 }

@@ -5,103 +5,110 @@ import type { Address, ListenSpec, Loop } from '../../io/loop.ts'
 import { askable } from '../../io/node/node-socket.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 
-/** Waiting to be sent, per socket: the kernel takes datagrams at once, or its own queue is full. */
-const queuedBytesLimit = 256 * 1024
-/** Faults of one datagram, or of one answer that could not be delivered: the socket is as good as ever. */
-const passing: ReadonlySet<string> = new Set(['EMSGSIZE', 'EPERM', 'EHOSTUNREACH', 'ENETUNREACH'])
+/** Per socket. Datagrams queue up only while the kernel's send buffer is full. */
+const maxQueuedBytes = 256 * 1024
+/** Errors that concern one datagram. The socket stays usable. */
+const transientErrors: ReadonlySet<string> = new Set([
+  'EMSGSIZE',
+  'EPERM',
+  'EHOSTUNREACH',
+  'ENETUNREACH',
+])
 
-/** Node connects and sends only once whoever asked for it has returned. */
-type Beside = Pick<Loop, 'yieldToNode'>
+/**
+ * `node:dgram` connects and sends asynchronously, so the io_uring loop must let Node's loop run.
+ */
+type NodeScheduler = Pick<Loop, 'yieldToNode'>
 
-/** UDP over `node:dgram`, beside either loop. */
+/** Implements `DatagramLoop` with `node:dgram`. Both engines use it. */
 export class NetDatagrams implements DatagramLoop {
   readonly #sockets = new Set<NetDatagramSocket>()
-  readonly #beside: Beside
+  readonly #loop: NodeScheduler
 
-  constructor(beside: Beside) {
-    this.#beside = beside
+  constructor(loop: NodeScheduler) {
+    this.#loop = loop
   }
 
   bind(spec: ListenSpec, handler: DatagramHandler): DatagramSocket {
-    const socket = this.#open(spec.host, { reusePort: spec.reusePort })
-    const made = this.#keep(socket, handler, false)
-    const tellBound = (): void => {
-      if (!made.isClosed) handler.onBound()
+    const socket = this.#createSocket(spec.host, { reusePort: spec.reusePort })
+    const wrapper = this.#track(socket, handler, false)
+    const emitBound = (): void => {
+      if (!wrapper.isClosed) handler.onBound()
     }
-    // Of a held socket Node says so before `bind` returns.
-    socket.once('listening', () => process.nextTick(tellBound))
+    // For an existing descriptor, Node emits the event before `bind` returns.
+    socket.once('listening', () => process.nextTick(emitBound))
     bindTo(spec, socket)
-    return made
+    return wrapper
   }
 
   connect(to: Address, handler: DatagramHandler): DatagramSocket {
-    const socket = this.#open(to.host, {})
-    const made = this.#keep(socket, handler, true)
-    socket.once('connect', () => made.connected())
+    const socket = this.#createSocket(to.host, {})
+    const wrapper = this.#track(socket, handler, true)
+    socket.once('connect', () => wrapper.onConnected())
     socket.connect(to.port, to.host)
-    this.#beside.yieldToNode()
-    return made
+    this.#loop.yieldToNode()
+    return wrapper
   }
 
   stop(): void {
     for (const socket of this.#sockets) socket.close()
   }
 
-  #open(host: string, more: { readonly reusePort?: boolean }): Socket {
+  #createSocket(host: string, options: { readonly reusePort?: boolean }): Socket {
     const type = isIPv6(host) ? 'udp6' : 'udp4'
-    return createSocket({ ...more, type, ipv6Only: isIPv6(host), lookup })
+    return createSocket({ ...options, type, ipv6Only: isIPv6(host), lookup })
   }
 
-  #keep(socket: Socket, handler: DatagramHandler, isConnecting: boolean): NetDatagramSocket {
-    const made = new NetDatagramSocket({ socket, beside: this.#beside }, handler, isConnecting)
-    this.#sockets.add(made)
-    socket.once('close', () => this.#sockets.delete(made))
-    return made
+  #track(socket: Socket, handler: DatagramHandler, isConnecting: boolean): NetDatagramSocket {
+    const wrapper = new NetDatagramSocket({ socket, loop: this.#loop }, handler, isConnecting)
+    this.#sockets.add(wrapper)
+    socket.once('close', () => this.#sockets.delete(wrapper))
+    return wrapper
   }
 }
 
 class NetDatagramSocket implements DatagramSocket {
   readonly #socket: Socket
-  readonly #beside: Beside
-  /** What was sent before the connection stood, which takes a turn; null once it does. */
-  #early: Uint8Array[] | null
-  #earlyBytes = 0
+  readonly #loop: NodeScheduler
+  /** Datagrams sent before connect(2) has completed. Null afterwards. */
+  #pending: Uint8Array[] | null
+  #pendingBytes = 0
   isClosed = false
 
   constructor(
-    { socket, beside }: { readonly socket: Socket; readonly beside: Beside },
+    { socket, loop }: { readonly socket: Socket; readonly loop: NodeScheduler },
     handler: DatagramHandler,
     isConnecting: boolean,
   ) {
     this.#socket = socket
-    this.#beside = beside
-    this.#early = isConnecting ? [] : null
+    this.#loop = loop
+    this.#pending = isConnecting ? [] : null
     socket.on('message', (bytes, { address, port }) => {
       if (!this.isClosed) handler.onDatagram(bytes, { host: plainHost(address), port })
     })
     socket.on('error', (error: NodeJS.ErrnoException) => {
       const code = error.code ?? error.message
-      if (this.isClosed || (passing.has(code) && error.syscall !== 'bind')) return
+      if (this.isClosed || (transientErrors.has(code) && error.syscall !== 'bind')) return
       this.close()
       handler.onFailed(code)
     })
   }
 
-  connected(): void {
-    const early = this.#early ?? []
-    this.#early = null
-    if (!this.isClosed) for (const bytes of early) this.#socket.send(bytes)
+  onConnected(): void {
+    const pending = this.#pending ?? []
+    this.#pending = null
+    if (!this.isClosed) for (const bytes of pending) this.#socket.send(bytes)
   }
 
   send(bytes: Uint8Array, to?: Address): boolean {
     if (this.isClosed) return false
-    if (this.#early !== null) return this.#keep(this.#early, bytes)
-    if (this.#socket.getSendQueueSize() + bytes.length > queuedBytesLimit) return false
+    if (this.#pending !== null) return this.#enqueue(this.#pending, bytes)
+    if (this.#socket.getSendQueueSize() + bytes.length > maxQueuedBytes) return false
     if (to === undefined) this.#socket.send(bytes)
     else {
-      // Without a callback a failed send would be an error of the socket.
+      // Without a callback, a failed send would be emitted as an error of the socket.
       this.#socket.send(bytes, to.port, to.host, () => {})
-      this.#beside.yieldToNode()
+      this.#loop.yieldToNode()
     }
     return true
   }
@@ -112,26 +119,29 @@ class NetDatagramSocket implements DatagramSocket {
     this.#socket.close()
   }
 
-  #keep(early: Uint8Array[], bytes: Uint8Array): boolean {
-    if (this.#earlyBytes + bytes.length > queuedBytesLimit) return false
-    this.#earlyBytes += bytes.length
-    early.push(bytes)
+  #enqueue(pending: Uint8Array[], bytes: Uint8Array): boolean {
+    if (this.#pendingBytes + bytes.length > maxQueuedBytes) return false
+    this.#pendingBytes += bytes.length
+    pending.push(bytes)
     return true
   }
 }
 
 function bindTo({ host, port, boundFd }: ListenSpec, socket: Socket): void {
-  const kernel = askable()
-  const fd = boundFd === undefined ? null : (kernel?.duplicateBoundUdp(boundFd, port) ?? null)
+  const native = askable()
+  const fd = boundFd === undefined ? null : (native?.duplicateBoundUdp(boundFd, port) ?? null)
   if (fd === null) socket.bind({ address: host, port, exclusive: true })
   else {
     socket.bind({ fd, exclusive: true })
-    // Node has just allowed others to bind there, too.
-    kernel?.disableReuseAddress(fd)
+    // Node has just set SO_REUSEADDR, which would let other programs bind the same address.
+    native?.disableReuseAddress(fd)
   }
 }
 
-/** Hosts are addresses already. One turn later all the same: nobody is called before `bind` returns. */
+/**
+ * Skips DNS, because hosts are IP addresses. It is asynchronous so that no handler runs inside
+ * `bind`.
+ */
 function lookup(
   host: string,
   _options: unknown,

@@ -2,25 +2,30 @@ import type { Address } from '../../io/loop.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 import type { DatagramStream, FlowHandler } from './datagram-stream.ts'
+import { descriptorLimit } from '../../io/descriptor-limit.ts'
 
-export interface TaskFlowGiven {
+/** The arguments of `TaskFlow`. `onClosed` is called once, whichever side closes. */
+export interface TaskFlowOptions {
   readonly datagrams: DatagramLoop
   readonly address: Address
   readonly traffic: TrafficStats
-  readonly onOver: () => void
+  readonly onClosed: () => void
 }
 
-/** The datagrams of one client to a task of this node; a socket of its own tells its answers apart. */
+/**
+ * One client's flow to a task on this node. Each flow has its own connected socket, whose source
+ * port identifies the client that a reply is for.
+ */
 export class TaskFlow implements DatagramStream, DatagramHandler {
   readonly #socket: DatagramSocket
   readonly #traffic: TrafficStats
-  readonly #onOver: () => void
+  readonly #onClosed: () => void
   #handler: FlowHandler | null = null
   #isOpen = true
 
-  constructor({ datagrams, address, traffic, onOver }: TaskFlowGiven) {
+  constructor({ datagrams, address, traffic, onClosed }: TaskFlowOptions) {
     this.#traffic = traffic
-    this.#onOver = onOver
+    this.#onClosed = onClosed
     traffic.opened += 1
     traffic.open += 1
     this.#socket = datagrams.connect(address, this)
@@ -38,7 +43,7 @@ export class TaskFlow implements DatagramStream, DatagramHandler {
   }
 
   close(): void {
-    this.#over()
+    this.#markClosed()
     this.#socket.close()
   }
 
@@ -49,16 +54,26 @@ export class TaskFlow implements DatagramStream, DatagramHandler {
     this.#handler?.onDatagram(bytes)
   }
 
-  /** Nobody listens there any more. */
+  /** Usually `ECONNREFUSED`: the task no longer listens. */
   onFailed(): void {
-    this.#over()
+    this.#markClosed()
     this.#handler?.onClosed()
   }
 
-  #over(): void {
+  #markClosed(): void {
     if (!this.#isOpen) return
     this.#isOpen = false
     this.#traffic.open -= 1
-    this.#onOver()
+    this.#onClosed()
   }
+}
+
+const maxFlowsPerWorker = 8192
+
+/**
+ * Returns how many flows to local tasks one worker may have. Each flow takes a descriptor, and a
+ * single datagram starts one, so half of the descriptors are reserved for connections.
+ */
+export function flowLimit(workers: number, descriptors = descriptorLimit()): number {
+  return Math.min(maxFlowsPerWorker, Math.floor(descriptors / 2 / workers))
 }

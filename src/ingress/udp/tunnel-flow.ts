@@ -1,20 +1,25 @@
-import { frameHeaderBytes, frameType, payloadOf, type Frame } from '../../wire/tunnel-frame.ts'
 import type { DialFailure } from '../../io/byte-stream.ts'
 import type { CloseCause } from '../../io/loop.ts'
+import { frameHeaderBytes, frameType, payloadOf, type Frame } from '../../wire/tunnel-frame.ts'
+import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
+import type { FrameSink, MuxStream, StreamHost } from '../tunnel/mux-stream.ts'
 import { StreamOpenState } from '../tunnel/stream-open-state.ts'
-import type { MuxStream, FrameSink, StreamHost } from '../tunnel/mux-stream.ts'
-import type { FlowDialHandler, DatagramStream, FlowHandler } from './datagram-stream.ts'
+import type { DialRequest, LocalDialer } from '../upstream/local-dialer.ts'
+import type { DatagramStream, FlowDialHandler, FlowHandler } from './datagram-stream.ts'
 
-/** What may wait here for the tunnel; datagrams beyond it are dropped, as in any full queue. */
-const queuedBytesLimit = 128 * 1024
-const queuedLimit = 256
+/** Bounds of the send queue. Further datagrams are dropped. */
+const maxQueuedBytes = 128 * 1024
+const maxQueuedDatagrams = 256
 
-/** One client's datagrams inside a tunnel, without credit: what does not fit is dropped. */
+/**
+ * One client's UDP flow inside a tunnel. It has no flow control: datagrams that do not fit are
+ * dropped.
+ */
 export class TunnelFlow implements DatagramStream, MuxStream {
   readonly id: number
   isReady = false
   readonly #host: StreamHost
-  readonly #opening: StreamOpenState<TunnelFlow>
+  readonly #openState: StreamOpenState<TunnelFlow>
   #handler: FlowHandler | null = null
   #queue: Uint8Array[] = []
   #queuedBytes = 0
@@ -22,14 +27,16 @@ export class TunnelFlow implements DatagramStream, MuxStream {
   private constructor(id: number, host: StreamHost, dial: FlowDialHandler | null) {
     this.id = id
     this.#host = host
-    this.#opening = new StreamOpenState({ id, what: 'flow', host, dial })
+    this.#openState = new StreamOpenState({ id, what: 'flow', host, dial })
   }
 
-  static dialled(id: number, host: StreamHost, dial: FlowDialHandler): TunnelFlow {
+  /** Creates a flow that this node opens. */
+  static outbound(id: number, host: StreamHost, dial: FlowDialHandler): TunnelFlow {
     return new TunnelFlow(id, host, dial)
   }
 
-  static offered(id: number, host: StreamHost): TunnelFlow {
+  /** Creates a flow for a peer's OPEN frame. */
+  static inbound(id: number, host: StreamHost): TunnelFlow {
     return new TunnelFlow(id, host, null)
   }
 
@@ -37,14 +44,14 @@ export class TunnelFlow implements DatagramStream, MuxStream {
     return this.#queuedBytes
   }
 
-  /** Answers an OPEN. */
+  /** Responds to the OPEN frame with READY. */
   accept(): void {
-    this.#opening.accept()
+    this.#openState.accept()
   }
 
-  /** Answers an OPEN: no such task here. */
+  /** Responds to the OPEN frame with GONE: the task does not run here. */
   refuse(): void {
-    if (this.#opening.refuse()) this.#die()
+    if (this.#openState.refuse()) this.#destroy()
   }
 
   setHandler(handler: FlowHandler): void {
@@ -53,8 +60,8 @@ export class TunnelFlow implements DatagramStream, MuxStream {
 
   send(bytes: Uint8Array): boolean {
     const isFull =
-      this.#queue.length >= queuedLimit || this.#queuedBytes + bytes.length > queuedBytesLimit
-    if (!this.#opening.isOpen || isFull) return false
+      this.#queue.length >= maxQueuedDatagrams || this.#queuedBytes + bytes.length > maxQueuedBytes
+    if (!this.#openState.isOpen || isFull) return false
     this.#queue.push(bytes)
     this.#queuedBytes += bytes.length
     this.#host.markReady(this)
@@ -62,26 +69,26 @@ export class TunnelFlow implements DatagramStream, MuxStream {
   }
 
   close(): void {
-    if (this.#opening.isDead) return
-    this.#opening.tell(frameType.reset)
-    this.#die()
+    if (this.#openState.isDead) return
+    this.#openState.tell(frameType.reset)
+    this.#destroy()
   }
 
-  /** Gives up a dial that is under way; later it does nothing. */
+  /** Cancels a pending dial. It does nothing once the flow is open. */
   cancel(): void {
-    if (this.#opening.isDialling) this.close()
+    if (this.#openState.isDialling) this.close()
   }
 
   receive(frame: Frame): string | null {
     switch (frame.type) {
       case frameType.datagram:
-        if (!this.#opening.isOpen) return 'DATAGRAM before READY'
+        if (!this.#openState.isOpen) return 'DATAGRAM before READY'
         this.#handler?.onDatagram(new Uint8Array(payloadOf(frame)))
         return null
       case frameType.ready:
-        return this.#opening.receiveReady(this)
+        return this.#openState.receiveReady(this)
       case frameType.gone:
-        if (!this.#opening.isDialling) return 'GONE for a flow that is open'
+        if (!this.#openState.isDialling) return 'GONE for a flow that is open'
         this.#fail({ kind: 'gone' })
         return null
       case frameType.reset:
@@ -90,33 +97,33 @@ export class TunnelFlow implements DatagramStream, MuxStream {
       case frameType.data:
       case frameType.fin:
       case frameType.credit:
-        return 'a frame of a stream on a flow'
+        return 'stream frame on a flow'
       case frameType.open:
         return 'OPEN of a flow that exists'
       case frameType.ping:
       case frameType.pong:
       case frameType.drain:
       case frameType.dropped:
-        return 'a frame of the connection on a flow'
+        return 'connection frame on a flow'
       default:
         return 'unknown frame'
     }
   }
 
   abandon(cause: CloseCause): void {
-    if (this.#opening.isDialling) return this.#fail({ kind: 'failed', cause })
-    this.#die()
+    if (this.#openState.isDialling) return this.#fail({ kind: 'failed', cause })
+    this.#destroy()
     this.#handler?.onClosed()
   }
 
   collect(into: FrameSink, share: number): boolean {
-    let left = share
-    while (left > 0) {
+    let remainingBytes = share
+    while (remainingBytes > 0) {
       const bytes = this.#queue.shift()
       if (bytes === undefined) break
       into.header(this.id, frameType.datagram, bytes.length)
       into.add(bytes, 0, bytes.length)
-      left -= bytes.length + frameHeaderBytes
+      remainingBytes -= bytes.length + frameHeaderBytes
       this.#queuedBytes -= bytes.length
     }
     return this.#queue.length > 0
@@ -125,14 +132,44 @@ export class TunnelFlow implements DatagramStream, MuxStream {
   collected(): void {}
 
   #fail(failure: DialFailure): void {
-    this.#die()?.onFailed(failure)
+    this.#destroy()?.onFailed(failure)
   }
 
-  #die(): Pick<FlowDialHandler, 'onFailed'> | null {
-    const dial = this.#opening.die()
+  #destroy(): Pick<FlowDialHandler, 'onFailed'> | null {
+    const dial = this.#openState.die()
     this.#queue = []
     this.#queuedBytes = 0
     this.#host.forget(this)
     return dial
   }
+}
+
+/** Handles a peer's OPEN frame for a flow: connects the flow to the local task, or rejects it. */
+export function acceptInboundFlow(
+  flow: TunnelFlow,
+  request: DialRequest,
+  deps: { readonly dialer: LocalDialer; readonly traffic: TrafficStatsMap },
+): void {
+  deps.dialer.dialFlow(request, {
+    onOpen: (task) => {
+      const traffic = deps.traffic.of(request.task)
+      forwardDatagrams(flow, task, () => {})
+      // Nothing slows a task down, so datagrams that do not fit into the tunnel are dropped here.
+      forwardDatagrams(task, flow, () => (traffic.dropped += 1))
+      flow.accept()
+    },
+    onFailed: ({ kind }) => {
+      if (kind === 'failed') flow.close()
+      else flow.refuse()
+    },
+  })
+}
+
+function forwardDatagrams(from: DatagramStream, to: DatagramStream, onDropped: () => void): void {
+  from.setHandler({
+    onDatagram: (bytes) => {
+      if (!to.send(bytes)) onDropped()
+    },
+    onClosed: () => to.close(),
+  })
 }

@@ -1,5 +1,5 @@
 import { PortRefcount } from '../../io/port-refcount.ts'
-import { placeKey, type BindAddress, type PortKey } from '../listener/bind-address.ts'
+import { bindKey, type BindAddress, type PortKey } from '../listener/bind-address.ts'
 import type { DatagramLoop } from './datagram-loop.ts'
 import { UdpListener, type UdpBinding, type UdpListenerDeps } from './udp-listener.ts'
 
@@ -26,7 +26,7 @@ export class UdpListenerManager {
   }
 
   open(place: BindAddress): void {
-    const key = placeKey(place)
+    const key = bindKey(place)
     if (this.#bound.has(key)) return
     const { port } = place
     const entrance = this.#entrances.get(port) ?? new UdpListener(port, this.#deps)
@@ -49,7 +49,7 @@ export class UdpListenerManager {
 
   /** Flows end with the last place of their port. */
   close(place: BindAddress): void {
-    const key = placeKey(place)
+    const key = bindKey(place)
     const door = this.#bound.get(key)
     if (door === undefined) return
     this.#bound.delete(key)

@@ -77,7 +77,7 @@ export class UdpListener {
     if (listener === undefined) return null
     const traffic = ports.of(listenerKey(listener))
     const visitor = { protocol: 'udp', port: this.#port, source: client.host } as const
-    if (!census.enter(visitor, listener.options)) {
+    if (!census.tryAcquire(visitor, listener.options)) {
       traffic.failed += 1
       traffic.dropped += 1
       return null
@@ -101,7 +101,7 @@ export class UdpListener {
   #close(guest: Guest): void {
     this.#guests.delete(guest.key)
     this.#sweep.delete(guest)
-    this.#deps.census.leave(guest.visitor)
+    this.#deps.census.release(guest.visitor)
     guest.flow.close()
   }
 }

@@ -1,54 +1,55 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
-import type { CancelDial } from './local-dialer.ts'
-import type { DialFailure, DialHandler, ByteStream } from '../../io/byte-stream.ts'
+import type { ByteStream, DialFailure, DialHandler } from '../../io/byte-stream.ts'
 import type { Loop } from '../../io/loop.ts'
+import type { CancelDial } from './local-dialer.ts'
 
+/** Dependencies of `ConnectTimeout`. */
 export interface ConnectTimeoutDeps {
   readonly clock: Clock
   readonly loop: Pick<Loop, 'defer'>
 }
 
 /**
- * Gives up a dial through a peer that does not answer in time, whatever holds it: the peer may be
- * frozen, and membership takes longer to find out than a client should wait.
+ * Fails a dial through a tunnel if the peer does not respond in time. The peer may be frozen, and
+ * membership takes longer to detect that than a client should wait.
  */
 export class ConnectTimeout implements DialHandler {
   readonly #handler: DialHandler
   readonly #cancelTimeout: () => void
   #cancelDial: CancelDial = () => {}
-  #isOver = false
+  #isFinished = false
 
-  constructor(handler: DialHandler, { clock, loop }: ConnectTimeoutDeps, limitMs: number) {
+  constructor(handler: DialHandler, { clock, loop }: ConnectTimeoutDeps, timeoutMs: number) {
     this.#handler = handler
-    // After a busy while, the answer may be there and not be heard yet.
-    this.#cancelTimeout = clock.after(limitMs, () => loop.defer(() => this.#timeOut()))
+    // After a busy period the response may be waiting unread, so let the loop poll once more.
+    this.#cancelTimeout = clock.after(timeoutMs, () => loop.defer(() => this.#timeOut()))
   }
 
-  /** What the dial answered with; the returned function gives up both. */
-  guard(cancelDial: CancelDial): CancelDial {
-    if (!this.#isOver) this.#cancelDial = cancelDial
+  /** Takes the dial's cancel function. Returns one that cancels both the dial and the timeout. */
+  attach(cancelDial: CancelDial): CancelDial {
+    if (!this.#isFinished) this.#cancelDial = cancelDial
     return () => {
-      if (this.#end()) this.#cancelDial()
+      if (this.#finish()) this.#cancelDial()
     }
   }
 
-  onOpen(end: ByteStream): void {
-    if (this.#end()) this.#handler.onOpen(end)
+  onOpen(stream: ByteStream): void {
+    if (this.#finish()) this.#handler.onOpen(stream)
   }
 
   onFailed(failure: DialFailure): void {
-    if (this.#end()) this.#handler.onFailed(failure)
+    if (this.#finish()) this.#handler.onFailed(failure)
   }
 
   #timeOut(): void {
-    if (!this.#end()) return
+    if (!this.#finish()) return
     this.#cancelDial()
     this.#handler.onFailed({ kind: 'failed', cause: 'timed-out' })
   }
 
-  #end(): boolean {
-    if (this.#isOver) return false
-    this.#isOver = true
+  #finish(): boolean {
+    if (this.#isFinished) return false
+    this.#isFinished = true
     this.#cancelTimeout()
     return true
   }

@@ -1,5 +1,5 @@
 import type { Random } from '../../../mesh/base/random.ts'
-import { BackendPicker, type Costs } from '../../routing/pick-backend.ts'
+import { HostPicker, type HostCosts } from '../../routing/host-picker.ts'
 import type { Endpoint, ListenerConfig } from '../../routing/route-table.ts'
 import type { RouteIndex } from './route-index.ts'
 
@@ -13,7 +13,7 @@ export interface LoadBalancerDeps {
 }
 
 /** What is known of tasks from how they did. */
-export interface HostStats extends Costs {
+export interface HostStats extends HostCosts {
   /** It is left alone for a while, unless there is nobody else. Absent: none ever is. */
   isEjected?(task: string): boolean
 }
@@ -22,14 +22,14 @@ export interface HostStats extends Costs {
 export class LoadBalancer {
   readonly #deps: LoadBalancerDeps
   readonly #experience: HostStats
-  readonly #picker: BackendPicker
+  readonly #picker: HostPicker
   /** Picks by port, where tasks take turns. */
   readonly #turns = new Map<number, number>()
 
   constructor(deps: LoadBalancerDeps, experience: HostStats) {
     this.#deps = deps
     this.#experience = experience
-    this.#picker = new BackendPicker(experience, deps.random)
+    this.#picker = new HostPicker(experience, deps.random)
   }
 
   /** Null when there is none that was not tried. `source`: the client's address. */

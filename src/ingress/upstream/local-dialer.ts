@@ -1,89 +1,93 @@
-import { encodeProxyHeader } from '../../wire/proxy-protocol.ts'
 import type { DialHandler } from '../../io/byte-stream.ts'
 import type { Address, Loop } from '../../io/loop.ts'
 import type { ResourceExhaustion } from '../../io/resource-exhaustion.ts'
-import type { RouteIndex } from './route-index.ts'
 import { UpstreamSocket } from '../../io/socket-stream.ts'
+import { encodeProxyHeader } from '../../wire/proxy-protocol.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { DatagramLoop } from '../udp/datagram-loop.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { TaskFlow } from '../udp/task-flow.ts'
+import type { RouteIndex } from './route-index.ts'
 
-/** A connection that wants to reach one task: the contents of an OPEN, and how long it waits. */
+/** A request to connect to one task. Except for the timeout, it is the content of an OPEN frame. */
 export interface DialRequest {
   readonly task: string
-  /** The assignment that the caller means: another one of the same task is not it. */
+  /** The task's assignment. A dial for another generation fails as `gone`. */
   readonly generation: number
   readonly targetPort: number
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
   readonly client: Address
-  /** Where the client connected to. */
+  /** The address that the client connected to. */
   readonly destination: Address
   readonly protocol?: 'udp'
-  /** Absent: three seconds. Each node keeps its own: it is no part of an OPEN. */
+  /** Defaults to `defaultConnectTimeoutMs`. It is not sent to peers. */
   readonly connectTimeoutMs?: number
 }
 
-/** Gives up a dial that is under way; later it does nothing. */
+/** Cancels a pending dial. It does nothing once the dial has a result. */
 export type CancelDial = () => void
 
+/** Applies to dials on behalf of peers, whose OPEN frames carry no timeout. */
 export const defaultConnectTimeoutMs = 3000
 
-export interface TaskDialerDeps {
+/** Dependencies of `LocalDialer`. */
+export interface LocalDialerDeps {
   readonly loop: Loop
   readonly datagrams: DatagramLoop
-  readonly flowsMost: number
+  /** The limit on concurrent UDP flows. */
+  readonly maxFlows: number
   readonly routes: RouteIndex
   readonly traffic: TrafficStatsMap
-  /** This machine has nothing left to dial with. */
-  readonly onExhausted: (of: ResourceExhaustion) => void
+  /** Called when a dial fails because this machine is out of descriptors, ports or memory. */
+  readonly onExhausted: (resource: ResourceExhaustion) => void
 }
 
-/** Dials tasks that run on this node, for its own clients and for its peers. */
-export class TaskDialer {
-  readonly #deps: TaskDialerDeps
-  #flows = 0
+/** Connects to tasks on this node, for local clients and for streams that peers open. */
+export class LocalDialer {
+  readonly #deps: LocalDialerDeps
+  #openFlows = 0
 
-  constructor(deps: TaskDialerDeps) {
+  constructor(deps: LocalDialerDeps) {
     this.#deps = deps
   }
 
+  /** Opens a TCP connection. If the task is unknown or draining, it fails before returning. */
   dial(request: DialRequest, handler: DialHandler): CancelDial {
     const { loop, routes, traffic, onExhausted } = this.#deps
-    const address = routes.target(request.task, request.generation, request.targetPort)
+    const address = routes.localAddressOf(request.task, request.generation, request.targetPort)
     if (address === null) {
       handler.onFailed({ kind: 'gone' })
       return () => {}
     }
-    const given = {
+    const options = {
       address,
       timeoutMs: request.connectTimeoutMs ?? defaultConnectTimeoutMs,
-      preface: prefaceOf(request),
+      preface: proxyHeaderOf(request),
       traffic: traffic.of(request.task),
       onExhausted,
     }
-    const end = new UpstreamSocket(loop, given, handler)
-    return () => end.cancel()
+    const socket = new UpstreamSocket(loop, options, handler)
+    return () => socket.cancel()
   }
 
-  /** Answers before it returns: UDP has nothing to wait for. */
+  /** Opens a UDP flow. It always reports the result before returning. */
   dialFlow(request: DialRequest, handler: FlowDialHandler): CancelDial {
     const { datagrams, routes } = this.#deps
-    const address = routes.target(request.task, request.generation, request.targetPort)
+    const address = routes.localAddressOf(request.task, request.generation, request.targetPort)
     if (address === null) handler.onFailed({ kind: 'gone' })
-    else if (this.#flows >= this.#deps.flowsMost)
+    else if (this.#openFlows >= this.#deps.maxFlows)
       handler.onFailed({ kind: 'failed', cause: 'overflow' })
     else {
-      this.#flows += 1
+      this.#openFlows += 1
       const traffic = this.#deps.traffic.of(request.task)
-      const onOver = (): void => void (this.#flows -= 1)
-      handler.onOpen(new TaskFlow({ datagrams, address, traffic, onOver }))
+      const onClosed = (): void => void (this.#openFlows -= 1)
+      handler.onOpen(new TaskFlow({ datagrams, address, traffic, onClosed }))
     }
     return () => {}
   }
 }
 
-function prefaceOf({ proxyProtocol, client, destination }: DialRequest): Uint8Array | null {
+function proxyHeaderOf({ proxyProtocol, client, destination }: DialRequest): Uint8Array | null {
   if (proxyProtocol === 'none') return null
   return encodeProxyHeader(proxyProtocol, { source: client, destination })
 }

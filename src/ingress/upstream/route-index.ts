@@ -34,11 +34,11 @@ export class RouteIndex {
     for (const task of this.#draining) {
       if (!this.#tasks.has(task) && this.#nodeOf(task) === undefined) this.#draining.delete(task)
     }
-    this.wake()
+    this.notifyWaiters()
   }
 
   /** Something else has changed that may open a way: everybody who waits looks again. */
-  wake(): void {
+  notifyWaiters(): void {
     const waiting = [...this.#waiting]
     this.#waiting.clear()
     for (const tell of waiting) tell()
@@ -57,12 +57,12 @@ export class RouteIndex {
   }
 
   /** Of a task of this node. */
-  drain(task: string): void {
+  markDraining(task: string): void {
     this.#draining.add(task)
   }
 
   /** Another node says it of one of its own. */
-  drainRemote(node: string, task: string): void {
+  markRemoteDraining(node: string, task: string): void {
     if (this.#nodeOf(task) === node) this.#draining.add(task)
   }
 
@@ -71,7 +71,7 @@ export class RouteIndex {
   }
 
   /** Where to dial a task; null when it is not run here, drains, or is another assignment. */
-  target(task: string, generation: number, targetPort: number): Address | null {
+  localAddressOf(task: string, generation: number, targetPort: number): Address | null {
     const local = this.#tasks.get(task)
     if (local === undefined || local.draining || this.isDraining(task)) return null
     if (local.generation !== generation) return null

@@ -218,7 +218,7 @@ test('a draining task gets no further request, and its idle connections are clos
   entrance.route({ old: task.address, other: other.address })
   assert.equal(entrance.traffic.openOf(`raw-${task.address}`), 1)
   await eventually(() => assert.ok(task.sockets.every((each) => each.closed)))
-  entrance.routes.drain('old')
+  entrance.routes.markDraining('old')
   entrance.entrance.routesChanged()
   const sent = task.requests
   for (let at = 0; at < 5; at++) {
@@ -233,7 +233,7 @@ test('a request that a draining task is answering is answered', async () => {
   const task = await RawTask.serve(entrance, () => {})
   const answer = say(entrance, get())
   await eventually(() => assert.equal(task.requests, 1))
-  entrance.routes.drain(`raw-${task.address}`)
+  entrance.routes.markDraining(`raw-${task.address}`)
   entrance.entrance.routesChanged()
   task.sockets[0]?.write(ok)
   assert.equal(statusOf(await answer), 200)
@@ -244,7 +244,7 @@ test('a request is answered by a task that left the table, and its connection is
   const task = await RawTask.serve(entrance, () => {})
   const answer = say(entrance, get())
   await eventually(() => assert.equal(task.requests, 1))
-  entrance.routes.drain(`raw-${task.address}`)
+  entrance.routes.markDraining(`raw-${task.address}`)
   entrance.entrance.routesChanged()
   await RawTask.serve(entrance)
   task.sockets[0]?.write(ok.replace('\r\n', '\r\nKeep-Alive: timeout=75\r\n'))

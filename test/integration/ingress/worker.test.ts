@@ -24,7 +24,7 @@ const host = '127.0.0.1'
 const dataOf = (estates: SharedArrayBuffer, dataPathPort = 0): WorkerData => ({
   engine: 'io_uring',
   options: { listenAddress: host, dataPathPort, isShared: false, flowsMost: 100 },
-  census: { memories: [ConnectionLimiter.memory()], own: 0, seed: 0 },
+  census: { memories: [ConnectionLimiter.allocateMemory()], own: 0, seed: 0 },
   shares: ConnectionBalancer.memory(1),
   estates,
 })

@@ -4,7 +4,7 @@ import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import { ConnectionLimiter } from '../../../src/ingress/listener/connection-limiter.ts'
 import { loopOf, type Engine } from '../../../src/io/engine.ts'
 import type { Loop } from '../../../src/io/loop.ts'
-import { placeKey, type BindAddress } from '../../../src/ingress/listener/bind-address.ts'
+import { bindKey, type BindAddress } from '../../../src/ingress/listener/bind-address.ts'
 import { IngressWorker } from '../../../src/ingress/process/ingress-worker.ts'
 import { channelsOf } from '../../../src/ingress/tls/channels-of.ts'
 import { NetDatagrams } from '../../../src/ingress/udp/net-datagrams.ts'
@@ -52,8 +52,8 @@ export class TestNode {
         channels: channelsOf(engine, loop, systemClock),
         clock,
         random: systemRandom,
-        census: new ConnectionLimiter([ConnectionLimiter.memory()], 0, 1),
-        tell: (message) => this.said.push(message),
+        limiter: new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1),
+        send: (message) => this.said.push(message),
       },
     )
     this.plane.receive({ kind: 'identity', identity })
@@ -76,8 +76,8 @@ export class TestNode {
 
   listen(places: readonly BindAddress[]): void {
     const dataPath = { protocol: 'tcp', host: this.address, port: this.dataPathPort } as const
-    const wanted = new Set(places.map(placeKey))
-    const closed = this.#places.filter((place) => !wanted.has(placeKey(place)))
+    const wanted = new Set(places.map(bindKey))
+    const closed = this.#places.filter((place) => !wanted.has(bindKey(place)))
     this.#places = places
     this.plane.receive({ kind: 'ports', closed, opened: [...places, dataPath] })
   }

@@ -119,7 +119,7 @@ test('waits for a task that is slow to read the request body', async () => {
   client.write(Buffer.alloc(bytes))
   let before = -1
   await eventually(() => {
-    node.plane.tellCounters()
+    node.plane.reportCounters()
     const counters = node.said.findLast((message) => message.kind === 'counters')
     const now = counters?.counts.ports[0]?.bytesIn ?? 0
     const hasStalled = now > 1024 && now === before

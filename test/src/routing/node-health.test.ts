@@ -6,29 +6,29 @@ import { FlapDamper, type NodeHealth } from '../../../src/routing/node-health.ts
 
 const id = nodeId('n'.repeat(25))
 
-/** One node as it is seen from another, over time. */
-class Watched {
-  readonly #trust = new FlapDamper()
+/** Drives a `FlapDamper` with the membership state of one node over time. */
+class ObservedNode {
+  readonly #damper = new FlapDamper()
   readonly #dataPath = new Map([[id, false]])
-  /** What was believed, each change of it once. */
+  /** The sequence of damped health values, without repetitions. */
   readonly changes: NodeHealth[] = []
   state: MemberState = 'alive'
   nowMs = 0
 
-  set answers(isAnswering: boolean) {
-    this.#dataPath.set(id, isAnswering)
+  set isDataPathUp(isUp: boolean) {
+    this.#dataPath.set(id, isUp)
   }
 
-  get trust(): NodeHealth {
-    return this.#trust.of(id)
+  get health(): NodeHealth {
+    return this.#damper.healthOf(id)
   }
 
-  /** Looks when it is told that something changed, and when it asked to. */
-  pass(ms: number, state: MemberState = this.state): this {
+  /** Updates the damper now, and again whenever it asks for it within `ms`. */
+  advance(ms: number, state: MemberState = this.state): this {
     this.state = state
     const untilMs = this.nowMs + ms
     for (;;) {
-      const waitMs = this.#look()
+      const waitMs = this.#update()
       if (waitMs === null || this.nowMs + waitMs > untilMs) break
       this.nowMs += waitMs
     }
@@ -36,51 +36,51 @@ class Watched {
     return this
   }
 
-  #look(): number | null {
+  #update(): number | null {
     const meta = { name: 'n', gossipAddress: '', controlAddress: '', dataPathAddress: '' }
     const member: Member = { id, state: this.state, incarnation: 1, meta, sinceMs: 0 }
-    const nothing = new Map<never, never>()
-    const others = { tasks: nothing, nodes: nothing, contacts: nothing }
+    const empty = new Map<never, never>()
+    const others = { tasks: empty, nodes: empty, contacts: empty }
     const observed = { members: new Map([[id, member]]), ...others, dataPath: this.#dataPath }
-    const waitMs = this.#trust.look(observed, this.nowMs)
-    if (this.changes.at(-1) !== this.trust) this.changes.push(this.trust)
+    const waitMs = this.#damper.update(observed, this.nowMs)
+    if (this.changes.at(-1) !== this.health) this.changes.push(this.health)
     return waitMs
   }
 }
 
-test('a suspicion that is refuted at once moves no route, one that stays does', () => {
-  const node = new Watched()
-  for (let time = 0; time < 50; time++) node.pass(900, 'alive').pass(200, 'suspect')
-  assert.deepEqual(node.changes, ['good'])
-  node.pass(400, 'suspect')
-  assert.equal(node.trust, 'doubtful')
+test('ignores a suspicion that is refuted quickly, and degrades on a lasting one', () => {
+  const node = new ObservedNode()
+  for (let time = 0; time < 50; time++) node.advance(900, 'alive').advance(200, 'suspect')
+  assert.deepEqual(node.changes, ['healthy'])
+  node.advance(400, 'suspect')
+  assert.equal(node.health, 'degraded')
 })
 
-test('a death counts at once, unless the data path answers', () => {
-  const node = new Watched()
-  node.pass(1000).pass(0, 'suspect').pass(0, 'dead')
-  assert.equal(node.trust, 'gone')
-  node.answers = true
-  node.pass(0)
-  assert.equal(node.trust, 'doubtful')
+test('marks a dead node down at once, or degraded if its data path responds', () => {
+  const node = new ObservedNode()
+  node.advance(1000).advance(0, 'suspect').advance(0, 'dead')
+  assert.equal(node.health, 'down')
+  node.isDataPathUp = true
+  node.advance(0)
+  assert.equal(node.health, 'degraded')
 })
 
-test('who comes back from the dead is a last resort first, and as good as others after a while', () => {
-  const node = new Watched()
-  node.pass(1000).pass(5000, 'dead').pass(100, 'alive')
-  assert.equal(node.trust, 'doubtful')
-  node.pass(3000)
-  assert.equal(node.trust, 'good')
+test('keeps a recovered node degraded for the hold time', () => {
+  const node = new ObservedNode()
+  node.advance(1000).advance(5000, 'dead').advance(100, 'alive')
+  assert.equal(node.health, 'degraded')
+  node.advance(3000)
+  assert.equal(node.health, 'healthy')
 })
 
-test('the more a node flaps, the longer it must be well, and a long peace is the end of it', () => {
-  const node = new Watched()
-  node.pass(1000)
-  for (let time = 0; time < 100; time++) node.pass(3000, 'dead').pass(3000, 'alive')
-  const swings = node.changes.filter((trust) => trust === 'good').length
-  assert.ok(swings <= 3, `${swings} times as good as others in ten minutes`)
-  node.pass(40_000)
-  assert.equal(node.trust, 'good')
-  node.pass(70_000).pass(0).pass(1000, 'dead').pass(3000, 'alive')
-  assert.equal(node.trust, 'good', 'its past is forgiven')
+test('extends the hold time with each flap, and resets it after a stable period', () => {
+  const node = new ObservedNode()
+  node.advance(1000)
+  for (let time = 0; time < 100; time++) node.advance(3000, 'dead').advance(3000, 'alive')
+  const recoveries = node.changes.filter((health) => health === 'healthy').length
+  assert.ok(recoveries <= 3, `${recoveries} recoveries in ten minutes`)
+  node.advance(40_000)
+  assert.equal(node.health, 'healthy')
+  node.advance(70_000).advance(0).advance(1000, 'dead').advance(3000, 'alive')
+  assert.equal(node.health, 'healthy', 'the flap count was reset')
 })

@@ -1,110 +1,110 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { OutlierDetector, isTaskError } from '../../../src/routing/outlier-detector.ts'
+import { OutlierDetector, isServerError } from '../../../src/routing/outlier-detector.ts'
 import { PeakEwma } from '../../../src/routing/peak-ewma.ts'
 import { RetryBudget } from '../../../src/routing/retry-budget.ts'
 
-test('three failures in a row eject, two and a success do not', () => {
-  const ejection = new OutlierDetector()
+test('ejects after three consecutive losses, and a success resets the count', () => {
+  const detector = new OutlierDetector()
   for (let at = 0; at < 5; at++) {
-    assert.equal(ejection.failed(0, 'loss'), false)
-    assert.equal(ejection.failed(0, 'loss'), false)
-    ejection.succeeded()
+    assert.equal(detector.recordFailure(0, 'loss'), false)
+    assert.equal(detector.recordFailure(0, 'loss'), false)
+    detector.recordSuccess()
   }
-  assert.equal(ejection.isOpenAt(0), true)
+  assert.equal(detector.isAvailable(0), true)
   assert.deepEqual(
-    [1, 2, 3].map(() => ejection.failed(0, 'loss')),
+    [1, 2, 3].map(() => detector.recordFailure(0, 'loss')),
     [false, false, true],
   )
-  assert.equal(ejection.isOpenAt(999), false)
+  assert.equal(detector.isAvailable(999), false)
 })
 
-test('an answer that is an error is a failure, of which it takes more', () => {
-  const ejection = new OutlierDetector()
-  const outcomes = Array.from({ length: 5 }, () => ejection.failed(0, 'error'))
+test('ejects after five consecutive server errors', () => {
+  const detector = new OutlierDetector()
+  const outcomes = Array.from({ length: 5 }, () => detector.recordFailure(0, 'error'))
   assert.deepEqual(outcomes, [false, false, false, false, true])
-  assert.equal(ejection.isOpenAt(999), false)
+  assert.equal(detector.isAvailable(999), false)
   const statuses = [200, 404, 429, 500, 501, 502, 503, 504, 505]
-  assert.deepEqual(statuses.filter(isTaskError), [500, 502, 503, 504])
+  assert.deepEqual(statuses.filter(isServerError), [500, 502, 503, 504])
 })
 
-test('one refusal ejects at once, and those already on their way do not add to it', () => {
-  const ejection = new OutlierDetector()
-  assert.equal(ejection.failed(0, 'refusal'), true)
-  assert.equal(ejection.failed(1, 'refusal'), false)
-  assert.equal(ejection.failed(2, 'refusal'), false)
-  assert.equal(ejection.isOpenAt(1000), true)
+test('ejects on one refusal, and in-flight failures do not extend the ejection', () => {
+  const detector = new OutlierDetector()
+  assert.equal(detector.recordFailure(0, 'refusal'), true)
+  assert.equal(detector.recordFailure(1, 'refusal'), false)
+  assert.equal(detector.recordFailure(2, 'refusal'), false)
+  assert.equal(detector.isAvailable(1000), true)
 })
 
-test('after its time one request tries; what becomes of it counts for all', () => {
-  const ejection = new OutlierDetector()
-  ejection.failed(0, 'refusal')
-  assert.equal(ejection.isOpenAt(1000), true)
-  ejection.asked()
-  assert.equal(ejection.isOpenAt(1000), false, 'one is enough')
-  assert.equal(ejection.failed(1000, 'loss'), true)
-  assert.equal(ejection.isOpenAt(2999), false, 'for twice as long')
-  assert.equal(ejection.isOpenAt(3000), true)
-  ejection.asked()
-  ejection.succeeded()
-  assert.equal(ejection.isOpenAt(3000), true)
-  ejection.asked()
-  assert.equal(ejection.isOpenAt(3000), true)
+test('allows one probe after the ejection time and applies its result', () => {
+  const detector = new OutlierDetector()
+  detector.recordFailure(0, 'refusal')
+  assert.equal(detector.isAvailable(1000), true)
+  detector.recordAttempt()
+  assert.equal(detector.isAvailable(1000), false, 'only one probe runs at a time')
+  assert.equal(detector.recordFailure(1000, 'loss'), true)
+  assert.equal(detector.isAvailable(2999), false, 'the second ejection lasts twice as long')
+  assert.equal(detector.isAvailable(3000), true)
+  detector.recordAttempt()
+  detector.recordSuccess()
+  assert.equal(detector.isAvailable(3000), true)
+  detector.recordAttempt()
+  assert.equal(detector.isAvailable(3000), true)
 })
 
-test('a probe whose client went away lets the next one try', () => {
-  const ejection = new OutlierDetector()
-  ejection.failed(0, 'refusal')
-  ejection.asked()
-  ejection.abandoned()
-  assert.equal(ejection.isOpenAt(1000), true)
+test('allows another probe after a cancelled one', () => {
+  const detector = new OutlierDetector()
+  detector.recordFailure(0, 'refusal')
+  detector.recordAttempt()
+  detector.recordCancel()
+  assert.equal(detector.isAvailable(1000), true)
 })
 
-test('ejections get longer, up to half a minute', () => {
-  const ejection = new OutlierDetector()
+test('doubles the ejection time up to 30 s', () => {
+  const detector = new OutlierDetector()
   let nowMs = 0
   const lengthsMs: number[] = []
   for (let at = 0; at < 8; at++) {
-    ejection.failed(nowMs, 'refusal')
+    detector.recordFailure(nowMs, 'refusal')
     const fromMs = nowMs
-    while (!ejection.isOpenAt(nowMs)) nowMs += 500
+    while (!detector.isAvailable(nowMs)) nowMs += 500
     lengthsMs.push(nowMs - fromMs)
   }
   assert.deepEqual(lengthsMs, [1000, 2000, 4000, 8000, 16_000, 30_000, 30_000, 30_000])
 })
 
-test('a slow answer counts in full, quick ones pull the figure down, and it fades', () => {
+test('rises to a peak at once, falls with fast responses, and decays when idle', () => {
   const latency = new PeakEwma()
-  assert.equal(latency.at(0), 0)
+  assert.equal(latency.estimateMs(0), 0)
   latency.observe(10, 0)
   latency.observe(500, 100)
-  assert.equal(latency.at(100), 500)
+  assert.equal(latency.estimateMs(100), 500)
   latency.observe(10, 200)
-  assert.ok(latency.at(200) < 500 && latency.at(200) > 400)
+  assert.ok(latency.estimateMs(200) < 500 && latency.estimateMs(200) > 400)
   for (let nowMs = 300; nowMs < 60_000; nowMs += 100) latency.observe(10, nowMs)
-  assert.ok(Math.abs(latency.at(60_000) - 10) < 1)
-  assert.ok(latency.at(90_000) < 1)
+  assert.ok(Math.abs(latency.estimateMs(60_000) - 10) < 1)
+  assert.ok(latency.estimateMs(90_000) < 1)
 })
 
-test('a quick error makes no task quicker, a slow one makes it slower', () => {
+test('ignores the latency of a fast error and counts that of a slow one', () => {
   const latency = new PeakEwma()
   latency.observe(40, 0)
   for (let at = 0; at < 100; at++) latency.observeError(1, 0)
-  assert.equal(latency.at(0), 40)
+  assert.equal(latency.estimateMs(0), 40)
   latency.observeError(500, 0)
-  assert.equal(latency.at(0), 500)
+  assert.equal(latency.estimateMs(0), 500)
 })
 
-test('a fifth of all requests may be sent twice, and a few more where there are not many', () => {
+test('allows a burst, then retries for a fifth of the requests plus ten a second', () => {
   const budget = new RetryBudget()
-  let taken = 0
-  while (budget.take(0)) taken += 1
-  assert.equal(taken, 100, 'a burst')
-  for (let at = 0; at < 50; at++) budget.requested()
-  taken = 0
-  while (budget.take(0)) taken += 1
-  assert.ok(taken >= 9 && taken <= 10, `${taken}`)
-  taken = 0
-  while (budget.take(2000)) taken += 1
-  assert.ok(taken >= 20 && taken <= 21, `${taken}`)
+  let retries = 0
+  while (budget.tryRetry(0)) retries += 1
+  assert.equal(retries, 100, 'the initial burst')
+  for (let at = 0; at < 50; at++) budget.recordRequest()
+  retries = 0
+  while (budget.tryRetry(0)) retries += 1
+  assert.ok(retries >= 9 && retries <= 10, `${retries}`)
+  retries = 0
+  while (budget.tryRetry(2000)) retries += 1
+  assert.ok(retries >= 20 && retries <= 21, `${retries}`)
 })

@@ -1,8 +1,8 @@
 import type { Framing } from './framing.ts'
 import { empty } from './empty.ts'
-import { field } from './known-headers.ts'
+import { field } from '../known-headers.ts'
 import { HeadParser } from './head-parser.ts'
-import { cr, hexValue, isTextByte, lf, semicolon } from './char-classes.ts'
+import { cr, hexValue, isTextByte, lf, semicolon } from '../char-classes.ts'
 
 /** What is kept of a chunked body on its way. */
 export interface BodyForm {

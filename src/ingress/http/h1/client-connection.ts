@@ -1,9 +1,10 @@
+type AllOptions = import('../../../routing/route-table.ts').ListenerConfig['options']
 import type { CloseCause, Slab } from '../../../io/loop.ts'
 import type { ByteStream, StreamHandler } from '../../../io/byte-stream.ts'
 import { BidirectionalCopy } from '../../../io/bidirectional-copy.ts'
 import type { Indexed } from '../../../io/indexed-set.ts'
 import type { DownstreamSocket } from '../../../io/socket-stream.ts'
-import type { ListenerConfig, ListenerOptions } from '../../../routing/route-table.ts'
+import type { ListenerConfig } from '../../../routing/route-table.ts'
 import type { FailureKind } from '../../../wire/ingress-counts.ts'
 import { AccessLogEntry } from '../access-log-entry.ts'
 import { askerOf } from '../client-address.ts'
@@ -20,12 +21,12 @@ import {
   type LocalReply,
 } from '../local-reply.ts'
 import { Persistence } from './keep-alive.ts'
-import type { RequestHead } from './request-head.ts'
+import type { RequestHead } from './request-parser.ts'
 import { RequestReader } from './request-reader.ts'
-import type { ResponseHead } from './response-head.ts'
+import type { ResponseHead } from './response-parser.ts'
 import { refusalOf } from './request-rules.ts'
-import { rewriteRequest, type Hop } from './rewrite-request.ts'
-import type { ClientSide } from './rewrite-response.ts'
+import { rewriteRequest, type Hop } from './request-encoder.ts'
+import type { ClientSide } from './response-encoder.ts'
 import type { BufferSlice } from './upstream-connection.ts'
 import { exchangeWaitMs, idleWaitMs, joinedWaitMs, lingerDeadlineMs, looks } from '../timeouts.ts'
 
@@ -405,7 +406,7 @@ export class ClientConnection implements StreamHandler, ExchangeHost, Indexed {
     if (this.#phase === 'lingering') this.deadlineMs = lingerDeadlineMs(this.#startedMs, nowMs)
   }
 
-  #waitMs(options: ListenerOptions): number {
+  #waitMs(options: AllOptions): number {
     if (this.#phase === 'discarding') return options.bodyTimeoutMs
     if (this.#phase === 'joined') return joinedWaitMs(options) / looks
     if (this.#phase === 'exchange') return exchangeWaitMs(options, this.#exchange.waitsFor) / looks

@@ -1,8 +1,8 @@
 import { empty } from './empty.ts'
-import { field } from './known-headers.ts'
+import { field } from '../known-headers.ts'
 import type { HeadParser } from './head-parser.ts'
 import { ListCursor } from './list-cursor.ts'
-import { ascii, foldedByte } from './char-classes.ts'
+import { ascii, foldedByte } from '../char-classes.ts'
 
 const closeWord = ascii('close')
 const keepAliveWord = ascii('keep-alive')

@@ -1,6 +1,6 @@
-import { field } from './known-headers.ts'
+import { field } from '../known-headers.ts'
 import type { HeadParser } from './head-parser.ts'
-import { ascii, comma, isBlank, isTokenByte } from './char-classes.ts'
+import { ascii, comma, isBlank, isTokenByte } from '../char-classes.ts'
 
 /**
  * How a message's body ends: decided once, from its head, and by one rule alone. Whatever could be

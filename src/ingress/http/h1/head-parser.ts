@@ -1,4 +1,4 @@
-import { fieldCode } from './known-headers.ts'
+import { fieldCode } from '../known-headers.ts'
 import {
   colon,
   cr,
@@ -10,7 +10,7 @@ import {
   skipPrintable,
   space,
   wordsOf,
-} from './char-classes.ts'
+} from '../char-classes.ts'
 
 /** `wrong` and `too-large` are final. */
 export type HeadProgress = 'more' | 'whole' | 'wrong' | 'too-large'

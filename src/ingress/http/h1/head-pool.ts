@@ -1,7 +1,7 @@
 import type { ByteBuffer } from '../../../io/byte-buffer.ts'
 import { SavedHead } from './saved-head.ts'
-import { RequestHead } from './request-head.ts'
-import { ResponseHead } from './response-head.ts'
+import { RequestHead } from './request-parser.ts'
+import { ResponseHead } from './response-parser.ts'
 import { ObjectPool } from '../../../io/object-pool.ts'
 
 /** The heads of all connections of a port. */

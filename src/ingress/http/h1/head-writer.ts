@@ -2,7 +2,7 @@ import { assert } from '../../../../mesh/base/assert.ts'
 import { copyBytes } from '../../../wire/copy-bytes.ts'
 import type { ByteBuffer } from '../../../io/byte-buffer.ts'
 import type { HeadParser } from './head-parser.ts'
-import { colon, comma, cr, lf, space } from './char-classes.ts'
+import { colon, comma, cr, lf, space } from '../char-classes.ts'
 
 /** The largest head that is read, and all that is added to one. */
 const scratchBytes = 160 * 1024

@@ -1,8 +1,8 @@
 import type { BodyReader } from './body-reader.ts'
 import { closeField } from '../local-reply.ts'
-import type { RequestHead } from './request-head.ts'
-import type { ResponseHead } from './response-head.ts'
-import type { ClientSide } from './rewrite-response.ts'
+import type { RequestHead } from './request-parser.ts'
+import type { ResponseHead } from './response-parser.ts'
+import type { ClientSide } from './response-encoder.ts'
 
 /** Whether a client's connection outlives the present answer, by all that was said so far. */
 export class Persistence implements ClientSide {

@@ -1,5 +1,5 @@
 import type { HeadParser } from './head-parser.ts'
-import { comma, isBlank, isTokenByte, skip } from './char-classes.ts'
+import { comma, isBlank, isTokenByte, skip } from '../char-classes.ts'
 
 /** Walks over the members of a field that is a list; empty ones are skipped. Reused. */
 export class ListCursor {

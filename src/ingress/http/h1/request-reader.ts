@@ -2,7 +2,7 @@ import type { Loop } from '../../../io/loop.ts'
 import type { HeadProgress } from './head-parser.ts'
 import { HeadBuffer } from './head-buffer.ts'
 import type { HeadPool } from './head-pool.ts'
-import type { RequestHead } from './request-head.ts'
+import type { RequestHead } from './request-parser.ts'
 import type { BufferSlice } from './upstream-connection.ts'
 
 /** The head of a client's next request, as it comes. Has memory only while there is one. */

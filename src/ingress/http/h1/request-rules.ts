@@ -1,14 +1,15 @@
-import type { ListenerOptions } from '../../../routing/route-table.ts'
-import { field } from './known-headers.ts'
-import { isTokenByte } from './char-classes.ts'
+type AllOptions = import('../../../routing/route-table.ts').ListenerConfig['options']
+
+import { field } from '../known-headers.ts'
+import { isTokenByte } from '../char-classes.ts'
 import { verdicts, type LocalReply } from '../local-reply.ts'
-import type { RequestHead } from './request-head.ts'
+import type { RequestHead } from './request-parser.ts'
 
 /** What to answer to a valid request that goes no further; null when it does. */
 export function refusalOf(
   head: RequestHead,
   via: Uint8Array,
-  { maxBodyBytes }: ListenerOptions,
+  { maxBodyBytes }: AllOptions,
 ): LocalReply | null {
   if (isLoop(head, via)) return verdicts.loop
   if (head.maxForwards === 0) return verdicts.lastHop

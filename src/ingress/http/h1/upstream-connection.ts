@@ -4,7 +4,7 @@ import { BodyReader, type BodyForm } from './body-reader.ts'
 import { HeadBuffer } from './head-buffer.ts'
 import { MessageWriter } from './message-writer.ts'
 import type { HeadPool } from './head-pool.ts'
-import type { ResponseHead } from './response-head.ts'
+import type { ResponseHead } from './response-parser.ts'
 
 /** Bytes of a slab, which belong to whoever holds them. */
 export interface BufferSlice {

@@ -154,7 +154,7 @@ test('while nobody takes them, lines are kept up to a bound, and the rest is cou
     batches.map(({ lines, dropped }) => [lines.length, dropped]),
     [[250, 3000]],
   )
-  for (let at = 0; at < 8; at++) log.taken()
+  for (let at = 0; at < 8; at++) log.acknowledge()
   const lines = batches.reduce((sum, batch) => sum + batch.lines.length, 0)
   const dropped = batches.reduce((sum, batch) => sum + batch.dropped, 0)
   assert.deepEqual([lines, dropped, batches.length], [2000, 3000, 8])

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { probeRing } from '../../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
-import { garbagePerRequest } from '../garbage.ts'
+import { garbagePerRequest } from '../request-allocations.ts'
 import { get, ok } from './raw-task.ts'
 import { TestEntrance } from './test-listener.ts'
 

@@ -78,8 +78,8 @@ test('whatever clients and tasks do to each other, nothing breaks and nothing is
     assert.equal(port.counters.inFlight, 0)
     for (const backend of port.backends) assert.equal(backend.counters.inFlight, 0)
     assert.ok(port.counters.requests > 100)
-    entrance.routes.drain('a')
-    entrance.routes.drain('b')
+    entrance.routes.markDraining('a')
+    entrance.routes.markDraining('b')
     entrance.entrance.routesChanged()
     await eventually(() => {
       assert.equal(entrance.traffic.openOf('a') + entrance.traffic.openOf('b'), 0)

@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net'
 import type { Clock } from '../../../../mesh/base/clock.ts'
 import { nodeId } from '../../../../mesh/base/ids.ts'
-import { TaskDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
+import { LocalDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
 import { AccessLog, type AccessLine } from '../../../../src/ingress/http/access-log.ts'
 import { HttpConnectionManager } from '../../../../src/ingress/http/http-connection-manager.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
@@ -42,12 +42,12 @@ export class TestEntrance {
     const { loop, routes } = this
     this.#accessLog = new AccessLog(clock, ({ lines }) => {
       this.told.push(...lines)
-      setImmediate(() => this.#accessLog.taken())
+      setImmediate(() => this.#accessLog.acknowledge())
     })
-    const dialer = new TaskDialer({
+    const dialer = new LocalDialer({
       loop,
       datagrams: new NetDatagrams(loop),
-      flowsMost: 0,
+      maxFlows: 0,
       routes,
       traffic: this.traffic,
       onExhausted: () => {},

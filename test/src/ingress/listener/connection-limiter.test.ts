@@ -14,29 +14,29 @@ const from = (source: string, port = 80, protocol: 'tcp' | 'udp' = 'tcp'): Clien
 
 /** One census a thread, over the same memories. */
 function threads(count: number): ConnectionLimiter[] {
-  const memories = Array.from({ length: count }, () => ConnectionLimiter.memory())
+  const memories = Array.from({ length: count }, () => ConnectionLimiter.allocateMemory())
   return memories.map((_, own) => new ConnectionLimiter(memories, own, 7))
 }
 
 test('a port is counted over all threads, and whoever leaves makes room', () => {
   const [one, two] = threads(2) as [ConnectionLimiter, ConnectionLimiter]
   const limits = { ...unlimited, maxConnections: 2 }
-  assert.equal(one.enter(from('192.0.2.1'), limits), true)
-  assert.equal(two.enter(from('192.0.2.2'), limits), true)
-  assert.equal(one.enter(from('192.0.2.3'), limits), false)
-  assert.equal(two.enter(from('192.0.2.3', 81), limits), true)
-  assert.equal(two.enter(from('192.0.2.3', 80, 'udp'), limits), true)
-  two.leave(from('192.0.2.2'))
-  assert.equal(one.enter(from('192.0.2.3'), limits), true)
+  assert.equal(one.tryAcquire(from('192.0.2.1'), limits), true)
+  assert.equal(two.tryAcquire(from('192.0.2.2'), limits), true)
+  assert.equal(one.tryAcquire(from('192.0.2.3'), limits), false)
+  assert.equal(two.tryAcquire(from('192.0.2.3', 81), limits), true)
+  assert.equal(two.tryAcquire(from('192.0.2.3', 80, 'udp'), limits), true)
+  two.release(from('192.0.2.2'))
+  assert.equal(one.tryAcquire(from('192.0.2.3'), limits), true)
 })
 
 test('a source is counted by itself, over all threads and per port', () => {
   const [one, two] = threads(2) as [ConnectionLimiter, ConnectionLimiter]
   const limits = { ...unlimited, maxConnectionsPerSource: 2 }
-  for (const each of [one, two]) assert.equal(each.enter(from('192.0.2.1'), limits), true)
-  assert.equal(one.enter(from('192.0.2.1'), limits), false)
-  assert.equal(two.enter(from('192.0.2.1', 81), limits), true)
-  assert.equal(two.enter(from('2001:db8::1'), limits), true)
+  for (const each of [one, two]) assert.equal(each.tryAcquire(from('192.0.2.1'), limits), true)
+  assert.equal(one.tryAcquire(from('192.0.2.1'), limits), false)
+  assert.equal(two.tryAcquire(from('192.0.2.1', 81), limits), true)
+  assert.equal(two.tryAcquire(from('2001:db8::1'), limits), true)
 })
 
 test('among ten thousand sources none is mistaken for a greedy one', () => {
@@ -44,7 +44,7 @@ test('among ten thousand sources none is mistaken for a greedy one', () => {
   const limits = { ...unlimited, maxConnectionsPerSource: 4 }
   let refused = 0
   for (let at = 0; at < 10_000; at++) {
-    if (!census.enter(from(`10.0.${at >> 8}.${at & 255}`), limits)) refused += 1
+    if (!census.tryAcquire(from(`10.0.${at >> 8}.${at & 255}`), limits)) refused += 1
   }
   assert.equal(refused, 0)
 })
@@ -53,30 +53,30 @@ test('everybody in and out again leaves nothing behind', () => {
   const [census] = threads(1) as [ConnectionLimiter]
   const one = { maxConnections: 1, maxConnectionsPerSource: 1 }
   for (let at = 0; at < 5000; at++) {
-    assert.equal(census.enter(from(`10.1.${at >> 8}.${at & 255}`), one), true)
-    census.leave(from(`10.1.${at >> 8}.${at & 255}`))
+    assert.equal(census.tryAcquire(from(`10.1.${at >> 8}.${at & 255}`), one), true)
+    census.release(from(`10.1.${at >> 8}.${at & 255}`))
   }
 })
 
 test('what a dead thread had counted is gone once its memory is wiped', () => {
-  const memories = [ConnectionLimiter.memory(), ConnectionLimiter.memory()] as const
+  const memories = [ConnectionLimiter.allocateMemory(), ConnectionLimiter.allocateMemory()] as const
   const limits = { ...unlimited, maxConnections: 1 }
-  assert.equal(new ConnectionLimiter(memories, 0, 7).enter(from('192.0.2.1'), limits), true)
+  assert.equal(new ConnectionLimiter(memories, 0, 7).tryAcquire(from('192.0.2.1'), limits), true)
   const other = new ConnectionLimiter(memories, 1, 7)
-  assert.equal(other.enter(from('192.0.2.2'), limits), false)
+  assert.equal(other.tryAcquire(from('192.0.2.2'), limits), false)
   new Int32Array(memories[0]).fill(0)
-  assert.equal(other.enter(from('192.0.2.2'), limits), true)
+  assert.equal(other.tryAcquire(from('192.0.2.2'), limits), true)
 })
 
 for (const protocol of ['tcp', 'udp'] as const) {
   test(`counts all addresses of an IPv6 /64 as one ${protocol} source`, () => {
     const [one, two] = threads(2) as [ConnectionLimiter, ConnectionLimiter]
     const limits = { ...unlimited, maxConnectionsPerSource: 2 }
-    assert.equal(one.enter(from('2001:db8::1', 80, protocol), limits), true)
-    assert.equal(two.enter(from('2001:DB8:0:0:a:b:c:d', 80, protocol), limits), true)
-    assert.equal(one.enter(from('2001:db8::3', 80, protocol), limits), false)
-    assert.equal(one.enter(from('2001:db8:0:1::1', 80, protocol), limits), true)
-    one.leave(from('2001:db8::1', 80, protocol))
-    assert.equal(one.enter(from('2001:db8::3', 80, protocol), limits), true)
+    assert.equal(one.tryAcquire(from('2001:db8::1', 80, protocol), limits), true)
+    assert.equal(two.tryAcquire(from('2001:DB8:0:0:a:b:c:d', 80, protocol), limits), true)
+    assert.equal(one.tryAcquire(from('2001:db8::3', 80, protocol), limits), false)
+    assert.equal(one.tryAcquire(from('2001:db8:0:1::1', 80, protocol), limits), true)
+    one.release(from('2001:db8::1', 80, protocol))
+    assert.equal(one.tryAcquire(from('2001:db8::3', 80, protocol), limits), true)
   })
 }

@@ -5,11 +5,11 @@ import { silentLog, type LogFields } from '../../../../mesh/base/log.ts'
 import type { ControlServer } from '../../../../src/ingress/process/control-server.ts'
 import type { WorkerEvents } from '../../../../src/ingress/process/worker-pool.ts'
 import { aloneLimitMs, IngressMain } from '../../../../src/ingress/process/ingress-main.ts'
-import { portName, type BindAddress } from '../../../../src/ingress/listener/bind-address.ts'
+import { formatPort, type BindAddress } from '../../../../src/ingress/listener/bind-address.ts'
 import type { BindProbe } from '../../../../src/ingress/listener/bind-manager.ts'
 import type { ToWorker } from '../../../../src/ingress/process/worker-message.ts'
 import { defaultIngressOptions } from '../../../../src/model/labels/ingress-options.ts'
-import { changeOf } from '../../../../src/routing/route-delta.ts'
+import { diffRoutes } from '../../../../src/routing/route-delta.ts'
 import type { ListenerConfig } from '../../../../src/routing/route-table.ts'
 import type { FromIngress, BindState } from '../../../../src/wire/ingress-message.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
@@ -31,7 +31,7 @@ let taken: Set<number>
 let takenCode: string
 let probes = 0
 
-const tryPlace: BindProbe = (place, { onFree, onTaken }) => {
+const tryPlace: BindProbe = (place, { onFree, onFailed: onTaken }) => {
   probes += 1
   return clock.after(0, () => {
     if (taken.has(place.port)) onTaken(takenCode)
@@ -123,7 +123,7 @@ function places(): { listening: string[]; dataPath: boolean } {
   return { listening, dataPath: listening.length < open.size }
 }
 
-const nameOf = (place: BindAddress): string => `${place.host} ${portName(place)}`
+const nameOf = (place: BindAddress): string => `${place.host} ${formatPort(place)}`
 
 /** One service on these ports. */
 function publish(...listeners: Partial<ListenerConfig>[]): void {
@@ -182,7 +182,7 @@ test('workers hear what has changed, and one that comes later the whole table', 
   const before = tableOf(self, { port: 80 })
   const after = tableOf(self, { port: 81 })
   ingress.receive({ kind: 'routes', table: before })
-  const message = { kind: 'routes-changed', change: changeOf(before, after) } as const
+  const message = { kind: 'routes-changed', change: diffRoutes(before, after) } as const
   ingress.receive(message)
   assert.deepEqual(places().listening, ['127.0.0.1 81'])
   assert.ok(heard.includes(message))

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { nodeId } from '../../../../mesh/base/ids.ts'
 import type { PeerIdentity } from '../../../../mesh/identity/verify-peer.ts'
 import type { Loop } from '../../../../src/io/loop.ts'
-import { TaskDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
+import { LocalDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
 import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
 import type { ChannelHandler, SecureChannel } from '../../../../src/ingress/tls/secure-channel.ts'
 import { PeerStatsMap, TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
@@ -67,9 +67,9 @@ beforeEach(() => {
     traffic,
     peers: new PeerStatsMap(),
     windows: WindowPool.ofWorker(),
-    dialer: new TaskDialer({
+    dialer: new LocalDialer({
       ...{ loop, datagrams: new NetDatagrams(loop), routes, traffic, onExhausted },
-      flowsMost: 0,
+      maxFlows: 0,
     }),
     onListening: () => {},
     onListenFailed: () => {},

@@ -78,7 +78,7 @@ beforeEach(() => {
   }
   const load = new ActiveConnections()
   const picker = new LoadBalancer({ routes, dialer, random: new SeededRandom(1) }, load)
-  const census = new ConnectionLimiter([ConnectionLimiter.memory()], 0, 1)
+  const census = new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1)
   const deps = { routes, clock, ports, load, picker, census, dialer, flowsMost: 8192 }
   entrance = new UdpListener(port, deps)
 })

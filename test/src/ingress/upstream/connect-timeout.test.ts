@@ -33,7 +33,7 @@ beforeEach(() => {
   const loop = { defer: (action: () => void) => void (endTurn = action) }
   endTurn = () => {}
   guard = new ConnectTimeout(handler, { clock, loop }, 3000)
-  cancel = guard.guard(() => (cancels += 1))
+  cancel = guard.attach(() => (cancels += 1))
 })
 
 test('a dial that nobody answers fails in time, and is given up', () => {

@@ -1,10 +1,10 @@
 import { isAuthority } from '../authority.ts'
 import { ConnectionOptions } from './connection-options.ts'
-import { field } from './known-headers.ts'
+import { field } from '../known-headers.ts'
 import { statedFraming, type Framing } from './framing.ts'
 import { HeadParser, type HeadProgress } from './head-parser.ts'
 import { ListCursor } from './list-cursor.ts'
-import { ascii, isTargetByte, isTokenByte, slash, space } from './char-classes.ts'
+import { ascii, isTargetByte, isTokenByte, slash, space } from '../char-classes.ts'
 
 /** 0 while nothing is wrong; else the status to answer with. */
 export type HeadProblem = 0 | 400 | 414 | 417 | 431 | 501 | 505

@@ -2,12 +2,12 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
 import { afterEach, beforeEach, test } from 'node:test'
-import { TestCluster } from '../../mesh/identity/test-cluster.ts'
-import { eventually } from '../../support/eventually.ts'
-import { testFlowsMost, type TestNode } from './test-node.ts'
-import { endpointOf, taskAt, type TableFacts } from './test-routes.ts'
-import { closeUdp, TestTasks, UdpClient } from './test-tasks.ts'
-import { openTwoNodes } from './two-nodes.ts'
+import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
+import { eventually } from '../../../support/eventually.ts'
+import { testFlowsMost, type TestNode } from '../test-node.ts'
+import { endpointOf, taskAt, type TableFacts } from '../test-routes.ts'
+import { closeUdp, TestTasks, UdpClient } from '../test-tasks.ts'
+import { openTwoNodes } from '../two-nodes.ts'
 
 const cluster = new TestCluster()
 const addresses = ['127.0.50.11', '127.0.50.12'] as const

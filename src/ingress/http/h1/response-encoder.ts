@@ -1,8 +1,8 @@
 import type { ByteBuffer } from '../../../io/byte-buffer.ts'
-import { field } from './known-headers.ts'
+import { field } from '../known-headers.ts'
 import type { HeadWriter } from './head-writer.ts'
-import { ascii, space } from './char-classes.ts'
-import type { ResponseHead } from './response-head.ts'
+import { ascii, space } from '../char-classes.ts'
+import type { ResponseHead } from './response-parser.ts'
 
 /** What becomes of the client's connection after the answer. */
 export interface ClientSide {

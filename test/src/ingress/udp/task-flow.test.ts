@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { flowLimit } from '../../../../src/ingress/udp/flow-limit.ts'
+import { flowLimit } from '../../../../src/ingress/udp/task-flow.ts'
 
 test('flows take at most half of the descriptors, whatever the number of workers', () => {
   assert.equal(flowLimit(1, 1024), 512)

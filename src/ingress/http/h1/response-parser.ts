@@ -1,9 +1,9 @@
 import { ConnectionOptions } from './connection-options.ts'
-import { field } from './known-headers.ts'
+import { field } from '../known-headers.ts'
 import { statedFraming, type Framing } from './framing.ts'
 import { HeadParser, type HeadProgress } from './head-parser.ts'
 import { ListCursor } from './list-cursor.ts'
-import { ascii, isTokenByte, space } from './char-classes.ts'
+import { ascii, isTokenByte, space } from '../char-classes.ts'
 
 const version11 = ascii('http/1.1 ')
 const version10 = ascii('http/1.0 ')

@@ -1,14 +1,15 @@
-import type { ListenerConfig, ListenerOptions } from '../../routing/route-table.ts'
-import type { ConnectionLimiter, ClientKey } from './connection-limiter.ts'
+type AllOptions = import('../../routing/route-table.ts').ListenerConfig['options']
+import type { ListenerConfig } from '../../routing/route-table.ts'
+import type { ConnectionLimiter, ClientKey } from '../listener/connection-limiter.ts'
 import { HttpConnectionManager } from '../http/http-connection-manager.ts'
 import type { HttpDeps, HttpPort } from '../http/http-port.ts'
 import { IdleTimeout } from '../../io/idle-timeout.ts'
 import type { Conn, ConnectionHandler } from '../../io/loop.ts'
-import { ProxyProtocolReader } from './proxy-protocol-reader.ts'
-import { Relay, type RelayDeps } from '../tcp/relay.ts'
+import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
+import { Relay, type RelayDeps } from './relay.ts'
 import { DownstreamSocket } from '../../io/socket-stream.ts'
 import { entryIdOf, type TrafficStatsMap } from '../stats/traffic-stats.ts'
-import { TrustedProxies } from './trusted-proxies.ts'
+import { TrustedProxies } from '../listener/trusted-proxies.ts'
 
 export interface TcpListenerDeps extends RelayDeps, HttpDeps {
   readonly census: ConnectionLimiter
@@ -26,11 +27,11 @@ export class TcpListener {
   readonly #greetings = new Set<ProxyProtocolReader>()
   /** Made for the first client of a port that speaks HTTP. */
   #http: HttpConnectionManager | null = null
-  #options: ListenerOptions | null = null
+  #options: AllOptions | null = null
   #trust = new TrustedProxies([])
   readonly #onRelayed = (relay: Relay): void => {
     this.#relays.delete(relay)
-    this.#deps.census.leave(relay.visitor)
+    this.#deps.census.release(relay.visitor)
   }
 
   constructor(port: number, deps: TcpListenerDeps) {
@@ -98,7 +99,7 @@ export class TcpListener {
     // A proxy that speaks for many is not one of them.
     const ofSource = this.#trust.has(source) ? null : maxConnectionsPerSource
     const limits = { maxConnections, maxConnectionsPerSource: ofSource }
-    if (this.#deps.census.enter(visitor, limits)) return visitor
+    if (this.#deps.census.tryAcquire(visitor, limits)) return visitor
     this.#deps.ports.of(entryIdOf(listener)).failed += 1
     return null
   }
@@ -110,15 +111,15 @@ export class TcpListener {
       isOptional: listener.options.protocol === 'http',
       loop,
       clock,
-      onKnown: () => {
+      onAccepted: () => {
         this.#greetings.delete(greeting)
         this.#introduced(client)
       },
-      onRefused: (because) => {
+      onRejected: (because) => {
         this.#greetings.delete(greeting)
         this.#deps.onRefused(client.remoteAddress.host, because)
       },
-      onLost: () => this.#greetings.delete(greeting),
+      onClosed: () => this.#greetings.delete(greeting),
     })
     this.#greetings.add(greeting)
     loop.defer(() => greeting.start())
@@ -135,7 +136,7 @@ export class TcpListener {
     if (listener.options.protocol === 'http') {
       this.#http ??= new HttpConnectionManager(this.#port, this.#deps)
       const guest = { client, listener, trust: this.#trust }
-      this.#http.begin(guest, () => this.#deps.census.leave(visitor))
+      this.#http.begin(guest, () => this.#deps.census.release(visitor))
       return
     }
     const relay = new Relay({ client, visitor }, this.#deps, this.#onRelayed)

@@ -1,10 +1,10 @@
 import type { ByteBuffer } from '../../../io/byte-buffer.ts'
 import type { DownstreamPeer } from '../client-address.ts'
-import { field } from './known-headers.ts'
+import { field } from '../known-headers.ts'
 import type { Framing } from './framing.ts'
 import type { HeadWriter } from './head-writer.ts'
-import { ascii, slash, space } from './char-classes.ts'
-import type { RequestHead } from './request-head.ts'
+import { ascii, slash, space } from '../char-classes.ts'
+import type { RequestHead } from './request-parser.ts'
 
 /** What a request says on behalf of its client's connection, and of the entry that it came through. */
 export interface Hop extends DownstreamPeer {

@@ -16,7 +16,7 @@ const script = `
 `
 
 test('without a descriptor left, the addresses are what they were', () => {
-  const module = import.meta.resolve('../../../../src/ingress/upstream/local-addresses.ts')
+  const module = import.meta.resolve('../../../../src/ingress/listener/bind-address.ts')
   const node = [process.execPath, '--input-type=module', '-e', script, module]
   const ran = spawnSync('sh', ['-c', 'ulimit -n 200 && exec "$@"', 'sh', ...node], {
     encoding: 'utf8',

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { afterEach, beforeEach, test } from 'node:test'
-import { eventually } from '../../../support/eventually.ts'
-import { allOf, get, ok, RawTask, say, statusOf } from './raw-task.ts'
-import { TestEntrance, until } from './test-listener.ts'
+import { eventually } from '../../../../support/eventually.ts'
+import { allOf, get, ok, RawTask, say, statusOf } from '../raw-task.ts'
+import { TestEntrance, until } from '../test-listener.ts'
 
 /** The cases of smuggling and confusion that a reverse proxy must get right, by their numbers. */
 let entrance: TestEntrance
