@@ -1,3 +1,4 @@
+// Fuzzes every decoder of `src/wire`.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Json } from '../../mesh/base/json.ts'
@@ -33,8 +34,8 @@ import {
 import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 import { keepingDecoder, type KeptFrame } from '../support/io/tunnel-frames.ts'
 
-/** A decoder that throws: its own refusal is fine, anything else is not. Null when it refused. */
-function unless<T>(code: string, decode: () => T): T | null {
+/** Runs a decoder. Returns null if it throws the fault `code`; any other error fails the test. */
+function decodeOrNull<T>(code: string, decode: () => T): T | null {
   try {
     return decode()
   } catch (error) {
@@ -57,7 +58,7 @@ const opens: FuzzTarget = {
     encodeOpen({ ...open, protocol: 'udp' }),
   ],
   decode: (bytes) => {
-    const decoded = unless('tunnel/malformed', () => decodeOpen(bytes))
+    const decoded = decodeOrNull('tunnel/malformed', () => decodeOpen(bytes))
     if (decoded === null) return false
     assert.deepEqual(decodeOpen(encodeOpen(decoded)), decoded)
     return true
@@ -85,39 +86,42 @@ const frameCorpus = [
   ]),
 ]
 
-function framesIn(chunks: readonly Uint8Array[]): { frames: KeptFrame[]; isRefused: boolean } {
+/** Decodes `chunks` into frames, merging the parts of a DATA payload. */
+function decodeFrames(chunks: readonly Uint8Array[]): { frames: KeptFrame[]; isRefused: boolean } {
   const frames: KeptFrame[] = []
-  const take = (frame: KeptFrame): void => {
+  const onFrame = (frame: KeptFrame): void => {
     assert.ok(frame.payload.length <= maxFramePayloadBytes)
     if (frame.type === frameType.credit) decodeCount(frame.payload)
-    if (frame.type === frameType.open) unless('tunnel/malformed', () => decodeOpen(frame.payload))
+    if (frame.type === frameType.open)
+      decodeOrNull('tunnel/malformed', () => decodeOpen(frame.payload))
     const last = frames.at(-1)
-    // Where DATA is cut says nothing.
-    const isMore = frame.type === frameType.data && last?.type === frame.type
-    const before = isMore && last?.stream === frame.stream ? frames.pop()?.payload : undefined
+    // The boundaries between DATA parts carry no meaning.
+    const isContinuation = frame.type === frameType.data && last?.type === frame.type
+    const before =
+      isContinuation && last?.stream === frame.stream ? frames.pop()?.payload : undefined
     frames.push({ ...frame, payload: Buffer.concat([before ?? Buffer.alloc(0), frame.payload]) })
   }
-  const ended = unless('tunnel/malformed', () => {
-    const decoder = keepingDecoder(take)
+  const result = decodeOrNull('tunnel/malformed', () => {
+    const decoder = keepingDecoder(onFrame)
     for (const chunk of chunks) decoder.push(chunk)
     return true
   })
-  return { frames, isRefused: ended === null }
+  return { frames, isRefused: result === null }
 }
 
-/** Whatever the chunks, the same frames come out. */
+/** The decoded frames must not depend on how the bytes are split into chunks. */
 const frames: FuzzTarget = {
   name: 'tunnel frames',
   corpus: frameCorpus,
   decode: (bytes, random) => {
-    const whole = framesIn([bytes])
-    const cut = framesIn(chunked(bytes, random))
-    assert.deepEqual(cut, whole)
-    const carried = whole.frames.reduce((sum, { payload }) => {
+    const unsplit = decodeFrames([bytes])
+    const split = decodeFrames(chunked(bytes, random))
+    assert.deepEqual(split, unsplit)
+    const decodedBytes = unsplit.frames.reduce((sum, { payload }) => {
       return sum + frameHeaderBytes + payload.length
     }, 0)
-    assert.ok(carried <= bytes.length)
-    return !whole.isRefused
+    assert.ok(decodedBytes <= bytes.length)
+    return !unsplit.isRefused
   },
 }
 
@@ -141,7 +145,7 @@ const proxy: FuzzTarget = {
     Buffer.from('0d0a0d0a000d0a515549540a20000000', 'hex'),
   ],
   decode: (bytes) => {
-    const decoded = unless('proxy-protocol/malformed', () => decodeProxyHeader(bytes))
+    const decoded = decodeOrNull('proxy-protocol/malformed', () => decodeProxyHeader(bytes))
     if (decoded === null) return false
     if (decoded.kind === 'more') return true
     assert.ok(decoded.length <= bytes.length && decoded.length > 0)
@@ -154,8 +158,8 @@ const proxy: FuzzTarget = {
   },
 }
 
-/** Never throws, and what was accepted is accepted when it is sent on. */
-function json(
+/** A target for a JSON decoder: it must never throw, and must accept its own output again. */
+function jsonTarget(
   name: string,
   values: readonly unknown[],
   decode: (bytes: Uint8Array) => unknown,
@@ -220,7 +224,7 @@ const toMessages: ToIngress[] = [
 ]
 const fromMessages: FromIngress[] = [
   {
-    ...{ kind: 'ready', version: '0.1.0', pid: 7, engine: 'ring (asked for)' },
+    ...{ kind: 'ready', version: '0.1.0', pid: 7, engine: 'io_uring (requested)' },
     settings: {
       listenAddr: '::',
       publishAddr: '::1',
@@ -270,7 +274,7 @@ const nodeRecord: NodeRecord = {
   ...{ engineReady: true, message: '', ingressReady: true, portConflicts: { '80': 'in use' } },
 }
 
-/** Records come inside other messages: JSON already, but of any shape. */
+/** Adapts a record decoder, which receives parsed JSON of any shape, to take bytes. */
 function asRecord(decode: (json: Json) => unknown): (bytes: Uint8Array) => unknown {
   return (bytes) => {
     let value: Json
@@ -287,14 +291,16 @@ const targets: readonly FuzzTarget[] = [
   frames,
   opens,
   proxy,
-  json('messages to the ingress', toMessages, (bytes) => decodeJson(toIngressSchema, bytes)),
-  json('messages from the ingress', fromMessages, (bytes) => decodeJson(fromIngressSchema, bytes)),
-  json('task records', [taskRecord], asRecord(decodeTaskRecord)),
-  json('node records', [nodeRecord], asRecord(decodeNodeRecord)),
+  jsonTarget('messages to the ingress', toMessages, (bytes) => decodeJson(toIngressSchema, bytes)),
+  jsonTarget('messages from the ingress', fromMessages, (bytes) =>
+    decodeJson(fromIngressSchema, bytes),
+  ),
+  jsonTarget('task records', [taskRecord], asRecord(decodeTaskRecord)),
+  jsonTarget('node records', [nodeRecord], asRecord(decodeNodeRecord)),
 ]
 
 for (const target of targets) {
-  test(`no bytes harm the decoder: ${target.name}`, (t) => {
+  test(`decodes arbitrary bytes safely: ${target.name}`, (t) => {
     return fuzzTest(t, target)
   })
 }

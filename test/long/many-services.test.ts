@@ -10,23 +10,25 @@ import { SwarmApi } from '../support/docker/swarm-api.ts'
 const services = 200
 const replicas = 3
 const tasks = services * replicas
-const atOnce = 8
-const limitMs = 60_000
-/** No other program of this machine sleeps for so long. */
-const seconds = 86_448_000 + (process.pid % 1000)
+const concurrency = 8
+const timeoutMs = 60_000
+/**
+ * A duration that no other `sleep` on this machine uses, so that it identifies this test's tasks.
+ */
+const sleepSeconds = 86_448_000 + (process.pid % 1000)
 
 const names = Array.from({ length: services }, (_, at) => `many-${at}`)
 
 const specOf = (name: string, version: string): ServiceSpec => ({
   Name: name,
   TaskTemplate: {
-    ContainerSpec: { Image: `sleep:${version}`, Args: ['sleep', String(seconds)] },
+    ContainerSpec: { Image: `sleep:${version}`, Args: ['sleep', String(sleepSeconds)] },
   },
   Mode: { Replicated: { Replicas: replicas } },
   UpdateConfig: { Parallelism: 1, Monitor: 1e9 },
 })
 
-test(`${services} services of ${replicas} tasks come, change and go, and leave nothing`, async (context) => {
+test(`${services} services of ${replicas} tasks are created, updated and removed without leftovers`, async (context) => {
   await using cluster = new Cluster()
   const managers = await cluster.startManagers(3)
   const [first] = managers
@@ -35,46 +37,50 @@ test(`${services} services of ${replicas} tasks come, change and go, and leave n
   await waitUntil('three are ready', 20_000, async () => {
     return (await api.nodes()).filter(({ Status }) => Status.State === 'ready').length === 3
   })
-  const [before] = await gauges(managers)
-  await tell(context, 'at rest', managers)
+  const [before] = await readGauges(managers)
+  await reportUsage(context, 'at rest', managers)
 
   await timed(context, 'created', () =>
-    eachOf(names, (name) => api.createService(specOf(name, '1'))),
+    forEachConcurrently(names, (name) => api.createService(specOf(name, '1'))),
   )
-  await timed(context, 'all run', () => runs(api, '1'))
-  assert.equal(sleepers().length, tasks, 'one process a task')
+  await timed(context, 'all run', () => waitForVersion(api, '1'))
+  assert.equal(taskPids().length, tasks, 'one process a task')
   const perNode = Map.groupBy(await allTasks(api), ({ NodeID }) => NodeID)
   assert.deepEqual(
     [...perNode.values()].map(({ length }) => length),
     [services, services, services],
   )
-  await tell(context, `${tasks} tasks`, managers)
+  await reportUsage(context, `${tasks} tasks`, managers)
 
   await timed(context, 'updated', () =>
-    eachOf(names, async (name) => api.updateService(await api.service(name), specOf(name, '2'))),
+    forEachConcurrently(names, async (name) =>
+      api.updateService(await api.service(name), specOf(name, '2')),
+    ),
   )
-  await timed(context, 'all replaced', () => runs(api, '2'))
-  await tell(context, 'after an update of all', managers)
+  await timed(context, 'all replaced', () => waitForVersion(api, '2'))
+  await reportUsage(context, 'after an update of all', managers)
 
-  await timed(context, 'removed', () => eachOf(names, (name) => api.removeService(name)))
+  await timed(context, 'removed', () =>
+    forEachConcurrently(names, (name) => api.removeService(name)),
+  )
   await timed(context, 'nothing is left', () =>
-    waitUntil('no process, no task and no record', limitMs, async () => {
-      const left = await gauges(managers)
+    waitUntil('no process, no task and no record', timeoutMs, async () => {
+      const left = await readGauges(managers)
       const isClean = left.every(({ task_records: records }) => records === 0)
-      return isClean && sleepers().length === 0 && (await allTasks(api)).length === 0
+      return isClean && taskPids().length === 0 && (await allTasks(api)).length === 0
     }),
   )
   assert.deepEqual(JSON.parse(await api.call('GET', '/services')), [])
-  await tell(context, 'in the end', managers)
-  const [after] = await gauges(managers)
-  assert.equal(after?.['raft_term'], before?.['raft_term'], 'nobody lost the leadership')
+  await reportUsage(context, 'in the end', managers)
+  const [after] = await readGauges(managers)
+  assert.equal(after?.['raft_term'], before?.['raft_term'], 'an election took place')
 })
 
-/** Exactly the wanted tasks of this version are wanted, and all of them run. */
-const runs = (api: SwarmApi, version: string): Promise<void> =>
-  waitUntil(`${tasks} tasks of version ${version} run`, limitMs, async () => {
-    const wanted = (await allTasks(api)).filter(({ DesiredState }) => DesiredState === 'running')
-    return wanted.length === tasks && wanted.every((task) => isRunning(task, version))
+/** Waits until the desired tasks are exactly those of this version, and all of them are running. */
+const waitForVersion = (api: SwarmApi, version: string): Promise<void> =>
+  waitUntil(`${tasks} tasks of version ${version} run`, timeoutMs, async () => {
+    const desired = (await allTasks(api)).filter(({ DesiredState }) => DesiredState === 'running')
+    return desired.length === tasks && desired.every((task) => isRunning(task, version))
   })
 
 const isRunning = ({ Status, Spec }: ApiTask, version: string): boolean =>
@@ -83,28 +89,28 @@ const isRunning = ({ Status, Spec }: ApiTask, version: string): boolean =>
 const allTasks = async (api: SwarmApi): Promise<readonly ApiTask[]> =>
   JSON.parse(await api.call('GET', '/tasks')) as ApiTask[]
 
-async function eachOf(
+async function forEachConcurrently(
   items: readonly string[],
   act: (item: string) => Promise<void>,
 ): Promise<void> {
   let next = 0
-  const lane = async (): Promise<void> => {
+  const runNext = async (): Promise<void> => {
     for (let item = items[next++]; item !== undefined; item = items[next++]) await act(item)
   }
-  await Promise.all(Array.from({ length: atOnce }, lane))
+  await Promise.all(Array.from({ length: concurrency }, runNext))
 }
 
-async function timed(context: TestContext, what: string, act: () => Promise<void>): Promise<void> {
+async function timed(context: TestContext, label: string, act: () => Promise<void>): Promise<void> {
   const startedMs = performance.now()
   await act()
-  context.diagnostic(`${what}: ${((performance.now() - startedMs) / 1000).toFixed(1)} s`)
+  context.diagnostic(`${label}: ${((performance.now() - startedMs) / 1000).toFixed(1)} s`)
 }
 
-/** Processes of tasks, as the kernel lists them. */
-const sleepers = (): string[] =>
+/** Returns the pids of this test's task processes, from /proc. */
+const taskPids = (): string[] =>
   readdirSync('/proc').filter((pid) => {
     try {
-      return /^\S*sleep\0/.test(commandOf(pid)) && commandOf(pid).includes(String(seconds))
+      return /^\S*sleep\0/.test(commandOf(pid)) && commandOf(pid).includes(String(sleepSeconds))
     } catch {
       return false
     }
@@ -112,13 +118,17 @@ const sleepers = (): string[] =>
 
 const commandOf = (pid: string): string => readFileSync(`/proc/${pid}/cmdline`, 'latin1')
 
-async function tell(context: TestContext, what: string, nodes: readonly Daemon[]): Promise<void> {
-  const values = await gauges(nodes)
+async function reportUsage(
+  context: TestContext,
+  label: string,
+  nodes: readonly Daemon[],
+): Promise<void> {
+  const values = await readGauges(nodes)
   const delays = values.map(({ event_loop_delay_seconds: delay = 0 }) => Math.round(1000 * delay))
   const memory = nodes.map(({ pid }) => residentMb(pid))
   const cpu = nodes.map(({ pid }) => cpuSeconds(pid).toFixed(1))
   context.diagnostic(
-    `${what}: ${memory.join(', ')} MB; late by up to ${delays.join(', ')} ms; ${cpu.join(', ')} CPU s`,
+    `${label}: ${memory.join(', ')} MB; late by up to ${delays.join(', ')} ms; ${cpu.join(', ')} CPU s`,
   )
 }
 
@@ -130,21 +140,21 @@ const cpuSeconds = (pid: number): number => {
   return (Number(fields[10]) + Number(fields[11])) / 100
 }
 
-/** By name, without the prefix. */
-const gauges = (nodes: readonly Daemon[]): Promise<Partial<Record<string, number>>[]> =>
+/** Scrapes each node's unlabelled metrics, by name without the `meshd_` prefix. */
+const readGauges = (nodes: readonly Daemon[]): Promise<Partial<Record<string, number>>[]> =>
   Promise.all(
     nodes.map(async ({ socketPath }) => {
-      const said = await get(socketPath, '/metrics')
-      const lines = said.matchAll(/^meshd_(\w+) (\S+)$/gm)
+      const body = await get(socketPath, '/metrics')
+      const lines = body.matchAll(/^meshd_(\w+) (\S+)$/gm)
       return Object.fromEntries([...lines].map(([, name, value]) => [name, Number(value)]))
     }),
   )
 
 const get = (socketPath: string, path: string): Promise<string> =>
   new Promise((resolve, reject) => {
-    const asked = request({ socketPath, path, agent: false }, (response) => {
+    const outgoing = request({ socketPath, path, agent: false }, (response) => {
       text(response).then(resolve, reject)
     })
-    asked.once('error', reject)
-    asked.end()
+    outgoing.once('error', reject)
+    outgoing.end()
   })

@@ -11,8 +11,10 @@ import { createWeb, identityOf } from '../e2e/recovery-fixture.ts'
 const isManager = async (daemon: Daemon): Promise<boolean> =>
   (await ok(daemon, 'info', '--format', '{{.Swarm.ControlAvailable}}')) === 'true'
 
-/** Names of the services that this node says it has created, asked without a pause. */
-async function acknowledgedBy(daemon: Daemon, signal: AbortSignal): Promise<string[]> {
+/**
+ * Creates services continuously until `signal` aborts. Returns the names that were acknowledged.
+ */
+async function createServicesUntil(daemon: Daemon, signal: AbortSignal): Promise<string[]> {
   const names: string[] = []
   for (let count = 0; !signal.aborted; count++) {
     const Name = `by-${daemon.options.name}-${count}`
@@ -32,12 +34,12 @@ async function acknowledgedBy(daemon: Daemon, signal: AbortSignal): Promise<stri
   return names
 }
 
-test('one manager of three goes on alone, and is the same cluster to everybody', async (t) => {
+test('--force-new-cluster on one of three managers recovers the same cluster', async (t) => {
   await using cluster = new Cluster()
   const [n1, n2, n3] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined && n3 !== undefined)
   const worker = await cluster.startNode('worker')
-  await waitUntil('all vote', 15_000, async () => {
+  await waitUntil('three managers are voters', 15_000, async () => {
     const lines = await ok(n1, 'node', 'ls', '--format', '{{.ManagerStatus}}')
     return lines.match(/Leader|Reachable/g)?.length === 3
   })
@@ -48,13 +50,13 @@ test('one manager of three goes on alone, and is the same cluster to everybody',
 
   n1.start(undefined, ['--force-new-cluster'])
   await waitUntilUp(n1)
-  await waitUntil('it leads alone', 15_000, async () => {
+  await waitUntil('n1 is the only manager', 15_000, async () => {
     const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
     return code === 0 && stdout.replaceAll('\n', '') === 'Leader'
   })
-  assert.deepEqual(await identityOf(n1), before, 'ids and tokens stay')
+  assert.deepEqual(await identityOf(n1), before, 'ids and tokens are unchanged')
   await ok(n1, 'service', 'scale', '--detach', 'web=3')
-  await waitUntil('the worker follows', 20_000, async () => {
+  await waitUntil('the worker is ready and routes', 20_000, async () => {
     const { status } = await get(`http://${worker.address}:8080/`)
     const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
     return status === 200 && /n4 Ready/.test(lines)
@@ -63,38 +65,38 @@ test('one manager of three goes on alone, and is the same cluster to everybody',
   const n5 = cluster.add()
   n5.start(await joinLine(n1, 'manager'))
   await waitUntilUp(n5)
-  await waitUntil('a new manager takes part', 15_000, () => isManager(n5))
+  await waitUntil('the new node is a manager', 15_000, () => isManager(n5))
 
-  // A majority of the old cluster, at once: they would agree with each other.
+  // Restart a majority of the old cluster together: these two could form a quorum of their own.
   n2.start()
   n3.start()
   const writing = new AbortController()
   t.after(() => writing.abort())
-  const written = [n2, n3].map((lost) => acknowledgedBy(lost, writing.signal))
-  for (const lost of [n2, n3]) {
+  const written = [n2, n3].map((manager) => createServicesUntil(manager, writing.signal))
+  for (const manager of [n2, n3]) {
     await waitUntil('a lost manager comes back as a worker', 60_000, async () => {
-      return lost.isRunning && !(await isManager(lost))
+      return manager.isRunning && !(await isManager(manager))
     })
   }
   writing.abort()
   const kept = (await ok(n1, 'service', 'ls', '--format', '{{.Name}}')).split('\n')
   const lost = (await Promise.all(written)).flat().filter((name) => !kept.includes(name))
-  assert.deepEqual(lost, [], 'what they agreed on without the others is lost')
+  assert.deepEqual(lost, [], 'the old managers acknowledged writes that were lost')
   assert.match(n2.log(), /meshctl node promote n2/)
   await ok(n1, 'node', 'promote', 'n2')
-  await waitUntil('and becomes a manager again', 20_000, () => isManager(n2))
+  await waitUntil('n2 is a manager again', 20_000, () => isManager(n2))
 
-  // Started again without the flag, it is a member like any other.
+  // After a restart without the flag, the recovered node is an ordinary manager.
   await n1.stop()
   n1.start()
   await waitUntilUp(n1)
-  await waitUntil('three managers agree', 20_000, async () => {
+  await waitUntil('three managers are reachable', 20_000, async () => {
     const { code, stdout } = await n1.meshctl('node', 'ls', '--format', '{{.ManagerStatus}}')
     return code === 0 && stdout.match(/Leader|Reachable/g)?.length === 3
   })
 })
 
-test('only a manager with a state goes on alone', async () => {
+test('--force-new-cluster fails on an empty data directory', async () => {
   await using cluster = new Cluster()
   const daemon = cluster.add()
   daemon.start(undefined, ['--force-new-cluster'])
@@ -103,23 +105,23 @@ test('only a manager with a state goes on alone', async () => {
   assert.match(daemon.log(), /no cluster state to recover/)
 })
 
-test('a manager whose log is damaged says so and ends, and the others see that it is down', async () => {
+test('a manager with a corrupt WAL reports it and exits, and is then shown as down', async () => {
   await using cluster = new Cluster()
   const [n1, n2] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined)
   await n2.killNode()
   const folder = join(n2.options.dir, 'data/raft/wal')
   const [name] = readdirSync(folder).toSorted()
-  assert.ok(name !== undefined, 'there is a log')
+  assert.ok(name !== undefined, 'there is a WAL segment')
   const bytes = readFileSync(join(folder, name))
   bytes[100] = (bytes[100] ?? 0) ^ 1
   writeFileSync(join(folder, name), bytes)
 
   n2.start()
-  await waitUntil('its process ends', 30_000, () => !n2.isRunning)
+  await waitUntil('n2 exits', 30_000, () => !n2.isRunning)
   assert.equal(n2.exitCode, 1)
   assert.match(n2.log(), /data directory is damaged/)
-  await waitUntil('it is shown as down', 20_000, async () => {
+  await waitUntil('n2 is shown as down', 20_000, async () => {
     const lines = await ok(n1, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
     return /n2 Down/.test(lines)
   })

@@ -5,36 +5,37 @@ import { Cluster, waitUntil, sleep, type Daemon } from '../support/daemon.ts'
 
 const services = 2000
 const labelBytes = 10_000
-const atOnce = 8
+const concurrency = 8
 const listers = 4
 const listMs = 8000
 
-/**
- * One thread agrees, answers and watches its peers. Work that is large must not keep it from saying
- * that it is there: terms and deaths are counted over all of it. A suspicion, which the suspect
- * refutes, is only told: on a busy machine others' work is enough for one.
- */
-test('large requests, snapshots and lists cost nobody the leadership', async (context) => {
+// One thread runs Raft, the API and SWIM, so large work must not delay heartbeats and probe
+// replies.
+// The test fails on any election or any member declared dead. Refuted suspicions are only reported,
+// because other load on a busy machine is enough to cause one.
+test('large requests, snapshots and lists cause no election and no false failure', async (context) => {
   await using cluster = new Cluster('127.0.46', { flags: ['--log-level', 'debug'] })
   const managers = [...(await cluster.startManagers(3))]
-  await waitUntil('three are alive', 20_000, async () => (await gauges(managers)).every(isWell))
-  // Starting takes its toll on a busy machine; from here on nothing may.
+  await waitUntil('three are alive', 20_000, async () =>
+    (await readGauges(managers)).every(seesThreeAlive),
+  )
+  // Start-up may cause elections on a busy machine. After this pause none is allowed.
   await sleep(3000)
-  const [first] = await gauges(managers)
+  const [first] = await readGauges(managers)
   assert.ok(first !== undefined)
   const startedMs = Date.now()
-  const calm = async (what: string): Promise<void> => {
-    const now = await gauges(cluster.daemons)
-    tell(context, what, now)
+  const assertStable = async (phase: string): Promise<void> => {
+    const now = await readGauges(cluster.daemons)
+    reportDelays(context, phase, now)
     const terms = now.map(({ term }) => term)
-    assert.deepEqual(new Set(terms), new Set([first.term]), `${what}: an election`)
-    const doubts = managers.flatMap((daemon) => doubtsOf(daemon, startedMs))
-    const dead = doubts.filter(({ state }) => state === 'dead')
-    assert.deepEqual(dead, [], `${what}: a member was taken for dead`)
-    context.diagnostic(`${what}: ${doubts.length} suspicions since the start`)
+    assert.deepEqual(new Set(terms), new Set([first.term]), `${phase}: an election`)
+    const suspicions = managers.flatMap((daemon) => readSuspicions(daemon, startedMs))
+    const dead = suspicions.filter(({ state }) => state === 'dead')
+    assert.deepEqual(dead, [], `${phase}: a member was declared dead`)
+    context.diagnostic(`${phase}: ${suspicions.length} suspicions since the start`)
   }
   await sleep(2000)
-  await calm('nothing')
+  await assertStable('idle')
 
   const leader = await leaderOf(managers)
   const body = spec('huge', 10 * 1024 * 1024 - 1000)
@@ -42,17 +43,17 @@ test('large requests, snapshots and lists cost nobody the leadership', async (co
     const { status, text } = await call(leader, 'POST', '/services/create', body)
     assert.equal(status, 400, text)
   }
-  await calm('bodies of 10 MB')
+  await assertStable('bodies of 10 MB')
 
   await createServices(leader)
-  await calm(`${services} services of ${labelBytes} bytes`)
+  await assertStable(`${services} services of ${labelBytes} bytes`)
 
   await cluster.startNode('manager', { flags: ['--log-level', 'debug'] })
-  await waitUntil('the fourth has them all', 30_000, async () => {
-    const [oldest, newest] = await gauges([leader, cluster.daemons.at(-1) ?? leader])
+  await waitUntil('the fourth manager has caught up', 30_000, async () => {
+    const [oldest, newest] = await readGauges([leader, cluster.daemons.at(-1) ?? leader])
     return newest !== undefined && oldest !== undefined && newest.applied >= oldest.applied
   })
-  await calm('a snapshot of 20 MB')
+  await assertStable('a snapshot of 20 MB')
 
   const deadlineMs = performance.now() + listMs
   const lists = Array.from({ length: listers }, async () => {
@@ -67,18 +68,18 @@ test('large requests, snapshots and lists cost nobody the leadership', async (co
   })
   const listed = (await Promise.all(lists)).reduce((sum, count) => sum + count, 0)
   context.diagnostic(`${listed} lists of ${services} services in ${listMs} ms`)
-  await calm('lists')
+  await assertStable('lists')
 })
 
 async function createServices(leader: Daemon): Promise<void> {
   let next = 0
-  const lane = async (): Promise<void> => {
+  const createNext = async (): Promise<void> => {
     for (let number = next++; number < services; number = next++) {
-      const made = await call(leader, 'POST', '/services/create', spec(`s${number}`, labelBytes))
-      assert.equal(made.status, 201, made.text)
+      const created = await call(leader, 'POST', '/services/create', spec(`s${number}`, labelBytes))
+      assert.equal(created.status, 201, created.text)
     }
   }
-  await Promise.all(Array.from({ length: atOnce }, lane))
+  await Promise.all(Array.from({ length: concurrency }, createNext))
 }
 
 const spec = (name: string, bytes: number): string =>
@@ -97,9 +98,9 @@ interface Gauges {
   readonly alive: number
 }
 
-const isWell = ({ alive }: Gauges): boolean => alive === 3
+const seesThreeAlive = ({ alive }: Gauges): boolean => alive === 3
 
-function gauges(daemons: readonly Daemon[]): Promise<Gauges[]> {
+function readGauges(daemons: readonly Daemon[]): Promise<Gauges[]> {
   return Promise.all(
     daemons.map(async (daemon) => {
       const { text } = await call(daemon, 'GET', '/metrics')
@@ -117,31 +118,31 @@ function gauges(daemons: readonly Daemon[]): Promise<Gauges[]> {
 }
 
 async function leaderOf(managers: readonly Daemon[]): Promise<Daemon> {
-  const at = (await gauges(managers)).findIndex(({ isLeader }) => isLeader)
+  const at = (await readGauges(managers)).findIndex(({ isLeader }) => isLeader)
   const leader = managers[at]
-  assert.ok(leader !== undefined, 'somebody leads')
+  assert.ok(leader !== undefined, 'there is a leader')
   return leader
 }
 
-function tell(context: TestContext, what: string, now: readonly Gauges[]): void {
+function reportDelays(context: TestContext, phase: string, now: readonly Gauges[]): void {
   const delays = now.map(({ delayMs }) => Math.round(delayMs)).join(', ')
-  context.diagnostic(`${what}: event loops were late by up to ${delays} ms within a minute`)
+  context.diagnostic(`${phase}: event loops were late by up to ${delays} ms within a minute`)
 }
 
-interface Doubt {
+interface MemberLogLine {
   readonly time: number
   readonly name: string
   readonly state: string
   readonly msg: string
 }
 
-/** What a daemon's log says of members that it doubted. */
-const doubtsOf = (daemon: Daemon, sinceMs: number): Doubt[] =>
+/** Returns the daemon's log lines about members that became suspect or dead after `sinceMs`. */
+const readSuspicions = (daemon: Daemon, sinceMs: number): MemberLogLine[] =>
   daemon
     .log()
     .split('\n')
     .filter((line) => line.includes('a member changed'))
-    .map((line) => JSON.parse(line) as Doubt)
+    .map((line) => JSON.parse(line) as MemberLogLine)
     .filter(({ time, state }) => time >= sinceMs && (state === 'suspect' || state === 'dead'))
 
 const agent = new Agent({ keepAlive: true, maxSockets: 64 })
@@ -156,7 +157,7 @@ function call(
 ): Promise<{ readonly status: number; readonly text: string }> {
   return new Promise((resolve, reject) => {
     const headers = { 'content-type': 'application/json', 'content-length': body.length }
-    const asked = request({ socketPath, agent, method, path, headers }, (response) => {
+    const outgoing = request({ socketPath, agent, method, path, headers }, (response) => {
       const chunks: Buffer[] = []
       response.on('data', (chunk: Buffer) => chunks.push(chunk))
       response.once('error', reject)
@@ -164,7 +165,7 @@ function call(
         resolve({ status: response.statusCode ?? 0, text: Buffer.concat(chunks).toString('utf8') })
       })
     })
-    asked.once('error', reject)
-    asked.end(body)
+    outgoing.once('error', reject)
+    outgoing.end(body)
   })
 }

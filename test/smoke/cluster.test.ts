@@ -17,8 +17,8 @@ const port = 18080
 const httpPort = 18082
 const url = (daemon: Daemon, at = port): string => `http://${daemon.address}:${at}/`
 
-/** The same text with another character at one place. */
-const swap = (text: string, at: number): string =>
+/** Returns `text` with a different character at index `at`. */
+const changeCharacter = (text: string, at: number): string =>
   text.slice(0, at) + (text[at] === 'a' ? 'b' : 'a') + text.slice(at + 1)
 
 describe('three managers and a worker', () => {
@@ -52,16 +52,20 @@ describe('three managers and a worker', () => {
     }
   })
 
-  test('a service answers on every node', async () => {
+  test('a service responds on every node', async () => {
     await ok(
       first(),
       ...['service', 'create', '--name', 'web', '--replicas', '5', '--detach'],
       ...['--publish', `${port}:80`, '--publish', `${httpPort}:80`],
       ...['--label', `mesh.ingress.${httpPort}.protocol=http`, 'meshd/whoami'],
     )
-    await waitUntil('five run', 30_000, async () => (await runningTasks(first(), 'web')) === 5)
+    await waitUntil(
+      'five tasks run',
+      30_000,
+      async () => (await runningTasks(first(), 'web')) === 5,
+    )
     for (const node of nodes) {
-      await waitUntil(`${node.options.name} answers`, 20_000, async () => {
+      await waitUntil(`${node.options.name} responds`, 20_000, async () => {
         return (await get(url(node))).status === 200
       })
     }
@@ -69,26 +73,26 @@ describe('three managers and a worker', () => {
 
   test('forty requests to one node reach at least four of five tasks', async () => {
     const seen = new Set<string>()
-    for (let asked = 0; asked < 40; asked++) {
-      const { status, fields: facts } = await get(url(first()))
+    for (let sent = 0; sent < 40; sent++) {
+      const { status, fields } = await get(url(first()))
       assert.equal(status, 200)
-      seen.add(facts['task'] ?? '')
+      seen.add(fields['task'] ?? '')
     }
-    assert.ok(seen.size >= 4, `only ${seen.size} tasks answered`)
+    assert.ok(seen.size >= 4, `only ${seen.size} tasks responded`)
   })
 
   test('an HTTP port balances requests and adds the forwarding headers', async () => {
     const seen = new Set<string>()
-    await waitUntil('four of five tasks have answered', 30_000, async () => {
+    await waitUntil('four of five tasks have responded', 30_000, async () => {
       for (let sent = 0; sent < 40; sent++)
         seen.add((await get(url(first(), httpPort))).fields['task'] ?? '')
       return seen.size >= 4
     })
     for (const node of nodes) {
-      const { status, fields: facts } = await get(url(node, httpPort))
+      const { status, fields } = await get(url(node, httpPort))
       assert.equal(status, 200)
-      assert.equal(facts['x-forwarded-for'], '127.0.0.1')
-      assert.match(facts['via'] ?? '', /^1\.1 mesh-\w+-18082$/)
+      assert.equal(fields['x-forwarded-for'], '127.0.0.1')
+      assert.match(fields['via'] ?? '', /^1\.1 mesh-\w+-18082$/)
     }
   })
 
@@ -101,38 +105,41 @@ describe('three managers and a worker', () => {
     assert.equal(set.code, 0, set.stderr)
   })
 
-  test('a worker runs tasks, answers on published ports and names the managers', async () => {
+  test('a worker runs tasks, responds on published ports and names the managers', async () => {
     const worker = await cluster.startNode('worker')
     await waitUntil('four nodes are ready', 10_000, async () => {
       const rows = await lines(first(), 'node', 'ls', '--format', '{{.Status}}')
       return rows.length === 4 && rows.every((row) => row === 'Ready')
     })
     await waitUntil(
-      'the worker answers',
+      'the worker responds',
       20_000,
       async () => (await get(url(worker))).status === 200,
     )
 
     const scaled = await first().meshctl('service', 'scale', 'web=8')
     assert.equal(scaled.code, 0, scaled.stderr)
-    const where = await lines(
+    const taskNodes = await lines(
       first(),
       ...['service', 'ps', 'web', '--filter', 'desired-state=running', '--format', '{{.Node}}'],
     )
-    assert.ok(where.includes(worker.options.name), `no task on the worker: ${where.join(' ')}`)
+    assert.ok(
+      taskNodes.includes(worker.options.name),
+      `no task on the worker: ${taskNodes.join(' ')}`,
+    )
 
     const refused = await worker.meshctl('service', 'create', '--name', 'no', 'meshd/whoami')
     assert.notEqual(refused.code, 0)
     for (const node of nodes) assert.match(refused.stderr, new RegExp(node.address))
   })
 
-  test('a wrong, a tampered and a foreign token are refused with the reason', async () => {
+  test('a truncated, a tampered and a foreign token are rejected with the reason', async () => {
     const line = await joinLine(first(), 'worker')
     const [token = '', address = ''] = line.split('@')
     const cases = [
       { token: token.slice(0, -3), reason: /characters/ },
-      { token: swap(token, token.length - 1), reason: /not valid/ },
-      { token: swap(token, 12), reason: /another cluster/ },
+      { token: changeCharacter(token, token.length - 1), reason: /not valid/ },
+      { token: changeCharacter(token, 12), reason: /another cluster/ },
     ]
     await Promise.all(
       cases.map(async ({ token: bad, reason }) => {
@@ -145,7 +152,7 @@ describe('three managers and a worker', () => {
     )
   })
 
-  test('a removed service is closed on every node', async () => {
+  test('the port of a removed service is closed on every node', async () => {
     const removed = await first().meshctl('service', 'rm', 'web')
     assert.equal(removed.code, 0, removed.stderr)
     await waitUntil('the port is closed on every node', 20_000, async () => {

@@ -1,3 +1,4 @@
+// A minimal daemon that only supervises an ingress. The test that forks it kills it.
 import assert from 'node:assert/strict'
 import { silentLog } from '../../../mesh/base/log.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
@@ -6,8 +7,8 @@ import type { RouteTable } from '../../../src/routing/route-table.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { eventually } from '../../support/eventually.ts'
 
-/** A daemon that only leads an ingress, to be killed by the test that forked it. */
-interface Order {
+/** The first IPC message from the test. */
+interface DaemonSetup {
   readonly identity: NodeIdentity
   readonly table: RouteTable
   readonly options: {
@@ -18,11 +19,11 @@ interface Order {
   }
 }
 
-process.once('message', (order: Order) => void lead(order))
+process.once('message', (setup: DaemonSetup) => void supervise(setup))
 
-async function lead(order: Order): Promise<void> {
+async function supervise(setup: DaemonSetup): Promise<void> {
   const supervisor = await IngressSupervisor.start({
-    ...order.options,
+    ...setup.options,
     workers: 1,
     engine: 'auto',
     logFormat: 'json',
@@ -32,8 +33,8 @@ async function lead(order: Order): Promise<void> {
     clock: systemClock,
     standbyDelayMs: 0,
   })
-  supervisor.setIdentity(order.identity)
-  supervisor.setRoutes(order.table)
+  supervisor.setIdentity(setup.identity)
+  supervisor.setRoutes(setup.table)
   await eventually(() => assert.ok(supervisor.standbyPid !== null))
   process.send?.({ sparePid: supervisor.standbyPid })
 }

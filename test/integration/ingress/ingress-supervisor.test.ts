@@ -44,14 +44,16 @@ afterEach(async () => {
   await rm(dataDir, { recursive: true, force: true })
 })
 
-async function start(more: Partial<IngressSupervisorOptions> = {}): Promise<IngressSupervisor> {
-  const options = { ...supervisorOptions, dataDir, dataPathPort, ...more }
+async function start(
+  overrides: Partial<IngressSupervisorOptions> = {},
+): Promise<IngressSupervisor> {
+  const options = { ...supervisorOptions, dataDir, dataPathPort, ...overrides }
   const supervisor = await IngressSupervisor.start(options)
   running.push(supervisor)
   return supervisor
 }
 
-/** The service's only task runs on this node, at this address. */
+/** Routes the published port to one task on this node, at `address`. */
 function routeTo(supervisor: IngressSupervisor, address: string): void {
   supervisor.setIdentity(identity)
   supervisor.setRoutes(
@@ -63,34 +65,34 @@ function routeTo(supervisor: IngressSupervisor, address: string): void {
   )
 }
 
-function loadedSpare({ standbyPid: sparePid }: IngressSupervisor): number {
+function assertStandbyReady({ standbyPid: sparePid }: IngressSupervisor): number {
   assert.ok(sparePid !== null)
   return sparePid
 }
 
-/** It still has its sockets, and does nothing. */
-function stopped({ pid }: IngressSupervisor): number {
+/** Sends SIGSTOP, so that the ingress keeps its sockets but does nothing. Returns its pid. */
+function suspendIngress({ pid }: IngressSupervisor): number {
   assert.ok(pid !== null)
   process.kill(pid, 'SIGSTOP')
   return pid
 }
 
-/** Until a client is served by the next one, from the moment on at which this one is killed. */
-async function killedFor(supervisor: IngressSupervisor): Promise<number> {
-  await answers('before')
+/** Kills the ingress and returns the time until its successor serves a client. */
+async function measureFailoverMs(supervisor: IngressSupervisor): Promise<number> {
+  await waitForEcho('before')
   const { pid } = supervisor
   assert.ok(pid !== null)
   const killedMs = performance.now()
   process.kill(pid, 'SIGKILL')
   await eventually(() => assert.equal(isAlive(pid), false))
-  await answers('after')
+  await waitForEcho('after')
   const tookMs = performance.now() - killedMs
   await eventually(() => assert.ok(supervisor.pid !== null && supervisor.pid !== pid))
   return Math.round(tookMs)
 }
 
-/** Memory that it shares with nobody, not even the pages of its program. */
-async function ownKilobytes(pid: number): Promise<number> {
+/** Returns the process's anonymous resident memory, which excludes shared program pages. */
+async function privateKilobytes(pid: number): Promise<number> {
   const status = await readFile(`/proc/${pid}/status`, 'utf8')
   return Number(/^RssAnon:\s+(\d+) kB$/m.exec(status)?.[1])
 }
@@ -104,18 +106,19 @@ function isAlive(pid: number): boolean {
   }
 }
 
-const answers = (text: string, at = host): Promise<void> =>
+/** Retries until `text` is echoed through the published port. */
+const waitForEcho = (text: string, at = host): Promise<void> =>
   eventually(async () => assert.equal(await ask(tasks.client(at, port), text), text))
 
 test('starts an ingress that listens while its service exists, and leaves nothing behind', async () => {
   const supervisor = await start()
-  // It answers a moment before it has written its pid.
+  // The ingress responds just before it writes its pid file.
   const readPid = async (): Promise<number> =>
     Number(await readFile(join(dataDir, 'ingress.pid'), 'utf8'))
   assert.equal(await eventually(readPid), supervisor.pid)
   assert.equal((await stat(join(dataDir, 'ingress.sock'))).mode & 0o777, 0o600)
   routeTo(supervisor, await tasks.echo())
-  await answers('hello')
+  await waitForEcho('hello')
   await eventually(() => assert.ok(supervisor.appliedVersion > 0))
   const empty = tableOf(identity.nodeId, { port })
   supervisor.setRoutes({ ...empty, listeners: [] })
@@ -128,7 +131,7 @@ test('starts an ingress that listens while its service exists, and leaves nothin
   await eventually(() => assert.equal(existsSync(join(dataDir, 'ingress.pid')), false))
 })
 
-test('two nodes carry 2 MB between them in processes of their own', async () => {
+test('two ingress processes carry 2 MB through their tunnel', async () => {
   const other = await cluster.member()
   const otherDir = await mkdtemp(join(tmpdir(), 'ingress-'))
   try {
@@ -136,8 +139,10 @@ test('two nodes carry 2 MB between them in processes of their own', async () => 
       start(),
       start({ dataDir: otherDir, listenAddr: '127.0.0.2', publishAddr: '127.0.0.2', workers: 2 }),
     ])
-    let hasAnswered = false
-    first.onPeerStatus((node, answers) => (hasAnswered ||= node === other.nodeId && answers))
+    let isPeerReachable = false
+    first.onPeerStatus(
+      (node, isReachable) => (isPeerReachable ||= node === other.nodeId && isReachable),
+    )
     first.setIdentity(identity)
     second.setIdentity(other)
     const endpoints = [endpointOf('b', other.nodeId)]
@@ -151,19 +156,19 @@ test('two nodes carry 2 MB between them in processes of their own', async () => 
         localTasks: [taskAt('b', await tasks.echo())],
       }),
     )
-    await eventually(() => assert.equal(hasAnswered, true))
-    await answers('x'.repeat(2_000_000))
-    await answers('near', '127.0.0.2')
+    await eventually(() => assert.equal(isPeerReachable, true))
+    await waitForEcho('x'.repeat(2_000_000))
+    await waitForEcho('near', '127.0.0.2')
     await eventually(() => assert.ok((second.counts.tasks[0]?.bytesIn ?? 0) >= 2_000_000))
   } finally {
     await rm(otherDir, { recursive: true, force: true })
   }
 })
 
-test('the next daemon takes over a running ingress, and no connection breaks', async () => {
+test('the next daemon adopts a running ingress without breaking a connection', async () => {
   const before = await start()
   routeTo(before, await tasks.echo())
-  await answers('x')
+  await waitForEcho('x')
   const client = tasks.client(host, port)
   client.write('one')
   await once(client, 'data')
@@ -175,109 +180,117 @@ test('the next daemon takes over a running ingress, and no connection breaks', a
   assert.equal(await ask(client, 'two'), 'two')
 })
 
-test('an ingress of another version is replaced; its open connections live on', async () => {
-  // This ingress is of the version that it is: to a daemon of another one it is the stranger.
-  await replaced({ version: 'another' })
+test('replaces an ingress of another version, whose open connections continue', async () => {
+  // The ingress always has this build's version, so the test changes the daemon's.
+  await replaceIngress({ version: 'another' })
 })
 
-test('so is one with other settings, and the new one has ours', async () => {
-  const after = await replaced({ engine: 'node', dataPathPort: await freePort() })
+test('replaces an ingress with other settings by one with the current settings', async () => {
+  const after = await replaceIngress({ engine: 'node', dataPathPort: await freePort() })
   assert.match(after.engine, /^node \(asked for\)/)
 })
 
-/** By the next daemon, which wants another ingress. */
-async function replaced(more: Partial<IngressSupervisorOptions>): Promise<IngressSupervisor> {
+/**
+ * Restarts the supervisor with `overrides`, and asserts that it replaces the ingress gracefully.
+ */
+async function replaceIngress(
+  overrides: Partial<IngressSupervisorOptions>,
+): Promise<IngressSupervisor> {
   const before = await start()
   const address = await tasks.echo()
   routeTo(before, address)
-  await answers('x')
+  await waitForEcho('x')
   const client = tasks.client(host, port)
   client.write('one')
   await once(client, 'data')
   const { pid } = before
   await before.stop({ leaveRunning: true })
   running = []
-  const after = await start(more)
+  const after = await start(overrides)
   assert.notEqual(after.pid, pid)
   routeTo(after, address)
-  await answers('new')
+  await waitForEcho('new')
   assert.equal(await ask(client, 'two'), 'two')
   return after
 }
 
-test('a spare takes over from an ingress that is killed, with everything that it was told', async (t) => {
+test('a standby takes over from a killed ingress, with its identity and routes', async (t) => {
   const supervisor = await start({ standbyDelayMs: 0 })
   routeTo(supervisor, await tasks.echo())
-  await answers('x')
-  const spare = await eventually(() => loadedSpare(supervisor))
-  // The spare takes over; nobody is ready for the second time.
-  const warmMs = await killedFor(supervisor)
-  assert.equal(supervisor.pid, spare)
-  const coldMs = await killedFor(supervisor)
-  t.diagnostic(`a spare answered after ${warmMs} ms, a new process after ${coldMs} ms`)
-  assert.notEqual(supervisor.pid, spare)
+  await waitForEcho('x')
+  const standby = await eventually(() => assertStandbyReady(supervisor))
+  // The standby handles the first failover. No standby is ready for the second.
+  const warmMs = await measureFailoverMs(supervisor)
+  assert.equal(supervisor.pid, standby)
+  const coldMs = await measureFailoverMs(supervisor)
+  t.diagnostic(`a standby served after ${warmMs} ms, a new process after ${coldMs} ms`)
+  assert.notEqual(supervisor.pid, standby)
   assert.equal(supervisor.replacement.takeOvers, 2)
 })
 
-test('an ingress that hangs is killed, by the daemon that it serves and by the next one', async () => {
+test('a hung ingress is killed by its own daemon, and also by the next daemon', async () => {
   const silenceLimitMs = 3000
   const address = await tasks.echo()
   let supervisor = await start({ hangTimeoutMs: silenceLimitMs })
   routeTo(supervisor, address)
-  await answers('before')
-  const first = stopped(supervisor)
-  await answers('its successor')
+  await waitForEcho('before')
+  const first = suspendIngress(supervisor)
+  await waitForEcho('its successor')
   assert.equal(isAlive(first), false)
-  const second = stopped(supervisor)
+  const second = suspendIngress(supervisor)
   await supervisor.stop({ leaveRunning: true })
   running = []
   supervisor = await start({ hangTimeoutMs: silenceLimitMs })
   routeTo(supervisor, address)
-  await answers('the next daemon')
+  await waitForEcho('the next daemon')
   assert.equal(isAlive(second), false)
 })
 
-test('who dies again and again is replaced ever more slowly', async () => {
+test('backs off when the ingress dies repeatedly', async () => {
   const supervisor = await start()
   routeTo(supervisor, await tasks.echo())
-  for (const leastMs of [0, 200, 400]) {
-    const tookMs = await killedFor(supervisor)
-    assert.ok(tookMs >= leastMs, `back after ${tookMs} ms`)
+  for (const minMs of [0, 200, 400]) {
+    const tookMs = await measureFailoverMs(supervisor)
+    assert.ok(tookMs >= minMs, `back after ${tookMs} ms`)
   }
 })
 
-test('an ingress that is started has loaded: little is left to do for its first client', async () => {
+test('start resolves after the ingress has loaded, so its first client costs little CPU', async () => {
   const supervisor = await start({ workers: 1 })
   const { pid } = supervisor
   assert.ok(pid !== null)
   const before = cpuSeconds(pid)
   routeTo(supervisor, await tasks.echo())
-  await answers('first')
+  await waitForEcho('first')
   const after = cpuSeconds(pid) - before
-  assert.ok(after < 0.4 * before, `${before} CPU seconds to start, ${after} more to answer`)
+  assert.ok(after < 0.4 * before, `${before} CPU seconds to start, ${after} more to serve`)
 })
 
-test('a spare that dies is replaced, and none is left behind', async () => {
-  // As for a daemon without a home, whose ingress leaves its compiled code in the data directory.
+test('replaces a standby that dies, and leaves none running after stop', async () => {
+  // Without this variable, as for a daemon without a home, the compile cache is in the data
+  // directory.
   delete process.env['NODE_COMPILE_CACHE']
   const supervisor = await start({ standbyDelayMs: 0 })
-  const first = await eventually(() => loadedSpare(supervisor))
+  const first = await eventually(() => assertStandbyReady(supervisor))
   process.kill(first, 'SIGKILL')
   const second = await eventually(() => {
-    const pid = loadedSpare(supervisor)
+    const pid = assertStandbyReady(supervisor)
     assert.notEqual(pid, first)
     return pid
   })
   assert.ok(supervisor.pid !== null && second !== supervisor.pid)
-  // It found its code compiled: the first one left that behind.
-  const [own, spare] = await Promise.all([supervisor.pid, second].map(ownKilobytes))
-  assert.ok(own !== undefined && spare !== undefined && spare < 0.85 * own, `${spare} of ${own} kB`)
+  // The standby needs less memory, because it loads the compile cache that the first process wrote.
+  const [active, standby] = await Promise.all([supervisor.pid, second].map(privateKilobytes))
+  assert.ok(
+    active !== undefined && standby !== undefined && standby < 0.85 * active,
+    `${standby} of ${active} kB`,
+  )
   await supervisor.stop({ leaveRunning: false })
   running = []
   await eventually(() => assert.equal(isAlive(second), false))
 })
 
-test('a daemon that is killed takes no connection with it', async () => {
+test('no connection breaks when the daemon is killed', async () => {
   const daemon = fork(new URL('ingress-daemon.ts', import.meta.url), {
     stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
   })
@@ -291,28 +304,28 @@ test('a daemon that is killed takes no connection with it', async () => {
     }),
   })
   const [{ sparePid }] = (await once(daemon, 'message')) as [{ sparePid: number }]
-  await answers('x')
+  await waitForEcho('x')
   const client = tasks.client(host, port)
   client.write('one')
   await once(client, 'data')
-  // Whoever read its log goes as well: the ingress writes into a pipe that nobody holds.
+  // Close the log pipe too, so that the ingress writes to a pipe without a reader.
   daemon.stderr?.destroy()
   daemon.kill('SIGKILL')
   await once(daemon, 'exit')
   await eventually(() => assert.equal(isAlive(sparePid), false))
   client.write('two')
-  const [heard] = (await once(client, 'data')) as [Buffer]
-  assert.equal(heard.toString(), 'two')
-  for (let at = 0; at < 10; at++) await answers(`new ${at}`)
+  const [received] = (await once(client, 'data')) as [Buffer]
+  assert.equal(received.toString(), 'two')
+  for (let at = 0; at < 10; at++) await waitForEcho(`new ${at}`)
   const next = await start()
   assert.equal(Number(await readFile(join(dataDir, 'ingress.pid'), 'utf8')), next.pid)
   assert.equal(await ask(client, 'three'), 'three')
 })
 
-test('listening everywhere means IPv6 too, with UDP from each address, in every thread', async () => {
+test('the wildcard address serves TCP and UDP over IPv4 and IPv6 in every thread', async () => {
   const supervisor = await start({ listenAddr: '0.0.0.0', publishAddr: '0.0.0.0', workers: 2 })
   const { nodeId } = identity
-  const facts = {
+  const routes = {
     port,
     endpoints: [endpointOf('a', nodeId)],
     localTasks: [
@@ -320,12 +333,12 @@ test('listening everywhere means IPv6 too, with UDP from each address, in every 
       taskAt('u', (await tasks.datagramEcho('u')).address),
     ],
   }
-  const table = tableOf(nodeId, facts)
+  const table = tableOf(nodeId, routes)
   const udp = tableOf(nodeId, { port, protocol: 'udp', endpoints: [endpointOf('u', nodeId)] })
   supervisor.setIdentity(identity)
   supervisor.setRoutes({ ...table, listeners: [...table.listeners, ...udp.listeners] })
   for (const at of ['127.0.0.1', '::1']) {
-    await answers('hello', at)
+    await waitForEcho('hello', at)
     for (let times = 0; times < 8; times++) {
       const client = new UdpClient(await tasks.datagramSocket(at), { host: at, port })
       assert.equal(await client.ask('hello'), 'u')
@@ -333,14 +346,14 @@ test('listening everywhere means IPv6 too, with UDP from each address, in every 
   }
 })
 
-test('a limit holds over all threads of a node, and outlives none of its connections', async () => {
+test('a connection limit applies across threads and is released when connections close', async () => {
   const supervisor = await start({ workers: 3 })
   const endpoints = [endpointOf('a', identity.nodeId)]
   const localTasks = [taskAt('a', await tasks.echo())]
   supervisor.setIdentity(identity)
   const options = { maxConnections: 5 }
   supervisor.setRoutes(tableOf(identity.nodeId, { port, endpoints, localTasks, options }))
-  await answers('hello')
+  await waitForEcho('hello')
   for (let round = 0; round < 2; round++) {
     const sockets = Array.from({ length: 20 }, () => tasks.client(host, port))
     for (const socket of sockets) socket.write('x')
@@ -352,29 +365,29 @@ test('a limit holds over all threads of a node, and outlives none of its connect
         ),
       ),
     )
-    const accepted = outcomes.filter((isIn) => isIn).length
-    // Two that come at once may both be turned away at the last place.
+    const accepted = outcomes.filter((isAccepted) => isAccepted).length
+    // Two threads that race for the last slot may both reject their client.
     assert.ok(accepted >= 2 && accepted <= 5, String(accepted))
     for (const socket of sockets) socket.destroy()
-    await answers('free again')
+    await waitForEcho('free again')
   }
 })
 
 test('a port that another program holds is a conflict until it is free', async () => {
-  const squatter = createServer().listen(port, host)
-  await once(squatter, 'listening')
+  const otherProgram = createServer().listen(port, host)
+  await once(otherProgram, 'listening')
   const supervisor = await start()
   routeTo(supervisor, await tasks.echo())
   await eventually(() => assert.deepEqual(supervisor.portConflicts, [String(port)]))
-  squatter.close()
-  await answers('mine now')
+  otherProgram.close()
+  await waitForEcho('mine now')
   await eventually(() => assert.deepEqual(supervisor.portConflicts, []))
 })
 
 test('a task has drained when its last connection is gone, or at the deadline', async () => {
   const supervisor = await start()
   routeTo(supervisor, await tasks.echo())
-  await answers('x')
+  await waitForEcho('x')
   const client = tasks.client(host, port)
   client.write('x')
   await once(client, 'data')
@@ -387,34 +400,37 @@ test('a task has drained when its last connection is gone, or at the deadline', 
   assert.equal(hasDrained, false)
   client.end()
   await drained
-  await supervisor.drain({ task: 'never heard of', serviceId: 'web' }, 60_000)
+  await supervisor.drain({ task: 'unknown', serviceId: 'web' }, 60_000)
 })
 
-test('SIGTERM to the ingress asks the daemon to stop too, and wakes workers that sleep', async () => {
+test('SIGTERM to the ingress asks the daemon to stop too, and wakes idle workers', async () => {
   const supervisor = await start({ workers: 2 })
   routeTo(supervisor, await tasks.echo())
-  await answers('x')
-  const asked = new Promise<void>((resolve) => supervisor.onStopRequested(resolve))
+  await waitForEcho('x')
+  const stopRequested = new Promise<void>((resolve) => supervisor.onStopRequested(resolve))
   const pid = supervisor.pid ?? 0
-  // With nothing to do, they soon wait for the kernel alone.
+  // Let the idle workers block in the kernel.
   await new Promise((resolve) => setTimeout(resolve, 200))
-  const toldMs = performance.now()
+  const signalledMs = performance.now()
   process.kill(pid, 'SIGTERM')
-  await asked
+  await stopRequested
   await supervisor.stop({ leaveRunning: false })
   running = []
   await eventually(() => assert.equal(isAlive(pid), false))
-  assert.ok(performance.now() - toldMs < defaultShutdownTimeoutMs, 'their time ran out')
+  assert.ok(
+    performance.now() - signalledMs < defaultShutdownTimeoutMs,
+    'the ingress exited only at its shutdown timeout',
+  )
 })
 
-test('a message that is none ends the connection, not the ingress', async () => {
+test('a malformed control message closes its connection but does not stop the ingress', async () => {
   const supervisor = await start()
   routeTo(supervisor, await tasks.echo())
-  await answers('x')
-  const stranger = connect(join(dataDir, 'ingress.sock'))
-  stranger.on('error', () => {})
-  stranger.write(Buffer.from('00000003', 'hex'))
-  stranger.write('{}}')
-  await once(stranger, 'close')
-  await answers('still there')
+  await waitForEcho('x')
+  const rawClient = connect(join(dataDir, 'ingress.sock'))
+  rawClient.on('error', () => {})
+  rawClient.write(Buffer.from('00000003', 'hex'))
+  rawClient.write('{}}')
+  await once(rawClient, 'close')
+  await waitForEcho('still there')
 })

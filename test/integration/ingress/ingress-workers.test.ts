@@ -1,3 +1,4 @@
+// Tests a real ingress process with several worker threads, one of which is made to block or die.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -14,7 +15,6 @@ import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
 import { ask, dialled, freePort, TestTasks } from '../../src/ingress/test-tasks.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 
-/** The real ingress, with several threads on real sockets. */
 const host = '127.0.0.1'
 const cluster = new TestCluster()
 const folder = mkdtempSync(join(tmpdir(), 'ingress-'))
@@ -22,7 +22,7 @@ process.env['TEST_BLOCK_DIR'] = folder
 process.env['NODE_OPTIONS'] = `--import=${new URL('blockable-worker.ts', import.meta.url).href}`
 after(() => rmSync(folder, { recursive: true, force: true }))
 
-function stories(engine: Engine): void {
+function defineTests(engine: Engine): void {
   let tasks: TestTasks
   let port: number
   let dataPathPort: number
@@ -37,7 +37,7 @@ function stories(engine: Engine): void {
     await supervisor.stop({ leaveRunning: false })
   })
 
-  /** Workers that all serve a task, which answers `a` with `a`. */
+  /** Starts an ingress whose port routes to `task`. The task must respond to `a` with `a`. */
   async function start(workers: number, task = tasks.named('a')): Promise<void> {
     port = await freePort()
     dataPathPort = await freePort()
@@ -55,14 +55,14 @@ function stories(engine: Engine): void {
     })
   }
 
-  async function block(end: 'throw' | 'vanish' | 'go on'): Promise<void> {
+  async function blockWorker(outcome: 'throw' | 'vanish' | 'continue'): Promise<void> {
     const file = join(folder, `${supervisor.pid}-block`)
-    writeFileSync(file, end)
+    writeFileSync(file, outcome)
     await eventually(() => assert.ok(existsSync(`${file}ed`)))
   }
 
-  /** By a worker that is not blocked. */
-  function served(): Promise<Socket> {
+  /** Returns a client that is served by a worker other than the blocked one. */
+  function connectToUnblockedWorker(): Promise<Socket> {
     const clients = Array.from({ length: 16 }, async () => {
       const client = tasks.client(host, port)
       client.write('x')
@@ -74,43 +74,43 @@ function stories(engine: Engine): void {
 
   const unblock = (): void => rmSync(join(folder, `${supervisor.pid}-blocked`))
 
-  for (const end of ['throw', 'vanish'] as const) {
-    test(`whoever waits for a worker that is to ${end} is served by another`, async () => {
+  for (const outcome of ['throw', 'vanish'] as const) {
+    test(`another worker serves the queued clients of a worker that dies (${outcome})`, async () => {
       await start(3)
-      await block(end)
-      const answers = Array.from({ length: 64 }, () => ask(tasks.client(host, port), ''))
-      const all = Promise.allSettled(answers)
-      // Of those who came to the others.
-      await Promise.any(answers)
+      await blockWorker(outcome)
+      const responses = Array.from({ length: 64 }, () => ask(tasks.client(host, port), ''))
+      const all = Promise.allSettled(responses)
+      // Wait for a client that went to one of the other workers.
+      await Promise.any(responses)
       await new Promise((resolve) => setTimeout(resolve, 100))
       unblock()
       const lost = (await all).filter((each) => each.status === 'rejected' || each.value !== 'a')
-      // Node accepts one more client of each port for a thread that it has stopped.
-      const most = engine === 'node' && end === 'vanish' ? 1 : 0
-      assert.ok(lost.length <= most, `${lost.length} of ${answers.length}`)
+      // Node accepts one more client on each port for a thread that it has already stopped.
+      const maxLost = engine === 'node' && outcome === 'vanish' ? 1 : 0
+      assert.ok(lost.length <= maxLost, `${lost.length} of ${responses.length}`)
     })
   }
 
-  test('a signal to end is heeded at once, although a worker with clients is busy', async () => {
+  test('SIGTERM closes the ports at once, although a worker with clients is blocked', async () => {
     await start(2, tasks.echo())
     const client = tasks.client(host, port)
     client.write('first')
     await once(client, 'data')
-    await block('go on')
+    await blockWorker('continue')
     const stopping = new Promise<void>((resolve) => supervisor.onStopRequested(resolve))
-    const other = await served()
-    let answers = 0
+    const other = await connectToUnblockedWorker()
+    let roundTrips = 0
     other.on('data', () => {
-      answers += 1
+      roundTrips += 1
       other.write('x')
     })
     other.write('x')
     process.kill(supervisor.pid ?? 0, 'SIGTERM')
     await stopping
     other.destroy()
-    // A tenth of a second is some hundred of them, and fewer on a machine that is busy itself.
-    assert.ok(answers < 100, `after ${answers} answers of the other worker`)
-    // By the busy one, too, which does not know yet.
+    // 100 ms allow several hundred round trips, and fewer on a loaded machine.
+    assert.ok(roundTrips < 100, `after ${roundTrips} round trips on the other worker`)
+    // The blocked worker's sockets refuse too, although it has not seen the shutdown yet.
     await eventually(async () => {
       for (let at = 0; at < 40; at++) {
         const to = at % 2 === 0 ? port : dataPathPort
@@ -122,5 +122,7 @@ function stories(engine: Engine): void {
   })
 }
 
-describe('workers on sockets of Node', () => stories('node'))
-describe('workers on rings', { skip: probeRing() ?? false }, () => stories('io_uring'))
+describe('workers on the node engine', () => defineTests('node'))
+describe('workers on the io_uring engine', { skip: probeRing() ?? false }, () =>
+  defineTests('io_uring'),
+)

@@ -1,10 +1,8 @@
-/**
- * Loaded into every thread of an ingress (`node --import`): once the main thread has chosen the ring,
- * others take all memory that the user may lock, and no worker gets one.
- */
+// Preloaded into every thread of an ingress with `--import`. It makes io_uring_setup(2) fail with
+// ENOMEM in the workers only, as if RLIMIT_MEMLOCK ran out after the main thread chose io_uring.
 import { isMainThread } from 'node:worker_threads'
 import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 
-const outOfMemory = 12
+const ENOMEM = 12
 const calls = isMainThread ? null : getSyscalls()
-if (calls !== null) Object.assign(calls, { setup: () => -1, errno: () => outOfMemory })
+if (calls !== null) Object.assign(calls, { setup: () => -1, errno: () => ENOMEM })

@@ -1,7 +1,7 @@
 import { silentLog } from '../../../mesh/base/log.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 
-/** Of an ingress in tests: all but where it keeps its files, and where its peers find it. */
+/** Default supervisor options for tests. Each test adds `dataDir` and `dataPathPort`. */
 export const supervisorOptions = {
   listenAddr: '127.0.0.1',
   publishAddr: '127.0.0.1',

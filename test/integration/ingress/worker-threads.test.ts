@@ -17,19 +17,19 @@ import { ask, freePort, TestTasks, UdpClient } from '../../src/ingress/test-task
 const self = nodeId('0'.repeat(25))
 const host = '127.0.0.1'
 
-const nobody = (): void => {}
+const noop = (): void => {}
 
 let tasks: TestTasks
 let port: number
 let handles: WorkerHandle[]
-/** Why a worker has died. */
-let gone: PromiseWithResolvers<string>
-let crew: WorkerPool
-/** Nobody follows the dead while it is false. */
-let isReplaced: boolean
-/** By worker, as it last said. */
+/** Resolves with the reason of the first worker's exit. */
+let workerExit: PromiseWithResolvers<string>
+let pool: WorkerPool
+/** While it is false, dead workers are not respawned. */
+let shouldRespawn: boolean
+/** The latest counters of each worker. */
 let counts: IngressCounts[]
-/** The last table that all of them follow. */
+/** The version of the last route table that all workers have applied. */
 let applied: number
 
 beforeEach(async () => {
@@ -38,16 +38,16 @@ beforeEach(async () => {
   handles = []
   counts = []
   applied = 0
-  isReplaced = true
-  gone = Promise.withResolvers()
+  shouldRespawn = true
+  workerExit = Promise.withResolvers()
 })
 
 afterEach(() => {
-  crew.terminate()
+  pool.terminate()
   tasks.close()
 })
 
-/** Workers that publish a port, and serve a task, which answers `a` with `a`. */
+/** Starts `size` workers whose port routes to `task`. The task must respond to `a` with `a`. */
 async function start(size: number, task = tasks.named('a')): Promise<void> {
   const options = {
     listenAddress: host,
@@ -56,13 +56,13 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
     flowsMost: 100,
   }
   const threads = new WorkerThreads(size, testEngine, options)
-  // Those of the last test may still be ending.
-  const { resolve: tellGone } = gone
-  crew = new WorkerPool({
+  // Bind to this test's promise: workers of the previous test may still be exiting.
+  const { resolve: resolveExit } = workerExit
+  pool = new WorkerPool({
     size,
     clock: {
       ...systemClock,
-      after: (delayMs, action) => (isReplaced ? systemClock.after(delayMs, action) : nobody),
+      after: (delayMs, action) => (shouldRespawn ? systemClock.after(delayMs, action) : noop),
     },
     log: silentLog,
     spawn: (events) => {
@@ -72,43 +72,43 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
           events.onMessage(message)
           if (message.kind === 'counters') counts[at] = message.counts
         },
-        onGone: (because) => {
-          events.onGone(because)
-          tellGone(because)
+        onGone: (reason) => {
+          events.onGone(reason)
+          resolveExit(reason)
         },
       })
       handles.push(handle)
       return handle
     },
     listener: {
-      onLoaded: nobody,
+      onLoaded: noop,
       onApplied: (version) => {
         applied = version
       },
-      onListenFailed: nobody,
+      onListenFailed: noop,
       onListenerFailed: () => {},
-      onPeerStatus: nobody,
-      onOpenConnections: nobody,
+      onPeerStatus: noop,
+      onOpenConnections: noop,
       onAccess: async () => {},
-      onWarning: nobody,
-      onFinished: nobody,
+      onWarning: noop,
+      onFinished: noop,
     },
   })
-  crew.complete()
+  pool.complete()
   const localTasks = [taskAt('a', await task)]
-  // In this order: whoever follows the table listens already.
-  crew.changePlaces({ closed: [], opened: [{ protocol: 'tcp', host, port }] })
-  crew.setRoutes(tableOf(self, { port, endpoints: [endpointOf('a', self)], localTasks }))
+  // Bind first, so that a worker that has applied the table is already listening.
+  pool.changePlaces({ closed: [], opened: [{ protocol: 'tcp', host, port }] })
+  pool.setRoutes(tableOf(self, { port, endpoints: [endpointOf('a', self)], localTasks }))
   await eventually(async () => {
     assert.ok(applied > 0)
     assert.equal(await ask(tasks.client(host, port), 'a'), 'a')
   })
 }
 
-test('clients wait for the successor of the only worker when it meets a bug', async () => {
+test('clients wait for the successor of the only worker when it throws', async () => {
   await start(1)
   handles[0]?.post({ kind: 'no such thing' } as never)
-  await gone.promise
+  await workerExit.promise
   assert.equal(await ask(tasks.client(host, port), ''), 'a')
   assert.equal(handles.length, 2)
 })
@@ -117,12 +117,12 @@ test('datagrams wait for the successor of the only worker, too', async () => {
   await start(1)
   const { address } = await tasks.datagramEcho('u')
   const listener = { port, protocol: 'udp', endpoints: [endpointOf('u', self)] } as const
-  crew.changePlaces({ closed: [], opened: [{ protocol: 'udp', host, port }] })
-  crew.setRoutes(tableOf(self, { ...listener, localTasks: [taskAt('u', address)] }))
+  pool.changePlaces({ closed: [], opened: [{ protocol: 'udp', host, port }] })
+  pool.setRoutes(tableOf(self, { ...listener, localTasks: [taskAt('u', address)] }))
   const client = new UdpClient(await tasks.datagramSocket(host), { host, port })
   assert.equal(await client.ask('before'), 'u')
   handles[0]?.post({ kind: 'no such thing' } as never)
-  await gone.promise
+  await workerExit.promise
   client.heard.length = 0
   for (const text of ['one', 'two', 'three']) client.say(text)
   await eventually(() => {
@@ -130,69 +130,69 @@ test('datagrams wait for the successor of the only worker, too', async () => {
   })
 })
 
-test('what a worker counted until it met a bug still counts', async () => {
+test('keeps the counters of a worker that throws', async () => {
   await start(1, tasks.echo())
   for (let at = 0; at < 5; at++) await ask(tasks.client(host, port), 'x'.repeat(100))
   handles[0]?.post({ kind: 'no such thing' } as never)
-  assert.match(await gone.promise, /no such thing/)
-  const [sum] = crew.counts().ports
-  // The first one had asked whether it serves.
+  assert.match(await workerExit.promise, /no such thing/)
+  const [sum] = pool.counts().ports
+  // One connection and one byte each way are from the check in `start`.
   assert.deepEqual([sum?.opened, sum?.bytesIn, sum?.bytesOut, sum?.open], [6, 501, 501, 0])
 })
 
-test('a worker that ends without a word, as without memory, leaves no client hanging', async () => {
+test('a worker that dies without clean-up, as on heap exhaustion, leaves no client hanging', async () => {
   await start(2)
   handles[0]?.terminate()
-  await gone.promise
+  await workerExit.promise
   const clients = Array.from({ length: 40 }, () => ask(tasks.client(host, port), ''))
   assert.deepEqual(new Set(await Promise.all(clients)), new Set(['a']))
 })
 
-test('a stream that a worker leaves without a word is reset: an end would say that it was all', async () => {
+test('resets the connections of a terminated worker, because a FIN would look like success', async () => {
   await start(1, tasks.echo())
   const client = tasks.client(host, port)
   client.write('x')
   await once(client, 'data')
-  // Of `net`, only those who have lasted for a second.
+  // The node engine guarantees this only for connections that are older than a second.
   await sleep(2500)
   handles[0]?.terminate()
   await assert.rejects(once(client, 'end'), { code: 'ECONNRESET' })
 })
 
-test('whoever comes while a worker ends without a word is served or refused', async () => {
+test('clients that connect while a worker is terminated are served or refused', async () => {
   await start(2)
-  const answers = Array.from({ length: 400 }, () =>
+  const responses = Array.from({ length: 400 }, () =>
     ask(tasks.client(host, port), '').catch(() => 'refused'),
   )
   handles[0]?.terminate()
-  // All of them end: a test that hangs has failed.
-  assert.ok((await Promise.all(answers)).includes('a'))
+  // Every request must settle. A hang fails the test by timeout.
+  assert.ok((await Promise.all(responses)).includes('a'))
 })
 
-test('a worker that waits for its clients hears at once what it is told', async () => {
+test('a worker that is blocked waiting for I/O wakes at once for a message', async () => {
   await start(1, tasks.echo())
   const client = tasks.client(host, port)
   const reports = new Set(counts)
-  const asked = 20
-  for (let at = 0; at < asked; at++) {
+  const updates = 20
+  for (let at = 0; at < updates; at++) {
     client.write('x')
     await once(client, 'data')
     const table = tableOf(self, { port })
-    crew.setRoutes(table)
+    pool.setRoutes(table)
     await eventually(() => assert.ok(applied >= table.version))
     for (const each of counts) reports.add(each)
   }
-  // It wakes of itself once a second, to say what it has counted.
-  assert.ok(reports.size < asked / 2, `${reports.size} reports`)
+  // If it woke only for its counters timer, there would be one report for each update.
+  assert.ok(reports.size < updates / 2, `${reports.size} reports`)
 })
 
 for (const size of [1, 2]) {
-  test(`a port that is withdrawn while one of ${size} is dead is free for others`, async () => {
+  test(`a port that is closed while one of ${size} workers is dead becomes free`, async () => {
     await start(size)
-    isReplaced = false
+    shouldRespawn = false
     handles[0]?.terminate()
-    await gone.promise
-    crew.changePlaces({ closed: [{ protocol: 'tcp', host, port }], opened: [] })
+    await workerExit.promise
+    pool.changePlaces({ closed: [{ protocol: 'tcp', host, port }], opened: [] })
     await eventually(async () => {
       const other = createServer().listen(port, host)
       await once(other, 'listening')
@@ -204,19 +204,22 @@ for (const size of [1, 2]) {
 for (const size of [2, 4]) {
   test(`${size} workers share 64 clients within 20 %, and their counters add up`, async () => {
     await start(size, tasks.echo())
-    let heard = 0
-    let said = 0
+    let receivedBytes = 0
+    let sentBytes = 0
     for (let at = 0; at < 64; at++) {
       const client = tasks.client(host, port)
-      client.on('data', ({ length }) => void (heard += length))
+      client.on('data', ({ length }) => void (receivedBytes += length))
       client.write('x'.repeat(1000 + at))
-      said += 1000 + at
+      sentBytes += 1000 + at
     }
     await eventually(() => {
-      assert.equal(heard, said)
-      const [sum] = crew.counts().ports
-      // The first one, alone, had asked whether they serve.
-      assert.deepEqual([sum?.opened, sum?.bytesIn, sum?.bytesOut], [65, said + 1, heard + 1])
+      assert.equal(receivedBytes, sentBytes)
+      const [sum] = pool.counts().ports
+      // One connection and one byte each way are from the check in `start`.
+      assert.deepEqual(
+        [sum?.opened, sum?.bytesIn, sum?.bytesOut],
+        [65, sentBytes + 1, receivedBytes + 1],
+      )
       assert.equal(sum?.open, 64)
     })
     const open = counts.map(({ ports }) => ports[0]?.open ?? 0)

@@ -21,88 +21,88 @@ import { freePort } from '../../src/ingress/test-tasks.ts'
 const skip = probeRing() ?? false
 const host = '127.0.0.1'
 
-const dataOf = (estates: SharedArrayBuffer, dataPathPort = 0): WorkerData => ({
+const workerDataFor = (resourceMemory: SharedArrayBuffer, dataPathPort = 0): WorkerData => ({
   engine: 'io_uring',
   options: { listenAddress: host, dataPathPort, isShared: false, flowsMost: 100 },
   census: { memories: [ConnectionLimiter.allocateMemory()], own: 0, seed: 0 },
   shares: ConnectionBalancer.memory(1),
-  estates,
+  estates: resourceMemory,
 })
 
-/** What the worker dies of when it is told this. */
-async function tellLast(worker: Worker, kind: string): Promise<unknown> {
-  const gone = new Promise((resolve) => worker.on('exit', resolve))
+/** Sends a message that kills the worker, and returns the worker's error once it has exited. */
+async function sendFatalMessage(worker: Worker, kind: string): Promise<unknown> {
+  const exited = new Promise((resolve) => worker.on('exit', resolve))
   worker.postMessage({ kind }, [])
   const [error] = await once(worker, 'error')
-  await gone
+  await exited
   return error
 }
 
-async function meetBug(worker: Worker): Promise<void> {
-  assert.match(String(await tellLast(worker, 'no such thing')), /no such thing/)
-}
-
-test('a client that a worker has heard of ends with it, served or not', { skip }, async () => {
-  const calls = getSyscalls()
-  assert.ok(calls !== null)
-  const estates = ThreadResources.createMemory(1)
-  const worker = new Worker(new URL('../../../src/ingress/worker.ts', import.meta.url), {
-    workerData: dataOf(estates),
-  })
-  const estate = new ThreadResources(estates, 0)
-  const client = openSync('/dev/null', 'r')
-  estate.trackInTransit(client)
-  worker.postMessage({ kind: 'client', client, countedAt: null }, [])
-  // It meets a bug in the same breath.
-  await meetBug(worker)
-  estate.reclaim(calls, new Sockets(calls))
-  assert.throws(() => fstatSync(client), { code: 'EBADF' })
-})
-
-const ends: Record<string, (worker: Worker) => Promise<unknown>> = {
-  'meets a bug': meetBug,
-  'is terminated': (worker) => worker.terminate(),
-  'runs out of memory': async (worker) => {
-    assert.match(String(await tellLast(worker, 'take all memory')), /memory limit/)
-  },
+async function crashWorker(worker: Worker): Promise<void> {
+  assert.match(String(await sendFatalMessage(worker, 'no such thing')), /no such thing/)
 }
 
 test(
-  'no TLS session outlives its worker, whatever that died of, nor a key',
+  'closes a handed-off client when its worker dies, even before it is served',
   { skip },
-  async (t) => {
+  async () => {
     const calls = getSyscalls()
     assert.ok(calls !== null)
-    const cluster = new TestCluster()
-    const [own, peer] = [await cluster.member(), await cluster.member()]
-    const at = { address: host, dataPathPort: await freePort() }
-    const peers = [{ node: peer.nodeId, address: 'unknown' }]
-    const dataPath = { protocol: 'tcp', host, port: at.dataPathPort }
-    const held = new Int32Array(new SharedArrayBuffer(8))
-    countTls(held)
-    const estates = ThreadResources.createMemory(1)
-    for (const [how, end] of Object.entries(ends)) {
-      const worker = new Worker(new URL('counted-worker.ts', import.meta.url), {
-        workerData: { ...dataOf(estates, at.dataPathPort), held },
-        resourceLimits: { maxOldGenerationSizeMb: 64 },
-      })
-      t.after(() => worker.terminate())
-      worker.postMessage({ kind: 'identity', identity: own }, [])
-      worker.postMessage({ kind: 'routes', table: tableOf(own.nodeId, { port: 1, peers }) }, [])
-      worker.postMessage({ kind: 'ports', closed: [], opened: [dataPath] }, [])
-      const brief = await RawPeer.dial({ identity: peer }, at)
-      const known = await RawPeer.dial({ identity: peer }, at)
-      t.after(() => known.hangUp())
-      // Its hands are never shaken.
-      const stranger = connect({ host, port: at.dataPathPort }).on('error', () => {})
-      t.after(() => stranger.destroy())
-      await eventually(() => assert.deepEqual([...held], [3, 1]))
-      // Whatever is freed in time is not freed again.
-      brief.hangUp()
-      await eventually(() => assert.deepEqual([...held], [2, 1]))
-      await end(worker)
-      new ThreadResources(estates, 0).reclaim(calls, new Sockets(calls))
-      assert.deepEqual([...held], [0, 0], how)
-    }
+    const resourceMemory = ThreadResources.createMemory(1)
+    const worker = new Worker(new URL('../../../src/ingress/worker.ts', import.meta.url), {
+      workerData: workerDataFor(resourceMemory),
+    })
+    const resources = new ThreadResources(resourceMemory, 0)
+    const client = openSync('/dev/null', 'r')
+    resources.trackInTransit(client)
+    worker.postMessage({ kind: 'client', client, countedAt: null }, [])
+    // The worker crashes on the very next message.
+    await crashWorker(worker)
+    resources.reclaim(calls, new Sockets(calls))
+    assert.throws(() => fstatSync(client), { code: 'EBADF' })
   },
 )
+
+const deaths: Record<string, (worker: Worker) => Promise<unknown>> = {
+  throws: crashWorker,
+  'is terminated': (worker) => worker.terminate(),
+  'runs out of memory': async (worker) => {
+    assert.match(String(await sendFatalMessage(worker, 'take all memory')), /memory limit/)
+  },
+}
+
+test('frees every TLS session and context of a worker, however it dies', { skip }, async (t) => {
+  const calls = getSyscalls()
+  assert.ok(calls !== null)
+  const cluster = new TestCluster()
+  const [local, peer] = [await cluster.member(), await cluster.member()]
+  const at = { address: host, dataPathPort: await freePort() }
+  const peers = [{ node: peer.nodeId, address: 'unknown' }]
+  const dataPath = { protocol: 'tcp', host, port: at.dataPathPort }
+  const held = new Int32Array(new SharedArrayBuffer(8))
+  countTls(held)
+  const resourceMemory = ThreadResources.createMemory(1)
+  for (const [how, kill] of Object.entries(deaths)) {
+    const worker = new Worker(new URL('counted-worker.ts', import.meta.url), {
+      workerData: { ...workerDataFor(resourceMemory, at.dataPathPort), held },
+      resourceLimits: { maxOldGenerationSizeMb: 64 },
+    })
+    t.after(() => worker.terminate())
+    worker.postMessage({ kind: 'identity', identity: local }, [])
+    worker.postMessage({ kind: 'routes', table: tableOf(local.nodeId, { port: 1, peers }) }, [])
+    worker.postMessage({ kind: 'ports', closed: [], opened: [dataPath] }, [])
+    const shortLived = await RawPeer.dial({ identity: peer }, at)
+    const longLived = await RawPeer.dial({ identity: peer }, at)
+    t.after(() => longLived.hangUp())
+    // This client never completes the TLS handshake.
+    const unauthenticated = connect({ host, port: at.dataPathPort }).on('error', () => {})
+    t.after(() => unauthenticated.destroy())
+    await eventually(() => assert.deepEqual([...held], [3, 1]))
+    // A session that the worker has freed must not be freed again by `reclaim`.
+    shortLived.hangUp()
+    await eventually(() => assert.deepEqual([...held], [2, 1]))
+    await kill(worker)
+    new ThreadResources(resourceMemory, 0).reclaim(calls, new Sockets(calls))
+    assert.deepEqual([...held], [0, 0], how)
+  }
+})
