@@ -1,130 +1,152 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import type { Node } from '../model/docker.ts'
+import { forwardToEngine, isClusterPath, isEnginePath, rootOf } from './engine/local-engine.ts'
+import { matchRoute } from './routes.ts'
 import { ApiContext } from './server/api-context.ts'
-import { ApiError, complain, complaintOf, notYet, type Complaint } from './server/api-error.ts'
+import {
+  ApiError,
+  internalError,
+  notImplemented,
+  toErrorBody,
+  type ErrorBody,
+} from './server/api-error.ts'
 import type { ApiDeps, Caller } from './server/deps.ts'
-import { forwardToEngine } from './engine/forward.ts'
-import { isClusterPath, isEnginePath, rootOf } from './engine/local-engine.ts'
+import { rejectUpgrade } from './server/gateway.ts'
 import {
   apiVersion,
   checkVersion,
   parseTarget,
-  sendComplaint,
+  sendError,
   type RequestContext,
 } from './server/request-context.ts'
-import { refuseUpgrade } from './server/gateway.ts'
-import { match } from './routes.ts'
 
-/** The Docker Engine API of one node. The caller listens, and says who is on the other end. */
+/**
+ * The Docker Engine API of one node. The daemon owns the listeners: it authenticates each
+ * connection and passes the result as `caller`.
+ */
 export interface Api {
   request(caller: Caller, req: IncomingMessage, res: ServerResponse): void
+  /** Handles a request for a connection upgrade, such as attach or exec. */
   upgrade(caller: Caller, req: IncomingMessage, socket: Duplex, head: Buffer): void
+  /** Ends all connections to the engine, including upgraded ones. */
   close(): void
 }
 
+/**
+ * Creates the API. Every failure becomes an error response, and unexpected ones are also logged.
+ */
 export function createApi(deps: ApiDeps): Api {
   const context = new ApiContext(deps)
   const log = deps.log.child('api')
-  const complainAbout = (error: unknown, method: string, path: string): Complaint => {
-    const known = complaintOf(error)
-    if (known !== null) return known
-    log.error({ method, path, err: error }, 'a call to the API failed')
-    return { status: 500, code: 'api/bug', what: 'meshd failed on this call', why: String(error) }
+  const describeError = (error: unknown, method: string, path: string): ErrorBody => {
+    const expected = toErrorBody(error)
+    if (expected !== null) return expected
+    log.error({ method, path, err: error }, 'API request failed unexpectedly')
+    return { ...internalError, why: String(error) }
   }
   return {
     request(caller, req, res) {
-      greet(res, deps)
-      answer(context, { caller, req, res }).catch((error: unknown) => {
+      setServerHeaders(res, deps)
+      handleRequest(context, { caller, req, res }).catch((error: unknown) => {
         if (res.headersSent || res.destroyed) return void res.destroy()
-        sendComplaint({ res }, complainAbout(error, req.method ?? '', req.url ?? ''))
+        sendError({ res }, describeError(error, req.method ?? '', req.url ?? ''))
       })
     },
     upgrade(caller, req, socket, head) {
       socket.on('error', () => socket.destroy())
-      stream(context, { caller, req, socket, head }).catch((error: unknown) => {
-        const complaint = complainAbout(error, req.method ?? '', req.url ?? '')
-        refuseUpgrade(socket, new ApiError(complaint))
+      handleUpgrade(context, { caller, req, socket, head }).catch((error: unknown) => {
+        const body = describeError(error, req.method ?? '', req.url ?? '')
+        rejectUpgrade(socket, new ApiError(body))
       })
     },
     close: () => context.close(),
   }
 }
 
-function greet(res: ServerResponse, deps: ApiDeps): void {
+function setServerHeaders(res: ServerResponse, deps: ApiDeps): void {
   res.setHeader('Api-Version', apiVersion)
   res.setHeader('Server', `meshd/${deps.version} (linux)`)
 }
 
-async function answer(
+async function handleRequest(
   context: ApiContext,
-  call: Pick<RequestContext, 'caller' | 'req' | 'res'>,
+  incoming: Pick<RequestContext, 'caller' | 'req' | 'res'>,
 ): Promise<void> {
-  const { req } = call
+  const { req } = incoming
   const { path, query } = parseTarget(req.url ?? '/')
-  const exchange: RequestContext = { ...call, method: req.method ?? 'GET', path, query }
-  admit(context, call.caller, path)
+  const request: RequestContext = { ...incoming, method: req.method ?? 'GET', path, query }
+  authorize(context, incoming.caller, path)
   const { engine } = context
-  if (engine !== null && isEnginePath(path)) return forwardToEngine(engine, exchange)
-  if (engineRoots.has(rootOf(path))) throw noEngine()
-  // Where the engine takes part, the version is clamped instead.
+  if (engine !== null && isEnginePath(path)) return forwardToEngine(engine, request)
+  if (engineRoots.has(rootOf(path))) throw noEngineError()
+  // Paths that involve the engine accept any version, which is clamped to the engine's range.
   if (engine === null || isClusterPath(path)) checkVersion(req.url ?? '/')
-  const matched = match(exchange.method, path)
+  const matched = matchRoute(request.method, path)
   switch (matched.kind) {
     case 'found':
-      return matched.handle(context, exchange, matched.reference)
+      return matched.handle(context, request, matched.reference)
     case 'wrong-method':
-      throw complain({
+      throw new ApiError({
         status: 405,
         code: 'api/method-not-allowed',
-        what: `${exchange.method} is not allowed on ${path}`,
+        what: `${request.method} is not allowed on ${path}`,
         hint: `use ${matched.allowed.join(' or ')}`,
       })
-    case 'no-such-page':
-      throw complain({ status: 404, code: 'api/not-found', what: `page not found: ${path}` })
+    case 'not-found':
+      throw new ApiError({ status: 404, code: 'api/not-found', what: `page not found: ${path}` })
   }
 }
 
-interface UpgradeCall {
+interface IncomingUpgrade {
   readonly caller: Caller
   readonly req: IncomingMessage
   readonly socket: Duplex
   readonly head: Buffer
 }
 
-async function stream(context: ApiContext, call: UpgradeCall): Promise<void> {
-  const { path } = parseTarget(call.req.url ?? '/')
-  admit(context, call.caller, path)
-  if (!isEnginePath(path)) throw notYet(`an upgrade of ${path} is not implemented`)
-  if (context.engine === null) throw noEngine()
-  await context.engine.upgrade(call.req, call.socket, call.head)
+async function handleUpgrade(context: ApiContext, incoming: IncomingUpgrade): Promise<void> {
+  const { path } = parseTarget(incoming.req.url ?? '/')
+  authorize(context, incoming.caller, path)
+  if (!isEnginePath(path)) throw notImplemented(`${path} does not support a connection upgrade`)
+  if (context.engine === null) throw noEngineError()
+  await context.engine.upgrade(incoming.req, incoming.socket, incoming.head)
 }
 
-/** On a node without an engine, these get a better error than "page not found". */
+/**
+ * First path segments that get a clearer error than "page not found" on a node without an engine.
+ */
 const engineRoots = new Set(
   'auth build commit containers exec grpc images plugins session system volumes'.split(' '),
 )
 
-const noEngine = (): ApiError =>
-  notYet(
-    'this node has no container engine to ask',
-    'its runtime is `process`; start meshd with --runtime docker',
+const noEngineError = (): ApiError =>
+  notImplemented(
+    'this node has no container engine, because it uses the `process` runtime',
+    'start meshd with --runtime docker',
   )
 
-/** The certificate proved who it is; what it may is looked up anew with every request. */
-function admit(context: ApiContext, caller: Caller, path: string): void {
+/**
+ * Checks that `caller` may use `path`. A certificate only authenticates a node. Its role is read
+ * from the catalog for every request, so that a demotion or removal takes effect at once.
+ */
+function authorize(context: ApiContext, caller: Caller, path: string): void {
   if (caller.kind === 'local') return
   if (caller.kind === 'scraper') {
     if (path === '/metrics') return
-    throw complain({ status: 404, code: 'api/not-found', what: 'here is nothing but /metrics' })
+    throw new ApiError({
+      status: 404,
+      code: 'api/not-found',
+      what: 'this port serves only /metrics',
+    })
   }
   const node = context.localView().catalog.get('node', caller.node)?.body as Node | undefined
   if (node?.Spec.Role === 'manager') return
-  throw complain({
+  throw new ApiError({
     status: 403,
     code: 'api/not-admitted',
     what: `node ${caller.node} may not call the API of another node`,
     why: node === undefined ? 'it is not a member of this cluster' : 'it is a worker',
-    hint: 'ask on the socket of a manager',
+    hint: 'run the command on a manager',
   })
 }

@@ -1,51 +1,60 @@
-import type { ApiContext } from './server/api-context.ts'
-import { notFound, notYet } from './server/api-error.ts'
-import { refuseUnlock } from './cluster/autolock.ts'
-import { restoreSnapshot, saveSnapshot } from './cluster/snapshot.ts'
-import { distribution } from './services/distribution.ts'
-import { streamEvents } from './events/events.ts'
-import { sendJson, type RequestContext } from './server/request-context.ts'
-import { explainService } from './services/explanation.ts'
-import { listIngress, reportIngress } from './metrics/ingress.ts'
 import { leaveSwarm } from './cluster/leave.ts'
-import { serviceLogs, taskLogs } from './logs/logs.ts'
-import { meshLogs } from './logs/mesh-logs.ts'
-import { metrics } from './metrics/metrics.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
+import { restoreSnapshot, saveSnapshot } from './cluster/snapshot.ts'
+import {
+  getUnlockKey,
+  inspectSwarm,
+  rejectUnlock,
+  rotateGossipKey,
+  updateSwarm,
+} from './cluster/swarm.ts'
+import { streamEvents } from './events/events.ts'
+import { serviceLogs, taskLogs } from './logs/logs.ts'
+import { nodeLogs } from './logs/node-logs.ts'
+import { listIngress, reportIngress } from './metrics/ingress-status.ts'
+import { getMetrics } from './metrics/metrics.ts'
+import type { ApiContext } from './server/api-context.ts'
+import { notFound, notImplemented } from './server/api-error.ts'
+import { sendJson, type RequestContext } from './server/request-context.ts'
 import {
   createService,
+  explainService,
   inspectService,
   listServices,
   removeService,
   updateService,
 } from './services/services.ts'
-import { changeGossipKey, inspectSwarm, showUnlockKey, updateSwarm } from './cluster/swarm.ts'
-import { info, ping, version } from './system.ts'
 import { inspectTask, listTasks } from './services/tasks.ts'
+import { getInfo, getVersion, handlePing, inspectDistribution } from './system.ts'
 
+/**
+ * `reference` is the decoded path parameter, usually a name or an id. It is '' if there is none.
+ */
 type Handler = (
   context: ApiContext,
-  exchange: RequestContext,
+  request: RequestContext,
   reference: string,
 ) => Promise<void> | void
 
+/** An endpoint that meshd implements itself. */
 export interface Route {
   readonly method: string
-  /** `{}` stands for one part of the path, `{*}` for one or more. */
+  /** Has at most one parameter: `{}` matches one path segment, and `{*}` one or more. */
   readonly path: string
   readonly handle: Handler
 }
 
 /**
- * Kinds that stack files and dashboards ask for; there are none of them yet. On a node with an
- * engine, `/networks` goes to the engine instead.
+ * Object kinds that stack files and dashboards list, but that meshd does not have yet. On a node
+ * with an engine, `/networks` goes to the engine instead.
  */
-const kindsToCome = ['networks', 'secrets', 'configs'] as const
+const unimplementedKinds = ['networks', 'secrets', 'configs'] as const
 
+/** The routing table. Paths have no version prefix. Those under `/mesh` are meshd's extensions. */
 export const routes: readonly Route[] = [
-  { method: 'GET', path: '/_ping', handle: ping },
-  { method: 'GET', path: '/version', handle: version },
-  { method: 'GET', path: '/info', handle: info },
+  { method: 'GET', path: '/_ping', handle: handlePing },
+  { method: 'GET', path: '/version', handle: getVersion },
+  { method: 'GET', path: '/info', handle: getInfo },
   { method: 'GET', path: '/nodes', handle: listNodes },
   { method: 'GET', path: '/nodes/{}', handle: inspectNode },
   { method: 'DELETE', path: '/nodes/{}', handle: removeNode },
@@ -60,11 +69,11 @@ export const routes: readonly Route[] = [
   { method: 'GET', path: '/tasks', handle: listTasks },
   { method: 'GET', path: '/tasks/{}', handle: inspectTask },
   { method: 'GET', path: '/tasks/{}/logs', handle: taskLogs },
-  { method: 'GET', path: '/mesh/logs', handle: meshLogs },
-  { method: 'POST', path: '/mesh/gossip-key/rotate', handle: changeGossipKey },
+  { method: 'GET', path: '/mesh/logs', handle: nodeLogs },
+  { method: 'POST', path: '/mesh/gossip-key/rotate', handle: rotateGossipKey },
   { method: 'GET', path: '/mesh/ingress', handle: listIngress },
   { method: 'GET', path: '/mesh/ingress/self', handle: reportIngress },
-  { method: 'GET', path: '/metrics', handle: metrics },
+  { method: 'GET', path: '/metrics', handle: getMetrics },
   { method: 'GET', path: '/mesh/snapshot', handle: saveSnapshot },
   { method: 'POST', path: '/mesh/snapshot', handle: restoreSnapshot },
   { method: 'GET', path: '/swarm', handle: inspectSwarm },
@@ -72,51 +81,55 @@ export const routes: readonly Route[] = [
   {
     method: 'POST',
     path: '/swarm/init',
-    handle: refuse('swarm init', 'start a cluster with meshd up'),
+    handle: rejectUnimplemented('swarm init', 'start a cluster with `meshd up`'),
   },
   {
     method: 'POST',
     path: '/swarm/join',
-    handle: refuse('swarm join', 'join with meshd up --join'),
+    handle: rejectUnimplemented('swarm join', 'join a cluster with `meshd up --join`'),
   },
   { method: 'POST', path: '/swarm/leave', handle: leaveSwarm },
-  { method: 'GET', path: '/swarm/unlockkey', handle: showUnlockKey },
-  { method: 'POST', path: '/swarm/unlock', handle: refuseUnlock },
+  { method: 'GET', path: '/swarm/unlockkey', handle: getUnlockKey },
+  { method: 'POST', path: '/swarm/unlock', handle: rejectUnlock },
   { method: 'GET', path: '/events', handle: streamEvents },
-  { method: 'GET', path: '/distribution/{*}/json', handle: distribution },
-  ...kindsToCome.flatMap((kind): Route[] => [
+  { method: 'GET', path: '/distribution/{*}/json', handle: inspectDistribution },
+  ...unimplementedKinds.flatMap((kind): Route[] => [
     { method: 'GET', path: `/${kind}`, handle: listNone },
     { method: 'GET', path: `/${kind}/{}`, handle: findNone(kind) },
-    { method: 'POST', path: `/${kind}/create`, handle: refuse(`${kind} create`) },
-    { method: 'POST', path: `/${kind}/{}/update`, handle: refuse(`${kind} update`) },
-    { method: 'DELETE', path: `/${kind}/{}`, handle: refuse(`${kind} rm`) },
+    { method: 'POST', path: `/${kind}/create`, handle: rejectUnimplemented(`${kind} create`) },
+    { method: 'POST', path: `/${kind}/{}/update`, handle: rejectUnimplemented(`${kind} update`) },
+    { method: 'DELETE', path: `/${kind}/{}`, handle: rejectUnimplemented(`${kind} rm`) },
   ]),
 ]
 
-function listNone(context: ApiContext, exchange: RequestContext): void {
-  context.refuseOnWorker()
-  sendJson(exchange, 200, [])
+function listNone(context: ApiContext, request: RequestContext): void {
+  context.requireManager()
+  sendJson(request, 200, [])
 }
 
-/** `docker inspect NAME` tries every kind, and goes on only after a 404. */
+/**
+ * Responds with 404 and not 501, because `docker inspect NAME` tries the next kind only after a
+ * 404.
+ */
 function findNone(kind: string): Handler {
-  return (context, _exchange, reference) => {
-    context.refuseOnWorker()
+  return (context, _request, reference) => {
+    context.requireManager()
     throw notFound(kind.slice(0, -1), reference)
   }
 }
 
-function refuse(what: string, hint?: string): Handler {
+function rejectUnimplemented(operation: string, hint?: string): Handler {
   return (context) => {
-    context.refuseOnWorker()
-    throw notYet(`${what} is not implemented yet`, hint)
+    context.requireManager()
+    throw notImplemented(`${operation} is not implemented yet`, hint)
   }
 }
 
-export type Match =
+/** The result of looking up a request in the routing table. */
+export type RouteMatch =
   | { readonly kind: 'found'; readonly handle: Handler; readonly reference: string }
   | { readonly kind: 'wrong-method'; readonly allowed: readonly string[] }
-  | { readonly kind: 'no-such-page' }
+  | { readonly kind: 'not-found' }
 
 interface CompiledRoute {
   readonly method: string
@@ -124,25 +137,25 @@ interface CompiledRoute {
   readonly handle: Handler
 }
 
-const compiled: readonly CompiledRoute[] = routes.map(({ method, path, handle }) => ({
+const compiledRoutes: readonly CompiledRoute[] = routes.map(({ method, path, handle }) => ({
   method,
   pattern: new RegExp(`^${path.replace('{*}', '(.+)').replace('{}', '([^/]+)')}/?$`),
   handle,
 }))
 
-/** HEAD is a GET whose answer has no body: Node leaves it out. */
-export function match(method: string, path: string): Match {
-  const fitting = compiled.filter((route) => route.pattern.test(path))
-  const wanted = method === 'HEAD' ? 'GET' : method
-  const route = fitting.find((candidate) => candidate.method === wanted)
+/** Finds the handler for a request. HEAD is routed as GET, and Node omits the response body. */
+export function matchRoute(method: string, path: string): RouteMatch {
+  const candidates = compiledRoutes.filter((route) => route.pattern.test(path))
+  const routeMethod = method === 'HEAD' ? 'GET' : method
+  const route = candidates.find((candidate) => candidate.method === routeMethod)
   if (route !== undefined) {
-    return { kind: 'found', handle: route.handle, reference: referenceIn(route, path) }
+    return { kind: 'found', handle: route.handle, reference: extractReference(route, path) }
   }
-  if (fitting.length === 0) return { kind: 'no-such-page' }
-  return { kind: 'wrong-method', allowed: fitting.map((candidate) => candidate.method) }
+  if (candidates.length === 0) return { kind: 'not-found' }
+  return { kind: 'wrong-method', allowed: candidates.map((candidate) => candidate.method) }
 }
 
-function referenceIn(route: CompiledRoute, path: string): string {
+function extractReference(route: CompiledRoute, path: string): string {
   const part = route.pattern.exec(path)?.[1] ?? ''
   try {
     return decodeURIComponent(part)

@@ -1,24 +1,30 @@
-import type { Node, NodeDescription, Task } from '../model/docker.ts'
+// The system endpoints, which every node serves without a leader.
 import { formatRfc3339 } from '../formats/rfc3339.ts'
+import type { Node, NodeDescription, Task } from '../model/docker.ts'
 import type { ClusterView } from '../model/observed.ts'
-import type { ApiContext } from './server/api-context.ts'
+import { findCluster, renderCluster } from './cluster/swarm.ts'
 import { mergedInfo, mergedVersion, sendPing } from './engine/system-info.ts'
+import type { ApiContext } from './server/api-context.ts'
+import { ApiError } from './server/api-error.ts'
+import { asStored, listObjects } from './server/lookup.ts'
+import { apiAddress } from './server/render.ts'
 import {
   apiVersion,
   minApiVersion,
   sendJson,
   type RequestContext,
 } from './server/request-context.ts'
-import { all, bodyOf } from './server/lookup.ts'
-import { apiAddress } from './server/render.ts'
-import { findCluster, renderCluster } from './cluster/swarm.ts'
 
 const architectures: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 
-export const ping = ({ engine, isManager }: ApiContext, { res }: RequestContext): Promise<void> =>
-  sendPing(res, engine, isManager ? 'active/manager' : 'active/worker')
+/** `GET /_ping`. */
+export const handlePing = (
+  { engine, isManager }: ApiContext,
+  { res }: RequestContext,
+): Promise<void> => sendPing(res, engine, isManager ? 'active/manager' : 'active/worker')
 
-export async function version(context: ApiContext, exchange: RequestContext): Promise<void> {
+/** `GET /version`: meshd's version, merged with the engine's. */
+export async function getVersion(context: ApiContext, request: RequestContext): Promise<void> {
   const { deps } = context
   const { Platform } = descriptionOf(context, context.localView())
   const arch = architectures[Platform.Architecture] ?? Platform.Architecture
@@ -28,7 +34,7 @@ export async function version(context: ApiContext, exchange: RequestContext): Pr
     Os: Platform.OS,
     Arch: arch,
   }
-  const own = {
+  const meshdFields = {
     Platform: { Name: 'meshd' },
     Components: [{ Name: 'meshd', Version: deps.version, Details: details }],
     Version: deps.version,
@@ -38,18 +44,22 @@ export async function version(context: ApiContext, exchange: RequestContext): Pr
     KernelVersion: '',
     BuildTime: '',
   }
-  sendJson(exchange, 200, await mergedVersion(context.engine, own))
+  sendJson(request, 200, await mergedVersion(context.engine, meshdFields))
 }
 
-/** Answered by this node alone, also without a leader: `Mesh.Stale` says that it may be behind. */
-export async function info(context: ApiContext, exchange: RequestContext): Promise<void> {
+/**
+ * `GET /info`, from this node's local view. `Mesh.Stale` tells clients that it may be out of date.
+ */
+export async function getInfo(context: ApiContext, request: RequestContext): Promise<void> {
   const { deps } = context
   const view = context.localView()
   const description = descriptionOf(context, view)
-  const tasks = all<Task>(view.catalog, 'task').filter(({ body }) => body.NodeID === deps.node.self)
+  const tasks = listObjects<Task>(view.catalog, 'task').filter(
+    ({ body }) => body.NodeID === deps.node.self,
+  )
   const running = tasks.filter(({ body }) => body.Status.State === 'running').length
   const { leader } = deps.node.leader()
-  const own = {
+  const meshdFields = {
     ID: deps.node.self,
     Name: description.Hostname,
     ServerVersion: deps.version,
@@ -69,8 +79,8 @@ export async function info(context: ApiContext, exchange: RequestContext): Promi
     Labels: Object.entries(description.Engine.Labels ?? {}).map(
       ([key, value]) => `${key}=${value}`,
     ),
-    ...engineAbilities,
-    Swarm: swarmBlock(context, view),
+    ...engineCapabilities,
+    Swarm: renderSwarmInfo(context, view),
     Mesh: {
       Version: deps.version,
       Tasks: tasks.length,
@@ -80,34 +90,34 @@ export async function info(context: ApiContext, exchange: RequestContext): Promi
       Leader: leader,
       Runtime: deps.engine.runtime,
     },
-    Warnings: warnings(view),
+    Warnings: clusterWarnings(view),
   }
-  sendJson(exchange, 200, await mergedInfo(context.engine, exchange.req.url ?? '/info', own))
+  sendJson(request, 200, await mergedInfo(context.engine, request.req.url ?? '/info', meshdFields))
 }
 
-/** Null when there are none, as Docker has it. */
-function warnings({ observed }: ClusterView): readonly string[] | null {
-  const found = [...observed.members.values()].flatMap(({ id, meta, isUdpBlocked }) => {
+/** Warnings about blocked UDP and clock skew. Null if there are none, as in Docker. */
+function clusterWarnings({ observed }: ClusterView): readonly string[] | null {
+  const warnings = [...observed.members.values()].flatMap(({ id, meta, isUdpBlocked }) => {
     const aheadMs = observed.contacts.get(id)?.clockAheadMs ?? 0
     return [
       ...(isUdpBlocked === true
         ? [
             `WARNING: UDP is blocked between this node and ${meta.name} (${meta.gossipAddress}): ` +
-              'open it in both directions',
+              'open that port in both directions',
           ]
         : []),
       ...(aheadMs === 0 ? [] : [clockWarning(meta.name, aheadMs)]),
     ]
   })
-  return found.length === 0 ? null : found
+  return warnings.length === 0 ? null : warnings
 }
 
 const clockWarning = (name: string, aheadMs: number): string =>
   `WARNING: the clock of ${name} is ${Math.abs(aheadMs) / 1000} s ` +
-  `${aheadMs > 0 ? 'ahead of' : 'behind'} this node's: set the one that is wrong`
+  `${aheadMs > 0 ? 'ahead of' : 'behind'} this node's: synchronise the clocks, for example with NTP`
 
-/** Docker's CLI warns about every one of these that is missing. */
-const engineAbilities = {
+/** Docker's CLI prints a warning for each of these fields that is missing. */
+const engineCapabilities = {
   MemoryLimit: true,
   SwapLimit: true,
   CpuCfsPeriod: true,
@@ -125,9 +135,9 @@ const engineAbilities = {
   CgroupDriver: '',
 }
 
-function swarmBlock(context: ApiContext, view: ClusterView): object {
+function renderSwarmInfo(context: ApiContext, view: ClusterView): object {
   const { deps } = context
-  const nodes = all<Node>(view.catalog, 'node')
+  const nodes = listObjects<Node>(view.catalog, 'node')
   const managers = nodes.filter(({ body }) => body.Spec.Role === 'manager')
   const cluster = findCluster(view)
   return {
@@ -149,15 +159,40 @@ function swarmBlock(context: ApiContext, view: ClusterView): object {
 function descriptionOf(context: ApiContext, view: ClusterView): NodeDescription {
   const { self } = context.deps.node
   const stored = view.catalog.get('node', self)
-  if (stored !== undefined) return bodyOf<Node>(stored).body.Description
-  return view.observed.nodes.get(self)?.description ?? unknownNode(context)
+  if (stored !== undefined) return asStored<Node>(stored).body.Description
+  return view.observed.nodes.get(self)?.description ?? placeholderDescription(context)
 }
 
-/** In the first moments of a worker, before its first projection has come. */
-const unknownNode = (context: ApiContext): NodeDescription => ({
+/** Used just after a worker starts, until its first catalog projection arrives. */
+const placeholderDescription = (context: ApiContext): NodeDescription => ({
   Hostname: '',
   Platform: { Architecture: '', OS: 'linux' },
   Resources: { NanoCPUs: 0, MemoryBytes: 0 },
   Engine: { EngineVersion: context.deps.version },
   Runtime: context.deps.engine.runtime,
 })
+
+const builtInImagePattern = /^(?:docker\.io\/)?meshd\/whoami(?::|@|$)/
+
+/**
+ * `GET /distribution/{name}/json`: resolves an image's digest through the local engine.
+ *
+ * @throws ApiError 404 without an engine, and for the built-in image, which is in no registry.
+ *   Docker's CLI then prints a warning and uses the image by name.
+ */
+export async function inspectDistribution(
+  { engine }: ApiContext,
+  { req, res }: RequestContext,
+  reference: string,
+): Promise<void> {
+  const isBuiltIn = builtInImagePattern.test(reference)
+  if (!isBuiltIn && engine !== null) return engine.forward(req, res)
+  throw new ApiError({
+    status: 404,
+    code: 'api/no-registry',
+    what: `no digest of ${reference} is known`,
+    why: isBuiltIn
+      ? 'the image is built in, and each node builds it locally'
+      : 'this node has no container engine to query a registry, so each node resolves the name itself',
+  })
+}

@@ -1,5 +1,5 @@
 // Turns the ingress's bind states into what operators see in `meshctl ingress ls` and node records.
-import type { IngressPort } from '../api/metrics/report.ts'
+import type { IngressPort } from '../api/metrics/ingress-report.ts'
 import { formatPort } from '../ingress/listener/bind-address.ts'
 import { explainBindError } from '../ingress/listener/bind-error.ts'
 import type { ListenerConfig, RouteTable } from '../routing/route-table.ts'
@@ -57,7 +57,7 @@ function describePort(listener: ListenerConfig, bindStates: readonly BindState[]
     serviceName,
     tasks: closedTargets?.isFallback === true ? 0 : endpoints.length,
     ...(closedTargets !== undefined && { closedTargets }),
-    places: error === undefined ? bindStates.map(({ host, state }) => ({ host, state })) : [],
+    addresses: error === undefined ? bindStates.map(({ host, state }) => ({ host, state })) : [],
     errors: error === undefined ? describeErrors(bindStates) : [error],
   }
 }

@@ -3,18 +3,20 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { Random } from '../../mesh/base/random.ts'
-import { caDigest, formatJoinToken } from '../../mesh/identity/join-token.ts'
 import { generateUnlockKey } from '../../mesh/identity/keys.ts'
-import { issuerOf } from '../../mesh/identity/node-identity.ts'
 import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
 import { ControlListener } from '../../mesh/transport/control/control-listener.ts'
-import { nextRoot } from '../api/cluster/next-ca.ts'
 import { createApi } from '../api/create-api.ts'
 import { EventFile } from '../api/events/event-file.ts'
-import { EventLog } from '../api/events/log.ts'
+import { EventLog } from '../api/events/event-log.ts'
 import { ingressMetrics } from '../api/metrics/ingress-metrics.ts'
 import { ApiDialer } from '../api/server/api-dialer.ts'
-import { handOver, listenOnAddress, listenOnSocket, serverFor } from '../api/server/api-listener.ts'
+import {
+  createApiServer,
+  handOver,
+  listenOnAddress,
+  listenOnSocket,
+} from '../api/server/api-listener.ts'
 import type { ApiDeps, Caller } from '../api/server/deps.ts'
 import type { Config } from '../config/config.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
@@ -79,21 +81,18 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
       return options.advertiseAddr()
     },
     dataPathPort: config.dataPathPort,
-    dialApi: (to) => dialer.route(to, controlAddressOf(store, to)),
-    dialLogs: (to) => streamDialer.route(to, controlAddressOf(store, to)),
+    dialApi: (to) => dialer.endpoint(to, controlAddressOf(store, to)),
+    dialStream: (to) => streamDialer.endpoint(to, controlAddressOf(store, to)),
     leave: options.leave,
     eventLoopDelayMs: options.eventLoopDelayMs,
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
     drawUnlockKey: generateUnlockKey,
-    joinToken: (pem, secret) => formatJoinToken({ caDigest: caDigest(pem), secret }),
-    issuerOf,
-    nextRoot,
   })
 
   const callers = new WeakMap<object, Caller>()
   const createHttpServer = (callerOf: (socket: object) => Caller, maxHeaderSize?: number) => {
-    const server = serverFor(
+    const server = createApiServer(
       (req, res) => api.request(callerOf(req.socket), req, res),
       maxHeaderSize,
     )

@@ -3,10 +3,10 @@ import { parseUnlockKey } from '../../mesh/identity/keys.ts'
 import type { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { lockedApi, lockedUpgrade } from '../api/cluster/locked-api.ts'
 import { LocalEngine } from '../api/engine/local-engine.ts'
-import { listenOnSocket, serverFor } from '../api/server/api-listener.ts'
+import { createApiServer, listenOnSocket } from '../api/server/api-listener.ts'
+import type { Config } from '../config/config.ts'
 import { productVersion } from '../runtime/paths.ts'
 import { systemClock } from '../runtime/system-clock.ts'
-import type { Config } from '../config/config.ts'
 
 /** What the daemon knows before its keys are unlocked. */
 export interface LockedApiOptions {
@@ -39,7 +39,7 @@ export async function waitForUnlock({
   }
   const engine = runtime === 'docker' ? new LocalEngine(config.dockerSocket, systemClock) : null
   const handleRequest = lockedApi({ name, version: productVersion, runtime, engine, unlock })
-  const server = serverFor((req, res) => {
+  const server = createApiServer((req, res) => {
     // Continue only after the response is sent, because closing the listener ends the connection.
     res.once('close', () => disk.isLocked || unlocked.resolve())
     handleRequest(req, res)

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { silentLog } from '../../mesh/base/log.ts'
 import { createApi, type Api } from '../../src/api/create-api.ts'
 import type { ApiDeps, Caller } from '../../src/api/server/deps.ts'
-import { EventLog } from '../../src/api/events/log.ts'
+import { EventLog } from '../../src/api/events/event-log.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../src/runtime/system-random.ts'
 import { FakeMesh } from './fakes/fake-mesh.ts'
@@ -55,21 +55,8 @@ export async function startApi(
     advertiseAddress: '127.0.0.1',
     dataPathPort: 4789,
     dialApi: nobody,
-    dialLogs: nobody,
+    dialStream: nobody,
     leave: () => {},
-    drawUnlockKey: () => `SWMKEY-1-${'k'.repeat(43)}`,
-    joinToken: (_pem, secret) => `SWMTKN-1-digest-${secret}`,
-    issuerOf: (pem) => ({ subject: Buffer.from(`name of ${pem}`), publicKey: Buffer.from(pem) }),
-    nextRoot: (given, _catalog, { id }) =>
-      given?.certificatesPem === 'BAD'
-        ? { refused: 'there is no certificate' }
-        : {
-            id,
-            rootPem: 'NEXT ROOT',
-            signerPem: 'NEXT ROOT',
-            crossPem: 'CROSS',
-            keyPem: 'NEXT KEY',
-          },
     clock: systemClock,
     random: systemRandom,
     log: silentLog,

@@ -1,62 +1,69 @@
+import { sleep } from '../../../mesh/base/clock.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { complain, hasStatus } from '../server/api-error.ts'
-import { isSet, type RequestContext } from '../server/request-context.ts'
-import { arithmetic, canAgree, remainingManagers } from './manager-quorum.ts'
-import { updateSpec } from './node-role.ts'
+import { ApiError, hasStatus } from '../server/api-error.ts'
+import { queryFlag, type RequestContext } from '../server/request-context.ts'
+import { describeQuorum, hasQuorum, remainingManagers, updateNodeSpec } from './node-role.ts'
 import { findNode } from './nodes.ts'
 
-const demotedWithinMs = 10_000
-const lookEveryMs = 100
+const demotionTimeoutMs = 10_000
+const pollIntervalMs = 100
 
-/** This node leaves its cluster; the answer comes first, then its daemon stops its tasks and ends. */
-export async function leaveSwarm(context: ApiContext, exchange: RequestContext): Promise<void> {
-  if (exchange.caller.kind !== 'local') {
-    throw complain({
+/**
+ * `POST /swarm/leave`. The response is sent first, and then the daemon stops its tasks and exits.
+ *
+ * @throws ApiError 403 for a remote caller, or 503 on a manager without `force`.
+ */
+export async function leaveSwarm(context: ApiContext, request: RequestContext): Promise<void> {
+  if (request.caller.kind !== 'local') {
+    throw new ApiError({
       status: 403,
       code: 'api/not-admitted',
-      what: 'another node cannot make this one leave',
-      hint: 'ask on its own socket',
+      what: 'a node cannot be made to leave from another node',
+      hint: 'run the command on the node that should leave',
     })
   }
-  if (context.isManager) await leaveAsManager(context, isSet(exchange.query, 'force'))
-  exchange.res.once('close', () => context.deps.leave())
-  exchange.res.writeHead(200, { 'content-length': 0, connection: 'close' }).end()
+  if (context.isManager) await leaveAsManager(context, queryFlag(request.query, 'force'))
+  request.res.once('close', () => context.deps.leave())
+  request.res.writeHead(200, { 'content-length': 0, connection: 'close' }).end()
 }
 
 async function leaveAsManager(context: ApiContext, isForced: boolean): Promise<void> {
   const { self } = context.deps.node
   const remaining = remainingManagers(self, context.localView())
   if (!isForced) {
-    throw complain({
+    throw new ApiError({
       status: 503,
       code: 'api/is-manager',
-      what: 'this node is a manager, and leaving takes its vote away',
+      what: 'this node is a manager, and leaving would remove its vote from the quorum',
       why:
         remaining.total === 0
-          ? 'it is the last manager: all that the swarm knows would be gone'
-          : arithmetic(remaining),
-      hint: canAgree(remaining)
-        ? 'demote it first, or use --force, which does that'
-        : '--force leaves all the same; what stays of the swarm could agree on nothing',
+          ? 'it is the last manager, so all cluster state would be lost'
+          : describeQuorum(remaining),
+      hint: hasQuorum(remaining)
+        ? 'demote it first, or use --force to demote it and leave'
+        : 'use --force to leave anyway; the swarm will have no quorum afterwards',
     })
   }
-  if (canAgree(remaining)) await goInOrder(context)
+  if (hasQuorum(remaining)) await demoteSelf(context)
 }
 
-/** Out of Raft first, so that the others need no votes that never come; in vain, it goes anyway. */
-async function goInOrder(context: ApiContext): Promise<void> {
+/**
+ * Leaves the Raft group first, so that the quorum no longer counts this node. A failure is not
+ * fatal.
+ */
+async function demoteSelf(context: ApiContext): Promise<void> {
   const { node, clock, log } = context.deps
   try {
-    const own = findNode(await context.currentView(), 'self', node.self)
-    await updateSpec(context, own, { ...own.body.Spec, Role: 'worker' })
+    const self = findNode(await context.linearizableView(), 'self', node.self)
+    await updateNodeSpec(context, self, { ...self.body.Spec, Role: 'worker' })
   } catch (error) {
     if (!(error instanceof MeshError) && !hasStatus(error, 503)) throw error
-    log.warn({ err: error }, 'leaving without having been demoted')
+    log.warn({ err: error }, 'demotion failed; leaving the cluster anyway')
     return
   }
-  const deadlineMs = clock.monotonicMs() + demotedWithinMs
+  const deadlineMs = clock.monotonicMs() + demotionTimeoutMs
   while (node.role === 'manager' && clock.monotonicMs() < deadlineMs) {
-    await new Promise<void>((resolve) => void clock.after(lookEveryMs, resolve))
+    await sleep(clock, pollIntervalMs)
   }
 }

@@ -1,42 +1,55 @@
-import { arch, cpus, totalmem } from 'node:os'
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import { arch, cpus, totalmem } from 'node:os'
 import type { Duplex } from 'node:stream'
-import { ApiError, badRequest, complaintOf, unavailable } from '../server/api-error.ts'
-import { forwardToEngine } from '../engine/forward.ts'
-import { isEnginePath, type JsonObject, type LocalEngine } from '../engine/local-engine.ts'
+import {
+  forwardToEngine,
+  isEnginePath,
+  type JsonFields,
+  type LocalEngine,
+} from '../engine/local-engine.ts'
 import { mergedInfo, mergedVersion, sendPing } from '../engine/system-info.ts'
-import { refuseUpgrade } from '../server/gateway.ts'
+import {
+  ApiError,
+  badRequest,
+  internalError,
+  toErrorBody,
+  unavailable,
+} from '../server/api-error.ts'
+import { rejectUpgrade } from '../server/gateway.ts'
+import { readJson } from '../server/request-body.ts'
 import {
   apiVersion,
   checkVersion,
   minApiVersion,
   parseTarget,
-  sendComplaint,
+  sendError,
   sendJson,
 } from '../server/request-context.ts'
-import { readJson } from '../server/request-body.ts'
 
+/** What a locked manager knows about itself. */
 export interface LockedNode {
   readonly name: string
   readonly version: string
   readonly runtime: 'docker' | 'process'
   /** Stays usable, as in a locked Swarm. Absent with the `process` runtime. */
   readonly engine?: LocalEngine | null
-  /** False when this is not the key. */
+  /** Tries an unlock key. Returns false if it is wrong. */
   readonly unlock: (key: string) => boolean
 }
 
 const architectures: Readonly<Record<string, string>> = { x64: 'amd64' }
 
-/** All that a manager answers before it is unlocked: it can read nothing of its cluster. */
+/**
+ * Returns the request handler of a manager that waits for its unlock key. The cluster state is
+ * still encrypted, so it serves only the system endpoints, `/swarm/unlock` and the local engine.
+ */
 export function lockedApi(node: LockedNode) {
   return (req: IncomingMessage, res: ServerResponse): void => {
     res.setHeader('Api-Version', apiVersion)
     res.setHeader('Server', `meshd/${node.version} (linux)`)
-    answer(node, req, res).catch((error: unknown) => {
+    handleRequest(node, req, res).catch((error: unknown) => {
       if (res.headersSent || res.destroyed) return void res.destroy()
-      const bug = { status: 500, code: 'api/bug', what: 'meshd failed on this call' }
-      sendComplaint({ res }, complaintOf(error) ?? bug)
+      sendError({ res }, toErrorBody(error) ?? internalError)
     })
   }
 }
@@ -46,9 +59,9 @@ export function lockedUpgrade(engine: LocalEngine | null) {
   return (req: IncomingMessage, socket: Duplex, head: Buffer): void => {
     socket.on('error', () => socket.destroy())
     const { path } = parseTarget(req.url ?? '/')
-    if (engine === null || !isEnginePath(path)) return refuseUpgrade(socket, lockedError())
+    if (engine === null || !isEnginePath(path)) return rejectUpgrade(socket, lockedError())
     engine.upgrade(req, socket, head).catch((error: unknown) => {
-      if (error instanceof ApiError) refuseUpgrade(socket, error)
+      if (error instanceof ApiError) rejectUpgrade(socket, error)
       else socket.destroy()
     })
   }
@@ -61,7 +74,11 @@ const lockedError = (): ApiError =>
     'use "meshctl swarm unlock" (or "docker swarm unlock") on this node',
   )
 
-async function answer(node: LockedNode, req: IncomingMessage, res: ServerResponse): Promise<void> {
+async function handleRequest(
+  node: LockedNode,
+  req: IncomingMessage,
+  res: ServerResponse,
+): Promise<void> {
   const { path } = parseTarget(req.url ?? '/')
   const method = req.method === 'HEAD' ? 'GET' : (req.method ?? 'GET')
   const { engine = null } = node
@@ -90,7 +107,7 @@ async function answer(node: LockedNode, req: IncomingMessage, res: ServerRespons
 
 const archOf = (): string => architectures[arch()] ?? arch()
 
-const versionOf = ({ version }: LockedNode): JsonObject => ({
+const versionOf = ({ version }: LockedNode): JsonFields => ({
   Platform: { Name: 'meshd' },
   Version: version,
   ApiVersion: apiVersion,
@@ -99,7 +116,7 @@ const versionOf = ({ version }: LockedNode): JsonObject => ({
   Arch: archOf(),
 })
 
-const infoOf = ({ name, version, runtime }: LockedNode): JsonObject => ({
+const infoOf = ({ name, version, runtime }: LockedNode): JsonFields => ({
   ID: '',
   Name: name,
   ServerVersion: version,

@@ -1,89 +1,138 @@
+// Node updates, and the checks that keep a role change from breaking the Raft quorum.
 import { nodeId } from '../../../mesh/base/ids.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import { nextRaftId } from '../../../mesh/node/consensus/raft-id.ts'
 import { nodeClaims } from '../../model/claims.ts'
 import type { Node, NodeSpec } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { againIfOutdated } from '../server/retry-on-conflict.ts'
-import type { ApiContext } from '../server/api-context.ts'
-import { asJson } from '../server/as-json.ts'
+import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import type { Found } from '../server/lookup.ts'
-import { arithmetic, canAgree, remainingManagers } from './manager-quorum.ts'
+import { listObjects, asJson, type Stored } from '../server/lookup.ts'
+import { isDaemonUp } from '../server/render.ts'
 
-export const nameOf = ({ body }: Found<Node>): string => body.Spec.Name || body.Description.Hostname
+/** Returns the name that the operator gave a node, or else its hostname. */
+export const nodeNameOf = ({ body }: Stored<Node>): string =>
+  body.Spec.Name || body.Description.Hostname
 
-/** Writes what an operator wants of the node as it was read; the node itself follows by and by. */
-export async function updateSpec(
+/**
+ * Writes a new spec for the given version of a node. The node adopts a new role asynchronously.
+ *
+ * @throws ApiError 409 if the role change is unsafe, or `api/out-of-sequence` for a stale
+ *   version.
+ */
+export async function updateNodeSpec(
   context: ApiContext,
-  node: Found<Node>,
+  node: Stored<Node>,
   spec: NodeSpec,
 ): Promise<void> {
   const isDemotion = node.body.Spec.Role === 'manager' && spec.Role === 'worker'
-  const isAsRead = (): boolean =>
+  const isUnchanged = (): boolean =>
     context.localView().catalog.get('node', node.id)?.version === node.version
-  await againIfOutdated(async () => {
+  await retryOnConflict(async () => {
     const view = context.localView()
     const body = withSpec(node, spec, view)
     const object = { kind: 'node', id: node.id, claims: nodeClaims(body), body: asJson(body) }
     const update: Change = { kind: 'update', object, ifVersion: node.version }
-    await context.write(isDemotion ? [update, ...onlyDemotionSince(view)] : [update])
-  }, isAsRead)
+    await context.write(isDemotion ? [update, ...serializeDemotion(view)] : [update])
+  }, isUnchanged)
 }
 
 /**
- * Of two demotions that were judged by the same managers one must be judged anew, or none might be
- * left. So each writes the cluster's object as it is, and is refused when it has changed.
+ * Returns a no-op write to the cluster object, which makes concurrent demotions conflict. Otherwise
+ * each could pass the quorum check against the same managers, and no manager might remain.
  */
-function onlyDemotionSince({ catalog }: ClusterView): Change[] {
+function serializeDemotion({ catalog }: ClusterView): Change[] {
   return catalog
     .list('cluster')
     .map((object) => ({ kind: 'update', object, ifVersion: object.version }))
 }
 
-/** Raft would go on counting a manager that nobody may speak to any more. */
-export function refuseManagerRemoval(node: Found<Node>, { deps }: ApiContext): void {
-  const name = nameOf(node)
+/**
+ * A removed node is locked out, but Raft would keep counting it towards the quorum.
+ *
+ * @throws ApiError 409 if the node is a manager or still a Raft member.
+ */
+export function rejectManagerRemoval(node: Stored<Node>, { deps }: ApiContext): void {
+  const name = nodeNameOf(node)
   const isDemoted = node.body.Spec.Role === 'worker'
   if (isDemoted && !deps.node.isRaftMember(nodeId(node.id))) return
   throw conflict(
     `node ${name} is a manager and can't be removed`,
-    isDemoted ? 'it was demoted, but Raft still counts on it' : 'Raft counts on it',
+    isDemoted ? 'it was demoted, but is still a Raft member' : 'it is a Raft member',
     isDemoted ? 'try again in a moment' : `demote it first: meshctl node demote ${name}`,
   )
 }
 
-/** What the node becomes. A manager is known to Raft by another number in each of its lives. */
-function withSpec(node: Found<Node>, spec: NodeSpec, view: ClusterView): Node {
+/**
+ * Returns the node with its new spec. Each promotion gets a new Raft id, as ids are never reused.
+ */
+function withSpec(node: Stored<Node>, spec: NodeSpec, view: ClusterView): Node {
   const { body } = node
   if (spec.Role === body.Spec.Role) return { ...body, Spec: spec }
   if (spec.Role === 'worker') {
-    refuseDemotion(node, view)
+    checkDemotion(node, view)
     return { ...body, Spec: spec }
   }
   const raftId = nextRaftId(nodeId(node.id), body.Mesh.RaftId)
   if (raftId !== null) return { ...body, Spec: spec, Mesh: { ...body.Mesh, RaftId: raftId } }
   throw conflict(
-    `node ${nameOf(node)} has been promoted too often`,
-    'the numbers by which Raft may know it are used up',
-    'let it leave the swarm, and join it anew as a manager',
+    `node ${nodeNameOf(node)} has been promoted too often`,
+    'it has used all of its Raft IDs',
+    'make it leave the swarm, and join it again as a manager',
   )
 }
 
-/** The managers that stay must be able to agree without it. */
-function refuseDemotion(node: Found<Node>, view: ClusterView): void {
+/** The remaining managers must have a quorum without the node. */
+function checkDemotion(node: Stored<Node>, view: ClusterView): void {
   const remaining = remainingManagers(node.id, view)
   if (remaining.total === 0) {
     throw conflict(
-      `node ${nameOf(node)} is the last manager of the swarm and can't be demoted`,
-      'nobody would be left to manage it',
+      `node ${nodeNameOf(node)} is the last manager of the swarm and can't be demoted`,
+      'the swarm needs at least one manager',
       'promote another node first',
     )
   }
-  if (canAgree(remaining)) return
+  if (hasQuorum(remaining)) return
   throw conflict(
-    `demoting node ${nameOf(node)} would cost the swarm its quorum`,
-    arithmetic(remaining),
-    'bring the others back, or promote another node first',
+    `demoting node ${nodeNameOf(node)} would cost the swarm its quorum`,
+    describeQuorum(remaining),
+    'bring the unreachable managers back, or promote another node first',
   )
+}
+
+/** The managers that remain after one is demoted or leaves. */
+export interface RemainingManagers {
+  readonly total: number
+  /** The number that must agree on a change. */
+  readonly quorum: number
+  /** Node names, sorted. */
+  readonly reachable: readonly string[]
+  readonly unreachable: readonly string[]
+}
+
+/** Counts the managers other than `leavingId`, by reachability. */
+export function remainingManagers(leavingId: string, view: ClusterView): RemainingManagers {
+  const others = listObjects<Node>(view.catalog, 'node').filter(
+    ({ id, body }) => body.Spec.Role === 'manager' && id !== leavingId,
+  )
+  return {
+    total: others.length,
+    quorum: Math.floor(others.length / 2) + 1,
+    reachable: names(others.filter((manager) => isDaemonUp(manager, view))),
+    unreachable: names(others.filter((manager) => !isDaemonUp(manager, view))),
+  }
+}
+
+const names = (nodes: readonly Stored<Node>[]): string[] => nodes.map(nodeNameOf).sort()
+
+/** Whether enough of the remaining managers are reachable to commit a change. */
+export const hasQuorum = ({ reachable, quorum }: RemainingManagers): boolean =>
+  reachable.length >= quorum
+
+/** Explains the quorum for an error message, naming the reachable and unreachable managers. */
+export function describeQuorum(remaining: RemainingManagers): string {
+  const { total, quorum, reachable, unreachable } = remaining
+  const summary = `a quorum needs ${quorum} of the ${total} remaining managers`
+  const down = unreachable.length > 0 ? `; unreachable: ${unreachable.join(', ')}` : ''
+  return `${summary} (reachable: ${reachable.join(', ') || 'none'}${down})`
 }

@@ -1,95 +1,108 @@
+// Handlers for `/nodes`.
 import type { Node } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { againIfOutdated } from '../server/retry-on-conflict.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
-import { isSet, requiredVersion, sendJson, type RequestContext } from '../server/request-context.ts'
-import { nameOf, refuseManagerRemoval, updateSpec } from './node-role.ts'
-import { parseFilters, passes, passesLabels, type Filters } from '../server/filters.ts'
-import { all, find, type Found } from '../server/lookup.ts'
+import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
+import { findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { nodeState, renderNode } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
-import { nodeSpecSchema } from '../services/schema.ts'
-import { withNewGossipKey } from './swarm.ts'
+import {
+  queryFlag,
+  requiredVersion,
+  sendJson,
+  type RequestContext,
+} from '../server/request-context.ts'
+import { nodeSpecSchema } from '../services/service-schema.ts'
+import { nodeNameOf, rejectManagerRemoval, updateNodeSpec } from './node-role.ts'
+import { gossipKeyRotationChanges } from './swarm.ts'
 
 const filterKeys = ['id', 'name', 'label', 'node.label', 'membership', 'role']
 
-export async function listNodes(context: ApiContext, exchange: RequestContext): Promise<void> {
-  const filters = parseFilters(exchange.query, filterKeys)
-  const view = await context.currentView()
+/** `GET /nodes`. */
+export async function listNodes(context: ApiContext, request: RequestContext): Promise<void> {
+  const filters = parseFilters(request.query, filterKeys)
+  const view = await context.linearizableView()
   const { leader } = context.deps.node.leader()
-  const nodes = all<Node>(view.catalog, 'node')
-    .filter((node) => isWanted(node, filters))
+  const nodes = listObjects<Node>(view.catalog, 'node')
+    .filter((node) => matchesFilters(node, filters))
     .map((node) => renderNode(node, view, leader))
-  sendJson(exchange, 200, nodes)
+  sendJson(request, 200, nodes)
 }
 
-function isWanted({ id, body }: Found<Node>, filters: Filters): boolean {
+function matchesFilters({ id, body }: Stored<Node>, filters: Filters): boolean {
   return (
-    passes(filters, 'id', (start) => id.startsWith(start)) &&
-    passes(filters, 'name', (start) => body.Description.Hostname.startsWith(start)) &&
-    passes(filters, 'role', (role) => role === body.Spec.Role) &&
-    passes(filters, 'membership', (membership) => membership === 'accepted') &&
-    passesLabels(filters, 'label', body.Description.Engine.Labels ?? {}) &&
-    passesLabels(filters, 'node.label', body.Spec.Labels ?? {})
+    matchesFilter(filters, 'id', (prefix) => id.startsWith(prefix)) &&
+    matchesFilter(filters, 'name', (prefix) => body.Description.Hostname.startsWith(prefix)) &&
+    matchesFilter(filters, 'role', (role) => role === body.Spec.Role) &&
+    matchesFilter(filters, 'membership', (membership) => membership === 'accepted') &&
+    matchesLabelFilter(filters, 'label', body.Description.Engine.Labels ?? {}) &&
+    matchesLabelFilter(filters, 'node.label', body.Spec.Labels ?? {})
   )
 }
 
-const namesOf = (node: Found<Node>): string[] => [nameOf(node)]
+const namesOf = (node: Stored<Node>): string[] => [nodeNameOf(node)]
 
-/** `self` is ours: the node that answers. */
-export function findNode(view: ClusterView, reference: string, self: string): Found<Node> {
-  const wanted = reference === 'self' ? self : reference
-  return find<Node>(view.catalog, { kind: 'node', reference: wanted, names: namesOf })
+/**
+ * Resolves a node's name or id. As an extension to Docker, `self` means the responding node.
+ *
+ * @throws ApiError 404 if no node matches, or 400 if several do.
+ */
+export function findNode(view: ClusterView, reference: string, self: string): Stored<Node> {
+  const resolved = reference === 'self' ? self : reference
+  return findObject<Node>(view.catalog, { kind: 'node', reference: resolved, names: namesOf })
 }
 
+/** `GET /nodes/{id}`. */
 export async function inspectNode(
   context: ApiContext,
-  exchange: RequestContext,
+  request: RequestContext,
   reference: string,
 ): Promise<void> {
-  const view = await context.currentView()
+  const view = await context.linearizableView()
   const node = findNode(view, reference, context.deps.node.self)
-  sendJson(exchange, 200, renderNode(node, view, context.deps.node.leader().leader))
+  sendJson(request, 200, renderNode(node, view, context.deps.node.leader().leader))
 }
 
+/** `POST /nodes/{id}/update`: changes the role, availability, name or labels. */
 export async function updateNode(
   context: ApiContext,
-  exchange: RequestContext,
+  request: RequestContext,
   reference: string,
 ): Promise<void> {
-  context.refuseOnWorker()
-  const version = requiredVersion(exchange.query)
-  const spec = decode(nodeSpecSchema, await readJson(exchange.req), 'node spec')
-  const old = findNode(await context.currentView(), reference, context.deps.node.self)
-  await updateSpec(context, { ...old, version }, spec)
-  exchange.res.writeHead(200, { 'content-length': 0 }).end()
+  context.requireManager()
+  const version = requiredVersion(request.query)
+  const spec = decode(nodeSpecSchema, await readJson(request.req), 'node spec')
+  const old = findNode(await context.linearizableView(), reference, context.deps.node.self)
+  await updateNodeSpec(context, { ...old, version }, spec)
+  request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
+/** `DELETE /nodes/{id}`. The node must be a worker, and it must be down unless `force` is set. */
 export async function removeNode(
   context: ApiContext,
-  exchange: RequestContext,
+  request: RequestContext,
   reference: string,
 ): Promise<void> {
-  const isForced = isSet(exchange.query, 'force')
-  await againIfOutdated(async () => {
-    const view = await context.currentView()
+  const isForced = queryFlag(request.query, 'force')
+  await retryOnConflict(async () => {
+    const view = await context.linearizableView()
     const node = findNode(view, reference, context.deps.node.self)
-    if (nodeState(node, view) !== 'down' && !isForced) refuseRunning(node)
-    refuseManagerRemoval(node, context)
+    if (nodeState(node, view) !== 'down' && !isForced) rejectRunningNode(node)
+    rejectManagerRemoval(node, context)
     const ref = { kind: 'node', id: node.id }
-    // It knows the key of the gossip, which opens 7946/udp to whoever has it.
-    const changes = withNewGossipKey(view, context, true)
+    // The removed node knows the gossip key, which is all that 7946/udp requires.
+    const changes = gossipKeyRotationChanges(view, context, true)
     await context.write([{ kind: 'delete', ref, ifVersion: node.version }, ...changes])
   })
-  exchange.res.writeHead(200, { 'content-length': 0 }).end()
+  request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
-function refuseRunning(node: Found<Node>): never {
+function rejectRunningNode(node: Stored<Node>): never {
   throw conflict(
-    `node ${nameOf(node)} is not down and can't be removed`,
-    'its tasks run, and it would be shut out at once',
+    `node ${nodeNameOf(node)} is not down and can't be removed`,
+    'it may still run tasks, and would be cut off from the cluster immediately',
     'stop meshd on it first, or use --force',
   )
 }

@@ -1,45 +1,52 @@
 import type { CatalogReader, Change, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
 import type { Cluster, Node, Service } from '../../model/docker.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
-import { asJson } from '../server/as-json.ts'
+import { asJson } from '../server/lookup.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
-/** Kinds of which the snapshot decides what there is; nodes come and go by joins and removals only. */
+/**
+ * The kinds that a restore creates and deletes. Nodes are added and removed only by join and
+ * removal.
+ */
 export const restoredKinds = ['service', 'network', 'secret', 'config'] as const
 
-const changesABatch = 256
-const bytesABatch = 512 * 1024
+const maxBatchChanges = 256
+const maxBatchBytes = 512 * 1024
 
+/** The writes of a restore, and the counts that are reported to the operator. */
 export interface RestorePlan {
   /** One transaction each, to be written in this order. */
   readonly batches: readonly (readonly Change[])[]
   readonly created: number
   readonly updated: number
   readonly removed: number
-  /** Names of nodes of the snapshot that are no members: they have to join again. */
+  /** The names of nodes in the snapshot that are no longer members and must join again. */
   readonly missingNodes: readonly string[]
 }
 
-/** What makes the table what the snapshot says, beginning with what frees names and ports. */
+/**
+ * Computes the changes that make the catalog match a snapshot. Changes that free names and ports
+ * come first, so that no batch conflicts with an existing claim.
+ */
 export function planRestore(
   catalog: CatalogReader,
   snapshot: ClusterSnapshot,
   clusterId: string,
 ): RestorePlan {
-  const wanted = snapshot.objects.filter(isRestored)
+  const saved = snapshot.objects.filter(isRestored)
   const isSameCluster = snapshot.clusterId === clusterId
-  const removals = restoredKinds.flatMap((kind) => removalsOf(kind, catalog, wanted))
+  const removals = restoredKinds.flatMap((kind) => removalsOf(kind, catalog, saved))
   const creations: Change[] = []
   const updates: Change[] = []
   const releases: Change[] = []
-  for (const object of wanted) {
-    const present = catalog.get(object.kind, object.id)
+  for (const object of saved) {
+    const existing = catalog.get(object.kind, object.id)
     const restored = withNewVersion(object, catalog.index + 1)
-    if (present === undefined) creations.push({ kind: 'create', object: restored })
-    else if (!isSame(present, object)) {
+    if (existing === undefined) creations.push({ kind: 'create', object: restored })
+    else if (!isSame(existing, object)) {
       updates.push(update(restored))
-      if (present.claims.some((claim) => !object.claims.includes(claim))) {
-        releases.push(release(present, object))
+      if (existing.claims.some((claim) => !object.claims.includes(claim))) {
+        releases.push(releaseClaims(existing, object))
       }
     }
   }
@@ -49,7 +56,7 @@ export function planRestore(
   }
   const nodes = snapshot.objects.filter(({ kind }) => kind === 'node')
   return {
-    batches: [removals, releases, updates, creations].flatMap(inBatches),
+    batches: [removals, releases, updates, creations].flatMap(splitIntoBatches),
     created: creations.length,
     updated: updates.length,
     removed: removals.length,
@@ -60,72 +67,78 @@ export function planRestore(
 const isRestored = ({ kind }: NewObject): boolean =>
   restoredKinds.some((restored) => restored === kind)
 
-function removalsOf(kind: string, catalog: CatalogReader, wanted: readonly NewObject[]): Change[] {
-  const kept = new Set(wanted.filter((object) => object.kind === kind).map(({ id }) => id))
-  const surplus = catalog.list(kind).filter(({ id }) => !kept.has(id))
+function removalsOf(kind: string, catalog: CatalogReader, saved: readonly NewObject[]): Change[] {
+  const savedIds = new Set(saved.filter((object) => object.kind === kind).map(({ id }) => id))
+  const surplus = catalog.list(kind).filter(({ id }) => !savedIds.has(id))
   return surplus.map(({ id }) => ({ kind: 'delete', ref: { kind, id }, ifVersion: null }))
 }
 
 const update = (object: NewObject): Change => ({ kind: 'update', object, ifVersion: null })
 
-/** Two objects may have swapped names since: both let go before either takes. */
-function release({ kind, id, claims, body }: StoredObject, wanted: NewObject): Change {
-  const kept = claims.filter((claim) => wanted.claims.includes(claim))
-  return update({ kind, id, claims: kept, body })
+/**
+ * Drops the claims that the restored object lacks. Two objects may have swapped names meanwhile.
+ */
+function releaseClaims({ kind, id, claims, body }: StoredObject, saved: NewObject): Change {
+  const keptClaims = claims.filter((claim) => saved.claims.includes(claim))
+  return update({ kind, id, claims: keptClaims, body })
 }
 
-function isSame(present: StoredObject, wanted: NewObject): boolean {
-  if (present.kind !== 'service') return jsonEqual(present.body, wanted.body)
-  const [now, then] = [present.body, wanted.body] as unknown as [Service, Service]
-  return jsonEqual(now.Spec, then.Spec) && jsonEqual(now.Endpoint, then.Endpoint)
+function isSame(existing: StoredObject, saved: NewObject): boolean {
+  if (existing.kind !== 'service') return jsonEqual(existing.body, saved.body)
+  const [current, restored] = [existing.body, saved.body] as unknown as [Service, Service]
+  return jsonEqual(current.Spec, restored.Spec) && jsonEqual(current.Endpoint, restored.Endpoint)
 }
 
-/** Tasks of a service are compared by the index of its spec, which must not go backwards. */
+/** Gives a service a new spec version. Tasks are compared by it, so it must not go backwards. */
 function withNewVersion(object: NewObject, index: number): NewObject {
   if (object.kind !== 'service') return object
   const { UpdateStatus: _, ...service } = object.body as unknown as Service
   return { ...object, body: asJson({ ...service, SpecVersion: { Index: index } }) }
 }
 
-interface Around {
+interface RestoreTarget {
   readonly clusterId: string
   readonly isSameCluster: boolean
 }
 
-/** Settings of the cluster and of members that are still here; null when nothing is to be changed. */
-function settingsOf(object: NewObject, catalog: CatalogReader, around: Around): NewObject | null {
-  if (object.kind === 'cluster') return clusterSettings(object, catalog, around)
-  return object.kind === 'node' && around.isSameCluster ? nodeSettings(object, catalog) : null
+/** Restores the settings of the cluster or of a current member. Returns null if nothing changes. */
+function settingsOf(
+  object: NewObject,
+  catalog: CatalogReader,
+  target: RestoreTarget,
+): NewObject | null {
+  if (object.kind === 'cluster') return clusterSettings(object, catalog, target)
+  return object.kind === 'node' && target.isSameCluster ? nodeSettings(object, catalog) : null
 }
 
-/** The authority stays, and so do the keys of the gossip: the members of today have them. */
+/** The CA and the gossip keys are not restored, because the current members depend on them. */
 function clusterSettings(
   object: NewObject,
   catalog: CatalogReader,
-  { clusterId, isSameCluster }: Around,
+  { clusterId, isSameCluster }: RestoreTarget,
 ): NewObject | null {
-  const present = catalog.get('cluster', clusterId)
-  if (present === undefined) return null
-  const now = present.body as unknown as Cluster
-  const then = object.body as unknown as Cluster
-  const { JoinSecrets } = isSameCluster ? then.Secrets : now.Secrets
-  // Managers are locked with the key of today, or not at all.
-  const { EncryptionConfig = {} } = now.Spec
-  const Spec = { ...then.Spec, EncryptionConfig }
-  const body = asJson({ ...now, Spec, Secrets: { ...now.Secrets, JoinSecrets } })
-  if (jsonEqual(body, present.body)) return null
-  return { kind: 'cluster', id: present.id, claims: present.claims, body }
+  const existing = catalog.get('cluster', clusterId)
+  if (existing === undefined) return null
+  const current = existing.body as unknown as Cluster
+  const restored = object.body as unknown as Cluster
+  const { JoinSecrets } = isSameCluster ? restored.Secrets : current.Secrets
+  // Autolock keeps its current setting and key.
+  const { EncryptionConfig = {} } = current.Spec
+  const Spec = { ...restored.Spec, EncryptionConfig }
+  const body = asJson({ ...current, Spec, Secrets: { ...current.Secrets, JoinSecrets } })
+  if (jsonEqual(body, existing.body)) return null
+  return { kind: 'cluster', id: existing.id, claims: existing.claims, body }
 }
 
-/** Not its role: who votes is never decided by a file. */
+/** The role is not restored, because a file must never change the Raft membership. */
 function nodeSettings(object: NewObject, catalog: CatalogReader): NewObject | null {
-  const present = catalog.get('node', object.id)
-  if (present === undefined) return null
-  const now = present.body as unknown as Node
-  const then = object.body as unknown as Node
-  const body = asJson({ ...now, Spec: { ...then.Spec, Role: now.Spec.Role } })
-  if (jsonEqual(body, present.body)) return null
-  return { kind: 'node', id: present.id, claims: present.claims, body }
+  const existing = catalog.get('node', object.id)
+  if (existing === undefined) return null
+  const current = existing.body as unknown as Node
+  const restored = object.body as unknown as Node
+  const body = asJson({ ...current, Spec: { ...restored.Spec, Role: current.Spec.Role } })
+  if (jsonEqual(body, existing.body)) return null
+  return { kind: 'node', id: existing.id, claims: existing.claims, body }
 }
 
 function nameOfNode({ id, body }: NewObject): string {
@@ -133,12 +146,13 @@ function nameOfNode({ id, body }: NewObject): string {
   return Spec.Name || Description.Hostname || id
 }
 
-function inBatches(changes: readonly Change[]): Change[][] {
+function splitIntoBatches(changes: readonly Change[]): Change[][] {
   const batches: Change[][] = []
   let bytes = Infinity
   for (const change of changes) {
     const length = Buffer.byteLength(JSON.stringify(change))
-    const isFull = (batches.at(-1)?.length ?? 0) >= changesABatch || bytes + length > bytesABatch
+    const isFull =
+      (batches.at(-1)?.length ?? 0) >= maxBatchChanges || bytes + length > maxBatchBytes
     if (isFull) {
       batches.push([])
       bytes = 0

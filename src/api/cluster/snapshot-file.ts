@@ -1,3 +1,4 @@
+// The file format of `meshctl cluster snapshot`.
 import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import type { Json, JsonObject } from '../../../mesh/base/json.ts'
@@ -5,15 +6,16 @@ import type { CatalogReader, NewObject } from '../../../mesh/catalog/types.ts'
 import { badRequest } from '../server/api-error.ts'
 
 const magic = 'meshd-cluster-snapshot'
-const version = 1
-const headBytes = 200
+const formatVersion = 1
+const maxHeaderBytes = 200
 
-/** What the table is made again from. Tasks are not: they follow from the services. */
+/** The kinds in a snapshot. Tasks are left out, because the orchestrator recreates them. */
 export const snapshotKinds = ['cluster', 'node', 'service', 'network', 'secret', 'config'] as const
 
+/** A backup of the catalog. It is saved as JSON, so the field names are part of the file format. */
 export interface ClusterSnapshot {
   readonly clusterId: string
-  /** Index of the table that it was taken from. */
+  /** The catalog index at which it was taken. */
   readonly index: number
   readonly takenAtMs: number
   readonly objects: readonly NewObject[]
@@ -23,7 +25,7 @@ const jsonObject = z.custom<JsonObject>(
   (value) => typeof value === 'object' && value !== null && !Array.isArray(value),
 )
 
-const payload: z.ZodType<ClusterSnapshot> = z.strictObject({
+const snapshotSchema: z.ZodType<ClusterSnapshot> = z.strictObject({
   clusterId: z.string().min(1),
   index: z.int().nonnegative(),
   takenAtMs: z.number(),
@@ -37,47 +39,54 @@ const payload: z.ZodType<ClusterSnapshot> = z.strictObject({
   ),
 })
 
+/** Copies the objects of `snapshotKinds` from the catalog. */
 export function takeSnapshot(
   catalog: CatalogReader,
-  about: { readonly clusterId: string; readonly takenAtMs: number },
+  metadata: { readonly clusterId: string; readonly takenAtMs: number },
 ): ClusterSnapshot {
   const objects = snapshotKinds.flatMap((kind) =>
     catalog.list(kind).map(({ id, claims, body }) => ({ kind, id, claims, body })),
   )
-  return { ...about, index: catalog.index, objects }
+  return { ...metadata, index: catalog.index, objects }
 }
 
-/** One line with format, version and the SHA-256 of the rest, which is JSON. */
+/**
+ * Encodes a header line, `<magic> <format version> <SHA-256 of the payload>`, and a JSON payload.
+ */
 export function encodeSnapshot(snapshot: ClusterSnapshot): Buffer {
-  const rest = Buffer.from(
+  const payload = Buffer.from(
     JSON.stringify(snapshot satisfies { objects: readonly { body: Json }[] }),
   )
-  return Buffer.concat([Buffer.from(`${magic} ${version} ${digest(rest)}\n`), rest])
+  return Buffer.concat([Buffer.from(`${magic} ${formatVersion} ${digest(payload)}\n`), payload])
 }
 
-/** Refuses, as a bad request, whatever is not whole or not understood. */
+/**
+ * Verifies and parses a snapshot file.
+ *
+ * @throws ApiError 400 if the file is damaged, truncated or of another format.
+ */
 export function decodeSnapshot(file: Buffer): ClusterSnapshot {
-  const end = file.subarray(0, headBytes).indexOf('\n')
-  const [name, written, sha256] = file.toString('utf8', 0, Math.max(0, end)).split(' ')
+  const end = file.subarray(0, maxHeaderBytes).indexOf('\n')
+  const [name, fileVersion, sha256] = file.toString('utf8', 0, Math.max(0, end)).split(' ')
   if (name !== magic) {
-    throw badRequest('this is no snapshot of a cluster', `it does not begin with ${magic}`)
+    throw badRequest('the file is not a cluster snapshot', `it does not begin with ${magic}`)
   }
-  if (written !== String(version)) {
+  if (fileVersion !== String(formatVersion)) {
     throw badRequest(
-      `this snapshot has version ${written} of the format`,
-      `this meshd reads version ${version}`,
+      `the snapshot has format version ${fileVersion}`,
+      `this meshd reads version ${formatVersion}`,
       'use the version of meshd that took it, or a newer one',
     )
   }
-  const rest = file.subarray(end + 1)
-  if (digest(rest) !== sha256) {
+  const payload = file.subarray(end + 1)
+  if (digest(payload) !== sha256) {
     throw badRequest(
       'the snapshot is damaged',
-      'its checksum (SHA-256) is not that of its content',
+      'its content does not match its SHA-256 checksum',
       'use another copy of it; nothing was changed',
     )
   }
-  const decoded = payload.safeParse(JSON.parse(rest.toString('utf8')))
+  const decoded = snapshotSchema.safeParse(JSON.parse(payload.toString('utf8')))
   if (decoded.success) return decoded.data
   throw badRequest('the snapshot cannot be read', z.prettifyError(decoded.error).slice(0, 500))
 }

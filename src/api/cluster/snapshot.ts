@@ -2,7 +2,7 @@ import { isFault } from '../../../mesh/base/mesh-error.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict, unavailable } from '../server/api-error.ts'
-import { isSet, sendJson, type RequestContext } from '../server/request-context.ts'
+import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { readBody } from '../server/request-body.ts'
 import { planRestore, restoredKinds } from './restore-plan.ts'
 import {
@@ -12,40 +12,43 @@ import {
   type ClusterSnapshot,
 } from './snapshot-file.ts'
 
-const fileLimitBytes = 64 * 1024 * 1024
+const maxSnapshotBytes = 64 * 1024 * 1024
 
-/** The whole table as a file; with it goes every secret of the cluster. */
-export async function saveSnapshot(context: ApiContext, exchange: RequestContext): Promise<void> {
-  const { catalog } = await context.currentView()
+/** `GET /mesh/snapshot`: a backup of the catalog. It contains all secrets of the cluster. */
+export async function saveSnapshot(context: ApiContext, request: RequestContext): Promise<void> {
+  const { catalog } = await context.linearizableView()
   const { node, clock, log } = context.deps
-  const about = { clusterId: node.clusterId, takenAtMs: clock.nowMs() }
-  const file = encodeSnapshot(takeSnapshot(catalog, about))
-  log.info({ index: catalog.index, bytes: file.length }, 'a snapshot of the cluster was saved')
-  exchange.res.writeHead(200, {
+  const metadata = { clusterId: node.clusterId, takenAtMs: clock.nowMs() }
+  const file = encodeSnapshot(takeSnapshot(catalog, metadata))
+  log.info({ index: catalog.index, bytes: file.length }, 'saved a cluster snapshot')
+  request.res.writeHead(200, {
     'content-type': 'application/octet-stream',
     'content-length': file.length,
     'cache-control': 'no-store',
   })
-  exchange.res.end(file)
+  request.res.end(file)
 }
 
-export async function restoreSnapshot(
-  context: ApiContext,
-  exchange: RequestContext,
-): Promise<void> {
-  context.refuseOnWorker()
-  const snapshot = decodeSnapshot(await readBody(exchange.req, fileLimitBytes))
-  const { catalog } = await context.currentView()
+/**
+ * `POST /mesh/snapshot`: restores a backup into the running cluster.
+ *
+ * @throws ApiError 409 for another cluster's snapshot, unless this one is empty and `force` is
+ *   set.
+ */
+export async function restoreSnapshot(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const snapshot = decodeSnapshot(await readBody(request.req, maxSnapshotBytes))
+  const { catalog } = await context.linearizableView()
   const { node, log } = context.deps
   if (snapshot.clusterId !== node.clusterId) {
-    refuseForeign(snapshot, catalog, isSet(exchange.query, 'force'))
+    checkForeignSnapshot(snapshot, catalog, queryFlag(request.query, 'force'))
   }
   const plan = planRestore(catalog, snapshot, node.clusterId)
-  await writeAll(context, plan.batches)
+  await writeBatches(context, plan.batches)
   const { batches, created, updated, removed, missingNodes } = plan
-  const facts = { created, updated, removed, takenFromIndex: snapshot.index }
-  log.warn({ ...facts, transactions: batches.length }, 'the cluster was restored from a snapshot')
-  sendJson(exchange, 200, {
+  const fields = { created, updated, removed, takenFromIndex: snapshot.index }
+  log.warn({ ...fields, transactions: batches.length }, 'restored the cluster from a snapshot')
+  sendJson(request, 200, {
     Created: created,
     Updated: updated,
     Removed: removed,
@@ -53,34 +56,38 @@ export async function restoreSnapshot(
   })
 }
 
-function refuseForeign(snapshot: ClusterSnapshot, catalog: CatalogReader, isForced: boolean): void {
-  const held = restoredKinds.flatMap((kind) => catalog.list(kind))
-  if (held.length === 0 && isForced) return
+function checkForeignSnapshot(
+  snapshot: ClusterSnapshot,
+  catalog: CatalogReader,
+  isForced: boolean,
+): void {
+  const existing = restoredKinds.flatMap((kind) => catalog.list(kind))
+  if (existing.length === 0 && isForced) return
   throw conflict(
-    'the snapshot is of another cluster',
-    held.length === 0
-      ? `it is of ${snapshot.clusterId}`
-      : `it is of ${snapshot.clusterId}, and this one holds ${held.length} services, secrets and the like`,
-    held.length === 0
-      ? 'use --force to take over its services; tokens and members stay those of this cluster'
+    'the snapshot belongs to another cluster',
+    existing.length === 0
+      ? `it was taken from cluster ${snapshot.clusterId}`
+      : `it was taken from cluster ${snapshot.clusterId}, and this cluster already has ${existing.length} services or other objects`,
+    existing.length === 0
+      ? 'use --force to import its services; this cluster keeps its own tokens and nodes'
       : 'restore it on an empty cluster, with --force',
   )
 }
 
-/** Each is written whole or not at all; restoring once more goes on where this one ended. */
-async function writeAll(
+/** Each batch is atomic. Repeating an interrupted restore applies only the missing changes. */
+async function writeBatches(
   context: ApiContext,
   batches: ReturnType<typeof planRestore>['batches'],
 ): Promise<void> {
-  for (const [at, batch] of batches.entries()) {
+  for (const [index, batch] of batches.entries()) {
     try {
       await context.write(batch)
     } catch (error) {
-      if (at === 0 || isFault(error, 'raft/too-large')) throw error
+      if (index === 0 || isFault(error, 'raft/too-large')) throw error
       throw unavailable(
-        `the restore stopped after ${at} of ${batches.length} transactions`,
+        `the restore stopped after ${index} of ${batches.length} transactions`,
         error instanceof Error ? error.message : String(error),
-        'restore the same snapshot again: it goes on where it ended',
+        'restore the same snapshot again to complete it',
       )
     }
   }

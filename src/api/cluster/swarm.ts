@@ -1,44 +1,54 @@
+// Handlers for `/swarm`: the cluster object, join tokens, autolock and key rotation.
 import { randomBytes } from 'node:crypto'
 import { generateId } from '../../../mesh/base/ids.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
-import type { Cluster } from '../../model/docker.ts'
+import { caDigest, formatJoinToken } from '../../../mesh/identity/join-token.ts'
+import { generateUnlockKey } from '../../../mesh/identity/keys.ts'
+import { issuerOf } from '../../../mesh/identity/node-identity.ts'
+import { withUnlockKey } from '../../model/cluster/autolock.ts'
 import { beginKeyChange } from '../../model/cluster/keyring.ts'
+import type { Cluster } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { asJson } from '../server/as-json.ts'
-import { withLock } from './autolock.ts'
-import { badRequest, notFound, notYet } from '../server/api-error.ts'
-import { saysNothing } from '../server/decode.ts'
+import { badRequest, conflict, notFound, notImplemented } from '../server/api-error.ts'
+import { isZeroValue } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'
-import { isSet, requiredVersion, sendJson, type RequestContext } from '../server/request-context.ts'
-import { all, type Found } from '../server/lookup.ts'
-import { envelope } from '../server/render.ts'
+import { asJson, listObjects, type Stored } from '../server/lookup.ts'
+import { renderMeta } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
-import { firstDifference } from './spec-diff.ts'
-import { authorityWish, withoutWish, withRotation } from './ca.ts'
+import {
+  queryFlag,
+  requiredVersion,
+  sendJson,
+  type RequestContext,
+} from '../server/request-context.ts'
+import { parseCaUpdate, withCaRotation, withoutCaUpdate } from './ca.ts'
 
-export function findCluster(view: ClusterView): Found<Cluster> | null {
-  return all<Cluster>(view.catalog, 'cluster')[0] ?? null
+/** Returns the cluster object, or null if this node's catalog does not have it. */
+export function findCluster(view: ClusterView): Stored<Cluster> | null {
+  return listObjects<Cluster>(view.catalog, 'cluster')[0] ?? null
 }
 
-/** What everybody may know; no secret ever passes here. */
-export function renderCluster(found: Found<Cluster>, deps: ApiDeps): object {
+/** Renders the public part of the cluster object. It contains no secrets. */
+export function renderCluster(stored: Stored<Cluster>, deps: ApiDeps): object {
   return {
-    ...envelope(found),
-    Spec: { Name: 'default', ...found.body.Spec },
-    TLSInfo: tlsInfo(found.body, deps),
-    RootRotationInProgress: found.body.CaRotation !== undefined,
+    ...renderMeta(stored),
+    Spec: { Name: 'default', ...stored.body.Spec },
+    TLSInfo: renderTlsInfo(stored.body),
+    RootRotationInProgress: stored.body.CaRotation !== undefined,
     DefaultAddrPool: null,
     SubnetSize: 0,
     DataPathPort: deps.dataPathPort,
   }
 }
 
-/** The issuer is the one that all are to have; the root stays until it is replaced everywhere. */
-function tlsInfo({ CaCertificatePem, CaIntermediatePem, CaRotation }: Cluster, deps: ApiDeps) {
-  const present = CaIntermediatePem ?? CaCertificatePem
+/**
+ * During a CA rotation the issuer is already the new CA, while the trust root is still the old one.
+ */
+function renderTlsInfo({ CaCertificatePem, CaIntermediatePem, CaRotation }: Cluster): object {
+  const current = CaIntermediatePem ?? CaCertificatePem
   const next = CaRotation?.CaIntermediatePem ?? CaRotation?.CaCertificatePem
-  const { subject, publicKey } = deps.issuerOf(next ?? present)
+  const { subject, publicKey } = issuerOf(next ?? current)
   return {
     TrustRoot: CaCertificatePem,
     CertIssuerSubject: Buffer.from(subject).toString('base64'),
@@ -46,59 +56,62 @@ function tlsInfo({ CaCertificatePem, CaIntermediatePem, CaRotation }: Cluster, d
   }
 }
 
-export async function inspectSwarm(context: ApiContext, exchange: RequestContext): Promise<void> {
-  const cluster = clusterOf(await context.currentView())
+/** `GET /swarm`: the cluster object with its join tokens. */
+export async function inspectSwarm(context: ApiContext, request: RequestContext): Promise<void> {
+  const cluster = requireCluster(await context.linearizableView())
   const { CaCertificatePem: pem, Secrets } = cluster.body
-  const { joinToken } = context.deps
-  sendJson(exchange, 200, {
+  const joinToken = (secret: string): string => formatJoinToken({ caDigest: caDigest(pem), secret })
+  sendJson(request, 200, {
     ...renderCluster(cluster, context.deps),
     JoinTokens: {
-      Worker: joinToken(pem, Secrets.JoinSecrets.Worker),
-      Manager: joinToken(pem, Secrets.JoinSecrets.Manager),
+      Worker: joinToken(Secrets.JoinSecrets.Worker),
+      Manager: joinToken(Secrets.JoinSecrets.Manager),
     },
   })
 }
 
-/** Rotates join secrets, unlock key and authority, locks managers; the other settings are fixed. */
-export async function updateSwarm(context: ApiContext, exchange: RequestContext): Promise<void> {
-  context.refuseOnWorker()
-  const { query } = exchange
+/**
+ * `POST /swarm/update`: rotates the join tokens, the unlock key or the CA, and turns autolock on or
+ * off. No other setting can be changed yet.
+ */
+export async function updateSwarm(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const { query } = request
   const version = requiredVersion(query)
-  const submitted = await readJson(exchange.req)
-  const view = await context.currentView()
-  const cluster = clusterOf(view)
-  const wish = authorityWish(cluster.body, submitted)
-  refuseChangedSettings(cluster.body, withoutWish(cluster.body, submitted))
+  const submitted = await readJson(request.req)
+  const view = await context.linearizableView()
+  const cluster = requireCluster(view)
+  const caUpdate = parseCaUpdate(cluster.body, submitted)
+  rejectChangedSettings(cluster.body, withoutCaUpdate(cluster.body, submitted))
   const { Secrets } = cluster.body
   const { Worker, Manager } = Secrets.JoinSecrets
-  const drawn = (): string => generateId(context.deps.random)
+  const generateSecret = (): string => generateId(context.deps.random)
   const JoinSecrets = {
-    Worker: isSet(query, 'rotateWorkerToken') ? drawn() : Worker,
-    Manager: isSet(query, 'rotateManagerToken') ? drawn() : Manager,
+    Worker: queryFlag(query, 'rotateWorkerToken') ? generateSecret() : Worker,
+    Manager: queryFlag(query, 'rotateManagerToken') ? generateSecret() : Manager,
   }
-  const changed = withLock(
+  const changed = withAutolock(
     { ...cluster.body, Secrets: { ...Secrets, JoinSecrets } },
-    {
-      submitted,
-      isRotated: isSet(query, 'rotateManagerUnlockKey'),
-      draw: context.deps.drawUnlockKey,
-    },
+    submitted,
+    queryFlag(query, 'rotateManagerUnlockKey'),
   )
   const { deps } = context
-  const body = asJson(wish === null ? changed : withRotation(changed, wish, { view, deps }))
+  const body = asJson(
+    caUpdate === null ? changed : withCaRotation(changed, caUpdate, { view, deps }),
+  )
   const object = { kind: 'cluster', id: cluster.id, claims: cluster.claims, body }
   await context.write([{ kind: 'update', object, ifVersion: version }])
-  exchange.res.writeHead(200, { 'content-length': 0 }).end()
+  request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
-/** Empty while nothing is locked, as Docker has it. */
-export async function showUnlockKey(context: ApiContext, exchange: RequestContext): Promise<void> {
-  const cluster = clusterOf(await context.currentView())
-  sendJson(exchange, 200, { UnlockKey: cluster.body.Secrets.UnlockKey?.Key ?? '' })
+/** `GET /swarm/unlockkey`. As in Docker, the key is empty while autolock is off. */
+export async function getUnlockKey(context: ApiContext, request: RequestContext): Promise<void> {
+  const cluster = requireCluster(await context.linearizableView())
+  sendJson(request, 200, { UnlockKey: cluster.body.Secrets.UnlockKey?.Key ?? '' })
 }
 
-/** Begins to replace the key of the gossip; the leader sees to the rest. */
-export function withNewGossipKey(
+/** Returns the changes that start a rotation of the gossip key. The leader completes it. */
+export function gossipKeyRotationChanges(
   { catalog }: ClusterView,
   { deps }: ApiContext,
   isUrgent: boolean,
@@ -107,31 +120,63 @@ export function withNewGossipKey(
   return beginKeyChange(catalog, key, deps.clock.nowMs(), isUrgent)
 }
 
-export async function changeGossipKey(
-  context: ApiContext,
-  exchange: RequestContext,
-): Promise<void> {
-  await context.write(withNewGossipKey(await context.currentView(), context, false))
-  exchange.res.writeHead(200, { 'content-length': 0 }).end()
+/** `POST /mesh/gossip-key/rotate`. */
+export async function rotateGossipKey(context: ApiContext, request: RequestContext): Promise<void> {
+  await context.write(gossipKeyRotationChanges(await context.linearizableView(), context, false))
+  request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
-function clusterOf(view: ClusterView): Found<Cluster> {
+function requireCluster(view: ClusterView): Stored<Cluster> {
   const cluster = findCluster(view)
   if (cluster === null) throw notFound('cluster', '')
   return cluster
 }
 
-/** Clients echo the spec; it may miss fields, but what it holds must be what is there. */
-function refuseChangedSettings(cluster: Cluster, submitted: unknown): void {
+/** Clients send back the spec that they read. It may omit fields, but must not change any. */
+function rejectChangedSettings(cluster: Cluster, submitted: unknown): void {
   if (typeof submitted !== 'object' || submitted === null || Array.isArray(submitted)) {
     throw badRequest('invalid swarm spec: expected object')
   }
-  const known: Readonly<Record<string, unknown>> = { Name: 'default', ...cluster.Spec }
+  const current: Readonly<Record<string, unknown>> = { Name: 'default', ...cluster.Spec }
   const changed = Object.entries(submitted).find(
     ([key, value]) =>
-      key !== 'EncryptionConfig' &&
-      !saysNothing(value) &&
-      firstDifference(known[key], value, key) !== null,
+      key !== 'EncryptionConfig' && !isZeroValue(value) && !isEquivalent(current[key], value),
   )
-  if (changed !== undefined) throw notYet(`changing ${changed[0]} of the swarm has no effect yet`)
+  if (changed !== undefined)
+    throw notImplemented(`changing the swarm's ${changed[0]} setting is not supported yet`)
 }
+
+/** `POST /swarm/unlock` on a node that is not locked. A locked node runs `lockedApi` instead. */
+export function rejectUnlock(context: ApiContext): never {
+  context.requireManager()
+  throw conflict('swarm is not locked')
+}
+
+/** Applies the spec's autolock setting. Turning it on or rotating it generates a new unlock key. */
+function withAutolock(cluster: Cluster, submitted: unknown, shouldRotate: boolean): Cluster {
+  const wasLocked = (cluster.Secrets.UnlockKey?.Key ?? null) !== null
+  const isLocked = parseAutolock(submitted) ?? wasLocked
+  if (isLocked === wasLocked && !(isLocked && shouldRotate)) return cluster
+  return withUnlockKey(cluster, isLocked ? generateUnlockKey() : null)
+}
+
+/** Returns undefined if the spec does not set `AutoLockManagers`. */
+function parseAutolock(submitted: unknown): boolean | undefined {
+  const { EncryptionConfig: config } = (submitted ?? {}) as { readonly EncryptionConfig?: unknown }
+  if (config === undefined || config === null) return undefined
+  if (typeof config !== 'object') throw badRequest('invalid EncryptionConfig: expected object')
+  const { AutoLockManagers: isEnabled } = config as { readonly AutoLockManagers?: unknown }
+  if (isEnabled === undefined || isEnabled === null) return undefined
+  if (typeof isEnabled === 'boolean') return isEnabled
+  throw badRequest('invalid EncryptionConfig.AutoLockManagers: expected boolean')
+}
+
+/** Deep equality that treats zero values as absent, since Go clients may send or omit them. */
+function isEquivalent(left: unknown, right: unknown): boolean {
+  if (isZeroValue(left) && isZeroValue(right)) return true
+  if (!isObject(left) || !isObject(right)) return left === right
+  return Object.keys({ ...left, ...right }).every((key) => isEquivalent(left[key], right[key]))
+}
+
+const isObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  typeof value === 'object' && value !== null

@@ -1,36 +1,53 @@
 import {
+  Agent,
   request,
   type IncomingHttpHeaders,
   type IncomingMessage,
   type ServerResponse,
 } from 'node:http'
+import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { json } from 'node:stream/consumers'
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { ApiError, badRequest } from '../server/api-error.ts'
-import { minorOf, newestMinor, requestedMinor, withoutVersion } from '../server/request-context.ts'
-import { engineIsAway, Gateway } from '../server/gateway.ts'
-import { EngineAgent } from './engine-agent.ts'
+import { withTimeout, type Clock } from '../../../mesh/base/clock.ts'
+import { ApiError, badRequest, notImplemented } from '../server/api-error.ts'
+import { engineUnreachable, Gateway } from '../server/gateway.ts'
+import { readBody } from '../server/request-body.ts'
+import {
+  maxApiMinor,
+  minorOf,
+  requestedMinor,
+  withoutVersion,
+  type RequestContext,
+} from '../server/request-context.ts'
 
-/** What the engine says about itself. Versions are minor numbers: 41 is API 1.41. */
+/** The engine's API range and ping headers. Versions are minor numbers: 41 is API 1.41. */
 export interface EngineStatus {
   readonly minMinor: number
   readonly maxMinor: number
-  /** Of its response to `/_ping`. */
+  /** The headers of its response to `/_ping`. */
   readonly headers: IncomingHttpHeaders
 }
 
-export type JsonObject = Readonly<Record<string, unknown>>
+/** A JSON object whose fields have not been validated. */
+export type JsonFields = Readonly<Record<string, unknown>>
 
-/** For calls that only the engine can answer. */
+/** The timeout of the probe before a request that only the engine can serve. */
 const probeTimeoutMs = 30_000
-/** For calls that meshd also answers without the engine: a hung engine must not block them. */
+/** The timeout for requests that meshd also serves without the engine, which may be hung. */
 export const optionalTimeoutMs = 3_000
 const pingTimeoutMs = 1_000
 
 /** First path segments that never reach the engine, which has a Swarm API of its own. */
 const clusterRoots = new Set(['swarm', 'nodes', 'services', 'tasks', 'secrets', 'configs'])
-const ownRoots = new Set(['_ping', 'version', 'info', 'events', 'distribution', 'mesh', 'metrics'])
+const meshdRoots = new Set([
+  '_ping',
+  'version',
+  'info',
+  'events',
+  'distribution',
+  'mesh',
+  'metrics',
+])
 
 /** The first segment of a path without a version prefix, decoded as the engine would decode it. */
 export function rootOf(path: string): string {
@@ -38,11 +55,12 @@ export function rootOf(path: string): string {
   return decoded.split('/').find((segment) => segment !== '') ?? ''
 }
 
+/** Whether a path addresses Swarm objects, which meshd serves in place of the engine. */
 export const isClusterPath = (path: string): boolean => clusterRoots.has(rootOf(path))
 
-/** Whether the engine alone answers this path. Unknown paths count: newer engines add some. */
+/** Whether the engine alone serves this path. Unknown paths count, since newer engines add some. */
 export const isEnginePath = (path: string): boolean =>
-  !isClusterPath(path) && !ownRoots.has(rootOf(path))
+  !isClusterPath(path) && !meshdRoots.has(rootOf(path))
 
 /** This node's Docker engine, called at the client's API version clamped to the engine's range. */
 export class LocalEngine {
@@ -65,7 +83,8 @@ export class LocalEngine {
   async forward(req: IncomingMessage, res: ServerResponse, body?: Buffer): Promise<void> {
     const path = await this.#pathFor(req.url ?? '/')
     if (res.destroyed) return
-    // The oldest version is also a setting of the engine, which a ping does not show.
+    // A 400 may mean that the engine's minimum version was reconfigured, which a ping does not
+    // show.
     res.once('close', () => res.statusCode === 400 && (this.#status = null))
     this.#gateway.toEngine(req, res, { agent: this.#agent, path, body })
   }
@@ -78,14 +97,16 @@ export class LocalEngine {
 
   /** The engine's status, or the last known one while it does not respond; null if there is none. */
   status(): Promise<EngineStatus | null> {
-    return this.#within(pingTimeoutMs, (signal) => this.#probe(signal)).catch(() => this.#status)
+    return this.#withTimeout(pingTimeoutMs, (signal) => this.#probe(signal)).catch(
+      () => this.#status,
+    )
   }
 
   /** The response to a GET of `url`; null if the engine does not give it promptly. */
-  optionalJson(url: string): Promise<JsonObject | null> {
-    const read = async (signal: AbortSignal): Promise<JsonObject> =>
-      (await json(await this.get(url, signal))) as JsonObject
-    return this.#within(optionalTimeoutMs, read).catch(() => null)
+  optionalJson(url: string): Promise<JsonFields | null> {
+    const read = async (signal: AbortSignal): Promise<JsonFields> =>
+      (await json(await this.get(url, signal))) as JsonFields
+    return this.#withTimeout(optionalTimeoutMs, read).catch(() => null)
   }
 
   /**
@@ -94,7 +115,7 @@ export class LocalEngine {
    * @throws Error if the engine does not respond with 200, or when `signal` aborts.
    */
   async get(url: string, signal: AbortSignal): Promise<IncomingMessage> {
-    return this.#get(clamped(url, await this.#probe(signal)), signal)
+    return this.#get(clampVersion(url, await this.#probe(signal)), signal)
   }
 
   /** Ends all calls and upgraded connections. */
@@ -105,9 +126,12 @@ export class LocalEngine {
 
   async #pathFor(url: string): Promise<string> {
     try {
-      return clamped(url, await this.#within(probeTimeoutMs, (signal) => this.#probe(signal)))
+      return clampVersion(
+        url,
+        await this.#withTimeout(probeTimeoutMs, (signal) => this.#probe(signal)),
+      )
     } catch (error) {
-      throw error instanceof ApiError ? error : engineIsAway((error as Error).message)
+      throw error instanceof ApiError ? error : engineUnreachable((error as Error).message)
     }
   }
 
@@ -117,46 +141,45 @@ export class LocalEngine {
    */
   async #probe(signal: AbortSignal): Promise<EngineStatus> {
     const { headers } = (await this.#get('/_ping', signal)).resume()
-    const known = this.#status
-    const maxMinor = minorOf(headers['api-version']) ?? newestMinor
-    if (known?.maxMinor === maxMinor && known.headers['server'] === headers['server']) {
-      return (this.#status = { ...known, headers })
+    const cached = this.#status
+    const maxMinor = minorOf(headers['api-version']) ?? maxApiMinor
+    if (cached?.maxMinor === maxMinor && cached.headers['server'] === headers['server']) {
+      return (this.#status = { ...cached, headers })
     }
-    const version = (await json(await this.#get('/version', signal))) as JsonObject
+    const version = (await json(await this.#get('/version', signal))) as JsonFields
     return (this.#status = { minMinor: minorOf(version['MinAPIVersion']) ?? 0, maxMinor, headers })
   }
 
   #get(path: string, signal: AbortSignal): Promise<IncomingMessage> {
     return new Promise((resolve, reject) => {
-      const call = request({ agent: this.#agent, host: 'docker', path, signal }, (response) => {
+      const outgoing = request({ agent: this.#agent, host: 'docker', path, signal }, (response) => {
         if (response.statusCode === 200) return resolve(response)
         response.destroy()
         reject(new Error(`it responded with status ${response.statusCode}`))
       })
-      call.on('error', reject).end()
+      outgoing.on('error', reject).end()
     })
   }
 
-  async #within<T>(timeoutMs: number, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    const timeout = new AbortController()
-    const cancel = this.#clock.after(timeoutMs, () => timeout.abort())
-    try {
-      return await work(timeout.signal)
-    } catch (error) {
-      throw timeout.signal.aborted ? new Error(`no response within ${timeoutMs / 1000} s`) : error
-    } finally {
-      cancel()
-    }
+  /** Aborts `work` and rejects after `timeoutMs`. */
+  #withTimeout<T>(timeoutMs: number, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    const controller = new AbortController()
+    return withTimeout(this.#clock, timeoutMs, work(controller.signal), () => {
+      controller.abort()
+      throw new Error(`no response within ${timeoutMs / 1000} s`)
+    })
   }
 }
 
 /** Before this version, `/volumes/prune` also deletes named volumes. */
 const anonymousPruneMinor = 42
 
-/** A request without a version gets the newest that meshd advertises. */
-function clamped(url: string, { minMinor, maxMinor }: EngineStatus): string {
+/**
+ * Sets the target's version within the engine's range. Without one, meshd's newest is the default.
+ */
+function clampVersion(url: string, { minMinor, maxMinor }: EngineStatus): string {
   const requested = requestedMinor(url)
-  const minor = Math.max(minMinor, Math.min(requested ?? newestMinor, maxMinor))
+  const minor = Math.max(minMinor, Math.min(requested ?? maxApiMinor, maxMinor))
   const path = withoutVersion(url)
   const isLowered = (requested ?? 0) >= anonymousPruneMinor && minor < anonymousPruneMinor
   if (isLowered && path.startsWith('/volumes/prune')) {
@@ -167,4 +190,70 @@ function clamped(url: string, { minMinor, maxMinor }: EngineStatus): string {
     )
   }
   return `/v1.${minor}${path}`
+}
+
+/**
+ * Proxies a request to the engine, unless it creates a swarm-scoped network.
+ *
+ * @throws ApiError 501 for such a network; the engine would ask for `docker swarm init`.
+ */
+export async function forwardToEngine(
+  engine: LocalEngine,
+  { req, res, method, path }: Pick<RequestContext, 'req' | 'res' | 'method' | 'path'>,
+): Promise<void> {
+  if (method !== 'POST' || path !== '/networks/create') return engine.forward(req, res)
+  const body = await readBody(req)
+  if (!isClusterNetwork(body)) return engine.forward(req, res, body)
+  throw notImplemented(
+    'networks that span nodes (driver overlay, scope swarm) are not implemented yet',
+    'publish a port, which is reachable on every node, or create a local network with --driver bridge',
+  )
+}
+
+/** Keys match in any case, as in Go. The engine reports a malformed body itself. */
+function isClusterNetwork(body: Buffer): boolean {
+  try {
+    return Object.entries(JSON.parse(body.toString()) as object).some(
+      ([key, value]) =>
+        (key.toLowerCase() === 'driver' && value === 'overlay') ||
+        (key.toLowerCase() === 'scope' && value === 'swarm'),
+    )
+  } catch {
+    return false
+  }
+}
+
+type Done = (error?: Error | null) => void
+type Chunks = { chunk: unknown; encoding: BufferEncoding }[]
+
+/**
+ * A connection that stays readable after a write fails. The engine closes without reading all input
+ * when it rejects an upload or a container exits. Node would destroy the socket on that `EPIPE`, and
+ * with it the error response or the last output.
+ */
+class EngineSocket extends Socket {
+  override _write(chunk: unknown, encoding: BufferEncoding, done: Done): void {
+    super._write(chunk, encoding, () => done())
+  }
+
+  override _writev(chunks: Chunks, done: Done): void {
+    super._writev?.(chunks, () => done())
+  }
+}
+
+/**
+ * Opens one connection to the engine per request. There is no pool, so streams cannot block other
+ * calls, and no idle connection is left over from an engine that has restarted.
+ */
+export class EngineAgent extends Agent {
+  readonly #socketPath: string
+
+  constructor(socketPath: string) {
+    super({ keepAlive: false })
+    this.#socketPath = socketPath
+  }
+
+  override createConnection(): Socket {
+    return new EngineSocket().connect(this.#socketPath)
+  }
 }

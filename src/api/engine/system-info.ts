@@ -1,13 +1,14 @@
+// Combines the engine's and meshd's parts of `/_ping`, `/version` and `/info`.
 import type { ServerResponse } from 'node:http'
-import { minorOf, newestMinor } from '../server/request-context.ts'
-import type { JsonObject, LocalEngine } from './local-engine.ts'
+import { minorOf, maxApiMinor } from '../server/request-context.ts'
+import type { JsonFields, LocalEngine } from './local-engine.ts'
 
 /**
  * The version that clients negotiate. It is never newer than the engine's: a client that took the
  * engine for newer would send fields that the engine ignores or rejects.
  */
-const advertised = (engineMinor: number | null): string =>
-  `1.${Math.min(engineMinor ?? newestMinor, newestMinor)}`
+const advertisedVersion = (engineMinor: number | null): string =>
+  `1.${Math.min(engineMinor ?? maxApiMinor, maxApiMinor)}`
 
 /** `Builder-Version` makes the CLI choose BuildKit or the classic builder. */
 const enginePingHeaders = ['builder-version', 'docker-experimental', 'ostype']
@@ -16,48 +17,61 @@ const enginePingHeaders = ['builder-version', 'docker-experimental', 'ostype']
 export async function sendPing(
   res: ServerResponse,
   engine: LocalEngine | null,
-  swarm: string,
+  swarmState: string,
 ): Promise<void> {
   const status = (await engine?.status()) ?? null
-  const ofEngine = Object.entries(status?.headers ?? {})
+  const fromEngine = Object.entries(status?.headers ?? {})
   res.writeHead(200, {
     'content-type': 'text/plain; charset=utf-8',
     'content-length': 2,
     'cache-control': 'no-cache, no-store, must-revalidate',
     'docker-experimental': 'false',
     ostype: 'linux',
-    ...Object.fromEntries(ofEngine.filter(([name]) => enginePingHeaders.includes(name))),
-    'api-version': advertised(status?.maxMinor ?? null),
-    swarm,
+    ...Object.fromEntries(fromEngine.filter(([name]) => enginePingHeaders.includes(name))),
+    'api-version': advertisedVersion(status?.maxMinor ?? null),
+    swarm: swarmState,
   })
   res.end('OK')
 }
 
-/** The engine's `/version` with meshd's platform, API range and component; `own` without it. */
-export async function mergedVersion(engine: LocalEngine | null, own: JsonObject): Promise<object> {
+/**
+ * The engine's `/version` with meshd's platform, API range and component, or only `meshdFields`.
+ */
+export async function mergedVersion(
+  engine: LocalEngine | null,
+  meshdFields: JsonFields,
+): Promise<object> {
   const version = (await engine?.optionalJson('/version')) ?? null
-  if (version === null) return own
+  if (version === null) return meshdFields
   return {
     ...version,
-    Platform: own['Platform'],
-    ApiVersion: advertised(minorOf(version['ApiVersion'])),
-    MinAPIVersion: own['MinAPIVersion'],
-    Components: [...listOf(version['Components']), ...listOf(own['Components'])],
+    Platform: meshdFields['Platform'],
+    ApiVersion: advertisedVersion(minorOf(version['ApiVersion'])),
+    MinAPIVersion: meshdFields['MinAPIVersion'],
+    Components: [...listOf(version['Components']), ...listOf(meshdFields['Components'])],
   }
 }
 
-/** The engine's `/info` with meshd's node name, `Swarm`, `Mesh` and warnings; `own` without it. */
+/**
+ * The engine's `/info` with meshd's node name, `Swarm`, `Mesh` and warnings, or only `meshdFields`.
+ */
 export async function mergedInfo(
   engine: LocalEngine | null,
   url: string,
-  own: JsonObject,
+  meshdFields: JsonFields,
 ): Promise<object> {
-  if (engine === null) return own
+  if (engine === null) return meshdFields
   const info = await engine.optionalJson(url)
-  const ofEngine = info === null ? [engineWarning] : listOf(info['Warnings'])
-  const warnings = [...listOf(own['Warnings']), ...ofEngine]
-  const { Name, Swarm, Mesh } = own
-  return { ...(info ?? own), Name, Swarm, Mesh, Warnings: warnings.length === 0 ? null : warnings }
+  const fromEngine = info === null ? [engineWarning] : listOf(info['Warnings'])
+  const warnings = [...listOf(meshdFields['Warnings']), ...fromEngine]
+  const { Name, Swarm, Mesh } = meshdFields
+  return {
+    ...(info ?? meshdFields),
+    Name,
+    Swarm,
+    Mesh,
+    Warnings: warnings.length === 0 ? null : warnings,
+  }
 }
 
 const engineWarning =

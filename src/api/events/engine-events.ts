@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline'
-import { sleep, type Clock } from '../../../mesh/base/clock.ts'
+import { sleep, withTimeout, type Clock } from '../../../mesh/base/clock.ts'
 import { optionalTimeoutMs, type LocalEngine } from '../engine/local-engine.ts'
 
 /** One event as a line of JSON, without its newline. */
@@ -9,6 +9,7 @@ export interface EventLine {
   readonly text: string
 }
 
+/** The part of a client's `/events` request that is passed to the engine. */
 export interface EngineEventQuery {
   /** The client's request target, for its API version and filters. */
   readonly url: string
@@ -20,9 +21,9 @@ export interface EngineEventQuery {
 const reconnectMs = 1_000
 
 /**
- * Reads the local engine's events, first those before `nowNs` and then the later ones. Lines pass
- * unchanged, in the format of the client's API version. An engine that is down has no events: that
- * must not end the stream of the cluster's.
+ * Reads the local engine's events: `past` for those before its construction, and `future` for later
+ * ones. Lines pass unchanged, in the format of the client's API version. An engine that is down
+ * yields nothing, so that the stream of cluster events continues.
  */
 export class EngineEvents {
   readonly #engine: LocalEngine
@@ -37,17 +38,18 @@ export class EngineEvents {
     this.#nowNs = this.#timeNs()
   }
 
-  /** What the engine has kept of the past (256 events), oldest first. */
+  /** Returns the events that the engine has kept (at most 256), oldest first. */
   async past(closed: AbortSignal): Promise<EventLine[]> {
     const { sinceNs, untilNs } = this.#query
     const lastNs = untilNs !== null && untilNs < this.#nowNs ? untilNs : this.#nowNs
     if ((sinceNs === null && untilNs === null) || (sinceNs ?? 0n) > lastNs) return []
     const timeout = new AbortController()
-    const cancel = this.#clock.after(optionalTimeoutMs, () => timeout.abort())
     const signal = AbortSignal.any([closed, timeout.signal])
     const lines: EventLine[] = []
-    for await (const line of this.#read(sinceNs, lastNs, signal)) lines.push(line)
-    cancel()
+    const collect = async (): Promise<void> => {
+      for await (const line of this.#read(sinceNs, lastNs, signal)) lines.push(line)
+    }
+    await withTimeout(this.#clock, optionalTimeoutMs, collect(), () => timeout.abort())
     return lines
   }
 
@@ -58,8 +60,8 @@ export class EngineEvents {
     if (untilNs !== null && untilNs < nextNs) return
     const timeout = new AbortController()
     const signal = AbortSignal.any([closed, timeout.signal])
-    const leftMs = untilNs === null ? Infinity : Number(untilNs - this.#nowNs) / 1e6
-    const cancel = this.#clock.after(leftMs + optionalTimeoutMs, () => timeout.abort())
+    const remainingMs = untilNs === null ? Infinity : Number(untilNs - this.#nowNs) / 1e6
+    const cancel = this.#clock.after(remainingMs + optionalTimeoutMs, () => timeout.abort())
     try {
       while (!signal.aborted) {
         for await (const line of this.#read(nextNs, untilNs, signal)) {

@@ -1,15 +1,15 @@
 import { appendFile, mkdir, readFile, rename, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import * as z from 'zod'
 import type { Log } from '../../../mesh/base/log.ts'
-import type { EventStore, StoredEvent } from './log.ts'
+import type { EventStore, StoredEvent } from './event-log.ts'
+import * as z from 'zod'
 
 const maxFileBytes = 4 * 1024 * 1024
-/** While the disk is slow; what comes beyond is not kept. */
-const maxWaiting = 10_000
+/** Bounds memory while the disk is slow. Further events are not saved. */
+const maxPendingEvents = 10_000
 const mode = { directory: 0o700, file: 0o600 }
 
-const storedEvent: z.ZodType<StoredEvent> = z.object({
+const storedEventSchema: z.ZodType<StoredEvent> = z.object({
   index: z.int(),
   event: z.object({
     Type: z.string(),
@@ -21,15 +21,19 @@ const storedEvent: z.ZodType<StoredEvent> = z.object({
   }),
 })
 
-/** The latest events in two files, one a line; when the new one is full it becomes the old one. */
+/**
+ * Saves recent events as JSON lines in `<dataDir>/events`, so that they survive a restart. When
+ * `new.jsonl` is full, it replaces `old.jsonl`.
+ */
 export class EventFile implements EventStore, AsyncDisposable {
+  /** The events that were on disk when the files were opened. */
   readonly past: readonly StoredEvent[]
   readonly #paths: Paths
   readonly #log: Log
-  #waiting: string[] = []
+  #pending: string[] = []
   #bytes: number
   #isFailing = false
-  #written: Promise<void> | null = null
+  #flushing: Promise<void> | null = null
 
   private constructor(
     paths: Paths,
@@ -50,36 +54,36 @@ export class EventFile implements EventStore, AsyncDisposable {
       ({ size }) => size,
       () => 0,
     )
-    // A crash may have left half a line.
+    // Terminate a partial line that a crash may have left.
     if (bytes > 0) await appendFile(paths.new, '\n')
     return new EventFile(paths, { past, bytes, log })
   }
 
   append(events: readonly StoredEvent[]): void {
-    if (this.#waiting.length >= maxWaiting) return
-    this.#waiting.push(...events.map((event) => `${JSON.stringify(event)}\n`))
-    this.#written ??= this.#write()
+    if (this.#pending.length >= maxPendingEvents) return
+    this.#pending.push(...events.map((event) => `${JSON.stringify(event)}\n`))
+    this.#flushing ??= this.#flush()
   }
 
-  /** All that was appended is in the file. */
+  /** Waits until all appended events are written. */
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#written
+    await this.#flushing
   }
 
-  async #write(): Promise<void> {
-    while (this.#waiting.length > 0) {
-      const text = this.#waiting.splice(0).join('')
+  async #flush(): Promise<void> {
+    while (this.#pending.length > 0) {
+      const text = this.#pending.splice(0).join('')
       try {
         if (this.#bytes > maxFileBytes) await this.#rotate()
         await appendFile(this.#paths.new, text, { mode: mode.file })
         this.#bytes += Buffer.byteLength(text)
         this.#isFailing = false
       } catch (error) {
-        if (!this.#isFailing) this.#log.warn({ err: error }, 'events cannot be kept on disk')
+        if (!this.#isFailing) this.#log.warn({ err: error }, 'cannot write events to disk')
         this.#isFailing = true
       }
     }
-    this.#written = null
+    this.#flushing = null
   }
 
   async #rotate(): Promise<void> {
@@ -93,11 +97,11 @@ interface Paths {
   readonly new: string
 }
 
-/** Lines that are none, such as the half one of a crash, are passed over. */
+/** Skips invalid lines, such as the partial line of a crash. */
 async function readEvents(path: string): Promise<StoredEvent[]> {
   const text = await readFile(path, 'utf8').catch(() => '')
   return text.split('\n').flatMap((line) => {
-    const event = storedEvent.safeParse(parseJson(line))
+    const event = storedEventSchema.safeParse(parseJson(line))
     return event.success ? [event.data] : []
   })
 }

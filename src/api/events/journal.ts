@@ -1,7 +1,13 @@
-import type { CatalogDelta, ObjectRef, StoredObject } from '../../../mesh/catalog/types.ts'
-import { factsOf, hasEvents, type Facts } from './attributes.ts'
+import type {
+  CatalogDelta,
+  ObjectKind,
+  ObjectRef,
+  StoredObject,
+} from '../../../mesh/catalog/types.ts'
+import type { Node, Service, Task } from '../../model/docker.ts'
+import { modeView } from '../../model/service-view.ts'
 
-/** As docker's event stream has them. */
+/** A cluster event in the JSON format of Docker's `/events`. */
 export interface ApiEvent {
   readonly Type: string
   readonly Action: 'create' | 'update' | 'remove'
@@ -11,104 +17,114 @@ export interface ApiEvent {
   readonly timeNano: number
 }
 
-interface Remembered {
+interface TrackedObject {
   readonly version: number
-  readonly facts: Facts
+  readonly attributes: EventAttributes
 }
 
-/** What is found out about a manager, and stands in no table. */
+/** The observed state of a manager, which is not in the catalog. */
 export interface ManagerState {
   readonly name: string
-  readonly leader: boolean
-  readonly reachable: boolean
+  readonly isLeader: boolean
+  readonly isReachable: boolean
 }
 
-/** Turns the table's deltas into events, by what it remembers of each object. */
+/** Turns catalog deltas into events, by comparing each object with its previous attributes. */
 export class EventJournal {
-  readonly #known = new Map<string, Remembered>()
+  readonly #objects = new Map<string, TrackedObject>()
   #managers: ReadonlyMap<string, ManagerState> | null = null
   #isPrimed = false
 
-  /** A table that is read for the first time, or whole by a node that had none, is no news. */
+  /** Returns the events for a delta. The initial load of the catalog produces none. */
   read(delta: CatalogDelta, nowMs: number): ApiEvent[] {
-    const isNews = this.#isPrimed && !(delta.reset && this.#known.size === 0)
+    const shouldEmit = this.#isPrimed && !(delta.reset && this.#objects.size === 0)
     const upserts = delta.upserts.filter(({ kind }) => hasEvents(kind))
     const removals = [...delta.removals, ...(delta.reset ? this.#missingFrom(upserts) : [])]
     const events = [
-      ...removals.flatMap((ref) => this.#removed(ref, nowMs)),
-      ...upserts.flatMap((object) => this.#changed(object)),
+      ...removals.flatMap((ref) => this.#onRemoved(ref, nowMs)),
+      ...upserts.flatMap((object) => this.#onUpserted(object)),
     ]
     this.#isPrimed = true
-    return isNews ? events : []
+    return shouldEmit ? events : []
   }
 
-  /** The first answer is no news, either, nor is a manager that comes or goes: the table tells. */
+  /**
+   * Returns events for changes of leadership and reachability. The first call produces none, and
+   * neither does an added or removed manager, since the catalog already reports that.
+   */
   readManagers(managers: ReadonlyMap<string, ManagerState>, nowMs: number): ApiEvent[] {
     const before = this.#managers ?? managers
     this.#managers = managers
-    return [...managers].flatMap(([id, now]) => {
-      const old = before.get(id)
-      if (old === undefined) return []
-      const attributes = changes(managerFacts(old), managerFacts(now))
+    return [...managers].flatMap(([id, current]) => {
+      const previous = before.get(id)
+      if (previous === undefined) return []
+      const attributes = diffAttributes(managerAttributes(previous), managerAttributes(current))
       if (Object.keys(attributes).length === 0) return []
-      return [event({ kind: 'node', id }, 'update', { name: now.name, ...attributes }, nowMs)]
+      return [
+        createEvent({ kind: 'node', id }, 'update', { name: current.name, ...attributes }, nowMs),
+      ]
     })
   }
 
   #missingFrom(upserts: readonly StoredObject[]): ObjectRef[] {
     const present = new Set(upserts.map(keyOf))
-    return [...this.#known.keys()]
+    return [...this.#objects.keys()]
       .filter((key) => !present.has(key))
       .map((key) => ({ kind: key.split('/')[0] ?? '', id: key.split('/')[1] ?? '' }))
   }
 
-  #removed(ref: ObjectRef, nowMs: number): ApiEvent[] {
-    const before = this.#known.get(keyOf(ref))
+  #onRemoved(ref: ObjectRef, nowMs: number): ApiEvent[] {
+    const before = this.#objects.get(keyOf(ref))
     if (before === undefined) return []
-    this.#known.delete(keyOf(ref))
-    return [event(ref, 'remove', before.facts.always, nowMs)]
+    this.#objects.delete(keyOf(ref))
+    return [createEvent(ref, 'remove', before.attributes.identity, nowMs)]
   }
 
-  #changed(object: StoredObject): ApiEvent[] {
-    const facts = factsOf(object)
-    if (facts === null) return []
-    const before = this.#known.get(keyOf(object))
-    this.#known.set(keyOf(object), { version: object.version, facts })
+  #onUpserted(object: StoredObject): ApiEvent[] {
+    const attributes = attributesOf(object)
+    if (attributes === null) return []
+    const before = this.#objects.get(keyOf(object))
+    this.#objects.set(keyOf(object), { version: object.version, attributes })
     if (before?.version === object.version) return []
-    const { always, changing, reason } = facts
+    const { identity, tracked, reason } = attributes
     if (before === undefined) {
-      const attributes = object.kind === 'task' ? { ...always, ...changing, ...reason } : always
-      return [event(object, 'create', attributes, object.updatedAtMs)]
+      const attributes = object.kind === 'task' ? { ...identity, ...tracked, ...reason } : identity
+      return [createEvent(object, 'create', attributes, object.updatedAtMs)]
     }
-    const differences = changes(before.facts.changing, changing)
-    // The leader notes much about a task that nobody waits for.
+    const differences = diffAttributes(before.attributes.tracked, tracked)
+    // Most task updates are the leader's bookkeeping and of no interest to clients.
     if (object.kind === 'task' && Object.keys(differences).length === 0) return []
-    return [event(object, 'update', { ...always, ...differences, ...reason }, object.updatedAtMs)]
+    return [
+      createEvent(object, 'update', { ...identity, ...differences, ...reason }, object.updatedAtMs),
+    ]
   }
 }
 
-const managerFacts = ({ leader, reachable }: ManagerState): Readonly<Record<string, string>> => ({
-  leader: String(leader),
-  reachability: reachable ? 'reachable' : 'unreachable',
+const managerAttributes = ({
+  isLeader,
+  isReachable,
+}: ManagerState): Readonly<Record<string, string>> => ({
+  leader: String(isLeader),
+  reachability: isReachable ? 'reachable' : 'unreachable',
 })
 
 const keyOf = ({ kind, id }: ObjectRef): string => `${kind}/${id}`
 
-/** `replicas.old`, `replicas.new`, for what differs. */
-function changes(
+/** Returns `<name>.old` and `<name>.new` for each attribute that changed. */
+function diffAttributes(
   before: Readonly<Record<string, string>>,
-  now: Readonly<Record<string, string>>,
+  current: Readonly<Record<string, string>>,
 ): Readonly<Record<string, string>> {
-  const differing = Object.keys(now).filter((name) => (before[name] ?? '') !== now[name])
+  const differing = Object.keys(current).filter((name) => (before[name] ?? '') !== current[name])
   return Object.fromEntries(
     differing.flatMap((name) => [
       [`${name}.old`, before[name] ?? ''],
-      [`${name}.new`, now[name] ?? ''],
+      [`${name}.new`, current[name] ?? ''],
     ]),
   )
 }
 
-function event(
+function createEvent(
   { kind, id }: ObjectRef,
   Action: ApiEvent['Action'],
   Attributes: Readonly<Record<string, string>>,
@@ -117,4 +133,82 @@ function event(
   const time = Math.floor(atMs / 1000)
   const Actor = { ID: id, Attributes }
   return { Type: kind, Action, Actor, scope: 'swarm', time, timeNano: Math.floor(atMs) * 1e6 }
+}
+
+type Attributes = Readonly<Record<string, string>>
+
+/** The parts of an object that appear in an event's `Actor.Attributes`. */
+interface EventAttributes {
+  /** Included in every event. */
+  readonly identity: Attributes
+  /** Included as `<name>.old` and `<name>.new` when they change. */
+  readonly tracked: Attributes
+  /** Included in every event except a removal. */
+  readonly reason: Attributes
+}
+
+/** Returns null for kinds that have no events. */
+function attributesOf(object: StoredObject): EventAttributes | null {
+  return attributeReaders[object.kind]?.(object) ?? null
+}
+
+const hasEvents = (kind: ObjectKind): boolean => Object.hasOwn(attributeReaders, kind)
+
+const attributeReaders: Readonly<Record<ObjectKind, (object: StoredObject) => EventAttributes>> = {
+  service: ({ body }) => serviceAttributes(body as unknown as Service),
+  node: ({ body }) => nodeAttributes(body as unknown as Node),
+  task: ({ id, body }) => taskAttributes(id, body as unknown as Task),
+  network: nameAttribute,
+  secret: nameAttribute,
+  config: nameAttribute,
+}
+
+function serviceAttributes(service: Service): EventAttributes {
+  const { Spec, UpdateStatus } = service
+  const mode = modeView(Spec.Mode)
+  const replicas = mode.kind === 'replicated' ? { replicas: String(mode.replicas) } : {}
+  return {
+    identity: { name: Spec.Name },
+    tracked: {
+      image: Spec.TaskTemplate?.ContainerSpec.Image ?? '',
+      ...replicas,
+      updatestate: UpdateStatus?.State ?? '',
+    },
+    reason: {},
+  }
+}
+
+function nodeAttributes({ Spec, Description, Status }: Node): EventAttributes {
+  const { Availability: availability, Role: role } = Spec
+  return {
+    identity: { name: Spec.Name || Description.Hostname },
+    tracked: { availability, role, state: Status.State },
+    reason: {},
+  }
+}
+
+/** Task events are an extension. Swarm has none. */
+function taskAttributes(id: string, task: Task): EventAttributes {
+  const { Status, ServiceName, NodeID = '' } = task
+  const { Err = '', Message = '', ContainerStatus } = Status
+  const reason = Err === '' ? Message : Err
+  const exitCode = ContainerStatus?.ExitCode
+  const hasExit = exitCode !== undefined && ['complete', 'failed'].includes(Status.State)
+  return {
+    identity: {
+      name: `${ServiceName}.${task.Slot ?? NodeID}.${id}`,
+      'service.id': task.ServiceID,
+      'service.name': ServiceName,
+    },
+    tracked: { state: Status.State, desiredstate: task.DesiredState, node: NodeID },
+    reason: {
+      ...(reason === '' ? {} : { reason }),
+      ...(hasExit ? { exitCode: String(exitCode) } : {}),
+    },
+  }
+}
+
+function nameAttribute({ body }: StoredObject): EventAttributes {
+  const { Spec } = body as { readonly Spec?: { readonly Name?: string } }
+  return { identity: { name: Spec?.Name ?? '' }, tracked: {}, reason: {} }
 }

@@ -7,53 +7,46 @@ import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
 import { hasEnded } from '../../model/task-state.ts'
 import { taskById } from '../../model/task-view.ts'
 import type { ApiDeps } from '../server/deps.ts'
-import { LogCursor, type LogPlace } from './cursor.ts'
-import { note, type TaskLine } from './line.ts'
-
-/** Which log, and from where on. */
-export interface TaskLog {
-  readonly task: string
-  readonly place: LogPlace | null
-}
+import { createNote, LogCursor, type TaskLine, type TaskLog } from './log-source.ts'
 
 type Deps = Pick<ApiDeps, 'node' | 'taskLogs' | 'view' | 'clock'>
 
-/** A container that has not started, or an engine that does not answer, is asked again after this. */
-const againMs = 500
+/** The delay before reopening a log whose container has not started or whose engine is down. */
+const retryMs = 500
 
-/** What a task of this very node printed, to its end; one that is followed ends with the task. */
+/** Reads the log of a task on this node. With `follow`, it retries until the task has ended. */
 export class LocalLog {
   readonly #task: string
   readonly #cursor: LogCursor
   readonly #deps: Deps
-  readonly #isFollowed: boolean
+  readonly #isFollowing: boolean
   #query: LogQuery
-  #hasComplained = false
+  #hasReportedError = false
 
-  constructor({ task, place }: TaskLog, query: LogQuery, deps: Deps) {
+  constructor({ task, position }: TaskLog, query: LogQuery, deps: Deps) {
     this.#task = task
-    this.#cursor = new LogCursor(place)
+    this.#cursor = new LogCursor(position)
     this.#deps = deps
-    this.#isFollowed = query.follow
-    this.#query = place === null ? query : this.#onwards(query, place.at)
+    this.#isFollowing = query.follow
+    this.#query = position === null ? query : this.#resumeQuery(query, position.at)
   }
 
   async *read(signal: AbortSignal): AsyncGenerator<TaskLine | null> {
     while (!signal.aborted) {
-      // Asked before it is read: what it printed until its end is then there, too.
-      const isLast = !this.#isFollowed || hasTaskEnded(this.#deps.view(), this.#task)
-      const askedAt = formatRfc3339Nano(msToNs(this.#deps.clock.nowMs()))
+      // Check before reading, so that the last read includes everything that the task printed.
+      const isLast = !this.#isFollowing || hasTaskEnded(this.#deps.view(), this.#task)
+      const requestedAt = formatRfc3339Nano(msToNs(this.#deps.clock.nowMs()))
       yield null
       try {
         yield* this.#lines(signal)
-        this.#query = this.#onwards(this.#query, this.#cursor.place?.at ?? askedAt)
+        this.#query = this.#resumeQuery(this.#query, this.#cursor.position?.at ?? requestedAt)
         if (isLast) return
       } catch (error) {
         if (signal.aborted) return
-        yield* this.#complain(error)
-        if (!this.#isFollowed) return
+        yield* this.#reportError(error)
+        if (!this.#isFollowing) return
       }
-      await sleep(this.#deps.clock, againMs, signal)
+      await sleep(this.#deps.clock, retryMs, signal)
     }
   }
 
@@ -61,23 +54,23 @@ export class LocalLog {
     this.#cursor.rewind()
     const lines: AsyncIterable<LogLine> = this.#deps.taskLogs(this.#task, this.#query, signal)
     for await (const line of lines) {
-      this.#hasComplained = false
-      if (this.#cursor.takes(line.at)) yield { ...line, task: this.#task }
+      this.#hasReportedError = false
+      if (this.#cursor.advance(line.at)) yield { ...line, task: this.#task }
     }
   }
 
-  #onwards(query: LogQuery, at: string): LogQuery {
+  #resumeQuery(query: LogQuery, at: string): LogQuery {
     const since = query.since !== null && query.since > at ? query.since : at
     return { ...query, tail: null, since }
   }
 
-  *#complain(error: unknown): Generator<TaskLine> {
-    if (this.#hasComplained) return
-    this.#hasComplained = true
+  *#reportError(error: unknown): Generator<TaskLine> {
+    if (this.#hasReportedError) return
+    this.#hasReportedError = true
     const { node, view, clock } = this.#deps
     const name = nodeById(view().catalog, node.self)?.name ?? node.self
     const text = `the log of task ${this.#task} on node ${name} cannot be read: ${reasonOf(error)}`
-    yield note({ task: this.#task, text, nowMs: clock.nowMs() })
+    yield createNote({ task: this.#task, text, nowMs: clock.nowMs() })
   }
 }
 
@@ -86,8 +79,8 @@ function reasonOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error)
 }
 
-/** By what its node says, or else by what is written down. */
-export function hasTaskEnded({ catalog, observed }: ClusterView, id: string): boolean {
+/** Uses the node's task record, which is more recent than the catalog. */
+function hasTaskEnded({ catalog, observed }: ClusterView, id: string): boolean {
   const task = taskById(catalog, id)
   if (task === undefined || task.hasEnded) return true
   const record = taskRecordOf(observed, task)

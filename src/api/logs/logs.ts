@@ -1,114 +1,122 @@
+// Handlers for service and task logs, which merge the output of tasks on all nodes.
+import type { ServerResponse } from 'node:http'
 import type { NodeId } from '../../../mesh/base/ids.ts'
-import { nodeById } from '../../model/node-view.ts'
+import { encodeLogFrame } from '../../formats/log-frames.ts'
 import type { TaskSpec } from '../../model/docker.ts'
+import type { LogQuery } from '../../model/log-line.ts'
+import { nodeById } from '../../model/node-view.ts'
+import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
 import { compareTaskStates } from '../../model/task-state.ts'
 import { taskById, tasksOf, type TaskView } from '../../model/task-view.ts'
-import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { isSet, type RequestContext } from '../server/request-context.ts'
-import { LocalLog } from './local-log.ts'
-import type { LogQuery } from '../../model/log-line.ts'
-import { LogMerge } from './merge.ts'
-import { LogOutput } from './output.ts'
-import { parseLogQuery } from './query.ts'
-import { maxTasksACall } from './mesh-logs.ts'
-import { RemoteLog } from './remote-log.ts'
+import { queryFlag, type RequestContext } from '../server/request-context.ts'
+import { closingSignal, writeChunk } from '../server/streaming.ts'
 import { findService } from '../services/services.ts'
-import { closingSignal } from '../server/streaming.ts'
 import { findTask } from '../services/tasks.ts'
+import type { TaskLine } from './log-source.ts'
+import { LocalLog } from './local-log.ts'
+import { LogMerge } from './log-merge.ts'
+import { maxTasksPerRequest } from './node-logs.ts'
+import { parseLogQuery } from './log-query.ts'
+import { RemoteLog } from './remote-log.ts'
 
-/** Lines of one node come up to its own window late. */
-const windowMs = 250
-/** Tasks that start within this time are asked for together. */
-const joinMs = 50
+/**
+ * The time that a line waits for older ones. It exceeds the window that each node applies itself.
+ */
+const reorderWindowMs = 250
+/** Tasks that start within this time are requested together. */
+const batchDelayMs = 50
 
+/** `GET /services/{id}/logs`. With `follow`, tasks that start later are included. */
 export async function serviceLogs(
   context: ApiContext,
-  exchange: RequestContext,
+  request: RequestContext,
   reference: string,
 ): Promise<void> {
-  const query = parseLogQuery(exchange.query)
-  const { id, body } = findService(await context.currentView(), reference)
-  const isWanted = (task: TaskView): boolean => task.serviceId === id
-  const exists = (view: ClusterView): boolean => view.catalog.get('service', id) !== undefined
-  await answer(context, exchange, {
+  const query = parseLogQuery(request.query)
+  const { id, body } = findService(await context.linearizableView(), reference)
+  const includesTask = (task: TaskView): boolean => task.serviceId === id
+  const isActive = (view: ClusterView): boolean => view.catalog.get('service', id) !== undefined
+  await streamLogs(context, request, {
     query,
     isRaw: hasTerminal(body.Spec.TaskTemplate),
-    isWanted,
-    exists,
+    includesTask,
+    isActive,
   })
 }
 
+/** `GET /tasks/{id}/logs`. */
 export async function taskLogs(
   context: ApiContext,
-  exchange: RequestContext,
+  request: RequestContext,
   reference: string,
 ): Promise<void> {
-  const query = parseLogQuery(exchange.query)
-  const view = await context.currentView()
+  const query = parseLogQuery(request.query)
+  const view = await context.linearizableView()
   const { id, body } = findTask(view, reference)
-  const isWanted = (task: TaskView): boolean => task.id === id
-  const exists = (now: ClusterView): boolean => taskById(now.catalog, id)?.hasEnded === false
+  const includesTask = (task: TaskView): boolean => task.id === id
+  const isActive = (current: ClusterView): boolean =>
+    taskById(current.catalog, id)?.hasEnded === false
   const isRaw = hasTerminal(body.Spec)
-  await answer(context, exchange, { query, isRaw, isWanted, exists })
+  await streamLogs(context, request, { query, isRaw, includesTask, isActive })
 }
 
 const hasTerminal = ({ ContainerSpec }: TaskSpec): boolean => ContainerSpec.TTY === true
 
-interface Wanted {
+interface LogSelection {
   readonly query: LogQuery
   readonly isRaw: boolean
-  readonly isWanted: (task: TaskView) => boolean
-  /** More tasks may come. */
-  readonly exists: (view: ClusterView) => boolean
+  readonly includesTask: (task: TaskView) => boolean
+  /** Whether more tasks can still appear. */
+  readonly isActive: (view: ClusterView) => boolean
 }
 
-async function answer(
+async function streamLogs(
   context: ApiContext,
-  exchange: RequestContext,
-  wanted: Wanted,
+  request: RequestContext,
+  selection: LogSelection,
 ): Promise<void> {
-  const { req, res, query } = exchange
-  context.streams.take(res)
+  const { req, res, query } = request
+  context.streams.acquire(res)
   const signal = closingSignal(req, res)
-  const contexts = new Map<string, Readonly<Record<string, string>>>()
+  const taskDetails = new Map<string, Readonly<Record<string, string>>>()
   const output = new LogOutput(res, {
-    isRaw: wanted.isRaw,
-    timestamps: isSet(query, 'timestamps'),
-    details: isSet(query, 'details'),
-    contextOf: (task) => contexts.get(task) ?? {},
+    isRaw: selection.isRaw,
+    timestamps: queryFlag(query, 'timestamps'),
+    details: queryFlag(query, 'details'),
+    detailsOf: (task) => taskDetails.get(task) ?? {},
   })
-  const reader = new LogReader(context, wanted, { signal, contexts })
+  const reader = new LogReader(context, selection, { signal, taskDetails })
   for await (const line of reader.lines()) {
     if (!(await output.write(line))) return
   }
   output.end()
 }
 
-interface Reading {
+interface ReaderState {
   readonly signal: AbortSignal
-  /** Docker's details of each task that is read. */
-  readonly contexts: Map<string, Readonly<Record<string, string>>>
+  /** The `com.docker.swarm.*` details of each task that is being read, by task id. */
+  readonly taskDetails: Map<string, Readonly<Record<string, string>>>
 }
 
-/** Asks every node that runs or ran such a task, itself, and those where others start later. */
+/** Opens a log source for each selected task, on this node or another, and merges them. */
 class LogReader {
   readonly #context: ApiContext
-  readonly #wanted: Wanted
-  readonly #reading: Reading
+  readonly #selection: LogSelection
+  readonly #state: ReaderState
   readonly #merge: LogMerge
 
-  constructor(context: ApiContext, wanted: Wanted, reading: Reading) {
+  constructor(context: ApiContext, selection: LogSelection, state: ReaderState) {
     this.#context = context
-    this.#wanted = wanted
-    this.#reading = reading
-    const window = wanted.query.follow ? windowMs : Infinity
-    this.#merge = new LogMerge({ clock: context.deps.clock, windowMs: window })
+    this.#selection = selection
+    this.#state = state
+    const windowMs = selection.query.follow ? reorderWindowMs : Infinity
+    this.#merge = new LogMerge({ clock: context.deps.clock, windowMs: windowMs })
   }
 
   async *lines(): ReturnType<LogMerge['lines']> {
-    const { query } = this.#wanted
-    this.#join(query)
+    const { query } = this.#selection
+    this.#addNewTasks(query)
     if (!query.follow) this.#merge.complete()
     const end = query.follow ? this.#watch() : () => {}
     try {
@@ -118,36 +126,38 @@ class LogReader {
     }
   }
 
-  /** Later tasks are read from their start. */
+  /**
+   * Adds tasks as they start, and reads them from their first line. Returns a function that stops.
+   */
   #watch(): () => void {
     const { deps } = this.#context
-    let endWait: (() => void) | null = null
-    const look = (): void => {
-      endWait = null
-      this.#join({ ...this.#wanted.query, tail: null })
-      if (!this.#wanted.exists(deps.view())) this.#merge.complete()
+    let cancelTimer: (() => void) | null = null
+    const check = (): void => {
+      cancelTimer = null
+      this.#addNewTasks({ ...this.#selection.query, tail: null })
+      if (!this.#selection.isActive(deps.view())) this.#merge.complete()
     }
-    const endWatch = deps.watchView(() => {
-      endWait ??= deps.clock.after(joinMs, look)
+    const unsubscribe = deps.watchView(() => {
+      cancelTimer ??= deps.clock.after(batchDelayMs, check)
     })
     const end = (): void => {
-      endWatch()
-      endWait?.()
+      unsubscribe()
+      cancelTimer?.()
       this.#merge.complete()
     }
-    this.#reading.signal.addEventListener('abort', end)
-    look()
+    this.#state.signal.addEventListener('abort', end)
+    check()
     return end
   }
 
-  #join(query: LogQuery): void {
+  #addNewTasks(query: LogQuery): void {
     const view = this.#context.deps.view()
-    const { contexts } = this.#reading
+    const { taskDetails } = this.#state
     const byNode = new Map<NodeId, string[]>()
     for (const task of tasksOf(view.catalog)) {
-      if (contexts.has(task.id) || !this.#wanted.isWanted(task)) continue
-      if (task.node === null || !mayHavePrinted(task, view)) continue
-      contexts.set(task.id, contextOf(task, task.node))
+      if (taskDetails.has(task.id) || !this.#selection.includesTask(task)) continue
+      if (task.node === null || !mayHaveOutput(task, view)) continue
+      taskDetails.set(task.id, detailsOf(task, task.node))
       byNode.set(task.node, [...(byNode.get(task.node) ?? []), task.id])
     }
     for (const [node, tasks] of byNode) this.#read(node, tasks, query)
@@ -155,30 +165,78 @@ class LogReader {
 
   #read(node: NodeId, tasks: readonly string[], query: LogQuery): void {
     const { deps } = this.#context
-    const { signal } = this.#reading
+    const { signal } = this.#state
     if (node === deps.node.self) {
       for (const task of tasks) {
-        this.#merge.add(new LocalLog({ task, place: null }, query, deps).read(signal))
+        this.#merge.add(new LocalLog({ task, position: null }, query, deps).read(signal))
       }
       return
     }
     const name = nodeById(deps.view().catalog, node)?.name ?? node
-    for (let at = 0; at < tasks.length; at += maxTasksACall) {
-      const some = tasks.slice(at, at + maxTasksACall)
-      this.#merge.add(new RemoteLog({ node, name, tasks: some, query, signal }, deps).read())
+    for (let at = 0; at < tasks.length; at += maxTasksPerRequest) {
+      const batch = tasks.slice(at, at + maxTasksPerRequest)
+      this.#merge.add(new RemoteLog({ node, name, tasks: batch, query, signal }, deps).read())
     }
   }
 }
 
-/** Before it starts a container has nothing to say. */
-function mayHavePrinted(task: TaskView, { observed }: ClusterView): boolean {
-  const said = taskRecordOf(observed, task)?.state ?? task.state
-  const state = compareTaskStates(said, task.state) > 0 ? said : task.state
+/** A task has no output before it reaches `starting`. */
+function mayHaveOutput(task: TaskView, { observed }: ClusterView): boolean {
+  const reported = taskRecordOf(observed, task)?.state ?? task.state
+  const state = compareTaskStates(reported, task.state) > 0 ? reported : task.state
   return compareTaskStates(state, 'starting') >= 0
 }
 
-const contextOf = (task: TaskView, node: NodeId): Readonly<Record<string, string>> => ({
+const detailsOf = (task: TaskView, node: NodeId): Readonly<Record<string, string>> => ({
   'node.id': node,
   'service.id': task.serviceId,
   'task.id': task.id,
 })
+
+interface LogOutputOptions {
+  /** A task with a TTY has a single stream, which Docker sends without frames. */
+  readonly isRaw: boolean
+  readonly timestamps: boolean
+  readonly details: boolean
+  /** Returns the `com.docker.swarm.*` details of a task. */
+  readonly detailsOf: (task: string) => Readonly<Record<string, string>>
+}
+
+/** Writes lines in Docker's format: `[timestamp] [details] text`, one frame each. */
+class LogOutput {
+  readonly #res: ServerResponse
+  readonly #options: LogOutputOptions
+  readonly #detailsCache = new Map<string, string>()
+
+  constructor(res: ServerResponse, options: LogOutputOptions) {
+    this.#res = res
+    this.#options = options
+    const kind = options.isRaw ? 'raw' : 'multiplexed'
+    res.writeHead(200, { 'content-type': `application/vnd.docker.${kind}-stream` })
+    res.flushHeaders()
+  }
+
+  /** Resolves with false if the client has disconnected. */
+  write(line: TaskLine): Promise<boolean> {
+    const { timestamps, details, isRaw } = this.#options
+    const prefix = `${timestamps ? `${line.at} ` : ''}${details ? `${this.#details(line)} ` : ''}`
+    const message = Buffer.concat([Buffer.from(prefix), line.text])
+    const stream = line.stream === 'stdout' ? 'stdout' : 'stderr'
+    return writeChunk(this.#res, isRaw ? message : encodeLogFrame(stream, message))
+  }
+
+  end(): void {
+    this.#res.end()
+  }
+
+  #details({ task, attributes }: TaskLine): string {
+    let details = this.#detailsCache.get(task)
+    if (details === undefined) {
+      details = Object.entries(this.#options.detailsOf(task))
+        .map(([name, value]) => `com.docker.swarm.${name}=${encodeURIComponent(value)}`)
+        .join(',')
+      this.#detailsCache.set(task, details)
+    }
+    return attributes === '' ? details : `${attributes},${details}`
+  }
+}

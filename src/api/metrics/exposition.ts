@@ -1,4 +1,6 @@
-/** One kind of number, as Prometheus reads it. */
+// The Prometheus text exposition format, version 0.0.4.
+
+/** A metric family: samples that share a name, a type and a help text. */
 export interface Metric {
   readonly name: string
   readonly help: string
@@ -6,57 +8,63 @@ export interface Metric {
   readonly samples: readonly Sample[]
 }
 
+/** One time series of a metric, with its current value. */
 export interface Sample {
-  /** Of a histogram: `_bucket`, `_sum` or `_count`. */
+  /** For a histogram: `_bucket`, `_sum` or `_count`. */
   readonly suffix?: string
   readonly labels?: Labels
   readonly value: number
 }
 
+/** Label values by name. */
 export type Labels = Readonly<Record<string, string>>
 
-export const expositionType = 'text/plain; version=0.0.4; charset=utf-8'
+/** The `Content-Type` of a scrape response. */
+export const expositionContentType = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** Metrics of which there is nothing to tell are left out. */
-export const expose = (metrics: readonly Metric[]): string =>
+/** Formats a scrape response. Metrics without samples are omitted. */
+export const formatMetrics = (metrics: readonly Metric[]): string =>
   metrics
     .filter(({ samples }) => samples.length > 0)
-    .map(describe)
+    .map(formatMetric)
     .join('')
 
-function describe({ name, help, type, samples }: Metric): string {
+function formatMetric({ name, help, type, samples }: Metric): string {
   const lines = samples.map(
-    ({ suffix = '', labels = {}, value }) => `${name}${suffix}${labelsOf(labels)} ${value}\n`,
+    ({ suffix = '', labels = {}, value }) => `${name}${suffix}${formatLabels(labels)} ${value}\n`,
   )
   return `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${lines.join('')}`
 }
 
-function labelsOf(labels: Labels): string {
-  const pairs = Object.entries(labels).map(([name, value]) => `${name}="${escape(value)}"`)
+function formatLabels(labels: Labels): string {
+  const pairs = Object.entries(labels).map(([name, value]) => `${name}="${escapeLabel(value)}"`)
   return pairs.length === 0 ? '' : `{${pairs.join(',')}}`
 }
 
-const escape = (value: string): string =>
+const escapeLabel = (value: string): string =>
   value.replaceAll('\\', '\\\\').replaceAll('"', '\\"').replaceAll('\n', '\\n')
 
-/** `counts` has one more than `bounds`, and is not cumulative; Prometheus wants it to be. */
+/**
+ * Returns a histogram's samples, with the cumulative buckets that Prometheus requires. `counts` is
+ * per bucket and has one more element than `bounds`, for `+Inf`.
+ */
 export function histogram(
   labels: Labels,
-  given: {
+  data: {
     readonly bounds: readonly number[]
     readonly counts: readonly number[]
     readonly sum: number
   },
 ): Sample[] {
   let count = 0
-  const buckets = given.counts.map((each, at): Sample => {
-    count += each
-    const le = String(given.bounds[at] ?? '+Inf')
+  const buckets = data.counts.map((bucketCount, index): Sample => {
+    count += bucketCount
+    const le = String(data.bounds[index] ?? '+Inf')
     return { suffix: '_bucket', labels: { ...labels, le }, value: count }
   })
   return [
     ...buckets,
-    { suffix: '_sum', labels, value: given.sum },
+    { suffix: '_sum', labels, value: data.sum },
     { suffix: '_count', labels, value: count },
   ]
 }

@@ -1,5 +1,6 @@
 import { nodeId } from '../../../mesh/base/ids.ts'
-import { histogram, type Labels, type Metric, type Sample } from './exposition.ts'
+import type { DrainCount, DrainCounts } from '../../ingress-control/ingress-drains.ts'
+import type { Replacement } from '../../ingress-control/ingress-supervisor.ts'
 import { nodeById } from '../../model/node-view.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById } from '../../model/service-view.ts'
@@ -14,37 +15,42 @@ import {
   type PeerCount,
   type TrafficCount,
 } from '../../wire/ingress-counts.ts'
-import type { DrainCount, DrainCounts } from '../../ingress-control/ingress-drains.ts'
-import type { Replacement } from '../../ingress-control/ingress-supervisor.ts'
+import { histogram, type Labels, type Metric, type Sample } from './exposition.ts'
 
-interface Counted {
+interface IngressStats {
   readonly counts: IngressCounts
   readonly drains: DrainCounts
   readonly replacement: Replacement
 }
 
-/** What the ingress of this node has counted, with names for whatever still has one. */
-export function ingressMetrics(counted: Counted, view: ClusterView): Metric[] {
-  const { counts, drains, replacement } = counted
-  const names = new Names(view)
-  const ports = counts.ports.map(({ id, ...count }) => ({ labels: names.entry(id), count }))
-  const tasks = counts.tasks.map(({ id, ...count }) => ({ labels: names.task(id), count }))
-  const http = counts.http.map(({ id, ...count }) => ({ labels: names.entry(id), count }))
-  const httpTasks = counts.httpTasks.map(({ id, ...count }) => ({ labels: names.entry(id), count }))
-  const peers = counts.peers.map(({ id, ...count }) => ({ labels: names.peer(id), count }))
+/**
+ * Converts the counters of this node's ingress to metrics. Ids become names where the view has
+ * them.
+ */
+export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[] {
+  const { counts, drains, replacement } = stats
+  const resolver = new LabelResolver(view)
+  const ports = counts.ports.map(({ id, ...count }) => ({ labels: resolver.listener(id), count }))
+  const tasks = counts.tasks.map(({ id, ...count }) => ({ labels: resolver.task(id), count }))
+  const http = counts.http.map(({ id, ...count }) => ({ labels: resolver.listener(id), count }))
+  const httpTasks = counts.httpTasks.map(({ id, ...count }) => ({
+    labels: resolver.listener(id),
+    count,
+  }))
+  const peers = counts.peers.map(({ id, ...count }) => ({ labels: resolver.peer(id), count }))
   return [
-    ...metricsOf('meshd_ingress_', trafficKinds, ports),
-    ...metricsOf('meshd_task_', trafficKinds, tasks),
-    ...metricsOf('meshd_http_', httpKinds, http),
-    ...metricsOf('meshd_http_task_', httpKinds, httpTasks),
-    ...metricsOf('meshd_tunnel_', peerKinds, peers),
-    reachable(view, names),
-    ...drainMetrics(drains, names),
+    ...metricsOf('meshd_ingress_', trafficSpecs, ports),
+    ...metricsOf('meshd_task_', trafficSpecs, tasks),
+    ...metricsOf('meshd_http_', httpSpecs, http),
+    ...metricsOf('meshd_http_task_', httpSpecs, httpTasks),
+    ...metricsOf('meshd_tunnel_', peerSpecs, peers),
+    tunnelUpMetric(view, resolver),
+    ...drainMetrics(drains, resolver),
     ...replacementMetrics(replacement),
   ]
 }
 
-interface Kind<Count> {
+interface MetricSpec<Count> {
   readonly name: string
   readonly type: Metric['type']
   readonly help: string
@@ -58,17 +64,17 @@ interface Labelled<Count> {
 
 const metricsOf = <Count>(
   prefix: string,
-  kinds: readonly Kind<Count>[],
+  specs: readonly MetricSpec<Count>[],
   counted: readonly Labelled<Count>[],
 ): Metric[] =>
-  kinds.map(({ name, type, help, samples }) => ({
+  specs.map(({ name, type, help, samples }) => ({
     name: `${prefix}${name}`,
     type,
     help,
     samples: counted.flatMap(({ count, labels }) => samples(count, labels)),
   }))
 
-const one =
+const singleSample =
   <Count>(read: (count: Count) => number) =>
   (count: Count, labels: Labels): Sample[] => [{ labels, value: read(count) }]
 
@@ -76,53 +82,70 @@ const counter = <Count>(
   name: string,
   help: string,
   read: (count: Count) => number,
-): Kind<Count> => ({ name: `${name}_total`, type: 'counter', help, samples: one(read) })
+): MetricSpec<Count> => ({
+  name: `${name}_total`,
+  type: 'counter',
+  help,
+  samples: singleSample(read),
+})
 
-const gauge = <Count>(name: string, help: string, read: (count: Count) => number): Kind<Count> => ({
+const gauge = <Count>(
+  name: string,
+  help: string,
+  read: (count: Count) => number,
+): MetricSpec<Count> => ({
   name,
   type: 'gauge',
   help,
-  samples: one(read),
+  samples: singleSample(read),
 })
 
-const trafficKinds: readonly Kind<TrafficCount>[] = [
-  counter('connections', 'Connections, and flows of datagrams.', ({ opened }) => opened),
-  gauge('open_connections', 'Those that are open.', ({ open }) => open),
+const trafficSpecs: readonly MetricSpec<TrafficCount>[] = [
+  counter('connections', 'TCP connections and UDP flows opened.', ({ opened }) => opened),
+  gauge('open_connections', 'TCP connections and UDP flows currently open.', ({ open }) => open),
   counter('failed_connections', 'Connections that never reached a task.', ({ failed }) => failed),
   counter('received_bytes', 'Bytes from clients towards tasks.', ({ bytesIn }) => bytesIn),
   counter('sent_bytes', 'Bytes from tasks towards clients.', ({ bytesOut }) => bytesOut),
-  counter('dropped_datagrams', 'Datagrams that found no room.', ({ dropped }) => dropped),
+  counter(
+    'dropped_datagrams',
+    'Datagrams dropped because a buffer or limit was full.',
+    ({ dropped }) => dropped,
+  ),
 ]
 
-const httpKinds: readonly Kind<HttpCount>[] = [
-  counter('requests', 'Requests that were meant for a task.', ({ requests }) => requests),
-  gauge('requests_in_flight', 'Requests whose answer is not complete.', (http) => http.inFlight),
+const httpSpecs: readonly MetricSpec<HttpCount>[] = [
+  counter('requests', 'HTTP requests routed to a task.', ({ requests }) => requests),
+  gauge(
+    'requests_in_flight',
+    'HTTP requests whose response is not complete.',
+    (http) => http.inFlight,
+  ),
   {
     name: 'responses_total',
     type: 'counter',
-    help: 'Answers of tasks, by class of their status.',
+    help: 'HTTP responses from tasks, by status class.',
     samples: ({ statusClasses }, labels) =>
-      statusClasses.slice(1).map((value, at) => ({
-        labels: { ...labels, code: `${at + 1}xx` },
+      statusClasses.slice(1).map((value, index) => ({
+        labels: { ...labels, code: `${index + 1}xx` },
         value,
       })),
   },
   {
     name: 'failures_total',
     type: 'counter',
-    help: 'Requests that no task answered in full, by reason.',
+    help: 'HTTP requests without a complete response from a task, by reason.',
     samples: ({ failures }, labels) =>
-      failureKinds.map((reason, at) => ({
+      failureKinds.map((reason, index) => ({
         labels: { ...labels, reason },
-        value: failures[at] ?? 0,
+        value: failures[index] ?? 0,
       })),
   },
-  counter('retries', 'Requests that were sent to another task.', ({ retries }) => retries),
-  counter('ejections', 'How often a task was left alone for a while.', (http) => http.ejections),
+  counter('retries', 'HTTP requests retried on another task.', ({ retries }) => retries),
+  counter('ejections', 'Times that outlier detection ejected a task.', (http) => http.ejections),
   {
     name: 'latency_seconds',
     type: 'histogram',
-    help: 'From the head of a request to the head of its answer.',
+    help: 'Time from the request headers to the response headers.',
     samples: ({ latencies, latencySumMs }, labels) =>
       histogram(labels, {
         bounds: latencyBoundsMs.map((ms) => ms / 1000),
@@ -132,65 +155,65 @@ const httpKinds: readonly Kind<HttpCount>[] = [
   },
 ]
 
-const peerKinds: readonly Kind<PeerCount>[] = [
-  counter('streams', 'Streams from and to another node.', ({ opened }) => opened),
-  gauge('open_streams', 'Those that are open.', ({ open }) => open),
-  counter('gone', 'Streams refused because their task is gone.', ({ gone }) => gone),
-  counter('received_bytes', 'Bytes of tunnels, before encryption.', ({ bytesIn }) => bytesIn),
-  counter('sent_bytes', 'Bytes of tunnels, before encryption.', ({ bytesOut }) => bytesOut),
-  counter('pings', 'Pings sent to another node.', ({ pings }) => pings),
-  counter('late_pings', 'Pings not answered in time.', ({ latePings }) => latePings),
+const peerSpecs: readonly MetricSpec<PeerCount>[] = [
+  counter('streams', 'Tunnel streams opened to or from a peer.', ({ opened }) => opened),
+  gauge('open_streams', 'Tunnel streams currently open.', ({ open }) => open),
+  counter('gone', 'Streams rejected because their task no longer exists.', ({ gone }) => gone),
+  counter('received_bytes', 'Plaintext bytes received from a peer.', ({ bytesIn }) => bytesIn),
+  counter('sent_bytes', 'Plaintext bytes sent to a peer.', ({ bytesOut }) => bytesOut),
+  counter('pings', 'Pings sent to a peer.', ({ pings }) => pings),
+  counter('late_pings', 'Pings without a timely reply.', ({ latePings }) => latePings),
 ]
 
-const reachable = ({ observed }: ClusterView, names: Names): Metric => ({
+const tunnelUpMetric = ({ observed }: ClusterView, resolver: LabelResolver): Metric => ({
   name: 'meshd_tunnel_up',
   type: 'gauge',
-  help: 'Whether the data path of another node answers this one.',
-  samples: [...observed.dataPath].map(([node, answers]) => ({
-    labels: names.peer(node),
-    value: Number(answers),
+  help: 'Whether the data path of a peer is reachable from this node.',
+  samples: [...observed.dataPath].map(([node, isUp]) => ({
+    labels: resolver.peer(node),
+    value: Number(isUp),
   })),
 })
 
-function drainMetrics({ underWay, byService }: DrainCounts, names: Names): Metric[] {
+function drainMetrics({ underWay, byService }: DrainCounts, resolver: LabelResolver): Metric[] {
   const drained = [...byService].map(([id, count]) => ({
-    labels: { service: names.service(id) },
+    labels: { service: resolver.service(id) },
     count,
   }))
-  const kinds = [
+  const specs = [
     counter<DrainCount>('drains', 'Tasks of this node that were drained.', ({ begun }) => begun),
     counter<DrainCount>(
       'overdue_drains',
-      'Drains that ended with connections open.',
+      'Drains that reached their deadline with connections open.',
       ({ overdue }) => overdue,
     ),
   ]
-  const now: Metric = {
+  const draining: Metric = {
     name: 'meshd_ingress_draining_tasks',
     type: 'gauge',
     help: 'Tasks of this node that are being drained.',
     samples: [{ value: underWay }],
   }
-  return [now, ...metricsOf('meshd_ingress_', kinds, drained)]
+  return [draining, ...metricsOf('meshd_ingress_', specs, drained)]
 }
 
 const replacementMetrics = ({ takeOvers, isSpareReady }: Replacement): Metric[] => [
   {
     name: 'meshd_ingress_take_overs_total',
     type: 'counter',
-    help: 'How often the ingress of this node was lost and another took over.',
+    help: 'Times that a standby replaced the ingress process of this node.',
     samples: [{ value: takeOvers }],
   },
   {
     name: 'meshd_ingress_spare_ready',
     type: 'gauge',
-    help: 'Whether another ingress could take over at once.',
+    help: 'Whether a standby ingress process is ready to take over.',
     samples: [{ value: Number(isSpareReady) }],
   },
 ]
 
-/** Names for ids; an id for itself once nothing goes by it any more. */
-class Names {
+/** Builds labels from ids. An object that has been removed is labelled with its id. */
+class LabelResolver {
   readonly #view: ClusterView
 
   constructor(view: ClusterView) {
@@ -201,7 +224,7 @@ class Names {
     return serviceById(this.#view.catalog, id)?.name ?? id
   }
 
-  entry(id: string): Labels {
+  listener(id: string): Labels {
     const entry = parseListenerKey(id)
     if (entry === null) return { service: othersId, port: '', protocol: '' }
     const { serviceId, protocol, port, task } = entry

@@ -1,46 +1,46 @@
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
-import { expose, expositionType, type Metric } from './exposition.ts'
+import { formatMetrics, expositionContentType, type Metric } from './exposition.ts'
 
-/** What this node knows of itself, for Prometheus; answered without a leader, and by workers too. */
-export function metrics(context: ApiContext, { res }: RequestContext): void {
-  const text = expose([...gaugesOf(context), ...context.deps.ingressMetrics()])
+/** `GET /metrics`: this node's Prometheus metrics. Every node serves it, also without a leader. */
+export function getMetrics(context: ApiContext, { res }: RequestContext): void {
+  const text = formatMetrics([...daemonGauges(context), ...context.deps.ingressMetrics()])
   res.writeHead(200, {
-    'content-type': expositionType,
+    'content-type': expositionContentType,
     'content-length': Buffer.byteLength(text),
   })
   res.end(text)
 }
 
-function gaugesOf(context: ApiContext): Metric[] {
+function daemonGauges(context: ApiContext): Metric[] {
   const { deps } = context
   const { catalog, observed } = context.localView()
   const { isSelf, term, leader } = deps.node.leader()
   const alive = [...observed.members.values()].filter(({ state }) => state === 'alive')
-  const delayHelp = 'How late the event loop was at its worst within the last minute.'
+  const delayHelp = 'Largest event loop delay in the last minute.'
   return [
     gauge('meshd_event_loop_delay_seconds', delayHelp, deps.eventLoopDelayMs() / 1000),
-    gauge('meshd_raft_term', 'The term as this node knows it.', term),
+    gauge('meshd_raft_term', 'Current Raft term known to this node.', term),
     gauge(
       'meshd_raft_applied_index',
-      'Up to here the log of the managers is applied on this node.',
+      'Index of the last Raft log entry applied on this node.',
       catalog.index,
     ),
-    gauge('meshd_raft_is_leader', 'Whether this node leads the managers.', Number(isSelf)),
+    gauge('meshd_raft_is_leader', 'Whether this node is the Raft leader.', Number(isSelf)),
     gauge('meshd_raft_has_leader', 'Whether this node knows a leader.', Number(leader !== null)),
     gauge(
       'meshd_members_alive',
-      'Members that this node sees alive, itself among them.',
+      'Members that this node considers alive, including itself.',
       alive.length,
     ),
     gauge(
       'meshd_members_known',
-      'Members that this node knows, alive or not.',
+      'Members known to this node, in any state.',
       observed.members.size,
     ),
     gauge(
       'meshd_task_records',
-      'Tasks of which this node knows what their nodes say.',
+      'Gossiped task records held by this node.',
       [...observed.tasks.values()].reduce((sum, records) => sum + records.size, 0),
     ),
   ]

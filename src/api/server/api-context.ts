@@ -1,26 +1,29 @@
-import { isFault, MeshError } from '../../../mesh/base/mesh-error.ts'
 import { generateId } from '../../../mesh/base/ids.ts'
+import { withTimeout } from '../../../mesh/base/clock.ts'
+import { isFault, MeshError, type Fault } from '../../../mesh/base/mesh-error.ts'
 import type { ApplyResult, Change, Refusal } from '../../../mesh/catalog/types.ts'
 import type { Node } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { complain, conflict, notFound, type ApiError } from './api-error.ts'
-import type { ApiDeps } from './deps.ts'
 import { LocalEngine } from '../engine/local-engine.ts'
-import type { RequestContext } from './request-context.ts'
+import { ApiError, conflict, notFound } from './api-error.ts'
+import type { ApiDeps } from './deps.ts'
 import { forwardedHeader, Gateway } from './gateway.ts'
-import { all } from './lookup.ts'
+import { listObjects } from './lookup.ts'
 import { apiAddress } from './render.ts'
-import { StreamSlots } from './streaming.ts'
+import type { RequestContext } from './request-context.ts'
+import { StreamLimiter } from './streaming.ts'
 
-/** One second more than the mesh gives itself to find a leader: it answers first, if it can. */
-const answerWithinMs = 5_000
+/**
+ * One second longer than the mesh waits for a leader, so that its more specific error comes first.
+ */
+const consensusTimeoutMs = 5_000
 
-const streamLimit = 256
+const maxStreams = 256
 
-/** What handlers ask of the cluster: reads that are current, writes that are agreed. */
+/** The state that all API handlers share, and their access to the catalog for reads and writes. */
 export class ApiContext {
   readonly deps: ApiDeps
-  readonly streams = new StreamSlots(streamLimit)
+  readonly streams = new StreamLimiter(maxStreams)
   /** Null with the `process` runtime. */
   readonly engine: LocalEngine | null
   readonly #gateway = new Gateway()
@@ -35,33 +38,52 @@ export class ApiContext {
     return this.deps.node.role === 'manager'
   }
 
-  /** As this node knows it now, perhaps stale. */
+  /** Returns this node's view of the cluster, which may be stale. It needs no leader. */
   localView(): ClusterView {
     return this.deps.view()
   }
 
-  /** Sees every write that was acknowledged before the call. Managers only. */
-  async currentView(): Promise<ClusterView> {
-    this.refuseOnWorker()
-    await this.#within(this.deps.node.barrier(), { code: 'raft/no-leader', unreachable: [] })
+  /**
+   * Returns a view that includes every write acknowledged before this call.
+   *
+   * @throws ApiError 503 on a worker.
+   * @throws MeshError `raft/no-leader` without a quorum.
+   */
+  async linearizableView(): Promise<ClusterView> {
+    this.requireManager()
+    await this.#awaitConsensus(this.deps.node.barrier(), {
+      code: 'raft/no-leader',
+      unreachable: [],
+    })
     return this.deps.view()
   }
 
-  /** Returns when applied; a refusal of the table becomes the answer that docker would give. */
+  /**
+   * Commits `changes` as one transaction, and resolves with its log index once it is applied.
+   *
+   * @throws ApiError with Docker's status if the catalog rejects the transaction, or 503 on a
+   *   worker.
+   * @throws MeshError `raft/outcome-unknown` after a timeout, or another fault of the proposal.
+   */
   async write(changes: readonly Change[]): Promise<number> {
-    this.refuseOnWorker()
+    this.requireManager()
     const request = generateId(this.deps.random)
     const proposed = this.deps.node.propose(changes, request)
-    const result = await this.#within<ApplyResult>(proposed, {
+    const result = await this.#awaitConsensus<ApplyResult>(proposed, {
       code: 'raft/outcome-unknown',
       request,
     })
-    if (result.kind === 'refused') throw this.#refused(result.refusal)
+    if (result.kind === 'refused') throw this.#toApiError(result.refusal)
     return result.index
   }
 
-  /** False when this node has nobody to pass it to: no leader, or the call was passed on before. */
-  passToLeader({ req, res }: RequestContext): boolean {
+  /**
+   * Proxies the request to the leader.
+   *
+   * @returns False if this node must respond itself: it is the leader, it knows no leader, or the
+   *   request was already forwarded once.
+   */
+  forwardToLeader({ req, res }: RequestContext): boolean {
     const { leader, isSelf } = this.deps.node.leader()
     if (leader === null || isSelf || req.headers[forwardedHeader] !== undefined) return false
     const route = this.deps.dialApi(leader)
@@ -73,64 +95,64 @@ export class ApiContext {
     this.engine?.close()
   }
 
-  refuseOnWorker(): void {
+  /** @throws ApiError 503 `api/not-a-manager` on a worker. The message lists the managers. */
+  requireManager(): void {
     if (this.isManager) return
-    const managers = this.managerAddresses()
-    const known = managers.length === 0 ? 'none is known here' : managers.join(', ')
-    throw complain({
+    const managers = this.#managerAddresses()
+    const addresses = managers.length === 0 ? 'none known' : managers.join(', ')
+    throw new ApiError({
       status: 503,
       code: 'api/not-a-manager',
       what: 'This node is not a swarm manager',
-      why: 'a worker answers only for itself and its own engine',
-      hint: `ask a manager. Managers: ${known}`,
+      why: 'a worker serves only its own state and its own engine',
+      hint: `run the command on a manager. Managers: ${addresses}`,
     })
   }
 
-  managerAddresses(): string[] {
-    return all<Node>(this.localView().catalog, 'node')
+  #managerAddresses(): string[] {
+    return listObjects<Node>(this.localView().catalog, 'node')
       .filter(({ body }) => body.Spec.Role === 'manager')
       .map(({ body }) => apiAddress(body))
   }
 
-  #refused(refusal: Refusal): ApiError {
+  #toApiError(refusal: Refusal): ApiError {
     switch (refusal.code) {
       case 'catalog/claim-taken':
-        return claimTaken(refusal.claim, refusal.holder.id, this.deps.view())
+        return claimConflict(refusal.claim, refusal.holder.id, this.deps.view())
       case 'catalog/version-conflict':
-        return complain({
+        return new ApiError({
           status: 500,
           code: 'api/out-of-sequence',
           what: 'rpc error: code = Unknown desc = update out of sequence',
-          why: `version ${refusal.expected} was given, it is at ${refusal.actual}`,
-          hint: 'read the object again and repeat the change',
+          why: `the request is based on version ${refusal.expected}, but the current version is ${refusal.actual}`,
+          hint: 'read the object again and reapply the change',
         })
       case 'catalog/not-found':
         return notFound(refusal.ref.kind, refusal.ref.id)
       case 'catalog/exists':
-        return conflict(`${refusal.ref.kind} ${refusal.ref.id} exists already`)
+        return conflict(`${refusal.ref.kind} ${refusal.ref.id} already exists`)
     }
   }
 
-  async #within<T>(work: Promise<T>, fault: { code: string; [fact: string]: unknown }): Promise<T> {
-    const { promise, resolve, reject } = Promise.withResolvers<T>()
-    const cancel = this.deps.clock.after(answerWithinMs, () => reject(new MeshError(fault)))
-    work.then(resolve, reject).finally(cancel)
+  async #awaitConsensus<T>(work: Promise<T>, timeoutFault: Fault): Promise<T> {
     try {
-      return await promise
+      return await withTimeout(this.deps.clock, consensusTimeoutMs, work, () => {
+        throw new MeshError(timeoutFault)
+      })
     } catch (error) {
-      // Demoted since it was asked: nothing else is the reason, if nothing can have been written.
-      if (!isFault(error, 'raft/outcome-unknown')) this.refuseOnWorker()
+      // If the node was demoted meanwhile, report that, unless the write may have been committed.
+      if (!isFault(error, 'raft/outcome-unknown')) this.requireManager()
       throw error
     }
   }
 }
 
-function claimTaken(claim: string, holderId: string, view: ClusterView): ApiError {
-  const [what, protocol, number] = claim.split('/')
+function claimConflict(claim: string, holderId: string, view: ClusterView): ApiError {
+  const [claimKind, protocol, port] = claim.split('/')
   const holder = holderName(view, holderId)
-  if (what === 'port') {
+  if (claimKind === 'port') {
     return conflict(
-      `port ${number}/${protocol} is taken`,
+      `port ${port}/${protocol} is taken`,
       `service ${holder} publishes it`,
       'choose another published port, or remove that service',
     )
@@ -138,7 +160,7 @@ function claimTaken(claim: string, holderId: string, view: ClusterView): ApiErro
   return conflict(
     `the name ${claim.split('/').slice(2).join('/')} is taken`,
     `it belongs to ${holder}`,
-    'choose another name, or remove the other one',
+    'choose another name, or remove the existing object',
   )
 }
 
@@ -147,3 +169,27 @@ function holderName(view: ClusterView, id: string): string {
   const name = body?.Spec?.Name
   return name === undefined ? id : `${name} (${id.slice(0, 12)})`
 }
+
+const maxConflictAttempts = 10
+
+/**
+ * Repeats a read-validate-write sequence while it fails with a version conflict, which happens when
+ * an object changes between the validation and the commit. It tries at most 10 times.
+ *
+ * @param canRetry - Returns false if the conflict must be reported to the client.
+ */
+export async function retryOnConflict(
+  validateAndWrite: () => Promise<void>,
+  canRetry: () => boolean = () => true,
+): Promise<void> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await validateAndWrite()
+    } catch (error) {
+      if (attempt === maxConflictAttempts || !isVersionConflict(error) || !canRetry()) throw error
+    }
+  }
+}
+
+const isVersionConflict = (error: unknown): boolean =>
+  error instanceof ApiError && error.body.code === 'api/out-of-sequence'

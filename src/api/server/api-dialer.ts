@@ -1,78 +1,84 @@
-import { Agent } from 'node:https'
+import { request as requestPlain, type Agent as HttpAgent, type IncomingMessage } from 'node:http'
+import { Agent, request as requestSecure } from 'node:https'
 import { connect, type TLSSocket } from 'node:tls'
-import type { Clock } from '../../../mesh/base/clock.ts'
+import { withTimeout, type Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import { authenticatePeer, clientTlsOptions, trustOf } from '../../../mesh/identity/tls-options.ts'
 
-export interface ApiRoute {
+/** The address of another node's API, and the agent that holds the connections to it. */
+export interface NodeEndpoint {
   /** `https://host:port`. */
   readonly target: string
-  readonly agent: Agent
+  readonly agent: HttpAgent
 }
 
-/** Reaches the API of other nodes over mutual TLS, as the node that we are; one agent a node. */
+/** Connects to the API of other nodes over mutual TLS, with one connection pool for each node. */
 export class ApiDialer implements Disposable {
-  readonly #self: Self
+  readonly #self: IdentitySource
   readonly #clock: Clock
   readonly #maxSockets: number
-  readonly #routes = new Map<NodeId, MemberRoute>()
+  readonly #endpoints = new Map<NodeId, MemberEndpoint>()
 
-  constructor(self: Self, clock: Clock, maxSockets = 32) {
+  constructor(self: IdentitySource, clock: Clock, maxSockets = 32) {
     this.#self = self
     this.#clock = clock
     this.#maxSockets = maxSockets
   }
 
-  /** `address` is the node's `host:port`; a node that moved gets a new agent. */
-  route(node: NodeId, address: string): ApiRoute {
+  /**
+   * Returns the endpoint of `node` at `address` (`host:port`). A changed address gets a new pool.
+   */
+  endpoint(node: NodeId, address: string): NodeEndpoint {
     const target = `https://${address}`
-    const known = this.#routes.get(node)
-    if (known?.target === target) return known
-    known?.agent.destroy()
-    const member = { self: this.#self, clock: this.#clock, expected: node }
-    const route = { target, agent: new MemberAgent(member, this.#maxSockets) }
-    this.#routes.set(node, route)
-    return route
+    const cached = this.#endpoints.get(node)
+    if (cached?.target === target) return cached
+    cached?.agent.destroy()
+    const member = { self: this.#self, clock: this.#clock, expectedNode: node }
+    const endpoint = { target, agent: new MemberAgent(member, this.#maxSockets) }
+    this.#endpoints.set(node, endpoint)
+    return endpoint
   }
 
-  /** After the identity has changed: calls that run end as they began, later ones begin anew. */
+  /**
+   * Call after this node's certificate changed. Requests in flight finish on their old connections.
+   */
   renew(): void {
-    for (const { agent } of this.#routes.values()) agent.retire()
-    this.#routes.clear()
+    for (const { agent } of this.#endpoints.values()) agent.retire()
+    this.#endpoints.clear()
   }
 
   [Symbol.dispose](): void {
-    for (const { agent } of this.#routes.values()) agent.destroy()
-    this.#routes.clear()
+    for (const { agent } of this.#endpoints.values()) agent.destroy()
+    this.#endpoints.clear()
   }
 }
 
-interface MemberRoute extends ApiRoute {
+interface MemberEndpoint extends NodeEndpoint {
   readonly agent: MemberAgent
 }
 
-/** Looked at for each new connection: certificates are renewed. */
-interface Self {
+/** `identity` is read for each new connection, because certificates are renewed. */
+interface IdentitySource {
   readonly identity: NodeIdentity
 }
 
-interface ExpectedMember {
-  readonly self: Self
+interface MemberAgentOptions {
+  readonly self: IdentitySource
   readonly clock: Clock
-  readonly expected: NodeId
+  readonly expectedNode: NodeId
 }
 
-/** Connections that are used only after the other end has proved to be `expected`. */
+/** An HTTPS agent that destroys a connection unless the peer's certificate names `expectedNode`. */
 class MemberAgent extends Agent {
-  readonly #member: ExpectedMember
+  readonly #options: MemberAgentOptions
 
-  constructor(member: ExpectedMember, maxSockets: number) {
+  constructor(member: MemberAgentOptions, maxSockets: number) {
     super({ keepAlive: true, maxSockets, maxCachedSessions: 0 })
-    this.#member = member
+    this.#options = member
   }
 
-  /** Nothing is asked over its connections any more once they are idle. */
+  /** Closes idle connections now, and the others as soon as they become idle. */
   retire(): void {
     this.maxFreeSockets = 0
     for (const idle of Object.values(this.freeSockets)) {
@@ -85,15 +91,64 @@ class MemberAgent extends Agent {
     readonly port?: number
   }): TLSSocket {
     const { host = '', port = 0 } = options
-    const { self, clock, expected } = this.#member
+    const { self, clock, expectedNode } = this.#options
     const { identity } = self
-    const member = clientTlsOptions(identity, { alpn: ['http/1.1'] })
-    const socket = connect({ ...member, host, port, timeout: 10_000 })
+    const tlsOptions = clientTlsOptions(identity, { alpn: ['http/1.1'] })
+    const socket = connect({ ...tlsOptions, host, port, timeout: 10_000 })
     socket.once('secureConnect', () => {
       const peer = authenticatePeer(socket, trustOf(identity, clock.nowMs()))
-      if ('refused' in peer) socket.destroy(new Error(`not a member: ${peer.refused}`))
-      else if (peer.nodeId !== expected) socket.destroy(new Error('another node answered'))
+      if ('refused' in peer)
+        socket.destroy(new Error(`the peer is not a cluster member: ${peer.refused}`))
+      else if (peer.nodeId !== expectedNode)
+        socket.destroy(new Error('a different node has this address'))
     })
     return socket
+  }
+}
+
+const responseTimeoutMs = 3_000
+const maxErrorBodyLength = 16 * 1024
+
+interface NodeRequest {
+  readonly path: string
+  readonly signal: AbortSignal
+  readonly clock: Clock
+}
+
+/**
+ * Sends a GET to another node, and resolves when the response headers arrive. The caller must read
+ * or destroy the body.
+ *
+ * @throws Error if the connection fails, or if no headers arrive within 3 s.
+ */
+export function requestFromNode(
+  { target, agent }: NodeEndpoint,
+  options: NodeRequest,
+): Promise<IncomingMessage> {
+  const { path, signal, clock } = options
+  const url = new URL(path, target)
+  const request = url.protocol === 'https:' ? requestSecure : requestPlain
+  const outgoing = request(url, { agent, signal })
+  const response = new Promise<IncomingMessage>((resolve, reject) => {
+    outgoing.once('response', resolve).on('error', reject).end()
+  })
+  return withTimeout(clock, responseTimeoutMs, response, () => {
+    outgoing.destroy()
+    throw new Error(`no response within ${responseTimeoutMs / 1000} s`)
+  })
+}
+
+/** Reads the `message` of another node's error response. Falls back to the status code. */
+export async function readErrorMessage(response: IncomingMessage): Promise<string> {
+  let text = ''
+  for await (const chunk of response) {
+    text += String(chunk)
+    if (text.length > maxErrorBodyLength) break
+  }
+  try {
+    const { message } = JSON.parse(text) as { readonly message?: unknown }
+    return typeof message === 'string' ? message : `status ${response.statusCode}`
+  } catch {
+    return `status ${response.statusCode}`
   }
 }

@@ -1,77 +1,73 @@
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 
-/** An answer that is not what was asked for, in words for people. `code` is API, the words are not. */
-export interface Complaint {
+/** An error response. Clients may rely on `status` and `code`, but the texts can change. */
+export interface ErrorBody {
+  /** The HTTP status. It is not repeated in the JSON body. */
   readonly status: number
   readonly code: string
   /** What went wrong. */
   readonly what: string
-  /** Why. */
-  readonly why?: string
-  /** What to do about it. */
-  readonly hint?: string
-}
-
-export class ApiError extends Error {
-  override readonly name = 'ApiError'
-  readonly complaint: Complaint
-
-  constructor(complaint: Complaint, options?: ErrorOptions) {
-    super(messageOf(complaint), options)
-    this.complaint = complaint
-  }
-}
-
-/** The one line that docker's clients show. */
-export function messageOf({ what, why, hint }: Complaint): string {
-  const reasons = [why, hint].filter((part) => part !== undefined && part !== '')
-  return [what, ...reasons.map(asSentence)].join('. ')
-}
-
-const asSentence = (text = ''): string => text.charAt(0).toUpperCase() + text.slice(1)
-
-export const badRequest = (what: string, why?: string, hint?: string): ApiError =>
-  complain({ status: 400, code: 'api/bad-request', what, why, hint })
-
-export const notFound = (kind: string, reference: string): ApiError =>
-  new ApiError({ status: 404, code: 'api/not-found', what: `${kind} ${reference} not found` })
-
-export const conflict = (what: string, why?: string, hint?: string): ApiError =>
-  complain({ status: 409, code: 'api/conflict', what, why, hint })
-
-/** A thing that Docker's API has and meshd does not do yet: said, never ignored. */
-export const notYet = (what: string, hint?: string): ApiError =>
-  complain({ status: 501, code: 'api/no-effect-yet', what, hint })
-
-export const unavailable = (what: string, why?: string, hint?: string): ApiError =>
-  complain({ status: 503, code: 'api/unavailable', what, why, hint })
-
-interface LooseComplaint {
-  readonly status: number
-  readonly code: string
-  readonly what: string
   readonly why?: string | undefined
+  /** What the user can try. */
   readonly hint?: string | undefined
 }
 
-export function complain({ status, code, what, why, hint }: LooseComplaint): ApiError {
-  return new ApiError({
-    status,
-    code,
-    what,
-    ...(why === undefined ? {} : { why }),
-    ...(hint === undefined ? {} : { hint }),
-  })
+/** Thrown by a handler to send an error response. */
+export class ApiError extends Error {
+  override readonly name = 'ApiError'
+  readonly body: ErrorBody
+
+  constructor(body: ErrorBody, options?: ErrorOptions) {
+    super(formatErrorMessage(body), options)
+    this.body = body
+  }
 }
 
-/** Faults of the mesh as the status that a client can act on. Null: a bug, or nothing we know. */
-export function complaintOf(error: unknown): Complaint | null {
-  if (error instanceof ApiError) return error.complaint
+/** Joins the parts into the single `message` that Docker's clients show. */
+export function formatErrorMessage({ what, why, hint }: ErrorBody): string {
+  const reasons = [why, hint].filter((part) => part !== undefined && part !== '')
+  return [what, ...reasons.map(capitalize)].join('. ')
+}
+
+const capitalize = (text = ''): string => text.charAt(0).toUpperCase() + text.slice(1)
+
+/** 400: the request is malformed or invalid. */
+export const badRequest = (what: string, why?: string, hint?: string): ApiError =>
+  new ApiError({ status: 400, code: 'api/bad-request', what, why, hint })
+
+/** 404, in Docker's wording. */
+export const notFound = (kind: string, reference: string): ApiError =>
+  new ApiError({ status: 404, code: 'api/not-found', what: `${kind} ${reference} not found` })
+
+/** 409: the request conflicts with the state of the cluster. */
+export const conflict = (what: string, why?: string, hint?: string): ApiError =>
+  new ApiError({ status: 409, code: 'api/conflict', what, why, hint })
+
+/** 501: Docker supports this and meshd does not yet. Such input is rejected, never ignored. */
+export const notImplemented = (what: string, hint?: string): ApiError =>
+  new ApiError({ status: 501, code: 'api/no-effect-yet', what, hint })
+
+/** 503: the request may succeed later, or on another node. */
+export const unavailable = (what: string, why?: string, hint?: string): ApiError =>
+  new ApiError({ status: 503, code: 'api/unavailable', what, why, hint })
+
+/** The response to an exception that no handler expected. */
+export const internalError: ErrorBody = {
+  status: 500,
+  code: 'api/bug',
+  what: 'internal error in meshd',
+}
+
+/** Converts an `ApiError` or a `MeshError` to a response. Returns null for any other error. */
+export function toErrorBody(error: unknown): ErrorBody | null {
+  if (error instanceof ApiError) return error.body
   if (!(error instanceof MeshError)) return null
-  return consensusComplaint(error) ?? { status: 500, code: error.fault.code, what: error.message }
+  return (
+    describeConsensusFault(error) ?? { status: 500, code: error.fault.code, what: error.message }
+  )
 }
 
-function consensusComplaint(error: MeshError): Complaint | null {
+function describeConsensusFault(error: MeshError): ErrorBody | null {
   const { code } = error.fault
   switch (code) {
     case 'raft/no-leader':
@@ -79,45 +75,45 @@ function consensusComplaint(error: MeshError): Complaint | null {
         status: 503,
         code,
         what: 'the cluster has no leader, so nothing was read or written',
-        why: whoIsMissing(error.fault['unreachable']),
-        hint: 'bring back enough managers for a majority; services keep running meanwhile',
+        why: describeUnreachable(error.fault['unreachable']),
+        hint: 'restore a majority of the managers; running services are not affected',
       }
     case 'raft/stopped':
       return {
         status: 503,
         code,
         what: 'this manager is stopping, so nothing was read or written',
-        hint: 'ask another one',
+        hint: 'run the command on another manager',
       }
     case 'raft/outcome-unknown':
       return {
         status: 503,
         code,
         what: 'it is not known whether the change took effect',
-        why: 'the leader went away before it could say so',
-        hint: 'look at the object, then ask again if need be',
+        why: 'the leader was lost before it confirmed the commit',
+        hint: 'inspect the object, and repeat the request if the change is missing',
       }
     case 'raft/overloaded':
       return {
         status: 503,
         code,
-        what: 'this node has more calls under way than it can follow; nothing was written',
+        what: 'this manager has too many pending requests, so nothing was written',
         hint: 'try again in a moment',
       }
     case 'storage/full':
       return {
         status: 507,
         code,
-        what: 'the disk of this manager is full: nothing was written',
-        why: whatIsLeft(error.fault),
-        hint: 'make room there; changes are taken again within seconds, and services run meanwhile',
+        what: 'the disk of this manager is full, so nothing was written',
+        why: describeFreeSpace(error.fault),
+        hint: 'free some disk space; writes resume within seconds, and running services are not affected',
       }
     case 'raft/too-large':
       return {
         status: 413,
         code,
-        what: 'the change is larger than one entry of the log may be',
-        why: `${String(error.fault['bytes'])} bytes, the limit is ${String(error.fault['limitBytes'])}`,
+        what: 'the change is too large for one Raft log entry',
+        why: `it has ${String(error.fault['bytes'])} bytes, and the limit is ${String(error.fault['limitBytes'])}`,
       }
     case 'raft/not-a-manager':
       return { status: 503, code, what: 'This node is not a swarm manager' }
@@ -126,17 +122,18 @@ function consensusComplaint(error: MeshError): Complaint | null {
   }
 }
 
-function whatIsLeft(fault: MeshError['fault']): string {
+function describeFreeSpace(fault: MeshError['fault']): string {
   const { where, freeBytes, reserveBytes } = fault
-  const kept = Number(reserveBytes) >> 20
-  return `${String(where)} has ${String(freeBytes)} bytes left; the last ${kept} MB are kept for votes`
+  const reservedMb = Number(reserveBytes) >> 20
+  return `${String(where)} has ${String(freeBytes)} bytes left, and the last ${reservedMb} MB are reserved for leader elections`
 }
 
-function whoIsMissing(unreachable: unknown): string {
+function describeUnreachable(unreachable: unknown): string {
   const names = Array.isArray(unreachable) ? unreachable.map(String) : []
-  if (names.length === 0) return 'no election was won within 4 s'
+  if (names.length === 0) return 'no leader was elected within 4 s'
   return `managers that cannot be reached: ${names.join(', ')}`
 }
 
+/** Whether `error` is an `ApiError` with this HTTP status. */
 export const hasStatus = (error: unknown, status: number): boolean =>
-  error instanceof ApiError && error.complaint.status === status
+  error instanceof ApiError && error.body.status === status

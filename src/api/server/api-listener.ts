@@ -6,21 +6,29 @@ import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import type { HostPort } from '../../../mesh/base/host-port.ts'
 import { listenOnPath } from '../../runtime/unix-socket.ts'
 
-/** Group may use it, others may not: whoever reaches the socket is root of the cluster. */
+/** Owner and group only, because access to the socket gives full control of the cluster. */
 const socketMode = 0o660
 
-/** The API on a unix socket, until disposed. */
+/**
+ * Serves the API on a unix socket until the result is disposed.
+ *
+ * @throws MeshError `daemon/port-taken` if another process listens on `path`.
+ */
 export async function listenOnSocket(server: Server, path: string): Promise<AsyncDisposable> {
   await mkdir(dirname(path), { recursive: true })
   if (!(await listenOnPath(server, path))) {
-    const reason = 'another program answers there'
+    const reason = 'another process is listening on it'
     throw new MeshError({ code: 'daemon/port-taken', address: path, purpose: 'API', reason })
   }
   await chmod(path, socketMode)
-  return { [Symbol.asyncDispose]: () => close(server) }
+  return { [Symbol.asyncDispose]: () => closeServer(server) }
 }
 
-/** The same on a TCP port. */
+/**
+ * Serves the metrics port until the result is disposed.
+ *
+ * @throws MeshError `daemon/port-taken` if the address cannot be bound.
+ */
 export async function listenOnAddress(
   server: Server,
   { host, port }: HostPort,
@@ -31,24 +39,27 @@ export async function listenOnAddress(
   try {
     await promise
   } catch (error) {
-    const facts = { address: `${host}:${port}`, purpose: 'metrics', reason: String(error) }
-    throw new MeshError({ code: 'daemon/port-taken', ...facts })
+    const fields = { address: `${host}:${port}`, purpose: 'metrics', reason: String(error) }
+    throw new MeshError({ code: 'daemon/port-taken', ...fields })
   }
-  return { [Symbol.asyncDispose]: () => close(server) }
+  return { [Symbol.asyncDispose]: () => closeServer(server) }
 }
 
-/** An HTTP server without a socket of its own yet. */
-export const serverFor = (request: RequestListener, maxHeaderSize = 16_384): Server =>
+/**
+ * Creates an HTTP server that does not listen yet. It has no request timeout, as uploads can be
+ * long.
+ */
+export const createApiServer = (request: RequestListener, maxHeaderSize = 16_384): Server =>
   createServer(
     { keepAliveTimeout: 60_000, headersTimeout: 10_000, requestTimeout: 0, maxHeaderSize },
     request,
   )
 
-/** Gives a connection that was accepted and checked elsewhere to an HTTP server. */
+/** Passes a connection that another listener accepted and authenticated to an HTTP server. */
 export const handOver = (server: Server, socket: Duplex): boolean =>
   server.emit('connection', socket)
 
-function close(server: Server): Promise<void> {
+function closeServer(server: Server): Promise<void> {
   return new Promise((resolve) => {
     server.close(() => resolve())
     server.closeAllConnections()

@@ -1,62 +1,78 @@
 import * as z from 'zod'
-import { ApiError, badRequest, notYet } from './api-error.ts'
+import { ApiError, badRequest, notImplemented } from './api-error.ts'
 
 /**
- * Untrusted JSON → a value of the schema's type. Keys are matched as Go does it, without regard to
- * case, and null counts as absent. Fields that Docker has and meshd does not act on yet are refused
- * by name with 501, everything else that is wrong with 400.
+ * Validates untrusted JSON against a schema. As in Go's `encoding/json`, keys match in any case and
+ * null counts as absent.
+ *
+ * @param subject - Names the input in error messages, such as `service spec`.
+ * @throws ApiError 501 if the only problems are fields that meshd does not support, else 400.
  */
-export function decode<T>(schema: z.ZodType<T>, input: unknown, what: string): T {
-  const parsed = schema.safeParse(canonical(schema, input))
+export function decode<T>(schema: z.ZodType<T>, input: unknown, subject: string): T {
+  const parsed = schema.safeParse(normalizeKeys(schema, input))
   if (parsed.success) return parsed.data
-  throw complaintAbout(parsed.error.issues, what)
+  throw toApiError(parsed.error.issues, subject)
 }
 
-/** Accepts what says nothing (Go's zero values), and refuses the rest as having no effect yet. */
-export const later = z.unknown().superRefine((value, context) => {
-  if (saysNothing(value)) return
-  context.addIssue({ code: 'custom', message: 'has no effect yet', params: { notYet: true } })
+/** The schema of a Docker field that meshd does not support. It accepts only Go's zero values. */
+export const unsupported = z.unknown().superRefine((value, context) => {
+  if (isZeroValue(value)) return
+  context.addIssue({
+    code: 'custom',
+    message: 'is not supported yet',
+    params: { unsupported: true },
+  })
 }) as unknown as z.ZodType<never>
 
-/** Refuses even what says nothing: naming the field is asking for it. */
-export const refusedYet = z.unknown().superRefine((_value, context) => {
-  context.addIssue({ code: 'custom', message: 'has no effect yet', params: { notYet: true } })
+/** Like `unsupported`, for a field whose mere presence selects a feature. */
+export const unsupportedEvenIfEmpty = z.unknown().superRefine((_value, context) => {
+  context.addIssue({
+    code: 'custom',
+    message: 'is not supported yet',
+    params: { unsupported: true },
+  })
 }) as unknown as z.ZodType<never>
 
-/** Like `later` for fields whose default is a word or a number of its own. */
-export const only = <const Value extends string | number | boolean>(
-  ...defaults: readonly Value[]
+/** The schema of a field of which meshd supports only some values. Go's zero values also pass. */
+export const supportedOnly = <const Value extends string | number | boolean>(
+  ...supported: readonly Value[]
 ): z.ZodType<Value> =>
   z.unknown().superRefine((value, context) => {
-    if (saysNothing(value) || defaults.some((allowed) => allowed === value)) return
-    const shown = defaults.map((allowed) => JSON.stringify(allowed)).join(' or ')
+    if (isZeroValue(value) || supported.some((allowed) => allowed === value)) return
+    const choices = supported.map((allowed) => JSON.stringify(allowed)).join(' or ')
     context.addIssue({
       code: 'custom',
-      message: `has no effect yet (only ${shown} does)`,
-      params: { notYet: true },
+      message: `is not supported yet with this value (only with ${choices})`,
+      params: { unsupported: true },
     })
   }) as unknown as z.ZodType<Value>
 
-export function saysNothing(value: unknown): boolean {
+/**
+ * Whether `value` is absent, one of Go's zero values, or an object or array of only such values.
+ */
+export function isZeroValue(value: unknown): boolean {
   if (value === undefined || value === null || value === '') return true
   if (value === 0 || value === false) return true
-  return typeof value === 'object' && Object.values(value).every(saysNothing)
+  return typeof value === 'object' && Object.values(value).every(isZeroValue)
 }
 
-function complaintAbout(issues: readonly z.core.$ZodIssue[], what: string): ApiError {
-  const malformed = issues.find((issue) => !isNotYet(issue))
+function toApiError(issues: readonly z.core.$ZodIssue[], subject: string): ApiError {
+  const malformed = issues.find((issue) => !isUnsupported(issue))
   if (malformed === undefined) {
     const fields = issues.map((issue) => `${pathOf(issue)} ${issue.message}`)
-    return notYet(fields.join('; '), 'leave it out; meshd refuses what it would not act on')
+    return notImplemented(
+      fields.join('; '),
+      'remove the setting: meshd rejects it instead of silently ignoring it',
+    )
   }
-  return badRequest(`invalid ${what}: ${describe(malformed)}`)
+  return badRequest(`invalid ${subject}: ${describeIssue(malformed)}`)
 }
 
-function isNotYet(issue: z.core.$ZodIssue): boolean {
-  return issue.code === 'custom' && issue.params?.['notYet'] === true
+function isUnsupported(issue: z.core.$ZodIssue): boolean {
+  return issue.code === 'custom' && issue.params?.['unsupported'] === true
 }
 
-function describe(issue: z.core.$ZodIssue): string {
+function describeIssue(issue: z.core.$ZodIssue): string {
   const path = pathOf(issue)
   if (issue.code === 'unrecognized_keys') {
     const fields = issue.keys.map((key) => (path === '' ? key : `${path}.${key}`))
@@ -70,21 +86,24 @@ function pathOf(issue: z.core.$ZodIssue): string {
   return issue.path.map(String).join('.')
 }
 
-/** Renames keys to the schema's spelling and drops nulls, as far as the schema knows the value. */
-function canonical(schema: z.core.$ZodType, input: unknown): unknown {
-  const known = unwrap(schema)
+/**
+ * Renames keys to the schema's capitalisation and drops nulls, at every level that the schema
+ * covers.
+ */
+function normalizeKeys(schema: z.core.$ZodType, input: unknown): unknown {
+  const inner = unwrap(schema)
   if (input === null || typeof input !== 'object') return input ?? undefined
-  if (known instanceof z.ZodArray && Array.isArray(input)) {
-    return input.map((item) => canonical(known.element, item))
+  if (inner instanceof z.ZodArray && Array.isArray(input)) {
+    return input.map((item) => normalizeKeys(inner.element, item))
   }
-  if (!(known instanceof z.ZodObject) || Array.isArray(input)) return input
-  const shape = known.shape as Readonly<Record<string, z.core.$ZodType>>
-  const spelling = new Map(Object.keys(shape).map((name) => [name.toLowerCase(), name]))
+  if (!(inner instanceof z.ZodObject) || Array.isArray(input)) return input
+  const shape = inner.shape as Readonly<Record<string, z.core.$ZodType>>
+  const canonicalNames = new Map(Object.keys(shape).map((name) => [name.toLowerCase(), name]))
   const entries = Object.entries(input).flatMap(([key, value]): [string, unknown][] => {
     if (value === null) return []
-    const name = spelling.get(key.toLowerCase()) ?? key
+    const name = canonicalNames.get(key.toLowerCase()) ?? key
     const field = shape[name]
-    return [[name, field === undefined ? value : canonical(field, value)]]
+    return [[name, field === undefined ? value : normalizeKeys(field, value)]]
   })
   return Object.fromEntries(entries)
 }

@@ -1,16 +1,20 @@
 import { badRequest } from './api-error.ts'
 
-/** Docker's filters: values of one key are alternatives, keys must all match. */
+/** Docker's `filters` parameter. An object must match every key, and any one value of each key. */
 export type Filters = ReadonlyMap<string, readonly string[]>
 
-/** Both forms occur: `{"name":{"web":true}}` and `{"name":["web"]}`. */
-export function parseFilters(query: URLSearchParams, known: readonly string[]): Filters {
+/**
+ * Parses `filters`. Clients send both `{"name":{"web":true}}` and `{"name":["web"]}`.
+ *
+ * @throws ApiError 400 for malformed JSON, or for a key that is not in `allowedKeys`.
+ */
+export function parseFilters(query: URLSearchParams, allowedKeys: readonly string[]): Filters {
   const text = query.get('filters') ?? ''
   if (text === '') return new Map()
   const parsed = parseObject(text)
-  const unknown = Object.keys(parsed).find((key) => !known.includes(key))
+  const unknown = Object.keys(parsed).find((key) => !allowedKeys.includes(key))
   if (unknown !== undefined) {
-    throw badRequest(`invalid filter '${unknown}'`, `known here: ${known.join(', ')}`)
+    throw badRequest(`invalid filter '${unknown}'`, `valid filters are: ${allowedKeys.join(', ')}`)
   }
   return new Map(Object.entries(parsed).map(([key, value]) => [key, valuesOf(key, value)]))
 }
@@ -22,35 +26,41 @@ function parseObject(text: string): Readonly<Record<string, unknown>> {
       return parsed as Record<string, unknown>
     }
   } catch {
-    // Said below, with the form that is expected.
+    // The error below describes the expected form.
   }
-  throw badRequest('invalid filters', 'they must be a JSON object of lists or of maps to true')
+  throw badRequest('invalid filters', 'expected a JSON object such as {"name":["web"]}')
 }
 
 function valuesOf(key: string, value: unknown): readonly string[] {
   if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return value
   if (typeof value === 'object' && value !== null && !Array.isArray(value)) {
-    return Object.entries(value).flatMap(([name, isOn]) => (isOn === true ? [name] : []))
+    return Object.entries(value).flatMap(([name, isEnabled]) => (isEnabled === true ? [name] : []))
   }
-  throw badRequest(`invalid filter '${key}'`, 'its values must be a list, or a map to true')
+  throw badRequest(`invalid filter '${key}'`, 'expected values such as ["web"] or {"web":true}')
 }
 
-/** True when the key was not asked for, or one of its values fits. */
-export function passes(filters: Filters, key: string, fits: (value: string) => boolean): boolean {
+/** Whether one of the values of `key` matches. A key without values matches everything. */
+export function matchesFilter(
+  filters: Filters,
+  key: string,
+  matches: (value: string) => boolean,
+): boolean {
   const values = filters.get(key)
-  return values === undefined || values.length === 0 || values.some(fits)
+  return values === undefined || values.length === 0 || values.some(matches)
 }
 
-/** `key` or `key=value`; all that were given must match, as docker has it for labels. */
-export function passesLabels(
+/**
+ * Whether `labels` has every `name` or `name=value` given for `key`. Docker requires all to match.
+ */
+export function matchesLabelFilter(
   filters: Filters,
   key: string,
   labels: Readonly<Record<string, string>>,
 ): boolean {
-  return (filters.get(key) ?? []).every((wanted) => {
-    const cut = wanted.indexOf('=')
-    if (cut < 0) return Object.hasOwn(labels, wanted)
-    const name = wanted.slice(0, cut)
-    return Object.hasOwn(labels, name) && labels[name] === wanted.slice(cut + 1)
+  return (filters.get(key) ?? []).every((selector) => {
+    const separator = selector.indexOf('=')
+    if (separator < 0) return Object.hasOwn(labels, selector)
+    const name = selector.slice(0, separator)
+    return Object.hasOwn(labels, name) && labels[name] === selector.slice(separator + 1)
   })
 }

@@ -1,8 +1,9 @@
 import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
 import { badRequest, notFound } from './api-error.ts'
+import type { Json } from '../../../mesh/base/json.ts'
 
-/** An object as the API names it; the body is of the type that its kind says. */
-export interface Found<Body> {
+/** A catalog object whose body has been cast to the type of its kind. */
+export interface Stored<Body> {
   readonly id: string
   readonly version: number
   readonly createdAtMs: number
@@ -11,35 +12,44 @@ export interface Found<Body> {
   readonly body: Body
 }
 
-export function bodyOf<Body>(object: StoredObject): Found<Body> {
+/** Casts the body of a catalog object. The caller must know the object's kind. */
+export function asStored<Body>(object: StoredObject): Stored<Body> {
   return { ...object, body: object.body as Body }
 }
 
-export function all<Body>(catalog: CatalogReader, kind: string): Found<Body>[] {
-  return catalog.list(kind).map((object) => bodyOf<Body>(object))
+/** Returns all objects of `kind`, with typed bodies. */
+export function listObjects<Body>(catalog: CatalogReader, kind: string): Stored<Body>[] {
+  return catalog.list(kind).map((object) => asStored<Body>(object))
 }
 
-interface Wanted<Body> {
+interface ObjectQuery<Body> {
   readonly kind: string
   readonly reference: string
-  readonly names: (found: Found<Body>) => readonly string[]
+  readonly names: (object: Stored<Body>) => readonly string[]
 }
 
-/** By whole id, then by name, then by the start of an id, as docker does it. */
-export function find<Body>(catalog: CatalogReader, wanted: Wanted<Body>): Found<Body> {
-  const { kind, reference } = wanted
+/**
+ * Resolves a reference in Docker's order: full id, then name, then id prefix.
+ *
+ * @throws ApiError 404 if nothing matches, or 400 if several objects do.
+ */
+export function findObject<Body>(catalog: CatalogReader, query: ObjectQuery<Body>): Stored<Body> {
+  const { kind, reference } = query
   const exact = catalog.get(kind, reference)
-  if (exact !== undefined) return bodyOf(exact)
-  const objects = all<Body>(catalog, kind)
-  const named = objects.filter((object) => wanted.names(object).includes(reference))
+  if (exact !== undefined) return asStored(exact)
+  const objects = listObjects<Body>(catalog, kind)
+  const named = objects.filter((object) => query.names(object).includes(reference))
   const matches =
     named.length > 0 ? named : objects.filter((object) => object.id.startsWith(reference))
-  const [only] = matches
-  if (reference === '' || only === undefined) throw notFound(kind, reference)
-  if (matches.length === 1) return only
+  const [first] = matches
+  if (reference === '' || first === undefined) throw notFound(kind, reference)
+  if (matches.length === 1) return first
   throw badRequest(
     `${kind} ${reference} is ambiguous`,
     `${matches.length} objects match it`,
-    'give the whole id',
+    'use the full ID',
   )
 }
+
+/** Casts a Docker object to `Json`. It is plain JSON, but its type has no index signature. */
+export const asJson = (body: object): Json => body as unknown as Json

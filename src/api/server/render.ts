@@ -1,3 +1,4 @@
+// Renders catalog objects as Docker's JSON, adding live state and removing credentials.
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import type { Node, Service, Task, TaskStatus } from '../../model/docker.ts'
@@ -5,89 +6,94 @@ import { nodeById } from '../../model/node-view.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { dataPathWarning, isPresent, presenceOf } from '../../orchestrator/node-health.ts'
 import { withoutServiceAuth, withoutTaskAuth } from '../services/registry-auth.ts'
-import { all, type Found } from './lookup.ts'
+import { listObjects, type Stored } from './lookup.ts'
 
-/** What Docker wraps around every object. */
-export interface Envelope {
+/** The fields that every Swarm object has. */
+export interface ObjectMeta {
   readonly ID: string
   readonly Version: { readonly Index: number }
   readonly CreatedAt: string
   readonly UpdatedAt: string
 }
 
-export function envelope(found: Found<unknown>): Envelope {
+/** Renders the id, version and timestamps of an object. */
+export function renderMeta(stored: Stored<unknown>): ObjectMeta {
   return {
-    ID: found.id,
-    Version: { Index: found.version },
-    CreatedAt: formatRfc3339(found.createdAtMs),
-    UpdatedAt: formatRfc3339(found.updatedAtMs),
+    ID: stored.id,
+    Version: { Index: stored.version },
+    CreatedAt: formatRfc3339(stored.createdAtMs),
+    UpdatedAt: formatRfc3339(stored.updatedAtMs),
   }
 }
 
-export function renderNode(found: Found<Node>, view: ClusterView, leader: NodeId | null): object {
-  const { body } = found
+/** Renders a node, with its observed state and meshd's extensions under `Mesh`. */
+export function renderNode(stored: Stored<Node>, view: ClusterView, leader: NodeId | null): object {
+  const { body } = stored
   const { ManagerStatus: _stored, ...rest } = body
   const manager =
-    body.Spec.Role === 'manager' ? { ManagerStatus: managerStatus(found, view, leader) } : {}
+    body.Spec.Role === 'manager' ? { ManagerStatus: managerStatus(stored, view, leader) } : {}
   return {
-    ...envelope(found),
+    ...renderMeta(stored),
     ...rest,
-    Status: nodeStatus(found, view),
+    Status: nodeStatus(stored, view),
     Mesh: {
       ...body.Mesh,
-      PortConflicts: portConflicts(found, view),
-      PublishAddr: view.observed.nodes.get(nodeId(found.id))?.publishAddr,
-      UdpBlocked: isUdpBlocked(found, view),
-      IngressEngine: view.observed.nodes.get(nodeId(found.id))?.ingressEngine ?? '',
+      PortConflicts: portConflicts(stored, view),
+      PublishAddr: view.observed.nodes.get(nodeId(stored.id))?.publishAddr,
+      UdpBlocked: isUdpBlocked(stored, view),
+      IngressEngine: view.observed.nodes.get(nodeId(stored.id))?.ingressEngine ?? '',
     },
     ...manager,
   }
 }
 
 /** Published ports that the node could not bind, with the reason. */
-const portConflicts = (found: Found<Node>, view: ClusterView): Readonly<Record<string, string>> =>
-  view.observed.nodes.get(nodeId(found.id))?.portConflicts ?? {}
+const portConflicts = (stored: Stored<Node>, view: ClusterView): Readonly<Record<string, string>> =>
+  view.observed.nodes.get(nodeId(stored.id))?.portConflicts ?? {}
 
-/** The node that answers reaches it by TCP only. */
-const isUdpBlocked = (found: Found<Node>, view: ClusterView): boolean =>
-  view.observed.members.get(nodeId(found.id))?.isUdpBlocked === true
+/** Whether this node can reach the other one over TCP only. */
+const isUdpBlocked = (stored: Stored<Node>, view: ClusterView): boolean =>
+  view.observed.members.get(nodeId(stored.id))?.isUdpBlocked === true
 
-/** A data path that fails for some nodes, or not yet for long, is shown live and never stored. */
-function nodeStatus(found: Found<Node>, view: ClusterView): Node['Status'] {
-  const { Status } = found.body
-  const Message = Status.Message ?? dataPathWarning(view.observed, nodeId(found.id))
-  return { ...Status, State: nodeState(found, view), ...(Message !== null && { Message }) }
+/** A partial or recent failure of the data path is not in the catalog, so it is added here. */
+function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Status'] {
+  const { Status } = stored.body
+  const Message = Status.Message ?? dataPathWarning(view.observed, nodeId(stored.id))
+  return { ...Status, State: nodeState(stored, view), ...(Message !== null && { Message }) }
 }
 
-/** What the members found out since the leader last wrote it down counts. */
-export function nodeState(found: Found<Node>, view: ClusterView): Node['Status']['State'] {
-  const state = view.observed.members.get(nodeId(found.id))?.state
+/** Returns a node's state. SWIM's view overrides the catalog, which the leader updates later. */
+export function nodeState(stored: Stored<Node>, view: ClusterView): Node['Status']['State'] {
+  const state = view.observed.members.get(nodeId(stored.id))?.state
   if (state === 'dead' || state === 'left') return 'down'
-  if (state === 'alive' && found.body.Status.State === 'unknown') return 'ready'
-  return found.body.Status.State
+  if (state === 'alive' && stored.body.Status.State === 'unknown') return 'ready'
+  return stored.body.Status.State
 }
 
-function managerStatus(found: Found<Node>, view: ClusterView, leader: NodeId | null): object {
-  const address = apiAddress(found.body)
-  const isLeader = found.id === leader
-  const reachability = isUp(found, view) ? 'reachable' : 'unreachable'
+function managerStatus(stored: Stored<Node>, view: ClusterView, leader: NodeId | null): object {
+  const address = apiAddress(stored.body)
+  const isLeader = stored.id === leader
+  const reachability = isDaemonUp(stored, view) ? 'reachable' : 'unreachable'
   return { ...(isLeader ? { Leader: true } : {}), Reachability: reachability, Addr: address }
 }
 
-/** `host:port` where a manager answers the API. */
+/** Returns the `host:port` of a manager's API. */
 export const apiAddress = ({ ManagerStatus, Mesh }: Node): string =>
   ManagerStatus?.Addr ?? Mesh.ControlAddress
 
-/** Whether its daemon answers. A manager that is Down for its engine or data path still votes. */
-export const isUp = (found: Found<Node>, view: ClusterView): boolean =>
-  isPresent(presenceOf(view.observed, nodeId(found.id))) || nodeState(found, view) !== 'down'
+/**
+ * Whether a node's daemon responds. A manager that is Down for its engine or data path still votes.
+ */
+export const isDaemonUp = (stored: Stored<Node>, view: ClusterView): boolean =>
+  isPresent(presenceOf(view.observed, nodeId(stored.id))) || nodeState(stored, view) !== 'down'
 
-export function renderTask(found: Found<Task>, view: ClusterView): object {
-  const { Status, ...body } = withoutTaskAuth(found.body)
+/** Renders a task, without its registry credentials. */
+export function renderTask(stored: Stored<Task>, view: ClusterView): object {
+  const { Status, ...body } = withoutTaskAuth(stored.body)
   return {
-    ...envelope(found),
+    ...renderMeta(stored),
     ...body,
-    Status: { ...Status, ...restartReason(found.body), ...liveWords(found, view) },
+    Status: { ...Status, ...restartReason(stored.body), ...liveStatus(stored, view) },
   }
 }
 
@@ -97,8 +103,10 @@ function restartReason({ PreviousErr, DesiredState, Status }: Task): Partial<Tas
   return isWaiting && PreviousErr !== undefined ? { Err: `restarting: ${PreviousErr}` } : {}
 }
 
-/** How a state comes on, such as a transfer, is said between nodes and never written down. */
-function liveWords({ id, body }: Found<Task>, { observed }: ClusterView): Partial<TaskStatus> {
+/**
+ * Progress within a state, such as an image pull, is only gossiped and never stored in the catalog.
+ */
+function liveStatus({ id, body }: Stored<Task>, { observed }: ClusterView): Partial<TaskStatus> {
   const record = observed.tasks.get(nodeId(body.NodeID ?? ''))?.get(id)
   if (record === undefined) return {}
   const { state, generation, message, err } = record
@@ -106,28 +114,36 @@ function liveWords({ id, body }: Found<Task>, { observed }: ClusterView): Partia
   return { Message: message, ...(err !== '' && { Err: err }) }
 }
 
-export function renderService(found: Found<Service>, withStatus: ServiceStatus | null): object {
-  const status = withStatus === null ? {} : { ServiceStatus: withStatus }
-  return { ...envelope(found), ...withoutServiceAuth(found.body), ...status }
+/** Renders a service, without its registry credentials. */
+export function renderService(
+  stored: Stored<Service>,
+  serviceStatus: ServiceStatus | null,
+): object {
+  const status = serviceStatus === null ? {} : { ServiceStatus: serviceStatus }
+  return { ...renderMeta(stored), ...withoutServiceAuth(stored.body), ...status }
 }
 
+/** The task counts that `docker service ls` shows as REPLICAS. */
 export interface ServiceStatus {
   readonly RunningTasks: number
   readonly DesiredTasks: number
 }
 
-/** Of all services in one pass over the tasks. */
-export function serviceStatuses(view: ClusterView): (service: Found<Service>) => ServiceStatus {
+/**
+ * Counts the tasks of all services in one pass, and returns a function that looks up one service.
+ */
+export function countServiceTasks(view: ClusterView): (service: Stored<Service>) => ServiceStatus {
   const running = new Map<string, number>()
-  const wanted = new Map<string, number>()
-  for (const { body } of all<Task>(view.catalog, 'task')) {
+  const desired = new Map<string, number>()
+  for (const { body } of listObjects<Task>(view.catalog, 'task')) {
     if (body.DesiredState !== 'running' && body.DesiredState !== 'ready') continue
-    add(wanted, body.ServiceID)
-    if (body.Status.State === 'running' && isNodeUp(body.NodeID, view)) add(running, body.ServiceID)
+    increment(desired, body.ServiceID)
+    if (body.Status.State === 'running' && isNodeUp(body.NodeID, view))
+      increment(running, body.ServiceID)
   }
   return ({ id, body }) => {
     const replicas = body.Spec.Mode?.Global === undefined ? replicasOf(body) : null
-    return { RunningTasks: running.get(id) ?? 0, DesiredTasks: replicas ?? wanted.get(id) ?? 0 }
+    return { RunningTasks: running.get(id) ?? 0, DesiredTasks: replicas ?? desired.get(id) ?? 0 }
   }
 }
 
@@ -139,6 +155,6 @@ function isNodeUp(id: string | undefined, view: ClusterView): boolean {
   return presence !== 'dead' && presence !== 'left' && nodeById(view.catalog, id)?.state !== 'down'
 }
 
-function add(counts: Map<string, number>, key: string): void {
+function increment(counts: Map<string, number>, key: string): void {
   counts.set(key, (counts.get(key) ?? 0) + 1)
 }

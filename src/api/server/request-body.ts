@@ -1,38 +1,44 @@
+// Reads request bodies within limits on size, nesting depth and number of entries.
 import type { IncomingMessage } from 'node:http'
 import { maxPortsPerService } from '../../model/port-list.ts'
-import { badRequest, complain, type ApiError } from './api-error.ts'
-import { bulkOf } from './json-limits.ts'
+import { badRequest, ApiError } from './api-error.ts'
 
-const bodyLimitBytes = 10 * 1024 * 1024
-/** A body that is too big is read on to here and thrown away, so that its sender gets to read why. */
-const discardLimitBytes = 64 * 1024 * 1024
+const maxBodyBytes = 10 * 1024 * 1024
+/**
+ * An oversized body is read and discarded up to this size, so that the client gets to read the 413.
+ */
+const maxDiscardedBytes = 64 * 1024 * 1024
 const tooManyPortsHint = `a service can publish at most ${maxPortsPerService} ports: use a smaller range`
-const depthLimit = 64
-/** More than any spec needs that the table takes; a million keep a leader from its followers. */
-const entriesLimit = 30_000
+const maxJsonDepth = 64
+/** Above any spec that fits the catalog. A million entries would delay the leader's heartbeats. */
+const maxJsonEntries = 30_000
 
-/** The whole body as JSON. Whatever is wrong with it becomes an `ApiError`. */
+/**
+ * Reads and parses a JSON request body.
+ *
+ * @throws ApiError 413 if it is too large, or 400 if it is missing, malformed or too complex.
+ */
 export async function readJson(req: IncomingMessage): Promise<unknown> {
   const body = await readBody(req)
-  refuseBulk(body)
+  checkJsonLimits(body)
   const text = body.toString('utf8')
-  if (text.trim() === '') throw badRequest('the request has no body', 'this call expects JSON')
+  if (text.trim() === '') throw badRequest('the request has no body', 'this endpoint expects JSON')
   const value = parseJson(text)
-  if (hasProto(value)) throw badRequest('a key cannot be called __proto__')
+  if (hasProtoKey(value)) throw badRequest('__proto__ is not allowed as a JSON key')
   return value
 }
 
-/** Before the parser: it alone would take seconds, and the stack of whoever walks its result. */
-function refuseBulk(body: Buffer): void {
-  const { entries, depth, fullest } = bulkOf(body, depthLimit)
-  if (depth > depthLimit) {
-    throw badRequest(`the JSON of the request is nested over ${depthLimit} levels deep`)
+/** Runs before parsing, which could take seconds. Deep nesting would overflow the stack later. */
+function checkJsonLimits(body: Buffer): void {
+  const { entries, depth, largest } = measureJson(body, maxJsonDepth)
+  if (depth > maxJsonDepth) {
+    throw badRequest(`the request body is nested more than ${maxJsonDepth} levels deep`)
   }
-  if (entries <= entriesLimit) return
+  if (entries <= maxJsonEntries) return
   throw badRequest(
-    `the JSON of the request has ${entries} entries, the limit is ${entriesLimit}`,
-    `${fullest.key || 'one list or object'} alone has ${fullest.entries}`,
-    fullest.key === 'Ports' ? tooManyPortsHint : 'keep data in the image or a volume',
+    `the request body has ${entries} entries, the limit is ${maxJsonEntries}`,
+    `${largest.key || 'one list or object'} alone has ${largest.entries}`,
+    largest.key === 'Ports' ? tooManyPortsHint : 'put large data in the image or in a volume',
   )
 }
 
@@ -44,30 +50,88 @@ function parseJson(text: string): unknown {
   }
 }
 
-export async function readBody(req: IncomingMessage, limitBytes = bodyLimitBytes): Promise<Buffer> {
-  if (Number(req.headers['content-length'] ?? 0) > discardLimitBytes) throw tooLarge(limitBytes)
+/**
+ * Reads a request body into memory.
+ *
+ * @throws ApiError 413 if it is larger than `maxBytes`.
+ */
+export async function readBody(req: IncomingMessage, maxBytes = maxBodyBytes): Promise<Buffer> {
+  if (Number(req.headers['content-length'] ?? 0) > maxDiscardedBytes) throw tooLarge(maxBytes)
   const chunks: Buffer[] = []
   let length = 0
   for await (const chunk of req.iterator({ destroyOnReturn: false })) {
     const bytes = chunk as Buffer
     length += bytes.length
-    if (length <= limitBytes) chunks.push(bytes)
-    if (length > discardLimitBytes) break
+    if (length <= maxBytes) chunks.push(bytes)
+    if (length > maxDiscardedBytes) break
   }
-  if (length > limitBytes) throw tooLarge(limitBytes)
+  if (length > maxBytes) throw tooLarge(maxBytes)
   return Buffer.concat(chunks)
 }
 
-const tooLarge = (limitBytes: number): ApiError =>
-  complain({
+const tooLarge = (maxBytes: number): ApiError =>
+  new ApiError({
     status: 413,
     code: 'api/too-large',
-    what: `the request body is larger than ${limitBytes / 1024 / 1024} MB`,
+    what: `the request body is larger than ${maxBytes / 1024 / 1024} MB`,
     hint: 'send large data to a volume or a registry, not through the API',
   })
 
-/** Libraries drop this key without a word, and what is ignored must be refused. */
-function hasProto(value: unknown): boolean {
+/** Libraries silently drop this key, and meshd rejects input that it would ignore. */
+function hasProtoKey(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return false
-  return Object.hasOwn(value, '__proto__') || Object.values(value).some(hasProto)
+  return Object.hasOwn(value, '__proto__') || Object.values(value).some(hasProtoKey)
+}
+
+/** The cost of parsing a JSON text. Measuring it takes a few milliseconds per megabyte. */
+export interface JsonComplexity {
+  /** The total of array items and object fields. An empty array or object counts as one. */
+  readonly entries: number
+  readonly depth: number
+  /** The array or object with the most entries. `key` is its field name, or '' if it has none. */
+  readonly largest: { readonly key: string; readonly entries: number }
+}
+
+const [openBracket, closeBracket, openBrace, closeBrace] = [0x5b, 0x5d, 0x7b, 0x7d]
+const comma = 0x2c
+const quote = 0x22
+const backslash = 0x5c
+
+/**
+ * Measures a JSON text without parsing it. The text may be malformed, since a parser also does work
+ * before it finds an error. The scan stops once the nesting exceeds `maxDepth`.
+ */
+export function measureJson(json: Buffer, maxDepth: number): JsonComplexity {
+  const open: { readonly at: number; entries: number }[] = []
+  let largest = { at: 0, entries: 0 }
+  let entries = 0
+  let depth = 0
+  for (let at = 0; at < json.length && depth <= maxDepth; at++) {
+    const byte = json[at]
+    if (byte === quote) at = endOfString(json, at)
+    else if (byte === openBracket || byte === openBrace) {
+      depth = Math.max(depth, open.push({ at, entries: 1 }))
+      entries++
+    } else if (byte === closeBracket || byte === closeBrace) open.pop()
+    else if (byte === comma) {
+      const enclosing = open.at(-1)
+      entries++
+      if (enclosing !== undefined && ++enclosing.entries > largest.entries) largest = enclosing
+    }
+  }
+  const key = keyBefore(json, largest.at)
+  return { entries, depth, largest: { key, entries: largest.entries } }
+}
+
+function endOfString(json: Buffer, start: number): number {
+  let at = start + 1
+  while (at < json.length && json[at] !== quote) at += json[at] === backslash ? 2 : 1
+  return at
+}
+
+const maxKeyBytes = 100
+
+function keyBefore(json: Buffer, at: number): string {
+  const before = json.toString('utf8', Math.max(0, at - maxKeyBytes), at)
+  return /"([^"\\]*)"\s*:\s*$/.exec(before)?.[1] ?? ''
 }

@@ -1,34 +1,38 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { badRequest, messageOf, type Complaint } from './api-error.ts'
+import { badRequest, formatErrorMessage, type ErrorBody } from './api-error.ts'
 import type { Caller } from './deps.ts'
 
-/** One request on its way to an answer. */
+/** One API request and its response, as passed to a handler. */
 export interface RequestContext {
   readonly caller: Caller
   readonly req: IncomingMessage
   readonly res: ServerResponse
   readonly method: string
-  /** Without the version prefix, decoded parts are the router's. */
+  /** Without the version prefix, and still percent-encoded. */
   readonly path: string
   readonly query: URLSearchParams
 }
 
-export const newestMinor = 50
-const oldestMinor = 24
+/** The minor number of the newest Docker API version that meshd implements. */
+export const maxApiMinor = 50
+const minApiMinor = 24
 
-export const apiVersion = `1.${newestMinor}`
-export const minApiVersion = `1.${oldestMinor}`
+/** The newest supported API version, as sent in `Api-Version`. */
+export const apiVersion = `1.${maxApiMinor}`
+/** The oldest supported API version. */
+export const minApiVersion = `1.${minApiMinor}`
 
 /** Splits a request target: `/v1.NN/services?x=y` has the path `/services`. */
 export function parseTarget(url: string): { path: string; query: URLSearchParams } {
   const target = withoutVersion(url)
-  const mark = target.indexOf('?')
-  const query = new URLSearchParams(mark < 0 ? '' : target.slice(mark + 1))
-  return { path: mark < 0 ? target : target.slice(0, mark), query }
+  const queryStart = target.indexOf('?')
+  const query = new URLSearchParams(queryStart < 0 ? '' : target.slice(queryStart + 1))
+  return { path: queryStart < 0 ? target : target.slice(0, queryStart), query }
 }
 
 const versionPrefix = /^\/v(\d+)\.(\d+)(?=\/)/
 
+/** Removes a leading `/v1.NN` from a request target. */
 export const withoutVersion = (url: string): string => url.replace(versionPrefix, '')
 
 /** The minor number of an API version such as `1.41`; null for anything else. */
@@ -45,49 +49,60 @@ export const requestedMinor = (url: string): number | null =>
 export function checkVersion(url: string): void {
   const [major, minor] = versionPrefix.exec(url)?.slice(1).map(Number) ?? []
   if (major === undefined || minor === undefined) return
-  if (major > 1 || minor > newestMinor) {
+  if (major > 1 || minor > maxApiMinor) {
     throw badRequest(
       `client version ${major}.${minor} is too new. Maximum supported API version is ${apiVersion}`,
     )
   }
-  if (major < 1 || minor < oldestMinor) {
+  if (major < 1 || minor < minApiMinor) {
     throw badRequest(
       `client version ${major}.${minor} is too old. Minimum supported API version is ${minApiVersion}`,
     )
   }
 }
 
+/** Sends a complete JSON response. */
 export function sendJson(
-  exchange: Pick<RequestContext, 'res'>,
+  request: Pick<RequestContext, 'res'>,
   status: number,
   value: unknown,
 ): void {
   const body = Buffer.from(`${JSON.stringify(value)}\n`)
-  exchange.res.writeHead(status, {
+  request.res.writeHead(status, {
     'content-type': 'application/json',
     'content-length': body.length,
   })
-  exchange.res.end(body)
+  request.res.end(body)
 }
 
-/** Docker's clients read `message`; meshctl also reads the parts. */
-export function sendComplaint(exchange: Pick<RequestContext, 'res'>, complaint: Complaint): void {
-  const { status, ...parts } = complaint
-  sendJson(exchange, status, { message: messageOf(complaint), ...parts })
+/**
+ * Sends an error response. Docker's clients read `message`, and meshctl reads the separate parts.
+ */
+export function sendError(request: Pick<RequestContext, 'res'>, error: ErrorBody): void {
+  const { status, ...parts } = error
+  sendJson(request, status, { message: formatErrorMessage(error), ...parts })
 }
 
-/** Go's idea of a true flag in a query. */
-export function isSet(query: URLSearchParams, name: string): boolean {
+/**
+ * Reads a boolean query parameter as Docker does: any value is true except for a few spellings of
+ * no.
+ */
+export function queryFlag(query: URLSearchParams, name: string): boolean {
   const value = (query.get(name) ?? '').trim().toLowerCase()
   return !['', '0', 'no', 'false', 'none'].includes(value)
 }
 
+/**
+ * Reads the `version` parameter of an update, which is the object version that the client read.
+ *
+ * @throws ApiError 400 if it is missing or not a number.
+ */
 export function requiredVersion(query: URLSearchParams): number {
   const text = query.get('version') ?? ''
   if (/^\d{1,15}$/.test(text)) return Number(text)
   throw badRequest(
     `invalid swarm object version '${text}'`,
-    'an update names the version that it was made from',
-    'add ?version=N with the Version.Index of the object as you read it',
+    'an update must name the version that it is based on',
+    "add ?version=N, where N is the object's Version.Index",
   )
 }

@@ -1,30 +1,37 @@
+// Helpers for responses that are written incrementally: logs, events and long lists.
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import { setImmediate } from 'node:timers/promises'
 import { unavailable } from './api-error.ts'
+import { sendJson, type RequestContext } from './request-context.ts'
 
-/** How many answers may go on without an end at the same time. */
-export class StreamSlots {
-  readonly #limit: number
-  #taken = 0
+/** Limits the number of concurrent streaming responses. */
+export class StreamLimiter {
+  readonly #maxStreams: number
+  #activeStreams = 0
 
-  constructor(limit: number) {
-    this.#limit = limit
+  constructor(maxStreams: number) {
+    this.#maxStreams = maxStreams
   }
 
-  /** One of them for this answer, until it is over. */
-  take(res: ServerResponse): void {
-    if (this.#taken >= this.#limit) {
+  /**
+   * Counts `res` as a stream until it closes.
+   *
+   * @throws ApiError 503 if the limit is reached.
+   */
+  acquire(res: ServerResponse): void {
+    if (this.#activeStreams >= this.#maxStreams) {
       throw unavailable(
-        'this node has no room for another stream',
-        `${this.#limit} readers of logs and events are its limit`,
-        'end one of them, or ask another node',
+        'too many open streams on this node',
+        `it serves at most ${this.#maxStreams} log and event streams at a time`,
+        'close one of them, or use another node',
       )
     }
-    this.#taken++
-    res.once('close', () => this.#taken--)
+    this.#activeStreams++
+    res.once('close', () => this.#activeStreams--)
   }
 }
 
-/** Ends when the client goes away, or when the answer is complete. */
+/** Returns a signal that aborts when the client disconnects or the response is complete. */
 export function closingSignal(req: IncomingMessage, res: ServerResponse): AbortSignal {
   const controller = new AbortController()
   if (req.destroyed && !req.complete) controller.abort()
@@ -32,18 +39,44 @@ export function closingSignal(req: IncomingMessage, res: ServerResponse): AbortS
   return controller.signal
 }
 
-/** Waits for a reader that is slow; false when it went away. */
-export async function write(res: ServerResponse, data: string | Buffer): Promise<boolean> {
+/** Writes with backpressure. Resolves with false if the client has disconnected. */
+export async function writeChunk(res: ServerResponse, data: string | Uint8Array): Promise<boolean> {
   if (res.destroyed) return false
   if (res.write(data)) return true
   await new Promise<void>((resolve) => {
-    const settle = (): void => {
-      res.off('drain', settle)
-      res.off('close', settle)
+    const finish = (): void => {
+      res.off('drain', finish)
+      res.off('close', finish)
       resolve()
     }
-    res.once('drain', settle)
-    res.once('close', settle)
+    res.once('drain', finish)
+    res.once('close', finish)
   })
   return !res.destroyed
+}
+
+const maxUnchunkedItems = 100
+const chunkLength = 256 * 1024
+
+/**
+ * Sends a JSON array. A long one is rendered in chunks, yielding to the event loop after each, so
+ * that Raft heartbeats are not delayed.
+ */
+export async function sendList<T>(
+  request: Pick<RequestContext, 'res'>,
+  items: readonly T[],
+  render: (item: T) => unknown,
+): Promise<void> {
+  if (items.length <= maxUnchunkedItems) return sendJson(request, 200, items.map(render))
+  const { res } = request
+  res.writeHead(200, { 'content-type': 'application/json' })
+  let chunk = '['
+  for (const [index, item] of items.entries()) {
+    chunk += (index === 0 ? '' : ',') + JSON.stringify(render(item))
+    if (chunk.length < chunkLength) continue
+    if (!(await writeChunk(res, chunk))) return
+    chunk = ''
+    await setImmediate()
+  }
+  res.end(`${chunk}]\n`)
 }

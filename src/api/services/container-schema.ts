@@ -1,21 +1,22 @@
 import { isIP } from 'node:net'
 import { posix } from 'node:path'
-import * as z from 'zod'
-import type { ContainerSpec } from '../../model/container-spec.ts'
 import { validateImageReference } from '../../formats/image-reference.ts'
+import type { ContainerSpec } from '../../model/container-spec.ts'
 import { validateTemplate } from '../../model/container-template.ts'
-import { later, only } from '../server/decode.ts'
-
-/** Docker's ContainerSpec: what meshd acts on is typed, what it does not is `later` or `only`. */
+import { supportedOnly, unsupported } from '../server/decode.ts'
+import * as z from 'zod'
 
 const text = z.string().max(64 * 1024)
 const texts = z.array(text).max(10_000)
-const word = z.string().max(4096)
+const shortText = z.string().max(4096)
 const textMap = z.record(z.string().min(1, 'needs a name'), text)
 const durationNs = z.int().min(0).max(Number.MAX_SAFE_INTEGER)
 const count = durationNs
 
-/** Where Swarm expands templates: a wrong one is refused now, not by every task. */
+/**
+ * A field in which Swarm expands templates. A bad one is rejected here, before any task fails on
+ * it.
+ */
 const template = text.superRefine((value, context) => {
   const problem = validateTemplate(value)
   if (problem !== null) context.addIssue({ code: 'custom', message: problem })
@@ -33,7 +34,8 @@ const bindOptions = z.strictObject({
   ReadOnlyForceRecursive: z.boolean().exactOptional(),
 })
 
-export const driver = z.strictObject({
+/** A driver's name and options, as in `LogDriver`. */
+export const driverSchema = z.strictObject({
   Name: z.string().max(256).exactOptional(),
   Options: textMap.exactOptional(),
 })
@@ -47,18 +49,18 @@ const volumeOptions = z.strictObject({
       Options: z.record(z.string().min(1, 'needs a name'), template).exactOptional(),
     })
     .exactOptional(),
-  Subpath: word.exactOptional(),
+  Subpath: shortText.exactOptional(),
 })
 
 const tmpfsOptions = z.strictObject({
   SizeBytes: count.exactOptional(),
   Mode: z.int().min(0).max(0o7777).exactOptional(),
-  Options: z.array(z.array(word).min(1).max(2)).max(100).exactOptional(),
+  Options: z.array(z.array(shortText).min(1).max(2)).max(100).exactOptional(),
 })
 
 const mount = z
   .strictObject({
-    Type: only('bind', 'volume', 'tmpfs').exactOptional(),
+    Type: supportedOnly('bind', 'volume', 'tmpfs').exactOptional(),
     Source: template.exactOptional(),
     Target: template.refine(isPath, 'must be an absolute path'),
     ReadOnly: z.boolean().exactOptional(),
@@ -66,11 +68,11 @@ const mount = z
     BindOptions: bindOptions.exactOptional(),
     VolumeOptions: volumeOptions.exactOptional(),
     TmpfsOptions: tmpfsOptions.exactOptional(),
-    ImageOptions: later.exactOptional(),
-    ClusterOptions: later.exactOptional(),
+    ImageOptions: unsupported.exactOptional(),
+    ClusterOptions: unsupported.exactOptional(),
   })
-  .superRefine((given, context) => {
-    const problem = mountProblem(given)
+  .superRefine((value, context) => {
+    const problem = mountProblem(value)
     if (problem !== null) context.addIssue({ code: 'custom', message: problem })
   })
 
@@ -78,9 +80,9 @@ const mount = z
 const mounts = z
   .array(mount)
   .max(1000)
-  .superRefine((given, context) => {
+  .superRefine((value, context) => {
     const seen = new Set<string>()
-    for (const { Target } of given) {
+    for (const { Target } of value) {
       const path = posix.join(Target, '.')
       if (path === '/') context.addIssue({ code: 'custom', message: 'cannot mount over /' })
       if (seen.has(path))
@@ -91,7 +93,7 @@ const mounts = z
 
 const image = z
   .string()
-  .min(1, { error: 'an image is needed', abort: true })
+  .min(1, { error: 'an image is required', abort: true })
   .max(4096, { abort: true })
   .superRefine((reference, context) => {
     const problem = validateImageReference(reference)
@@ -100,7 +102,7 @@ const image = z
     context.addIssue({ code: 'custom', message })
   })
 
-interface GivenMount {
+interface MountFields {
   readonly Type?: string
   readonly Source?: string
   readonly BindOptions?: object
@@ -108,17 +110,18 @@ interface GivenMount {
   readonly TmpfsOptions?: object
 }
 
-function mountProblem(given: GivenMount): string | null {
-  const { Type = '', Source = '' } = given
+function mountProblem(value: MountFields): string | null {
+  const { Type = '', Source = '' } = value
   if (Type === '') return 'needs a Type: bind, volume or tmpfs'
   if (Type === 'bind' && !isPath(Source)) return 'a bind mount needs an absolute path as its Source'
-  if (Type === 'tmpfs' && Source !== '') return 'a tmpfs mount has no Source'
-  if (Type === 'volume' && Source.startsWith('/')) return 'the Source of a volume is its name'
+  if (Type === 'tmpfs' && Source !== '') return 'a tmpfs mount takes no Source'
+  if (Type === 'volume' && Source.startsWith('/'))
+    return 'the Source of a volume must be a name, not a path'
   const options = { bind: 'BindOptions', volume: 'VolumeOptions', tmpfs: 'TmpfsOptions' } as const
-  const foreign = Object.entries(options).find(
-    ([type, name]) => type !== Type && given[name] !== undefined,
+  const mismatched = Object.entries(options).find(
+    ([type, name]) => type !== Type && value[name] !== undefined,
   )
-  return foreign === undefined ? null : `${foreign[1]} do not go with Type ${Type}`
+  return mismatched === undefined ? null : `${mismatched[1]} cannot be used with Type ${Type}`
 }
 
 const interval = durationNs.refine(
@@ -142,15 +145,15 @@ const healthcheck = z.strictObject({
 
 const dnsConfig = z.strictObject({
   Nameservers: z
-    .array(word.refine((value) => isIP(value) !== 0, 'must be an IP address'))
+    .array(shortText.refine((value) => isIP(value) !== 0, 'must be an IP address'))
     .max(100)
     .exactOptional(),
-  Search: z.array(word).max(100).exactOptional(),
-  Options: z.array(word).max(100).exactOptional(),
+  Search: z.array(shortText).max(100).exactOptional(),
+  Options: z.array(shortText).max(100).exactOptional(),
 })
 
 const privileges = z.strictObject({
-  CredentialSpec: later.exactOptional(),
+  CredentialSpec: unsupported.exactOptional(),
   NoNewPrivileges: z.boolean().exactOptional(),
   Seccomp: z
     .strictObject({
@@ -167,16 +170,16 @@ const privileges = z.strictObject({
   SELinuxContext: z
     .strictObject({
       Disable: z.boolean().exactOptional(),
-      User: word.exactOptional(),
-      Role: word.exactOptional(),
-      Type: word.exactOptional(),
-      Level: word.exactOptional(),
+      User: shortText.exactOptional(),
+      Role: shortText.exactOptional(),
+      Type: shortText.exactOptional(),
+      Level: shortText.exactOptional(),
     })
     .exactOptional(),
 })
 
 const ulimit = z.strictObject({
-  Name: z.string().min(1, 'an ulimit needs a name').max(64),
+  Name: z.string().min(1, 'a ulimit needs a name').max(64),
   Soft: z.int().min(-1).exactOptional(),
   Hard: z.int().min(-1).exactOptional(),
 })
@@ -187,10 +190,11 @@ const isHostLine = (line: string): boolean => {
 }
 
 const capabilities = z
-  .array(z.string().regex(/^[A-Za-z_]{1,64}$/, 'is not the name of a capability'))
+  .array(z.string().regex(/^[A-Za-z_]{1,64}$/, 'is not a valid capability name'))
   .max(100)
 
-export const containerSpec: z.ZodType<ContainerSpec> = z.strictObject({
+/** Validates Docker's `ContainerSpec`. Fields that meshd cannot act on are rejected by name. */
+export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
   Image: image,
   Command: texts.exactOptional(),
   Args: texts.exactOptional(),
@@ -201,16 +205,13 @@ export const containerSpec: z.ZodType<ContainerSpec> = z.strictObject({
   Labels: textMap.exactOptional(),
   StopSignal: z
     .string()
-    .regex(
-      /^(?:\d{1,2}|(?:SIG)?[A-Za-z0-9]{1,10}(?:[+-]\d{1,2})?)?$/,
-      'is not the name of a signal',
-    )
+    .regex(/^(?:\d{1,2}|(?:SIG)?[A-Za-z0-9]{1,10}(?:[+-]\d{1,2})?)?$/, 'is not a valid signal name')
     .exactOptional(),
   StopGracePeriod: durationNs.exactOptional(),
   Hostname: template.exactOptional(),
-  Dir: word.exactOptional(),
-  User: word.exactOptional(),
-  Groups: z.array(word).max(1000).exactOptional(),
+  Dir: shortText.exactOptional(),
+  User: shortText.exactOptional(),
+  Groups: z.array(shortText).max(1000).exactOptional(),
   Privileges: privileges.exactOptional(),
   TTY: z.boolean().exactOptional(),
   OpenStdin: z.boolean().exactOptional(),
@@ -218,19 +219,19 @@ export const containerSpec: z.ZodType<ContainerSpec> = z.strictObject({
   Mounts: mounts.exactOptional(),
   Healthcheck: healthcheck.exactOptional(),
   Hosts: z
-    .array(word.refine(isHostLine, 'must be an IP address and names, as in /etc/hosts'))
+    .array(shortText.refine(isHostLine, 'must be an IP address and names, as in /etc/hosts'))
     .max(1000)
     .exactOptional(),
   DNSConfig: dnsConfig.exactOptional(),
-  Secrets: later.exactOptional(),
-  Configs: later.exactOptional(),
-  Isolation: only('default').exactOptional(),
+  Secrets: unsupported.exactOptional(),
+  Configs: unsupported.exactOptional(),
+  Isolation: supportedOnly('default').exactOptional(),
   Init: z.boolean().exactOptional(),
   Sysctls: textMap.exactOptional(),
   CapabilityAdd: capabilities.exactOptional(),
   CapabilityDrop: capabilities.exactOptional(),
   Ulimits: z.array(ulimit).max(100).exactOptional(),
   OomScoreAdj: z.int().min(-1000).max(1000).exactOptional(),
-  // What a client read carries none; credentials come as X-Registry-Auth.
-  PullOptions: later.exactOptional(),
+  // Specs are served without credentials, and clients send them in X-Registry-Auth.
+  PullOptions: unsupported.exactOptional(),
 })

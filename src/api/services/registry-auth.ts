@@ -1,23 +1,28 @@
+// Registry credentials are stored inside a service's spec and removed from every response.
 import type { IncomingMessage } from 'node:http'
 import type { Service, ServiceSpec, Task, TaskSpec } from '../../model/docker.ts'
 import { badRequest } from '../server/api-error.ts'
 
-const maxLength = 64 * 1024
+const maxHeaderLength = 64 * 1024
 
-/** The credentials that a client sends along, as they came; null when it sent none. */
+/**
+ * Returns the `X-Registry-Auth` header unchanged, or null if it carries no credentials.
+ *
+ * @throws ApiError 400 if it is malformed.
+ */
 export function registryAuthOf(req: IncomingMessage): string | null {
   const header = req.headers['x-registry-auth']
   if (typeof header !== 'string' || header === '') return null
-  const auth = decoded(header)
+  const auth = decodeAuthHeader(header)
   if (auth === null) {
-    throw badRequest('invalid X-Registry-Auth header', 'it must be base64url of a JSON object')
+    throw badRequest('invalid X-Registry-Auth header', 'expected a base64url-encoded JSON object')
   }
-  // Docker's client sends an empty object for a registry that it has no account with.
+  // Docker's CLI sends an empty object for a registry that it is not logged in to.
   return Object.values(auth).some((value) => value !== '') ? header : null
 }
 
-function decoded(header: string): object | null {
-  if (header.length > maxLength || !/^[\w+/-]*={0,2}$/.test(header)) return null
+function decodeAuthHeader(header: string): object | null {
+  if (header.length > maxHeaderLength || !/^[\w+/-]*={0,2}$/.test(header)) return null
   try {
     const value: unknown = JSON.parse(Buffer.from(header, 'base64url').toString('utf8'))
     return typeof value === 'object' && value !== null && !Array.isArray(value) ? value : null
@@ -26,7 +31,9 @@ function decoded(header: string): object | null {
   }
 }
 
-/** Kept with the spec, as Docker does, so that credentials go wherever its tasks go. */
+/**
+ * Stores the credentials in the spec, as Docker does, so that they reach the nodes of its tasks.
+ */
 export function withRegistryAuth<Spec extends Pick<ServiceSpec, 'TaskTemplate'>>(
   spec: Spec,
   auth: string | null,
@@ -38,8 +45,10 @@ export function withRegistryAuth<Spec extends Pick<ServiceSpec, 'TaskTemplate'>>
 }
 
 /**
- * What an update pulls with: what it brought, else what `registryAuthFrom` names: the spec as it
- * is, or the one before it.
+ * Returns the credentials for an update: those of the request, or else the stored ones.
+ *
+ * @param from - The `registryAuthFrom` parameter: `spec` (the default) or `previous-spec`.
+ * @throws ApiError 400 for any other value.
  */
 export function registryAuthOfUpdate(
   req: IncomingMessage,
@@ -62,7 +71,7 @@ export function registryAuthOfUpdate(
 const storedAuth = (spec: ServiceSpec): string | null =>
   spec.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth ?? null
 
-/** A service as clients may see it. */
+/** Removes the credentials from a service's current and previous spec. */
 export function withoutServiceAuth(service: Service): Service {
   const { Spec, PreviousSpec } = service
   return {
@@ -72,7 +81,7 @@ export function withoutServiceAuth(service: Service): Service {
   }
 }
 
-/** A task as clients may see it. */
+/** Removes the credentials from a task's spec. */
 export const withoutTaskAuth = (task: Task): Task => ({ ...task, Spec: withoutAuth(task.Spec) })
 
 const withoutSpecAuth = (spec: ServiceSpec): ServiceSpec => ({

@@ -1,81 +1,101 @@
+// Handlers for `/services`.
 import { generateId } from '../../../mesh/base/ids.ts'
 import type { Service, ServiceSpec } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { serviceView } from '../../model/service-view.ts'
+import { serviceById, serviceView } from '../../model/service-view.ts'
 import { startFirstWarning } from '../../orchestrator/start-first-warning.ts'
-import { badRequest, hasStatus } from '../server/api-error.ts'
+import { whyPending } from '../../scheduler/why-pending.ts'
 import type { ApiContext } from '../server/api-context.ts'
+import { badRequest, hasStatus } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
-import { isSet, requiredVersion, sendJson, type RequestContext } from '../server/request-context.ts'
-import { parseFilters, passes, passesLabels, type Filters } from '../server/filters.ts'
-import { sendList } from '../server/list-response.ts'
-import { all, find, type Found } from '../server/lookup.ts'
-import { registryAuthOf, registryAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
-import { renderService, serviceStatuses } from '../server/render.ts'
+import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
+import { findObject, listObjects, type Stored } from '../server/lookup.ts'
+import { countServiceTasks, renderService } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
-import { draftService, redraftService, rollBackService, type ServiceDraft } from './draft.ts'
-import { serviceSpecSchema } from './schema.ts'
-import { withDefaults } from './spec-defaults.ts'
+import {
+  queryFlag,
+  requiredVersion,
+  sendJson,
+  type RequestContext,
+} from '../server/request-context.ts'
+import { sendList } from '../server/streaming.ts'
+import { registryAuthOf, registryAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
+import {
+  draftRollback,
+  draftService,
+  draftUpdate,
+  withDefaults,
+  type ServiceDraft,
+} from './service-draft.ts'
+import { serviceSpecSchema } from './service-schema.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
 
-export async function listServices(context: ApiContext, exchange: RequestContext): Promise<void> {
-  const filters = parseFilters(exchange.query, filterKeys)
-  const view = await context.currentView()
-  const statusOf = isSet(exchange.query, 'status') ? serviceStatuses(view) : () => null
-  const services = all<Service>(view.catalog, 'service').filter((service) =>
-    isWanted(service, filters),
+/** `GET /services`. With `status`, each service includes its task counts. */
+export async function listServices(context: ApiContext, request: RequestContext): Promise<void> {
+  const filters = parseFilters(request.query, filterKeys)
+  const view = await context.linearizableView()
+  const statusOf = queryFlag(request.query, 'status') ? countServiceTasks(view) : () => null
+  const services = listObjects<Service>(view.catalog, 'service').filter((service) =>
+    matchesFilters(service, filters),
   )
-  await sendList(exchange, services, (service) => renderService(service, statusOf(service)))
+  await sendList(request, services, (service) => renderService(service, statusOf(service)))
 }
 
-function isWanted({ id, body }: Found<Service>, filters: Filters): boolean {
+function matchesFilters({ id, body }: Stored<Service>, filters: Filters): boolean {
   const mode = body.Spec.Mode?.Global === undefined ? 'replicated' : 'global'
   return (
-    passes(filters, 'id', (start) => id.startsWith(start)) &&
-    passes(filters, 'name', (start) => body.Spec.Name.startsWith(start)) &&
-    passes(filters, 'mode', (wanted) => wanted === mode) &&
-    passesLabels(filters, 'label', body.Spec.Labels ?? {})
+    matchesFilter(filters, 'id', (prefix) => id.startsWith(prefix)) &&
+    matchesFilter(filters, 'name', (prefix) => body.Spec.Name.startsWith(prefix)) &&
+    matchesFilter(filters, 'mode', (value) => value === mode) &&
+    matchesLabelFilter(filters, 'label', body.Spec.Labels ?? {})
   )
 }
 
-const namesOf = ({ body }: Found<Service>): string[] => [body.Spec.Name]
+const namesOf = ({ body }: Stored<Service>): string[] => [body.Spec.Name]
 
-export function findService(view: ClusterView, reference: string): Found<Service> {
-  return find<Service>(view.catalog, { kind: 'service', reference, names: namesOf })
+/**
+ * Resolves a service's name, id or id prefix.
+ *
+ * @throws ApiError 404 if no service matches, or 400 if several do.
+ */
+export function findService(view: ClusterView, reference: string): Stored<Service> {
+  return findObject<Service>(view.catalog, { kind: 'service', reference, names: namesOf })
 }
 
+/** `GET /services/{id}`. */
 export async function inspectService(
   context: ApiContext,
-  exchange: RequestContext,
+  request: RequestContext,
   reference: string,
 ): Promise<void> {
-  const view = await context.currentView()
+  const view = await context.linearizableView()
   const service = findService(view, reference)
-  const spec = isSet(exchange.query, 'insertDefaults')
+  const spec = queryFlag(request.query, 'insertDefaults')
     ? withDefaults(service.body.Spec)
     : service.body.Spec
-  const shown = { ...service, body: { ...service.body, Spec: spec } }
-  sendJson(exchange, 200, renderService(shown, serviceStatuses(view)(service)))
+  const withSpec = { ...service, body: { ...service.body, Spec: spec } }
+  sendJson(request, 200, renderService(withSpec, countServiceTasks(view)(service)))
 }
 
-export async function createService(context: ApiContext, exchange: RequestContext): Promise<void> {
-  context.refuseOnWorker()
-  const submitted = decode(serviceSpecSchema, await readJson(exchange.req), 'service spec')
+/** `POST /services/create`. It responds once the service is stored, before any task runs. */
+export async function createService(context: ApiContext, request: RequestContext): Promise<void> {
+  context.requireManager()
+  const submitted = decode(serviceSpecSchema, await readJson(request.req), 'service spec')
   const id = generateId(context.deps.random)
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
-  const spec = withRegistryAuth(named, registryAuthOf(exchange.req))
-  const Warnings = await againIfPortWasTaken(spec, async () => {
-    const view = await context.currentView()
+  const spec = withRegistryAuth(named, registryAuthOf(request.req))
+  const Warnings = await retryOnPortConflict(spec, async () => {
+    const view = await context.linearizableView()
     const draft = draftService(spec, { view, deps: context.deps })
     const warnings = warningsOf(id, draft, view)
     await context.write([{ kind: 'create', object: { kind: 'service', id, ...draft } }])
     return warnings
   })
-  sendJson(exchange, 201, { ID: id, Warnings })
+  sendJson(request, 201, { ID: id, Warnings })
 }
 
-/** Docker's clients print these. Null, as in Swarm, if there are none. */
+/** Returns the warnings that Docker's clients print. Null if there are none, as in Swarm. */
 function warningsOf(id: string, draft: ServiceDraft, view: ClusterView): string[] | null {
   const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
   const service = serviceView({ kind: 'service', id, ...draft, ...unstored })
@@ -83,61 +103,85 @@ function warningsOf(id: string, draft: ServiceDraft, view: ClusterView): string[
   return warning === null ? null : [warning]
 }
 
-const portAttempts = 3
+const maxPortAttempts = 3
 
-/** Two services may be given the same free port at the same moment; only the table can tell. */
-async function againIfPortWasTaken<T>(spec: ServiceSpec, write: () => Promise<T>): Promise<T> {
-  const isFreeChoice = (spec.EndpointSpec?.Ports ?? []).some((port) => !port.PublishedPort)
+/** Concurrent requests can pick the same dynamic port, and only the commit detects that. */
+async function retryOnPortConflict<T>(spec: ServiceSpec, write: () => Promise<T>): Promise<T> {
+  const hasDynamicPort = (spec.EndpointSpec?.Ports ?? []).some((port) => !port.PublishedPort)
   for (let attempt = 1; ; attempt++) {
     try {
       return await write()
     } catch (error) {
-      if (!isFreeChoice || attempt === portAttempts || !hasStatus(error, 409)) throw error
+      if (!hasDynamicPort || attempt === maxPortAttempts || !hasStatus(error, 409)) throw error
     }
   }
 }
 
+/**
+ * `POST /services/{id}/update`: stores a new spec, or the previous one with `rollback=previous`.
+ */
 export async function updateService(
   context: ApiContext,
-  exchange: RequestContext,
+  request: RequestContext,
   reference: string,
 ): Promise<void> {
-  context.refuseOnWorker()
-  const version = requiredVersion(exchange.query)
-  const isRollback = asksForRollback(exchange.query)
-  const body = await readJson(exchange.req)
+  context.requireManager()
+  const version = requiredVersion(request.query)
+  const isRollback = isRollbackRequest(request.query)
+  const body = await readJson(request.req)
   const submitted = isRollback ? null : decode(serviceSpecSchema, body, 'service spec')
-  const view = await context.currentView()
+  const view = await context.linearizableView()
   const old = findService(view, reference)
-  const around = { view, deps: context.deps }
+  const draftContext = { view, deps: context.deps }
   const draft =
     submitted === null
-      ? rollBackService(old, around)
-      : redraftService(old, withRegistryAuth(submitted, authOf(exchange, old)), around)
+      ? draftRollback(old, draftContext)
+      : draftUpdate(old, withRegistryAuth(submitted, authOf(request, old)), draftContext)
   const object = { kind: 'service', id: old.id, ...draft }
   const Warnings = warningsOf(old.id, draft, view)
   await context.write([{ kind: 'update', object, ifVersion: version }])
-  sendJson(exchange, 200, { Warnings })
+  sendJson(request, 200, { Warnings })
 }
 
-/** The spec that is sent along says nothing then: clients send the one that they have. */
-function asksForRollback(query: URLSearchParams): boolean {
-  const asked = query.get('rollback') ?? ''
-  if (asked === '' || asked === 'previous') return asked === 'previous'
-  throw badRequest(`unrecognized Rollback option ${asked}`, undefined, 'use rollback=previous')
+/** The body of a rollback request is ignored, since clients send the current spec in it. */
+function isRollbackRequest(query: URLSearchParams): boolean {
+  const value = query.get('rollback') ?? ''
+  if (value === '' || value === 'previous') return value === 'previous'
+  throw badRequest(`unrecognized Rollback option ${value}`, undefined, 'use rollback=previous')
 }
 
-const authOf = ({ req, query }: RequestContext, { body }: Found<Service>): string | null =>
+const authOf = ({ req, query }: RequestContext, { body }: Stored<Service>): string | null =>
   registryAuthOfUpdate(req, query.get('registryAuthFrom'), body)
 
+/** `DELETE /services/{id}`. The leader then stops the tasks. */
 export async function removeService(
   context: ApiContext,
-  exchange: RequestContext,
+  request: RequestContext,
   reference: string,
 ): Promise<void> {
-  const service = findService(await context.currentView(), reference)
+  const service = findService(await context.linearizableView(), reference)
   await context.write([
     { kind: 'delete', ref: { kind: 'service', id: service.id }, ifVersion: null },
   ])
-  exchange.res.writeHead(200, { 'content-length': 0 }).end()
+  request.res.writeHead(200, { 'content-length': 0 }).end()
+}
+
+/**
+ * `GET /services/{id}/explanation`, an extension: why tasks are pending, one line per scheduling
+ * filter. It is forwarded to the leader, whose view decides placement, if there is one.
+ */
+export async function explainService(
+  context: ApiContext,
+  request: RequestContext,
+  reference: string,
+): Promise<void> {
+  const view = await context.linearizableView()
+  const { id } = findService(view, reference)
+  if (context.forwardToLeader(request)) return
+  const service = serviceById(view.catalog, id)
+  const explanation = service === undefined ? null : whyPending(view, service)
+  sendJson(request, 200, {
+    Lines: explanation?.lines.map((line) => line.text) ?? [],
+    Hint: explanation?.hint ?? '',
+  })
 }

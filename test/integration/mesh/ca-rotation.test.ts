@@ -9,7 +9,7 @@ import { isIssuedWith, type NodeIdentity } from '../../../mesh/identity/node-ide
 import { beginRotation } from '../../../src/model/cluster/ca-rotation.ts'
 import type { Cluster } from '../../../src/model/docker.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
-import { nextRoot } from '../../../src/api/cluster/next-ca.ts'
+import { prepareNextRoot } from '../../../src/api/cluster/ca.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
 import { waitFor } from '../../support/eventually.ts'
 import { RealNodes, type RealNode } from '../../mesh/node/real-nodes.ts'
@@ -18,7 +18,7 @@ async function rotate({ node, view }: RealNode): Promise<void> {
   const stored = view.list('cluster')[0]
   assert.ok(stored !== undefined)
   const drawn = { id: generateId(systemRandom), nowMs: Date.now() }
-  const next = nextRoot(null, view, drawn)
+  const next = prepareNextRoot(null, view, drawn)
   assert.ok('rootPem' in next)
   const body = beginRotation(stored.body as unknown as Cluster, next, drawn.nowMs)
   const { kind, id, claims } = stored

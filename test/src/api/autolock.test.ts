@@ -27,8 +27,7 @@ const keyOf = async (server: ApiServer): Promise<unknown> =>
   (await server.call('GET', '/swarm/unlockkey')).json
 
 test('docker’s spec turns autolock on and off, and a rotation draws another key', async () => {
-  let drawn = 0
-  await using server = await startApi({ drawUnlockKey: () => `SWMKEY-1-${++drawn}` })
+  await using server = await startApi()
   assert.deepEqual(await keyOf(server), { UnlockKey: '' })
   assert.equal(await update(server, {}, '&rotateManagerUnlockKey=true'), 200)
   assert.deepEqual(await keyOf(server), { UnlockKey: '' }, 'nothing to rotate')
@@ -49,8 +48,7 @@ test('docker’s spec turns autolock on and off, and a rotation draws another ke
 })
 
 test('meshctl locks, shows, rotates and unlocks as docker does', async () => {
-  let drawn = 0
-  await using server = await startApi({ drawUnlockKey: () => `SWMKEY-1-${++drawn}` })
+  await using server = await startApi()
   const run = (...args: string[]) => meshctl(server.socketPath, ['swarm', ...args])
   assert.match((await run('unlock-key')).err, /no unlock key is set/)
   assert.equal((await run('update')).code, 2)

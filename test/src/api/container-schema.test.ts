@@ -1,22 +1,22 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ApiError } from '../../../src/api/server/api-error.ts'
-import { containerSpec } from '../../../src/api/services/container-schema.ts'
+import { containerSpecSchema } from '../../../src/api/services/container-schema.ts'
 import { decode } from '../../../src/api/server/decode.ts'
-import { serviceSpecSchema } from '../../../src/api/services/schema.ts'
+import { serviceSpecSchema } from '../../../src/api/services/service-schema.ts'
 
 function refusal(action: () => unknown): string {
   try {
     action()
   } catch (error) {
     assert.ok(error instanceof ApiError)
-    return `${error.complaint.status} ${error.complaint.what}`
+    return `${error.body.status} ${error.body.what}`
   }
   return 'accepted'
 }
 
 const ofContainer = (fields: object): string =>
-  refusal(() => decode(containerSpec, { Image: 'a', ...fields }, 'container'))
+  refusal(() => decode(containerSpecSchema, { Image: 'a', ...fields }, 'container'))
 
 const ofService = (fields: object): string =>
   refusal(() =>

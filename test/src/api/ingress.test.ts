@@ -2,24 +2,26 @@ import assert from 'node:assert/strict'
 import { Agent, createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
-import { reportOf, type IngressPort } from '../../../src/api/metrics/report.ts'
+import { toIngressReport, type IngressPort } from '../../../src/api/metrics/ingress-report.ts'
 import { startApi } from '../../support/api-server.ts'
 import { meshctl } from '../../support/fakes/fake-io.ts'
 
 const web: IngressPort = {
   ...{ port: 8080, protocol: 'tcp', mode: 'http', serviceId: 's1', serviceName: 'web', tasks: 2 },
-  places: [{ host: '10.0.0.1', state: 'bound' }],
+  addresses: [{ host: '10.0.0.1', state: 'bound' }],
   errors: [],
 }
 const taken: IngressPort = {
   ...web,
-  places: [{ host: '10.0.0.2', state: 'taken' }],
+  addresses: [{ host: '10.0.0.2', state: 'taken' }],
   errors: ['another program listens at 10.0.0.2'],
 }
 
 /** Three nodes: the one that is asked, one whose port is taken, and one that cannot be reached. */
 async function startThree() {
-  const other = createServer((_asked, answer) => answer.end(JSON.stringify(reportOf([taken]))))
+  const other = createServer((_asked, answer) =>
+    answer.end(JSON.stringify(toIngressReport([taken]))),
+  )
   await new Promise<void>((resolve) => void other.listen(0, '127.0.0.1', resolve))
   const agent = new Agent()
   const { port } = other.address() as AddressInfo
@@ -80,21 +82,21 @@ test('the list prints for programs, too', async () => {
 test('a worker reports its own ports to managers, and leaves the list to them', async () => {
   await using server = await startApi({ ingressPorts: () => [web] })
   server.mesh.role = 'worker'
-  assert.deepEqual((await server.call('GET', '/mesh/ingress/self')).json, reportOf([web]))
+  assert.deepEqual((await server.call('GET', '/mesh/ingress/self')).json, toIngressReport([web]))
   assert.equal((await server.call('GET', '/mesh/ingress')).status, 503)
 })
 
 test('warnings say what keeps a port from being what it should be', () => {
   const warnings = (port: Partial<IngressPort>): readonly string[] | undefined =>
-    reportOf([{ ...web, ...port }]).Ports[0]?.Warnings
+    toIngressReport([{ ...web, ...port }]).Ports[0]?.Warnings
   assert.deepEqual(warnings({}), [])
   assert.deepEqual(warnings({ tasks: 0 }), ['no task is ready'])
-  assert.deepEqual(warnings({ places: [] }), ['about to listen'])
+  assert.deepEqual(warnings({ addresses: [] }), ['about to listen'])
   const places = [
     { host: '10.0.0.1', state: 'bound' },
     { host: 'fd00::7', state: 'absent' },
   ] as const
-  assert.deepEqual(warnings({ places }), ['the node does not have fd00::7'])
-  assert.equal(reportOf([{ ...web, places }]).Ports[0]?.Bound, true)
-  assert.equal(reportOf(null).Error, 'its ingress does not run')
+  assert.deepEqual(warnings({ addresses: places }), ['the node does not have fd00::7'])
+  assert.equal(toIngressReport([{ ...web, addresses: places }]).Ports[0]?.Bound, true)
+  assert.equal(toIngressReport(null).Error, 'its ingress does not run')
 })

@@ -67,7 +67,7 @@ async function world(overrides: Partial<ApiDeps> = {}): Promise<World> {
   let second: ApiServer | null = null
   const api = await startApi({
     taskLogs: logs.read,
-    dialLogs: (node) =>
+    dialStream: (node) =>
       node === api.mesh.nodeIds[1]
         ? {
             target: `http://n2`,

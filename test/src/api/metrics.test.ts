@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { expose, histogram } from '../../../src/api/metrics/exposition.ts'
+import { formatMetrics, histogram } from '../../../src/api/metrics/exposition.ts'
 import { startApi } from '../../support/api-server.ts'
 
 test('a node tells Prometheus how it is', async () => {
@@ -45,18 +45,20 @@ test('where metrics are served to whoever comes, nothing else is', async () => {
 
 test('labels are written so that no value can end its quotes', () => {
   const labels = { service: 'a"b\\c\nd' }
-  const text = expose([{ name: 'x', help: 'X.', type: 'gauge', samples: [{ labels, value: 1 }] }])
+  const text = formatMetrics([
+    { name: 'x', help: 'X.', type: 'gauge', samples: [{ labels, value: 1 }] },
+  ])
   assert.equal(text, '# HELP x X.\n# TYPE x gauge\nx{service="a\\"b\\\\c\\nd"} 1\n')
 })
 
 test('what has nothing to tell is left out', () => {
-  assert.equal(expose([{ name: 'x', help: 'X.', type: 'gauge', samples: [] }]), '')
+  assert.equal(formatMetrics([{ name: 'x', help: 'X.', type: 'gauge', samples: [] }]), '')
 })
 
 test('buckets add up, and the last one holds everything', () => {
   const samples = histogram({}, { bounds: [0.1, 1], counts: [3, 0, 2], sum: 7.5 })
   assert.equal(
-    expose([{ name: 'x_seconds', help: 'X.', type: 'histogram', samples }]),
+    formatMetrics([{ name: 'x_seconds', help: 'X.', type: 'histogram', samples }]),
     [
       '# HELP x_seconds X.',
       '# TYPE x_seconds histogram',

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '../../../mesh/base/ids.ts'
-import { reportOf } from '../../../src/api/metrics/report.ts'
+import { toIngressReport } from '../../../src/api/metrics/ingress-report.ts'
 import { closedPortReasons, listIngressPorts } from '../../../src/ingress-control/port-status.ts'
 import { defaultIngressOptions } from '../../../src/model/labels/ingress-options.ts'
 import type { BindState } from '../../../src/wire/ingress-message.ts'
@@ -16,7 +16,7 @@ function warningsOf(state: BindState): string {
   const service = { serviceId: 's', serviceName: 'web', options: defaultIngressOptions }
   const listeners = [{ protocol, port, ...service, endpoints }]
   const table = { version: 1, self, listeners, peers: [], localTasks: [] }
-  const [report] = reportOf(listIngressPorts({ table, bindStates: [state] })).Ports
+  const [report] = toIngressReport(listIngressPorts({ table, bindStates: [state] })).Ports
   assert.equal(report?.Bound, false)
   return report.Warnings.join('; ')
 }

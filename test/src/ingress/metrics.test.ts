@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { Agent, createServer, request, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
-import { expose } from '../../../src/api/metrics/exposition.ts'
+import { formatMetrics } from '../../../src/api/metrics/exposition.ts'
 import { StatsAggregator } from '../../../src/ingress/stats/stats-aggregator.ts'
 import { ingressMetrics } from '../../../src/api/metrics/ingress-metrics.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
@@ -66,9 +66,9 @@ function scrape(node: TestNode): Map<string, number> {
   const view = new FakeMesh(systemClock).view()
   const drains = { underWay: 0, byService: new Map() }
   const replacement = { takeOvers: 0, isSpareReady: false }
-  const lines = expose(ingressMetrics({ counts: tally.sum(), drains, replacement }, view)).split(
-    '\n',
-  )
+  const lines = formatMetrics(
+    ingressMetrics({ counts: tally.sum(), drains, replacement }, view),
+  ).split('\n')
   const series = lines.filter((line) => line !== '' && !line.startsWith('#'))
   return new Map(
     series.map((line) => {

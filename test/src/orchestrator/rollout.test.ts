@@ -2,12 +2,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
 import { transactionBytesMax } from '../../../mesh/wire/transaction.ts'
-import { listIngressPorts } from '../../../src/ingress-control/port-status.ts'
+import { toIngressReport } from '../../../src/api/metrics/ingress-report.ts'
 import { renderTask } from '../../../src/api/server/render.ts'
 import { findTask } from '../../../src/api/services/tasks.ts'
-import { reportOf } from '../../../src/api/metrics/report.ts'
-import type { PortConfig, ServiceSpec, Task, TaskRecord } from '../../../src/model/docker.ts'
+import { listIngressPorts } from '../../../src/ingress-control/port-status.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
+import type { PortConfig, ServiceSpec, Task, TaskRecord } from '../../../src/model/docker.ts'
 import type { TaskView } from '../../../src/model/task-view.ts'
 import { startFirstWarning } from '../../../src/orchestrator/start-first-warning.ts'
 import { deriveRoutes } from '../../../src/routing/derive-routes.ts'
@@ -121,7 +121,9 @@ test('swapping two target ports replaces the tasks', () => {
 test('a closed port gets traffic only if it is closed in every task, and is a warning', () => {
   const twin = cluster({ ...replicas(2), ...publish(port(8080, 80), port(8081, 81)) })
   const warnings = (): string[] | undefined =>
-    reportOf(listIngressPorts({ table: routes(twin), bindStates: [] })).Ports[1]?.Warnings.slice(1)
+    toIngressReport(
+      listIngressPorts({ table: routes(twin), bindStates: [] }),
+    ).Ports[1]?.Warnings.slice(1)
   for (const task of twin.running) patchRecord(twin, task, { targets: { '80-81': '10.0.0.9' } })
   patchRecord(twin, twin.running[0], { closedPorts: '81' })
   assert.deepEqual([targetsOf(twin, 8080).length, targetsOf(twin, 8081).length], [2, 1])

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { expose } from '../../../../src/api/metrics/exposition.ts'
+import { formatMetrics } from '../../../../src/api/metrics/exposition.ts'
 import { ingressMetrics } from '../../../../src/api/metrics/ingress-metrics.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import {
-  maxSeries,
   failureKinds,
   ingressCountsSchema,
   latencyBoundsMs,
+  maxSeries,
   type HttpCount,
   type IngressCounts,
 } from '../../../../src/wire/ingress-counts.ts'
@@ -41,7 +41,7 @@ const counts: IngressCounts = {
 }
 const drains = { underWay: 1, byService: new Map([['s1', { begun: 4, overdue: 1 }]]) }
 const replacement = { takeOvers: 3, isSpareReady: true }
-const text = expose(ingressMetrics({ counts, drains, replacement }, mesh.view()))
+const text = formatMetrics(ingressMetrics({ counts, drains, replacement }, mesh.view()))
 const lines = text.split('\n')
 
 const tells = (line: string): void => assert.ok(lines.includes(line), `${line}\n---\n${text}`)
@@ -107,7 +107,7 @@ test('however much there is to count, a scrape has a bound', () => {
     peers: full(maxSeries.peers, peer),
   }
   assert.deepEqual(ingressCountsSchema.parse(most), most)
-  const series = expose(ingressMetrics({ counts: most, drains, replacement }, mesh.view()))
+  const series = formatMetrics(ingressMetrics({ counts: most, drains, replacement }, mesh.view()))
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))
   assert.ok(series.length < 26_000, String(series.length))

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { bulkOf } from '../../../../src/api/server/json-limits.ts'
+import { measureJson } from '../../../../src/api/server/request-body.ts'
 
-const bulk = (text: string) => bulkOf(Buffer.from(text), 64)
+const bulk = (text: string) => measureJson(Buffer.from(text), 64)
 
 test('entries and levels are those that walking the value finds', () => {
   fc.assert(
@@ -25,7 +25,7 @@ function walk(value: unknown): { entries: number; depth: number } {
 }
 
 test('the largest list or object is told by its key', () => {
-  const { fullest } = bulk(
+  const { largest: fullest } = bulk(
     '{"Name": "[,,,,,,\\",,", "Few": {"a":1,"b":2}, "Many" : [1,2,[],3], "c":0}',
   )
   assert.deepEqual(fullest, { key: 'Many', entries: 4 })

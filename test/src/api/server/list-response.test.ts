@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
-import { sendList } from '../../../../src/api/server/list-response.ts'
+import { sendList } from '../../../../src/api/server/streaming.ts'
 
 /** What a client reads of a list of so many numbers, and how often other work came in between. */
 async function listOf(

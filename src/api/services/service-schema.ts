@@ -1,10 +1,8 @@
 import * as z from 'zod'
-import { containerSpec, driver } from './container-schema.ts'
-import { later, only, refusedYet } from '../server/decode.ts'
+import { containerSpecSchema, driverSchema } from './container-schema.ts'
+import { unsupported, supportedOnly, unsupportedEvenIfEmpty } from '../server/decode.ts'
 import type { NodeSpec, PortConfig, ServiceSpec } from '../../model/docker.ts'
 import { maxPortsPerService } from '../../model/port-list.ts'
-
-/** Docker's ServiceSpec: what meshd acts on is typed, what it does not is `later` or `only`. */
 
 const maxDurationNs = Number.MAX_SAFE_INTEGER
 const durationNs = z.int().min(0).max(maxDurationNs)
@@ -28,7 +26,7 @@ const updateConfig = z.strictObject({
   Order: z.enum(['stop-first', 'start-first']).exactOptional(),
 })
 
-/** What goes back never goes back again. */
+/** A failed rollback cannot itself be rolled back. */
 const rollbackConfig = updateConfig.extend({
   FailureAction: z.enum(['pause', 'continue']).exactOptional(),
 })
@@ -46,7 +44,7 @@ const resources = z
       .strictObject({
         NanoCPUs: nanoCpus.exactOptional(),
         MemoryBytes: memoryBytes.exactOptional(),
-        GenericResources: later.exactOptional(),
+        GenericResources: unsupported.exactOptional(),
       })
       .exactOptional(),
     SwapBytes: z.int().min(-1).exactOptional(),
@@ -87,16 +85,16 @@ const placement = z.strictObject({
 })
 
 const taskSpec = z.strictObject({
-  ContainerSpec: containerSpec,
+  ContainerSpec: containerSpecSchema,
   Resources: resources.exactOptional(),
   RestartPolicy: restartPolicy.exactOptional(),
   Placement: placement.exactOptional(),
   ForceUpdate: count.exactOptional(),
-  Runtime: only('container').exactOptional(),
-  Networks: later.exactOptional(),
-  LogDriver: driver.exactOptional(),
-  PluginSpec: later.exactOptional(),
-  NetworkAttachmentSpec: later.exactOptional(),
+  Runtime: supportedOnly('container').exactOptional(),
+  Networks: unsupported.exactOptional(),
+  LogDriver: driverSchema.exactOptional(),
+  PluginSpec: unsupported.exactOptional(),
+  NetworkAttachmentSpec: unsupported.exactOptional(),
 })
 
 const portConfig = z
@@ -112,13 +110,10 @@ const portConfig = z
     context.addIssue({
       code: 'custom',
       path: ['Protocol'],
-      message: '"sctp" has no effect in mode ingress (only "tcp" and "udp" do)',
-      params: { notYet: true },
+      message: '"sctp" is not supported in ingress mode (only "tcp" and "udp" are)',
+      params: { unsupported: true },
     })
   }) as unknown as z.ZodType<PortConfig>
-
-/** Even an empty one asks for a job. */
-const jobs = refusedYet
 
 const mode = z
   .strictObject({
@@ -126,14 +121,16 @@ const mode = z
       .strictObject({ Replicas: z.int().min(0).max(100_000).exactOptional() })
       .exactOptional(),
     Global: z.strictObject({}).exactOptional(),
-    ReplicatedJob: jobs.exactOptional(),
-    GlobalJob: jobs.exactOptional(),
+    // An empty object is enough to select a job mode.
+    ReplicatedJob: unsupportedEvenIfEmpty.exactOptional(),
+    GlobalJob: unsupportedEvenIfEmpty.exactOptional(),
   })
-  .refine((value) => Object.keys(value).length <= 1, 'names more than one mode')
+  .refine((value) => Object.keys(value).length <= 1, 'specifies more than one mode')
 
-/** As submitted; a missing name is drawn by whoever creates the service. */
+/** A spec as a client sends it. If it has no name, the create handler generates one. */
 export type SubmittedSpec = Omit<ServiceSpec, 'Name'> & { readonly Name?: string }
 
+/** Validates Docker's `ServiceSpec`. Fields that meshd cannot act on are rejected by name. */
 export const serviceSpecSchema: z.ZodType<SubmittedSpec> = z.strictObject({
   Name: text.exactOptional(),
   Labels: textMap.exactOptional(),
@@ -141,15 +138,16 @@ export const serviceSpecSchema: z.ZodType<SubmittedSpec> = z.strictObject({
   Mode: mode.exactOptional(),
   UpdateConfig: updateConfig.exactOptional(),
   RollbackConfig: rollbackConfig.exactOptional(),
-  Networks: later.exactOptional(),
+  Networks: unsupported.exactOptional(),
   EndpointSpec: z
     .strictObject({
-      Mode: only('vip').exactOptional(),
+      Mode: supportedOnly('vip').exactOptional(),
       Ports: z.array(portConfig).max(maxPortsPerService, tooManyPorts).exactOptional(),
     })
     .exactOptional(),
 })
 
+/** Validates Docker's `NodeSpec`. */
 export const nodeSpecSchema: z.ZodType<NodeSpec> = z.strictObject({
   Name: z.string().max(256).exactOptional(),
   Labels: textMap.exactOptional(),

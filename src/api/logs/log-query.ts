@@ -1,28 +1,33 @@
 import { formatRfc3339Nano, parseTimestampNs } from '../../formats/rfc3339.ts'
 import type { LogQuery } from '../../model/log-line.ts'
 import { badRequest } from '../server/api-error.ts'
-import { isSet } from '../server/request-context.ts'
+import { queryFlag } from '../server/request-context.ts'
 
+/**
+ * Parses the query parameters of Docker's logs endpoints.
+ *
+ * @throws ApiError 400 if no stream is selected, or if `tail`, `since` or `until` is malformed.
+ */
 export function parseLogQuery(query: URLSearchParams): LogQuery {
-  const stdout = isSet(query, 'stdout')
-  const stderr = isSet(query, 'stderr')
+  const stdout = queryFlag(query, 'stdout')
+  const stderr = queryFlag(query, 'stderr')
   if (!stdout && !stderr) {
     throw badRequest(
       'Bad parameters: you must choose at least one stream',
-      'stdout, stderr or both',
+      'set stdout=1, stderr=1 or both',
     )
   }
   return {
     stdout,
     stderr,
-    follow: isSet(query, 'follow'),
+    follow: queryFlag(query, 'follow'),
     tail: parseTail(query.get('tail') ?? ''),
     since: parseTime(query, 'since'),
     until: parseTime(query, 'until'),
   }
 }
 
-/** What `parseLogQuery` reads. */
+/** The inverse of `parseLogQuery`, for requests to other nodes. */
 export const formatLogQuery = (query: LogQuery): [string, string][] => [
   ['stdout', query.stdout ? '1' : '0'],
   ['stderr', query.stderr ? '1' : '0'],
@@ -35,7 +40,7 @@ export const formatLogQuery = (query: LogQuery): [string, string][] => [
 function parseTail(text: string): number | null {
   if (text === '' || text === 'all') return null
   if (/^\d{1,9}$/.test(text)) return Number(text)
-  throw badRequest(`invalid tail ${JSON.stringify(text)}`, 'it is a number of lines, or all')
+  throw badRequest(`invalid tail ${JSON.stringify(text)}`, 'expected a number of lines, or "all"')
 }
 
 function parseTime(query: URLSearchParams, name: string): string | null {
@@ -45,6 +50,6 @@ function parseTime(query: URLSearchParams, name: string): string | null {
   if (epochNs !== null) return formatRfc3339Nano(epochNs)
   throw badRequest(
     `invalid ${name} ${JSON.stringify(text)}`,
-    'it is seconds since 1970, or RFC 3339 such as 2026-01-02T03:04:05Z',
+    'expected Unix time in seconds, or an RFC 3339 time such as 2026-01-02T03:04:05Z',
   )
 }

@@ -5,17 +5,21 @@ import { nodesOf } from '../../model/node-view.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { EventJournal, type ApiEvent, type ManagerState } from './journal.ts'
 
-/** What happened, and the index of the table at which it was learnt. */
+/** An event with the catalog index at which it was seen. The field names are saved to disk. */
 export interface StoredEvent {
   readonly index: number
   readonly event: ApiEvent
 }
 
-/** Keeps events over a restart of the daemon; a word of it that is lost costs a gap in history. */
+/**
+ * Persists events across restarts. It is best effort: a lost write only leaves a gap in the
+ * history.
+ */
 export interface EventStore {
   append(events: readonly StoredEvent[]): void
 }
 
+/** The sources that an `EventLog` watches, and the store that it appends to. */
 export interface EventLogDeps {
   readonly node: Pick<MeshNode, 'role' | 'watchCatalog' | 'leader'>
   readonly view: () => ClusterView
@@ -24,56 +28,57 @@ export interface EventLogDeps {
   readonly store: EventStore
 }
 
-export const eventLimit = 10_000
-/** The mesh does not say when its leader changes. */
-const managersPeriodMs = 1_000
+const maxEvents = 10_000
+/** Leadership is polled, because the mesh has no notification for it. */
+const managerPollMs = 1_000
 
 /**
- * The latest events of the cluster, numbered. Readers hold a number, not events: who is slower than
- * the cluster changes misses some, and costs nothing.
+ * The most recent cluster events, addressed by sequence number. A reader holds only a number, so a
+ * slow one uses no memory. It misses the events that are evicted before it reads them.
  */
 export class EventLog implements Disposable {
   readonly #deps: EventLogDeps
   readonly #journal = new EventJournal()
   readonly #listeners = new Set<() => void>()
-  readonly #ends: readonly (() => void)[]
+  readonly #cleanups: readonly (() => void)[]
   #events: StoredEvent[]
-  /** Number of the first event that is kept. */
+  /** The sequence number of `#events[0]`. */
   #first = 0
+  /** The catalog index up to which events have been recorded. */
   #index: number
 
-  /** `past` are the events that earlier daemons stored. */
+  /** @param past - The events saved before the last restart. */
   constructor(past: readonly StoredEvent[], deps: EventLogDeps) {
     this.#deps = deps
-    this.#events = past.slice(-eventLimit)
+    this.#events = past.slice(-maxEvents)
     this.#index = this.#events.at(-1)?.index ?? 0
-    const look = (): void => this.#lookAtManagers()
-    this.#ends = [
+    const check = (): void => this.#checkManagers()
+    this.#cleanups = [
       deps.node.watchCatalog((delta) => {
         const events = this.#journal.read(delta, deps.clock.nowMs())
-        // After a restart the table is filled again from the log: what is old was told before.
+        // After a restart the Raft log is replayed, and its events were already recorded.
         if (delta.index > this.#index) this.#add(events, delta.index)
       }),
-      deps.watchView(look),
-      deps.clock.every(managersPeriodMs, look),
+      deps.watchView(check),
+      deps.clock.every(managerPollMs, check),
     ]
   }
 
-  /** The number that the next event will have. */
+  /** The sequence number that the next event will have. */
   get next(): number {
     return this.#first + this.#events.length
   }
 
-  /** Number of the first event that is kept. */
+  /** The sequence number of the oldest retained event. */
   get first(): number {
     return this.#first
   }
 
-  at(number: number): ApiEvent | undefined {
-    return this.#events[number - this.#first]?.event
+  at(sequence: number): ApiEvent | undefined {
+    return this.#events[sequence - this.#first]?.event
   }
 
-  /** Calls `listener` after each new event; returns the function that ends it. */
+  /** Calls `listener` after new events were added. Returns a function that unsubscribes. */
   watch(listener: () => void): () => void {
     this.#listeners.add(listener)
     return () => void this.#listeners.delete(listener)
@@ -84,30 +89,30 @@ export class EventLog implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    for (const end of this.#ends) end()
+    for (const cleanup of this.#cleanups) cleanup()
     this.#listeners.clear()
   }
 
-  #lookAtManagers(): void {
+  #checkManagers(): void {
     const { view, node, clock } = this.#deps
     const { leader } = node.leader()
     const { catalog, observed } = view()
     const managers = nodesOf(catalog)
       .filter(({ role }) => role === 'manager')
       .map(({ id, name }): [string, ManagerState] => {
-        const reachable = observed.members.get(nodeId(id))?.state !== 'dead'
-        return [id, { name, leader: id === leader, reachable }]
+        const isReachable = observed.members.get(nodeId(id))?.state !== 'dead'
+        return [id, { name, isLeader: id === leader, isReachable }]
       })
     this.#add(this.#journal.readManagers(new Map(managers), clock.nowMs()), this.#index)
   }
 
-  /** Workers see too little of the cluster to tell what happens in it. */
+  /** Workers record nothing, because they see only a part of the catalog. */
   #add(events: readonly ApiEvent[], index: number): void {
     this.#index = index
     if (events.length === 0 || this.#deps.node.role !== 'manager') return
     const stored = events.map((event) => ({ index, event }))
     this.#events.push(...stored)
-    const surplus = this.#events.length - eventLimit
+    const surplus = this.#events.length - maxEvents
     if (surplus > 0) {
       this.#events.splice(0, surplus)
       this.#first += surplus

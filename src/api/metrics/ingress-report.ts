@@ -1,0 +1,88 @@
+import * as z from 'zod'
+
+/** The state of one published port on one node. */
+export interface IngressPort {
+  readonly port: number
+  readonly protocol: 'tcp' | 'udp'
+  readonly mode: 'tcp' | 'udp' | 'http'
+  readonly serviceId: string
+  readonly serviceName: string
+  /** The number of tasks that can receive traffic, on any node. */
+  readonly tasks: number
+  /** Running tasks whose target port has not accepted a connection yet. */
+  readonly closedTargets?: { readonly tasks: number; readonly targetPort: number }
+  /** The local addresses to listen on. `absent` means that the node does not have the address. */
+  readonly addresses: readonly {
+    readonly host: string
+    readonly state: 'bound' | 'opening' | 'taken' | 'failed' | 'invalid' | 'absent'
+  }[]
+  /** Why the port is closed on some or all addresses, each with a remedy. */
+  readonly errors: readonly string[]
+}
+
+/** The JSON in which a node reports its published ports to a manager. */
+export const ingressReportSchema = z.object({
+  Error: z.string().exactOptional(),
+  Ports: z.array(
+    z.object({
+      Port: z.int(),
+      Protocol: z.string(),
+      Mode: z.string(),
+      ServiceID: z.string(),
+      ServiceName: z.string(),
+      Listening: z.array(z.string()),
+      Bound: z.boolean(),
+      Tasks: z.int(),
+      Warnings: z.array(z.string()),
+    }),
+  ),
+})
+
+/** A node's published ports, or an `Error` that explains why they are unknown. */
+export type IngressReport = z.infer<typeof ingressReportSchema>
+
+/** Converts the ingress's ports to the API's form. Null means that the ingress is not running. */
+export function toIngressReport(ports: readonly IngressPort[] | null): IngressReport {
+  if (ports === null) return { Error: 'its ingress is not running', Ports: [] }
+  return { Ports: ports.map(describePort) }
+}
+
+function describePort(ingressPort: IngressPort): IngressReport['Ports'][number] {
+  const { port, protocol, mode, serviceId, serviceName, tasks, addresses } = ingressPort
+  const bound = addresses.filter(({ state }) => state === 'bound')
+  const available = addresses.filter(({ state }) => state !== 'absent')
+  return {
+    Port: port,
+    Protocol: protocol,
+    Mode: mode,
+    ServiceID: serviceId,
+    ServiceName: serviceName,
+    Listening: bound.map(({ host }) => host),
+    Bound: bound.length > 0 && bound.length === available.length,
+    Tasks: tasks,
+    Warnings: warningsOf(ingressPort),
+  }
+}
+
+function warningsOf({ addresses, errors, tasks, closedTargets: closed }: IngressPort): string[] {
+  const hostsIn = (wantedState: string): string =>
+    addresses
+      .filter(({ state }) => state === wantedState)
+      .map(({ host }) => host)
+      .join(', ')
+  return [
+    ...errors,
+    ...(hostsIn('absent') === ''
+      ? []
+      : [`the node does not have the address ${hostsIn('absent')}`]),
+    ...(hostsIn('opening') === '' && addresses.length + errors.length > 0
+      ? []
+      : ['not listening yet']),
+    ...(tasks === 0 ? ['no task is ready'] : []),
+    ...(closed === undefined
+      ? []
+      : [
+          `target port ${closed.targetPort} is closed in ${closed.tasks} of ${tasks + closed.tasks} tasks`,
+        ]),
+  ]
+}

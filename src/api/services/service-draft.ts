@@ -1,0 +1,221 @@
+// Turns a submitted spec into the service object to store. It makes the checks that a schema
+// cannot.
+import type { Json } from '../../../mesh/base/json.ts'
+import { formatRfc3339 } from '../../formats/rfc3339.ts'
+import { whoamiImage } from '../../model/builtin-image.ts'
+import { nameProblem, serviceClaims } from '../../model/claims.ts'
+import type {
+  EndpointSpec,
+  PortConfig,
+  Service,
+  ServiceSpec,
+  UpdateConfig,
+} from '../../model/docker.ts'
+import { parseMeshLabels, uselessLabel } from '../../model/labels/ingress-labels.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { formatPortList } from '../../model/port-list.ts'
+import { hostCommandOf } from '../../model/process-limits.ts'
+import { publishPorts } from '../../model/published-ports.ts'
+import { rollBack } from '../../model/rollback.ts'
+import { taskDefaults } from '../../model/task-defaults.ts'
+import { constraintProblem } from '../../scheduler/constraint.ts'
+import { preferenceProblem } from '../../scheduler/spread.ts'
+import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
+import type { ApiDeps } from '../server/deps.ts'
+import { asJson, type Stored } from '../server/lookup.ts'
+import type { SubmittedSpec } from './service-schema.ts'
+
+/** A validated service object that has not been written to the catalog yet. */
+export interface ServiceDraft {
+  readonly claims: readonly string[]
+  readonly body: Json
+}
+
+interface DraftContext {
+  readonly view: ClusterView
+  readonly deps: Pick<ApiDeps, 'clock' | 'random' | 'hostCommands'>
+}
+
+/**
+ * Builds a new service, and allocates its published ports.
+ *
+ * @throws ApiError 400, 403, 413 or 501 if the spec is not acceptable.
+ */
+export function draftService(spec: ServiceSpec, context: DraftContext): ServiceDraft {
+  const problem = nameProblem(spec.Name)
+  if (problem !== null) throw badRequest(problem)
+  return draft(withDefaultMode(spec), null, context)
+}
+
+/**
+ * Builds the service after an update. It has no `UpdateStatus`, which ends any earlier update.
+ *
+ * @throws ApiError as `draftService` does, and 501 if the name or the mode changes.
+ */
+export function draftUpdate(
+  old: Stored<Service>,
+  submitted: SubmittedSpec,
+  context: DraftContext,
+): ServiceDraft {
+  const current = old.body.Spec
+  const spec = withDefaultMode({ ...submitted, Name: submitted.Name ?? current.Name })
+  checkImmutableFields(current, spec)
+  return draft(spec, old.body, context)
+}
+
+/**
+ * Builds the service with its previous spec. A second rollback undoes the first.
+ *
+ * @throws ApiError 400 without a previous spec, or 409 if its ports are no longer free.
+ */
+export function draftRollback(old: Stored<Service>, context: DraftContext): ServiceDraft {
+  const name = old.body.Spec.Name
+  if (old.body.PreviousSpec === undefined) {
+    throw badRequest(
+      `service ${name} does not have a previous spec`,
+      'it has not been updated, or its last update was already rolled back',
+    )
+  }
+  const rolledBack = rollBack(old.body, {
+    id: old.id,
+    catalog: context.view.catalog,
+    random: context.deps.random,
+    status: {
+      State: 'rollback_started',
+      StartedAt: formatRfc3339(context.deps.clock.nowMs()),
+      Message: 'manually requested rollback',
+    },
+    isByHand: true,
+  })
+  if (rolledBack.kind === 'refused') {
+    throw conflict(`service ${name} cannot be rolled back`, rolledBack.problem)
+  }
+  return { claims: rolledBack.claims, body: asJson(rolledBack.body) }
+}
+
+function draft(spec: ServiceSpec, current: Service | null, context: DraftContext): ServiceDraft {
+  checkSize(spec)
+  checkPlacement(spec)
+  if (context.deps.hostCommands === 'deny') checkHostCommand(spec)
+  const ports = allocatePorts(spec, current, context)
+  checkPortRanges(ports)
+  checkLabels(spec, ports)
+  const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
+  const body: Service = {
+    Spec: spec,
+    ...(current === null ? {} : { PreviousSpec: current.Spec }),
+    Endpoint: { Spec: endpoint, ...(ports.length === 0 ? {} : { Ports: ports }) },
+    SpecVersion: { Index: context.view.catalog.index + 1 },
+  }
+  return { claims: serviceClaims(body), body: asJson(body) }
+}
+
+function allocatePorts(
+  spec: ServiceSpec,
+  current: Service | null,
+  { view, deps }: DraftContext,
+): readonly PortConfig[] {
+  const published = publishPorts({
+    catalog: view.catalog,
+    wanted: spec.EndpointSpec?.Ports ?? [],
+    current: current?.Endpoint.Ports ?? [],
+    random: deps.random,
+  })
+  if (published.kind === 'published') return published.ports
+  throw badRequest(published.problem, undefined, 'choose another published port')
+}
+
+/** A task record of 16 KiB holds two lists of target ports. This allows 1,000 separate ones. */
+const maxPortListLength = 6000
+
+function checkPortRanges(ports: readonly PortConfig[]): void {
+  const routed = ports.filter(({ PublishMode }) => PublishMode !== 'host')
+  const list = formatPortList(routed.map(({ TargetPort }) => TargetPort))
+  if (list.length <= maxPortListLength) return
+  throw badRequest(
+    `the target ports form ${list.split(',').length} separate ranges, which is too many`,
+    'nodes exchange the open ports of each task in a record of limited size',
+    'use consecutive target ports',
+  )
+}
+
+function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortConfig[]): void {
+  const [problem] = parseMeshLabels(labels).problems
+  const text = problem?.text ?? uselessLabel(labels, ports)
+  if (text !== null) throw notImplemented(`label ${text}`)
+}
+
+function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec): void {
+  const spreads = (placement?.Preferences ?? []).map(({ Spread: spread }) => spread)
+  const problems = [
+    ...(placement?.Constraints ?? []).map(constraintProblem),
+    ...spreads.map((spread) => preferenceProblem(spread?.SpreadDescriptor ?? '')),
+  ]
+  const problem = problems.find((candidate) => candidate !== null)
+  if (problem !== undefined) throw badRequest(`invalid service spec: ${problem}`)
+}
+
+function checkHostCommand({ TaskTemplate: { ContainerSpec: container } }: ServiceSpec): void {
+  const denied = hostCommandOf({
+    image: container.Image,
+    words: [...(container.Command ?? []), ...(container.Args ?? [])],
+    healthTest: container.Healthcheck?.Test ?? [],
+  })
+  if (denied === null) return
+  throw new ApiError({
+    status: 403,
+    code: 'api/host-commands-denied',
+    what: `this cluster runs only the built-in image ${whoamiImage}, not ${denied}`,
+    why: "without containers, a task's commands would run directly on this machine, with the privileges of meshd",
+    hint: 'start `meshd dev` with --runtime docker for containers, or with --allow-host-commands',
+  })
+}
+
+/** Swarm does not allow these changes either. */
+function checkImmutableFields(current: ServiceSpec, wanted: ServiceSpec): void {
+  const hint = 'create a new service, and remove this one'
+  if (wanted.Name !== current.Name) throw notImplemented('renaming services is not supported', hint)
+  if ((wanted.Mode?.Global === undefined) !== (current.Mode?.Global === undefined)) {
+    throw notImplemented('service mode change is not allowed', hint)
+  }
+}
+
+const maxSpecBytes = 512 * 1024
+
+/** Every manager keeps the spec in memory and in its Raft log. */
+function checkSize(spec: ServiceSpec): void {
+  const bytes = Buffer.byteLength(JSON.stringify(spec))
+  if (bytes <= maxSpecBytes) return
+  throw new ApiError({
+    status: 413,
+    code: 'api/too-large',
+    what: `the service spec is ${Math.ceil(bytes / 1024)} KB, the limit is ${maxSpecBytes / 1024} KB`,
+    hint: 'put large data in the image or in a volume',
+  })
+}
+
+const defaultUpdateConfig: UpdateConfig = {
+  Parallelism: 1,
+  FailureAction: 'pause',
+  Monitor: 5_000_000_000,
+  MaxFailureRatio: 0,
+  Order: 'stop-first',
+}
+
+/** Fills in the effective values of unset fields, for the `insertDefaults` parameter. */
+export function withDefaults(spec: ServiceSpec): ServiceSpec {
+  return {
+    ...spec,
+    TaskTemplate: taskDefaults(spec.TaskTemplate),
+    UpdateConfig: { ...defaultUpdateConfig, ...spec.UpdateConfig },
+    RollbackConfig: { ...defaultUpdateConfig, ...spec.RollbackConfig },
+    EndpointSpec: { Mode: 'vip', ...spec.EndpointSpec },
+  }
+}
+
+/** The default mode is one replica. It is stored explicitly, because Docker's CLI reads it back. */
+function withDefaultMode(spec: ServiceSpec): ServiceSpec {
+  if (spec.Mode?.Global !== undefined) return spec
+  const replicas = spec.Mode?.Replicated?.Replicas ?? 1
+  return { ...spec, Mode: { Replicated: { Replicas: replicas } } }
+}
