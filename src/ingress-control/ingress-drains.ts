@@ -1,5 +1,5 @@
 import type { Clock } from '../../mesh/base/clock.ts'
-import { othersId } from '../wire/ingress-counts.ts'
+import { othersId, type DrainCount, type DrainCounts } from '../wire/ingress-counts.ts'
 
 interface Drain {
   readonly task: string
@@ -9,19 +9,6 @@ interface Drain {
   isDropped: boolean
   readonly count: DrainCount
   readonly end: () => void
-}
-
-/** The drains of one service's tasks. */
-export interface DrainCount {
-  begun: number
-  /** Drains that reached their deadline with connections still open. */
-  overdue: number
-}
-
-/** Drain counters since the daemon started, for `/metrics`. */
-export interface DrainCounts {
-  readonly underWay: number
-  readonly byService: ReadonlyMap<string, Readonly<DrainCount>>
 }
 
 /** The task to drain, and the service under which the drain is counted. */

@@ -7,7 +7,7 @@ import { MeshError } from '../../mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import { productVersion } from '../runtime/paths.ts'
-import type { IngressCounts } from '../wire/ingress-counts.ts'
+import type { DrainCounts, IngressCounts, Replacement } from '../wire/ingress-counts.ts'
 import {
   defaultShutdownTimeoutMs,
   type BindState,
@@ -15,16 +15,10 @@ import {
   type TunnelIdentity,
 } from '../wire/ingress-message.ts'
 import type { StartupSettings } from '../wire/ingress-settings.ts'
-import { IngressDrains, type DrainCounts, type DrainTarget } from './ingress-drains.ts'
+import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
 import { IngressLink, type IngressLinkOptions } from './ingress-link.ts'
 import { cleanExitStatuses, type IngressProcess } from './ingress-process.ts'
 import { StandbyIngress, type StandbyIngressOptions } from './standby-ingress.ts'
-
-/** Failover counters, for `/metrics`. */
-export interface Replacement {
-  readonly takeOvers: number
-  readonly isSpareReady: boolean
-}
 
 /** Options of `IngressSupervisor.start`. */
 export interface IngressSupervisorOptions

@@ -3,7 +3,6 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { Random } from '../../mesh/base/random.ts'
-import { generateUnlockKey } from '../../mesh/identity/keys.ts'
 import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
 import { ControlListener } from '../../mesh/transport/control/control-listener.ts'
 import { createApi } from '../api/create-api.ts'
@@ -87,7 +86,6 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
     eventLoopDelayMs: options.eventLoopDelayMs,
     ingressMetrics: () => ingressMetrics(ingress, store.view),
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
-    drawUnlockKey: generateUnlockKey,
   })
 
   const callers = new WeakMap<object, Caller>()

@@ -175,3 +175,22 @@ export const ingressCountsSchema: z.ZodType<IngressCounts> = z.object({
   httpTasks: z.array(http).max(maxSeries.httpTasks + 1),
   peers: z.array(peer).max(maxSeries.peers + 1),
 })
+
+/** The drains of one service's tasks on this node. */
+export interface DrainCount {
+  begun: number
+  /** Drains that reached their deadline with connections still open. */
+  overdue: number
+}
+
+/** Drain counters since the daemon started, for `/metrics`. */
+export interface DrainCounts {
+  readonly underWay: number
+  readonly byService: ReadonlyMap<string, Readonly<DrainCount>>
+}
+
+/** How often a standby replaced the ingress process, and whether the next standby is ready. */
+export interface Replacement {
+  readonly takeOvers: number
+  readonly isSpareReady: boolean
+}

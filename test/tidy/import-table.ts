@@ -37,8 +37,6 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/identity',
     'mesh/node',
     'src/formats',
-    'src/ingress-control',
-    'src/meshd',
     'src/model',
     'src/orchestrator',
     'src/runtime',

@@ -1,6 +1,4 @@
 import { nodeId } from '../../../mesh/base/ids.ts'
-import type { DrainCount, DrainCounts } from '../../ingress-control/ingress-drains.ts'
-import type { Replacement } from '../../ingress-control/ingress-supervisor.ts'
 import { nodeById } from '../../model/node-view.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById } from '../../model/service-view.ts'
@@ -10,9 +8,12 @@ import {
   latencyBoundsMs,
   othersId,
   parseListenerKey,
+  type DrainCount,
+  type DrainCounts,
   type HttpCount,
   type IngressCounts,
   type PeerCount,
+  type Replacement,
   type TrafficCount,
 } from '../../wire/ingress-counts.ts'
 import { histogram, type Labels, type Metric, type Sample } from './exposition.ts'
