@@ -76,7 +76,7 @@ process.stdout.on('error', () => {})
 // Threads share a port where the kernel spreads connections over its listeners.
 const canShare = process.platform === 'linux' || process.platform === 'freebsd'
 const workers = canShare ? (settings.workers ?? availableParallelism()) : 1
-const { engine, because, isInstead } = chooseEngine(settings.engine)
+const { engine, reason, isFallback: isFallback } = chooseEngine(settings.engine)
 const pidPath = join(settings['data-dir'], 'ingress.pid')
 const planeOptions: PlaneOptions = {
   listenAddress: settings['listen-addr'],
@@ -101,7 +101,7 @@ const ingress = new IngressMain(
       engine: settings.engine,
     },
     version: productVersion,
-    engine: `${engine} (${because})`,
+    engine: `${engine} (${reason})`,
   },
   {
     tryPlace: createBindProbe({ loop, datagrams: new NetDatagrams(loop) }),
@@ -127,8 +127,8 @@ if (!(await toldToServe())) process.exit(0)
 await control.listen(join(settings['data-dir'], 'ingress.sock'))
 ingress.serve(control)
 writeFileSync(pidPath, `${process.pid}\n`, { mode: 0o600 })
-if (isInstead) log.warn({ engine, because }, 'the engine that was asked for cannot be had')
-log.info({ workers, address: settings['publish-addr'], engine, because }, 'ingress is up')
+if (isFallback) log.warn({ engine, reason }, 'the engine that was asked for cannot be had')
+log.info({ workers, address: settings['publish-addr'], engine, reason }, 'ingress is up')
 
 ingress.finish(await waitForSignal(['SIGTERM', 'SIGINT']))
 

@@ -6,7 +6,7 @@ import { ThreadResources } from '../kernel/thread-resources.ts'
 import { systemClock } from '../runtime/system-clock.ts'
 import { systemRandom } from '../runtime/system-random.ts'
 import { ConnectionLimiter } from './listener/connection-limiter.ts'
-import { workerLoopOf } from '../io/engine.ts'
+import { createWorkerLoop } from '../io/engine.ts'
 import { ConnectionBalancer } from '../io/connection-balancer.ts'
 import { IngressWorker } from './process/ingress-worker.ts'
 import { channelsOf } from './tls/channels-of.ts'
@@ -22,8 +22,12 @@ const { engine: chosen, options, census, shares, estates } = workerData as Worke
 const estate = new ThreadResources(estates, census.own)
 if (chosen === 'io_uring') trackResources(estate)
 const ownShares = new ConnectionBalancer(shares, census.own, systemClock)
-const { engine, loop, refusal } = workerLoopOf(chosen, systemClock, {
-  shares: ownShares,
+const {
+  engine,
+  loop,
+  fallbackReason: refusal,
+} = createWorkerLoop(chosen, systemClock, {
+  balancer: ownShares,
   send: (guest) => {
     estate.trackInTransit(guest.client)
     tell({ kind: 'guest', ...guest })
@@ -45,7 +49,7 @@ process.once('uncaughtExceptionMonitor', () => plane.reportCounters())
 port.on('message', (message: ToThread) => {
   if (message.kind !== 'client') return plane.receive(message)
   const { client, countedAt } = message
-  if (countedAt !== null) ownShares.received(countedAt)
+  if (countedAt !== null) ownShares.releaseReservation(countedAt)
   // With a ring it is in the estate until that closes it, else it is Node's from here on.
   if (engine === 'io_uring') estate.trackFd(client)
   else estate.transferToNode(client)

@@ -1,33 +1,34 @@
 import type { ByteStream, StreamHandler } from './byte-stream.ts'
 import type { CloseCause, Slab } from './loop.ts'
 
+/** Is notified when a `BidirectionalCopy` ends. */
 export interface CopyObserver {
-  /** Both ends are closed or reset. */
+  /** Both streams are closed or reset. */
   onFinished(cause: CloseCause): void
 }
 
-/** Nearly as much as a loop gives at once: more waits behind it. */
-const streamPieceBytes = 60 * 1024
+/** A read this large nearly fills a slab, which indicates a bulk transfer. */
+const spliceThresholdBytes = 60 * 1024
 
 /**
- * Two ends joined: bytes, half-closes and resets of the one pass to the other, and whoever cannot
- * send holds up whoever reads.
+ * Joins two streams. Data, half-closes and resets of each are passed to the other, and a stream is
+ * paused while the other cannot send.
  */
 export class BidirectionalCopy implements StreamHandler {
   readonly #left: ByteStream
   readonly #right: ByteStream
-  readonly #watcher: CopyObserver
-  #open = 2
-  #hasMoved = true
-  #quietLooks = 0
+  readonly #observer: CopyObserver
+  #openStreams = 2
+  #hasActivity = true
+  #idleTicks = 0
 
   constructor(
-    ends: { readonly left: ByteStream; readonly right: ByteStream },
-    watcher: CopyObserver,
+    streams: { readonly left: ByteStream; readonly right: ByteStream },
+    observer: CopyObserver,
   ) {
-    this.#left = ends.left
-    this.#right = ends.right
-    this.#watcher = watcher
+    this.#left = streams.left
+    this.#right = streams.right
+    this.#observer = observer
   }
 
   start(): void {
@@ -37,59 +38,61 @@ export class BidirectionalCopy implements StreamHandler {
     this.#right.resume()
   }
 
-  /** How many calls in a row, this one included, found that nothing had passed since the last. */
+  /** See `IdleTracked.countIdleTicks`. */
   countIdleTicks(): number {
-    this.#quietLooks = this.#hasMoved ? 0 : this.#quietLooks + 1
-    this.#hasMoved = false
-    return this.#quietLooks
+    this.#idleTicks = this.#hasActivity ? 0 : this.#idleTicks + 1
+    this.#hasActivity = false
+    return this.#idleTicks
   }
 
   reset(cause: CloseCause): void {
-    if (this.#open === 0) return
-    this.#open = 0
+    if (this.#openStreams === 0) return
+    this.#openStreams = 0
     this.#left.reset()
     this.#right.reset()
-    this.#watcher.onFinished(cause)
+    this.#observer.onFinished(cause)
   }
 
-  onReceive(end: ByteStream, slab: Slab, offset: number, length: number): void {
-    this.#hasMoved = true
-    if (!this.#other(end).send(slab, offset, length)) end.pause()
-    if (length >= streamPieceBytes) this.#pass(end)
+  onReceive(stream: ByteStream, slab: Slab, offset: number, length: number): void {
+    this.#hasActivity = true
+    if (!this.#other(stream).send(slab, offset, length)) stream.pause()
+    if (length >= spliceThresholdBytes) this.#startSplice(stream)
   }
 
-  onEnd(end: ByteStream): void {
-    this.#hasMoved = true
-    this.#other(end).shutdown()
+  onEnd(stream: ByteStream): void {
+    this.#hasActivity = true
+    this.#other(stream).shutdown()
   }
 
-  onDrained(end: ByteStream): void {
-    this.#other(end).resume()
+  onDrained(stream: ByteStream): void {
+    this.#other(stream).resume()
   }
 
-  onClosed(end: ByteStream, cause: CloseCause): void {
-    if (cause !== 'ended') return this.#passReset(end, cause)
-    // An end closes in order only after both half-closes: the other one may still be flushing.
-    this.#open -= 1
-    if (this.#open === 0) this.#watcher.onFinished('ended')
+  onClosed(stream: ByteStream, cause: CloseCause): void {
+    if (cause !== 'ended') return this.#propagateReset(stream, cause)
+    // A stream ends cleanly only after both half-closes. The other stream may still be flushing.
+    this.#openStreams -= 1
+    if (this.#openStreams === 0) this.#observer.onFinished('ended')
   }
 
-  /** Behind what was said before it: who refuses an upload answers, then closes with half of it unread. */
-  #passReset(end: ByteStream, cause: CloseCause): void {
-    if (this.#open === 0) return
-    this.#open = 0
-    this.#other(end).resetAfterFlush()
-    this.#watcher.onFinished(cause)
+  /**
+   * Resets the other stream after its queued data. A server that rejects an upload sends a response
+   * and then closes with unread input, and the client must still get that response.
+   */
+  #propagateReset(stream: ByteStream, cause: CloseCause): void {
+    if (this.#openStreams === 0) return
+    this.#openStreams = 0
+    this.#other(stream).resetAfterFlush()
+    this.#observer.onFinished(cause)
   }
 
-  /** It goes on and on. */
-  #pass(end: ByteStream): void {
-    end.spliceTo?.(this.#other(end), () => {
-      this.#hasMoved = true
+  #startSplice(stream: ByteStream): void {
+    stream.spliceTo?.(this.#other(stream), () => {
+      this.#hasActivity = true
     })
   }
 
-  #other(end: ByteStream): ByteStream {
-    return end === this.#left ? this.#right : this.#left
+  #other(stream: ByteStream): ByteStream {
+    return stream === this.#left ? this.#right : this.#left
   }
 }

@@ -1,15 +1,39 @@
-import { copyBytes } from '../wire/copy-bytes.ts'
-
-/** Memory, and how much of it is filled from its beginning. */
+/** A buffer whose first `length` bytes are in use. */
 export interface ByteBuffer {
   readonly bytes: Uint8Array
   readonly length: number
 }
 
+/** Copies the used part of a buffer into `into` at offset `at`. */
 export function copyFilled({ bytes, length }: ByteBuffer, into: Uint8Array, at: number): void {
   copyBytes(bytes, 0, length, into, at)
 }
 
-/** Not by `slice`: that of a Buffer is no copy. */
+/**
+ * Returns a copy of the used part. `slice` would not do, because on a `Buffer` it is only a view.
+ */
 export const copyOf = ({ bytes, length }: ByteBuffer): Uint8Array =>
   new Uint8Array(bytes.subarray(0, length))
+
+/** For fewer bytes, a loop is faster than the call of `Buffer.prototype.copy`. */
+const minNativeCopyBytes = 32
+
+// oxlint-disable-next-line typescript/unbound-method -- `copy` accepts any Uint8Array as `this`
+const { copy } = Buffer.prototype as Buffer
+
+/**
+ * Copies bytes like `target.set(source.subarray(start, end), targetStart)`, but without allocating
+ * a view, for the hot paths of the ingress. The caller ensures that `target` is large enough.
+ */
+export function copyBytes(
+  source: Uint8Array,
+  start: number,
+  end: number,
+  target: Uint8Array,
+  targetStart: number,
+): void {
+  if (end - start >= minNativeCopyBytes) copy.call(source, target, targetStart, start, end)
+  else
+    for (let next = start; next < end; next++)
+      target[targetStart + next - start] = source[next] ?? 0
+}

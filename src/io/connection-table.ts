@@ -1,81 +1,98 @@
-import { assert } from '../../mesh/base/assert.ts'
-import { unheard } from './close-cause.ts'
-import { firstOf, generationOf, slotOf, successorOf } from './connection-id.ts'
-import { crowd, loopLimits } from './limits.ts'
-import type { Conn, ConnectionHandler } from './loop.ts'
-import { RingConnection } from './uring/ring-connection.ts'
 import type { ConnectionBalancer } from './connection-balancer.ts'
+import { highLoadConnections, loopLimits, type Conn } from './loop.ts'
 
-/** The connections of a ring by slot; a slot's next owner has another number. */
-export class ConnectionTable {
-  readonly #connections: (RingConnection | null)[] = []
-  /** What the next ones are called. */
-  readonly #free: Conn[] = []
-  readonly #shares: ConnectionBalancer | null
+/** What the table needs to know about a connection of either engine. */
+interface TableEntry {
+  readonly conn: Conn
+  /** The port of the listener that accepted it. 0 for an outbound connection. */
+  listenPort: number
+  /** No more events are delivered for it, and its id is no longer valid for callers. */
+  readonly isDetached: boolean
+}
 
-  constructor(shares: ConnectionBalancer | null) {
-    this.#shares = shares
+/** The connections of one loop, by slot. It assigns their ids and keeps the balancer's counts. */
+export class ConnectionTable<Connection extends TableEntry> {
+  readonly #slots: (Connection | null)[] = []
+  readonly #freeIds: Conn[] = []
+  readonly #balancer: ConnectionBalancer | null
+
+  constructor(balancer: ConnectionBalancer | null) {
+    this.#balancer = balancer
   }
 
   get isFull(): boolean {
-    return this.#count() >= loopLimits.connections
+    return this.#size() >= loopLimits.maxConnections
   }
 
-  get isCrowded(): boolean {
-    return this.#count() > crowd
+  get isHighLoad(): boolean {
+    return this.#size() > highLoadConnections
   }
 
-  #count(): number {
-    return this.#connections.length - this.#free.length
+  /** Returns an unused id. The connection must be passed to `add` before the next call. */
+  allocateId(): Conn {
+    return this.#freeIds.pop() ?? firstConnId(this.#slots.length)
   }
 
-  add(fd: number, handler: ConnectionHandler): RingConnection {
-    const conn = this.#free.pop() ?? firstOf(this.#connections.length)
-    const slot = slotOf(conn)
-    const connection = new RingConnection(conn, handler, {
-      fd,
-      slot,
-      generation: generationOf(conn),
-    })
-    this.#connections[slot] = connection
+  add(connection: Connection): Connection {
+    this.#slots[slotOf(connection.conn)] = connection
     return connection
   }
 
-  addClient(fd: number, port: number): RingConnection {
-    const connection = this.add(fd, unheard)
-    connection.entryPort = port
-    connection.isConnected = true
-    // It may have sent much while nobody listened.
-    connection.isEmpty = false
-    this.#shares?.came(port)
-    return connection
+  /** Counts the connection as a client of `port` until it is removed. */
+  markAccepted(connection: Connection, port: number): void {
+    connection.listenPort = port
+    this.#balancer?.countOpened(port)
   }
 
-  /** Null once nobody listens to it any more. */
-  find(conn: Conn): RingConnection | null {
-    const connection = this.#connections[slotOf(conn)] ?? null
-    return connection !== null && connection.conn === conn && !connection.isSilent
-      ? connection
-      : null
+  /** Returns null if the id is stale or the connection is detached. */
+  find(conn: Conn): Connection | null {
+    const connection = this.#slots[slotOf(conn)] ?? null
+    return connection?.conn === conn && !connection.isDetached ? connection : null
   }
 
-  /** Of an operation of the kernel's. */
-  at(slot: number, generation: number): RingConnection {
-    const connection = this.#connections[slot]
-    assert(connection?.generation === generation, 'a slot waits for the last word of the kernel')
-    return connection
+  /** Returns the connection in a slot, even if it is detached. */
+  at(slot: number): Connection | null {
+    return this.#slots[slot] ?? null
   }
 
-  all(): RingConnection[] {
-    return this.#connections.filter((each) => each !== null)
+  all(): Connection[] {
+    return this.#slots.filter((connection) => connection !== null)
   }
 
-  /** False when it was gone before. */
-  remove(connection: RingConnection): boolean {
-    if (this.#connections[connection.slot] !== connection) return false
-    this.#connections[connection.slot] = null
-    this.#free.push(successorOf(connection.conn))
-    if (connection.entryPort !== 0) this.#shares?.left(connection.entryPort)
+  /** Frees the slot. Returns false if the connection was already removed. */
+  remove(connection: Connection): boolean {
+    const slot = slotOf(connection.conn)
+    if (this.#slots[slot] !== connection) return false
+    this.#slots[slot] = null
+    this.#freeIds.push(nextConnId(connection.conn))
+    if (connection.listenPort !== 0) this.#balancer?.countClosed(connection.listenPort)
     return true
   }
+
+  #size(): number {
+    return this.#slots.length - this.#freeIds.length
+  }
+}
+
+/**
+ * A connection id holds the slot in its low 20 bits and the slot's generation above them. The slot
+ * is extracted with a mask, because `%` on numbers this large is many times slower.
+ */
+const slotSpan = 2 ** 20
+/** A generation returns from the kernel in a signed 32-bit word. A busy slot wraps after days. */
+const maxGenerations = 2 ** 31
+
+/** Returns the table slot of a connection. */
+export const slotOf = (conn: Conn): number => conn & (slotSpan - 1)
+
+/** Returns how many connections have used the slot, including this one. */
+export const generationOf = (conn: Conn): number => Math.floor(conn / slotSpan)
+
+/** Returns the id of the first connection in a slot. */
+export const firstConnId = (slot: number): Conn => (slotSpan + slot) as Conn
+
+/** Returns the id of the next connection in the same slot. */
+export function nextConnId(conn: Conn): Conn {
+  const next = conn + slotSpan
+  return next < maxGenerations * slotSpan ? (next as Conn) : firstConnId(slotOf(conn))
 }

@@ -1,73 +1,80 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import { KernelError, trackResources } from '../kernel/syscalls.ts'
-import { probeRing, describeRingError } from '../kernel/uring/ring-probe.ts'
-import { ConnectionHandoff, type Handoff } from './connection-handoff.ts'
+import { describeRingError, probeRing } from '../kernel/uring/ring-probe.ts'
+import type { ConnectionBalancer } from './connection-balancer.ts'
+import { ConnectionHandoff, type Handoff } from './node/node-listeners.ts'
 import type { Loop } from './loop.ts'
 import { NodeLoop } from './node/node-loop.ts'
 import { RingLoop } from './uring/ring-loop.ts'
-import type { ConnectionBalancer } from './connection-balancer.ts'
 
+/** The implementation of `Loop`: io_uring, or Node's own sockets. */
 export type Engine = 'io_uring' | 'node'
 
+/** The engine that the ingress uses, and why, in words for the operator. */
 export interface EngineChoice {
   readonly engine: Engine
-  readonly because: string
-  /** What was asked for cannot be had. */
-  readonly isInstead: boolean
+  readonly reason: string
+  /** io_uring was requested but is unavailable. */
+  readonly isFallback: boolean
 }
 
+/** A worker thread's loop and the engine that it really uses. */
 export interface WorkerLoop {
   readonly engine: Engine
   readonly loop: Loop
-  /** Why it is not the one that was chosen. */
-  readonly refusal: string | null
+  /** Why this thread could not use the chosen engine. Null if it does. */
+  readonly fallbackReason: string | null
 }
 
-/** What the kernel is spoken to through: a ring where it allows one, unless `net` is asked for. */
+/** Chooses io_uring if it works on this host, unless `node` is requested. */
 export function chooseEngine(
-  asked: Engine | 'auto',
-  refusal: () => string | null = probeRing,
+  requested: Engine | 'auto',
+  probe: () => string | null = probeRing,
 ): EngineChoice {
-  if (asked === 'node') return { engine: 'node', because: 'asked for', isInstead: false }
-  const because = refusal()
-  if (because !== null) {
-    return { engine: 'node', because: `no ring: ${because}`, isInstead: asked === 'io_uring' }
+  if (requested === 'node') return { engine: 'node', reason: 'requested', isFallback: false }
+  const reason = probe()
+  if (reason !== null) {
+    return {
+      engine: 'node',
+      reason: `io_uring is unavailable: ${reason}`,
+      isFallback: requested === 'io_uring',
+    }
   }
   return {
     engine: 'io_uring',
-    because: asked === 'io_uring' ? 'asked for' : 'the kernel allows it',
-    isInstead: false,
+    reason: requested === 'io_uring' ? 'requested' : 'detected',
+    isFallback: false,
   }
 }
 
-/** Of a thread that shares its clients with nobody. */
-export function loopOf(engine: Engine, clock: Clock): Loop {
+/** Creates a loop that does not balance connections with other threads. */
+export function createLoop(engine: Engine, clock: Clock): Loop {
   return engine === 'io_uring' ? new RingLoop(clock) : new NodeLoop(clock)
 }
 
 /**
- * The engine was chosen with a single ring. Rings count against the memory that a user may lock,
- * which others may have used up since: this thread then goes on with Node's sockets.
+ * Creates a worker's loop, and falls back to Node's sockets if the kernel refuses the ring. That
+ * can happen although the probe succeeded, because rings count against the user's RLIMIT_MEMLOCK.
  */
-export function workerLoopOf(
+export function createWorkerLoop(
   chosen: Engine,
   clock: Clock,
   {
-    shares,
+    balancer,
     send,
-  }: { readonly shares: ConnectionBalancer; readonly send: (guest: Handoff) => void },
+  }: { readonly balancer: ConnectionBalancer; readonly send: (handoff: Handoff) => void },
 ): WorkerLoop {
   if (chosen === 'node') {
-    const loop = new NodeLoop(clock, new ConnectionHandoff(shares, send))
-    return { engine: 'node', loop, refusal: null }
+    const loop = new NodeLoop(clock, new ConnectionHandoff(balancer, send))
+    return { engine: 'node', loop, fallbackReason: null }
   }
   try {
-    return { engine: 'io_uring', loop: new RingLoop(clock, shares), refusal: null }
+    return { engine: 'io_uring', loop: new RingLoop(clock, balancer), fallbackReason: null }
   } catch (error) {
     if (!(error instanceof KernelError)) throw error
-    // Node closes what it opened itself.
+    // Node closes its own descriptors when the thread exits.
     trackResources(null)
-    // Rings hear of clients from rings: this one keeps whomever the kernel gives it.
-    return { engine: 'node', loop: new NodeLoop(clock), refusal: describeRingError(error) }
+    // The other threads hand off only between rings, so this one takes no part in balancing.
+    return { engine: 'node', loop: new NodeLoop(clock), fallbackReason: describeRingError(error) }
   }
 }

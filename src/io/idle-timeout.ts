@@ -1,65 +1,68 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import { IndexedSet, type Indexed } from './indexed-set.ts'
 
-/** Something through which bytes should pass now and then. */
+/** A connection or flow that `IdleTimeout` can watch. */
 export interface IdleTracked extends Indexed {
-  /** How many calls in a row, this one included, found that nothing had passed since the last. */
+  /** Called once per tick. Returns the number of consecutive ticks without activity, up to now. */
   countIdleTicks(): number
 }
 
-/** Looks within the idle time: the more, the closer to it somebody idle is found. */
-const looks = 4
+/** More ticks would detect an idle member sooner after its timeout. */
+const ticksPerTimeout = 4
 
-/** Finds what has been quiet for a time, at most a quarter later, without a timer for each. */
+/**
+ * Reports members that have been idle for `idleMs`, at most a quarter late, using a single timer.
+ */
 export class IdleTimeout<T extends IdleTracked> {
   readonly #clock: Clock
-  readonly #onIdle: (one: T) => void
-  readonly #watched = new IndexedSet<T>()
+  readonly #onIdle: (member: T) => void
+  readonly #members = new IndexedSet<T>()
   #idleMs: number
-  #endLooking: () => void
+  #cancelTimer: () => void
 
   /** @param idleMs - 0 switches the timeout off. */
-  constructor(clock: Clock, idleMs: number, onIdle: (one: T) => void) {
+  constructor(clock: Clock, idleMs: number, onIdle: (member: T) => void) {
     this.#clock = clock
     this.#onIdle = onIdle
     this.#idleMs = idleMs
-    this.#endLooking = this.#startLooking()
+    this.#cancelTimer = this.#startTimer()
   }
 
   get size(): number {
-    return this.#watched.size
+    return this.#members.size
   }
 
-  add(one: T): void {
-    this.#watched.add(one)
+  add(member: T): void {
+    this.#members.add(member)
   }
 
-  delete(one: T): void {
-    this.#watched.delete(one)
+  delete(member: T): void {
+    this.#members.delete(member)
   }
 
   [Symbol.iterator](): Iterator<T> {
-    return this.#watched[Symbol.iterator]()
+    return this.#members[Symbol.iterator]()
   }
 
-  /** From now on; what was quiet before counts from the next look. */
+  /** Restarts the timer. Idle ticks that members have already accumulated still count. */
   setIdleMs(idleMs: number): void {
     if (idleMs === this.#idleMs) return
     this.#idleMs = idleMs
-    this.#endLooking()
-    this.#endLooking = this.#startLooking()
+    this.#cancelTimer()
+    this.#cancelTimer = this.#startTimer()
   }
 
   stop(): void {
-    this.#endLooking()
+    this.#cancelTimer()
   }
 
-  #startLooking(): () => void {
+  #startTimer(): () => void {
     if (this.#idleMs === 0) return () => {}
-    return this.#clock.every(this.#idleMs / looks, () => this.#look())
+    return this.#clock.every(this.#idleMs / ticksPerTimeout, () => this.#tick())
   }
 
-  #look(): void {
-    for (const one of this.#watched) if (one.countIdleTicks() >= looks) this.#onIdle(one)
+  #tick(): void {
+    for (const member of this.#members)
+      if (member.countIdleTicks() >= ticksPerTimeout) this.#onIdle(member)
   }
 }

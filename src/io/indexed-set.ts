@@ -1,12 +1,14 @@
+/** A possible member of one `IndexedSet`. */
 export interface Indexed {
-  /** The roster's own. */
+  /** The member's position. Only the set may use it. */
   setIndex: number
 }
 
 /**
- * Who is here, where thousands come and go each second. A `Set` of V8's leaves its former tables
- * behind, and once one of them is old, each holds the next and whoever was in it, until the whole
- * heap is swept: all that is short-lived then lives long. This one has but one list.
+ * An unordered set for members that come and go thousands of times a second, kept in one array.
+ *
+ * V8's `Set` replaces its table on rehash and links the old table to the new one. Once one table is
+ * in the old generation, it keeps all later tables and their members alive until a full collection.
  */
 export class IndexedSet<Member extends Indexed> {
   readonly #members: Member[] = []
@@ -20,7 +22,7 @@ export class IndexedSet<Member extends Indexed> {
     this.#members.push(member)
   }
 
-  /** The last one takes its seat. Nothing happens when it has left before. */
+  /** Moves the last member into the gap. Does nothing if `member` is not in the set. */
   delete(member: Member): void {
     const { setIndex } = member
     if (this.#members[setIndex] !== member) return
@@ -30,7 +32,7 @@ export class IndexedSet<Member extends Indexed> {
     last.setIndex = setIndex
   }
 
-  /** Over those who are here now, whoever leaves meanwhile. */
+  /** Iterates over a snapshot, so members may be deleted meanwhile. */
   [Symbol.iterator](): Iterator<Member> {
     return [...this.#members].values()
   }

@@ -1,5 +1,5 @@
 import { parseHostPort, plainHost } from '../../mesh/base/host-port.ts'
-import type { ResourceExhaustion } from './resource-exhaustion.ts'
+import { exhaustionByErrno, type ResourceExhaustion } from './resource-exhaustion.ts'
 
 /**
  * The event loop for TCP sockets. The TCP relay, the HTTP proxy and the tunnels are written once
@@ -162,4 +162,59 @@ export function parseAddress(text: string): Address | null {
 /** Unmaps an IPv4-mapped host. A missing address becomes an empty host with port 0. */
 export function normalizeAddress(address: Address | null): Address {
   return { host: plainHost(address?.host), port: address?.port ?? 0 }
+}
+
+/** The listener that accepted a connection. */
+export interface AcceptTarget {
+  readonly port: number
+  readonly handler: ListenerHandler
+}
+
+/**
+ * The limits of a loop. They are the same for both engines, so that callers cannot tell them apart.
+ */
+export const loopLimits = {
+  /** `send` returns false from this many queued bytes on. */
+  highWaterBytes: 256 * 1024,
+  /** A connection with more than this queued is reset. */
+  maxQueuedBytes: 1024 * 1024,
+  maxConnections: 65_536,
+}
+
+/**
+ * Above this many connections reads are smaller: memory per connection then matters more than
+ * speed.
+ */
+export const highLoadConnections = 256
+export const highLoadReadBytes = 8 * 1024
+
+/** The `listen` backlog. Clients beyond it would wait a second to retransmit their SYN. */
+export const acceptBacklog = 4096
+
+const causeByErrno: Readonly<Record<string, CloseCause>> = {
+  ...exhaustionByErrno,
+  ECONNREFUSED: 'refused',
+  ETIMEDOUT: 'timed-out',
+  EHOSTUNREACH: 'unreachable',
+  ENETUNREACH: 'unreachable',
+  ENOTFOUND: 'unreachable',
+  ECONNRESET: 'reset',
+  EPIPE: 'reset',
+}
+
+/**
+ * Maps an errno name to a close cause. A reset before the connection is established is a refusal.
+ */
+export function closeCauseOf(code: string | undefined, isConnected: boolean): CloseCause {
+  const cause = causeByErrno[code ?? ''] ?? 'failed'
+  return cause === 'reset' && !isConnected ? 'refused' : cause
+}
+
+/** The handler of an accepted connection until its listener has supplied one. */
+export const noopHandler: ConnectionHandler = {
+  onConnected: () => {},
+  onReceive: () => {},
+  onEnd: () => {},
+  onDrained: () => {},
+  onClosed: () => {},
 }

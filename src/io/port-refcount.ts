@@ -1,20 +1,20 @@
-/** How many listen on each port, at whatever address. */
+/** Counts the listeners on each port, across all of their addresses. */
 export class PortRefcount {
-  readonly #users = new Map<number, number>()
+  readonly #counts = new Map<number, number>()
 
   has(port: number): boolean {
-    return this.#users.has(port)
+    return this.#counts.has(port)
   }
 
   enter(port: number): void {
-    this.#users.set(port, (this.#users.get(port) ?? 0) + 1)
+    this.#counts.set(port, (this.#counts.get(port) ?? 0) + 1)
   }
 
-  /** True when it was the last one there. */
+  /** Returns true if that was the port's last listener. */
   leave(port: number): boolean {
-    const left = (this.#users.get(port) ?? 0) - 1
-    if (left > 0) this.#users.set(port, left)
-    else this.#users.delete(port)
-    return left <= 0
+    const remaining = (this.#counts.get(port) ?? 0) - 1
+    if (remaining > 0) this.#counts.set(port, remaining)
+    else this.#counts.delete(port)
+    return remaining <= 0
   }
 }

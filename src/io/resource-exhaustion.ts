@@ -1,7 +1,9 @@
-/** What this machine can run out of: whoever was to be reached, or came, has no part in it. */
+import { readFileSync } from 'node:fs'
+
+/** A local resource that ran out. It is not the fault of the client or of the upstream host. */
 export type ResourceExhaustion = 'no-descriptors' | 'no-local-ports' | 'no-memory'
 
-/** By the kernel's name for it, when a connection is opened or accepted. */
+/** Maps the errno of a failed `socket`, `connect` or `accept` to the exhausted resource. */
 export const exhaustionByErrno: Readonly<Record<string, ResourceExhaustion>> = {
   EMFILE: 'no-descriptors',
   ENFILE: 'no-descriptors',
@@ -11,25 +13,49 @@ export const exhaustionByErrno: Readonly<Record<string, ResourceExhaustion>> = {
 }
 
 interface ExhaustionAdvice {
-  readonly because: string
+  readonly reason: string
   readonly try: string
 }
 
-/** For whoever looks after the machine. */
+/** The cause and the remedy of each kind of exhaustion, for the operator. */
 export const exhaustionAdvice: Readonly<Record<ResourceExhaustion, ExhaustionAdvice>> = {
   'no-descriptors': {
-    because: 'too many files are open',
+    reason: 'too many files are open',
     try: 'raise `ulimit -n` for meshd (`LimitNOFILE=` of a systemd unit)',
   },
   'no-local-ports': {
-    because: 'every local port is in use towards a task',
+    reason: 'all local ports for connections to a task are in use',
     try: 'run more tasks, or widen `sysctl net.ipv4.ip_local_port_range`',
   },
   'no-memory': {
-    because: 'the kernel has no memory for sockets',
+    reason: 'the kernel has no memory for sockets',
     try: 'free memory, or raise `sysctl net.ipv4.tcp_mem`',
   },
 }
 
+/** Whether a close cause is a local resource exhaustion. */
 export const isExhaustion = (cause: string): cause is ResourceExhaustion =>
   Object.hasOwn(exhaustionAdvice, cause)
+
+const reservedDescriptors = 32
+
+/** Returns the soft RLIMIT_NOFILE, which Node has raised to the hard limit. Infinity if unknown. */
+export function readDescriptorLimit(): number {
+  if (process.platform !== 'linux') return Infinity
+  const [, limit] = /^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8')) ?? []
+  return limit === undefined ? Infinity : Number(limit)
+}
+
+/**
+ * The highest descriptor numbers, which Node's sockets must not keep. On EMFILE libuv closes a
+ * spare descriptor to accept and drop clients. If another thread takes that one, libuv spins on
+ * `accept` and reports nothing.
+ */
+export class DescriptorReserve {
+  readonly #first = readDescriptorLimit() - reservedDescriptors
+
+  /** The kernel assigns the lowest free number, so a high one means that few are left. */
+  has(fd: number): boolean {
+    return fd >= this.#first
+  }
+}

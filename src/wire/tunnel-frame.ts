@@ -6,7 +6,7 @@
 // The dialling side numbers the streams. Stream 0 stands for the connection itself.
 import type { HostPort } from '../../mesh/base/host-port.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
-import { copyBytes } from './copy-bytes.ts'
+import { copyBytes } from '../io/byte-buffer.ts'
 import { encodeIp, decodeIp } from './proxy-protocol.ts'
 
 /** The size of a frame's header. */

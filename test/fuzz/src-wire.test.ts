@@ -1,8 +1,8 @@
 // Fuzzes every decoder of `src/wire`.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Json } from '../../mesh/base/json.ts'
 import { nodeId } from '../../mesh/base/ids.ts'
+import type { Json } from '../../mesh/base/json.ts'
 import { isFault } from '../../mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '../../mesh/wire/frames.ts'
 import type { NodeRecord, TaskRecord } from '../../src/model/docker.ts'
@@ -27,8 +27,8 @@ import {
   encodeOpen,
   encodeTunnelFrame,
   frameHeaderBytes,
-  maxFramePayloadBytes,
   frameType,
+  maxFramePayloadBytes,
   type OpenPayload,
 } from '../../src/wire/tunnel-frame.ts'
 import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'

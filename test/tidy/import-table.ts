@@ -80,7 +80,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/runtime',
     'src/wire',
   ],
-  'src/io': ['mesh/base', 'src/ingress', 'src/kernel', 'src/wire'],
+  'src/io': ['mesh/base', 'src/kernel'],
   'src/kernel': ['mesh/base'],
   'src/leader': ['mesh/base', 'mesh/node', 'src/model', 'src/orchestrator', 'src/scheduler'],
   'src/meshctl': ['src/client', 'src/formats'],
@@ -128,7 +128,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/wire',
   ],
   'src/task': ['mesh/base', 'src/model'],
-  'src/wire': ['mesh/base', 'src/model', 'src/routing'],
+  'src/wire': ['mesh/base', 'src/io', 'src/model', 'src/routing'],
 }
 
 /** Synchronous, deterministic code with no I/O, clock or randomness of its own. */

@@ -1,5 +1,5 @@
 import { canonicalIp } from '../../../mesh/base/ip-address.ts'
-import { copyBytes } from '../../wire/copy-bytes.ts'
+import { copyBytes } from '../../io/byte-buffer.ts'
 import { colon, hexValue, isRegNameByte, skip } from './char-classes.ts'
 
 const openBracket = 0x5b

@@ -61,5 +61,5 @@ function explainOther(code: string, host: string): BindExplanation {
   if (shortage === undefined) {
     return { reason: `cannot bind ${host} (${code})`, remedy: 'see `man 2 bind` for this error' }
   }
-  return { reason: exhaustionAdvice[shortage].because, remedy: exhaustionAdvice[shortage].try }
+  return { reason: exhaustionAdvice[shortage].reason, remedy: exhaustionAdvice[shortage].try }
 }

@@ -1,6 +1,10 @@
 import { BoundSocket, type Server } from 'node:net'
-import { serve } from '../../io/node/node-server.ts'
-import { askable, detach, refuse } from '../../io/node/node-socket.ts'
+import {
+  createRawServer,
+  detachFd,
+  nativeSockets,
+  shutDownListener,
+} from '../../io/node/node-socket.ts'
 import { bindKey, type BindAddress } from '../listener/bind-address.ts'
 
 interface Held {
@@ -60,7 +64,7 @@ export class ListenSockets {
   /** Datagrams wait where there is nobody else to read them: of several workers, the others do. */
   #canHold({ protocol }: BindAddress): boolean {
     // Threads share a descriptor's number; a second one for the same socket takes a native call.
-    return askable() !== null && (protocol === 'tcp' || !this.#isShared)
+    return nativeSockets() !== null && (protocol === 'tcp' || !this.#isShared)
   }
 
   #bind(place: BindAddress): BindAddress {
@@ -81,7 +85,7 @@ function holdTcp(place: BindAddress, isShared: boolean): Held | null {
     const socket = new BoundSocket({ host, port, reusePort: isShared })
     const close = (): void => {
       // The worker may be busy, and gives up its share in the socket later.
-      refuse(socket.fd())
+      shutDownListener(socket.fd())
       socket.close()
     }
     return { place: { ...place, boundFd: socket.fd() }, close, standIn: null }
@@ -91,21 +95,25 @@ function holdTcp(place: BindAddress, isShared: boolean): Held | null {
 }
 
 function holdUdp(place: BindAddress): Held | null {
-  const opened = askable()?.bindUdp(place) ?? null
+  const opened = nativeSockets()?.bindUdp(place) ?? null
   if (opened === null || 'code' in opened) return null
   const { fd } = opened
-  return { place: { ...place, boundFd: fd }, close: () => askable()?.close(fd), standIn: null }
+  return {
+    place: { ...place, boundFd: fd },
+    close: () => nativeSockets()?.close(fd),
+    standIn: null,
+  }
 }
 
 function standInFor(place: BindAddress, onClient: (client: number) => void): Server {
-  return serve(
+  return createRawServer(
     { ...place, reusePort: true },
     {
       onListening: () => {},
       // Then clients wait for the worker.
       onListenFailed: () => {},
       onClient: (handle) => {
-        const client = detach(handle)
+        const client = detachFd(handle)
         if (client === null) handle.close()
         else onClient(client)
       },

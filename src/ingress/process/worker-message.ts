@@ -1,5 +1,5 @@
 import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Handoff } from '../../io/connection-handoff.ts'
+import type { Handoff } from '../../io/node/node-listeners.ts'
 import type { Engine } from '../../io/engine.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'

@@ -2,7 +2,7 @@ import { randomInt } from 'node:crypto'
 import { Worker } from 'node:worker_threads'
 import { assert } from '../../../mesh/base/assert.ts'
 import { ConnectionBalancer } from '../../io/connection-balancer.ts'
-import type { Handoff } from '../../io/connection-handoff.ts'
+import type { Handoff } from '../../io/node/node-listeners.ts'
 import type { Engine } from '../../io/engine.ts'
 import { Sockets } from '../../kernel/sockets.ts'
 import { getSyscalls } from '../../kernel/syscalls.ts'
@@ -50,7 +50,7 @@ export class WorkerThreads {
     this.#engine = engine
     this.#options = options
     this.#memories = Array.from({ length: count }, () => ConnectionLimiter.allocateMemory())
-    this.#shares = ConnectionBalancer.memory(count)
+    this.#shares = ConnectionBalancer.createMemory(count)
     this.#estates = ThreadResources.createMemory(count)
     this.#seats = Array.from({ length: count }, (_, at) => ({
       at,

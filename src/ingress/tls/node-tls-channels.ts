@@ -14,7 +14,7 @@ import {
   trustOf,
 } from '../../../mesh/identity/tls-options.ts'
 import type { PeerIdentity, PeerRefused } from '../../../mesh/identity/verify-peer.ts'
-import { DescriptorReserve } from '../../io/descriptor-limit.ts'
+import { DescriptorReserve } from '../../io/resource-exhaustion.ts'
 import type { Address, ListenSpec } from '../../io/loop.ts'
 import { listenOn } from '../../io/node/node-socket.ts'
 import { handleOf } from '../../io/node/tcp-handle.ts'

@@ -1,8 +1,8 @@
-import { copyBytes } from '../../wire/copy-bytes.ts'
+import { copyBytes } from '../../io/byte-buffer.ts'
 import { frameHeaderBytes, writeHeader, type FrameType } from '../../wire/tunnel-frame.ts'
 import type { Loop, Slab } from '../../io/loop.ts'
-import { SliceQueue } from '../../io/uring/slice-queue.ts'
-import { BufferPool } from '../../io/buffer-pool.ts'
+import { SliceQueue } from '../../io/slice-queue.ts'
+import { BufferPool } from '../../io/object-pool.ts'
 import type { FrameSink } from './mux-stream.ts'
 
 /** Enough for a usual turn. */
@@ -59,8 +59,8 @@ export class FrameBatch implements FrameSink {
 
   /** Its tunnel has ended, and the channel may still be sending it. */
   abandon(): void {
-    smallRooms.giveUp(this.#room)
-    largeRooms.giveUp(this.#room)
+    smallRooms.abandon(this.#room)
+    largeRooms.abandon(this.#room)
     this.#room = nothing
   }
 
@@ -69,7 +69,7 @@ export class FrameBatch implements FrameSink {
     const room = this.#room
     if (needed <= room.length) return
     const rooms = needed <= smallBytes ? smallRooms : largeRooms
-    this.#room = rooms.take(Math.max(needed, 2 * room.length))
+    this.#room = rooms.acquire(Math.max(needed, 2 * room.length))
     if (this.bytes === 0) return
     copyBytes(room, 0, this.bytes, this.#room, 0)
     giveBack(room)
@@ -77,6 +77,6 @@ export class FrameBatch implements FrameSink {
 }
 
 function giveBack(room: Uint8Array): void {
-  smallRooms.giveBack(room)
-  largeRooms.giveBack(room)
+  smallRooms.release(room)
+  largeRooms.release(room)
 }

@@ -1,5 +1,5 @@
 import type { SlabOwner } from '../../io/loop.ts'
-import { BufferPool } from '../../io/buffer-pool.ts'
+import { BufferPool } from '../../io/object-pool.ts'
 
 /** Shorter payloads get memory of their own length. */
 const crumbBytes = 4 * 1024
@@ -33,7 +33,7 @@ class Piece implements SlabOwner {
   }
 
   giveBack(): void {
-    rooms.giveBack(this.#room)
+    rooms.release(this.#room)
   }
 
   get isWaiting(): boolean {
@@ -81,7 +81,7 @@ export class ReceiveBuffer {
   #pieceOf(payload: Uint8Array): Piece {
     const { length } = payload
     if (length < crumbBytes) return new Piece(new Uint8Array(payload), length, this.#owner)
-    const room = rooms.take(length)
+    const room = rooms.acquire(length)
     room.set(payload)
     return new Piece(room, length, this.#owner)
   }

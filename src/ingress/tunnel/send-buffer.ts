@@ -1,6 +1,6 @@
 import { maxFramePayloadBytes, frameType } from '../../wire/tunnel-frame.ts'
 import type { Loop, Slab } from '../../io/loop.ts'
-import { SliceQueue } from '../../io/uring/slice-queue.ts'
+import { SliceQueue } from '../../io/slice-queue.ts'
 import { piecesMax } from './receive-buffer.ts'
 import type { FrameSink } from './mux-stream.ts'
 

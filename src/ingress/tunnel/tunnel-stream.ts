@@ -1,5 +1,5 @@
 import { headroom } from '../../kernel/arena.ts'
-import { copyBytes } from '../../wire/copy-bytes.ts'
+import { copyBytes } from '../../io/byte-buffer.ts'
 import {
   decodeCount,
   encodeCount,
@@ -9,7 +9,7 @@ import {
   type Frame,
 } from '../../wire/tunnel-frame.ts'
 import type { DialFailure, DialHandler, ByteStream, StreamHandler } from '../../io/byte-stream.ts'
-import { limitClosing } from '../../io/close-timeout.ts'
+import { abortIfStalled } from '../../io/connection-close.ts'
 import type { CloseCause, Slab, SlabOwner } from '../../io/loop.ts'
 import type { MuxStream, FrameSink, StreamHost } from './mux-stream.ts'
 import { ReceiveBuffer } from './receive-buffer.ts'
@@ -140,9 +140,9 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     if (isAllSent || !this.#opening.isOpen) return this.reset()
     this.#isResetAsked = true
     this.#handler = null
-    this.#endLimit = limitClosing(this.#host.clock, {
-      takenBytes: () => this.ackedBytes,
-      giveUp: () => this.reset(),
+    this.#endLimit = abortIfStalled(this.#host.clock, {
+      progressBytes: () => this.ackedBytes,
+      abort: () => this.reset(),
     })
   }
 

@@ -2,7 +2,7 @@ import { createSocket, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
 import { plainHost } from '../../../mesh/base/host-port.ts'
 import type { Address, ListenSpec, Loop } from '../../io/loop.ts'
-import { askable } from '../../io/node/node-socket.ts'
+import { nativeSockets } from '../../io/node/node-socket.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 
 /** Per socket. Datagrams queue up only while the kernel's send buffer is full. */
@@ -128,7 +128,7 @@ class NetDatagramSocket implements DatagramSocket {
 }
 
 function bindTo({ host, port, boundFd }: ListenSpec, socket: Socket): void {
-  const native = askable()
+  const native = nativeSockets()
   const fd = boundFd === undefined ? null : (native?.duplicateBoundUdp(boundFd, port) ?? null)
   if (fd === null) socket.bind({ address: host, port, exclusive: true })
   else {

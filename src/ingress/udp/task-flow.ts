@@ -2,7 +2,7 @@ import type { Address } from '../../io/loop.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 import type { DatagramStream, FlowHandler } from './datagram-stream.ts'
-import { descriptorLimit } from '../../io/descriptor-limit.ts'
+import { readDescriptorLimit } from '../../io/resource-exhaustion.ts'
 
 /** The arguments of `TaskFlow`. `onClosed` is called once, whichever side closes. */
 export interface TaskFlowOptions {
@@ -74,6 +74,6 @@ const maxFlowsPerWorker = 8192
  * Returns how many flows to local tasks one worker may have. Each flow takes a descriptor, and a
  * single datagram starts one, so half of the descriptors are reserved for connections.
  */
-export function flowLimit(workers: number, descriptors = descriptorLimit()): number {
+export function flowLimit(workers: number, descriptors = readDescriptorLimit()): number {
   return Math.min(maxFlowsPerWorker, Math.floor(descriptors / 2 / workers))
 }

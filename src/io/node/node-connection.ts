@@ -1,76 +1,95 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { keepAliveSeconds } from '../../kernel/sockets.ts'
-import { causeOf } from '../close-cause.ts'
-import { giveUpOnceTaken, limitClosing } from '../close-timeout.ts'
-import { isHeldBack, ReadAfterReset } from '../uring/read-after-reset.ts'
-import { loopLimits } from '../limits.ts'
-import type { Address, CloseCause, Conn, ConnectionHandler, Slab } from '../loop.ts'
-import { NetSender } from './net-sender.ts'
-import { askable } from './node-socket.ts'
+import {
+  abortIfStalled,
+  abortWhenFlushed,
+  isDeliveryPaused,
+  ReadAfterReset,
+} from '../connection-close.ts'
+import {
+  closeCauseOf,
+  loopLimits,
+  type Address,
+  type CloseCause,
+  type Conn,
+  type ConnectionHandler,
+  type Slab,
+} from '../loop.ts'
+import { NodeSender } from './node-sender.ts'
+import { nativeSockets } from './node-socket.ts'
 import type { ReadBufferPool } from './read-buffer-pool.ts'
-import { addressOf, readInto, shutDown, type Reader, type TcpHandle } from './tcp-handle.ts'
+import {
+  addressOf,
+  attachReader,
+  shutDownHandle,
+  type HandleReader,
+  type TcpHandle,
+} from './tcp-handle.ts'
 
-/** What a connection asks of its loop. */
+/** What a `NodeConnection` needs from its loop. */
 export interface NodeConnectionHost {
   readonly clock: Clock
-  readonly rooms: ReadBufferPool
+  readonly readBuffers: ReadBufferPool
   release(slab: Slab): void
   defer(action: () => void): void
-  /** Makes a slab of what was read into the room, and tells the connection's handler. */
-  deliver(connection: NodeConnection, room: Uint8Array, length: number): void
-  /** Its number is dead. */
-  forget(connection: NodeConnection): void
+  /** Wraps the bytes that were read in a slab and passes it to the connection's handler. */
+  deliver(connection: NodeConnection, buffer: Uint8Array, length: number): void
+  /** Frees the connection's slot. */
+  remove(connection: NodeConnection): void
 }
 
 const noTimeout = (): void => {}
 
 /**
- * One connection of `net`. Whatever might end in an event is only noted when its user asks for it, and
- * done at the end of the turn.
+ * One TCP connection of the `node` engine, on a libuv handle. A call that could cause an event only
+ * records the request, and `#advance` acts on it at the end of the loop iteration.
  */
-export class NodeConnection implements Reader {
+export class NodeConnection implements HandleReader {
   readonly conn: Conn
   handler: ConnectionHandler
-  /** Where a client came in; 0: it is none. */
-  entryPort = 0
-  /** Negative until it is connected, and once it is closed. */
+  listenPort = 0
+  /** Negative before the connection is established and after it is closed. */
   fd = -1
-  /** Nobody listens any more: closed, reset, or left to flush. */
-  isSilent = false
+  /** No more events are delivered: the connection is closed, reset, or only flushing. */
+  isDetached = false
   isPaused = true
-  lastWords: ReadAfterReset | null = null
+  readAfterReset: ReadAfterReset | null = null
   readonly #handle: TcpHandle
   readonly #host: NodeConnectionHost
-  readonly #sender: NetSender
-  /** Where its next read goes, and the part of that which libuv knows. */
-  #room: Uint8Array
-  #part: Uint8Array
+  readonly #sender: NodeSender
+  /** The buffer for the next read, and the part of it that libuv was given. */
+  #readBuffer: Uint8Array
+  #readView: Uint8Array
   #remote: Address | null = null
   #isReading = false
-  #hasEnded = false
-  #fin: 'unasked' | 'due' | 'leaving' | 'sent' = 'unasked'
-  #isCloseDue = false
+  #hasEof = false
+  #fin: 'none' | 'requested' | 'sending' | 'sent' = 'none'
+  #isCloseRequested = false
   #isDrainAwaited = false
-  #isDue = false
+  #isScheduled = false
   #resetsOnClose = false
-  /** The peer is gone, and the end of what it said was no FIN. */
-  #isCutShort = false
-  /** Null while its handle is open. */
+  /** The peer reset the connection without a FIN, so EOF must not be reported as a clean end. */
+  #isTruncated = false
+  /** Null while the handle is open. */
   #cause: CloseCause | null = null
   #cancelTimeout = noTimeout
 
   constructor(
-    of: { readonly conn: Conn; readonly handle: TcpHandle; readonly handler: ConnectionHandler },
+    options: {
+      readonly conn: Conn
+      readonly handle: TcpHandle
+      readonly handler: ConnectionHandler
+    },
     host: NodeConnectionHost,
   ) {
-    this.conn = of.conn
-    this.handler = of.handler
-    this.#handle = of.handle
+    this.conn = options.conn
+    this.handler = options.handler
+    this.#handle = options.handle
     this.#host = host
-    this.#sender = new NetSender(of.handle, host)
-    this.#room = host.rooms.enter()
-    this.#part = host.rooms.partOf(this.#room)
-    readInto(of.handle, this.#part, this)
+    this.#sender = new NodeSender(options.handle, host)
+    this.#readBuffer = host.readBuffers.addConnection()
+    this.#readView = host.readBuffers.viewOf(this.#readBuffer)
+    attachReader(options.handle, this.#readView, this)
   }
 
   get isDialling(): boolean {
@@ -81,14 +100,14 @@ export class NodeConnection implements Reader {
     return this.#sender.queuedBytes
   }
 
-  /** Whoever was left is kept only until it has got all. */
+  /** A detached connection stays open only while it has data to deliver. */
   get hasUnsent(): boolean {
-    return this.#cause === null && (this.isSilent || this.queuedBytes > 0)
+    return this.#cause === null && (this.isDetached || this.queuedBytes > 0)
   }
 
-  /** What the peer has taken; where the kernel cannot be asked, what that has. */
-  get takenBytes(): number {
-    return this.fd < 0 ? 0 : (askable()?.ackedBytes(this.fd) ?? this.#sender.takenBytes)
+  /** Bytes that the peer has acknowledged or, without `node:ffi`, that the kernel has accepted. */
+  get ackedBytes(): number {
+    return this.fd < 0 ? 0 : (nativeSockets()?.ackedBytes(this.fd) ?? this.#sender.writtenBytes)
   }
 
   get remoteAddress(): Address {
@@ -99,50 +118,51 @@ export class NodeConnection implements Reader {
     return addressOf(this.#handle, 'getsockname')
   }
 
-  /** Whatever is sent to it is thrown away. */
-  get isDeaf(): boolean {
-    return this.#cause !== null || this.lastWords !== null
+  /** The connection is closed or the peer has reset it, so sent data is discarded. */
+  get isDiscarding(): boolean {
+    return this.#cause !== null || this.readAfterReset !== null
   }
 
-  connected(fd: number): void {
+  markConnected(fd: number): void {
     this.fd = fd
-    if (!this.isSilent) this.#limit(noTimeout)
-    this.#adjustReading()
-    if (this.queuedBytes > 0 || this.#fin === 'due') this.#proceedLater()
+    if (!this.isDetached) this.#replaceTimeout(noTimeout)
+    this.#updateReading()
+    if (this.queuedBytes > 0 || this.#fin === 'requested') this.#schedule()
   }
 
-  limitDial(timeoutMs: number): void {
-    if (!this.isDialling || this.isSilent) return
-    const giveUp = (): void => {
+  startConnectTimeout(timeoutMs: number): void {
+    if (!this.isDialling || this.isDetached) return
+    const abort = (): void => {
       if (this.isDialling) this.fail('timed-out')
     }
-    // After a busy while, the kernel has more to say than the clock.
-    this.#limit(this.#host.clock.after(timeoutMs, () => this.#host.defer(giveUp)))
+    // The timer may fire first after a long iteration, so pending I/O events are handled before.
+    this.#replaceTimeout(this.#host.clock.after(timeoutMs, () => this.#host.defer(abort)))
   }
 
   /**
-   * It lasts, and is worth a few calls. Node closes what a thread leaves that hung or ran out of memory:
-   * with FIN, that would tell the peer that it had heard all.
+   * Sets the options that only a long-lived connection needs: keepalive, and reset on close. Node
+   * closes the sockets of a thread that hung or ran out of heap, and a FIN would then make a
+   * truncated stream look complete.
    */
-  settle(): void {
+  enableKeepAlive(): void {
     if (this.#cause !== null) return
     this.#handle.setKeepAlive(true, keepAliveSeconds)
-    this.#resetOnClose(this.#fin === 'unasked' || this.#fin === 'due')
+    this.#setResetOnClose(this.#fin === 'none' || this.#fin === 'requested')
   }
 
-  /** Gives the kernel what it takes at once, unless other bytes wait; how many need not be queued. */
+  /** Writes at once if nothing is queued. Returns the number of bytes that need not be queued. */
   sendNow(bytes: Uint8Array, offset: number, length: number): number {
     if (this.fd < 0 || this.queuedBytes > 0) return 0
-    const taken = this.#sender.sendNow(this.fd, bytes, offset, length)
-    if (typeof taken === 'number') return taken
-    this.#sendingFailed(taken)
+    const written = this.#sender.sendNow(this.fd, bytes, offset, length)
+    if (typeof written === 'number') return written
+    this.#onSendFailed(written)
     return length
   }
 
-  /** As `NetSender.queue`; false when the source should pause. */
-  queue(piece: Uint8Array, slab: Slab | null): boolean {
-    this.#sender.queue(piece, slab)
-    this.#proceedLater()
+  /** See `NodeSender.queue`. Returns false if the source should pause. */
+  queue(chunk: Uint8Array, slab: Slab | null): boolean {
+    this.#sender.queue(chunk, slab)
+    this.#schedule()
     if (this.queuedBytes < loopLimits.highWaterBytes) return true
     this.#isDrainAwaited = true
     return false
@@ -150,162 +170,172 @@ export class NodeConnection implements Reader {
 
   setPaused(isPaused: boolean): void {
     this.isPaused = isPaused
-    this.#adjustReading()
+    this.#updateReading()
   }
 
   shutdown(): void {
-    if (this.#fin === 'unasked') this.#fin = 'due'
-    this.#proceedLater()
+    if (this.#fin === 'none') this.#fin = 'requested'
+    this.#schedule()
   }
 
   close(): void {
-    this.isSilent = true
-    if (this.isDeaf) return this.fail('reset')
-    this.#isCloseDue = true
+    this.isDetached = true
+    if (this.isDiscarding) return this.fail('reset')
+    this.#isCloseRequested = true
     this.shutdown()
     if (this.fd >= 0 && this.queuedBytes === 0) return
-    const giveUp = (): void => this.fail('timed-out')
-    this.#limit(limitClosing(this.#host.clock, { takenBytes: () => this.takenBytes, giveUp }))
+    const abort = (): void => this.fail('timed-out')
+    this.#replaceTimeout(
+      abortIfStalled(this.#host.clock, { progressBytes: () => this.ackedBytes, abort }),
+    )
   }
 
   reset(): void {
-    this.isSilent = true
+    this.isDetached = true
     this.fail('reset')
   }
 
   resetAfterFlush(): void {
-    if (this.isDeaf) return this.reset()
-    this.isSilent = true
-    this.#limit(
-      giveUpOnceTaken(this.#host.clock, {
-        takenBytes: () => this.takenBytes,
-        hasAll: () => this.#hasSentAll(),
-        giveUp: () => this.reset(),
+    if (this.isDiscarding) return this.reset()
+    this.isDetached = true
+    this.#replaceTimeout(
+      abortWhenFlushed(this.#host.clock, {
+        progressBytes: () => this.ackedBytes,
+        isFlushed: () => this.#isFlushed(),
+        abort: () => this.reset(),
       }),
     )
   }
 
-  /** RST, now. While its FIN leaves libuv refuses that; but then an orderly end cuts nothing short. */
+  /** Sends RST. libuv refuses that during a shutdown, but then a plain close loses no data. */
   fail(cause: CloseCause): void {
     if (this.#cause !== null) return
-    if (this.#fin === 'leaving' || this.#handle.fd < 0) this.#handle.close()
+    if (this.#fin === 'sending' || this.#handle.fd < 0) this.#handle.close()
     else this.#handle.reset()
-    this.#closed(cause)
+    this.#markClosed(cause)
   }
 
   onRead(length: number): Uint8Array | undefined {
-    const { rooms } = this.#host
-    const room = this.#room
-    if (this.lastWords !== null) this.lastWords.toldBytes += length
-    this.#room = rooms.next(length)
-    if (this.isSilent) rooms.giveBack(room)
-    else this.#host.deliver(this, room, length)
-    this.#adjustReading()
-    const part = rooms.partOf(this.#room)
-    return part === this.#part ? undefined : (this.#part = part)
+    const { readBuffers } = this.#host
+    const buffer = this.#readBuffer
+    if (this.readAfterReset !== null) this.readAfterReset.deliveredBytes += length
+    this.#readBuffer = readBuffers.bufferAfter(length)
+    if (this.isDetached) readBuffers.release(buffer)
+    else this.#host.deliver(this, buffer, length)
+    this.#updateReading()
+    const view = readBuffers.viewOf(this.#readBuffer)
+    return view === this.#readView ? undefined : (this.#readView = view)
   }
 
   onReadEnd(code: string): void {
-    if (code !== 'EOF') return this.fail(causeOf(code, true))
-    this.#hasEnded = true
-    if (!this.isSilent && !this.#isCutShort) this.handler.onEnd(this.conn)
-    if (this.lastWords !== null) this.fail('reset')
-    else if (this.#fin === 'leaving' || this.#fin === 'sent') this.#end()
+    if (code !== 'EOF') return this.fail(closeCauseOf(code, true))
+    this.#hasEof = true
+    if (!this.isDetached && !this.#isTruncated) this.handler.onEnd(this.conn)
+    if (this.readAfterReset !== null) this.fail('reset')
+    else if (this.#fin === 'sending' || this.#fin === 'sent') this.#closeCleanly()
   }
 
-  readonly #proceed = (): void => {
-    this.#isDue = false
-    if (this.#cause !== null) return this.#tellClosed(this.#cause)
+  readonly #advance = (): void => {
+    this.#isScheduled = false
+    if (this.#cause !== null) return this.#reportClosed(this.#cause)
     if (this.fd < 0) return
-    if (this.queuedBytes > 0) return this.#sender.flush((code) => this.#written(code))
-    if (this.#fin === 'due' && this.lastWords === null) this.#sendFin()
-    else if (this.#fin === 'sent' && this.#isCloseDue) this.#end()
+    if (this.queuedBytes > 0) return this.#sender.flush((code) => this.#onWritten(code))
+    if (this.#fin === 'requested' && this.readAfterReset === null) this.#sendFin()
+    else if (this.#fin === 'sent' && this.#isCloseRequested) this.#closeCleanly()
   }
 
-  #written(code: string | null): void {
-    if (code !== null) this.#sendingFailed(code)
+  #onWritten(code: string | null): void {
+    if (code !== null) this.#onSendFailed(code)
     if (this.#cause !== null) return
-    if (this.queuedBytes > 0 || this.#fin === 'due') this.#proceedLater()
+    if (this.queuedBytes > 0 || this.#fin === 'requested') this.#schedule()
     if (this.queuedBytes > 0 || !this.#isDrainAwaited) return
     this.#isDrainAwaited = false
-    if (!this.isSilent) this.handler.onDrained(this.conn)
+    if (!this.isDetached) this.handler.onDrained(this.conn)
   }
 
-  #resetOnClose(isOn: boolean): void {
+  #setResetOnClose(isOn: boolean): void {
     if (isOn === this.#resetsOnClose) return
     this.#resetsOnClose = isOn
-    askable()?.setResetOnClose(this.#handle.fd, isOn)
+    nativeSockets()?.setResetOnClose(this.#handle.fd, isOn)
   }
 
   #sendFin(): void {
-    this.#resetOnClose(false)
-    // Both have ended: to close it says the same, for less.
-    if (this.#hasEnded) return this.#end()
-    this.#fin = 'leaving'
-    shutDown(this.#handle, () => {
+    this.#setResetOnClose(false)
+    // The peer has already sent its FIN, so `close` has the same effect with fewer calls.
+    if (this.#hasEof) return this.#closeCleanly()
+    this.#fin = 'sending'
+    shutDownHandle(this.#handle, () => {
       this.#fin = 'sent'
-      if (this.#isCloseDue) this.#end()
+      if (this.#isCloseRequested) this.#closeCleanly()
     })
   }
 
-  /** A peer that is gone may have said something before that: EPIPE when it had ended. */
-  #sendingFailed(code: string): void {
+  /**
+   * Data that the peer sent before its reset may still be unread. EPIPE means that it sent a FIN
+   * too.
+   */
+  #onSendFailed(code: string): void {
     if (this.#cause !== null) return
     const isPeerGone = code === 'EPIPE' || code === 'ECONNRESET'
-    if (!isPeerGone || this.#hasEnded || this.isSilent) return this.fail(causeOf(code, true))
-    const lastWords = new ReadAfterReset()
-    this.lastWords = lastWords
-    this.#isCutShort = code === 'ECONNRESET'
-    const giveUp = (): void => this.fail('reset')
-    this.#limit(limitClosing(this.#host.clock, { takenBytes: () => lastWords.toldBytes, giveUp }))
-    this.#adjustReading()
+    if (!isPeerGone || this.#hasEof || this.isDetached) return this.fail(closeCauseOf(code, true))
+    const readAfterReset = new ReadAfterReset()
+    this.readAfterReset = readAfterReset
+    this.#isTruncated = code === 'ECONNRESET'
+    const abort = (): void => this.fail('reset')
+    this.#replaceTimeout(
+      abortIfStalled(this.#host.clock, {
+        progressBytes: () => readAfterReset.deliveredBytes,
+        abort,
+      }),
+    )
+    this.#updateReading()
     this.#sender.drop()
   }
 
-  /** Where the kernel cannot be asked, that it has left. */
-  #hasSentAll(): boolean {
-    if (this.queuedBytes > 0 || this.#fin === 'due' || this.#fin === 'leaving') return false
-    return askable()?.isFullyAcked(this.fd) ?? true
+  /** Without `node:ffi`, data counts as delivered once the kernel has accepted it. */
+  #isFlushed(): boolean {
+    if (this.queuedBytes > 0 || this.#fin === 'requested' || this.#fin === 'sending') return false
+    return nativeSockets()?.isFullyAcked(this.fd) ?? true
   }
 
-  #adjustReading(): void {
-    const isWanted = !isHeldBack(this)
-    if (isWanted === this.#isReading || this.fd < 0 || this.#hasEnded) return
+  #updateReading(): void {
+    const isWanted = !isDeliveryPaused(this)
+    if (isWanted === this.#isReading || this.fd < 0 || this.#hasEof) return
     this.#isReading = isWanted
     if (isWanted) this.#handle.readStart()
     else this.#handle.readStop()
   }
 
-  #limit(cancelTimeout: () => void): void {
+  #replaceTimeout(cancelTimeout: () => void): void {
     this.#cancelTimeout()
     this.#cancelTimeout = cancelTimeout
   }
 
-  #end(): void {
+  #closeCleanly(): void {
     if (this.#cause !== null) return
     this.#handle.close()
-    this.#closed('ended')
+    this.#markClosed('ended')
   }
 
-  #closed(cause: CloseCause): void {
+  #markClosed(cause: CloseCause): void {
     this.#cause = cause
     this.fd = -1
-    this.#limit(noTimeout)
-    this.#proceedLater()
+    this.#replaceTimeout(noTimeout)
+    this.#schedule()
   }
 
-  #tellClosed(cause: CloseCause): void {
-    const isHeard = !this.isSilent
-    this.isSilent = true
-    this.#host.rooms.leave(this.#room)
-    this.#host.forget(this)
+  #reportClosed(cause: CloseCause): void {
+    const shouldReport = !this.isDetached
+    this.isDetached = true
+    this.#host.readBuffers.removeConnection(this.#readBuffer)
+    this.#host.remove(this)
     this.#sender.drop()
-    if (isHeard) this.handler.onClosed(this.conn, cause)
+    if (shouldReport) this.handler.onClosed(this.conn, cause)
   }
 
-  #proceedLater(): void {
-    if (this.#isDue) return
-    this.#isDue = true
-    this.#host.defer(this.#proceed)
+  #schedule(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    this.#host.defer(this.#advance)
   }
 }

@@ -1,17 +1,15 @@
 import type { Server } from 'node:net'
-import type { AcceptTarget } from '../accept-target.ts'
-import type { ConnectionHandoff } from '../connection-handoff.ts'
-import type { ListenerHandler, ListenerId, ListenSpec } from '../loop.ts'
-import { serve } from './node-server.ts'
-import { askable } from './node-socket.ts'
-import { handleOf, handleOn, type TcpHandle } from './tcp-handle.ts'
+import type { ConnectionBalancer } from '../connection-balancer.ts'
+import type { AcceptTarget, ListenerHandler, ListenerId, ListenSpec } from '../loop.ts'
+import { createRawServer, detachFd, nativeSockets } from './node-socket.ts'
+import { handleOf, openHandle, type TcpHandle } from './tcp-handle.ts'
 
-/** Of one listener, in one turn. */
-const acceptsMost = 256
+const maxAcceptsPerIteration = 256
 
-export interface ClientHost {
-  onClient(client: TcpHandle, through: AcceptTarget): void
-  isCrowded(): boolean
+/** What `NodeListeners` needs from its loop. */
+export interface NodeListenersHost {
+  onClient(client: TcpHandle, target: AcceptTarget): void
+  isHighLoad(): boolean
 }
 
 interface Listener extends AcceptTarget {
@@ -19,68 +17,100 @@ interface Listener extends AcceptTarget {
   port: number
 }
 
-/** Whom servers of Node's accept for. Their numbers are never used again. */
+/** The listening sockets of a `NodeLoop`. Listener ids are never reused. */
 export class NodeListeners {
   readonly #listeners = new Map<ListenerId, Listener>()
-  /** Those that do listen. */
+  /** Only the listeners that are bound. */
   readonly #byPort = new Map<number, readonly Listener[]>()
-  /** Null: this thread is alone. */
-  readonly #sharing: ConnectionHandoff | null
-  readonly #host: ClientHost
-  #next = 1
+  /** Null if this thread does not balance connections with others. */
+  readonly #handoff: ConnectionHandoff | null
+  readonly #host: NodeListenersHost
+  #nextId = 1
 
-  constructor(sharing: ConnectionHandoff | null, host: ClientHost) {
-    this.#sharing = sharing
+  constructor(handoff: ConnectionHandoff | null, host: NodeListenersHost) {
+    this.#handoff = handoff
     this.#host = host
   }
 
-  open(spec: ListenSpec, acceptor: ListenerHandler): ListenerId {
-    const listening = this.#next++ as ListenerId
-    const server = serve(spec, {
+  open(spec: ListenSpec, handler: ListenerHandler): ListenerId {
+    const id = this.#nextId++ as ListenerId
+    const server = createRawServer(spec, {
       onListening: (at) => {
         listener.port = at.port
         this.#byPort.set(at.port, [...(this.#byPort.get(at.port) ?? []), listener])
-        this.#sharing?.shares.open(at.port)
-        acceptor.onListening(at)
+        this.#handoff?.balancer.open(at.port)
+        handler.onListening(at)
       },
       onListenFailed: (code) => {
-        if (this.#listeners.delete(listening)) acceptor.onListenFailed(code)
+        if (this.#listeners.delete(id)) handler.onListenFailed(code)
       },
       onClient: (handle) => {
-        if (!this.#sharing?.gives(handle, listener.port)) this.#host.onClient(handle, listener)
-        if (this.#host.isCrowded()) this.#acceptOthers(listener)
+        if (!this.#handoff?.tryHandOff(handle, listener.port)) this.#host.onClient(handle, listener)
+        if (this.#host.isHighLoad()) this.#acceptBacklog(listener)
       },
     })
-    const listener: Listener = { server, acceptor, port: spec.port }
-    this.#listeners.set(listening, listener)
-    return listening
+    const listener: Listener = { server, handler, port: spec.port }
+    this.#listeners.set(id, listener)
+    return id
   }
 
-  close(listening: ListenerId): void {
-    const listener = this.#listeners.get(listening)
+  close(id: ListenerId): void {
+    const listener = this.#listeners.get(id)
     if (listener === undefined) return
-    this.#listeners.delete(listening)
+    this.#listeners.delete(id)
     listener.server.close()
-    const others = this.#byPort.get(listener.port)?.filter((each) => each !== listener) ?? []
+    const others = this.#byPort.get(listener.port)?.filter((other) => other !== listener) ?? []
     if (others.length > 0) return void this.#byPort.set(listener.port, others)
     this.#byPort.delete(listener.port)
-    this.#sharing?.shares.close(listener.port)
+    this.#handoff?.balancer.close(listener.port)
   }
 
   closeAll(): void {
-    for (const listening of this.#listeners.keys()) this.close(listening)
+    for (const id of this.#listeners.keys()) this.close(id)
   }
 
   at(port = 0): AcceptTarget | undefined {
     return this.#byPort.get(port)?.[0]
   }
 
-  /** libuv accepts one client a turn, and a turn of thousands of busy ones takes a tenth of a second. */
-  #acceptOthers(listener: Listener): void {
-    for (let count = 0; count < acceptsMost; count++) {
-      const fd = askable()?.accept(handleOf(listener.server)?.fd ?? -1) ?? null
+  /**
+   * libuv accepts one client per iteration, and with thousands of busy connections one takes 100
+   * ms.
+   */
+  #acceptBacklog(listener: Listener): void {
+    for (let count = 0; count < maxAcceptsPerIteration; count++) {
+      const fd = nativeSockets()?.accept(handleOf(listener.server)?.fd ?? -1) ?? null
       if (fd === null) return
-      this.#host.onClient(handleOn(fd), listener)
+      this.#host.onClient(openHandle(fd), listener)
     }
+  }
+}
+
+/** An accepted socket on its way to thread `to`, for which it is already counted. */
+export interface Handoff {
+  /** The socket's descriptor. */
+  readonly client: number
+  readonly port: number
+  readonly to: number
+}
+
+/** Moves accepted sockets between threads of the `node` engine, by way of the main thread. */
+export class ConnectionHandoff {
+  readonly balancer: ConnectionBalancer
+  readonly #send: (handoff: Handoff) => void
+
+  constructor(balancer: ConnectionBalancer, send: (handoff: Handoff) => void) {
+    this.balancer = balancer
+    this.#send = send
+  }
+
+  /** Hands the socket to a less loaded thread. Returns false if it stays with this one. */
+  tryHandOff(handle: TcpHandle, port: number): boolean {
+    const to = this.balancer.pickThread(port)
+    const client = to === null ? null : detachFd(handle)
+    if (to === null || client === null) return false
+    this.balancer.reserve(port, to)
+    this.#send({ client, port, to })
+    return true
   }
 }

@@ -1,106 +1,110 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
+import { Fifo } from '../../../mesh/base/fifo.ts'
 import { headroom, slabBytes } from '../../kernel/arena.ts'
-import { DeferredQueue } from '../deferred-queue.ts'
-import type { AcceptTarget } from '../accept-target.ts'
-import type { ConnectionHandoff } from '../connection-handoff.ts'
-import { causeOf, unheard } from '../close-cause.ts'
-import { firstOf, slotOf, successorOf } from '../connection-id.ts'
-import { DescriptorReserve } from '../descriptor-limit.ts'
-import { crowd, loopLimits } from '../limits.ts'
+import { ConnectionTable } from '../connection-table.ts'
+import { DeferredKeepalive, runDeferred } from '../deferred.ts'
 import {
+  closeCauseOf,
+  loopLimits,
+  noopHandler,
   normalizeAddress,
-  type ListenerHandler,
+  type AcceptTarget,
   type Address,
   type Conn,
   type ConnectionHandler,
+  type ListenerHandler,
   type ListenerId,
   type ListenSpec,
   type Loop,
   type Slab,
   type SlabOwner,
 } from '../loop.ts'
+import { BufferPool } from '../object-pool.ts'
+import { DescriptorReserve } from '../resource-exhaustion.ts'
+import { SlabTable } from '../slab-table.ts'
 import { NodeConnection, type NodeConnectionHost } from './node-connection.ts'
-import { NodeListeners } from './node-listeners.ts'
+import { NodeListeners, type ConnectionHandoff } from './node-listeners.ts'
 import { ReadBufferPool } from './read-buffer-pool.ts'
-import { BufferPool } from '../buffer-pool.ts'
-import { SlabTable } from '../uring/slab-table.ts'
-import { dial, handleOn, newHandle, type TcpHandle } from './tcp-handle.ts'
-import { DeferredKeepalive } from '../deferred-keepalive.ts'
+import { connectHandle, createHandle, openHandle, type TcpHandle } from './tcp-handle.ts'
 
-/** `node:tls` tells of each record by itself. */
-const recordBytes = 16 * 1024
+/** `node:tls` delivers each TLS record, of at most this size, in a separate event. */
+const tlsRecordBytes = 16 * 1024
 
-/** The loop over Node's own sockets: works everywhere, and calls the kernel for each read and write. */
+/**
+ * The `Loop` of the `node` engine. It works on every platform, with one system call per read or
+ * write.
+ */
 export class NodeLoop implements Loop {
   readonly #host: NodeConnectionHost
-  /** Null: this thread is alone. */
-  readonly #sharing: ConnectionHandoff | null
-  readonly #connections: (NodeConnection | null)[] = []
-  /** What the next ones are called. */
-  readonly #free: Conn[] = []
+  readonly #connections: ConnectionTable<NodeConnection>
   readonly #slabs = new SlabTable()
   readonly #listeners: NodeListeners
-  readonly #unsettled: DeferredKeepalive
-  readonly #rooms = new ReadBufferPool()
-  /** For `allocate`: 4 MB at most. */
-  readonly #spare = new BufferPool(slabBytes, 64)
-  /** The slab that lies where the next read will. */
-  #landed: Slab | null = null
-  readonly #turnEnd = new DeferredQueue()
+  readonly #keepalive: DeferredKeepalive
+  readonly #readBuffers = new ReadBufferPool()
+  /** For `allocate`, 4 MiB at most. */
+  readonly #slabBuffers = new BufferPool(slabBytes, 64)
+  /** The slab that refers to the shared read buffer, which the next read overwrites. */
+  #sharedSlab: Slab | null = null
+  readonly #deferred = new Fifo<() => void>()
+  #isRunScheduled = false
   readonly #reserve = new DescriptorReserve()
 
-  constructor(clock: Clock, sharing: ConnectionHandoff | null = null) {
-    this.#sharing = sharing
+  constructor(clock: Clock, handoff: ConnectionHandoff | null = null) {
+    this.#connections = new ConnectionTable(handoff?.balancer ?? null)
     this.#host = {
       clock,
-      rooms: this.#rooms,
+      readBuffers: this.#readBuffers,
       release: (slab) => this.release(slab),
       defer: (action) => this.defer(action),
-      deliver: (connection, room, length) => this.#deliver(connection, room, length),
-      forget: (connection) => this.#forget(connection),
+      deliver: (connection, buffer, length) => this.#deliver(connection, buffer, length),
+      remove: (connection) => void this.#connections.remove(connection),
     }
-    this.#listeners = new NodeListeners(sharing, {
-      onClient: (client, through) => this.#accept(client, through),
-      isCrowded: () => this.#count > crowd,
+    this.#listeners = new NodeListeners(handoff, {
+      onClient: (client, target) => this.#accept(client, target),
+      isHighLoad: () => this.#connections.isHighLoad,
     })
-    this.#unsettled = new DeferredKeepalive(clock, (conn) => this.#find(conn)?.settle())
+    this.#keepalive = new DeferredKeepalive(clock, (conn) =>
+      this.#connections.find(conn)?.enableKeepAlive(),
+    )
   }
 
-  /** None, once everything that came has been sent on or released. */
+  /** Zero once every received slab has been sent or released. For leak tests. */
   get slabsInUse(): number {
-    return this.#slabs.held
+    return this.#slabs.size
   }
 
-  listen(spec: ListenSpec, acceptor: ListenerHandler): ListenerId {
-    return this.#listeners.open(spec, acceptor)
+  listen(spec: ListenSpec, handler: ListenerHandler): ListenerId {
+    return this.#listeners.open(spec, handler)
   }
 
-  unlisten(listening: ListenerId): void {
-    this.#listeners.close(listening)
+  unlisten(listener: ListenerId): void {
+    this.#listeners.close(listener)
   }
 
-  adopt(client: number): void {
-    this.#accept(handleOn(client), null)
+  adopt(fd: number): void {
+    this.#accept(openHandle(fd), null)
   }
 
   connect(to: Address, handler: ConnectionHandler, timeoutMs: number): Conn {
-    const handle = newHandle()
+    const handle = createHandle()
     const connection = this.#add(handle, handler)
     handle.setNoDelay(true)
-    const failure = dial(handle, to, (code) => this.#dialled(connection, handle, code))
-    if (failure !== null) connection.fail(causeOf(failure, false))
-    // A task of this machine has answered by then, and costs no timer.
-    this.defer(() => connection.limitDial(timeoutMs))
+    const failure = connectHandle(handle, to, (code) =>
+      this.#onConnectResult(connection, handle, code),
+    )
+    if (failure !== null) connection.fail(closeCauseOf(failure, false))
+    // A local task has usually accepted by then, which saves the timer.
+    this.defer(() => connection.startConnectTimeout(timeoutMs))
     return connection.conn
   }
 
   bytesOf(slab: Slab): Uint8Array {
-    return this.#slabs.of(slab).memory
+    return this.#slabs.get(slab).memory
   }
 
   release(slab: Slab): void {
-    if (slab === this.#landed) this.#landed = null
-    this.#slabs.release(this.#slabs.of(slab))
+    if (slab === this.#sharedSlab) this.#sharedSlab = null
+    this.#slabs.release(this.#slabs.get(slab))
   }
 
   wrap(bytes: Uint8Array, owner?: SlabOwner): Slab {
@@ -108,156 +112,142 @@ export class NodeLoop implements Loop {
   }
 
   allocate(length: number, owner?: SlabOwner): Slab {
-    const room = this.#spare.take(headroom + length)
+    const buffer = this.#slabBuffers.acquire(headroom + length)
     const onFreed = (): void => {
-      this.#spare.giveBack(room)
+      this.#slabBuffers.release(buffer)
       owner?.onFreed(length)
     }
-    return this.wrap(room, { onFreed })
+    return this.wrap(buffer, { onFreed })
   }
 
   send(conn: Conn, slab: Slab, offset: number, length: number): boolean {
-    const connection = this.#find(conn)
-    if (connection !== null && connection.queuedBytes + length > loopLimits.queuedBytes) {
+    const connection = this.#connections.find(conn)
+    if (connection !== null && connection.queuedBytes + length > loopLimits.maxQueuedBytes) {
       connection.fail('overflow')
     }
-    if (connection === null || connection.isDeaf) {
+    if (connection === null || connection.isDiscarding) {
       this.release(slab)
-      return connection?.lastWords?.drop(length) ?? true
+      return connection?.readAfterReset?.discard(length) ?? true
     }
-    const { memory, owner } = this.#slabs.of(slab)
-    // More of a long stream comes in the same turn, and leaves with it.
-    const isRecord = owner !== undefined && length >= recordBytes / 2 && length <= recordBytes
-    const taken = isRecord ? 0 : connection.sendNow(memory, offset, length)
-    if (taken === length) {
+    const { memory, owner } = this.#slabs.get(slab)
+    // More records of a bulk tunnel stream follow in this iteration, and are sent in the same
+    // write.
+    const isRecord = owner !== undefined && length >= tlsRecordBytes / 2 && length <= tlsRecordBytes
+    const written = isRecord ? 0 : connection.sendNow(memory, offset, length)
+    if (written === length) {
       this.release(slab)
       return true
     }
-    if (slab === this.#landed) this.#moveOut(slab, offset + length)
-    const rest = this.bytesOf(slab).subarray(offset + taken, offset + length)
-    // Only an owner minds how long the bytes wait.
+    if (slab === this.#sharedSlab) this.#copyOutOfShared(slab, offset + length)
+    const rest = this.bytesOf(slab).subarray(offset + written, offset + length)
+    // The slab is kept only if its owner needs to know when the bytes are written.
     if (owner === undefined) this.release(slab)
     return connection.queue(rest, owner === undefined ? null : slab)
   }
 
   pause(conn: Conn): void {
-    this.#find(conn)?.setPaused(true)
+    this.#connections.find(conn)?.setPaused(true)
   }
 
   resume(conn: Conn): void {
-    this.#find(conn)?.setPaused(false)
+    this.#connections.find(conn)?.setPaused(false)
   }
 
   shutdown(conn: Conn): void {
-    this.#find(conn)?.shutdown()
+    this.#connections.find(conn)?.shutdown()
   }
 
   reset(conn: Conn): void {
-    this.#find(conn)?.reset()
+    this.#connections.find(conn)?.reset()
   }
 
   resetAfterFlush(conn: Conn): void {
-    this.#find(conn)?.resetAfterFlush()
+    this.#connections.find(conn)?.resetAfterFlush()
   }
 
   close(conn: Conn): void {
-    this.#find(conn)?.close()
+    this.#connections.find(conn)?.close()
   }
 
   ackedBytes(conn: Conn): number {
-    return this.#find(conn)?.takenBytes ?? 0
+    return this.#connections.find(conn)?.ackedBytes ?? 0
   }
 
   hasUnsent(): boolean {
-    return this.#connections.some((each) => each?.hasUnsent === true)
+    return this.#connections.all().some((connection) => connection.hasUnsent)
   }
 
   remoteAddress(conn: Conn): Address {
-    return this.#find(conn)?.remoteAddress ?? normalizeAddress(null)
+    return this.#connections.find(conn)?.remoteAddress ?? normalizeAddress(null)
   }
 
   localAddress(conn: Conn): Address {
-    return this.#find(conn)?.localAddress ?? normalizeAddress(null)
+    return this.#connections.find(conn)?.localAddress ?? normalizeAddress(null)
   }
 
   defer(action: () => void): void {
-    if (this.#turnEnd.isEmpty) setImmediate(() => this.#turnEnd.run())
-    this.#turnEnd.add(action)
+    this.#deferred.push(action)
+    if (this.#isRunScheduled) return
+    this.#isRunScheduled = true
+    setImmediate(() => {
+      this.#isRunScheduled = false
+      runDeferred(this.#deferred)
+    })
   }
 
   yieldToNode(): void {}
 
   stop(): void {
     this.#listeners.closeAll()
-    for (const connection of this.#connections) connection?.reset()
+    for (const connection of this.#connections.all()) connection.reset()
   }
 
-  get #count(): number {
-    return this.#connections.length - this.#free.length
-  }
-
-  /** Where it came in, its socket says if nobody else does. */
-  #accept(handle: TcpHandle, known: AcceptTarget | null): void {
-    if (this.#count >= loopLimits.connections) return void handle.reset()
-    const connection = this.#add(handle, unheard)
-    connection.connected(handle.fd)
-    const entry = known ?? this.#listeners.at(connection.localAddress.port)
-    if (entry === undefined || connection.remoteAddress.host === '') return connection.reset()
+  /** For an adopted socket `acceptedBy` is null, and the listener is found by the local port. */
+  #accept(handle: TcpHandle, acceptedBy: AcceptTarget | null): void {
+    if (this.#connections.isFull) return void handle.reset()
+    const connection = this.#add(handle, noopHandler)
+    connection.markConnected(handle.fd)
+    const target = acceptedBy ?? this.#listeners.at(connection.localAddress.port)
+    if (target === undefined || connection.remoteAddress.host === '') return connection.reset()
     if (this.#reserve.has(connection.fd)) {
-      entry.acceptor.onExhausted?.('no-descriptors')
+      target.handler.onExhausted?.('no-descriptors')
       return connection.reset()
     }
-    connection.entryPort = entry.port
-    this.#sharing?.shares.came(entry.port)
-    const handler = entry.acceptor.onAccept(connection.conn)
+    this.#connections.markAccepted(connection, target.port)
+    const handler = target.handler.onAccept(connection.conn)
     if (handler === null) connection.reset()
     else connection.handler = handler
   }
 
-  #dialled(connection: NodeConnection, handle: TcpHandle, code: string | null): void {
+  #onConnectResult(connection: NodeConnection, handle: TcpHandle, code: string | null): void {
     if (!connection.isDialling) return
-    if (code !== null) return connection.fail(causeOf(code, false))
+    if (code !== null) return connection.fail(closeCauseOf(code, false))
     const { fd } = handle
     if (this.#reserve.has(fd)) return connection.fail('no-descriptors')
-    connection.connected(fd)
-    if (!connection.isSilent) connection.handler.onConnected(connection.conn)
+    connection.markConnected(fd)
+    if (!connection.isDetached) connection.handler.onConnected(connection.conn)
   }
 
-  #deliver({ conn, handler }: NodeConnection, room: Uint8Array, length: number): void {
-    if (room !== this.#rooms.landing) {
-      const slab = this.wrap(room, { onFreed: () => this.#rooms.giveBack(room) })
+  #deliver({ conn, handler }: NodeConnection, buffer: Uint8Array, length: number): void {
+    if (buffer !== this.#readBuffers.shared) {
+      const slab = this.wrap(buffer, { onFreed: () => this.#readBuffers.release(buffer) })
       return handler.onReceive(conn, slab, 0, length)
     }
-    // Most is used up before the handler returns; only what is not needs a copy.
-    const slab = this.wrap(room)
-    this.#landed = slab
+    // The handler usually consumes the slab before it returns. Only otherwise is a copy needed.
+    const slab = this.wrap(buffer)
+    this.#sharedSlab = slab
     handler.onReceive(conn, slab, 0, length)
-    if (this.#landed === slab) this.#moveOut(slab, length)
+    if (this.#sharedSlab === slab) this.#copyOutOfShared(slab, length)
   }
 
-  #moveOut(slab: Slab, length: number): void {
-    this.#slabs.of(slab).memory = this.#rooms.landing.slice(0, length)
-    this.#landed = null
+  #copyOutOfShared(slab: Slab, length: number): void {
+    this.#slabs.get(slab).memory = this.#readBuffers.shared.slice(0, length)
+    this.#sharedSlab = null
   }
 
   #add(handle: TcpHandle, handler: ConnectionHandler): NodeConnection {
-    const conn = this.#free.pop() ?? firstOf(this.#connections.length)
-    const connection = new NodeConnection({ conn, handle, handler }, this.#host)
-    this.#connections[slotOf(conn)] = connection
-    this.#unsettled.add(conn)
-    return connection
-  }
-
-  #forget({ conn, entryPort }: NodeConnection): void {
-    this.#connections[slotOf(conn)] = null
-    this.#free.push(successorOf(conn))
-    if (entryPort !== 0) this.#sharing?.shares.left(entryPort)
-  }
-
-  #find(conn: Conn): NodeConnection | null {
-    const connection = this.#connections[slotOf(conn)] ?? null
-    return connection !== null && connection.conn === conn && !connection.isSilent
-      ? connection
-      : null
+    const conn = this.#connections.allocateId()
+    this.#keepalive.add(conn)
+    return this.#connections.add(new NodeConnection({ conn, handle, handler }, this.#host))
   }
 }

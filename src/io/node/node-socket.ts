@@ -1,37 +1,80 @@
-import type { Server } from 'node:net'
+import { createServer, type Server } from 'node:net'
+import { assert } from '../../../mesh/base/assert.ts'
+import { keepAliveSeconds, Sockets } from '../../kernel/sockets.ts'
 import { getSyscalls } from '../../kernel/syscalls.ts'
-import { Sockets } from '../../kernel/sockets.ts'
-import { acceptBacklog } from '../limits.ts'
-import type { ListenSpec } from '../loop.ts'
-import type { TcpHandle } from './tcp-handle.ts'
+import { acceptBacklog, type Address, type ListenSpec } from '../loop.ts'
+import { handleOf, type TcpHandle } from './tcp-handle.ts'
 
-/** Undefined until somebody asks; null where the kernel cannot be asked. */
-let asked: Sockets | null | undefined
+/** Undefined until the first call of `nativeSockets`. */
+let cachedSockets: Sockets | null | undefined
 
+/** Makes `server` listen as `spec` says, on a duplicate of `spec.boundFd` if there is one. */
 export function listenOn(server: Server, spec: ListenSpec): Server {
-  const { host, port, reusePort: shared, isV6Only = false, boundFd: held } = spec
-  const fd = held === undefined ? null : (askable()?.duplicateBoundTcp(held, port) ?? null)
-  const where = fd === null ? { host, port, reusePort: shared, ipv6Only: isV6Only } : { fd }
-  // Beside a descriptor, Node overlooks a backlog among the options.
+  const { host, port, reusePort, isV6Only = false, boundFd } = spec
+  const fd =
+    boundFd === undefined ? null : (nativeSockets()?.duplicateBoundTcp(boundFd, port) ?? null)
+  const where = fd === null ? { host, port, reusePort, ipv6Only: isV6Only } : { fd }
+  // Node ignores a `backlog` option next to `fd`, so the backlog is a separate argument.
   return server.listen({ ...where, exclusive: true }, acceptBacklog)
 }
 
-/** Its socket by a descriptor that Node does not close; null when there is none, and all is as before. */
-export function detach(handle: TcpHandle): number | null {
-  const fd = askable()?.duplicate(handle.fd) ?? null
+/**
+ * Closes the handle and returns a duplicate of its descriptor. Null, with no effect, if that fails.
+ */
+export function detachFd(handle: TcpHandle): number | null {
+  const fd = nativeSockets()?.duplicate(handle.fd) ?? null
   if (fd !== null) handle.close()
   return fd
 }
 
-/** Nobody comes in here any more, whoever else listens with the same socket. */
-export function refuse(listener: number): void {
-  askable()?.shutdown(listener)
+/** Stops a socket from listening, also for all other descriptors that refer to it. */
+export function shutDownListener(fd: number): void {
+  nativeSockets()?.shutdown(fd)
 }
 
-/** What Node has no words for; null where there is only Node. */
-export function askable(): Sockets | null {
-  if (asked !== undefined) return asked
+/**
+ * Socket calls that `node:net` lacks (`dup`, SO_LINGER, peer pid). Null without `node:ffi` or
+ * Linux.
+ */
+export function nativeSockets(): Sockets | null {
+  if (cachedSockets !== undefined) return cachedSockets
   const calls = process.platform === 'linux' ? getSyscalls() : null
-  asked = calls === null ? null : new Sockets(calls)
-  return asked
+  cachedSockets = calls === null ? null : new Sockets(calls)
+  return cachedSockets
+}
+
+/** Receives the events of `createRawServer`. */
+export interface AcceptHandler {
+  onListening(at: Address): void
+  onListenFailed(code: string): void
+  onClient(client: TcpHandle): void
+}
+
+/**
+ * Creates a server that passes on the handles of accepted sockets, without a `net.Socket` for each.
+ */
+export function createRawServer(spec: ListenSpec, handler: AcceptHandler): Server {
+  const server = createServer()
+  server.on('listening', () => {
+    const listener = handleOf(server)
+    assert(listener !== null, 'a listening server has a handle')
+    // Accepted sockets inherit both options, which saves five system calls for each.
+    listener.setNoDelay(true)
+    listener.setKeepAlive(true, keepAliveSeconds)
+    listener.onconnection = (errno, client) => {
+      if (!errno) handler.onClient(client)
+    }
+    handler.onListening(boundAddress(server))
+  })
+  // While the server listens, an error concerns only one connection that could not be accepted.
+  server.on('error', (error: NodeJS.ErrnoException) => {
+    if (!server.listening) handler.onListenFailed(error.code ?? error.message)
+  })
+  return listenOn(server, spec)
+}
+
+function boundAddress(server: Server): Address {
+  const address = server.address()
+  assert(address !== null && typeof address === 'object', 'a TCP listener has a port')
+  return { host: address.address, port: address.port }
 }

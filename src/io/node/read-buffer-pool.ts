@@ -1,52 +1,50 @@
-import { crowd, crowdReadBytes } from '../limits.ts'
+import { BufferPool } from '../object-pool.ts'
+import { highLoadConnections, highLoadReadBytes } from '../loop.ts'
 
-const landingBytes = 64 * 1024
-const roomBytes = 256 * 1024
-/** Of one thread; who finds none free goes on in the landing. */
-const roomsMax = 64
+const sharedBufferBytes = 64 * 1024
+const bulkBufferBytes = 256 * 1024
+const maxBulkBuffers = 64
 
 /**
- * Where sockets read into. What comes now and then lands in one memory for all of them; a socket in
- * full flow reads into rooms, which are passed on as they are and come back.
+ * Chooses the buffer for each read of a `NodeLoop`. Occasional reads all go to one shared buffer. A
+ * bulk transfer reads into pooled buffers, which are passed on without a copy. If none of those is
+ * free, it continues in the shared buffer.
  */
 export class ReadBufferPool {
-  readonly landing: Uint8Array = new Uint8Array(landingBytes)
-  readonly #corner = this.landing.subarray(0, crowdReadBytes)
-  readonly #free: Uint8Array[] = []
-  #made = 0
+  readonly shared: Uint8Array = new Uint8Array(sharedBufferBytes)
+  readonly #highLoadView = this.shared.subarray(0, highLoadReadBytes)
+  readonly #bulk = new BufferPool(bulkBufferBytes, maxBulkBuffers)
   #connections = 0
 
-  /** For the first read of a connection. */
-  enter(): Uint8Array {
+  /** Returns the buffer for the connection's first read. */
+  addConnection(): Uint8Array {
     this.#connections += 1
-    return this.landing
+    return this.shared
   }
 
-  leave(room: Uint8Array): void {
+  removeConnection(buffer: Uint8Array): void {
     this.#connections -= 1
-    this.giveBack(room)
+    this.release(buffer)
   }
 
-  /** As much of it as the next read may fill. */
-  partOf(room: Uint8Array): Uint8Array {
-    return room === this.landing ? this.#open() : room
+  /** Returns the part of `buffer` that the next read may fill. */
+  viewOf(buffer: Uint8Array): Uint8Array {
+    return buffer === this.shared ? this.#sharedView() : buffer
   }
 
-  /** For the read after one of this length: one that fills all there is will be followed by others. */
-  next(length: number): Uint8Array {
-    if (length < this.#open().length) return this.landing
-    const free = this.#free.pop()
-    if (free !== undefined) return free
-    if (this.#made === roomsMax) return this.landing
-    this.#made += 1
-    return new Uint8Array(roomBytes)
+  /**
+   * Returns the buffer that follows a read of `length` bytes. A full read indicates a bulk
+   * transfer.
+   */
+  bufferAfter(length: number): Uint8Array {
+    return (length < this.#sharedView().length ? null : this.#bulk.tryAcquire()) ?? this.shared
   }
 
-  giveBack(room: Uint8Array): void {
-    if (room !== this.landing) this.#free.push(room)
+  release(buffer: Uint8Array): void {
+    if (buffer !== this.shared) this.#bulk.release(buffer)
   }
 
-  #open(): Uint8Array {
-    return this.#connections > crowd ? this.#corner : this.landing
+  #sharedView(): Uint8Array {
+    return this.#connections > highLoadConnections ? this.#highLoadView : this.shared
   }
 }

@@ -1,32 +1,31 @@
 import { headroom, slabBytes } from '../../kernel/arena.ts'
 import type { Completion, Ring } from '../../kernel/uring/ring.ts'
+import { isDeliveryPaused } from '../connection-close.ts'
 import type { ConnectionTable } from '../connection-table.ts'
-import { crowdReadBytes } from '../limits.ts'
-import type { Slab } from '../loop.ts'
-import type { BufferWaitQueue } from './buffer-wait-queue.ts'
-import { isHeldBack } from './read-after-reset.ts'
-import type { RingConnection } from './ring-connection.ts'
+import { highLoadReadBytes, type Slab } from '../loop.ts'
+import type { BufferWaitQueue, RingConnection } from './ring-connection.ts'
 import type { RingScheduler } from './ring-scheduler.ts'
 import type { SlabAllocator } from './slab-allocator.ts'
 import type { Splicer } from './splicer.ts'
 
-/** ENOBUFS, ECANCELED. */
-const failure = { noBuffers: -105, cancelled: -125 } as const
+const ENOBUFS = 105
+const ECANCELED = 125
 
+/** The other parts of the `RingLoop` that a `Receiver` uses. */
 export interface ReceiverDeps {
   readonly ring: Ring
-  readonly book: SlabAllocator
-  readonly connections: ConnectionTable
-  readonly turns: RingScheduler
-  readonly starved: BufferWaitQueue
-  readonly passer: Splicer
-  /** With the negative errno. */
-  readonly onFailed: (connection: RingConnection, value: number) => void
-  /** Nothing more comes of it; when the peer has half-closed, its handler knows. */
+  readonly slabs: SlabAllocator
+  readonly connections: ConnectionTable<RingConnection>
+  readonly scheduler: RingScheduler
+  readonly bufferWaiters: BufferWaitQueue
+  readonly splicer: Splicer
+  /** `result` is a negative errno. */
+  readonly onFailed: (connection: RingConnection, result: number) => void
+  /** Nothing more will be received. If the peer sent a FIN, the handler has had `onEnd`. */
   readonly onEnded: (connection: RingConnection) => void
 }
 
-/** The receiving half of the ring's connections. */
+/** Receives data for the connections of a ring and delivers it, respecting pauses. */
 export class Receiver {
   readonly #deps: ReceiverDeps
 
@@ -34,91 +33,93 @@ export class Receiver {
     this.#deps = deps
   }
 
-  /** It is paused no more. */
+  /** Continues after a pause, starting with the data that arrived during it. */
   resume(connection: RingConnection): void {
-    if (connection.held.length === 0 && !connection.hasEnded) this.receive(connection)
+    if (connection.pending.length === 0 && !connection.hasEof) this.receive(connection)
     else this.#deliverLater(connection)
   }
 
   /**
-   * Whoever sends little is listened to until told otherwise, whoever has more to say slab by slab. In a
-   * crowd all are asked one by one: what comes before we could say stop has to be kept.
+   * Queues a receive if the connection wants data. A quiet connection gets a multishot receive. A
+   * bulk transfer gets one slab at a time, and so does every connection under high load, because
+   * whatever a multishot receive reads before it is cancelled must be buffered.
    */
   receive(connection: RingConnection): void {
     if (!connection.canReceive) return
-    if (this.#deps.passer.begin(connection)) return
-    const { isCrowded } = this.#deps.connections
+    if (this.#deps.splicer.tryStart(connection)) return
+    const { isHighLoad } = this.#deps.connections
     connection.isReceiving = true
-    connection.isReceivingAll = connection.isEmpty && !connection.isBulk && !isCrowded
-    if (connection.isReceivingAll) this.#deps.ring.recvMultishot(connection)
-    else this.#deps.ring.recv(connection, isCrowded ? crowdReadBytes : 0)
-    this.#deps.turns.want()
+    connection.isMultishot = connection.isEmpty && !connection.isBulk && !isHighLoad
+    if (connection.isMultishot) this.#deps.ring.recvMultishot(connection)
+    else this.#deps.ring.recv(connection, isHighLoad ? highLoadReadBytes : 0)
+    this.#deps.scheduler.requestIteration()
   }
 
-  received(connection: RingConnection, completion: Completion): void {
-    const { result: value, slab, hasMore } = completion
+  onCompletion(connection: RingConnection, completion: Completion): void {
+    const { result, slab, hasMore } = completion
     if (!hasMore) connection.isReceiving = false
     connection.isEmpty = !completion.hasPendingData
-    if (slab >= 0 && (value <= 0 || connection.isSilent)) this.#deps.ring.arena.release(slab)
-    if (connection.isGone) return
-    if (value > 0) this.#takeIn(connection, slab, value)
-    else if (value === 0) connection.hasEnded = true
-    else if (value === failure.noBuffers) this.#deps.starved.add(connection)
-    else if (value !== failure.cancelled && !connection.isSilent) {
-      return this.#deps.onFailed(connection, value)
+    if (slab >= 0 && (result <= 0 || connection.isDetached)) this.#deps.ring.arena.release(slab)
+    if (connection.isClosed) return
+    if (result > 0) this.#onData(connection, slab, result)
+    else if (result === 0) connection.hasEof = true
+    else if (result === -ENOBUFS) this.#deps.bufferWaiters.add(connection)
+    else if (result !== -ECANCELED && !connection.isDetached) {
+      return this.#deps.onFailed(connection, result)
     }
-    this.proceed(connection)
+    this.advance(connection)
   }
 
-  #takeIn(connection: RingConnection, place: number, length: number): void {
-    const { isCrowded } = this.#deps.connections
-    const isFlowing = connection.isBulk || isCrowded
-    connection.isBulk = length >= (isFlowing ? crowdReadBytes : slabBytes - headroom)
-    if (connection.isSilent) return
-    const slab = this.#deps.book.received(place, length)
-    const isHeld = isHeldBack(connection) || connection.held.length > 0
-    if (isHeld) connection.held = [...connection.held, { slab, length }]
-    const isOver = isHeld || isCrowded || connection.isBulk
-    if (connection.isReceiving && connection.isReceivingAll && isOver) {
-      connection.isReceivingAll = false
+  #onData(connection: RingConnection, arenaSlab: number, length: number): void {
+    const { isHighLoad } = this.#deps.connections
+    const hasLowThreshold = connection.isBulk || isHighLoad
+    connection.isBulk = length >= (hasLowThreshold ? highLoadReadBytes : slabBytes - headroom)
+    if (connection.isDetached) return
+    const slab = this.#deps.slabs.adoptReceived(arenaSlab, length)
+    const mustQueue = isDeliveryPaused(connection) || connection.pending.length > 0
+    if (mustQueue) connection.pending = [...connection.pending, { slab, length }]
+    const shouldCancel = mustQueue || isHighLoad || connection.isBulk
+    if (connection.isReceiving && connection.isMultishot && shouldCancel) {
+      connection.isMultishot = false
       this.#deps.ring.cancelMultishot(connection)
     }
-    if (!isHeld) this.#tell(connection, slab, length)
+    if (!mustQueue) this.#emit(connection, slab, length)
   }
 
-  #tell({ conn, handler, lastWords }: RingConnection, slab: Slab, length: number): void {
-    if (lastWords !== null) lastWords.toldBytes += length
+  #emit({ conn, handler, readAfterReset }: RingConnection, slab: Slab, length: number): void {
+    if (readAfterReset !== null) readAfterReset.deliveredBytes += length
     handler.onReceive(conn, slab, headroom, length)
   }
 
   #deliverLater(connection: RingConnection): void {
-    if (connection.isDeliveryDue) return
-    connection.isDeliveryDue = true
-    this.#deps.turns.soon(() => {
-      connection.isDeliveryDue = false
-      this.#deliver(connection)
+    if (connection.isDeliveryScheduled) return
+    connection.isDeliveryScheduled = true
+    this.#deps.scheduler.nextIteration(() => {
+      connection.isDeliveryScheduled = false
+      this.#deliverPending(connection)
     })
   }
 
-  #deliver(connection: RingConnection): void {
-    while (!isHeldBack(connection) && !connection.isSilent) {
-      const [first, ...others] = connection.held
+  #deliverPending(connection: RingConnection): void {
+    while (!isDeliveryPaused(connection) && !connection.isDetached) {
+      const [first, ...others] = connection.pending
       if (first === undefined) break
-      connection.held = others
-      this.#tell(connection, first.slab, first.length)
+      connection.pending = others
+      this.#emit(connection, first.slab, first.length)
     }
-    this.proceed(connection)
+    this.advance(connection)
   }
 
-  /** Bytes are followed by more, or by the end. */
-  proceed(connection: RingConnection): void {
-    if (connection.isSilent || isHeldBack(connection) || connection.held.length > 0) return
-    if (!connection.hasEnded) {
-      if (!connection.isReceiving && !connection.isStarved) this.receive(connection)
+  /** Once all received data is delivered, receives more or reports EOF. */
+  advance(connection: RingConnection): void {
+    if (connection.isDetached || isDeliveryPaused(connection) || connection.pending.length > 0)
+      return
+    if (!connection.hasEof) {
+      if (!connection.isReceiving && !connection.isAwaitingBuffer) this.receive(connection)
       return
     }
-    if (!connection.hasToldEnd && !connection.isCutShort) {
-      connection.hasToldEnd = true
+    if (!connection.isEofDelivered && !connection.isTruncated) {
+      connection.isEofDelivered = true
       connection.handler.onEnd(connection.conn)
     }
     this.#deps.onEnded(connection)

@@ -1,32 +1,33 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
+import type { Sockets } from '../../kernel/sockets.ts'
 import { errorName } from '../../kernel/syscalls.ts'
 import type { Ring } from '../../kernel/uring/ring.ts'
-import type { Sockets } from '../../kernel/sockets.ts'
-import { causeOf } from '../close-cause.ts'
-import { giveUpOnceTaken, limitClosing } from '../close-timeout.ts'
+import { abortIfStalled, abortWhenFlushed, ReadAfterReset } from '../connection-close.ts'
 import type { ConnectionTable } from '../connection-table.ts'
-import { ReadAfterReset } from './read-after-reset.ts'
-import type { CloseCause, Slab } from '../loop.ts'
+import { closeCauseOf, type CloseCause, type Slab } from '../loop.ts'
 import type { RingConnection } from './ring-connection.ts'
 import type { RingScheduler } from './ring-scheduler.ts'
 
-/** EPIPE, ECONNRESET. */
-const brokenPipe = -32
-const connectionReset = -104
+const EPIPE = 32
+const ECONNRESET = 104
 
+/** The other parts of the `RingLoop` that a `RingCloser` uses. */
 export interface RingCloserDeps {
   readonly clock: Clock
   readonly ring: Ring
   readonly sockets: Sockets
-  readonly connections: ConnectionTable
-  readonly turns: RingScheduler
+  readonly connections: ConnectionTable<RingConnection>
+  readonly scheduler: RingScheduler
   readonly flushLater: (connection: RingConnection) => void
   readonly release: (slab: Slab) => void
-  readonly listen: (connection: RingConnection) => void
-  readonly stopPassing: (connection: RingConnection) => void
+  readonly resumeReceiving: (connection: RingConnection) => void
+  readonly stopSplice: (connection: RingConnection) => void
 }
 
-/** How the connections of a ring end: in order, by a reset of either side, or for want of a peer. */
+/**
+ * Ends the connections of a ring: by an orderly close, by a reset from either side, or by a
+ * timeout.
+ */
 export class RingCloser {
   readonly #deps: RingCloserDeps
 
@@ -34,12 +35,12 @@ export class RingCloser {
     this.#deps = deps
   }
 
-  limitDial(connection: RingConnection, timeoutMs: number): void {
-    if (connection.isConnected || connection.isSilent) return
-    const { clock, turns } = this.#deps
+  startConnectTimeout(connection: RingConnection, timeoutMs: number): void {
+    if (connection.isConnected || connection.isDetached) return
+    const { clock, scheduler } = this.#deps
     connection.cancelTimeout = clock.after(timeoutMs, () => {
-      // After a busy while, the kernel has more to say than the clock.
-      turns.atEnd(() => {
+      // The timer may fire first after a long iteration, so pending CQEs are handled before.
+      scheduler.defer(() => {
         if (!connection.isConnected) this.fail(connection, 'timed-out')
       })
     })
@@ -47,122 +48,125 @@ export class RingCloser {
 
   close(connection: RingConnection): void {
     const { clock, sockets, flushLater } = this.#deps
-    connection.isSilent = true
-    if (connection.fault !== 0) return this.drop(connection)
-    connection.isCloseDue = true
-    connection.endTimeout()
-    connection.cancelTimeout = limitClosing(clock, {
-      takenBytes: () => sockets.ackedBytes(connection.fd),
-      giveUp: () => this.drop(connection),
+    connection.isDetached = true
+    if (connection.errno !== 0) return this.reset(connection)
+    connection.isCloseRequested = true
+    connection.clearTimeout()
+    connection.cancelTimeout = abortIfStalled(clock, {
+      progressBytes: () => sockets.ackedBytes(connection.fd),
+      abort: () => this.reset(connection),
     })
     flushLater(connection)
   }
 
   resetAfterFlush(connection: RingConnection): void {
     const { clock, sockets } = this.#deps
-    const { outgoing, fd } = connection
-    connection.isSilent = true
-    if (connection.fault !== 0) return this.drop(connection)
-    connection.endTimeout()
-    connection.cancelTimeout = giveUpOnceTaken(clock, {
-      takenBytes: () => sockets.ackedBytes(fd),
-      hasAll: () => outgoing.isEmpty && !connection.isFinOwed && sockets.isFullyAcked(fd),
-      giveUp: () => this.drop(connection),
+    const { sendQueue, fd } = connection
+    connection.isDetached = true
+    if (connection.errno !== 0) return this.reset(connection)
+    connection.clearTimeout()
+    connection.cancelTimeout = abortWhenFlushed(clock, {
+      progressBytes: () => sockets.ackedBytes(fd),
+      isFlushed: () => sendQueue.isEmpty && !connection.isFinPending && sockets.isFullyAcked(fd),
+      abort: () => this.reset(connection),
     })
   }
 
-  endIfDone(connection: RingConnection): void {
-    const { isSilent, fault, hasToldEnd, hasSentFin } = connection
-    if (isSilent) return
-    if (fault !== 0) {
-      if (connection.isHeardOut) this.failed(connection, fault)
-    } else if (hasToldEnd && hasSentFin) {
-      connection.isSilent = true
-      this.leave(connection)
+  /** Closes the connection if both directions have ended, or if it was reset and is now drained. */
+  finishIfDone(connection: RingConnection): void {
+    const { isDetached, errno, isEofDelivered, hasSentFin } = connection
+    if (isDetached) return
+    if (errno !== 0) {
+      if (connection.isFullyDelivered) this.failWithErrno(connection, errno)
+    } else if (isEofDelivered && hasSentFin) {
+      connection.isDetached = true
+      this.teardown(connection)
       connection.handler.onClosed(connection.conn, 'ended')
     }
   }
 
-  /** A peer that is gone may have said something before that, which still lies in the kernel. */
-  sendingFailed(connection: RingConnection, errno: number): void {
-    if (connection.fault !== 0) return
-    const isPeerGone = errno === brokenPipe || errno === connectionReset
-    if (isPeerGone && !connection.hasToldEnd) this.#hearOut(connection, errno)
-    else this.failed(connection, errno)
+  /** After a reset, data that the peer sent before may still be unread in the kernel. */
+  onSendFailed(connection: RingConnection, errno: number): void {
+    if (connection.errno !== 0) return
+    const isPeerReset = errno === -EPIPE || errno === -ECONNRESET
+    if (isPeerReset && !connection.isEofDelivered) this.#drainAfterReset(connection, errno)
+    else this.failWithErrno(connection, errno)
   }
 
-  receivingFailed(connection: RingConnection, errno: number): void {
-    connection.hasEnded = true
-    if (connection.held.length === 0) this.failed(connection, errno)
-    else this.#hearOut(connection, errno)
+  onReceiveFailed(connection: RingConnection, errno: number): void {
+    connection.hasEof = true
+    if (connection.pending.length === 0) this.failWithErrno(connection, errno)
+    else this.#drainAfterReset(connection, errno)
   }
 
-  failed(connection: RingConnection, errno: number): void {
-    this.fail(connection, causeOf(errorName(-errno), true))
+  failWithErrno(connection: RingConnection, errno: number): void {
+    this.fail(connection, closeCauseOf(errorName(-errno), true))
   }
 
+  /** Resets the connection and reports `cause` to its handler. */
   fail(connection: RingConnection, cause: CloseCause): void {
-    if (connection.isGone) return
-    const isHeard = !connection.isSilent
-    connection.isSilent = true
-    this.drop(connection)
-    if (isHeard) connection.handler.onClosed(connection.conn, cause)
+    if (connection.isClosed) return
+    const shouldReport = !connection.isDetached
+    connection.isDetached = true
+    this.reset(connection)
+    if (shouldReport) connection.handler.onClosed(connection.conn, cause)
   }
 
-  /** RST, now. */
-  drop(connection: RingConnection): void {
-    if (connection.isGone) return
+  /** Sends RST at once. */
+  reset(connection: RingConnection): void {
+    if (connection.isClosed) return
     if (connection.fd >= 0) this.#deps.sockets.disconnect(connection.fd)
-    this.leave(connection)
+    this.teardown(connection)
   }
 
-  leave(connection: RingConnection): void {
-    const { release, stopPassing, turns } = this.#deps
-    connection.isGone = true
-    connection.endTimeout()
-    stopPassing(connection)
-    for (const { slab } of connection.held) release(slab)
-    connection.held = []
+  /** Closes the connection if both directions have ended, or if it was reset and is now drained. */
+  teardown(connection: RingConnection): void {
+    const { release, stopSplice, scheduler } = this.#deps
+    connection.isClosed = true
+    connection.clearTimeout()
+    stopSplice(connection)
+    for (const { slab } of connection.pending) release(slab)
+    connection.pending = []
     // Else the kernel is still to read it.
-    if (!connection.isSending) connection.outgoing.releaseAll(this.#deps)
-    if (connection.fd >= 0) this.giveUp(connection.fd)
-    if (!connection.isBusy) turns.soon(() => this.freeIfOver(connection))
+    if (!connection.isSending) connection.sendQueue.releaseAll(this.#deps)
+    if (connection.fd >= 0) this.closeFd(connection.fd)
+    if (!connection.hasPendingOps) scheduler.nextIteration(() => this.freeIfIdle(connection))
   }
 
-  /** The kernel has said its last word. */
-  freeIfOver(connection: RingConnection): void {
-    if (!connection.isGone || connection.isBusy) return
-    if (this.#deps.connections.remove(connection)) connection.outgoing.releaseAll(this.#deps)
+  /** Frees the slot of a closed connection once its last CQE has arrived. */
+  freeIfIdle(connection: RingConnection): void {
+    if (!connection.isClosed || connection.hasPendingOps) return
+    if (this.#deps.connections.remove(connection)) connection.sendQueue.releaseAll(this.#deps)
   }
 
-  #hearOut(connection: RingConnection, errno: number): void {
-    if (connection.isSilent) return this.failed(connection, errno)
-    connection.fault = errno
-    // After FIN a reset is told as a broken pipe: then the end is one.
-    connection.isCutShort = errno !== brokenPipe
-    connection.lastWords ??= new ReadAfterReset()
-    this.#limitHearing(connection, errno)
-    this.#deps.listen(connection)
+  #drainAfterReset(connection: RingConnection, errno: number): void {
+    if (connection.isDetached) return this.failWithErrno(connection, errno)
+    connection.errno = errno
+    // A reset that follows a FIN is reported as EPIPE. In that case the EOF is real.
+    connection.isTruncated = errno !== -EPIPE
+    connection.readAfterReset ??= new ReadAfterReset()
+    this.#startDrainTimeout(connection, errno)
+    this.#deps.resumeReceiving(connection)
     if (!connection.isDrainAwaited) return
     connection.isDrainAwaited = false
     connection.handler.onDrained(connection.conn)
   }
 
-  /** It is heard only as fast as the other side takes it, who may never do so. */
-  #limitHearing(connection: RingConnection, errno: number): void {
+  /** The remaining data moves only as fast as its destination reads, which may be never. */
+  #startDrainTimeout(connection: RingConnection, errno: number): void {
     const { clock, sockets } = this.#deps
-    connection.endTimeout()
-    connection.cancelTimeout = limitClosing(clock, {
-      takenBytes: () =>
-        (connection.lastWords?.toldBytes ?? 0) +
-        sockets.ackedBytes(connection.passage?.target.fd ?? -1),
-      giveUp: () => this.failed(connection, errno),
+    connection.clearTimeout()
+    connection.cancelTimeout = abortIfStalled(clock, {
+      progressBytes: () =>
+        (connection.readAfterReset?.deliveredBytes ?? 0) +
+        sockets.ackedBytes(connection.splice?.target.fd ?? -1),
+      abort: () => this.failWithErrno(connection, errno),
     })
   }
 
-  /** Once nothing that names it waits to be handed over: the ring keeps the order. */
-  giveUp(fd: number): void {
+  /** Closes through the ring, so that the close follows all queued operations on `fd`. */
+  closeFd(fd: number): void {
     this.#deps.ring.closeFd(fd)
-    this.#deps.turns.want()
+    this.#deps.scheduler.requestIteration()
   }
 }

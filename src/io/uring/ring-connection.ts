@@ -1,28 +1,29 @@
+import { Fifo } from '../../../mesh/base/fifo.ts'
 import type { Pipe } from '../../kernel/pipe.ts'
 import type { OpTarget } from '../../kernel/uring/ring.ts'
-import { isHeldBack, type ReadAfterReset } from './read-after-reset.ts'
+import { isDeliveryPaused, type ReadAfterReset } from '../connection-close.ts'
 import type { Address, Conn, ConnectionHandler, Slab } from '../loop.ts'
-import { SliceQueue } from './slice-queue.ts'
+import { SliceQueue } from '../slice-queue.ts'
 
-/** Received, and not told yet. */
-interface Held {
+/** A received slab that has not been delivered yet. */
+interface PendingSlab {
   readonly slab: Slab
   readonly length: number
 }
 
-/** Where all that comes goes to, without being looked at. */
-export interface Passage {
+/** The state of a connection whose input is spliced to `target`. */
+export interface SpliceState {
   readonly target: RingConnection
-  readonly onPassed: (bytes: number) => void
-  /** While something is in it, or about to be. */
+  readonly onSpliced: (bytes: number) => void
+  /** Held only while it contains data or is about to be filled. */
   pipe: Pipe | null
-  /** It ends once the pipe is empty. */
+  /** Splicing ends once the pipe is empty. */
   isLast: boolean
 }
 
 /**
- * What the ring's loop knows of one connection. It stays in its slot until the kernel has said its
- * last word about it: so no completion can ever meet a successor.
+ * The state of one connection of a `RingLoop`. It keeps its slot until the CQE of its last
+ * operation has arrived, so a CQE can never be applied to the next connection in that slot.
  */
 export class RingConnection implements OpTarget {
   readonly conn: Conn
@@ -30,55 +31,54 @@ export class RingConnection implements OpTarget {
   readonly slot: number
   readonly generation: number
   handler: ConnectionHandler
-  /** Where it came in; 0: it was dialled. */
-  entryPort = 0
+  listenPort = 0
   isConnected = false
-  /** Nobody listens any more: closed, reset, or left to flush. */
-  isSilent = false
-  /** The descriptor is given up; only operations under way hold the slot. */
-  isGone = false
+  /** No more events are delivered: the connection is closed, reset, or only flushing. */
+  isDetached = false
+  /** The descriptor is closed. Only pending operations keep the slot in use. */
+  isClosed = false
   isPaused = true
   isReceiving = false
-  /** What the kernel was asked for is all that comes, not one slab. */
-  isReceivingAll = false
-  /** The last slab was full: more at once would be more than the other side can take. */
+  /** The pending receive is multishot. */
+  isMultishot = false
+  /** The last read was large. Receiving continues one slab at a time, to limit what is buffered. */
   isBulk = false
-  /** The last receive has emptied the socket. */
+  /** The last receive emptied the socket. */
   isEmpty = true
   isSending = false
-  /** The kernel may keep small packets back while others are on their way. */
-  mayDelay = false
+  /** TCP_NODELAY has not been set yet. */
+  isNagleOn = false
   hasSent = false
-  /** The kernel takes nothing until it says so. */
-  isStalled = false
+  /** A poll for POLLOUT is pending, after a connect or a full socket buffer. */
+  isAwaitingWritable = false
   isDrainAwaited = false
-  isFlushDue = false
-  /** Found no slab to receive into, or to send from. */
-  isStarved = false
-  isDeliveryDue = false
-  /** FIN once the queue has left, and then all of it. */
-  isFinDue = false
+  isFlushScheduled = false
+  /** The connection is in the `BufferWaitQueue`. */
+  isAwaitingBuffer = false
+  isDeliveryScheduled = false
+  /** A FIN is to follow the send queue. */
+  isFinRequested = false
   hasSentFin = false
-  isCloseDue = false
-  hasEnded = false
-  hasToldEnd = false
-  /** Why the kernel sends it nothing more, as a negative errno: it is heard out, then gone. */
-  fault = 0
-  lastWords: ReadAfterReset | null = null
-  /** Then what looks like its end is none. */
-  isCutShort = false
-  /** Received while paused. */
-  held: readonly Held[] = none
-  readonly outgoing = new SliceQueue()
-  /** The slab that the kernel sends from, when it holds copies; else -1. */
+  isCloseRequested = false
+  hasEof = false
+  isEofDelivered = false
+  /** The negative errno after a peer reset, or 0. The unread data is delivered before the close. */
+  errno = 0
+  readAfterReset: ReadAfterReset | null = null
+  /** The peer reset without a FIN, so EOF must not be reported as a clean end. */
+  isTruncated = false
+  /** Slabs that arrived while the connection was paused. */
+  pending: readonly PendingSlab[] = noSlabs
+  readonly sendQueue = new SliceQueue()
+  /** The arena slab that holds a copy of the data being sent, or -1. */
   sendingCopy = -1
-  /** What the kernel was last given. */
+  /** The size of the last send. */
   sendingBytes = 0
   remote: Address | null = null
-  passage: Passage | null = null
-  /** Waits to pass its bytes to this one, until its own have left. */
-  feeder: RingConnection | null = null
-  cancelTimeout = nothing
+  splice: SpliceState | null = null
+  /** A connection that waits to splice into this one until the send queue is empty. */
+  waitingSource: RingConnection | null = null
+  cancelTimeout = noop
 
   constructor(conn: Conn, handler: ConnectionHandler, { fd, slot, generation }: OpTarget) {
     this.conn = conn
@@ -88,43 +88,77 @@ export class RingConnection implements OpTarget {
     this.generation = generation
   }
 
-  /** Lets go of the timer, too, which with all that it holds is nearly as large as this. */
-  endTimeout(): void {
+  /**
+   * Cancels the timer and drops the reference to it, as it retains almost as much memory as this
+   * object.
+   */
+  clearTimeout(): void {
     this.cancelTimeout()
-    this.cancelTimeout = nothing
+    this.cancelTimeout = noop
   }
 
-  /** Wants bytes, and none are on their way to it or lie here for it. */
+  /** Whether the connection wants data, and has neither a pending receive nor undelivered slabs. */
   get canReceive(): boolean {
-    const isOpen = this.isConnected && !this.hasEnded && !this.isGone
-    return isOpen && !isHeldBack(this) && !this.isReceiving && this.held.length === 0
+    const isOpen = this.isConnected && !this.hasEof && !this.isClosed
+    return isOpen && !isDeliveryPaused(this) && !this.isReceiving && this.pending.length === 0
   }
 
-  /** Something follows what the kernel was last given. */
-  get isSendFollowed(): boolean {
-    if (this.isDrainAwaited || this.isFinDue || this.isCloseDue || this.feeder !== null) return true
-    return this.outgoing.bytes > this.sendingBytes
+  /** Whether something waits for the current send to complete. */
+  get hasWorkAfterSend(): boolean {
+    if (
+      this.isDrainAwaited ||
+      this.isFinRequested ||
+      this.isCloseRequested ||
+      this.waitingSource !== null
+    )
+      return true
+    return this.sendQueue.bytes > this.sendingBytes
   }
 
-  get isFinOwed(): boolean {
-    return this.isFinDue && !this.hasSentFin
+  get isFinPending(): boolean {
+    return this.isFinRequested && !this.hasSentFin
   }
 
-  /** All that came of it was told. */
-  get isHeardOut(): boolean {
-    return this.hasEnded && this.held.length === 0
+  get isFullyDelivered(): boolean {
+    return this.hasEof && this.pending.length === 0
   }
 
-  /** Whoever was left is kept only until it has got all. */
+  /** A detached connection stays open only while it has data to deliver. */
   get hasUnsent(): boolean {
-    return !this.isGone && (this.isSilent || !this.outgoing.isEmpty)
+    return !this.isClosed && (this.isDetached || !this.sendQueue.isEmpty)
   }
 
-  get isBusy(): boolean {
-    return this.isReceiving || this.isSending || this.isStalled
+  get hasPendingOps(): boolean {
+    return this.isReceiving || this.isSending || this.isAwaitingWritable
   }
 }
 
-/** Of all who hold nothing. */
-const none: readonly Held[] = []
-const nothing = (): void => {}
+/** Shared by all connections without pending slabs. */
+const noSlabs: readonly PendingSlab[] = []
+const noop = (): void => {}
+
+/** The connections that found no free slab to receive into or to send from. Each is queued once. */
+export class BufferWaitQueue {
+  readonly #waiting = new Fifo<RingConnection>()
+
+  get isEmpty(): boolean {
+    return this.#waiting.length === 0
+  }
+
+  add(connection: RingConnection): void {
+    if (connection.isAwaitingBuffer) return
+    connection.isAwaitingBuffer = true
+    this.#waiting.push(connection)
+  }
+
+  /**
+   * Dequeues one connection per free slab. Under high load, retrying all would leave no time for
+   * I/O.
+   */
+  take(slabs: number): readonly RingConnection[] {
+    const taken: RingConnection[] = []
+    while (taken.length < slabs && !this.isEmpty) taken.push(this.#waiting.shift())
+    for (const connection of taken) connection.isAwaitingBuffer = false
+    return taken
+  }
+}

@@ -3,150 +3,158 @@ import { plainHost } from '../../../mesh/base/host-port.ts'
 import type { Sockets } from '../../kernel/sockets.ts'
 import { errorName } from '../../kernel/syscalls.ts'
 import type { Completion } from '../../kernel/uring/ring.ts'
-import type { AcceptTarget } from '../accept-target.ts'
 import type { ConnectionBalancer } from '../connection-balancer.ts'
-import { acceptBacklog } from '../limits.ts'
-import type { ListenerHandler, Address, ListenerId, ListenSpec } from '../loop.ts'
+import {
+  acceptBacklog,
+  type AcceptTarget,
+  type Address,
+  type ListenerHandler,
+  type ListenerId,
+  type ListenSpec,
+} from '../loop.ts'
 import { PortRefcount } from '../port-refcount.ts'
 import { exhaustionByErrno } from '../resource-exhaustion.ts'
 
-/** After the kernel had no descriptor for a client. */
-const acceptAgainMs = 50
+/** The delay before accepting again after a failure such as EMFILE. */
+const acceptRetryMs = 50
 
+/** What `RingListeners` needs from its loop. */
 export interface RingListenersDeps {
   readonly clock: Clock
   readonly sockets: Sockets
-  /** At the next turn. */
-  readonly soon: (action: () => void) => void
-  /** Accepts from now on, and says so under this tag; others may send clients of the port. */
+  readonly nextIteration: (action: () => void) => void
+  /** Starts a multishot accept whose CQEs carry `tag`, and opens the port for hand-offs. */
   readonly arm: (fd: number, tag: number, port: number) => void
   readonly disarm: (fd: number, tag: number) => void
-  readonly giveUp: (fd: number) => void
-  /** Null: this thread is alone. */
-  readonly shares: ConnectionBalancer | null
-  /** To another thread's ring. */
-  readonly handOver: (fd: number, ring: number) => void
-  /** False: there is no room for one more. */
-  readonly onClient: (fd: number, through: AcceptTarget) => boolean
+  readonly closeFd: (fd: number) => void
+  /** Null if this thread does not balance connections with others. */
+  readonly balancer: ConnectionBalancer | null
+  /** Passes a socket to another thread's ring. */
+  readonly handOff: (fd: number, ring: number) => void
+  /** Returns false if the connection table is full. */
+  readonly onClient: (fd: number, target: AcceptTarget) => boolean
 }
 
 interface Listener extends AcceptTarget {
   readonly fd: number
-  readonly listening: ListenerId
-  /** Where it listens, as the kernel says. */
+  readonly id: ListenerId
+  /** The bound address, as a key of `#byAddress`. */
   readonly address: string
-  /** It goes on listening for its owner. */
-  readonly isHeld: boolean
+  /** `fd` duplicates a socket that its owner keeps listening on, so it must not be shut down. */
+  readonly isDuplicate: boolean
 }
 
-/** Whom the ring accepts for. Their numbers are never used again. */
+/** The listening sockets of a `RingLoop`. Listener ids are never reused. */
 export class RingListeners {
   readonly #deps: RingListenersDeps
   readonly #listeners = new Map<ListenerId, Listener>()
   readonly #byAddress = new Map<string, Listener>()
   readonly #ports = new PortRefcount()
-  #next = 1
+  #nextId = 1
 
   constructor(deps: RingListenersDeps) {
     this.#deps = deps
   }
 
-  open(spec: ListenSpec, acceptor: ListenerHandler): ListenerId {
-    const { sockets, soon } = this.#deps
-    const listening = this.#next++ as ListenerId
+  open(spec: ListenSpec, handler: ListenerHandler): ListenerId {
+    const { sockets, nextIteration } = this.#deps
+    const id = this.#nextId++ as ListenerId
     const { host, port, reusePort, isV6Only = false, boundFd } = spec
     const options = { host, port, reusePort, isV6Only, boundFd, backlog: acceptBacklog }
     const opened = sockets.listen(options)
     if ('code' in opened) {
-      soon(() => acceptor.onListenFailed(opened.code))
-      return listening
+      nextIteration(() => handler.onListenFailed(opened.code))
+      return id
     }
     const at = sockets.localAddress(opened.fd) ?? { host, port }
     const address = addressKey(at.host, at.port)
-    const isHeld = boundFd !== undefined
-    const listener = { fd: opened.fd, port: at.port, listening, acceptor, address, isHeld }
-    this.#listeners.set(listening, listener)
+    const isDuplicate = boundFd !== undefined
+    const listener = { fd: opened.fd, port: at.port, id, handler, address, isDuplicate }
+    this.#listeners.set(id, listener)
     this.#ports.enter(at.port)
     this.#byAddress.set(address, listener)
-    soon(() => {
-      if (!this.#listeners.has(listening)) return
-      this.#accept(listener)
-      acceptor.onListening(at)
+    nextIteration(() => {
+      if (!this.#listeners.has(id)) return
+      this.#arm(listener)
+      handler.onListening(at)
     })
-    return listening
+    return id
   }
 
-  close(listening: ListenerId): void {
-    const listener = this.#listeners.get(listening)
+  close(id: ListenerId): void {
+    const listener = this.#listeners.get(id)
     if (listener === undefined) return
-    this.#listeners.delete(listening)
+    this.#listeners.delete(id)
     if (this.#byAddress.get(listener.address) === listener) {
       this.#byAddress.delete(listener.address)
     }
-    if (this.#ports.leave(listener.port)) this.#deps.shares?.close(listener.port)
-    if (listener.isHeld) this.#deps.disarm(listener.fd, listener.listening)
+    if (this.#ports.leave(listener.port)) this.#deps.balancer?.close(listener.port)
+    if (listener.isDuplicate) this.#deps.disarm(listener.fd, listener.id)
     else this.#deps.sockets.shutdown(listener.fd)
-    this.#deps.giveUp(listener.fd)
+    this.#deps.closeFd(listener.fd)
   }
 
   closeAll(): void {
-    for (const listening of this.#listeners.keys()) this.close(listening)
+    for (const id of this.#listeners.keys()) this.close(id)
   }
 
-  accepted(tag: number, { result: value, hasMore }: Completion): void {
+  onAccepted(tag: number, { result, hasMore }: Completion): void {
     const listener = this.#listeners.get(tag as ListenerId)
     if (listener === undefined) {
-      if (value >= 0) this.#refuse(value)
+      if (result >= 0) this.#reject(result)
       return
     }
-    if (!hasMore) this.#acceptAgain(listener, value < 0 ? acceptAgainMs : 0)
-    if (value < 0) return this.#failed(listener, errorName(-value))
-    const { shares, handOver } = this.#deps
-    const to = shares?.fewest(listener.port) ?? null
-    if (shares === null || to === null) this.#take(value, listener)
-    else handOver(value, shares.expect(listener.port, to))
+    if (!hasMore) this.#rearm(listener, result < 0 ? acceptRetryMs : 0)
+    if (result < 0) return this.#onAcceptFailed(listener, errorName(-result))
+    const { balancer, handOff } = this.#deps
+    const to = balancer?.pickThread(listener.port) ?? null
+    if (balancer === null || to === null) this.#admit(result, listener)
+    else handOff(result, balancer.reserve(listener.port, to))
   }
 
-  /** A client whom another thread accepted, or one that nobody else could take. */
-  visited(fd: number, isExpected: boolean): void {
+  /**
+   * Takes a socket that was accepted elsewhere. `isCounted`: the balancer reserved it for this
+   * thread.
+   */
+  adopt(fd: number, isCounted: boolean): void {
     const at = this.#deps.sockets.localAddress(fd)
-    if (isExpected && at !== null) this.#deps.shares?.received(at.port)
+    if (isCounted && at !== null) this.#deps.balancer?.releaseReservation(at.port)
     const listener = at === null ? undefined : this.#listenerAt(at)
-    if (listener === undefined) this.#refuse(fd)
-    else this.#take(fd, listener)
+    if (listener === undefined) this.#reject(fd)
+    else this.#admit(fd, listener)
   }
 
-  #failed({ acceptor }: Listener, code: string): void {
-    const shortage = exhaustionByErrno[code]
-    if (shortage !== undefined) acceptor.onExhausted?.(shortage)
+  #onAcceptFailed({ handler }: Listener, code: string): void {
+    const resource = exhaustionByErrno[code]
+    if (resource !== undefined) handler.onExhausted?.(resource)
   }
 
-  #take(fd: number, listener: Listener): void {
-    if (!this.#deps.onClient(fd, listener)) this.#refuse(fd)
+  #admit(fd: number, listener: Listener): void {
+    if (!this.#deps.onClient(fd, listener)) this.#reject(fd)
   }
 
   #listenerAt({ host, port }: Address): Listener | undefined {
-    const any = host.includes(':') ? '::' : '0.0.0.0'
+    const wildcard = host.includes(':') ? '::' : '0.0.0.0'
     return (
       this.#byAddress.get(addressKey(host, port)) ??
-      this.#byAddress.get(addressKey(any, port)) ??
+      this.#byAddress.get(addressKey(wildcard, port)) ??
       this.#byAddress.get(addressKey('::', port))
     )
   }
 
-  #accept(listener: Listener): void {
-    this.#deps.arm(listener.fd, listener.listening, listener.port)
+  #arm(listener: Listener): void {
+    this.#deps.arm(listener.fd, listener.id, listener.port)
   }
 
-  #acceptAgain(listener: Listener, delayMs: number): void {
+  #rearm(listener: Listener, delayMs: number): void {
     this.#deps.clock.after(delayMs, () => {
-      if (this.#listeners.has(listener.listening)) this.#accept(listener)
+      if (this.#listeners.has(listener.id)) this.#arm(listener)
     })
   }
 
-  #refuse(fd: number): void {
+  #reject(fd: number): void {
     this.#deps.sockets.disconnect(fd)
-    this.#deps.giveUp(fd)
+    this.#deps.closeFd(fd)
   }
 }
 

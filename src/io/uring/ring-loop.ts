@@ -8,14 +8,15 @@ import {
   type NextIteration,
   type RingEvents,
 } from '../../kernel/uring/ring.ts'
-import type { AcceptTarget } from '../accept-target.ts'
-import { causeOf } from '../close-cause.ts'
 import type { ConnectionBalancer } from '../connection-balancer.ts'
-import { ConnectionTable } from '../connection-table.ts'
-import { DeferredKeepalive } from '../deferred-keepalive.ts'
-import { loopLimits } from '../limits.ts'
+import { ConnectionTable, generationOf, slotOf } from '../connection-table.ts'
+import { DeferredKeepalive } from '../deferred.ts'
 import {
+  closeCauseOf,
+  loopLimits,
+  noopHandler,
   normalizeAddress,
+  type AcceptTarget,
   type Address,
   type Conn,
   type ConnectionHandler,
@@ -26,186 +27,195 @@ import {
   type Slab,
   type SlabOwner,
 } from '../loop.ts'
-import { BufferWaitQueue } from './buffer-wait-queue.ts'
 import { Receiver } from './receiver.ts'
 import { RingCloser } from './ring-close.ts'
-import type { RingConnection } from './ring-connection.ts'
+import { BufferWaitQueue, RingConnection } from './ring-connection.ts'
 import { RingListeners } from './ring-listeners.ts'
 import { RingScheduler } from './ring-scheduler.ts'
-import { SendBatcher } from './send-batcher.ts'
-import { Sender } from './sender.ts'
+import { SendBatcher, Sender } from './sender.ts'
 import { SlabAllocator } from './slab-allocator.ts'
 import { Splicer } from './splicer.ts'
 
-const slabs = { small: 1024, large: 32 }
+const slabCounts = { small: 1024, large: 32 }
 
-/** The loop over io_uring: all that one turn of many connections needs in one call. */
+/**
+ * The `Loop` of the `io_uring` engine. One system call per iteration serves all connections. This
+ * class wires the parts in this folder together and routes each CQE to the right one.
+ */
 export class RingLoop implements Loop, RingEvents {
   readonly #ring: Ring
   readonly #sockets: Sockets
-  readonly #book: SlabAllocator
-  readonly #connections: ConnectionTable
+  readonly #slabs: SlabAllocator
+  readonly #connections: ConnectionTable<RingConnection>
   readonly #listeners: RingListeners
-  readonly #packer: SendBatcher
+  readonly #batcher: SendBatcher
   readonly #sender: Sender
-  readonly #passer: Splicer
+  readonly #splicer: Splicer
   readonly #receiver: Receiver
-  readonly #endings: RingCloser
-  readonly #turns: RingScheduler
-  readonly #starved = new BufferWaitQueue()
-  readonly #unsettled: DeferredKeepalive
+  readonly #closer: RingCloser
+  readonly #scheduler: RingScheduler
+  readonly #bufferWaiters = new BufferWaitQueue()
+  readonly #keepalive: DeferredKeepalive
 
-  /** With shares, it shares clients with the rings of other threads. */
-  constructor(clock: Clock, shares: ConnectionBalancer | null = null) {
-    this.#unsettled = new DeferredKeepalive(clock, (conn) => this.#keepAlive(conn))
-    this.#ring = new Ring(slabs, this)
-    this.#turns = new RingScheduler({
-      collect: (mayWait) => this.#collect(mayWait),
-      handOver: () => this.#handOver(),
+  /** @param balancer - Balances accepted connections with the rings of other threads. */
+  constructor(clock: Clock, balancer: ConnectionBalancer | null = null) {
+    this.#keepalive = new DeferredKeepalive(clock, (conn) => this.#enableKeepAlive(conn))
+    this.#ring = new Ring(slabCounts, this)
+    this.#scheduler = new RingScheduler({
+      poll: (mayWait) => this.#poll(mayWait),
+      flush: () => this.#flush(),
     })
     this.#sockets = new Sockets(this.#ring.calls)
-    this.#book = new SlabAllocator(this.#ring.arena)
-    this.#connections = new ConnectionTable(shares)
-    this.#packer = new SendBatcher(this.#book, this.#ring.iovecs)
-    const onSendFailed = (connection: RingConnection, value: number): void =>
-      this.#endings.sendingFailed(connection, value)
-    const onReceiveFailed = (connection: RingConnection, value: number): void =>
-      this.#endings.receivingFailed(connection, value)
+    this.#slabs = new SlabAllocator(this.#ring.arena)
+    this.#connections = new ConnectionTable(balancer)
+    this.#batcher = new SendBatcher(this.#slabs, this.#ring.iovecs)
+    const onSendFailed = (connection: RingConnection, result: number): void =>
+      this.#closer.onSendFailed(connection, result)
+    const onReceiveFailed = (connection: RingConnection, result: number): void =>
+      this.#closer.onReceiveFailed(connection, result)
     this.#sender = new Sender({
       ring: this.#ring,
-      packer: this.#packer,
+      batcher: this.#batcher,
       sockets: this.#sockets,
-      turns: this.#turns,
-      starved: this.#starved,
+      scheduler: this.#scheduler,
+      bufferWaiters: this.#bufferWaiters,
       onFailed: onSendFailed,
-      onSettled: (connection) => this.#endings.freeIfOver(connection),
-      onFinSent: (connection) => this.#endings.endIfDone(connection),
-      onFlushed: (connection) => this.#endings.leave(connection),
-      onRoomFor: (feeder) => this.#receiver.receive(feeder),
+      onSendDone: (connection) => this.#closer.freeIfIdle(connection),
+      onFinSent: (connection) => this.#closer.finishIfDone(connection),
+      onFlushed: (connection) => this.#closer.teardown(connection),
+      onSpliceReady: (source) => this.#receiver.receive(source),
     })
-    this.#passer = new Splicer({
+    this.#splicer = new Splicer({
       ring: this.#ring,
       sockets: this.#sockets,
-      turns: this.#turns,
+      scheduler: this.#scheduler,
       onSourceFailed: onReceiveFailed,
       onTargetFailed: onSendFailed,
-      onOver: (connection) => this.#receiver.proceed(connection),
+      onStopped: (connection) => this.#receiver.advance(connection),
     })
     this.#receiver = new Receiver({
       ring: this.#ring,
-      book: this.#book,
+      slabs: this.#slabs,
       connections: this.#connections,
-      turns: this.#turns,
-      passer: this.#passer,
-      starved: this.#starved,
+      scheduler: this.#scheduler,
+      splicer: this.#splicer,
+      bufferWaiters: this.#bufferWaiters,
       onFailed: onReceiveFailed,
-      onEnded: (connection) => this.#endings.endIfDone(connection),
+      onEnded: (connection) => this.#closer.finishIfDone(connection),
     })
-    this.#endings = new RingCloser({
+    this.#closer = new RingCloser({
       clock,
       ring: this.#ring,
       sockets: this.#sockets,
       connections: this.#connections,
-      turns: this.#turns,
+      scheduler: this.#scheduler,
       flushLater: (connection) => this.#sender.flushLater(connection),
       release: (slab) => this.release(slab),
-      listen: (connection) => this.#receiver.resume(connection),
-      stopPassing: (connection) => this.#passer.stop(connection),
+      resumeReceiving: (connection) => this.#receiver.resume(connection),
+      stopSplice: (connection) => this.#splicer.stop(connection),
     })
     this.#listeners = new RingListeners({
       clock,
       sockets: this.#sockets,
-      soon: (action) => this.#turns.soon(action),
+      nextIteration: (action) => this.#scheduler.nextIteration(action),
       arm: (fd, generation, port) => {
         this.#ring.accept({ fd, slot: 0, generation })
-        // Not before: a thread without clients is given all that come.
-        shares?.open(port, this.#ring.fd)
-        this.#turns.want()
+        // Open the port only now. A thread without clients attracts all hand-offs.
+        balancer?.open(port, this.#ring.fd)
+        this.#scheduler.requestIteration()
       },
       disarm: (fd, generation) => this.#ring.cancelMultishot({ fd, slot: 0, generation }, 'accept'),
-      giveUp: (fd) => this.#endings.giveUp(fd),
+      closeFd: (fd) => this.#closer.closeFd(fd),
       onClient: (fd, listener) => this.#adoptClient(fd, listener),
-      shares,
-      handOver: (fd, ring) => {
+      balancer,
+      handOff: (fd, ring) => {
         this.#ring.handOff(fd, ring)
-        this.#turns.want()
+        this.#scheduler.requestIteration()
       },
     })
   }
 
-  /** None, once everything that came has been sent on or released. */
+  /** Zero once every received slab has been sent or released. For leak tests. */
   get slabsInUse(): number {
     return this.#ring.slabsInUse
   }
 
-  listen(spec: ListenSpec, acceptor: ListenerHandler): ListenerId {
-    return this.#listeners.open(spec, acceptor)
+  listen(spec: ListenSpec, handler: ListenerHandler): ListenerId {
+    return this.#listeners.open(spec, handler)
   }
 
-  unlisten(listening: ListenerId): void {
-    this.#listeners.close(listening)
+  unlisten(listener: ListenerId): void {
+    this.#listeners.close(listener)
   }
 
-  adopt = (client: number): void => this.#turns.soon(() => this.#listeners.visited(client, false))
+  adopt = (fd: number): void =>
+    this.#scheduler.nextIteration(() => this.#listeners.adopt(fd, false))
 
   connect(to: Address, handler: ConnectionHandler, timeoutMs: number): Conn {
     const opened = this.#connections.isFull ? { code: 'EMFILE' } : this.#sockets.connect(to)
-    const connection = this.#connections.add('code' in opened ? -1 : opened.fd, handler)
+    const connection = this.#add('code' in opened ? -1 : opened.fd, handler)
     if ('code' in opened) {
-      this.#turns.soon(() => this.#endings.fail(connection, causeOf(opened.code, false)))
+      this.#scheduler.nextIteration(() =>
+        this.#closer.fail(connection, closeCauseOf(opened.code, false)),
+      )
       return connection.conn
     }
-    // A task of this machine has answered by then, and costs no timer.
-    this.#turns.soon(() => this.#turns.atEnd(() => this.#endings.limitDial(connection, timeoutMs)))
-    this.#unsettled.add(connection.conn)
-    connection.mayDelay = true
-    this.#sender.awaitRoom(connection)
+    // A local task has usually accepted by then, which saves the timer.
+    this.#scheduler.nextIteration(() =>
+      this.#scheduler.defer(() => this.#closer.startConnectTimeout(connection, timeoutMs)),
+    )
+    this.#keepalive.add(connection.conn)
+    connection.isNagleOn = true
+    this.#sender.awaitWritable(connection)
     return connection.conn
   }
 
   bytesOf(slab: Slab): Uint8Array {
-    return this.#book.bytesOf(slab)
+    return this.#slabs.bytesOf(slab)
   }
 
   release(slab: Slab): void {
-    this.#book.release(slab)
-    if (!this.#starved.isEmpty) this.#turns.want()
+    this.#slabs.release(slab)
+    if (!this.#bufferWaiters.isEmpty) this.#scheduler.requestIteration()
   }
 
   wrap(bytes: Uint8Array, owner?: SlabOwner): Slab {
-    return this.#book.wrap(bytes, owner)
+    return this.#slabs.wrap(bytes, owner)
   }
 
   allocate(length: number, owner?: SlabOwner): Slab {
-    return this.#book.allocate(length, owner)
+    return this.#slabs.allocate(length, owner)
   }
 
   send(conn: Conn, slab: Slab, offset: number, length: number): boolean {
-    assert(offset >= 0 && offset + length <= this.bytesOf(slab).length, 'a part lies in its slab')
+    assert(
+      offset >= 0 && offset + length <= this.bytesOf(slab).length,
+      'the slice is within its slab',
+    )
     const connection = this.#connections.find(conn)
-    if (connection === null || connection.fault !== 0 || length === 0) {
+    if (connection === null || connection.errno !== 0 || length === 0) {
       this.release(slab)
-      return connection?.lastWords?.drop(length) ?? true
+      return connection?.readAfterReset?.discard(length) ?? true
     }
-    const { outgoing } = connection
-    if (outgoing.bytes + length > loopLimits.queuedBytes) {
+    const { sendQueue } = connection
+    if (sendQueue.bytes + length > loopLimits.maxQueuedBytes) {
       this.release(slab)
-      this.#turns.soon(() => this.#endings.fail(connection, 'overflow'))
+      this.#scheduler.nextIteration(() => this.#closer.fail(connection, 'overflow'))
       return true
     }
-    this.#packer.push(outgoing, slab, offset, length)
-    if (!connection.isStalled) this.#sender.flushLater(connection)
-    if (outgoing.bytes < loopLimits.highWaterBytes) return true
+    this.#batcher.push(sendQueue, slab, offset, length)
+    if (!connection.isAwaitingWritable) this.#sender.flushLater(connection)
+    if (sendQueue.bytes < loopLimits.highWaterBytes) return true
     connection.isDrainAwaited = true
     return false
   }
 
-  splice(from: Conn, to: Conn, onPassed: (bytes: number) => void): void {
+  splice(from: Conn, to: Conn, onSpliced: (bytes: number) => void): void {
     const source = this.#connections.find(from)
     const target = this.#connections.find(to)
-    if (source === null || target === null || source.passage !== null) return
-    if (target.fault !== 0) return
-    source.passage = { target, onPassed, pipe: null, isLast: false }
+    if (source === null || target === null || source.splice !== null) return
+    if (target.errno !== 0) return
+    source.splice = { target, onSpliced, pipe: null, isLast: false }
   }
 
   pause(conn: Conn): void {
@@ -223,25 +233,25 @@ export class RingLoop implements Loop, RingEvents {
   shutdown(conn: Conn): void {
     const connection = this.#connections.find(conn)
     if (connection === null) return
-    connection.isFinDue = true
+    connection.isFinRequested = true
     this.#sender.flushLater(connection)
   }
 
   reset(conn: Conn): void {
     const connection = this.#connections.find(conn)
     if (connection === null) return
-    connection.isSilent = true
-    this.#endings.drop(connection)
+    connection.isDetached = true
+    this.#closer.reset(connection)
   }
 
   resetAfterFlush(conn: Conn): void {
     const connection = this.#connections.find(conn)
-    if (connection !== null) this.#endings.resetAfterFlush(connection)
+    if (connection !== null) this.#closer.resetAfterFlush(connection)
   }
 
   close(conn: Conn): void {
     const connection = this.#connections.find(conn)
-    if (connection !== null) this.#endings.close(connection)
+    if (connection !== null) this.#closer.close(connection)
   }
 
   ackedBytes(conn: Conn): number {
@@ -249,7 +259,7 @@ export class RingLoop implements Loop, RingEvents {
   }
 
   hasUnsent(): boolean {
-    return this.#connections.all().some((each) => each.hasUnsent)
+    return this.#connections.all().some((connection) => connection.hasUnsent)
   }
 
   remoteAddress(conn: Conn): Address {
@@ -264,108 +274,124 @@ export class RingLoop implements Loop, RingEvents {
   }
 
   defer(action: () => void): void {
-    this.#turns.atEnd(action)
+    this.#scheduler.defer(action)
   }
 
   yieldToNode(): void {
-    this.#turns.yieldToNode()
+    this.#scheduler.yieldToNode()
   }
 
   stop(): void {
-    if (this.#turns.isStopped) return
+    if (this.#scheduler.isStopped) return
     this.#listeners.closeAll()
     for (const connection of this.#connections.all()) {
-      connection.isSilent = true
-      this.#endings.drop(connection)
+      connection.isDetached = true
+      this.#closer.reset(connection)
     }
-    this.#turns.stop()
-    this.#passer.close()
+    this.#scheduler.stop()
+    this.#splicer.close()
     this.#ring.close()
   }
 
   onWake(): void {
-    this.#turns.run()
+    this.#scheduler.run()
   }
 
   onAccepted(generation: number, completion: Completion): void {
-    this.#listeners.accepted(generation, completion)
+    this.#listeners.onAccepted(generation, completion)
   }
 
-  onHandoff(fd: number, isExpected: boolean): void {
-    this.#listeners.visited(fd, isExpected)
+  onHandoff(fd: number, isCounted: boolean): void {
+    this.#listeners.adopt(fd, isCounted)
   }
 
   onReceived(slot: number, generation: number, completion: Completion): void {
-    const connection = this.#connections.at(slot, generation)
-    this.#receiver.received(connection, completion)
-    this.#endings.freeIfOver(connection)
+    const connection = this.#connectionAt(slot, generation)
+    this.#receiver.onCompletion(connection, completion)
+    this.#closer.freeIfIdle(connection)
   }
 
-  onSent(slot: number, generation: number, value: number): void {
-    const connection = this.#connections.at(slot, generation)
-    this.#sender.sent(connection, value)
-    this.#endings.freeIfOver(connection)
+  onSent(slot: number, generation: number, result: number): void {
+    const connection = this.#connectionAt(slot, generation)
+    this.#sender.onCompletion(connection, result)
+    this.#closer.freeIfIdle(connection)
   }
 
-  onWritable(slot: number, generation: number, value: number): void {
-    const connection = this.#connections.at(slot, generation)
-    this.#writable(connection, value)
-    this.#endings.freeIfOver(connection)
+  onWritable(slot: number, generation: number, result: number): void {
+    const connection = this.#connectionAt(slot, generation)
+    this.#onPollResult(connection, result)
+    this.#closer.freeIfIdle(connection)
   }
 
   onReady(slot: number, generation: number): void {
-    const connection = this.#connections.at(slot, generation)
-    this.#passer.proceed(connection)
-    this.#endings.freeIfOver(connection)
+    const connection = this.#connectionAt(slot, generation)
+    this.#splicer.onReady(connection)
+    this.#closer.freeIfIdle(connection)
   }
 
-  #collect(mayWait: boolean): NextIteration {
-    const next = this.#ring.runOnce(mayWait && !this.#sender.isAwaited)
-    if (this.#ring.isSubmitted) this.#sender.settle()
+  #poll(mayWait: boolean): NextIteration {
+    const next = this.#ring.runOnce(mayWait && !this.#sender.hasUrgentWork)
+    if (this.#ring.isSubmitted) this.#sender.completeSubmitted()
     return next
   }
 
-  /** The second half of a turn: all that the handlers asked for. */
-  #handOver(): void {
-    if (!this.#sender.isSending) this.#book.makeRoom()
-    if (!this.#starved.isEmpty) this.#feed()
+  /** The second half of an iteration: queues the sends that the handlers requested. */
+  #flush(): void {
+    if (!this.#sender.isSending) this.#slabs.evictIfScarce()
+    if (!this.#bufferWaiters.isEmpty) this.#retryBufferWaiters()
     this.#sender.flush()
   }
 
-  #feed(): void {
+  #retryBufferWaiters(): void {
     const { arena } = this.#ring
-    for (const each of this.#starved.take(arena.freeCount)) {
-      this.#receiver.receive(each)
-      this.#sender.flushLater(each)
+    for (const connection of this.#bufferWaiters.take(arena.freeCount)) {
+      this.#receiver.receive(connection)
+      this.#sender.flushLater(connection)
     }
-    // Some of them may have gone, and need none.
-    if (!this.#starved.isEmpty && arena.freeCount > 0) this.#turns.want()
+    // Some of the dequeued connections may be closed and need no slab.
+    if (!this.#bufferWaiters.isEmpty && arena.freeCount > 0) this.#scheduler.requestIteration()
   }
 
-  #adoptClient(fd: number, { port, acceptor }: AcceptTarget): boolean {
+  #add(fd: number, handler: ConnectionHandler): RingConnection {
+    const conn = this.#connections.allocateId()
+    const target = { fd, slot: slotOf(conn), generation: generationOf(conn) }
+    return this.#connections.add(new RingConnection(conn, handler, target))
+  }
+
+  #connectionAt(slot: number, generation: number): RingConnection {
+    const connection = this.#connections.at(slot)
+    assert(connection?.generation === generation, 'a slot is not reused before its last CQE')
+    return connection
+  }
+
+  #adoptClient(fd: number, target: AcceptTarget): boolean {
     if (this.#connections.isFull) return false
-    const connection = this.#connections.addClient(fd, port)
-    const handler = acceptor.onAccept(connection.conn)
+    const connection = this.#add(fd, noopHandler)
+    this.#connections.markAccepted(connection, target.port)
+    connection.isConnected = true
+    // The client may have sent a lot while it waited in the backlog.
+    connection.isEmpty = false
+    const handler = target.handler.onAccept(connection.conn)
     if (handler === null) this.reset(connection.conn)
     else connection.handler = handler
     return true
   }
 
-  #writable(connection: RingConnection, value: number): void {
-    connection.isStalled = false
-    if (connection.isGone) return
+  #onPollResult(connection: RingConnection, result: number): void {
+    connection.isAwaitingWritable = false
+    if (connection.isClosed) return
     if (connection.isConnected) return this.#sender.flushLater(connection)
-    connection.endTimeout()
-    const code = value === POLLOUT ? null : this.#sockets.pendingError(connection.fd)
-    if (code !== null) return this.#endings.fail(connection, causeOf(code, false))
+    connection.clearTimeout()
+    const code = result === POLLOUT ? null : this.#sockets.pendingError(connection.fd)
+    if (code !== null) return this.#closer.fail(connection, closeCauseOf(code, false))
     connection.isConnected = true
     this.#sender.flushLater(connection)
-    if (connection.isSilent) return
+    if (connection.isDetached) return
     connection.handler.onConnected(connection.conn)
     this.#receiver.receive(connection)
   }
 
-  #keepAlive(conn: Conn): void {
+  #enableKeepAlive(conn: Conn): void {
     const connection = this.#connections.find(conn)
     if (connection !== null && connection.fd >= 0) this.#sockets.enableKeepAlive(connection.fd)
   }

@@ -1,72 +1,74 @@
 import type { NextIteration } from '../../kernel/uring/ring.ts'
-import { DeferredQueue } from '../deferred-queue.ts'
+import { Fifo } from '../../../mesh/base/fifo.ts'
+import { runDeferred } from '../deferred.ts'
 
+/** The two halves of a loop iteration. */
 export interface IterationWork {
-  /** Hears what is done, and tells the handlers. It may wait for that while nothing else is due. */
-  collect(mayWait: boolean): NextIteration
-  /** Does what they asked for. */
-  handOver(): void
+  /** Enters the ring and dispatches its CQEs to the handlers. It may block if `mayWait` is set. */
+  poll(mayWait: boolean): NextIteration
+  /** Queues the sends that the handlers requested. */
+  flush(): void
 }
 
 /**
- * When a ring runs: woken by the kernel, or once whoever asked for something has returned; then turn
- * after turn, until the rest of Node is due.
+ * Decides when a ring runs. It starts when the kernel signals CQEs or when a caller has queued
+ * work, and then iterates until Node's event loop needs to run.
  */
 export class RingScheduler {
   readonly #work: IterationWork
   readonly #run = (): void => this.run()
-  readonly #later = new DeferredQueue()
-  readonly #atEnd = new DeferredQueue()
-  /** It is coming, or under way. */
-  #isDue = false
-  /** Since the last turn began. */
-  #isAsked = false
-  #isNodeDue = false
+  readonly #atStart = new Fifo<() => void>()
+  readonly #atEnd = new Fifo<() => void>()
+  /** `run` is scheduled or in progress. */
+  #isScheduled = false
+  /** An iteration was requested since the last one began. */
+  #isRequested = false
+  #shouldYield = false
   isStopped = false
 
   constructor(work: IterationWork) {
     this.#work = work
   }
 
-  want(): void {
-    this.#isAsked = true
-    if (this.#isDue || this.isStopped) return
-    this.#isDue = true
+  requestIteration(): void {
+    this.#isRequested = true
+    if (this.#isScheduled || this.isStopped) return
+    this.#isScheduled = true
     setImmediate(this.#run)
   }
 
-  /** At the beginning of the next turn. */
-  soon(action: () => void): void {
-    this.#later.add(action)
-    this.want()
+  /** Runs `action` at the start of the next iteration. */
+  nextIteration(action: () => void): void {
+    this.#atStart.push(action)
+    this.requestIteration()
   }
 
-  /** Once the events of a turn have been delivered. */
-  atEnd(action: () => void): void {
-    this.#atEnd.add(action)
-    this.want()
+  /** Runs `action` after the events of an iteration have been delivered. */
+  defer(action: () => void): void {
+    this.#atEnd.push(action)
+    this.requestIteration()
   }
 
   yieldToNode(): void {
-    this.#isNodeDue = true
+    this.#shouldYield = true
   }
 
   run(): void {
-    this.#isDue = true
-    this.#isNodeDue = false
+    this.#isScheduled = true
+    this.#shouldYield = false
     let next: NextIteration = 'now'
-    while (next === 'now' && !this.isStopped && !this.#isNodeDue) next = this.#turn()
-    this.#isDue = false
-    if (next !== 'when-woken' || this.#isAsked) this.want()
+    while (next === 'now' && !this.isStopped && !this.#shouldYield) next = this.#iterate()
+    this.#isScheduled = false
+    if (next !== 'when-woken' || this.#isRequested) this.requestIteration()
   }
 
-  #turn(): NextIteration {
-    this.#isAsked = false
-    this.#later.run()
+  #iterate(): NextIteration {
+    this.#isRequested = false
+    runDeferred(this.#atStart)
     if (this.isStopped) return 'when-woken'
-    const next = this.#work.collect(this.#atEnd.isEmpty && this.#later.isEmpty)
-    this.#atEnd.run()
-    if (!this.isStopped) this.#work.handOver()
+    const next = this.#work.poll(this.#atEnd.length === 0 && this.#atStart.length === 0)
+    runDeferred(this.#atEnd)
+    if (!this.isStopped) this.#work.flush()
     return next
   }
 

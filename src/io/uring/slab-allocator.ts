@@ -1,48 +1,47 @@
 import { headroom, slabBytes, slabSlot, type Arena } from '../../kernel/arena.ts'
-import { copyBytes } from '../../wire/copy-bytes.ts'
+import { copyBytes } from '../byte-buffer.ts'
 import type { Slab, SlabOwner } from '../loop.ts'
-import { nowhere, SlabTable, type SlabEntry } from './slab-table.ts'
+import { notInArena, SlabTable, type SlabEntry } from '../slab-table.ts'
 
-interface Piece {
+interface Slice {
   readonly slab: Slab
   readonly offset: number
   readonly length: number
 }
 
 /**
- * Slabs that lie in the arena and slabs made of other bytes, under one row of numbers. The arena is
- * for what is on its way. Whatever waits may lie in it while there is room; when that becomes scarce
- * it moves out, keeping its number: so nobody who waits, however many do, can leave others without.
+ * The slabs of a `RingLoop`, whether their bytes are in the arena or on the heap. The arena is
+ * meant for data in transit. When it runs low, slabs that have been waiting are copied to the heap
+ * and keep their ids, so no number of stalled connections can starve the others.
  */
 export class SlabAllocator {
   readonly arena: Arena
   readonly #table = new SlabTable()
-  /** By slot of the arena: the slab that lies there. */
-  readonly #slabs: Int32Array
-  #turn = 0
+  readonly #slabByArenaSlot: Int32Array
+  #iteration = 0
 
   constructor(arena: Arena) {
     this.arena = arena
-    this.#slabs = new Int32Array(arena.count).fill(nowhere)
+    this.#slabByArenaSlot = new Int32Array(arena.count).fill(notInArena)
   }
 
-  /** Where in the arena it lies; negative when it does not. */
-  placeOf(slab: Slab): number {
-    return this.#table.of(slab).place
+  /** Returns the arena's id of the slab's memory, or a negative number if that is on the heap. */
+  arenaSlabOf(slab: Slab): number {
+    return this.#table.get(slab).arenaSlab
   }
 
   bytesOf(slab: Slab): Uint8Array {
-    return this.#table.of(slab).memory
+    return this.#table.get(slab).memory
   }
 
-  /** Its owner goes on only once it is given back. */
-  isAwaited(slab: Slab): boolean {
-    return this.#table.of(slab).owner?.isWaiting === true
+  /** Whether the slab's owner is blocked until it is released. */
+  hasWaitingOwner(slab: Slab): boolean {
+    return this.#table.get(slab).owner?.isWaiting === true
   }
 
   release(slab: Slab): void {
-    const entry = this.#table.of(slab)
-    if (entry.place !== nowhere) this.#leave(entry)
+    const entry = this.#table.get(slab)
+    if (entry.arenaSlab !== notInArena) this.#releaseArenaSlab(entry)
     this.#table.release(entry)
   }
 
@@ -50,46 +49,50 @@ export class SlabAllocator {
     return this.#table.add(bytes, owner, bytes.length).slab
   }
 
-  /** In the arena, while that has room to spare. */
+  /** Allocates in the arena unless that is running low. */
   allocate(length: number, owner?: SlabOwner): Slab {
     const fits = headroom + length <= slabBytes && !this.#isScarce()
-    const place = fits ? this.arena.acquire() : null
-    if (place !== null) return this.#hold(place, length, owner)
+    const arenaSlab = fits ? this.arena.acquire() : null
+    if (arenaSlab !== null) return this.#addArenaSlab(arenaSlab, length, owner)
     return this.#table.add(new Uint8Array(headroom + length), owner, length).slab
   }
 
-  /** What the kernel has put into this place. */
-  received(place: number, length: number): Slab {
-    return this.#hold(place, length, undefined)
+  /** Creates a slab for the bytes that the kernel received into an arena slab. */
+  adoptReceived(arenaSlab: number, length: number): Slab {
+    return this.#addArenaSlab(arenaSlab, length, undefined)
   }
 
-  /** Puts a short piece behind what another slab holds up to `end`; false where there is no room. */
-  join(target: Slab, end: number, { slab, offset, length }: Piece): boolean {
-    const to = this.#table.of(target)
-    const from = this.#table.of(slab)
-    // Who owns it wants to hear when it has left.
-    if (to.place === nowhere || from.owner !== undefined) return false
+  /**
+   * Copies a slice to offset `end` of `target` and releases its slab. False if that is not
+   * possible.
+   */
+  append(target: Slab, end: number, { slab, offset, length }: Slice): boolean {
+    const to = this.#table.get(target)
+    const from = this.#table.get(slab)
+    // An owner must not be notified before its bytes are sent.
+    if (to.arenaSlab === notInArena || from.owner !== undefined) return false
     if (end + length > to.memory.length) return false
     copyBytes(from.memory, offset, offset + length, to.memory, end)
-    to.filled = end + length
+    to.usedBytes = end + length
     this.release(slab)
     return true
   }
 
   /**
-   * Once a turn, while the kernel sends nothing: what has been here for longer may have to go. Large
-   * slabs stay where they are: nobody needs one, and so all that waits in them has a bound.
+   * Moves slabs from earlier iterations to the heap if the arena is running low. Call it once per
+   * iteration, while no send is in flight. Large slabs stay: they are optional, and their number
+   * bounds what can wait in them.
    */
-  makeRoom(): void {
-    const lastTurn = this.#turn
-    this.#turn = (lastTurn + 1) | 0
+  evictIfScarce(): void {
+    const lastIteration = this.#iteration
+    this.#iteration = (lastIteration + 1) | 0
     if (!this.#isScarce()) return
     for (let slot = 0; !this.arena.isLarge(slot); slot++) {
-      const slab = (this.#slabs[slot] ?? nowhere) as Slab
-      const entry = slab === nowhere ? null : this.#table.of(slab)
-      if (entry === null || entry.cameIn === lastTurn) continue
-      entry.memory = entry.memory.slice(0, entry.filled)
-      this.#leave(entry)
+      const slab = (this.#slabByArenaSlot[slot] ?? notInArena) as Slab
+      const entry = slab === notInArena ? null : this.#table.get(slab)
+      if (entry === null || entry.createdInIteration === lastIteration) continue
+      entry.memory = entry.memory.slice(0, entry.usedBytes)
+      this.#releaseArenaSlab(entry)
     }
   }
 
@@ -97,18 +100,18 @@ export class SlabAllocator {
     return 4 * this.arena.freeCount < this.arena.count
   }
 
-  #leave(entry: SlabEntry): void {
-    this.#slabs[slabSlot(entry.place)] = nowhere
-    this.arena.release(entry.place)
-    entry.place = nowhere
+  #releaseArenaSlab(entry: SlabEntry): void {
+    this.#slabByArenaSlot[slabSlot(entry.arenaSlab)] = notInArena
+    this.arena.release(entry.arenaSlab)
+    entry.arenaSlab = notInArena
   }
 
-  #hold(place: number, length: number, owner: SlabOwner | undefined): Slab {
-    const entry = this.#table.add(this.arena.view(place), owner, length)
-    entry.place = place
-    entry.filled = headroom + length
-    entry.cameIn = this.#turn
-    this.#slabs[slabSlot(place)] = entry.slab
+  #addArenaSlab(arenaSlab: number, length: number, owner: SlabOwner | undefined): Slab {
+    const entry = this.#table.add(this.arena.view(arenaSlab), owner, length)
+    entry.arenaSlab = arenaSlab
+    entry.usedBytes = headroom + length
+    entry.createdInIteration = this.#iteration
+    this.#slabByArenaSlot[slabSlot(arenaSlab)] = entry.slab
     return entry.slab
   }
 }

@@ -2,112 +2,114 @@ import { wouldBlock } from '../../kernel/syscalls.ts'
 import type { Pipe } from '../../kernel/pipe.ts'
 import type { Ring } from '../../kernel/uring/ring.ts'
 import type { Sockets } from '../../kernel/sockets.ts'
-import type { Passage, RingConnection } from './ring-connection.ts'
+import type { SpliceState, RingConnection } from './ring-connection.ts'
 import type { RingScheduler } from './ring-scheduler.ts'
 
-/** Below this, bytes are no stream any more, and are received again. */
-const streamBytes = 16 * 1024
-/** Fillings of the pipe before others have their turn. */
-const roundsLimit = 4
-export const sparePipes = 4
+/** A shorter read means that the bulk transfer is over, and normal receiving resumes. */
+const minSpliceBytes = 16 * 1024
+/** How often the pipe is filled before other connections are served. */
+const maxRounds = 4
+/** The number of empty pipes that are kept for reuse. */
+export const maxIdlePipes = 4
 
+/** The other parts of the `RingLoop` that a `Splicer` uses. */
 export interface SplicerDeps {
   readonly ring: Ring
   readonly sockets: Sockets
-  readonly turns: RingScheduler
-  /** With the negative errno: nothing more comes of the one, or goes to the other. */
-  readonly onSourceFailed: (source: RingConnection, value: number) => void
-  readonly onTargetFailed: (target: RingConnection, value: number) => void
-  /** It receives by itself from here on. */
-  readonly onOver: (connection: RingConnection) => void
+  readonly scheduler: RingScheduler
+  /** `result` is a negative errno. */
+  readonly onSourceFailed: (source: RingConnection, result: number) => void
+  readonly onTargetFailed: (target: RingConnection, result: number) => void
+  /** The connection returns to normal receiving. */
+  readonly onStopped: (connection: RingConnection) => void
 }
 
-/** Moves long streams from socket to socket inside the kernel. */
+/** Moves bulk transfers from socket to socket inside the kernel, with splice(2) through a pipe. */
 export class Splicer {
   readonly #deps: SplicerDeps
-  /** Empty, for whoever has something to pass: who waits for more needs none. */
+  /** Empty pipes. A connection holds none while it waits for input. */
   readonly #pipes: Pipe[] = []
 
   constructor(deps: SplicerDeps) {
     this.#deps = deps
   }
 
-  /** Instead of receiving. False: nobody asked for it. */
-  begin(source: RingConnection): boolean {
-    const { passage } = source
-    if (passage === null) return false
-    const { target } = passage
-    // What was received before goes first.
-    if (!target.outgoing.isEmpty || target.isSending) target.feeder = source
-    else this.#await(source)
+  /** Starts to splice instead of receiving. Returns false if no splice was requested. */
+  tryStart(source: RingConnection): boolean {
+    const { splice } = source
+    if (splice === null) return false
+    const { target } = splice
+    // Data that was received earlier must be sent first.
+    if (!target.sendQueue.isEmpty || target.isSending) target.waitingSource = source
+    else this.#poll(source)
     return true
   }
 
-  /** One of the two sockets is ready for more. */
-  proceed(source: RingConnection): void {
+  /** The source is readable, or the target is writable again. */
+  onReady(source: RingConnection): void {
     source.isReceiving = false
-    const { passage } = source
-    // Whoever joined them ends the other one as well.
-    if (source.isGone || passage === null || passage.target.isSilent) return
-    passage.pipe ??= this.#pipes.pop() ?? this.#deps.sockets.createPipe()
-    if (passage.pipe === null) this.#end(source)
-    else this.#move(source, passage, passage.pipe)
+    const { splice } = source
+    // If the target is detached, the caller of `Loop.splice` is about to end the source too.
+    if (source.isClosed || splice === null || splice.target.isDetached) return
+    splice.pipe ??= this.#pipes.pop() ?? this.#deps.sockets.createPipe()
+    if (splice.pipe === null) this.#finish(source)
+    else this.#transfer(source, splice, splice.pipe)
   }
 
   stop(source: RingConnection): void {
-    if (source.passage !== null) this.#giveBack(source.passage)
-    source.passage = null
+    if (source.splice !== null) this.#releasePipe(source.splice)
+    source.splice = null
   }
 
-  /** For good. */
+  /** Closes the idle pipes when the loop stops. */
   close(): void {
     for (const pipe of this.#pipes.splice(0)) pipe.close()
   }
 
-  #move(source: RingConnection, passage: Passage, pipe: Pipe): void {
-    const { target } = passage
-    for (let round = 0; round < roundsLimit; round++) {
+  #transfer(source: RingConnection, splice: SpliceState, pipe: Pipe): void {
+    const { target } = splice
+    for (let round = 0; round < maxRounds; round++) {
       if (pipe.bytes === 0) {
-        const taken = pipe.fill(source.fd)
-        // At an urgent byte splice finds nothing, or an end that is none. Only a receive gets past it.
-        if (taken === 0 || (taken === wouldBlock && round === 0)) return this.#end(source)
-        if (taken === wouldBlock) break
-        if (taken < 0) return this.#deps.onSourceFailed(source, taken)
-        if (taken < streamBytes) passage.isLast = true
+        const filled = pipe.fill(source.fd)
+        // At TCP urgent data, splice returns EAGAIN or a false EOF. Only `recv` gets past it.
+        if (filled === 0 || (filled === wouldBlock && round === 0)) return this.#finish(source)
+        if (filled === wouldBlock) break
+        if (filled < 0) return this.#deps.onSourceFailed(source, filled)
+        if (filled < minSpliceBytes) splice.isLast = true
       }
-      const given = pipe.drain(target.fd)
-      if (given === wouldBlock) break
-      if (given < 0) {
-        this.#deps.onTargetFailed(target, given)
-        return this.#end(source)
+      const drained = pipe.drain(target.fd)
+      if (drained === wouldBlock) break
+      if (drained < 0) {
+        this.#deps.onTargetFailed(target, drained)
+        return this.#finish(source)
       }
-      if (given > 0) passage.onPassed(given)
-      if (passage.isLast && pipe.bytes === 0) return this.#end(source)
+      if (drained > 0) splice.onSpliced(drained)
+      if (splice.isLast && pipe.bytes === 0) return this.#finish(source)
     }
-    if (pipe.bytes > 0) return this.#await(source, target)
-    this.#giveBack(passage)
-    this.#await(source)
+    if (pipe.bytes > 0) return this.#poll(source, target)
+    this.#releasePipe(splice)
+    this.#poll(source)
   }
 
-  #end(source: RingConnection): void {
+  #finish(source: RingConnection): void {
     this.stop(source)
-    this.#deps.onOver(source)
+    this.#deps.onStopped(source)
   }
 
-  /** What is stuck in a pipe goes with it. */
-  #giveBack(passage: Passage): void {
-    const { pipe } = passage
-    passage.pipe = null
-    if (pipe?.bytes === 0 && this.#pipes.length < sparePipes) this.#pipes.push(pipe)
+  /** A pipe that still holds data is closed, which discards the data. */
+  #releasePipe(splice: SpliceState): void {
+    const { pipe } = splice
+    splice.pipe = null
+    if (pipe?.bytes === 0 && this.#pipes.length < maxIdlePipes) this.#pipes.push(pipe)
     else pipe?.close()
   }
 
-  /** For room in the one that is full; without one, for more. */
-  #await(source: RingConnection, full?: RingConnection): void {
+  /** Waits until `blockedTarget` is writable or, without one, until the source is readable. */
+  #poll(source: RingConnection, blockedTarget?: RingConnection): void {
     const { slot, generation } = source
     source.isReceiving = true
-    if (full === undefined) this.#deps.ring.pollReadable(source)
-    else this.#deps.ring.pollWritable({ fd: full.fd, slot, generation }, 'ready')
-    this.#deps.turns.want()
+    if (blockedTarget === undefined) this.#deps.ring.pollReadable(source)
+    else this.#deps.ring.pollWritable({ fd: blockedTarget.fd, slot, generation }, 'ready')
+    this.#deps.scheduler.requestIteration()
   }
 }

@@ -88,7 +88,7 @@ export class CompletionQueue {
     for (let round = 0; round < maxDrainRounds && this.head !== this.tail; round++) {
       const { tail } = this
       while (this.head !== tail) {
-        const { nextClient: client } = this
+        const client = this.nextClient
         this.consume()
         if (client >= 0) yield client
       }

@@ -268,8 +268,8 @@ export class Ring {
     // A tracked ring is closed by `ThreadResources.reclaim`, which first rescues the clients in its
     // CQ.
     if (this.calls.tracker !== null) return
-    const { cq: done, fd } = this.#memory
-    for (const client of done.drainClients(() => this.#enter(0))) this.calls.close(client)
+    const { cq, fd } = this.#memory
+    for (const client of cq.drainClients(() => this.#enter(0))) this.calls.close(client)
     this.calls.close(fd)
     releaseRingMemory(this.calls, this.#memory)
   }
@@ -281,8 +281,8 @@ export class Ring {
     this.#waitPolicy.goIdle()
     this.#setActive(false)
     this.#enter(0)
-    const { cq: done } = this.#memory
-    const isIdle = done.head === done.tail
+    const { cq } = this.#memory
+    const isIdle = cq.head === cq.tail
     if (!isIdle) this.#setActive(true)
     return isIdle
   }
@@ -298,10 +298,10 @@ export class Ring {
    * unknown.
    */
   #watchNode(): boolean {
-    const { epollFd: poller } = this.#waker
-    if (poller === null) return false
+    const { epollFd } = this.#waker
+    if (epollFd === null) return false
     if (!this.#isNodeWatched) {
-      this.#poll({ ...noTarget, fd: poller }, opKind.nodeEvent, POLLIN)
+      this.#poll({ ...noTarget, fd: epollFd }, opKind.nodeEvent, POLLIN)
       this.#isNodeWatched = true
     }
     if (!this.#isTicking) {
@@ -337,16 +337,16 @@ export class Ring {
 
   /** Dispatches the CQEs and returns their count, not including the ring's own polls and ticks. */
   #reap(): number {
-    const { cq: done, sqFlags: flagsAt } = this.#memory
-    this.#hasOverflow = ((this.#words[flagsAt] ?? 0) & IORING_SQ_CQ_OVERFLOW) !== 0
-    const { tail: end } = done
+    const { cq, sqFlags } = this.#memory
+    this.#hasOverflow = ((this.#words[sqFlags] ?? 0) & IORING_SQ_CQ_OVERFLOW) !== 0
+    const { tail } = cq
     let count = 0
     // A handler may close the ring, which consumes the remaining CQEs.
-    while (done.head !== end && !this.#isClosed) {
+    while (cq.head !== tail && !this.#isClosed) {
       // Track the client before the CQE is consumed, so that it is found wherever the thread dies.
-      const { nextClient: client } = done
+      const client = cq.nextClient
       if (client >= 0) this.calls.tracker?.trackFd(client)
-      const at = done.consume()
+      const at = cq.consume()
       const tag = this.#words[at] ?? 0
       if (tag >>> 20 < opKind.nodeEvent) {
         count += 1
@@ -354,7 +354,7 @@ export class Ring {
       } else if (tag >>> 20 === opKind.nodeEvent) this.#isNodeWatched = false
       else if (tag >>> 20 === opKind.tick) this.#isTicking = false
     }
-    done.advance()
+    cq.advance()
     this.#waitPolicy.countIteration(count)
     return count
   }

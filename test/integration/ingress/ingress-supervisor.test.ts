@@ -14,10 +14,10 @@ import {
 } from '../../../src/ingress-control/ingress-supervisor.ts'
 import { defaultShutdownTimeoutMs } from '../../../src/wire/ingress-message.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
-import { eventually } from '../../support/eventually.ts'
-import { cpuSeconds } from '../../support/load/process-cost.ts'
 import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
 import { ask, dialled, freePort, TestTasks, UdpClient } from '../../src/ingress/test-tasks.ts'
+import { eventually } from '../../support/eventually.ts'
+import { cpuSeconds } from '../../support/load/process-cost.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 
 const cluster = new TestCluster()
@@ -187,7 +187,7 @@ test('replaces an ingress of another version, whose open connections continue', 
 
 test('replaces an ingress with other settings by one with the current settings', async () => {
   const after = await replaceIngress({ engine: 'node', dataPathPort: await freePort() })
-  assert.match(after.engine, /^node \(asked for\)/)
+  assert.match(after.engine, /^node \(requested\)/)
 })
 
 /**

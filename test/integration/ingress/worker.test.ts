@@ -5,18 +5,18 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { ConnectionLimiter } from '../../../src/ingress/listener/connection-limiter.ts'
-import { ConnectionBalancer } from '../../../src/io/connection-balancer.ts'
 import type { WorkerData } from '../../../src/ingress/process/worker-message.ts'
+import { ConnectionBalancer } from '../../../src/io/connection-balancer.ts'
+import { Sockets } from '../../../src/kernel/sockets.ts'
 import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 import { ThreadResources } from '../../../src/kernel/thread-resources.ts'
 import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
-import { Sockets } from '../../../src/kernel/sockets.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
-import { eventually } from '../../support/eventually.ts'
-import { countTls } from '../../src/kernel/count-tls.ts'
 import { RawPeer } from '../../src/ingress/raw-peer.ts'
 import { tableOf } from '../../src/ingress/test-routes.ts'
 import { freePort } from '../../src/ingress/test-tasks.ts'
+import { countTls } from '../../src/kernel/count-tls.ts'
+import { eventually } from '../../support/eventually.ts'
 
 const skip = probeRing() ?? false
 const host = '127.0.0.1'
@@ -25,7 +25,7 @@ const workerDataFor = (resourceMemory: SharedArrayBuffer, dataPathPort = 0): Wor
   engine: 'io_uring',
   options: { listenAddress: host, dataPathPort, isShared: false, flowsMost: 100 },
   census: { memories: [ConnectionLimiter.allocateMemory()], own: 0, seed: 0 },
-  shares: ConnectionBalancer.memory(1),
+  shares: ConnectionBalancer.createMemory(1),
   estates: resourceMemory,
 })
 

@@ -2,7 +2,7 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import { ConnectionLimiter } from '../../../src/ingress/listener/connection-limiter.ts'
-import { loopOf, type Engine } from '../../../src/io/engine.ts'
+import { createLoop, type Engine } from '../../../src/io/engine.ts'
 import type { Loop } from '../../../src/io/loop.ts'
 import { bindKey, type BindAddress } from '../../../src/ingress/listener/bind-address.ts'
 import { IngressWorker } from '../../../src/ingress/process/ingress-worker.ts'
@@ -37,7 +37,7 @@ export class TestNode {
     this.address = at.address
     this.dataPathPort = at.port
     const { engine = testEngine } = at
-    const loop = loopOf(engine, systemClock)
+    const loop = createLoop(engine, systemClock)
     this.loop = loop
     this.plane = new IngressWorker(
       {

@@ -9,7 +9,7 @@ import { TrafficStats } from '../../../src/ingress/stats/traffic-stats.ts'
 import { BidirectionalCopy } from '../../../src/io/bidirectional-copy.ts'
 import type { Conn, Loop } from '../../../src/io/loop.ts'
 import { NodeLoop } from '../../../src/io/node/node-loop.ts'
-import { sparePipes } from '../../../src/io/uring/splicer.ts'
+import { maxIdlePipes } from '../../../src/io/uring/splicer.ts'
 import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
 import { DownstreamSocket, UpstreamSocket } from '../../../src/io/socket-stream.ts'
 import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
@@ -106,7 +106,7 @@ for (const AnyLoop of [RingLoop, NodeLoop]) {
       await eventually(() => {
         assert.deepEqual([loop.slabsInUse, descriptors() - countPipes()], [0, before])
       })
-      assert.ok(countPipes() <= pipes + 2 * sparePipes)
+      assert.ok(countPipes() <= pipes + 2 * maxIdlePipes)
       loop.stop()
       assert.equal(countPipes(), pipes)
       task.close()
@@ -159,7 +159,7 @@ test('whoever waits after a long answer holds no pipe', { skip }, async () => {
   const before = countPipes()
   const said = Buffer.alloc(400_000, 'x')
   const sockets = await Promise.all(
-    Array.from({ length: 4 * sparePipes }, async () => {
+    Array.from({ length: 4 * maxIdlePipes }, async () => {
       const socket = connect({ host, port })
       socket.write(said)
       let heard = 0
@@ -167,7 +167,7 @@ test('whoever waits after a long answer holds no pipe', { skip }, async () => {
       return socket
     }),
   )
-  await eventually(() => assert.ok(countPipes() <= before + 2 * sparePipes))
+  await eventually(() => assert.ok(countPipes() <= before + 2 * maxIdlePipes))
   for (const socket of sockets) socket.destroy()
   loop.stop()
   task.close()

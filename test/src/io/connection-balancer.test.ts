@@ -1,14 +1,13 @@
 import assert from 'node:assert/strict'
 import { connect, type Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
-import { ConnectionHandoff, type Handoff } from '../../../src/io/connection-handoff.ts'
 import { SeededRandom } from '../../../mesh/base/random.ts'
-import { unheard } from '../../../src/io/close-cause.ts'
+import { ConnectionBalancer } from '../../../src/io/connection-balancer.ts'
+import { ConnectionHandoff, type Handoff } from '../../../src/io/node/node-listeners.ts'
 import type { Engine } from '../../../src/io/engine.ts'
-import type { Loop } from '../../../src/io/loop.ts'
+import { noopHandler, type Loop } from '../../../src/io/loop.ts'
 import { NodeLoop } from '../../../src/io/node/node-loop.ts'
 import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
-import { ConnectionBalancer } from '../../../src/io/connection-balancer.ts'
 import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { eventually } from '../../support/eventually.ts'
@@ -26,7 +25,7 @@ let clients: number[]
 let sockets: Socket[]
 
 beforeEach(() => {
-  memory = ConnectionBalancer.memory(threads)
+  memory = ConnectionBalancer.createMemory(threads)
   clients = Array.from({ length: threads }, () => 0)
   shares = clients.map((_, at) => new ConnectionBalancer(memory, at, systemClock))
   loops = []
@@ -49,7 +48,7 @@ function open(engine: Engine): void {
 /** As the main thread passes a client on. */
 function send({ client, port, to }: Handoff): void {
   setImmediate(() => {
-    shares[to]?.received(port)
+    shares[to]?.releaseReservation(port)
     loops[to]?.adopt(client)
   })
 }
@@ -66,7 +65,7 @@ function listen(at: number, port: number): Promise<number> {
         onAccept: (conn) => {
           change(1)
           loop.defer(() => loop.resume(conn))
-          return { ...unheard, onEnd: () => loop.shutdown(conn), onClosed: () => change(-1) }
+          return { ...noopHandler, onEnd: () => loop.shutdown(conn), onClosed: () => change(-1) }
         },
       },
     )
@@ -128,23 +127,23 @@ for (const engine of ['io_uring', 'node'] as const) {
 function replaceClients(times: number, everyMs: number, onTurn: (ofFirst: number) => void): number {
   const random = new SeededRandom(1)
   const clock = new FakeClock()
-  const shared = ConnectionBalancer.memory(2)
+  const shared = ConnectionBalancer.createMemory(2)
   const both = [
     new ConnectionBalancer(shared, 0, clock),
     new ConnectionBalancer(shared, 1, clock),
   ] as const
   for (const each of both) each.open(80)
   const threadOf = Array.from({ length: 64 }, (_, at) => (at % 2 === 0 ? 0 : 1))
-  for (const thread of threadOf) both[thread].came(80)
+  for (const thread of threadOf) both[thread].countOpened(80)
   let handedOver = 0
   for (let turn = 0; turn < times; turn++) {
     clock.advance(everyMs)
     const client = random.below(64)
-    both[threadOf[client] ?? 0].left(80)
+    both[threadOf[client] ?? 0].countClosed(80)
     const by = random.below(2) === 0 ? 0 : 1
-    const to = both[by].fewest(80) === null ? by : by === 0 ? 1 : 0
+    const to = both[by].pickThread(80) === null ? by : by === 0 ? 1 : 0
     if (to !== by) handedOver += 1
-    both[to].came(80)
+    both[to].countOpened(80)
     threadOf[client] = to
     onTurn(threadOf.filter((thread) => thread === 0).length)
   }
@@ -164,16 +163,16 @@ test('clients that do not stay are not handed over', () => {
 
 test('a pool of 64 that is closed and opened at once is spread anew', () => {
   const clock = new FakeClock()
-  const shared = ConnectionBalancer.memory(2)
+  const shared = ConnectionBalancer.createMemory(2)
   const both = [
     new ConnectionBalancer(shared, 0, clock),
     new ConnectionBalancer(shared, 1, clock),
   ] as const
   for (const each of both) {
     each.open(80)
-    for (let at = 0; at < 32; at++) each.came(80)
-    for (let at = 0; at < 32; at++) each.left(80)
+    for (let at = 0; at < 32; at++) each.countOpened(80)
+    for (let at = 0; at < 32; at++) each.countClosed(80)
   }
-  both[0].came(80)
-  assert.equal(both[0].fewest(80), 1)
+  both[0].countOpened(80)
+  assert.equal(both[0].pickThread(80), 1)
 })

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { firstOf, generationOf, slotOf, successorOf } from '../../../src/io/connection-id.ts'
+import { firstConnId, generationOf, slotOf, nextConnId } from '../../../src/io/connection-table.ts'
 import type { Conn } from '../../../src/io/loop.ts'
 
 test('the owners of a slot have numbers of their own', () => {
-  const first = firstOf(7)
-  const second = successorOf(first)
+  const first = firstConnId(7)
+  const second = nextConnId(first)
   assert.notEqual(second, first)
   assert.deepEqual([slotOf(first), slotOf(second)], [7, 7])
   assert.deepEqual([generationOf(first), generationOf(second)], [1, 2])
@@ -19,7 +19,7 @@ test('after two thousand million owners the kernel still gives back what it was 
     word[0] = generationOf(conn)
     assert.equal(word[0], generationOf(conn))
     assert.equal(slotOf(conn), 7)
-    conn = successorOf(conn)
+    conn = nextConnId(conn)
   }
   assert.equal(generationOf(conn), 4)
 })

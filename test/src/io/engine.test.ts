@@ -17,7 +17,7 @@ test('there is a ring where the kernel allows it, and nobody asks it who wants n
     assert.deepEqual(chooseEngine(engine, refusal), {
       engine: 'io_uring',
       because,
-      isInstead: false,
+      isFallback: false,
     })
   }
 })
@@ -27,12 +27,12 @@ test('where there is no ring, the sockets of Node take over and say why', () => 
   assert.deepEqual(choice, {
     engine: 'node',
     because: 'no ring: io_uring_setup: EPERM',
-    isInstead: true,
+    isFallback: true,
   })
-  const { engine, isInstead } = chooseEngine('auto', () => 'io_uring_setup: EPERM')
+  const { engine, isFallback: isFallback } = chooseEngine('auto', () => 'io_uring_setup: EPERM')
   assert.deepEqual(
-    { engine, isInstead },
-    { engine: 'node', isInstead: false },
+    { engine, isFallback },
+    { engine: 'node', isFallback: false },
     'nothing to warn of',
   )
 })

@@ -1,6 +1,6 @@
 /** A worker whose loop meets a bug: with the first byte that comes, or with the first of many clients. */
 import { parentPort, workerData } from 'node:worker_threads'
-import { unheard } from '../../../src/io/close-cause.ts'
+import { noopHandler } from '../../../src/io/loop.ts'
 import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 
@@ -22,7 +22,7 @@ loop.listen(
     onAccept: (conn) => {
       if (gate !== null) meetBug()
       loop.defer(() => loop.resume(conn))
-      return { ...unheard, onReceive: meetBug }
+      return { ...noopHandler, onReceive: meetBug }
     },
   },
 )

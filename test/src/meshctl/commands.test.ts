@@ -175,7 +175,7 @@ test('nodes are listed with their runtime in plain words, inspected and changed'
   assert.equal(one.out, 'drain ssd\n')
   const self = await meshctl(server.socketPath, ['node', 'inspect', '--pretty', 'self'])
   assert.match(self.out, new RegExp(`ID:\\s+${server.mesh.self}`))
-  assert.match(self.out, /^Ingress Engine:\s+node \(asked for\)$/m)
+  assert.match(self.out, /^Ingress Engine:\s+node \(requested\)$/m)
   const ps = await meshctl(server.socketPath, ['node', 'ps'])
   assert.match(ps.out, /^ID +NAME/)
 })

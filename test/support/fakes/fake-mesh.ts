@@ -131,7 +131,7 @@ export class FakeMesh {
       engineReady: true,
       message: '',
       ingressReady: true,
-      ingressEngine: 'node (asked for)',
+      ingressEngine: 'node (requested)',
       portConflicts: id === this.self ? this.portConflicts : {},
     }
   }

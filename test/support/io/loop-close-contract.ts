@@ -5,7 +5,7 @@ import { connect, createServer, type AddressInfo, type Server, type Socket } fro
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Conn, Loop } from '../../../src/io/loop.ts'
-import { askable } from '../../../src/io/node/node-socket.ts'
+import { nativeSockets } from '../../../src/io/node/node-socket.ts'
 import { handleOf } from '../../../src/io/node/tcp-handle.ts'
 import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 import { eventually } from '../eventually.ts'
@@ -99,7 +99,7 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
       widen(port)
       const saidBytes = 450_000
       await new Promise((resolve) => void socket.write(Buffer.alloc(saidBytes), resolve))
-      await eventually(() => assert.ok(askable()?.isFullyAcked(handleOf(socket)?.fd ?? -1)))
+      await eventually(() => assert.ok(nativeSockets()?.isFullyAcked(handleOf(socket)?.fd ?? -1)))
       socket.resetAndDestroy()
       await sendInVain(end.conn)
       await sleep(100)
@@ -195,7 +195,7 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
 function widen(port: number): void {
   const [levelSocket, lowWater] = [1, 18]
   for (const fd of readdirSync('/proc/self/fd').map(Number)) {
-    if (askable()?.localAddress(fd)?.port !== port) continue
+    if (nativeSockets()?.localAddress(fd)?.port !== port) continue
     for (const bytes of [2 ** 20, 1]) {
       getSyscalls()?.setsockopt(fd, levelSocket, lowWater, Int32Array.of(bytes), 4)
     }

@@ -1,5 +1,5 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
-import { chooseEngine, loopOf, type Engine } from '../../../src/io/engine.ts'
+import { chooseEngine, createLoop, type Engine } from '../../../src/io/engine.ts'
 import type { Loop } from '../../../src/io/loop.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 
@@ -11,4 +11,4 @@ export const testEngine: Engine = chooseEngine(
   process.env['MESHD_INGRESS_ENGINE'] === 'node' ? 'node' : 'auto',
 ).engine
 
-export const testLoop = (clock: Clock = systemClock): Loop => loopOf(testEngine, clock)
+export const testLoop = (clock: Clock = systemClock): Loop => createLoop(testEngine, clock)

@@ -1,8 +1,7 @@
 import { assert } from '../../../../mesh/base/assert.ts'
-import { copyBytes } from '../../../wire/copy-bytes.ts'
-import type { ByteBuffer } from '../../../io/byte-buffer.ts'
-import type { HeadParser } from './head-parser.ts'
+import { copyBytes, type ByteBuffer } from '../../../io/byte-buffer.ts'
 import { colon, comma, cr, lf, space } from '../char-classes.ts'
+import type { HeadParser } from './head-parser.ts'
 
 /** The largest head that is read, and all that is added to one. */
 const scratchBytes = 160 * 1024

@@ -1,6 +1,6 @@
 import type { ByteStream } from '../../../io/byte-stream.ts'
 import type { Loop, Slab } from '../../../io/loop.ts'
-import { SliceQueue } from '../../../io/uring/slice-queue.ts'
+import { SliceQueue } from '../../../io/slice-queue.ts'
 import type { BufferSlice } from './upstream-connection.ts'
 
 const bytesMax = 1024 * 1024

@@ -5,7 +5,7 @@ import { LocalDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
 import { AccessLog, type AccessLine } from '../../../../src/ingress/http/access-log.ts'
 import { HttpConnectionManager } from '../../../../src/ingress/http/http-connection-manager.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
-import { loopOf, type Engine } from '../../../../src/io/engine.ts'
+import { createLoop, type Engine } from '../../../../src/io/engine.ts'
 import type { Loop } from '../../../../src/io/loop.ts'
 import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
 import { DownstreamSocket } from '../../../../src/io/socket-stream.ts'
@@ -38,7 +38,7 @@ export class TestEntrance {
 
   private constructor(port: number, clock: Clock, engine: Engine) {
     this.port = port
-    this.loop = loopOf(engine, clock)
+    this.loop = createLoop(engine, clock)
     const { loop, routes } = this
     this.#accessLog = new AccessLog(clock, ({ lines }) => {
       this.told.push(...lines)

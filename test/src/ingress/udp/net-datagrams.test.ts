@@ -2,12 +2,12 @@ import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { askable } from '../../../../src/io/node/node-socket.ts'
+import { nativeSockets } from '../../../../src/io/node/node-socket.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
 import { datagramContract } from '../../../support/io/datagram-contract.ts'
 
 const host = '127.0.0.1'
-const kernel = askable()
+const kernel = nativeSockets()
 const beside = { yieldToNode: (): void => {} }
 const skip = kernel === null
 

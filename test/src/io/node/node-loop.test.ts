@@ -4,13 +4,12 @@ import { closeSync, openSync } from 'node:fs'
 import { BoundSocket, connect } from 'node:net'
 import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { unheard } from '../../../../src/io/close-cause.ts'
-import { crowd } from '../../../../src/io/limits.ts'
+import { highLoadConnections, noopHandler } from '../../../../src/io/loop.ts'
 import { NodeLoop } from '../../../../src/io/node/node-loop.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
-import { DescriptorLimit } from '../../../support/load/descriptor-limit.ts'
 import { loopContract } from '../../../support/io/loop-contract.ts'
 import { freePort, listen, Recorder, turn } from '../../../support/io/loop-recorder.ts'
+import { DescriptorLimit } from '../../../support/load/descriptor-limit.ts'
 
 loopContract('NetLoop', () => new NodeLoop(systemClock))
 
@@ -31,7 +30,7 @@ test(
         {
           onListening: (at) => resolve(at.port),
           onListenFailed: assert.fail,
-          onAccept: () => unheard,
+          onAccept: () => noopHandler,
           onExhausted: (of) => shortages.add(of),
         },
       )
@@ -68,15 +67,15 @@ test('in a crowd, whose turns are long, a turn lets in more than one', { skip },
   t.after(() => loop.stop())
   const at = { host: '127.0.0.1', port: await freePort() }
   let accepted = 0
-  const onAccept = (): typeof unheard => {
+  const onAccept = (): typeof noopHandler => {
     accepted += 1
-    return unheard
+    return noopHandler
   }
   await new Promise((onListening) => {
     loop.listen({ ...at, reusePort: false }, { onListening, onListenFailed: assert.fail, onAccept })
   })
-  const clients = crowd + 200
+  const clients = highLoadConnections + 200
   for (let each = 0; each < clients; each++) connect(at).on('error', () => {})
-  for (let turns = 0; turns < crowd + 100; turns++) await nextTurn()
+  for (let turns = 0; turns < highLoadConnections + 100; turns++) await nextTurn()
   assert.equal(accepted, clients)
 })

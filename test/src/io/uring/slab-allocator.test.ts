@@ -14,17 +14,19 @@ function made(): SlabAllocator {
 describe('SlabBook', { skip: calls === null }, () => {
   test('what waits leaves small slabs when they become scarce, and stays in large ones', () => {
     const book = made()
-    const large = book.received(book.arena.acquireLarge() ?? -1, 200_000)
-    const small = Array.from({ length: 8 }, () => book.received(book.arena.acquire() ?? -1, 1000))
+    const large = book.adoptReceived(book.arena.acquireLarge() ?? -1, 200_000)
+    const small = Array.from({ length: 8 }, () =>
+      book.adoptReceived(book.arena.acquire() ?? -1, 1000),
+    )
     assert.equal(book.arena.freeCount, 0)
-    book.makeRoom()
+    book.evictIfScarce()
     assert.equal(book.arena.freeCount, 0, 'it came in this turn')
-    book.makeRoom()
+    book.evictIfScarce()
     assert.equal(book.arena.freeCount, 8)
     assert.deepEqual(
-      small.map((slab) => book.placeOf(slab) < 0),
+      small.map((slab) => book.arenaSlabOf(slab) < 0),
       small.map(() => true),
     )
-    assert.ok(book.arena.isLarge(book.placeOf(large)))
+    assert.ok(book.arena.isLarge(book.arenaSlabOf(large)))
   })
 })

@@ -24,8 +24,8 @@ for (const [errno, because] of [
     `a kernel that answers ${because} leaves the ingress to Node's sockets`,
     { skip },
     async () => {
-      const { because: told, ...taken } = await choice(script, calls.ringSetup, errno)
-      assert.deepEqual(taken, { engine: 'node', isInstead: true })
+      const { reason: told, ...taken } = await choice(script, calls.ringSetup, errno)
+      assert.deepEqual(taken, { engine: 'node', isFallback: true })
       assert.match(told, /^no ring: a seccomp filter forbids io_uring/)
       assert.ok(told.endsWith(`(io_uring_setup: ${because})`))
     },
@@ -67,6 +67,6 @@ test('so does a Node without node:ffi', { skip }, async () => {
   assert.deepEqual(await choice(...choose), {
     engine: 'node',
     because: 'no ring: this Node has no node:ffi',
-    isInstead: true,
+    isFallback: true,
   })
 })

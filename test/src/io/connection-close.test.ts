@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { beforeEach, test } from 'node:test'
-import { giveUpOnceTaken } from '../../../src/io/close-timeout.ts'
+import { abortWhenFlushed } from '../../../src/io/connection-close.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
 let clock: FakeClock
@@ -14,10 +14,10 @@ beforeEach(() => {
 })
 
 function giveUp(): void {
-  giveUpOnceTaken(clock, {
-    takenBytes: () => 100 - left,
-    hasAll: () => left === 0,
-    giveUp: () => (givenUp += 1),
+  abortWhenFlushed(clock, {
+    progressBytes: () => 100 - left,
+    isFlushed: () => left === 0,
+    abort: () => (givenUp += 1),
   })
 }
 
