@@ -4,10 +4,10 @@ import type { Member } from '../membership/types.ts'
 import type { Transport } from '../transport/transport.ts'
 import { isRefused } from '../wire/frames.ts'
 import {
-  decodeRollCallAnswer,
-  encodeRollCallAnswer,
-  type RollCallAnswer,
-} from '../wire/manager-probe-message.ts'
+  decodeManagerProbeResponse,
+  encodeManagerProbeResponse,
+  type ManagerProbeResponse,
+} from '../wire/manager-messages.ts'
 import { Watchers } from './watchers.ts'
 
 const protocol = '/mesh/roll-call/1'
@@ -68,7 +68,7 @@ export class ManagerProbe {
 
   #answer(): Uint8Array {
     const { clock, isInTouch } = this.#deps
-    return encodeRollCallAnswer({ nowMs: clock.nowMs(), isInTouch: isInTouch() })
+    return encodeManagerProbeResponse({ nowMs: clock.nowMs(), isInTouch: isInTouch() })
   }
 
   /** Of the dead nothing is held against them when they return. */
@@ -106,10 +106,10 @@ export class ManagerProbe {
   }
 
   /** Null when it cannot be talked to. */
-  async #ask(node: NodeId): Promise<RollCallAnswer | null> {
+  async #ask(node: NodeId): Promise<ManagerProbeResponse | null> {
     try {
       const frame = await this.#deps.transport.request(node, protocol, new Uint8Array(), timeoutMs)
-      const answer = decodeRollCallAnswer(frame)
+      const answer = decodeManagerProbeResponse(frame)
       return isRefused(answer) ? null : answer
     } catch {
       return null

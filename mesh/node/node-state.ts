@@ -4,8 +4,8 @@ import { MeshError } from '../base/mesh-error.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import { encodeIdentity, identityFile, type NodeIdentity } from '../identity/node-identity.ts'
 import { storageKeyPath } from '../storage/storage-key.ts'
-import type { Guarded } from '../storage/autolock-disk.ts'
-import { clearRaftFiles } from './consensus/raft-files.ts'
+import type { ProtectedFiles } from '../storage/autolock-disk.ts'
+import { clearRaftFiles } from './consensus/raft-incarnation.ts'
 import { removeSavedTable } from './replica/catalog-cache.ts'
 import { decodeJson, encodeJson, isRefused } from '../wire/frames.ts'
 import { memberAddress } from '../wire/member-address.ts'
@@ -29,10 +29,10 @@ const acquaintancePath = 'members.json'
 const unsettledPath = 'unsettled'
 
 /** What may be locked: private keys, the key of the log, and those of the gossip. */
-export const guardedFiles: Guarded = {
+export const guardedFiles: ProtectedFiles = {
   paths: [identityPath, acquaintancePath, storageKeyPath],
   anchor: identityPath,
-  unsettled: unsettledPath,
+  pendingMarker: unsettledPath,
 }
 
 const acquaintanceFile: z.ZodType<Acquaintance> = z.strictObject({

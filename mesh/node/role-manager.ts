@@ -4,7 +4,11 @@ import type { RaftId } from '../raft/types.ts'
 import type { RenewalIssued } from '../wire/renewal-message.ts'
 import { ActiveSource } from './replica/active-source.ts'
 import { saveIdentity } from './node-state.ts'
-import { clearRaftLog, loadRaftLife, saveRaftLife } from './consensus/raft-files.ts'
+import {
+  clearRaftLog,
+  loadRaftIncarnation,
+  saveRaftIncarnation,
+} from './consensus/raft-incarnation.ts'
 import { loadSavedTable, removeSavedTable } from './replica/catalog-cache.ts'
 import {
   openManagerPart,
@@ -40,7 +44,7 @@ export class RoleManager {
 
   static async open(deps: RoleRuntimeDeps, identity: NodeIdentity): Promise<RoleManager> {
     if (identity.role === 'manager') {
-      const life = await loadRaftLife(deps.disk)
+      const life = await loadRaftIncarnation(deps.disk)
       return new RoleManager(deps, identity, await openManagerPart(deps, life))
     }
     // A demotion may have been cut short.
@@ -118,7 +122,7 @@ export class RoleManager {
   async #becomeManager(identity: NodeIdentity, raftId: RaftId): Promise<void> {
     const { disk, log, clock } = this.#deps
     const life = { raftId, hasLog: false }
-    await saveRaftLife(disk, life)
+    await saveRaftIncarnation(disk, life)
     await this.#retire()
     await this.#adopt(identity)
     log.info({}, 'promoted: catching up with the other managers')

@@ -4,7 +4,7 @@ import type { RaftId } from '../raft/types.ts'
 import { CatalogFeed } from './replica/catalog-feed.ts'
 import { Consensus } from './consensus/consensus.ts'
 import type { MeshNodeDeps } from './mesh-node-options.ts'
-import { openRaftLog, type RaftLife } from './consensus/raft-files.ts'
+import { openRaftLog, type RaftIncarnation } from './consensus/raft-incarnation.ts'
 import type { RoleTransport } from './role-transport.ts'
 import type { MemberRegistry } from './member-registry.ts'
 import { segmentBytesOf } from './consensus/snapshotter.ts'
@@ -46,7 +46,10 @@ export function openWorkerPart(deps: RoleRuntimeDeps, saved: CatalogDelta | null
   }
 }
 
-export async function openManagerPart(deps: RoleRuntimeDeps, life: RaftLife): Promise<RoleRuntime> {
+export async function openManagerPart(
+  deps: RoleRuntimeDeps,
+  life: RaftIncarnation,
+): Promise<RoleRuntime> {
   const { raftId } = life
   const log = deps.log.child('raft')
   const storage = await openRaftLog(life, {
@@ -65,8 +68,8 @@ export async function openManagerPart(deps: RoleRuntimeDeps, life: RaftLife): Pr
     role: 'manager',
     table,
     raftId,
-    isInTouch: () => table.isInTouch(),
-    isCurrent: () => table.isInTouch(),
+    isInTouch: () => table.isConnected(),
+    isCurrent: () => table.isConnected(),
     isRaftMember: (node) => table.isRaftMember(node),
     stop: async () => {
       feed.stop()

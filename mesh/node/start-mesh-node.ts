@@ -5,10 +5,9 @@ import { Libp2pTransport } from '../transport/libp2p/libp2p-transport.ts'
 import { isLocalAddress, isWildcard } from '../transport/local-address.ts'
 import { EncryptedUdp } from '../transport/udp/encrypted-udp.ts'
 import { recordsTopic } from '../wire/discovery-message.ts'
-import { foundLog } from './consensus/bootstrap-log.ts'
-import { surviveAlone } from './consensus/force-new-cluster.ts'
-import { clearRaftFiles, openRaftLog } from './consensus/raft-files.ts'
-import { raftIdOf } from './consensus/raft-id.ts'
+import { bootstrapLog } from './consensus/bootstrap-log.ts'
+import { forceNewCluster } from './consensus/force-new-cluster.ts'
+import { clearRaftFiles, openRaftLog, raftIdOf } from './consensus/raft-incarnation.ts'
 import { DiscoveryDriver } from './gossip/discovery-driver.ts'
 import { MembershipDriver } from './gossip/membership-driver.ts'
 import { recordTrust } from './gossip/record-signer.ts'
@@ -90,7 +89,7 @@ async function start(
     ...(logBytesMax !== undefined && { logBytesMax }),
   }
   await prepareLog(entrance, deps)
-  if (options.forceNewCluster === true && how === 'resumed') await surviveAlone(identity, deps)
+  if (options.forceNewCluster === true && how === 'resumed') await forceNewCluster(identity, deps)
   const standing = await RoleManager.open({ ...deps, ...around, self }, identity)
   opened.defer(() => standing.stop())
   standing.onIdentity((renewed) => transport.useIdentity(renewed))
@@ -137,7 +136,7 @@ async function prepareLog(entrance: StartResult, deps: MeshNodeDeps): Promise<vo
     atMs: deps.clock.nowMs(),
     changes: founding,
   }
-  await foundLog(storage, state.identity.nodeId, transaction)
+  await bootstrapLog(storage, state.identity.nodeId, transaction)
   await storage.close()
   await saveNodeState(deps.disk, state)
 }

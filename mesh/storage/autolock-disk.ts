@@ -10,6 +10,7 @@ const saltBytes = 16
 const magic = Buffer.from('MESHLCK1')
 const lockPurpose = 'lock'
 
+/** The schema of `lock.json`. `isSealed` means that `key` is encrypted with the unlock key. */
 const lockFile = z.strictObject({
   version: z.literal(1),
   serial: z.int().min(0),
@@ -17,119 +18,127 @@ const lockFile = z.strictObject({
   isSealed: z.boolean(),
 })
 
-/** What the cluster says of its managers' keys; of two words the one with the higher serial counts. */
+/** The cluster's autolock setting. Of two states, the one with the higher serial wins. */
 export interface LockState {
   readonly serial: number
-  /** Null: no lock. */
+  /** Null if autolock is off. */
   readonly unlockKey: Uint8Array | null
 }
 
-export interface Guarded {
+/** The files that autolock encrypts. */
+export interface ProtectedFiles {
   readonly paths: readonly string[]
-  /**
-   * Written last and removed first. Without it there is nothing to keep any more, if it is missing
-   * on purpose.
-   */
+  /** The file that is written last and removed first. The others are useless without it. */
   readonly anchor: string
-  /** There while it may be; beside the anchor it is left over, and means nothing. */
-  readonly unsettled: string
+  /**
+   * A marker file that exists while the anchor may be missing on purpose, during a join or leave.
+   */
+  readonly pendingMarker: string
 }
 
 /**
- * A disk on which some files can be locked: they are sealed with a key of this node's own, and
- * only the file that holds that key is sealed with the unlock key of the cluster. So locking,
- * unlocking for good and every change of the key are one file that is replaced: a crash leaves the
- * one state or the other.
+ * A `Disk` that implements Swarm's autolock by encrypting some files at rest.
+ *
+ * The files are encrypted with a node-local key, and only that key is encrypted with the cluster's
+ * unlock key. Enabling, disabling or rotating the lock therefore replaces a single file, and a
+ * crash leaves either the old state or the new one.
  */
 export class AutolockDisk implements Disk {
   readonly #disk: Disk
-  readonly #guarded: Guarded
-  /** Null while nothing was ever locked here, and while it is locked. */
+  readonly #files: ProtectedFiles
+  /** The node-local key. Null if autolock was never enabled, or while the disk is locked. */
   #key: Uint8Array | null = null
-  #sealedKey: Uint8Array | null = null
+  #encryptedKey: Uint8Array | null = null
   #serial = 0
   #unlockKey: Uint8Array | null = null
-  /** Guarded files are read and replaced one at a time: sealing one must not undo a change of it. */
-  #turn: Promise<unknown> = Promise.resolve()
+  /**
+   * Serialises access to protected files, so that encrypting one cannot undo a concurrent write.
+   */
+  #queue: Promise<unknown> = Promise.resolve()
 
-  private constructor(disk: Disk, guarded: Guarded) {
+  private constructor(disk: Disk, files: ProtectedFiles) {
     this.#disk = disk
-    this.#guarded = guarded
+    this.#files = files
   }
 
-  static async open(disk: Disk, guarded: Guarded): Promise<AutolockDisk> {
-    const vault = new AutolockDisk(disk, guarded)
-    const isUnsettled = await settle(disk, guarded)
+  /**
+   * Loads the lock state from the disk.
+   *
+   * @throws MeshError `storage/corrupt` if `lock.json` is malformed.
+   */
+  static async open(disk: Disk, files: ProtectedFiles): Promise<AutolockDisk> {
+    const autolock = new AutolockDisk(disk, files)
+    const isPending = await checkPendingMarker(disk, files)
     const stored = await disk.read(lockPath)
-    if (stored === null) return vault
-    // A node that was forgotten, but for the end of it.
-    if (isUnsettled) await vault.forget()
-    else vault.#restore(stored)
-    return vault
+    if (stored === null) return autolock
+    // A join or leave was interrupted. Finish removing the node's files.
+    if (isPending) await autolock.erase()
+    else autolock.#restore(stored)
+    return autolock
   }
 
-  /** Until `unlock`, nothing that is guarded can be read. */
+  /** While locked, reading or writing a protected file throws `storage/locked`. */
   get isLocked(): boolean {
-    return this.#sealedKey !== null
+    return this.#encryptedKey !== null
   }
 
-  /** False when this is not the key. */
+  /** Returns false if the unlock key is wrong. */
   unlock(unlockKey: Uint8Array): boolean {
-    if (this.#sealedKey === null) return true
-    const key = open(unlockKey, this.#sealedKey)
+    if (this.#encryptedKey === null) return true
+    const key = decrypt(unlockKey, this.#encryptedKey)
     if (key === null) return false
     this.#key = key
-    this.#sealedKey = null
+    this.#encryptedKey = null
     this.#unlockKey = unlockKey
     return true
   }
 
-  /** Durable when it resolves. What is older than what was done here is not heard. */
-  apply(order: LockState): Promise<'changed' | 'as it was'> {
-    return this.#inTurn(async () => {
-      if (order.serial < this.#serial || this.isLocked || this.#isAt(order)) return 'as it was'
-      if (order.unlockKey !== null && this.#key === null) {
+  /** Durably applies the cluster's setting. A state with a lower serial is ignored. */
+  apply(state: LockState): Promise<'changed' | 'unchanged'> {
+    return this.#enqueue(async () => {
+      if (state.serial < this.#serial || this.isLocked || this.#isInState(state)) return 'unchanged'
+      if (state.unlockKey !== null && this.#key === null) {
         const key = randomBytes(keyBytes)
         await this.#saveLock({ serial: this.#serial, unlockKey: null }, key)
         this.#key = key
       }
-      if (this.#key === null) return 'as it was'
-      if (order.unlockKey !== null) await this.#sealAll(this.#key)
-      await this.#saveLock(order, this.#key)
-      this.#serial = order.serial
-      this.#unlockKey = order.unlockKey
+      if (this.#key === null) return 'unchanged'
+      if (state.unlockKey !== null) await this.#encryptAll(this.#key)
+      await this.#saveLock(state, this.#key)
+      this.#serial = state.serial
+      this.#unlockKey = state.unlockKey
       return 'changed'
     })
   }
 
-  /** No lock any more, because of what this node is now, whatever the cluster's word for others. */
-  release(): Promise<'changed' | 'as it was'> {
+  /** Turns the lock off on this node only, for example after a demotion. */
+  disableLock(): Promise<'changed' | 'unchanged'> {
     return this.apply({ serial: this.#serial, unlockKey: null })
   }
 
-  /** With everything that only its key opens. */
-  forget(): Promise<void> {
-    return this.#inTurn(async () => {
-      for (const path of this.#guarded.paths) await this.#disk.remove(path)
+  /** Removes the lock and all protected files. */
+  erase(): Promise<void> {
+    return this.#enqueue(async () => {
+      for (const path of this.#files.paths) await this.#disk.remove(path)
       await this.#disk.remove(lockPath)
-      await this.#disk.remove(this.#guarded.unsettled)
+      await this.#disk.remove(this.#files.pendingMarker)
       this.#key = null
-      this.#sealedKey = null
+      this.#encryptedKey = null
       this.#unlockKey = null
       this.#serial = 0
     })
   }
 
   read(path: string): Promise<Uint8Array | null> {
-    if (!this.#isGuarded(path)) return this.#disk.read(path)
-    return this.#inTurn(() => this.#readGuarded(path))
+    if (!this.#isProtected(path)) return this.#disk.read(path)
+    return this.#enqueue(() => this.#readProtected(path))
   }
 
   replace(path: string, data: Uint8Array): Promise<void> {
-    if (!this.#isGuarded(path)) return this.#disk.replace(path, data)
-    return this.#inTurn(async () => {
-      if (this.isLocked) throw locked(path)
-      const bytes = this.#key === null ? data : seal(this.#key, data, path)
+    if (!this.#isProtected(path)) return this.#disk.replace(path, data)
+    return this.#enqueue(async () => {
+      if (this.isLocked) throw lockedError(path)
+      const bytes = this.#key === null ? data : encrypt(this.#key, data, path)
       await this.#disk.replace(path, bytes)
     })
   }
@@ -154,47 +163,51 @@ export class AutolockDisk implements Disk {
     return this.#disk.truncate(path, length)
   }
 
-  #isGuarded(path: string): boolean {
-    return this.#guarded.paths.includes(path)
+  #isProtected(path: string): boolean {
+    return this.#files.paths.includes(path)
   }
 
-  #isAt({ serial, unlockKey }: LockState): boolean {
+  #isInState({ serial, unlockKey }: LockState): boolean {
     if (serial !== this.#serial) return false
     if (unlockKey === null || this.#unlockKey === null) return unlockKey === this.#unlockKey
     return Buffer.from(unlockKey).equals(this.#unlockKey)
   }
 
-  #inTurn<T>(act: () => Promise<T>): Promise<T> {
-    const done = this.#turn.then(act)
-    this.#turn = done.catch(() => {})
+  #enqueue<T>(action: () => Promise<T>): Promise<T> {
+    const done = this.#queue.then(action)
+    this.#queue = done.catch(() => {})
     return done
   }
 
-  async #readGuarded(path: string): Promise<Uint8Array | null> {
+  async #readProtected(path: string): Promise<Uint8Array | null> {
     const stored = await this.#disk.read(path)
-    if (stored === null || !isSealed(stored)) return stored
-    if (this.#key === null) throw locked(path)
-    const opened = open(this.#key, stored.subarray(magic.length), path)
-    if (opened !== null) return opened
-    throw new MeshError({ code: 'storage/corrupt', path, what: 'damaged, or of another lock' })
+    if (stored === null || !isEncrypted(stored)) return stored
+    if (this.#key === null) throw lockedError(path)
+    const decrypted = decrypt(this.#key, stored.subarray(magic.length), path)
+    if (decrypted !== null) return decrypted
+    throw new MeshError({
+      code: 'storage/corrupt',
+      path,
+      what: 'damaged, or encrypted with another key',
+    })
   }
 
-  /** Every file: one that was written before there was a key, or before a crash, may be in clear. */
-  async #sealAll(key: Uint8Array): Promise<void> {
-    for (const path of this.#guarded.paths) {
+  /** Encrypts the protected files that are still in plaintext, for example after a crash. */
+  async #encryptAll(key: Uint8Array): Promise<void> {
+    for (const path of this.#files.paths) {
       const stored = await this.#disk.read(path)
-      if (stored === null || isSealed(stored)) continue
-      await this.#disk.replace(path, seal(key, stored, path))
+      if (stored === null || isEncrypted(stored)) continue
+      await this.#disk.replace(path, encrypt(key, stored, path))
     }
   }
 
   async #saveLock({ serial, unlockKey }: LockState, key: Uint8Array): Promise<void> {
-    const kept = unlockKey === null ? key : seal(unlockKey, key).subarray(magic.length)
+    const storedKey = unlockKey === null ? key : encrypt(unlockKey, key).subarray(magic.length)
     const file = {
       version: 1,
       serial,
       isSealed: unlockKey !== null,
-      key: Buffer.from(kept).toString('base64'),
+      key: Buffer.from(storedKey).toString('base64'),
     }
     await this.#disk.replace(lockPath, Buffer.from(JSON.stringify(file)))
   }
@@ -202,42 +215,55 @@ export class AutolockDisk implements Disk {
   #restore(stored: Uint8Array): void {
     const { serial, key, isSealed: isLocked } = parseLock(stored)
     this.#serial = serial
-    if (isLocked) this.#sealedKey = key
+    if (isLocked) this.#encryptedKey = key
     else this.#key = key
   }
 }
 
-/** Whether the anchor may be missing. A mark that stayed would excuse that it is lost one day. */
-async function settle(disk: Disk, { anchor, unsettled }: Guarded): Promise<boolean> {
+/**
+ * Returns whether the anchor is missing on purpose. It removes a stale marker, which would
+ * otherwise make a later loss of the anchor look intended.
+ */
+async function checkPendingMarker(
+  disk: Disk,
+  { anchor, pendingMarker: unsettled }: ProtectedFiles,
+): Promise<boolean> {
   if ((await disk.read(unsettled)) === null) return false
   if ((await disk.read(anchor)) === null) return true
   await disk.remove(unsettled)
   return false
 }
 
-const isSealed = (bytes: Uint8Array): boolean =>
+const isEncrypted = (bytes: Uint8Array): boolean =>
   Buffer.from(bytes.subarray(0, magic.length)).equals(magic)
 
-function seal(key: Uint8Array, payload: Uint8Array, purpose = lockPurpose): Uint8Array {
+function encrypt(key: Uint8Array, payload: Uint8Array, purpose = lockPurpose): Uint8Array {
   const salt = randomBytes(saltBytes)
-  const sealed = new StorageKey(key).sealerFor(salt, purpose).seal(payload, magic)
-  return Buffer.concat([magic, salt, sealed])
+  const encrypted = new StorageKey(key).deriveCipher(salt, purpose).encrypt(payload, magic)
+  return Buffer.concat([magic, salt, encrypted])
 }
 
-function open(key: Uint8Array, sealed: Uint8Array, purpose = lockPurpose): Uint8Array | null {
-  const salt = sealed.subarray(0, saltBytes)
-  return new StorageKey(key).sealerFor(salt, purpose).open(sealed.subarray(saltBytes), magic)
+function decrypt(key: Uint8Array, encrypted: Uint8Array, purpose = lockPurpose): Uint8Array | null {
+  const salt = encrypted.subarray(0, saltBytes)
+  return new StorageKey(key)
+    .deriveCipher(salt, purpose)
+    .decrypt(encrypted.subarray(saltBytes), magic)
 }
 
-const locked = (path: string): MeshError => new MeshError({ code: 'storage/locked', path })
+const lockedError = (path: string): MeshError => new MeshError({ code: 'storage/locked', path })
 
 function parseLock(stored: Uint8Array) {
   try {
     const file = lockFile.parse(JSON.parse(Buffer.from(stored).toString('utf8')))
     return { ...file, key: Buffer.from(file.key, 'base64') }
   } catch {
-    // Told below without the cause: its message could quote the key.
+    // The cause is dropped, because its message could quote the key.
   }
   const remedy = 'restore lock.json, or empty the data directory and join again'
-  throw new MeshError({ code: 'storage/corrupt', path: lockPath, what: 'no lock', remedy })
+  throw new MeshError({
+    code: 'storage/corrupt',
+    path: lockPath,
+    what: 'not a valid lock file',
+    remedy,
+  })
 }

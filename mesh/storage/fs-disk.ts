@@ -12,12 +12,15 @@ import {
 } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { AppendFile, Disk, DiskSpace } from '../base/disk.ts'
-import { MeshError } from '../base/mesh-error.ts'
+import { isFault, MeshError } from '../base/mesh-error.ts'
 
 const fileMode = 0o600
 const directoryMode = 0o700
 
-/** A directory of the real file system. */
+/**
+ * The `Disk` of the real file system, rooted at the data directory. Failures are thrown as
+ * MeshError `storage/io`, or `storage/sync-failed` for an fsync.
+ */
 export class FsDisk implements Disk {
   readonly #root: string
 
@@ -26,7 +29,7 @@ export class FsDisk implements Disk {
   }
 
   async read(path: string): Promise<Uint8Array | null> {
-    return this.#attempt('read', path, async (file) => {
+    return this.#run('read', path, async (file) => {
       try {
         return await readFile(file)
       } catch (error) {
@@ -37,13 +40,13 @@ export class FsDisk implements Disk {
   }
 
   async replace(path: string, data: Uint8Array): Promise<void> {
-    await this.#attempt('replace', path, async (file) => {
+    await this.#run('replace', path, async (file) => {
       await this.#makeDirectory(dirname(file))
       const temporary = `${file}.tmp`
       try {
         await writeSynced(temporary, path, data)
       } catch (error) {
-        // Half a file on a full disk would be in the way of all that is to come.
+        // A partial file would keep using space on a disk that may be full.
         await rm(temporary, { force: true })
         throw error
       }
@@ -53,7 +56,7 @@ export class FsDisk implements Disk {
   }
 
   async remove(path: string): Promise<void> {
-    await this.#attempt('remove', path, async (file) => {
+    await this.#run('remove', path, async (file) => {
       try {
         await unlink(file)
       } catch (error) {
@@ -63,7 +66,7 @@ export class FsDisk implements Disk {
   }
 
   async list(directory: string): Promise<string[]> {
-    return this.#attempt('list', directory, async (folder) => {
+    return this.#run('list', directory, async (folder) => {
       try {
         const entries = await readdir(folder, { withFileTypes: true })
         return entries.flatMap((entry) => (entry.isFile() ? [entry.name] : [])).sort()
@@ -75,28 +78,28 @@ export class FsDisk implements Disk {
   }
 
   async openAppend(path: string): Promise<AppendFile> {
-    return this.#attempt('open', path, async (file) => {
+    return this.#run('open', path, async (file) => {
       await this.#makeDirectory(dirname(file))
       const { O_APPEND, O_CREAT, O_WRONLY } = constants
       const handle = await open(file, O_APPEND | O_CREAT | O_WRONLY, fileMode)
       await syncDirectory(dirname(file))
       return {
-        append: (data) => this.#attempt('append', path, () => handle.appendFile(data)),
+        append: (data) => this.#run('append', path, () => handle.appendFile(data)),
         sync: () => syncOrFail(path, () => handle.datasync()),
-        close: () => this.#attempt('close', path, () => handle.close()),
+        close: () => this.#run('close', path, () => handle.close()),
       }
     })
   }
 
   async freeSpace(): Promise<DiskSpace> {
-    return this.#attempt('statfs', '', async (root) => {
+    return this.#run('statfs', '', async (root) => {
       const { bavail, bsize } = await statfs(root)
       return { freeBytes: bavail * bsize, where: root }
     })
   }
 
   async truncate(path: string, length: number): Promise<void> {
-    await this.#attempt('truncate', path, async (file) => {
+    await this.#run('truncate', path, async (file) => {
       await truncate(file, length)
       const handle = await open(file, 'r+')
       try {
@@ -107,21 +110,17 @@ export class FsDisk implements Disk {
     })
   }
 
-  /** Each new directory is made durable in its parent, or a crash could lose it with all it holds. */
+  /** Syncs the parent of each new directory. Otherwise a crash could lose it and its contents. */
   async #makeDirectory(directory: string): Promise<void> {
-    const firstMade = await mkdir(directory, { recursive: true, mode: directoryMode })
-    if (firstMade === undefined) return
-    const stopAt = dirname(firstMade)
-    for (let made = directory; made !== stopAt; made = dirname(made)) {
-      await syncDirectory(dirname(made))
+    const firstCreated = await mkdir(directory, { recursive: true, mode: directoryMode })
+    if (firstCreated === undefined) return
+    const stopAt = dirname(firstCreated)
+    for (let created = directory; created !== stopAt; created = dirname(created)) {
+      await syncDirectory(dirname(created))
     }
   }
 
-  async #attempt<T>(
-    operation: string,
-    path: string,
-    action: (file: string) => Promise<T>,
-  ): Promise<T> {
+  async #run<T>(operation: string, path: string, action: (file: string) => Promise<T>): Promise<T> {
     try {
       return await action(join(this.#root, path))
     } catch (error) {
@@ -151,7 +150,7 @@ async function syncDirectory(directory: string): Promise<void> {
   }
 }
 
-/** After a failed sync the kernel may have dropped the pages: nobody may try again (fsyncgate). */
+/** A failed fsync must never be retried, because the kernel may have dropped the dirty pages. */
 async function syncOrFail(path: string, sync: () => Promise<void>): Promise<void> {
   try {
     await sync()
@@ -164,3 +163,7 @@ async function syncOrFail(path: string, sync: () => Promise<void>): Promise<void
 function errorCode(error: unknown): string | undefined {
   return error instanceof Error ? (error as NodeJS.ErrnoException).code : undefined
 }
+
+/** Whether a write failed for lack of space. Unlike a failed sync, it may be retried. */
+export const isDiskFull = (error: unknown): boolean =>
+  isFault(error, 'storage/io') && ['ENOSPC', 'EDQUOT'].includes(String(error.fault['reason']))

@@ -10,30 +10,31 @@ import type {
   Snapshot,
   SnapshotMeta,
 } from '../raft/types.ts'
-import { isDiskFull } from './disk-full.ts'
-import { Snapshots } from './snapshots.ts'
+import { isDiskFull } from './fs-disk.ts'
+import { SnapshotStore } from './snapshot-store.ts'
 import { openStorageKey } from './storage-key.ts'
-import { corrupt, type RecoveredLog } from './wal-recovery.ts'
+import { corruptionError, type RecoveredLog } from './wal-recovery.ts'
 import type { WalRecord } from './wal-record.ts'
 import { Wal } from './wal.ts'
 
 const walDirectory = 'raft/wal'
 const snapshotDirectory = 'raft/snapshots'
 
+/** Options of `RaftStorage.open`. */
 export interface RaftStorageOptions {
   readonly disk: Disk
   readonly log: Log
-  /** 16 MiB when absent. */
+  /** The size at which a WAL segment is closed. Defaults to 16 MiB. */
   readonly segmentBytes?: number
-  /** A log was begun here: that there is none now is a loss, and promises were lost with it. */
+  /** Set if a log was created earlier. A missing log then means data loss, and `open` fails. */
   readonly mustExist?: boolean
 }
 
-/** What the log adds to an entry, and what it takes for a record without one. */
-const recordBytes = 64
+/** The approximate bytes that the WAL adds to each entry, and the size of a hard state record. */
+const recordOverheadBytes = 64
 
-const weightOf = (entries: readonly Entry[]): number =>
-  entries.reduce((bytes, { data }) => bytes + data.length + recordBytes, 0)
+const storedBytesOf = (entries: readonly Entry[]): number =>
+  entries.reduce((bytes, { data }) => bytes + data.length + recordOverheadBytes, 0)
 
 const markerOf = ({ meta: { index, term } }: Snapshot): WalRecord => ({
   kind: 'snapshot-marker',
@@ -41,37 +42,45 @@ const markerOf = ({ meta: { index, term } }: Snapshot): WalRecord => ({
   term,
 })
 
-/** What a turn of Raft wants kept. */
+/** The part of a Ready that must be persisted. */
 export type Persistable = Pick<Ready, 'hardState' | 'entries' | 'snapshot' | 'mustSync'>
 
 /**
- * Raft's memory: log and snapshots on the disk, and a mirror of them that the core reads without
- * waiting. Callers make one change at a time. A rejection with `storage/sync-failed` is final.
+ * Raft's durable storage: the write-ahead log and the snapshots, with an in-memory mirror that the
+ * core reads synchronously. Callers must make one change at a time. After `storage/sync-failed` the
+ * process must end.
  */
 export class RaftStorage implements LogStorage {
   readonly #mirror = new MemoryLog()
   readonly #disk: Disk
   readonly #wal: Wal
-  readonly #snapshots: Snapshots
+  readonly #snapshots: SnapshotStore
   #bytesSinceSnapshot = 0
-  /** Only its commit index is news, which no promise depends on: it goes out with the next record. */
-  #owedHardState: HardState | null = null
+  /** A change of only the commit index need not be durable, so it waits for the next write. */
+  #unwrittenHardState: HardState | null = null
 
-  private constructor(disk: Disk, wal: Wal, snapshots: Snapshots) {
+  private constructor(disk: Disk, wal: Wal, snapshots: SnapshotStore) {
     this.#disk = disk
     this.#wal = wal
     this.#snapshots = snapshots
   }
 
+  /**
+   * Recovers the log and the latest snapshot from the disk.
+   *
+   * @throws MeshError `storage/corrupt` if acknowledged data is damaged or missing,
+   *   `storage/key-missing` or `storage/wrong-key` if it cannot be decrypted, and
+   *   `storage/newer-format` if a later version wrote it.
+   */
   static async open(options: RaftStorageOptions): Promise<RaftStorage> {
     const { disk, log } = options
     const existing = await disk.list(walDirectory)
     const key = await openStorageKey(disk, existing.length === 0)
-    const snapshots = new Snapshots({ disk, directory: snapshotDirectory, key, log })
+    const snapshots = new SnapshotStore({ disk, directory: snapshotDirectory, key, log })
     const walOptions = { ...options, directory: walDirectory, key }
     const { wal, recovered } = await Wal.open(walOptions)
     if (options.mustExist === true && wal.isMissing) {
-      throw corrupt(walDirectory, 0, 'the log that was begun here is gone')
+      throw corruptionError(walDirectory, 0, 'the write-ahead log is missing')
     }
     const storage = new RaftStorage(disk, wal, snapshots)
     await storage.#restore(recovered)
@@ -79,30 +88,34 @@ export class RaftStorage implements LogStorage {
     return storage
   }
 
-  /** Nothing was ever kept: a node that neither founded nor heard of a cluster. */
+  /**
+   * Whether nothing was ever stored, as on a manager that has not been contacted by a leader yet.
+   */
   get isEmpty(): boolean {
     const { term, vote } = this.#mirror.initialState().hardState
     return this.lastIndex() === 0 && term === 0 && vote === 0
   }
 
-  /** How much log a restart would have to read again. */
+  /** The approximate size of the log that a restart would replay. */
   get bytesSinceSnapshot(): number {
     return this.#bytesSinceSnapshot
   }
 
-  /** What the log takes on the disk, without snapshots. */
+  /** The size of the WAL on disk, excluding snapshots. */
   get logBytes(): number {
     return this.#wal.bytes
   }
 
-  /** How much more fits on its disk. */
-  room(): Promise<DiskSpace> {
+  /** Returns the free space on the disk that holds the log. */
+  freeSpace(): Promise<DiskSpace> {
     return this.#disk.freeSpace()
   }
 
-  /** From now on the log is there, even if nothing is ever written to it. */
-  begin(): Promise<void> {
-    return this.#wal.begin()
+  /**
+   * Creates the first WAL segment if there is none, so that an empty log differs from a lost one.
+   */
+  create(): Promise<void> {
+    return this.#wal.create()
   }
 
   initialState(): { hardState: HardState; confState: ConfState } {
@@ -133,51 +146,52 @@ export class RaftStorage implements LogStorage {
     return this.#mirror.snapshot()
   }
 
-  /** When it resolves, what the turn promises to others is true after any crash. */
-  async save(turn: Persistable): Promise<void> {
-    const { hardState, entries, snapshot } = turn
-    if (hardState !== null) this.#owedHardState = hardState
-    if (entries.length > 0 || snapshot !== null || turn.mustSync) {
+  /** Persists a Ready. Once it resolves, the acknowledged votes and entries survive any crash. */
+  async save(ready: Persistable): Promise<void> {
+    const { hardState, entries, snapshot } = ready
+    if (hardState !== null) this.#unwrittenHardState = hardState
+    if (entries.length > 0 || snapshot !== null || ready.mustSync) {
       const records: WalRecord[] = []
       if (snapshot !== null) {
         await this.#snapshots.save(snapshot)
         records.push(markerOf(snapshot))
       }
       for (const entry of entries) records.push({ kind: 'entry', entry })
-      await this.#write(records, turn.mustSync || snapshot !== null)
+      await this.#write(records, ready.mustSync || snapshot !== null)
     }
-    this.#mirrorTurn(turn)
+    this.#updateMirror(ready)
     if (snapshot === null) return
-    this.#snapshots.noteMarker(snapshot.meta)
-    await this.#tidy(snapshot.meta.index)
+    this.#snapshots.recordMarker(snapshot.meta)
+    await this.#removeObsoleteFiles(snapshot.meta.index)
   }
 
-  /** The state machine's own snapshot, durable when it resolves; may run beside `save`. */
+  /**
+   * Durably writes a local snapshot, which `commitSnapshot` activates. It may run during `save`.
+   */
   saveSnapshotFile(snapshot: Snapshot): Promise<void> {
     return this.#snapshots.save(snapshot)
   }
 
-  /** Makes a saved snapshot count, then forgets entries, all but the last ones below it. */
-  async adoptSnapshot(
-    snapshot: Snapshot,
-    entriesKept: number,
-    bytesKept = Infinity,
-  ): Promise<void> {
+  /**
+   * Marks a saved snapshot as valid in the WAL, and compacts the log. At most `maxEntries` entries
+   * and `maxBytes` bytes before the snapshot are retained for slow followers.
+   */
+  async commitSnapshot(snapshot: Snapshot, maxEntries: number, maxBytes = Infinity): Promise<void> {
     const { index, confState } = snapshot.meta
     if (index <= (this.#mirror.snapshot()?.meta.index ?? 0)) return
     await this.#write([markerOf(snapshot)], true)
-    this.#snapshots.noteMarker(snapshot.meta)
+    this.#snapshots.recordMarker(snapshot.meta)
     this.#mirror.createSnapshot(index, confState, snapshot.data)
     const since = this.#mirror.entries(index + 1, this.lastIndex() + 1, Infinity)
-    this.#bytesSinceSnapshot = typeof since === 'string' ? 0 : weightOf(since)
-    const compactTo = this.#oldestKept(index, { entriesKept, bytesKept })
+    this.#bytesSinceSnapshot = typeof since === 'string' ? 0 : storedBytesOf(since)
+    const compactTo = this.#compactionIndex(index, { maxEntries, maxBytes })
     if (compactTo < this.firstIndex()) return
     this.#mirror.compact(compactTo)
-    await this.#tidy(compactTo)
+    await this.#removeObsoleteFiles(compactTo)
   }
 
-  /** Keeps only what a restart needs: no entries for followers that lag, and no older snapshot. */
-  async forgetCovered(): Promise<void> {
+  /** Frees disk space by keeping only the latest snapshot and the entries after it. */
+  async compactAll(): Promise<void> {
     const covered = this.#mirror.snapshot()?.meta.index ?? 0
     if (covered < this.firstIndex()) return
     this.#mirror.compact(covered)
@@ -186,82 +200,84 @@ export class RaftStorage implements LogStorage {
   }
 
   /**
-   * To be called between two writes, when no other is expected soon; the next one need not wait for
-   * it. From then on a start misses whatever is gone of the log, its last entry, too.
+   * Records the WAL's synced length, so that recovery detects the loss of even the last entry. Call
+   * it between writes when the log is idle. The next write need not wait for it.
    */
-  async rest(): Promise<void> {
+  async checkpoint(): Promise<void> {
     try {
-      await this.#wal.witnessEnd()
+      await this.#wal.checkpoint()
     } catch (error) {
-      // Without it nothing is lost that is not damaged as well.
+      // The checkpoint only helps to detect corruption, so it is skipped on a full disk.
       if (!isDiskFull(error)) throw error
     }
   }
 
   async close(): Promise<void> {
     try {
-      if (this.#owedHardState !== null) await this.#write([], true)
-      await this.rest()
+      if (this.#unwrittenHardState !== null) await this.#write([], true)
+      await this.checkpoint()
     } catch (error) {
-      // Others know the commit index as well: a full disk is no reason not to end in order.
+      // The commit index can be learned from other managers, so a full disk does not fail the
+      // close.
       if (!isDiskFull(error)) throw error
     } finally {
       await this.#wal.close()
     }
   }
 
-  /** The hard state ends each write, even when it is no news: see `grouped` in wal.ts. */
+  /** Every write ends with the hard state, even if unchanged. See `groupIntoFrames` in `wal.ts`. */
   async #write(records: readonly WalRecord[], mustSync: boolean): Promise<void> {
-    const owed = this.#owedHardState
-    const hardState = owed ?? this.#mirror.initialState().hardState
+    const unwritten = this.#unwrittenHardState
+    const hardState = unwritten ?? this.#mirror.initialState().hardState
     await this.#wal.save([...records, { kind: 'hard-state', hardState }], mustSync)
-    if (this.#owedHardState === owed) this.#owedHardState = null
+    if (this.#unwrittenHardState === unwritten) this.#unwrittenHardState = null
   }
 
-  #oldestKept(index: number, most: { entriesKept: number; bytesKept: number }): number {
-    const lowest = Math.max(index - most.entriesKept, this.firstIndex() - 1)
+  #compactionIndex(index: number, limits: { maxEntries: number; maxBytes: number }): number {
+    const lowest = Math.max(index - limits.maxEntries, this.firstIndex() - 1)
     let bytes = 0
     for (let at = index; at > lowest; at--) {
       const found = this.#mirror.entries(at, at + 1, Infinity)
-      bytes += typeof found === 'string' ? 0 : weightOf(found)
-      if (bytes > most.bytesKept) return at
+      bytes += typeof found === 'string' ? 0 : storedBytesOf(found)
+      if (bytes > limits.maxBytes) return at
     }
     return lowest
   }
 
-  #mirrorTurn({ hardState, entries, snapshot }: Persistable): void {
+  #updateMirror({ hardState, entries, snapshot }: Persistable): void {
     if (snapshot !== null) {
       this.#mirror.applySnapshot(snapshot)
       this.#bytesSinceSnapshot = 0
     }
     this.#mirror.append(entries)
-    this.#bytesSinceSnapshot += weightOf(entries) + (hardState === null ? 0 : recordBytes)
+    this.#bytesSinceSnapshot +=
+      storedBytesOf(entries) + (hardState === null ? 0 : recordOverheadBytes)
     if (hardState !== null) this.#mirror.setHardState(hardState)
   }
 
-  async #tidy(index: number): Promise<void> {
+  async #removeObsoleteFiles(index: number): Promise<void> {
     await this.#wal.removeThrough(index)
     await this.#snapshots.prune()
   }
 
   async #restore({ hardState, entries, markers }: RecoveredLog): Promise<void> {
-    const snapshot = await this.#newestOf(markers)
+    const snapshot = await this.#loadNewestSnapshot(markers)
     if (snapshot !== null) this.#mirror.applySnapshot(snapshot)
     const base = snapshot?.meta.index ?? 0
-    const kept = entries.filter((entry) => entry.index > base)
-    const isConnected = (kept[0]?.index ?? base + 1) === base + 1
-    const end = kept.at(-1)?.index ?? base
-    if (!isConnected || end < (markers.at(-1)?.index ?? 0)) {
-      throw corrupt(snapshotDirectory, 0, 'no readable snapshot that the log continues')
+    const retained = entries.filter((entry) => entry.index > base)
+    const isContiguous = (retained[0]?.index ?? base + 1) === base + 1
+    const end = retained.at(-1)?.index ?? base
+    if (!isContiguous || end < (markers.at(-1)?.index ?? 0)) {
+      throw corruptionError(snapshotDirectory, 0, 'no readable snapshot connects to the log')
     }
-    this.#mirror.append(kept)
-    this.#bytesSinceSnapshot += weightOf(kept)
+    this.#mirror.append(retained)
+    this.#bytesSinceSnapshot += storedBytesOf(retained)
     if (hardState === null) return
-    // The commit index alone is not synced, but whatever a durable snapshot holds was committed.
+    // The stored commit index may lag, but everything in a durable snapshot was committed.
     this.#mirror.setHardState({ ...hardState, commit: Math.max(hardState.commit, base) })
   }
 
-  async #newestOf(
+  async #loadNewestSnapshot(
     markers: readonly Pick<SnapshotMeta, 'index' | 'term'>[],
   ): Promise<Snapshot | null> {
     for (const marker of markers.toReversed()) {

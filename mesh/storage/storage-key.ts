@@ -10,17 +10,18 @@ import * as z from 'zod'
 import type { Disk } from '../base/disk.ts'
 import { MeshError } from '../base/mesh-error.ts'
 
+/** The key file, relative to the data directory. */
 export const storageKeyPath = 'storage.key'
 
 const keyBytes = 32
 const nonceBytes = 12
 const tagBytes = 16
-/** What sealing adds to a payload. */
-export const sealOverheadBytes: number = nonceBytes + tagBytes
+/** The bytes that encryption adds to a payload. */
+export const cipherOverheadBytes: number = nonceBytes + tagBytes
 
 const keyFile = z.object({ version: z.literal(1), key: z.base64() })
 
-/** The node's key for everything at rest; what seals is derived from it, file by file. */
+/** The node's master key for encryption at rest. `id` identifies it in file headers. */
 export class StorageKey {
   readonly id: number
   readonly #key: Uint8Array
@@ -30,55 +31,55 @@ export class StorageKey {
     this.id = createHash('sha256').update(key).digest().readUInt32BE(0)
   }
 
-  /** A key of its own for each file: random nonces then never meet twice under one key. */
-  sealerFor(salt: Uint8Array, purpose: string): Sealer {
-    return new Sealer(
+  /** Derives a key for one file with HKDF (RFC 5869), which makes nonce collisions negligible. */
+  deriveCipher(salt: Uint8Array, purpose: string): FileCipher {
+    return new FileCipher(
       Buffer.from(hkdfSync('sha256', this.#key, salt, `meshd ${purpose}`, keyBytes)),
     )
   }
 }
 
-/** Asking for randomness costs more than what is asked for. */
-const noncesAtOnce = 256
+/** Nonces are generated in batches, because each call to `randomBytes` has a high fixed cost. */
+const nonceBatchSize = 256
 let nonces = Buffer.alloc(0)
 
-function drawNonce(): Uint8Array {
-  if (nonces.length === 0) nonces = randomBytes(nonceBytes * noncesAtOnce)
+function generateNonce(): Uint8Array {
+  if (nonces.length === 0) nonces = randomBytes(nonceBytes * nonceBatchSize)
   const nonce = nonces.subarray(0, nonceBytes)
   nonces = nonces.subarray(nonceBytes)
   return nonce
 }
 
-/** AES-256-GCM; `about` is bound to the payload without being part of it. */
-export class Sealer {
+/** AES-256-GCM with the output `nonce(12) ciphertext tag(16)`. `aad` is authenticated only. */
+export class FileCipher {
   readonly #key: Uint8Array
 
   constructor(key: Uint8Array) {
     this.#key = key
   }
 
-  seal(payload: Uint8Array, about: Uint8Array): Uint8Array {
-    return Buffer.concat([...this.sealParts([payload], about)])
+  encrypt(payload: Uint8Array, aad: Uint8Array): Uint8Array {
+    return Buffer.concat([...this.encryptParts([payload], aad)])
   }
 
-  /** The same piece by piece: a long payload need not be sealed in one go. */
-  *sealParts(payload: Iterable<Uint8Array>, about: Uint8Array): Generator<Uint8Array> {
-    const nonce = drawNonce()
+  /** Like `encrypt`, but in parts, so that the caller can yield during a long payload. */
+  *encryptParts(payload: Iterable<Uint8Array>, aad: Uint8Array): Generator<Uint8Array> {
+    const nonce = generateNonce()
     const cipher = createCipheriv('aes-256-gcm', this.#key, nonce)
-    cipher.setAAD(about)
+    cipher.setAAD(aad)
     yield nonce
     for (const part of payload) yield cipher.update(part)
     yield cipher.final()
     yield cipher.getAuthTag()
   }
 
-  /** Null when it was not sealed with this key about exactly this. */
-  open(sealed: Uint8Array, about: BinaryLike & Uint8Array): Uint8Array | null {
-    if (sealed.length < sealOverheadBytes) return null
-    const decipher = createDecipheriv('aes-256-gcm', this.#key, sealed.subarray(0, nonceBytes))
-    decipher.setAAD(about)
-    decipher.setAuthTag(sealed.subarray(sealed.length - tagBytes))
-    const payload = decipher.update(sealed.subarray(nonceBytes, sealed.length - tagBytes))
+  /** Returns null if authentication fails: the key, the data or `aad` differs. */
+  decrypt(encrypted: Uint8Array, aad: BinaryLike & Uint8Array): Uint8Array | null {
+    if (encrypted.length < cipherOverheadBytes) return null
+    const decipher = createDecipheriv('aes-256-gcm', this.#key, encrypted.subarray(0, nonceBytes))
+    decipher.setAAD(aad)
+    decipher.setAuthTag(encrypted.subarray(encrypted.length - tagBytes))
+    const payload = decipher.update(encrypted.subarray(nonceBytes, encrypted.length - tagBytes))
     try {
       return Buffer.concat([payload, decipher.final()])
     } catch {
@@ -87,7 +88,11 @@ export class Sealer {
   }
 }
 
-/** The key in the data directory, drawn at the first start; `isFirstStart` when nothing is sealed yet. */
+/**
+ * Loads the key from the data directory. If there is none and `isFirstStart`, generates it.
+ *
+ * @throws MeshError `storage/key-missing` or `storage/corrupt`.
+ */
 export async function openStorageKey(disk: Disk, isFirstStart: boolean): Promise<StorageKey> {
   const stored = await disk.read(storageKeyPath)
   if (stored !== null) return parseKey(stored)
@@ -107,7 +112,7 @@ function parseKey(stored: Uint8Array): StorageKey {
     const bytes = Buffer.from(key, 'base64')
     if (bytes.length === keyBytes) return new StorageKey(bytes)
   } catch {
-    // Told below without the cause: its message could quote the key.
+    // The cause is dropped, because its message could quote the key.
   }
   const remedy = 'restore storage.key, or empty the data directory and join again'
   throw new MeshError({ code: 'storage/corrupt', path: storageKeyPath, offset: 0, remedy })

@@ -2,45 +2,47 @@ import type { Disk } from '../base/disk.ts'
 import type { HardState } from '../raft/types.ts'
 import type { StorageKey } from './storage-key.ts'
 import { decodeRecord, encodeRecord } from './wal-record.ts'
-import { corrupt } from './wal-recovery.ts'
+import { corruptionError } from './wal-recovery.ts'
 import {
   readHeader,
   readSegment,
-  sealRecords,
+  encodeBatchFrame,
   startSegment,
   type SegmentState,
 } from './wal-segment.ts'
 
-interface Known {
-  /** Of the newest segment. */
+interface ManifestState {
+  /** The sequence number of the newest segment. */
   readonly sequence: number
   readonly hardState: HardState
-  /** How much of that segment was on the disk for sure. */
+  /** The number of bytes of that segment that were synced. */
   readonly synced: number
 }
 
-const nothingSaid: HardState = { term: 0, vote: 0, commit: 0 }
+const emptyHardState: HardState = { term: 0, vote: 0, commit: 0 }
 
 /**
- * A small file beside the log that says which segment is its newest, and what was voted. The end of
- * a log alone cannot tell whether a crash cut short what nobody had been promised, or the disk lost
- * what somebody was: and a node that forgets a vote may vote again. It is written after the log was
- * synced and before anybody hears of it, so that the log never knows less; and only when a segment,
- * a term or a vote is new, so that commits do not pay for it.
+ * A small file beside the WAL that records its newest segment, the term and the vote.
  *
- * Where the log ends it says only once nothing was written for a while: to know it of each commit
- * would take a second sync. Until then the next write tells that the last one was promised.
+ * From the WAL alone, recovery cannot tell a torn write, which was never acknowledged, from the
+ * loss of acknowledged data. A node that forgets its vote could vote twice in one term. The
+ * manifest is written after the WAL is synced and before any message is sent, so an intact WAL is
+ * never behind it.
  *
- * The file is a segment of one record, whose frame says how much of the log was synced.
+ * Ordinary commits do not write it, because that would double the syncs. It is written for a new
+ * segment, term or vote, and when the log becomes idle. Until then, each frame of the WAL records
+ * how much was synced before it.
+ *
+ * The file is named `witness`. Its format is that of a segment with one hard state record.
  */
 export class WalManifest {
   readonly #disk: Disk
   readonly #path: string
   readonly #key: StorageKey
-  #isThere = false
-  #known: Known | null = null
-  /** One after the other. */
-  #noting: Promise<void> = Promise.resolve()
+  #isPresent = false
+  #state: ManifestState | null = null
+  /** The last queued write. Writes run one at a time. */
+  #writing: Promise<void> = Promise.resolve()
 
   constructor({ disk, directory, key }: { disk: Disk; directory: string; key: StorageKey }) {
     this.#disk = disk
@@ -48,66 +50,74 @@ export class WalManifest {
     this.#key = key
   }
 
-  /** Durable when it resolves. */
-  async see(segment: SegmentState, hardState: HardState | null): Promise<void> {
-    const { term, vote } = hardState ?? nothingSaid
-    const last = this.#known
-    const isKnown =
+  /** Durably updates the manifest if the segment, term or vote has changed. */
+  async update(segment: SegmentState, hardState: HardState | null): Promise<void> {
+    const { term, vote } = hardState ?? emptyHardState
+    const last = this.#state
+    const isCurrent =
       last?.sequence === segment.sequence &&
       last.hardState.term === term &&
       last.hardState.vote === vote
-    if (!isKnown) await this.#note(segment, hardState)
+    if (!isCurrent) await this.#enqueueWrite(segment, hardState)
   }
 
-  /** The same for all that is synced, whatever it is; the log may be written to meanwhile. */
-  async seeEnd(segment: SegmentState, hardState: HardState | null): Promise<void> {
-    const last = this.#known
-    const isKnown = last?.sequence === segment.sequence && last.synced >= segment.synced
-    if (!isKnown) await this.#note(segment, hardState)
+  /** Durably records the segment's synced length. The WAL may be written to in the meantime. */
+  async checkpoint(segment: SegmentState, hardState: HardState | null): Promise<void> {
+    const last = this.#state
+    const isCurrent = last?.sequence === segment.sequence && last.synced >= segment.synced
+    if (!isCurrent) await this.#enqueueWrite(segment, hardState)
   }
 
-  /** To be called before the log is read. There is none when the log is new, or of an older meshd. */
+  /**
+   * Call this before reading the WAL. The file is absent if the WAL is new or of an older version.
+   */
   async load(): Promise<void> {
     const file = await this.#disk.read(this.#path)
-    this.#isThere = file !== null
-    this.#known = file === null ? null : this.#parse(file)
+    this.#isPresent = file !== null
+    this.#state = file === null ? null : this.#parse(file)
   }
 
-  get isThere(): boolean {
-    return this.#isThere
+  get isPresent(): boolean {
+    return this.#isPresent
   }
 
-  /** Throws `storage/corrupt` when the log that was found knows less than it must. */
-  examine(newest: number, endsAt: number, found: HardState | null): void {
-    const known = this.#known
-    if (!this.#isThere) return
-    if (known === null) throw corrupt(this.#path, 0, 'it is damaged')
-    if (newest < known.sequence) throw corrupt(this.#path, 0, 'the newest segment is missing')
-    if (newest === known.sequence && endsAt < known.synced) {
-      throw corrupt(this.#path, 0, 'the end of the log is damaged or missing')
+  /**
+   * Compares the recovered WAL with the manifest.
+   *
+   * @throws MeshError `storage/corrupt` if the WAL is behind, or the manifest is damaged.
+   */
+  verify(lastSequence: number, endOffset: number, found: HardState | null): void {
+    const recorded = this.#state
+    if (!this.#isPresent) return
+    if (recorded === null) throw corruptionError(this.#path, 0, 'the manifest is damaged')
+    if (lastSequence < recorded.sequence)
+      throw corruptionError(this.#path, 0, 'the newest segment is missing')
+    if (lastSequence === recorded.sequence && endOffset < recorded.synced) {
+      throw corruptionError(this.#path, 0, 'the end of the log is damaged or missing')
     }
-    const { term, vote } = found ?? nothingSaid
-    const { term: termKnown, vote: voteKnown } = known.hardState
-    const isKept = term > termKnown || (term === termKnown && [0, vote].includes(voteKnown))
-    if (!isKept) throw corrupt(this.#path, 0, 'the log has forgotten a vote')
+    const { term, vote } = found ?? emptyHardState
+    const { term: recordedTerm, vote: recordedVote } = recorded.hardState
+    const isVotePreserved =
+      term > recordedTerm || (term === recordedTerm && [0, vote].includes(recordedVote))
+    if (!isVotePreserved) throw corruptionError(this.#path, 0, 'the log has lost a vote')
   }
 
-  #note({ sequence, synced }: SegmentState, said: HardState | null): Promise<void> {
-    const known = { sequence, synced, hardState: said ?? nothingSaid }
-    const noted = this.#noting.then(() => this.#write(known))
-    this.#noting = noted.catch(() => {})
-    return noted
+  #enqueueWrite({ sequence, synced }: SegmentState, hardState: HardState | null): Promise<void> {
+    const recorded = { sequence, synced, hardState: hardState ?? emptyHardState }
+    const written = this.#writing.then(() => this.#write(recorded))
+    this.#writing = written.catch(() => {})
+    return written
   }
 
-  async #write(known: Known): Promise<void> {
-    const { header, state } = startSegment(this.#key, known.sequence, 0)
-    const record = encodeRecord({ kind: 'hard-state', hardState: known.hardState })
-    const frame = sealRecords({ ...state, synced: known.synced }, [record])
+  async #write(recorded: ManifestState): Promise<void> {
+    const { header, state } = startSegment(this.#key, recorded.sequence, 0)
+    const record = encodeRecord({ kind: 'hard-state', hardState: recorded.hardState })
+    const frame = encodeBatchFrame({ ...state, synced: recorded.synced }, [record])
     await this.#disk.replace(this.#path, Buffer.concat([header, frame]))
-    this.#known = known
+    this.#state = recorded
   }
 
-  #parse(file: Uint8Array): Known | null {
+  #parse(file: Uint8Array): ManifestState | null {
     const header = readHeader(file)
     if (header?.keyId !== this.#key.id) return null
     const { records, state } = readSegment(file, header, this.#key)

@@ -2,15 +2,16 @@ import { assert, unreachable } from '../base/assert.ts'
 import type { Entry, EntryKind, HardState } from '../raft/types.ts'
 
 /**
- * What the log on disk remembers. An entry at index i also says that whatever stood at i and above
- * before it is void: cutting and appending are then one step that cannot be torn apart.
+ * A record of the write-ahead log. An entry at index i also invalidates all earlier entries at i
+ * and above, so truncating and appending are one atomic step.
  */
 export type WalRecord =
   | { readonly kind: 'entry'; readonly entry: Entry }
   | { readonly kind: 'hard-state'; readonly hardState: HardState }
-  /** A snapshot of this index and term is durable. */
+  /** States that the snapshot with this index and term is durable. */
   | { readonly kind: 'snapshot-marker'; readonly index: number; readonly term: number }
 
+/** An encoded record, whose type or version may be unknown to this release. */
 export interface RawRecord {
   readonly type: number
   readonly version: number
@@ -20,12 +21,13 @@ export interface RawRecord {
 const version = 1
 const recordTypes = { entry: 1, hardState: 2, snapshotMarker: 3 } as const
 
-/** Of each record in a batch: length(4) type(1) version(1), where the length counts the payload. */
+/** Each record in a batch starts with payload length(4) type(1) version(1). */
 const recordHeadBytes = 6
 
 const entryKinds: readonly EntryKind[] = ['normal', 'conf-change', 'conf-change-v2']
 const entryHeaderBytes = 17
 
+/** Encodes a record. Terms, indexes and ids are 64-bit big-endian integers. */
 export function encodeRecord(record: WalRecord): RawRecord {
   switch (record.kind) {
     case 'entry':
@@ -45,9 +47,13 @@ export function encodeRecord(record: WalRecord): RawRecord {
   }
 }
 
-/** Null when it is no record of this version: written by a newer meshd. */
-export function decodeRecord({ type, version: written, payload }: RawRecord): WalRecord | null {
-  if (written !== version) return null
+/** Returns null for an unknown type or version, which means that a later release wrote it. */
+export function decodeRecord({
+  type,
+  version: recordVersion,
+  payload,
+}: RawRecord): WalRecord | null {
+  if (recordVersion !== version) return null
   switch (type) {
     case recordTypes.entry: {
       const entry = decodeEntry(payload)
@@ -68,19 +74,20 @@ export function decodeRecord({ type, version: written, payload }: RawRecord): Wa
   }
 }
 
+/** Concatenates records into the payload of a batch frame. */
 export function joinRecords(records: readonly RawRecord[]): Uint8Array {
   const parts: Uint8Array[] = []
-  for (const { type, version: written, payload } of records) {
+  for (const { type, version: recordVersion, payload } of records) {
     const head = Buffer.allocUnsafe(recordHeadBytes)
     head.writeUInt32BE(payload.length, 0)
     head.writeUInt8(type, 4)
-    head.writeUInt8(written, 5)
+    head.writeUInt8(recordVersion, 5)
     parts.push(head, payload)
   }
   return Buffer.concat(parts)
 }
 
-/** Null when that is not what `joinRecords` made. */
+/** The inverse of `joinRecords`. Returns null if the data is malformed. */
 export function splitRecords(joined: Uint8Array): readonly RawRecord[] | null {
   const bytes = bufferOf(joined)
   const records: RawRecord[] = []
@@ -89,8 +96,8 @@ export function splitRecords(joined: Uint8Array): readonly RawRecord[] | null {
     const start = at + recordHeadBytes
     const end = start + bytes.readUInt32BE(at)
     if (end > bytes.length) return null
-    const [type, written] = [bytes.readUInt8(at + 4), bytes.readUInt8(at + 5)]
-    records.push({ type, version: written, payload: bytes.subarray(start, end) })
+    const [type, recordVersion] = [bytes.readUInt8(at + 4), bytes.readUInt8(at + 5)]
+    records.push({ type, version: recordVersion, payload: bytes.subarray(start, end) })
     at = end
   }
   return records
@@ -98,7 +105,7 @@ export function splitRecords(joined: Uint8Array): readonly RawRecord[] | null {
 
 function encodeEntry(entry: Entry): Uint8Array {
   const kind = entryKinds.indexOf(entry.kind)
-  assert(kind >= 0, 'an entry is of a known kind')
+  assert(kind >= 0, 'the entry kind must be known')
   const header = Buffer.allocUnsafe(entryHeaderBytes)
   header.writeBigUInt64BE(BigInt(entry.term), 0)
   header.writeBigUInt64BE(BigInt(entry.index), 8)

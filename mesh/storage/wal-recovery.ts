@@ -3,27 +3,28 @@ import { MeshError } from '../base/mesh-error.ts'
 import type { Entry, HardState } from '../raft/types.ts'
 import type { WalRecord } from './wal-record.ts'
 
+/** Identifies a durable snapshot by its last entry. */
 export interface SnapshotMarker {
   readonly index: number
   readonly term: number
 }
 
-/** What the log on disk amounts to, once everything void is gone. */
+/** The state that the WAL describes, without the entries that were overwritten. */
 export interface RecoveredLog {
   readonly hardState: HardState | null
-  /** Without gaps; empty, or beginning wherever the oldest segment begins. */
+  /** Contiguous entries, starting wherever the oldest segment starts. */
   readonly entries: readonly Entry[]
-  /** Of all durable snapshots, oldest first. */
+  /** The markers of all durable snapshots, oldest first. */
   readonly markers: readonly SnapshotMarker[]
 }
 
-/** Replays records in the order in which they were written. */
-export class LogFold {
+/** Rebuilds the Raft log and hard state from WAL records, in the order they were written. */
+export class WalReplay {
   #hardState: HardState | null = null
   #entries: Entry[] = []
   readonly #markers: SnapshotMarker[] = []
 
-  /** False when the record cannot stand here: something before it is missing. */
+  /** Returns false if the record would leave a gap in the log. */
   add(record: WalRecord): boolean {
     switch (record.kind) {
       case 'entry':
@@ -52,19 +53,21 @@ export class LogFold {
   }
 
   /**
-   * A snapshot that our entries neither lead up to nor follow came from a leader and replaced them
-   * all. One from before our oldest entry is our own: its entry went with an older segment.
+   * A snapshot that does not match the entries came from a leader, and replaces them all. A
+   * snapshot before the oldest entry is a local one, whose entry was removed with an older segment.
    */
   #addMarker(marker: SnapshotMarker): void {
     const first = this.#entries[0]?.index ?? 0
-    const isOurs = marker.index < first || this.#entries[marker.index - first]?.term === marker.term
+    const isLocal =
+      marker.index < first || this.#entries[marker.index - first]?.term === marker.term
     const isRepeated = this.#markers.at(-1)?.index === marker.index
-    if (!isOurs && !isRepeated) this.#entries = []
+    if (!isLocal && !isRepeated) this.#entries = []
     if (!isRepeated) this.#markers.push(marker)
   }
 }
 
-export function corrupt(path: string, offset: number, what: string): MeshError {
+/** Creates a `storage/corrupt` error with the remedy for a manager that has lost data. */
+export function corruptionError(path: string, offset: number, what: string): MeshError {
   const remedy =
     'the disk lost or changed data: remove this node from the cluster, empty its data directory and join again'
   return new MeshError({ code: 'storage/corrupt', path, offset, what, remedy })

@@ -1,27 +1,28 @@
-import { randomBytes } from 'node:crypto'
-import { crc32c } from './crc32c.ts'
-import { sealOverheadBytes, type Sealer, type StorageKey } from './storage-key.ts'
-import { joinRecords, splitRecords, type RawRecord } from './wal-record.ts'
-
 /**
- * One file of the log. It opens with a header in the clear:
+ * The file format of a WAL segment. It starts with a plaintext header:
  *
  *     magic(8) sequence(8) key id(4) chain(4) salt(16) crc(4)
  *
- * where `chain` is the checksum at which the segment before it ended, then frames:
+ * `chain` is the final checksum of the previous segment. Frames follow:
  *
- *     length(4) crc(4) type(1) version(1) key id(4) sealed payload
+ *     length(4) crc(4) type(1) version(1) key id(4) encrypted payload
  *
- * where `length` counts what follows the checksum, which continues the frame before it. Sealing
- * binds each frame to its segment and offset. What is written together is sealed together, in
- * frames of type `batch`, whose payload is
+ * `length` counts the bytes after `crc`, and `crc` continues that of the previous frame. The
+ * encryption authenticates the frame's segment and offset. Records that are written together share
+ * a
+ * frame of type `batch`, with the payload
  *
  *     synced(4) records
  *
- * where `synced` is the length of the segment that was on the disk for sure when the frame was
- * written. An older meshd wrote batches of version 1, without it, and before them frames of the
- * types that records have, with one record each.
+ * `synced` is the length of the segment that had been synced when the frame was written. Earlier
+ * releases wrote version 1 batches, which lack it, and before that one frame per record.
  */
+import { randomBytes } from 'node:crypto'
+import { crc32c } from './crc32c.ts'
+import { cipherOverheadBytes, type FileCipher, type StorageKey } from './storage-key.ts'
+import { joinRecords, splitRecords, type RawRecord } from './wal-record.ts'
+
+/** The decoded header of a segment. */
 export interface SegmentHeader {
   readonly sequence: number
   readonly keyId: number
@@ -29,35 +30,39 @@ export interface SegmentHeader {
   readonly salt: Uint8Array
 }
 
+/** The write position in a segment, and what is needed to append a frame. */
 export interface SegmentState {
   readonly sequence: number
-  readonly sealer: Sealer
+  readonly cipher: FileCipher
   readonly keyId: number
-  /** Where the next frame goes, and the checksum that it continues. */
+  /** The offset of the next frame, and the checksum that it continues. */
   offset: number
   chain: number
-  /** Up to here it is on the disk, whatever happens. */
+  /** The number of bytes known to be on disk. */
   synced: number
 }
 
-/** What ends the reading of a segment before its end. */
-export type Damage = { readonly offset: number; readonly isTorn: boolean }
+/** The first unreadable frame. `isTorn` means that an interrupted write explains it. */
+export type SegmentDamage = { readonly offset: number; readonly isTorn: boolean }
 
 const magic = Buffer.from('MESHWAL1')
 const saltBytes = 16
+/** The offset of the first frame. */
 export const segmentHeaderBytes = 44
-const frameBytes = 8
+const frameHeaderBytes = 8
 const prefixBytes = 6
-const frameBytesMax = 64 * 1024 * 1024
+const maxFrameBytes = 64 * 1024 * 1024
 const batch = { type: 4, version: 2 } as const
 const syncedBytes = 4
-/** What a disk writes whole or not at all; some have larger ones, of as many of these. */
+/** The unit that a disk writes atomically. Larger sectors are multiples of it. */
 const sectorBytes = 512
 const purpose = 'write-ahead log'
 
+/** Returns a segment's file name. Names sort in sequence order. */
 export const segmentName = (sequence: number): string =>
   `${sequence.toString(16).padStart(16, '0')}.wal`
 
+/** Returns the header bytes and the initial state of a new segment. */
 export function startSegment(
   key: StorageKey,
   sequence: number,
@@ -72,12 +77,12 @@ export function startSegment(
   salt.copy(header, 24)
   const crc = crc32c(header.subarray(0, 40))
   header.writeUInt32BE(crc, 40)
-  const sealer = key.sealerFor(salt, purpose)
-  const place = { offset: segmentHeaderBytes, chain: crc, synced: 0 }
-  return { header, state: { sequence, sealer, keyId: key.id, ...place } }
+  const cipher = key.deriveCipher(salt, purpose)
+  const position = { offset: segmentHeaderBytes, chain: crc, synced: 0 }
+  return { header, state: { sequence, cipher, keyId: key.id, ...position } }
 }
 
-/** Null when the header is damaged or cut short. */
+/** Returns null if the header is damaged or truncated. */
 export function readHeader(file: Uint8Array): SegmentHeader | null {
   if (file.length < segmentHeaderBytes) return null
   const bytes = Buffer.from(file.buffer, file.byteOffset, segmentHeaderBytes)
@@ -91,32 +96,36 @@ export function readHeader(file: Uint8Array): SegmentHeader | null {
   }
 }
 
-/** Continues `state` by records that are read again all or none, and answers with their bytes. */
-export function sealRecords(state: SegmentState, records: readonly RawRecord[]): Uint8Array {
+/** Encrypts records into one frame, which is recovered atomically, and advances `state`. */
+export function encodeBatchFrame(state: SegmentState, records: readonly RawRecord[]): Uint8Array {
   const synced = Buffer.allocUnsafe(syncedBytes)
   synced.writeUInt32BE(state.synced)
   const prefix = prefixOf(batch, state.keyId)
-  const about = aboutFrame(state, state.offset, prefix)
-  const body = [prefix, ...state.sealer.sealParts([synced, joinRecords(records)], about)]
-  const frame = Buffer.concat([Buffer.allocUnsafe(frameBytes), ...body])
-  const crc = crc32c(frame.subarray(frameBytes), state.chain)
-  frame.writeUInt32BE(frame.length - frameBytes, 0)
+  const aad = frameAad(state, state.offset, prefix)
+  const body = [prefix, ...state.cipher.encryptParts([synced, joinRecords(records)], aad)]
+  const frame = Buffer.concat([Buffer.allocUnsafe(frameHeaderBytes), ...body])
+  const crc = crc32c(frame.subarray(frameHeaderBytes), state.chain)
+  frame.writeUInt32BE(frame.length - frameHeaderBytes, 0)
   frame.writeUInt32BE(crc, 4)
   state.chain = crc
   state.offset += frame.length
   return frame
 }
 
-/** All records of a segment, and the state to continue it from; damage when it does not end well. */
+/** Reads the records up to the first damage, if any, and returns the state for appending there. */
 export function readSegment(
   file: Uint8Array,
   header: SegmentHeader,
   key: StorageKey,
-): { readonly records: RawRecord[]; readonly state: SegmentState; readonly damage: Damage | null } {
+): {
+  readonly records: RawRecord[]
+  readonly state: SegmentState
+  readonly damage: SegmentDamage | null
+} {
   const bytes = Buffer.from(file.buffer, file.byteOffset, file.byteLength)
   const state: SegmentState = {
     sequence: header.sequence,
-    sealer: key.sealerFor(header.salt, purpose),
+    cipher: key.deriveCipher(header.salt, purpose),
     keyId: header.keyId,
     offset: segmentHeaderBytes,
     chain: bytes.readUInt32BE(40),
@@ -124,89 +133,91 @@ export function readSegment(
   }
   const records: RawRecord[] = []
   while (state.offset < bytes.length) {
-    const found = frameAt(bytes, state.offset, state)
-    if (found === null || found.crc !== crc32c(found.body, state.chain)) {
+    const frame = readFrameAt(bytes, state.offset, state)
+    if (frame === null || frame.crc !== crc32c(frame.body, state.chain)) {
       const damage = { offset: state.offset, isTorn: isTornAt(bytes, state.offset, state) }
       return { records, state, damage }
     }
-    records.push(...recordsIn(found.content))
-    state.synced = syncedBefore(found)
-    state.chain = found.crc
-    state.offset += frameBytes + found.body.length
+    records.push(...recordsIn(frame.content))
+    state.synced = syncedBefore(frame)
+    state.chain = frame.crc
+    state.offset += frameHeaderBytes + frame.body.length
   }
   return { records, state, damage: null }
 }
 
-/** What a newer meshd wrote is passed on as it is, for its reader to refuse. */
+/** Frames of an unknown type or version are returned as they are, for the caller to reject. */
 function recordsIn(content: RawRecord): readonly RawRecord[] {
   const { type, version, payload } = content
   if (type !== batch.type || version > batch.version) return [content]
   return splitRecords(version === 1 ? payload : payload.subarray(syncedBytes)) ?? [content]
 }
 
-/** An older meshd did not tell: as if everything before the frame had been. */
-function syncedBefore({ offset, content: { type, version, payload } }: FoundFrame): number {
-  const isTold = type === batch.type && version === batch.version && payload.length >= syncedBytes
-  return isTold ? Buffer.from(payload).readUInt32BE(0) : offset
+/** Older formats do not record the synced length. Assume that all earlier bytes were synced. */
+function syncedBefore({ offset, content: { type, version, payload } }: DecodedFrame): number {
+  const hasSyncedLength =
+    type === batch.type && version === batch.version && payload.length >= syncedBytes
+  return hasSyncedLength ? Buffer.from(payload).readUInt32BE(0) : offset
 }
 
-interface FoundFrame {
+interface DecodedFrame {
   readonly offset: number
   readonly content: RawRecord
   readonly crc: number
   readonly body: Uint8Array
 }
 
-/** What was sealed for exactly this place; null when there is nothing. */
-function frameAt(bytes: Buffer, offset: number, state: SegmentState): FoundFrame | null {
-  if (offset + frameBytes > bytes.length) return null
+/** Returns null unless an authentic frame was written for exactly this offset. */
+function readFrameAt(bytes: Buffer, offset: number, state: SegmentState): DecodedFrame | null {
+  if (offset + frameHeaderBytes > bytes.length) return null
   const length = bytes.readUInt32BE(offset)
-  const start = offset + frameBytes
-  if (length < prefixBytes + sealOverheadBytes || length > frameBytesMax) return null
+  const start = offset + frameHeaderBytes
+  if (length < prefixBytes + cipherOverheadBytes || length > maxFrameBytes) return null
   if (start + length > bytes.length) return null
   const body = bytes.subarray(start, start + length)
   const prefix = body.subarray(0, prefixBytes)
   if (prefix.readUInt32BE(2) !== state.keyId) return null
-  const payload = state.sealer.open(body.subarray(prefixBytes), aboutFrame(state, offset, prefix))
+  const payload = state.cipher.decrypt(body.subarray(prefixBytes), frameAad(state, offset, prefix))
   if (payload === null) return null
   const content = { type: prefix.readUInt8(0), version: prefix.readUInt8(1), payload }
   return { offset, content, crc: bytes.readUInt32BE(offset + 4), body }
 }
 
 /**
- * Whether a write that a crash cut short explains the damage: cutting anything else off would throw
- * away what was promised to be kept. Of such a write any sector may be missing, also when something
- * whole stands behind it; but nothing can that was written when the damaged part had been synced.
+ * Whether a write interrupted by a crash explains the damage. Truncating any other damage would
+ * discard acknowledged data. Sectors may reach the disk in any order, so intact frames can follow a
+ * torn one. But none of them can have been written after the damaged range was synced.
  */
 function isTornAt(bytes: Buffer, damagedAt: number, state: SegmentState): boolean {
-  let firstWhole: FoundFrame | null = null
-  for (const frame of framesBehind(bytes, damagedAt, state)) {
+  let firstIntact: DecodedFrame | null = null
+  for (const frame of framesAfter(bytes, damagedAt, state)) {
     if (syncedBefore(frame) > damagedAt) return false
-    firstWhole ??= frame
+    firstIntact ??= frame
   }
-  return firstWhole === null || lacksSector(bytes, damagedAt, firstWhole.offset)
+  return firstIntact === null || hasZeroSector(bytes, damagedAt, firstIntact.offset)
 }
 
-function* framesBehind(
+function* framesAfter(
   bytes: Buffer,
   damagedAt: number,
   state: SegmentState,
-): Generator<FoundFrame> {
-  const mark = Buffer.alloc(4)
-  mark.writeUInt32BE(state.keyId)
-  let at = bytes.indexOf(mark, damagedAt + frameBytes + prefixBytes)
+): Generator<DecodedFrame> {
+  const keyIdBytes = Buffer.alloc(4)
+  keyIdBytes.writeUInt32BE(state.keyId)
+  let at = bytes.indexOf(keyIdBytes, damagedAt + frameHeaderBytes + prefixBytes)
   while (at >= 0) {
-    const frame = frameAt(bytes, at - 2 - frameBytes, state)
+    const frame = readFrameAt(bytes, at - 2 - frameHeaderBytes, state)
     if (frame !== null) yield frame
-    at = bytes.indexOf(mark, at + 1 + (frame?.body.length ?? 0))
+    at = bytes.indexOf(keyIdBytes, at + 1 + (frame?.body.length ?? 0))
   }
 }
 
 /**
- * A sector that never arrived reads as zeros. Nothing that is sealed does, only the first bytes of a
- * length: the frame at `to` may begin in the lost sector and be whole nevertheless.
+ * Whether the range contains a sector of zeros, which is how an unwritten sector reads. Ciphertext
+ * is never all zeros, but a length field starts with zeros. So the frame at `to` may begin in the
+ * lost sector and still be intact.
  */
-function lacksSector(bytes: Buffer, from: number, to: number): boolean {
+function hasZeroSector(bytes: Buffer, from: number, to: number): boolean {
   let last = to
   while (bytes[last] === 0) last++
   for (let start = from; ;) {
@@ -225,9 +236,9 @@ function prefixOf({ type, version }: Omit<RawRecord, 'payload'>, keyId: number):
   return prefix
 }
 
-function aboutFrame(state: SegmentState, offset: number, prefix: Uint8Array): Uint8Array {
-  const place = Buffer.alloc(16)
-  place.writeBigUInt64BE(BigInt(state.sequence), 0)
-  place.writeBigUInt64BE(BigInt(offset), 8)
-  return Buffer.concat([place, prefix])
+function frameAad(state: SegmentState, offset: number, prefix: Uint8Array): Uint8Array {
+  const position = Buffer.alloc(16)
+  position.writeBigUInt64BE(BigInt(state.sequence), 0)
+  position.writeBigUInt64BE(BigInt(offset), 8)
+  return Buffer.concat([position, prefix])
 }

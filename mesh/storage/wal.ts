@@ -3,13 +3,18 @@ import type { Log } from '../base/log.ts'
 import { MeshError } from '../base/mesh-error.ts'
 import type { HardState } from '../raft/types.ts'
 import type { StorageKey } from './storage-key.ts'
-import { isDiskFull } from './disk-full.ts'
+import { isDiskFull } from './fs-disk.ts'
 import { decodeRecord, encodeRecord, type RawRecord, type WalRecord } from './wal-record.ts'
-import { corrupt, LogFold, type RecoveredLog, type SnapshotMarker } from './wal-recovery.ts'
+import {
+  corruptionError,
+  WalReplay,
+  type RecoveredLog,
+  type SnapshotMarker,
+} from './wal-recovery.ts'
 import {
   readHeader,
   readSegment,
-  sealRecords,
+  encodeBatchFrame,
   segmentHeaderBytes,
   segmentName,
   startSegment,
@@ -17,10 +22,11 @@ import {
 } from './wal-segment.ts'
 import { WalManifest } from './wal-manifest.ts'
 
-const segmentBytesMax = 16 * 1024 * 1024
-/** What is sealed in one piece; a record alone may be longer. */
-const groupBytesAim = 1024 * 1024
+const defaultSegmentBytes = 16 * 1024 * 1024
+/** The target size of one frame. A single record may be larger. */
+const targetFrameBytes = 1024 * 1024
 
+/** Options of `Wal.open`. A segment is closed once it reaches `segmentBytes` (default 16 MiB). */
 export interface WalOptions {
   readonly disk: Disk
   readonly directory: string
@@ -29,8 +35,8 @@ export interface WalOptions {
   readonly segmentBytes?: number
 }
 
-/** Where the log ends. */
-interface Place {
+/** The end of the log, saved so that a failed write can be rolled back. */
+interface WalPosition {
   readonly segment: SegmentState | null
   readonly nextSequence: number
   readonly lastIndex: number
@@ -38,8 +44,8 @@ interface Place {
   readonly marker: SnapshotMarker | null
 }
 
-/** What is still to be done to the newest segment, once it is clear that nothing promised is lost. */
-type Mend = () => Promise<void>
+/** A fix to the newest segment. It runs only after the manifest confirms that no data was lost. */
+type Repair = () => Promise<void>
 
 interface ClosedSegment {
   readonly path: string
@@ -48,12 +54,12 @@ interface ClosedSegment {
 }
 
 /**
- * The write-ahead log: what Raft said must survive, in the order in which it was said. One `save` at
- * a time; all records of one save go out in one write and at most one fdatasync (group commit).
+ * The write-ahead log of Raft, stored as a sequence of encrypted segment files. Callers must run
+ * one `save` at a time. Each takes one write and at most one fdatasync (group commit).
  */
 export class Wal {
   readonly #options: WalOptions
-  readonly #witness: WalManifest
+  readonly #manifest: WalManifest
   readonly #closed: ClosedSegment[] = []
   #file: AppendFile | null = null
   #segment: SegmentState | null = null
@@ -61,15 +67,16 @@ export class Wal {
   #lastIndex = 0
   #nextSequence = 1
   #chain = 0
-  /** Repeated at the head of each segment, so that older ones can go. */
+  /** Repeated at the start of each segment, so that older segments can be removed. */
   #hardState: HardState | null = null
   #marker: SnapshotMarker | null = null
 
   private constructor(options: WalOptions) {
     this.#options = options
-    this.#witness = new WalManifest(options)
+    this.#manifest = new WalManifest(options)
   }
 
+  /** Replays all segments, and truncates a torn tail. See `RaftStorage.open` for the errors. */
   static async open(
     options: WalOptions,
   ): Promise<{ readonly wal: Wal; readonly recovered: RecoveredLog }> {
@@ -78,45 +85,46 @@ export class Wal {
     return { wal, recovered }
   }
 
+  /** Appends records. If the disk is full, the write is rolled back and may be retried. */
   async save(records: readonly WalRecord[], mustSync: boolean): Promise<void> {
     if (records.length === 0) return
     if (this.#isFull()) await this.#endSegment()
-    const before = this.#place()
+    const before = this.#position()
     try {
       const chunks: Uint8Array[] = []
       const segment = await this.#writableSegment(chunks)
-      for (const group of grouped(records)) {
-        chunks.push(sealRecords(segment, group))
+      for (const group of groupIntoFrames(records)) {
+        chunks.push(encodeBatchFrame(segment, group))
       }
-      for (const record of records) this.#note(record)
+      for (const record of records) this.#track(record)
       await this.#file?.append(Buffer.concat(chunks))
       if (!mustSync) return
       await this.#file?.sync()
       segment.synced = segment.offset
-      await this.#witness.see(segment, this.#hardState)
+      await this.#manifest.update(segment, this.#hardState)
     } catch (error) {
-      if (isDiskFull(error)) await this.#returnTo(before)
+      if (isDiskFull(error)) await this.#rollBack(before)
       throw error
     }
   }
 
-  /** From now on a start misses whatever is gone of what was synced. */
-  async witnessEnd(): Promise<void> {
-    if (this.#segment !== null) await this.#witness.seeEnd(this.#segment, this.#hardState)
+  /** Records the synced length in the manifest, so that recovery detects any loss before it. */
+  async checkpoint(): Promise<void> {
+    if (this.#segment !== null) await this.#manifest.checkpoint(this.#segment, this.#hardState)
   }
 
-  /** What it takes on the disk. */
+  /** The total size of the segments. */
   get bytes(): number {
     return this.#closed.reduce((sum, { bytes }) => sum + bytes, this.#segment?.offset ?? 0)
   }
 
-  /** Nothing is there: no log was ever begun here, or the disk lost it. */
+  /** Whether there is no segment, because the log was never created or has been lost. */
   get isMissing(): boolean {
     return this.#segment === null && this.#closed.length === 0
   }
 
-  /** Writes the first segment, so that a log without a record can be told from one that is lost. */
-  async begin(): Promise<void> {
+  /** Writes the first segment, so that an empty log can be distinguished from a lost one. */
+  async create(): Promise<void> {
     if (!this.isMissing) return
     const chunks: Uint8Array[] = []
     await this.#writableSegment(chunks)
@@ -124,7 +132,7 @@ export class Wal {
     await this.#file?.sync()
   }
 
-  /** Removes segments that hold nothing above `index`; the newest one always stays. */
+  /** Removes the segments with no entry above `index`. The newest segment always stays. */
   async removeThrough(index: number): Promise<void> {
     for (let oldest = this.#closed[0]; oldest !== undefined; oldest = this.#closed[0]) {
       if (oldest.lastIndex > index) return
@@ -141,7 +149,7 @@ export class Wal {
     await file.close()
   }
 
-  /** The segment to append to; when it is a new one, its first bytes are put into `chunks`. */
+  /** Returns the segment to append to. For a new segment, it adds the first bytes to `chunks`. */
   async #writableSegment(chunks: Uint8Array[]): Promise<SegmentState> {
     this.#segment ??= this.#beginSegment(chunks)
     this.#file ??= await this.#options.disk.openAppend(this.#path)
@@ -149,11 +157,11 @@ export class Wal {
   }
 
   #isFull(): boolean {
-    const { segmentBytes = segmentBytesMax } = this.#options
+    const { segmentBytes = defaultSegmentBytes } = this.#options
     return this.#segment !== null && this.#segment.offset >= segmentBytes
   }
 
-  #place(): Place {
+  #position(): WalPosition {
     return {
       segment: this.#segment === null ? null : { ...this.#segment },
       nextSequence: this.#nextSequence,
@@ -163,8 +171,8 @@ export class Wal {
     }
   }
 
-  /** Nothing of a write that did not fit may stay, or what follows it could not be read. */
-  async #returnTo(before: Place): Promise<void> {
+  /** Removes a partial write, which would make all later frames unreadable. */
+  async #rollBack(before: WalPosition): Promise<void> {
     const { disk } = this.#options
     const path = this.#path
     this.#segment = before.segment
@@ -196,11 +204,11 @@ export class Wal {
     const head: WalRecord[] = []
     if (this.#marker !== null) head.push({ kind: 'snapshot-marker', ...this.#marker })
     if (this.#hardState !== null) head.push({ kind: 'hard-state', hardState: this.#hardState })
-    if (head.length > 0) chunks.push(sealRecords(state, head.map(encodeRecord)))
+    if (head.length > 0) chunks.push(encodeBatchFrame(state, head.map(encodeRecord)))
     return state
   }
 
-  #note(record: WalRecord): void {
+  #track(record: WalRecord): void {
     if (record.kind === 'entry') this.#lastIndex = Math.max(this.#lastIndex, record.entry.index)
     if (record.kind === 'hard-state') this.#hardState = record.hardState
     if (record.kind === 'snapshot-marker') {
@@ -211,90 +219,94 @@ export class Wal {
   async #recover(): Promise<RecoveredLog> {
     const { disk, directory } = this.#options
     const names = (await disk.list(directory)).filter((name) => name.endsWith('.wal'))
-    const fold = new LogFold()
-    await this.#witness.load()
-    let mend: Mend | null = null
+    const replay = new WalReplay()
+    await this.#manifest.load()
+    let repair: Repair | null = null
     for (const [at, name] of names.entries()) {
       const path = `${directory}/${name}`
       const isLast = at === names.length - 1
-      mend = await this.#recoverSegment({ path, isFirst: at === 0, isLast }, fold)
+      repair = await this.#recoverSegment({ path, isFirst: at === 0, isLast }, replay)
     }
-    const recovered = fold.result()
-    const endsAt = this.#segment?.offset ?? this.#closed.at(-1)?.bytes ?? 0
-    this.#witness.examine(this.#nextSequence - 1, endsAt, recovered.hardState)
-    await mend?.()
+    const recovered = replay.result()
+    const endOffset = this.#segment?.offset ?? this.#closed.at(-1)?.bytes ?? 0
+    this.#manifest.verify(this.#nextSequence - 1, endOffset, recovered.hardState)
+    await repair?.()
     return recovered
   }
 
   async #recoverSegment(
     { path, isFirst, isLast }: { path: string; isFirst: boolean; isLast: boolean },
-    fold: LogFold,
-  ): Promise<Mend | null> {
+    replay: WalReplay,
+  ): Promise<Repair | null> {
     const file = (await this.#options.disk.read(path)) ?? new Uint8Array()
     const header = readHeader(file)
     if (header === null) {
-      // The witness will tell if anything was promised in it.
-      const isUnborn = file.length <= segmentHeaderBytes || this.#witness.isThere
-      if (!isLast || !isUnborn) throw corrupt(path, 0, 'segment header')
-      return () => this.#dropUnborn(path)
+      // The manifest check will detect whether the segment held acknowledged data.
+      const isUnfinished = file.length <= segmentHeaderBytes || this.#manifest.isPresent
+      if (!isLast || !isUnfinished) throw corruptionError(path, 0, 'segment header')
+      return () => this.#removeUnfinished(path)
     }
     if (header.keyId !== this.#options.key.id) {
       throw new MeshError({ code: 'storage/wrong-key', path })
     }
-    const isItsOwn = path.endsWith(`/${segmentName(header.sequence)}`)
-    if (!isItsOwn) throw corrupt(path, 0, 'another segment is in its place')
-    const follows = header.sequence === this.#nextSequence && header.chain === this.#chain
-    if (!isFirst && !follows) throw corrupt(path, 0, 'a segment before this one is missing')
+    const matchesName = path.endsWith(`/${segmentName(header.sequence)}`)
+    if (!matchesName) throw corruptionError(path, 0, 'the header does not match the file name')
+    const isContiguous = header.sequence === this.#nextSequence && header.chain === this.#chain
+    if (!isFirst && !isContiguous)
+      throw corruptionError(path, 0, 'a segment before this one is missing')
     const { records, state, damage } = readSegment(file, header, this.#options.key)
-    if (damage !== null && !(isLast && damage.isTorn)) throw corrupt(path, damage.offset, 'record')
+    if (damage !== null && !(isLast && damage.isTorn))
+      throw corruptionError(path, damage.offset, 'record')
     this.#path = path
     this.#lastIndex = 0
     for (const raw of records) {
       const record = decodeRecord(raw)
       if (record === null) throw new MeshError({ code: 'storage/newer-format', path })
-      if (!fold.add(record)) throw corrupt(path, 0, 'entries before this segment are missing')
-      this.#note(record)
+      if (!replay.add(record))
+        throw corruptionError(path, 0, 'entries before this segment are missing')
+      this.#track(record)
     }
     this.#nextSequence = header.sequence + 1
     this.#chain = state.chain
     if (isLast) {
       this.#segment = state
-      return () => this.#settle(path, state, file.length)
+      return () => this.#truncateAndSync(path, state, file.length)
     }
     this.#closed.push({ path, bytes: file.length, lastIndex: this.#lastIndex })
     return null
   }
 
-  /** A crash came before the first write to a new segment was whole: nothing was promised in it. */
-  async #dropUnborn(path: string): Promise<void> {
+  /** Removes a segment whose first write was interrupted. Nothing in it was acknowledged. */
+  async #removeUnfinished(path: string): Promise<void> {
     this.#options.log.warn({ path }, 'removed an unfinished segment of the write-ahead log')
     await this.#options.disk.remove(path)
     this.#lastIndex = 0
   }
 
-  /** Also what is whole may be on its way to the disk only, left by a process that was killed. */
-  async #settle(path: string, state: SegmentState, length: number): Promise<void> {
+  /** Syncs even an intact segment, because a killed process may have left it in the page cache. */
+  async #truncateAndSync(path: string, state: SegmentState, length: number): Promise<void> {
     const { offset } = state
     const bytesCut = length - offset
     const { log, disk } = this.#options
     if (bytesCut > 0)
-      log.warn({ path, offset, bytesCut }, 'cut the torn tail of the write-ahead log')
+      log.warn({ path, offset, bytesCut }, 'truncated the torn tail of the write-ahead log')
     await disk.truncate(path, offset)
     state.synced = offset
   }
 }
 
 /**
- * The hard state stands apart, at the end: damage to the entries that were written with it is then
- * told from a torn tail.
+ * Splits records into frames. The final hard state gets its own frame, so that damage to the
+ * preceding entries is followed by an intact frame and is not mistaken for a torn tail.
  */
-function* grouped(records: readonly WalRecord[]): Generator<readonly RawRecord[]> {
+function* groupIntoFrames(records: readonly WalRecord[]): Generator<readonly RawRecord[]> {
   let group: RawRecord[] = []
   let bytes = 0
   for (const record of records) {
     const raw = encodeRecord(record)
-    const isApart = record.kind === 'hard-state' || bytes + raw.payload.length > groupBytesAim
-    if (group.length > 0 && isApart) {
+    const startsNewFrame =
+      record.kind === 'hard-state' || bytes + raw.payload.length > targetFrameBytes
+    if (group.length > 0 && startsNewFrame) {
       yield group
       group = []
       bytes = 0

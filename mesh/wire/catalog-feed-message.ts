@@ -3,21 +3,22 @@ import type { ObjectRef, StoredObject } from '../catalog/types.ts'
 import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
 import { objectRefSchema, storedObject } from './transaction.ts'
 
+/** The protocol over which a manager streams a worker's projection of the catalog. */
 export const feedProtocol = '/mesh/feed/1'
 
-/** What a manager tells a worker of the service table. */
+/** A message from a manager to a worker on the catalog feed. */
 export type FeedMessage =
-  /** A piece of a change; it counts as a whole when the last piece is there. */
+  /** One part of a delta. The worker applies the delta when the last part has arrived. */
   | {
       readonly kind: 'part'
       readonly index: number
-      /** The change begins from nothing. */
+      /** The delta replaces all objects. */
       readonly reset: boolean
       readonly upserts: readonly StoredObject[]
       readonly removals: readonly ObjectRef[]
       readonly isLast: boolean
     }
-  /** Alive, and nothing that concerns this worker changed up to `index`. */
+  /** Nothing in this worker's projection has changed up to `index`. */
   | { readonly kind: 'heartbeat'; readonly index: number }
 
 const index = z.int().nonnegative()
@@ -34,7 +35,9 @@ const feedMessage: z.ZodType<FeedMessage> = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('heartbeat'), index }),
 ])
 
+/** Encodes a feed message as JSON. */
 export const encodeFeedMessage = (message: FeedMessage): Uint8Array => encodeJson(message)
 
+/** Validates a feed message. It never throws. */
 export const decodeFeedMessage = (frame: Uint8Array): FeedMessage | FrameRefused =>
   decodeJson(feedMessage, frame)

@@ -1,36 +1,34 @@
+/** The messages that spread node records: gossipsub publications and anti-entropy exchanges. */
 import * as z from 'zod'
 import type { Json } from '../base/json.ts'
-import { isId, nodeId } from '../base/ids.ts'
-import type {
-  Digest,
-  HighWaterMark,
-  VersionRange,
-  DigestSummary,
-  VersionedValue,
-} from '../discovery/types.ts'
-import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
-import { isNestedWithin } from './nesting.ts'
+import type { Digest, DigestSummary, HighWaterMark, VersionedValue, VersionRange } from '../discovery/types.ts'
+import { decodeBounded, encodeJson, isNestedWithin, type FrameRefused } from './frames.ts'
+import { nodeIdText } from './member-address.ts'
 
-/** Topic of what nodes newly say: one section a message, behind the signature of its writer. */
+/** The gossipsub topic for new records. Each message is one version range, signed by its writer. */
 export const recordsTopic = 'mesh/records/2'
-/** Protocol of finding out where two differ: a summary for the groups that differ. */
+/** Finds where two nodes differ. The request is a summary; the response lists differing groups. */
 export const recordSumsProtocol = '/mesh/record-sums/1'
-/** Protocol of comparing and filling up some groups: one question, one answer. */
+/** Exchanges the missing records of some groups, in one request and one response. */
 export const recordsProtocol = '/mesh/records/2'
+/** The size budget for the records of one publication. */
 export const maxPublishedRecordsBytes: number = 48 * 1024
 
-/** "This is what I know of writers in these groups, and this is what you miss." */
-export interface SyncQuestion {
+/**
+ * The client's digest for `groups`, and the version ranges (wire name `sections`) the peer lacks.
+ */
+export interface SyncRequest {
   readonly groups: readonly number[]
   readonly digest: Digest
   readonly sections: readonly VersionRange[]
 }
 
-export interface SyncAnswer {
-  /** What the answerer knows after it took in the question's sections. */
+/** The server's digest, and the version ranges (wire name `sections`) that the client lacks. */
+export interface SyncResponse {
+  /** The server's state after it merged the request. */
   readonly digest: Digest
   readonly sections: readonly VersionRange[]
-  /** False when there is more than one answer holds. */
+  /** False if the ranges did not all fit in this response. `isWhole` is a wire name. */
   readonly isWhole: boolean
 }
 
@@ -41,17 +39,13 @@ const maxRecords = 8192
 const maxGroups = 256
 const maxValueDepth = 32
 
-const id = z
-  .string()
-  .refine(isId, 'must be a node id')
-  .transform((text) => nodeId(text))
-/** An epoch leaves room above: a node that was heard in it must be able to start the next one. */
+/** Bounded well below 2^53, so that a node can always start an epoch after any accepted one. */
 const count = z
   .int()
   .min(0)
   .max(2 ** 52)
 
-/** It came out of JSON, so it is JSON; but what walks through it must not run out of stack. */
+/** Parsed from JSON, so only its depth needs checking. */
 const value = z
   .unknown()
   .refine(
@@ -64,74 +58,94 @@ const record: z.ZodType<VersionedValue> = z
   .tuple([count.min(1), z.string().min(1).max(1024), value])
   .transform(([version, key, value]) => ({ version, key, value }))
 
-const section: z.ZodType<VersionRange> = z
-  .tuple([id, count, count, count, z.boolean(), z.array(record).max(maxRecords)])
+const versionRange: z.ZodType<VersionRange> = z
+  .tuple([nodeIdText, count, count, count, z.boolean(), z.array(record).max(maxRecords)])
   .refine(([, , since, through]) => since <= through, 'must not end before it begins')
   .refine(
     ([, , since, , , records]) => records.every(({ version }) => version > since),
-    'must hold only what came after its beginning',
+    'must hold only versions within its range',
   )
   .transform(([node, epoch, since, through, isComplete, records]) => {
     return { node, epoch, since, through, isComplete, records }
   })
 
-const known: z.ZodType<HighWaterMark> = z
-  .tuple([id, count, count])
+const highWaterMark: z.ZodType<HighWaterMark> = z
+  .tuple([nodeIdText, count, count])
   .transform(([node, epoch, through]) => ({ node, epoch, through }))
 
-const digest = z.array(known).max(maxNodes)
-const sections = z.array(section).max(maxNodes)
+const digest = z.array(highWaterMark).max(maxNodes)
+const sections = z.array(versionRange).max(maxNodes)
 const groups = z.array(z.int().min(0).max(maxGroups)).max(maxGroups)
-const question: z.ZodType<SyncQuestion> = z.object({ groups, digest, sections })
-const answer: z.ZodType<SyncAnswer> = z.object({ digest, sections, isWhole: z.boolean() })
+const syncRequest: z.ZodType<SyncRequest> = z.object({ groups, digest, sections })
+const syncResponse: z.ZodType<SyncResponse> = z.object({ digest, sections, isWhole: z.boolean() })
 const summary: z.ZodType<DigestSummary> = z.object({
   salt: z.uint32(),
   sums: z.array(z.uint32()).max(maxGroups),
 })
 const differences: z.ZodType<readonly number[]> = groups
 
-export const encodeSummary = (told: DigestSummary): Uint8Array => encodeJson(told)
+/** Encodes the request of `recordSumsProtocol`. */
+export const encodeSummary = (value: DigestSummary): Uint8Array => encodeJson(value)
 
+/** Validates the request of `recordSumsProtocol`. */
 export const decodeSummary = (bytes: Uint8Array): DigestSummary | FrameRefused =>
   decodeBounded(summary, bytes, maxSummaryBytes)
 
+/** Encodes the response of `recordSumsProtocol`: the groups whose sums differ. */
 export const encodeDifferences = (groups: readonly number[]): Uint8Array => encodeJson(groups)
 
+/** Validates the response of `recordSumsProtocol`. */
 export const decodeDifferences = (bytes: Uint8Array): readonly number[] | FrameRefused =>
   decodeBounded(differences, bytes, maxSummaryBytes)
 
-export const encodePublishedRecords = (section: VersionRange): Uint8Array =>
-  encodeJson(wireSection(section))
+/** Encodes a message for `recordsTopic`. */
+export const encodePublishedRecords = (range: VersionRange): Uint8Array =>
+  encodeJson(wireVersionRange(range))
 
+/** Validates a message from `recordsTopic`. */
 export function decodePublishedRecords(bytes: Uint8Array): VersionRange | FrameRefused {
-  // Records are counted without their escapes, so a frame may be somewhat longer than intended.
-  return decodeBounded(section, bytes, 2 * maxPublishedRecordsBytes)
+  // The size budget ignores JSON escapes, so a valid message may exceed it.
+  return decodeBounded(versionRange, bytes, 2 * maxPublishedRecordsBytes)
 }
 
-export const encodeSyncQuestion = ({ groups, digest, sections }: SyncQuestion): Uint8Array =>
-  encodeJson({ groups, digest: digest.map(wireKnown), sections: sections.map(wireSection) })
+/** Encodes the request of `recordsProtocol`. */
+export const encodeSyncRequest = ({ groups, digest, sections }: SyncRequest): Uint8Array =>
+  encodeJson({
+    groups,
+    digest: digest.map(wireHighWaterMark),
+    sections: sections.map(wireVersionRange),
+  })
 
-export const decodeSyncQuestion = (bytes: Uint8Array): SyncQuestion | FrameRefused =>
-  decodeBounded(question, bytes, maxSyncBytes)
+/** Validates the request of `recordsProtocol`. */
+export const decodeSyncRequest = (bytes: Uint8Array): SyncRequest | FrameRefused =>
+  decodeBounded(syncRequest, bytes, maxSyncBytes)
 
-export const encodeSyncAnswer = ({ digest, sections, isWhole }: SyncAnswer): Uint8Array =>
-  encodeJson({ digest: digest.map(wireKnown), sections: sections.map(wireSection), isWhole })
+/** Encodes the response of `recordsProtocol`. */
+export const encodeSyncResponse = ({ digest, sections, isWhole }: SyncResponse): Uint8Array =>
+  encodeJson({
+    digest: digest.map(wireHighWaterMark),
+    sections: sections.map(wireVersionRange),
+    isWhole,
+  })
 
-export const decodeSyncAnswer = (bytes: Uint8Array): SyncAnswer | FrameRefused =>
-  decodeBounded(answer, bytes, maxSyncBytes)
+/** Validates the response of `recordsProtocol`. */
+export const decodeSyncResponse = (bytes: Uint8Array): SyncResponse | FrameRefused =>
+  decodeBounded(syncResponse, bytes, maxSyncBytes)
 
-function decodeBounded<T>(
-  schema: z.ZodType<T>,
-  bytes: Uint8Array,
-  maxBytes: number,
-): T | FrameRefused {
-  if (bytes.length > maxBytes) return { refused: `longer than ${maxBytes} bytes` }
-  return decodeJson(schema, bytes)
-}
+const wireHighWaterMark = ({ node, epoch, through }: HighWaterMark): unknown => [
+  node,
+  epoch,
+  through,
+]
 
-const wireKnown = ({ node, epoch, through }: HighWaterMark): unknown => [node, epoch, through]
-
-const wireSection = ({
+const wireVersionRange = ({
+  node,
+  epoch,
+  since,
+  through,
+  isComplete,
+  records,
+}: VersionRange): unknown => [
   node,
   epoch,
   since,

@@ -1,8 +1,9 @@
+/** Length-prefixed framing for byte streams, and validated JSON decoding for all mesh protocols. */
 import * as z from 'zod'
 
 const headerBytes = 4
 
-/** A frame on a byte stream: its length as u32 big endian, then the payload. */
+/** Prefixes the payload with its length, as a 32-bit big-endian integer. */
 export function encodeFrame(payload: Uint8Array): Uint8Array {
   const frame = new Uint8Array(headerBytes + payload.length)
   new DataView(frame.buffer).setUint32(0, payload.length)
@@ -10,17 +11,16 @@ export function encodeFrame(payload: Uint8Array): Uint8Array {
   return frame
 }
 
-/** What the sender must be told, or the log: the stream cannot be read any further. */
+/** The result of decoding invalid input. `refused` is the reason, for the log or for the sender. */
 export interface FrameRefused {
   readonly refused: string
 }
 
-const firstAllocationBytes = 16 * 1024
+const initialAllocationBytes = 16 * 1024
 
 /**
- * Cuts a byte stream back into payloads, whatever the chunks. A length above the limit is refused
- * by its header; what a peer makes us hold grows with what it really sent, not with what it claims
- * or with the number of its chunks.
+ * Splits a byte stream into frame payloads. An oversized frame is refused as soon as its header is
+ * read. Memory grows with the bytes received, not with the declared length or the number of chunks.
  */
 export class FrameSplitter {
   readonly #maxBytes: number
@@ -35,19 +35,19 @@ export class FrameSplitter {
     this.#maxBytes = maxBytes
   }
 
-  /** Bytes of a frame that has begun but not ended. */
-  get heldBytes(): number {
+  /** The bytes received of the current incomplete frame. */
+  get bufferedBytes(): number {
     return this.#headerFilled + this.#filled
   }
 
-  /** The payloads that this chunk completes; after a refusal every further chunk is refused too. */
+  /** Returns the payloads that this chunk completes. After a refusal, all input is refused. */
   push(chunk: Uint8Array): Uint8Array[] | FrameRefused {
     if (this.#refused !== null) return { refused: this.#refused }
     const payloads: Uint8Array[] = []
     let at = 0
     while (at < chunk.length) {
-      if (this.#headerFilled < headerBytes) at += this.#takeHeader(chunk.subarray(at))
-      else at += this.#takePayload(chunk.subarray(at))
+      if (this.#headerFilled < headerBytes) at += this.#readHeader(chunk.subarray(at))
+      else at += this.#readPayload(chunk.subarray(at))
       if (this.#headerFilled < headerBytes) continue
       if (this.#length > this.#maxBytes) return this.#refuse()
       if (this.#filled === this.#length) payloads.push(this.#finish())
@@ -55,7 +55,7 @@ export class FrameSplitter {
     return payloads
   }
 
-  #takeHeader(chunk: Uint8Array): number {
+  #readHeader(chunk: Uint8Array): number {
     const part = chunk.subarray(0, headerBytes - this.#headerFilled)
     this.#header.set(part, this.#headerFilled)
     this.#headerFilled += part.length
@@ -65,12 +65,14 @@ export class FrameSplitter {
     return part.length
   }
 
-  /** Copies: the chunk's memory belongs to the socket, and a small view would pin a large slab. */
-  #takePayload(chunk: Uint8Array): number {
+  /**
+   * Copies the bytes, because the socket owns the chunk and a small view would pin a large slab.
+   */
+  #readPayload(chunk: Uint8Array): number {
     const part = chunk.subarray(0, this.#length - this.#filled)
     const needed = this.#filled + part.length
     if (needed > this.#payload.length) {
-      const doubled = Math.max(needed, this.#payload.length * 2, firstAllocationBytes)
+      const doubled = Math.max(needed, this.#payload.length * 2, initialAllocationBytes)
       const larger = new Uint8Array(Math.min(this.#length, doubled))
       larger.set(this.#payload.subarray(0, this.#filled))
       this.#payload = larger
@@ -80,7 +82,7 @@ export class FrameSplitter {
     return part.length
   }
 
-  /** The whole payload, in memory of its own and of its length. */
+  /** Returns the payload, in a buffer of exactly its length, and starts the next frame. */
   #finish(): Uint8Array {
     const payload = this.#payload
     this.#payload = new Uint8Array(0)
@@ -99,9 +101,10 @@ export class FrameSplitter {
 const encoder = new TextEncoder()
 const decoder = new TextDecoder('utf-8', { fatal: true })
 
+/** Encodes a value as UTF-8 JSON. */
 export const encodeJson = (value: unknown): Uint8Array => encoder.encode(JSON.stringify(value))
 
-/** Bytes of a peer as a checked value, or why they are not one. Never throws. */
+/** Parses untrusted bytes as JSON and validates them against `schema`. It never throws. */
 export function decodeJson<T>(schema: z.ZodType<T>, bytes: Uint8Array): T | FrameRefused {
   let value: unknown
   try {
@@ -112,10 +115,30 @@ export function decodeJson<T>(schema: z.ZodType<T>, bytes: Uint8Array): T | Fram
   const parsed = schema.safeParse(value)
   if (parsed.success) return parsed.data
   const [first] = parsed.error.issues
-  const where = first === undefined ? '' : first.path.join('.')
-  return { refused: `${where === '' ? 'message' : where}: ${first?.message ?? 'not understood'}` }
+  const path = first === undefined ? '' : first.path.join('.')
+  return { refused: `${path === '' ? 'message' : path}: ${first?.message ?? 'not understood'}` }
 }
 
-/** Tells a refusal from a value that was decoded. */
+/** Like `decodeJson`, but refuses input longer than `maxBytes` without parsing it. */
+export function decodeBounded<T>(
+  schema: z.ZodType<T>,
+  bytes: Uint8Array,
+  maxBytes: number,
+): T | FrameRefused {
+  if (bytes.length > maxBytes) return { refused: `longer than ${maxBytes} bytes` }
+  return decodeJson(schema, bytes)
+}
+
+/** Whether a decoder refused its input. */
 export const isRefused = (result: unknown): result is FrameRefused =>
   typeof result === 'object' && result !== null && 'refused' in result
+
+/**
+ * Whether `value` is nested at most `levels` deep. `JSON.parse` accepts any depth, but recursive
+ * code would later overflow the stack and end the process. Check all free-form input with this.
+ */
+export function isNestedWithin(value: unknown, levels: number): boolean {
+  if (typeof value !== 'object' || value === null) return true
+  if (levels === 0) return false
+  return Object.values(value).every((inner) => isNestedWithin(inner, levels - 1))
+}

@@ -1,20 +1,21 @@
+/** The request and reply with which a node joins a cluster, on a manager's control port. */
 import * as z from 'zod'
 import { isId, type NodeId, type NodeRole } from '../base/ids.ts'
 import type { JsonObject } from '../base/json.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import { hostPortText, memberAddress, nodeIdText } from './member-address.ts'
-import { isNestedWithin } from './nesting.ts'
+import { isNestedWithin } from './frames.ts'
 
-/** From a stranger. */
+/** Small, because the sender is not authenticated yet. */
 export const maxJoinRequestBytes = 64 * 1024
-/** From a server that has proved itself: it names every member. */
+/** Larger, because the reply comes from an authenticated manager and lists every member. */
 export const maxJoinReplyBytes = 1024 * 1024
 const maxDescriptionBytes = 16 * 1024
 const maxDescriptionLevels = 32
 
 /**
- * Asks for a certificate and proves that the asker holds both keys it names: each proof is a
- * signature over the same statement (see `mesh/identity/certificate-request.ts`). Bytes are base64.
+ * Requests a node certificate and proves possession of the TLS key and the libp2p key. Both proofs
+ * sign the same statement (see `mesh/identity`). Binary fields are base64.
  */
 export interface CertificateRequest {
   readonly peerId: string
@@ -25,8 +26,8 @@ export interface CertificateRequest {
 }
 
 /**
- * What a machine says to join. An address is `host:port`; with an empty host (`:7946`) the server
- * fills in the address that it sees the machine come from.
+ * A node's request to join. Addresses are `host:port`. If the host is empty (`:7946`), the manager
+ * fills in the source address of the connection.
  */
 export interface JoinRequest {
   readonly version: 1
@@ -37,41 +38,44 @@ export interface JoinRequest {
   readonly controlAddress: string
   readonly dataPathAddress: string
   readonly availability: 'active' | 'pause' | 'drain'
-  /** What its ports answer now, so that the server can tell whether they are open; 32 hex digits. */
+  /** A nonce of 32 hex digits that the node's ports return to reachability probes. A wire name. */
   readonly word: string
-  /** Opaque here: what the machine is and has. */
+  /** The node's platform and resources, which the mesh does not interpret. */
   readonly description: JsonObject
-  /** Its wall clock. */
+  /** The node's wall-clock time, for detecting clock skew. */
   readonly nowMs?: number
 }
 
+/** The identity, credentials and member list for a node that was admitted. */
 export interface JoinAccepted {
   readonly kind: 'accepted'
   readonly nodeId: NodeId
   readonly clusterId: string
   readonly role: NodeRole
-  /** Followed by what leads from it to an authority. */
+  /** The node's certificate, followed by any intermediates. */
   readonly certificatePem: string
-  /** The one that the token pins, and its successor while that takes over. */
+  /** The root that the join token pins and, during a rotation, the next root. */
   readonly caCertificatesPem: readonly string[]
-  /** AES-256 keys, base64; the first one seals. */
+  /** AES-256 keys in base64. The first one encrypts. */
   readonly gossipKeys: readonly string[]
   readonly members: readonly MemberAddress[]
-  /** The server's wall clock when it answered. */
+  /** The manager's wall-clock time. */
   readonly nowMs: number
-  /** The host that the server saw the request come from. */
+  /** The source address of the request, as the manager saw it. */
   readonly yourAddress: string
 }
 
+/** Why a node was not admitted. The field names are wire names. */
 export interface JoinRefused {
   readonly kind: 'refused'
   readonly reason: string
-  /** The two clocks are too far apart. */
+  /** The clock skew between the node and the manager is too large. */
   readonly isForClock?: boolean
-  /** Nothing is wrong with the request: the same one may be taken later. */
+  /** The failure is temporary, so the same request may be retried. */
   readonly isForNow?: boolean
 }
 
+/** A manager's reply to a `JoinRequest`. */
 export type JoinReply = JoinAccepted | JoinRefused
 
 const base64 = (maxLength: number): z.ZodString =>
@@ -90,6 +94,7 @@ const jsonObject = z.custom<JsonObject>(
   `must be an object of at most ${maxDescriptionBytes} bytes and ${maxDescriptionLevels} levels`,
 )
 
+/** The schema of `CertificateRequest`. */
 export const certificateRequest: z.ZodType<CertificateRequest> = z.object({
   peerId: z.string().regex(/^12D3Koo[A-Za-z0-9]{40,60}$/, 'must be an Ed25519 peer id'),
   publicKey: base64(400),
@@ -97,6 +102,7 @@ export const certificateRequest: z.ZodType<CertificateRequest> = z.object({
   peerProof: base64(200),
 })
 
+/** The schema of `JoinRequest`. */
 export const joinRequest: z.ZodType<JoinRequest> = z.object({
   version: z.literal(1),
   secret: z.string().max(100),
@@ -114,10 +120,12 @@ export const joinRequest: z.ZodType<JoinRequest> = z.object({
   nowMs: z.number().exactOptional(),
 })
 
-const pem = z.string().min(1).max(8192)
-/** A certificate, and a few above it. */
+/** One certificate in PEM. */
+export const pem = z.string().min(1).max(8192)
+/** A certificate and a few intermediates, in PEM. */
 export const chainText = z.string().min(1).max(40_000)
 
+/** The schema of `JoinReply`. */
 export const joinReply: z.ZodType<JoinReply> = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('accepted'),
@@ -139,13 +147,13 @@ export const joinReply: z.ZodType<JoinReply> = z.discriminatedUnion('kind', [
   }),
 ])
 
-/** `:7946` said by a machine that was seen at `host` becomes `host:7946`; whole addresses stay. */
+/** Fills in the host of an address such as `:7946`. Complete addresses are unchanged. */
 function withHost(address: string, host: string): string {
   if (!address.startsWith(':')) return address
   return host.includes(':') ? `[${host}]${address}` : `${host}${address}`
 }
 
-/** The same request with every empty host filled in. */
+/** Returns the request with `host`, its source address, in place of every empty host. */
 export function withSeenHost(request: JoinRequest, host: string): JoinRequest {
   return {
     ...request,

@@ -1,22 +1,24 @@
+/** Schemas for node ids and addresses, which several protocols and saved files share. */
 import * as z from 'zod'
 import { isId, nodeId, type NodeId } from '../base/ids.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 
+/** A well-formed node id. */
 export const nodeIdText: z.ZodType<NodeId> = z
   .string()
   .refine(isId, 'must be a node id')
   .transform((text) => nodeId(text))
 
 /**
- * `host:port`, IPv6 in brackets; the host may be empty. Nothing in it grows when it is written as
- * JSON, so its length is what it takes in a packet.
+ * `host:port`, with IPv6 in brackets. The host may be empty. No allowed character needs a JSON
+ * escape, so the length of the string is also its size in a packet.
  */
 export const hostPortText: z.ZodType<string> = z
   .string()
   .max(300)
   .regex(/^(\[[0-9A-Fa-f:.]+\]|[\w.-]*):\d{1,5}$/, 'must be host:port')
 
-/** Where a member is, as a join tells it and a node remembers it. */
+/** The schema of `MemberAddress`, as sent in a join reply and saved on disk. */
 export const memberAddress: z.ZodType<MemberAddress> = z.object({
   node: nodeIdText,
   name: z.string().max(255),

@@ -1,25 +1,28 @@
+/** The messages of the membership push-pull exchange. `news` and `rumours` are wire names. */
 import * as z from 'zod'
 import type { NodeId } from '../base/ids.ts'
 import type { MemberUpdate } from '../membership/message.ts'
 import type { MemberVersion } from '../membership/push-pull.ts'
-import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
+import { decodeBounded, encodeJson, type FrameRefused } from './frames.ts'
 import { nodeIdText } from './member-address.ts'
-import { rumourLists, wireRumours } from './swim-message.ts'
+import { updateLists, wireUpdates } from './swim-message.ts'
 
-/** Protocol of SWIM's own messages where packets do not get through. */
+/** Carries SWIM messages over a stream where UDP does not get through. */
 export const swimProtocol = '/mesh/swim/1'
-/** Protocol of comparing who is here: one question, one answer. */
+/** The push-pull protocol. Each stream carries one request and one response. */
 export const memberSyncProtocol = '/mesh/members/1'
 
-export type MemberSyncQuestion =
-  /** "Is this what you hold?" */
+/** One of the three steps of a push-pull exchange. */
+export type MemberSyncRequest =
+  /** Checks whether both member tables have the same fingerprint. */
   | { readonly kind: 'compare'; readonly fingerprint: number }
-  /** "What do I miss, and what do you?" */
+  /** Sends the incarnation and state of each member, so that the peer can compute differences. */
   | { readonly kind: 'digest'; readonly digest: readonly MemberVersion[] }
-  /** "This is what you missed." */
+  /** Sends the updates that the peer asked for. */
   | { readonly kind: 'news'; readonly rumours: readonly MemberUpdate[] }
 
-export interface MemberSyncAnswer {
+/** `news` holds the updates that the client lacks. `wanted` lists those that the server lacks. */
+export interface MemberSyncResponse {
   readonly isSame: boolean
   readonly news: readonly MemberUpdate[]
   readonly wanted: readonly NodeId[]
@@ -32,49 +35,52 @@ const count = z
   .min(0)
   .max(2 ** 52)
 
-const held = z
+const digestEntry = z
   .tuple([nodeIdText, count, z.enum(['alive', 'suspect', 'dead', 'left'])])
   .transform(([node, incarnation, state]): MemberVersion => ({ node, incarnation, state }))
 
 const rumours: z.ZodType<readonly MemberUpdate[]> = z
-  .tuple([...rumourLists(maxMembers)])
+  .tuple([...updateLists(maxMembers)])
   .transform((lists) => lists.flat())
 
-const question: z.ZodType<MemberSyncQuestion> = z.discriminatedUnion('kind', [
+const syncRequest: z.ZodType<MemberSyncRequest> = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('compare'), fingerprint: count }),
-  z.object({ kind: z.literal('digest'), digest: z.array(held).max(maxMembers) }),
+  z.object({ kind: z.literal('digest'), digest: z.array(digestEntry).max(maxMembers) }),
   z.object({ kind: z.literal('news'), rumours }),
 ])
 
-const answer: z.ZodType<MemberSyncAnswer> = z.object({
+const syncResponse: z.ZodType<MemberSyncResponse> = z.object({
   isSame: z.boolean(),
   news: rumours,
   wanted: z.array(nodeIdText).max(maxMembers),
 })
 
-export function encodeMemberSyncQuestion(asked: MemberSyncQuestion): Uint8Array {
-  switch (asked.kind) {
+/** Encodes a push-pull request as JSON. */
+export function encodeMemberSyncRequest(request: MemberSyncRequest): Uint8Array {
+  switch (request.kind) {
     case 'compare':
-      return encodeJson(asked)
+      return encodeJson(request)
     case 'digest': {
-      const digest = asked.digest.map(({ node, incarnation, state }) => [node, incarnation, state])
+      const digest = request.digest.map(({ node, incarnation, state }) => [
+        node,
+        incarnation,
+        state,
+      ])
       return encodeJson({ kind: 'digest', digest })
     }
     case 'news':
-      return encodeJson({ kind: 'news', rumours: wireRumours(asked.rumours) })
+      return encodeJson({ kind: 'news', rumours: wireUpdates(request.rumours) })
   }
 }
 
-export const decodeMemberSyncQuestion = (bytes: Uint8Array): MemberSyncQuestion | FrameRefused =>
-  decodeBounded(question, bytes)
+/** Validates a push-pull request. */
+export const decodeMemberSyncRequest = (bytes: Uint8Array): MemberSyncRequest | FrameRefused =>
+  decodeBounded(syncRequest, bytes, maxSyncBytes)
 
-export const encodeMemberSyncAnswer = ({ news, ...others }: MemberSyncAnswer): Uint8Array =>
-  encodeJson({ ...others, news: wireRumours(news) })
+/** Encodes a push-pull response as JSON. */
+export const encodeMemberSyncResponse = ({ news, ...others }: MemberSyncResponse): Uint8Array =>
+  encodeJson({ ...others, news: wireUpdates(news) })
 
-export const decodeMemberSyncAnswer = (bytes: Uint8Array): MemberSyncAnswer | FrameRefused =>
-  decodeBounded(answer, bytes)
-
-function decodeBounded<T>(schema: z.ZodType<T>, bytes: Uint8Array): T | FrameRefused {
-  if (bytes.length > maxSyncBytes) return { refused: `longer than ${maxSyncBytes} bytes` }
-  return decodeJson(schema, bytes)
-}
+/** Validates a push-pull response. */
+export const decodeMemberSyncResponse = (bytes: Uint8Array): MemberSyncResponse | FrameRefused =>
+  decodeBounded(syncResponse, bytes, maxSyncBytes)

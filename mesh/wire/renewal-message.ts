@@ -1,15 +1,20 @@
+/** The messages with which a node renews its certificate and reports on a CA rotation. */
 import * as z from 'zod'
 import type { NodeId, NodeRole } from '../base/ids.ts'
-import { certificateRequest, chainText, type CertificateRequest } from './join-message.ts'
+import { certificateRequest, chainText, pem, type CertificateRequest } from './join-message.ts'
 import { nodeIdText } from './member-address.ts'
+import type { Json } from '../base/json.ts'
+import type { RotationMark } from '../catalog/policy.ts'
 
+/** Small, because the connection need not be authenticated. */
 export const maxRenewalRequestBytes = 4096
+/** Enough for a certificate chain and the trusted roots. */
 export const maxRenewalReplyBytes = 128 * 1024
 
 /**
- * A member asks a manager what it is now, and for a certificate that says so. The proofs in the
- * request count, not the connection: a node whose certificate ran out, or that was removed while it
- * was away, must get an answer, too. A certificate is of use only to whoever holds its keys.
+ * A member's request for a certificate with its current role. It is authenticated by the proofs in
+ * the request and not by the connection, because a node with an expired certificate or a removed
+ * node also needs a reply. The certificate is useless without the node's private keys.
  */
 export interface RenewalRequest {
   readonly version: 1
@@ -17,34 +22,37 @@ export interface RenewalRequest {
   readonly certificateRequest: CertificateRequest
 }
 
+/** A successful renewal. */
 export interface RenewalIssued {
   readonly kind: 'issued'
-  /** What the catalog says the node is. */
+  /** The node's role in the catalog. */
   readonly role: NodeRole
-  /** By which Raft knows it, when it is a manager. */
+  /** The Raft id that the node uses as a manager. */
   readonly raftId: number
-  /** Followed by what leads from it to an authority. */
+  /** The node's certificate, followed by any intermediates. */
   readonly certificatePem: string
   readonly caCertificatesPem: readonly string[]
 }
 
+/** A manager's reply to a `RenewalRequest`. */
 export type RenewalReply =
   | RenewalIssued
-  /** The catalog does not know that node: it was removed from the cluster. */
+  /** The node is not in the catalog, because it was removed from the cluster. */
   | { readonly kind: 'removed' }
-  /** Not yet: ask again soon. */
+  /** The manager cannot issue the certificate yet. The node should retry soon. */
   | { readonly kind: 'wait'; readonly reason: string }
   | { readonly kind: 'refused'; readonly reason: string }
 
+/** The schema of `RenewalRequest`. */
 export const renewalRequest: z.ZodType<RenewalRequest> = z.object({
   version: z.literal(1),
   node: nodeIdText,
   certificateRequest,
 })
 
-const pem = z.string().min(1).max(8192)
 const reason = z.string().max(1000)
 
+/** The schema of `RenewalReply`. */
 export const renewalReply: z.ZodType<RenewalReply> = z.discriminatedUnion('kind', [
   z.object({
     kind: z.literal('issued'),
@@ -57,3 +65,14 @@ export const renewalReply: z.ZodType<RenewalReply> = z.discriminatedUnion('kind'
   z.object({ kind: z.literal('wait'), reason }),
   z.object({ kind: z.literal('refused'), reason }),
 ])
+
+const rotationMarkSchema: z.ZodType<RotationMark> = z.object({
+  id: z.string().max(64),
+  step: z.enum(['trust', 'issue']),
+})
+
+/** Parses the rotation step that a node publishes as a record. Returns null if it is malformed. */
+export function parseRotationMark(value: Json): RotationMark | null {
+  const parsed = rotationMarkSchema.safeParse(value)
+  return parsed.success ? parsed.data : null
+}

@@ -1,35 +1,28 @@
+/**
+ * The encoding of SWIM packets. They are JSON arrays without field names, so that several member
+ * updates fit in one datagram: `[version, body, sender, alive, suspects, dead, left]`.
+ */
 import * as z from 'zod'
 import { unreachable } from '../base/assert.ts'
-import { isId, nodeId } from '../base/ids.ts'
-import type { MessageBody, MemberUpdate, Sender, SwimMessage } from '../membership/message.ts'
 import type { WireSizes } from '../membership/effect-queue.ts'
+import type { MemberUpdate, MessageBody, Sender, SwimMessage } from '../membership/message.ts'
 import type { MemberMeta } from '../membership/types.ts'
-import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
-import { hostPortText } from './member-address.ts'
+import { decodeBounded, encodeJson, type FrameRefused } from './frames.ts'
+import { hostPortText, nodeIdText } from './member-address.ts'
 
-/**
- * A SWIM packet is JSON without names, so that several rumours fit into one datagram:
- * `[version, body, sender, alive, suspects, dead, left]`, the rumours sorted by what they say.
- */
 const version = 1
-/** Over any datagram that a member sends; below what would cost time to refuse. */
+/** Above the size of any packet that a member sends, and small enough to parse cheaply. */
 const maxPacketBytes = 2048
-const maxRumours = 64
+const maxUpdates = 64
 
-const id = z
-  .string()
-  .refine(isId, 'must be a node id')
-  .transform((text) => nodeId(text))
+const id = nodeIdText
 const seq = z.uint32()
-/** Leaves room above: a member that refutes must be able to count on. */
+/** Bounded well below 2^53, so that a member can always refute with a higher incarnation. */
 const incarnation = z
   .int()
   .min(0)
   .max(2 ** 52)
-/**
- * What a member says of itself, in bytes: others repeat it, and it must leave room in a packet for
- * whatever they say besides.
- */
+/** Limits a member's encoded metadata, so that packets which relay it have space for more. */
 export const maxMetaBytes = 640
 
 const meta = z
@@ -70,7 +63,7 @@ const alive = z
     meta,
   }))
 
-const accusation = (kind: 'suspect' | 'dead') =>
+const suspicion = (kind: 'suspect' | 'dead') =>
   z
     .tuple([id, incarnation, id])
     .transform(([node, incarnation, by]): MemberUpdate => ({ kind, node, incarnation, by }))
@@ -79,48 +72,48 @@ const left = z
   .tuple([id, incarnation])
   .transform(([node, incarnation]): MemberUpdate => ({ kind: 'left', node, incarnation }))
 
-/** By what they say: alive, suspects, dead, left; each list of at most `max`. */
-export function rumourLists(max: number) {
+/** Returns the schemas of the alive, suspect, dead and left lists, each limited to `max` items. */
+export function updateLists(max: number) {
   return [
     z.array(alive).max(max),
-    z.array(accusation('suspect')).max(max),
-    z.array(accusation('dead')).max(max),
+    z.array(suspicion('suspect')).max(max),
+    z.array(suspicion('dead')).max(max),
     z.array(left).max(max),
   ] as const
 }
 
 const packet: z.ZodType<SwimMessage> = z
-  .tuple([z.literal(version), body, sender, ...rumourLists(maxRumours)])
+  .tuple([z.literal(version), body, sender, ...updateLists(maxUpdates)])
   .transform(([, body, sender, ...rumours]) => ({ ...body, sender, updates: rumours.flat() }))
 
+/** Encodes a packet, before encryption. */
 export function encodeSwimMessage(message: SwimMessage): Uint8Array {
   return encodeJson(wirePacket(message))
 }
 
-/** Never throws: a packet that is not understood is refused with a reason. */
+/** Validates a decrypted packet. It never throws. */
 export function decodeSwimMessage(bytes: Uint8Array): SwimMessage | FrameRefused {
-  if (bytes.length > maxPacketBytes) return { refused: `longer than ${maxPacketBytes} bytes` }
-  return decodeJson(packet, bytes)
+  return decodeBounded(packet, bytes, maxPacketBytes)
 }
 
-/** What the membership rules need to know of this encoding to fill a packet. */
+/** The encoded sizes, which the membership protocol needs to fill a packet. */
 export const swimSizes: WireSizes = {
   messageBytes: (message) => encodeSwimMessage(message).length,
-  // And the comma before the next one.
-  updateBytes: (rumour) => encodeJson(wireRumour(rumour)).length + 1,
+  // One more byte for the separating comma.
+  updateBytes: (update) => encodeJson(wireUpdate(update)).length + 1,
 }
 
 function wirePacket(message: SwimMessage): unknown {
   const { sender, updates: rumours } = message
   const { id, incarnation, health, meta } = sender
   const wireSender = [id, incarnation, health, wireMeta(meta)]
-  return [version, wireBody(message), wireSender, ...wireRumours(rumours)]
+  return [version, wireBody(message), wireSender, ...wireUpdates(rumours)]
 }
 
-/** As `rumourLists` reads them. */
-export const wireRumours = (rumours: readonly MemberUpdate[]): unknown[][] =>
+/** Groups updates into the four lists that `updateLists` decodes. */
+export const wireUpdates = (updates: readonly MemberUpdate[]): unknown[][] =>
   (['alive', 'suspect', 'dead', 'left'] as const).map((kind) =>
-    rumours.filter((rumour) => rumour.kind === kind).map(wireRumour),
+    updates.filter((update) => update.kind === kind).map(wireUpdate),
   )
 
 function wireBody(body: MessageBody): unknown {
@@ -140,20 +133,21 @@ function wireBody(body: MessageBody): unknown {
   }
 }
 
-function wireRumour(rumour: MemberUpdate): unknown {
-  switch (rumour.kind) {
+function wireUpdate(update: MemberUpdate): unknown {
+  switch (update.kind) {
     case 'alive':
-      return [rumour.node, rumour.incarnation, wireMeta(rumour.meta)]
+      return [update.node, update.incarnation, wireMeta(update.meta)]
     case 'suspect':
     case 'dead':
-      return [rumour.node, rumour.incarnation, rumour.by]
+      return [update.node, update.incarnation, update.by]
     case 'left':
-      return [rumour.node, rumour.incarnation]
+      return [update.node, update.incarnation]
     default:
-      return unreachable(rumour)
+      return unreachable(update)
   }
 }
 
+/** Returns the encoded size of a member's metadata, to compare with `maxMetaBytes`. */
 export const metaBytes = (meta: MemberMeta): number => encodeJson(wireMeta(meta)).length
 
 const wireMeta = (meta: MemberMeta): unknown => [

@@ -1,3 +1,6 @@
+/**
+ * The JSON encoding of catalog transactions and snapshots, in the Raft log and between managers.
+ */
 import * as z from 'zod'
 import type { Json } from '../base/json.ts'
 import type { CatalogSnapshot } from '../catalog/catalog.ts'
@@ -10,47 +13,47 @@ import type {
   StoredObject,
   Transaction,
 } from '../catalog/types.ts'
-import { decodeJson, encodeJson, type FrameRefused } from './frames.ts'
-import { isNestedWithin } from './nesting.ts'
+import { decodeJson, encodeJson, isNestedWithin, type FrameRefused } from './frames.ts'
 
-/** What one transaction may weigh; a secret is at most 500 kB, a config 1 MB. */
-export const transactionBytesMax: number = 2 * 1024 * 1024
+/** The size limit of an encoded transaction. A secret is at most 500 kB, and a config 1 MB. */
+export const maxTransactionBytes: number = 2 * 1024 * 1024
 
-const changesMax = 10_000
-/** A service has one a published port, of which the API takes 4,000, and one for its name. */
-const claimsMax = 4096
+const maxChanges = 10_000
+/** A service has one claim for its name and one per published port. The API allows 4,000 ports. */
+const maxClaims = 4096
 const shortText = z.string().max(1024)
-/** More than the API lets in; what is in the catalog will be written out and compared by walking. */
-const bodyLevelsMax = 96
-/** Came out of JSON.parse, so it is JSON. */
+/** Above the API's limit. Bodies are serialised and compared recursively. */
+const maxBodyLevels = 96
+/** Parsed from JSON, so only its presence and depth need checking. */
 const body = z
   .custom<Json>((value) => value !== undefined)
   .refine(
-    (value) => isNestedWithin(value, bodyLevelsMax),
-    `must not be nested deeper than ${bodyLevelsMax} levels`,
+    (value) => isNestedWithin(value, maxBodyLevels),
+    `must not be nested deeper than ${maxBodyLevels} levels`,
   )
-const whole = z.int().nonnegative()
+const nonNegative = z.int().nonnegative()
 
 const objectRef: z.ZodType<ObjectRef> = z.object({ kind: shortText, id: shortText })
 
 const newObject: z.ZodType<NewObject> = z.object({
   kind: shortText,
   id: shortText,
-  claims: z.array(shortText).max(claimsMax),
+  claims: z.array(shortText).max(maxClaims),
   body,
 })
 
+/** The schema of `StoredObject`. */
 export const storedObject: z.ZodType<StoredObject> = z.object({
   kind: shortText,
   id: shortText,
   claims: z.array(shortText),
   body,
-  version: whole,
+  version: nonNegative,
   createdAtMs: z.number(),
   updatedAtMs: z.number(),
 })
 
-const ifVersion = whole.nullable()
+const ifVersion = nonNegative.nullable()
 
 const change: z.ZodType<Change> = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('create'), object: newObject }),
@@ -61,7 +64,7 @@ const change: z.ZodType<Change> = z.discriminatedUnion('kind', [
 const transaction: z.ZodType<Transaction> = z.object({
   request: shortText,
   atMs: z.number(),
-  changes: z.array(change).max(changesMax),
+  changes: z.array(change).max(maxChanges),
 })
 
 const refusal: z.ZodType<Refusal> = z.discriminatedUnion('code', [
@@ -69,37 +72,41 @@ const refusal: z.ZodType<Refusal> = z.discriminatedUnion('code', [
   z.object({
     code: z.literal('catalog/version-conflict'),
     ref: objectRef,
-    expected: whole,
-    actual: whole,
+    expected: nonNegative,
+    actual: nonNegative,
   }),
   z.object({ code: z.literal('catalog/not-found'), ref: objectRef }),
   z.object({ code: z.literal('catalog/exists'), ref: objectRef }),
 ])
 
 const applyResult: z.ZodType<ApplyResult> = z.discriminatedUnion('kind', [
-  z.object({ kind: z.literal('applied'), index: whole }),
-  z.object({ kind: z.literal('refused'), index: whole, refusal }),
+  z.object({ kind: z.literal('applied'), index: nonNegative }),
+  z.object({ kind: z.literal('refused'), index: nonNegative, refusal }),
 ])
 
+/** The schema of `ObjectRef`. */
 export const objectRefSchema: z.ZodType<ObjectRef> = objectRef
 
+/** The schema of `CatalogSnapshot`. */
 export const catalogSnapshot: z.ZodType<CatalogSnapshot> = z.object({
-  index: whole,
+  index: nonNegative,
   objects: z.array(storedObject),
   requests: z.array(z.object({ request: shortText, result: applyResult })),
 })
 
+/** Encodes a transaction as the data of a Raft entry. */
 export const encodeTransaction = (value: Transaction): Uint8Array => encodeJson(value)
 
+/** Validates the data of a Raft entry or of a forwarded proposal. */
 export const decodeTransaction = (bytes: Uint8Array): Transaction | FrameRefused =>
   decodeJson(transaction, bytes)
 
-/** What the leader says to a manager that passed a transaction on. */
+/** The leader's reply to a manager that forwarded a transaction. */
 export type ProposeReply =
   | { readonly kind: 'done'; readonly result: ApplyResult }
-  /** Not the leader, or not any more before anything was written: ask another one. */
+  /** This node did not append the transaction. The sender should retry with the current leader. */
   | { readonly kind: 'not-leader' }
-  /** It may have been written, or may yet be. */
+  /** The transaction may have been committed, or may still be. */
   | { readonly kind: 'unknown' }
 
 const proposeReply: z.ZodType<ProposeReply> = z.discriminatedUnion('kind', [
@@ -108,7 +115,9 @@ const proposeReply: z.ZodType<ProposeReply> = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('unknown') }),
 ])
 
+/** Encodes the reply to a forwarded proposal as JSON. */
 export const encodeProposeReply = (reply: ProposeReply): Uint8Array => encodeJson(reply)
 
+/** Validates the reply to a forwarded proposal. */
 export const decodeProposeReply = (bytes: Uint8Array): ProposeReply | FrameRefused =>
   decodeJson(proposeReply, bytes)

@@ -90,7 +90,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
     if (stopRequest.membership !== 'left') return
     await forgetMembership(disk)
     await removeSettings(disk)
-    await disk.forget()
+    await disk.erase()
   })
 
   const state = await loadNodeState(disk)

@@ -41,9 +41,9 @@ export function feedAutolock({ node, store, disk, log }: AutolockFeedDeps): Asyn
     const unlockKey = lockState?.key == null ? null : parseUnlockKey(lockState.key)
     const result =
       lockState === null
-        ? await disk.release()
+        ? await disk.disableLock()
         : await disk.apply({ serial: lockState.serial, unlockKey })
-    if (result === 'as it was') return
+    if (result === 'unchanged') return
     const isLocked = unlockKey !== null
     log.info({}, isLocked ? "this node's keys are now locked" : "this node's keys are now unlocked")
   }

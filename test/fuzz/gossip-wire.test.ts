@@ -4,45 +4,12 @@ import { nodeId } from '../../mesh/base/ids.ts'
 import type { VersionRange } from '../../mesh/discovery/types.ts'
 import type { MessageBody, SwimMessage } from '../../mesh/membership/message.ts'
 import { lanDefaults } from '../../mesh/membership/options.ts'
-import {
-  decodeDifferences,
-  decodePublishedRecords,
-  decodeSummary,
-  decodeSyncAnswer,
-  decodeSyncQuestion,
-  encodeDifferences,
-  encodePublishedRecords,
-  encodeSummary,
-  encodeSyncAnswer,
-  encodeSyncQuestion,
-} from '../../mesh/wire/discovery-message.ts'
+import { decodeDifferences, decodePublishedRecords, decodeSummary, decodeSyncRequest, decodeSyncResponse, encodeDifferences, encodePublishedRecords, encodeSummary, encodeSyncRequest, encodeSyncResponse } from '../../mesh/wire/discovery-message.ts'
 import { decodeJson, encodeJson } from '../../mesh/wire/frames.ts'
-import {
-  joinReply,
-  joinRequest,
-  type JoinReply,
-  type JoinRequest,
-} from '../../mesh/wire/join-message.ts'
-import {
-  decodeAnswer,
-  decodeQuestion,
-  encodeAnswer,
-  encodeQuestion,
-} from '../../mesh/wire/manager-check-message.ts'
-import {
-  decodeMemberSyncAnswer,
-  decodeMemberSyncQuestion,
-  encodeMemberSyncAnswer,
-  encodeMemberSyncQuestion,
-  type MemberSyncAnswer,
-  type MemberSyncQuestion,
-} from '../../mesh/wire/member-sync-message.ts'
-import {
-  renewalReply,
-  renewalRequest,
-  type RenewalReply,
-  type RenewalRequest,
-} from '../../mesh/wire/renewal-message.ts'
+import { joinReply, joinRequest, type JoinReply, type JoinRequest } from '../../mesh/wire/join-message.ts'
+import { decodeManagerCheckRequest, decodeManagerCheckResponse, encodeManagerCheckRequest, encodeManagerCheckResponse } from '../../mesh/wire/manager-messages.ts'
+import { decodeMemberSyncRequest, decodeMemberSyncResponse, encodeMemberSyncRequest, encodeMemberSyncResponse, type MemberSyncRequest, type MemberSyncResponse } from '../../mesh/wire/member-sync-message.ts'
+import { renewalReply, renewalRequest, type RenewalReply, type RenewalRequest } from '../../mesh/wire/renewal-message.ts'
 import { decodeSwimMessage, encodeSwimMessage } from '../../mesh/wire/swim-message.ts'
 import { codecTarget, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 
@@ -75,12 +42,12 @@ const swimMessages = bodies.map((body): SwimMessage => ({
 
 const [anyMessage] = swimMessages
 const rumours = anyMessage?.updates ?? []
-const memberQuestions: MemberSyncQuestion[] = [
+const memberQuestions: MemberSyncRequest[] = [
   { kind: 'compare', fingerprint: 2 ** 51 },
   { kind: 'digest', digest: [{ node: n1, incarnation: 3, state: 'suspect' }] },
   { kind: 'news', rumours },
 ]
-const memberAnswers: MemberSyncAnswer[] = [
+const memberAnswers: MemberSyncResponse[] = [
   { isSame: true, news: [], wanted: [] },
   { isSame: false, news: rumours, wanted: [n2] },
 ]
@@ -159,8 +126,8 @@ const targets: readonly FuzzTarget[] = [
     decode: decodePublishedRecords,
   }),
   codecTarget('sync question', [{ groups: [0, 63], digest, sections: [section] }], {
-    encode: encodeSyncQuestion,
-    decode: decodeSyncQuestion,
+    encode: encodeSyncRequest,
+    decode: decodeSyncRequest,
   }),
   codecTarget('summary', [{ salt: 9, sums: [1, 2 ** 32 - 1] }], {
     encode: encodeSummary,
@@ -168,16 +135,16 @@ const targets: readonly FuzzTarget[] = [
   }),
   codecTarget('differences', [[0, 63]], { encode: encodeDifferences, decode: decodeDifferences }),
   codecTarget('member question', memberQuestions, {
-    encode: encodeMemberSyncQuestion,
-    decode: decodeMemberSyncQuestion,
+    encode: encodeMemberSyncRequest,
+    decode: decodeMemberSyncRequest,
   }),
   codecTarget('member answer', memberAnswers, {
-    encode: encodeMemberSyncAnswer,
-    decode: decodeMemberSyncAnswer,
+    encode: encodeMemberSyncResponse,
+    decode: decodeMemberSyncResponse,
   }),
   codecTarget('sync answer', [{ digest, sections: [section], isWhole: true }], {
-    encode: encodeSyncAnswer,
-    decode: decodeSyncAnswer,
+    encode: encodeSyncResponse,
+    decode: decodeSyncResponse,
   }),
   codecTarget('join request', joinRequests, {
     encode: encodeJson,
@@ -196,12 +163,12 @@ const targets: readonly FuzzTarget[] = [
     decode: (bytes) => decodeJson(renewalReply, bytes),
   }),
   codecTarget('question for a manager', [{ node: n1 }], {
-    encode: encodeQuestion,
-    decode: decodeQuestion,
+    encode: encodeManagerCheckRequest,
+    decode: decodeManagerCheckRequest,
   }),
   codecTarget('answer of a manager', [{ isManager: true, index: 9 }], {
-    encode: encodeAnswer,
-    decode: decodeAnswer,
+    encode: encodeManagerCheckResponse,
+    decode: decodeManagerCheckResponse,
   }),
 ]
 

@@ -10,11 +10,11 @@ import {
 } from '../../mesh/wire/catalog-feed-message.ts'
 import { encodeFrame, FrameSplitter, isRefused } from '../../mesh/wire/frames.ts'
 import {
-  cutRaftMessage,
+  splitRaftMessage,
   decodeRaftMessage,
   encodeRaftMessage,
   RaftAssembler,
-  raftPartBytesMax,
+  maxRaftPartBytes,
 } from '../../mesh/wire/raft-message.ts'
 import {
   decodeProposeReply,
@@ -122,7 +122,7 @@ const frames: FuzzTarget = {
     const payloads: Uint8Array[] = []
     for (const chunk of chunked(bytes, random)) {
       const found = splitter.push(chunk)
-      assert.ok(splitter.heldBytes <= Math.min(bytes.length, frameLimitBytes + 4))
+      assert.ok(splitter.bufferedBytes <= Math.min(bytes.length, frameLimitBytes + 4))
       if ('refused' in found) {
         assert.ok('refused' in whole)
         return false
@@ -136,8 +136,10 @@ const frames: FuzzTarget = {
 }
 
 const partCorpus = [
-  ...cutRaftMessage(Buffer.alloc(10, 1), 1),
-  ...cutRaftMessage(Buffer.alloc(raftPartBytesMax + 10, 2), 2).map((part) => part.subarray(0, 600)),
+  ...splitRaftMessage(Buffer.alloc(10, 1), 1),
+  ...splitRaftMessage(Buffer.alloc(maxRaftPartBytes + 10, 2), 2).map((part) =>
+    part.subarray(0, 600),
+  ),
 ]
 
 /** Parts from a peer in any order and shape: one message at most is held. */

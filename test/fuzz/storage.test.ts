@@ -57,7 +57,7 @@ class Writer {
   async snapshot(index: number, term: number, entriesKept: number): Promise<void> {
     const storage = await this.#open()
     await storage.saveSnapshotFile(snapshotAt(index, term))
-    await storage.adoptSnapshot(snapshotAt(index, term), entriesKept)
+    await storage.commitSnapshot(snapshotAt(index, term), entriesKept)
   }
 }
 

@@ -19,14 +19,11 @@ import type { DialTarget } from '../../mesh/transport/transport.ts'
 import { multistream } from '../../mesh/transport/control/identity-probe.ts'
 import {
   encodeSummary,
-  encodeSyncQuestion,
+  encodeSyncRequest,
   recordsProtocol,
   recordSumsProtocol,
 } from '../../mesh/wire/discovery-message.ts'
-import {
-  encodeMemberSyncQuestion,
-  memberSyncProtocol,
-} from '../../mesh/wire/member-sync-message.ts'
+import { encodeMemberSyncRequest, memberSyncProtocol } from '../../mesh/wire/member-sync-message.ts'
 import { encodeSwimMessage } from '../../mesh/wire/swim-message.ts'
 import { routes } from '../../src/api/routes.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
@@ -193,8 +190,8 @@ function targetOf(daemon: Daemon): DialTarget {
 /** What every node answers to members. */
 const meshQuestions: readonly (readonly [string, Uint8Array])[] = [
   [recordSumsProtocol, encodeSummary({ salt: 1, sums: [] })],
-  [recordsProtocol, encodeSyncQuestion({ groups: [], digest: [], sections: [] })],
-  [memberSyncProtocol, encodeMemberSyncQuestion({ kind: 'compare', fingerprint: 1 })],
+  [recordsProtocol, encodeSyncRequest({ groups: [], digest: [], sections: [] })],
+  [memberSyncProtocol, encodeMemberSyncRequest({ kind: 'compare', fingerprint: 1 })],
 ]
 
 /** Asks as a member would, over libp2p. */

@@ -1,60 +1,85 @@
+import { withTimeout, type Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
+import type { Log } from '../../base/log.ts'
+import type { Random } from '../../base/random.ts'
+import type { MeshPolicy } from '../../catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, CatalogReader, Transaction } from '../../catalog/types.ts'
 import { decodeConfChange } from '../../raft/confchange/conf-change.ts'
 import { requiresPersistence } from '../../raft/message.ts'
-import type { RaftNode } from '../../raft/raft-node.ts'
+import { RaftNode } from '../../raft/raft-node.ts'
+import { lanRaftOptions } from '../../raft/raft-options.ts'
 import type { Entry, Message, RaftId, Ready, Snapshot, SoftState } from '../../raft/types.ts'
-import type { ConsensusOptions } from './options.ts'
-import { LeaderWatch } from './leader-watch.ts'
-import { IdleCheckpoint } from './idle-checkpoint.ts'
-import { DiskQuota } from './disk-quota.ts'
-import { ConfReconciler } from './conf-reconciler.ts'
+import type { RaftStorage } from '../../storage/raft-storage.ts'
+import type { Transport } from '../../transport/transport.ts'
 import type { LeaderView } from '../mesh-node.ts'
-import { openRaft } from './open-raft.ts'
-import { Proposals, type LeaderSight } from './proposals.ts'
-import { raftIdOf } from './raft-id.ts'
-import { RaftGroup } from './raft-group.ts'
+import { Watchers } from '../watchers.ts'
+import { ConfReconciler } from './conf-reconciler.ts'
+import { DiskQuota } from './disk-quota.ts'
+import { IdleCheckpoint } from './idle-checkpoint.ts'
+import { LeaderDiscovery } from './leader-discovery.ts'
+import { Proposals, type LeaderHint } from './proposals.ts'
+import { RaftGroup, unreachableManagers } from './raft-group.ts'
+import { raftIdOf } from './raft-incarnation.ts'
 import { RaftLink } from './raft-link.ts'
 import { ReadBarrier } from './read-barrier.ts'
 import { RemovedCheck } from './removed-check.ts'
 import { Snapshotter } from './snapshotter.ts'
 import { StateMachine } from './state-machine.ts'
-import { LeaderDiscovery } from './leader-discovery.ts'
-import { unreachableManagers } from './unreachable-managers.ts'
-import { Watchers } from '../watchers.ts'
+
+/** The dependencies and limits of `Consensus`. */
+export interface ConsensusOptions {
+  readonly self: NodeId
+  /** This node's Raft id. Defaults to that of its first incarnation. */
+  readonly raftId?: RaftId
+  readonly policy: MeshPolicy
+  /** Must be open. `stop` closes it. */
+  readonly storage: RaftStorage
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Log
+  /** Called at most once, when the disk or the state is unusable. The process must end. */
+  readonly fatal: (error: Error) => void
+  /** The disk budget of the log, excluding snapshots. Defaults to 64 MiB. */
+  readonly maxLogBytes?: number
+  /** Defaults to 10,000. */
+  readonly snapshotEveryEntries?: number
+}
 
 const tickMs = 100
-const handOverMs = 2000
-const nobodyLeads: SoftState = { lead: 0, role: 'follower' }
+const transferTimeoutMs = 2000
+const noLeader: SoftState = { lead: 0, role: 'follower' }
 
 /**
- * A manager's part in the agreement: drives the pure core of Raft over disk and network and applies
- * what is agreed to the catalog. Inputs step the core at once; one loop performs what it asks for,
- * and what comes in during an fsync goes out with the next one (group commit).
+ * Runs Raft on a manager. It connects the pure core in `mesh/raft` to the disk and the network, and
+ * applies committed entries to the catalog.
+ *
+ * Inputs step the core immediately, and a single loop processes each Ready. Inputs that arrive
+ * during an fsync are written with the next one (group commit).
  */
 export class Consensus {
   readonly #options: ConsensusOptions
   readonly #raftId: RaftId
   readonly #raft: RaftNode
   readonly #link: RaftLink
-  readonly #recovery: RemovedCheck
-  readonly #unknownLeaders: LeaderDiscovery
+  readonly #removedCheck: RemovedCheck
+  readonly #leaderDiscovery: LeaderDiscovery
   readonly #group: RaftGroup
   readonly #state = new StateMachine()
   readonly #proposals: Proposals
   readonly #reads: ReadBarrier
-  readonly #steering: ConfReconciler
+  readonly #confReconciler: ConfReconciler
   readonly #snapshots: Snapshotter
-  readonly #room: DiskQuota
-  readonly #rest: IdleCheckpoint
+  readonly #quota: DiskQuota
+  readonly #idleCheckpoint: IdleCheckpoint
   readonly #catalogWatchers = new Watchers<CatalogDelta>()
   readonly #leaderWatch = new LeaderWatch()
   readonly #stopTicks: () => void
-  #soft = nobodyLeads
+  #soft = noLeader
   #applied = { index: 0, term: 0 }
   #isRunning = false
-  /** Something came in since the loop last looked. */
-  #isWanted = false
+  /** An input arrived since the loop last checked for a Ready. */
+  #hasWork = false
   #isStopped = false
   #loop: Promise<void> = Promise.resolve()
 
@@ -67,15 +92,15 @@ export class Consensus {
       storage.initialState().confState,
     )
     this.#restore(storage.snapshot())
-    this.#raft = openRaft(options, this.#raftId, this.#applied.index)
-    this.#unknownLeaders = new LeaderDiscovery(options)
-    this.#recovery = new RemovedCheck({
+    this.#raft = createRaftNode(options, this.#raftId, this.#applied.index)
+    this.#leaderDiscovery = new LeaderDiscovery(options)
+    this.#removedCheck = new RemovedCheck({
       ...options,
       managers: () => this.#group.managers(),
       appliedIndex: () => this.#applied.index,
       lastIndex: () => storage.lastIndex(),
-      isLed: () => this.#soft.lead !== 0,
-      onForsaken: () => this.#noteSoftState(nobodyLeads),
+      hasLeader: () => this.#soft.lead !== 0,
+      onRemoved: () => this.#setSoftState(noLeader),
     })
     this.#link = new RaftLink({
       ...options,
@@ -83,72 +108,81 @@ export class Consensus {
       isAdmitted: (node) => this.#isAdmitted(node),
       isIdOf: (node, id) => this.#group.peers.isIdOf(node, id),
       onMessage: (from, message) => this.#receive(from, message),
-      onOutcome: (message, isSent) => this.#sendingEnded(message, isSent),
+      onSendResult: (message, isSent) => this.#reportSendResult(message, isSent),
     })
-    this.#steering = new ConfReconciler({
+    this.#confReconciler = new ConfReconciler({
       raft: this.#raft,
       peers: this.#group.peers,
       policy: options.policy,
       catalog: () => this.#state.catalog,
     })
     const onFailed = (error: unknown): void => this.#fail(error)
-    this.#room = new DiskQuota({
+    this.#quota = new DiskQuota({
       ...options,
-      room: () => storage.room(),
-      onLow: () => void this.handOver(),
+      freeSpace: () => storage.freeSpace(),
+      onLow: () => void this.transferLeadership(),
     })
-    this.#rest = new IdleCheckpoint({ ...options, onFailed })
+    this.#idleCheckpoint = new IdleCheckpoint({ ...options, onFailed })
     this.#snapshots = new Snapshotter({
       ...options,
       raftId: this.#raftId,
-      room: this.#room,
-      onWritten: () => this.#kick(),
+      quota: this.#quota,
+      onWritten: () => this.#wake(),
       onFailed,
     })
-    this.#proposals = this.#openProposals()
-    this.#reads = this.#openReads()
-    transport.onConnection((node, event) => this.#connectionChanged(node, event))
+    this.#proposals = this.#createProposals()
+    this.#reads = this.#createReadBarrier()
+    transport.onConnection((node, event) => this.#onConnectionChange(node, event))
     this.#stopTicks = clock.every(tickMs, () => this.#tick())
-    this.#kick()
+    this.#wake()
   }
 
-  #openProposals(): Proposals {
+  #createProposals(): Proposals {
     return new Proposals({
       ...this.#options,
-      leader: () => this.#sight(),
-      refuseUnreadable: (data) => this.#state.refuseUnreadable(data),
-      append: (data) => !this.#snapshots.isOutrun && this.#raft.proposeAll(data) === 'ok',
-      onWaiting: () => this.#kick(),
+      leader: () => this.#leaderHint(),
+      validate: (data) => this.#state.validate(data),
+      append: (data) => !this.#snapshots.isBackpressured && this.#raft.proposeAll(data) === 'ok',
+      onWaiting: () => this.#wake(),
       appliedIndex: () => this.#applied.index,
       resultOf: (request) => this.#state.catalog.parts.requests.resultOf(request),
       isAdmitted: (node) => this.#group.isManager(node) || this.#group.has(node),
-      refusal: () => this.#room.refusal(),
+      admissionError: () => this.#quota.admissionError(),
       unreachable: () => unreachableManagers(this.#options, this.#state.catalog),
     })
   }
 
-  #openReads(): ReadBarrier {
+  #createReadBarrier(): ReadBarrier {
     const { clock, random } = this.#options
     return new ReadBarrier({
       clock,
       raftId: this.#raftId,
-      boot: random.below(2 ** 32),
-      ask: (context) => this.#raft.readIndex(context),
+      bootId: random.below(2 ** 32),
+      readIndex: (context) => this.#raft.readIndex(context),
       appliedIndex: () => this.#applied.index,
-      standstill: () => this.#room.standstill(),
+      stallError: () => this.#quota.stallError(),
       unreachable: () => unreachableManagers(this.#options, this.#state.catalog),
     })
   }
 
-  /** Applied here when it resolves; see `ConsensusFault` for how it rejects. */
+  /**
+   * Commits a transaction, and resolves once it is applied on this node.
+   *
+   * @throws MeshError as listed at `Proposals.submit`.
+   */
   propose(transaction: Transaction): Promise<ApplyResult> {
     return this.#proposals.submit(transaction)
   }
 
-  /** When it resolves, listeners have seen every write that was acknowledged before the call. */
+  /**
+   * A linearizable read barrier. When it resolves, the catalog and its watchers reflect every write
+   * that was acknowledged before the call.
+   *
+   * @throws MeshError `raft/no-leader`, `raft/overloaded`, `raft/stopped` or `storage/full`.
+   */
   barrier(): Promise<void> {
     const passed = this.#reads.barrier()
-    this.#kick()
+    this.#wake()
     return passed
   }
 
@@ -157,12 +191,13 @@ export class Consensus {
   }
 
   watchCatalog(listener: (delta: CatalogDelta) => void): () => void {
-    const hear = (deltas: readonly CatalogDelta[]): void => deltas.forEach((one) => listener(one))
-    return this.#catalogWatchers.add(hear, () => [this.#state.toDelta()])
+    const onDeltas = (deltas: readonly CatalogDelta[]): void =>
+      deltas.forEach((one) => listener(one))
+    return this.#catalogWatchers.add(onDeltas, () => [this.#state.toDelta()])
   }
 
-  /** A leader is heard. */
-  isInTouch(): boolean {
+  /** Whether a leader is known. */
+  isConnected(): boolean {
     return this.leader().leader !== null
   }
 
@@ -170,113 +205,114 @@ export class Consensus {
     return this.#leaderWatch.view
   }
 
-  /** First the view of this moment, then each other one. */
+  /** Calls the listener with the current view, and then on every change. */
   watchLeader(listener: (view: LeaderView) => void): () => void {
     return this.#leaderWatch.watch(listener)
   }
 
-  /** Whether Raft counts this node, as voter or learner; a manager is removed from it after demotion. */
+  /** Whether the node is a voter or learner. A demoted manager remains one until it is removed. */
   isRaftMember(node: NodeId): boolean {
     return this.#group.has(node)
   }
 
-  /** The nodes whose votes count now. */
+  /** Returns the nodes that are currently voters. */
   voters(): readonly NodeId[] {
     return this.#group.voters()
   }
 
-  /** Gives leadership away; resolves when another leads, when there is nobody to take it, or after 2 s. */
-  async handOver(): Promise<void> {
+  /**
+   * Transfers leadership if there is a successor. Resolves when another node leads, or after 2 s.
+   */
+  async transferLeadership(): Promise<void> {
     if (this.#soft.role !== 'leader') return
-    const successor = this.#steering.successor()
+    const successor = this.#confReconciler.successor()
     if (successor === null) return
     const { promise, resolve } = Promise.withResolvers<void>()
-    const cancel = this.#options.clock.after(handOverMs, resolve)
     const unwatch = this.watchLeader(({ leader, isSelf }) => {
       if (leader !== null && !isSelf) resolve()
     })
     this.#raft.transferLeader(successor)
-    this.#kick()
-    await promise
-    cancel()
+    this.#wake()
+    await withTimeout(this.#options.clock, transferTimeoutMs, promise, () => {})
     unwatch()
   }
 
-  /** Ends at once; only writes that the leader is being asked for still get its answer. */
+  /** Stops at once and closes the storage. Proposals already forwarded still get their reply. */
   async stop(): Promise<void> {
     if (this.#isStopped) return
-    this.#end()
+    this.#shutDown()
     await this.#loop
     await this.#options.storage.close()
   }
 
-  #end(): void {
+  #shutDown(): void {
     this.#isStopped = true
     this.#stopTicks()
-    this.#room.stop()
-    this.#recovery.stop()
+    this.#quota.stop()
+    this.#removedCheck.stop()
     this.#link.stop()
     this.#proposals.stop()
     this.#reads.stop()
   }
 
   #tick(): void {
-    const mayCampaign = this.#recovery.mayCampaign()
+    const mayCampaign = this.#removedCheck.mayCampaign()
     if (this.#soft.role === 'leader' || mayCampaign) this.#raft.tick()
-    this.#campaignWhenAlone()
-    this.#proposals.review()
+    this.#campaignIfSoleVoter()
+    this.#proposals.retryPending()
     this.#reads.tick()
-    if (this.#leaderWatch.view.isSelf) this.#steering.steer()
-    this.#kick()
+    if (this.#leaderWatch.view.isSelf) this.#confReconciler.reconcile()
+    this.#wake()
   }
 
-  /** Nobody else could be elected: no reason to wait for silence. */
-  #campaignWhenAlone(): void {
-    if (this.#group.isAlone && this.#soft.role === 'follower') this.#raft.campaign()
+  /** A sole voter need not wait for the election timeout. */
+  #campaignIfSoleVoter(): void {
+    if (this.#group.isSoleVoter && this.#soft.role === 'follower') this.#raft.campaign()
   }
 
   #receive(from: NodeId, message: Message): void {
-    if (this.#isStopped || this.#recovery.isForsaken) return
+    if (this.#isStopped || this.#removedCheck.isRemoved) return
     this.#group.peers.learn(from)
-    // As if it had been lost on the way: its leader sends it again.
-    const isLost = message.entries.length > 0 && this.#snapshots.isOutrun
-    if (!isLost) this.#raft.step(message)
-    if (message.from === this.#soft.lead) this.#unknownLeaders.heard(from)
-    this.#kick()
+    // Drop entries while the log is full. The leader treats that as message loss and resends them.
+    const isDropped = message.entries.length > 0 && this.#snapshots.isBackpressured
+    if (!isDropped) this.#raft.step(message)
+    if (message.from === this.#soft.lead) this.#leaderDiscovery.recordContact(from)
+    this.#wake()
   }
 
   /**
-   * Members that the catalog demotes are heard until Raft has let them go: their votes are needed for
-   * that. A newcomer without a catalog has only certificates to go by.
+   * Whether to accept Raft messages from the node. A demoted manager is accepted until it is
+   * removed, because the removal may need its vote. A new manager has no catalog yet and trusts
+   * certificates.
    */
   #isAdmitted(node: NodeId): boolean {
     if (this.#applied.index === 0) return this.#options.transport.managers().includes(node)
     if (this.isRaftMember(node)) return true
-    return this.#group.isManager(node) || this.#unknownLeaders.mayBe(node)
+    return this.#group.isManager(node) || this.#leaderDiscovery.mayBeLeader(node)
   }
 
-  #connectionChanged(node: NodeId, event: 'up' | 'down' | 'refused'): void {
+  #onConnectionChange(node: NodeId, event: 'up' | 'down' | 'refused'): void {
     if (this.#isStopped) return
-    this.#recovery.connectionChanged(node, event)
-    if (event === 'up') this.#proposals.review()
+    this.#removedCheck.onConnectionChange(node, event)
+    if (event === 'up') this.#proposals.retryPending()
     else this.#group.idsOf(node).forEach((id) => this.#raft.reportUnreachable(id))
-    this.#kick()
+    this.#wake()
   }
 
-  #kick(): void {
-    this.#isWanted = true
+  #wake(): void {
+    this.#hasWork = true
     if (this.#isRunning || this.#isStopped) return
     this.#isRunning = true
     this.#loop = this.#run()
   }
 
   async #run(): Promise<void> {
-    // What else this turn of the event loop brings is part of the same batch.
+    // Let other inputs of the current event loop callback join the batch.
     await Promise.resolve()
     try {
-      while (this.#isWanted && !this.#isStopped) {
-        this.#isWanted = false
-        if (await this.#turn()) this.#isWanted = true
+      while (this.#hasWork && !this.#isStopped) {
+        this.#hasWork = false
+        if (await this.#processReady()) this.#hasWork = true
       }
     } catch (error) {
       this.#fail(error)
@@ -287,56 +323,56 @@ export class Consensus {
 
   #fail(error: unknown): void {
     if (this.#isStopped) return
-    this.#end()
+    this.#shutDown()
     this.#options.fatal(error instanceof Error ? error : new Error(String(error)))
   }
 
-  /** One Ready from beginning to end; false when there was none. The order is the durability rule. */
-  async #turn(): Promise<boolean> {
-    await this.#snapshots.tidy()
-    this.#takeSnapshotWhenDue()
+  /** Processes one Ready, and returns false if there was none. Durability depends on this order. */
+  async #processReady(): Promise<boolean> {
+    await this.#snapshots.compact()
+    this.#snapshotIfDue()
     this.#proposals.appendWaiting()
-    this.#reads.askIfNeeded()
+    this.#reads.sendIfNeeded()
     if (!this.#raft.hasReady()) {
-      this.#rest.noteWhenQuiet()
+      this.#idleCheckpoint.checkpointIfIdle()
       return false
     }
     const ready = this.#raft.ready()
-    if (!this.#recovery.isForsaken) this.#noteSoftState(ready.softState)
-    // Followers may write at the same time as their leader; nothing of this depends on our disk.
+    if (!this.#removedCheck.isRemoved) this.#setSoftState(ready.softState)
+    // These do not depend on the local disk, so followers can write in parallel with the leader.
     this.#sendAll(ready.messages.filter(({ kind }) => !requiresPersistence(kind)))
     await this.#persist(ready)
     if (this.#isStopped) return false
     this.#sendAll(ready.messages.filter(({ kind }) => requiresPersistence(kind)))
     if (ready.snapshot !== null) this.#install(ready.snapshot)
     for (const entry of ready.committed) this.#apply(entry)
-    this.#reads.answered(ready.readStates)
+    this.#reads.onReadStates(ready.readStates)
     this.#raft.advance()
     this.#reads.release()
-    this.#showLeader()
+    this.#publishLeader()
     return true
   }
 
   async #persist(ready: Ready): Promise<void> {
     const { hardState, entries, snapshot } = ready
     if (hardState === null && entries.length === 0 && snapshot === null) return
-    await this.#room.write(() => this.#options.storage.save(ready))
-    this.#rest.written()
+    await this.#quota.write(() => this.#options.storage.save(ready))
+    this.#idleCheckpoint.recordWrite()
   }
 
   #sendAll(messages: readonly Message[]): void {
     for (const message of messages) {
       const node = this.#group.nodeOf(message.to)
-      if (node === null) this.#sendingEnded(message, false)
+      if (node === null) this.#reportSendResult(message, false)
       else this.#link.send(node, message)
     }
   }
 
-  #sendingEnded({ kind, to }: Message, isSent: boolean): void {
+  #reportSendResult({ kind, to }: Message, isSent: boolean): void {
     if (this.#isStopped) return
     if (kind === 'snapshot') this.#raft.reportSnapshot(to, isSent)
     else if (!isSent) this.#raft.reportUnreachable(to)
-    this.#kick()
+    this.#wake()
   }
 
   #restore(snapshot: Snapshot | null): void {
@@ -350,7 +386,7 @@ export class Consensus {
   #install(snapshot: Snapshot): void {
     this.#restore(snapshot)
     this.#catalogWatchers.tell([this.#state.toDelta()])
-    this.#proposals.review()
+    this.#proposals.retryPending()
   }
 
   #apply(entry: Entry): void {
@@ -363,35 +399,76 @@ export class Consensus {
     }
     const { delta, outcome } = this.#state.apply(entry)
     this.#catalogWatchers.tell([delta])
-    if (outcome !== null) this.#proposals.applied(outcome.request, outcome.result)
+    if (outcome !== null) this.#proposals.onApplied(outcome.request, outcome.result)
   }
 
-  #noteSoftState(soft: SoftState | null): void {
+  #setSoftState(soft: SoftState | null): void {
     if (soft === null) return
     this.#soft = soft
-    this.#showLeader()
-    this.#proposals.review()
+    this.#publishLeader()
+    this.#proposals.retryPending()
   }
 
-  /** A leader shows itself once its catalog holds all that was agreed before its time. */
-  #showLeader(): void {
+  /** A new leader reports itself only after it has applied all entries of earlier terms. */
+  #publishLeader(): void {
     const { term } = this.#raft
     const isSelf = this.#soft.role === 'leader' && this.#applied.term === term
     const other = this.#soft.lead === this.#raftId ? null : this.#group.nodeOf(this.#soft.lead)
     const leader = isSelf ? this.#options.self : other
-    const isNew = this.#leaderWatch.show({ leader, isSelf, term })
+    const isNew = this.#leaderWatch.update({ leader, isSelf, term })
     if (isNew) this.#options.log.info({ leader, term }, 'leader changed')
   }
 
-  #sight(): LeaderSight {
+  #leaderHint(): LeaderHint {
     if (this.#isStopped) return { kind: 'none' }
     if (this.#soft.role === 'leader') return { kind: 'self', term: this.#raft.term }
     const node = this.#group.nodeOf(this.#soft.lead)
     return node === null ? { kind: 'none' } : { kind: 'other', node }
   }
 
-  #takeSnapshotWhenDue(): void {
+  #snapshotIfDue(): void {
     const meta = { ...this.#applied, confState: this.#group.confState }
-    this.#snapshots.takeWhenDue(meta, () => this.#state.encode(this.#group.peers.known()))
+    this.#snapshots.takeIfDue(meta, () => this.#state.encode(this.#group.peers.known()))
   }
+}
+
+/** Holds the published leader view, and notifies watchers when it changes. */
+class LeaderWatch {
+  readonly #watchers = new Watchers<LeaderView>()
+  #view: LeaderView = { leader: null, isSelf: false, term: 0 }
+
+  get view(): LeaderView {
+    return this.#view
+  }
+
+  watch(listener: (view: LeaderView) => void): () => void {
+    const onViews = (views: readonly LeaderView[]): void => {
+      for (const view of views) listener(view)
+    }
+    return this.#watchers.add(onViews, () => [this.#view])
+  }
+
+  /** Returns false if the view is unchanged. */
+  update(view: LeaderView): boolean {
+    const { leader, isSelf, term } = this.#view
+    if (leader === view.leader && isSelf === view.isSelf && term === view.term) return false
+    this.#view = view
+    this.#watchers.tell([view])
+    return true
+  }
+}
+
+/** Raft's proposal forwarding is off because it gives no reply. `Proposals` forwards instead. */
+function createRaftNode(deps: ConsensusOptions, id: RaftId, applied: number): RaftNode {
+  const { storage, random, log } = deps
+  const options = {
+    ...lanRaftOptions,
+    id,
+    disableProposalForwarding: true,
+    applied,
+  }
+  // The core's info messages are logged as debug. `Consensus` logs the changes that matter.
+  const write = (level: string, text: string): void =>
+    level === 'warn' ? log.warn({}, text) : log.debug({}, text)
+  return new RaftNode(options, { storage, random, log: write })
 }

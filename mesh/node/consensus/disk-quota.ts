@@ -1,121 +1,117 @@
-import type { Clock } from '../../base/clock.ts'
+import { sleep, withTimeout, type Clock } from '../../base/clock.ts'
 import type { DiskSpace } from '../../base/disk.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
-import { isDiskFull } from '../../storage/disk-full.ts'
+import { isDiskFull } from '../../storage/fs-disk.ts'
 
-/** Kept for Raft's own words, votes above all, and for the snapshot that makes room. */
+/** Space reserved for Raft's own writes, such as votes, and for the snapshot that frees space. */
 const reserveBytes = 16 * 1024 * 1024
-/** With less than this the log gets shorter first, so that it is not what fills the disk. */
-const scarceBytes = 2 * reserveBytes
-const lookEveryMs = 1000
-/** Another program can fill a disk between two looks: whoever asks does not rely on an older one. */
-const looksOldMs = 50
-/** A disk that does not even say how full it is holds up nobody for longer. */
-const lookLimitMs = 200
-const tryAgainMs = 500
+/** Below this much free space the log is compacted early, so that it does not fill the disk. */
+const scarceThresholdBytes = 2 * reserveBytes
+const checkIntervalMs = 1000
+/** Another program can fill the disk between checks, so admission requires a result this fresh. */
+const maxCheckAgeMs = 50
+/** Limits how long a hanging `statfs` can delay a proposal. */
+const checkTimeoutMs = 200
+const retryDelayMs = 500
 
+/** The dependencies of a `DiskQuota`. */
 export interface DiskQuotaDeps {
-  readonly room: () => Promise<DiskSpace>
+  readonly freeSpace: () => Promise<DiskSpace>
   readonly clock: Clock
   readonly log: Log
-  /** Little is left: somebody else should lead. Called once each time. */
+  /** Called each time that free space drops below the reserve, so that a leader can step down. */
   readonly onLow: () => void
 }
 
 /**
- * Whether the disk has room for the log. New changes are refused while it still has some; what Raft
- * has to keep then waits until it fits, and nothing that depends on it is said before.
+ * Protects the Raft log from a full disk. New proposals are refused while a reserve is still free.
+ * A write that fails with `ENOSPC` is retried until it fits, and Raft makes no progress meanwhile.
  */
 export class DiskQuota {
   readonly #deps: DiskQuotaDeps
-  readonly #stopLooking: () => void
-  readonly #stopped = Promise.withResolvers<void>()
-  #isStopped = false
-  #last: DiskSpace = { freeBytes: Infinity, where: '' }
+  readonly #stopChecks: () => void
+  readonly #abort = new AbortController()
+  #space: DiskSpace = { freeBytes: Infinity, where: '' }
   #isLow = false
-  #isWaiting = false
-  #lookedAtMs = Number.NEGATIVE_INFINITY
-  #looking: Promise<void> | null = null
+  #isStalled = false
+  #checkedAtMs = Number.NEGATIVE_INFINITY
+  #pendingCheck: Promise<void> | null = null
 
   constructor(deps: DiskQuotaDeps) {
     this.#deps = deps
-    this.#stopLooking = deps.clock.every(lookEveryMs, () => void this.#look())
+    this.#stopChecks = deps.clock.every(checkIntervalMs, () => void this.#check())
   }
 
   get isScarce(): boolean {
-    return this.#last.freeBytes < scarceBytes
+    return this.#space.freeBytes < scarceThresholdBytes
   }
 
-  /** What a new change is refused with, as of this moment; null when there is room. */
-  async refusal(): Promise<MeshError | null> {
-    const isOld = this.#deps.clock.monotonicMs() - this.#lookedAtMs > looksOldMs
-    if (isOld) await Promise.race([this.#look(), this.#pause(lookLimitMs)])
-    return this.#isLow || this.#isWaiting ? this.#full() : null
+  /** Returns `storage/full` if new proposals must be refused, or null. */
+  async admissionError(): Promise<MeshError | null> {
+    const isStale = this.#deps.clock.monotonicMs() - this.#checkedAtMs > maxCheckAgeMs
+    if (isStale) await withTimeout(this.#deps.clock, checkTimeoutMs, this.#check(), () => {})
+    return this.#isLow || this.#isStalled ? this.#fullError() : null
   }
 
-  /** The same for whoever cannot be answered before a write has fitted. */
-  standstill(): MeshError | null {
-    return this.#isWaiting ? this.#full() : null
+  /** Returns `storage/full` while a write is waiting for space, or null. */
+  stallError(): MeshError | null {
+    return this.#isStalled ? this.#fullError() : null
   }
 
-  /** Writes, again and again while the disk is full; null when this node stops before it fitted. */
-  async write<T>(act: () => Promise<T>): Promise<T | null> {
-    while (!this.#isStopped) {
+  /**
+   * Runs `action`, and retries it while the disk is full. Returns null if stopped before success.
+   */
+  async write<T>(action: () => Promise<T>): Promise<T | null> {
+    while (!this.#abort.signal.aborted) {
       try {
-        const written = await act()
-        if (this.#isWaiting) await this.#look()
-        this.#isWaiting = false
+        const written = await action()
+        if (this.#isStalled) await this.#check()
+        this.#isStalled = false
         return written
       } catch (error) {
         if (!isDiskFull(error)) throw error
       }
-      if (!this.#isWaiting) this.#deps.log.error({}, 'the disk is full: the log waits for room')
-      this.#isWaiting = true
-      await this.#look()
-      await this.#pause(tryAgainMs)
+      if (!this.#isStalled)
+        this.#deps.log.error({}, 'the disk is full: raft log writes are stalled')
+      this.#isStalled = true
+      await this.#check()
+      await sleep(this.#deps.clock, retryDelayMs, this.#abort.signal)
     }
     return null
   }
 
   stop(): void {
-    this.#isStopped = true
-    this.#stopLooking()
-    this.#stopped.resolve()
+    this.#stopChecks()
+    this.#abort.abort()
   }
 
-  #full(): MeshError {
-    return new MeshError({ code: 'storage/full', ...this.#last, reserveBytes })
+  #fullError(): MeshError {
+    return new MeshError({ code: 'storage/full', ...this.#space, reserveBytes })
   }
 
-  /** Everybody who asks meanwhile shares the answer. */
-  #look(): Promise<void> {
-    this.#looking ??= this.#lookNow().finally(() => {
-      this.#looking = null
+  /** Concurrent callers share one check. */
+  #check(): Promise<void> {
+    this.#pendingCheck ??= this.#readFreeSpace().finally(() => {
+      this.#pendingCheck = null
     })
-    return this.#looking
+    return this.#pendingCheck
   }
 
-  async #lookNow(): Promise<void> {
-    const { room, clock, log, onLow } = this.#deps
+  async #readFreeSpace(): Promise<void> {
+    const { freeSpace, clock, log, onLow } = this.#deps
     const atMs = clock.monotonicMs()
     try {
-      this.#last = await room()
-      this.#lookedAtMs = atMs
+      this.#space = await freeSpace()
+      this.#checkedAtMs = atMs
     } catch (error) {
-      return log.warn({ err: error }, 'cannot tell how much room is on the disk')
+      return log.warn({ err: error }, 'cannot read the free disk space')
     }
-    const isLow = this.#last.freeBytes < reserveBytes
-    if (isLow === this.#isLow || this.#isStopped) return
+    const isLow = this.#space.freeBytes < reserveBytes
+    if (isLow === this.#isLow || this.#abort.signal.aborted) return
     this.#isLow = isLow
-    if (isLow) log.error({ ...this.#last, reserveBytes }, 'the disk is full: changes are refused')
-    else log.info({ ...this.#last }, 'the disk has room again')
+    if (isLow) log.error({ ...this.#space, reserveBytes }, 'the disk is full: changes are refused')
+    else log.info({ ...this.#space }, 'the disk has free space again')
     if (isLow) onLow()
-  }
-
-  #pause(delayMs: number): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>()
-    const cancel = this.#deps.clock.after(delayMs, resolve)
-    return Promise.race([promise, this.#stopped.promise]).finally(cancel)
   }
 }

@@ -5,37 +5,40 @@ import type { Entry } from '../../raft/types.ts'
 import { RaftStorage } from '../../storage/raft-storage.ts'
 import { encodeTransaction } from '../../wire/transaction.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
-import { saveRaftLife } from './raft-files.ts'
-import { nextRaftId, raftIdOf } from './raft-id.ts'
+import { nextRaftId, raftIdOf, saveRaftIncarnation } from './raft-incarnation.ts'
 import { StateMachine } from './state-machine.ts'
 
 /**
- * Lost managers may have agreed on more than this one heard of. What it agrees on with itself must
- * count as newer for all who follow, and no index may stand for two things.
+ * The number of indexes that a recovery skips. The lost managers may have committed entries that
+ * the survivor never received. Its new entries must be newer than those, and must not reuse
+ * indexes.
  */
-export const indexesSkipped = 1_000_000
+export const recoveryIndexGap = 1_000_000
 
 /**
- * Makes the log of a manager that is left over the log of a cluster of one: all that is in it
- * counts, and the others are managers no longer. Its new life has another number, so that whatever
- * the lost ones still say to the old one is not heard. Repeating it after a crash does no harm.
+ * Implements `--force-new-cluster`: rewrites a surviving manager's log so that it is the only
+ * manager. Every entry in its log is applied. It takes a new Raft id, so that it ignores messages
+ * from the old group. It is safe to repeat after a crash.
+ *
+ * @throws MeshError `recovery/not-a-manager`, `recovery/no-state`, `recovery/too-often` or
+ *   `recovery/refused`.
  */
-export async function surviveAlone(identity: NodeIdentity, deps: MeshNodeDeps): Promise<void> {
+export async function forceNewCluster(identity: NodeIdentity, deps: MeshNodeDeps): Promise<void> {
   const { disk, log, policy } = deps
   const self = identity.nodeId
   if (identity.role !== 'manager') throw new MeshError({ code: 'recovery/not-a-manager' })
-  await using opened = new AsyncDisposableStack()
+  await using cleanup = new AsyncDisposableStack()
   const storage = await RaftStorage.open({ disk, log: log.child('raft'), mustExist: true })
-  opened.defer(() => storage.close())
-  const state = stateOf(storage)
+  cleanup.defer(() => storage.close())
+  const state = replayLog(storage)
   const former = policy.members(state.catalog).find(({ node }) => node === self)
   if (former === undefined) throw new MeshError({ code: 'recovery/no-state' })
-  // As the catalog has it: the file that says so may be lost.
+  // Take the current id from the catalog, because the id file may be lost.
   const raftId = nextRaftId(self, former.raftId ?? raftIdOf(self))
   if (raftId === null) throw new MeshError({ code: 'recovery/too-often' })
-  // The number first: with it and the old log this node is a member of nothing.
-  await saveRaftLife(disk, { raftId, hasLog: true })
-  const index = storage.lastIndex() + indexesSkipped
+  // Save the id first. With the new id and the old log, this node is not a member of any group.
+  await saveRaftIncarnation(disk, { raftId, hasLog: true })
+  const index = storage.lastIndex() + recoveryIndexGap
   const term = storage.initialState().hardState.term + 1
   const request = generateId(deps.random)
   const changes = policy.forceNewCluster(state.catalog, { node: self, raftId })
@@ -56,20 +59,20 @@ export async function surviveAlone(identity: NodeIdentity, deps: MeshNodeDeps): 
     entries: [],
     mustSync: true,
   })
-  log.warn({ index, term, raftId }, 'this node is the only manager now, as it was told to be')
+  log.warn({ index, term, raftId }, 'forced a new cluster: this node is the only manager')
 }
 
 /**
- * Also what is not known to be committed: it may have been acknowledged, and who could tell is
- * gone. In whole, the log is what some leader wrote, in its order.
+ * Applies the full log, including entries not known to be committed. They may have been
+ * acknowledged by the lost leader, and the log is always a prefix of some leader's log.
  */
-function stateOf(storage: RaftStorage): StateMachine {
+function replayLog(storage: RaftStorage): StateMachine {
   const state = new StateMachine()
   const snapshot = storage.snapshot()
   if (snapshot !== null) state.restore(snapshot.data)
   const from = (snapshot?.meta.index ?? 0) + 1
   const entries = storage.entries(from, storage.lastIndex() + 1, Infinity)
-  const known: readonly Entry[] = typeof entries === 'string' ? [] : entries
-  for (const entry of known) state.apply(entry)
+  const available: readonly Entry[] = typeof entries === 'string' ? [] : entries
+  for (const entry of available) state.apply(entry)
   return state
 }

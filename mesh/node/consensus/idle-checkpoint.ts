@@ -1,35 +1,39 @@
 import type { Clock } from '../../base/clock.ts'
 import type { RaftStorage } from '../../storage/raft-storage.ts'
 
-const quietMs = 500
+const idleMs = 500
 
+/** The dependencies of an `IdleCheckpoint`. */
 export interface IdleCheckpointDeps {
   readonly storage: RaftStorage
   readonly clock: Clock
   readonly onFailed: (error: unknown) => void
 }
 
-/** Has the log note where it ends, once each time that it was written to and then was not. */
+/**
+ * Records the WAL's synced length after 500 ms without a write, so that recovery can distinguish a
+ * lost tail from a torn write.
+ */
 export class IdleCheckpoint {
   readonly #deps: IdleCheckpointDeps
   #writtenAtMs: number
-  #isNoted = false
+  #isCheckpointed = false
 
   constructor(deps: IdleCheckpointDeps) {
     this.#deps = deps
     this.#writtenAtMs = deps.clock.monotonicMs()
   }
 
-  written(): void {
+  recordWrite(): void {
     this.#writtenAtMs = this.#deps.clock.monotonicMs()
-    this.#isNoted = false
+    this.#isCheckpointed = false
   }
 
-  /** To be called now and then, while nothing is written. */
-  noteWhenQuiet(): void {
+  /** Call this periodically, between writes. */
+  checkpointIfIdle(): void {
     const { storage, clock, onFailed } = this.#deps
-    if (this.#isNoted || clock.monotonicMs() - this.#writtenAtMs < quietMs) return
-    this.#isNoted = true
-    storage.rest().catch(onFailed)
+    if (this.#isCheckpointed || clock.monotonicMs() - this.#writtenAtMs < idleMs) return
+    this.#isCheckpointed = true
+    storage.checkpoint().catch(onFailed)
   }
 }

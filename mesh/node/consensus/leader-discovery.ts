@@ -2,39 +2,41 @@ import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Transport } from '../../transport/transport.ts'
 
-/** Longer than an election: those that we know had their chance. */
-const patienceMs = 1500
+/** Longer than an election, so that the known managers can elect a leader first. */
+const leaderTimeoutMs = 1500
 
+/** The dependencies of a `LeaderDiscovery`. */
 export interface LeaderDiscoveryDeps {
   readonly transport: Pick<Transport, 'managers'>
   readonly clock: Clock
 }
 
 /**
- * A manager that was away knows only the managers of its time. By now they may be gone, all of them,
- * or as ignorant as itself; and from those that lead it could never learn who they are if it did not
- * listen to them. So when no leader is heard, a manager's certificate is enough, until the catalog
- * names its owner, unless it was a worker after the certificate was issued. Raft holds what a
- * stranger says against its own rules, like anybody's word.
+ * Lets a manager with a stale catalog accept Raft messages from a leader that it does not know.
+ *
+ * While a manager was down, all the managers it knows may have been replaced. It can learn the new
+ * ones only from their messages. So when no leader is in contact, it accepts any peer that the
+ * transport considers a manager by its certificate. Raft's own checks still apply to the messages.
  */
 export class LeaderDiscovery {
   readonly #deps: LeaderDiscoveryDeps
-  #heard: { readonly leader: NodeId | null; readonly atMs: number }
+  #lastContact: { readonly leader: NodeId | null; readonly atMs: number }
 
   constructor(deps: LeaderDiscoveryDeps) {
     this.#deps = deps
-    this.#heard = { leader: null, atMs: deps.clock.monotonicMs() }
+    this.#lastContact = { leader: null, atMs: deps.clock.monotonicMs() }
   }
 
-  /** To be called with each message of whoever leads, known or not. */
-  heard(leader: NodeId): void {
-    this.#heard = { leader, atMs: this.#deps.clock.monotonicMs() }
+  /** Call this for each message from the leader, whether or not the catalog lists it. */
+  recordContact(leader: NodeId): void {
+    this.#lastContact = { leader, atMs: this.#deps.clock.monotonicMs() }
   }
 
-  mayBe(node: NodeId): boolean {
+  /** Whether to accept Raft messages from a node that the catalog does not list as a manager. */
+  mayBeLeader(node: NodeId): boolean {
     const { transport, clock } = this.#deps
-    const { leader, atMs } = this.#heard
-    const isLooking = clock.monotonicMs() - atMs >= patienceMs
-    return (isLooking || node === leader) && transport.managers().includes(node)
+    const { leader, atMs } = this.#lastContact
+    const isLeaderless = clock.monotonicMs() - atMs >= leaderTimeoutMs
+    return (isLeaderless || node === leader) && transport.managers().includes(node)
   }
 }

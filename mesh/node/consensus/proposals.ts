@@ -10,118 +10,131 @@ import {
   decodeTransaction,
   encodeProposeReply,
   encodeTransaction,
-  transactionBytesMax,
+  maxTransactionBytes,
   type ProposeReply,
 } from '../../wire/transaction.ts'
 
+/** The protocol over which a manager forwards a transaction to the leader. */
 export const proposeProtocol = '/mesh/propose/1'
-/** How long a call waits for a leader and its answer. */
+/** How long a proposal waits for a leader and for its result. */
 const proposeTimeoutMs = 4000
-const pendingMax = 1024
-const pendingBytesMax = 32 * 1024 * 1024
-/** What goes into our own log in one turn; a single transaction may be as long. */
-const turnBytesMax = transactionBytesMax
+const maxPending = 1024
+const maxPendingBytes = 32 * 1024 * 1024
+/** Limits the proposals appended per Ready. A single transaction may be this large. */
+const maxBatchBytes = maxTransactionBytes
 
-/** Who leads, for proposals: Raft's word, also when the leader is not ready for readers yet. */
-export type LeaderSight =
+/** The leader according to Raft, even if it has not yet applied the entries of earlier terms. */
+export type LeaderHint =
   | { readonly kind: 'none' }
   | { readonly kind: 'self'; readonly term: number }
   | { readonly kind: 'other'; readonly node: NodeId }
 
+/** What `Proposals` needs from `Consensus`. */
 export interface ProposalsDeps {
   readonly transport: Transport
   readonly clock: Clock
-  readonly leader: () => LeaderSight
-  /** Into our own log, as leader, all or none; false when they were dropped. */
+  readonly leader: () => LeaderHint
+  /** Appends to the local log as leader, all or none. Returns false if Raft dropped them. */
   readonly append: (data: readonly Uint8Array[]) => boolean
-  /** Throws when no manager could apply it. */
-  readonly refuseUnreadable: (data: Uint8Array) => void
-  /** Something waits for `appendWaiting`. */
+  /** Throws if the transaction could not be decoded when it is applied. */
+  readonly validate: (data: Uint8Array) => void
+  /** Called when `appendWaiting` has work to do. */
   readonly onWaiting: () => void
   readonly appliedIndex: () => number
-  /** What became of a request that is applied already. */
+  /** Returns the result of a request that is already applied. */
   readonly resultOf: (request: string) => ApplyResult | undefined
-  /** May have us write for it: who was demoted ends what it began, until Raft has let it go. */
+  /** Whether the node may forward proposals. A demoted manager may until Raft removes it. */
   readonly isAdmitted: (node: NodeId) => boolean
-  /** Why our own log takes nothing new now; null when it does. */
-  readonly refusal: () => Promise<MeshError | null>
-  /** Names of the managers that cannot be reached now. */
+  /** Returns why the local log accepts no new entries, or null. */
+  readonly admissionError: () => Promise<MeshError | null>
+  /** Returns the names of the unreachable managers, for error messages. */
   readonly unreachable: () => readonly string[]
 }
 
-interface Pending {
+interface PendingProposal {
   readonly request: string
   readonly data: Uint8Array
-  /** Passed on by another manager: not passed on once more. */
-  readonly isForeign: boolean
+  /** Another manager forwarded it, so it is not forwarded again. */
+  readonly isForwarded: boolean
   readonly deadlineMs: number
-  readonly settled: PromiseWithResolvers<ApplyResult>
-  /** The term of the leader's log that we put it into; null when in none of ours. */
+  readonly deferred: PromiseWithResolvers<ApplyResult>
+  /** The term in which this node appended it as leader, or null. */
   appendedInTerm: number | null
-  isUnderWay: boolean
-  /** Somebody may have written it. */
+  isInFlight: boolean
+  /** It may be in some leader's log, so a timeout leaves its outcome unknown. */
   isSent: boolean
-  /** The leader's answer, held back until we have applied as much. */
-  answer: ApplyResult | null
+  /** The leader's result, withheld until this node has applied that index. */
+  leaderResult: ApplyResult | null
 }
 
 /**
- * Transactions on their way. A lost leader or a lost message is met by trying again under the same
- * request id, which applies once whatever happens; only time ends the trying.
+ * Tracks transactions until they are applied. It appends them locally on the leader and forwards
+ * them elsewhere. After a lost message or leader it retries until the timeout, which is safe
+ * because a request id is applied only once.
  */
 export class Proposals {
   readonly #deps: ProposalsDeps
-  readonly #pending = new Map<string, Pending>()
-  /** For our own log; they go into it together, so that one message carries them to each peer. */
-  readonly #waiting = new Set<Pending>()
+  readonly #pending = new Map<string, PendingProposal>()
+  /**
+   * Proposals to append locally. They are batched so that one message carries them to each peer.
+   */
+  readonly #waiting = new Set<PendingProposal>()
   #pendingBytes = 0
   #isStopped = false
 
   constructor(deps: ProposalsDeps) {
     this.#deps = deps
-    deps.transport.onRequest(proposeProtocol, (from, frame) => this.#answer(from, frame))
+    deps.transport.onRequest(proposeProtocol, (from, frame) => this.#handleRequest(from, frame))
   }
 
-  async submit(transaction: Transaction, isForeign = false): Promise<ApplyResult> {
-    // Asked first: from here on nothing may come between the look for the request and its entry.
-    const refusal = this.#deps.leader().kind === 'self' ? await this.#deps.refusal() : null
-    const known =
-      this.#pending.get(transaction.request)?.settled.promise ??
+  /**
+   * Proposes a transaction, and resolves with its result once it is applied on this node.
+   *
+   * @throws MeshError `raft/outcome-unknown` if it may still be applied. It was not applied after
+   *   `raft/no-leader`, `raft/not-leader`, `raft/overloaded`, `raft/too-large`,
+   *   `raft/invalid-transaction`, `raft/stopped` or `storage/full`.
+   */
+  async submit(transaction: Transaction, isForwarded = false): Promise<ApplyResult> {
+    // Await this first, so that nothing runs between the duplicate check and the registration.
+    const admissionError =
+      this.#deps.leader().kind === 'self' ? await this.#deps.admissionError() : null
+    const existing =
+      this.#pending.get(transaction.request)?.deferred.promise ??
       this.#deps.resultOf(transaction.request)
-    if (known !== undefined) return known
-    if (this.#isStopped) throw this.#untaken()
+    if (existing !== undefined) return existing
+    if (this.#isStopped) throw this.#notAcceptedError()
     const data = encodeTransaction(transaction)
-    this.#refuseExcess(data.length)
-    if (refusal !== null) throw refusal
-    if (!isForeign) this.#deps.refuseUnreadable(data)
-    const pending: Pending = {
+    this.#checkLimits(data.length)
+    if (admissionError !== null) throw admissionError
+    if (!isForwarded) this.#deps.validate(data)
+    const pending: PendingProposal = {
       request: transaction.request,
       data,
-      isForeign,
+      isForwarded,
       deadlineMs: this.#deps.clock.monotonicMs() + proposeTimeoutMs,
-      settled: Promise.withResolvers(),
+      deferred: Promise.withResolvers(),
       appendedInTerm: null,
-      isUnderWay: false,
+      isInFlight: false,
       isSent: false,
-      answer: null,
+      leaderResult: null,
     }
     this.#pending.set(pending.request, pending)
     this.#pendingBytes += data.length
     this.#attempt(pending)
-    return pending.settled.promise
+    return pending.deferred.promise
   }
 
-  /** A transaction was applied here. */
-  applied(request: string, result: ApplyResult): void {
+  /** Reports that a transaction was applied on this node. */
+  onApplied(request: string, result: ApplyResult): void {
     const pending = this.#pending.get(request)
-    if (pending !== undefined) this.#settle(pending, () => pending.settled.resolve(result))
+    if (pending !== undefined) this.#finish(pending, () => pending.deferred.resolve(result))
   }
 
-  /** Called before each turn of Raft. What is not taken now waits for the next one. */
+  /** Appends the next batch. Call it before each Ready. The remainder waits for the next call. */
   appendWaiting(): void {
     if (this.#waiting.size === 0) return
     const leader = this.#deps.leader()
-    // The next review finds out who leads now.
+    // `retryPending` will route them to the new leader.
     if (leader.kind !== 'self') return this.#waiting.clear()
     const batch = this.#nextBatch()
     if (!this.#deps.append(batch.map(({ data }) => data))) return
@@ -133,130 +146,132 @@ export class Proposals {
     if (this.#waiting.size > 0) this.#deps.onWaiting()
   }
 
-  #nextBatch(): readonly Pending[] {
-    const batch: Pending[] = []
+  #nextBatch(): readonly PendingProposal[] {
+    const batch: PendingProposal[] = []
     let bytes = 0
     for (const pending of this.#waiting) {
       bytes += pending.data.length
-      if (bytes > turnBytesMax) break
+      if (bytes > maxBatchBytes) break
       batch.push(pending)
     }
     return batch
   }
 
-  /** Called every tick, on a new leader, and after a snapshot was taken over. */
-  review(): void {
+  /** Completes, expires or retries each proposal. Call it on a tick, a new leader or a snapshot. */
+  retryPending(): void {
     const nowMs = this.#deps.clock.monotonicMs()
     for (const pending of this.#pending.values()) {
-      const result = this.#deps.resultOf(pending.request) ?? this.#dueAnswer(pending)
-      if (result !== undefined) this.#settle(pending, () => pending.settled.resolve(result))
+      const result = this.#deps.resultOf(pending.request) ?? this.#visibleResult(pending)
+      if (result !== undefined) this.#finish(pending, () => pending.deferred.resolve(result))
       else if (nowMs >= pending.deadlineMs) this.#expire(pending)
       else this.#attempt(pending)
     }
   }
 
-  /** What the leader is being asked, it still answers. */
+  /** Ends all proposals, except those that are waiting for the leader's reply. */
   stop(): void {
     this.#isStopped = true
     for (const pending of this.#pending.values()) {
-      if (!pending.isUnderWay) this.#hear(pending, pending.answer)
+      if (!pending.isInFlight) this.#handleReply(pending, pending.leaderResult)
     }
   }
 
-  #refuseExcess(bytes: number): void {
-    if (bytes > transactionBytesMax) {
-      throw new MeshError({ code: 'raft/too-large', bytes, limitBytes: transactionBytesMax })
+  #checkLimits(bytes: number): void {
+    if (bytes > maxTransactionBytes) {
+      throw new MeshError({ code: 'raft/too-large', bytes, limitBytes: maxTransactionBytes })
     }
-    if (this.#pending.size >= pendingMax || this.#pendingBytes + bytes > pendingBytesMax) {
+    if (this.#pending.size >= maxPending || this.#pendingBytes + bytes > maxPendingBytes) {
       throw new MeshError({ code: 'raft/overloaded', pending: this.#pending.size })
     }
   }
 
-  #attempt(pending: Pending): void {
-    if (pending.isUnderWay || pending.answer !== null) return
+  #attempt(pending: PendingProposal): void {
+    if (pending.isInFlight || pending.leaderResult !== null) return
     const leader = this.#deps.leader()
     switch (leader.kind) {
       case 'none':
         return
       case 'self':
-        return this.#await(pending, leader.term)
+        return this.#enqueue(pending, leader.term)
       case 'other':
-        return this.#passOn(pending, leader.node)
+        return this.#forward(pending, leader.node)
       default:
         return unreachable(leader)
     }
   }
 
-  #await(pending: Pending, term: number): void {
-    // In this term it is in our log: it will be applied, or we shall not lead any more.
+  #enqueue(pending: PendingProposal, term: number): void {
+    // It is already in this term's log, so it will be applied unless leadership is lost.
     if (pending.appendedInTerm === term) return
     this.#waiting.add(pending)
     this.#deps.onWaiting()
   }
 
-  #passOn(pending: Pending, leader: NodeId): void {
+  #forward(pending: PendingProposal, leader: NodeId): void {
     const { transport, clock } = this.#deps
-    if (pending.isForeign) return this.#refuseForeign(pending)
+    if (pending.isForwarded) return this.#rejectForwarded(pending)
     if (!transport.connected().includes(leader)) return
-    const leftMs = pending.deadlineMs - clock.monotonicMs()
-    pending.isUnderWay = true
+    const remainingMs = pending.deadlineMs - clock.monotonicMs()
+    pending.isInFlight = true
     const wasSent = pending.isSent
     pending.isSent = true
-    transport.request(leader, proposeProtocol, pending.data, leftMs).then(
+    transport.request(leader, proposeProtocol, pending.data, remainingMs).then(
       (frame) => {
         const reply = decodeProposeReply(frame)
         if (!isRefused(reply) && reply.kind === 'not-leader') pending.isSent = wasSent
-        this.#hear(pending, !isRefused(reply) && reply.kind === 'done' ? reply.result : null)
+        this.#handleReply(pending, !isRefused(reply) && reply.kind === 'done' ? reply.result : null)
       },
-      () => this.#hear(pending, null),
+      () => this.#handleReply(pending, null),
     )
   }
 
-  #refuseForeign(pending: Pending): void {
+  #rejectForwarded(pending: PendingProposal): void {
     const code = pending.isSent ? 'raft/outcome-unknown' : 'raft/not-leader'
     const error = new MeshError({ code, request: pending.request })
-    this.#settle(pending, () => pending.settled.reject(error))
+    this.#finish(pending, () => pending.deferred.reject(error))
   }
 
-  #hear(pending: Pending, answer: ApplyResult | null): void {
-    pending.isUnderWay = false
-    pending.answer = answer
-    const due = this.#dueAnswer(pending)
-    if (due !== undefined) this.#settle(pending, () => pending.settled.resolve(due))
+  #handleReply(pending: PendingProposal, leaderResult: ApplyResult | null): void {
+    pending.isInFlight = false
+    pending.leaderResult = leaderResult
+    const result = this.#visibleResult(pending)
+    if (result !== undefined) this.#finish(pending, () => pending.deferred.resolve(result))
     else if (this.#isStopped) this.#expire(pending)
   }
 
-  /** Our own readers must see the write when its caller hears of it; once stopped, we have none. */
-  #dueAnswer({ answer }: Pending): ApplyResult | undefined {
-    if (answer === null) return undefined
-    return this.#isStopped || this.#deps.appliedIndex() >= answer.index ? answer : undefined
+  /** Withholds the result until local reads see the write. A stopped node has no readers. */
+  #visibleResult({ leaderResult }: PendingProposal): ApplyResult | undefined {
+    if (leaderResult === null) return undefined
+    return this.#isStopped || this.#deps.appliedIndex() >= leaderResult.index
+      ? leaderResult
+      : undefined
   }
 
-  #expire(pending: Pending): void {
-    const { request, isSent, settled } = pending
-    // Even with the leader's answer at hand: who goes on as if it were done must find it done here.
+  #expire(pending: PendingProposal): void {
+    const { request, isSent, deferred } = pending
+    // Fail even if the leader's result is known, because the caller could not read its write yet.
     const error = isSent
       ? new MeshError({ code: 'raft/outcome-unknown', request })
-      : this.#untaken()
-    this.#settle(pending, () => settled.reject(error))
+      : this.#notAcceptedError()
+    this.#finish(pending, () => deferred.reject(error))
   }
 
-  #untaken(): MeshError {
+  #notAcceptedError(): MeshError {
     if (this.#isStopped) return new MeshError({ code: 'raft/stopped' })
-    const isOurs = this.#deps.leader().kind === 'self'
-    return isOurs
+    const isLeader = this.#deps.leader().kind === 'self'
+    return isLeader
       ? new MeshError({ code: 'raft/overloaded', pending: this.#pending.size })
       : new MeshError({ code: 'raft/no-leader', unreachable: this.#deps.unreachable() })
   }
 
-  #settle(pending: Pending, tell: () => void): void {
+  #finish(pending: PendingProposal, notify: () => void): void {
     if (!this.#pending.delete(pending.request)) return
     this.#waiting.delete(pending)
     this.#pendingBytes -= pending.data.length
-    tell()
+    notify()
   }
 
-  async #answer(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
+  async #handleRequest(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
     return encodeProposeReply(await this.#replyTo(from, frame))
   }
 

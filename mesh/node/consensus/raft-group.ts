@@ -1,9 +1,11 @@
-import type { NodeId } from '../../base/ids.ts'
+import { isId, nodeId, type NodeId } from '../../base/ids.ts'
 import type { MeshPolicy } from '../../catalog/policy.ts'
 import type { CatalogReader } from '../../catalog/types.ts'
 import type { ConfState, RaftId } from '../../raft/types.ts'
-import { RaftPeers } from './raft-peers.ts'
+import type { Transport } from '../../transport/transport.ts'
+import { raftIdsOf } from './raft-incarnation.ts'
 
+/** The dependencies of a `RaftGroup`. */
 export interface RaftGroupDeps {
   readonly self: NodeId
   readonly raftId: RaftId
@@ -11,7 +13,10 @@ export interface RaftGroupDeps {
   readonly catalog: () => CatalogReader
 }
 
-/** Whom Raft counts now, and whom the catalog makes a manager: the one follows the other. */
+/**
+ * Answers membership queries by node id, from both Raft's applied configuration and the catalog.
+ * The configuration follows the catalog with a delay (see `ConfReconciler`).
+ */
 export class RaftGroup {
   readonly peers: RaftPeers = new RaftPeers()
   readonly #deps: RaftGroupDeps
@@ -23,7 +28,7 @@ export class RaftGroup {
     this.peers.learn(deps.self)
   }
 
-  /** As voter or learner; a manager is removed from it after demotion. */
+  /** Whether the node is a voter or learner. A demoted manager remains one until it is removed. */
   has(node: NodeId): boolean {
     return this.peers.isIn(this.confState, node)
   }
@@ -32,13 +37,13 @@ export class RaftGroup {
     return this.peers.idsIn(this.confState, node)
   }
 
-  /** The nodes whose votes count. */
+  /** Returns the nodes that are currently voters. */
   voters(): readonly NodeId[] {
     return this.confState.voters.flatMap((id) => this.nodeOf(id) ?? [])
   }
 
-  /** Nobody else could be elected. */
-  get isAlone(): boolean {
+  /** Whether this node is the only voter. */
+  get isSoleVoter(): boolean {
     const { voters, votersOutgoing } = this.confState
     return voters.length === 1 && voters[0] === this.#deps.raftId && votersOutgoing.length === 0
   }
@@ -59,4 +64,71 @@ export class RaftGroup {
     for (const { node } of members) this.peers.learn(node)
     return this.peers.nodeOf(id)
   }
+}
+
+/** Maps Raft ids back to node ids. A Raft id is too short to derive the node id from it. */
+export class RaftPeers {
+  readonly #nodes = new Map<RaftId, NodeId>()
+  readonly #known = new Set<NodeId>()
+
+  learn(node: NodeId): void {
+    if (this.#known.has(node)) return
+    this.#known.add(node)
+    for (const id of raftIdsOf(node)) this.#nodes.set(id, node)
+  }
+
+  /** Learns the node id that a conf change carries as its context. */
+  learnFrom(context: Uint8Array): void {
+    const text = new TextDecoder().decode(context)
+    if (isId(text)) this.learn(nodeId(text))
+  }
+
+  contextOf(id: RaftId): Uint8Array {
+    return new TextEncoder().encode(this.#nodes.get(id) ?? '')
+  }
+
+  nodeOf(id: RaftId): NodeId | null {
+    return this.#nodes.get(id) ?? null
+  }
+
+  isIdOf(node: NodeId, id: RaftId): boolean {
+    this.learn(node)
+    return this.#nodes.get(id) === node
+  }
+
+  isIn({ voters, votersOutgoing, learners, learnersNext }: ConfState, node: NodeId): boolean {
+    const belongsToNode = (id: RaftId): boolean => this.isIdOf(node, id)
+    return (
+      voters.some(belongsToNode) ||
+      votersOutgoing.some(belongsToNode) ||
+      learners.some(belongsToNode) ||
+      learnersNext.some(belongsToNode)
+    )
+  }
+
+  /** Returns several ids while an earlier incarnation of the node is still in the configuration. */
+  idsIn(members: ConfState, node: NodeId): readonly RaftId[] {
+    const { voters, votersOutgoing, learners, learnersNext } = members
+    const ids = new Set([...voters, ...votersOutgoing, ...learners, ...learnersNext])
+    return [...ids].filter((id) => this.isIdOf(node, id))
+  }
+
+  known(): readonly NodeId[] {
+    return [...this.#known].sort()
+  }
+}
+
+interface ReachabilityDeps {
+  readonly self: NodeId
+  readonly policy: MeshPolicy
+  readonly transport: Transport
+}
+
+/** Returns the names of the managers that this node is not connected to, for error messages. */
+export function unreachableManagers(deps: ReachabilityDeps, catalog: CatalogReader): string[] {
+  const connected = new Set(deps.transport.connected())
+  return deps.policy
+    .members(catalog)
+    .filter(({ role, node }) => role === 'manager' && node !== deps.self && !connected.has(node))
+    .map(({ name }) => name)
 }

@@ -5,47 +5,49 @@ import type { Message, RaftId } from '../../raft/types.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
 import {
-  cutRaftMessage,
+  splitRaftMessage,
   decodeRaftMessage,
   encodeRaftMessage,
   RaftAssembler,
 } from '../../wire/raft-message.ts'
 
+/** The protocol id of Raft messages. */
 export const raftProtocol = '/mesh/raft/2'
 
-/** Long messages (snapshots) leave in portions, so that heartbeats find room between them. */
-const portionMs = 20
-const partsPerPortion = 4
-/** Half a minute of a peer that takes nothing. */
-const refusalsMax = 1500
+/** Multi-part messages, such as snapshots, are paced so that heartbeats can pass between bursts. */
+const burstIntervalMs = 20
+const partsPerBurst = 4
+/** About 30 s of bursts that the transport did not accept. */
+const maxFailedSends = 1500
 
+/** What `RaftLink` needs from `Consensus`. */
 export interface RaftLinkDeps {
   readonly raftId: RaftId
   readonly transport: Transport
   readonly clock: Clock
   readonly log: Log
-  /** Whether Raft messages of this node may be listened to. */
+  /** Whether to accept Raft messages from the node. */
   readonly isAdmitted: (node: NodeId) => boolean
   readonly isIdOf: (node: NodeId, id: RaftId) => boolean
   readonly onMessage: (from: NodeId, message: Message) => void
-  /** The message did not leave, or (long ones only) has left. */
-  readonly onOutcome: (message: Message, isSent: boolean) => void
+  /** Reports every failed send. Success is reported only for snapshots and multi-part messages. */
+  readonly onSendResult: (message: Message, isSent: boolean) => void
 }
 
-interface Departure {
+interface OutgoingMessage {
   readonly message: Message
   readonly parts: Uint8Array[]
-  refusals: number
+  failedSends: number
 }
 
-/** Raft messages over the transport. Loss is allowed: Raft repeats what matters. */
+/** Sends and receives Raft messages over the transport. Messages may be lost; Raft retries. */
 export class RaftLink {
   readonly #deps: RaftLinkDeps
   readonly #assemblers = new Map<NodeId, RaftAssembler>()
-  /** At most one long message a peer is under way. */
-  readonly #departures = new Map<NodeId, Departure>()
+  /** At most one multi-part message is in flight per peer. */
+  readonly #outgoing = new Map<NodeId, OutgoingMessage>()
   #nextId = 0
-  #stopPortions: (() => void) | null = null
+  #stopBursts: (() => void) | null = null
 
   constructor(deps: RaftLinkDeps) {
     this.#deps = deps
@@ -53,53 +55,53 @@ export class RaftLink {
   }
 
   send(to: NodeId, message: Message): void {
-    const parts = cutRaftMessage(encodeRaftMessage(message), this.#nextId)
+    const parts = splitRaftMessage(encodeRaftMessage(message), this.#nextId)
     this.#nextId = (this.#nextId + 1) % 2 ** 32
     const [only] = parts
     if (parts.length === 1 && only !== undefined) {
       const isSent = this.#deps.transport.send(to, raftProtocol, only)
-      // A short snapshot, too, must be reported, or Raft sends that peer nothing else.
-      if (!isSent || message.kind === 'snapshot') this.#deps.onOutcome(message, isSent)
+      // Even a small snapshot must be reported, or Raft keeps that peer's appends paused.
+      if (!isSent || message.kind === 'snapshot') this.#deps.onSendResult(message, isSent)
       return
     }
-    if (this.#departures.has(to)) {
-      this.#deps.onOutcome(message, false)
+    if (this.#outgoing.has(to)) {
+      this.#deps.onSendResult(message, false)
       return
     }
-    this.#departures.set(to, { message, parts, refusals: 0 })
-    this.#stopPortions ??= this.#deps.clock.every(portionMs, () => this.#sendPortions())
+    this.#outgoing.set(to, { message, parts, failedSends: 0 })
+    this.#stopBursts ??= this.#deps.clock.every(burstIntervalMs, () => this.#sendBursts())
   }
 
   stop(): void {
-    this.#stopPortions?.()
-    this.#stopPortions = null
-    this.#departures.clear()
+    this.#stopBursts?.()
+    this.#stopBursts = null
+    this.#outgoing.clear()
   }
 
-  #sendPortions(): void {
-    for (const [to, departure] of this.#departures) this.#sendPortion(to, departure)
-    if (this.#departures.size > 0) return
-    this.#stopPortions?.()
-    this.#stopPortions = null
+  #sendBursts(): void {
+    for (const [to, outgoing] of this.#outgoing) this.#sendBurst(to, outgoing)
+    if (this.#outgoing.size > 0) return
+    this.#stopBursts?.()
+    this.#stopBursts = null
   }
 
-  #sendPortion(to: NodeId, departure: Departure): void {
-    for (let sent = 0; sent < partsPerPortion; sent++) {
-      const part = departure.parts[0]
-      if (part === undefined) return this.#end(to, departure, true)
+  #sendBurst(to: NodeId, outgoing: OutgoingMessage): void {
+    for (let sent = 0; sent < partsPerBurst; sent++) {
+      const part = outgoing.parts[0]
+      if (part === undefined) return this.#end(to, outgoing, true)
       if (!this.#deps.transport.send(to, raftProtocol, part)) {
-        departure.refusals++
-        const isGone = !this.#deps.transport.connected().includes(to)
-        if (isGone || departure.refusals > refusalsMax) this.#end(to, departure, false)
+        outgoing.failedSends++
+        const isDisconnected = !this.#deps.transport.connected().includes(to)
+        if (isDisconnected || outgoing.failedSends > maxFailedSends) this.#end(to, outgoing, false)
         return
       }
-      departure.parts.shift()
+      outgoing.parts.shift()
     }
   }
 
-  #end(to: NodeId, departure: Departure, isSent: boolean): void {
-    this.#departures.delete(to)
-    this.#deps.onOutcome(departure.message, isSent)
+  #end(to: NodeId, outgoing: OutgoingMessage, isSent: boolean): void {
+    this.#outgoing.delete(to)
+    this.#deps.onSendResult(outgoing.message, isSent)
   }
 
   #receive(from: NodeId, frame: Uint8Array): void {
@@ -111,16 +113,19 @@ export class RaftLink {
     }
     const assembler = this.#assemblers.get(from) ?? new RaftAssembler()
     this.#assemblers.set(from, assembler)
-    const whole = assembler.push(frame)
-    if (whole === null) return
-    const message = decodeRaftMessage(whole)
+    const bytes = assembler.push(frame)
+    if (bytes === null) return
+    const message = decodeRaftMessage(bytes)
     if (isRefused(message)) {
       log.warn({ from, reason: message.refused }, 'ignored a raft message: malformed')
       return
     }
-    // The transport proved who it is; a message in another name is none of Raft's business.
+    // The transport authenticated the peer, so drop messages with another node's Raft id.
     if (!this.#deps.isIdOf(from, message.from) || message.to !== raftId) {
-      log.warn({ from, claimed: message.from, to: message.to }, 'ignored a raft message: addresses')
+      log.warn(
+        { from, claimed: message.from, to: message.to },
+        'ignored a raft message: wrong sender or recipient',
+      )
       return
     }
     this.#deps.onMessage(from, message)

@@ -3,76 +3,78 @@ import { MeshError } from '../../base/mesh-error.ts'
 import type { RaftId, ReadState } from '../../raft/types.ts'
 
 const barrierTimeoutMs = 4000
-/** Requests and answers may be lost, with their leader or without. */
-const askAgainMs = 200
-const waitingMax = 10_000
-const questionsKept = 64
+/** A ReadIndex request or its response may be lost, with or without a change of leader. */
+const retryIntervalMs = 200
+const maxWaiters = 10_000
+const maxRequests = 64
 
+/** What `ReadBarrier` needs from `Consensus`. */
 export interface ReadBarrierDeps {
   readonly clock: Clock
   readonly raftId: RaftId
-  /** Tells the questions of this process from those of the one before it. */
-  readonly boot: number
-  readonly ask: (context: Uint8Array) => void
+  /** A random number that distinguishes this process's requests from those before a restart. */
+  readonly bootId: number
+  readonly readIndex: (context: Uint8Array) => void
   readonly appliedIndex: () => number
-  /** Why no question gets an answer now; null when they do. */
-  readonly standstill: () => MeshError | null
+  /** Returns the error that currently stalls Raft, or null. */
+  readonly stallError: () => MeshError | null
   readonly unreachable: () => readonly string[]
 }
 
 interface Waiter {
   readonly deadlineMs: number
-  readonly settled: PromiseWithResolvers<void>
-  /** Applied up to here, it may go; null while nobody has said. */
+  readonly deferred: PromiseWithResolvers<void>
+  /** The index that must be applied before it resolves. Null until the leader has responded. */
   index: number | null
 }
 
-/** Linearizable reads: all barriers of one moment share one ReadIndex question. */
+/** Implements linearizable reads with ReadIndex. Concurrent barriers share one request. */
 export class ReadBarrier {
   readonly #deps: ReadBarrierDeps
   readonly #waiters = new Set<Waiter>()
-  /** Who waited when each question was asked, oldest first. */
-  readonly #questions = new Map<number, readonly Waiter[]>()
-  #asked = 0
-  #unasked = false
-  #lastAskedMs = 0
+  /** The waiters that each request covers, by request id, oldest first. */
+  readonly #requests = new Map<number, readonly Waiter[]>()
+  #lastRequestId = 0
+  #hasNewWaiters = false
+  #lastSentAtMs = 0
 
   constructor(deps: ReadBarrierDeps) {
     this.#deps = deps
   }
 
+  /** Resolves once this node has applied everything that was committed before the call. */
   barrier(): Promise<void> {
-    if (this.#waiters.size >= waitingMax) {
-      return Promise.reject(new MeshError({ code: 'raft/overloaded', waiting: waitingMax }))
+    if (this.#waiters.size >= maxWaiters) {
+      return Promise.reject(new MeshError({ code: 'raft/overloaded', waiting: maxWaiters }))
     }
     const deadlineMs = this.#deps.clock.monotonicMs() + barrierTimeoutMs
-    const settled = Promise.withResolvers<void>()
-    this.#waiters.add({ deadlineMs, settled, index: null })
-    this.#unasked = true
-    return settled.promise
+    const deferred = Promise.withResolvers<void>()
+    this.#waiters.add({ deadlineMs, deferred, index: null })
+    this.#hasNewWaiters = true
+    return deferred.promise
   }
 
-  /** Asks for those who came since the last time; called before each turn of Raft. */
-  askIfNeeded(): void {
-    if (this.#unasked) this.#ask()
+  /** Sends a request for the barriers added since the last one. Call it before each Ready. */
+  sendIfNeeded(): void {
+    if (this.#hasNewWaiters) this.#sendRequest()
   }
 
-  answered(states: readonly ReadState[]): void {
+  onReadStates(states: readonly ReadState[]): void {
     for (const { context, index } of states) {
-      const number = this.#numberIn(context)
-      const waiters = this.#questions.get(number ?? -1) ?? []
-      this.#questions.delete(number ?? -1)
+      const requestId = this.#requestIdOf(context)
+      const waiters = this.#requests.get(requestId ?? -1) ?? []
+      this.#requests.delete(requestId ?? -1)
       for (const waiter of waiters) waiter.index ??= index
     }
   }
 
-  /** Lets go whoever may; called after applying. */
+  /** Resolves the barriers whose index is applied. Call it after applying entries. */
   release(): void {
     const applied = this.#deps.appliedIndex()
     for (const waiter of this.#waiters) {
       if (waiter.index === null || waiter.index > applied) continue
       this.#waiters.delete(waiter)
-      waiter.settled.resolve()
+      waiter.deferred.resolve()
     }
   }
 
@@ -81,54 +83,54 @@ export class ReadBarrier {
     for (const waiter of this.#waiters) {
       if (nowMs >= waiter.deadlineMs) this.#expire(waiter)
     }
-    const isAnyUnanswered = [...this.#waiters].some((waiter) => waiter.index === null)
-    if (isAnyUnanswered && nowMs - this.#lastAskedMs >= askAgainMs) this.#ask()
+    const hasUnconfirmed = [...this.#waiters].some((waiter) => waiter.index === null)
+    if (hasUnconfirmed && nowMs - this.#lastSentAtMs >= retryIntervalMs) this.#sendRequest()
   }
 
   stop(): void {
     for (const waiter of this.#waiters) this.#fail(waiter, new MeshError({ code: 'raft/stopped' }))
   }
 
-  #ask(): void {
-    this.#unasked = false
-    this.#lastAskedMs = this.#deps.clock.monotonicMs()
-    const number = ++this.#asked
-    this.#questions.set(
-      number,
+  #sendRequest(): void {
+    this.#hasNewWaiters = false
+    this.#lastSentAtMs = this.#deps.clock.monotonicMs()
+    const requestId = ++this.#lastRequestId
+    this.#requests.set(
+      requestId,
       [...this.#waiters].filter((waiter) => waiter.index === null),
     )
-    for (const [oldest] of this.#questions) {
-      if (this.#questions.size <= questionsKept) break
-      this.#questions.delete(oldest)
+    for (const [oldest] of this.#requests) {
+      if (this.#requests.size <= maxRequests) break
+      this.#requests.delete(oldest)
     }
-    this.#deps.ask(this.#contextOf(number))
+    this.#deps.readIndex(this.#contextOf(requestId))
   }
 
-  /** Unique in the whole group: the leader takes equal contexts for one question. */
-  #contextOf(number: number): Uint8Array {
+  /** Builds a context that is unique in the group: Raft id(8) boot id(4) request id(8). */
+  #contextOf(requestId: number): Uint8Array {
     const context = new Uint8Array(20)
     const view = new DataView(context.buffer)
     view.setBigUint64(0, BigInt(this.#deps.raftId))
-    view.setUint32(8, this.#deps.boot)
-    view.setBigUint64(12, BigInt(number))
+    view.setUint32(8, this.#deps.bootId)
+    view.setBigUint64(12, BigInt(requestId))
     return context
   }
 
-  #numberIn(context: Uint8Array): number | null {
+  #requestIdOf(context: Uint8Array): number | null {
     if (context.length !== 20) return null
     const view = new DataView(context.buffer, context.byteOffset, context.byteLength)
-    const isOurs = view.getUint32(8) === this.#deps.boot
-    return isOurs ? Number(view.getBigUint64(12)) : null
+    const isFromThisProcess = view.getUint32(8) === this.#deps.bootId
+    return isFromThisProcess ? Number(view.getBigUint64(12)) : null
   }
 
   #expire(waiter: Waiter): void {
-    const { unreachable, standstill } = this.#deps
+    const { unreachable, stallError } = this.#deps
     const noLeader = { code: 'raft/no-leader', unreachable: unreachable() }
-    this.#fail(waiter, standstill() ?? new MeshError(noLeader))
+    this.#fail(waiter, stallError() ?? new MeshError(noLeader))
   }
 
   #fail(waiter: Waiter, error: MeshError): void {
     this.#waiters.delete(waiter)
-    waiter.settled.reject(error)
+    waiter.deferred.reject(error)
   }
 }

@@ -5,130 +5,133 @@ import { MeshError } from '../../base/mesh-error.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
 import {
-  decodeAnswer,
-  decodeQuestion,
-  encodeAnswer,
-  encodeQuestion,
-} from '../../wire/manager-check-message.ts'
-import { indexesSkipped } from './force-new-cluster.ts'
+  decodeManagerCheckResponse,
+  decodeManagerCheckRequest,
+  encodeManagerCheckResponse,
+  encodeManagerCheckRequest,
+} from '../../wire/manager-messages.ts'
+import { recoveryIndexGap } from './force-new-cluster.ts'
 
-const questionProtocol = '/mesh/introduce/1'
-const answerTimeoutMs = 1000
-const askAgainMs = 3000
+const checkProtocol = '/mesh/introduce/1'
+const responseTimeoutMs = 1000
+const retryIntervalMs = 3000
 /**
- * Longer than a daemon takes to start on a machine that is up already and refuses connections until
- * then; a manager that is off delays an election by no more.
+ * The longest that an unreachable manager delays an election. It exceeds the start-up time of a
+ * daemon, which refuses connections until it is ready.
  */
-const patienceMs = 4000
-/** Sooner than this after the last leader nobody has gone on alone: a restart is no disaster. */
-const decisionMs = 15_000
+const maxCampaignDelayMs = 4000
+/** A shorter absence of a leader is taken for a restart: too short for a forced recovery. */
+const minIsolationMs = 15_000
 
+/** What `RemovedCheck` needs from `Consensus`. */
 export interface RemovedCheckDeps {
   readonly self: NodeId
   readonly transport: Transport
   readonly clock: Clock
   readonly log: Log
-  /** Whom this node knows. */
+  /** Returns the managers in the local catalog. */
   readonly managers: () => readonly NodeId[]
   readonly appliedIndex: () => number
-  /** Of this node's own log; zero while it has none. */
+  /** Returns the last index of the local log, or 0 if it is empty. */
   readonly lastIndex: () => number
-  /** A leader is heard: a majority is at work already. */
-  readonly isLed: () => boolean
-  readonly onForsaken: () => void
+  /** Whether a leader is known, which means that a majority is already active. */
+  readonly hasLeader: () => boolean
+  readonly onRemoved: () => void
 }
 
 /**
- * While managers were away, a survivor may have gone on without them (`--force-new-cluster`). Together
- * they would go on in the old cluster, and what they agreed on would be lost. So each asks every
- * manager that it meets whether it still counts, once a connection; and whoever starts, or was cut
- * off from all others, asks those that it knows before it wants to lead.
+ * Detects that the cluster was recovered without this manager (`--force-new-cluster`).
+ *
+ * Managers that return after a recovery could otherwise form a quorum of the old cluster, and its
+ * writes would be lost. So on each connection a manager asks its peer whether it is still listed.
+ * After a start or a long isolation, it delays campaigning until the known managers have responded.
  */
 export class RemovedCheck {
   readonly #deps: RemovedCheckDeps
-  readonly #stopAsking: () => void
-  /** Those connected now that have said whether this node still counts. */
-  readonly #answered = new Set<NodeId>()
-  #patientUntilMs: number
-  #ledMs = -Infinity
-  #isForsaken = false
+  readonly #stopRetries: () => void
+  /** The connected managers that have responded. */
+  readonly #responded = new Set<NodeId>()
+  #delayUntilMs: number
+  #leaderSeenAtMs = -Infinity
+  #isRemoved = false
 
   constructor(deps: RemovedCheckDeps) {
     this.#deps = deps
-    this.#patientUntilMs = deps.clock.monotonicMs() + patienceMs
-    this.#stopAsking = deps.clock.every(askAgainMs, () => this.#askAll())
-    deps.transport.onRequest(questionProtocol, (_from, frame) => this.#answer(frame))
+    this.#delayUntilMs = deps.clock.monotonicMs() + maxCampaignDelayMs
+    this.#stopRetries = deps.clock.every(retryIntervalMs, () => this.#checkAll())
+    deps.transport.onRequest(checkProtocol, (_from, frame) => this.#handleRequest(frame))
   }
 
-  /** A survivor went on without us: whatever we agree on with others who do not know counts nothing. */
-  get isForsaken(): boolean {
-    return this.#isForsaken
+  /** The cluster was recovered without this manager, which must no longer take part in Raft. */
+  get isRemoved(): boolean {
+    return this.#isRemoved
   }
 
-  /** Whether nobody who could know better is still to be asked; itself to be asked at each tick. */
+  /** Whether all known managers have responded, or the delay has passed. Call it on every tick. */
   mayCampaign(): boolean {
-    const { clock, managers, self, transport, isLed } = this.#deps
+    const { clock, managers, self, transport, hasLeader } = this.#deps
     const nowMs = clock.monotonicMs()
-    if (isLed()) {
-      this.#ledMs = nowMs
-      this.#patientUntilMs = nowMs
+    if (hasLeader()) {
+      this.#leaderSeenAtMs = nowMs
+      this.#delayUntilMs = nowMs
     }
-    // Patience begins with the first one that it could agree with.
-    const isAloneForLong = transport.managers().length === 0 && nowMs - this.#ledMs > decisionMs
-    if (isAloneForLong) this.#patientUntilMs = nowMs + patienceMs
-    if (this.#isForsaken) return false
-    if (nowMs >= this.#patientUntilMs) return true
-    return managers().every((node) => node === self || this.#answered.has(node))
+    // While isolated, restart the delay, so that it runs from the first connection to a manager.
+    const isIsolated =
+      transport.managers().length === 0 && nowMs - this.#leaderSeenAtMs > minIsolationMs
+    if (isIsolated) this.#delayUntilMs = nowMs + maxCampaignDelayMs
+    if (this.#isRemoved) return false
+    if (nowMs >= this.#delayUntilMs) return true
+    return managers().every((node) => node === self || this.#responded.has(node))
   }
 
-  connectionChanged(node: NodeId, event: 'up' | 'down' | 'refused'): void {
-    this.#answered.delete(node)
-    if (event === 'up' && this.#deps.transport.managers().includes(node)) this.#ask(node)
+  onConnectionChange(node: NodeId, event: 'up' | 'down' | 'refused'): void {
+    this.#responded.delete(node)
+    if (event === 'up' && this.#deps.transport.managers().includes(node)) this.#check(node)
   }
 
   stop(): void {
-    this.#stopAsking()
+    this.#stopRetries()
   }
 
-  #askAll(): void {
+  #checkAll(): void {
     for (const node of this.#deps.transport.managers()) {
-      if (!this.#answered.has(node)) this.#ask(node)
+      if (!this.#responded.has(node)) this.#check(node)
     }
   }
 
-  #ask(peer: NodeId): void {
+  #check(peer: NodeId): void {
     const { transport, self } = this.#deps
-    const question = encodeQuestion({ node: self })
-    transport.request(peer, questionProtocol, question, answerTimeoutMs).then(
+    const request = encodeManagerCheckRequest({ node: self })
+    transport.request(peer, checkProtocol, request, responseTimeoutMs).then(
       (frame) => {
-        const answer = decodeAnswer(frame)
-        if (isRefused(answer)) return
-        this.#answered.add(peer)
-        if (!answer.isManager) this.#doubt(peer, answer.index)
+        const response = decodeManagerCheckResponse(frame)
+        if (isRefused(response)) return
+        this.#responded.add(peer)
+        if (!response.isManager) this.#handleNotManager(peer, response.index)
       },
       () => {
-        // It will be asked again.
+        // `#checkAll` retries.
       },
     )
   }
 
-  /** Only a recovery skips that many indexes; who was merely demoted is told by the log. */
-  #doubt(by: NodeId, index: number): void {
-    const { lastIndex, log, onForsaken } = this.#deps
-    const isAhead = lastIndex() > 0 && index - lastIndex() > indexesSkipped / 2
-    if (!isAhead || this.#isForsaken) return
-    this.#isForsaken = true
-    log.warn({ by }, 'the cluster was recovered without this manager: it agrees on nothing more')
-    onForsaken()
+  /** Only a recovery skips this many indexes. A demoted manager learns of it from the log. */
+  #handleNotManager(by: NodeId, index: number): void {
+    const { lastIndex, log, onRemoved } = this.#deps
+    const isAhead = lastIndex() > 0 && index - lastIndex() > recoveryIndexGap / 2
+    if (!isAhead || this.#isRemoved) return
+    this.#isRemoved = true
+    log.warn({ by }, 'the cluster was recovered without this manager: leaving raft')
+    onRemoved()
   }
 
-  #answer(frame: Uint8Array): Promise<Uint8Array> {
-    const question = decodeQuestion(frame)
-    if (isRefused(question)) {
-      return Promise.reject(new MeshError({ code: 'raft/malformed', reason: question.refused }))
+  #handleRequest(frame: Uint8Array): Promise<Uint8Array> {
+    const request = decodeManagerCheckRequest(frame)
+    if (isRefused(request)) {
+      return Promise.reject(new MeshError({ code: 'raft/malformed', reason: request.refused }))
     }
     const { managers, appliedIndex } = this.#deps
-    const isManager = managers().includes(question.node)
-    return Promise.resolve(encodeAnswer({ isManager, index: appliedIndex() }))
+    const isManager = managers().includes(request.node)
+    return Promise.resolve(encodeManagerCheckResponse({ isManager, index: appliedIndex() }))
   }
 }

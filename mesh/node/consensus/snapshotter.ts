@@ -1,53 +1,53 @@
 import type { Clock } from '../../base/clock.ts'
 import type { Log } from '../../base/log.ts'
 import type { RaftId, Snapshot, SnapshotMeta } from '../../raft/types.ts'
-import { isDiskFull } from '../../storage/disk-full.ts'
+import { isDiskFull } from '../../storage/fs-disk.ts'
 import type { RaftStorage } from '../../storage/raft-storage.ts'
 import type { DiskQuota } from './disk-quota.ts'
 
-const everyEntriesDefault = 10_000
-const logBytesDefault = 64 * 1024 * 1024
+const defaultEveryEntries = 10_000
+const defaultMaxLogBytes = 64 * 1024 * 1024
 /**
- * Of what the log may take: as much for what is new as for what followers may still need. The last
- * quarter is for what is under way when the log counts as full.
+ * Shares of the log's disk budget. A snapshot is taken after one quarter, and one quarter is
+ * retained for slow followers. The log is full at three quarters, which leaves space for writes in
+ * flight.
  */
-const stretchShare = 1 / 4
+const intervalShare = 1 / 4
 const fullShare = 3 / 4
-/**
- * Segments end when they are that long. Whatever is in use of one keeps all of it, so that a small
- * disk has no room for long ones, however long the log may be.
- */
+/** A segment can only be removed entirely, so segments stay small even with a large budget. */
 const segmentShare = 1 / 16
-const segmentBytesMax = 4 * 1024 * 1024
-/** The next try, when there was no room for the last one: each may write all that was left. */
+const maxSegmentBytes = 4 * 1024 * 1024
+/** The delay after a snapshot failed on a full disk. Each attempt may use up all free space. */
 const retryMs = 60_000
 
-export const segmentBytesOf = (logBytesMax = logBytesDefault): number =>
-  Math.min(Math.floor(logBytesMax * segmentShare), segmentBytesMax)
+/** Returns the WAL segment size for a disk budget. */
+export const segmentBytesOf = (maxLogBytes = defaultMaxLogBytes): number =>
+  Math.min(Math.floor(maxLogBytes * segmentShare), maxSegmentBytes)
 
+/** The dependencies and limits of a `Snapshotter`. */
 export interface SnapshotterDeps {
   readonly storage: RaftStorage
-  readonly room: DiskQuota
+  readonly quota: DiskQuota
   readonly clock: Clock
   readonly log: Log
   readonly raftId: RaftId
   readonly snapshotEveryEntries?: number
-  /** What the log may take on the disk. */
-  readonly logBytesMax?: number
-  /** A file is written: `tidy` has something to do. */
+  /** The disk budget of the log. */
+  readonly maxLogBytes?: number
+  /** Called when a snapshot file is written, so that the caller runs `compact`. */
   readonly onWritten: () => void
   readonly onFailed: (error: unknown) => void
 }
 
 /**
- * Keeps the log short. The file is written beside the loop of Raft, which must not wait for it, and
- * made to count between two of its turns.
+ * Bounds the Raft log by taking snapshots. The file is written in the background, so that the Raft
+ * loop does not wait for it. The snapshot is then committed to the WAL between two Readys.
  */
 export class Snapshotter {
   readonly #deps: SnapshotterDeps
   readonly #everyEntries: number
   readonly #segmentBytes: number
-  readonly #stretchBytes: number
+  readonly #intervalBytes: number
   readonly #fullBytes: number
   #isWriting = false
   #notBeforeMs = 0
@@ -55,15 +55,15 @@ export class Snapshotter {
 
   constructor(deps: SnapshotterDeps) {
     this.#deps = deps
-    this.#everyEntries = deps.snapshotEveryEntries ?? everyEntriesDefault
-    const logBytesMax = deps.logBytesMax ?? logBytesDefault
-    this.#segmentBytes = segmentBytesOf(logBytesMax)
-    this.#stretchBytes = logBytesMax * stretchShare
-    this.#fullBytes = logBytesMax * fullShare
+    this.#everyEntries = deps.snapshotEveryEntries ?? defaultEveryEntries
+    const maxLogBytes = deps.maxLogBytes ?? defaultMaxLogBytes
+    this.#segmentBytes = segmentBytesOf(maxLogBytes)
+    this.#intervalBytes = maxLogBytes * intervalShare
+    this.#fullBytes = maxLogBytes * fullShare
   }
 
-  /** `encode` is called at once, for the state as it is now, and only when a snapshot is due. */
-  takeWhenDue(meta: SnapshotMeta, encode: () => Promise<Uint8Array>): void {
+  /** Starts a snapshot if one is due. It calls `encode` synchronously, to capture the state. */
+  takeIfDue(meta: SnapshotMeta, encode: () => Promise<Uint8Array>): void {
     const { clock, onFailed } = this.#deps
     if (this.#isWriting || !this.#isDue(meta.index)) return
     if (clock.monotonicMs() < this.#notBeforeMs) return
@@ -75,23 +75,25 @@ export class Snapshotter {
     })
   }
 
-  /** The log is full, and will be shorter soon: nothing new until then. */
-  get isOutrun(): boolean {
+  /** The log is full and a snapshot is in progress. No entries should be appended meanwhile. */
+  get isBackpressured(): boolean {
     return this.#isWriting && this.#isFull
   }
 
-  /** To be called between two writes: makes a new snapshot count, and room where that is scarce. */
-  async tidy(): Promise<void> {
-    const { storage, room } = this.#deps
-    if (this.#written !== null) await this.#adopt(this.#written)
-    if (room.isScarce) await storage.forgetCovered()
+  /**
+   * Commits a written snapshot, and compacts further if space is scarce. Call it between writes.
+   */
+  async compact(): Promise<void> {
+    const { storage, quota } = this.#deps
+    if (this.#written !== null) await this.#commit(this.#written)
+    if (quota.isScarce) await storage.compactAll()
   }
 
-  async #adopt(snapshot: Snapshot): Promise<void> {
-    const { storage, room, log } = this.#deps
-    await room.write(async () => {
-      // For followers that lag: what came since the last one is cheaper to send than a snapshot.
-      await storage.adoptSnapshot(snapshot, this.#everyEntries, this.#stretchBytes)
+  async #commit(snapshot: Snapshot): Promise<void> {
+    const { storage, quota, log } = this.#deps
+    await quota.write(async () => {
+      // Retain recent entries, which are cheaper to send to a slow follower than a snapshot.
+      await storage.commitSnapshot(snapshot, this.#everyEntries, this.#intervalBytes)
       this.#written = null
       this.#isWriting = false
       log.info({ index: snapshot.meta.index }, 'snapshot taken')
@@ -99,21 +101,21 @@ export class Snapshotter {
   }
 
   #isDue(index: number): boolean {
-    const { storage, room } = this.#deps
+    const { storage, quota } = this.#deps
     const last = storage.snapshot()?.meta.index ?? 0
     if (index <= last) return false
-    // A segment is the least that can go.
-    const stretchBytes = room.isScarce ? this.#segmentBytes : this.#stretchBytes
-    if (this.#isFull || storage.bytesSinceSnapshot >= stretchBytes) return true
-    return this.#stretchOf(index) > this.#stretchOf(last)
+    // Compaction frees at least one segment or nothing, so a smaller interval would not help.
+    const intervalBytes = quota.isScarce ? this.#segmentBytes : this.#intervalBytes
+    if (this.#isFull || storage.bytesSinceSnapshot >= intervalBytes) return true
+    return this.#intervalOf(index) > this.#intervalOf(last)
   }
 
   get #isFull(): boolean {
     return this.#deps.storage.logBytes >= this.#fullBytes
   }
 
-  /** Each manager has ends of its own: what one of them is slow at, the others need not wait for. */
-  #stretchOf(index: number): number {
+  /** Intervals are offset by the Raft id, so that managers do not all snapshot at the same time. */
+  #intervalOf(index: number): number {
     return Math.floor((index + (this.#deps.raftId % this.#everyEntries)) / this.#everyEntries)
   }
 

@@ -1,6 +1,5 @@
 import { setImmediate } from 'node:timers/promises'
-import * as z from 'zod'
-import { isId, nodeId, type NodeId } from '../../base/ids.ts'
+import type { NodeId } from '../../base/ids.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { advanceTo, applyTransaction } from '../../catalog/apply-transaction.ts'
 import {
@@ -12,9 +11,11 @@ import {
 import type { ApplyResult, CatalogDelta, Transaction } from '../../catalog/types.ts'
 import type { Entry } from '../../raft/types.ts'
 import { decodeJson, isRefused } from '../../wire/frames.ts'
+import { nodeIdText } from '../../wire/member-address.ts'
 import { catalogSnapshot, decodeTransaction } from '../../wire/transaction.ts'
+import * as z from 'zod'
 
-/** What the log of Raft builds up, on every manager the same. */
+/** The effect of applying one Raft entry. */
 export interface AppliedEntry {
   readonly delta: CatalogDelta
   /** Null for an entry without a transaction. */
@@ -24,47 +25,53 @@ export interface AppliedEntry {
 interface StateFile {
   readonly version: 1
   readonly catalog: CatalogSnapshot
-  /** The nodes that Raft's ids stand for. */
+  /** The node ids from which Raft ids are mapped back. */
   readonly peers: readonly NodeId[]
 }
 
 const stateFile: z.ZodType<StateFile> = z.object({
   version: z.literal(1),
   catalog: catalogSnapshot,
-  peers: z.array(
-    z
-      .string()
-      .refine(isId)
-      .transform((id) => nodeId(id)),
-  ),
+  peers: z.array(nodeIdText),
 })
 
-/** What takes a millisecond or two to write out. */
-const pieceLength = 64 * 1024
+/** Serialising this many characters takes a millisecond or two. */
+const chunkLength = 64 * 1024
 
+/** Raft's replicated state machine: it applies entries to the catalog, and encodes snapshots. */
 export class StateMachine {
   #catalog = Catalog.empty
-  /** What was found readable before it went into the log: a leader need not read it twice. */
-  readonly #readable = new WeakMap<Uint8Array, Transaction>()
+  /** Transactions decoded by `validate`, so that the leader does not decode them twice. */
+  readonly #validated = new WeakMap<Uint8Array, Transaction>()
 
   get catalog(): Catalog {
     return this.#catalog
   }
 
-  /** Whoever cannot read an entry stops at it, with every start anew: it must not get into the log. */
-  refuseUnreadable(data: Uint8Array): void {
+  /**
+   * Checks a transaction before it is proposed. An undecodable entry would stop every manager,
+   * again after each restart.
+   *
+   * @throws MeshError `raft/invalid-transaction`.
+   */
+  validate(data: Uint8Array): void {
     const decoded = decodeTransaction(data)
     if (isRefused(decoded)) {
       throw new MeshError({ code: 'raft/invalid-transaction', reason: decoded.refused })
     }
-    this.#readable.set(data, decoded)
+    this.#validated.set(data, decoded)
   }
 
+  /**
+   * Applies a committed entry.
+   *
+   * @throws MeshError `raft/unknown-entry` if it cannot be decoded.
+   */
   apply(entry: Entry): AppliedEntry {
     if (entry.kind !== 'normal' || entry.data.length === 0) return this.#advance(entry.index)
-    const transaction = this.#readable.get(entry.data) ?? decodeTransaction(entry.data)
+    const transaction = this.#validated.get(entry.data) ?? decodeTransaction(entry.data)
     if (isRefused(transaction)) {
-      // Skipping what others may understand would let this node drift from them for good.
+      // Other managers may understand the entry, so skipping it would make this node diverge.
       const reason = transaction.refused
       throw new MeshError({ code: 'raft/unknown-entry', index: entry.index, reason })
     }
@@ -73,28 +80,32 @@ export class StateMachine {
     return { delta, outcome: { request: transaction.request, result } }
   }
 
-  /** Everything as one delta, for whoever begins to listen. */
+  /** Returns the full state as a reset delta, for a new watcher. */
   toDelta(): CatalogDelta {
     const { index } = this.#catalog
     return { index, reset: true, upserts: this.#catalog.all(), removals: [] }
   }
 
-  /** The state of this moment; a long one is written out piece by piece, and others have their turn. */
+  /** Encodes the current state as snapshot data. It yields to the event loop between chunks. */
   async encode(peers: readonly NodeId[]): Promise<Uint8Array> {
-    const pieces: Uint8Array[] = []
+    const chunks: Uint8Array[] = []
     let text = `{"version":1,"peers":${JSON.stringify(peers)},"catalog":`
     for (const part of serializeSnapshot(this.#catalog)) {
       text += part
-      if (text.length < pieceLength) continue
-      pieces.push(Buffer.from(text))
+      if (text.length < chunkLength) continue
+      chunks.push(Buffer.from(text))
       text = ''
       await setImmediate()
     }
-    pieces.push(Buffer.from(`${text}}`))
-    return Buffer.concat(pieces)
+    chunks.push(Buffer.from(`${text}}`))
+    return Buffer.concat(chunks)
   }
 
-  /** Takes over a whole state; answers with the nodes that it knows of. */
+  /**
+   * Replaces the state with a snapshot, and returns the node ids stored in it.
+   *
+   * @throws MeshError `raft/unknown-snapshot` if it cannot be decoded.
+   */
   restore(data: Uint8Array): readonly NodeId[] {
     const state = decodeJson(stateFile, data)
     if (isRefused(state)) {

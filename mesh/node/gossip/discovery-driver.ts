@@ -6,30 +6,10 @@ import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import { discoveryDefaults, type DiscoveryOptions } from '../../discovery/limits.ts'
 import { groupOf, RecordSet, writerGroups, type SyncScope } from '../../discovery/record-set.ts'
-import type {
-  Digest,
-  DiscoveryRecord,
-  PublishRefusal,
-  VersionRange,
-} from '../../discovery/types.ts'
+import type { Digest, DiscoveryRecord, PublishRefusal, VersionRange } from '../../discovery/types.ts'
 import { signatureBytes } from '../../identity/keys.ts'
 import type { Transport } from '../../transport/transport.ts'
-import {
-  decodeDifferences,
-  decodePublishedRecords,
-  decodeSummary,
-  decodeSyncAnswer,
-  decodeSyncQuestion,
-  encodeDifferences,
-  encodePublishedRecords,
-  encodeSummary,
-  encodeSyncAnswer,
-  encodeSyncQuestion,
-  maxPublishedRecordsBytes,
-  recordsProtocol,
-  recordsTopic,
-  recordSumsProtocol,
-} from '../../wire/discovery-message.ts'
+import { decodeDifferences, decodePublishedRecords, decodeSummary, decodeSyncRequest, decodeSyncResponse, encodeDifferences, encodePublishedRecords, encodeSummary, encodeSyncRequest, encodeSyncResponse, maxPublishedRecordsBytes, recordsProtocol, recordsTopic, recordSumsProtocol } from '../../wire/discovery-message.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { Watchers } from '../watchers.ts'
 import { clockAheadMsMax } from './clock-ahead.ts'
@@ -311,10 +291,10 @@ export class DiscoveryDriver {
     let sections: readonly VersionRange[] = []
     for (let round = 0; round < maxRounds && !this.#isStopped; round++) {
       const digest = this.#records.digest(portion.groups)
-      const question = encodeSyncQuestion({ groups, digest, sections })
+      const question = encodeSyncRequest({ groups, digest, sections })
       const frame = await this.#transport.request(peer, recordsProtocol, question, syncTimeoutMs)
       if (this.#isStopped) return
-      const answer = decodeSyncAnswer(frame)
+      const answer = decodeSyncResponse(frame)
       if (isRefused(answer)) throw new MeshError({ code: 'discovery/bad-answer', ...answer })
       const merged = this.#merge(answer.sections, peer)
       this.#outlive(answer.digest)
@@ -334,14 +314,14 @@ export class DiscoveryDriver {
   }
 
   async #answer(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
-    const question = decodeSyncQuestion(frame)
+    const question = decodeSyncRequest(frame)
     if (isRefused(question)) throw this.#refuse(from, question.refused)
     const portion = this.#portion(question.groups.slice(0, writerGroups))
     this.#merge(question.sections, from)
     this.#outlive(question.digest)
     const { ranges, isComplete } = this.#records.deltaFor(question.digest, portion)
     const digest = this.#records.digest(portion.groups)
-    return encodeSyncAnswer({ digest, sections: ranges, isWhole: isComplete })
+    return encodeSyncResponse({ digest, sections: ranges, isWhole: isComplete })
   }
 
   #refuse(node: NodeId, refused: string): MeshError {

@@ -9,13 +9,13 @@ import type { MemberUpdate } from '../../membership/message.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
 import {
-  decodeMemberSyncAnswer,
-  decodeMemberSyncQuestion,
-  encodeMemberSyncAnswer,
-  encodeMemberSyncQuestion,
+  decodeMemberSyncResponse,
+  decodeMemberSyncRequest,
+  encodeMemberSyncResponse,
+  encodeMemberSyncRequest,
   memberSyncProtocol,
-  type MemberSyncAnswer,
-  type MemberSyncQuestion,
+  type MemberSyncResponse,
+  type MemberSyncRequest,
 } from '../../wire/member-sync-message.ts'
 
 const periodMs = 15_000
@@ -106,24 +106,24 @@ export class PushPullDriver {
     await this.#ask(peer, { kind: 'news', rumours: membership.updatesFor(wanted) })
   }
 
-  async #ask(peer: NodeId, question: MemberSyncQuestion): Promise<MemberSyncAnswer> {
-    const frame = encodeMemberSyncQuestion(question)
+  async #ask(peer: NodeId, question: MemberSyncRequest): Promise<MemberSyncResponse> {
+    const frame = encodeMemberSyncRequest(question)
     const reply = await this.#deps.transport.request(peer, memberSyncProtocol, frame, timeoutMs)
-    const answer = decodeMemberSyncAnswer(reply)
+    const answer = decodeMemberSyncResponse(reply)
     if (isRefused(answer)) throw new MeshError({ code: 'membership/bad-answer', ...answer })
     return answer
   }
 
   async #answer(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
-    const question = decodeMemberSyncQuestion(frame)
+    const question = decodeMemberSyncRequest(frame)
     if (isRefused(question)) {
       this.#deps.log.debug({ node: from, ...question }, 'a comparison of members was refused')
       throw new MeshError({ code: 'membership/bad-question' })
     }
-    return encodeMemberSyncAnswer(this.#answerTo(question))
+    return encodeMemberSyncResponse(this.#answerTo(question))
   }
 
-  #answerTo(question: MemberSyncQuestion): MemberSyncAnswer {
+  #answerTo(question: MemberSyncRequest): MemberSyncResponse {
     const { membership, hear } = this.#deps
     switch (question.kind) {
       case 'compare': {

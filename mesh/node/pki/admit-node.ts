@@ -5,20 +5,15 @@ import { isLoopbackIp } from '../../base/ip-address.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
-import type { ClusterSecrets, MeshPolicy, JoiningNode } from '../../catalog/policy.ts'
+import type { ClusterSecrets, JoiningNode, MeshPolicy } from '../../catalog/policy.ts'
 import type { ApplyResult, CatalogReader, Change } from '../../catalog/types.ts'
 import { issueChain } from '../../identity/certificate-authority.ts'
 import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import { isSameSecret } from '../../identity/join-token.ts'
 import { keyDigest } from '../../identity/pem.ts'
 import { knock, type PortAddress } from '../../transport/control/reachability-probe.ts'
-import {
-  withSeenHost,
-  type JoinRefused,
-  type JoinReply,
-  type JoinRequest,
-} from '../../wire/join-message.ts'
-import { raftIdOf } from '../consensus/raft-id.ts'
+import { withSeenHost, type JoinRefused, type JoinReply, type JoinRequest } from '../../wire/join-message.ts'
+import { raftIdOf } from '../consensus/raft-incarnation.ts'
 
 /**
  * Certificates are dated back by an hour: two nodes whose clocks are further apart could not believe

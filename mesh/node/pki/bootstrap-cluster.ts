@@ -3,17 +3,14 @@ import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import { generateId, nodeId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
-import type { ClusterSecrets, MeshPolicy, JoiningNode } from '../../catalog/policy.ts'
+import type { ClusterSecrets, JoiningNode, MeshPolicy } from '../../catalog/policy.ts'
 import type { Change } from '../../catalog/types.ts'
 import { createRootCa, issueCertificate } from '../../identity/certificate-authority.ts'
-import {
-  createCertificateRequest,
-  verifyCertificateRequest,
-} from '../../identity/certificate-request.ts'
+import { createCertificateRequest, verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import { generateJoinSecret } from '../../identity/join-token.ts'
 import { generateNodeKeys, generateUnlockKey } from '../../identity/keys.ts'
 import { keyDigest } from '../../identity/pem.ts'
-import { raftIdOf } from '../consensus/raft-id.ts'
+import { raftIdOf } from '../consensus/raft-incarnation.ts'
 import type { MeshNodeOptions } from '../mesh-node-options.ts'
 import type { NodeState } from '../node-state.ts'
 

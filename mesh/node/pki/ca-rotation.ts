@@ -7,7 +7,7 @@ import type { DiscoveryRecord } from '../../discovery/types.ts'
 import { generateJoinSecret } from '../../identity/join-token.ts'
 import { isIssuedWith } from '../../identity/node-identity.ts'
 import type { Member } from '../../membership/types.ts'
-import { rotationMark } from '../../wire/rotation-mark.ts'
+import { parseRotationMark } from '../../wire/renewal-message.ts'
 import type { DiscoveryDriver } from '../gossip/discovery-driver.ts'
 import type { MembershipDriver } from '../gossip/membership-driver.ts'
 import type { RoleManager } from '../role-manager.ts'
@@ -115,7 +115,7 @@ export class CaRotation {
   #heard(records: readonly DiscoveryRecord[]): void {
     for (const { node, key, value } of records) {
       if (key !== recordKey) continue
-      const mark = rotationMark(value)
+      const mark = parseRotationMark(value)
       if (mark === null) this.#marks.delete(node)
       else this.#marks.set(node, mark)
     }

@@ -8,7 +8,7 @@ import type { CatalogReader } from '../../catalog/types.ts'
 import { issueChain, issuedAtMs } from '../../identity/certificate-authority.ts'
 import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import type { RenewalReply, RenewalRequest } from '../../wire/renewal-message.ts'
-import { raftIdOf } from '../consensus/raft-id.ts'
+import { raftIdOf } from '../consensus/raft-incarnation.ts'
 
 export interface AnswerRenewalDeps {
   readonly self: NodeId

@@ -4,8 +4,7 @@ import { MeshError } from '../../base/mesh-error.ts'
 import type { Change } from '../../catalog/types.ts'
 import { caDigest, parseJoinToken } from '../../identity/join-token.ts'
 import { standOnDoorstep } from '../../transport/control/reachability-responder.ts'
-import { clearRaftFiles, saveRaftLife } from '../consensus/raft-files.ts'
-import { raftIdOf } from '../consensus/raft-id.ts'
+import { clearRaftFiles, raftIdOf, saveRaftIncarnation } from '../consensus/raft-incarnation.ts'
 import type { MeshNodeDeps, MeshNodeOptions } from '../mesh-node-options.ts'
 import { loadNodeState, saveNodeState, type NodeState } from '../node-state.ts'
 import { foundCluster } from './bootstrap-cluster.ts'
@@ -46,7 +45,7 @@ async function beginRaftLife({ identity }: NodeState, { disk }: MeshNodeDeps): P
   // Without an identity there was no member here: what log there is was never part of a cluster.
   await clearRaftFiles(disk)
   if (identity.role !== 'manager') return
-  await saveRaftLife(disk, { raftId: raftIdOf(identity.nodeId), hasLog: false })
+  await saveRaftIncarnation(disk, { raftId: raftIdOf(identity.nodeId), hasLog: false })
 }
 
 function portsOf({ listenHost, facts }: MeshNodeOptions) {

@@ -4,7 +4,7 @@ import type { Disk } from '../../base/disk.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { CatalogDelta, StoredObject } from '../../catalog/types.ts'
-import { SealedFile } from '../../storage/sealed-file.ts'
+import { EncryptedFile } from '../../storage/encrypted-file.ts'
 import { decodeJson, encodeJson, isRefused } from '../../wire/frames.ts'
 import { storedObject } from '../../wire/transaction.ts'
 
@@ -19,8 +19,8 @@ const tableFile = z.object({
   objects: z.array(storedObject),
 })
 
-const fileOf = (disk: Disk): SealedFile =>
-  new SealedFile({ disk, path: 'table.sealed', purpose: 'service table', maxBytes })
+const fileOf = (disk: Disk): EncryptedFile =>
+  new EncryptedFile({ disk, path: 'table.sealed', purpose: 'service table', maxBytes })
 
 /** What this node last knew of the service table; null when that is nothing, or cannot be read. */
 export async function loadSavedTable(disk: Disk, log: Log): Promise<CatalogDelta | null> {
@@ -53,7 +53,7 @@ export interface CatalogCacheDeps {
  */
 export class CatalogCache {
   readonly #deps: CatalogCacheDeps
-  readonly #file: SealedFile
+  readonly #file: EncryptedFile
   #cancel: (() => void) | null = null
   #saving: Promise<void> = Promise.resolve()
   #isStopped = false

@@ -1,7 +1,7 @@
 // Node updates, and the checks that keep a role change from breaking the Raft quorum.
 import { nodeId } from '../../../mesh/base/ids.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
-import { nextRaftId } from '../../../mesh/node/consensus/raft-id.ts'
+import { nextRaftId } from '../../../mesh/node/consensus/raft-incarnation.ts'
 import { nodeClaims } from '../../model/claims.ts'
 import type { Node, NodeSpec } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'

@@ -83,7 +83,7 @@ test('a log at rest misses the last thing written, however it is lost', async ()
   await save(storage, { term: 1, vote: 1, commit: 0 }, [entry(1)])
   const before = (await newestSegment(disk)).length
   await save(storage, { term: 1, vote: 1, commit: 1 }, [entry(2)])
-  await storage.rest()
+  await storage.checkpoint()
   const { path, length } = await newestSegment(disk)
   for (let offset = before; offset < length; offset++) {
     disk.flipBit(path, offset)
@@ -99,7 +99,7 @@ test('what a crash cuts short after a rest is no loss', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { term: 1, vote: 1, commit: 0 }, [entry(1)])
-  await storage.rest()
+  await storage.checkpoint()
   const { path, length } = await newestSegment(disk)
   await save(storage, { term: 1, vote: 1, commit: 1 }, [entry(2)])
   await disk.truncate(path, length + 30)

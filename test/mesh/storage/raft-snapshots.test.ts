@@ -11,7 +11,7 @@ test('a snapshot lets old entries, segments and snapshots go, and a restart begi
     await save(storage, { entries: [entry(index)], hardState: { term: 1, vote: 1, commit: index } })
     if (index % 10 !== 0) continue
     await storage.saveSnapshotFile(snapshotAt(index))
-    await storage.adoptSnapshot(snapshotAt(index), 5)
+    await storage.commitSnapshot(snapshotAt(index), 5)
   }
   assert.equal(storage.firstIndex(), 36)
   assert.equal((await disk.list('raft/snapshots')).length, 2)
@@ -66,7 +66,7 @@ test('entries behind a snapshot survive when the segment of its own entry is gon
   const storage = await open(disk, 200)
   for (let index = 1; index <= 12; index++) await save(storage, { entries: [entry(index)] })
   await storage.saveSnapshotFile(snapshotAt(4))
-  await storage.adoptSnapshot(snapshotAt(4), 0)
+  await storage.commitSnapshot(snapshotAt(4), 0)
   assert.ok(!(await disk.list('raft/wal')).includes('0000000000000001.wal'))
   const again = await open(disk, 200)
   assert.deepEqual([again.firstIndex(), again.lastIndex()], [5, 12])
@@ -78,7 +78,7 @@ test('a damaged newest snapshot falls back on the one before while the log still
   await save(storage, { entries: entries(1, 30) })
   for (const index of [10, 20]) {
     await storage.saveSnapshotFile(snapshotAt(index))
-    await storage.adoptSnapshot(snapshotAt(index), 0)
+    await storage.commitSnapshot(snapshotAt(index), 0)
   }
   const [, newest] = await disk.list('raft/snapshots')
   disk.flipBit(`raft/snapshots/${newest}`, 60)
@@ -91,7 +91,7 @@ test('what kills left of snapshots is removed at the next start, and replaces no
   const first = await open(disk)
   await save(first, { entries: entries(1, 60) })
   await first.saveSnapshotFile(snapshotAt(20))
-  await first.adoptSnapshot(snapshotAt(20), 0)
+  await first.commitSnapshot(snapshotAt(20), 0)
   // Killed before the log had a marker for them, and while a third one was being written.
   await first.saveSnapshotFile(snapshotAt(50))
   await first.saveSnapshotFile(snapshotAt(52))
@@ -100,7 +100,7 @@ test('what kills left of snapshots is removed at the next start, and replaces no
   const second = await open(disk)
   assert.deepEqual(await disk.list('raft/snapshots'), [valid])
   await second.saveSnapshotFile(snapshotAt(48))
-  await second.adoptSnapshot(snapshotAt(48), 0)
+  await second.commitSnapshot(snapshotAt(48), 0)
   assert.equal((await disk.list('raft/snapshots')).length, 2)
   assert.equal((await open(disk)).snapshot()?.meta.index, 48)
 })
@@ -117,7 +117,7 @@ test('there are never more than two snapshots, with the one that is being writte
       storage.saveSnapshotFile(snapshotAt(index)),
     ])
     disk.pace = null
-    await storage.adoptSnapshot(snapshotAt(index), 5)
+    await storage.commitSnapshot(snapshotAt(index), 5)
   }
   assert.equal(Math.max(...counts), 2)
   assert.equal((await open(disk)).snapshot()?.meta.index, 40)
@@ -129,7 +129,7 @@ test('a snapshot without a marker is never kept in the place of one that counts'
   await save(storage, { entries: entries(1, 60) })
   for (const index of [50, 52]) await storage.saveSnapshotFile(snapshotAt(index))
   await storage.saveSnapshotFile(snapshotAt(48))
-  await storage.adoptSnapshot(snapshotAt(48), 0)
+  await storage.commitSnapshot(snapshotAt(48), 0)
   assert.equal((await open(disk)).snapshot()?.meta.index, 48)
 })
 
@@ -139,7 +139,7 @@ test('a snapshot under the name of a newer one is not taken for it', async () =>
   await save(storage, { entries: entries(1, 30) })
   for (const index of [10, 20]) {
     await storage.saveSnapshotFile(snapshotAt(index))
-    await storage.adoptSnapshot(snapshotAt(index), 30)
+    await storage.commitSnapshot(snapshotAt(index), 30)
   }
   const [older, newer] = await disk.list('raft/snapshots')
   const stale = await disk.read(`raft/snapshots/${older}`)
@@ -153,7 +153,7 @@ test('a bit turned in any part of a snapshot makes it unreadable', async () => {
   const storage = await open(disk)
   await save(storage, { entries: entries(1, 5) })
   await storage.saveSnapshotFile(snapshotAt(4))
-  await storage.adoptSnapshot(snapshotAt(4), 30)
+  await storage.commitSnapshot(snapshotAt(4), 30)
   const [name] = await disk.list('raft/snapshots')
   const length = (await disk.read(`raft/snapshots/${name}`))?.length ?? 0
   for (let offset = 0; offset < length; offset++) {

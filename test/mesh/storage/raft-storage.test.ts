@@ -195,7 +195,7 @@ test('a failed sync is told as such', async () => {
 
 test('a log that was begun is there without a record, and missed when it is gone', async () => {
   const disk = new MemoryDisk()
-  await (await open(disk)).begin()
+  await (await open(disk)).create()
   disk.crash()
   const again = await RaftStorage.open({ disk, log: silentLog, mustExist: true })
   assert.ok(again.isEmpty)

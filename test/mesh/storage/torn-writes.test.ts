@@ -108,7 +108,7 @@ test('what a snapshot holds is committed, though the crash came before the log s
     await save(storage, entries(1, 5, 10))
     await storage.saveSnapshotFile(snapshot)
     disk.holdSyncs()
-    void storage.adoptSnapshot(snapshot, 10)
+    void storage.commitSnapshot(snapshot, 10)
     await new Promise((resolve) => setImmediate(resolve))
     disk.crash(bytes)
     const again = await open(disk)

@@ -8,13 +8,13 @@ import {
   decodeDifferences,
   decodePublishedRecords,
   decodeSummary,
-  decodeSyncAnswer,
-  decodeSyncQuestion,
+  decodeSyncResponse,
+  decodeSyncRequest,
   encodeDifferences,
   encodePublishedRecords,
   encodeSummary,
-  encodeSyncAnswer,
-  encodeSyncQuestion,
+  encodeSyncResponse,
+  encodeSyncRequest,
 } from '../../../mesh/wire/discovery-message.ts'
 import { encodeJson, isRefused } from '../../../mesh/wire/frames.ts'
 
@@ -44,12 +44,12 @@ test('sections, questions and answers come back as they were sent', () => {
       const digest = [{ node, epoch: 5, through: 9 }]
       const question = { groups: [0, 63], digest, sections: [given] }
       assert.deepEqual(decodePublishedRecords(encodePublishedRecords(given)), given)
-      assert.deepEqual(decodeSyncQuestion(encodeSyncQuestion(question)), question)
+      assert.deepEqual(decodeSyncRequest(encodeSyncRequest(question)), question)
       const answer = { digest, sections: [given], isWhole }
       const summary = { salt: 7, sums: [0, 2 ** 32 - 1] }
       assert.deepEqual(decodeSummary(encodeSummary(summary)), summary)
       assert.deepEqual(decodeDifferences(encodeDifferences([3, 4])), [3, 4])
-      assert.deepEqual(decodeSyncAnswer(encodeSyncAnswer(answer)), answer)
+      assert.deepEqual(decodeSyncResponse(encodeSyncResponse(answer)), answer)
     }),
     { numRuns: 100 },
   )
@@ -82,9 +82,9 @@ test('values nested too deep, and frames too long, are refused without harm', ()
 test('damaged bytes never throw', () => {
   fc.assert(
     fc.property(section, fc.nat(), fc.nat(255), (given, at, byte) => {
-      const bytes = encodeSyncQuestion({ groups: [1], digest: [], sections: [given] })
+      const bytes = encodeSyncRequest({ groups: [1], digest: [], sections: [given] })
       bytes[at % bytes.length] = byte
-      assert.doesNotThrow(() => decodeSyncQuestion(bytes))
+      assert.doesNotThrow(() => decodeSyncRequest(bytes))
     }),
     { numRuns: 200 },
   )

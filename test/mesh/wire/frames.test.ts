@@ -20,7 +20,7 @@ test('frames come out as they went in, however the stream is cut', () => {
         at += size
       }
       assert.deepEqual(received, sent)
-      assert.equal(splitter.heldBytes, 0)
+      assert.equal(splitter.bufferedBytes, 0)
     }),
   )
 })
@@ -31,7 +31,7 @@ test('a frame above the limit is refused by its header, and nothing is kept', ()
   const refused = splitter.push(Uint8Array.of(0, 0, 0, 101))
   assert.ok('refused' in refused)
   assert.match(refused.refused, /101 bytes/)
-  assert.equal(splitter.heldBytes, 0)
+  assert.equal(splitter.bufferedBytes, 0)
   assert.ok('refused' in splitter.push(Uint8Array.of(0, 0, 0, 1, 7)))
 })
 
@@ -44,7 +44,7 @@ test('frames longer than one allocation arrive whole', () => {
     assert.ok(!('refused' in payloads))
     if (payloads.length > 0) assert.deepEqual(payloads, [payload])
   }
-  assert.equal(splitter.heldBytes, 0)
+  assert.equal(splitter.bufferedBytes, 0)
 })
 
 test('a payload does not share memory with the chunk it came in', () => {

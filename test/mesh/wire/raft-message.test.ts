@@ -4,11 +4,11 @@ import * as fc from 'fast-check'
 import type { Message } from '../../../mesh/raft/types.ts'
 import { isRefused } from '../../../mesh/wire/frames.ts'
 import {
-  cutRaftMessage,
+  splitRaftMessage,
   decodeRaftMessage,
   encodeRaftMessage,
   RaftAssembler,
-  raftPartBytesMax,
+  maxRaftPartBytes,
 } from '../../../mesh/wire/raft-message.ts'
 
 const whole = fc.nat({ max: Number.MAX_SAFE_INTEGER })
@@ -104,8 +104,8 @@ test('a kind that a node only says to itself does not cross the wire', () => {
 })
 
 test('parts in order make the message; with one missing they make nothing', () => {
-  const long = new Uint8Array(raftPartBytesMax * 2 + 5).map((_, at) => at % 251)
-  const parts = cutRaftMessage(long, 7)
+  const long = new Uint8Array(maxRaftPartBytes * 2 + 5).map((_, at) => at % 251)
+  const parts = splitRaftMessage(long, 7)
   assert.equal(parts.length, 3)
   const assembler = new RaftAssembler()
   const received = parts.map((part) => assembler.push(part))
@@ -120,9 +120,9 @@ test('parts in order make the message; with one missing they make nothing', () =
 })
 
 test('short messages pass between the parts of a long one', () => {
-  const long = new Uint8Array(raftPartBytesMax + 1)
-  const [one, two] = cutRaftMessage(long, 1)
-  const [short] = cutRaftMessage(Uint8Array.of(1, 2, 3), 2)
+  const long = new Uint8Array(maxRaftPartBytes + 1)
+  const [one, two] = splitRaftMessage(long, 1)
+  const [short] = splitRaftMessage(Uint8Array.of(1, 2, 3), 2)
   assert.ok(one && two && short)
   const assembler = new RaftAssembler()
   assert.equal(assembler.push(one), null)

@@ -1,6 +1,6 @@
 import type { Change, NewObject, Transaction } from '../../../mesh/catalog/types.ts'
-import { foundLog } from '../../../mesh/node/consensus/bootstrap-log.ts'
-import { raftIdOf } from '../../../mesh/node/consensus/raft-id.ts'
+import { bootstrapLog } from '../../../mesh/node/consensus/bootstrap-log.ts'
+import { raftIdOf } from '../../../mesh/node/consensus/raft-incarnation.ts'
 import { encodeConfChange } from '../../../mesh/raft/confchange/conf-change.ts'
 import type { ConfChange, ConfChangeSingle, Entry } from '../../../mesh/raft/types.ts'
 import type { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
@@ -25,7 +25,7 @@ export async function foundSimply(
 ): Promise<void> {
   const [founder = ''] = names
   // A founder that crashed early founds nothing anew.
-  if (storage.isEmpty) await foundLog(storage, idOf(founder), founding(names, managers))
+  if (storage.isEmpty) await bootstrapLog(storage, idOf(founder), founding(names, managers))
 }
 
 /**

@@ -274,7 +274,7 @@ export class RaftFaults {
 
   #handOver(): string | null {
     const leader = this.#world.leader()
-    leader?.whenRunning(() => void leader.consensus?.handOver())
+    leader?.whenRunning(() => void leader.consensus?.transferLeadership())
     return leader === null ? null : 'leadership handed over'
   }
 

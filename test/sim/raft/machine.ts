@@ -131,7 +131,7 @@ export class RaftMachine {
     const boot = this.#boot
     const { consensus } = this
     try {
-      await consensus?.handOver()
+      await consensus?.transferLeadership()
       if (boot !== this.#boot) return
       await consensus?.stop()
     } catch (error) {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '../../../mesh/base/ids.ts'
-import { nextRaftId, raftIdOf } from '../../../mesh/node/consensus/raft-id.ts'
+import { nextRaftId, raftIdOf } from '../../../mesh/node/consensus/raft-incarnation.ts'
 import type { Node } from '../../../src/model/docker.ts'
 import { gossipKeys } from '../../../src/model/cluster/keyring.ts'
 import { startApi, type ApiServer, type Reply } from '../../support/api-server.ts'

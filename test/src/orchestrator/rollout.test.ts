@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { CatalogView } from '../../../mesh/catalog/catalog-view.ts'
-import { transactionBytesMax } from '../../../mesh/wire/transaction.ts'
+import { maxTransactionBytes } from '../../../mesh/wire/transaction.ts'
 import { toIngressReport } from '../../../src/api/metrics/ingress-report.ts'
 import { renderTask } from '../../../src/api/server/render.ts'
 import { findTask } from '../../../src/api/services/tasks.ts'
@@ -264,7 +264,7 @@ test('tasks with a large spec are written in several transactions', () => {
   twin.addNode('n1')
   const ContainerSpec = { Image: 'v1', Args: ['x'.repeat(400_000)] }
   twin.addService('web', { ...replicas(6), TaskTemplate: { ContainerSpec } })
-  assert.ok(JSON.stringify(twin.pass().changes).length < transactionBytesMax)
+  assert.ok(JSON.stringify(twin.pass().changes).length < maxTransactionBytes)
   twin.settle()
   assert.equal(twin.running.length, 6)
 })

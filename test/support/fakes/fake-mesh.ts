@@ -12,7 +12,7 @@ import type {
   StoredObject,
 } from '../../../mesh/catalog/types.ts'
 import type { Member, MemberState } from '../../../mesh/membership/types.ts'
-import { raftIdOf } from '../../../mesh/node/consensus/raft-id.ts'
+import { raftIdOf } from '../../../mesh/node/consensus/raft-incarnation.ts'
 import type { LeaderView, NodeRole } from '../../../mesh/node/mesh-node.ts'
 import type { JoiningNode } from '../../../mesh/catalog/policy.ts'
 import type { Node, NodeRecord, Service, Task } from '../../../src/model/docker.ts'

@@ -4,11 +4,14 @@ import { SeededRandom } from '../../../../mesh/base/random.ts'
 import type { MemberAddress, MeshPolicy } from '../../../../mesh/catalog/policy.ts'
 import type { CatalogReader, Change } from '../../../../mesh/catalog/types.ts'
 import type { NodeIdentity } from '../../../../mesh/identity/node-identity.ts'
-import { foundLog } from '../../../../mesh/node/consensus/bootstrap-log.ts'
+import { bootstrapLog } from '../../../../mesh/node/consensus/bootstrap-log.ts'
 import { Consensus } from '../../../../mesh/node/consensus/consensus.ts'
-import { surviveAlone } from '../../../../mesh/node/consensus/force-new-cluster.ts'
-import { loadRaftLife, saveRaftLife } from '../../../../mesh/node/consensus/raft-files.ts'
-import { raftIdOf } from '../../../../mesh/node/consensus/raft-id.ts'
+import { forceNewCluster } from '../../../../mesh/node/consensus/force-new-cluster.ts'
+import {
+  loadRaftIncarnation,
+  raftIdOf,
+  saveRaftIncarnation,
+} from '../../../../mesh/node/consensus/raft-incarnation.ts'
 import { segmentBytesOf } from '../../../../mesh/node/consensus/snapshotter.ts'
 import { RaftStorage } from '../../../../mesh/storage/raft-storage.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
@@ -154,11 +157,11 @@ export class ConsensusCluster {
       segmentBytes: segmentBytesOf(this.#logBytesMax),
     })
     if (founding !== undefined) {
-      await foundLog(storage, self, { request: 'founding', atMs: 1, changes: founding })
+      await bootstrapLog(storage, self, { request: 'founding', atMs: 1, changes: founding })
     }
     const fatals: Error[] = []
     const host = this.host(name)
-    const { raftId } = await loadRaftLife(disk)
+    const { raftId } = await loadRaftIncarnation(disk)
     const consensus = new Consensus({
       self,
       raftId,
@@ -170,7 +173,7 @@ export class ConsensusCluster {
       log,
       fatal: (error) => fatals.push(error),
       snapshotEveryEntries: this.snapshotEveryEntries,
-      logBytesMax: this.#logBytesMax,
+      maxLogBytes: this.#logBytesMax,
     })
     const manager = { name, consensus, host, fatals }
     this.managers.set(name, manager)
@@ -180,7 +183,7 @@ export class ConsensusCluster {
   async #newDisk(name: string): Promise<MemoryDisk> {
     const disk = new MemoryDisk()
     this.disks.set(name, disk)
-    await saveRaftLife(disk, { raftId: raftIdOf(idOf(name)), hasLog: true })
+    await saveRaftIncarnation(disk, { raftId: raftIdOf(idOf(name)), hasLog: true })
     return disk
   }
 
@@ -189,7 +192,7 @@ export class ConsensusCluster {
     this.crash(name)
     const disk = this.disks.get(name)
     if (disk === undefined) throw new Error(`${name} never ran`)
-    await surviveAlone({ nodeId: idOf(name), role: 'manager' } as NodeIdentity, {
+    await forceNewCluster({ nodeId: idOf(name), role: 'manager' } as NodeIdentity, {
       disk,
       policy: testPolicy,
       clock: this.clock,

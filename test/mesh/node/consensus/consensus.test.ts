@@ -3,10 +3,10 @@ import { test } from 'node:test'
 import { isFault } from '../../../../mesh/base/mesh-error.ts'
 import { CatalogView } from '../../../../mesh/catalog/catalog-view.ts'
 import type { CatalogDelta } from '../../../../mesh/catalog/types.ts'
-import { raftIdOf } from '../../../../mesh/node/consensus/raft-id.ts'
+import { raftIdOf } from '../../../../mesh/node/consensus/raft-incarnation.ts'
 import { raftProtocol } from '../../../../mesh/node/consensus/raft-link.ts'
 import { makeMessage } from '../../../../mesh/raft/message.ts'
-import { cutRaftMessage, encodeRaftMessage } from '../../../../mesh/wire/raft-message.ts'
+import { splitRaftMessage, encodeRaftMessage } from '../../../../mesh/wire/raft-message.ts'
 import { ConsensusCluster, createNode, createService, has, idOf } from './consensus-cluster.ts'
 
 const three = ['ann', 'bob', 'cyd']
@@ -191,7 +191,7 @@ test('leadership is handed over at once, and writes go on', async () => {
   const cluster = await ConsensusCluster.founded(three)
   const leader = await cluster.agreedLeader()
   const startedMs = cluster.clock.monotonicMs()
-  await cluster.settled(cluster.consensus(leader).handOver())
+  await cluster.settled(cluster.consensus(leader).transferLeadership())
   assert.ok(cluster.clock.monotonicMs() - startedMs < 500, 'without an election timeout')
   assert.notEqual(await cluster.agreedLeader(), leader)
   await cluster.write(leader, createService('web'))
@@ -352,7 +352,7 @@ test('a newcomer with an empty log listens to managers alone', async () => {
     from: raftIdOf(idOf('wes')),
     term: 99,
   })
-  for (const part of cutRaftMessage(encodeRaftMessage(claim), 1)) {
+  for (const part of splitRaftMessage(encodeRaftMessage(claim), 1)) {
     assert.ok(worker.send(idOf('new'), raftProtocol, part))
   }
   await cluster.clock.run(100)

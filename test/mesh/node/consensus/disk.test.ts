@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { silentLog } from '../../../../mesh/base/log.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
 import { Consensus } from '../../../../mesh/node/consensus/consensus.ts'
-import { foundLog } from '../../../../mesh/node/consensus/bootstrap-log.ts'
+import { bootstrapLog } from '../../../../mesh/node/consensus/bootstrap-log.ts'
 import { FsDisk } from '../../../../mesh/storage/fs-disk.ts'
 import { RaftStorage } from '../../../../mesh/storage/raft-storage.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
@@ -24,7 +24,7 @@ test('a manager on a real disk resumes with all it acknowledged, through snapsho
   async function start(isFirst: boolean): Promise<Consensus> {
     const storage = await RaftStorage.open({ disk: new FsDisk(folder), log: silentLog })
     const founding = { request: 'f', atMs: 1, changes: [createNode('ann', 'manager')] }
-    if (isFirst) await foundLog(storage, idOf('ann'), founding)
+    if (isFirst) await bootstrapLog(storage, idOf('ann'), founding)
     return new Consensus({
       self: idOf('ann'),
       policy: testPolicy,

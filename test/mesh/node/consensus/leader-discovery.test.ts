@@ -23,7 +23,7 @@ test('a manager that comes back hears a leader that joined while it was away', a
   assert.ok(await cluster.runUntil(() => first.voters().includes(idOf('dee'))))
   await cluster.write('ann', demotion('bob'))
   assert.ok(await cluster.runUntil(() => !first.voters().includes(idOf('bob'))))
-  await cluster.settled(first.handOver())
+  await cluster.settled(first.transferLeadership())
   await cluster.write('dee', createService('web'))
   assert.equal(cluster.consensus('ann').leader().leader, idOf('dee'))
 

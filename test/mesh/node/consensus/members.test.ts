@@ -4,7 +4,7 @@ import {
   nextMembershipStep,
   pickSuccessor,
   type MembershipView,
-} from '../../../../mesh/node/consensus/raft-members.ts'
+} from '../../../../mesh/node/consensus/conf-reconciler.ts'
 
 interface Given {
   voters: number[]
@@ -66,8 +66,8 @@ test('who is no manager goes first, voter or learner', () => {
 
 test('a leader that is no manager hands over to the best that is alive', () => {
   const given = { voters: [1, 2, 3], managers: [2, 3], match: { 2: 900, 3: 950 } }
-  assert.deepEqual(step(given), { kind: 'hand-over', to: 3 })
-  assert.deepEqual(step({ ...given, silent: [3] }), { kind: 'hand-over', to: 2 })
+  assert.deepEqual(step(given), { kind: 'transfer', to: 3 })
+  assert.deepEqual(step({ ...given, silent: [3] }), { kind: 'transfer', to: 2 })
 })
 
 test('the last manager stays, whatever the catalog says', () => {

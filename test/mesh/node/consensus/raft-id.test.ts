@@ -2,8 +2,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { generateId, nodeId } from '../../../../mesh/base/ids.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { nextRaftId, raftIdOf, raftIdsOf } from '../../../../mesh/node/consensus/raft-id.ts'
-import { RaftPeers } from '../../../../mesh/node/consensus/raft-peers.ts'
+import {
+  nextRaftId,
+  raftIdOf,
+  raftIdsOf,
+} from '../../../../mesh/node/consensus/raft-incarnation.ts'
+import { RaftPeers } from '../../../../mesh/node/consensus/raft-group.ts'
 
 const random = new SeededRandom(5)
 const draw = () => nodeId(generateId(random))

@@ -11,10 +11,10 @@ function setUp(boot = 1) {
   const reads = new ReadBarrier({
     clock,
     raftId: 7,
-    boot,
-    ask: (context) => asked.push(context),
+    bootId: boot,
+    readIndex: (context) => asked.push(context),
     appliedIndex: () => world.applied,
-    standstill: () => null,
+    stallError: () => null,
     unreachable: () => ['bob'],
   })
   return { clock, asked, world, reads }
@@ -30,11 +30,11 @@ async function isPending(promise: Promise<void>): Promise<boolean> {
 test('a barrier passes when the index that the leader named is applied, not before', async () => {
   const { asked, world, reads } = setUp()
   const barrier = reads.barrier()
-  reads.askIfNeeded()
+  reads.sendIfNeeded()
   const [context] = asked
   assert.ok(context)
   world.applied = 4
-  reads.answered([{ index: 5, context }])
+  reads.onReadStates([{ index: 5, context }])
   reads.release()
   assert.ok(await isPending(barrier))
   world.applied = 5
@@ -45,14 +45,14 @@ test('a barrier passes when the index that the leader named is applied, not befo
 test('barriers of one moment share a question, later ones need their own', async () => {
   const { asked, world, reads } = setUp()
   const early = [reads.barrier(), reads.barrier()]
-  reads.askIfNeeded()
-  reads.askIfNeeded()
+  reads.sendIfNeeded()
+  reads.sendIfNeeded()
   const late = reads.barrier()
   assert.equal(asked.length, 1)
   const [context] = asked
   assert.ok(context)
   world.applied = 9
-  reads.answered([{ index: 9, context }])
+  reads.onReadStates([{ index: 9, context }])
   reads.release()
   await Promise.all(early)
   assert.ok(await isPending(late), 'an answer from before the call says nothing about it')
@@ -61,7 +61,7 @@ test('barriers of one moment share a question, later ones need their own', async
 test('a lost question is asked again under another context', async () => {
   const { clock, asked, world, reads } = setUp()
   const barrier = reads.barrier()
-  reads.askIfNeeded()
+  reads.sendIfNeeded()
   clock.advance(250)
   reads.tick()
   assert.equal(asked.length, 2)
@@ -69,7 +69,7 @@ test('a lost question is asked again under another context', async () => {
   assert.ok(first && second)
   assert.notDeepEqual(first, second)
   world.applied = 3
-  reads.answered([{ index: 3, context: second }])
+  reads.onReadStates([{ index: 3, context: second }])
   reads.release()
   await barrier
 })
@@ -77,12 +77,12 @@ test('a lost question is asked again under another context', async () => {
 test('an answer to the process before this one is nobody’s', async () => {
   const before = setUp(1)
   void before.reads.barrier()
-  before.reads.askIfNeeded()
+  before.reads.sendIfNeeded()
   const { reads, world } = setUp(2)
   const barrier = reads.barrier()
-  reads.askIfNeeded()
+  reads.sendIfNeeded()
   world.applied = 9
-  reads.answered(before.asked.map((context) => ({ index: 1, context })))
+  reads.onReadStates(before.asked.map((context) => ({ index: 1, context })))
   reads.release()
   assert.ok(await isPending(barrier))
 })

@@ -29,7 +29,7 @@ async function agreeOnNothing(cluster: ConsensusCluster, about: string): Promise
   }
   for (const name of lost) {
     assert.equal(cluster.consensus(name).leader().leader, null, `${name}, ${about}`)
-    assert.equal(cluster.consensus(name).isInTouch(), false)
+    assert.equal(cluster.consensus(name).isConnected(), false)
   }
   await cluster.write('a', createService('still'))
 }
@@ -108,7 +108,7 @@ test('who was restarted a moment ago replaces a leader that dies as fast as ever
     for (const name of lost) {
       cluster.crash(name)
       const { consensus } = await cluster.start(name)
-      assert.ok(await cluster.runUntil(() => consensus.isInTouch(), 2000))
+      assert.ok(await cluster.runUntil(() => consensus.isConnected(), 2000))
     }
     cluster.crash('a')
     const isLed = await cluster.runUntil(() => cluster.leaderName() !== undefined, 1500)

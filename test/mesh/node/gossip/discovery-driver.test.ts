@@ -7,7 +7,7 @@ import { SeededRandom } from '../../../../mesh/base/random.ts'
 import { DiscoveryDriver } from '../../../../mesh/node/gossip/discovery-driver.ts'
 import {
   encodePublishedRecords,
-  encodeSyncQuestion,
+  encodeSyncRequest,
   recordsProtocol,
   recordsTopic,
 } from '../../../../mesh/wire/discovery-message.ts'
@@ -205,7 +205,7 @@ test('nobody but a manager tells of others, and nobody speaks in their name', as
     const records = [{ version: 1, key: 'x', value: 'forged' }]
     const section = { node: idOf(3), epoch, since: 0, through: 1, isComplete: true, records }
     const digest = [{ node: idOf(3), epoch, through: 1 }]
-    const question = encodeSyncQuestion({ groups: [], digest, sections: [section] })
+    const question = encodeSyncRequest({ groups: [], digest, sections: [section] })
     for (const to of [0, 2, 3]) {
       const asked = transport.request(idOf(to), recordsProtocol, question, 1000)
       await cluster.clock.run(100)

@@ -7,7 +7,7 @@ import {
   removeSavedTable,
   CatalogCache,
 } from '../../../../mesh/node/replica/catalog-cache.ts'
-import { SealedFile } from '../../../../mesh/storage/sealed-file.ts'
+import { EncryptedFile } from '../../../../mesh/storage/encrypted-file.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { MemoryDisk } from '../../../support/fakes/memory-disk.ts'
 
@@ -89,7 +89,7 @@ test('a damaged file counts as none, and so does one that another key has sealed
 
 test('a file that would be too long leaves the last one as it was', async () => {
   const disk = new MemoryDisk()
-  const file = new SealedFile({ disk, path: 'f', purpose: 'test', maxBytes: 2000 })
+  const file = new EncryptedFile({ disk, path: 'f', purpose: 'test', maxBytes: 2000 })
   assert.ok(await file.save([new Uint8Array(1000)]))
   assert.ok(!(await file.save([new Uint8Array(1000), new Uint8Array(1000)])))
   assert.equal((await file.load())?.length, 1000)

@@ -8,7 +8,7 @@ import { crc32c } from './crc32c.ts'
 import type { StorageKey } from './storage-key.ts'
 import type { SnapshotMarker } from './wal-recovery.ts'
 
-const snapshotsKept = 2
+const maxSnapshots = 2
 const magic = Buffer.from('MESHSNP1')
 const saltBytes = 16
 const headerBytes = 32
@@ -27,7 +27,8 @@ const snapshotMeta: z.ZodType<SnapshotMeta> = z.object({
   }),
 })
 
-export interface SnapshotsOptions {
+/** The dependencies of a `SnapshotStore`. */
+export interface SnapshotStoreOptions {
   readonly disk: Disk
   readonly directory: string
   readonly key: StorageKey
@@ -35,24 +36,24 @@ export interface SnapshotsOptions {
 }
 
 /**
- * Snapshots of the agreed state, one file each, never more than two:
+ * Stores Raft snapshots, one per file, and retains at most two:
  *
- *     magic(8) key id(4) crc of the rest(4) salt(16) sealed { meta length(4) meta data }
+ *     magic(8) key id(4) crc of the rest(4) salt(16) encrypted { meta length(4) meta data }
  *
- * A file counts only when the write-ahead log has a marker for it.
+ * A file is valid only if the write-ahead log has a marker for it.
  */
-export class Snapshots {
-  readonly #options: SnapshotsOptions
-  /** Paths of those that have a marker, the newest last. */
+export class SnapshotStore {
+  readonly #options: SnapshotStoreOptions
+  /** The paths of the snapshots that have a marker, oldest first. */
   #marked: readonly string[] = []
-  /** The last one that was asked for: one after the other. */
+  /** The last queued write. Writes run one at a time. */
   #saving: Promise<void> = Promise.resolve()
 
-  constructor(options: SnapshotsOptions) {
+  constructor(options: SnapshotStoreOptions) {
     this.#options = options
   }
 
-  /** Durable when it resolves. */
+  /** Writes the snapshot durably. */
   save(snapshot: Snapshot): Promise<void> {
     const saved = this.#saving.then(() => this.#write(snapshot))
     this.#saving = saved.catch(() => {})
@@ -60,9 +61,9 @@ export class Snapshots {
   }
 
   async #write(snapshot: Snapshot): Promise<void> {
-    // Room for this one: beside it only the newest that counts is kept, and a newer one from the
-    // leader, whose marker is on its way to the log.
-    this.#marked = this.#marked.slice(1 - snapshotsKept)
+    // Make space first. Keep only the newest marked snapshot, and any newer one from the leader
+    // whose marker is still being written.
+    this.#marked = this.#marked.slice(1 - maxSnapshots)
     const path = this.#pathOf(snapshot.meta)
     await this.#removeAll(
       (await this.#paths()).filter((other) => other < path && !this.#marked.includes(other)),
@@ -72,13 +73,16 @@ export class Snapshots {
     const metaLength = Buffer.alloc(4)
     metaLength.writeUInt32BE(meta.length)
     const salt = randomBytes(saltBytes)
-    const sealer = key.sealerFor(salt, purpose)
-    const sealed: Uint8Array[] = []
+    const cipher = key.deriveCipher(salt, purpose)
+    const encrypted: Uint8Array[] = []
     let crc = crc32c(salt)
-    for (const part of sealer.sealParts([metaLength, meta, ...cut(snapshot.data)], magic)) {
-      sealed.push(part)
+    for (const part of cipher.encryptParts(
+      [metaLength, meta, ...splitIntoParts(snapshot.data)],
+      magic,
+    )) {
+      encrypted.push(part)
       crc = crc32c(part, crc)
-      // Elections and probes do not wait until a large one is sealed.
+      // Yield, so that encrypting a large snapshot does not delay elections and probes.
       if (part.length === partBytes) await setImmediate()
     }
     const header = Buffer.alloc(headerBytes)
@@ -86,21 +90,21 @@ export class Snapshots {
     header.writeUInt32BE(key.id, 8)
     header.writeUInt32BE(crc, 12)
     salt.copy(header, 16)
-    await disk.replace(path, Buffer.concat([header, ...sealed]))
+    await disk.replace(path, Buffer.concat([header, ...encrypted]))
   }
 
-  /** Null when it is missing, damaged or another one than its name says; the log says which. */
-  async load(wanted: SnapshotMarker): Promise<Snapshot | null> {
-    const path = this.#pathOf(wanted)
+  /** Returns null and logs a warning if the file is missing, damaged or holds another snapshot. */
+  async load(expected: SnapshotMarker): Promise<Snapshot | null> {
+    const path = this.#pathOf(expected)
     const file = await this.#options.disk.read(path)
     const snapshot = file === null ? null : this.#parse(file)
     if (snapshot !== null && this.#pathOf(snapshot.meta) === path) return snapshot
-    const facts = { path, isMissing: file === null, isAnother: snapshot !== null }
-    this.#options.log.warn(facts, 'a snapshot cannot be read')
+    const fields = { path, isMissing: file === null, isMismatched: snapshot !== null }
+    this.#options.log.warn(fields, 'a snapshot cannot be read')
     return null
   }
 
-  /** At a start: whatever has no marker in the log is left of a process that was killed. */
+  /** Removes the files without a marker, which a crash left behind. Call it at start-up. */
   async removeUnmarked(markers: readonly SnapshotMarker[]): Promise<void> {
     const paths = await this.#paths()
     const marked = markers.map((marker) => this.#pathOf(marker))
@@ -108,14 +112,16 @@ export class Snapshots {
     await this.#removeAll(paths.filter((path) => !marked.includes(path)))
   }
 
-  /** The log has a marker for it now. */
-  noteMarker(marker: SnapshotMarker): void {
-    this.#marked = [...this.#marked, this.#pathOf(marker)].slice(-snapshotsKept)
+  /** Records that the WAL now has a marker for this snapshot. */
+  recordMarker(marker: SnapshotMarker): void {
+    this.#marked = [...this.#marked, this.#pathOf(marker)].slice(-maxSnapshots)
   }
 
-  /** Removes all but the newest ones; above them is what may still get its marker. */
-  async prune(kept = snapshotsKept): Promise<void> {
-    this.#marked = this.#marked.slice(-kept)
+  /**
+   * Removes old snapshots. Files newer than the last marker stay, because they may still get one.
+   */
+  async prune(maxFiles = maxSnapshots): Promise<void> {
+    this.#marked = this.#marked.slice(-maxFiles)
     const newest = this.#marked.at(-1) ?? ''
     const paths = await this.#paths()
     await this.#removeAll(paths.filter((path) => path < newest && !this.#marked.includes(path)))
@@ -139,11 +145,11 @@ export class Snapshots {
     if (bytes.length < headerBytes || !bytes.subarray(0, 8).equals(magic)) return null
     if (bytes.readUInt32BE(8) !== this.#options.key.id) return null
     const salt = bytes.subarray(16, headerBytes)
-    const sealed = bytes.subarray(headerBytes)
-    if (bytes.readUInt32BE(12) !== crc32c(sealed, crc32c(salt))) return null
-    const opened = this.#options.key.sealerFor(salt, purpose).open(sealed, magic)
-    if (opened === null || opened.length < 4) return null
-    const payload = Buffer.from(opened)
+    const encrypted = bytes.subarray(headerBytes)
+    if (bytes.readUInt32BE(12) !== crc32c(encrypted, crc32c(salt))) return null
+    const decrypted = this.#options.key.deriveCipher(salt, purpose).decrypt(encrypted, magic)
+    if (decrypted === null || decrypted.length < 4) return null
+    const payload = Buffer.from(decrypted)
     const metaEnd = 4 + payload.readUInt32BE(0)
     const meta = snapshotMeta.safeParse(JSON.parse(payload.toString('utf8', 4, metaEnd)))
     return meta.success ? { meta: meta.data, data: payload.subarray(metaEnd) } : null
@@ -152,6 +158,6 @@ export class Snapshots {
 
 const hex = (value: number): string => value.toString(16).padStart(16, '0')
 
-function* cut(data: Uint8Array): Generator<Uint8Array> {
+function* splitIntoParts(data: Uint8Array): Generator<Uint8Array> {
   for (let at = 0; at < data.length; at += partBytes) yield data.subarray(at, at + partBytes)
 }
