@@ -1,7 +1,13 @@
 /** The messages that spread node records: gossipsub publications and anti-entropy exchanges. */
 import * as z from 'zod'
 import type { Json } from '../base/json.ts'
-import type { Digest, DigestSummary, HighWaterMark, VersionedValue, VersionRange } from '../discovery/types.ts'
+import type {
+  Digest,
+  DigestSummary,
+  HighWaterMark,
+  VersionedValue,
+  VersionRange,
+} from '../discovery/types.ts'
 import { decodeBounded, encodeJson, isNestedWithin, type FrameRefused } from './frames.ts'
 import { nodeIdText } from './member-address.ts'
 
@@ -138,25 +144,8 @@ const wireHighWaterMark = ({ node, epoch, through }: HighWaterMark): unknown => 
   through,
 ]
 
-const wireVersionRange = ({
-  node,
-  epoch,
-  since,
-  through,
-  isComplete,
-  records,
-}: VersionRange): unknown => [
-  node,
-  epoch,
-  since,
-  through,
-  isComplete: isComplete,
-  records,
-}: VersionRange): unknown => [
-  node,
-  epoch,
-  since,
-  through,
-  isComplete,
-  records.map(({ version, key, value }) => [version, key, value]),
-]
+function wireVersionRange(range: VersionRange): unknown {
+  const { node, epoch, since, through, isComplete, records } = range
+  const wireRecords = records.map(({ version, key, value }) => [version, key, value])
+  return [node, epoch, since, through, isComplete, wireRecords]
+}

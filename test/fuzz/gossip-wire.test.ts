@@ -4,12 +4,45 @@ import { nodeId } from '../../mesh/base/ids.ts'
 import type { VersionRange } from '../../mesh/discovery/types.ts'
 import type { MessageBody, SwimMessage } from '../../mesh/membership/message.ts'
 import { lanDefaults } from '../../mesh/membership/options.ts'
-import { decodeDifferences, decodePublishedRecords, decodeSummary, decodeSyncRequest, decodeSyncResponse, encodeDifferences, encodePublishedRecords, encodeSummary, encodeSyncRequest, encodeSyncResponse } from '../../mesh/wire/discovery-message.ts'
+import {
+  decodeDifferences,
+  decodePublishedRecords,
+  decodeSummary,
+  decodeSyncRequest,
+  decodeSyncResponse,
+  encodeDifferences,
+  encodePublishedRecords,
+  encodeSummary,
+  encodeSyncRequest,
+  encodeSyncResponse,
+} from '../../mesh/wire/discovery-message.ts'
 import { decodeJson, encodeJson } from '../../mesh/wire/frames.ts'
-import { joinReply, joinRequest, type JoinReply, type JoinRequest } from '../../mesh/wire/join-message.ts'
-import { decodeManagerCheckRequest, decodeManagerCheckResponse, encodeManagerCheckRequest, encodeManagerCheckResponse } from '../../mesh/wire/manager-messages.ts'
-import { decodeMemberSyncRequest, decodeMemberSyncResponse, encodeMemberSyncRequest, encodeMemberSyncResponse, type MemberSyncRequest, type MemberSyncResponse } from '../../mesh/wire/member-sync-message.ts'
-import { renewalReply, renewalRequest, type RenewalReply, type RenewalRequest } from '../../mesh/wire/renewal-message.ts'
+import {
+  joinReply,
+  joinRequest,
+  type JoinReply,
+  type JoinRequest,
+} from '../../mesh/wire/join-message.ts'
+import {
+  decodeManagerCheckRequest,
+  decodeManagerCheckResponse,
+  encodeManagerCheckRequest,
+  encodeManagerCheckResponse,
+} from '../../mesh/wire/manager-messages.ts'
+import {
+  decodeMemberSyncRequest,
+  decodeMemberSyncResponse,
+  encodeMemberSyncRequest,
+  encodeMemberSyncResponse,
+  type MemberSyncRequest,
+  type MemberSyncResponse,
+} from '../../mesh/wire/member-sync-message.ts'
+import {
+  renewalReply,
+  renewalRequest,
+  type RenewalReply,
+  type RenewalRequest,
+} from '../../mesh/wire/renewal-message.ts'
 import { decodeSwimMessage, encodeSwimMessage } from '../../mesh/wire/swim-message.ts'
 import { codecTarget, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 

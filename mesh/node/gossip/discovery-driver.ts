@@ -6,10 +6,30 @@ import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import { discoveryDefaults, type DiscoveryOptions } from '../../discovery/limits.ts'
 import { groupOf, RecordSet, writerGroups, type SyncScope } from '../../discovery/record-set.ts'
-import type { Digest, DiscoveryRecord, PublishRefusal, VersionRange } from '../../discovery/types.ts'
+import type {
+  Digest,
+  DiscoveryRecord,
+  PublishRefusal,
+  VersionRange,
+} from '../../discovery/types.ts'
 import { signatureBytes } from '../../identity/keys.ts'
 import type { Transport } from '../../transport/transport.ts'
-import { decodeDifferences, decodePublishedRecords, decodeSummary, decodeSyncRequest, decodeSyncResponse, encodeDifferences, encodePublishedRecords, encodeSummary, encodeSyncRequest, encodeSyncResponse, maxPublishedRecordsBytes, recordsProtocol, recordsTopic, recordSumsProtocol } from '../../wire/discovery-message.ts'
+import {
+  decodeDifferences,
+  decodePublishedRecords,
+  decodeSummary,
+  decodeSyncRequest,
+  decodeSyncResponse,
+  encodeDifferences,
+  encodePublishedRecords,
+  encodeSummary,
+  encodeSyncRequest,
+  encodeSyncResponse,
+  maxPublishedRecordsBytes,
+  recordsProtocol,
+  recordsTopic,
+  recordSumsProtocol,
+} from '../../wire/discovery-message.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { Watchers } from '../watchers.ts'
 import { clockAheadMsMax } from './clock-ahead.ts'

@@ -12,7 +12,12 @@ import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import { isSameSecret } from '../../identity/join-token.ts'
 import { keyDigest } from '../../identity/pem.ts'
 import { knock, type PortAddress } from '../../transport/control/reachability-probe.ts'
-import { withSeenHost, type JoinRefused, type JoinReply, type JoinRequest } from '../../wire/join-message.ts'
+import {
+  withSeenHost,
+  type JoinRefused,
+  type JoinReply,
+  type JoinRequest,
+} from '../../wire/join-message.ts'
 import { raftIdOf } from '../consensus/raft-incarnation.ts'
 
 /**

@@ -6,7 +6,10 @@ import type { Random } from '../../base/random.ts'
 import type { ClusterSecrets, JoiningNode, MeshPolicy } from '../../catalog/policy.ts'
 import type { Change } from '../../catalog/types.ts'
 import { createRootCa, issueCertificate } from '../../identity/certificate-authority.ts'
-import { createCertificateRequest, verifyCertificateRequest } from '../../identity/certificate-request.ts'
+import {
+  createCertificateRequest,
+  verifyCertificateRequest,
+} from '../../identity/certificate-request.ts'
 import { generateJoinSecret } from '../../identity/join-token.ts'
 import { generateNodeKeys, generateUnlockKey } from '../../identity/keys.ts'
 import { keyDigest } from '../../identity/pem.ts'
