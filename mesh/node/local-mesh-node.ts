@@ -212,7 +212,7 @@ export class LocalMeshNode implements MeshNode {
   }
 
   handOver(): Promise<void> {
-    return this.#table.handOver()
+    return this.#table.transferLeadership()
   }
 
   async stop(): Promise<void> {

@@ -84,7 +84,7 @@ export function updateLists(max: number) {
 
 const packet: z.ZodType<SwimMessage> = z
   .tuple([z.literal(version), body, sender, ...updateLists(maxUpdates)])
-  .transform(([, body, sender, ...rumours]) => ({ ...body, sender, updates: rumours.flat() }))
+  .transform(([, body, sender, ...lists]) => ({ ...body, sender, updates: lists.flat() }))
 
 /** Encodes a packet, before encryption. */
 export function encodeSwimMessage(message: SwimMessage): Uint8Array {
@@ -104,10 +104,10 @@ export const swimSizes: WireSizes = {
 }
 
 function wirePacket(message: SwimMessage): unknown {
-  const { sender, updates: rumours } = message
+  const { sender, updates } = message
   const { id, incarnation, health, meta } = sender
   const wireSender = [id, incarnation, health, wireMeta(meta)]
-  return [version, wireBody(message), wireSender, ...wireUpdates(rumours)]
+  return [version, wireBody(message), wireSender, ...wireUpdates(updates)]
 }
 
 /** Groups updates into the four lists that `updateLists` decodes. */

@@ -115,15 +115,18 @@ const renderSnapshot = ({ meta }: Snapshot): string =>
 
 /** Our warnings, and how etcd's nodes put them. */
 const warnings: readonly (readonly [string, (about: WarningFacts) => string])[] = [
-  ['is no voter and cannot campaign', () => 'is unpromotable and can not campaign'],
+  ['cannot campaign: not a voter', () => 'is unpromotable and can not campaign'],
   [
-    'cannot campaign before it has applied a pending change of membership',
+    'cannot campaign: a committed conf change is not applied yet',
     ({ term }) =>
       `cannot campaign at term ${term} since there are still pending configuration changes to apply`,
   ],
-  ['steps down: no quorum is active', () => 'stepped down to follower since quorum is not active'],
   [
-    'ignores a snapshot of a membership that it is not in',
+    'stepping down: no quorum is active',
+    () => 'stepped down to follower since quorum is not active',
+  ],
+  [
+    'ignored a snapshot: this node is not in its configuration',
     ({ message }) =>
       `attempted to restore snapshot but it is not in the ConfState ${membershipOf(message)}; ` +
       'should never happen',

@@ -49,8 +49,8 @@ export class ActiveSource implements CatalogSource {
     return this.#subscribe((table) => table.watchLeader(listener))
   }
 
-  handOver(): Promise<void> {
-    return this.#table.handOver()
+  transferLeadership(): Promise<void> {
+    return this.#table.transferLeadership()
   }
 
   stop(): Promise<void> {

@@ -10,6 +10,6 @@ export interface CatalogSource {
   barrier(): Promise<void>
   leader(): LeaderView
   watchLeader(listener: (view: LeaderView) => void): () => void
-  handOver(): Promise<void>
+  transferLeadership(): Promise<void>
   stop(): Promise<void>
 }

@@ -66,7 +66,7 @@ export class WorkerReplica implements CatalogSource {
     return () => {}
   }
 
-  handOver(): Promise<void> {
+  transferLeadership(): Promise<void> {
     return Promise.resolve()
   }
 

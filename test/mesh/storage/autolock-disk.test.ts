@@ -10,7 +10,7 @@ import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
 const guarded = {
   paths: ['identity.json', 'storage.key'],
   anchor: 'identity.json',
-  unsettled: 'unsettled',
+  pendingMarker: 'unsettled',
 }
 const secrets = { 'identity.json': 'PRIVATE KEY of the node', 'storage.key': 'KEY of the log' }
 const first = randomBytes(32)
