@@ -77,7 +77,8 @@ async function start(
     self,
     address: () => membership.meta.gossipAddress,
     knownAddress: () => roster.members.find(({ node }) => node === self)?.gossipAddress,
-    whoAnswers: async (at) => ((await isOwnSocket(at, options)) ? null : transport.whoAnswers(at)),
+    whoAnswers: async (at) =>
+      (await isOwnSocket(at, options)) ? null : transport.probeIdentity(at),
   })
   await twins.refuse(membership)
   membership.onTwin((at) => twins.found(at))

@@ -1,32 +1,37 @@
 import type { TLSSocket } from 'node:tls'
 import type { NodeRole } from '../base/ids.ts'
 import type { NodeIdentity } from '../identity/node-identity.ts'
-import type { PeerIdentity } from '../identity/verify-peer.ts'
 import { authenticatePeer, trustOf } from '../identity/tls-options.ts'
+import type { PeerIdentity } from '../identity/verify-peer.ts'
 
-/** Whoever proved at the other end of an open connection to be a node, for as long as that is believed. */
+/**
+ * The verified peer of an open TLS connection. A connection can outlive a CA rotation, so its owner
+ * calls `revalidate` periodically.
+ */
 export class AuthenticatedPeer {
   readonly peer: PeerIdentity
-  /** As what we showed ourselves there. */
-  readonly ownRole: NodeRole
+  /** The role in the certificate that this node presented. */
+  readonly localRole: NodeRole
   readonly #socket: TLSSocket
-  /** The authorities that were trusted when it was last verified. */
-  #believedBy: readonly string[]
+  /** The trusted roots at the last successful verification. */
+  #verifiedRoots: readonly string[]
 
   constructor(socket: TLSSocket, peer: PeerIdentity, { caCertificatesPem, role }: NodeIdentity) {
     this.#socket = socket
     this.peer = peer
-    this.ownRole = role
-    this.#believedBy = caCertificatesPem
+    this.localRole = role
+    this.#verifiedRoots = caCertificatesPem
   }
 
-  /** Why none of our authorities speaks for it any more; null while one does. Costs only when they change. */
-  disbelief(identity: NodeIdentity, nowMs: number): string | null {
+  /**
+   * Verifies the peer again if the trusted roots have changed. Returns why it fails now, or null.
+   */
+  revalidate(identity: NodeIdentity, nowMs: number): string | null {
     const { caCertificatesPem } = identity
-    if (this.#believedBy === caCertificatesPem) return null
-    const found = authenticatePeer(this.#socket, trustOf(identity, nowMs))
-    if ('refused' in found) return found.refused
-    this.#believedBy = caCertificatesPem
+    if (this.#verifiedRoots === caCertificatesPem) return null
+    const result = authenticatePeer(this.#socket, trustOf(identity, nowMs))
+    if ('refused' in result) return result.refused
+    this.#verifiedRoots = caCertificatesPem
     return null
   }
 }

@@ -1,9 +1,14 @@
+// Helpers for this machine's own addresses: finding, checking and listening on them.
+
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
+import type { HostPort } from '../base/host-port.ts'
+import { MeshError } from '../base/mesh-error.ts'
 
 const discardPort = 9
 
+/** Whether `host` is the IPv4 or IPv6 address that binds to all interfaces. */
 export const isWildcard = (host: string): boolean => host === '0.0.0.0' || host === '::'
 
 /**
@@ -33,3 +38,20 @@ export async function sourceAddressFor(target: string, from?: string): Promise<s
  */
 export const isLocalAddress = async (host: string): Promise<boolean> =>
   (await sourceAddressFor(host, host)) !== null
+
+/**
+ * Waits until a socket listens on a local address.
+ *
+ * @throws MeshError `transport/cannot-listen` with `address` and the cause, if `listening` rejects.
+ */
+export async function listenOrThrow(
+  listening: PromiseLike<unknown> | void,
+  address: HostPort & { readonly protocol: 'tcp' | 'udp' },
+): Promise<void> {
+  try {
+    await listening
+  } catch (error) {
+    const reason = error instanceof Error ? error.message : String(error)
+    throw new MeshError({ code: 'transport/cannot-listen', ...address, reason })
+  }
+}

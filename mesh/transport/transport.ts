@@ -1,17 +1,28 @@
 import type { NodeId } from '../base/ids.ts'
 
-/** A member that this node should be connected to; the transport redials it for ever, with jitter. */
+/** A member to stay connected to. The transport redials it indefinitely, with back-off. */
 export interface DialTarget {
   readonly node: NodeId
   readonly peerId: string
   /** `host:port` of its libp2p listener. */
   readonly address: string
 }
+/**
+ * `up`: the first connection to a node opened. `down`: the last one closed. `refused`: a redial got
+ * `ECONNREFUSED`.
+ */
+export type ConnectionEvent = 'up' | 'down' | 'refused'
 
-/** Ordered frames both ways between two nodes; closing or losing it ends both directions. */
+/**
+ * Computes the response to a request. If it rejects with a `MeshError`, the client receives the
+ * code.
+ */
+export type RequestHandler = (from: NodeId, frame: Uint8Array) => Promise<Uint8Array>
+
+/** An ordered, bidirectional stream of frames between two nodes. There is no half-close. */
 export interface FrameStream {
   readonly peer: NodeId
-  /** False when the frame was dropped: closed, or more than the queue's limit waits. */
+  /** Returns false if the frame was dropped, because the stream is closed or its queue is full. */
   send(frame: Uint8Array): boolean
   onFrame(listener: (frame: Uint8Array) => void): void
   onClose(listener: () => void): void
@@ -19,38 +30,51 @@ export interface FrameStream {
 }
 
 /**
- * Reliable streams and broadcast between members. `from` is always the identity proved by the
- * peer's certificate, checked against the catalog when the connection and each stream opens.
+ * Streams, requests and broadcast between cluster members. Production uses `Libp2pTransport`, and
+ * tests use an in-memory fake.
+ *
+ * `from` is always the node in the peer's certificate. Its membership is checked when the
+ * connection opens and when each stream opens.
  */
 export interface Transport {
   /**
-   * Sends on the one long-lived stream of this protocol to that peer, which is opened when needed.
-   * False when dropped: not connected, or the queue is full. Loss is the caller's to repair.
+   * Sends a frame on the long-lived stream for this peer and protocol, opening it if needed.
+   *
+   * @returns False if the peer is not connected or the queue is full. The caller must tolerate
+   *   loss.
    */
   send(to: NodeId, protocol: string, frame: Uint8Array): boolean
   onFrame(protocol: string, listener: (from: NodeId, frame: Uint8Array) => void): void
 
-  /** One question, one answer, over a long-lived stream; rejects with `MeshError` `transport/unreachable` or `transport/timeout`. */
+  /**
+   * Sends a request over a long-lived stream, and resolves with the response.
+   *
+   * @throws MeshError `transport/unreachable`, `transport/timeout`, or `transport/failed` if the
+   *   peer's handler failed.
+   */
   request(to: NodeId, protocol: string, frame: Uint8Array, timeoutMs: number): Promise<Uint8Array>
-  onRequest(
-    protocol: string,
-    answer: (from: NodeId, frame: Uint8Array) => Promise<Uint8Array>,
-  ): void
+  onRequest(protocol: string, handler: RequestHandler): void
 
+  /**
+   * Opens a dedicated stream.
+   *
+   * @throws MeshError `transport/unreachable`.
+   */
   openStream(to: NodeId, protocol: string): Promise<FrameStream>
   onStream(protocol: string, listener: (stream: FrameStream) => void): void
 
-  /** To all subscribers, best effort (gossipsub). */
+  /** Broadcasts to all subscribers of `topic` through gossipsub. Delivery is best effort. */
   publish(topic: string, data: Uint8Array): void
   onPublished(topic: string, listener: (data: Uint8Array) => void): void
 
   /** Replaces the set of members to keep connections to. */
   setTargets(targets: readonly DialTarget[]): void
   connected(): readonly NodeId[]
-  /** Those of them whose certificates say that they are managers, as far as this node cannot know better. */
+  /**
+   * Returns the connected nodes that have a manager certificate and are not known to be demoted.
+   */
   managers(): readonly NodeId[]
-  /** Called when the first connection to a node is up, when the last one is gone, and when a redial was refused. */
-  onConnection(listener: (node: NodeId, event: 'up' | 'down' | 'refused') => void): void
+  onConnection(listener: (node: NodeId, event: ConnectionEvent) => void): void
   /** Closes connections to nodes that `isMember` no longer admits. */
   recheckPeers(): void
   stop(): Promise<void>

@@ -8,8 +8,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { createCertificateRequest } from '../../mesh/identity/certificate-request.ts'
 import { generateJoinSecret } from '../../mesh/identity/join-token.ts'
 import { generateNodeKeys } from '../../mesh/identity/keys.ts'
-import { controlFrame } from '../../mesh/transport/control/control-protocol.ts'
-import { multistream } from '../../mesh/transport/control/identity-probe.ts'
+import { encodeControlMessage } from '../../mesh/transport/control/control-protocol.ts'
+import { encodeMultistream } from '../../mesh/transport/libp2p/identity-probe.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '../../src/wire/tunnel-frame.ts'
 import { Cluster, waitUntil, joinLine, type Daemon } from '../support/daemon.ts'
 import { getOver, type TestResponse } from '../support/http.ts'
@@ -171,7 +171,7 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
       port: 7946,
       alpn: 'mesh-libp2p/1',
       refusal: /peer refused/,
-      words: multistream('/multistream/1.0.0'),
+      words: encodeMultistream('/multistream/1.0.0'),
       prepare: agreeOnSecurity,
     },
     {
@@ -258,8 +258,8 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
     }
     const cases = [
       { words: 'GET /info HTTP/1.1\r\nHost: mesh\r\n\r\n', reason: /longer than the limit/ },
-      { words: controlFrame({ ...asked, secret: 7 }), reason: /secret/ },
-      { words: controlFrame({ kind: 'status' }), reason: /version/ },
+      { words: encodeControlMessage({ ...asked, secret: 7 }), reason: /secret/ },
+      { words: encodeControlMessage({ kind: 'status' }), reason: /version/ },
     ]
     await amongVisitors(async () => {
       for (const { words, reason } of cases) {
@@ -267,7 +267,7 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
         assert.ok(isClosed, `it was answered ${answer.toString('latin1')}`)
         await hasSaid(node(2), /join request dropped/, by(joinerAddress), reason)
       }
-      const { response: answer } = await shake(controlFrame(asked))
+      const { response: answer } = await shake(encodeControlMessage(asked))
       const reply = JSON.parse(answer.subarray(4).toString()) as { kind: string; reason: string }
       assert.equal(reply.kind, 'refused')
       assert.match(reply.reason, /token is not valid/)

@@ -108,7 +108,7 @@ class Swarm implements AsyncDisposable {
 
   /** Of all nodes together. */
   get streams(): number {
-    return this.#transports.reduce((sum, transport) => sum + transport.streams, 0)
+    return this.#transports.reduce((sum, transport) => sum + transport.streamCount, 0)
   }
 
   /** Breaks the connection of two nodes, as if somebody had pulled the cable for a moment. */

@@ -12,11 +12,15 @@ import { identityFile, type NodeIdentity } from '../../mesh/identity/node-identi
 import { createCertificateRequest } from '../../mesh/identity/certificate-request.ts'
 import { generateNodeKeys } from '../../mesh/identity/keys.ts'
 import { clientTlsOptions } from '../../mesh/identity/tls-options.ts'
-import { controlFrame, joinAlpn, renewAlpn } from '../../mesh/transport/control/control-protocol.ts'
+import {
+  encodeControlMessage,
+  joinAlpn,
+  renewAlpn,
+} from '../../mesh/transport/control/control-protocol.ts'
 import { Libp2pTransport } from '../../mesh/transport/libp2p/libp2p-transport.ts'
 import { EncryptedUdp } from '../../mesh/transport/udp/encrypted-udp.ts'
 import type { DialTarget } from '../../mesh/transport/transport.ts'
-import { multistream } from '../../mesh/transport/control/identity-probe.ts'
+import { encodeMultistream } from '../../mesh/transport/libp2p/identity-probe.ts'
 import {
   encodeSummary,
   encodeSyncRequest,
@@ -152,7 +156,7 @@ async function knockAt(host: string, door: Door, credentials: Credentials): Prom
 const isLetIn = (answer: string): Outcome => (answer.length > 0 ? 'yes' : 'cut off')
 
 const mesh: Door = {
-  ...{ port: 7946, alpn: 'mesh-libp2p/1', payload: multistream('/multistream/1.0.0') },
+  ...{ port: 7946, alpn: 'mesh-libp2p/1', payload: encodeMultistream('/multistream/1.0.0') },
   prepare: agreeOnSecurity,
 }
 
@@ -265,8 +269,12 @@ async function questions(node: NodeIdentity): Promise<Door[]> {
   const more = { availability: 'active', description: {}, secret: 'x'.repeat(25) }
   const asked = { version: 1, certificateRequest }
   return [
-    { port: 2377, alpn: joinAlpn, payload: controlFrame({ ...asked, ...machine, ...more }) },
-    { port: 2377, alpn: renewAlpn, payload: controlFrame({ ...asked, node: node.nodeId }) },
+    {
+      port: 2377,
+      alpn: joinAlpn,
+      payload: encodeControlMessage({ ...asked, ...machine, ...more }),
+    },
+    { port: 2377, alpn: renewAlpn, payload: encodeControlMessage({ ...asked, node: node.nodeId }) },
   ]
 }
 

@@ -11,7 +11,7 @@ import { issueChain } from '../../identity/certificate-authority.ts'
 import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import { isSameSecret } from '../../identity/join-token.ts'
 import { keyDigest } from '../../identity/pem.ts'
-import { knock, type PortAddress } from '../../transport/control/reachability-probe.ts'
+import { probePort, type PortAddress } from '../../transport/control/reachability.ts'
 import {
   withSeenHost,
   type JoinRefused,
@@ -170,7 +170,7 @@ async function closedDoors(request: JoinRequest): Promise<string[]> {
     { protocol: 'udp', address: gossipAddress },
     { protocol: 'tcp', address: dataPathAddress },
   ]
-  const reasons = await Promise.all(doors.map((door) => knock(door, word)))
+  const reasons = await Promise.all(doors.map((door) => probePort(door, word)))
   return doors.flatMap(({ protocol, address }, at) => {
     const reason = reasons[at] ?? null
     return reason === null ? [] : [`${address}/${protocol} (${reason})`]

@@ -4,7 +4,7 @@ import type { MemberAddress } from '../../catalog/policy.ts'
 import { createCertificateRequest } from '../../identity/certificate-request.ts'
 import { generateNodeKeys } from '../../identity/keys.ts'
 import { requestJoin } from '../../transport/control/join-client.ts'
-import { tryDoor } from '../../transport/control/reachability-probe.ts'
+import { probeTcpConnect } from '../../transport/control/reachability.ts'
 import type { NodeRegistration } from '../node-registration.ts'
 import type { NodeState } from '../node-state.ts'
 
@@ -65,7 +65,7 @@ async function warnOfClosedDoors(members: readonly MemberAddress[], log: Log): P
     gossipAddress,
     dataPathAddress,
   ])
-  const reasons = await Promise.all(addresses.map((address) => tryDoor(address)))
+  const reasons = await Promise.all(addresses.map((address) => probeTcpConnect(address)))
   for (const [at, address] of addresses.entries()) {
     const reason = reasons[at] ?? null
     if (reason !== null)

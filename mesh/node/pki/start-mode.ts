@@ -3,7 +3,7 @@ import { parseHostPort } from '../../base/host-port.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { Change } from '../../catalog/types.ts'
 import { caDigest, parseJoinToken } from '../../identity/join-token.ts'
-import { standOnDoorstep } from '../../transport/control/reachability-responder.ts'
+import { startReachabilityResponder } from '../../transport/control/reachability.ts'
 import { clearRaftFiles, raftIdOf, saveRaftIncarnation } from '../consensus/raft-incarnation.ts'
 import type { MeshNodeDeps, MeshNodeOptions } from '../mesh-node-options.ts'
 import { loadNodeState, saveNodeState, type NodeState } from '../node-state.ts'
@@ -28,7 +28,7 @@ export async function enterCluster(
   // Ports that another program holds are found here, before anything is founded or joined.
   const word = randomBytes(16).toString('hex')
   await using scope = new AsyncDisposableStack()
-  scope.use(await standOnDoorstep({ ...portsOf(options), word }))
+  scope.use(await startReachabilityResponder({ ...portsOf(options), nonce: word }))
   if (options.join !== null) {
     const state = await joinCluster(options.join, { ...options.facts, word }, deps)
     await beginRaftLife(state, deps)

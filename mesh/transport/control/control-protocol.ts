@@ -1,3 +1,5 @@
+// Framing and dialing for the join and renewal protocols on the control port. Each is one JSON
+// request and one JSON response over TLS.
 import { connect, type TLSSocket } from 'node:tls'
 import type * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
@@ -5,14 +7,17 @@ import { MeshError } from '../../base/mesh-error.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '../../wire/frames.ts'
 import { handshakeErrorReason } from '../../identity/tls-options.ts'
 
-/** What may be spoken on the control port by somebody without a valid certificate. */
+/** The ALPN id of the join protocol, which needs no client certificate. */
 export const joinAlpn = 'mesh-join/1'
+/** The ALPN id of the renewal protocol, which also works with an expired certificate. */
 export const renewAlpn = 'mesh-renew/1'
 
-/** Both protocols in one line: a frame each way. */
-export const controlFrame = (message: unknown): Uint8Array => encodeFrame(encodeJson(message))
+/** Encodes a request or response as one length-prefixed JSON frame. */
+export const encodeControlMessage = (message: unknown): Uint8Array =>
+  encodeFrame(encodeJson(message))
 
-export interface ReadOptions<T> {
+/** The expected shape of a message, and the limits on reading it. */
+export interface ControlReadOptions<T> {
   readonly schema: z.ZodType<T>
   readonly maxBytes: number
   readonly timeoutMs: number
@@ -20,10 +25,15 @@ export interface ReadOptions<T> {
 }
 
 /**
- * The one message that the peer sends; anything else (too long, not understood, silence, an end)
- * rejects with `control/bad-message`, and the caller drops the connection.
+ * Reads the peer's single message.
+ *
+ * @throws MeshError `control/bad-message` if it is too long, malformed, late or cut off. The
+ *   caller must then close the socket.
  */
-export function readControlMessage<T>(socket: TLSSocket, options: ReadOptions<T>): Promise<T> {
+export function readControlMessage<T>(
+  socket: TLSSocket,
+  options: ControlReadOptions<T>,
+): Promise<T> {
   const splitter = new FrameSplitter(options.maxBytes)
   return new Promise<T>((resolve, reject) => {
     const fail = (reason: string): void => {
@@ -40,9 +50,9 @@ export function readControlMessage<T>(socket: TLSSocket, options: ReadOptions<T>
       release()
       resolve(message)
     }
-    const onEnd = (): void => fail('the connection ended before a whole message came')
+    const onEnd = (): void => fail('the connection ended before a complete message arrived')
     const cancelTimer = options.clock.after(options.timeoutMs, () =>
-      fail(`no whole message within ${options.timeoutMs} ms`),
+      fail(`no complete message within ${options.timeoutMs} ms`),
     )
     const release = (): void => {
       cancelTimer()
@@ -52,7 +62,8 @@ export function readControlMessage<T>(socket: TLSSocket, options: ReadOptions<T>
   })
 }
 
-export interface DialOptions {
+/** The target of `dialControl`. */
+export interface ControlDialOptions {
   readonly host: string
   readonly port: number
   readonly alpn: string
@@ -61,10 +72,12 @@ export interface DialOptions {
 }
 
 /**
- * A TLS connection to a control port, of whoever answers there: the caller verifies before it sends
- * anything. Rejects with `control/unreachable`.
+ * Opens a TLS connection to a control port without verifying the server. The caller must verify it
+ * before sending anything.
+ *
+ * @throws MeshError `control/unreachable`.
  */
-export function dialControl(options: DialOptions): Promise<TLSSocket> {
+export function dialControl(options: ControlDialOptions): Promise<TLSSocket> {
   const { host, port, alpn, timeoutMs, clock } = options
   return new Promise((resolve, reject) => {
     const socket = connect({
@@ -86,7 +99,7 @@ export function dialControl(options: DialOptions): Promise<TLSSocket> {
       socket.on('error', () => socket.destroy())
       resolve(socket)
     }
-    const cancelTimer = clock.after(timeoutMs, () => fail(`no answer within ${timeoutMs} ms`))
+    const cancelTimer = clock.after(timeoutMs, () => fail(`no response within ${timeoutMs} ms`))
     const release = (): void => {
       cancelTimer()
       socket.off('error', onError).off('close', onClose).off('secureConnect', onSecure)

@@ -14,34 +14,44 @@ import {
   type JoinReply,
   type JoinRequest,
 } from '../../wire/join-message.ts'
-import { controlFrame, dialControl, joinAlpn, readControlMessage } from './control-protocol.ts'
+import {
+  encodeControlMessage,
+  dialControl,
+  joinAlpn,
+  readControlMessage,
+} from './control-protocol.ts'
 
-/** Beyond this the two clocks are reported: certificates and logs would contradict each other. */
+/**
+ * A larger difference is reported, because timestamps in certificates and logs would be misleading.
+ */
 const maxClockDifferenceMs = 5000
 
+/** The manager to contact, and what to send it. */
 export interface JoinOptions {
-  /** As the operator typed it. */
+  /** The join token, not yet parsed. */
   readonly token: string
   readonly host: string
   readonly port: number
   readonly request: Omit<JoinRequest, 'version' | 'secret' | 'nowMs'>
-  /** For the whole exchange; the server writes to the cluster before it answers. */
+  /** Covers the whole exchange, including the manager's Raft write. */
   readonly timeoutMs: number
   readonly clock: Clock
 }
 
+/** A successful join. */
 export interface JoinResult {
   readonly accepted: JoinAccepted
-  /** How far the server's clock is ahead of ours, when that is more than 5 s. */
+  /** How far the server's clock is ahead of the local one. Present only beyond 5 s either way. */
   readonly clockWarning?: { readonly differenceMs: number }
 }
 
 /**
- * Joins through a manager. The secret leaves this machine only after the server has shown a
- * certificate of the very authority that the token names.
- * Rejects with `join/token-malformed`, `join/unreachable`, `join/other-cluster`,
- * `join/server-not-trusted`, `join/clocks-differ`, `join/refused`, `join/not-now` or
- * `join/bad-reply`.
+ * The client side of the join protocol. It sends the token's secret only after the server has
+ * presented a certificate under the root CA that the token pins.
+ *
+ * @throws MeshError `join/token-malformed`, `join/unreachable`, `join/other-cluster`,
+ *   `join/server-not-trusted`, `join/clocks-differ`, `join/refused`, `join/not-now` or
+ *   `join/bad-reply`.
  */
 export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
   const token = parseJoinToken(options.token)
@@ -54,10 +64,10 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
     const clusterId = checkServer(socket, token, options.clock.nowMs())
     const nowMs = options.clock.nowMs()
     const request: JoinRequest = { ...options.request, version: 1, secret: token.secret, nowMs }
-    socket.write(controlFrame(request))
+    socket.write(encodeControlMessage(request))
     const timeoutMs = Math.max(1, deadlineMs - options.clock.monotonicMs())
     const reply = await readReply(socket, { ...options, timeoutMs })
-    if (reply.kind === 'refused') throw refusalOf(reply)
+    if (reply.kind === 'refused') throw toJoinError(reply)
     checkReply(reply, { token, clusterId, peerId: request.certificateRequest.peerId, options })
     const differenceMs = Math.round(reply.nowMs - options.clock.nowMs())
     return Math.abs(differenceMs) > maxClockDifferenceMs
@@ -70,7 +80,7 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
 
 async function openSocket({ host, port, timeoutMs, clock }: JoinOptions): Promise<TLSSocket> {
   try {
-    // No authority is known yet: `checkServer` verifies, before anything is sent.
+    // No root is trusted yet. `checkServer` verifies the server before anything is sent.
     return await dialControl({ host, port, alpn: joinAlpn, timeoutMs, clock })
   } catch (error) {
     const reason = error instanceof MeshError ? error.fault['reason'] : String(error)
@@ -78,30 +88,31 @@ async function openSocket({ host, port, timeoutMs, clock }: JoinOptions): Promis
   }
 }
 
-/** The id of the cluster that the server belongs to, once it is the token's cluster. */
+/** Verifies the server against the root that the token pins, and returns its cluster id. */
 function checkServer(socket: TLSSocket, token: JoinToken, nowMs: number): string {
-  const [leaf, ...above] = peerCertificates(socket)
+  const [leaf, ...chain] = peerCertificates(socket)
   const clusterId = leaf === undefined ? null : claimedClusterId(leaf)
-  if (socket.alpnProtocol !== joinAlpn || clusterId === null || above.length === 0) {
+  if (socket.alpnProtocol !== joinAlpn || clusterId === null || chain.length === 0) {
     throw new MeshError({ code: 'join/server-not-trusted', reason: 'not a node of a cluster' })
   }
-  const authority = above.map(String).find((pem) => caDigest(pem) === token.caDigest)
-  if (authority === undefined) {
+  const root = chain.map(String).find((pem) => caDigest(pem) === token.caDigest)
+  if (root === undefined) {
     throw new MeshError({
       code: 'join/other-cluster',
       reason: 'the server belongs to another cluster than the token, or the token is out of date',
     })
   }
-  const server = verifyPeer(leaf?.raw, { caCertificatesPem: [authority], clusterId, nowMs }, above)
+  const server = verifyPeer(leaf?.raw, { caCertificatesPem: [root], clusterId, nowMs }, chain)
   if (!('refused' in server)) return clusterId
   const reason = server.refused
-  if (isInTime(leaf, nowMs)) throw new MeshError({ code: 'join/server-not-trusted', reason })
-  // The manager itself uses it, so by its clock it is valid.
-  const ownTime = new Date(nowMs).toUTCString()
-  throw clocksDiffer(`by this machine's clock (${ownTime}) ${reason}`)
+  if (isWithinValidity(leaf, nowMs))
+    throw new MeshError({ code: 'join/server-not-trusted', reason })
+  // The manager is using this certificate, so it is valid by the manager's clock.
+  const localTime = new Date(nowMs).toUTCString()
+  throw clocksDiffer(`by this machine's clock (${localTime}) ${reason}`)
 }
 
-const isInTime = (certificate: X509Certificate | undefined, nowMs: number): boolean =>
+const isWithinValidity = (certificate: X509Certificate | undefined, nowMs: number): boolean =>
   certificate === undefined ||
   (certificate.validFromDate.getTime() <= nowMs && nowMs <= certificate.validToDate.getTime())
 
@@ -127,25 +138,25 @@ interface Expected {
   readonly options: JoinOptions
 }
 
-/** What we got must be a certificate of this cluster for us: we could not use another one. */
+/** Checks that the reply holds a certificate of this cluster for this node's peer id and role. */
 function checkReply(reply: JoinAccepted, expected: Expected): void {
   const { token, clusterId, peerId, options } = expected
-  const [leaf, ...above] = readChain(reply.certificatePem) ?? []
-  const authorities = reply.caCertificatesPem.map(readChain)
-  if (leaf === undefined || !authorities.every((each) => each?.length === 1)) {
+  const [leaf, ...chain] = readChain(reply.certificatePem) ?? []
+  const roots = reply.caCertificatesPem.map(readChain)
+  if (leaf === undefined || !roots.every((each) => each?.length === 1)) {
     throw badReply('a certificate cannot be read')
   }
   const pinned = reply.caCertificatesPem.find((pem) => caDigest(pem) === token.caDigest)
-  if (pinned === undefined) throw badReply('another authority')
+  if (pinned === undefined) throw badReply('the reply lacks the root CA that the token pins')
   const trust = { caCertificatesPem: [pinned], clusterId, nowMs: options.clock.nowMs() }
-  const self = verifyPeer(leaf.raw, trust, above)
+  const self = verifyPeer(leaf.raw, trust, chain)
   if ('refused' in self) throw badReply(self.refused)
   if (self.nodeId !== reply.nodeId || self.peerId !== peerId || self.role !== reply.role) {
-    throw badReply('the certificate names somebody else')
+    throw badReply('the certificate names another node')
   }
 }
 
-function refusalOf({ reason, isForClock, isForNow }: JoinRefused): MeshError {
+function toJoinError({ reason, isForClock, isForNow }: JoinRefused): MeshError {
   if (isForClock === true) return clocksDiffer(reason)
   return new MeshError({ code: isForNow === true ? 'join/not-now' : 'join/refused', reason })
 }

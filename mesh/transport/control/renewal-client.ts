@@ -14,25 +14,37 @@ import {
   type RenewalReply,
   type RenewalRequest,
 } from '../../wire/renewal-message.ts'
-import { controlFrame, dialControl, readControlMessage, renewAlpn } from './control-protocol.ts'
+import {
+  dialControl,
+  encodeControlMessage,
+  readControlMessage,
+  renewAlpn,
+} from './control-protocol.ts'
 
+/** The manager to contact, and what to send it. */
 export interface RenewalOptions {
-  /** Whom to ask: only this node's word counts. The digest is that of the key that it joined with. */
+  /**
+   * The only node that is accepted as the server, and the digest of the TLS key that it joined
+   * with.
+   */
   readonly manager: { readonly node: NodeId; readonly keyDigest: string | null }
   /** `host:port` of its control port. */
   readonly address: string
   readonly identity: NodeIdentity
   readonly request: RenewalRequest
-  /** For the whole exchange; the manager asks its cluster before it answers. */
+  /** The manager performs a linearizable read before it responds. */
   readonly timeoutMs: number
   readonly clock: Clock
 }
 
 /**
- * Asks one manager for a certificate. Whoever was away for long may find that neither end's
- * authority is known to the other, or that the manager's certificate is out of date; then the
- * manager proves itself by its key, and says which authorities count now. Rejects with `control/unreachable`, `control/bad-message` or
- * `renewal/not-trusted`.
+ * The client side of the renewal protocol: requests a new certificate from one manager.
+ *
+ * After a long absence, the manager's certificate may be expired or from an unknown CA. The manager
+ * is then authenticated by its pinned key, and the roots in its reply are accepted.
+ *
+ * @throws MeshError `transport/bad-address`, `control/unreachable`, `control/bad-message` or
+ *   `renewal/not-trusted`.
  */
 export async function requestRenewal(options: RenewalOptions): Promise<RenewalReply> {
   const { address, identity, clock, timeoutMs } = options
@@ -40,8 +52,8 @@ export async function requestRenewal(options: RenewalOptions): Promise<RenewalRe
   if (target === null) throw new MeshError({ code: 'transport/bad-address', address })
   const socket = await dialControl({ ...target, alpn: renewAlpn, timeoutMs, clock })
   try {
-    const proof = proofOf(socket, options)
-    socket.write(controlFrame(options.request))
+    const proof = authenticateManager(socket, options)
+    socket.write(encodeControlMessage(options.request))
     const schema = renewalReply
     const maxBytes = maxRenewalReplyBytes
     const reply = await readControlMessage(socket, { schema, maxBytes, timeoutMs, clock })
@@ -55,12 +67,12 @@ export async function requestRenewal(options: RenewalOptions): Promise<RenewalRe
   }
 }
 
-/** By what the manager has proved to be the one that we ask. */
-function proofOf(socket: TLSSocket, options: RenewalOptions): 'certificate' | 'key' {
+/** Verifies that the server is the intended manager, and returns how it was authenticated. */
+function authenticateManager(socket: TLSSocket, options: RenewalOptions): 'certificate' | 'key' {
   const { manager, identity, clock } = options
   const server = authenticatePeer(socket, trustOf(identity, clock.nowMs()))
   if (!('refused' in server)) {
-    if (server.nodeId !== manager.node) throw notTrusted('another node answered')
+    if (server.nodeId !== manager.node) throw notTrusted('another node responded')
     return 'certificate'
   }
   const key = socket.getPeerX509Certificate()?.publicKey.export({ type: 'spki', format: 'der' })
@@ -68,18 +80,18 @@ function proofOf(socket: TLSSocket, options: RenewalOptions): 'certificate' | 'k
   return 'key'
 }
 
-/** It must be a certificate for us, by an authority that we trust: we could not use another one. */
+/** Checks that the new certificate names this node and chains to a trusted root. */
 function checkIssued(reply: RenewalIssued, { identity, clock }: RenewalOptions): void {
   const chain = readChain(reply.certificatePem)
   if (chain === null) throw notTrusted('the certificate cannot be read')
   if (!reply.caCertificatesPem.every((pem) => readChain(pem)?.length === 1)) {
-    throw notTrusted('an authority cannot be read')
+    throw notTrusted('a CA certificate cannot be read')
   }
-  const [leaf, ...above] = chain
-  const self = verifyPeer(leaf?.raw, trustOf(identity, clock.nowMs()), above)
+  const [leaf, ...intermediates] = chain
+  const self = verifyPeer(leaf?.raw, trustOf(identity, clock.nowMs()), intermediates)
   if ('refused' in self) throw notTrusted(self.refused)
   if (self.nodeId !== identity.nodeId || self.peerId !== identity.peerId) {
-    throw notTrusted('the certificate names somebody else')
+    throw notTrusted('the certificate names another node')
   }
   if (self.role !== reply.role) throw notTrusted('the certificate names another role')
 }

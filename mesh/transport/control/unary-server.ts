@@ -1,31 +1,31 @@
 import type { TLSSocket } from 'node:tls'
-import type * as z from 'zod'
+import { ConcurrencyLimiter, RateLimiter } from '../../base/admission-limits.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Log } from '../../base/log.ts'
 import { isFault, MeshError } from '../../base/mesh-error.ts'
-import { controlFrame, readControlMessage } from './control-protocol.ts'
-import { RateLimiter, ConcurrencyLimiter } from '../../base/admission-limits.ts'
+import { encodeControlMessage, readControlMessage } from './control-protocol.ts'
+import type * as z from 'zod'
 
-const headStartMs = 10_000
-const lingerMs = 5000
-/** Half of them from one address: a whole cluster may sit behind it. */
-const atOnce = { total: 128, perAddress: 64 }
-/** A question costs signatures and a round of the managers, a join a knock at four ports. */
+const defaultRequestTimeoutMs = 10_000
+const closeTimeoutMs = 5000
+/** One address may use half, because a whole cluster may be behind one NAT. */
+const concurrencyLimits = { total: 128, perAddress: 64 }
+/** A request costs signature checks and a Raft round trip. A join also probes four ports. */
 const rates = {
   burst: { total: 400, perAddress: 100 },
   perSecond: { total: 20, perAddress: 2 },
 }
 
-/** A protocol of one question and one answer. */
-export interface Questions<Question, Reply> {
-  /** What it is about, for the log: `join`. */
+/** A protocol of one request and one reply. */
+export interface UnaryProtocol<Request, Reply> {
+  /** Used in log messages, for example `join`. */
   readonly name: string
-  readonly schema: z.ZodType<Question>
+  readonly schema: z.ZodType<Request>
   readonly maxBytes: number
-  /** A `MeshError` that it rejects with is told to the asker by its code. */
-  readonly answer: (question: Question, remoteAddress: string) => Promise<Reply>
+  /** If it rejects with a `MeshError`, the client receives the error's code as a refusal. */
+  readonly handle: (request: Request, remoteAddress: string) => Promise<Reply>
   readonly refuse: (reason: string) => Reply
-  /** How long the asker may take to say its question; 10 s when absent. */
+  /** The time limit for receiving the request. The default is 10 s. */
   readonly timeoutMs?: number | undefined
 }
 
@@ -34,69 +34,72 @@ export interface UnaryServerDeps {
   readonly log: Log
 }
 
-/** Serves a protocol that strangers may speak, and bounds what a stranger may cost. */
-export class UnaryServer<Question, Reply> {
-  readonly #questions: Questions<Question, Reply>
+/**
+ * Serves a request-reply protocol to unauthenticated clients, with limits on concurrency, rate,
+ * size and time.
+ */
+export class UnaryServer<Request, Reply> {
+  readonly #protocol: UnaryProtocol<Request, Reply>
   readonly #clock: Clock
   readonly #log: Log
-  readonly #attendance = new ConcurrencyLimiter(atOnce)
+  readonly #concurrency = new ConcurrencyLimiter(concurrencyLimits)
   readonly #rate: RateLimiter
 
-  constructor(questions: Questions<Question, Reply>, deps: UnaryServerDeps) {
-    this.#questions = questions
+  constructor(protocol: UnaryProtocol<Request, Reply>, deps: UnaryServerDeps) {
+    this.#protocol = protocol
     this.#clock = deps.clock
     this.#log = deps.log
     this.#rate = new RateLimiter(rates, deps.clock)
   }
 
-  /** Takes the connection over, to its end; never rejects. */
+  /** Handles one connection and closes it. It never rejects. */
   async serve(socket: TLSSocket, remoteAddress: string): Promise<void> {
-    const { name, refuse } = this.#questions
-    let hasAsked = false
-    const leave = this.#attendance.enter(remoteAddress, () => {
-      if (!hasAsked) socket.destroy()
-      return !hasAsked
+    const { name, refuse } = this.#protocol
+    let hasRequest = false
+    const release = this.#concurrency.enter(remoteAddress, () => {
+      if (!hasRequest) socket.destroy()
+      return !hasRequest
     })
-    if (leave === null) return this.#finish(socket, refuse('too many machines ask at once'))
+    if (release === null) return this.#finish(socket, refuse('too many concurrent requests'))
     try {
-      const question = await this.#question(socket)
-      hasAsked = true
-      this.#finish(socket, await this.#reply(question, remoteAddress))
+      const request = await this.#readRequest(socket)
+      hasRequest = true
+      this.#finish(socket, await this.#reply(request, remoteAddress))
     } catch (error) {
       const reason = isFault(error, 'control/bad-message') ? error.fault['reason'] : String(error)
       this.#log.warn({ remoteAddress, reason }, `${name} request dropped`)
       socket.destroy()
     } finally {
-      leave()
+      release()
     }
   }
 
-  #question(socket: TLSSocket): Promise<Question> {
-    const { schema, maxBytes, timeoutMs = headStartMs } = this.#questions
+  #readRequest(socket: TLSSocket): Promise<Request> {
+    const { schema, maxBytes, timeoutMs = defaultRequestTimeoutMs } = this.#protocol
     return readControlMessage(socket, { schema, maxBytes, timeoutMs, clock: this.#clock })
   }
 
-  async #reply(question: Question, remoteAddress: string): Promise<Reply> {
-    const { name, answer, refuse } = this.#questions
+  async #reply(request: Request, remoteAddress: string): Promise<Reply> {
+    const { name, handle, refuse } = this.#protocol
     if (!this.#rate.take(remoteAddress)) {
       this.#log.warn({ remoteAddress }, `too many ${name} requests`)
       return refuse('too many requests; try again in a minute')
     }
     try {
-      return await answer(question, remoteAddress)
+      return await handle(request, remoteAddress)
     } catch (error) {
       if (!(error instanceof MeshError)) throw error
       const { fault } = error
-      this.#log.warn({ remoteAddress, fault }, `${name} request could not be answered`)
+      this.#log.warn({ remoteAddress, fault }, `${name} request failed`)
       return refuse(fault.code)
     }
   }
 
-  /** Sends the last word; a peer that does not read it is cut off. */
+  /** Sends the reply, and destroys the socket if the client does not close in time. */
   #finish(socket: TLSSocket, reply: Reply): void {
-    const cancel = this.#clock.after(lingerMs, () => socket.destroy())
+    const cancel = this.#clock.after(closeTimeoutMs, () => socket.destroy())
     socket.once('close', cancel)
-    socket.end(controlFrame(reply))
+    socket.end(encodeControlMessage(reply))
     socket.resume()
   }
 }

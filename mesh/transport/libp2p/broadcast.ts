@@ -3,40 +3,42 @@ import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
-import { guarded } from './catch-handler-errors.ts'
-import { maxPublishedBytes, messageIdBytes, type Host } from './libp2p-host.ts'
+import { catchHandlerErrors } from './framed-stream.ts'
+import { maxPublishedBytes, messageIdBytes, type Libp2pHost } from './libp2p-host.ts'
 import type { PeerConnections } from './peer-connections.ts'
 
 const checkMs = 1000
-/** A new neighbour has its stream by then, on a busy machine too. */
-const patienceChecks = 5
+/** Long enough for a new peer to get its stream, even on a busy machine. */
+const reidentifyAfterChecks = 5
 
 export interface BroadcastDeps {
-  readonly host: Host
+  readonly host: Libp2pHost
   readonly peers: PeerConnections
   readonly clock: Clock
   readonly log: Log
 }
 
 /**
- * What is published reaches all, through gossipsub. That opens one stream to each peer, over the
- * first connection it hears of, and no other when that connection ends while a newer one stays: it
- * then counts the peer in and sends it nothing. So whoever has no stream is introduced again.
+ * Publish and subscribe over gossipsub.
+ *
+ * Gossipsub opens one outbound stream to each peer, on the first connection. If that connection
+ * closes while a newer one stays, it opens no other and silently sends the peer nothing. This class
+ * detects the missing stream and runs identify again, which makes gossipsub reopen it.
  */
 export class Broadcast {
   readonly #deps: BroadcastDeps
   readonly #topics: readonly string[]
   readonly #listeners = new Map<string, ((data: Uint8Array) => void)[]>()
-  /** For how many checks a node has had no stream. */
+  /** For each node, the number of consecutive checks that found no gossipsub stream. */
   readonly #missed = new Map<NodeId, number>()
   #stopChecks: (() => void) | null = null
 
-  /** `topics`: all that will ever be published or listened to. */
+  /** @param topics - Every topic that will be published or subscribed to. */
   constructor(deps: BroadcastDeps, topics: readonly string[]) {
     this.#deps = deps
     this.#topics = topics
     deps.host.services.pubsub.addEventListener('message', ({ detail }) => {
-      this.#heard(detail.topic, detail.data)
+      this.#onMessage(detail.topic, detail.data)
     })
   }
 
@@ -53,7 +55,7 @@ export class Broadcast {
 
   publish(topic: string, data: Uint8Array): void {
     const { host, log } = this.#deps
-    assert(this.#topics.includes(topic), `topic ${topic} was announced at the start`)
+    assert(this.#topics.includes(topic), `topic ${topic} is one of the configured topics`)
     if (data.length > maxPublishedBytes) {
       log.error({ topic, bytes: data.length }, 'message too long to be published')
       return
@@ -67,20 +69,23 @@ export class Broadcast {
   }
 
   onPublished(topic: string, listener: (data: Uint8Array) => void): void {
-    assert(this.#topics.includes(topic), `topic ${topic} was announced at the start`)
+    assert(this.#topics.includes(topic), `topic ${topic} is one of the configured topics`)
     this.#listeners.set(topic, [...(this.#listeners.get(topic) ?? []), listener])
   }
 
-  /** One of several connections to that node has ended: what is said next is not to wait for a check. */
+  /**
+   * Called when one of several connections to `node` closes. Repairs the stream without waiting for
+   * a check.
+   */
   onConnectionEnd(node: NodeId): void {
-    if (this.#stopChecks !== null && !this.#hasStream(node)) this.#introduce(node)
+    if (this.#stopChecks !== null && !this.#hasStream(node)) this.#reidentify(node)
   }
 
-  #heard(topic: string, message: Uint8Array): void {
+  #onMessage(topic: string, message: Uint8Array): void {
     if (message.length < messageIdBytes) return
     const data = message.subarray(messageIdBytes)
     for (const listener of this.#listeners.get(topic) ?? []) {
-      guarded(this.#deps.log, topic, () => listener(data))
+      catchHandlerErrors(this.#deps.log, topic, () => listener(data))
     }
   }
 
@@ -94,7 +99,7 @@ export class Broadcast {
     if (this.#hasStream(node)) return void this.#missed.delete(node)
     const missed = (this.#missed.get(node) ?? 0) + 1
     this.#missed.set(node, missed)
-    if (missed % patienceChecks === 0) this.#introduce(node)
+    if (missed % reidentifyAfterChecks === 0) this.#reidentify(node)
   }
 
   #hasStream(node: NodeId): boolean {
@@ -105,13 +110,13 @@ export class Broadcast {
       .some(({ direction, protocol }) => direction === 'outbound' && protocols.includes(protocol))
   }
 
-  /** Who is identified is told to gossipsub, as with a new connection. */
-  #introduce(node: NodeId): void {
+  /** Gossipsub treats a completed identify like a new connection. */
+  #reidentify(node: NodeId): void {
     const { host, peers, log } = this.#deps
     const connection = peers.pick(node)
     if (connection === undefined) return
     host.services.identify.identify(connection).catch((error: unknown) => {
-      log.debug({ node, reason: String(error) }, 'a peer could not be identified again')
+      log.debug({ node, reason: String(error) }, 'repeating identify failed')
     })
   }
 }

@@ -3,47 +3,49 @@ import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 
 const checkMs = 1000
-/** The node with the smaller id dials; the other one does when that has not helped. */
-const courtesyChecks = 3
-/** Whoever has no certificate that counts by then is cut off. */
-const patienceChecks = 20
-/** What was asked over the old connection is answered there. */
-const lingerMs = 3000
+/** The node with the smaller id dials first. The other one dials after this many checks. */
+const fallbackDialAfterChecks = 3
+/** After this many checks without a replacement, invalid connections are closed. */
+const closeAfterChecks = 20
+/** The time that requests in flight on a retired connection have to finish. */
+const drainMs = 3000
 
-/** `worn`: it is believed for a while yet; `refused`: it would not be let in any more. */
-export type CertState = 'good' | 'worn' | 'refused'
+/**
+ * `expiring`: still accepted, but due for replacement. `invalid`: a new handshake would reject it.
+ */
+export type CertState = 'valid' | 'expiring' | 'invalid'
 
-export interface RenewalDeps<Connection> {
+export interface ConnectionRenewalDeps<Connection> {
   readonly self: NodeId
   readonly clock: Clock
-  /** All that are open, by their node. */
+  /** Returns all open connections by node. */
   readonly connections: () => ReadonlyMap<NodeId, readonly Connection[]>
-  readonly standing: (connection: Connection) => CertState
-  /** One more connection to a node that is connected. */
+  readonly certState: (connection: Connection) => CertState
+  /** Opens an additional connection to a connected node. */
   readonly dial: (node: NodeId) => Promise<unknown>
-  /** Nothing new goes over it from here on. */
+  /** Stops using the connection for new streams. */
   readonly retire: (connection: Connection, node: NodeId) => void
   readonly close: (connection: Connection, node: NodeId) => void
 }
 
 /**
- * Replaces connections whose certificates age out, or rest on an authority that is trusted no
- * more: first there is a new one, then the old one ends.
+ * Replaces connections whose certificates are expiring or no longer trusted. The new connection is
+ * opened before the old one is closed.
  */
 export class ConnectionRenewal<Connection extends object> {
-  readonly #deps: RenewalDeps<Connection>
+  readonly #deps: ConnectionRenewalDeps<Connection>
   #stopChecks: (() => void) | null = null
-  /** For how many checks a node has had no good connection. */
+  /** For each node, the number of consecutive checks that found no valid connection. */
   readonly #waited = new Map<NodeId, number>()
-  readonly #dialling = new Set<NodeId>()
+  readonly #dialing = new Set<NodeId>()
   readonly #retired = new WeakSet<Connection>()
 
-  constructor(deps: RenewalDeps<Connection>) {
+  constructor(deps: ConnectionRenewalDeps<Connection>) {
     this.#deps = deps
   }
 
   start(): void {
-    assert(this.#stopChecks === null, 'started once')
+    assert(this.#stopChecks === null, 'start is called only once')
     this.#stopChecks = this.#deps.clock.every(checkMs, () => this.#check())
   }
 
@@ -54,12 +56,12 @@ export class ConnectionRenewal<Connection extends object> {
   #check(): void {
     const connections = this.#deps.connections()
     for (const node of this.#waited.keys()) if (!connections.has(node)) this.#waited.delete(node)
-    for (const [node, known] of connections) this.#checkNode(node, known)
+    for (const [node, open] of connections) this.#checkNode(node, open)
   }
 
   #checkNode(node: NodeId, connections: readonly Connection[]): void {
-    const { standing } = this.#deps
-    const old = connections.filter((each) => standing(each) !== 'good')
+    const { certState } = this.#deps
+    const old = connections.filter((each) => certState(each) !== 'valid')
     if (old.length < connections.length) {
       this.#waited.delete(node)
       for (const each of old) this.#retire(each, node)
@@ -67,15 +69,15 @@ export class ConnectionRenewal<Connection extends object> {
     }
     const waited = (this.#waited.get(node) ?? -1) + 1
     this.#waited.set(node, waited)
-    if (waited < patienceChecks) return this.#dial(node, waited)
-    for (const each of old) if (standing(each) === 'refused') this.#deps.close(each, node)
+    if (waited < closeAfterChecks) return this.#dial(node, waited)
+    for (const each of old) if (certState(each) === 'invalid') this.#deps.close(each, node)
   }
 
   #dial(node: NodeId, waited: number): void {
-    const isOurs = this.#deps.self < node || waited >= courtesyChecks
-    if (!isOurs || this.#dialling.has(node)) return
-    this.#dialling.add(node)
-    void this.#deps.dial(node).finally(() => this.#dialling.delete(node))
+    const shouldDial = this.#deps.self < node || waited >= fallbackDialAfterChecks
+    if (!shouldDial || this.#dialing.has(node)) return
+    this.#dialing.add(node)
+    void this.#deps.dial(node).finally(() => this.#dialing.delete(node))
   }
 
   #retire(connection: Connection, node: NodeId): void {
@@ -83,6 +85,6 @@ export class ConnectionRenewal<Connection extends object> {
     this.#retired.add(connection)
     const { clock, retire, close } = this.#deps
     retire(connection, node)
-    clock.after(lingerMs, () => close(connection, node))
+    clock.after(drainMs, () => close(connection, node))
   }
 }

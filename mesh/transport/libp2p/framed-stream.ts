@@ -1,18 +1,18 @@
 import type { Stream, StreamMessageEvent } from '@libp2p/interface'
+import { InvariantError } from '../../base/assert.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
 import { encodeFrame, FrameSplitter } from '../../wire/frames.ts'
-import { guarded } from './catch-handler-errors.ts'
-import { giveCreditInBulk } from './window-update.ts'
 import type { FrameStream } from '../transport.ts'
+import { batchWindowUpdates } from './window-update.ts'
 
-/** The longest frame that a peer may send; a longer one ends the stream. */
+/** A longer incoming frame aborts the stream. */
 export const maxFrameBytes = 4 * 1024 * 1024
-/** What may wait for a slow peer before `send` says no. */
+/** The send queue limit for a slow peer. Beyond it, `send` returns false. */
 export const maxQueuedBytes = 8 * 1024 * 1024
 const closeTimeoutMs = 2000
 
-/** Frames over one libp2p stream. Holds back what arrives until somebody listens. */
+/** Length-prefixed frames over one libp2p stream. Reading is paused until `onFrame` is called. */
 export class FramedStream implements FrameStream {
   readonly peer: NodeId
   readonly #stream: Stream
@@ -30,11 +30,11 @@ export class FramedStream implements FrameStream {
       this.#isClosed = true
       return
     }
-    // Else libp2p would gather 4 MiB and then reset the stream.
+    // Without the pause, libp2p would buffer 4 MiB and then reset the stream.
     stream.pause()
-    giveCreditInBulk(stream)
-    stream.addEventListener('close', () => this.#ended())
-    // The peer will say nothing more, and half a conversation is of no use to anybody here.
+    batchWindowUpdates(stream)
+    stream.addEventListener('close', () => this.#markClosed())
+    // No protocol here uses half-close.
     stream.addEventListener('remoteCloseWrite', () => this.close())
   }
 
@@ -44,13 +44,13 @@ export class FramedStream implements FrameStream {
 
   send(frame: Uint8Array): boolean {
     if (this.#isClosed || frame.length > maxFrameBytes) return false
-    const waiting = this.#stream.writeBufferLength
-    if (waiting > 0 && waiting + frame.length > maxQueuedBytes) return false
+    const queuedBytes = this.#stream.writeBufferLength
+    if (queuedBytes > 0 && queuedBytes + frame.length > maxQueuedBytes) return false
     try {
       this.#stream.send(encodeFrame(frame))
       return true
     } catch {
-      // It closes just now; its close event follows.
+      // The stream is closing. Its `close` event follows.
       return false
     }
   }
@@ -63,7 +63,7 @@ export class FramedStream implements FrameStream {
     this.#stream.resume()
   }
 
-  /** Called once, at once when it is closed already. */
+  /** The listener runs once. If the stream is already closed, it runs in a microtask. */
   onClose(listener: () => void): void {
     if (this.#isClosed) queueMicrotask(listener)
     else this.#closeListeners.push(listener)
@@ -71,11 +71,11 @@ export class FramedStream implements FrameStream {
 
   close(): void {
     if (this.#isClosed) return
-    this.#ended()
+    this.#markClosed()
     const signal = AbortSignal.timeout(closeTimeoutMs)
-    const giveUp = (error: unknown): void => this.#stream.abort(error as Error)
-    void this.#stream.close({ signal }).catch(giveUp)
-    void this.#stream.closeRead({ signal }).catch(giveUp)
+    const abort = (error: unknown): void => this.#stream.abort(error as Error)
+    void this.#stream.close({ signal }).catch(abort)
+    void this.#stream.closeRead({ signal }).catch(abort)
   }
 
   #onMessage(event: StreamMessageEvent): void {
@@ -83,28 +83,98 @@ export class FramedStream implements FrameStream {
     const chunks = data instanceof Uint8Array ? [data] : data
     for (const chunk of chunks) {
       const frames = this.#splitter.push(chunk)
-      if ('refused' in frames) return this.#breakOff(frames.refused)
+      if ('refused' in frames) return this.#abort(frames.refused)
       for (const frame of frames) {
         if (this.#isClosed) return
-        const isTaken = guarded(this.#log, this.#stream.protocol, () =>
+        const isHandled = catchHandlerErrors(this.#log, this.#stream.protocol, () =>
           this.#frameListener?.(frame),
         )
-        if (!isTaken) return this.#breakOff('a frame could not be handled')
+        if (!isHandled) return this.#abort('a frame could not be handled')
       }
     }
   }
 
-  #breakOff(reason: string): void {
-    this.#log.warn({ node: this.peer, protocol: this.#stream.protocol, reason }, 'stream ended')
-    this.#ended()
+  #abort(reason: string): void {
+    this.#log.warn({ node: this.peer, protocol: this.#stream.protocol, reason }, 'stream aborted')
+    this.#markClosed()
     this.#stream.abort(new Error(reason))
   }
 
-  #ended(): void {
+  #markClosed(): void {
     if (this.#isClosed) return
     this.#isClosed = true
     for (const listener of this.#closeListeners.splice(0)) {
-      guarded(this.#log, this.#stream.protocol, listener)
+      catchHandlerErrors(this.#log, this.#stream.protocol, listener)
     }
+  }
+}
+
+export interface LongLivedStreamEvents {
+  readonly onFrame: (frame: Uint8Array) => void
+  /** Called once. The stream cannot be reopened. */
+  readonly onClose: () => void
+}
+
+/** Wraps a `FrameStream` that is still being opened, and queues frames until it is ready. */
+export class LongLivedStream {
+  readonly #events: LongLivedStreamEvents
+  #stream: FrameStream | null = null
+  #queued: Uint8Array[] = []
+  #queuedBytes = 0
+  #isClosed = false
+
+  constructor(open: () => Promise<FrameStream>, events: LongLivedStreamEvents) {
+    this.#events = events
+    open().then(
+      (stream) => this.#onOpen(stream),
+      () => this.close(),
+    )
+  }
+
+  send(frame: Uint8Array): boolean {
+    if (this.#isClosed || frame.length > maxFrameBytes) return false
+    if (this.#stream !== null) return this.#stream.send(frame)
+    if (this.#queuedBytes > 0 && this.#queuedBytes + frame.length > maxQueuedBytes) return false
+    this.#queued.push(frame)
+    this.#queuedBytes += frame.length
+    return true
+  }
+
+  close(): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    this.#queued = []
+    this.#stream?.close()
+    this.#events.onClose()
+  }
+
+  #onOpen(stream: FrameStream): void {
+    if (this.#isClosed) return stream.close()
+    this.#stream = stream
+    stream.onFrame(this.#events.onFrame)
+    stream.onClose(() => this.close())
+    const queued = this.#queued
+    this.#queued = []
+    for (const frame of queued) stream.send(frame)
+  }
+}
+
+/**
+ * Runs a handler of peer input, and logs what it throws. Under libp2p an exception would end the
+ * process, so one bad broadcast could crash every node. An `InvariantError` is rethrown.
+ *
+ * @returns False if `action` threw.
+ */
+export function catchHandlerErrors(log: Log, handler: string, action: () => void): boolean {
+  try {
+    action()
+    return true
+  } catch (error) {
+    if (error instanceof InvariantError) throw error
+    log.error(
+      { what: handler, reason: error instanceof Error ? error.message : String(error) },
+      'handler failed',
+    )
+    return false
   }
 }

@@ -1,52 +1,58 @@
 import type { MessageStream, MultiaddrConnection } from '@libp2p/interface'
 import { ConcurrencyLimiter, handshakeLimits } from '../../base/admission-limits.ts'
 import { plainHost } from '../../base/host-port.ts'
-import type { RefusalLog } from '../refusal-log.ts'
+import type { RejectionLog } from '../rejection-log.ts'
 
-/** Lets connections of strangers in, so many at once, until they have proved to be members. */
+/**
+ * Limits the inbound libp2p connections that have not yet authenticated as members, and logs
+ * rejections.
+ */
 export class InboundGuard {
-  readonly #refusals: RefusalLog
-  readonly #attendance = new ConcurrencyLimiter(handshakeLimits)
-  /** Keyed by the one object that libp2p hands on from a raw connection to a finished one. */
-  readonly #leaving = new WeakMap<object, () => void>()
+  readonly #rejections: RejectionLog
+  readonly #unauthenticated = new ConcurrencyLimiter(handshakeLimits)
+  /**
+   * Keyed by `timeline`, the only object that libp2p shares between a raw and an upgraded
+   * connection.
+   */
+  readonly #releases = new WeakMap<object, () => void>()
 
-  constructor(refusals: RefusalLog) {
-    this.#refusals = refusals
+  constructor(rejections: RejectionLog) {
+    this.#rejections = rejections
   }
 
-  /** False when there is no room. */
-  greet(connection: MultiaddrConnection, hasBegun: () => boolean): boolean {
-    const leave = this.#attendance.enter(remoteHost(connection), () => {
-      connection.abort(new Error('gave its place to another stranger'))
+  /** Counts a new connection. Returns false if a limit is reached. */
+  tryAccept(connection: MultiaddrConnection, hasStartedHandshake: () => boolean): boolean {
+    const release = this.#unauthenticated.enter(remoteHost(connection), () => {
+      connection.abort(new Error('evicted by a newer unauthenticated connection'))
       return true
     })
-    if (leave === null) {
-      this.refuse(connection, 'too many strangers at once')
+    if (release === null) {
+      this.refuse(connection, 'too many unauthenticated connections')
       return false
     }
-    this.#leaving.set(connection.timeline, leave)
+    this.#releases.set(connection.timeline, release)
     connection.addEventListener('close', ({ error }) => {
-      leave()
-      // What became of a handshake is told by who holds it.
-      if (error !== undefined && !hasBegun()) {
+      release()
+      // `ClusterTls` reports failures after the handshake has started.
+      if (error !== undefined && !hasStartedHandshake()) {
         this.refuse(connection, `no handshake: ${error.message}`)
       }
     })
     return true
   }
 
-  /** It is nobody's business any more whether this one is a stranger. */
-  admitted({ timeline }: { readonly timeline: object }): void {
-    this.#leaving.get(timeline)?.()
+  /** Releases the connection's slot. */
+  markAuthenticated({ timeline }: { readonly timeline: object }): void {
+    this.#releases.get(timeline)?.()
   }
 
   refuse(connection: MessageStream, reason: string): void {
     const { direction } = connection
-    this.#refusals.tell({ remoteAddress: remoteHost(connection), direction, reason })
+    this.#rejections.warn({ remoteAddress: remoteHost(connection), direction, reason })
   }
 }
 
-/** A raw connection has an address, which its type as a byte stream does not promise. */
+/** A raw connection has a `remoteAddr`, although the `MessageStream` type does not declare it. */
 function remoteHost(connection: MessageStream): string {
   if (!('remoteAddr' in connection)) return ''
   const [, , host] = String(connection.remoteAddr).split('/')

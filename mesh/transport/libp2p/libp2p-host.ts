@@ -1,38 +1,45 @@
+import { isIP } from 'node:net'
 import { privateKeyFromProtobuf } from '@libp2p/crypto/keys'
 import { gossipsub, type GossipSub } from '@libp2p/gossipsub'
 import { identify, type Identify } from '@libp2p/identify'
-import type { ConnectionEncrypter, Libp2p, MultiaddrConnection } from '@libp2p/interface'
+import type {
+  ComponentLogger,
+  ConnectionEncrypter,
+  Libp2p,
+  Logger,
+  MultiaddrConnection,
+} from '@libp2p/interface'
 import { ping, type Ping } from '@libp2p/ping'
 import { tcp } from '@libp2p/tcp'
 import { yamux } from '@libp2p/yamux'
 import { createLibp2p } from 'libp2p'
 import type { HostPort } from '../../base/host-port.ts'
-import { tcpMultiaddr } from '../host-address.ts'
-import { pingEveryMs } from '../read-timeout.ts'
+import { keepAliveIntervalMs } from './read-timeout.ts'
 import { dialTimeoutMs } from './redialer.ts'
-import { silentLogger } from './silent-logger.ts'
 
-/** Identify and ping must agree on it, and differ from the public network's. */
+/** Separates our identify and ping protocols from those of the public libp2p network. */
 const protocolPrefix = 'mesh'
-/** Of our own envelope around every published message. */
+/** The length of the random id that precedes every published message. */
 export const messageIdBytes = 16
+/** The size limit of a published message, without its id. */
 export const maxPublishedBytes = 512 * 1024
-/** A machine accepts at once, however busy its processes are; the first packet may be lost once. */
+/** The kernel accepts at once, however busy the process is. The timeout allows for one lost SYN. */
 const dialOpts = { noDelay: true, timeout: 2000 }
 
-export type Host = Libp2p<{ identify: Identify; ping: Ping; pubsub: GossipSub }>
+/** A libp2p node with the services that the mesh uses. */
+export type Libp2pHost = Libp2p<{ identify: Identify; ping: Ping; pubsub: GossipSub }>
 
-export interface HostOptions {
+export interface Libp2pHostOptions {
   readonly libp2pPrivateKey: Uint8Array
   readonly listen: HostPort
   readonly encrypter: ConnectionEncrypter
   readonly topics: readonly string[]
-  /** Somebody connects; nothing was said yet. False when it is not let in. */
+  /** Called for each new TCP connection, before any data. Returning false rejects it. */
   readonly onInbound: (connection: MultiaddrConnection) => boolean
 }
 
-/** libp2p as this cluster uses it; not started yet. */
-export function createHost(options: HostOptions): Promise<Host> {
+/** Creates a libp2p node with TCP, the cluster's TLS, yamux and gossipsub. It is not started. */
+export function createHost(options: Libp2pHostOptions): Promise<Libp2pHost> {
   return createLibp2p({
     start: false,
     privateKey: privateKeyFromProtobuf(options.libp2pPrivateKey),
@@ -40,23 +47,23 @@ export function createHost(options: HostOptions): Promise<Host> {
     logger: silentLogger,
     transports: [tcp({ dialOpts })],
     connectionEncrypters: [() => options.encrypter],
-    streamMuxers: [yamux({ keepAliveInterval: pingEveryMs })],
+    streamMuxers: [yamux({ keepAliveInterval: keepAliveIntervalMs })],
     connectionManager: {
       maxConnections: 2000,
-      // Counted per address: a whole cluster may sit behind one, or on one machine.
+      // libp2p counts per address, but a whole cluster may be behind one NAT or on one machine.
       inboundConnectionThreshold: Infinity,
       maxIncomingPendingConnections: 1000,
       dialTimeout: dialTimeoutMs,
       addressDialTimeout: dialTimeoutMs,
       inboundUpgradeTimeout: dialTimeoutMs,
       inboundStreamProtocolNegotiationTimeout: 2000,
-      // Gossipsub opens its streams one after another; a peer that dies meanwhile holds up the rest.
+      // Gossipsub opens streams sequentially, so a dead peer delays all others by this long.
       outboundStreamProtocolNegotiationTimeout: 2000,
     },
-    // It takes a peer that is slow to answer for dead (see `endWhenSilent`).
+    // The monitor would treat a slow peer as dead. `setReadTimeout` replaces it.
     connectionMonitor: { enabled: false },
     connectionGater: {
-      // Members live on private and loopback addresses, whatever libp2p's default says of those.
+      // Members use private and loopback addresses, which libp2p's default may deny.
       denyDialMultiaddr: () => false,
       denyInboundConnection: (connection) => !options.onInbound(connection),
     },
@@ -70,17 +77,35 @@ export function createHost(options: HostOptions): Promise<Host> {
 
 const gossipOptions = (topics: readonly string[]): Parameters<typeof gossipsub>[0] => ({
   allowedTopics: [...topics],
-  // A cluster of one publishes too.
+  // A single-node cluster also publishes.
   allowPublishToZeroTopicPeers: true,
   fallbackToFloodsub: false,
   floodPublish: false,
   batchPublish: true,
   doPX: false,
-  // Mutual TLS lets members in only; a signature a message would cost more than all the rest.
+  // Mutual TLS admits only members, and libp2p's signatures would dominate the cost of a message.
   globalSignaturePolicy: 'StrictNoSign',
   msgIdFn: (message) => message.data.subarray(0, messageIdBytes),
-  // Scores would banish members that share an address, as behind NAT.
+  // Peer scoring would penalise members that share an address, for example behind a NAT.
   scoreParams: { IPColocationFactorWeight: 0, behaviourPenaltyWeight: 0 },
   maxInboundDataLength: messageIdBytes + maxPublishedBytes,
   maxOutboundBufferSize: 4 * 1024 * 1024,
 })
+
+/** Formats an IP address and port as a libp2p multiaddr. */
+export function tcpMultiaddr({ host, port }: HostPort): string {
+  return `/${isIP(host) === 6 ? 'ip6' : 'ip4'}/${host}/tcp/${port}`
+}
+
+/**
+ * Disables libp2p's own log, which reports every stream event and treats every failed dial as an
+ * error. The transport logs what an operator needs.
+ */
+const silent: Logger = Object.assign(() => {}, {
+  enabled: false,
+  error: () => {},
+  trace: () => {},
+  newScope: () => silent,
+})
+
+export const silentLogger: ComponentLogger = { forComponent: () => silent }

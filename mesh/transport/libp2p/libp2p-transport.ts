@@ -15,34 +15,38 @@ import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
-import { ClusterTls } from '../cluster-tls.ts'
-import { whoAnswers } from '../control/identity-probe.ts'
-import { tcpMultiaddr } from '../host-address.ts'
-import { RefusalLog } from '../refusal-log.ts'
-import type { DialTarget, FrameStream, Transport } from '../transport.ts'
+import { listenOrThrow } from '../local-address.ts'
+import { RejectionLog } from '../rejection-log.ts'
+import type {
+  ConnectionEvent,
+  DialTarget,
+  FrameStream,
+  RequestHandler,
+  Transport,
+} from '../transport.ts'
 import { Broadcast } from './broadcast.ts'
-import { guarded } from './catch-handler-errors.ts'
+import { ClusterTls } from './cluster-tls.ts'
 import { ConnectionRenewal } from './connection-renewal.ts'
-import { FramedStream } from './framed-stream.ts'
+import { catchHandlerErrors, FramedStream, LongLivedStream } from './framed-stream.ts'
+import { probeIdentity } from './identity-probe.ts'
 import { InboundGuard } from './inbound-guard.ts'
-import { createHost, type Host } from './libp2p-host.ts'
-import { LongLivedStream } from './long-lived-stream.ts'
+import { createHost, tcpMultiaddr, type Libp2pHost } from './libp2p-host.ts'
 import { PeerConnections } from './peer-connections.ts'
 import { dialTimeoutMs, isConnectionRefused, Redialer, type DialOutcome } from './redialer.ts'
-import { answerRequests, Requests, type Answer } from './requests.ts'
+import { RequestClient, serveRequests } from './requests.ts'
 
 const openTimeoutMs = 2000
 const maxStreamsPerProtocol = 256
 
 export interface Libp2pTransportOptions {
   readonly identity: NodeIdentity
-  /** Port 0 takes any free one. */
+  /** Port 0 selects a free port. */
   readonly listen: HostPort
-  /** All that will ever be published or listened to; others are refused from peers too. */
+  /** Every topic that will be used. Peers cannot subscribe or publish to others. */
   readonly topics: readonly string[]
-  /** Asked when a connection and when a stream opens, and by `recheckPeers`. */
+  /** Checked when a connection or a stream opens, and by `recheckPeers`. */
   readonly isMember: (peer: PeerIdentity) => boolean
-  /** Whether the certificate of a manager, issued at that time, may still be believed. */
+  /** Whether a manager certificate issued at that time still reflects the node's role. */
   readonly mayLead?: (node: NodeId, issuedAtMs: number) => boolean
 }
 
@@ -52,48 +56,52 @@ export interface Libp2pTransportDeps {
   readonly log: Log
 }
 
-interface Asked {
+interface RequestChannel {
   readonly stream: LongLivedStream
-  readonly requests: Requests
+  readonly requests: RequestClient
 }
 
-type ConnectionListener = (node: NodeId, event: 'up' | 'down' | 'refused') => void
+type ConnectionListener = (node: NodeId, event: ConnectionEvent) => void
 
 /**
- * The mesh's streams and broadcast over libp2p. Build it, register listeners, then `start`: a
- * protocol that nobody listens to is refused from peers.
+ * The `Transport` over libp2p (7946/tcp). Register all handlers before `start`, because a protocol
+ * without a handler is refused.
  */
 export class Libp2pTransport implements Transport {
   readonly #options: Libp2pTransportOptions
   readonly #deps: Libp2pTransportDeps
-  readonly #host: Host
+  readonly #host: Libp2pHost
   readonly #tls: ClusterTls
   readonly #guard: InboundGuard
   readonly #peers = new PeerConnections()
   readonly #broadcast: Broadcast
-  readonly #redialler: Redialer
+  readonly #redialer: Redialer
   readonly #renewal: ConnectionRenewal<Connection>
   #targets: readonly DialTarget[] = []
-  readonly #sending = new Map<string, LongLivedStream>()
-  readonly #asking = new Map<string, Asked>()
+  readonly #sendStreams = new Map<string, LongLivedStream>()
+  readonly #requestChannels = new Map<string, RequestChannel>()
   readonly #connectionListeners: ConnectionListener[] = []
-  readonly #held: Held
+  readonly #current: IdentityRef
   #isStopped = false
 
-  private constructor(options: Libp2pTransportOptions, deps: Libp2pTransportDeps, made: Made) {
+  private constructor(
+    options: Libp2pTransportOptions,
+    deps: Libp2pTransportDeps,
+    components: Components,
+  ) {
     this.#options = options
     this.#deps = deps
-    this.#held = made.held
-    this.#host = made.host
-    this.#tls = made.tls
-    this.#guard = made.guard
-    const { host } = made
+    this.#current = components.current
+    this.#host = components.host
+    this.#tls = components.tls
+    this.#guard = components.guard
+    const { host } = components
     this.#broadcast = new Broadcast({ ...deps, host, peers: this.#peers }, options.topics)
-    this.#redialler = new Redialer({
+    this.#redialer = new Redialer({
       self: options.identity.nodeId,
       dial: (target) => this.#dial(target),
       isConnected: (node) => this.#peers.has(node),
-      onRefused: (node) => this.#tellConnection(node, 'refused'),
+      onRefused: (node) => this.#emitConnection(node, 'refused'),
       clock: deps.clock,
       random: deps.random,
     })
@@ -101,23 +109,25 @@ export class Libp2pTransport implements Transport {
       self: options.identity.nodeId,
       clock: deps.clock,
       connections: () => this.#peers.byNode(),
-      standing: (connection) => this.#tls.standingOf(connection),
-      dial: (node) => this.#dialAnew(node),
+      certState: (connection) => this.#tls.certStateOf(connection),
+      dial: (node) => this.#dialReplacement(node),
       retire: (connection, node) => this.#retire(connection, node),
-      close: (connection) => connection.abort(new Error('its certificate counts no more')),
+      close: (connection) => connection.abort(new Error('the certificate is no longer valid')),
     })
-    this.#host.addEventListener('connection:open', (event) => this.#opened(event.detail))
-    this.#host.addEventListener('connection:close', (event) => this.#closed(event.detail))
+    this.#host.addEventListener('connection:open', (event) => this.#onConnectionOpen(event.detail))
+    this.#host.addEventListener('connection:close', (event) =>
+      this.#onConnectionClose(event.detail),
+    )
   }
 
   static async create(
     options: Libp2pTransportOptions,
     deps: Libp2pTransportDeps,
   ): Promise<Libp2pTransport> {
-    const held: Held = { identity: options.identity }
-    const guard = new InboundGuard(new RefusalLog('peer refused', deps))
+    const current: IdentityRef = { identity: options.identity }
+    const guard = new InboundGuard(new RejectionLog('peer refused', deps))
     const tls = new ClusterTls({
-      identity: () => held.identity,
+      identity: () => current.identity,
       isMember: options.isMember,
       clock: deps.clock,
       onRefused: (connection, reason) => guard.refuse(connection, reason),
@@ -125,56 +135,55 @@ export class Libp2pTransport implements Transport {
     const { libp2pPrivateKey } = options.identity
     const { listen, topics } = options
     const onInbound = (connection: MultiaddrConnection): boolean =>
-      guard.greet(connection, () => tls.hasBegun(connection))
+      guard.tryAccept(connection, () => tls.hasStartedHandshake(connection))
     const host = await createHost({ libp2pPrivateKey, listen, topics, encrypter: tls, onInbound })
-    return new Libp2pTransport(options, deps, { host, tls, held, guard })
+    return new Libp2pTransport(options, deps, { host, tls, current, guard })
   }
 
-  /** Listens and lets peers in; rejects with `transport/cannot-listen`. */
+  /**
+   * Starts listening.
+   *
+   * @throws MeshError `transport/cannot-listen`.
+   */
   async start(): Promise<void> {
-    try {
-      await this.#host.start()
-    } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error)
-      const { host, port } = this.#options.listen
-      throw new MeshError({ code: 'transport/cannot-listen', protocol: 'tcp', host, port, reason })
-    }
+    const { host, port } = this.#options.listen
+    await listenOrThrow(this.#host.start(), { protocol: 'tcp', host, port })
     this.#broadcast.start()
     this.#renewal.start()
   }
 
-  /** `host:port` that it listens on, with the real port. */
+  /** The listening `host:port`, with the port that was actually bound. */
   get address(): string {
     const [first] = this.#host.getMultiaddrs()
     const port = first?.getComponents().find(({ name }) => name === 'tcp')?.value
-    assert(port !== undefined, 'started')
+    assert(port !== undefined, 'the transport is started')
     return formatHostPort({ host: this.#options.listen.host, port: Number(port) })
   }
 
-  /** A renewed certificate or authority, for handshakes from now on; keys of libp2p stay. */
+  /** Uses a renewed certificate or new roots for later handshakes. The libp2p key cannot change. */
   useIdentity(identity: NodeIdentity): void {
-    assert(identity.peerId === this.#options.identity.peerId, 'a peer id lives as long as its node')
-    this.#held.identity = identity
+    assert(identity.peerId === this.#options.identity.peerId, 'the peer id never changes')
+    this.#current.identity = identity
   }
 
-  /** The member that listens at that address, this node's own copy too; null when none answers. */
-  whoAnswers(address: string): Promise<NodeId | null> {
-    const { identity } = this.#held
-    return whoAnswers(address, { identity, nowMs: this.#deps.clock.nowMs() })
+  /** Returns the member that listens at `address`, even a duplicate of this node, or null. */
+  probeIdentity(address: string): Promise<NodeId | null> {
+    const { identity } = this.#current
+    return probeIdentity(address, { identity, nowMs: this.#deps.clock.nowMs() })
   }
 
   send(to: NodeId, protocol: string, frame: Uint8Array): boolean {
     const key = `${to} ${protocol}`
-    const known = this.#sending.get(key)
-    if (known !== undefined) return known.send(frame)
+    const existing = this.#sendStreams.get(key)
+    if (existing !== undefined) return existing.send(frame)
     if (!this.#peers.has(to) || this.#isStopped) return false
     const stream = new LongLivedStream(() => this.openStream(to, protocol), {
       onFrame: () => {},
       onClose: () => {
-        if (this.#sending.get(key) === stream) this.#sending.delete(key)
+        if (this.#sendStreams.get(key) === stream) this.#sendStreams.delete(key)
       },
     })
-    this.#sending.set(key, stream)
+    this.#sendStreams.set(key, stream)
     return stream.send(frame)
   }
 
@@ -188,12 +197,12 @@ export class Libp2pTransport implements Transport {
     if (!this.#peers.has(to) || this.#isStopped) {
       return Promise.reject(unreachablePeer(to, protocol, 'not connected'))
     }
-    const { requests, stream } = this.#askingStream(to, protocol)
-    return requests.ask(frame, timeoutMs, (question) => stream.send(question))
+    const { requests, stream } = this.#requestChannel(to, protocol)
+    return requests.send(frame, timeoutMs, (request) => stream.send(request))
   }
 
-  onRequest(protocol: string, answer: Answer): void {
-    this.onStream(protocol, (stream) => answerRequests(stream, answer, this.#deps.log))
+  onRequest(protocol: string, handler: RequestHandler): void {
+    this.onStream(protocol, (stream) => serveRequests(stream, handler, this.#deps.log))
   }
 
   async openStream(to: NodeId, protocol: string): Promise<FrameStream> {
@@ -223,7 +232,7 @@ export class Libp2pTransport implements Transport {
         return
       }
       const framed = new FramedStream(stream, peer.nodeId, this.#deps.log)
-      if (!guarded(this.#deps.log, protocol, () => listener(framed))) framed.close()
+      if (!catchHandlerErrors(this.#deps.log, protocol, () => listener(framed))) framed.close()
     }
     this.#host.handle(protocol, handler, limits).catch((error: unknown) => {
       this.#deps.log.error({ protocol, reason: String(error) }, 'protocol cannot be served')
@@ -240,7 +249,7 @@ export class Libp2pTransport implements Transport {
 
   setTargets(targets: readonly DialTarget[]): void {
     this.#targets = targets
-    this.#redialler.setTargets(targets)
+    this.#redialer.setTargets(targets)
   }
 
   connected(): readonly NodeId[] {
@@ -251,8 +260,8 @@ export class Libp2pTransport implements Transport {
     return this.#peers.managers(this.#options.mayLead)
   }
 
-  /** Open now, on all connections: what a leak would show in. */
-  get streams(): number {
+  /** The number of open streams on all connections. Tests use it to detect leaks. */
+  get streamCount(): number {
     return this.#host.getConnections().reduce((sum, { streams }) => sum + streams.length, 0)
   }
 
@@ -271,72 +280,74 @@ export class Libp2pTransport implements Transport {
   async stop(): Promise<void> {
     if (this.#isStopped) return
     this.#isStopped = true
-    this.#redialler.stop()
+    this.#redialer.stop()
     this.#renewal.stop()
     this.#broadcast.stop()
-    for (const stream of this.#sending.values()) stream.close()
-    for (const { stream } of this.#asking.values()) stream.close()
+    for (const stream of this.#sendStreams.values()) stream.close()
+    for (const { stream } of this.#requestChannels.values()) stream.close()
     await this.#host.stop()
   }
 
-  #askingStream(to: NodeId, protocol: string): Asked {
+  #requestChannel(to: NodeId, protocol: string): RequestChannel {
     const key = `${to} ${protocol}`
-    const known = this.#asking.get(key)
-    if (known !== undefined) return known
-    const requests = new Requests(to, protocol, this.#deps.clock)
+    const existing = this.#requestChannels.get(key)
+    if (existing !== undefined) return existing
+    const requests = new RequestClient(to, protocol, this.#deps.clock)
     const stream = new LongLivedStream(() => this.openStream(to, protocol), {
       onFrame: (frame) => requests.onFrame(frame),
       onClose: () => {
-        if (this.#asking.get(key)?.stream === stream) this.#asking.delete(key)
+        if (this.#requestChannels.get(key)?.stream === stream) this.#requestChannels.delete(key)
         requests.onClose()
       },
     })
-    const asked = { stream, requests }
-    this.#asking.set(key, asked)
-    return asked
+    const channel = { stream, requests }
+    this.#requestChannels.set(key, channel)
+    return channel
   }
 
-  #opened(connection: Connection): void {
+  #onConnectionOpen(connection: Connection): void {
     const peer = this.#tls.peerOf(connection)
     // The catalog may have changed since the handshake.
     if (peer === undefined || !this.#options.isMember(peer)) {
       connection.abort(new UnexpectedPeerError('not a member'))
       return
     }
-    this.#guard.admitted(connection)
+    this.#guard.markAuthenticated(connection)
     if (!this.#peers.add(connection, peer)) return
-    this.#redialler.onUp(peer.nodeId)
-    this.#tellConnection(peer.nodeId, 'up')
+    this.#redialer.onUp(peer.nodeId)
+    this.#emitConnection(peer.nodeId, 'up')
   }
 
-  #closed(connection: Connection): void {
+  #onConnectionClose(connection: Connection): void {
     const peer = this.#tls.peerOf(connection)
     if (peer === undefined) return
     if (!this.#peers.remove(connection, peer.nodeId)) {
       this.#broadcast.onConnectionEnd(peer.nodeId)
       return
     }
-    this.#tellConnection(peer.nodeId, 'down')
-    this.#redialler.onDown(peer.nodeId)
+    this.#emitConnection(peer.nodeId, 'down')
+    this.#redialer.onDown(peer.nodeId)
   }
 
-  #tellConnection(node: NodeId, event: 'up' | 'down' | 'refused'): void {
+  #emitConnection(node: NodeId, event: ConnectionEvent): void {
     if (this.#isStopped) return
     for (const listener of this.#connectionListeners) {
-      guarded(this.#deps.log, `connection ${event}`, () => listener(node, event))
+      catchHandlerErrors(this.#deps.log, `connection ${event}`, () => listener(node, event))
     }
   }
 
-  async #dialAnew(node: NodeId): Promise<void> {
+  async #dialReplacement(node: NodeId): Promise<void> {
     const target = this.#targets.find((each) => each.node === node)
     if (target !== undefined && !this.#isStopped) await this.#dial(target, true)
   }
 
-  /** What is sent and asked from now on goes another way; the rest ends with the connection. */
+  /**
+   * Moves new frames and requests to another connection. The old streams end with their connection.
+   */
   #retire(connection: Connection, node: NodeId): void {
     this.#deps.log.info({ node }, 'connection replaced: its certificate is out of date')
     this.#peers.retire(connection)
-    for (const streams of [this.#sending, this.#asking]) {
+    for (const streams of [this.#sendStreams, this.#requestChannels]) {
       for (const key of streams.keys()) if (key.startsWith(`${node} `)) streams.delete(key)
     }
   }
@@ -344,7 +355,7 @@ export class Libp2pTransport implements Transport {
   async #dial(target: DialTarget, force = false): Promise<DialOutcome> {
     try {
       const address = await resolveAddress(target.address)
-      // Our own limit: a dial of libp2p may otherwise wait in its queue for ever.
+      // Without this signal, a dial can wait in libp2p's queue indefinitely.
       await this.#host.dial(multiaddr(`${address}/p2p/${target.peerId}`), {
         signal: AbortSignal.timeout(dialTimeoutMs),
         force,
@@ -358,16 +369,16 @@ export class Libp2pTransport implements Transport {
   }
 }
 
-/** What encrypter and transport share: certificates are renewed while both run. */
-interface Held {
+/** Shared by the encrypter and the transport, so that both see a renewed certificate. */
+interface IdentityRef {
   identity: NodeIdentity
 }
 
-interface Made {
-  readonly host: Host
+interface Components {
+  readonly host: Libp2pHost
   readonly tls: ClusterTls
   readonly guard: InboundGuard
-  readonly held: Held
+  readonly current: IdentityRef
 }
 
 async function resolveAddress(address: string): Promise<string> {

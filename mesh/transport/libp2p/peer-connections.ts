@@ -2,39 +2,43 @@ import type { Connection } from '@libp2p/interface'
 import type { NodeId } from '../../base/ids.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
 
-/** Which connections lead to which node. Two nodes that dial at once have two; both are used. */
+/**
+ * The open libp2p connections, indexed by node. Two nodes that dial simultaneously keep both
+ * connections.
+ */
 export class PeerConnections {
   readonly #byNode = new Map<NodeId, Map<Connection, PeerIdentity>>()
   readonly #retired = new WeakSet<Connection>()
 
-  /** True when it is the first one to that node. */
+  /** Returns true if it is the first connection to the node. */
   add(connection: Connection, peer: PeerIdentity): boolean {
-    const known = this.#byNode.get(peer.nodeId)
-    if (known !== undefined) {
-      known.set(connection, peer)
+    const connections = this.#byNode.get(peer.nodeId)
+    if (connections !== undefined) {
+      connections.set(connection, peer)
       return false
     }
     this.#byNode.set(peer.nodeId, new Map([[connection, peer]]))
     return true
   }
 
-  /** True when it was the last one to that node. */
+  /** Returns true if it was the last connection to the node. */
   remove(connection: Connection, node: NodeId): boolean {
-    const known = this.#byNode.get(node)
-    if (known === undefined || !known.delete(connection) || known.size > 0) return false
+    const connections = this.#byNode.get(node)
+    if (connections === undefined || !connections.delete(connection) || connections.size > 0)
+      return false
     this.#byNode.delete(node)
     return true
   }
 
-  /** Only if there is no other one, something new goes over it. */
+  /** From now on, `pick` returns the connection only if there is no other. */
   retire(connection: Connection): void {
     this.#retired.add(connection)
   }
 
-  /** The oldest one that is open. */
+  /** Returns the oldest open connection, preferring those that are not retired. */
   pick(node: NodeId): Connection | undefined {
-    const known = this.of(node).filter(({ status }) => status === 'open')
-    return known.find((connection) => !this.#retired.has(connection)) ?? known[0]
+    const connections = this.of(node).filter(({ status }) => status === 'open')
+    return connections.find((connection) => !this.#retired.has(connection)) ?? connections[0]
   }
 
   has(node: NodeId): boolean {
@@ -45,7 +49,7 @@ export class PeerConnections {
     return [...this.#byNode.keys()]
   }
 
-  /** Those with a manager's certificate that `mayLead` believes. */
+  /** Returns the nodes that have a manager certificate which `mayLead` accepts. */
   managers(mayLead: (node: NodeId, issuedAtMs: number) => boolean = () => true): NodeId[] {
     const managers = this.all().flatMap(([, { role, nodeId, issuedAtMs }]) =>
       role === 'manager' && mayLead(nodeId, issuedAtMs) ? [nodeId] : [],
@@ -58,7 +62,7 @@ export class PeerConnections {
   }
 
   all(): [Connection, PeerIdentity][] {
-    return [...this.#byNode.values()].flatMap((known) => [...known])
+    return [...this.#byNode.values()].flatMap((connections) => [...connections])
   }
 
   of(node: NodeId): Connection[] {

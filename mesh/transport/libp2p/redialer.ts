@@ -1,26 +1,33 @@
+import { backoffMs, jitterMs } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Random } from '../../base/random.ts'
 import type { DialTarget } from '../transport.ts'
 
-/** Whoever has accepted a connection lives, and may have a whole cluster to greet. */
-export const dialTimeoutMs = 10_000
-const firstDelayMs = 200
-const maxDelayMs = 5000
-/** Of two nodes that start together the one with the smaller id dials; the other gives it this long. */
-const courtesyMs = 1000
-/** The same where a connection broke: whether the peer lives must be known soon. */
-const lostCourtesyMs = 300
 /**
- * Where a cluster starts on slow machines, all dials together must be done before the first of them
- * takes too long: what was done for it is lost, it begins again, and nobody ever gets through.
+ * Generous, because a peer that accepted the TCP connection may be handshaking with a whole
+ * cluster.
  */
-const maxDialsAtOnce = 2
+export const dialTimeoutMs = 10_000
+const initialDelayMs = 200
+const maxDelayMs = 5000
+/**
+ * The node with the smaller id dials at once. The other waits this long, to avoid a second
+ * connection.
+ */
+const yieldMs = 1000
+/** Shorter after a lost connection, because failure detection depends on the redial. */
+const yieldAfterLossMs = 300
+/**
+ * Prevents congestion collapse when a cluster starts on slow machines. With more concurrent
+ * handshakes, all of them time out and restart, and none completes.
+ */
+const maxConcurrentDials = 2
 
-/** `refused`: the machine answers, but nobody listens there. */
+/** `refused` is `ECONNREFUSED`: the machine is up, but nothing listens on the port. */
 export type DialOutcome = 'connected' | 'refused' | 'failed'
 
-export interface RedialDeps {
+export interface RedialerDeps {
   readonly self: NodeId
   readonly dial: (target: DialTarget) => Promise<DialOutcome>
   readonly isConnected: (node: NodeId) => boolean
@@ -32,25 +39,25 @@ export interface RedialDeps {
 interface Entry {
   target: DialTarget
   failures: number
-  isDialling: boolean
-  /** It was connected a moment ago: whether it lives must be known at once. */
+  isDialing: boolean
+  /** The connection was just lost. The next dial ignores the concurrency limit. */
   isLost: boolean
   cancelTimer: (() => void) | null
 }
 
 /**
- * Keeps connections to a set of members, for ever: libp2p itself gives up after a few tries. Each
- * target has at most one timer and one dial at a time.
+ * Keeps this node connected to a set of members. It retries indefinitely, whereas libp2p stops
+ * after a few attempts. Each target has at most one timer and one dial.
  */
 export class Redialer {
-  readonly #deps: RedialDeps
+  readonly #deps: RedialerDeps
   readonly #entries = new Map<NodeId, Entry>()
-  /** Due, until fewer are dialled. */
+  /** Targets that are due, but held back by the concurrency limit. */
   readonly #waiting = new Set<Entry>()
   #dials = 0
   #isStopped = false
 
-  constructor(deps: RedialDeps) {
+  constructor(deps: RedialerDeps) {
     this.#deps = deps
   }
 
@@ -64,16 +71,19 @@ export class Redialer {
       this.#entries.delete(node)
       this.#waiting.delete(entry)
     }
-    for (const [node, target] of wanted) this.#want(node, target)
+    for (const [node, target] of wanted) this.#upsertTarget(node, target)
   }
 
-  /** The last connection is gone: dialled soon, since the answer tells whether the peer lives. */
+  /**
+   * Called when the last connection closes. It redials quickly, because the outcome shows whether
+   * the peer is alive.
+   */
   onDown(node: NodeId): void {
     const entry = this.#entries.get(node)
-    if (entry === undefined || entry.isDialling) return
+    if (entry === undefined || entry.isDialing) return
     entry.failures = 0
     entry.isLost = true
-    this.#schedule(entry, this.#deps.self < node ? 0 : lostCourtesyMs)
+    this.#schedule(entry, this.#deps.self < node ? 0 : yieldAfterLossMs)
   }
 
   onUp(node: NodeId): void {
@@ -82,7 +92,7 @@ export class Redialer {
     entry.failures = 0
     entry.cancelTimer?.()
     entry.cancelTimer = null
-    this.#lookAround(entry)
+    this.#retryAllIfIsolated(entry)
   }
 
   stop(): void {
@@ -92,43 +102,48 @@ export class Redialer {
     this.#waiting.clear()
   }
 
-  /** Cut off from everybody until now: whoever was dialled in vain may be within reach again, too. */
-  #lookAround(found: Entry): void {
-    const others = [...this.#entries.values()].filter((entry) => entry !== found)
+  /**
+   * After the first connection of an isolated node, other targets are probably reachable again too.
+   */
+  #retryAllIfIsolated(connected: Entry): void {
+    const others = [...this.#entries.values()].filter((entry) => entry !== connected)
     if (others.some(({ target }) => this.#deps.isConnected(target.node))) return
     for (const entry of others) {
-      if (entry.failures > 0 && !entry.isDialling) this.#schedule(entry, 0)
+      if (entry.failures > 0 && !entry.isDialing) this.#schedule(entry, 0)
     }
   }
 
-  #want(node: NodeId, target: DialTarget): void {
-    const known = this.#entries.get(node)
-    if (known !== undefined) {
+  #upsertTarget(node: NodeId, target: DialTarget): void {
+    const existing = this.#entries.get(node)
+    if (existing !== undefined) {
       const hasMoved =
-        known.target.address !== target.address || known.target.peerId !== target.peerId
-      known.target = target
-      // Somewhere new, so what failed before says nothing.
-      if (hasMoved && !known.isDialling && !this.#deps.isConnected(node)) this.#schedule(known, 0)
+        existing.target.address !== target.address || existing.target.peerId !== target.peerId
+      existing.target = target
+      // Failures at the old address do not predict the new one.
+      if (hasMoved && !existing.isDialing && !this.#deps.isConnected(node))
+        this.#schedule(existing, 0)
       return
     }
-    const entry = { target, failures: 0, isDialling: false, isLost: false, cancelTimer: null }
+    const entry = { target, failures: 0, isDialing: false, isLost: false, cancelTimer: null }
     this.#entries.set(node, entry)
-    const courtesy = this.#deps.self < node ? 0 : courtesyMs
-    if (!this.#deps.isConnected(node)) this.#schedule(entry, courtesy)
+    const delayMs = this.#deps.self < node ? 0 : yieldMs
+    if (!this.#deps.isConnected(node)) this.#schedule(entry, delayMs)
   }
 
   #schedule(entry: Entry, delayMs: number): void {
     entry.cancelTimer?.()
     entry.cancelTimer = this.#deps.clock.after(delayMs, () => {
       entry.cancelTimer = null
-      if (entry.isLost || this.#dials < maxDialsAtOnce) void this.#dial(entry)
+      if (entry.isLost || this.#dials < maxConcurrentDials) void this.#dial(entry)
       else this.#waiting.add(entry)
     })
   }
 
-  /** Who has failed least goes first: the dead must not hold up the living. */
+  /**
+   * Dials the targets with the fewest failures first, so that dead nodes do not delay live ones.
+   */
   #dialNext(): void {
-    while (this.#dials < maxDialsAtOnce && this.#waiting.size > 0) {
+    while (this.#dials < maxConcurrentDials && this.#waiting.size > 0) {
       const next = [...this.#waiting].reduce((a, b) => (b.failures < a.failures ? b : a))
       this.#waiting.delete(next)
       void this.#dial(next)
@@ -137,29 +152,25 @@ export class Redialer {
 
   async #dial(entry: Entry): Promise<void> {
     const { node } = entry.target
-    if (entry.isDialling || this.#deps.isConnected(node)) return
-    entry.isDialling = true
+    if (entry.isDialing || this.#deps.isConnected(node)) return
+    entry.isDialing = true
     entry.isLost = false
     this.#dials++
     const outcome = await this.#deps.dial(entry.target)
     this.#dials--
-    entry.isDialling = false
+    entry.isDialing = false
     this.#dialNext()
     if (this.#entries.get(node) !== entry) return
     if (outcome === 'refused') this.#deps.onRefused(node)
     if (this.#deps.isConnected(node)) return
-    entry.failures++
-    this.#schedule(entry, this.#backOffMs(entry.failures))
-  }
-
-  /** Doubling, and anywhere in the upper half of it, so that a cluster does not dial in step. */
-  #backOffMs(failures: number): number {
-    const fullMs = Math.min(maxDelayMs, firstDelayMs * 2 ** Math.min(failures - 1, 10))
-    return fullMs / 2 + this.#deps.random.below(Math.ceil(fullMs / 2) + 1)
+    const delayMs = backoffMs(entry.failures++, initialDelayMs, maxDelayMs)
+    this.#schedule(entry, jitterMs(delayMs, this.#deps.random))
   }
 }
 
-/** libp2p wraps what the socket said, once or more. */
+/**
+ * Whether `ECONNREFUSED` is among the causes. libp2p wraps socket errors, sometimes several times.
+ */
 export function isConnectionRefused(error: unknown): boolean {
   if (!(error instanceof Error)) return false
   if ('code' in error && error.code === 'ECONNREFUSED') return true

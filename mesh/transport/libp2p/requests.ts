@@ -1,31 +1,31 @@
+// Multiplexes requests and responses over one `FrameStream`.
+//
+// request:   id (u32) | payload
+// response:  id (u32) | status (u8: 0 ok, 1 failed) | payload, or an error code as text
 import type { Clock } from '../../base/clock.ts'
+import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
-import type { NodeId } from '../../base/ids.ts'
-import type { FrameStream } from '../transport.ts'
+import type { FrameStream, RequestHandler } from '../transport.ts'
 
-/**
- * Questions and answers over frames. A question is its number (u32) and the payload; an answer is
- * the number, one byte (0 answered, 1 failed) and the payload, or the reason as text.
- */
-const numberBytes = 4
+const idBytes = 4
 const maxPending = 1024
-const maxAnsweredAtOnce = 256
-const answered = 0
-const failed = 1
+const maxConcurrentHandlers = 256
+const statusOk = 0
+const statusFailed = 1
 
 interface Pending {
   readonly resolve: (payload: Uint8Array) => void
   readonly reject: (error: MeshError) => void
 }
 
-/** The asking side of one stream. */
-export class Requests {
+/** The client side of one stream. It matches responses to pending requests. */
+export class RequestClient {
   readonly #peer: NodeId
   readonly #protocol: string
   readonly #clock: Clock
   readonly #pending = new Map<number, Pending>()
-  #lastNumber = 0
+  #lastId = 0
 
   constructor(peer: NodeId, protocol: string, clock: Clock) {
     this.#peer = peer
@@ -33,27 +33,27 @@ export class Requests {
     this.#clock = clock
   }
 
-  ask(
+  send(
     payload: Uint8Array,
     timeoutMs: number,
-    send: (frame: Uint8Array) => boolean,
+    write: (frame: Uint8Array) => boolean,
   ): Promise<Uint8Array> {
-    const number = (this.#lastNumber + 1) >>> 0
-    this.#lastNumber = number
-    const isSent = this.#pending.size < maxPending && send(encodeQuestion(number, payload))
+    const id = (this.#lastId + 1) >>> 0
+    this.#lastId = id
+    const isSent = this.#pending.size < maxPending && write(encodeRequest(id, payload))
     if (!isSent) {
-      const reason = 'the queue is full, or the question too long'
+      const reason = 'the queue is full, or the request is too long'
       return Promise.reject(this.#fault('transport/unreachable', reason))
     }
     return new Promise((resolve, reject) => {
       const cancelTimer = this.#clock.after(timeoutMs, () => {
-        this.#pending.delete(number)
-        reject(this.#fault('transport/timeout', `no answer within ${timeoutMs} ms`))
+        this.#pending.delete(id)
+        reject(this.#fault('transport/timeout', `no response within ${timeoutMs} ms`))
       })
-      this.#pending.set(number, {
-        resolve: (answer) => {
+      this.#pending.set(id, {
+        resolve: (response) => {
           cancelTimer()
-          resolve(answer)
+          resolve(response)
         },
         reject: (error) => {
           cancelTimer()
@@ -63,15 +63,15 @@ export class Requests {
     })
   }
 
-  /** An answer from the peer; one that nobody waits for any more is dropped. */
+  /** Handles a response. One that arrives after its timeout is dropped. */
   onFrame(frame: Uint8Array): void {
-    if (frame.length <= numberBytes) return
-    const number = readNumber(frame)
-    const pending = this.#pending.get(number)
+    if (frame.length <= idBytes) return
+    const id = readId(frame)
+    const pending = this.#pending.get(id)
     if (pending === undefined) return
-    this.#pending.delete(number)
-    const payload = frame.subarray(numberBytes + 1)
-    if (frame[numberBytes] === answered) return pending.resolve(payload)
+    this.#pending.delete(id)
+    const payload = frame.subarray(idBytes + 1)
+    if (frame[idBytes] === statusOk) return pending.resolve(payload)
     const reason = new TextDecoder().decode(payload.subarray(0, 1000))
     pending.reject(this.#fault('transport/failed', reason))
   }
@@ -88,37 +88,38 @@ export class Requests {
   }
 }
 
-export type Answer = (from: NodeId, frame: Uint8Array) => Promise<Uint8Array>
-
-/** The answering side of one stream; a failed answer is told to the peer by its code. */
-export function answerRequests(stream: FrameStream, answer: Answer, log: Log): void {
+/** The server side of one stream. If the handler fails, the client receives only the error code. */
+export function serveRequests(stream: FrameStream, handler: RequestHandler, log: Log): void {
   let running = 0
   stream.onFrame((frame) => {
-    if (frame.length < numberBytes) return stream.close()
-    const number = readNumber(frame)
-    if (running >= maxAnsweredAtOnce) {
-      stream.send(encodeAnswer(number, failed, reasonBytes('transport/busy')))
+    if (frame.length < idBytes) return stream.close()
+    const id = readId(frame)
+    if (running >= maxConcurrentHandlers) {
+      stream.send(encodeResponse(id, statusFailed, reasonBytes('transport/busy')))
       return
     }
     running++
-    void answerOne(answer, stream.peer, frame.subarray(numberBytes))
+    void callHandler(handler, stream.peer, frame.subarray(idBytes))
       .then(
-        (payload) => encodeAnswer(number, answered, payload),
-        (error: unknown) => encodeAnswer(number, failed, reasonBytes(explain(error, log))),
+        (payload) => encodeResponse(id, statusOk, payload),
+        (error: unknown) => encodeResponse(id, statusFailed, reasonBytes(errorCodeOf(error, log))),
       )
       .then((reply) => {
         running--
-        // An answer that cannot leave would be waited for: better to fail all than to keep silent.
+        // Closing fails all pending requests at once, instead of letting this one time out.
         if (!stream.send(reply)) stream.close()
       })
   })
 }
 
-/** Async, so that a listener that throws at once fails like one that rejects. */
-const answerOne = async (answer: Answer, from: NodeId, payload: Uint8Array): Promise<Uint8Array> =>
-  answer(from, payload)
+/** Turns a synchronous exception of the handler into a rejection. */
+const callHandler = async (
+  handler: RequestHandler,
+  from: NodeId,
+  payload: Uint8Array,
+): Promise<Uint8Array> => handler(from, payload)
 
-function explain(error: unknown, log: Log): string {
+function errorCodeOf(error: unknown, log: Log): string {
   if (error instanceof MeshError) return error.fault.code
   log.error({ reason: error instanceof Error ? error.message : String(error) }, 'request failed')
   return 'transport/internal'
@@ -126,20 +127,20 @@ function explain(error: unknown, log: Log): string {
 
 const reasonBytes = (reason: string): Uint8Array => new TextEncoder().encode(reason)
 
-const readNumber = (frame: Uint8Array): number =>
+const readId = (frame: Uint8Array): number =>
   new DataView(frame.buffer, frame.byteOffset).getUint32(0)
 
-function encodeQuestion(number: number, payload: Uint8Array): Uint8Array {
-  const frame = new Uint8Array(numberBytes + payload.length)
-  new DataView(frame.buffer).setUint32(0, number)
-  frame.set(payload, numberBytes)
+function encodeRequest(id: number, payload: Uint8Array): Uint8Array {
+  const frame = new Uint8Array(idBytes + payload.length)
+  new DataView(frame.buffer).setUint32(0, id)
+  frame.set(payload, idBytes)
   return frame
 }
 
-function encodeAnswer(number: number, status: number, payload: Uint8Array): Uint8Array {
-  const frame = new Uint8Array(numberBytes + 1 + payload.length)
-  new DataView(frame.buffer).setUint32(0, number)
-  frame[numberBytes] = status
-  frame.set(payload, numberBytes + 1)
+function encodeResponse(id: number, status: number, payload: Uint8Array): Uint8Array {
+  const frame = new Uint8Array(idBytes + 1 + payload.length)
+  new DataView(frame.buffer).setUint32(0, id)
+  frame[idBytes] = status
+  frame.set(payload, idBytes + 1)
   return frame
 }

@@ -3,7 +3,7 @@ import type { TLSSocket } from 'node:tls'
 import type { AbortOptions, MessageStream } from '@libp2p/interface'
 import { AbstractMessageStream, type SendResult } from '@libp2p/utils'
 
-/** A TLS socket as libp2p's byte stream: what the muxer sees of an encrypted connection. */
+/** Adapts a `TLSSocket` to libp2p's `MessageStream`, so that the muxer can run over it. */
 export class SecureMessageStream extends AbstractMessageStream {
   readonly #inner: MessageStream
   readonly #socket: TLSSocket
@@ -32,22 +32,22 @@ export class SecureMessageStream extends AbstractMessageStream {
   }
 
   /**
-   * What is sent after the end is lost, and no error: the muxer opens a stream one microtask after
-   * it was asked to, when nobody can catch one any more.
+   * Drops data after close instead of throwing. The muxer opens a stream in a later microtask,
+   * where the caller could not catch the error.
    */
   override send(data: Parameters<AbstractMessageStream['send']>[0]): boolean {
     return this.status === 'open' && super.send(data)
   }
 
   override sendData(data: Parameters<AbstractMessageStream['sendData']>[0]): SendResult {
-    this.#gather()
-    // In one piece: the muxer's header of a few bytes would cost as much as what it stands before.
+    this.#corkUntilNextTick()
+    // One contiguous write. A separate write of the small muxer header would double the cost.
     const canSendMore = this.#socket.write(data.subarray())
     return { sentBytes: data.byteLength, canSendMore }
   }
 
-  /** What is sent in one turn of the event loop leaves as one TLS record and one call of the kernel. */
-  #gather(): void {
+  /** Coalesces the writes of one tick into one TLS record and one system call. */
+  #corkUntilNextTick(): void {
     if (this.#socket.writableCorked > 0) return
     this.#socket.cork()
     process.nextTick(() => this.#socket.uncork())

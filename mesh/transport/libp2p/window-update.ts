@@ -1,22 +1,29 @@
-/** What the muxer keeps of a stream: how much its peer may send at once, and how much of it still. */
-interface CreditedStream {
+// PRIVATE API. This file reads `recvWindow` and `recvWindowCapacity` of a @libp2p/yamux stream and
+// replaces its `sendWindowUpdate`. If they disappear, the stream still works but sends more frames.
+// `test/mesh/transport/libp2p/window-update.test.ts` fails in that case.
+
+/** The receive flow control of a yamux stream. */
+interface YamuxStream {
+  /** The window size in bytes. */
   readonly recvWindow: number
+  /** The bytes that the peer may still send. */
   readonly recvWindowCapacity: number
   sendWindowUpdate: () => void
 }
 
 /**
- * The muxer answers every frame, however short, with a frame that gives its bytes back as credit:
- * twice the packets for heartbeats. From now on it does so once half of the window is used, as
- * yamux is meant. Only for streams that are open: the first of these frames opens them.
+ * Delays a stream's window updates until half of the window is used. By default the muxer sends one
+ * for every data frame, which doubles the packets for heartbeats.
+ *
+ * Call it only on an open stream, because the first window update is what opens a stream.
  */
-export function giveCreditInBulk(stream: object): void {
-  if (!isCredited(stream)) return
-  const give = stream.sendWindowUpdate.bind(stream)
+export function batchWindowUpdates(stream: object): void {
+  if (!isYamuxStream(stream)) return
+  const sendNow = stream.sendWindowUpdate.bind(stream)
   stream.sendWindowUpdate = () => {
-    if (stream.recvWindowCapacity <= stream.recvWindow / 2) give()
+    if (stream.recvWindowCapacity <= stream.recvWindow / 2) sendNow()
   }
 }
 
-const isCredited = (stream: object): stream is CreditedStream =>
+const isYamuxStream = (stream: object): stream is YamuxStream =>
   'sendWindowUpdate' in stream && 'recvWindow' in stream && 'recvWindowCapacity' in stream

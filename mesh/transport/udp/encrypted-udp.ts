@@ -5,31 +5,34 @@ import { assert } from '../../base/assert.ts'
 import type { Datagrams } from '../../base/datagrams.ts'
 import { formatHostPort, parseHostPort, plainHost, type HostPort } from '../../base/host-port.ts'
 import type { Log } from '../../base/log.ts'
-import { MeshError } from '../../base/mesh-error.ts'
+import { listenOrThrow } from '../local-address.ts'
 import { maxPayloadBytes, PacketCipher } from './packet-cipher.ts'
 
 export interface EncryptedUdpOptions {
-  /** Port 0 takes any free one. */
+  /** Port 0 selects a free port. */
   readonly listen: HostPort
-  /** AES-256 keys: the first one seals, any opens. */
+  /** AES-256 keys. The first one encrypts, and any of them decrypts. */
   readonly keys: readonly Uint8Array[]
 }
 
-/** What came and went since the start; packets that do not open are told here only. */
+/** Packet counts since the start. They are the only trace of packets that fail to decrypt. */
 export interface DatagramCounters {
   readonly sent: number
   readonly received: number
-  /** Foreign, damaged or repeated. */
+  /** Packets with an unknown key, a bad tag or a replayed counter. */
   readonly refused: number
   readonly sendErrors: number
 }
 
-/** UDP between members, every packet sealed. Anybody may send us packets, so a bad one costs no log line. */
+/**
+ * The encrypted UDP socket for SWIM (7946/udp). Any host can send to it, so bad packets are counted
+ * but not logged.
+ */
 export class EncryptedUdp implements Datagrams {
-  /** What one packet carries; a longer one is not sent. */
+  /** A longer payload is dropped and counted as a send error. */
   readonly maxPayloadBytes = maxPayloadBytes
   readonly #socket: Socket
-  readonly #sealer: PacketCipher
+  readonly #cipher: PacketCipher
   readonly #log: Log
   readonly #counters = { sent: 0, received: 0, refused: 0, sendErrors: 0 }
   #listener: ((from: string, packet: Uint8Array) => void) | null = null
@@ -37,24 +40,18 @@ export class EncryptedUdp implements Datagrams {
 
   private constructor(socket: Socket, keys: readonly Uint8Array[], log: Log) {
     this.#socket = socket
-    this.#sealer = new PacketCipher(keys)
+    this.#cipher = new PacketCipher(keys)
     this.#log = log
     socket.on('message', (packet, from) => this.#receive(packet, from))
     socket.on('error', (error) => this.#log.error({ error: error.message }, 'UDP socket failed'))
   }
 
-  /** Rejects with `transport/cannot-listen`. */
+  /** @throws MeshError `transport/cannot-listen`. */
   static async open(options: EncryptedUdpOptions, deps: { log: Log }): Promise<EncryptedUdp> {
     const { host, port } = options.listen
     const socket = createSocket(isIP(host) === 6 ? 'udp6' : 'udp4')
-    const listening = once(socket, 'listening')
-    try {
-      socket.bind(port, host)
-      await listening
-    } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error)
-      throw new MeshError({ code: 'transport/cannot-listen', protocol: 'udp', host, port, reason })
-    }
+    const bind = async (): Promise<unknown> => once(socket.bind(port, host), 'listening')
+    await listenOrThrow(bind(), { protocol: 'udp', host, port })
     return new EncryptedUdp(socket, options.keys, deps.log)
   }
 
@@ -68,7 +65,7 @@ export class EncryptedUdp implements Datagrams {
   }
 
   useKeys(keys: readonly Uint8Array[]): void {
-    this.#sealer.useKeys(keys)
+    this.#cipher.useKeys(keys)
   }
 
   send(to: string, packet: Uint8Array): void {
@@ -79,7 +76,7 @@ export class EncryptedUdp implements Datagrams {
       return
     }
     this.#counters.sent++
-    this.#socket.send(this.#sealer.seal(packet), target.port, target.host, (error) => {
+    this.#socket.send(this.#cipher.encrypt(packet), target.port, target.host, (error) => {
       if (error !== null) this.#counters.sendErrors++
     })
   }
@@ -98,7 +95,7 @@ export class EncryptedUdp implements Datagrams {
   }
 
   #receive(packet: Uint8Array, from: RemoteInfo): void {
-    const payload = this.#sealer.open(packet)
+    const payload = this.#cipher.decrypt(packet)
     if (payload === null) {
       this.#counters.refused++
       return

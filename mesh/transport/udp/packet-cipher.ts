@@ -1,4 +1,5 @@
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, randomBytes } from 'node:crypto'
+import QuickLRU from 'quick-lru'
 import { assert } from '../../base/assert.ts'
 import { ReplayWindows } from './replay-window.ts'
 
@@ -12,8 +13,9 @@ const counterAt = saltAt + saltBytes
 const headerBytes = counterAt + counterBytes
 const maxSenders = 4096
 
-/** A whole packet, header and tag included: passes every link unfragmented. */
+/** Includes header and tag. It fits IPv6's minimum MTU of 1,280 bytes, so it is not fragmented. */
 export const maxPacketBytes = 1200
+/** The plaintext that one packet can carry. */
 export const maxPayloadBytes = maxPacketBytes - headerBytes - tagBytes
 
 interface RingKey {
@@ -22,26 +24,28 @@ interface RingKey {
 }
 
 /**
- * Seals and opens packets with AES-256-GCM. On the wire: version, key id, salt, counter (these four
- * are authenticated), ciphertext, tag.
- * All members share a key, and GCM is lost when two of them use one nonce. So nobody seals with the
- * shared key itself: each process draws a salt, and its own key follows from both (HKDF). Its
- * counter is then nonce enough.
+ * Encrypts and decrypts gossip packets with AES-256-GCM, and rejects replays.
+ *
+ *     version (1) | key id (4) | salt (16) | counter (8) | ciphertext | tag (16)
+ *
+ * The header is authenticated. All members share the gossip key, and GCM breaks if two of them use
+ * the same nonce. Each process therefore derives its own key from the shared key and a random salt
+ * (HKDF, RFC 5869), and uses its counter as the nonce.
  */
 export class PacketCipher {
   readonly #salt = Uint8Array.from(randomBytes(saltBytes))
   readonly #windows = new ReplayWindows(maxSenders)
-  /** Keys of senders whose packets opened before; bounded, oldest use first out. */
-  readonly #senderKeys = new Map<string, Uint8Array>()
+  /** Caches the derived keys of authenticated senders. */
+  readonly #senderKeys = new QuickLRU<string, Uint8Array>({ maxSize: maxSenders })
   #ring: readonly RingKey[] = []
-  #sealing: { id: Uint8Array; key: Uint8Array } | null = null
+  #sendKey: { id: Uint8Array; key: Uint8Array } | null = null
   #counter = 0n
 
   constructor(keys: readonly Uint8Array[]) {
     this.useKeys(keys)
   }
 
-  /** The first key seals, any opens. Counting goes on, so no nonce of a kept key comes back. */
+  /** Replaces the keyring. The first key encrypts. The counter continues, so no nonce is reused. */
   useKeys(keys: readonly Uint8Array[]): void {
     assert(keys.length > 0, 'a key ring has at least one key')
     assert(
@@ -50,22 +54,22 @@ export class PacketCipher {
     )
     this.#ring = keys.map((key) => ({ id: keyIdOf(key), key: Uint8Array.from(key) }))
     const [first] = this.#ring
-    assert(first !== undefined, 'checked above')
-    this.#sealing = { id: first.id, key: senderKey(first.key, this.#salt) }
+    assert(first !== undefined, 'the key ring is not empty')
+    this.#sendKey = { id: first.id, key: deriveSenderKey(first.key, this.#salt) }
     this.#senderKeys.clear()
   }
 
-  seal(payload: Uint8Array): Uint8Array {
+  encrypt(payload: Uint8Array): Uint8Array {
     assert(payload.length <= maxPayloadBytes, `a packet carries at most ${maxPayloadBytes} bytes`)
-    assert(this.#sealing !== null, 'set by the constructor')
+    assert(this.#sendKey !== null, 'the constructor sets the send key')
     this.#counter++
     const packet = new Uint8Array(headerBytes + payload.length + tagBytes)
     packet[0] = version
-    packet.set(this.#sealing.id, 1)
+    packet.set(this.#sendKey.id, 1)
     packet.set(this.#salt, saltAt)
     new DataView(packet.buffer).setBigUint64(counterAt, this.#counter)
     const header = packet.subarray(0, headerBytes)
-    const cipher = createCipheriv('aes-256-gcm', this.#sealing.key, nonceOf(header))
+    const cipher = createCipheriv('aes-256-gcm', this.#sendKey.key, nonceOf(header))
     cipher.setAAD(header)
     packet.set(cipher.update(payload), headerBytes)
     cipher.final()
@@ -73,8 +77,8 @@ export class PacketCipher {
     return packet
   }
 
-  /** Null for a packet of a stranger, a damaged one, and one that was seen before. */
-  open(packet: Uint8Array): Uint8Array | null {
+  /** Returns null if the packet has an unknown key, fails authentication or is a replay. */
+  decrypt(packet: Uint8Array): Uint8Array | null {
     if (packet.length < headerBytes + tagBytes || packet.length > maxPacketBytes) return null
     if (packet[0] !== version) return null
     const ringKey = this.#ring.find(({ id }) => isEqual(id, packet.subarray(1, saltAt)))
@@ -84,32 +88,30 @@ export class PacketCipher {
     const counter = new DataView(packet.buffer, packet.byteOffset).getBigUint64(counterAt)
     if (!this.#windows.isFresh(sender, counter)) return null
     const key =
-      this.#senderKeys.get(sender) ?? senderKey(ringKey.key, header.subarray(saltAt, counterAt))
-    const payload = decrypt(key, header, packet.subarray(headerBytes))
+      this.#senderKeys.peek(sender) ??
+      deriveSenderKey(ringKey.key, header.subarray(saltAt, counterAt))
+    const payload = decryptPayload(key, header, packet.subarray(headerBytes))
     if (payload === null) return null
-    // Only now: a stranger must neither use up a counter nor push a sender out of memory.
+    // State changes only after authentication, so a forgery cannot use up a counter or evict a
+    // sender.
     this.#windows.accept(sender, counter)
-    this.#remember(sender, key)
-    return payload
-  }
-
-  #remember(sender: string, key: Uint8Array): void {
-    this.#senderKeys.delete(sender)
     this.#senderKeys.set(sender, key)
-    if (this.#senderKeys.size <= maxSenders) return
-    const [oldest] = this.#senderKeys.keys()
-    if (oldest !== undefined) this.#senderKeys.delete(oldest)
+    return payload
   }
 }
 
-function decrypt(key: Uint8Array, header: Uint8Array, sealed: Uint8Array): Uint8Array | null {
-  const tagAt = sealed.length - tagBytes
+function decryptPayload(
+  key: Uint8Array,
+  header: Uint8Array,
+  ciphertext: Uint8Array,
+): Uint8Array | null {
+  const tagAt = ciphertext.length - tagBytes
   const decipher = createDecipheriv('aes-256-gcm', key, nonceOf(header), {
     authTagLength: tagBytes,
   })
   decipher.setAAD(header)
-  decipher.setAuthTag(sealed.subarray(tagAt))
-  const payload = Uint8Array.from(decipher.update(sealed.subarray(0, tagAt)))
+  decipher.setAuthTag(ciphertext.subarray(tagAt))
+  const payload = Uint8Array.from(decipher.update(ciphertext.subarray(0, tagAt)))
   try {
     decipher.final()
     return payload
@@ -127,7 +129,7 @@ function nonceOf(header: Uint8Array): Uint8Array {
 const keyIdOf = (key: Uint8Array): Uint8Array =>
   Uint8Array.from(createHash('sha256').update(key).digest().subarray(0, keyIdBytes))
 
-const senderKey = (key: Uint8Array, salt: Uint8Array): Uint8Array =>
+const deriveSenderKey = (key: Uint8Array, salt: Uint8Array): Uint8Array =>
   new Uint8Array(hkdfSync('sha256', key, salt, 'meshd datagram 1', 32))
 
 const isEqual = (one: Uint8Array, other: Uint8Array): boolean =>

@@ -4,7 +4,7 @@ import { isFault } from '../../../mesh/base/mesh-error.ts'
 import { createCertificateRequest } from '../../../mesh/identity/certificate-request.ts'
 import { caDigest, formatJoinToken } from '../../../mesh/identity/join-token.ts'
 import { generateNodeKeys } from '../../../mesh/identity/keys.ts'
-import { standOnDoorstep } from '../../../mesh/transport/control/reachability-responder.ts'
+import { startReachabilityResponder } from '../../../mesh/transport/control/reachability.ts'
 import { requestJoin, type JoinOptions } from '../../../mesh/transport/control/join-client.ts'
 import { explainFault } from '../../../src/meshd/explain-fault.ts'
 import type { Node } from '../../../src/model/docker.ts'
@@ -59,7 +59,7 @@ test('a joiner that lies about its address, its name or its role is refused or c
   const remote = await requestOf('192.0.2.7')
   await assert.rejects(join(remote), refusedFor(/advertises the loopback address/))
   const { word: _, ...wordless } = honest
-  await assert.rejects(join(wordless), refusedFor(/ended before a whole message/))
+  await assert.rejects(join(wordless), refusedFor(/ended before a complete message/))
   await assert.rejects(join({ ...honest, name: 'n2\u001b[2J' }), refusedFor(/ended before/))
 
   const early = { ...systemClock, nowMs: () => Date.now() + 3 * 3600 * 1000 }
@@ -78,7 +78,7 @@ test('a joiner that lies about its address, its name or its role is refused or c
 
   const ports = { host: cluster.hostOf(2), tcpPorts: [2377, 7946, 4789], udpPort: 7946 }
   await using scope = new AsyncDisposableStack()
-  scope.use(await standOnDoorstep({ ...ports, word }))
+  scope.use(await startReachabilityResponder({ ...ports, nonce: word }))
   const description = { Hostname: 'n1', Spec: { Role: 'manager' }, Platform: 'linux', Engine: 7 }
   const { accepted } = await join({ ...honest, role: 'manager', description })
   assert.equal(accepted.role, 'worker')

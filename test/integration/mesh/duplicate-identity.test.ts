@@ -44,7 +44,7 @@ test('a copy that no packet reaches finds the original by a connection, at once 
   const twins = new DuplicateIdentityDetector({
     ...{ self: node.self, address: () => address, clock, log: silentLog },
     knownAddress: () => `${nodes.hostOf(1)}:7946`,
-    whoAnswers: (at) => transport.whoAnswers(at),
+    whoAnswers: (at) => transport.probeIdentity(at),
     fatal: (error) => ended.resolve(error),
   })
   const refused = twins.refuse({ challenge: () => {}, onTwin: () => {} })
@@ -56,7 +56,7 @@ test('a copy that no packet reaches finds the original by a connection, at once 
   await clock.run(10_000)
   assert.ok(isFault(await ended.promise, 'membership/identity-in-use'))
   stop()
-  assert.equal(await transport.whoAnswers(address), null)
+  assert.equal(await transport.probeIdentity(address), null)
 })
 
 for (const { known, stays } of [

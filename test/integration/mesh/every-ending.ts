@@ -8,8 +8,8 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import type { MessageStream, MultiaddrConnection, Upgrader } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
-import { ClusterTls } from '../../../mesh/transport/cluster-tls.ts'
-import { silentLogger } from '../../../mesh/transport/libp2p/silent-logger.ts'
+import { ClusterTls } from '../../../mesh/transport/libp2p/cluster-tls.ts'
+import { silentLogger } from '../../../mesh/transport/libp2p/libp2p-host.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 

@@ -301,7 +301,7 @@ test('half-done upgrades end by themselves, and one address cannot keep members 
     socket.once('close', () => closed++).resume()
     socket.write(half[at160 % half.length] ?? '')
   }
-  await eventually(() => assert.ok(reasons.has('too many strangers at once')))
+  await eventually(() => assert.ok(reasons.has('too many unauthenticated connections')))
   const outside = await start(other)
   outside.setTargets([targetOf(self, inside)])
   await eventually(() => assert.equal(inside.connected().length, 1))

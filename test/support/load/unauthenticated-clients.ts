@@ -5,7 +5,7 @@ import { connect } from 'node:tls'
 import { nodeId } from '../../../mesh/base/ids.ts'
 import { createRootCa, issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
 import { generateTlsKey } from '../../../mesh/identity/keys.ts'
-import { agreeOnSecurity as agreeWithin } from '../../../mesh/transport/control/identity-probe.ts'
+import { negotiateSecurity as agreeWithin } from '../../../mesh/transport/libp2p/identity-probe.ts'
 
 /** The PEM certificate and key that a client presents. Both are absent for an anonymous client. */
 export interface Credentials {

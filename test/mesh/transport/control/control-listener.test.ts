@@ -64,7 +64,7 @@ test('one address cannot keep the others out by handshakes that it never ends', 
     assert.ok(address !== null)
     const all = Array.from({ length: 160 }, () => connect(address))
     for (const each of all) void closed(each)
-    await eventually(() => assert.ok(reasons.has('too many strangers at once')))
+    await eventually(() => assert.ok(reasons.has('too many unauthenticated connections')))
     const ALPNProtocols = [joinAlpn]
     const other = connectTls({
       ...{ ...address, ALPNProtocols, localAddress: '127.0.0.2', rejectUnauthorized: false },

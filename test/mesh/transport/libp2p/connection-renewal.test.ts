@@ -17,16 +17,16 @@ interface Line {
 /** Connections to one node, and what became of them. */
 function setUp(node: typeof peer, answers: boolean) {
   const clock = new FakeClock()
-  const open: Line[] = [{ name: 'old', standing: 'good' }]
+  const open: Line[] = [{ name: 'old', standing: 'valid' }]
   const events: string[] = []
   const renewal = new ConnectionRenewal<Line>({
     self,
     clock,
     connections: () => new Map(open.length > 0 ? [[node, [...open]]] : []),
-    standing: (line) => line.standing,
+    certState: (line) => line.standing,
     dial: async () => {
       events.push('dial')
-      if (answers) open.push({ name: 'new', standing: 'good' })
+      if (answers) open.push({ name: 'new', standing: 'valid' })
     },
     retire: ({ name }) => events.push(`retire ${name}`),
     close: (line) => {
@@ -41,7 +41,7 @@ function setUp(node: typeof peer, answers: boolean) {
   return { open, events, pass, stop: () => renewal.stop() }
 }
 
-for (const standing of ['worn', 'refused'] as const) {
+for (const standing of ['expiring', 'invalid'] as const) {
   test(`for a ${standing} connection there is a new one before it ends`, async () => {
     const { open, events, pass } = setUp(peer, true)
     await pass(10_000)
@@ -62,10 +62,10 @@ test('whose certificate is refused, and who gets no other, is cut off', async ()
   const { open, events, pass } = setUp(peer, false)
   const [old] = open
   assert.ok(old !== undefined)
-  old.standing = 'worn'
+  old.standing = 'expiring'
   await pass(60_000)
   assert.ok(!events.includes('close old'), 'it is believed for a while yet')
-  old.standing = 'refused'
+  old.standing = 'invalid'
   await pass(1500)
   assert.equal(events.at(-1), 'close old')
 })
@@ -74,7 +74,7 @@ test('the node with the smaller id dials first', async () => {
   const { open, events, pass, stop } = setUp(smaller, true)
   const [old] = open
   assert.ok(old !== undefined)
-  old.standing = 'worn'
+  old.standing = 'expiring'
   await pass(2500)
   assert.deepEqual(events, [])
   await pass(2000)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { giveCreditInBulk } from '../../../../mesh/transport/libp2p/window-update.ts'
+import { batchWindowUpdates } from '../../../../mesh/transport/libp2p/window-update.ts'
 
 /** As the muxer keeps its streams: what came is given back whenever it is asked to. */
 class CreditedStream {
@@ -22,7 +22,7 @@ class CreditedStream {
 
 test('short frames are not each answered with credit, and a peer never runs out of it', () => {
   const stream = new CreditedStream()
-  giveCreditInBulk(stream)
+  batchWindowUpdates(stream)
   for (let frame = 0; frame < 100; frame++) stream.receive(60)
   assert.equal(stream.given.length, 11)
   stream.receive(stream.recvWindowCapacity)
@@ -32,6 +32,6 @@ test('short frames are not each answered with credit, and a peer never runs out 
 test('a stream of another muxer is left as it is', () => {
   const stream = { sendWindowUpdate: () => {} }
   const before = stream.sendWindowUpdate
-  giveCreditInBulk(stream)
+  batchWindowUpdates(stream)
   assert.equal(stream.sendWindowUpdate, before)
 })

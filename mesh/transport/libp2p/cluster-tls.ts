@@ -8,9 +8,8 @@ import {
   type SecuredConnection,
 } from '@libp2p/interface'
 import { peerIdFromString } from '@libp2p/peer-id'
-import type { Clock } from '../base/clock.ts'
-import type { NodeIdentity } from '../identity/node-identity.ts'
-import type { PeerIdentity } from '../identity/verify-peer.ts'
+import type { Clock } from '../../base/clock.ts'
+import type { NodeIdentity } from '../../identity/node-identity.ts'
 import {
   authenticatePeer,
   clientTlsOptions,
@@ -18,74 +17,85 @@ import {
   memberContext,
   serverTlsOptions,
   trustOf,
-} from '../identity/tls-options.ts'
-import type { CertState } from './libp2p/connection-renewal.ts'
-import { endWhenSilent } from './read-timeout.ts'
-import { AuthenticatedPeer } from './authenticated-peer.ts'
-import { SecureMessageStream } from './libp2p/secure-message-stream.ts'
-import { endTogether, takeSocket } from './libp2p/take-socket.ts'
-import { securedAlpn, securityProtocol } from './control/identity-probe.ts'
+} from '../../identity/tls-options.ts'
+import type { PeerIdentity } from '../../identity/verify-peer.ts'
+import { AuthenticatedPeer } from '../authenticated-peer.ts'
+import { securedAlpn, securityProtocol } from './identity-probe.ts'
+import type { CertState } from './connection-renewal.ts'
+import { SecureMessageStream } from './secure-message-stream.ts'
+import { linkDestroy, takeSocket } from './take-socket.ts'
+import { setReadTimeout } from './read-timeout.ts'
 
-/** A member has renewed its certificate long before: it is only not known here yet. */
-const wornMs = 3_600_000
+/** A member renews long before this, so a new connection will present a newer certificate. */
+const expiringWithinMs = 3_600_000
 
 export interface ClusterTlsOptions {
-  /** Asked at every handshake: certificates are renewed while we run. */
+  /** Called for every handshake, because certificates are renewed at run time. */
   readonly identity: () => NodeIdentity
   readonly isMember: (peer: PeerIdentity) => boolean
   readonly clock: Clock
-  /** The dialler is told nothing but a reset, so this side has to say why. */
+  /** Reports a rejected peer. The dialer sees only a reset, so this side must log the reason. */
   readonly onRefused: (connection: MessageStream, reason: string) => void
 }
 
 /**
- * libp2p's security for the cluster: mutual TLS 1.3 with the node certificates. Both sides verify
- * by hand: a server-side `TLSSocket` over a stream lets a foreign authority's certificate pass.
+ * The libp2p connection encrypter of the cluster: mutual TLS 1.3 with the node certificates.
+ *
+ * Both sides call `authenticatePeer`, because a bare server-side `TLSSocket` accepts certificates
+ * of a foreign CA.
  */
 export class ClusterTls implements ConnectionEncrypter {
   readonly protocol = securityProtocol
   readonly [serviceCapabilities] = ['@libp2p/connection-encryption']
   readonly #options: ClusterTlsOptions
-  /** Keyed by the one object that libp2p hands on from a raw connection to a finished one. */
+  /**
+   * Keyed by `timeline`, the only object that libp2p shares between a raw and an upgraded
+   * connection.
+   */
   readonly #peers = new WeakMap<object, AuthenticatedPeer>()
-  readonly #begun = new WeakSet<object>()
+  readonly #started = new WeakSet<object>()
 
   constructor(options: ClusterTlsOptions) {
     this.#options = options
   }
 
-  /** Who is at the other end of a connection that this encrypter secured. */
+  /** Returns the peer of a connection that this encrypter secured. */
   peerOf(connection: { readonly timeline: object }): PeerIdentity | undefined {
     return this.#peers.get(connection.timeline)?.peer
   }
 
-  /** What its certificates are worth now: ours, too, when it says what we are no more. */
-  standingOf(connection: { readonly timeline: object }): CertState {
-    const proved = this.#peers.get(connection.timeline)
-    if (proved === undefined) return 'refused'
+  /**
+   * Classifies the connection's certificates now. It is also `expiring` if this node's role has
+   * changed since the handshake.
+   */
+  certStateOf(connection: { readonly timeline: object }): CertState {
+    const authenticated = this.#peers.get(connection.timeline)
+    if (authenticated === undefined) return 'invalid'
     const { identity, clock } = this.#options
-    if (proved.disbelief(identity(), clock.nowMs()) !== null) return 'refused'
-    const leftMs = proved.peer.notAfterMs - clock.nowMs()
-    if (leftMs < 0) return 'refused'
-    return leftMs < wornMs || proved.ownRole !== identity().role ? 'worn' : 'good'
+    if (authenticated.revalidate(identity(), clock.nowMs()) !== null) return 'invalid'
+    const remainingMs = authenticated.peer.notAfterMs - clock.nowMs()
+    if (remainingMs < 0) return 'invalid'
+    return remainingMs < expiringWithinMs || authenticated.localRole !== identity().role
+      ? 'expiring'
+      : 'valid'
   }
 
-  /** Whether it got as far as a handshake; how that ended, `onRefused` has been told. */
-  hasBegun(connection: { readonly timeline: object }): boolean {
-    return this.#begun.has(connection.timeline)
+  /** Whether the TLS handshake started. If so, a failure has been reported to `onRefused`. */
+  hasStartedHandshake(connection: { readonly timeline: object }): boolean {
+    return this.#started.has(connection.timeline)
   }
 
   async secureInbound(
     connection: MessageStream,
     options?: SecureConnectionOptions,
   ): Promise<SecuredConnection> {
-    this.#begun.add(connection.timeline)
+    this.#started.add(connection.timeline)
     const identity = this.#options.identity()
-    const own = serverTlsOptions(identity, { alpn: [securedAlpn] })
+    const tlsOptions = serverTlsOptions(identity, { alpn: [securedAlpn] })
     const raw = takeSocket(connection)
     const secureContext = memberContext(identity)
-    const socket = new TLSSocket(raw, { ...own, secureContext, isServer: true })
-    endTogether(raw, socket)
+    const socket = new TLSSocket(raw, { ...tlsOptions, secureContext, isServer: true })
+    linkDestroy(raw, socket)
     try {
       await handshake(socket, { connection, event: 'secure', signal: options?.signal })
     } catch (error) {
@@ -100,10 +110,10 @@ export class ClusterTls implements ConnectionEncrypter {
     connection: MessageStream,
     options?: SecureConnectionOptions,
   ): Promise<SecuredConnection> {
-    const own = clientTlsOptions(this.#options.identity(), { alpn: [securedAlpn] })
+    const tlsOptions = clientTlsOptions(this.#options.identity(), { alpn: [securedAlpn] })
     const raw = takeSocket(connection)
-    const socket = connect({ ...own, socket: raw })
-    endTogether(raw, socket)
+    const socket = connect({ ...tlsOptions, socket: raw })
+    linkDestroy(raw, socket)
     await handshake(socket, { connection, event: 'secureConnect', signal: options?.signal })
     return this.#admit(connection, socket, options)
   }
@@ -121,14 +131,14 @@ export class ClusterTls implements ConnectionEncrypter {
     }
     const peer = authenticatePeer(socket, trustOf(identity(), clock.nowMs()))
     if ('refused' in peer) throw refuse(peer.refused)
-    if (socket.alpnProtocol !== securedAlpn) throw refuse('another protocol inside TLS')
+    if (socket.alpnProtocol !== securedAlpn) throw refuse('unexpected ALPN protocol')
     const remotePeer = peerIdFromString(peer.peerId)
     if (options?.remotePeer !== undefined && !options.remotePeer.equals(remotePeer)) {
-      throw refuse(`expected peer ${options.remotePeer.toString()}, met ${peer.peerId}`)
+      throw refuse(`expected peer ${options.remotePeer.toString()}, got ${peer.peerId}`)
     }
     if (!isMember(peer)) throw refuse(`node ${peer.nodeId} is not a member`)
     this.#peers.set(connection.timeline, new AuthenticatedPeer(socket, peer, identity()))
-    endWhenSilent(socket, clock)
+    setReadTimeout(socket, clock)
     return { connection: new SecureMessageStream(connection, socket), remotePeer }
   }
 }
@@ -139,8 +149,8 @@ interface Handshake {
   readonly signal: AbortSignal | undefined
 }
 
-function handshake(socket: TLSSocket, given: Handshake): Promise<void> {
-  const { connection, event, signal } = given
+function handshake(socket: TLSSocket, options: Handshake): Promise<void> {
+  const { connection, event, signal } = options
   return new Promise((resolve, reject) => {
     const fail = (error: Error): void => {
       release()
@@ -148,7 +158,7 @@ function handshake(socket: TLSSocket, given: Handshake): Promise<void> {
       connection.abort(error)
       reject(error)
     }
-    const onAbort = (): void => fail(new Error('the handshake took too long'))
+    const onAbort = (): void => fail(new Error('the handshake timed out'))
     const onClose = (): void => fail(new Error('the connection ended during the handshake'))
     const onSecure = (): void => {
       release()
@@ -158,7 +168,7 @@ function handshake(socket: TLSSocket, given: Handshake): Promise<void> {
       signal?.removeEventListener('abort', onAbort)
       socket.off('error', fail).off('close', onClose).off(event, onSecure)
     }
-    // For good: an error after the handshake must find a listener, whatever the muxer does.
+    // Permanent: an error after the handshake needs a listener, whatever the muxer does.
     socket.on('error', () => {})
     socket.once('error', fail).once('close', onClose).once(event, onSecure)
     signal?.addEventListener('abort', onAbort)

@@ -4,30 +4,37 @@ import { createServer as createHttpServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, test } from 'node:test'
 import { connect, createServer, type ConnectionOptions, type TLSSocket } from 'node:tls'
-import type { Clock } from '../../../mesh/base/clock.ts'
-import { parseHostPort } from '../../../mesh/base/host-port.ts'
-import { silentLog, type Log, type LogFields } from '../../../mesh/base/log.ts'
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import { issueCertificate } from '../../../mesh/identity/certificate-authority.ts'
+import type { Clock } from '../../../../mesh/base/clock.ts'
+import { parseHostPort } from '../../../../mesh/base/host-port.ts'
+import { silentLog, type Log, type LogFields } from '../../../../mesh/base/log.ts'
+import { MeshError } from '../../../../mesh/base/mesh-error.ts'
+import { issueCertificate } from '../../../../mesh/identity/certificate-authority.ts'
 import {
   verifyCertificateRequest,
   createCertificateRequest,
-} from '../../../mesh/identity/certificate-request.ts'
-import { caDigest, generateJoinSecret, formatJoinToken } from '../../../mesh/identity/join-token.ts'
-import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
-import { generateNodeKeys } from '../../../mesh/identity/keys.ts'
-import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
-import { clientTlsOptions } from '../../../mesh/identity/tls-options.ts'
+} from '../../../../mesh/identity/certificate-request.ts'
+import {
+  caDigest,
+  generateJoinSecret,
+  formatJoinToken,
+} from '../../../../mesh/identity/join-token.ts'
+import type { NodeIdentity } from '../../../../mesh/identity/node-identity.ts'
+import { generateNodeKeys } from '../../../../mesh/identity/keys.ts'
+import type { PeerIdentity } from '../../../../mesh/identity/verify-peer.ts'
+import { clientTlsOptions } from '../../../../mesh/identity/tls-options.ts'
 import {
   ControlListener,
   type ControlListenerOptions,
-} from '../../../mesh/transport/control/control-listener.ts'
-import { controlFrame, joinAlpn } from '../../../mesh/transport/control/control-protocol.ts'
-import { requestJoin, type JoinResult } from '../../../mesh/transport/control/join-client.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
-import { eventually } from '../../support/eventually.ts'
-import { FakeClock } from '../../support/fakes/fake-clock.ts'
-import { TestCluster } from '../identity/test-cluster.ts'
+} from '../../../../mesh/transport/control/control-listener.ts'
+import {
+  encodeControlMessage,
+  joinAlpn,
+} from '../../../../mesh/transport/control/control-protocol.ts'
+import { requestJoin, type JoinResult } from '../../../../mesh/transport/control/join-client.ts'
+import { systemClock } from '../../../../src/runtime/system-clock.ts'
+import { eventually } from '../../../support/eventually.ts'
+import { FakeClock } from '../../../support/fakes/fake-clock.ts'
+import { TestCluster } from '../../identity/test-cluster.ts'
 
 const secret = generateJoinSecret()
 const cleanups: (() => unknown)[] = []
@@ -153,7 +160,7 @@ function joinConnection(at: Running, localAddress = '127.0.0.1'): TLSSocket {
 /** What a machine with a token is answered that comes from there. */
 async function askFrom(localAddress: string, at: Running): Promise<string> {
   const socket = joinConnection(at, localAddress)
-  socket.write(controlFrame({ ...(await newcomer()), version: 1, secret }))
+  socket.write(encodeControlMessage({ ...(await newcomer()), version: 1, secret }))
   const chunks: Buffer[] = []
   socket.on('data', (chunk: Buffer) => chunks.push(chunk))
   await once(socket, 'close')
@@ -275,7 +282,7 @@ test('a reply with the certificate of somebody else is not taken', async () => {
       certificatePem: stranger.certificatePem,
     }),
   })
-  await assert.rejects(join(tokenOf(cluster), server), failsWith('join/bad-reply', /somebody else/))
+  await assert.rejects(join(tokenOf(cluster), server), failsWith('join/bad-reply', /another node/))
 })
 
 test('a fault while answering is told by its code', async () => {
@@ -298,7 +305,7 @@ test('an oversized frame, garbage and silence each cost the stranger its connect
   oversized.write(Uint8Array.of(0, 1, 0, 1))
   await closed(oversized)
   const garbage = joinConnection(server)
-  garbage.write(controlFrame({ version: 2 }))
+  garbage.write(encodeControlMessage({ version: 2 }))
   await closed(garbage)
   const slow = joinConnection(server)
   slow.write(Uint8Array.of(0, 0, 0, 9, 1))
@@ -396,7 +403,7 @@ test('strangers, impostors, removed members and unknown protocols get no HTTP', 
   assert.match(reasons[0] ?? '', /no certificate/)
   assert.match(reasons[1] ?? '', /not issued/)
   assert.match(reasons[2] ?? '', /not a member/)
-  assert.match(reasons[3] ?? '', /no protocol/)
+  assert.match(reasons[3] ?? '', /no ALPN protocol/)
   assert.equal(reasons[4], 'no handshake: no application protocol')
   assert.ok(warnings.every((facts) => facts['remoteAddress'] === '127.0.0.1'))
 })

@@ -2,15 +2,15 @@ import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { afterEach, test } from 'node:test'
-import { parseHostPort } from '../../../mesh/base/host-port.ts'
-import { silentLog } from '../../../mesh/base/log.ts'
-import { EncryptedUdp } from '../../../mesh/transport/udp/encrypted-udp.ts'
+import { parseHostPort } from '../../../../mesh/base/host-port.ts'
+import { silentLog } from '../../../../mesh/base/log.ts'
+import { EncryptedUdp } from '../../../../mesh/transport/udp/encrypted-udp.ts'
 import {
   maxPacketBytes,
   maxPayloadBytes,
   PacketCipher,
-} from '../../../mesh/transport/udp/packet-cipher.ts'
-import { ReplayWindows } from '../../../mesh/transport/udp/replay-window.ts'
+} from '../../../../mesh/transport/udp/packet-cipher.ts'
+import { ReplayWindows } from '../../../../mesh/transport/udp/replay-window.ts'
 
 const keyOf = (byte: number): Uint8Array => new Uint8Array(32).fill(byte)
 const payload = Uint8Array.of(1, 2, 3)
@@ -29,51 +29,51 @@ async function datagrams(...keys: Uint8Array[]): Promise<EncryptedUdp> {
 }
 
 test('a packet opens for whoever holds the key, and for nobody else', () => {
-  const packet = new PacketCipher([keyOf(1)]).seal(payload)
-  assert.deepEqual(new PacketCipher([keyOf(1)]).open(packet), payload)
-  assert.deepEqual(new PacketCipher([keyOf(2), keyOf(1)]).open(packet), payload)
-  assert.equal(new PacketCipher([keyOf(2)]).open(packet), null)
+  const packet = new PacketCipher([keyOf(1)]).encrypt(payload)
+  assert.deepEqual(new PacketCipher([keyOf(1)]).decrypt(packet), payload)
+  assert.deepEqual(new PacketCipher([keyOf(2), keyOf(1)]).decrypt(packet), payload)
+  assert.equal(new PacketCipher([keyOf(2)]).decrypt(packet), null)
 })
 
 test('a packet with any byte changed or cut does not open', () => {
-  const packet = new PacketCipher([keyOf(1)]).seal(payload)
+  const packet = new PacketCipher([keyOf(1)]).encrypt(payload)
   const receiver = new PacketCipher([keyOf(1)])
   for (let at = 0; at < packet.length; at++) {
     const changed = Uint8Array.from(packet)
     changed[at] = (changed[at] ?? 0) ^ 0x80
-    assert.equal(receiver.open(changed), null, `byte ${at}`)
-    assert.equal(receiver.open(packet.subarray(0, at)), null, `cut at ${at}`)
+    assert.equal(receiver.decrypt(changed), null, `byte ${at}`)
+    assert.equal(receiver.decrypt(packet.subarray(0, at)), null, `cut at ${at}`)
   }
-  assert.deepEqual(receiver.open(packet), payload, 'forgeries do not use up the counter')
+  assert.deepEqual(receiver.decrypt(packet), payload, 'forgeries do not use up the counter')
 })
 
 test('a packet opens once, in any order', () => {
   const sender = new PacketCipher([keyOf(1)])
   const receiver = new PacketCipher([keyOf(1)])
-  const packets = Array.from({ length: 50 }, (_, at) => sender.seal(Uint8Array.of(at)))
-  for (const packet of packets.toReversed()) assert.ok(receiver.open(packet) !== null)
-  for (const packet of packets) assert.equal(receiver.open(packet), null)
+  const packets = Array.from({ length: 50 }, (_, at) => sender.encrypt(Uint8Array.of(at)))
+  for (const packet of packets.toReversed()) assert.ok(receiver.decrypt(packet) !== null)
+  for (const packet of packets) assert.equal(receiver.decrypt(packet), null)
 })
 
 test('two processes with one key never seal alike', () => {
   const [one, other] = [new PacketCipher([keyOf(1)]), new PacketCipher([keyOf(1)])]
-  assert.notDeepEqual(one.seal(payload), other.seal(payload))
+  assert.notDeepEqual(one.encrypt(payload), other.encrypt(payload))
 })
 
 test('during a key change the new first key seals and the old one still opens', () => {
   const [one, other] = [new PacketCipher([keyOf(1)]), new PacketCipher([keyOf(1)])]
-  const before = one.seal(payload)
+  const before = one.encrypt(payload)
   one.useKeys([keyOf(2), keyOf(1)])
-  assert.equal(other.open(one.seal(payload)), null)
+  assert.equal(other.decrypt(one.encrypt(payload)), null)
   other.useKeys([keyOf(1), keyOf(2)])
-  assert.deepEqual(other.open(one.seal(payload)), payload)
-  assert.deepEqual(other.open(before), payload)
+  assert.deepEqual(other.decrypt(one.encrypt(payload)), payload)
+  assert.deepEqual(other.decrypt(before), payload)
 })
 
 test('the largest payload fills a packet, and one byte more is a bug', () => {
   const sealer = new PacketCipher([keyOf(1)])
-  assert.equal(sealer.seal(new Uint8Array(maxPayloadBytes)).length, maxPacketBytes)
-  assert.throws(() => sealer.seal(new Uint8Array(maxPayloadBytes + 1)))
+  assert.equal(sealer.encrypt(new Uint8Array(maxPayloadBytes)).length, maxPacketBytes)
+  assert.throws(() => sealer.encrypt(new Uint8Array(maxPayloadBytes + 1)))
 })
 
 test('a replay window forgets packets that are too old, and senders heard least lately', () => {
@@ -117,13 +117,13 @@ test('foreign, damaged and repeated packets are counted and go no further', asyn
   )
   const raw = createSocket('udp4')
   const sealer = new PacketCipher([keyOf(1)])
-  const good = sealer.seal(Uint8Array.of(1))
+  const good = sealer.encrypt(Uint8Array.of(1))
   const sent = [
     good,
     good,
-    new PacketCipher([keyOf(9)]).seal(payload),
+    new PacketCipher([keyOf(9)]).encrypt(payload),
     Uint8Array.of(1, 2, 3),
-    sealer.seal(Uint8Array.of(2)),
+    sealer.encrypt(Uint8Array.of(2)),
   ]
   for (const packet of sent) raw.send(packet, bound.port, bound.host)
   await third

@@ -1,0 +1,76 @@
+import type { TLSSocket } from 'node:tls'
+import { assert } from '../../base/assert.ts'
+import type { Clock } from '../../base/clock.ts'
+import type { Log } from '../../base/log.ts'
+import type { NodeIdentity } from '../../identity/node-identity.ts'
+import type { PeerIdentity } from '../../identity/verify-peer.ts'
+import { AuthenticatedPeer } from '../authenticated-peer.ts'
+
+const checkMs = 1000
+/**
+ * After a CA rotation, lets a request in flight finish. The client then reconnects with its new
+ * certificate.
+ */
+const graceMs = 20_000
+
+export interface MemberConnectionsDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly identity: () => NodeIdentity
+  readonly isMember: (peer: PeerIdentity) => boolean
+}
+
+interface Tracked {
+  readonly authenticated: AuthenticatedPeer
+  untrustedSinceMs: number | null
+}
+
+/**
+ * Tracks members' open API connections on the control port. It closes one when its node is removed,
+ * its certificate expires, or its CA is no longer trusted.
+ */
+export class MemberConnections {
+  readonly #deps: MemberConnectionsDeps
+  readonly #tracked = new Map<TLSSocket, Tracked>()
+  #stopChecks: (() => void) | null = null
+
+  constructor(deps: MemberConnectionsDeps) {
+    this.#deps = deps
+  }
+
+  start(): void {
+    assert(this.#stopChecks === null, 'start is called only once')
+    this.#stopChecks = this.#deps.clock.every(checkMs, () => this.#check())
+  }
+
+  add(socket: TLSSocket, peer: PeerIdentity): void {
+    const authenticated = new AuthenticatedPeer(socket, peer, this.#deps.identity())
+    this.#tracked.set(socket, { authenticated, untrustedSinceMs: null })
+    socket.once('close', () => this.#tracked.delete(socket))
+  }
+
+  stop(): void {
+    this.#stopChecks?.()
+  }
+
+  #check(): void {
+    for (const [socket, tracked] of this.#tracked) {
+      const reason = this.#closeReason(tracked)
+      if (reason === null) continue
+      const { nodeId: node } = tracked.authenticated.peer
+      this.#deps.log.info({ node, reason }, 'closed the API connection of a member')
+      socket.destroy()
+    }
+  }
+
+  #closeReason(tracked: Tracked): string | null {
+    const { clock, isMember, identity } = this.#deps
+    const { peer } = tracked.authenticated
+    if (!isMember(peer)) return 'no longer a member'
+    if (peer.notAfterMs < clock.nowMs()) return 'its certificate has expired'
+    const reason = tracked.authenticated.revalidate(identity(), clock.nowMs())
+    if (reason === null) return null
+    tracked.untrustedSinceMs ??= clock.monotonicMs()
+    return clock.monotonicMs() - tracked.untrustedSinceMs < graceMs ? null : reason
+  }
+}

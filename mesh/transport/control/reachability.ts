@@ -1,0 +1,139 @@
+// The reachability check of a join. The joining node replies with a nonce on each of its ports, and
+// the manager probes them before it admits the node. This finds closed firewalls and wrong addresses.
+
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { connect, createServer, isIP, type Server, type Socket } from 'node:net'
+import { parseHostPort } from '../../base/host-port.ts'
+import { listenOrThrow } from '../local-address.ts'
+
+/** Allows for two lost SYNs, which are retransmitted after 1 s and 3 s (RFC 6298). */
+const probeTimeoutMs = 4000
+const udpResendMs = 250
+
+/** A protocol and address, as in a firewall rule. */
+export interface PortAddress {
+  readonly protocol: 'tcp' | 'udp'
+  /** `host:port`. */
+  readonly address: string
+}
+
+/** Checks that `port` replies with `nonce`. Returns the reason for failure, or null. */
+export function probePort(port: PortAddress, nonce: string): Promise<string | null> {
+  return port.protocol === 'tcp' ? probeTcp(port.address, nonce) : probeUdp(port.address, nonce)
+}
+
+/** Checks that a TCP connection to `address` succeeds. Returns the reason for failure, or null. */
+export const probeTcpConnect = (address: string): Promise<string | null> => probeTcp(address, '')
+
+function probeTcp(address: string, nonce: string): Promise<string | null> {
+  const target = parseHostPort(address)
+  if (target === null) return Promise.resolve('not an address')
+  const { promise, resolve } = Promise.withResolvers<string | null>()
+  const socket = connect(target)
+  let received = ''
+  const timer = setTimeout(() => resolve('no response'), probeTimeoutMs)
+  const check = (): void => {
+    if (received.startsWith(nonce)) resolve(null)
+    else if (received.length >= nonce.length) resolve('another program uses the port')
+  }
+  socket.once('connect', check)
+  socket.on('data', (data) => {
+    received = (received + data.toString('latin1')).slice(0, 1024)
+    check()
+  })
+  socket.once('error', (error: NodeJS.ErrnoException) => resolve(error.code ?? error.message))
+  socket.once('end', () => resolve('another program uses the port'))
+  return promise.finally(() => {
+    clearTimeout(timer)
+    socket.destroy()
+  })
+}
+
+function probeUdp(address: string, nonce: string): Promise<string | null> {
+  const target = parseHostPort(address)
+  if (target === null) return Promise.resolve('not an address')
+  const { promise, resolve } = Promise.withResolvers<string | null>()
+  const socket = createSocket(isIP(target.host) === 6 ? 'udp6' : 'udp4')
+  // A failed DNS lookup goes to this callback. Other errors are emitted on the socket.
+  const send = (): void => socket.send(nonce, target.port, target.host, () => {})
+  const timer = setTimeout(() => resolve('no response'), probeTimeoutMs)
+  const resend = setInterval(send, udpResendMs)
+  socket.on('message', (packet) => {
+    if (packet.toString('latin1') === nonce) resolve(null)
+  })
+  socket.once('error', (error) => resolve(error.message))
+  send()
+  return promise.finally(() => {
+    clearTimeout(timer)
+    clearInterval(resend)
+    socket.close()
+  })
+}
+
+/** The ports of a joining node. */
+export interface ResponderOptions {
+  readonly host: string
+  readonly tcpPorts: readonly number[]
+  readonly udpPort: number
+  /** A random value that no other program at this address could send. */
+  readonly nonce: string
+}
+
+/** The responder runs for a few seconds and expects one manager. */
+const maxConnections = 64
+
+/**
+ * Binds a joining node's ports and replies on each with the nonce, until it is disposed. This also
+ * detects ports that are already in use.
+ *
+ * @throws MeshError `transport/cannot-listen`.
+ */
+export async function startReachabilityResponder(
+  options: ResponderOptions,
+): Promise<AsyncDisposable> {
+  await using scope = new AsyncDisposableStack()
+  for (const port of options.tcpPorts) scope.use(await respondOnTcp(options, port))
+  scope.use(await respondOnUdp(options))
+  const held = scope.move()
+  return { [Symbol.asyncDispose]: () => held.disposeAsync() }
+}
+
+async function respondOnTcp({ host, nonce }: ResponderOptions, port: number) {
+  const sockets = new Set<Socket>()
+  const server: Server = createServer((socket) => {
+    sockets.add(socket)
+    socket.once('close', () => sockets.delete(socket))
+    socket.on('error', () => socket.destroy())
+    socket.end(nonce)
+  })
+  server.maxConnections = maxConnections
+  server.listen({ host, port })
+  await listenOrThrow(once(server, 'listening'), { protocol: 'tcp', host, port })
+  return {
+    async [Symbol.asyncDispose]() {
+      const closed = once(server, 'close')
+      server.close()
+      for (const socket of sockets) socket.destroy()
+      await closed
+    },
+  }
+}
+
+async function respondOnUdp({ host, nonce, udpPort }: ResponderOptions) {
+  const socket = createSocket(isIP(host) === 6 ? 'udp6' : 'udp4')
+  // The reply is never longer than the request, so it is useless for traffic amplification.
+  socket.on('message', (packet, from) => {
+    if (packet.length >= nonce.length) socket.send(nonce, from.port, from.address)
+  })
+  socket.bind(udpPort, host)
+  await listenOrThrow(once(socket, 'listening'), { protocol: 'udp', host, port: udpPort })
+  socket.on('error', () => {})
+  return {
+    async [Symbol.asyncDispose]() {
+      const closed = once(socket, 'close')
+      socket.close()
+      await closed
+    },
+  }
+}
