@@ -30,3 +30,11 @@ export interface Member {
   /** The member acks probes over TCP, but has not acked recent ones over UDP. */
   readonly isUdpBlocked?: boolean
 }
+
+/** Copies only the metadata fields from a larger object, so that nothing else is gossiped. */
+export const toMemberMeta = (source: MemberMeta): MemberMeta => ({
+  name: source.name,
+  gossipAddress: source.gossipAddress,
+  controlAddress: source.controlAddress,
+  dataPathAddress: source.dataPathAddress,
+})

@@ -6,7 +6,7 @@ import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
 import type { DiscoveryRecord, PublishRefusal } from '../discovery/types.ts'
 import type { NodeIdentity } from '../identity/node-identity.ts'
 import type { PeerIdentity } from '../identity/verify-peer.ts'
-import type { Member, MemberMeta } from '../membership/types.ts'
+import { toMemberMeta, type Member, type MemberMeta } from '../membership/types.ts'
 import type { Libp2pTransport } from '../transport/libp2p/libp2p-transport.ts'
 import type { DatagramCounters, EncryptedUdp } from '../transport/udp/encrypted-udp.ts'
 import type { JoinReply, JoinRequest } from '../wire/join-message.ts'
@@ -17,83 +17,92 @@ import { ManagerProbe, type ProbeResult } from './manager-probe.ts'
 import type { MemberRegistry } from './member-registry.ts'
 import type { MeshNodeDeps } from './mesh-node-options.ts'
 import type { LeaderView, MeshNode } from './mesh-node.ts'
-import { saveAcquaintance, type Acquaintance } from './node-state.ts'
+import { saveKnownPeers, type KnownPeers } from './node-state.ts'
 import { admitNode } from './pki/admit-node.ts'
 import { CaRotation } from './pki/ca-rotation.ts'
 import type { CertRenewer } from './pki/cert-renewer.ts'
-import { openRenewals } from './pki/open-renewals.ts'
-import { answerOwnRenewal, answerRenewal, type AnswerRenewalDeps } from './pki/renewal-handler.ts'
-import type { ActiveSource } from './replica/active-source.ts'
+import {
+  handleLocalRenewal,
+  handleRenewal,
+  type RenewalHandlerDeps,
+} from './pki/renewal-handler.ts'
+import { startCertRenewer } from './pki/start-cert-renewer.ts'
+import type { ActiveSource } from './replica/catalog-source.ts'
 import type { RoleManager } from './role-manager.ts'
 
 const keyCheckMs = 1000
 
-/** The drivers of one node, started. */
-export interface MeshParts {
-  readonly acquaintance: Acquaintance
-  readonly roster: MemberRegistry
+/** The started components of one node. */
+export interface MeshComponents {
+  readonly knownPeers: KnownPeers
+  readonly registry: MemberRegistry
   readonly transport: Libp2pTransport
   readonly datagrams: EncryptedUdp
   readonly membership: MembershipDriver
   readonly discovery: DiscoveryDriver
-  readonly standing: RoleManager
-  /** Ends them all, the last one first. */
-  readonly opened: AsyncDisposableStack
+  readonly roles: RoleManager
+  /** Disposing it stops all components in reverse start order. */
+  readonly resources: AsyncDisposableStack
 }
 
-/** MeshNode over the drivers: passes calls on, and keeps them agreed on who belongs to the cluster. */
+/**
+ * Implements `MeshNode` by delegating to the components. It also applies catalog changes to them,
+ * so that transport, SWIM and discovery agree on the members and the gossip keys.
+ */
 export class LocalMeshNode implements MeshNode {
-  readonly #parts: MeshParts
+  readonly #components: MeshComponents
   readonly #deps: MeshNodeDeps
-  readonly #renewals: CertRenewer
-  readonly #authority: CaRotation
-  readonly #rollCall: ManagerProbe
-  readonly #unwatch: () => void
+  readonly #renewer: CertRenewer
+  readonly #caRotation: CaRotation
+  readonly #managerProbe: ManagerProbe
+  readonly #stopWatching: () => void
   readonly #removal = Promise.withResolvers<void>()
   #saving: Promise<void> = Promise.resolve()
   #gossipKeys: readonly string[]
-  #isTurningKeys = false
+  #isRotatingKeys = false
 
-  constructor(parts: MeshParts, deps: MeshNodeDeps) {
-    this.#parts = parts
+  constructor(components: MeshComponents, deps: MeshNodeDeps) {
+    this.#components = components
     this.#deps = deps
-    this.#gossipKeys = parts.acquaintance.gossipKeys
-    parts.transport.onConnection((node, event) => parts.membership.connectionEvent(node, event))
-    this.#followRoster()
-    this.#renewals = openRenewals({
-      ...parts,
+    this.#gossipKeys = components.knownPeers.gossipKeys
+    components.transport.onConnection((node, event) =>
+      components.membership.connectionEvent(node, event),
+    )
+    this.#connectToMembers()
+    this.#renewer = startCertRenewer({
+      ...components,
       ...deps,
-      answer: (request) =>
-        answerOwnRenewal(request, this.identity.certificatePem, this.#answering()),
-      removed: () => this.#removed(),
+      renewLocally: (request) =>
+        handleLocalRenewal(request, this.identity.certificatePem, this.#renewalDeps()),
+      onRemoved: () => this.#onRemoved(),
     })
-    this.#authority = new CaRotation({
-      ...parts,
+    this.#caRotation = new CaRotation({
+      ...components,
       ...deps,
       log: deps.log.child('authority'),
       propose: (changes) => this.propose(changes),
     })
-    const { standing } = parts
-    this.#rollCall = new ManagerProbe({
-      ...parts,
+    const { roles } = components
+    this.#managerProbe = new ManagerProbe({
+      ...components,
       ...deps,
-      self: standing.identity.nodeId,
-      isManager: () => standing.role === 'manager',
-      isInTouch: () => standing.isInTouch,
+      self: roles.identity.nodeId,
+      isManager: () => roles.role === 'manager',
+      isConnected: () => roles.isConnected,
     })
-    const { table } = standing
-    const ends = [
-      deps.clock.every(keyCheckMs, () => this.#goOnWithKeyChange()),
-      table.watchCatalog(() => this.#catalogChanged()),
-      table.watchLeader(() => this.#followLeader()),
+    const { source } = roles
+    const cancels = [
+      deps.clock.every(keyCheckMs, () => this.#advanceKeyRotation()),
+      source.watchCatalog(() => this.#onCatalogChange()),
+      source.watchLeader(() => this.#followLeader()),
     ]
-    this.#unwatch = () => {
-      for (const end of ends) end()
-      this.#renewals.stop()
-      this.#authority.stop()
-      this.#rollCall.stop()
+    this.#stopWatching = () => {
+      for (const cancel of cancels) cancel()
+      this.#renewer.stop()
+      this.#caRotation.stop()
+      this.#managerProbe.stop()
     }
-    parts.opened.defer(this.#unwatch)
+    components.resources.defer(this.#stopWatching)
   }
 
   get self(): NodeId {
@@ -105,43 +114,39 @@ export class LocalMeshNode implements MeshNode {
   }
 
   get role(): NodeRole {
-    return this.#parts.standing.role
+    return this.#components.roles.role
   }
 
   get isCurrent(): boolean {
-    return this.#parts.standing.isCurrent
+    return this.#components.roles.isCurrent
   }
 
   get identity(): NodeIdentity {
-    return this.#parts.standing.identity
+    return this.#components.roles.identity
   }
 
-  /** Resolves when the cluster says that this node was removed from it. */
   get removed(): Promise<void> {
     return this.#removal.promise
   }
 
-  /** Called with each renewed identity. */
   onIdentity(listener: (identity: NodeIdentity) => void): void {
-    this.#parts.standing.onIdentity(listener)
+    this.#components.roles.onIdentity(listener)
   }
 
-  /** All members, this node included, by the newest catalog or as last saved. */
   get members(): readonly MemberAddress[] {
-    return this.#parts.roster.members
+    return this.#components.registry.members
   }
 
-  /** Gossips new addresses of this node; the leader then writes them to the catalog. */
   advertise(meta: MemberMeta): void {
-    this.#parts.membership.updateMeta(metaOf(meta))
+    this.#components.membership.updateMeta(toMemberMeta(meta))
   }
 
   isMember(peer: PeerIdentity): boolean {
-    return this.#parts.roster.isMember(peer)
+    return this.#components.registry.isMember(peer)
   }
 
   propose(changes: readonly Change[], request?: string): Promise<ApplyResult> {
-    return this.#table.propose({
+    return this.#source.propose({
       request: request ?? generateId(this.#deps.random),
       atMs: this.#deps.clock.nowMs(),
       changes,
@@ -149,179 +154,174 @@ export class LocalMeshNode implements MeshNode {
   }
 
   barrier(): Promise<void> {
-    return this.#table.barrier()
+    return this.#source.barrier()
   }
 
   watchCatalog(listener: (delta: CatalogDelta) => void): () => void {
-    return this.#table.watchCatalog(listener)
+    return this.#source.watchCatalog(listener)
   }
 
   leader(): LeaderView {
-    return this.#table.leader()
+    return this.#source.leader()
   }
 
   watchLeader(listener: (view: LeaderView) => void): () => void {
-    return this.#table.watchLeader(listener)
+    return this.#source.watchLeader(listener)
   }
 
   publish(key: string, value: Json): PublishRefusal | null {
-    return this.#parts.discovery.publish(key, value)
+    return this.#components.discovery.publish(key, value)
   }
 
   watchRecords(listener: (records: readonly DiscoveryRecord[]) => void): () => void {
-    return this.#parts.discovery.watch(listener)
+    return this.#components.discovery.watch(listener)
   }
 
   watchMembers(listener: (members: readonly Member[]) => void): () => void {
-    return this.#parts.membership.watch(listener)
+    return this.#components.membership.watch(listener)
   }
 
-  /** How this manager gets on with the others, apart from hearing that they are alive. */
-  watchContacts(listener: (contacts: readonly ProbeResult[]) => void): () => void {
-    return this.#rollCall.watch(listener)
+  watchProbeResults(listener: (results: readonly ProbeResult[]) => void): () => void {
+    return this.#managerProbe.watch(listener)
   }
 
-  /** Replaces the key of the gossip, step by step and without a pause; resolves when it has begun. */
-  changeGossipKey(): Promise<ApplyResult> {
+  /** Starts a rotation of the gossip key. It resolves when the first step is committed. */
+  rotateGossipKey(): Promise<ApplyResult> {
     const { policy, clock } = this.#deps
     const key = randomBytes(32).toString('base64')
-    return this.propose(policy.beginKeyChange(this.#table.catalog(), key, clock.nowMs()))
+    return this.propose(policy.beginKeyChange(this.#source.catalog(), key, clock.nowMs()))
   }
 
-  /** Packets of the gossip, sealed and opened since the start. */
-  get packets(): DatagramCounters {
-    return this.#parts.datagrams.counters
+  /** Counts of SWIM's UDP packets since the start. */
+  get packetCounters(): DatagramCounters {
+    return this.#components.datagrams.counters
   }
 
-  answerJoin(request: JoinRequest, remoteHost: string): Promise<JoinReply> {
+  handleJoin(request: JoinRequest, remoteHost: string): Promise<JoinReply> {
     return admitNode(request, remoteHost, {
       ...this.#deps,
-      catalog: () => this.#table.catalog(),
+      catalog: () => this.#source.catalog(),
       barrier: () => this.barrier(),
       propose: (changes) => this.propose(changes),
       selfName: () => this.#nameOf(this.self),
     })
   }
 
-  answerRenewal(request: RenewalRequest): Promise<RenewalReply> {
-    return answerRenewal(request, this.#answering())
+  handleRenewal(request: RenewalRequest): Promise<RenewalReply> {
+    return handleRenewal(request, this.#renewalDeps())
   }
 
   isRaftMember(node: NodeId): boolean {
-    return this.#parts.standing.isRaftMember(node)
+    return this.#components.roles.isRaftMember(node)
   }
 
   handOver(): Promise<void> {
-    return this.#table.transferLeadership()
+    return this.#source.transferLeadership()
   }
 
   async stop(): Promise<void> {
-    this.#unwatch()
+    this.#stopWatching()
     await this.handOver()
-    await this.#parts.membership.leave()
-    await this.#parts.opened.disposeAsync()
+    await this.#components.membership.leave()
+    await this.#components.resources.disposeAsync()
     await this.#saving
   }
 
-  #answering(): AnswerRenewalDeps {
+  #renewalDeps(): RenewalHandlerDeps {
     return {
       ...this.#deps,
       self: this.self,
-      catalog: () => this.#table.catalog(),
+      catalog: () => this.#source.catalog(),
       barrier: () => this.barrier(),
       isRaftMember: (node) => this.isRaftMember(node),
     }
   }
 
-  get #table(): ActiveSource {
-    return this.#parts.standing.table
+  get #source(): ActiveSource {
+    return this.#components.roles.source
   }
 
-  #removed(): void {
+  #onRemoved(): void {
     this.#deps.log.error({}, 'this node was removed from its cluster')
     this.#removal.resolve()
   }
 
   #nameOf(id: NodeId): string {
-    return this.#parts.roster.members.find(({ node }) => node === id)?.name ?? id
+    return this.#components.registry.members.find(({ node }) => node === id)?.name ?? id
   }
 
-  /** A worker is fed by managers that it knows: once one has spoken, it needs no word from the leader. */
+  /**
+   * Reports to the registry whether the catalog is current. A worker knows no leader, so an update from
+   * a manager counts instead.
+   */
   #followLeader(): void {
-    const { roster, transport } = this.#parts
-    const fed = this.isCurrent ? this.self : null
-    const leader = this.role === 'worker' ? fed : this.#table.leader().leader
-    if (roster.followLeader(leader)) transport.recheckPeers()
+    const { registry, transport } = this.#components
+    const selfIfCurrent = this.isCurrent ? this.self : null
+    const leader = this.role === 'worker' ? selfIfCurrent : this.#source.leader().leader
+    if (registry.followLeader(leader)) transport.recheckPeers()
   }
 
-  #catalogChanged(): void {
-    const { roster, membership, discovery, transport } = this.#parts
-    const change = roster.update(this.#table.catalog())
+  #onCatalogChange(): void {
+    const { registry, membership, discovery, transport } = this.#components
+    const change = registry.update(this.#source.catalog())
     this.#followLeader()
-    const hasNewKeys = this.#takeKeys()
-    if (hasNewKeys || change !== null) this.#remember()
+    const hasNewKeys = this.#updateGossipKeys()
+    if (hasNewKeys || change !== null) this.#saveKnownPeers()
     if (change === null) return
     for (const node of change.removed) {
       membership.forget(node)
       discovery.forget(node)
     }
-    this.#followRoster()
+    this.#connectToMembers()
     transport.recheckPeers()
   }
 
-  #remember(): void {
-    const known = { gossipKeys: this.#gossipKeys, members: this.#parts.roster.members }
-    // One after the other: the newest must be the last.
+  #saveKnownPeers(): void {
+    const known = { gossipKeys: this.#gossipKeys, members: this.#components.registry.members }
+    // The writes are serialised, so that the newest one lands last.
     this.#saving = this.#saving
-      .then(() => saveAcquaintance(this.#deps.disk, known))
-      .catch((error: unknown) => this.#deps.log.warn({ err: error }, 'members not saved'))
+      .then(() => saveKnownPeers(this.#deps.disk, known))
+      .catch((error: unknown) =>
+        this.#deps.log.warn({ err: error }, 'saving the member list failed'),
+      )
   }
 
-  /** Counting goes on, and what was sealed before still opens while the old key is in the ring. */
-  #takeKeys(): boolean {
-    const keys = this.#deps.policy.gossipKeys(this.#table.catalog())
+  /** Applies the catalog's keyring, and returns whether it changed. */
+  #updateGossipKeys(): boolean {
+    const keys = this.#deps.policy.gossipKeys(this.#source.catalog())
     if (keys === null || keys.join() === this.#gossipKeys.join()) return false
     this.#gossipKeys = keys
-    this.#parts.datagrams.useKeys(keys.map((key) => Buffer.from(key, 'base64')))
-    this.#deps.log.info({ count: keys.length }, 'the keys of the gossip changed')
+    this.#components.datagrams.useKeys(keys.map((key) => Buffer.from(key, 'base64')))
+    this.#deps.log.info({ count: keys.length }, 'gossip keys changed')
     return true
   }
 
-  /** The catalog holds how far it has got, so the next leader goes on with it. */
-  #goOnWithKeyChange(): void {
-    if (!this.#table.leader().isSelf || this.#isTurningKeys) return
+  /**
+   * On the leader, proposes the next step of a key rotation. The catalog records the progress, so a
+   * new leader continues it.
+   */
+  #advanceKeyRotation(): void {
+    if (!this.#source.leader().isSelf || this.#isRotatingKeys) return
     const { policy, clock, log } = this.#deps
-    const catalog = this.#table.catalog()
+    const catalog = this.#source.catalog()
     const changes = policy.nextKeyChangeStep(catalog, clock.nowMs())
-    const isWorn = policy.isKeyExpiring(catalog, clock.nowMs())
-    if (changes.length === 0 && !isWorn) return
-    this.#isTurningKeys = true
-    const turned = isWorn ? this.changeGossipKey() : this.propose(changes)
-    turned
-      .catch((error: unknown) => log.warn({ err: error }, 'the key of the gossip was not changed'))
+    const isExpired = policy.isKeyExpiring(catalog, clock.nowMs())
+    if (changes.length === 0 && !isExpired) return
+    this.#isRotatingKeys = true
+    const proposal = isExpired ? this.rotateGossipKey() : this.propose(changes)
+    proposal
+      .catch((error: unknown) => log.warn({ err: error }, 'gossip key rotation failed'))
       .finally(() => {
-        this.#isTurningKeys = false
+        this.#isRotatingKeys = false
       })
   }
 
-  #followRoster(): void {
-    const { roster, transport, membership } = this.#parts
-    const others = roster.members.filter(({ node }) => node !== this.self)
+  #connectToMembers(): void {
+    const { registry, transport, membership } = this.#components
+    const others = registry.members.filter(({ node }) => node !== this.self)
     transport.setTargets(
       others.map(({ node, peerId, gossipAddress }) => ({ node, peerId, address: gossipAddress })),
     )
-    membership.join(others.map(({ node, ...meta }) => ({ id: node, meta: metaOf(meta) })))
+    membership.join(others.map(({ node, ...meta }) => ({ id: node, meta: toMemberMeta(meta) })))
   }
 }
-
-const metaOf = (address: {
-  readonly name: string
-  readonly gossipAddress: string
-  readonly controlAddress: string
-  readonly dataPathAddress: string
-}) => ({
-  name: address.name,
-  gossipAddress: address.gossipAddress,
-  controlAddress: address.controlAddress,
-  dataPathAddress: address.dataPathAddress,
-})

@@ -13,17 +13,17 @@ import { Watchers } from './watchers.ts'
 const protocol = '/mesh/roll-call/1'
 const periodMs = 5000
 const timeoutMs = 3000
-/** Elections, restarts of managers and changes of certificates take less. */
-const patienceMs = 20_000
-/** As at a join: beyond this, certificates and logs contradict each other. */
-const clockDifferenceMsMax = 5000
+/** Longer than an election, a manager restart or a certificate change. */
+const followTimeoutMs = 20_000
+/** The same limit as for a join. Beyond it, timestamps in certificates and logs are misleading. */
+const maxClockSkewMs = 5000
 
-/** How a manager gets on with another node, apart from hearing that it is alive. */
+/** What a manager's probes show about another node, beyond SWIM's liveness. */
 export interface ProbeResult {
   readonly node: NodeId
-  /** It can be talked to over the mesh, and hears what the cluster wants of it. */
+  /** False after 20 s in which the node did not respond, or reported no leader or catalog feed. */
   readonly isFollowing: boolean
-  /** Its wall clock against ours, to the second; 0 when the difference does not matter. */
+  /** How far its wall clock is ahead, rounded to seconds. It is 0 for a skew of up to 5 s. */
   readonly clockAheadMs: number
 }
 
@@ -33,100 +33,105 @@ export interface ManagerProbeDeps {
   readonly membership: { watch(listener: (members: readonly Member[]) => void): () => void }
   readonly clock: Clock
   readonly isManager: () => boolean
-  readonly isInTouch: () => boolean
+  readonly isConnected: () => boolean
 }
 
 /**
- * Managers call all other nodes now and then. Rumours over UDP say who is alive, also of a node that
- * can take no orders: its certificate is not believed, or only UDP gets through.
+ * On a manager, probes every live node over libp2p every 5 s. On every node, responds to those
+ * probes.
+ *
+ * SWIM also reports a node as alive that cannot receive tasks, for example if its certificate is
+ * rejected or only UDP gets through.
  */
 export class ManagerProbe {
   readonly #deps: ManagerProbeDeps
-  readonly #ends: readonly (() => void)[]
+  readonly #cancels: readonly (() => void)[]
   readonly #watchers = new Watchers<ProbeResult>()
-  readonly #contacts = new Map<NodeId, ProbeResult>()
-  /** Who is alive, and when it last followed; it is given that long from its first sign of life. */
+  readonly #results = new Map<NodeId, ProbeResult>()
+  /** For each live node, when it last followed. The timeout starts when it is first seen alive. */
   readonly #followedAtMs = new Map<NodeId, number>()
 
   constructor(deps: ManagerProbeDeps) {
     this.#deps = deps
-    deps.transport.onRequest(protocol, () => Promise.resolve(this.#answer()))
-    this.#ends = [
-      deps.membership.watch((members) => this.#seen(members)),
-      deps.clock.every(periodMs, () => this.#callAll()),
+    deps.transport.onRequest(protocol, () => Promise.resolve(this.#encodeStatus()))
+    this.#cancels = [
+      deps.membership.watch((members) => this.#onMembers(members)),
+      deps.clock.every(periodMs, () => this.#probeAll()),
     ]
   }
 
-  /** First all that are known, then the changed ones. */
-  watch(listener: (contacts: readonly ProbeResult[]) => void): () => void {
-    return this.#watchers.add(listener, () => [...this.#contacts.values()])
+  /** Emits all known results first, then the changed ones. */
+  watch(listener: (results: readonly ProbeResult[]) => void): () => void {
+    return this.#watchers.add(listener, () => [...this.#results.values()])
   }
 
   stop(): void {
-    for (const end of this.#ends) end()
+    for (const cancel of this.#cancels) cancel()
   }
 
-  #answer(): Uint8Array {
-    const { clock, isInTouch } = this.#deps
-    return encodeManagerProbeResponse({ nowMs: clock.nowMs(), isInTouch: isInTouch() })
+  #encodeStatus(): Uint8Array {
+    const { clock, isConnected } = this.#deps
+    return encodeManagerProbeResponse({ nowMs: clock.nowMs(), isInTouch: isConnected() })
   }
 
-  /** Of the dead nothing is held against them when they return. */
-  #seen(members: readonly Member[]): void {
+  /** Resets the result of a dead or left node, so that it starts clean when it returns. */
+  #onMembers(members: readonly Member[]): void {
     const nowMs = this.#deps.clock.monotonicMs()
     for (const { id: node, state } of members) {
       if (node === this.#deps.self) continue
       if (state !== 'dead' && state !== 'left') {
         if (!this.#followedAtMs.has(node)) this.#followedAtMs.set(node, nowMs)
       } else if (this.#followedAtMs.delete(node)) {
-        this.#note({ node, isFollowing: true, clockAheadMs: 0 })
+        this.#record({ node, isFollowing: true, clockAheadMs: 0 })
       }
     }
   }
 
-  #callAll(): void {
+  #probeAll(): void {
     if (!this.#deps.isManager()) return
-    for (const node of this.#followedAtMs.keys()) void this.#call(node)
+    for (const node of this.#followedAtMs.keys()) void this.#probe(node)
   }
 
-  async #call(node: NodeId): Promise<void> {
+  async #probe(node: NodeId): Promise<void> {
     const { clock } = this.#deps
-    const askedAtMs = clock.monotonicMs()
-    const answer = await this.#ask(node)
+    const sentAtMs = clock.monotonicMs()
+    const response = await this.#requestStatus(node)
     const nowMs = clock.monotonicMs()
     const followedAtMs = this.#followedAtMs.get(node)
     if (followedAtMs === undefined) return
-    if (answer?.isInTouch === true) this.#followedAtMs.set(node, nowMs)
-    const isFollowing = answer?.isInTouch === true || nowMs - followedAtMs < patienceMs
-    const wayMs = nowMs - askedAtMs
-    const known = this.#contacts.get(node)?.clockAheadMs ?? 0
+    if (response?.isInTouch === true) this.#followedAtMs.set(node, nowMs)
+    const isFollowing = response?.isInTouch === true || nowMs - followedAtMs < followTimeoutMs
+    const roundTripMs = nowMs - sentAtMs
+    const previous = this.#results.get(node)?.clockAheadMs ?? 0
     const clockAheadMs =
-      answer === null ? known : steady(known, answer.nowMs - clock.nowMs() + wayMs / 2)
-    this.#note({ node, isFollowing, clockAheadMs })
+      response === null
+        ? previous
+        : stabilizeSkew(previous, response.nowMs - clock.nowMs() + roundTripMs / 2)
+    this.#record({ node, isFollowing, clockAheadMs })
   }
 
-  /** Null when it cannot be talked to. */
-  async #ask(node: NodeId): Promise<ManagerProbeResponse | null> {
+  /** Returns null if the request fails or the response is malformed. */
+  async #requestStatus(node: NodeId): Promise<ManagerProbeResponse | null> {
     try {
       const frame = await this.#deps.transport.request(node, protocol, new Uint8Array(), timeoutMs)
-      const answer = decodeManagerProbeResponse(frame)
-      return isRefused(answer) ? null : answer
+      const response = decodeManagerProbeResponse(frame)
+      return isRefused(response) ? null : response
     } catch {
       return null
     }
   }
 
-  #note(contact: ProbeResult): void {
-    const { node, isFollowing, clockAheadMs } = contact
-    const known = this.#contacts.get(node) ?? { isFollowing: true, clockAheadMs: 0 }
-    if (known.isFollowing === isFollowing && known.clockAheadMs === clockAheadMs) return
-    this.#contacts.set(node, contact)
-    this.#watchers.tell([contact])
+  #record(result: ProbeResult): void {
+    const { node, isFollowing, clockAheadMs } = result
+    const previous = this.#results.get(node) ?? { isFollowing: true, clockAheadMs: 0 }
+    if (previous.isFollowing === isFollowing && previous.clockAheadMs === clockAheadMs) return
+    this.#results.set(node, result)
+    this.#watchers.emit([result])
   }
 }
 
-/** The same figure while it hardly changes: nobody is to be told of every breath of the network. */
-function steady(known: number, aheadMs: number): number {
-  if (Math.abs(aheadMs) <= clockDifferenceMsMax) return 0
-  return Math.abs(aheadMs - known) < 2000 ? known : Math.round(aheadMs / 1000) * 1000
+/** Keeps the previous value for changes under 2 s, so that network jitter causes no updates. */
+function stabilizeSkew(previous: number, aheadMs: number): number {
+  if (Math.abs(aheadMs) <= maxClockSkewMs) return 0
+  return Math.abs(aheadMs - previous) < 2000 ? previous : Math.round(aheadMs / 1000) * 1000
 }

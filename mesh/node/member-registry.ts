@@ -5,19 +5,21 @@ import type { PeerIdentity } from '../identity/verify-peer.ts'
 
 type Certified = Pick<PeerIdentity, 'nodeId' | 'peerId' | 'issuedAtMs'>
 
-/** What a change of the catalog means for who is in. */
+/** The members after a catalog change, and the nodes that it removed. */
 export interface RegistryChange {
   readonly members: readonly MemberAddress[]
   readonly removed: readonly NodeId[]
 }
 
 /**
- * Who belongs to the cluster, by the newest catalog this node has. Before it has any, everybody
- * with a certificate of the cluster does: that is how a newcomer gets its first catalog. So does,
- * while this node hears no leader that it knows, whoever joined in the meantime: the new leader may
- * be one of them, and it is the one that brings the catalog up to date. A certificate that is older
- * than this catalog proves the opposite: its owner was in, and was removed. That needs no memory of
- * who was removed, so it holds after a restart, and on a node that joined later.
+ * Decides which nodes belong to the cluster, from the newest catalog that this node has.
+ *
+ * Without a catalog, any certificate of the cluster is accepted. That is how a joining node
+ * receives its first catalog. While no known leader is reachable, nodes that joined after the
+ * catalog are accepted too, because the new leader may be one of them.
+ *
+ * An unlisted node whose certificate is older than the catalog must have been removed. This rule
+ * needs no list of removed nodes, so it also holds after a restart and on nodes that joined later.
  */
 export class MemberRegistry {
   readonly #policy: MeshPolicy
@@ -26,10 +28,10 @@ export class MemberRegistry {
   #catalog: CatalogReader | null = null
   #isCurrent = false
 
-  /** `known` from the last run or from the join. */
-  constructor(policy: MeshPolicy, known: readonly MemberAddress[]) {
+  /** @param initial - The members saved by the last run, or received in the join. */
+  constructor(policy: MeshPolicy, initial: readonly MemberAddress[]) {
     this.#policy = policy
-    this.#members = known
+    this.#members = initial
   }
 
   get members(): readonly MemberAddress[] {
@@ -38,21 +40,24 @@ export class MemberRegistry {
 
   isMember({ nodeId, peerId, issuedAtMs }: Certified): boolean {
     if (this.#peerIds === null || this.#catalog === null) return true
-    const known = this.#peerIds.get(nodeId)
-    if (known !== undefined) return known === peerId
+    const expectedPeerId = this.#peerIds.get(nodeId)
+    if (expectedPeerId !== undefined) return expectedPeerId === peerId
     return !this.#isCurrent && !this.#policy.wasRemovedSince(this.#catalog, nodeId, issuedAtMs)
   }
 
   /**
-   * Whether a manager's certificate, issued at that time, may still be believed: its owner may have
-   * been demoted since, and have kept it.
+   * Whether a manager certificate issued at that time is still credible. The node may have been
+   * demoted since, and kept the certificate.
    */
   mayLead(node: NodeId, issuedAtMs: number): boolean {
     if (this.#catalog === null) return true
     return !this.#policy.wasWorkerSince(this.#catalog, node, issuedAtMs)
   }
 
-  /** Who leads, as far as this node hears; true when that makes its word on strangers stricter. */
+  /**
+   * Records the current leader. Returns true if `isMember` has become stricter, so that open
+   * connections need a recheck.
+   */
   followLeader(leader: NodeId | null): boolean {
     const wasCurrent = this.#isCurrent
     this.#isCurrent = leader !== null && this.has(leader)
@@ -63,7 +68,7 @@ export class MemberRegistry {
     return this.#peerIds === null || this.#peerIds.has(node)
   }
 
-  /** Null when nothing about the members changed. */
+  /** Takes the members from a new catalog. Returns null if they are unchanged. */
   update(catalog: CatalogReader): RegistryChange | null {
     const members = this.#policy.members(catalog)
     if (members.length > 0) this.#catalog = catalog
@@ -73,7 +78,7 @@ export class MemberRegistry {
     const before = this.#members
     this.#members = members
     this.#peerIds = new Map(members.map(({ node, peerId }) => [node, peerId]))
-    const gone = before.filter(({ node }) => this.#peerIds?.has(node) === false)
-    return { members, removed: gone.map(({ node }) => node) }
+    const removed = before.filter(({ node }) => this.#peerIds?.has(node) === false)
+    return { members, removed: removed.map(({ node }) => node) }
   }
 }

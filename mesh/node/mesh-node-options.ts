@@ -1,26 +1,43 @@
 import type { Clock } from '../base/clock.ts'
 import type { Disk } from '../base/disk.ts'
+import type { JsonObject } from '../base/json.ts'
 import type { Log } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { MeshPolicy } from '../catalog/policy.ts'
-import type { JoinTarget } from './pki/join-cluster.ts'
-import type { NodeRegistration } from './node-registration.ts'
 
+/** The configuration of `startMeshNode`. */
 export interface MeshNodeOptions {
-  readonly facts: NodeRegistration
-  /** Address that every socket of the mesh listens on. */
+  readonly registration: NodeRegistration
+  /** The address that all mesh sockets bind to. */
   readonly listenHost: string
   readonly gossipPort: number
-  /** Null founds a cluster; with state on the disk it only has to be the same cluster. */
+  /**
+   * Null bootstraps a new cluster. If the node has saved state, the token must only name the same
+   * cluster.
+   */
   readonly join: JoinTarget | null
-  /** A founder's cluster locks the keys of its managers from the first moment. */
+  /** Enables autolock from the start. It applies only when bootstrapping. */
   readonly autolock?: boolean
-  /** What a manager's log may take on the disk, beside its two snapshots; 64 MiB when absent. */
+  /**
+   * The disk limit for a manager's Raft log, not counting its two snapshots. The default is 64 MiB.
+   */
   readonly logBytesMax?: number
-  /** The other managers are lost for good: this one goes on without them. For one start only. */
+  /**
+   * Makes this manager the only voter, after the others are permanently lost. Use it for one start
+   * only.
+   */
   readonly forceNewCluster?: boolean
 }
 
+/** The manager to join through, and the token to present. */
+export interface JoinTarget {
+  readonly token: string
+  readonly host: string
+  readonly port: number
+  readonly timeoutMs: number
+}
+
+/** The injected dependencies of a mesh node. */
 export interface MeshNodeDeps {
   /** This node's data directory. */
   readonly disk: Disk
@@ -28,8 +45,22 @@ export interface MeshNodeDeps {
   readonly clock: Clock
   readonly random: Random
   readonly log: Log
-  /** Worst lateness of the event loop since the last call. */
+  /** Returns the maximum event loop delay since the last call. */
   readonly eventLoopDelayMs: () => number
-  /** Disk or state can be trusted no more: the process must end. */
+  /** Must end the process. It is called when the disk or the state is no longer reliable. */
   readonly fatal: (error: Error) => void
+}
+
+/**
+ * What a node registers about itself when it bootstraps or joins a cluster. Addresses are
+ * `host:port`. The field names are those of the join request.
+ */
+export interface NodeRegistration {
+  readonly name: string
+  readonly gossipAddress: string
+  readonly controlAddress: string
+  readonly dataPathAddress: string
+  readonly availability: 'active' | 'pause' | 'drain'
+  /** The machine's platform and resources. The mesh does not interpret it. */
+  readonly description: JsonObject
 }

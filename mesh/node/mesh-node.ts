@@ -1,12 +1,18 @@
-import type { Json } from '../base/json.ts'
 import type { NodeId, NodeRole } from '../base/ids.ts'
+import type { Json } from '../base/json.ts'
+import type { MemberAddress } from '../catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, Change } from '../catalog/types.ts'
 import type { DiscoveryRecord, PublishRefusal } from '../discovery/types.ts'
-import type { Member } from '../membership/types.ts'
+import type { NodeIdentity } from '../identity/node-identity.ts'
+import type { PeerIdentity } from '../identity/verify-peer.ts'
+import type { Member, MemberMeta } from '../membership/types.ts'
+import type { JoinReply, JoinRequest } from '../wire/join-message.ts'
+import type { RenewalReply, RenewalRequest } from '../wire/renewal-message.ts'
+import type { ProbeResult } from './manager-probe.ts'
 
 export type { NodeRole } from '../base/ids.ts'
 
-/** Which node leads, as this node knows it now. */
+/** The Raft leader, as this node currently knows it. */
 export interface LeaderView {
   /** Null when no leader is known. */
   readonly leader: NodeId | null
@@ -14,56 +20,89 @@ export interface LeaderView {
   readonly term: number
 }
 
-/** Faults that `propose` and `barrier` reject with, as `MeshError`. */
+/** The `MeshError` faults of `propose` and `barrier`. */
 export type ConsensusFault =
-  /** No leader could be reached in time; nothing was written. */
+  /** No leader was reached in time. Nothing was written. */
   | { readonly code: 'raft/no-leader'; readonly unreachable: readonly string[] }
-  /** The proposal was sent, its fate is unknown; retry with the same request id. */
+  /** The proposal was sent, but its outcome is unknown. Retry with the same request id. */
   | { readonly code: 'raft/outcome-unknown'; readonly request: string }
-  /** Nothing was written: this node stopped, or stopped being a manager, before it could be. */
+  /** This node stopped or was demoted first. Nothing was written. */
   | { readonly code: 'raft/stopped' }
   | { readonly code: 'raft/not-a-manager' }
 
 /**
- * The face that `src/` sees of the mesh. Asynchronous, and passes only cloneable data, so that all
- * of `mesh/` can move into a thread of its own. Listeners are called in order and must not throw.
+ * The mesh as `src/` uses it: the catalog, gossiped records, membership and this node's identity.
+ *
+ * Listeners are called in order and must not throw. Each `watch…` method returns a function that
+ * unsubscribes.
  */
 export interface MeshNode {
   readonly self: NodeId
   readonly clusterId: string
-  /** What this process does now; it follows the catalog, which says what the node may. */
+  /** The role that this process performs now. It follows the role in the catalog after a delay. */
   readonly role: NodeRole
-  /** Whether what it knows of the cluster was heard in this life, and not only read from its disk. */
+  /**
+   * Whether the catalog has been confirmed by the cluster since the start, and not only loaded from
+   * disk.
+   */
   readonly isCurrent: boolean
+  /** The current keys, certificate and trusted roots. */
+  readonly identity: NodeIdentity
+  /** All members including this node, from the newest catalog or as last saved. */
+  readonly members: readonly MemberAddress[]
+  /** Resolves when a manager reports that this node was removed from the cluster. */
+  readonly removed: Promise<void>
 
   /**
-   * Proposes changes as one transaction, on any manager (a follower passes it to the leader once);
-   * resolves when it is applied here or refused. `request` makes a retry safe; drawn when absent.
+   * Proposes changes as one transaction, and resolves when it is applied or refused on this node. A
+   * follower forwards it to the leader once.
+   *
+   * @param request - An id that makes retries idempotent. The default is a random one.
+   * @throws MeshError with a `ConsensusFault`.
    */
   propose(changes: readonly Change[], request?: string): Promise<ApplyResult>
-  /** Linearizable read: when it resolves, all listeners have seen every write acknowledged before the call. */
+  /**
+   * A linearizable read. When it resolves, listeners have seen every write acknowledged before the
+   * call.
+   *
+   * @throws MeshError with a `ConsensusFault`.
+   */
   barrier(): Promise<void>
   /**
-   * The service table as deltas, first one a reset: on a manager the whole catalog, on a worker its
-   * projection. Returns the function that ends it.
+   * Emits a reset and then deltas: of the full catalog on a manager, or of a worker's projection.
    */
   watchCatalog(listener: (delta: CatalogDelta) => void): () => void
   leader(): LeaderView
   watchLeader(listener: (view: LeaderView) => void): () => void
-
-  /** Whether Raft counts that node; a demoted manager still is one until Raft has let it go. False on a worker. */
+  /**
+   * Whether the node is in the Raft configuration. A demoted manager stays in it briefly. Always
+   * false on a worker.
+   */
   isRaftMember(node: NodeId): boolean
 
-  /** Says, replaces or (null) withdraws a fact about this node; spread within 100 ms. */
+  /** Sets one of this node's records, or deletes it with null. It is broadcast within 100 ms. */
   publish(key: string, value: Json): PublishRefusal | null
-  /** Records of all nodes, own included: first the ones known now, then changes in batches. */
+  /** Emits the records of all nodes, including this one, and then batches of changes. */
   watchRecords(listener: (records: readonly DiscoveryRecord[]) => void): () => void
 
-  /** Members as SWIM sees them, self included: first all, then the changed ones in batches. */
+  /** Emits SWIM's view of all members, including this node, and then batches of changes. */
   watchMembers(listener: (members: readonly Member[]) => void): () => void
+  /** Emits the results of this manager's probes of other nodes, and then changes. */
+  watchProbeResults(listener: (results: readonly ProbeResult[]) => void): () => void
+  /** Gossips new addresses of this node. The leader then writes them to the catalog. */
+  advertise(meta: MemberMeta): void
 
-  /** Gives leadership away when this node has it; resolves when another leads or after 2 s. */
+  /** Calls `listener` after each change of the certificate or the trusted roots. */
+  onIdentity(listener: (identity: NodeIdentity) => void): void
+  /** Whether an authenticated peer belongs to the cluster. See `MemberRegistry`. */
+  isMember(peer: PeerIdentity): boolean
+  /** Handles a join request from the control port. */
+  handleJoin(request: JoinRequest, remoteHost: string): Promise<JoinReply>
+  /** Handles a certificate renewal request from the control port. */
+  handleRenewal(request: RenewalRequest): Promise<RenewalReply>
+
+  /** Transfers leadership if this node has it. Resolves when another node leads, or after 2 s. */
   handOver(): Promise<void>
-  /** Says goodbye (`left`), closes everything. */
+  /** Transfers leadership, gossips `left`, and closes all sockets and files. */
   stop(): Promise<void>
 }

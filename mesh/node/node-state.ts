@@ -1,81 +1,90 @@
+// The files in the data directory that make a machine a cluster member.
 import * as z from 'zod'
 import type { Disk } from '../base/disk.ts'
 import { MeshError } from '../base/mesh-error.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import { encodeIdentity, identityFile, type NodeIdentity } from '../identity/node-identity.ts'
-import { storageKeyPath } from '../storage/storage-key.ts'
 import type { ProtectedFiles } from '../storage/autolock-disk.ts'
-import { clearRaftFiles } from './consensus/raft-incarnation.ts'
-import { removeSavedTable } from './replica/catalog-cache.ts'
+import { storageKeyPath } from '../storage/storage-key.ts'
 import { decodeJson, encodeJson, isRefused } from '../wire/frames.ts'
 import { memberAddress } from '../wire/member-address.ts'
+import { clearRaftFiles } from './consensus/raft-incarnation.ts'
+import { removeCatalogCache } from './replica/catalog-cache.ts'
 
-/** What a node must remember to come back without a token: who it is, and whom it knows. */
+/** What a node saves so that it can restart without a join token. */
 export interface NodeState {
   readonly identity: NodeIdentity
-  readonly acquaintance: Acquaintance
+  readonly knownPeers: KnownPeers
 }
 
-/** What opens the gossip, and where to start looking for it. */
-export interface Acquaintance {
-  /** AES-256 keys, base64; the first one seals. */
+/** The content of `members.json`: what a node needs to reach its peers before it has a catalog. */
+export interface KnownPeers {
+  /** AES-256 keys in base64. The first one encrypts. */
   readonly gossipKeys: readonly string[]
   readonly members: readonly MemberAddress[]
 }
 
 const identityPath = 'identity.json'
-const acquaintancePath = 'members.json'
-/** There while a node becomes a member, or ceases to be one: what is missing then was not lost. */
-const unsettledPath = 'unsettled'
+const knownPeersPath = 'members.json'
+/**
+ * Exists while a node joins or leaves. A missing file then means an interruption, not data loss.
+ */
+const transitionMarkerPath = 'unsettled'
 
-/** What may be locked: private keys, the key of the log, and those of the gossip. */
+/** The files that autolock encrypts: the private keys, the gossip keys and the storage key. */
 export const guardedFiles: ProtectedFiles = {
-  paths: [identityPath, acquaintancePath, storageKeyPath],
+  paths: [identityPath, knownPeersPath, storageKeyPath],
   anchor: identityPath,
-  pendingMarker: unsettledPath,
+  pendingMarker: transitionMarkerPath,
 }
 
-const acquaintanceFile: z.ZodType<Acquaintance> = z.strictObject({
+const knownPeersFile: z.ZodType<KnownPeers> = z.strictObject({
   gossipKeys: z.array(z.base64()).min(1).max(16),
   members: z.array(memberAddress).max(10_000),
 })
 
-/** Null when this node was never a member of a cluster. */
+/**
+ * Returns the saved state, or null if the node is not a member.
+ *
+ * @throws MeshError `storage/corrupt` if a file is damaged, or only one of the two exists.
+ */
 export async function loadNodeState(disk: Disk): Promise<NodeState | null> {
   const identity = await load(disk, identityPath, identityFile)
-  const acquaintance = await load(disk, acquaintancePath, acquaintanceFile)
-  if (identity !== null && acquaintance !== null) return { identity, acquaintance }
-  const isNew = identity === null && acquaintance === null
-  if (isNew || (await disk.read(unsettledPath)) !== null) return null
-  // To found a cluster now would be to lose the one there is, with its log.
-  throw damaged(identity === null ? identityPath : acquaintancePath, 'it is missing')
+  const knownPeers = await load(disk, knownPeersPath, knownPeersFile)
+  if (identity !== null && knownPeers !== null) return { identity, knownPeers }
+  const isNew = identity === null && knownPeers === null
+  if (isNew || (await disk.read(transitionMarkerPath)) !== null) return null
+  // Bootstrapping now would overwrite the existing cluster's log.
+  throw corruptError(identity === null ? identityPath : knownPeersPath, 'it is missing')
 }
 
-/** Cut off before it has both, a node starts anew. */
+/** Saves a new member's state. After a crash in between, the node starts as a non-member. */
 export async function saveNodeState(disk: Disk, state: NodeState): Promise<void> {
-  await disk.replace(unsettledPath, new Uint8Array())
-  await saveAcquaintance(disk, state.acquaintance)
+  await disk.replace(transitionMarkerPath, new Uint8Array())
+  await saveKnownPeers(disk, state.knownPeers)
   await saveIdentity(disk, state.identity)
-  await disk.remove(unsettledPath)
+  await disk.remove(transitionMarkerPath)
 }
 
+/** Atomically replaces `identity.json`. */
 export async function saveIdentity(disk: Disk, identity: NodeIdentity): Promise<void> {
   await disk.replace(identityPath, encodeJson(encodeIdentity(identity)))
 }
 
-export async function saveAcquaintance(disk: Disk, known: Acquaintance): Promise<void> {
-  await disk.replace(acquaintancePath, encodeJson(known))
+/** Atomically replaces `members.json`. */
+export async function saveKnownPeers(disk: Disk, known: KnownPeers): Promise<void> {
+  await disk.replace(knownPeersPath, encodeJson(known))
 }
 
 /**
- * As if this machine had never been a member of a cluster. The identity first: without it nothing
- * counts. Its keys and its lock are the vault's to forget, which ends it.
+ * Deletes the node's cluster state. The identity goes first, because the rest is ignored without
+ * it. The autolock disk finishes the reset by deleting its own keys and lock.
  */
-export async function forgetMembership(disk: Disk): Promise<void> {
-  await disk.replace(unsettledPath, new Uint8Array())
+export async function clearNodeState(disk: Disk): Promise<void> {
+  await disk.replace(transitionMarkerPath, new Uint8Array())
   await disk.remove(identityPath)
-  await disk.remove(acquaintancePath)
-  await removeSavedTable(disk)
+  await disk.remove(knownPeersPath)
+  await removeCatalogCache(disk)
   await clearRaftFiles(disk)
 }
 
@@ -84,10 +93,10 @@ async function load<T>(disk: Disk, path: string, schema: z.ZodType<T>): Promise<
   if (bytes === null) return null
   const decoded = decodeJson(schema, bytes)
   if (!isRefused(decoded)) return decoded
-  throw damaged(path, decoded.refused)
+  throw corruptError(path, decoded.refused)
 }
 
-function damaged(path: string, what: string): MeshError {
+function corruptError(path: string, what: string): MeshError {
   const remedy = `restore ${path} from a copy; or remove this node, empty its data directory and join again`
   return new MeshError({ code: 'storage/corrupt', path, what, remedy })
 }

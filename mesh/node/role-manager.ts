@@ -2,17 +2,17 @@ import type { NodeId, NodeRole } from '../base/ids.ts'
 import { withTrustedRoots, type NodeIdentity } from '../identity/node-identity.ts'
 import type { RaftId } from '../raft/types.ts'
 import type { RenewalIssued } from '../wire/renewal-message.ts'
-import { ActiveSource } from './replica/active-source.ts'
-import { saveIdentity } from './node-state.ts'
 import {
   clearRaftLog,
   loadRaftIncarnation,
   saveRaftIncarnation,
 } from './consensus/raft-incarnation.ts'
-import { loadSavedTable, removeSavedTable } from './replica/catalog-cache.ts'
+import { saveIdentity } from './node-state.ts'
+import { ActiveSource } from './replica/catalog-source.ts'
+import { loadCatalogCache, removeCatalogCache } from './replica/catalog-cache.ts'
 import {
-  openManagerPart,
-  openWorkerPart,
+  openManagerRuntime,
+  openWorkerRuntime,
   type RoleRuntime,
   type RoleRuntimeDeps,
 } from './role-runtime.ts'
@@ -20,77 +20,81 @@ import {
 const catchUpCheckMs = 100
 
 /**
- * What this node is in its cluster, and what it runs because of that. A worker that is promoted goes
- * on as one until its log has caught up; a manager that is demoted goes on from what it knew.
+ * Holds this node's identity, and runs the `RoleRuntime` for its role.
+ *
+ * A promoted worker keeps serving as a worker until its Raft log has caught up. A demoted manager
+ * starts its worker replica from its last catalog.
  */
 export class RoleManager {
-  readonly table: ActiveSource
+  readonly source: ActiveSource
   readonly #deps: RoleRuntimeDeps
   readonly #identityListeners: ((identity: NodeIdentity) => void)[] = []
   #identity: NodeIdentity
-  #part: RoleRuntime
-  /** A manager's part that is not ready yet. */
-  #coming: RoleRuntime | null = null
+  #runtime: RoleRuntime
+  /** The manager runtime of a promotion, while it catches up. */
+  #pending: RoleRuntime | null = null
   #stopWaiting: () => void = () => {}
   #changing: Promise<void> = Promise.resolve()
   #isStopped = false
 
-  private constructor(deps: RoleRuntimeDeps, identity: NodeIdentity, part: RoleRuntime) {
+  private constructor(deps: RoleRuntimeDeps, identity: NodeIdentity, runtime: RoleRuntime) {
     this.#deps = deps
     this.#identity = identity
-    this.#part = part
-    this.table = new ActiveSource(part.table)
+    this.#runtime = runtime
+    this.source = new ActiveSource(runtime.source)
   }
 
   static async open(deps: RoleRuntimeDeps, identity: NodeIdentity): Promise<RoleManager> {
     if (identity.role === 'manager') {
-      const life = await loadRaftIncarnation(deps.disk)
-      return new RoleManager(deps, identity, await openManagerPart(deps, life))
+      const incarnation = await loadRaftIncarnation(deps.disk)
+      return new RoleManager(deps, identity, await openManagerRuntime(deps, incarnation))
     }
-    // A demotion may have been cut short.
+    // A crash may have interrupted a demotion.
     await clearRaftLog(deps.disk)
-    const saved = await loadSavedTable(deps.disk, deps.log)
-    return new RoleManager(deps, identity, openWorkerPart(deps, saved))
+    const saved = await loadCatalogCache(deps.disk, deps.log)
+    return new RoleManager(deps, identity, openWorkerRuntime(deps, saved))
   }
 
   get identity(): NodeIdentity {
     return this.#identity
   }
 
-  /** What it does now; its certificate may be ahead of that for some moments. */
+  /** The role that is running. The certificate may briefly state the next one. */
   get role(): NodeRole {
-    return this.#part.role
+    return this.#runtime.role
   }
 
-  get isInTouch(): boolean {
-    return this.#part.isInTouch()
+  get isConnected(): boolean {
+    return this.#runtime.isConnected()
   }
 
   get isCurrent(): boolean {
-    return this.#part.isCurrent()
+    return this.#runtime.isCurrent()
   }
 
   isRaftMember(node: NodeId): boolean {
-    return this.#part.isRaftMember(node)
+    return this.#runtime.isRaftMember(node)
   }
 
-  /** Called with each new identity. */
+  /** Calls `listener` after each change of the identity has been saved. */
   onIdentity(listener: (identity: NodeIdentity) => void): void {
     this.#identityListeners.push(listener)
   }
 
-  /** Becomes what a manager says that this node is; one change after the other. */
-  take(reply: RenewalIssued): Promise<void> {
-    const change = this.#changing.then(() => this.#take(reply))
+  /**
+   * Adopts a renewed certificate, and switches to the role that it states. Changes are serialised.
+   */
+  applyRenewal(reply: RenewalIssued): Promise<void> {
+    const change = this.#changing.then(() => this.#applyRenewal(reply))
     this.#changing = change.catch(() => {})
     return change
   }
 
-  /** From now on these roots count, and no others. */
-  trust(caCertificatesPem: readonly string[]): Promise<void> {
+  /** Replaces the trusted roots. */
+  trustRoots(caCertificatesPem: readonly string[]): Promise<void> {
     const change = this.#changing.then(async () => {
       if (this.#isStopped) return
-      await this.#adopt(withTrustedRoots(this.#identity, caCertificatesPem))
+      await this.#setIdentity(withTrustedRoots(this.#identity, caCertificatesPem))
     })
     this.#changing = change.catch(() => {})
     return change
@@ -99,86 +103,91 @@ export class RoleManager {
   async stop(): Promise<void> {
     this.#isStopped = true
     await this.#changing
-    await this.#dropComing()
-    await this.#part.stop()
+    await this.#cancelPending()
+    await this.#runtime.stop()
   }
 
-  async #take({ role, raftId, ...certificates }: RenewalIssued): Promise<void> {
+  async #applyRenewal({ role, raftId, ...certificates }: RenewalIssued): Promise<void> {
     if (this.#isStopped) return
     const { certificatePem, caCertificatesPem } = certificates
-    const known = withTrustedRoots(this.#identity, caCertificatesPem)
-    const identity = { ...known, role, certificatePem }
+    const trusting = withTrustedRoots(this.#identity, caCertificatesPem)
+    const identity = { ...trusting, role, certificatePem }
     if (role === 'worker') await this.#becomeWorker(identity)
-    else if ((this.#coming ?? this.#part).raftId === raftId) await this.#adopt(identity)
+    else if ((this.#pending ?? this.#runtime).raftId === raftId) await this.#setIdentity(identity)
     else await this.#becomeManager(identity, raftId)
   }
 
   async #becomeWorker(identity: NodeIdentity): Promise<void> {
-    await this.#adopt(identity)
-    await this.#retire()
+    await this.#setIdentity(identity)
+    await this.#stopManaging()
   }
 
-  /** The number first: no log, and no lack of one, may ever be taken for that of a former life. */
+  /**
+   * Saves the new Raft id first, so that the state of the log is never attributed to the previous
+   * id.
+   */
   async #becomeManager(identity: NodeIdentity, raftId: RaftId): Promise<void> {
     const { disk, log, clock } = this.#deps
-    const life = { raftId, hasLog: false }
-    await saveRaftIncarnation(disk, life)
-    await this.#retire()
-    await this.#adopt(identity)
+    const incarnation = { raftId, hasLog: false }
+    await saveRaftIncarnation(disk, incarnation)
+    await this.#stopManaging()
+    await this.#setIdentity(identity)
     log.info({}, 'promoted: catching up with the other managers')
-    const coming = await openManagerPart(this.#deps, life)
-    this.#coming = coming
+    const pending = await openManagerRuntime(this.#deps, incarnation)
+    this.#pending = pending
     this.#stopWaiting = clock.every(catchUpCheckMs, () => {
-      if (this.#hasCaughtUp(coming)) this.#enter(coming)
+      if (this.#hasCaughtUp(pending)) this.#activate(pending)
     })
   }
 
-  async #adopt(identity: NodeIdentity): Promise<void> {
+  async #setIdentity(identity: NodeIdentity): Promise<void> {
     await saveIdentity(this.#deps.disk, identity)
     this.#identity = identity
     for (const listener of this.#identityListeners) listener(identity)
   }
 
-  /** No manager any more, if it was one: nothing of the log stays. */
-  async #retire(): Promise<void> {
+  /** Switches to the worker runtime if this node is a manager, and deletes the Raft log. */
+  async #stopManaging(): Promise<void> {
     const { policy, self, disk, log } = this.#deps
-    await this.#dropComing()
-    if (this.#part.role === 'manager') {
-      const catalog = this.table.catalog()
+    await this.#cancelPending()
+    if (this.#runtime.role === 'manager') {
+      const catalog = this.source.catalog()
       const upserts = policy.project(catalog, self)
       const saved = { index: catalog.index, reset: true, upserts, removals: [] }
-      const former = this.#part
-      this.#part = openWorkerPart(this.#deps, saved)
-      this.table.switchTo(this.#part.table)
+      const former = this.#runtime
+      this.#runtime = openWorkerRuntime(this.#deps, saved)
+      this.source.switchTo(this.#runtime.source)
       await former.stop()
       log.info({}, 'this node is a worker now')
     }
     await clearRaftLog(disk)
   }
 
-  /** Nobody who watches may be thrown back to older times, or to a table that lacks this node. */
-  #hasCaughtUp(coming: RoleRuntime): boolean {
+  /**
+   * Watchers must never go back to an older catalog, or to one in which this node is not a manager.
+   */
+  #hasCaughtUp(pending: RoleRuntime): boolean {
     const { policy, self } = this.#deps
-    const catalog = coming.table.catalog()
-    const isNewEnough = catalog.index >= this.table.catalog().index
-    return isNewEnough && coming.isInTouch() && policy.roleOf(catalog, self) === 'manager'
+    const catalog = pending.source.catalog()
+    const isNewEnough = catalog.index >= this.source.catalog().index
+    return isNewEnough && pending.isConnected() && policy.roleOf(catalog, self) === 'manager'
   }
 
-  #enter(coming: RoleRuntime): void {
+  #activate(pending: RoleRuntime): void {
     this.#stopWaiting()
-    const former = this.#part
-    this.#part = coming
-    this.#coming = null
-    this.table.switchTo(coming.table)
+    const former = this.#runtime
+    this.#runtime = pending
+    this.#pending = null
+    this.source.switchTo(pending.source)
     this.#deps.log.info({}, 'this node is a manager now')
-    // It has its log from here on; an old table must not come back after a demotion.
-    void former.stop().then(() => removeSavedTable(this.#deps.disk))
+    // The Raft log replaces the cache. A stale cache must not reappear after a later demotion.
+    void former.stop().then(() => removeCatalogCache(this.#deps.disk))
   }
 
-  async #dropComing(): Promise<void> {
+  async #cancelPending(): Promise<void> {
     this.#stopWaiting()
-    const coming = this.#coming
-    this.#coming = null
-    await coming?.stop()
+    const pending = this.#pending
+    this.#pending = null
+    await pending?.stop()
   }
 }

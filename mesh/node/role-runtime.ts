@@ -1,25 +1,30 @@
 import type { NodeId, NodeRole } from '../base/ids.ts'
 import type { CatalogDelta } from '../catalog/types.ts'
 import type { RaftId } from '../raft/types.ts'
-import { CatalogFeed } from './replica/catalog-feed.ts'
 import { Consensus } from './consensus/consensus.ts'
-import type { MeshNodeDeps } from './mesh-node-options.ts'
 import { openRaftLog, type RaftIncarnation } from './consensus/raft-incarnation.ts'
-import type { RoleTransport } from './role-transport.ts'
-import type { MemberRegistry } from './member-registry.ts'
 import { segmentBytesOf } from './consensus/snapshotter.ts'
+import type { MemberRegistry } from './member-registry.ts'
+import type { MeshNodeDeps } from './mesh-node-options.ts'
+import { CatalogFeed } from './replica/catalog-feed.ts'
 import type { CatalogSource } from './replica/catalog-source.ts'
 import { WorkerReplica } from './replica/worker-replica.ts'
+import type { RoleTransport } from './role-transport.ts'
 
-/** What a node runs because of its role. */
+/**
+ * The components that depend on the role: Raft and the catalog feed on a manager, or the replica on
+ * a worker.
+ */
 export interface RoleRuntime {
   readonly role: NodeRole
-  readonly table: CatalogSource
+  readonly source: CatalogSource
   /** Zero for a worker. */
   readonly raftId: RaftId
-  /** Whether the rest of the cluster can be heard through it: a leader, or a feed. */
-  isInTouch(): boolean
-  /** Whether the table is of this life: one from the disk may be long out of date. */
+  /** Whether a manager is in contact with a leader, or a worker has a catalog feed. */
+  isConnected(): boolean
+  /**
+   * Whether the cluster has confirmed the catalog. One that was loaded from disk may be very old.
+   */
   isCurrent(): boolean
   isRaftMember(node: NodeId): boolean
   stop(): Promise<void>
@@ -29,52 +34,53 @@ export interface RoleRuntimeDeps extends MeshNodeDeps {
   readonly self: NodeId
   readonly logBytesMax?: number
   readonly transport: RoleTransport
-  readonly roster: MemberRegistry
+  readonly registry: MemberRegistry
 }
 
-/** `saved` is what the node knew in its former role or life. */
-export function openWorkerPart(deps: RoleRuntimeDeps, saved: CatalogDelta | null): RoleRuntime {
-  const table = new WorkerReplica(deps, saved)
+/** Starts a worker's replica from `saved`, the catalog of its previous run or role. */
+export function openWorkerRuntime(deps: RoleRuntimeDeps, saved: CatalogDelta | null): RoleRuntime {
+  const source = new WorkerReplica(deps, saved)
   return {
     role: 'worker',
-    table,
+    source,
     raftId: 0,
-    isInTouch: () => table.isFed,
-    isCurrent: () => table.isCurrent,
+    isConnected: () => source.hasFeed,
+    isCurrent: () => source.isCurrent,
     isRaftMember: () => false,
-    stop: () => table.stop(),
+    stop: () => source.stop(),
   }
 }
 
-export async function openManagerPart(
+/** Opens the Raft log, starts consensus, and serves the catalog to workers. */
+export async function openManagerRuntime(
   deps: RoleRuntimeDeps,
-  life: RaftIncarnation,
+  incarnation: RaftIncarnation,
 ): Promise<RoleRuntime> {
-  const { raftId } = life
+  const { raftId } = incarnation
   const log = deps.log.child('raft')
-  const storage = await openRaftLog(life, {
+  const storage = await openRaftLog(incarnation, {
     disk: deps.disk,
     log,
     segmentBytes: segmentBytesOf(deps.logBytesMax),
   })
-  const table = new Consensus({ ...deps, raftId, storage, log })
+  const source = new Consensus({ ...deps, raftId, storage, log })
   const feed = new CatalogFeed({
     ...deps,
-    catalog: () => table.catalog(),
-    watchCatalog: (listener) => table.watchCatalog(listener),
-    isCurrent: () => table.leader().leader !== null,
+    catalog: () => source.catalog(),
+    watchCatalog: (listener) => source.watchCatalog(listener),
+    isCurrent: () => source.leader().leader !== null,
   })
   return {
     role: 'manager',
-    table,
+    source,
     raftId,
-    isInTouch: () => table.isConnected(),
-    isCurrent: () => table.isConnected(),
-    isRaftMember: (node) => table.isRaftMember(node),
+    isConnected: () => source.isConnected(),
+    isCurrent: () => source.isConnected(),
+    isRaftMember: (node) => source.isRaftMember(node),
     stop: async () => {
       feed.stop()
-      await table.stop()
-      deps.transport.forgetListeners()
+      await source.stop()
+      deps.transport.removeListeners()
     },
   }
 }

@@ -1,21 +1,26 @@
 import type { NodeId } from '../base/ids.ts'
 import { MeshError } from '../base/mesh-error.ts'
-import type { DialTarget, FrameStream, Transport } from '../transport/transport.ts'
+import type {
+  ConnectionEvent,
+  DialTarget,
+  FrameStream,
+  RequestHandler,
+  Transport,
+} from '../transport/transport.ts'
 
 type FrameListener = (from: NodeId, frame: Uint8Array) => void
-type Answer = (from: NodeId, frame: Uint8Array) => Promise<Uint8Array>
 type StreamListener = (stream: FrameStream) => void
-type ConnectionListener = (node: NodeId, event: 'up' | 'down' | 'refused') => void
+type ConnectionListener = (node: NodeId, event: ConnectionEvent) => void
 
 /**
- * The transport as one role of this node has it: its listeners go when the role ends, while those
- * of the transport beneath are for good. A later role may listen to the same protocols again.
+ * A `Transport` whose listeners can be removed. The underlying transport keeps listeners
+ * permanently, but those of a role must end with it, and a later role may serve the same protocols.
  */
 export class RoleTransport implements Transport {
   readonly #transport: Transport
   readonly #served = new Set<string>()
   readonly #frames = new Map<string, FrameListener>()
-  readonly #answers = new Map<string, Answer>()
+  readonly #requestHandlers = new Map<string, RequestHandler>()
   readonly #streams = new Map<string, StreamListener>()
   readonly #connections = new Set<ConnectionListener>()
 
@@ -26,10 +31,10 @@ export class RoleTransport implements Transport {
     })
   }
 
-  /** The role has ended: nobody here hears of what still comes. */
-  forgetListeners(): void {
+  /** Called when a role ends. Later frames are dropped, and requests and streams are refused. */
+  removeListeners(): void {
     this.#frames.clear()
-    this.#answers.clear()
+    this.#requestHandlers.clear()
     this.#streams.clear()
     this.#connections.clear()
   }
@@ -49,12 +54,12 @@ export class RoleTransport implements Transport {
     return this.#transport.request(to, protocol, frame, timeoutMs)
   }
 
-  onRequest(protocol: string, answer: Answer): void {
-    this.#answers.set(protocol, answer)
+  onRequest(protocol: string, handler: RequestHandler): void {
+    this.#requestHandlers.set(protocol, handler)
     this.#serveOnce(protocol, () =>
       this.#transport.onRequest(protocol, async (from, frame) => {
-        const present = this.#answers.get(protocol)
-        if (present !== undefined) return present(from, frame)
+        const current = this.#requestHandlers.get(protocol)
+        if (current !== undefined) return current(from, frame)
         throw new MeshError({ code: 'transport/not-served', protocol })
       }),
     )
@@ -68,9 +73,9 @@ export class RoleTransport implements Transport {
     this.#streams.set(protocol, listener)
     this.#serveOnce(protocol, () =>
       this.#transport.onStream(protocol, (stream) => {
-        const present = this.#streams.get(protocol)
-        if (present === undefined) stream.close()
-        else present(stream)
+        const current = this.#streams.get(protocol)
+        if (current === undefined) stream.close()
+        else current(stream)
       }),
     )
   }

@@ -1,6 +1,6 @@
 import { parseHostPort } from '../base/host-port.ts'
 import { generateId } from '../base/ids.ts'
-import type { MemberMeta } from '../membership/types.ts'
+import { toMemberMeta } from '../membership/types.ts'
 import { Libp2pTransport } from '../transport/libp2p/libp2p-transport.ts'
 import { isLocalAddress, isWildcard } from '../transport/local-address.ts'
 import { EncryptedUdp } from '../transport/udp/encrypted-udp.ts'
@@ -10,114 +10,110 @@ import { forceNewCluster } from './consensus/force-new-cluster.ts'
 import { clearRaftFiles, openRaftLog, raftIdOf } from './consensus/raft-incarnation.ts'
 import { DiscoveryDriver } from './gossip/discovery-driver.ts'
 import { MembershipDriver } from './gossip/membership-driver.ts'
-import { recordTrust } from './gossip/record-signer.ts'
+import { createRecordSigner } from './gossip/record-signer.ts'
 import { LocalMeshNode } from './local-mesh-node.ts'
 import { MemberRegistry } from './member-registry.ts'
 import type { MeshNodeDeps, MeshNodeOptions } from './mesh-node-options.ts'
 import { saveNodeState } from './node-state.ts'
 import { DuplicateIdentityDetector } from './pki/duplicate-identity.ts'
-import { enterCluster, type StartResult } from './pki/start-mode.ts'
+import { resumeJoinOrBootstrap, type StartResult } from './pki/start-mode.ts'
 import { RoleManager } from './role-manager.ts'
 import { RoleTransport } from './role-transport.ts'
 
 /**
- * A member of a cluster, running: resumes, joins or founds, then starts one driver per pure machine.
- * Rejects with `join/…`, `storage/…` and `transport/cannot-listen`.
+ * The composition root of the mesh. Resumes, joins or bootstraps a cluster, and starts all
+ * components.
+ *
+ * @throws MeshError `join/…`, `storage/…`, `recovery/…`, `membership/…` or
+ *   `transport/cannot-listen`.
  */
 export async function startMeshNode(
   options: MeshNodeOptions,
   deps: MeshNodeDeps,
 ): Promise<StartedNode> {
-  const opened = new AsyncDisposableStack()
+  const resources = new AsyncDisposableStack()
   try {
-    return await start(options, deps, opened)
+    return await start(options, deps, resources)
   } catch (error) {
-    // What stayed open would answer for this node, and keep its process alive.
-    await opened.disposeAsync()
+    // An open socket would still respond for this node, and keep the process alive.
+    await resources.disposeAsync()
     throw error
   }
 }
 
 interface StartedNode {
   readonly node: LocalMeshNode
-  readonly how: StartResult['how']
+  readonly mode: StartResult['mode']
 }
 
-/** Reading order is start order; `opened` ends it in reverse, now or when the node stops. */
+/** Starts the components in the order written. `resources` stops them in reverse. */
 async function start(
   options: MeshNodeOptions,
   deps: MeshNodeDeps,
-  opened: AsyncDisposableStack,
+  resources: AsyncDisposableStack,
 ): Promise<StartedNode> {
-  const entrance = await enterCluster(options, deps)
-  const { state, how } = entrance
-  const { identity, acquaintance } = state
+  const started = await resumeJoinOrBootstrap(options, deps)
+  const { state, mode } = started
+  const { identity, knownPeers } = state
   const self = identity.nodeId
-  const roster = new MemberRegistry(deps.policy, acquaintance.members)
+  const registry = new MemberRegistry(deps.policy, knownPeers.members)
   const listen = { host: options.listenHost, port: options.gossipPort }
   const transport = await Libp2pTransport.create(
     {
       identity,
       listen,
       topics: [recordsTopic],
-      isMember: (peer) => roster.isMember(peer),
-      mayLead: (node, issuedAtMs) => roster.mayLead(node, issuedAtMs),
+      isMember: (peer) => registry.isMember(peer),
+      mayLead: (node, issuedAtMs) => registry.mayLead(node, issuedAtMs),
     },
     { ...deps, log: deps.log.child('transport') },
   )
-  opened.defer(() => transport.stop())
-  const keys = acquaintance.gossipKeys.map((key) => Buffer.from(key, 'base64'))
+  resources.defer(() => transport.stop())
+  const keys = knownPeers.gossipKeys.map((key) => Buffer.from(key, 'base64'))
   const datagrams = await EncryptedUdp.open({ listen, keys }, { log: deps.log.child('swim') })
-  opened.defer(() => datagrams.close())
-  const meta = metaOf(options)
+  resources.defer(() => datagrams.close())
+  const meta = toMemberMeta(options.registration)
   const membership = new MembershipDriver({ datagrams, transport, ...deps }, { self, meta })
-  opened.defer(() => membership.stop())
-  const twins = new DuplicateIdentityDetector({
+  resources.defer(() => membership.stop())
+  const duplicates = new DuplicateIdentityDetector({
     ...deps,
     self,
     address: () => membership.meta.gossipAddress,
-    knownAddress: () => roster.members.find(({ node }) => node === self)?.gossipAddress,
-    whoAnswers: async (at) =>
+    knownAddress: () => registry.members.find(({ node }) => node === self)?.gossipAddress,
+    probeIdentity: async (at) =>
       (await isOwnSocket(at, options)) ? null : transport.probeIdentity(at),
   })
-  await twins.refuse(membership)
-  membership.onTwin((at) => twins.found(at))
-  opened.defer(twins.watch())
+  await duplicates.checkAtStart(membership)
+  membership.onDuplicateIdentity((at) => duplicates.onDuplicate(at))
+  resources.defer(duplicates.watch())
   const { logBytesMax } = options
-  const around = {
+  const roleDeps = {
     transport: new RoleTransport(transport),
-    roster,
+    registry,
     ...(logBytesMax !== undefined && { logBytesMax }),
   }
-  await prepareLog(entrance, deps)
-  if (options.forceNewCluster === true && how === 'resumed') await forceNewCluster(identity, deps)
-  const standing = await RoleManager.open({ ...deps, ...around, self }, identity)
-  opened.defer(() => standing.stop())
-  standing.onIdentity((renewed) => transport.useIdentity(renewed))
+  await persistBootstrap(started, deps)
+  if (options.forceNewCluster === true && mode === 'resumed') await forceNewCluster(identity, deps)
+  const roles = await RoleManager.open({ ...deps, ...roleDeps, self }, identity)
+  resources.defer(() => roles.stop())
+  roles.onIdentity((renewed) => transport.useIdentity(renewed))
   const discovery = new DiscoveryDriver(
     {
       transport,
       ...deps,
-      isMember: (node) => roster.has(node),
-      trust: recordTrust(identity, roster),
+      isMember: (node) => registry.has(node),
+      signer: createRecordSigner(identity, registry),
     },
     { self, epoch: deps.clock.nowMs() },
   )
-  opened.defer(() => discovery.stop())
-  const parts = { acquaintance, roster, transport, datagrams, membership, discovery, standing }
-  const node = new LocalMeshNode({ ...parts, opened }, deps)
+  resources.defer(() => discovery.stop())
+  const components = { knownPeers, registry, transport, datagrams, membership, discovery, roles }
+  const node = new LocalMeshNode({ ...components, resources }, deps)
   await transport.start()
-  return { node, how }
+  return { node, mode }
 }
 
-const metaOf = ({ facts }: MeshNodeOptions): MemberMeta => ({
-  name: facts.name,
-  gossipAddress: facts.gossipAddress,
-  controlAddress: facts.controlAddress,
-  dataPathAddress: facts.dataPathAddress,
-})
-
-/** A node that moves between two addresses of its machine still answers at the former one itself. */
+/** A node that moved to another address of the same machine may still listen on the old one. */
 async function isOwnSocket(address: string, options: MeshNodeOptions): Promise<boolean> {
   const target = parseHostPort(address)
   if (target?.port !== options.gossipPort) return false
@@ -125,17 +121,20 @@ async function isOwnSocket(address: string, options: MeshNodeOptions): Promise<b
   return isLocalAddress(target.host)
 }
 
-/** A founder has its log before it has its identity: crashed in between, it founds anew. */
-async function prepareLog(entrance: StartResult, deps: MeshNodeDeps): Promise<void> {
-  const { state, how, founding } = entrance
-  if (how !== 'founded') return
+/**
+ * Writes a new cluster's log before its identity. After a crash in between, the node bootstraps
+ * again.
+ */
+async function persistBootstrap(started: StartResult, deps: MeshNodeDeps): Promise<void> {
+  const { state, mode, initialChanges } = started
+  if (mode !== 'founded') return
   await clearRaftFiles(deps.disk)
-  const life = { raftId: raftIdOf(state.identity.nodeId), hasLog: false }
-  const storage = await openRaftLog(life, { disk: deps.disk, log: deps.log.child('raft') })
+  const incarnation = { raftId: raftIdOf(state.identity.nodeId), hasLog: false }
+  const storage = await openRaftLog(incarnation, { disk: deps.disk, log: deps.log.child('raft') })
   const transaction = {
     request: generateId(deps.random),
     atMs: deps.clock.nowMs(),
-    changes: founding,
+    changes: initialChanges,
   }
   await bootstrapLog(storage, state.identity.nodeId, transaction)
   await storage.close()

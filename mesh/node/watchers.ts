@@ -1,38 +1,43 @@
 /**
- * Listeners of a stream of batches. Batches are handed out one after the other: what a listener
- * causes while it is called comes after the batch that it is being called with, for everybody.
+ * A set of listeners for batches of changes, safe against re-entrancy. If a listener causes another
+ * batch, all listeners receive the current batch first.
  */
 export class Watchers<T> {
   readonly #listeners = new Set<(batch: readonly T[]) => void>()
-  readonly #turns: (() => void)[] = []
-  #isHandingOut = false
+  readonly #queue: (() => void)[] = []
+  #isDispatching = false
 
-  /** `first` is asked when the listener's turn has come, so nothing is missed or told twice. */
-  add(listener: (batch: readonly T[]) => void, first: () => readonly T[]): () => void {
-    this.#inTurn(() => {
+  /**
+   * Subscribes `listener`, and returns a function that unsubscribes it.
+   *
+   * @param initial - Returns the first batch. It is called in order with other batches, so that
+   *   no change is missed or repeated.
+   */
+  add(listener: (batch: readonly T[]) => void, initial: () => readonly T[]): () => void {
+    this.#enqueue(() => {
       this.#listeners.add(listener)
-      listener(first())
+      listener(initial())
     })
     return () => {
       this.#listeners.delete(listener)
     }
   }
 
-  tell(batch: readonly T[]): void {
+  emit(batch: readonly T[]): void {
     if (batch.length === 0) return
-    this.#inTurn(() => {
+    this.#enqueue(() => {
       for (const listener of this.#listeners) listener(batch)
     })
   }
 
-  #inTurn(turn: () => void): void {
-    this.#turns.push(turn)
-    if (this.#isHandingOut) return
-    this.#isHandingOut = true
+  #enqueue(task: () => void): void {
+    this.#queue.push(task)
+    if (this.#isDispatching) return
+    this.#isDispatching = true
     try {
-      for (let next = this.#turns.shift(); next !== undefined; next = this.#turns.shift()) next()
+      for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) next()
     } finally {
-      this.#isHandingOut = false
+      this.#isDispatching = false
     }
   }
 }

@@ -1,6 +1,6 @@
 import { arch, availableParallelism, totalmem } from 'node:os'
 import { formatHostPort } from '../../mesh/base/host-port.ts'
-import type { NodeRegistration } from '../../mesh/node/node-registration.ts'
+import type { NodeRegistration } from '../../mesh/node/mesh-node-options.ts'
 import { productVersion } from '../runtime/paths.ts'
 import type { Config } from './config.ts'
 

@@ -2,10 +2,10 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { formatHostPort } from '../../mesh/base/host-port.ts'
 import type { Log } from '../../mesh/base/log.ts'
-import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
+import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { productVersion } from '../runtime/paths.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
-import { forgetMembership, guardedFiles, loadNodeState } from '../../mesh/node/node-state.ts'
+import { clearNodeState, guardedFiles, loadNodeState } from '../../mesh/node/node-state.ts'
 import { startMeshNode } from '../../mesh/node/start-mesh-node.ts'
 import { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { FsDisk } from '../../mesh/storage/fs-disk.ts'
@@ -88,21 +88,21 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   let stopRequest = normalStop
   scope.defer(async () => {
     if (stopRequest.membership !== 'left') return
-    await forgetMembership(disk)
+    await clearNodeState(disk)
     await removeSettings(disk)
     await disk.erase()
   })
 
   const state = await loadNodeState(disk)
-  const membership = state && { members: state.acquaintance.members, self: state.identity.nodeId }
+  const membership = state && { members: state.knownPeers.members, self: state.identity.nodeId }
   const preferred = saved?.preferredAddress ?? null
   const address = await AdvertiseAddress.choose(config, membership, preferred, log)
   const describeNode = () =>
     buildRegistration({ config, name, advertiseAddr: address.current, runtime })
 
-  const { node, how } = await startMeshNode(
+  const { node, mode: how } = await startMeshNode(
     {
-      facts: describeNode(),
+      registration: describeNode(),
       listenHost: config.listenAddr,
       gossipPort: config.gossipPort,
       join: config.join === null ? null : { ...config.join, timeoutMs: 15_000 },
@@ -130,7 +130,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   scope.defer(node.watchCatalog((delta) => names.apply(delta)))
   warnOnDemotion(node, name, log)
   const store = scope.use(new ClusterStore(node))
-  scope.defer(node.watchContacts((contacts) => store.setContacts(contacts)))
+  scope.defer(node.watchProbeResults((contacts) => store.setContacts(contacts)))
   scope.use(
     shutdown.withDeadline('autolock', feedAutolock({ node, store, disk, log: log.child('lock') })),
   )
@@ -232,7 +232,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
 }
 
 /** A manager may find itself demoted when it returns to a cluster that was recovered without it. */
-function warnOnDemotion(node: LocalMeshNode, name: string, log: Log): void {
+function warnOnDemotion(node: MeshNode, name: string, log: Log): void {
   let { role } = node
   node.onIdentity((identity) => {
     if (role === 'manager' && identity.role === 'worker') {

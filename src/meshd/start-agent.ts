@@ -1,7 +1,7 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { Disk } from '../../mesh/base/disk.ts'
 import type { Log } from '../../mesh/base/log.ts'
-import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
+import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { Agent } from '../agent/agent.ts'
 import { probe } from '../agent/probe.ts'
 import type { Config } from '../config/config.ts'
@@ -21,7 +21,7 @@ export interface StartAgentOptions {
   readonly runtime: 'docker' | 'process'
   readonly name: string
   readonly controlAddress: string
-  readonly node: LocalMeshNode
+  readonly node: MeshNode
   readonly store: ClusterStore
   readonly disk: Disk
   readonly ingress: IngressSupervisor

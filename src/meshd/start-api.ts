@@ -3,7 +3,7 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { Random } from '../../mesh/base/random.ts'
-import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
+import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { ControlListener } from '../../mesh/transport/control/control-listener.ts'
 import { createApi } from '../api/create-api.ts'
 import { EventFile } from '../api/events/event-file.ts'
@@ -30,7 +30,7 @@ export interface StartApiOptions {
   readonly config: Config
   readonly advertiseAddr: () => string
   readonly runtime: 'docker' | 'process'
-  readonly node: LocalMeshNode
+  readonly node: MeshNode
   readonly store: ClusterStore
   readonly taskLogs: ApiDeps['taskLogs']
   readonly leave: () => void
@@ -109,8 +109,8 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
       identity: node.identity,
       listen: { host: config.listenAddr, port: config.controlPort },
       isMember: (peer) => node.isMember(peer),
-      onJoin: (request, remoteHost) => node.answerJoin(request, remoteHost),
-      onRenewal: (request) => node.answerRenewal(request),
+      onJoin: (request, remoteHost) => node.handleJoin(request, remoteHost),
+      onRenewal: (request) => node.handleRenewal(request),
       onApiConnection: (socket: TLSSocket, peer) => {
         callers.set(socket, { kind: 'peer', node: peer.nodeId })
         handOver(peerServer, socket)

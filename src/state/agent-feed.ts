@@ -4,7 +4,6 @@ import { sleep, type Clock } from '../../mesh/base/clock.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import type { StoredObject } from '../../mesh/catalog/types.ts'
 import { issuerOfNode, type NodeIdentity } from '../../mesh/identity/node-identity.ts'
-import { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import type { Agent } from '../agent/agent.ts'
 import type { TlsInfo } from '../model/docker.ts'
@@ -61,7 +60,7 @@ async function waitForCurrentCatalog({ node, store, clock, signal }: AgentFeedDe
 /** Passes the issuer of this node's certificate to the agent, now and after every renewal. */
 export function feedCertificate(
   agent: Agent,
-  node: Pick<LocalMeshNode, 'identity' | 'onIdentity'>,
+  node: Pick<MeshNode, 'identity' | 'onIdentity'>,
 ): void {
   agent.setCertificate(tlsInfoOf(node.identity))
   node.onIdentity((identity) => agent.setCertificate(tlsInfoOf(identity)))

@@ -1,13 +1,13 @@
 import type { Log } from '../../mesh/base/log.ts'
 import { parseUnlockKey } from '../../mesh/identity/keys.ts'
-import type { LocalMeshNode } from '../../mesh/node/local-mesh-node.ts'
+import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import type { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { unlockKeyOf } from '../model/cluster/autolock.ts'
 import type { ClusterStore } from './cluster-store.ts'
 
 /** Dependencies of `feedAutolock`. */
 export interface AutolockFeedDeps {
-  readonly node: Pick<LocalMeshNode, 'role'>
+  readonly node: Pick<MeshNode, 'role'>
   readonly store: Pick<ClusterStore, 'view' | 'onChange'>
   readonly disk: AutolockDisk
   readonly log: Log

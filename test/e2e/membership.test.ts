@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { silentLog } from '../../mesh/base/log.ts'
-import { loadSavedTable } from '../../mesh/node/replica/catalog-cache.ts'
+import { loadCatalogCache } from '../../mesh/node/replica/catalog-cache.ts'
 import { FsDisk } from '../../mesh/storage/fs-disk.ts'
 import { Cluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
 import { get, getOver, type TestResponse } from '../support/http.ts'
@@ -34,7 +34,7 @@ test('workers go on without a manager, through a restart and the loss of another
     return (await runningTasks(manager, 'web')) === 3 && (await isServed(fourth))
   })
   await waitUntil('the worker has saved the three tasks', 20_000, async () => {
-    const saved = await loadSavedTable(new FsDisk(join(second.options.dir, 'data')), silentLog)
+    const saved = await loadCatalogCache(new FsDisk(join(second.options.dir, 'data')), silentLog)
     return saved?.upserts.filter(({ kind }) => kind === 'task').length === 3
   })
   await manager.killNode()

@@ -12,7 +12,7 @@ import { silentLog } from '../../mesh/base/log.ts'
 import { SeededRandom, shuffled } from '../../mesh/base/random.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
 import { DiscoveryDriver } from '../../mesh/node/gossip/discovery-driver.ts'
-import { recordTrust } from '../../mesh/node/gossip/record-signer.ts'
+import { createRecordSigner } from '../../mesh/node/gossip/record-signer.ts'
 import { Libp2pTransport } from '../../mesh/transport/libp2p/libp2p-transport.ts'
 import type { DialTarget } from '../../mesh/transport/transport.ts'
 import { recordsTopic } from '../../mesh/wire/discovery-message.ts'
@@ -61,7 +61,7 @@ const sockets = (): number =>
 class Swarm implements AsyncDisposable {
   readonly #identities: readonly NodeIdentity[]
   readonly #targets: readonly DialTarget[]
-  readonly #members: Parameters<typeof recordTrust>[1]['members']
+  readonly #members: Parameters<typeof createRecordSigner>[1]['members']
   readonly #transports: Libp2pTransport[] = []
   readonly #drivers: DiscoveryDriver[] = []
   /** Pairs that may not be connected just now. */
@@ -94,7 +94,11 @@ class Swarm implements AsyncDisposable {
     const deps = { transport, clock: systemClock, random: systemRandom, log: silentLog }
     this.#transports[at] = transport
     this.#drivers[at] = new DiscoveryDriver(
-      { ...deps, isMember: () => true, trust: recordTrust(identity, { members: this.#members }) },
+      {
+        ...deps,
+        isMember: () => true,
+        signer: createRecordSigner(identity, { members: this.#members }),
+      },
       { self: identity.nodeId, epoch: Date.now() },
     )
     await transport.start()

@@ -141,7 +141,7 @@ const readSuspicions = (daemon: Daemon, sinceMs: number): MemberLogLine[] =>
   daemon
     .log()
     .split('\n')
-    .filter((line) => line.includes('a member changed'))
+    .filter((line) => line.includes('member changed'))
     .map((line) => JSON.parse(line) as MemberLogLine)
     .filter(({ time, state }) => time >= sinceMs && (state === 'suspect' || state === 'dead'))
 

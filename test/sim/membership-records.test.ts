@@ -70,7 +70,7 @@ class RecordCluster {
         random: this.#random,
         log: silentLog,
         isMember: () => true,
-        trust: simpleTrust(id, this.ids.slice(0, 3)),
+        signer: simpleTrust(id, this.ids.slice(0, 3)),
       },
       { self: id, epoch: this.clock.nowMs(), ...(discovery !== undefined && { discovery }) },
     )

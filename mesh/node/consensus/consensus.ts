@@ -385,7 +385,7 @@ export class Consensus {
 
   #install(snapshot: Snapshot): void {
     this.#restore(snapshot)
-    this.#catalogWatchers.tell([this.#state.toDelta()])
+    this.#catalogWatchers.emit([this.#state.toDelta()])
     this.#proposals.retryPending()
   }
 
@@ -398,7 +398,7 @@ export class Consensus {
       this.#options.log.info({ ...this.#group.confState }, 'raft members changed')
     }
     const { delta, outcome } = this.#state.apply(entry)
-    this.#catalogWatchers.tell([delta])
+    this.#catalogWatchers.emit([delta])
     if (outcome !== null) this.#proposals.onApplied(outcome.request, outcome.result)
   }
 
@@ -453,7 +453,7 @@ class LeaderWatch {
     const { leader, isSelf, term } = this.#view
     if (leader === view.leader && isSelf === view.isSelf && term === view.term) return false
     this.#view = view
-    this.#watchers.tell([view])
+    this.#watchers.emit([view])
     return true
   }
 }

@@ -1,3 +1,4 @@
+import { backoffMs } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Json } from '../../base/json.ts'
@@ -32,7 +33,7 @@ import {
 } from '../../wire/discovery-message.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { Watchers } from '../watchers.ts'
-import { clockAheadMsMax } from './clock-ahead.ts'
+import { maxClockAheadMs } from './membership-driver.ts'
 import type { RecordSigner } from './record-signer.ts'
 
 export interface DiscoveryDriverDeps {
@@ -40,16 +41,20 @@ export interface DiscoveryDriverDeps {
   readonly clock: Clock
   readonly random: Random
   readonly log: Log
-  /** Whose records are kept; asked again every second, so a removed node's records go. */
+  /**
+   * Records are kept only for members. It is checked every second, which drops a removed node's
+   * records.
+   */
   readonly isMember: (node: NodeId) => boolean
-  readonly trust: RecordSigner
+  readonly signer: RecordSigner
 }
 
+/** This node as a writer of records. */
 export interface DiscoveryDriverOptions {
   readonly self: NodeId
-  /** This life of the node: the wall clock when it started, in milliseconds. */
+  /** The wall-clock time at which this process started, in milliseconds. */
   readonly epoch: number
-  /** Differences to `discoveryDefaults`. */
+  /** Overrides of `discoveryDefaults`. */
   readonly discovery?: Partial<DiscoveryOptions>
 }
 
@@ -57,21 +62,26 @@ const batchMs = 50
 const tickMs = 1000
 const syncPeriodMs = 10_000
 const syncTimeoutMs = 5000
-/** After a loss was noticed; what was only overtaken has arrived by then. */
-const repairMs = 300
-/** Nobody who can be reached has it now; the regular comparison goes on. */
-const repairMsMax = 10_000
-/** Until gossipsub has made a new peer part of its mesh (its heartbeat is one second). */
-const settleMs = 2000
+/** The delay between noticing a gap and repairing it. A reordered broadcast arrives meanwhile. */
+const initialRepairMs = 300
+/** Reached when no connected peer has the missing records. */
+const maxRepairMs = 10_000
+/** The time that gossipsub needs to graft a new peer. Its heartbeat is one second. */
+const meshJoinMs = 2000
 const maxSyncs = 8
 const maxRounds = 64
-const answerBytes = 512 * 1024
-/** What is compared at once, so that no message grows with the cluster. */
-const groupsAtOnce = 8
-/** Who lost the last word of a writer cannot know it: it is said again how much was said. */
-const headDelaysMs = [400, 1200]
+const maxResponseBytes = 512 * 1024
+/** Limits each exchange to a few groups, so that messages stay small in a large cluster. */
+const groupsPerRequest = 8
+/**
+ * The loss of a writer's last broadcast leaves no visible gap, so its high-water mark is repeated.
+ */
+const markDelaysMs = [400, 1200]
 
-/** Spreads what this node says, and gathers what the others say. */
+/**
+ * Runs a `RecordSet` on the transport. It broadcasts this node's changes with a signature, merges
+ * those of other nodes, and repairs losses by anti-entropy with connected peers.
+ */
 export class DiscoveryDriver {
   readonly #records: RecordSet
   readonly #transport: Transport
@@ -79,46 +89,49 @@ export class DiscoveryDriver {
   readonly #random: Random
   readonly #log: Log
   readonly #self: NodeId
-  readonly #trust: RecordSigner
+  readonly #signer: RecordSigner
   readonly #watchers = new Watchers<DiscoveryRecord>()
   readonly #syncing = new Set<NodeId>()
-  /** Whose turn comes when one of those is done: each can tell what nobody else may. */
+  /**
+   * Peers that wait for a free sync slot. None is skipped, because a worker may be the only source
+   * of its records.
+   */
   readonly #waiting = new Set<NodeId>()
-  readonly #ends: (() => void)[]
-  /** Up to where this node's own records are on the topic, and of which epoch. */
+  readonly #cancels: (() => void)[]
+  /** The epoch and version up to which this node's records have been broadcast. */
   #published = { epoch: 0, through: 0 }
   #isBatchDue = false
   #isRepairDue = false
-  /** Repairs in a row after which something was still missing. */
-  #fruitless = 0
-  #cancelHeads: (() => void)[] = []
+  /** Consecutive syncs after which a gap remained. */
+  #failedRepairs = 0
+  #cancelMarks: (() => void)[] = []
   #isStopped = false
 
   constructor(deps: DiscoveryDriverDeps, { self, epoch, discovery }: DiscoveryDriverOptions) {
-    const { transport, clock, random, log, isMember, trust } = deps
+    const { transport, clock, random, log, isMember, signer } = deps
     this.#transport = transport
     this.#clock = clock
     this.#random = random
     this.#log = log.child('discovery')
     this.#self = self
-    this.#trust = trust
+    this.#signer = signer
     const options = { ...discoveryDefaults, ...discovery }
     this.#records = new RecordSet({ self, epoch, options, isMember })
-    transport.onPublished(recordsTopic, (bytes) => this.#heard(bytes))
-    transport.onRequest(recordSumsProtocol, (from, frame) => this.#answerSummary(from, frame))
-    transport.onRequest(recordsProtocol, (from, frame) => this.#answer(from, frame))
+    transport.onPublished(recordsTopic, (bytes) => this.#onBroadcast(bytes))
+    transport.onRequest(recordSumsProtocol, (from, frame) => this.#handleSummary(from, frame))
+    transport.onRequest(recordsProtocol, (from, frame) => this.#handleSync(from, frame))
     transport.onConnection((node, event) => {
-      if (event === 'up') this.#welcome(node)
+      if (event === 'up') this.#onPeerUp(node)
     })
-    this.#ends = [
-      clock.every(tickMs, () => this.#tell(this.#records.tick(clock.monotonicMs()))),
+    this.#cancels = [
+      clock.every(tickMs, () => this.#watchers.emit(this.#records.tick(clock.monotonicMs()))),
       clock.every(syncPeriodMs, () => this.#syncWithAny()),
     ]
-    // Even with nothing to say: peers learn that what an earlier life said is over.
+    // Even an empty broadcast announces the new epoch, which expires the previous run's records.
     this.#publishSoon()
   }
 
-  /** Says, replaces or (null) withdraws a fact about this node; on its way within 100 ms. */
+  /** Sets one of this node's records, or deletes it with null. It is broadcast within 100 ms. */
   publish(key: string, value: Json): PublishRefusal | null {
     if (this.#isStopped) return null
     const result = this.#records.publish(key, value, this.#clock.monotonicMs())
@@ -126,40 +139,45 @@ export class DiscoveryDriver {
       case 'unchanged':
         return null
       case 'refused':
-        // Losing one record must not end the daemon, but it is a fault of whoever published it.
-        this.#log.error({ key, because: result.reason }, 'a record cannot be published')
+        // This is the caller's bug, but one lost record must not end the daemon.
+        this.#log.error({ key, reason: result.reason }, 'a record cannot be published')
         return result.reason
       case 'published':
         this.#publishSoon()
-        this.#tell([result.record])
+        this.#watchers.emit([result.record])
         return null
     }
   }
 
-  /** What all nodes say now. */
+  /** Returns the live records of all nodes. */
   records(): readonly DiscoveryRecord[] {
     return this.#records.records()
   }
 
-  /** First all records, then changes in batches (null: withdrawn); returns the function that ends it. */
+  /**
+   * Emits all records, then batches of changes, in which null means deleted. Returns an unsubscribe
+   * function.
+   */
   watch(listener: (records: readonly DiscoveryRecord[]) => void): () => void {
     return this.#watchers.add(listener, () => this.records())
   }
 
-  /** Drops a removed node's records at once; `isMember` keeps them out from then on. */
+  /** Drops a removed node's records at once. `isMember` keeps them out afterwards. */
   forget(node: NodeId): void {
-    this.#tell(this.#records.forget(node))
+    this.#watchers.emit(this.#records.forget(node))
   }
 
   stop(): void {
     this.#isStopped = true
-    for (const end of [...this.#ends, ...this.#cancelHeads]) end()
+    for (const cancel of [...this.#cancels, ...this.#cancelMarks]) cancel()
   }
 
-  /** Broadcasts reach a new neighbour only after a moment: what it misses until then is compared, too. */
-  #welcome(node: NodeId): void {
+  /**
+   * Syncs now, and again once broadcasts reach the new peer, to cover what it missed in between.
+   */
+  #onPeerUp(node: NodeId): void {
     this.#startSync(node)
-    this.#clock.after(settleMs, () => {
+    this.#clock.after(meshJoinMs, () => {
       if (this.#transport.connected().includes(node)) this.#startSync(node)
     })
   }
@@ -169,94 +187,100 @@ export class DiscoveryDriver {
     this.#isBatchDue = true
     this.#clock.after(batchMs, () => {
       this.#isBatchDue = false
-      if (!this.#isStopped) this.#publishNews()
+      if (!this.#isStopped) this.#publishChanges()
     })
   }
 
-  #publishNews(): void {
+  #publishChanges(): void {
     const { epoch } = this.#records
     const since = this.#published.epoch === epoch ? this.#published.through : 0
-    for (const section of this.#records.localChangesSince(since, maxPublishedRecordsBytes)) {
-      this.#broadcast(section)
-      this.#published = { epoch, through: section.through }
+    for (const range of this.#records.localChangesSince(since, maxPublishedRecordsBytes)) {
+      this.#broadcast(range)
+      this.#published = { epoch, through: range.through }
     }
-    this.#sayHeadsLater()
+    this.#repeatMarkLater()
   }
 
-  #broadcast(section: VersionRange): void {
-    const said = encodePublishedRecords(section)
-    this.#transport.publish(recordsTopic, Buffer.concat([this.#trust.sign(said), said]))
+  #broadcast(range: VersionRange): void {
+    const payload = encodePublishedRecords(range)
+    this.#transport.publish(recordsTopic, Buffer.concat([this.#signer.sign(payload), payload]))
   }
 
-  /** After the last of a burst of words, and again. */
-  #sayHeadsLater(): void {
-    for (const cancel of this.#cancelHeads) cancel()
-    this.#cancelHeads = headDelaysMs.map((delayMs) =>
+  /** Repeats the high-water mark twice after the last broadcast of a burst. */
+  #repeatMarkLater(): void {
+    for (const cancel of this.#cancelMarks) cancel()
+    this.#cancelMarks = markDelaysMs.map((delayMs) =>
       this.#clock.after(delayMs, () => {
         const { through } = this.#published
-        for (const head of this.#records.localChangesSince(through, maxPublishedRecordsBytes)) {
-          this.#broadcast(head)
+        for (const mark of this.#records.localChangesSince(through, maxPublishedRecordsBytes)) {
+          this.#broadcast(mark)
         }
       }),
     )
   }
 
-  #heard(bytes: Uint8Array): void {
+  #onBroadcast(bytes: Uint8Array): void {
     if (this.#isStopped) return
-    const said = bytes.subarray(signatureBytes)
-    const section = decodePublishedRecords(said)
-    if (isRefused(section)) return this.#log.debug({ ...section }, 'published records were refused')
-    // A node that we do not know yet is in the catalog soon, and so may its records be here.
-    const isProved = this.#trust.isSignedBy(section.node, said, bytes.subarray(0, signatureBytes))
-    const merged = isProved ? this.#merge([section], section.node) : 0
-    if (merged === 0 || this.#records.hasGap(section.node)) this.#repairSoon()
+    const payload = bytes.subarray(signatureBytes)
+    const range = decodePublishedRecords(payload)
+    if (isRefused(range))
+      return this.#log.debug({ ...range }, 'dropped a malformed record broadcast')
+    // An unknown writer may just have joined. The repair fetches its records once it is in the
+    // catalog.
+    const isAuthentic = this.#signer.isSignedBy(
+      range.node,
+      payload,
+      bytes.subarray(0, signatureBytes),
+    )
+    const merged = isAuthentic ? this.#merge([range], range.node) : 0
+    if (merged === 0 || this.#records.hasGap(range.node)) this.#repairSoon()
   }
 
-  /** How many counted: of members, and told by somebody who may. */
-  #merge(sections: readonly VersionRange[], teller: NodeId): number {
+  /** Merges the ranges that `sender` may supply, and returns how many were accepted. */
+  #merge(sections: readonly VersionRange[], sender: NodeId): number {
     let merged = 0
     const changed: DiscoveryRecord[] = []
-    const mayPassOn = this.#trust.isManager(teller)
-    for (const section of sections) {
-      if (!(mayPassOn || section.node === teller) || !this.#isReached(section.epoch)) continue
-      const result = this.#records.merge(section, this.#clock.monotonicMs())
+    const mayRelay = this.#signer.isManager(sender)
+    for (const range of sections) {
+      if (!(mayRelay || range.node === sender) || !this.#isPlausibleEpoch(range.epoch)) continue
+      const result = this.#records.merge(range, this.#clock.monotonicMs())
       if (result.kind !== 'merged') continue
       changed.push(...result.changed)
       merged++
     }
-    this.#tell(changed)
+    this.#watchers.emit(changed)
     return merged
   }
 
-  #isReached(epoch: number): boolean {
-    return epoch <= this.#clock.nowMs() + clockAheadMsMax
+  #isPlausibleEpoch(epoch: number): boolean {
+    return epoch <= this.#clock.nowMs() + maxClockAheadMs
   }
 
   #repairSoon(): void {
     if (this.#isRepairDue) return
     this.#isRepairDue = true
-    const fullMs = Math.min(repairMsMax, repairMs * 2 ** Math.min(this.#fruitless, 10))
-    this.#clock.after(fullMs + this.#random.below(repairMs), () => {
+    const delayMs = backoffMs(this.#failedRepairs, initialRepairMs, maxRepairMs)
+    this.#clock.after(delayMs + this.#random.below(initialRepairMs), () => {
       this.#isRepairDue = false
       const gaps = this.#records.writersWithGaps()
       const connected = new Set(this.#transport.connected())
-      const inReach = gaps.filter((writer) => connected.has(writer))
-      for (const writer of inReach) this.#startSync(writer)
-      if (inReach.length < Math.max(1, gaps.length)) this.#syncWithAny()
+      const reachable = gaps.filter((writer) => connected.has(writer))
+      for (const writer of reachable) this.#startSync(writer)
+      if (reachable.length < Math.max(1, gaps.length)) this.#syncWithAny()
     })
   }
 
-  /** Several writers may have been missed. */
-  #repairFurther(): void {
-    const isWhole = this.#records.writersWithGaps().length === 0
-    this.#fruitless = isWhole ? 0 : this.#fruitless + 1
-    if (!isWhole && !this.#isStopped) this.#repairSoon()
+  /** Schedules another repair while any writer still has a gap. */
+  #continueRepair(): void {
+    const isComplete = this.#records.writersWithGaps().length === 0
+    this.#failedRepairs = isComplete ? 0 : this.#failedRepairs + 1
+    if (!isComplete && !this.#isStopped) this.#repairSoon()
   }
 
-  /** Managers can tell of everybody. */
+  /** Prefers a manager, because it can supply the records of all writers. */
   #syncWithAny(): void {
     const all = this.#transport.connected()
-    const managers = all.filter((node) => this.#trust.isManager(node))
+    const managers = all.filter((node) => this.#signer.isManager(node))
     const peers = managers.length > 0 ? managers : all
     const peer = peers[this.#random.below(Math.max(1, peers.length))]
     if (peer !== undefined) this.#startSync(peer)
@@ -270,96 +294,92 @@ export class DiscoveryDriver {
     this.#sync(peer)
       .catch((error: unknown) => {
         const reason = error instanceof Error ? error.message : String(error)
-        this.#log.debug({ node: peer, reason }, 'records could not be compared')
+        this.#log.debug({ node: peer, reason }, 'record sync failed')
       })
       .finally(() => {
         this.#syncing.delete(peer)
         const [next] = this.#waiting
         if (next !== undefined) this.#startSync(next)
-        this.#repairFurther()
+        this.#continueRepair()
       })
   }
 
-  /** Where the two differ is found out first; mostly they do not. */
+  /** Compares summaries first. Usually they match, and one round trip is enough. */
   async #sync(peer: NodeId): Promise<void> {
-    const question = encodeSummary(this.#records.summary(this.#random.below(2 ** 32)))
-    const frame = await this.#transport.request(peer, recordSumsProtocol, question, syncTimeoutMs)
-    const found = decodeDifferences(frame)
-    if (isRefused(found)) throw new MeshError({ code: 'discovery/bad-answer', ...found })
-    const differing = found.filter((group) => this.#concerns(group, peer))
-    for (let from = 0; from < differing.length && !this.#isStopped; from += groupsAtOnce) {
-      await this.#fillUp(peer, differing.slice(from, from + groupsAtOnce))
+    const request = encodeSummary(this.#records.summary(this.#random.below(2 ** 32)))
+    const frame = await this.#transport.request(peer, recordSumsProtocol, request, syncTimeoutMs)
+    const groups = decodeDifferences(frame)
+    if (isRefused(groups)) throw new MeshError({ code: 'discovery/bad-answer', ...groups })
+    const differing = groups.filter((group) => this.#isExchangeable(group, peer))
+    for (let from = 0; from < differing.length && !this.#isStopped; from += groupsPerRequest) {
+      await this.#reconcile(peer, differing.slice(from, from + groupsPerRequest))
     }
   }
 
-  /** Two workers have only their own words for each other. */
-  #concerns(group: number, peer: NodeId): boolean {
-    const isOpen = [this.#self, peer].some((node) => this.#trust.isManager(node))
-    return isOpen || group === groupOf(peer) || group === groupOf(this.#self)
+  /** Two workers can exchange only their own records. */
+  #isExchangeable(group: number, peer: NodeId): boolean {
+    const hasManager = [this.#self, peer].some((node) => this.#signer.isManager(node))
+    return hasManager || group === groupOf(peer) || group === groupOf(this.#self)
   }
 
-  /** What may be told to somebody who asks. */
-  #portion(groups: readonly number[]): SyncScope {
-    const isOwnOnly = !this.#trust.isManager(this.#self)
-    return { maxBytes: answerBytes, groups: new Set(groups), isLocalOnly: isOwnOnly }
+  /** Returns what this node may send. A worker relays no records of other nodes. */
+  #scopeOf(groups: readonly number[]): SyncScope {
+    const isOwnOnly = !this.#signer.isManager(this.#self)
+    return { maxBytes: maxResponseBytes, groups: new Set(groups), isLocalOnly: isOwnOnly }
   }
 
-  /** Asks for what we miss and gives what the peer misses, until neither gets any further. */
-  async #fillUp(peer: NodeId, groups: readonly number[]): Promise<void> {
-    const portion = this.#portion(groups)
-    const given = new Set<string>()
+  /** Exchanges deltas in both directions until neither side makes progress. */
+  async #reconcile(peer: NodeId, groups: readonly number[]): Promise<void> {
+    const scope = this.#scopeOf(groups)
+    const sent = new Set<string>()
     let sections: readonly VersionRange[] = []
     for (let round = 0; round < maxRounds && !this.#isStopped; round++) {
-      const digest = this.#records.digest(portion.groups)
-      const question = encodeSyncRequest({ groups, digest, sections })
-      const frame = await this.#transport.request(peer, recordsProtocol, question, syncTimeoutMs)
+      const digest = this.#records.digest(scope.groups)
+      const request = encodeSyncRequest({ groups, digest, sections })
+      const frame = await this.#transport.request(peer, recordsProtocol, request, syncTimeoutMs)
       if (this.#isStopped) return
-      const answer = decodeSyncResponse(frame)
-      if (isRefused(answer)) throw new MeshError({ code: 'discovery/bad-answer', ...answer })
-      const merged = this.#merge(answer.sections, peer)
-      this.#outlive(answer.digest)
-      // A peer that refuses a section goes on missing it: nothing is given twice.
-      const missing = this.#records.deltaFor(answer.digest, portion).ranges
-      sections = missing.filter((one) => !given.has(nameOf(one)))
-      for (const section of sections) given.add(nameOf(section))
-      const isDone = answer.isWhole || merged === 0
+      const response = decodeSyncResponse(frame)
+      if (isRefused(response)) throw new MeshError({ code: 'discovery/bad-answer', ...response })
+      const merged = this.#merge(response.sections, peer)
+      this.#bumpEpochIfBehind(response.digest)
+      // A peer that rejects a range keeps lacking it, so no range is sent twice.
+      const missing = this.#records.deltaFor(response.digest, scope).ranges
+      sections = missing.filter((range) => !sent.has(keyOf(range)))
+      for (const range of sections) sent.add(keyOf(range))
+      const isDone = response.isWhole || merged === 0
       if (isDone && sections.length === 0) return
     }
   }
 
-  async #answerSummary(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
+  async #handleSummary(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
     const summary = decodeSummary(frame)
     if (isRefused(summary)) throw this.#refuse(from, summary.refused)
     return encodeDifferences(this.#records.differingGroups(summary))
   }
 
-  async #answer(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
-    const question = decodeSyncRequest(frame)
-    if (isRefused(question)) throw this.#refuse(from, question.refused)
-    const portion = this.#portion(question.groups.slice(0, writerGroups))
-    this.#merge(question.sections, from)
-    this.#outlive(question.digest)
-    const { ranges, isComplete } = this.#records.deltaFor(question.digest, portion)
-    const digest = this.#records.digest(portion.groups)
+  async #handleSync(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
+    const request = decodeSyncRequest(frame)
+    if (isRefused(request)) throw this.#refuse(from, request.refused)
+    const scope = this.#scopeOf(request.groups.slice(0, writerGroups))
+    this.#merge(request.sections, from)
+    this.#bumpEpochIfBehind(request.digest)
+    const { ranges, isComplete } = this.#records.deltaFor(request.digest, scope)
+    const digest = this.#records.digest(scope.groups)
     return encodeSyncResponse({ digest, sections: ranges, isWhole: isComplete })
   }
 
   #refuse(node: NodeId, refused: string): MeshError {
-    this.#log.debug({ node, refused }, 'a comparison of records was refused')
+    this.#log.debug({ node, refused }, 'rejected a malformed record sync request')
     return new MeshError({ code: 'discovery/bad-question' })
   }
 
-  /** See `RecordSet.outlive`: a peer may know a life of ours that claims to be later. */
-  #outlive(digest: Digest): void {
-    const ours = digest.find(({ node }) => node === this.#self)
-    if (ours === undefined || !this.#isReached(ours.epoch)) return
-    this.#tell(this.#records.bumpEpoch(ours.epoch, this.#clock.monotonicMs()))
+  /** A peer may know this node under a later epoch. See `RecordSet.bumpEpoch`. */
+  #bumpEpochIfBehind(digest: Digest): void {
+    const mark = digest.find(({ node }) => node === this.#self)
+    if (mark === undefined || !this.#isPlausibleEpoch(mark.epoch)) return
+    this.#watchers.emit(this.#records.bumpEpoch(mark.epoch, this.#clock.monotonicMs()))
     if (this.#published.epoch !== this.#records.epoch) this.#publishSoon()
-  }
-
-  #tell(changed: readonly DiscoveryRecord[]): void {
-    this.#watchers.tell(changed)
   }
 }
 
-const nameOf = ({ node, epoch, through }: VersionRange): string => `${node} ${epoch} ${through}`
+const keyOf = ({ node, epoch, through }: VersionRange): string => `${node} ${epoch} ${through}`

@@ -1,6 +1,6 @@
-import type { Clock } from '../../base/clock.ts'
-import type { Datagrams } from '../../base/datagrams.ts'
 import { unreachable } from '../../base/assert.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
+import type { Datagrams } from '../../base/datagrams.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
@@ -9,7 +9,7 @@ import { Membership } from '../../membership/membership.ts'
 import type { MembershipEffect, MembershipInput, Seed } from '../../membership/message.ts'
 import { lanDefaults, type MembershipOptions } from '../../membership/options.ts'
 import type { Member, MemberMeta } from '../../membership/types.ts'
-import type { Transport } from '../../transport/transport.ts'
+import type { ConnectionEvent, Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { swimProtocol } from '../../wire/member-sync-message.ts'
 import {
@@ -19,45 +19,57 @@ import {
   metaBytes,
   swimSizes,
 } from '../../wire/swim-message.ts'
-import { clockAheadMsMax } from './clock-ahead.ts'
-import { PushPullDriver } from './push-pull-driver.ts'
 import { Watchers } from '../watchers.ts'
+import { PushPullDriver } from './push-pull-driver.ts'
+
+/**
+ * How far an incarnation or epoch may be ahead of the local wall clock. Both start at their node's
+ * clock, and a node further ahead than this would see every certificate as expired. The limit rises
+ * with time, so a node can always exceed a value that its peers accepted.
+ */
+export const maxClockAheadMs: number = 90 * 24 * 3600 * 1000
 
 export interface MembershipDriverDeps {
   readonly datagrams: Datagrams
-  /** For what packets cannot do: comparing tables, and probes where packets are blocked. */
+  /** For push-pull, and for probes when UDP is blocked. */
   readonly transport: Pick<Transport, 'send' | 'onFrame' | 'request' | 'onRequest' | 'connected'>
   readonly clock: Clock
   readonly random: Random
   readonly log: Log
-  /** How late the event loop was at its worst since the last call, in milliseconds. */
+  /** Returns the maximum event loop delay since the last call. */
   readonly eventLoopDelayMs?: () => number
 }
 
+/** This node as a SWIM member. */
 export interface MembershipDriverOptions {
   readonly self: NodeId
-  /** Refused with `membership/meta-too-long` when packets would have no room for anything else. */
+  /**
+   * If it leaves too little space in a packet, the constructor throws `membership/meta-too-long`.
+   */
   readonly meta: MemberMeta
-  /** Differences to `lanDefaults`. */
+  /** Overrides of `lanDefaults`. */
   readonly membership?: Partial<MembershipOptions>
 }
 
-/** Between two ticks: they come when one is due, but not for every piece of news alone. */
-const tickMsMin = 25
-const tickMsMax = 100
+/** Ticks happen when due, but the minimum interval batches updates that arrive close together. */
+const minTickMs = 25
+const maxTickMs = 100
 const samplePeriodMs = 1000
-/** Three rounds of gossip: the goodbye has gone to three peers, three times. */
-const goodbyeMs = 300
+/** Three gossip rounds, each to three peers. */
+const leaveDelayMs = 300
 
-/** Runs the membership rules on a socket and a clock. */
+/**
+ * Runs the pure `Membership` state machine: feeds it packets, frames and ticks, and performs its
+ * effects.
+ */
 export class MembershipDriver {
   readonly #membership: Membership
   readonly #datagrams: Datagrams
   readonly #transport: MembershipDriverDeps['transport']
-  readonly #exchange: PushPullDriver
-  #twinListener: (address: string) => void = () => {}
-  /** Whom only the stream reaches, as the log has it. */
-  readonly #blocked = new Set<NodeId>()
+  readonly #pushPull: PushPullDriver
+  #duplicateListener: (address: string) => void = () => {}
+  /** Members that were last logged as unreachable over UDP. */
+  readonly #udpBlocked = new Set<NodeId>()
   readonly #clock: Clock
   readonly #log: Log
   readonly #watchers = new Watchers<Member>()
@@ -69,7 +81,7 @@ export class MembershipDriver {
 
   constructor(deps: MembershipDriverDeps, { self, meta, membership }: MembershipDriverOptions) {
     const { datagrams, transport, clock, random, log, eventLoopDelayMs } = deps
-    checkFits(meta)
+    checkMetaSize(meta)
     this.#meta = meta
     this.#datagrams = datagrams
     this.#transport = transport
@@ -79,106 +91,110 @@ export class MembershipDriver {
       self,
       meta,
       incarnation: Math.floor(clock.nowMs()),
-      maxIncarnation: () => clock.nowMs() + clockAheadMsMax,
+      maxIncarnation: () => clock.nowMs() + maxClockAheadMs,
       random,
       sizes: swimSizes,
       options: { ...lanDefaults, ...membership },
     })
-    this.#exchange = new PushPullDriver({
+    this.#pushPull = new PushPullDriver({
       transport,
       clock,
       random,
       log: this.#log,
       membership: this.#membership,
-      hear: (rumours) => this.#step({ kind: 'merge', updates: rumours }),
+      merge: (updates) => this.#step({ kind: 'merge', updates: updates }),
     })
     datagrams.onPacket((from, packet) => this.#receive(from, packet))
     transport.onFrame(swimProtocol, (from, frame) => this.#receiveFrame(from, frame))
     this.#tickedMs = clock.monotonicMs()
-    this.#tickInTime()
+    this.#scheduleTick()
     if (eventLoopDelayMs === undefined) return
     const sample = (): void => this.#step({ kind: 'event-loop-delay', delayMs: eventLoopDelayMs() })
     this.#stopSamples = clock.every(samplePeriodMs, sample)
   }
 
-  /** Everybody known, this node included. */
+  /** Returns all known members, including this node. */
   members(): readonly Member[] {
     return this.#membership.members()
   }
 
-  /** Lifeguard's score of this node; 0 is well. */
+  /** Lifeguard's local health score. 0 is healthy. */
   get health(): number {
     return this.#membership.health
   }
 
-  /** First all members, then the changed ones in batches; returns the function that ends it. */
+  /** Emits all members, then batches of changed ones. Returns an unsubscribe function. */
   watch(listener: (members: readonly Member[]) => void): () => void {
     return this.#watchers.add(listener, () => this.members())
   }
 
-  /** What the transport saw of a connection to that node; see `Transport.onConnection`. */
-  connectionEvent(node: NodeId, event: 'up' | 'down' | 'refused'): void {
+  /** Receives the events of `Transport.onConnection`. */
+  connectionEvent(node: NodeId, event: ConnectionEvent): void {
     this.#step({ kind: 'connection', node, event })
-    if (event === 'up') this.#exchange.welcome(node)
+    if (event === 'up') this.#pushPull.onPeerUp(node)
   }
 
-  /** Tells of members that exist; those already known are left as they are. */
+  /** Adds seeds. Members that are already known are not changed. */
   join(seeds: readonly Seed[]): void {
     this.#step({ kind: 'join', seeds })
   }
 
-  /** What this node says of itself. */
+  /** The metadata that this node gossips. */
   get meta(): MemberMeta {
     return this.#meta
   }
 
-  /** New facts about this node, told to everybody. */
+  /**
+   * Gossips new metadata for this node.
+   *
+   * @throws MeshError `membership/meta-too-long`.
+   */
   updateMeta(meta: MemberMeta): void {
-    checkFits(meta)
+    checkMetaSize(meta)
     this.#meta = meta
     this.#step({ kind: 'update-meta', meta })
   }
 
-  /** A node that was removed from the cluster: it is told of as `left` once, then no more. */
+  /** Drops a node that was removed from the cluster. Watchers see it once more, as `left`. */
   forget(node: NodeId): void {
     this.#step({ kind: 'forget', node })
   }
 
-  /** Asks whoever has that address whether it lives under this node's id. */
+  /** Checks whether a process at `address` uses this node's id. See `onDuplicateIdentity`. */
   challenge(address: string): void {
     this.#step({ kind: 'challenge', address })
   }
 
-  /** Another process lives under this node's id, at that address. One listener, the last. */
-  onTwin(listener: (address: string) => void): void {
-    this.#twinListener = listener
+  /** Sets the listener for a proven duplicate of this node. It replaces the previous listener. */
+  onDuplicateIdentity(listener: (address: string) => void): void {
+    this.#duplicateListener = listener
   }
 
-  /** Says goodbye; resolves when peers have been told. The caller stops the driver afterwards. */
+  /**
+   * Gossips `left`, and resolves once that has had time to spread. The caller then calls `stop`.
+   */
   leave(): Promise<void> {
     this.#step({ kind: 'leave' })
-    return new Promise((resolve) => {
-      this.#clock.after(goodbyeMs, resolve)
-    })
+    return sleep(this.#clock, leaveDelayMs)
   }
 
   stop(): void {
     this.#isStopped = true
-    this.#exchange.stop()
+    this.#pushPull.stop()
     this.#stopSamples()
     this.#nextTick?.cancel()
   }
 
   #receive(from: string, packet: Uint8Array): void {
     const message = decodeSwimMessage(packet)
-    if (isRefused(message)) this.#log.debug({ from, ...message }, 'a packet was refused')
+    if (isRefused(message)) this.#log.debug({ from, ...message }, 'dropped a malformed packet')
     else this.#step({ kind: 'packet', from, message })
   }
 
-  /** Who speaks over a stream is proved; it speaks for nobody else. */
+  /** A message must name the stream's authenticated peer as its sender. */
   #receiveFrame(from: NodeId, frame: Uint8Array): void {
     const message = decodeSwimMessage(frame)
-    if (isRefused(message)) this.#log.debug({ node: from, ...message }, 'a frame was refused')
+    if (isRefused(message)) this.#log.debug({ node: from, ...message }, 'dropped a malformed frame')
     else if (message.sender.id === from) this.#step({ kind: 'frame', message })
   }
 
@@ -188,8 +204,8 @@ export class MembershipDriver {
     for (const effect of this.#membership.step(input, this.#clock.monotonicMs())) {
       this.#perform(effect, changed)
     }
-    this.#tickInTime()
-    this.#watchers.tell(changed)
+    this.#scheduleTick()
+    this.#watchers.emit(changed)
   }
 
   #tick(): void {
@@ -198,13 +214,13 @@ export class MembershipDriver {
     this.#step({ kind: 'tick' })
   }
 
-  /** One that comes too early finds nothing to do. */
-  #tickInTime(): void {
+  /** Moves the next tick forward if needed. An early tick is harmless. */
+  #scheduleTick(): void {
     const { dueMs } = this.#membership
-    const atMs = this.#tickedMs + Math.min(tickMsMax, Math.max(tickMsMin, dueMs - this.#tickedMs))
+    const atMs = this.#tickedMs + Math.min(maxTickMs, Math.max(minTickMs, dueMs - this.#tickedMs))
     if (this.#nextTick !== null && this.#nextTick.atMs <= atMs) return
     this.#nextTick?.cancel()
-    // Timers count in whole milliseconds, and round down.
+    // Timers truncate to whole milliseconds.
     const delayMs = Math.max(0, Math.ceil(atMs - this.#clock.monotonicMs()))
     this.#nextTick = { atMs, cancel: this.#clock.after(delayMs, () => this.#tick()) }
   }
@@ -214,34 +230,34 @@ export class MembershipDriver {
       case 'send':
         return this.#datagrams.send(effect.to, encodeSwimMessage(effect.message))
       case 'send-by-stream':
-        // Not connected, or too much waits there: as good as lost.
+        // A dropped frame is treated like a lost packet.
         this.#transport.send(effect.to, swimProtocol, encodeSwimMessage(effect.message))
         return
       case 'member-changed':
-        this.#note(effect.member)
+        this.#logChange(effect.member)
         changed.push(effect.member)
         return
       case 'duplicate-identity':
-        return this.#twinListener(effect.address)
+        return this.#duplicateListener(effect.address)
       default:
         return unreachable(effect)
     }
   }
 
-  #note({ id: node, state, meta, isUdpBlocked }: Member): void {
-    this.#log.debug({ node, name: meta.name, state }, 'a member changed')
-    const wasBlocked = this.#blocked.has(node)
+  #logChange({ id: node, state, meta, isUdpBlocked }: Member): void {
+    this.#log.debug({ node, name: meta.name, state }, 'member changed')
+    const wasBlocked = this.#udpBlocked.has(node)
     if (isUdpBlocked === true && !wasBlocked) {
-      this.#blocked.add(node)
-      const facts = { node, name: meta.name, address: meta.gossipAddress }
-      this.#log.warn(facts, 'UDP is blocked on the way to a member or back: it is probed over TCP')
-    } else if (isUdpBlocked !== true && this.#blocked.delete(node)) {
-      this.#log.info({ node, name: meta.name }, 'UDP gets through to a member again')
+      this.#udpBlocked.add(node)
+      const fields = { node, name: meta.name, address: meta.gossipAddress }
+      this.#log.warn(fields, 'UDP is blocked to or from a member; probing it over TCP')
+    } else if (isUdpBlocked !== true && this.#udpBlocked.delete(node)) {
+      this.#log.info({ node, name: meta.name }, 'UDP reaches a member again')
     }
   }
 }
 
-function checkFits(meta: MemberMeta): void {
+function checkMetaSize(meta: MemberMeta): void {
   const bytes = metaBytes(meta)
   if (bytes <= maxMetaBytes) return
   throw new MeshError({ code: 'membership/meta-too-long', ...meta, bytes, maxBytes: maxMetaBytes })

@@ -9,20 +9,23 @@ import type { MemberUpdate } from '../../membership/message.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
 import {
-  decodeMemberSyncResponse,
   decodeMemberSyncRequest,
-  encodeMemberSyncResponse,
+  decodeMemberSyncResponse,
   encodeMemberSyncRequest,
+  encodeMemberSyncResponse,
   memberSyncProtocol,
-  type MemberSyncResponse,
   type MemberSyncRequest,
+  type MemberSyncResponse,
 } from '../../wire/member-sync-message.ts'
 
 const periodMs = 15_000
-/** From here on the period grows with the cluster, so that all together do not ask more. */
-const smallCluster = 32
-/** Many connections come up together when a node starts: one comparison tells it all. */
-const restMs = 1000
+/**
+ * Above this many members the period grows logarithmically, as in memberlist, to limit the total
+ * load.
+ */
+const scaleThreshold = 32
+/** Many connections open at once when a node starts, and one exchange is enough. */
+const minIntervalMs = 1000
 const timeoutMs = 5000
 
 export interface PushPullDriverDeps {
@@ -31,29 +34,29 @@ export interface PushPullDriverDeps {
   readonly random: Random
   readonly log: Log
   readonly membership: Pick<Membership, 'fingerprint' | 'digest' | 'diffDigest' | 'updatesFor'>
-  /** Hears what somebody else knows. */
-  readonly hear: (news: readonly MemberUpdate[]) => void
+  /** Applies the updates that a peer sent. */
+  readonly merge: (updates: readonly MemberUpdate[]) => void
 }
 
 /**
- * Push and pull: now and then two members compare what they hold of all, so that a rumour which did
- * not reach somebody is made up for. Mostly they find in one short question that they agree.
+ * Runs membership's push-pull anti-entropy. Periodically it compares the member table with a random
+ * peer's, which repairs updates that gossip lost. Usually one short request shows that they agree.
  */
 export class PushPullDriver {
   readonly #deps: PushPullDriverDeps
   #cancel = (): void => {}
-  #isAsking = false
+  #isExchanging = false
   #notBeforeMs = 0
   #isStopped = false
 
   constructor(deps: PushPullDriverDeps) {
     this.#deps = deps
-    deps.transport.onRequest(memberSyncProtocol, (from, frame) => this.#answer(from, frame))
+    deps.transport.onRequest(memberSyncProtocol, (from, frame) => this.#handleRequest(from, frame))
     this.#schedule()
   }
 
-  /** A connection is up: after a partition, the other side has much to tell. */
-  welcome(node: NodeId): void {
+  /** Starts an exchange on a new connection, because the tables differ most after a partition. */
+  onPeerUp(node: NodeId): void {
     if (this.#deps.clock.monotonicMs() >= this.#notBeforeMs) this.#start(node)
   }
 
@@ -64,9 +67,9 @@ export class PushPullDriver {
 
   #schedule(): void {
     const { clock, random, transport } = this.#deps
-    const members = Math.max(smallCluster, transport.connected().length + 1)
-    const fullMs = periodMs * (1 + Math.log2(members / smallCluster))
-    this.#cancel = clock.after(fullMs / 2 + random.below(Math.ceil(fullMs)), () => {
+    const members = Math.max(scaleThreshold, transport.connected().length + 1)
+    const scaledMs = periodMs * (1 + Math.log2(members / scaleThreshold))
+    this.#cancel = clock.after(scaledMs / 2 + random.below(Math.ceil(scaledMs)), () => {
       const peers = transport.connected()
       const peer = peers[random.below(Math.max(1, peers.length))]
       if (peer !== undefined) this.#start(peer)
@@ -75,70 +78,70 @@ export class PushPullDriver {
   }
 
   #start(peer: NodeId): void {
-    if (this.#isStopped || this.#isAsking) return
+    if (this.#isStopped || this.#isExchanging) return
     const { clock, log } = this.#deps
-    this.#isAsking = true
-    this.#notBeforeMs = clock.monotonicMs() + restMs
+    this.#isExchanging = true
+    this.#notBeforeMs = clock.monotonicMs() + minIntervalMs
     this.#exchange(peer)
       .catch((error: unknown) => {
         const reason = error instanceof Error ? error.message : String(error)
-        log.debug({ node: peer, reason }, 'members could not be compared')
+        log.debug({ node: peer, reason }, 'push-pull failed')
       })
       .finally(() => {
-        this.#isAsking = false
+        this.#isExchanging = false
       })
   }
 
   async #exchange(peer: NodeId): Promise<void> {
-    const { membership, hear } = this.#deps
-    const { isSame } = await this.#ask(peer, {
+    const { membership, merge } = this.#deps
+    const { isSame } = await this.#request(peer, {
       kind: 'compare',
       fingerprint: membership.fingerprint,
     })
     if (isSame || this.#isStopped) return
-    const { news, wanted } = await this.#ask(peer, {
+    const { news, wanted } = await this.#request(peer, {
       kind: 'digest',
       digest: membership.digest(),
     })
     if (this.#isStopped) return
-    hear(news)
+    merge(news)
     if (wanted.length === 0) return
-    await this.#ask(peer, { kind: 'news', rumours: membership.updatesFor(wanted) })
+    await this.#request(peer, { kind: 'news', rumours: membership.updatesFor(wanted) })
   }
 
-  async #ask(peer: NodeId, question: MemberSyncRequest): Promise<MemberSyncResponse> {
-    const frame = encodeMemberSyncRequest(question)
+  async #request(peer: NodeId, request: MemberSyncRequest): Promise<MemberSyncResponse> {
+    const frame = encodeMemberSyncRequest(request)
     const reply = await this.#deps.transport.request(peer, memberSyncProtocol, frame, timeoutMs)
-    const answer = decodeMemberSyncResponse(reply)
-    if (isRefused(answer)) throw new MeshError({ code: 'membership/bad-answer', ...answer })
-    return answer
+    const response = decodeMemberSyncResponse(reply)
+    if (isRefused(response)) throw new MeshError({ code: 'membership/bad-answer', ...response })
+    return response
   }
 
-  async #answer(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
-    const question = decodeMemberSyncRequest(frame)
-    if (isRefused(question)) {
-      this.#deps.log.debug({ node: from, ...question }, 'a comparison of members was refused')
+  async #handleRequest(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
+    const request = decodeMemberSyncRequest(frame)
+    if (isRefused(request)) {
+      this.#deps.log.debug({ node: from, ...request }, 'rejected a malformed push-pull request')
       throw new MeshError({ code: 'membership/bad-question' })
     }
-    return encodeMemberSyncResponse(this.#answerTo(question))
+    return encodeMemberSyncResponse(this.#respondTo(request))
   }
 
-  #answerTo(question: MemberSyncRequest): MemberSyncResponse {
-    const { membership, hear } = this.#deps
-    switch (question.kind) {
+  #respondTo(request: MemberSyncRequest): MemberSyncResponse {
+    const { membership, merge } = this.#deps
+    switch (request.kind) {
       case 'compare': {
-        const isSame = question.fingerprint === membership.fingerprint
+        const isSame = request.fingerprint === membership.fingerprint
         return { isSame, news: [], wanted: [] }
       }
       case 'digest': {
-        const { updates, wanted } = membership.diffDigest(question.digest)
+        const { updates, wanted } = membership.diffDigest(request.digest)
         return { isSame: false, news: updates, wanted }
       }
       case 'news':
-        if (!this.#isStopped) hear(question.rumours)
+        if (!this.#isStopped) merge(request.rumours)
         return { isSame: true, news: [], wanted: [] }
       default:
-        return unreachable(question)
+        return unreachable(request)
     }
   }
 }

@@ -1,42 +1,43 @@
 import { sign, verify, type KeyObject } from 'node:crypto'
 import type { NodeId } from '../../base/ids.ts'
 import type { MemberAddress } from '../../catalog/policy.ts'
-import type { NodeIdentity } from '../../identity/node-identity.ts'
 import { privatePeerKey, publicPeerKey } from '../../identity/keys.ts'
+import type { NodeIdentity } from '../../identity/node-identity.ts'
 
 /**
- * Whose word counts on whose records. They have a single writer: what is broadcast carries its
- * signature, and over a connection a node speaks for itself. Only managers, who could change the
- * cluster anyway, pass on what others said.
+ * Enforces that a record has a single writer. A broadcast carries the writer's signature, and in a
+ * direct sync a worker may send only its own records. Only managers may relay those of other nodes,
+ * because they control the cluster anyway.
  */
 export interface RecordSigner {
-  /** As this node. */
-  sign(said: Uint8Array): Uint8Array
-  isSignedBy(writer: NodeId, said: Uint8Array, signature: Uint8Array): boolean
+  /** Signs with this node's Ed25519 key. */
+  sign(payload: Uint8Array): Uint8Array
+  isSignedBy(writer: NodeId, payload: Uint8Array, signature: Uint8Array): boolean
   isManager(node: NodeId): boolean
 }
 
-type Known = Pick<MemberAddress, 'node' | 'peerId' | 'role'>
+type Writer = Pick<MemberAddress, 'node' | 'peerId' | 'role'>
 
-export function recordTrust(
+/** Creates a signer that takes public keys and roles from the current member list. */
+export function createRecordSigner(
   { libp2pPrivateKey }: Pick<NodeIdentity, 'libp2pPrivateKey'>,
-  roster: { readonly members: readonly Known[] },
+  registry: { readonly members: readonly Writer[] },
 ): RecordSigner {
-  const ownKey = privatePeerKey(libp2pPrivateKey)
-  /** Reading a key takes as long as checking a signature. */
-  const keys = new WeakMap<Known, KeyObject>()
-  const find = (id: NodeId): Known | undefined => roster.members.find(({ node }) => node === id)
-  const keyOf = (member: Known): KeyObject | null => {
+  const privateKey = privatePeerKey(libp2pPrivateKey)
+  // Cached, because parsing a key costs as much as verifying a signature.
+  const keys = new WeakMap<Writer, KeyObject>()
+  const find = (id: NodeId): Writer | undefined => registry.members.find(({ node }) => node === id)
+  const keyOf = (member: Writer): KeyObject | null => {
     const key = keys.get(member) ?? publicPeerKey(member.peerId)
     if (key !== null) keys.set(member, key)
     return key
   }
   return {
-    sign: (said) => sign(null, said, ownKey),
-    isSignedBy: (writer, said, signature) => {
+    sign: (payload) => sign(null, payload, privateKey),
+    isSignedBy: (writer, payload, signature) => {
       const member = find(writer)
       const key = member === undefined ? null : keyOf(member)
-      return key !== null && verify(null, said, key, signature)
+      return key !== null && verify(null, payload, key, signature)
     },
     isManager: (node) => find(node)?.role === 'manager',
   }

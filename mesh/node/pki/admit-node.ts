@@ -21,10 +21,10 @@ import {
 import { raftIdOf } from '../consensus/raft-incarnation.ts'
 
 /**
- * Certificates are dated back by an hour: two nodes whose clocks are further apart could not believe
- * what the other has issued. Each may be half of that away from ours.
+ * Certificates are backdated by an hour, so nodes whose clocks differ by more would reject each
+ * other's new certificates. Each node may differ from this one by half of that.
  */
-const clockDifferenceMsMax = 1800 * 1000
+const maxClockSkewMs = 1800 * 1000
 
 export interface AdmitDeps {
   readonly policy: MeshPolicy
@@ -32,26 +32,27 @@ export interface AdmitDeps {
   readonly random: Random
   readonly log: Log
   readonly catalog: () => CatalogReader
-  /** Makes the catalog as new as any acknowledged write: a token rotated elsewhere counts at once. */
+  /** A linearizable read, so that a token rotation on another manager takes effect at once. */
   readonly barrier: () => Promise<void>
-  /** Of the node that answers, for people. */
+  /** This manager's name, for messages. */
   readonly selfName: () => string
   readonly propose: (changes: readonly Change[]) => Promise<ApplyResult>
 }
 
 /**
- * Answers a machine that wants in: the secret decides the role, the request proves its keys, the
- * catalog gets the node, and only then the certificate leaves.
+ * The manager's side of a join. It checks the token's secret, which selects the role, then the
+ * clock, the CSR and the node's ports. It issues the certificate only after the node is in the
+ * catalog.
  */
 export async function admitNode(
-  asked: JoinRequest,
+  received: JoinRequest,
   remoteHost: string,
   deps: AdmitDeps,
 ): Promise<JoinReply> {
-  const request = withSeenHost(asked, remoteHost)
+  const request = withSeenHost(received, remoteHost)
   const reply = await admit(request, remoteHost, deps).catch((error: unknown) => {
     if (!(error instanceof MeshError)) throw error
-    return { ...refuse(whyNotNow(error, asked, deps)), isForNow: true }
+    return { ...refuse(explainTemporaryFailure(error, received, deps)), isForNow: true }
   })
   if (reply.kind === 'refused') {
     deps.log.warn({ remote: remoteHost, reason: reply.reason }, 'join refused')
@@ -59,15 +60,19 @@ export async function admitNode(
   return reply
 }
 
-/** Who is missing is for those who hold a token, by what this manager last knew of them. */
-function whyNotNow({ fault }: MeshError, { secret }: JoinRequest, deps: AdmitDeps): string {
+/** Names the unreachable managers only if the client has a valid token, by the local catalog. */
+function explainTemporaryFailure(
+  { fault }: MeshError,
+  { secret }: JoinRequest,
+  deps: AdmitDeps,
+): string {
   const { code, unreachable } = fault
-  if (code !== 'raft/no-leader') return `${deps.selfName()} could not finish it: ${code}`
-  const authority = deps.policy.clusterCa(deps.catalog())
-  const isInvited = authority !== null && roleOfSecret(secret, authority) !== null
-  const missing = isInvited ? [unreachable].flat().join(', ') : ''
-  const what = 'the cluster has no leader now'
-  return missing === '' ? what : `${what}; managers that cannot be reached: ${missing}`
+  if (code !== 'raft/no-leader') return `${deps.selfName()} could not complete the join: ${code}`
+  const ca = deps.policy.clusterCa(deps.catalog())
+  const hasValidToken = ca !== null && roleOfSecret(secret, ca) !== null
+  const missing = hasValidToken ? [unreachable].flat().join(', ') : ''
+  const reason = 'the cluster has no leader now'
+  return missing === '' ? reason : `${reason}; managers that cannot be reached: ${missing}`
 }
 
 async function admit(
@@ -75,31 +80,32 @@ async function admit(
   remoteHost: string,
   deps: AdmitDeps,
 ): Promise<JoinReply> {
-  if (deps.policy.clusterCa(deps.catalog()) === null) return refuse(notHere(deps))
+  if (deps.policy.clusterCa(deps.catalog()) === null) return refuse(explainNotManager(deps))
   await deps.barrier()
-  const authority = deps.policy.clusterCa(deps.catalog())
-  if (authority === null) return refuse(notHere(deps))
-  const role = roleOfSecret(request.secret, authority)
+  const ca = deps.policy.clusterCa(deps.catalog())
+  if (ca === null) return refuse(explainNotManager(deps))
+  const role = roleOfSecret(request.secret, ca)
   if (role === null) return refuse('the token is not valid (wrong, or rotated since)')
-  const wrongClock = clockFault(request, deps)
-  if (wrongClock !== null) return { ...refuse(wrongClock), isForClock: true }
+  const skew = checkClockSkew(request, deps)
+  if (skew !== null) return { ...refuse(skew), isForClock: true }
   const keys = verifyCertificateRequest(request.certificateRequest)
   if ('refused' in keys) return refuse(keys.refused)
-  const loopback = loopbackFault(request, deps)
+  const loopback = checkLoopback(request, deps)
   if (loopback !== null) return refuse(loopback)
-  const closed = await closedDoors(request)
-  if (closed.length > 0) {
+  const unreachable = await findUnreachablePorts(request)
+  if (unreachable.length > 0) {
     return refuse(
-      `${deps.selfName()} cannot reach ${closed.join(', ')}; open it, or mend the address`,
+      `${deps.selfName()} cannot reach ${unreachable.join(', ')}; open the port, or correct the address`,
     )
   }
 
-  const newcomer = describe(request, { role, ...keys }, deps.random)
-  const result = await deps.propose(deps.policy.admit(newcomer, deps.clock.nowMs()))
-  if (result.kind === 'refused') return refuse(`the cluster refused it: ${result.refusal.code}`)
-  const { node, name } = newcomer
+  const joining = toJoiningNode(request, { role, ...keys }, deps.random)
+  const result = await deps.propose(deps.policy.admit(joining, deps.clock.nowMs()))
+  if (result.kind === 'refused')
+    return refuse(`the catalog rejected the node: ${result.refusal.code}`)
+  const { node, name } = joining
   deps.log.info({ node, name, role, remote: remoteHost }, 'node admitted')
-  const { clusterId, trustedPem, gossipKeys } = authority
+  const { clusterId, trustedPem, gossipKeys } = ca
   const nowMs = deps.clock.nowMs()
   const subject = { node, clusterId, role, ...keys }
   return {
@@ -107,7 +113,7 @@ async function admit(
     nodeId: node,
     clusterId,
     role,
-    certificatePem: issueChain(authority, subject, nowMs),
+    certificatePem: issueChain(ca, subject, nowMs),
     caCertificatesPem: trustedPem,
     gossipKeys,
     members: deps.policy.members(deps.catalog()),
@@ -116,15 +122,15 @@ async function admit(
   }
 }
 
-function clockFault({ nowMs }: JoinRequest, { clock, selfName }: AdmitDeps): string | null {
+function checkClockSkew({ nowMs }: JoinRequest, { clock, selfName }: AdmitDeps): string | null {
   const aheadMs = nowMs === undefined ? 0 : nowMs - clock.nowMs()
-  if (Math.abs(aheadMs) <= clockDifferenceMsMax) return null
+  if (Math.abs(aheadMs) <= maxClockSkewMs) return null
   const minutes = Math.round(Math.abs(aheadMs) / 60_000)
   return `its clock is ${minutes} minutes ${aheadMs > 0 ? 'ahead of' : 'behind'} that of ${selfName()}`
 }
 
 /** A node on another machine could never reach a cluster whose managers all advertise loopback. */
-function loopbackFault(request: JoinRequest, { policy, catalog }: AdmitDeps): string | null {
+function checkLoopback(request: JoinRequest, { policy, catalog }: AdmitDeps): string | null {
   const managers = policy.members(catalog()).filter(({ role }) => role === 'manager')
   const [first] = managers
   if (first === undefined || isLocalOnly(request) || !managers.every(isLocalOnly)) return null
@@ -134,24 +140,24 @@ function loopbackFault(request: JoinRequest, { policy, catalog }: AdmitDeps): st
 const isLocalOnly = ({ gossipAddress }: { readonly gossipAddress: string }): boolean =>
   isLoopbackIp(parseHostPort(gossipAddress)?.host ?? '')
 
-function roleOfSecret(secret: string, authority: ClusterSecrets): NodeRole | null {
-  if (isSameSecret(secret, authority.joinSecrets.manager)) return 'manager'
-  if (isSameSecret(secret, authority.joinSecrets.worker)) return 'worker'
+function roleOfSecret(secret: string, ca: ClusterSecrets): NodeRole | null {
+  if (isSameSecret(secret, ca.joinSecrets.manager)) return 'manager'
+  if (isSameSecret(secret, ca.joinSecrets.worker)) return 'worker'
   return null
 }
 
-function describe(
+function toJoiningNode(
   request: JoinRequest,
-  proven: { readonly role: NodeRole; readonly peerId: string; readonly publicKey: Uint8Array },
+  verified: { readonly role: NodeRole; readonly peerId: string; readonly publicKey: Uint8Array },
   random: Random,
 ): JoiningNode {
   const node = nodeId(generateId(random))
   return {
     node,
-    role: proven.role,
+    role: verified.role,
     name: request.name,
-    peerId: proven.peerId,
-    keyDigest: keyDigest(proven.publicKey),
+    peerId: verified.peerId,
+    keyDigest: keyDigest(verified.publicKey),
     raftId: raftIdOf(node),
     gossipAddress: request.gossipAddress,
     controlAddress: request.controlAddress,
@@ -161,26 +167,29 @@ function describe(
   }
 }
 
-/** A manager whose address is wrong, or behind a closed port, would only cost the cluster its quorum. */
-async function closedDoors(request: JoinRequest): Promise<string[]> {
+/**
+ * An unreachable node is refused, because as a manager it would count towards the quorum without
+ * voting.
+ */
+async function findUnreachablePorts(request: JoinRequest): Promise<string[]> {
   const { word, controlAddress, gossipAddress, dataPathAddress } = request
-  const doors: readonly PortAddress[] = [
+  const ports: readonly PortAddress[] = [
     { protocol: 'tcp', address: controlAddress },
     { protocol: 'tcp', address: gossipAddress },
     { protocol: 'udp', address: gossipAddress },
     { protocol: 'tcp', address: dataPathAddress },
   ]
-  const reasons = await Promise.all(doors.map((door) => probePort(door, word)))
-  return doors.flatMap(({ protocol, address }, at) => {
+  const reasons = await Promise.all(ports.map((port) => probePort(port, word)))
+  return ports.flatMap(({ protocol, address }, at) => {
     const reason = reasons[at] ?? null
     return reason === null ? [] : [`${address}/${protocol} (${reason})`]
   })
 }
 
-function notHere({ policy, catalog }: AdmitDeps): string {
+function explainNotManager({ policy, catalog }: AdmitDeps): string {
   const managers = policy.members(catalog()).filter(({ role }) => role === 'manager')
-  const known = managers.map(({ controlAddress }) => controlAddress).join(', ')
-  return `this node is a worker; join through a manager: ${known}`
+  const addresses = managers.map(({ controlAddress }) => controlAddress).join(', ')
+  return `this node is a worker; join through a manager: ${addresses}`
 }
 
 const refuse = (reason: string): JoinRefused => ({ kind: 'refused', reason })

@@ -17,25 +17,29 @@ import { raftIdOf } from '../consensus/raft-incarnation.ts'
 import type { MeshNodeOptions } from '../mesh-node-options.ts'
 import type { NodeState } from '../node-state.ts'
 
-export interface Founding {
+/** A new cluster that has not been saved yet. */
+export interface BootstrapResult {
   readonly state: NodeState
   /** The first transaction of the cluster's log. */
   readonly changes: readonly Change[]
 }
 
-/** A new cluster with this node as its only member: authority, secrets, keys, identity. */
-export async function foundCluster(
-  { facts, autolock = false }: Pick<MeshNodeOptions, 'facts' | 'autolock'>,
+/**
+ * Creates a cluster with this node as its only manager: the root CA, join secrets, gossip key and
+ * node identity. It writes nothing to disk.
+ */
+export async function bootstrapCluster(
+  { registration, autolock = false }: Pick<MeshNodeOptions, 'registration' | 'autolock'>,
   deps: { readonly policy: MeshPolicy; readonly clock: Clock; readonly random: Random },
-): Promise<Founding> {
+): Promise<BootstrapResult> {
   const nowMs = deps.clock.nowMs()
   const clusterId = generateId(deps.random)
   const node = nodeId(generateId(deps.random))
   const keys = await generateNodeKeys()
   const ca = createRootCa(clusterId, nowMs)
-  const proven = verifyCertificateRequest(createCertificateRequest(keys))
-  assert('peerId' in proven, 'keys prove themselves')
-  const subject = { node, clusterId, role: 'manager', ...proven } as const
+  const verified = verifyCertificateRequest(createCertificateRequest(keys))
+  assert('peerId' in verified, 'a freshly created CSR is valid')
+  const subject = { node, clusterId, role: 'manager', ...verified } as const
   const authority: ClusterSecrets = {
     clusterId,
     ...ca,
@@ -53,16 +57,16 @@ export async function foundCluster(
     caCertificatesPem: [ca.caCertificatePem],
     libp2pPrivateKey: keys.libp2pPrivateKey,
   }
-  const founder: JoiningNode = {
-    ...facts,
+  const firstNode: JoiningNode = {
+    ...registration,
     node,
     role: 'manager',
     peerId: keys.peerId,
-    keyDigest: keyDigest(proven.publicKey),
+    keyDigest: keyDigest(verified.publicKey),
     raftId: raftIdOf(node),
   }
   return {
-    state: { identity, acquaintance: { gossipKeys: authority.gossipKeys, members: [] } },
-    changes: deps.policy.bootstrap(authority, founder, nowMs),
+    state: { identity, knownPeers: { gossipKeys: authority.gossipKeys, members: [] } },
+    changes: deps.policy.bootstrap(authority, firstNode, nowMs),
   }
 }

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
-import type { TrustBundle, MeshPolicy, RotationMark } from '../../catalog/policy.ts'
+import type { MeshPolicy, RotationMark, TrustBundle } from '../../catalog/policy.ts'
 import type { ApplyResult, Change } from '../../catalog/types.ts'
 import type { DiscoveryRecord } from '../../discovery/types.ts'
 import { generateJoinSecret } from '../../identity/join-token.ts'
@@ -16,7 +16,7 @@ const checkMs = 500
 const recordKey = 'node/authority'
 
 export interface CaRotationDeps {
-  readonly standing: RoleManager
+  readonly roles: RoleManager
   readonly discovery: DiscoveryDriver
   readonly membership: MembershipDriver
   readonly policy: MeshPolicy
@@ -26,93 +26,93 @@ export interface CaRotationDeps {
 }
 
 /**
- * This node's part in a rotation of the authority: it trusts what the catalog says, tells the
- * others how far it has got, and where it leads, takes the next step when that is due.
+ * This node's part in a CA rotation. It trusts the roots that the catalog lists, and gossips which
+ * step it has completed. On the leader, it also proposes the next step when that is due.
  */
 export class CaRotation {
   readonly #deps: CaRotationDeps
-  readonly #ends: readonly (() => void)[]
+  readonly #cancels: readonly (() => void)[]
   readonly #marks = new Map<NodeId, RotationMark>()
   readonly #up = new Set<NodeId>()
-  #told: string | null = null
-  #isTrusting = false
-  #isTurning = false
+  #publishedMark: string | null = null
+  #isSavingRoots = false
+  #isProposing = false
 
   constructor(deps: CaRotationDeps) {
     this.#deps = deps
-    this.#ends = [
+    this.#cancels = [
       deps.clock.every(checkMs, () => this.#check()),
-      deps.discovery.watch((records) => this.#heard(records)),
-      deps.membership.watch((members) => this.#seen(members)),
+      deps.discovery.watch((records) => this.#onRecords(records)),
+      deps.membership.watch((members) => this.#onMembers(members)),
     ]
   }
 
   stop(): void {
-    for (const end of this.#ends) end()
+    for (const cancel of this.#cancels) cancel()
   }
 
   #check(): void {
-    const { standing, policy } = this.#deps
-    const trust = policy.trustBundle(standing.table.catalog())
-    // A catalog of a former life says what counted then.
-    if (trust === null || !standing.isInTouch) return
-    this.#follow(trust)
-    this.#tell(trust)
-    this.#goOn(trust)
+    const { roles, policy } = this.#deps
+    const trust = policy.trustBundle(roles.source.catalog())
+    // A catalog that was only loaded from disk may list outdated roots.
+    if (trust === null || !roles.isConnected) return
+    this.#updateRoots(trust)
+    this.#publishProgress(trust)
+    this.#advance(trust)
   }
 
-  #follow({ trustedPem, signerPem, rotation }: TrustBundle): void {
-    const { standing, log } = this.#deps
-    const { identity } = standing
-    if (this.#isTrusting || trustedPem.join('') === identity.caCertificatesPem.join('')) return
-    // Either this node or its catalog is behind: the answer to its renewal settles it.
+  #updateRoots({ trustedPem, signerPem, rotation }: TrustBundle): void {
+    const { roles, log } = this.#deps
+    const { identity } = roles
+    if (this.#isSavingRoots || trustedPem.join('') === identity.caCertificatesPem.join('')) return
+    // Either the certificate or the catalog is outdated. The next renewal resolves that.
     if (rotation === null && !isIssuedWith(identity, signerPem)) return
-    this.#isTrusting = true
-    standing
-      .trust(trustedPem)
-      .then(() => log.info({ authorities: trustedPem.length }, 'other authorities are trusted now'))
-      .catch((error: unknown) => log.warn({ err: error }, 'the authorities were not saved'))
+    this.#isSavingRoots = true
+    roles
+      .trustRoots(trustedPem)
+      .then(() => log.info({ roots: trustedPem.length }, 'trusted root CAs changed'))
+      .catch((error: unknown) => log.warn({ err: error }, 'saving the trusted root CAs failed'))
       .finally(() => {
-        this.#isTrusting = false
+        this.#isSavingRoots = false
       })
   }
 
-  /** Once it is so, on the disk too. */
-  #tell({ trustedPem, signerPem, rotation }: TrustBundle): void {
-    const { standing, discovery } = this.#deps
-    const { identity } = standing
+  /** Reports a step as complete only after the new roots or the new certificate are on disk. */
+  #publishProgress({ trustedPem, signerPem, rotation }: TrustBundle): void {
+    const { roles, discovery } = this.#deps
+    const { identity } = roles
     const isDone =
       trustedPem.every((pem) => identity.caCertificatesPem.includes(pem)) &&
       (rotation?.step !== 'issue' || isIssuedWith(identity, signerPem))
     const mark = isDone && rotation !== null ? { id: rotation.id, step: rotation.step } : null
     const text = JSON.stringify(mark)
-    if (text === (this.#told ?? 'null')) return
-    this.#told = text
+    if (text === (this.#publishedMark ?? 'null')) return
+    this.#publishedMark = text
     discovery.publish(recordKey, mark)
   }
 
-  /** The catalog holds how far it has got, so the next leader goes on with it. */
-  #goOn({ rotation }: TrustBundle): void {
-    const { standing, policy, clock, log, propose } = this.#deps
-    const { table } = standing
-    if (rotation === null || this.#isTurning || !table.leader().isSelf) return
-    const changes = policy.nextRotationStep(table.catalog(), {
+  /** The catalog records the progress, so a new leader continues the rotation. */
+  #advance({ rotation }: TrustBundle): void {
+    const { roles, policy, clock, log, propose } = this.#deps
+    const { source } = roles
+    if (rotation === null || this.#isProposing || !source.leader().isSelf) return
+    const changes = policy.nextRotationStep(source.catalog(), {
       nowMs: clock.nowMs(),
       markOf: (node) => this.#marks.get(node) ?? null,
       isDown: (node) => !this.#up.has(node),
       joinSecrets: { manager: generateJoinSecret(), worker: generateJoinSecret() },
     })
     if (changes.length === 0) return
-    this.#isTurning = true
+    this.#isProposing = true
     propose(changes)
-      .then(() => log.info({ after: rotation.step }, 'the authority is being replaced: next step'))
-      .catch((error: unknown) => log.warn({ err: error }, 'the authority was not replaced'))
+      .then(() => log.info({ after: rotation.step }, 'CA rotation advanced'))
+      .catch((error: unknown) => log.warn({ err: error }, 'advancing the CA rotation failed'))
       .finally(() => {
-        this.#isTurning = false
+        this.#isProposing = false
       })
   }
 
-  #heard(records: readonly DiscoveryRecord[]): void {
+  #onRecords(records: readonly DiscoveryRecord[]): void {
     for (const { node, key, value } of records) {
       if (key !== recordKey) continue
       const mark = parseRotationMark(value)
@@ -121,7 +121,7 @@ export class CaRotation {
     }
   }
 
-  #seen(members: readonly Member[]): void {
+  #onMembers(members: readonly Member[]): void {
     for (const { id, state } of members) {
       if (state === 'dead' || state === 'left') this.#up.delete(id)
       else this.#up.add(id)

@@ -1,3 +1,4 @@
+import { backoffMs, jitterMs } from '../../base/backoff.ts'
 import { unreachable } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Log } from '../../base/log.ts'
@@ -5,45 +6,46 @@ import { MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import type { RenewalIssued, RenewalReply } from '../../wire/renewal-message.ts'
 
-/** Not with every change of the catalog: while a log is read again, it passes through old times. */
+/**
+ * It polls instead of watching the catalog, because a log replay passes through outdated states.
+ */
 const checkMs = 500
-const retryMsMin = 1000
-const retryMsMax = 60_000
-/** Elections and restarts of managers take less. */
-const outOfTouchMs = 5000
+const initialRetryMs = 1000
+const maxRetryMs = 60_000
+/** Longer than an election or a manager restart. */
+const disconnectedMs = 5000
 
-/** All nodes hear in one moment that another authority issues; not all are to ask in it. */
-const issuerDelayMsMax = 3000
+/** All nodes learn of a new issuer at once. A random delay spreads their requests. */
+const maxIssuerDelayMs = 3000
 
-export type RenewalReason =
-  | 'its time has come'
-  | 'the role differs'
-  | 'another authority issues'
-  | 'out of touch'
+/** Why a node requests a new certificate. */
+export type RenewalReason = 'due' | 'role-changed' | 'issuer-changed' | 'disconnected'
 
 export interface CertRenewerDeps {
   readonly clock: Clock
   readonly random: Random
   readonly log: Log
-  /** When the present certificate is to be replaced, wall clock. */
+  /** The wall-clock time at which the current certificate is due for renewal. */
   readonly renewAtMs: () => number
-  /** The catalog says that this node is something else than its certificate says. */
+  /** Whether the node's role in the catalog differs from that in its certificate. */
   readonly hasOtherRole: () => boolean
-  /** The catalog says that another authority issues certificates than the one of this node's. */
+  /** Whether the catalog's signing CA differs from the certificate's issuer. */
   readonly hasOtherIssuer: () => boolean
-  /** A leader or a feed is heard. */
-  readonly isInTouch: () => boolean
-  /** Asks some manager; null when there is none to ask. */
-  readonly ask: (reason: RenewalReason) => Promise<RenewalReply | null>
-  readonly take: (reply: RenewalIssued) => Promise<void>
-  /** The cluster says that this node is none of it any more. Called once. */
-  readonly removed: () => void
+  /** Whether the node is in contact with a leader or has a catalog feed. */
+  readonly isConnected: () => boolean
+  /** Sends a renewal request to a manager. Resolves with null if no manager is known. */
+  readonly request: (reason: RenewalReason) => Promise<RenewalReply | null>
+  readonly onIssued: (reply: RenewalIssued) => Promise<void>
+  /** Called once, if a manager replies that this node was removed. */
+  readonly onRemoved: () => void
 }
 
 /**
- * Decides when this node asks what it is: when its certificate is due, when the catalog gives it
- * another role, and when it has lost touch, since a node that was demoted or removed while it was
- * away is told nothing by anybody.
+ * Decides when this node requests a new certificate: when it is due, or when the role or the
+ * issuing CA has changed.
+ *
+ * It also requests one while it is disconnected. That is how a node learns that it was demoted or
+ * removed while it was down.
  */
 export class CertRenewer {
   readonly #deps: CertRenewerDeps
@@ -51,89 +53,84 @@ export class CertRenewer {
   #failures = 0
   #notBeforeMs = 0
   #issuerNotBeforeMs: number | null = null
-  #inTouchMs: number
-  #isAsking = false
-  #isOver = false
+  #connectedAtMs: number
+  #isRequesting = false
+  #isStopped = false
 
   constructor(deps: CertRenewerDeps) {
     this.#deps = deps
-    this.#inTouchMs = deps.clock.monotonicMs()
+    this.#connectedAtMs = deps.clock.monotonicMs()
     this.#stopChecks = deps.clock.every(checkMs, () => this.#check())
   }
 
   stop(): void {
-    this.#isOver = true
+    this.#isStopped = true
     this.#stopChecks()
   }
 
   #check(): void {
-    const { clock, isInTouch } = this.#deps
+    const { clock, isConnected } = this.#deps
     const nowMs = clock.monotonicMs()
-    if (isInTouch()) this.#inTouchMs = nowMs
-    if (this.#isOver || this.#isAsking || nowMs < this.#notBeforeMs) return
-    const reason = this.#reason(nowMs)
+    if (isConnected()) this.#connectedAtMs = nowMs
+    if (this.#isStopped || this.#isRequesting || nowMs < this.#notBeforeMs) return
+    const reason = this.#renewalReason(nowMs)
     if (reason !== null) void this.#attempt(reason)
   }
 
-  #reason(nowMs: number): RenewalReason | null {
+  #renewalReason(nowMs: number): RenewalReason | null {
     const { clock, renewAtMs, hasOtherRole } = this.#deps
-    if (hasOtherRole()) return 'the role differs'
-    if (clock.nowMs() >= renewAtMs()) return 'its time has come'
-    if (this.#isTimeForIssuer(nowMs)) return 'another authority issues'
-    return nowMs - this.#inTouchMs >= outOfTouchMs ? 'out of touch' : null
+    if (hasOtherRole()) return 'role-changed'
+    if (clock.nowMs() >= renewAtMs()) return 'due'
+    if (this.#isTimeForIssuer(nowMs)) return 'issuer-changed'
+    return nowMs - this.#connectedAtMs >= disconnectedMs ? 'disconnected' : null
   }
 
   #isTimeForIssuer(nowMs: number): boolean {
-    const { hasOtherIssuer, isInTouch, random } = this.#deps
-    if (!isInTouch() || !hasOtherIssuer()) this.#issuerNotBeforeMs = null
-    else this.#issuerNotBeforeMs ??= nowMs + random.below(issuerDelayMsMax)
+    const { hasOtherIssuer, isConnected, random } = this.#deps
+    if (!isConnected() || !hasOtherIssuer()) this.#issuerNotBeforeMs = null
+    else this.#issuerNotBeforeMs ??= nowMs + random.below(maxIssuerDelayMs)
     return this.#issuerNotBeforeMs !== null && nowMs >= this.#issuerNotBeforeMs
   }
 
   async #attempt(reason: RenewalReason): Promise<void> {
-    this.#isAsking = true
-    const isSettled = await this.#ask(reason)
-    this.#isAsking = false
-    // Out of touch, nothing is settled by an answer: it may have to be asked for again.
-    this.#failures = isSettled && reason !== 'out of touch' ? 0 : this.#failures + 1
-    this.#notBeforeMs = this.#deps.clock.monotonicMs() + this.#backOffMs()
+    this.#isRequesting = true
+    const isSuccess = await this.#request(reason)
+    this.#isRequesting = false
+    // A reply does not reconnect the node, so requests of a disconnected node keep backing off.
+    this.#failures = isSuccess && reason !== 'disconnected' ? 0 : this.#failures + 1
+    const { clock, random } = this.#deps
+    const delayMs = backoffMs(this.#failures - 1, initialRetryMs, maxRetryMs)
+    this.#notBeforeMs = clock.monotonicMs() + jitterMs(delayMs, random)
   }
 
-  /** Jittered: the nodes of a cluster that lost its managers are not to meet them in one moment. */
-  #backOffMs(): number {
-    const doublings = Math.max(0, Math.min(this.#failures - 1, 10))
-    const baseMs = Math.min(retryMsMax, retryMsMin * 2 ** doublings)
-    return baseMs / 2 + this.#deps.random.below(baseMs)
-  }
-
-  async #ask(reason: RenewalReason): Promise<boolean> {
-    const { log, ask } = this.#deps
+  async #request(reason: RenewalReason): Promise<boolean> {
+    const { log, request } = this.#deps
     try {
-      const reply = await ask(reason)
-      return reply !== null && !this.#isOver && (await this.#hear(reply, reason))
+      const reply = await request(reason)
+      return reply !== null && !this.#isStopped && (await this.#handleReply(reply, reason))
     } catch (error) {
       if (!(error instanceof MeshError)) throw error
-      log.info({ reason, fault: error.fault }, 'no certificate yet')
+      log.info({ trigger: reason, fault: error.fault }, 'certificate renewal failed; retrying')
       return false
     }
   }
 
-  async #hear(reply: RenewalReply, reason: RenewalReason): Promise<boolean> {
-    const { log, take, removed } = this.#deps
+  async #handleReply(reply: RenewalReply, reason: RenewalReason): Promise<boolean> {
+    const { log, onIssued, onRemoved } = this.#deps
     switch (reply.kind) {
       case 'issued':
-        await take(reply)
-        log.info({ reason, role: reply.role }, 'certificate renewed')
+        await onIssued(reply)
+        log.info({ trigger: reason, role: reply.role }, 'certificate renewed')
         return true
       case 'removed':
         this.stop()
-        removed()
+        onRemoved()
         return true
       case 'wait':
-        log.debug({ reason, because: reply.reason }, 'no certificate yet')
+        log.debug({ trigger: reason, reason: reply.reason }, 'certificate renewal postponed')
         return true
       case 'refused':
-        log.warn({ reason, because: reply.reason }, 'a manager refused a certificate')
+        log.warn({ trigger: reason, reason: reply.reason }, 'a manager refused a certificate')
         return false
       default:
         return unreachable(reply)

@@ -1,89 +1,100 @@
-import type { Clock } from '../../base/clock.ts'
+import { sleep, type Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
+import { LogThrottle } from '../../base/rate-limit.ts'
 import type { MembershipDriver } from '../gossip/membership-driver.ts'
 
-const tries = 5
-const answerMs = 100
-const repeatMs = 60_000
-const lookPeriodMs = 10_000
+const maxChallenges = 5
+const challengeIntervalMs = 100
+const checkPeriodMs = 10_000
 
 export interface DuplicateIdentityDeps {
   readonly self: NodeId
-  /** Where this process is, and where the cluster says that the node is. */
+  /** The gossip address of this process. */
   readonly address: () => string
+  /** The gossip address that the cluster has recorded for this node. */
   readonly knownAddress: () => string | undefined
-  /** Asks by a connection: packets may be blocked where a copy runs. */
-  readonly whoAnswers: (address: string) => Promise<NodeId | null>
+  /** Probes over TCP, because UDP may be blocked where the duplicate runs. */
+  readonly probeIdentity: (address: string) => Promise<NodeId | null>
   readonly clock: Clock
   readonly log: Log
   readonly fatal: (error: Error) => void
 }
 
 /**
- * Two processes with one identity (a copied disk, a restored machine) would vote twice and take each
- * other's traffic: one of them must go. It is the one that is not where the cluster knows the node.
+ * Detects two processes with one node identity, for example after a disk was cloned. They would
+ * vote twice and take each other's traffic, so the one that is not at the recorded address must
+ * exit.
  */
 export class DuplicateIdentityDetector {
   readonly #deps: DuplicateIdentityDeps
-  #saidAtMs = -Infinity
+  readonly #logThrottle: LogThrottle
 
   constructor(deps: DuplicateIdentityDeps) {
     this.#deps = deps
+    this.#logThrottle = new LogThrottle(deps.clock)
   }
 
-  /** Before anything is said in this node's name: rejects when somebody answers at its known address. */
-  async refuse(membership: Pick<MembershipDriver, 'challenge' | 'onTwin'>): Promise<void> {
+  /**
+   * Call this before the node acts in the cluster.
+   *
+   * @throws MeshError `membership/identity-in-use` if this node responds at its recorded address.
+   */
+  async checkAtStart(
+    membership: Pick<MembershipDriver, 'challenge' | 'onDuplicateIdentity'>,
+  ): Promise<void> {
     const { self, clock } = this.#deps
-    const known = this.#elsewhere()
+    const known = this.#otherKnownAddress()
     if (known === null) return
-    const isAnswered = this.#isTaken(known)
+    const isTakenOverTcp = this.#isTaken(known)
     let isFound = false
-    membership.onTwin(() => {
+    membership.onDuplicateIdentity(() => {
       isFound = true
     })
-    for (let tried = 0; tried < tries && !isFound; tried++) {
+    for (let attempt = 0; attempt < maxChallenges && !isFound; attempt++) {
       membership.challenge(known)
-      await new Promise<void>((resolve) => void clock.after(answerMs, resolve))
+      await sleep(clock, challengeIntervalMs)
     }
-    if (isFound || (await isAnswered))
+    if (isFound || (await isTakenOverTcp))
       throw new MeshError({ code: 'membership/identity-in-use', node: self, at: known })
   }
 
   /**
-   * Whoever could not ask when it started, or moved since, asks again for as long as the cluster knows
-   * the node at another address. Returns the function that ends it.
+   * Repeats the check while the recorded address differs from this one, because the original may
+   * have been unreachable at the start. Returns a cancel function.
    */
   watch(): () => void {
-    return this.#deps.clock.every(lookPeriodMs, () => {
-      const known = this.#elsewhere()
+    return this.#deps.clock.every(checkPeriodMs, () => {
+      const known = this.#otherKnownAddress()
       if (known === null) return
       void this.#isTaken(known).then((isTaken) => {
-        if (isTaken && this.#elsewhere() === known) this.found(known)
+        if (isTaken && this.#otherKnownAddress() === known) this.onDuplicate(known)
       })
     })
   }
 
-  /** Where the cluster says that this node is, when that is not here. */
-  #elsewhere(): string | null {
+  /** Returns the recorded address if it differs from that of this process. */
+  #otherKnownAddress(): string | null {
     const known = this.#deps.knownAddress()
     return known === undefined || known === this.#deps.address() ? null : known
   }
 
   async #isTaken(address: string): Promise<boolean> {
-    return (await this.#deps.whoAnswers(address)) === this.#deps.self
+    return (await this.#deps.probeIdentity(address)) === this.#deps.self
   }
 
-  found(at: string): void {
-    const { self: node, knownAddress, clock, log, fatal } = this.#deps
+  /**
+   * Ends this process if it is the copy. If neither is at the recorded address, the smaller address
+   * stays.
+   */
+  onDuplicate(at: string): void {
+    const { self: node, knownAddress, log, fatal } = this.#deps
     const address = this.#deps.address()
     const known = knownAddress()
-    const isOurs = known === address || (known !== at && address < at)
-    if (!isOurs) return fatal(new MeshError({ code: 'membership/identity-in-use', node, at }))
-    const nowMs = clock.monotonicMs()
-    if (nowMs - this.#saidAtMs < repeatMs) return
-    this.#saidAtMs = nowMs
+    const isOriginal = known === address || (known !== at && address < at)
+    if (!isOriginal) return fatal(new MeshError({ code: 'membership/identity-in-use', node, at }))
+    if (!this.#logThrottle.shouldLog(node)) return
     log.error({ at }, "another process runs with a copy of this node's identity: stop it")
   }
 }

@@ -5,43 +5,38 @@ import { createCertificateRequest } from '../../identity/certificate-request.ts'
 import { generateNodeKeys } from '../../identity/keys.ts'
 import { requestJoin } from '../../transport/control/join-client.ts'
 import { probeTcpConnect } from '../../transport/control/reachability.ts'
-import type { NodeRegistration } from '../node-registration.ts'
+import type { JoinTarget, NodeRegistration } from '../mesh-node-options.ts'
 import type { NodeState } from '../node-state.ts'
 
-/** Managers to try: more would only make a join on a closed network slower. */
-const managersTried = 3
+/** Probing more managers would only slow down a join behind a firewall. */
+const maxManagersProbed = 3
 
-export interface JoinTarget {
-  readonly token: string
-  readonly host: string
-  readonly port: number
-  readonly timeoutMs: number
-}
-
-export interface JoinFacts extends NodeRegistration {
-  /** What this machine's ports answer meanwhile. */
+/** The registration as it is sent in a join request. */
+export interface JoinRegistration extends NodeRegistration {
+  /** The nonce that this node's ports reply with during the join. `word` is its wire name. */
   readonly word: string
 }
 
 /**
- * Becomes a member of the cluster that the token names: draws keys, proves them, and comes back
- * with a certificate. Rejects with `join/…` faults.
+ * The joining node's side of a join: generates keys, sends a CSR, and returns the state to save.
+ *
+ * @throws MeshError `join/…`, as `requestJoin` does.
  */
 export async function joinCluster(
   target: JoinTarget,
-  facts: JoinFacts,
+  registration: JoinRegistration,
   deps: { readonly clock: Clock; readonly log: Log },
 ): Promise<NodeState> {
   const keys = await generateNodeKeys()
   const joined = await requestJoin({
     ...target,
     clock: deps.clock,
-    request: { certificateRequest: createCertificateRequest(keys), ...facts },
+    request: { certificateRequest: createCertificateRequest(keys), ...registration },
   })
   if (joined.clockWarning !== undefined) {
     deps.log.warn(joined.clockWarning, "this machine's clock differs from the manager's")
   }
-  await warnOfClosedDoors(joined.accepted.members, deps.log)
+  await warnOfUnreachableManagers(joined.accepted.members, deps.log)
   const { nodeId, clusterId, role, certificatePem, caCertificatesPem } = joined.accepted
   return {
     identity: {
@@ -54,13 +49,16 @@ export async function joinCluster(
       caCertificatesPem,
       libp2pPrivateKey: keys.libp2pPrivateKey,
     },
-    acquaintance: { gossipKeys: joined.accepted.gossipKeys, members: joined.accepted.members },
+    knownPeers: { gossipKeys: joined.accepted.gossipKeys, members: joined.accepted.members },
   }
 }
 
-/** The way from here to the managers; they have tried the other one. */
-async function warnOfClosedDoors(members: readonly MemberAddress[], log: Log): Promise<void> {
-  const managers = members.filter(({ role }) => role === 'manager').slice(0, managersTried)
+/** Checks the direction from this node to the managers. The manager has checked the other one. */
+async function warnOfUnreachableManagers(
+  members: readonly MemberAddress[],
+  log: Log,
+): Promise<void> {
+  const managers = members.filter(({ role }) => role === 'manager').slice(0, maxManagersProbed)
   const addresses = managers.flatMap(({ gossipAddress, dataPathAddress }) => [
     gossipAddress,
     dataPathAddress,

@@ -10,43 +10,44 @@ import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import type { RenewalReply, RenewalRequest } from '../../wire/renewal-message.ts'
 import { raftIdOf } from '../consensus/raft-incarnation.ts'
 
-export interface AnswerRenewalDeps {
+export interface RenewalHandlerDeps {
   readonly self: NodeId
   readonly policy: MeshPolicy
   readonly clock: Clock
   readonly log: Log
   readonly catalog: () => CatalogReader
-  /** Makes the catalog as new as any acknowledged write. */
+  /** A linearizable read of the catalog. */
   readonly barrier: () => Promise<void>
   readonly isRaftMember: (node: NodeId) => boolean
 }
 
 /**
- * A manager's answer to itself. When the certificates of all managers have run out, they cannot meet
- * and elect the one that would renew them. So without a leader each prolongs its own, with the key of
- * the authority that it has: by what it last knew, and as old as before, so that whoever knows of
- * its demotion or removal since is not deceived.
+ * Handles a manager's request for its own certificate.
+ *
+ * If all managers' certificates have expired, they cannot connect to elect a leader. Each then
+ * extends its own certificate from its local catalog. The new one keeps the old issue time, so
+ * peers that know of a later demotion or removal still reject it.
  */
-export async function answerOwnRenewal(
+export async function handleLocalRenewal(
   request: RenewalRequest,
   certificatePem: string,
-  deps: AnswerRenewalDeps,
+  deps: RenewalHandlerDeps,
 ): Promise<RenewalReply> {
-  const reply = await answerRenewal(request, deps)
+  const reply = await handleRenewal(request, deps)
   const certificate = new X509Certificate(certificatePem)
   const isExpired = certificate.validToDate.getTime() < deps.clock.nowMs()
   return reply.kind === 'wait' && isExpired
-    ? answerByCatalog(request, deps, issuedAtMs(certificate))
+    ? issueFromCatalog(request, deps, issuedAtMs(certificate))
     : reply
 }
 
 /**
- * A manager's answer to a member that asks what it is: a certificate for the role that the catalog
- * gives it now. Only for the keys with which that node joined.
+ * The manager's side of a renewal. It issues a certificate for the node's current role in the
+ * catalog, but only if the CSR proves the peer id that the node joined with.
  */
-export async function answerRenewal(
+export async function handleRenewal(
   request: RenewalRequest,
-  deps: AnswerRenewalDeps,
+  deps: RenewalHandlerDeps,
 ): Promise<RenewalReply> {
   try {
     await deps.barrier()
@@ -54,18 +55,18 @@ export async function answerRenewal(
     if (!(error instanceof MeshError)) throw error
     return { kind: 'wait', reason: 'the cluster has no leader now' }
   }
-  return answerByCatalog(request, deps)
+  return issueFromCatalog(request, deps)
 }
 
-function answerByCatalog(
+function issueFromCatalog(
   request: RenewalRequest,
-  deps: AnswerRenewalDeps,
+  deps: RenewalHandlerDeps,
   sinceMs?: number,
 ): RenewalReply {
   const { policy, self } = deps
   const catalog = deps.catalog()
-  const authority = policy.clusterCa(catalog)
-  if (authority === null || policy.roleOf(catalog, self) !== 'manager') {
+  const ca = policy.clusterCa(catalog)
+  if (ca === null || policy.roleOf(catalog, self) !== 'manager') {
     return refuse('this node is not a manager')
   }
   const keys = verifyCertificateRequest(request.certificateRequest)
@@ -73,20 +74,20 @@ function answerByCatalog(
   const { node } = request
   const member = policy.members(catalog).find((each) => each.node === node)
   if (member === undefined) return { kind: 'removed' }
-  if (member.peerId !== keys.peerId) return refuse('these are not the keys of that node')
+  if (member.peerId !== keys.peerId) return refuse('the keys do not belong to that node')
   const { role, raftId = raftIdOf(node) } = member
-  // Its votes are needed until Raft has let it go; with a worker's certificate it would stop voting.
+  // Raft needs its votes until it is removed, and with a worker certificate it would stop voting.
   if (role === 'worker' && deps.isRaftMember(node)) {
-    return { kind: 'wait', reason: 'Raft still counts on this node' }
+    return { kind: 'wait', reason: 'this node is still a Raft member' }
   }
-  const { clusterId, trustedPem } = authority
+  const { clusterId, trustedPem } = ca
   const subject = { node, clusterId, role, ...keys }
   deps.log.info({ node, name: member.name, role }, 'certificate issued')
   return {
     kind: 'issued',
     role,
     raftId,
-    certificatePem: issueChain(authority, subject, deps.clock.nowMs(), sinceMs),
+    certificatePem: issueChain(ca, subject, deps.clock.nowMs(), sinceMs),
     caCertificatesPem: trustedPem,
   }
 }

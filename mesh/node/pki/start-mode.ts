@@ -5,60 +5,72 @@ import type { Change } from '../../catalog/types.ts'
 import { caDigest, parseJoinToken } from '../../identity/join-token.ts'
 import { startReachabilityResponder } from '../../transport/control/reachability.ts'
 import { clearRaftFiles, raftIdOf, saveRaftIncarnation } from '../consensus/raft-incarnation.ts'
-import type { MeshNodeDeps, MeshNodeOptions } from '../mesh-node-options.ts'
+import type { JoinTarget, MeshNodeDeps, MeshNodeOptions } from '../mesh-node-options.ts'
 import { loadNodeState, saveNodeState, type NodeState } from '../node-state.ts'
-import { foundCluster } from './bootstrap-cluster.ts'
-import { joinCluster, type JoinTarget } from './join-cluster.ts'
+import { bootstrapCluster } from './bootstrap-cluster.ts'
+import { joinCluster } from './join-cluster.ts'
 
+/** The node's state, and how it was obtained. */
 export interface StartResult {
   readonly state: NodeState
-  readonly how: 'resumed' | 'joined' | 'founded'
-  /** Of a founder: the first transaction. */
-  readonly founding: readonly Change[]
+  readonly mode: 'resumed' | 'joined' | 'founded'
+  /** The first transaction of a new cluster. Empty unless `mode` is `founded`. */
+  readonly initialChanges: readonly Change[]
 }
 
-/** How a node starts: as what it was, as a member that joins, or as the first of a new cluster. */
-export async function enterCluster(
+/**
+ * Selects the start mode: resumes from saved state, else joins if there is a token, else bootstraps
+ * a cluster.
+ *
+ * @throws MeshError `join/…`, `storage/corrupt`, `recovery/no-state` or
+ *   `transport/cannot-listen`.
+ */
+export async function resumeJoinOrBootstrap(
   options: MeshNodeOptions,
   deps: MeshNodeDeps,
 ): Promise<StartResult> {
-  const remembered = await loadNodeState(deps.disk)
-  if (remembered !== null) return resume(remembered, options.join)
+  const saved = await loadNodeState(deps.disk)
+  if (saved !== null) return resume(saved, options.join)
   if (options.forceNewCluster === true) throw new MeshError({ code: 'recovery/no-state' })
-  // Ports that another program holds are found here, before anything is founded or joined.
-  const word = randomBytes(16).toString('hex')
+  // Binding the ports now detects conflicts before the node bootstraps or joins.
+  const nonce = randomBytes(16).toString('hex')
   await using scope = new AsyncDisposableStack()
-  scope.use(await startReachabilityResponder({ ...portsOf(options), nonce: word }))
+  scope.use(await startReachabilityResponder({ ...portsOf(options), nonce }))
   if (options.join !== null) {
-    const state = await joinCluster(options.join, { ...options.facts, word }, deps)
-    await beginRaftLife(state, deps)
+    const state = await joinCluster(options.join, { ...options.registration, word: nonce }, deps)
+    await initRaftFiles(state, deps)
     await saveNodeState(deps.disk, state)
-    return { state, how: 'joined', founding: [] }
+    return { state, mode: 'joined', initialChanges: [] }
   }
-  // Kept only once its log is: a founder that crashes in between founds anew.
-  const { state, changes } = await foundCluster(options, deps)
-  return { state, how: 'founded', founding: changes }
+  // The caller saves this state after it has written the log.
+  const { state, changes } = await bootstrapCluster(options, deps)
+  return { state, mode: 'founded', initialChanges: changes }
 }
 
-/** Before the identity: a manager without a life in Raft, or without its log, has lost them. */
-async function beginRaftLife({ identity }: NodeState, { disk }: MeshNodeDeps): Promise<void> {
-  // Without an identity there was no member here: what log there is was never part of a cluster.
+/**
+ * Runs before the identity is saved, because a manager with an identity but no Raft id counts as
+ * damaged.
+ */
+async function initRaftFiles({ identity }: NodeState, { disk }: MeshNodeDeps): Promise<void> {
+  // There is no identity yet, so any existing log was never part of a cluster.
   await clearRaftFiles(disk)
   if (identity.role !== 'manager') return
   await saveRaftIncarnation(disk, { raftId: raftIdOf(identity.nodeId), hasLog: false })
 }
 
-function portsOf({ listenHost, facts }: MeshNodeOptions) {
-  const { controlAddress, gossipAddress, dataPathAddress } = facts
+function portsOf({ listenHost, registration }: MeshNodeOptions) {
+  const { controlAddress, gossipAddress, dataPathAddress } = registration
   const tcpPorts = [controlAddress, gossipAddress, dataPathAddress].map(portOf)
   return { host: listenHost, tcpPorts, udpPort: portOf(gossipAddress) }
 }
 
 const portOf = (address: string): number => parseHostPort(address)?.port ?? 0
 
-/** `--join` may stay in the command line of a supervisor, as long as it means the same cluster. */
+/**
+ * `--join` may stay in a service unit's command line, as long as its token is for the same cluster.
+ */
 function resume(state: NodeState, join: JoinTarget | null): StartResult {
-  if (join === null) return { state, how: 'resumed', founding: [] }
+  if (join === null) return { state, mode: 'resumed', initialChanges: [] }
   const token = parseJoinToken(join.token)
   if ('refused' in token) {
     throw new MeshError({ code: 'join/token-malformed', reason: token.refused })
@@ -68,5 +80,5 @@ function resume(state: NodeState, join: JoinTarget | null): StartResult {
   if (!digests.includes(token.caDigest)) {
     throw new MeshError({ code: 'join/member-elsewhere', node: state.identity.nodeId })
   }
-  return { state, how: 'resumed', founding: [] }
+  return { state, mode: 'resumed', initialChanges: [] }
 }

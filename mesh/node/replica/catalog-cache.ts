@@ -8,37 +8,39 @@ import { EncryptedFile } from '../../storage/encrypted-file.ts'
 import { decodeJson, encodeJson, isRefused } from '../../wire/frames.ts'
 import { storedObject } from '../../wire/transaction.ts'
 
-/** A small change is on the disk this much later, and a storm of them costs one writing a time. */
-const restMs = 2000
+/** All changes within this time are saved in one write. */
+const saveDelayMs = 2000
 const maxBytes = 128 * 1024 * 1024
-const objectsAtOnce = 256
+const objectsPerChunk = 256
 
-const tableFile = z.object({
+const cacheFile = z.object({
   version: z.literal(1),
   index: z.int().nonnegative(),
   objects: z.array(storedObject),
 })
 
+/** The path and the purpose are part of the disk format. */
 const fileOf = (disk: Disk): EncryptedFile =>
   new EncryptedFile({ disk, path: 'table.sealed', purpose: 'service table', maxBytes })
 
-/** What this node last knew of the service table; null when that is nothing, or cannot be read. */
-export async function loadSavedTable(disk: Disk, log: Log): Promise<CatalogDelta | null> {
+/** Returns the saved catalog as a reset delta, or null if it is absent or unreadable. */
+export async function loadCatalogCache(disk: Disk, log: Log): Promise<CatalogDelta | null> {
   try {
     const bytes = await fileOf(disk).load()
-    const table = bytes === null ? null : decodeJson(tableFile, bytes)
-    if (table === null) return null
-    if (isRefused(table)) throw new MeshError({ code: 'storage/corrupt', what: table.refused })
-    return { index: table.index, reset: true, upserts: table.objects, removals: [] }
+    const cached = bytes === null ? null : decodeJson(cacheFile, bytes)
+    if (cached === null) return null
+    if (isRefused(cached)) throw new MeshError({ code: 'storage/corrupt', what: cached.refused })
+    return { index: cached.index, reset: true, upserts: cached.objects, removals: [] }
   } catch (error) {
     if (!(error instanceof MeshError)) throw error
-    // A manager tells everything again.
-    log.warn({ fault: error.fault }, 'the saved service table cannot be read')
+    // The cache is optional. A manager sends everything again.
+    log.warn({ fault: error.fault }, 'the saved catalog cannot be read')
     return null
   }
 }
 
-export const removeSavedTable = (disk: Disk): Promise<void> => fileOf(disk).remove()
+/** Deletes the saved catalog, if there is one. */
+export const removeCatalogCache = (disk: Disk): Promise<void> => fileOf(disk).remove()
 
 export interface CatalogCacheDeps {
   readonly disk: Disk
@@ -48,8 +50,8 @@ export interface CatalogCacheDeps {
 }
 
 /**
- * Keeps on the disk what a worker knows of the service table, so that it routes after a restart
- * although no manager can be heard. A manager has its log for that.
+ * Saves a worker's catalog projection to an encrypted file, so that the worker can route after a
+ * restart without any manager. Managers use their Raft log instead.
  */
 export class CatalogCache {
   readonly #deps: CatalogCacheDeps
@@ -63,15 +65,15 @@ export class CatalogCache {
     this.#file = fileOf(deps.disk)
   }
 
-  changed(): void {
+  scheduleSave(): void {
     if (this.#cancel !== null || this.#isStopped) return
-    this.#cancel = this.#deps.clock.after(restMs, () => {
+    this.#cancel = this.#deps.clock.after(saveDelayMs, () => {
       this.#cancel = null
       this.#save()
     })
   }
 
-  /** What is not saved yet is saved now. */
+  /** Saves pending changes, and waits for the write. */
   async stop(): Promise<void> {
     this.#isStopped = true
     this.#cancel?.()
@@ -82,25 +84,27 @@ export class CatalogCache {
   #save(): void {
     const { log, snapshot } = this.#deps
     this.#saving = this.#saving
-      .then(() => this.#file.save(pieces(snapshot())))
+      .then(() => this.#file.save(encodeChunks(snapshot())))
       .then((isSaved) => {
-        if (!isSaved) log.error({ maxBytes }, 'the service table is too long to be saved')
+        if (!isSaved) log.error({ maxBytes }, 'the catalog is too large to be saved')
       })
       .catch((error: unknown) => {
         const reason = error instanceof Error ? error.message : String(error)
-        log.warn({ reason }, 'the service table was not saved')
+        log.warn({ reason }, 'saving the catalog failed')
       })
   }
 }
 
-/** As `tableFile` reads it, in pieces: the event loop is not held up by a large one. */
-function* pieces({ index, upserts }: CatalogDelta): Generator<Uint8Array> {
+/**
+ * Encodes the `cacheFile` format in chunks, so that a large catalog does not block the event loop.
+ */
+function* encodeChunks({ index, upserts }: CatalogDelta): Generator<Uint8Array> {
   const encoder = new TextEncoder()
   yield encoder.encode(`{"version":1,"index":${index},"objects":[`)
-  for (let at = 0; at < upserts.length; at += objectsAtOnce) {
+  for (let at = 0; at < upserts.length; at += objectsPerChunk) {
     if (at > 0) yield encoder.encode(',')
-    const some: readonly StoredObject[] = upserts.slice(at, at + objectsAtOnce)
-    yield encodeJson(some).subarray(1, -1)
+    const chunk: readonly StoredObject[] = upserts.slice(at, at + objectsPerChunk)
+    yield encodeJson(chunk).subarray(1, -1)
   }
   yield encoder.encode(']}')
 }

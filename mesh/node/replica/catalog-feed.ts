@@ -11,10 +11,12 @@ import {
 
 const batchMs = 50
 const heartbeatMs = 2000
-/** A worker that takes nothing for so long is cut off; it comes back and begins anew. */
-const stuckMs = 10_000
-const partObjectsMax = 200
-const partBytesAim = 256 * 1024
+/**
+ * A worker that reads nothing for this long is disconnected. It reconnects and receives a reset.
+ */
+const stallTimeoutMs = 10_000
+const maxPartObjects = 200
+const targetPartBytes = 256 * 1024
 
 export interface CatalogFeedDeps {
   readonly transport: Transport
@@ -23,11 +25,17 @@ export interface CatalogFeedDeps {
   readonly log: Log
   readonly catalog: () => CatalogReader
   readonly watchCatalog: (listener: (delta: CatalogDelta) => void) => () => void
-  /** Whether this manager hears of new changes; one that is cut off sends its workers elsewhere. */
+  /**
+   * Whether this manager knows a leader. If not, it stops heartbeats, and its workers switch
+   * managers.
+   */
   readonly isCurrent: () => boolean
 }
 
-/** A manager's side: each worker that asks gets its projection, and follows it. */
+/**
+ * The manager's side of the catalog feed. Each connected worker receives a snapshot of its
+ * projection, and then deltas and heartbeats.
+ */
 export class CatalogFeed {
   readonly #deps: CatalogFeedDeps
   readonly #workers = new Set<WorkerFeed>()
@@ -38,8 +46,8 @@ export class CatalogFeed {
     this.#deps = deps
     deps.transport.onStream(feedProtocol, (stream) => this.#open(stream))
     this.#stops = [
-      deps.watchCatalog((delta) => this.#changed(delta)),
-      deps.clock.every(heartbeatMs, () => this.#beat()),
+      deps.watchCatalog((delta) => this.#onCatalogChange(delta)),
+      deps.clock.every(heartbeatMs, () => this.#heartbeat()),
     ]
   }
 
@@ -62,7 +70,7 @@ export class CatalogFeed {
     worker.update()
   }
 
-  #changed({ reset, upserts, removals }: CatalogDelta): void {
+  #onCatalogChange({ reset, upserts, removals }: CatalogDelta): void {
     if (!reset && upserts.length === 0 && removals.length === 0) return
     this.#cancelBatch ??= this.#deps.clock.after(batchMs, () => {
       this.#cancelBatch = null
@@ -70,114 +78,122 @@ export class CatalogFeed {
     })
   }
 
-  #beat(): void {
+  #heartbeat(): void {
     if (!this.#deps.isCurrent()) return
-    for (const worker of this.#workers) worker.beat()
+    for (const worker of this.#workers) worker.heartbeat()
   }
 }
 
-/** What one worker was told, and what it is still to be told. */
+/** The feed to one worker: what it has been sent, and what is queued for it. */
 class WorkerFeed {
   readonly #stream: FrameStream
   readonly #deps: CatalogFeedDeps
-  readonly #told = new Map<string, StoredObject>()
-  #outbox: Uint8Array[] = []
-  #toldIndex = -1
+  readonly #sent = new Map<string, StoredObject>()
+  #sendQueue: Uint8Array[] = []
+  #sentIndex = -1
   #isBehind = false
-  #movedMs: number
-  #cancelPump: (() => void) | null = null
+  #progressAtMs: number
+  #cancelFlush: (() => void) | null = null
 
   constructor(stream: FrameStream, deps: CatalogFeedDeps) {
     this.#stream = stream
     this.#deps = deps
-    this.#movedMs = deps.clock.monotonicMs()
+    this.#progressAtMs = deps.clock.monotonicMs()
   }
 
-  /** Compares its projection of now with what it was told; while it is slow, changes pile into one. */
+  /**
+   * Sends the difference between the current projection and the sent one. For a slow worker,
+   * changes are coalesced.
+   */
   update(): void {
-    if (this.#outbox.length > 0) {
+    if (this.#sendQueue.length > 0) {
       this.#isBehind = true
       return
     }
     this.#isBehind = false
     const catalog = this.#deps.catalog()
-    if (this.#deps.policy.roleOf(catalog, this.#stream.peer) === null) return this.#refuse()
-    const { upserts, removals } = this.#compare(catalog)
-    const reset = this.#toldIndex < 0
+    if (this.#deps.policy.roleOf(catalog, this.#stream.peer) === null) return this.#closeRemoved()
+    const { upserts, removals } = this.#diff(catalog)
+    const reset = this.#sentIndex < 0
     const delta = { index: catalog.index, reset, upserts, removals }
-    this.#toldIndex = catalog.index
+    this.#sentIndex = catalog.index
     if (!reset && upserts.length === 0 && removals.length === 0) return
-    this.#outbox = cutDelta(delta).map(encodeFeedMessage)
-    this.#movedMs = this.#deps.clock.monotonicMs()
-    this.#pump()
+    this.#sendQueue = splitDelta(delta).map(encodeFeedMessage)
+    this.#progressAtMs = this.#deps.clock.monotonicMs()
+    this.#flush()
   }
 
-  #pump(): void {
+  #flush(): void {
     const nowMs = this.#deps.clock.monotonicMs()
-    for (let frame = this.#outbox[0]; frame !== undefined; frame = this.#outbox[0]) {
+    for (let frame = this.#sendQueue[0]; frame !== undefined; frame = this.#sendQueue[0]) {
       if (!this.#stream.send(frame)) {
-        if (nowMs - this.#movedMs > stuckMs) this.close()
-        else this.#pumpLater()
+        if (nowMs - this.#progressAtMs > stallTimeoutMs) this.close()
+        else this.#flushLater()
         return
       }
-      this.#outbox.shift()
-      this.#movedMs = nowMs
+      this.#sendQueue.shift()
+      this.#progressAtMs = nowMs
     }
     if (this.#isBehind) this.update()
   }
 
-  beat(): void {
+  heartbeat(): void {
     this.update()
-    if (this.#outbox.length > 0) return
-    this.#stream.send(encodeFeedMessage({ kind: 'heartbeat', index: this.#toldIndex }))
+    if (this.#sendQueue.length > 0) return
+    this.#stream.send(encodeFeedMessage({ kind: 'heartbeat', index: this.#sentIndex }))
   }
 
-  #pumpLater(): void {
-    this.#cancelPump ??= this.#deps.clock.after(batchMs, () => {
-      this.#cancelPump = null
-      this.#pump()
+  #flushLater(): void {
+    this.#cancelFlush ??= this.#deps.clock.after(batchMs, () => {
+      this.#cancelFlush = null
+      this.#flush()
     })
   }
 
   close(): void {
-    this.#cancelPump?.()
-    this.#cancelPump = null
-    this.#outbox = []
+    this.#cancelFlush?.()
+    this.#cancelFlush = null
+    this.#sendQueue = []
     this.#isBehind = false
     this.#stream.close()
   }
 
-  #refuse(): void {
+  #closeRemoved(): void {
     this.#deps.log.info({ node: this.#stream.peer }, 'closed the feed of a node that was removed')
     this.close()
   }
 
-  /** A projected object depends on nothing but the object and the worker, so versions tell enough. */
-  #compare(catalog: CatalogReader): { upserts: StoredObject[]; removals: ObjectRef[] } {
-    const gone = new Map(this.#told)
+  /**
+   * Comparing versions is enough, because a projected object depends only on the object and the
+   * worker.
+   */
+  #diff(catalog: CatalogReader): { upserts: StoredObject[]; removals: ObjectRef[] } {
+    const stale = new Map(this.#sent)
     const upserts: StoredObject[] = []
     for (const object of this.#deps.policy.project(catalog, this.#stream.peer)) {
       const key = `${object.kind}/${object.id}`
-      gone.delete(key)
-      if (this.#told.get(key)?.version === object.version) continue
-      this.#told.set(key, object)
+      stale.delete(key)
+      if (this.#sent.get(key)?.version === object.version) continue
+      this.#sent.set(key, object)
       upserts.push(object)
     }
-    for (const key of gone.keys()) this.#told.delete(key)
-    const removals = [...gone.values()].map(({ kind, id }) => ({ kind, id }))
+    for (const key of stale.keys()) this.#sent.delete(key)
+    const removals = [...stale.values()].map(({ kind, id }) => ({ kind, id }))
     return { upserts, removals }
   }
 }
 
-/** In pieces that leave room for others on the connection; there is always at least one. */
-function cutDelta({ index, reset, upserts, removals }: CatalogDelta): FeedMessage[] {
+/**
+ * Splits a delta into one or more parts, so that it does not delay other streams on the connection.
+ */
+function splitDelta({ index, reset, upserts, removals }: CatalogDelta): FeedMessage[] {
   const parts: { upserts: StoredObject[]; removals: readonly ObjectRef[] }[] = [
     { upserts: [], removals },
   ]
   let bytes = 0
   for (const object of upserts) {
     const part = parts.at(-1)
-    if (part === undefined || bytes >= partBytesAim || part.upserts.length >= partObjectsMax) {
+    if (part === undefined || bytes >= targetPartBytes || part.upserts.length >= maxPartObjects) {
       parts.push({ upserts: [object], removals: [] })
       bytes = 0
     } else {

@@ -1,3 +1,4 @@
+import { backoffMs, jitterMs } from '../../base/backoff.ts'
 import { unreachable } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
@@ -14,51 +15,57 @@ import {
 import { isRefused } from '../../wire/frames.ts'
 import { Watchers } from '../watchers.ts'
 
-const silenceMs = 5000
-/** Those that we know as managers had their chance by then: all of them may have been replaced. */
-const strangersAfterMs = 3000
-const retryMsMin = 100
-const retryMsMax = 3000
-/** A change that is longer than any table: somebody makes us collect for ever. */
-const changeBytesMax = 256 * 1024 * 1024
+const feedTimeoutMs = 5000
+/**
+ * After this long without a feed, managers that the catalog does not list are tried too. All listed
+ * ones may have been replaced.
+ */
+const unlistedManagersAfterMs = 3000
+const initialRetryMs = 100
+const maxRetryMs = 3000
+/** Larger than any catalog. It stops a faulty manager from sending parts without end. */
+const maxDeltaBytes = 256 * 1024 * 1024
 
 export interface CatalogFollowerDeps {
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
   readonly log: Log
-  /** Whom to ask, as far as this table or an older acquaintance tells. */
+  /** Returns the known managers, from the catalog or the saved member list. */
   readonly managers: (catalog: CatalogReader) => readonly NodeId[]
 }
 
-interface Change {
+interface PartialDelta {
   readonly reset: boolean
   readonly upserts: StoredObject[]
   readonly removals: ObjectRef[]
   bytes: number
 }
 
-/** A worker's side: its projection of the service table, fed by whatever manager can be reached. */
+/**
+ * The worker's side of the catalog feed. It holds the worker's projection, and switches to another
+ * manager when the current one fails or falls behind.
+ */
 export class CatalogFollower {
   readonly #deps: CatalogFollowerDeps
   readonly #view = new CatalogView()
-  /** Everything the view holds, for whoever begins to listen. */
+  /** All objects of the view, for `snapshot`. */
   readonly #objects = new Map<string, StoredObject>()
   readonly #watchers = new Watchers<CatalogDelta>()
   #stream: FrameStream | null = null
-  #change: Change | null = null
+  #partial: PartialDelta | null = null
   #lastManager: NodeId | null = null
   #failures = 0
   #isCurrent = false
-  #fedAtMs: number
+  #lastMessageMs: number
   #isStopped = false
-  #cancelSilence: () => void = () => {}
+  #cancelTimeout: () => void = () => {}
   #cancelRetry: () => void = () => {}
 
-  /** `saved` is what `snapshot` gave before a restart. */
+  /** @param saved - The result of `snapshot` before a restart. */
   constructor(deps: CatalogFollowerDeps, saved: CatalogDelta | null = null) {
     this.#deps = deps
-    this.#fedAtMs = deps.clock.monotonicMs()
+    this.#lastMessageMs = deps.clock.monotonicMs()
     if (saved !== null) this.#apply({ ...saved, reset: true })
     this.#retryAfter(0)
   }
@@ -67,25 +74,25 @@ export class CatalogFollower {
     return this.#view
   }
 
-  /** A manager has told us what is new, since this process began; until then it may be from long ago. */
+  /** Whether a manager has confirmed the catalog since this process started. */
   get isCurrent(): boolean {
     return this.#isCurrent
   }
 
-  /** The manager that feeds us; null while there is none. */
+  /** Returns the manager of the open feed, or null. */
   manager(): NodeId | null {
     return this.#stream?.peer ?? null
   }
 
-  /** First everything, then each change. */
+  /** Emits a reset with all objects, and then each delta. */
   watchCatalog(listener: (delta: CatalogDelta) => void): () => void {
-    const hear = (deltas: readonly CatalogDelta[]): void => {
+    const onBatch = (deltas: readonly CatalogDelta[]): void => {
       for (const delta of deltas) listener(delta)
     }
-    return this.#watchers.add(hear, () => [this.snapshot()])
+    return this.#watchers.add(onBatch, () => [this.snapshot()])
   }
 
-  /** The whole table as one delta: to be saved, so that a restarted node knows it before it hears anyone. */
+  /** Returns the whole projection as a reset delta. */
   snapshot(): CatalogDelta {
     const upserts = [...this.#objects.values()]
     return { index: this.#view.index, reset: true, upserts, removals: [] }
@@ -93,7 +100,7 @@ export class CatalogFollower {
 
   stop(): void {
     this.#isStopped = true
-    this.#cancelSilence()
+    this.#cancelTimeout()
     this.#cancelRetry()
     this.#stream?.close()
     this.#stream = null
@@ -107,7 +114,7 @@ export class CatalogFollower {
 
   async #connect(): Promise<void> {
     const manager = this.#pickManager()
-    if (manager === null) return this.#retryAfter(this.#backoffMs())
+    if (manager === null) return this.#retryAfter(this.#retryDelayMs())
     this.#lastManager = manager
     try {
       const stream = await this.#deps.transport.openStream(manager, feedProtocol)
@@ -116,11 +123,11 @@ export class CatalogFollower {
     } catch (error) {
       this.#deps.log.debug({ manager, error }, 'no feed from this manager')
       this.#failures++
-      this.#retryAfter(this.#backoffMs())
+      this.#retryAfter(this.#retryDelayMs())
     }
   }
 
-  /** Drawn, so that the workers of a lost manager spread over the others. */
+  /** Picks at random, so that the workers of a lost manager spread over the others. */
   #pickManager(): NodeId | null {
     const { transport, random } = this.#deps
     const connected = transport.connected()
@@ -130,63 +137,61 @@ export class CatalogFollower {
     return candidates.length === 0 ? null : (candidates[random.below(candidates.length)] ?? null)
   }
 
-  /** A manager's certificate is word enough when nobody whom the table names feeds us. */
+  /** If no listed manager provides a feed, any peer with a manager certificate qualifies. */
   #managers(): readonly NodeId[] {
     const { transport, clock, managers } = this.#deps
-    const isForlorn = clock.monotonicMs() - this.#fedAtMs >= strangersAfterMs
-    const strangers = isForlorn ? transport.managers() : []
-    return [...new Set([...managers(this.#view), ...strangers])]
+    const isDisconnected = clock.monotonicMs() - this.#lastMessageMs >= unlistedManagersAfterMs
+    const unlisted = isDisconnected ? transport.managers() : []
+    return [...new Set([...managers(this.#view), ...unlisted])]
   }
 
-  /** Jittered: a manager that comes back is not to meet all workers in one moment. */
-  #backoffMs(): number {
-    const base = Math.min(retryMsMax, retryMsMin * 2 ** Math.min(this.#failures, 10))
-    return base / 2 + this.#deps.random.below(base)
+  #retryDelayMs(): number {
+    return jitterMs(backoffMs(this.#failures, initialRetryMs, maxRetryMs), this.#deps.random)
   }
 
   #follow(stream: FrameStream): void {
     this.#stream = stream
-    this.#change = null
-    this.#expectWord(stream)
-    stream.onFrame((frame) => this.#hear(stream, frame))
-    stream.onClose(() => this.#lost(stream))
+    this.#partial = null
+    this.#restartTimeout(stream)
+    stream.onFrame((frame) => this.#onFrame(stream, frame))
+    stream.onClose(() => this.#onStreamLost(stream))
   }
 
-  #lost(stream: FrameStream): void {
+  #onStreamLost(stream: FrameStream): void {
     if (this.#stream !== stream) return
     this.#stream = null
-    this.#cancelSilence()
+    this.#cancelTimeout()
     this.#failures++
-    this.#retryAfter(this.#backoffMs())
+    this.#retryAfter(this.#retryDelayMs())
   }
 
-  #expectWord(stream: FrameStream): void {
-    this.#cancelSilence()
-    this.#cancelSilence = this.#deps.clock.after(silenceMs, () => {
-      this.#leave(stream, 'a manager fell silent')
+  #restartTimeout(stream: FrameStream): void {
+    this.#cancelTimeout()
+    this.#cancelTimeout = this.#deps.clock.after(feedTimeoutMs, () => {
+      this.#abandon(stream, 'no heartbeat from the manager')
     })
   }
 
-  #leave(stream: FrameStream, why: string): void {
+  #abandon(stream: FrameStream, reason: string): void {
     if (this.#stream !== stream) return
-    this.#deps.log.info({ manager: stream.peer }, `looking for another feed: ${why}`)
-    this.#lost(stream)
+    this.#deps.log.info({ manager: stream.peer, reason }, 'switching to another catalog feed')
+    this.#onStreamLost(stream)
     stream.close()
   }
 
-  #hear(stream: FrameStream, frame: Uint8Array): void {
+  #onFrame(stream: FrameStream, frame: Uint8Array): void {
     if (this.#stream !== stream) return
     const message = decodeFeedMessage(frame)
-    if (isRefused(message)) return this.#leave(stream, 'a message was malformed')
-    // Another manager told us of later times already: this one is behind, or cut off.
-    if (message.index < this.#view.index) return this.#leave(stream, 'a manager is behind')
-    this.#expectWord(stream)
-    this.#fedAtMs = this.#deps.clock.monotonicMs()
+    if (isRefused(message)) return this.#abandon(stream, 'a message was malformed')
+    // Another manager has already sent a later index, so this one is lagging or partitioned.
+    if (message.index < this.#view.index) return this.#abandon(stream, 'the manager is behind')
+    this.#restartTimeout(stream)
+    this.#lastMessageMs = this.#deps.clock.monotonicMs()
     switch (message.kind) {
       case 'heartbeat':
         this.#isCurrent = true
         if (message.index > this.#view.index) {
-          this.#tell({ index: message.index, reset: false, upserts: [], removals: [] })
+          this.#applyAndEmit({ index: message.index, reset: false, upserts: [], removals: [] })
         }
         return
       case 'part':
@@ -197,23 +202,23 @@ export class CatalogFollower {
   }
 
   #collect(stream: FrameStream, part: Extract<FeedMessage, { kind: 'part' }>, bytes: number): void {
-    const change = this.#change ?? { reset: part.reset, upserts: [], removals: [], bytes: 0 }
-    this.#change = change
-    change.upserts.push(...part.upserts)
-    change.removals.push(...part.removals)
-    change.bytes += bytes
-    if (change.bytes > changeBytesMax) return this.#leave(stream, 'a change has no end')
+    const partial = this.#partial ?? { reset: part.reset, upserts: [], removals: [], bytes: 0 }
+    this.#partial = partial
+    partial.upserts.push(...part.upserts)
+    partial.removals.push(...part.removals)
+    partial.bytes += bytes
+    if (partial.bytes > maxDeltaBytes) return this.#abandon(stream, 'a delta is too large')
     if (!part.isLast) return
-    this.#change = null
+    this.#partial = null
     this.#isCurrent = true
     this.#failures = 0
-    const { reset, upserts, removals } = change
-    this.#tell({ index: part.index, reset, upserts, removals })
+    const { reset, upserts, removals } = partial
+    this.#applyAndEmit({ index: part.index, reset, upserts, removals })
   }
 
-  #tell(delta: CatalogDelta): void {
+  #applyAndEmit(delta: CatalogDelta): void {
     this.#apply(delta)
-    this.#watchers.tell([delta])
+    this.#watchers.emit([delta])
   }
 
   #apply(delta: CatalogDelta): void {

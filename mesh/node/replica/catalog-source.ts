@@ -1,10 +1,13 @@
 import type { ApplyResult, CatalogDelta, CatalogReader, Transaction } from '../../catalog/types.ts'
 import type { LeaderView } from '../mesh-node.ts'
 
-/** Where a node's service table comes from: its part in the agreement, or a manager's feed. */
+/**
+ * Where a node's catalog comes from: Raft on a manager, or a manager's feed on a worker. The
+ * methods are described on `MeshNode`.
+ */
 export interface CatalogSource {
   catalog(): CatalogReader
-  /** First a reset with everything, then deltas. */
+  /** Emits a reset with all objects, and then deltas. */
   watchCatalog(listener: (delta: CatalogDelta) => void): () => void
   propose(transaction: Transaction): Promise<ApplyResult>
   barrier(): Promise<void>
@@ -12,4 +15,71 @@ export interface CatalogSource {
   watchLeader(listener: (view: LeaderView) => void): () => void
   transferLeadership(): Promise<void>
   stop(): Promise<void>
+}
+
+interface Subscription {
+  readonly subscribe: (source: CatalogSource) => () => void
+  unsubscribe: () => void
+}
+
+/**
+ * Delegates to the source of the current role, and moves subscriptions over when the role changes.
+ */
+export class ActiveSource implements CatalogSource {
+  readonly #subscriptions = new Set<Subscription>()
+  #source: CatalogSource
+
+  constructor(source: CatalogSource) {
+    this.#source = source
+  }
+
+  /** Resubscribes all watchers. Each receives a reset from the new source. */
+  switchTo(source: CatalogSource): void {
+    this.#source = source
+    for (const subscription of this.#subscriptions) {
+      subscription.unsubscribe()
+      subscription.unsubscribe = subscription.subscribe(source)
+    }
+  }
+
+  catalog(): CatalogReader {
+    return this.#source.catalog()
+  }
+
+  watchCatalog(listener: (delta: CatalogDelta) => void): () => void {
+    return this.#subscribe((source) => source.watchCatalog(listener))
+  }
+
+  propose(transaction: Transaction): Promise<ApplyResult> {
+    return this.#source.propose(transaction)
+  }
+
+  barrier(): Promise<void> {
+    return this.#source.barrier()
+  }
+
+  leader(): LeaderView {
+    return this.#source.leader()
+  }
+
+  watchLeader(listener: (view: LeaderView) => void): () => void {
+    return this.#subscribe((source) => source.watchLeader(listener))
+  }
+
+  transferLeadership(): Promise<void> {
+    return this.#source.transferLeadership()
+  }
+
+  stop(): Promise<void> {
+    return this.#source.stop()
+  }
+
+  #subscribe(subscribe: Subscription['subscribe']): () => void {
+    const subscription = { subscribe, unsubscribe: subscribe(this.#source) }
+    this.#subscriptions.add(subscription)
+    return () => {
+      this.#subscriptions.delete(subscription)
+      subscription.unsubscribe()
+    }
+  }
 }

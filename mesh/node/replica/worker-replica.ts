@@ -2,42 +2,45 @@ import type { Disk } from '../../base/disk.ts'
 import type { NodeId } from '../../base/ids.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { ApplyResult, CatalogDelta, CatalogReader } from '../../catalog/types.ts'
-import { CatalogFollower, type CatalogFollowerDeps } from './catalog-follower.ts'
-import type { LeaderView } from '../mesh-node.ts'
 import type { MemberRegistry } from '../member-registry.ts'
-import type { CatalogSource } from './catalog-source.ts'
+import type { LeaderView } from '../mesh-node.ts'
 import { CatalogCache } from './catalog-cache.ts'
+import { CatalogFollower, type CatalogFollowerDeps } from './catalog-follower.ts'
+import type { CatalogSource } from './catalog-source.ts'
 
-/** What a worker has of the service table: a manager's feed of its projection, and no say in it. */
+/**
+ * A worker's read-only `CatalogSource`: a `CatalogFollower` whose state is cached on disk. Writes
+ * and barriers reject with `raft/not-a-manager`.
+ */
 export class WorkerReplica implements CatalogSource {
   readonly #follower: CatalogFollower
-  readonly #saver: CatalogCache
+  readonly #cache: CatalogCache
   readonly #stopSaving: () => void
 
-  /** `saved` is what this node knew before. */
+  /** @param saved - The catalog of the node's previous run or role. */
   constructor(
     deps: Omit<CatalogFollowerDeps, 'managers'> & {
-      readonly roster: MemberRegistry
+      readonly registry: MemberRegistry
       readonly disk: Disk
     },
     saved: CatalogDelta | null = null,
   ) {
     const managers = (): NodeId[] =>
-      deps.roster.members.filter(({ role }) => role === 'manager').map(({ node }) => node)
+      deps.registry.members.filter(({ role }) => role === 'manager').map(({ node }) => node)
     this.#follower = new CatalogFollower({ ...deps, managers }, saved)
-    this.#saver = new CatalogCache({ ...deps, snapshot: () => this.#follower.snapshot() })
+    this.#cache = new CatalogCache({ ...deps, snapshot: () => this.#follower.snapshot() })
     this.#stopSaving = this.#follower.watchCatalog(({ index, upserts, removals }) => {
-      if (index > 0 && upserts.length + removals.length > 0) this.#saver.changed()
+      if (index > 0 && upserts.length + removals.length > 0) this.#cache.scheduleSave()
     })
   }
 
-  /** What it holds was heard in this life, not only read from the disk. */
+  /** Whether a manager has confirmed the catalog since this process started. */
   get isCurrent(): boolean {
     return this.#follower.isCurrent
   }
 
-  /** A manager tells us of changes. */
-  get isFed(): boolean {
+  /** Whether a feed from a manager is open. */
+  get hasFeed(): boolean {
     return this.#follower.manager() !== null
   }
 
@@ -73,7 +76,7 @@ export class WorkerReplica implements CatalogSource {
   async stop(): Promise<void> {
     this.#follower.stop()
     this.#stopSaving()
-    await this.#saver.stop()
+    await this.#cache.stop()
   }
 }
 

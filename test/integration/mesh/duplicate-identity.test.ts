@@ -44,10 +44,10 @@ test('a copy that no packet reaches finds the original by a connection, at once 
   const twins = new DuplicateIdentityDetector({
     ...{ self: node.self, address: () => address, clock, log: silentLog },
     knownAddress: () => `${nodes.hostOf(1)}:7946`,
-    whoAnswers: (at) => transport.probeIdentity(at),
+    probeIdentity: (at) => transport.probeIdentity(at),
     fatal: (error) => ended.resolve(error),
   })
-  const refused = twins.refuse({ challenge: () => {}, onTwin: () => {} })
+  const refused = twins.checkAtStart({ challenge: () => {}, onDuplicateIdentity: () => {} })
   await Promise.all([
     assert.rejects(refused, (error) => isFault(error, 'membership/identity-in-use')),
     clock.run(1000),
@@ -71,12 +71,12 @@ for (const { known, stays } of [
       self: nodeId('n'.repeat(25)),
       address: () => 'a:1',
       knownAddress: () => known,
-      whoAnswers: () => Promise.resolve(null),
+      probeIdentity: () => Promise.resolve(null),
       clock: new FakeClock(),
       log: { ...silentLog, error: (_, message) => said.push(message) },
       fatal: (error) => ended.push(error),
     })
-    for (let time = 0; time < 5; time++) twins.found('b:1')
+    for (let time = 0; time < 5; time++) twins.onDuplicate('b:1')
     assert.equal(said.length, stays ? 1 : 0)
     assert.equal(ended.length > 0, !stays)
   })

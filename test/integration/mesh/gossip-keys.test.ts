@@ -28,8 +28,8 @@ test('the key of the gossip changes in three steps, and not one packet is lost b
       for (const { id, state } of members) if (id !== away.node.self) states.add(state)
     })
   }
-  const refusedBefore = all.map(({ node }) => node.packets.refused)
-  assert.equal((await manager.node.changeGossipKey()).kind, 'applied')
+  const refusedBefore = all.map(({ node }) => node.packetCounters.refused)
+  assert.equal((await manager.node.rotateGossipKey()).kind, 'applied')
   const rings: number[] = []
   for (const length of [2, 2, 1]) {
     await waitFor(`the ring of step ${rings.length + 1} is with all`, () => {
@@ -40,13 +40,13 @@ test('the key of the gossip changes in three steps, and not one packet is lost b
       return isNext && isTold && isFresh && ringOf(2).join() === known[0]
     })
     rings.push(length)
-    const sent = worker.node.packets.received
-    await waitFor('they go on gossiping', () => worker.node.packets.received > sent + 4)
+    const sent = worker.node.packetCounters.received
+    await waitFor('they go on gossiping', () => worker.node.packetCounters.received > sent + 4)
     // As if so much time had passed: the next step is due.
     nodes.offsetMs += 20_000
   }
   assert.ok(ringOf(1).length === 1 && ringOf(1)[0] !== old)
-  const refused = all.map(({ node }, at) => node.packets.refused - (refusedBefore[at] ?? 0))
+  const refused = all.map(({ node }, at) => node.packetCounters.refused - (refusedBefore[at] ?? 0))
   assert.deepEqual(refused, [0, 0])
   assert.deepEqual([...states], ['alive'])
 
@@ -54,6 +54,6 @@ test('the key of the gossip changes in three steps, and not one packet is lost b
   assert.deepEqual(ringOf(3), [old])
   const returned = await nodes.start(3)
   await waitFor('it has the new key', () => ringOf(3).join() === ringOf(1).join())
-  const heard = returned.node.packets.received
-  await waitFor('it gossips', () => returned.node.packets.received > heard + 4)
+  const heard = returned.node.packetCounters.received
+  await waitFor('it gossips', () => returned.node.packetCounters.received > heard + 4)
 })

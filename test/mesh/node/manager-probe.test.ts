@@ -37,7 +37,7 @@ class Caller {
       membership: { watch },
       clock: this.clock,
       isManager: () => true,
-      isInTouch: () => true,
+      isConnected: () => true,
     })
     calls.watch((contacts) => {
       for (const { node: _, ...contact } of contacts) this.heard.push(contact)

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { Disk } from '../../../mesh/base/disk.ts'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
 import {
-  forgetMembership,
+  clearNodeState,
   guardedFiles,
   loadNodeState,
   saveNodeState,
@@ -16,7 +16,10 @@ import { TestCluster } from '../identity/test-cluster.ts'
 async function savedState(): Promise<MemoryDisk> {
   const disk = new MemoryDisk()
   const acquaintance = { gossipKeys: [Buffer.alloc(32).toString('base64')], members: [] }
-  await saveNodeState(disk, { identity: await new TestCluster().member(), acquaintance })
+  await saveNodeState(disk, {
+    identity: await new TestCluster().member(),
+    knownPeers: acquaintance,
+  })
   return disk
 }
 
@@ -41,7 +44,7 @@ test('wherever its first start is cut off, a node starts again', async () => {
 test('wherever its leaving is cut off, a node is a member or none', async () => {
   const state = await loadNodeState(await savedState())
   assert.ok(state !== null)
-  const found = await afterEachCut(forgetMembership, (disk) => saveNodeState(disk, state))
+  const found = await afterEachCut(clearNodeState, (disk) => saveNodeState(disk, state))
   assert.deepEqual(found, ['member', 'member', 'nobody', 'nobody', 'nobody'])
 })
 

@@ -106,7 +106,7 @@ export class RealNodes implements AsyncDisposable {
       fatal: (error) => assert.fail(error),
     }
     const { node } = await startMeshNode(
-      { facts, listenHost: host, gossipPort: 7946, join: joinVia },
+      { registration: facts, listenHost: host, gossipPort: 7946, join: joinVia },
       deps,
     )
     const listener = await ControlListener.open(
@@ -114,8 +114,8 @@ export class RealNodes implements AsyncDisposable {
         identity: node.identity,
         listen: { host, port: 2377 },
         isMember: (peer) => node.isMember(peer),
-        onJoin: (request, remote) => node.answerJoin(request, remote),
-        onRenewal: (request) => node.answerRenewal(request),
+        onJoin: (request, remote) => node.handleJoin(request, remote),
+        onRenewal: (request) => node.handleRenewal(request),
         onApiConnection: (socket) => socket.destroy(),
       },
       deps,

@@ -29,8 +29,8 @@ const facts = {
 
 /** Starts a single-node cluster with autolock on `disk`, and feeds the setting to that disk. */
 async function start(disk: AutolockDisk) {
-  const { node, how } = await startMeshNode(
-    { facts, listenHost: host, gossipPort: 7946, join: null, autolock: true },
+  const { node, mode: how } = await startMeshNode(
+    { registration: facts, listenHost: host, gossipPort: 7946, join: null, autolock: true },
     {
       disk: disk,
       policy: meshPolicy,

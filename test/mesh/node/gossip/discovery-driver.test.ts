@@ -43,7 +43,7 @@ class Cluster {
         random: this.#random,
         log: silentLog,
         isMember: (node) => !this.removed.has(node),
-        trust: simpleTrust(self, this.managers),
+        signer: simpleTrust(self, this.managers),
       },
       { self, epoch: this.clock.nowMs() },
     )

@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import { silentLog } from '../../../../mesh/base/log.ts'
 import type { CatalogDelta } from '../../../../mesh/catalog/types.ts'
 import {
-  loadSavedTable,
-  removeSavedTable,
+  loadCatalogCache,
+  removeCatalogCache,
   CatalogCache,
 } from '../../../../mesh/node/replica/catalog-cache.ts'
 import { EncryptedFile } from '../../../../mesh/storage/encrypted-file.ts'
@@ -37,9 +37,9 @@ test('what a worker knows comes back after a restart, and nobody reads it on the
   for (const objects of [0, 1, 256, 700]) {
     const disk = new MemoryDisk()
     const { saver } = saverOn(disk, () => tableOf(42, objects))
-    saver.changed()
+    saver.scheduleSave()
     await saver.stop()
-    assert.deepEqual(await loadSavedTable(disk, silentLog), tableOf(42, objects))
+    assert.deepEqual(await loadCatalogCache(disk, silentLog), tableOf(42, objects))
     const file = await disk.read('table.sealed')
     assert.ok(file !== null && !Buffer.from(file).includes('a secret'))
   }
@@ -54,36 +54,36 @@ test('a storm of changes is written now and then, the last of it too', async () 
     return tableOf(index, 3)
   })
   for (; index < 100; index++) {
-    saver.changed()
+    saver.scheduleSave()
     await clock.run(100)
   }
-  saver.changed()
+  saver.scheduleSave()
   await saver.stop()
-  assert.equal((await loadSavedTable(disk, silentLog))?.index, 100)
+  assert.equal((await loadCatalogCache(disk, silentLog))?.index, 100)
   assert.ok(written <= 7, `${written} times in 10 s`)
 })
 
 test('a damaged file counts as none, and so does one that another key has sealed', async () => {
   const disk = new MemoryDisk()
-  assert.equal(await loadSavedTable(disk, silentLog), null)
+  assert.equal(await loadCatalogCache(disk, silentLog), null)
   const { saver } = saverOn(disk, () => tableOf(42, 5))
-  saver.changed()
+  saver.scheduleSave()
   await saver.stop()
   const whole = (await disk.read('table.sealed')) as Uint8Array
   for (const at of [0, 9, 13, 20, 40, whole.length - 1]) {
     const damaged = whole.slice()
     damaged[at] = (damaged[at] ?? 0) ^ 1
     await disk.replace('table.sealed', damaged)
-    assert.equal(await loadSavedTable(disk, silentLog), null, `byte ${at}`)
+    assert.equal(await loadCatalogCache(disk, silentLog), null, `byte ${at}`)
   }
   for (const length of [0, 10, 40, whole.length - 3]) {
     await disk.replace('table.sealed', whole.subarray(0, length))
-    assert.equal(await loadSavedTable(disk, silentLog), null, `${length} bytes`)
+    assert.equal(await loadCatalogCache(disk, silentLog), null, `${length} bytes`)
   }
   await disk.replace('table.sealed', whole)
   await disk.remove('storage.key')
-  assert.equal(await loadSavedTable(disk, silentLog), null)
-  await removeSavedTable(disk)
+  assert.equal(await loadCatalogCache(disk, silentLog), null)
+  await removeCatalogCache(disk)
   assert.equal(await disk.read('table.sealed'), null)
 })
 

@@ -3,7 +3,10 @@ import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { silentLog } from '../../../../mesh/base/log.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { openRenewals, type OpenRenewalsDeps } from '../../../../mesh/node/pki/open-renewals.ts'
+import {
+  startCertRenewer,
+  type RenewalClientDeps,
+} from '../../../../mesh/node/pki/start-cert-renewer.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { TestCluster } from '../../identity/test-cluster.ts'
 
@@ -16,7 +19,7 @@ async function askedOf(names: readonly string[], times: number, seed: number): P
     child: () => log,
     info: ({ fault }: { fault: { manager: string } }) => asked.push(fault.manager),
   }
-  const renewals = openRenewals({
+  const renewals = startCertRenewer({
     standing: {
       identity: await new TestCluster().member(),
       isInTouch: false,
@@ -30,7 +33,7 @@ async function askedOf(names: readonly string[], times: number, seed: number): P
     random: new SeededRandom(seed),
     clock,
     log,
-  } as unknown as OpenRenewalsDeps)
+  } as unknown as RenewalClientDeps)
   for (let second = 0; second < 1000 && asked.length < times; second++) {
     clock.advance(1000)
     await nextTurn()

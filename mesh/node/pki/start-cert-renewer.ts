@@ -1,0 +1,136 @@
+// Connects `CertRenewer` to this node: its identity, the catalog, and the managers to contact.
+import type { Clock } from '../../base/clock.ts'
+import type { NodeRole } from '../../base/ids.ts'
+import type { Log } from '../../base/log.ts'
+import { MeshError } from '../../base/mesh-error.ts'
+import type { Random } from '../../base/random.ts'
+import type { MemberAddress, MeshPolicy } from '../../catalog/policy.ts'
+import { createCertificateRequest } from '../../identity/certificate-request.ts'
+import { isIssuedWith, renewalTimeMs } from '../../identity/node-identity.ts'
+import { requestRenewal } from '../../transport/control/renewal-client.ts'
+import type { RenewalReply, RenewalRequest } from '../../wire/renewal-message.ts'
+import type { MemberRegistry } from '../member-registry.ts'
+import type { RoleManager } from '../role-manager.ts'
+import { CertRenewer, type RenewalReason } from './cert-renewer.ts'
+
+/** A manager waits up to 4 s for its linearizable read before it replies. */
+const requestTimeoutMs = 6000
+
+export interface RenewalClientDeps {
+  readonly roles: RoleManager
+  readonly registry: MemberRegistry
+  readonly policy: MeshPolicy
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Log
+  /** Handles the request on this node, if it is a manager. */
+  readonly renewLocally: (request: RenewalRequest) => Promise<RenewalReply>
+  readonly onRemoved: () => void
+}
+
+/** Starts renewals, which keep this node's certificate and role in line with the catalog. */
+export function startCertRenewer(deps: RenewalClientDeps): CertRenewer {
+  const { roles, random } = deps
+  const pickTime = (): number => renewalTimeMs(roles.identity.certificatePem, random)
+  let renewAtMs = pickTime()
+  roles.onIdentity(() => {
+    renewAtMs = pickTime()
+  })
+  const nextManager = managerRoundRobin(deps)
+  return new CertRenewer({
+    ...deps,
+    log: deps.log.child('renewal'),
+    renewAtMs: () => renewAtMs,
+    hasOtherRole: () => hasOtherRole(deps),
+    hasOtherIssuer: createIssuerCheck(deps),
+    isConnected: () => roles.isConnected,
+    request: (reason) => sendRequest(reason, nextManager, deps),
+    onIssued: (reply) => roles.applyRenewal(reply),
+  })
+}
+
+/** For these reasons a manager issues its own certificate. It may be the only manager. */
+const localReasons: ReadonlySet<RenewalReason> = new Set(['due', 'issuer-changed'])
+
+function hasOtherRole({ roles, policy }: RenewalClientDeps): boolean {
+  const catalog = roles.source.catalog()
+  // An empty catalog says nothing about the role.
+  if (policy.members(catalog).length === 0) return false
+  const { nodeId, role } = roles.identity
+  const wanted: NodeRole | null = policy.roleOf(catalog, nodeId)
+  return wanted !== role
+}
+
+/**
+ * The check runs twice a second, so it verifies the signature only when the certificate or the CA
+ * changes.
+ */
+function createIssuerCheck({ roles, policy }: RenewalClientDeps): () => boolean {
+  let verified = { certificatePem: '', signerPem: '', isIssued: false }
+  return () => {
+    const signerPem = policy.trustBundle(roles.source.catalog())?.signerPem
+    if (signerPem === undefined) return false
+    const { identity } = roles
+    const { certificatePem } = identity
+    const isKnown = verified.certificatePem === certificatePem && verified.signerPem === signerPem
+    if (!isKnown) {
+      verified = { certificatePem, signerPem, isIssued: isIssuedWith(identity, signerPem) }
+    }
+    return !verified.isIssued
+  }
+}
+
+function sendRequest(
+  reason: RenewalReason,
+  nextManager: () => MemberAddress | undefined,
+  deps: RenewalClientDeps,
+): Promise<RenewalReply | null> {
+  const { identity } = deps.roles
+  const request: RenewalRequest = {
+    version: 1,
+    node: identity.nodeId,
+    certificateRequest: createCertificateRequest(identity),
+  }
+  const isLocal = localReasons.has(reason) && deps.roles.role === 'manager'
+  return isLocal ? deps.renewLocally(request) : requestFromManager(nextManager(), request, deps)
+}
+
+async function requestFromManager(
+  manager: MemberAddress | undefined,
+  request: RenewalRequest,
+  deps: RenewalClientDeps,
+): Promise<RenewalReply | null> {
+  const { roles, clock } = deps
+  const { identity } = roles
+  if (manager === undefined) return null
+  const { node, controlAddress, keyDigest = null } = manager
+  try {
+    return await requestRenewal({
+      manager: { node, keyDigest },
+      address: controlAddress,
+      identity,
+      request,
+      timeoutMs: requestTimeoutMs,
+      clock,
+    })
+  } catch (error) {
+    if (!(error instanceof MeshError)) throw error
+    const fault = { ...error.fault, manager: manager.name }
+    throw new MeshError(fault, { cause: error })
+  }
+}
+
+/**
+ * Cycles through the other managers from a random start. Perhaps only one can reply, and with
+ * exponential back-off a random choice could miss it for minutes.
+ */
+function managerRoundRobin(deps: RenewalClientDeps): () => MemberAddress | undefined {
+  const { registry, roles, random } = deps
+  let index = random.below(2 ** 16)
+  return () => {
+    const self = roles.identity.nodeId
+    const others = registry.members.filter(({ node, role }) => role === 'manager' && node !== self)
+    index += 1
+    return others[index % others.length]
+  }
+}
