@@ -1,3 +1,7 @@
+// Entry point of the ingress process, which the daemon starts. The process loads, reports that on
+// standard output, and stays a standby until a line on standard input activates it. Its identity
+// and
+// routes arrive later over the control socket, so no secret appears on the command line.
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { flushCompileCache } from 'node:module'
 import { availableParallelism } from 'node:os'
@@ -15,16 +19,12 @@ import { localAddresses } from './listener/bind-address.ts'
 import { createBindProbe } from './listener/bind-probe.ts'
 import { ControlServer } from './process/control-server.ts'
 import { IngressMain } from './process/ingress-main.ts'
-import type { PlaneOptions } from './process/worker-message.ts'
+import type { IngressWorkerOptions } from './process/worker-message.ts'
 import { WorkerThreads } from './process/worker-threads.ts'
 import { NetDatagrams } from './udp/net-datagrams.ts'
 import { flowLimit } from './udp/task-flow.ts'
 import * as z from 'zod'
 
-/**
- * The ingress process, started by meshd. It loads, says so on standard output, and is a spare until
- * it is told on standard input to serve. Everything secret comes over the control socket, later.
- */
 const { values } = parseArgs({
   options: {
     'data-dir': { type: 'string' },
@@ -69,29 +69,29 @@ const logOptions = {
 }
 const log = createLog(logOptions).child('ingress')
 const accessLog = new StreamedLog({ ...logOptions, area: 'access', message: 'request' })
-// The terminal or pipe may go away with the daemon: a log that nobody reads is no reason to end.
+// The terminal or pipe may close with the daemon, which must not end this process.
 process.stderr.on('error', () => {})
 process.stdout.on('error', () => {})
 
-// Threads share a port where the kernel spreads connections over its listeners.
-const canShare = process.platform === 'linux' || process.platform === 'freebsd'
-const workers = canShare ? (settings.workers ?? availableParallelism()) : 1
+// Several workers need a kernel that balances connections across SO_REUSEPORT listeners.
+const hasReusePort = process.platform === 'linux' || process.platform === 'freebsd'
+const workers = hasReusePort ? (settings.workers ?? availableParallelism()) : 1
 const { engine, reason, isFallback: isFallback } = chooseEngine(settings.engine)
 const pidPath = join(settings['data-dir'], 'ingress.pid')
-const planeOptions: PlaneOptions = {
+const workerOptions: IngressWorkerOptions = {
   listenAddress: settings['listen-addr'],
   dataPathPort: settings['data-path-port'],
   isShared: workers > 1,
   flowsMost: flowLimit(workers),
 }
 
-const threads = new WorkerThreads(workers, engine, planeOptions)
-let hasToldLoaded = false
+const threads = new WorkerThreads(workers, engine, workerOptions)
+let hasReportedLoaded = false
 
 const loop = new NodeLoop(systemClock)
 const ingress = new IngressMain(
   {
-    ...planeOptions,
+    ...workerOptions,
     workers,
     settings: {
       listenAddr: settings['listen-addr'],
@@ -111,29 +111,29 @@ const ingress = new IngressMain(
     accessLog: (lines) => accessLog.write(lines),
     pid: process.pid,
     spawn: (events) => threads.spawn(events),
-    onLoaded: tellLoaded,
+    onLoaded: reportLoaded,
     onFinished: () => {
-      removePid()
+      removePidFile()
       void accessLog.flush(systemClock).then(() => process.exit(0))
     },
   },
 )
 const control = new ControlServer(log, {
   onMessage: (message) => ingress.receive(message),
-  onAlone: () => ingress.alone(),
+  onDisconnect: () => ingress.onDaemonDisconnect(),
 })
-// Until then, a signal simply ends it.
-if (!(await toldToServe())) process.exit(0)
+// No signal handler is installed yet, so a signal simply ends a standby.
+if (!(await waitForActivation())) process.exit(0)
 await control.listen(join(settings['data-dir'], 'ingress.sock'))
 ingress.serve(control)
 writeFileSync(pidPath, `${process.pid}\n`, { mode: 0o600 })
-if (isFallback) log.warn({ engine, reason }, 'the engine that was asked for cannot be had')
+if (isFallback) log.warn({ engine, reason }, 'the requested I/O engine is not available')
 log.info({ workers, address: settings['publish-addr'], engine, reason }, 'ingress is up')
 
-ingress.finish(await waitForSignal(['SIGTERM', 'SIGINT']))
+ingress.shutDown(await waitForSignal(['SIGTERM', 'SIGINT']))
 
-/** False when whoever had started it is gone. */
-function toldToServe(): Promise<boolean> {
+/** Resolves with true on activation, or with false if the daemon exits first. */
+function waitForActivation(): Promise<boolean> {
   return new Promise((resolve) => {
     process.stdin.once('data', () => {
       resolve(true)
@@ -144,17 +144,17 @@ function toldToServe(): Promise<boolean> {
   })
 }
 
-/** Of interest to whom it is the spare of; later nobody listens. */
-function tellLoaded(): void {
-  if (hasToldLoaded) return
-  hasToldLoaded = true
-  // The next one, the spare first of all, takes half the time and two thirds of the memory.
+/** Tells the daemon, once, that this standby could serve without delay. */
+function reportLoaded(): void {
+  if (hasReportedLoaded) return
+  hasReportedLoaded = true
+  // With this cache, the next process starts in half the time and with two thirds of the memory.
   flushCompileCache()
   process.stdout.write('loaded\n')
 }
 
-/** A successor may have written its own by now. */
-function removePid(): void {
+/** Removes the pid file, unless a successor has already overwritten it. */
+function removePidFile(): void {
   try {
     if (readFileSync(pidPath, 'utf8').trim() === String(process.pid)) rmSync(pidPath)
   } catch (error) {

@@ -17,46 +17,59 @@ import {
   type ToIngress,
 } from '../../wire/ingress-message.ts'
 
-export interface ControlListener {
+/** Receives the events of a `ControlServer`. */
+export interface ControlHandler {
   onMessage(message: ToIngress): void
-  /** Nobody is at the other end any more. */
-  onAlone(): void
+  /** The current daemon's connection has closed. */
+  onDisconnect(): void
 }
 
-const connectionsLimit = 16
-/** Told numbers are replaced by newer ones anyway: a meshd that does not read is cut off. */
-const queuedBytesLimit = 4 * 1024 * 1024
+const maxConnections = 16
+/**
+ * A daemon that does not read is disconnected. It loses nothing, because newer reports replace
+ * older ones.
+ */
+const maxQueuedBytes = 4 * 1024 * 1024
 
-/** The ingress's end of the socket on which meshd leads it. The newest meshd wins. */
+/**
+ * The ingress's end of the control socket. It serves one daemon at a time: the last one that sent
+ * `hello`.
+ */
 export class ControlServer {
   readonly #server: Server
   readonly #log: Log
-  readonly #listener: ControlListener
+  readonly #handler: ControlHandler
   #current: Socket | null = null
 
-  constructor(log: Log, listener: ControlListener) {
+  constructor(log: Log, handler: ControlHandler) {
     this.#log = log
-    this.#listener = listener
+    this.#handler = handler
     this.#server = createServer((socket) => this.#accept(socket))
-    this.#server.maxConnections = connectionsLimit
+    this.#server.maxConnections = maxConnections
   }
 
-  /** Rejects with `ingress/already-running` when another ingress answers on that path. */
+  /**
+   * Listens on the unix socket `path`.
+   *
+   * @throws MeshError `ingress/already-running` if another ingress is listening there.
+   */
   async listen(path: string): Promise<void> {
     const isFree = await listenOnPath(this.#server, path)
     if (!isFree) throw new MeshError({ code: 'ingress/already-running', path })
-    // Nobody is let in before the caller goes on: it has an answer to the first word only then.
+    // Synchronous, so that no connection is accepted before the caller is ready to reply to
+    // `hello`.
     chmodSync(path, 0o600)
   }
 
+  /** Sends to the current daemon. Without one, the message is dropped. */
   send(message: FromIngress): void {
     const socket = this.#current
     if (socket === null) return
     socket.write(encodeFrame(encodeJson(message)))
-    if (socket.writableLength > queuedBytesLimit) socket.destroy()
+    if (socket.writableLength > maxQueuedBytes) socket.destroy()
   }
 
-  /** Lets the next ingress take the path; the present connection lives on. */
+  /** Frees the path for the next ingress. The current connection stays open. */
   stopListening(): void {
     this.#server.close()
   }
@@ -65,36 +78,36 @@ export class ControlServer {
     const splitter = new FrameSplitter(maxIngressMessageBytes)
     socket.on('data', (chunk: Buffer) => {
       const payloads = splitter.push(chunk)
-      if (isRefused(payloads)) this.#refuse(socket, payloads.refused)
+      if (isRefused(payloads)) this.#reject(socket, payloads.refused)
       else for (const payload of payloads) this.#receive(socket, payload)
     })
-    socket.on('error', (cause) => this.#log.debug({ cause: cause.message }, 'control socket'))
+    socket.on('error', (cause) => this.#log.debug({ cause: cause.message }, 'control socket error'))
     socket.on('close', () => {
       if (this.#current !== socket) return
       this.#current = null
-      this.#listener.onAlone()
+      this.#handler.onDisconnect()
     })
   }
 
   #receive(socket: Socket, payload: Uint8Array): void {
     const message = decodeJson(toIngressSchema, payload)
     if (isRefused(message)) {
-      this.#refuse(socket, message.refused)
+      this.#reject(socket, message.refused)
       return
     }
-    if (message.kind === 'hello') this.#lead(socket)
-    if (this.#current === socket) this.#listener.onMessage(message)
-    else this.#refuse(socket, 'no hello')
+    if (message.kind === 'hello') this.#makeCurrent(socket)
+    if (this.#current === socket) this.#handler.onMessage(message)
+    else this.#reject(socket, 'the first message was not "hello"')
   }
 
-  #lead(socket: Socket): void {
-    const before = this.#current
+  #makeCurrent(socket: Socket): void {
+    const previous = this.#current
     this.#current = socket
-    if (before !== socket) before?.destroy()
+    if (previous !== socket) previous?.destroy()
   }
 
-  #refuse(socket: Socket, because: string): void {
-    this.#log.error({ because }, 'message of meshd not understood')
+  #reject(socket: Socket, reason: string): void {
+    this.#log.error({ because: reason }, 'invalid control message; closing the connection')
     socket.destroy()
   }
 }

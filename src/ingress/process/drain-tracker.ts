@@ -1,62 +1,67 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 
+/** Dependencies of a `DrainTracker`. */
 export interface DrainTrackerDeps {
   readonly clock: Clock
-  /** Whether nobody sends the task new connections any more. */
+  /** Whether every peer has stopped sending new connections to the task. */
   readonly isDropped: (task: string) => boolean
-  readonly openOf: (task: string) => number
-  readonly tell: (task: string, open: number) => void
+  readonly countOpen: (task: string) => number
+  readonly report: (task: string, open: number) => void
 }
 
-const lookMs = 25
-/** A peer that does not say that it has dropped a task is told GONE: no reason to wait longer. */
-const dropLimitMs = 2000
+const checkPeriodMs = 25
+/**
+ * A peer that has not confirmed by then gets GONE for new streams, so waiting longer gains nothing.
+ */
+const dropTimeoutMs = 2000
 
-interface Watched {
-  readonly dropByMs: number
+interface DrainState {
+  readonly dropDeadlineMs: number
   isDropped: boolean
-  told: number
+  lastReported: number
 }
 
 /**
- * Looks after tasks that drain: as soon as everybody has dropped one it says how many connections
- * are open, then every change. What it says first therefore also means that none will be added.
+ * Reports a worker's open connections to each draining task. The first report comes once every peer
+ * has dropped the task, so it also means that no connection will be added. Each change is reported
+ * after it.
  */
 export class DrainTracker {
   readonly #deps: DrainTrackerDeps
-  readonly #watched = new Map<string, Watched>()
-  #endLooking: (() => void) | null = null
+  readonly #drains = new Map<string, DrainState>()
+  #stopChecks: (() => void) | null = null
 
   constructor(deps: DrainTrackerDeps) {
     this.#deps = deps
   }
 
+  /** Starts tracking `task`, until its count reaches zero. */
   watch(task: string): void {
-    const dropByMs = this.#deps.clock.monotonicMs() + dropLimitMs
-    this.#watched.set(task, { dropByMs, isDropped: false, told: -1 })
-    this.#lookAtAll()
-    if (this.#watched.size === 0) return
-    this.#endLooking ??= this.#deps.clock.every(lookMs, () => this.#lookAtAll())
+    const dropDeadlineMs = this.#deps.clock.monotonicMs() + dropTimeoutMs
+    this.#drains.set(task, { dropDeadlineMs, isDropped: false, lastReported: -1 })
+    this.#checkAll()
+    if (this.#drains.size === 0) return
+    this.#stopChecks ??= this.#deps.clock.every(checkPeriodMs, () => this.#checkAll())
   }
 
   stop(): void {
-    this.#endLooking?.()
-    this.#endLooking = null
+    this.#stopChecks?.()
+    this.#stopChecks = null
   }
 
-  #lookAtAll(): void {
-    for (const [task, watched] of this.#watched) this.#look(task, watched)
-    if (this.#watched.size === 0) this.stop()
+  #checkAll(): void {
+    for (const [task, drain] of this.#drains) this.#check(task, drain)
+    if (this.#drains.size === 0) this.stop()
   }
 
-  /** It gets no new connections, so zero is final. */
-  #look(task: string, watched: Watched): void {
-    const { clock, isDropped, openOf, tell } = this.#deps
-    watched.isDropped ||= isDropped(task) || clock.monotonicMs() >= watched.dropByMs
-    if (!watched.isDropped) return
-    const open = openOf(task)
-    if (open !== watched.told) tell(task, open)
-    watched.told = open
-    if (open === 0) this.#watched.delete(task)
+  /** A dropped task gets no new connections, so a count of zero is final. */
+  #check(task: string, drain: DrainState): void {
+    const { clock, isDropped, countOpen, report } = this.#deps
+    drain.isDropped ||= isDropped(task) || clock.monotonicMs() >= drain.dropDeadlineMs
+    if (!drain.isDropped) return
+    const open = countOpen(task)
+    if (open !== drain.lastReported) report(task, open)
+    drain.lastReported = open
+    if (open === 0) this.#drains.delete(task)
   }
 }

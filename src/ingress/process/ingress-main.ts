@@ -10,74 +10,83 @@ import {
   type ToIngress,
 } from '../../wire/ingress-message.ts'
 import type { StartupSettings } from '../../wire/ingress-settings.ts'
-import type { ControlServer } from './control-server.ts'
-import { WorkerPool, type WorkerEvents, type WorkerHandle } from './worker-pool.ts'
 import type { AccessBatch } from '../http/access-log.ts'
-import { dataPathAddress, bindAddressesOf, formatPort } from '../listener/bind-address.ts'
+import { bindAddressesOf, dataPathAddress, formatPort } from '../listener/bind-address.ts'
 import { BindManager, type BindProbe } from '../listener/bind-manager.ts'
+import type { ControlServer } from './control-server.ts'
 import type { RoutesMessage } from './worker-message.ts'
+import { WorkerPool, type WorkerEvents, type WorkerHandle } from './worker-pool.ts'
 
+/** Settings of an `IngressMain`. */
 export interface IngressMainOptions {
   readonly listenAddress: string
   readonly dataPathPort: number
   readonly workers: number
-  /** As they were asked for. */
+  /** The settings as the daemon requested them, reported back in `ready`. */
   readonly settings: StartupSettings
   readonly version: string
-  /** What the workers speak to the kernel through, and why, for people. */
+  /** The I/O engine and why it was chosen, as text for operators. */
   readonly engine: string
 }
 
+/** Dependencies of an `IngressMain`. */
 export interface IngressMainDeps {
   readonly tryPlace: BindProbe
-  /** All addresses of this machine, now. */
+  /** Returns the machine's current IP addresses. */
   readonly localAddresses: () => readonly string[]
   readonly clock: Clock
   readonly log: Log
-  /** Never rejects; lines that nobody takes are lost. */
+  /** Writes access log lines. It never rejects; lines that cannot be written are dropped. */
   readonly accessLog: (lines: readonly LogFields[]) => Promise<void>
   readonly pid: number
   readonly spawn: (events: WorkerEvents) => WorkerHandle
-  /** A thread has loaded all that it needs: `serve` would open ports at once. */
+  /** A worker has loaded its code, so `serve` could open ports at once. */
   readonly onLoaded: () => void
-  /** Nothing is left to do. */
+  /** The shutdown is complete, and the process can exit. */
   readonly onFinished: () => void
 }
 
-/** Without a meshd for this long, nobody will come back for this ingress. */
-export const aloneLimitMs = 600_000
+/** Without a daemon for this long, the ingress assumes that none will return, and shuts down. */
+export const orphanTimeoutMs = 600_000
 const countersPeriodMs = 1000
-/** Node reports no change of addresses, and UDP needs a socket on each, such as a floating one. */
+/**
+ * Addresses are polled: Node has no event for them, and UDP needs a socket on each, such as a
+ * floating IP.
+ */
 const addressesPeriodMs = 1000
 
 /**
- * The main thread: takes meshd's word to the workers and theirs back, and keeps the ports, from
- * `serve` on. When meshd goes away everything carries on as it last said.
+ * The logic of the ingress's main thread. It relays the daemon's messages to the workers and their
+ * reports back, and decides which addresses are bound. When the daemon disconnects, it continues
+ * with the last configuration.
  */
 export class IngressMain {
   readonly #options: IngressMainOptions
   readonly #deps: IngressMainDeps
-  readonly #crew: WorkerPool
-  readonly #keeper: BindManager
+  readonly #pool: WorkerPool
+  readonly #binds: BindManager
   #control: ControlServer | null = null
-  #cancelAlone = (): void => {}
-  #cancelFinish = (): void => {}
+  #cancelOrphanTimeout = (): void => {}
+  #cancelShutdownTimeout = (): void => {}
   #table: RouteTable | null = null
-  readonly #endTimers: (() => void)[] = []
-  #toldPlaces = ''
+  readonly #cancelTimers: (() => void)[] = []
+  #lastBindStates = ''
   #localAddresses: readonly string[] = []
   /** Listeners that a worker could not set up, by port name. Each is tried again when it changes. */
-  readonly #setupErrors = new Map<string, { readonly config: string; readonly error: string }>()
+  readonly #setupErrors = new Map<
+    string,
+    { readonly fingerprint: string; readonly error: string }
+  >()
   #engine: string
-  #isFinishing = false
-  #isFinished = false
+  #isShuttingDown = false
+  #isTerminated = false
 
   constructor(options: IngressMainOptions, deps: IngressMainDeps) {
     this.#options = options
     this.#deps = deps
     this.#engine = options.engine
     const { tryPlace, clock, log, spawn } = deps
-    this.#keeper = new BindManager({
+    this.#binds = new BindManager({
       probe: tryPlace,
       clock,
       log,
@@ -86,67 +95,73 @@ export class IngressMain {
       serviceOf: ({ protocol, port }) =>
         this.#table?.listeners.find((each) => each.port === port && each.protocol === protocol)
           ?.serviceName,
-      onChanged: (change) => this.#crew.changePlaces(change),
-      onConflicts: (ports) => this.#tellConflicts(ports),
+      onChanged: (change) => this.#pool.changeAddresses(change),
+      onConflicts: (ports) => this.#sendConflicts(ports),
     })
-    this.#crew = new WorkerPool({
+    this.#pool = new WorkerPool({
       size: options.workers,
       clock,
       log,
       spawn,
-      listener: {
-        onLoaded: (refusal) => this.#loaded(refusal),
-        onApplied: (version) => this.#tell({ kind: 'applied', version }),
-        onListenFailed: (place, code) => this.#keeper.reportListenFailure(place, code),
+      events: {
+        onLoaded: (fallbackReason) => this.#onWorkerLoaded(fallbackReason),
+        onApplied: (version) => this.#send({ kind: 'applied', version }),
+        onListenFailed: (address, code) => this.#binds.reportListenFailure(address, code),
         onListenerFailed: (listener, error) => {
-          this.#setupErrors.set(formatPort(listener), { config: configOf(listener), error })
-          this.#want()
+          this.#setupErrors.set(formatPort(listener), {
+            fingerprint: fingerprintOf(listener),
+            error,
+          })
+          this.#updateBinds()
         },
-        onPeerStatus: (node, answers) => this.#tell({ kind: 'peer-status', node, answers }),
-        onOpenConnections: (task, open) => this.#tell({ kind: 'open-connections', task, open }),
+        onPeerStatus: (node, answers) => this.#send({ kind: 'peer-status', node, answers }),
+        onOpenConnections: (task, open) => this.#send({ kind: 'open-connections', task, open }),
         onAccess: (batch) => this.#writeAccess(batch),
         onWarning: (message, facts) => {
           log.warn(facts, message)
-          this.#tell({ kind: 'warning', message, facts })
+          this.#send({ kind: 'warning', message, facts })
         },
-        onFinished: () => this.#end(),
+        onFinished: () => this.#terminate(),
       },
     })
   }
 
-  /** Until now it was a spare: it had its code in memory and touched nothing. */
+  /**
+   * Activates a standby: starts the remaining workers, binds the data path and begins to report.
+   */
   serve(control: ControlServer): void {
     const { clock } = this.#deps
     this.#control = control
-    this.#want()
-    this.#crew.complete()
-    this.#cancelAlone = this.#endWhenAlone()
-    this.#endTimers.push(
+    this.#updateBinds()
+    this.#pool.startAll()
+    this.#cancelOrphanTimeout = this.#startOrphanTimeout()
+    this.#cancelTimers.push(
       clock.every(countersPeriodMs, () => {
-        this.#tell({ kind: 'counters', counts: this.#crew.counts() })
-        this.#tellPlaces()
+        this.#send({ kind: 'counters', counts: this.#pool.counts() })
+        this.#sendBindStates()
       }),
       clock.every(addressesPeriodMs, () => {
-        if (this.#deps.localAddresses().join() !== this.#localAddresses.join()) this.#want()
+        if (this.#deps.localAddresses().join() !== this.#localAddresses.join()) this.#updateBinds()
       }),
     )
   }
 
+  /** Handles a message from the daemon. */
   receive(message: ToIngress): void {
     switch (message.kind) {
       case 'hello':
-        return this.#greet()
+        return this.#onHello()
       case 'identity':
-        return this.#crew.setIdentity(message.identity)
+        return this.#pool.setIdentity(message.identity)
       case 'routes':
         return this.#setRoutes(message.table, message)
       case 'routes-changed':
         return this.#setRoutes(applyRouteDelta(this.#table, message.change), message)
       case 'drain':
-        return this.#crew.drain(message.task)
+        return this.#pool.drain(message.task)
       case 'shutdown':
-        if (message.graceful) this.finish('meshd said so', message.limitMs)
-        else this.#end()
+        if (message.graceful) this.shutDown('requested by meshd', message.limitMs)
+        else this.#terminate()
         return
       default:
         return unreachable(message)
@@ -158,113 +173,120 @@ export class IngressMain {
     return this.#table
   }
 
-  /** Nobody leads: the last table stays, for ten minutes. */
-  alone(): void {
-    if (this.#isFinishing) return
-    this.#deps.log.warn({}, 'meshd is gone; carrying on with the last routes')
-    this.#cancelAlone()
-    this.#cancelAlone = this.#endWhenAlone()
+  /** Keeps serving the last routes, until a daemon connects or `orphanTimeoutMs` passes. */
+  onDaemonDisconnect(): void {
+    if (this.#isShuttingDown) return
+    this.#deps.log.warn({}, 'meshd disconnected; continuing with the last routes')
+    this.#cancelOrphanTimeout()
+    this.#cancelOrphanTimeout = this.#startOrphanTimeout()
   }
 
-  /** Accepts nothing more, and ends with its last connection or after `limitMs`: the last word counts. */
-  finish(because: string, limitMs = defaultShutdownTimeoutMs): void {
-    this.#cancelFinish()
-    this.#cancelFinish = this.#deps.clock.after(limitMs, () => this.#end())
-    if (this.#isFinishing) return
-    this.#isFinishing = true
-    this.#deps.log.info({ because }, 'ingress ends once its connections have')
-    this.#cancelAlone()
+  /**
+   * Stops accepting, and terminates when the last connection has closed or after `timeoutMs`. A
+   * later call replaces the timeout.
+   */
+  shutDown(reason: string, timeoutMs = defaultShutdownTimeoutMs): void {
+    this.#cancelShutdownTimeout()
+    this.#cancelShutdownTimeout = this.#deps.clock.after(timeoutMs, () => this.#terminate())
+    if (this.#isShuttingDown) return
+    this.#isShuttingDown = true
+    this.#deps.log.info({ because: reason }, 'draining connections before shutdown')
+    this.#cancelOrphanTimeout()
     // The daemon starts the successor on `stopping`, so the socket's path must be free by then.
     this.#control?.stopListening()
-    this.#tell({ kind: 'stopping' })
-    this.#keeper.stop()
-    this.#crew.finish()
+    this.#send({ kind: 'stopping' })
+    this.#binds.stop()
+    this.#pool.finish()
   }
 
   #setRoutes(table: RouteTable, message: RoutesMessage): void {
     this.#table = table
-    this.#crew.setRoutes(table, message)
-    this.#want()
+    this.#pool.setRoutes(table, message)
+    this.#updateBinds()
   }
 
-  #greet(): void {
-    this.#cancelAlone()
-    this.#tellReady()
-    this.#tell({ kind: 'applied', version: this.#crew.applied })
-    this.#toldPlaces = ''
-    this.#tellConflicts(this.#keeper.conflicts)
-    for (const [node, answers] of this.#crew.peerStatus) {
-      this.#tell({ kind: 'peer-status', node, answers })
+  #onHello(): void {
+    this.#cancelOrphanTimeout()
+    this.#sendReady()
+    this.#send({ kind: 'applied', version: this.#pool.applied })
+    this.#lastBindStates = ''
+    this.#sendConflicts(this.#binds.conflicts)
+    for (const [node, answers] of this.#pool.peerStatus) {
+      this.#send({ kind: 'peer-status', node, answers })
     }
   }
 
-  #tellReady(): void {
+  #sendReady(): void {
     const { version, settings } = this.#options
-    this.#tell({ kind: 'ready', version, pid: this.#deps.pid, engine: this.#engine, settings })
+    this.#send({ kind: 'ready', version, pid: this.#deps.pid, engine: this.#engine, settings })
   }
 
-  #loaded(refusal: string | null): void {
+  #onWorkerLoaded(fallbackReason: string | null): void {
     const { engine } = this.#options
-    const instead = refusal === null ? '' : `; node where a worker got no ring: ${refusal}`
-    this.#engineIs(engine + instead)
+    const fallback =
+      fallbackReason === null ? '' : `; a worker fell back to node: ${fallbackReason}`
+    this.#setEngine(engine + fallback)
     this.#deps.onLoaded()
   }
 
-  #engineIs(engine: string): void {
+  #setEngine(engine: string): void {
     if (engine === this.#engine) return
     this.#engine = engine
-    this.#deps.log.warn(
-      { engine },
-      'workers speak to the kernel through something else than before',
-    )
-    this.#tellReady()
+    this.#deps.log.warn({ engine }, 'the I/O engine of the workers has changed')
+    this.#sendReady()
   }
 
-  /** The data path stays where it is, also without any published port. */
-  #want(): void {
-    if (this.#isFinishing) return
+  /**
+   * Recomputes the addresses to bind. The data path is always among them, even without a published
+   * port.
+   */
+  #updateBinds(): void {
+    if (this.#isShuttingDown) return
     const local = this.#deps.localAddresses()
     this.#localAddresses = local
     const { publishAddr } = this.#options.settings
-    // On a machine with IPv6, clients of both kinds come in through one listener.
+    // On a machine with IPv6, one dual-stack socket serves both address families.
     const isDualStack = publishAddr === '0.0.0.0' && local.some(isIPv6)
     const listen = isDualStack ? '::' : publishAddr
     const listeners = this.#withSetupErrors(this.#table?.listeners ?? [])
     const valid = listeners.filter(({ error }) => error === undefined)
     const invalid = listeners.filter(({ error }) => error !== undefined)
     const published = bindAddressesOf(valid, { listen, local })
-    this.#keeper.setDesired([dataPathAddress(this.#options), ...published], invalid)
+    this.#binds.setDesired([dataPathAddress(this.#options), ...published], invalid)
   }
 
   /** Adds the errors that workers reported, and forgets those of listeners that have changed. */
   #withSetupErrors(listeners: readonly ListenerConfig[]): readonly ListenerConfig[] {
     if (this.#setupErrors.size === 0) return listeners
-    const known = new Map(this.#setupErrors)
+    const previous = new Map(this.#setupErrors)
     this.#setupErrors.clear()
     return listeners.map((listener) => {
-      const failed = known.get(formatPort(listener))
-      if (failed === undefined || failed.config !== configOf(listener)) return listener
+      const failed = previous.get(formatPort(listener))
+      if (failed === undefined || failed.fingerprint !== fingerprintOf(listener)) return listener
       this.#setupErrors.set(formatPort(listener), failed)
       return { ...listener, error: failed.error }
     })
   }
 
-  #tellConflicts(ports: readonly string[]): void {
-    this.#tellPlaces()
-    this.#tell({ kind: 'port-conflicts', ports })
+  #sendConflicts(ports: readonly string[]): void {
+    this.#sendBindStates()
+    this.#send({ kind: 'port-conflicts', ports })
   }
 
-  /** Ports open and close in crowds: each change by itself would tell of all the others again. */
-  #tellPlaces(): void {
-    const places = this.#keeper.states
-    const told = JSON.stringify(places)
-    if (told === this.#toldPlaces) return
-    this.#toldPlaces = told
-    this.#tell({ kind: 'places', places })
+  /**
+   * Sends all bind states if they changed. It runs on a timer, because ports often change in bulk.
+   */
+  #sendBindStates(): void {
+    const places = this.#binds.states
+    const json = JSON.stringify(places)
+    if (json === this.#lastBindStates) return
+    this.#lastBindStates = json
+    this.#send({ kind: 'places', places })
   }
 
   #writeAccess({ lines, dropped }: AccessBatch): Promise<void> {
-    if (dropped > 0) this.#deps.log.warn({ dropped }, 'lines of the access log found no room')
+    if (dropped > 0)
+      this.#deps.log.warn({ dropped }, 'dropped access log lines because the buffer was full')
     const readable = lines.map(({ startedAtMs, ...line }) => ({
       startedAt: new Date(startedAtMs).toISOString(),
       ...line,
@@ -272,25 +294,25 @@ export class IngressMain {
     return this.#deps.accessLog(readable)
   }
 
-  #endWhenAlone(): () => void {
-    return this.#deps.clock.after(aloneLimitMs, () => this.finish('alone for ten minutes'))
+  #startOrphanTimeout(): () => void {
+    return this.#deps.clock.after(orphanTimeoutMs, () => this.shutDown('no daemon for ten minutes'))
   }
 
-  #tell(message: FromIngress): void {
+  #send(message: FromIngress): void {
     this.#control?.send(message)
   }
 
-  #end(): void {
-    if (this.#isFinished) return
-    this.#isFinished = true
-    for (const end of this.#endTimers) end()
-    this.#cancelAlone()
-    this.#cancelFinish()
-    this.#keeper.stop()
-    this.#crew.terminate()
+  #terminate(): void {
+    if (this.#isTerminated) return
+    this.#isTerminated = true
+    for (const cancel of this.#cancelTimers) cancel()
+    this.#cancelOrphanTimeout()
+    this.#cancelShutdownTimeout()
+    this.#binds.stop()
+    this.#pool.terminate()
     this.#deps.onFinished()
   }
 }
 
-const configOf = ({ serviceId, options }: ListenerConfig): string =>
+const fingerprintOf = ({ serviceId, options }: ListenerConfig): string =>
   JSON.stringify([serviceId, options])

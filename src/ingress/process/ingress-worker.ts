@@ -19,7 +19,7 @@ import {
 } from '../listener/bind-address.ts'
 import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import { TcpListenerManager } from '../listener/tcp-listener-manager.ts'
-import { entryIdOf, PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
+import { cachedListenerKey, PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { Dialer } from '../tcp/relay.ts'
 import type { SecureChannels } from '../tls/secure-channel.ts'
 import { TunnelPool } from '../tunnel/tunnel-pool.ts'
@@ -40,7 +40,7 @@ import {
 } from '../upstream/local-dialer.ts'
 import { RouteIndex } from '../upstream/route-index.ts'
 import { DrainTracker } from './drain-tracker.ts'
-import type { FromWorker, PlaneOptions, ToWorker } from './worker-message.ts'
+import type { FromWorker, IngressWorkerOptions, ToWorker } from './worker-message.ts'
 
 export interface IngressWorkerDeps {
   readonly loop: Loop
@@ -60,7 +60,7 @@ const nothing: CancelDial = () => {}
 
 /** What one worker does: the published ports, the tunnels both ways, and the tasks of this node. */
 export class IngressWorker implements Dialer, FlowDialer {
-  readonly #options: PlaneOptions
+  readonly #options: IngressWorkerOptions
   readonly #deps: IngressWorkerDeps
   readonly #routes = new RouteIndex()
   readonly #ports = new TrafficStatsMap()
@@ -83,7 +83,7 @@ export class IngressWorker implements Dialer, FlowDialer {
   #isListeningForPeers = false
   #isFinishing = false
 
-  constructor(options: PlaneOptions, deps: IngressWorkerDeps) {
+  constructor(options: IngressWorkerOptions, deps: IngressWorkerDeps) {
     this.#options = options
     this.#deps = deps
     const { loop, datagrams, clock, random, channels, limiter, send } = deps
@@ -159,8 +159,8 @@ export class IngressWorker implements Dialer, FlowDialer {
     this.#drains = new DrainTracker({
       clock,
       isDropped: (task) => this.#server.isDropped(task),
-      openOf: (task) => this.#tasks.openOf(task),
-      tell: (task, open) => send({ kind: 'open-connections', task, open }),
+      countOpen: (task) => this.#tasks.openOf(task),
+      report: (task, open) => send({ kind: 'open-connections', task, open }),
     })
     this.#endCounters = clock.every(countersPeriodMs, () => this.reportCounters())
   }
@@ -245,7 +245,7 @@ export class IngressWorker implements Dialer, FlowDialer {
 
   #setRoutes(table: RouteTable): void {
     this.#routes.replace(table)
-    this.#ports.keepOnly(new Set(table.listeners.map(entryIdOf)))
+    this.#ports.keepOnly(new Set(table.listeners.map(cachedListenerKey)))
     this.#tasks.keepOnly(new Set(table.localTasks.map((task) => task.task)))
     this.#peers.keepOnly(new Set(table.peers.map((peer) => peer.node)))
     this.#tasksChanged()

@@ -7,110 +7,120 @@ import {
 } from '../../io/node/node-socket.ts'
 import { bindKey, type BindAddress } from '../listener/bind-address.ts'
 
-interface Held {
-  readonly place: BindAddress
+interface ListenSocket {
+  readonly address: BindAddress
   readonly close: () => void
-  /** Accepts while the worker cannot. */
+  /** A server on the main thread that accepts while the worker is dead. */
   standIn: Server | null
 }
 
 /**
- * The sockets that a worker listens on. The main thread holds them, so that they outlive it, with all
- * who wait in them to be accepted: by its successor, or by the main thread for another worker.
+ * The listen sockets of one worker slot. The main thread owns them, so they and their accept queues
+ * survive the worker. Queued clients are then accepted by its successor, or by the main thread for
+ * another worker.
  */
 export class ListenSockets {
   readonly #isShared: boolean
-  readonly #held = new Map<string, Held>()
+  readonly #sockets = new Map<string, ListenSocket>()
 
   constructor(isShared: boolean) {
     this.#isShared = isShared
   }
 
-  /** Where it can hold none, the worker opens its own. */
-  hold(place: BindAddress): BindAddress {
-    return this.#canHold(place) ? this.#bind(place) : place
+  /**
+   * Binds `address` and returns it with its descriptor. If that is not possible, it returns
+   * `address` unchanged and the worker binds it.
+   */
+  open(address: BindAddress): BindAddress {
+    return this.#canOwn(address) ? this.#bind(address) : address
   }
 
-  giveUpAll(): void {
-    for (const key of this.#held.keys()) this.#giveUp(key)
+  closeAll(): void {
+    for (const key of this.#sockets.keys()) this.#close(key)
   }
 
-  /** Whoever waits there is refused, and may come again. */
-  giveUp(place: BindAddress): void {
-    this.#giveUp(bindKey(place))
+  /** Closes the socket. Its queued clients are reset and can reconnect. */
+  close(address: BindAddress): void {
+    this.#close(bindKey(address))
   }
 
-  /** Whoever comes, or waits already, is given away, by descriptor. */
-  acceptFor(onClient: (client: number) => void): void {
-    for (const held of this.#held.values()) held.standIn ??= standInFor(held.place, onClient)
+  /**
+   * Accepts queued and new clients on the main thread, and passes their descriptors to `onClient`.
+   */
+  startAccepting(onClient: (client: number) => void): void {
+    for (const socket of this.#sockets.values())
+      socket.standIn ??= createStandIn(socket.address, onClient)
   }
 
-  /** Whoever comes waits for the worker. */
-  leaveToWorker(): void {
-    for (const held of this.#held.values()) {
-      held.standIn?.close()
-      held.standIn = null
+  /** Leaves new clients in the accept queue for the worker. */
+  stopAccepting(): void {
+    for (const socket of this.#sockets.values()) {
+      socket.standIn?.close()
+      socket.standIn = null
     }
   }
 
-  #giveUp(key: string): void {
-    const held = this.#held.get(key)
-    if (held === undefined) return
-    this.#held.delete(key)
-    held.standIn?.close()
-    held.close()
+  #close(key: string): void {
+    const socket = this.#sockets.get(key)
+    if (socket === undefined) return
+    this.#sockets.delete(key)
+    socket.standIn?.close()
+    socket.close()
   }
 
-  /** Datagrams wait where there is nobody else to read them: of several workers, the others do. */
-  #canHold({ protocol }: BindAddress): boolean {
-    // Threads share a descriptor's number; a second one for the same socket takes a native call.
+  /**
+   * A UDP socket is owned only for a sole worker. With several, the others should get a dead one's
+   * datagrams.
+   */
+  #canOwn({ protocol }: BindAddress): boolean {
+    // Threads share descriptor numbers, so the worker needs dup(2), which takes a native call.
     return nativeSockets() !== null && (protocol === 'tcp' || !this.#isShared)
   }
 
-  #bind(place: BindAddress): BindAddress {
-    const key = bindKey(place)
-    const known = this.#held.get(key)
-    if (known !== undefined) return known.place
-    const held = place.protocol === 'tcp' ? holdTcp(place, this.#isShared) : holdUdp(place)
-    // The worker meets the same fault, and says so.
-    if (held === null) return place
-    this.#held.set(key, held)
-    return held.place
+  #bind(address: BindAddress): BindAddress {
+    const key = bindKey(address)
+    const existing = this.#sockets.get(key)
+    if (existing !== undefined) return existing.address
+    const socket = address.protocol === 'tcp' ? bindTcp(address, this.#isShared) : bindUdp(address)
+    // The worker's own bind fails in the same way, and reports the error.
+    if (socket === null) return address
+    this.#sockets.set(key, socket)
+    return socket.address
   }
 }
 
-function holdTcp(place: BindAddress, isShared: boolean): Held | null {
+function bindTcp(address: BindAddress, isShared: boolean): ListenSocket | null {
   try {
-    const { host, port } = place
+    const { host, port } = address
     const socket = new BoundSocket({ host, port, reusePort: isShared })
     const close = (): void => {
-      // The worker may be busy, and gives up its share in the socket later.
+      // Stop listening now: a busy worker may close its duplicate of the descriptor much later.
       shutDownListener(socket.fd())
       socket.close()
     }
-    return { place: { ...place, boundFd: socket.fd() }, close, standIn: null }
+    return { address: { ...address, boundFd: socket.fd() }, close, standIn: null }
   } catch {
     return null
   }
 }
 
-function holdUdp(place: BindAddress): Held | null {
-  const opened = nativeSockets()?.bindUdp(place) ?? null
+function bindUdp(address: BindAddress): ListenSocket | null {
+  const opened = nativeSockets()?.bindUdp(address) ?? null
   if (opened === null || 'code' in opened) return null
   const { fd } = opened
   return {
-    place: { ...place, boundFd: fd },
+    address: { ...address, boundFd: fd },
     close: () => nativeSockets()?.close(fd),
     standIn: null,
   }
 }
 
-function standInFor(place: BindAddress, onClient: (client: number) => void): Server {
+function createStandIn(address: BindAddress, onClient: (client: number) => void): Server {
   return createRawServer(
-    { ...place, reusePort: true },
+    { ...address, reusePort: true },
     {
       onListening: () => {},
-      // Then clients wait for the worker.
+      // Clients then stay queued for the worker.
       onListenFailed: () => {},
       onClient: (handle) => {
         const client = detachFd(handle)

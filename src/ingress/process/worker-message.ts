@@ -1,3 +1,6 @@
+// Messages between the ingress's main thread and its workers. Both run the same build, so unlike
+// the
+// messages of `src/wire` these can change freely.
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Handoff } from '../../io/node/node-listeners.ts'
 import type { Engine } from '../../io/engine.ts'
@@ -7,72 +10,78 @@ import type { ListenerConfig } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
 import type { WarningFields, ToIngress, TunnelIdentity } from '../../wire/ingress-message.ts'
 
-/** Passed on as meshd said it. */
+/** A full route table or a delta, forwarded as the daemon sent it. */
 export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-changed' }>
 
-/** What the main thread says to a worker. */
+/** A message from the main thread to an `IngressWorker`. */
 export type ToWorker =
   | { readonly kind: 'identity'; readonly identity: TunnelIdentity }
   | RoutesMessage
-  /** Where it is free to listen: for published ports, and for the data path. */
+  /** Addresses to start and stop listening on, for published ports and the data path. */
   | ({ readonly kind: 'ports' } & BindChange)
   | { readonly kind: 'drain'; readonly task: string }
-  /** Accept nothing more; say `finished` once the last connection is gone. */
+  /** Stop accepting, and send `finished` once the last connection has closed. */
   | { readonly kind: 'finish' }
-  /** The last batch of the access log is written. */
+  /** The last access log batch has been written, so the worker may send the next. */
   | { readonly kind: 'access-taken' }
 
-/** What its thread hears besides: of a client that was accepted elsewhere, by descriptor. */
+/** A message to a worker thread: `ToWorker`, or a client that another thread accepted. */
 export type ToThread =
   | ToWorker
   | {
       readonly kind: 'client'
+      /** The client socket's descriptor. */
       readonly client: number
-      /** Where it is counted for this thread already; null: nowhere. */
-      readonly countedAt: number | null
+      /**
+       * The port under which `ConnectionBalancer` already counts the client for this thread, or
+       * null.
+       */
+      readonly countedPort: number | null
     }
 
+/** A message from an `IngressWorker` to the main thread. */
 export type FromWorker =
-  /** The first word: it can be told to listen. Why it has no ring, where it was to have one. */
-  | { readonly kind: 'loaded'; readonly refusal: string | null }
+  /**
+   * Always the first message. `fallbackReason` says why the worker could not use io_uring as
+   * requested.
+   */
+  | { readonly kind: 'loaded'; readonly fallbackReason: string | null }
   | { readonly kind: 'applied'; readonly version: number }
   | { readonly kind: 'listen-failed'; readonly place: BindAddress; readonly code: string }
   /** Setting up the listener threw. It cannot be served until its options change. */
   | { readonly kind: 'listener-failed'; readonly listener: ListenerConfig; readonly error: string }
   | { readonly kind: 'peer-status'; readonly node: NodeId; readonly answers: boolean }
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
-  /** All of this worker: bounds are for the sum of them. */
+  /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts }
   | { readonly kind: 'access'; readonly batch: AccessBatch }
   | { readonly kind: 'warning'; readonly message: string; readonly facts: WarningFields }
   | { readonly kind: 'finished' }
 
-/** What its thread says besides: whose client one is that it has accepted. */
-export type FromThread = FromWorker | ({ readonly kind: 'guest' } & Handoff)
+/** A message from a worker thread: `FromWorker`, or an accepted client for another thread. */
+export type FromThread = FromWorker | ({ readonly kind: 'handoff' } & Handoff)
 
-/** What a worker is told when it starts. */
-export interface PlaneOptions {
+/** The settings of a worker, fixed at its start. */
+export interface IngressWorkerOptions {
   readonly listenAddress: string
   readonly dataPathPort: number
   /** Whether other workers listen on the same ports. */
   readonly isShared: boolean
-  /** See `flowLimit`. */
+  /** This worker's share of the process's limit on UDP flows. */
   readonly flowsMost: number
 }
 
-/** What a worker counts clients in; see `Census`. */
-export interface CensusShare {
-  readonly memories: readonly SharedArrayBuffer[]
-  readonly own: number
-  readonly seed: number
-}
-
+/** The `workerData` of a worker thread. Its memories are shared by all threads of the process. */
 export interface WorkerData {
   readonly engine: Engine
-  readonly options: PlaneOptions
-  readonly census: CensusShare
-  /** Of all workers; see `Shares`. */
-  readonly shares: SharedArrayBuffer
-  /** Of all workers; see `Estate`. */
-  readonly estates: SharedArrayBuffer
+  readonly options: IngressWorkerOptions
+  /** This thread's index in the shared memories. A successor inherits it. */
+  readonly index: number
+  /** For `ConnectionLimiter`: one memory per thread, and the common hash seed. */
+  readonly limiterMemories: readonly SharedArrayBuffer[]
+  readonly limiterSeed: number
+  /** For `ConnectionBalancer`. */
+  readonly balancerMemory: SharedArrayBuffer
+  /** For `ThreadResources`. */
+  readonly resourceMemory: SharedArrayBuffer
 }

@@ -1,111 +1,114 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
 import { unreachable } from '../../../mesh/base/assert.ts'
+import { backoffMs } from '../../../mesh/base/backoff.ts'
+import { Watchdog, type Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
-import type { WarningFields, TunnelIdentity } from '../../wire/ingress-message.ts'
+import type { TunnelIdentity, WarningFields } from '../../wire/ingress-message.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import { bindKey, type BindAddress, type BindChange } from '../listener/bind-address.ts'
 import { StatsAggregator } from '../stats/stats-aggregator.ts'
 import type { FromWorker, RoutesMessage, ToWorker } from './worker-message.ts'
 
-/** A thread that runs a plane, as the crew sees it. */
+/** The pool's handle on one worker thread. */
 export interface WorkerHandle {
-  /** After its death, too: its ports outlive it, and are withdrawn all the same. */
+  /**
+   * Valid after the worker's death too: its listen sockets outlive it, and must still be closed.
+   */
   post(message: ToWorker): void
   terminate(): void
 }
 
+/** Receives the events of one worker thread. */
 export interface WorkerEvents {
   onMessage(message: FromWorker): void
-  /** At once when there is no thread for it. */
-  onGone(because: string): void
+  /** The thread has exited. It is called synchronously by `spawn` if no thread could be created. */
+  onExit(reason: string): void
 }
 
+/** Settings and dependencies of a `WorkerPool`. */
 export interface WorkerPoolOptions {
   readonly size: number
   readonly clock: Clock
   readonly log: Log
   readonly spawn: (events: WorkerEvents) => WorkerHandle
-  readonly listener: WorkerPoolEvents
+  readonly events: WorkerPoolEvents
 }
 
+/** The reports of all workers, merged into those of one. */
 export interface WorkerPoolEvents {
   /**
-   * One of the workers can be told to listen. Why it, or another one, has no ring, where they were to
-   * have one.
+   * A worker has loaded. `fallbackReason` says why any worker could not use io_uring as requested.
    */
-  onLoaded(refusal: string | null): void
-  /** By all workers. */
+  onLoaded(fallbackReason: string | null): void
+  /** Every worker uses the route table of this version. */
   onApplied(version: number): void
-  onListenFailed(place: BindAddress, code: string): void
+  onListenFailed(address: BindAddress, code: string): void
   onListenerFailed(listener: ListenerConfig, error: string): void
-  onPeerStatus(node: NodeId, answers: boolean): void
+  onPeerStatus(node: NodeId, isReachable: boolean): void
   onOpenConnections(task: string, open: number): void
-  /** Resolves once they are written: until then the thread keeps the next ones to itself. */
+  /** Resolves once the lines are written. Until then the worker buffers further lines. */
   onAccess(batch: AccessBatch): Promise<void>
-  onWarning(message: string, facts: WarningFields): void
+  onWarning(message: string, fields: WarningFields): void
   onFinished(): void
 }
 
-interface Member {
+interface PoolWorker {
   handle: WorkerHandle
-  /** Between a death and its replacement, which is told everything when it starts. */
+  /** True between a death and the start of the replacement. */
   isDead: boolean
-  /** Why it has no ring, where it was to have one. */
-  refusal: string | null
+  /** Why the worker could not use io_uring as requested, or null. */
+  fallbackReason: string | null
   applied: number
   hasFinished: boolean
-  /** What it says of each peer, and of each draining task. */
-  readonly answers: Map<NodeId, boolean>
-  readonly open: Map<string, number>
-  bornAtMs: number
-  deaths: number
-  /** Since it last said anything; null before its first word: it loads for as long as it takes. */
-  silentChecks: number | null
+  /** This worker's latest report on each peer, and on each draining task. */
+  readonly peerStatus: Map<NodeId, boolean>
+  readonly openConnections: Map<string, number>
+  startedAtMs: number
+  failures: number
+  /** Null until the worker's first message, because loading may take any time. */
+  watchdog: Watchdog | null
 }
 
-const firstRespawnMs = 50
-/** Whoever meets the same bug again and again is away for no longer: clients wait for it. */
-const longestRespawnMs = 1000
-const goodLifeMs = 60_000
-const checkPeriodMs = 1000
-/**
- * Everybody says every second what it has counted. In checks, not in time: who stands still himself
- * hears nobody.
- */
-const silentChecksMost = 15
+const initialRespawnMs = 50
+/** Upper bound of the respawn back-off. It is short, because clients queue meanwhile. */
+const maxRespawnMs = 1000
+/** A worker that ran this long resets the back-off. */
+const stableUptimeMs = 60_000
+const watchdogTickMs = 1000
+/** Every worker sends its counters once a second. One that misses this many reports is hung. */
+const hangTimeoutMs = 14 * watchdogTickMs
 
 /**
- * The worker threads as one: what is said to one is said to all, also to those that come later. It
- * begins with a single one, which costs little while there is nothing to do.
+ * Presents the worker threads as one worker. It broadcasts configuration, replays it to new
+ * workers, merges their reports, and replaces workers that die or hang.
+ *
+ * It starts with a single worker, which keeps a standby process small.
  */
 export class WorkerPool {
   readonly #options: WorkerPoolOptions
-  readonly #members: Member[] = []
-  readonly #tally = new StatsAggregator()
+  readonly #workers: PoolWorker[] = []
+  readonly #stats = new StatsAggregator()
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
-  readonly #places = new Map<string, BindAddress>()
+  readonly #addresses = new Map<string, BindAddress>()
   readonly #draining = new Set<string>()
   readonly #peerStatus = new Map<NodeId, boolean>()
   #isFinishing = false
   #appliedByAll = 0
-  readonly #endChecks: () => void
 
   constructor(options: WorkerPoolOptions) {
     this.#options = options
-    this.#endChecks = options.clock.every(checkPeriodMs, () => this.#endSilent())
-    this.#members.push(this.#hire())
+    this.#workers.push(this.#addWorker())
   }
 
-  /** There is work: hires the others. */
-  complete(): void {
-    while (this.#members.length < this.#options.size) this.#members.push(this.#hire())
+  /** Starts the remaining workers, when the process is activated. */
+  startAll(): void {
+    while (this.#workers.length < this.#options.size) this.#workers.push(this.#addWorker())
   }
 
-  /** The last version that every worker follows; 0 before the first. */
+  /** The version of the last route table that every worker has applied; 0 before the first. */
   get applied(): number {
     return this.#appliedByAll
   }
@@ -115,203 +118,209 @@ export class WorkerPool {
   }
 
   get hasFinished(): boolean {
-    return this.#members.every((member) => member.hasFinished)
+    return this.#workers.every((worker) => worker.hasFinished)
   }
 
   setIdentity(identity: TunnelIdentity): void {
     this.#identity = identity
-    this.#tellAll({ kind: 'identity', identity })
+    this.#broadcast({ kind: 'identity', identity })
   }
 
-  /** With a message that says the same to whoever knows the table before. */
+  /**
+   * @param message - What to send to the running workers: the table, or a delta that leads to it.
+   */
   setRoutes(table: RouteTable, message: RoutesMessage = { kind: 'routes', table }): void {
     this.#table = table
-    this.#tally.setRoutes(table)
+    this.#stats.setRoutes(table)
     const tasks = new Set(table.localTasks.map((task) => task.task))
     for (const task of this.#draining) {
-      if (!tasks.has(task) && this.#openOf(task) === 0) this.#draining.delete(task)
+      if (!tasks.has(task) && this.#countOpen(task) === 0) this.#draining.delete(task)
     }
     const peers = new Set(table.peers.map((peer) => peer.node))
     for (const node of this.#peerStatus.keys()) {
       if (!peers.has(node)) this.#peerStatus.delete(node)
     }
-    this.#tellAll(message)
+    this.#broadcast(message)
   }
 
-  changePlaces(change: BindChange): void {
-    for (const place of change.closed) this.#places.delete(bindKey(place))
-    for (const place of change.opened) this.#places.set(bindKey(place), place)
-    this.#tellAll({ kind: 'ports', ...change })
+  changeAddresses(change: BindChange): void {
+    for (const address of change.closed) this.#addresses.delete(bindKey(address))
+    for (const address of change.opened) this.#addresses.set(bindKey(address), address)
+    this.#broadcast({ kind: 'ports', ...change })
   }
 
   drain(task: string): void {
     this.#draining.add(task)
-    for (const member of this.#members) member.open.delete(task)
-    this.#tellAll({ kind: 'drain', task })
+    for (const worker of this.#workers) worker.openConnections.delete(task)
+    this.#broadcast({ kind: 'drain', task })
   }
 
+  /** Makes every worker stop accepting. `onFinished` follows when all connections have closed. */
   finish(): void {
     this.#isFinishing = true
-    this.#tellAll({ kind: 'finish' })
-    // Who has died meanwhile is not replaced any more.
-    for (const member of this.#members) if (member.isDead) this.#hasFinished(member)
+    this.#broadcast({ kind: 'finish' })
+    // A dead worker is no longer replaced, so it counts as finished.
+    for (const worker of this.#workers) if (worker.isDead) this.#markFinished(worker)
   }
 
   terminate(): void {
     this.#isFinishing = true
-    this.#endChecks()
-    for (const member of this.#members) member.handle.terminate()
+    for (const worker of this.#workers) {
+      worker.watchdog?.[Symbol.dispose]()
+      worker.handle.terminate()
+    }
   }
 
   counts(): IngressCounts {
-    return this.#tally.sum()
+    return this.#stats.sum()
   }
 
-  #hire(): Member {
+  #addWorker(): PoolWorker {
     const { clock } = this.#options
-    const member: Member = {
-      handle: unborn,
+    const worker: PoolWorker = {
+      handle: noopHandle,
       isDead: false,
-      refusal: null,
+      fallbackReason: null,
       applied: 0,
       hasFinished: false,
-      answers: new Map(),
-      open: new Map(),
-      bornAtMs: clock.monotonicMs(),
-      deaths: 0,
-      silentChecks: null,
+      peerStatus: new Map(),
+      openConnections: new Map(),
+      startedAtMs: clock.monotonicMs(),
+      failures: 0,
+      watchdog: null,
     }
-    this.#start(member)
-    return member
+    this.#start(worker)
+    return worker
   }
 
-  #start(member: Member): void {
-    member.bornAtMs = this.#options.clock.monotonicMs()
-    member.isDead = false
-    member.handle = this.#options.spawn({
-      onMessage: (message) => this.#receive(member, message),
-      onGone: (because) => this.#replace(member, because),
+  #start(worker: PoolWorker): void {
+    worker.startedAtMs = this.#options.clock.monotonicMs()
+    worker.isDead = false
+    worker.handle = this.#options.spawn({
+      onMessage: (message) => this.#receive(worker, message),
+      onExit: (reason) => this.#replace(worker, reason),
     })
-    if (this.#identity !== null) member.handle.post({ kind: 'identity', identity: this.#identity })
-    if (this.#table !== null) member.handle.post({ kind: 'routes', table: this.#table })
-    for (const task of this.#draining) member.handle.post({ kind: 'drain', task })
-    member.handle.post({ kind: 'ports', closed: [], opened: [...this.#places.values()] })
+    if (this.#identity !== null) worker.handle.post({ kind: 'identity', identity: this.#identity })
+    if (this.#table !== null) worker.handle.post({ kind: 'routes', table: this.#table })
+    for (const task of this.#draining) worker.handle.post({ kind: 'drain', task })
+    worker.handle.post({ kind: 'ports', closed: [], opened: [...this.#addresses.values()] })
   }
 
-  /** Meanwhile clients go to the others; where there are none, they wait. */
-  #replace(member: Member, because: string): void {
+  /**
+   * Handles a worker's exit. Until its successor runs, clients go to the other workers, or queue.
+   */
+  #replace(worker: PoolWorker, reason: string): void {
     const { clock, log } = this.#options
-    const lifeMs = clock.monotonicMs() - member.bornAtMs
-    member.deaths = lifeMs > goodLifeMs ? 1 : member.deaths + 1
-    member.isDead = true
-    member.silentChecks = null
-    member.answers.clear()
-    this.#tally.retire(member)
-    for (const task of member.open.keys()) member.open.set(task, 0)
-    for (const node of this.#peerStatus.keys()) this.#tellPeerStatus(node)
-    for (const task of this.#draining) this.#tellOpen(task)
+    const uptimeMs = clock.monotonicMs() - worker.startedAtMs
+    worker.failures = uptimeMs > stableUptimeMs ? 1 : worker.failures + 1
+    worker.isDead = true
+    worker.watchdog?.[Symbol.dispose]()
+    worker.watchdog = null
+    worker.peerStatus.clear()
+    this.#stats.retire(worker)
+    for (const task of worker.openConnections.keys()) worker.openConnections.set(task, 0)
+    for (const node of this.#peerStatus.keys()) this.#reportPeerStatus(node)
+    for (const task of this.#draining) this.#reportOpen(task)
     if (this.#isFinishing) {
-      this.#hasFinished(member)
+      this.#markFinished(worker)
       return
     }
-    log.error({ because, lifeMs: Math.round(lifeMs) }, 'a worker of the ingress died; replacing it')
-    const delayMs = Math.min(firstRespawnMs * 2 ** (member.deaths - 1), longestRespawnMs)
+    log.error({ reason, uptimeMs: Math.round(uptimeMs) }, 'an ingress worker died; replacing it')
+    const delayMs = backoffMs(worker.failures - 1, initialRespawnMs, maxRespawnMs)
     clock.after(delayMs, () => {
-      if (!this.#isFinishing) this.#start(member)
+      if (!this.#isFinishing) this.#start(worker)
     })
   }
 
-  /** Whoever hangs serves nobody and frees no port: its successor does. */
-  #endSilent(): void {
-    for (const member of this.#members) {
-      if (member.silentChecks === null) continue
-      member.silentChecks += 1
-      if (member.silentChecks !== silentChecksMost) continue
-      this.#options.log.error(
-        { silentS: silentChecksMost },
-        'a worker of the ingress hangs; ending it',
-      )
-      member.handle.terminate()
-    }
+  /** A hung worker serves no client and frees no port, so it is terminated and thereby replaced. */
+  #watch(worker: PoolWorker): Watchdog {
+    return new Watchdog(this.#options.clock, watchdogTickMs, (silentMs) => {
+      if (silentMs !== hangTimeoutMs) return
+      this.#options.log.error({ silentMs }, 'an ingress worker is hung; terminating it')
+      worker.handle.terminate()
+    })
   }
 
-  #receive(member: Member, message: FromWorker): void {
-    const { listener } = this.#options
-    member.silentChecks = 0
+  #receive(worker: PoolWorker, message: FromWorker): void {
+    const { events } = this.#options
+    worker.watchdog ??= this.#watch(worker)
+    worker.watchdog.feed()
     switch (message.kind) {
       case 'loaded':
-        member.refusal = message.refusal
-        return listener.onLoaded(this.#refusal)
+        worker.fallbackReason = message.fallbackReason
+        return events.onLoaded(this.#fallbackReason)
       case 'applied':
-        member.applied = message.version
-        return this.#tellApplied()
+        worker.applied = message.version
+        return this.#reportApplied()
       case 'listen-failed':
-        return listener.onListenFailed(message.place, message.code)
+        return events.onListenFailed(message.place, message.code)
       case 'listener-failed':
-        return listener.onListenerFailed(message.listener, message.error)
+        return events.onListenerFailed(message.listener, message.error)
       case 'peer-status':
-        member.answers.set(message.node, message.answers)
-        return this.#tellPeerStatus(message.node)
+        worker.peerStatus.set(message.node, message.answers)
+        return this.#reportPeerStatus(message.node)
       case 'open-connections':
-        member.open.set(message.task, message.open)
-        return this.#tellOpen(message.task)
+        worker.openConnections.set(message.task, message.open)
+        return this.#reportOpen(message.task)
       case 'counters':
-        return this.#tally.report(member, message.counts)
+        return this.#stats.report(worker, message.counts)
       case 'access':
-        return void this.#writeAccess(member, message.batch)
+        return void this.#writeAccess(worker, message.batch)
       case 'warning':
-        return listener.onWarning(message.message, message.facts)
+        return events.onWarning(message.message, message.facts)
       case 'finished':
-        return this.#hasFinished(member)
+        return this.#markFinished(worker)
       default:
         return unreachable(message)
     }
   }
 
-  async #writeAccess(member: Member, batch: AccessBatch): Promise<void> {
-    await this.#options.listener.onAccess(batch)
-    member.handle.post({ kind: 'access-taken' })
+  async #writeAccess(worker: PoolWorker, batch: AccessBatch): Promise<void> {
+    await this.#options.events.onAccess(batch)
+    worker.handle.post({ kind: 'access-taken' })
   }
 
-  get #refusal(): string | null {
-    return this.#members.find(({ refusal }) => refusal !== null)?.refusal ?? null
+  get #fallbackReason(): string | null {
+    return (
+      this.#workers.find(({ fallbackReason }) => fallbackReason !== null)?.fallbackReason ?? null
+    )
   }
 
-  #hasFinished(member: Member): void {
-    member.hasFinished = true
-    if (this.hasFinished) this.#options.listener.onFinished()
+  #markFinished(worker: PoolWorker): void {
+    worker.hasFinished = true
+    if (this.hasFinished) this.#options.events.onFinished()
   }
 
-  #tellApplied(): void {
-    const version = Math.min(...this.#members.map((member) => member.applied))
+  #reportApplied(): void {
+    const version = Math.min(...this.#workers.map((worker) => worker.applied))
     if (version <= this.#appliedByAll) return
     this.#appliedByAll = version
-    this.#options.listener.onApplied(version)
+    this.#options.events.onApplied(version)
   }
 
-  /** A peer answers when it answers any of us. */
-  #tellPeerStatus(node: NodeId): void {
-    const said = this.#members.map((member) => member.answers.get(node))
-    const answers = said.includes(true)
-    if (said.every((each) => each === undefined)) return
-    if (this.#peerStatus.get(node) === answers) return
-    this.#peerStatus.set(node, answers)
-    this.#options.listener.onPeerStatus(node, answers)
+  /** A peer is reachable if any worker reaches it. */
+  #reportPeerStatus(node: NodeId): void {
+    const reports = this.#workers.map((worker) => worker.peerStatus.get(node))
+    const isReachable = reports.includes(true)
+    if (reports.every((each) => each === undefined)) return
+    if (this.#peerStatus.get(node) === isReachable) return
+    this.#peerStatus.set(node, isReachable)
+    this.#options.events.onPeerStatus(node, isReachable)
   }
 
-  /** Only once everybody has answered: half a sum would say "drained" too early. */
-  #tellOpen(task: string): void {
-    if (this.#members.some((member) => !member.open.has(task))) return
-    this.#options.listener.onOpenConnections(task, this.#openOf(task))
+  /** Waits until every worker has reported, because a partial sum could reach zero too early. */
+  #reportOpen(task: string): void {
+    if (this.#workers.some((worker) => !worker.openConnections.has(task))) return
+    this.#options.events.onOpenConnections(task, this.#countOpen(task))
   }
 
-  #openOf(task: string): number {
-    return this.#members.reduce((sum, member) => sum + (member.open.get(task) ?? 0), 0)
+  #countOpen(task: string): number {
+    return this.#workers.reduce((sum, worker) => sum + (worker.openConnections.get(task) ?? 0), 0)
   }
 
-  #tellAll(message: ToWorker): void {
-    for (const member of this.#members) member.handle.post(message)
+  #broadcast(message: ToWorker): void {
+    for (const worker of this.#workers) worker.handle.post(message)
   }
 }
 
-const unborn: WorkerHandle = { post: () => {}, terminate: () => {} }
+const noopHandle: WorkerHandle = { post: () => {}, terminate: () => {} }

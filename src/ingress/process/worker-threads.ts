@@ -2,8 +2,8 @@ import { randomInt } from 'node:crypto'
 import { Worker } from 'node:worker_threads'
 import { assert } from '../../../mesh/base/assert.ts'
 import { ConnectionBalancer } from '../../io/connection-balancer.ts'
-import type { Handoff } from '../../io/node/node-listeners.ts'
 import type { Engine } from '../../io/engine.ts'
+import type { Handoff } from '../../io/node/node-listeners.ts'
 import { Sockets } from '../../kernel/sockets.ts'
 import { getSyscalls } from '../../kernel/syscalls.ts'
 import { ThreadResources, type OrphanedClient } from '../../kernel/thread-resources.ts'
@@ -12,97 +12,111 @@ import { systemClock } from '../../runtime/system-clock.ts'
 import { dataPathAddress } from '../listener/bind-address.ts'
 import { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import { ListenSockets } from './listen-sockets.ts'
-import type { FromThread, PlaneOptions, ToThread, ToWorker, WorkerData } from './worker-message.ts'
+import type {
+  FromThread,
+  IngressWorkerOptions,
+  ToThread,
+  ToWorker,
+  WorkerData,
+} from './worker-message.ts'
 import type { WorkerEvents, WorkerHandle } from './worker-pool.ts'
 
 /**
- * A crowd that comes at once makes V8 grow the place for new objects, which then stays so: by itself
- * to 32 MB a thread. A quarter of it costs a new connection nothing measurable, an eighth 5 %.
+ * A burst of connections makes V8 grow a thread's young generation to 32 MB, and it never shrinks.
+ * A quarter of that size adds no measurable cost to a new connection; an eighth adds 5 %.
  */
 const resourceLimits = { maxYoungGenerationSizeMb: 12 }
 
-/** What outlives a thread, and goes to its successor. */
-interface Seat {
-  readonly at: number
+/** The state that outlives a worker thread and passes to its successor. */
+interface WorkerSlot {
+  readonly index: number
   readonly sockets: ListenSockets
-  readonly estate: ThreadResources
-  /** Once it serves, until it ends. */
+  readonly resources: ThreadResources
+  /** Set from the thread's `loaded` message until its exit. */
   worker: Worker | null
 }
 
-/** Starts the threads of the workers, and clears up after them. */
+/**
+ * Starts the real worker threads for a `WorkerPool`, and cleans up after one dies.
+ *
+ * It frees the dead thread's kernel resources, and passes the clients that were queued or in
+ * transit to the other workers. It also relays hand-offs between workers on the `node` engine.
+ */
 export class WorkerThreads {
   readonly #engine: Engine
-  readonly #options: PlaneOptions
-  readonly #seed = randomInt(2 ** 32 - 1)
-  readonly #memories: readonly SharedArrayBuffer[]
-  readonly #shares: SharedArrayBuffer
-  readonly #estates: SharedArrayBuffer
-  readonly #seats: readonly Seat[]
-  readonly #free: Seat[]
-  /** Of the dead, while nobody else serves. */
-  #clients: number[] = []
-  #turn = 0
-  /** For those of the dead. */
+  readonly #options: IngressWorkerOptions
+  readonly #limiterSeed = randomInt(2 ** 32 - 1)
+  readonly #limiterMemories: readonly SharedArrayBuffer[]
+  readonly #balancerMemory: SharedArrayBuffer
+  readonly #resourceMemory: SharedArrayBuffer
+  readonly #slots: readonly WorkerSlot[]
+  readonly #freeSlots: WorkerSlot[]
+  /** Descriptors of clients that wait because no worker is running. */
+  #pendingClients: number[] = []
+  #nextSlot = 0
+  /** Socket calls for the descriptors of dead threads. Created at the first death. */
   #sockets: Sockets | undefined
 
-  constructor(count: number, engine: Engine, options: PlaneOptions) {
+  constructor(count: number, engine: Engine, options: IngressWorkerOptions) {
     this.#engine = engine
     this.#options = options
-    this.#memories = Array.from({ length: count }, () => ConnectionLimiter.allocateMemory())
-    this.#shares = ConnectionBalancer.createMemory(count)
-    this.#estates = ThreadResources.createMemory(count)
-    this.#seats = Array.from({ length: count }, (_, at) => ({
-      at,
+    this.#limiterMemories = Array.from({ length: count }, () => ConnectionLimiter.allocateMemory())
+    this.#balancerMemory = ConnectionBalancer.createMemory(count)
+    this.#resourceMemory = ThreadResources.createMemory(count)
+    this.#slots = Array.from({ length: count }, (_, index) => ({
+      index,
       sockets: new ListenSockets(options.isShared),
-      estate: new ThreadResources(this.#estates, at),
+      resources: new ThreadResources(this.#resourceMemory, index),
       worker: null,
     }))
-    this.#free = [...this.#seats]
+    this.#freeSlots = [...this.#slots]
   }
 
+  /** Starts a thread in a free slot. If none can be created, it calls `events.onExit` at once. */
   spawn(events: WorkerEvents): WorkerHandle {
-    const seat = this.#free.at(-1)
-    assert(seat !== undefined, 'there are as many seats as workers')
-    const worker = this.#start(seat.at)
+    const slot = this.#freeSlots.at(-1)
+    assert(slot !== undefined, 'there is a slot for every worker')
+    const worker = this.#start(slot.index)
     if (worker === null) {
-      events.onGone('the machine has no thread left for it')
-      return { post: (message) => withdraw(message, this.#free), terminate: () => {} }
+      events.onExit('cannot create a thread')
+      return { post: (message) => closeSockets(message, this.#freeSlots), terminate: () => {} }
     }
-    this.#free.pop()
-    let because = 'it ended'
-    let hasEnded = false
+    this.#freeSlots.pop()
+    let reason = 'the thread exited'
+    let hasExited = false
     worker.on('message', (message: FromThread) => {
-      if (message.kind === 'guest') return this.#passOn(message)
-      if (message.kind === 'loaded') this.#serves(seat, worker)
+      if (message.kind === 'handoff') return this.#forward(message)
+      if (message.kind === 'loaded') this.#onLoaded(slot, worker)
       events.onMessage(message)
     })
     worker.on('error', (error) => {
-      because = error instanceof Error ? (error.stack ?? error.message) : String(error)
+      reason = error instanceof Error ? (error.stack ?? error.message) : String(error)
     })
     worker.on('exit', () => {
-      hasEnded = true
-      this.#clear(seat)
-      events.onGone(because)
+      hasExited = true
+      this.#cleanUp(slot)
+      events.onExit(reason)
     })
     return {
       post: (message) => {
-        withdraw(message, this.#free)
-        // Its seat may be another's by now.
-        if (!hasEnded) worker.postMessage(withSockets(message, seat), [])
+        closeSockets(message, this.#freeSlots)
+        // After the exit, the slot may already belong to a successor.
+        if (!hasExited) worker.postMessage(attachSockets(message, slot), [])
       },
       terminate: () => void worker.terminate(),
     }
   }
 
-  /** Null when there are as many threads as there may be: the others go on. */
-  #start(own: number): Worker | null {
+  /** Returns null if the system's thread limit is reached. The other workers keep running. */
+  #start(index: number): Worker | null {
     const workerData: WorkerData = {
       engine: this.#engine,
       options: this.#options,
-      census: { memories: this.#memories, own, seed: this.#seed },
-      shares: this.#shares,
-      estates: this.#estates,
+      index,
+      limiterMemories: this.#limiterMemories,
+      limiterSeed: this.#limiterSeed,
+      balancerMemory: this.#balancerMemory,
+      resourceMemory: this.#resourceMemory,
     }
     try {
       return new Worker(entryScripts.ingressWorker, { workerData, resourceLimits })
@@ -112,90 +126,105 @@ export class WorkerThreads {
     }
   }
 
-  /** It has been told where to listen, and does so next. */
-  #serves(seat: Seat, worker: Worker): void {
-    seat.worker = worker
-    seat.sockets.leaveToWorker()
-    this.#giveAway(this.#clients.splice(0))
-    this.#standIn()
+  /** The worker listens next, because its bind addresses are already in its message queue. */
+  #onLoaded(slot: WorkerSlot, worker: Worker): void {
+    slot.worker = worker
+    slot.sockets.stopAccepting()
+    this.#distribute(this.#pendingClients.splice(0))
+    this.#updateStandIns()
   }
 
-  #clear(seat: Seat): void {
-    seat.worker = null
-    // Whom it had counted went with it.
-    new Int32Array(this.#memories[seat.at] ?? ConnectionLimiter.allocateMemory()).fill(0)
-    new ConnectionBalancer(this.#shares, seat.at, systemClock).clear()
-    this.#free.push(seat)
-    if (!this.#handsPeersOn) seat.sockets.giveUp(dataPathAddress(this.#options))
-    for (const orphan of this.#settle(seat.estate)) this.#place(orphan)
-    this.#standIn()
+  #cleanUp(slot: WorkerSlot): void {
+    slot.worker = null
+    // The connections that the thread had counted are gone with it.
+    new Int32Array(this.#limiterMemories[slot.index] ?? ConnectionLimiter.allocateMemory()).fill(0)
+    new ConnectionBalancer(this.#balancerMemory, slot.index, systemClock).clear()
+    this.#freeSlots.push(slot)
+    if (!this.#canHandOffTunnels) slot.sockets.close(dataPathAddress(this.#options))
+    for (const orphan of this.#reclaim(slot.resources)) this.#rehome(orphan)
+    this.#updateStandIns()
   }
 
-  /** Whom the thread had not heard of yet. */
-  #settle(estate: ThreadResources): OrphanedClient[] {
+  /** Frees a dead thread's resources, and returns the clients that it had not started to serve. */
+  #reclaim(resources: ThreadResources): OrphanedClient[] {
     const calls = process.platform === 'linux' ? getSyscalls() : null
     if (calls === null) return []
     this.#sockets ??= new Sockets(calls)
-    return estate.reclaim(calls, this.#sockets)
+    return resources.reclaim(calls, this.#sockets)
   }
 
-  /** Where it is expected, it is counted, too. */
-  #place({ client, ring }: OrphanedClient): void {
-    const to = ring === 0 ? -1 : this.#seats.findIndex(({ estate }) => estate.ringFd === ring)
+  /** Sends an orphan to the worker that already counts it, or else to any worker. */
+  #rehome({ client, ring }: OrphanedClient): void {
+    const to = ring === 0 ? -1 : this.#slots.findIndex(({ resources }) => resources.ringFd === ring)
     const port = this.#sockets?.localAddress(client)?.port
-    if (to < 0 || port === undefined) this.#giveAway([client])
-    else this.#passOn({ client, port, to })
+    if (to < 0 || port === undefined) this.#distribute([client])
+    else this.#forward({ client, port, to })
   }
 
-  /** Whoever comes to the dead goes to those who live; where nobody does, clients wait. */
-  #standIn(): void {
-    const isServed = this.#seats.some(({ worker }) => worker !== null)
-    if (!isServed) for (const { sockets } of this.#seats) sockets.leaveToWorker()
-    else for (const { sockets } of this.#free) sockets.acceptFor((each) => this.#giveAway([each]))
+  /**
+   * Accepts on the sockets of dead workers on behalf of the live ones. If none is live, clients
+   * queue.
+   */
+  #updateStandIns(): void {
+    const hasLiveWorker = this.#slots.some(({ worker }) => worker !== null)
+    if (!hasLiveWorker) for (const { sockets } of this.#slots) sockets.stopAccepting()
+    else
+      for (const { sockets } of this.#freeSlots)
+        sockets.startAccepting((each) => this.#distribute([each]))
   }
 
-  /** From one who serves to another, unless that has ended meanwhile. */
-  #passOn({ client, port, to }: Handoff): void {
-    const seat = this.#seats[to]
-    assert(seat !== undefined, 'workers know how many they are')
-    // Its first owner may be dying.
-    seat.estate.untrackFd(client)
-    if (seat.worker === null) this.#giveAway([client])
-    else this.#give(seat, client, port)
+  /** Relays a client to its target worker, or to any other if the target has exited meanwhile. */
+  #forward({ client, port, to }: Handoff): void {
+    const slot = this.#slots[to]
+    assert(slot !== undefined, 'the target of a hand-off is a valid slot')
+    // Take it from the sender's record first: the sender may be dying.
+    slot.resources.untrackFd(client)
+    if (slot.worker === null) this.#distribute([client])
+    else this.#deliver(slot, client, port)
   }
 
-  /** To those who serve, in turn. */
-  #giveAway(clients: readonly number[]): void {
-    const serving = this.#seats.filter(({ worker }) => worker !== null)
+  /** Distributes clients round-robin over the live workers. */
+  #distribute(clients: readonly number[]): void {
+    const liveSlots = this.#slots.filter(({ worker }) => worker !== null)
     for (const client of clients) {
-      const seat = serving[this.#turn++ % serving.length]
-      if (seat === undefined) this.#clients.push(client)
-      else this.#give(seat, client, null)
+      const slot = liveSlots[this.#nextSlot++ % liveSlots.length]
+      if (slot === undefined) this.#pendingClients.push(client)
+      else this.#deliver(slot, client, null)
     }
   }
 
-  #give({ estate, worker }: Seat, client: number, countedAt: number | null): void {
-    estate.trackInTransit(client)
-    const message: ToThread = { kind: 'client', client, countedAt }
+  #deliver({ resources, worker }: WorkerSlot, client: number, countedPort: number | null): void {
+    resources.trackInTransit(client)
+    const message: ToThread = { kind: 'client', client, countedPort }
     worker?.postMessage(message, [])
   }
 
-  /** Node's own server of tunnels takes no clients of others: peers dial again, and reach those. */
-  get #handsPeersOn(): boolean {
+  /**
+   * The `node` engine's tunnel server cannot adopt a socket. A dead worker's data path socket is
+   * then closed, so that peers reconnect to the other workers.
+   */
+  get #canHandOffTunnels(): boolean {
     return this.#engine === 'io_uring' || !this.#options.isShared
   }
 }
 
-/** Who is dead, or busy, cannot leave a port: its sockets are closed for it. */
-function withdraw(message: ToWorker, seats: readonly Seat[]): void {
-  for (const { sockets } of seats) {
-    if (message.kind === 'finish') sockets.giveUpAll()
-    if (message.kind === 'ports') for (const place of message.closed) sockets.giveUp(place)
+/**
+ * Closes the listen sockets that `message` withdraws. A dead or blocked worker cannot do that
+ * itself.
+ */
+function closeSockets(message: ToWorker, slots: readonly WorkerSlot[]): void {
+  for (const { sockets } of slots) {
+    if (message.kind === 'finish') sockets.closeAll()
+    if (message.kind === 'ports') for (const address of message.closed) sockets.close(address)
   }
 }
 
-function withSockets(message: ToWorker, seat: Seat): ToWorker {
-  withdraw(message, [seat])
+/**
+ * Applies `message` to the slot's sockets, and adds their descriptors to the addresses that it
+ * opens.
+ */
+function attachSockets(message: ToWorker, slot: WorkerSlot): ToWorker {
+  closeSockets(message, [slot])
   if (message.kind !== 'ports') return message
-  return { ...message, opened: message.opened.map((place) => seat.sockets.hold(place)) }
+  return { ...message, opened: message.opened.map((address) => slot.sockets.open(address)) }
 }

@@ -1,39 +1,44 @@
 import { othersId } from '../../wire/ingress-counts.ts'
-import { addCounts, closedCounts, growthOf, type Counted } from './sum-counts.ts'
+import { addCounts, zeroGauges, deltaOf, type Series } from './sum-counts.ts'
 
 /**
- * Tells at most so many counts by their names, who came first first; a place is free again once its
- * owner is gone. What the others count meanwhile is added up as one that, like each, only grows.
+ * Limits the number of metric series. The first `limit` ids keep their own series, and an id's slot
+ * is freed when it disappears. The increments of all other ids are summed under `othersId`, so that
+ * sum never decreases, like any counter.
  */
-export class CardinalityLimiter<Count extends Counted> {
+export class CardinalityLimiter<Count extends Series> {
   readonly #limit: number
   readonly #named = new Set<string>()
-  /** As they were at the last look. */
-  #others = new Map<string, Count>()
-  #rest: Count | null = null
+  /** The series without a slot, as they were at the previous call. */
+  #unnamed = new Map<string, Count>()
+  #othersTotal: Count | null = null
 
   constructor(limit: number) {
     this.#limit = limit
   }
 
-  tell(counts: readonly Count[]): Count[] {
+  /**
+   * Takes the current totals of all series, and returns at most `limit` of them plus the sum of the
+   * rest.
+   */
+  apply(counts: readonly Count[]): Count[] {
     const present = new Set(counts.map(({ id }) => id))
     for (const id of this.#named) if (!present.has(id)) this.#named.delete(id)
-    const others = new Map<string, Count>()
-    let rest = this.#rest === null ? null : closedCounts(this.#rest)
+    const unnamed = new Map<string, Count>()
+    let total = this.#othersTotal === null ? null : zeroGauges(this.#othersTotal)
     for (const count of counts) {
-      if (this.#isNamed(count.id)) continue
-      others.set(count.id, count)
-      const growth = { ...growthOf(count, this.#others.get(count.id)), id: othersId }
-      rest = rest === null ? growth : addCounts(rest, growth)
+      if (this.#admit(count.id)) continue
+      unnamed.set(count.id, count)
+      const growth = { ...deltaOf(count, this.#unnamed.get(count.id)), id: othersId }
+      total = total === null ? growth : addCounts(total, growth)
     }
-    this.#others = others
-    this.#rest = rest
+    this.#unnamed = unnamed
+    this.#othersTotal = total
     const named = counts.filter(({ id }) => this.#named.has(id))
-    return rest === null ? named : [...named, rest]
+    return total === null ? named : [...named, total]
   }
 
-  #isNamed(id: string): boolean {
+  #admit(id: string): boolean {
     if (this.#named.size < this.#limit) this.#named.add(id)
     return this.#named.has(id)
   }

@@ -6,18 +6,21 @@ import {
   type IngressCounts,
 } from '../../wire/ingress-counts.ts'
 import { CardinalityLimiter } from './cardinality-limiter.ts'
-import { closedCounts, sumById, type Counted } from './sum-counts.ts'
+import { zeroGauges, sumById, type Series } from './sum-counts.ts'
 
-/** Sums what the workers report, those that died included. */
+/** Sums the counters of all workers, including the last reports of workers that have died. */
 export class StatsAggregator {
-  readonly #ports = new Ledger<IngressCounts['ports'][number]>(maxSeries.ports)
-  readonly #tasks = new Ledger<IngressCounts['tasks'][number]>(maxSeries.tasks)
-  readonly #http = new Ledger<IngressCounts['http'][number]>(maxSeries.http)
-  readonly #httpTasks = new Ledger<IngressCounts['httpTasks'][number]>(maxSeries.httpTasks)
-  readonly #peers = new Ledger<IngressCounts['peers'][number]>(maxSeries.peers)
+  readonly #ports = new SeriesAggregator<IngressCounts['ports'][number]>(maxSeries.ports)
+  readonly #tasks = new SeriesAggregator<IngressCounts['tasks'][number]>(maxSeries.tasks)
+  readonly #http = new SeriesAggregator<IngressCounts['http'][number]>(maxSeries.http)
+  readonly #httpTasks = new SeriesAggregator<IngressCounts['httpTasks'][number]>(
+    maxSeries.httpTasks,
+  )
+  readonly #peers = new SeriesAggregator<IngressCounts['peers'][number]>(maxSeries.peers)
 
-  readonly #ledgers = [this.#ports, this.#tasks, this.#http, this.#httpTasks, this.#peers]
+  readonly #aggregators = [this.#ports, this.#tasks, this.#http, this.#httpTasks, this.#peers]
 
+  /** Replaces the previous report of `worker`, which is any object that identifies it. */
   report(worker: object, counts: IngressCounts): void {
     this.#ports.report(worker, counts.ports)
     this.#tasks.report(worker, counts.tasks)
@@ -26,16 +29,16 @@ export class StatsAggregator {
     this.#peers.report(worker, counts.peers)
   }
 
-  /** The worker is gone, with all its connections; what it has carried still counts. */
+  /** Keeps a dead worker's counters and zeroes its gauges. */
   retire(worker: object): void {
-    for (const ledger of this.#ledgers) ledger.retire(worker)
+    for (const aggregator of this.#aggregators) aggregator.retire(worker)
   }
 
-  /** What the dead have counted is forgotten with what they served, not with the last who knew it. */
+  /** Drops dead workers' counters once their series leave the routes, and not before. */
   setRoutes(table: RouteTable): void {
-    if (this.#ledgers.every((ledger) => !ledger.hasRetired)) return
-    const served = idsIn(table)
-    for (const ledger of this.#ledgers) ledger.keepOnly(served)
+    if (this.#aggregators.every((aggregator) => !aggregator.hasRetired)) return
+    const routedIds = seriesIdsOf(table)
+    for (const aggregator of this.#aggregators) aggregator.retain(routedIds)
   }
 
   sum(): IngressCounts {
@@ -49,7 +52,7 @@ export class StatsAggregator {
   }
 }
 
-function idsIn({ listeners, localTasks, peers }: RouteTable): Set<string> {
+function seriesIdsOf({ listeners, localTasks, peers }: RouteTable): Set<string> {
   return new Set([
     ...listeners.flatMap((listener) => [
       listenerKey(listener),
@@ -60,14 +63,14 @@ function idsIn({ listeners, localTasks, peers }: RouteTable): Set<string> {
   ])
 }
 
-/** Of one kind of count. */
-class Ledger<Count extends Counted> {
+/** Aggregates one of the lists of `IngressCounts`. */
+class SeriesAggregator<Count extends Series> {
   readonly #reports = new Map<object, readonly Count[]>()
-  readonly #few: CardinalityLimiter<Count>
+  readonly #limiter: CardinalityLimiter<Count>
   #retired: readonly Count[] = []
 
   constructor(limit: number) {
-    this.#few = new CardinalityLimiter(limit)
+    this.#limiter = new CardinalityLimiter(limit)
   }
 
   report(worker: object, counts: readonly Count[]): void {
@@ -77,18 +80,18 @@ class Ledger<Count extends Counted> {
   retire(worker: object): void {
     const last = this.#reports.get(worker) ?? []
     this.#reports.delete(worker)
-    this.#retired = sumById([...this.#retired, ...last.map(closedCounts)])
+    this.#retired = sumById([...this.#retired, ...last.map(zeroGauges)])
   }
 
   get hasRetired(): boolean {
     return this.#retired.length > 0
   }
 
-  keepOnly(served: ReadonlySet<string>): void {
-    this.#retired = this.#retired.filter(({ id }) => served.has(id))
+  retain(routedIds: ReadonlySet<string>): void {
+    this.#retired = this.#retired.filter(({ id }) => routedIds.has(id))
   }
 
   sum(): Count[] {
-    return this.#few.tell(sumById([...[...this.#reports.values()].flat(), ...this.#retired]))
+    return this.#limiter.apply(sumById([...[...this.#reports.values()].flat(), ...this.#retired]))
   }
 }

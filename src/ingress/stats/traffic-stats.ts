@@ -1,13 +1,17 @@
+// The mutable counters that one worker thread increments on the data path.
 import type { ListenerConfig } from '../../routing/route-table.ts'
 import { listenerKey, type PeerCount, type TrafficCount } from '../../wire/ingress-counts.ts'
 
-const entryIds = new WeakMap<ListenerConfig, string>()
+const listenerKeys = new WeakMap<ListenerConfig, string>()
 
-/** Under which its traffic is counted. A key that is put together anew is hashed anew, too. */
-export const entryIdOf = (listener: ListenerConfig): string =>
-  entryIds.getOrInsertComputed(listener, listenerKey)
+/**
+ * Returns `listenerKey(listener)`, cached, because a newly built string is hashed again at each
+ * lookup.
+ */
+export const cachedListenerKey = (listener: ListenerConfig): string =>
+  listenerKeys.getOrInsertComputed(listener, listenerKey)
 
-/** What has passed through an entry here, or into a task that runs here. */
+/** The traffic of one listener or one local task. See `TrafficCount` for the fields. */
 export class TrafficStats implements TrafficCount {
   opened = 0
   open = 0
@@ -17,7 +21,7 @@ export class TrafficStats implements TrafficCount {
   dropped = 0
 }
 
-/** What tunnels from and to one other node have carried. */
+/** The tunnel traffic to and from one other node. See `PeerCount` for the fields. */
 export class PeerStats implements PeerCount {
   opened = 0
   open = 0
@@ -28,47 +32,54 @@ export class PeerStats implements PeerCount {
   latePings = 0
 }
 
-/** One set of numbers per id, made when first asked for. */
-class Book<Numbers extends { open: number }> {
-  readonly #byId = new Map<string, Numbers>()
-  readonly #make: () => Numbers
+/** Counters by series id. */
+class StatsMap<Stats extends { open: number }> {
+  readonly #byId = new Map<string, Stats>()
+  readonly #create: () => Stats
 
-  constructor(make: () => Numbers) {
-    this.#make = make
+  constructor(create: () => Stats) {
+    this.#create = create
   }
 
-  of(id: string): Numbers {
-    const known = this.#byId.get(id)
-    if (known !== undefined) return known
-    const numbers = this.#make()
-    this.#byId.set(id, numbers)
-    return numbers
+  /** Returns the counters of `id`, creating them on first use. */
+  of(id: string): Stats {
+    const existing = this.#byId.get(id)
+    if (existing !== undefined) return existing
+    const stats = this.#create()
+    this.#byId.set(id, stats)
+    return stats
   }
 
+  /** Returns the open connections of `id`, without creating its counters. */
   openOf(id: string): number {
     return this.#byId.get(id)?.open ?? 0
   }
 
-  /** Copies that can be sent to another thread. */
-  counts(): (Numbers & { readonly id: string })[] {
-    return [...this.#byId].map(([id, numbers]) => ({ id, ...numbers }))
+  /** Returns plain copies that can be sent to another thread. */
+  counts(): (Stats & { readonly id: string })[] {
+    return [...this.#byId].map(([id, stats]) => ({ id, ...stats }))
   }
 
-  /** Forgets what is neither wanted nor in use: ids come and go for as long as the process lives. */
-  keepOnly(wanted: ReadonlySet<string>): void {
+  /**
+   * Drops the series that are not in `ids` and have no open connection, so that memory stays
+   * bounded.
+   */
+  keepOnly(ids: ReadonlySet<string>): void {
     for (const [id, { open }] of this.#byId) {
-      if (!wanted.has(id) && open === 0) this.#byId.delete(id)
+      if (!ids.has(id) && open === 0) this.#byId.delete(id)
     }
   }
 }
 
-export class TrafficStatsMap extends Book<TrafficStats> {
+/** `TrafficStats` by listener key or by task id. */
+export class TrafficStatsMap extends StatsMap<TrafficStats> {
   constructor() {
     super(() => new TrafficStats())
   }
 }
 
-export class PeerStatsMap extends Book<PeerStats> {
+/** `PeerStats` by node id. */
+export class PeerStatsMap extends StatsMap<PeerStats> {
   constructor() {
     super(() => new PeerStats())
   }

@@ -8,7 +8,7 @@ import type { Conn, ConnectionHandler } from '../../io/loop.ts'
 import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
 import { Relay, type RelayDeps } from './relay.ts'
 import { DownstreamSocket } from '../../io/socket-stream.ts'
-import { entryIdOf, type TrafficStatsMap } from '../stats/traffic-stats.ts'
+import { cachedListenerKey, type TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { TrustedProxies } from '../listener/trusted-proxies.ts'
 
 export interface TcpListenerDeps extends RelayDeps, HttpDeps {
@@ -71,7 +71,7 @@ export class TcpListener {
     const isProxy = this.#trust.has(host)
     const visitor = isProxy ? null : this.#admit(host, listener)
     if (!isProxy && visitor === null) return null
-    const client = new DownstreamSocket(loop, conn, ports.of(entryIdOf(listener)))
+    const client = new DownstreamSocket(loop, conn, ports.of(cachedListenerKey(listener)))
     // One turn later: the loop hears of the handler first.
     if (visitor === null) this.#greet(client, listener)
     else loop.defer(() => this.#begin(client, visitor, listener))
@@ -100,7 +100,7 @@ export class TcpListener {
     const ofSource = this.#trust.has(source) ? null : maxConnectionsPerSource
     const limits = { maxConnections, maxConnectionsPerSource: ofSource }
     if (this.#deps.census.tryAcquire(visitor, limits)) return visitor
-    this.#deps.ports.of(entryIdOf(listener)).failed += 1
+    this.#deps.ports.of(cachedListenerKey(listener)).failed += 1
     return null
   }
 

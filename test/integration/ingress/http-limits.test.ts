@@ -1,32 +1,34 @@
+// Tests the HTTP timeouts, size limits and draining of one listener, over real sockets.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
 import { failureKinds } from '../../../src/wire/ingress-counts.ts'
-import { eventually } from '../../support/eventually.ts'
 import { allOf, get, ok, RawTask, say, statusOf } from '../../src/ingress/http/raw-task.ts'
 import { TestEntrance, until } from '../../src/ingress/http/test-listener.ts'
+import { eventually } from '../../support/eventually.ts'
 
-let entrance: TestEntrance
+let proxy: TestEntrance
 
 beforeEach(async () => {
-  entrance = await TestEntrance.open()
+  proxy = await TestEntrance.open()
 })
 
-afterEach(() => entrance.close())
+afterEach(() => proxy.close())
 
+/** Starts a task that sends `response`, and routes to it with these listener options. */
 async function routeWith(
   options: Parameters<TestEntrance['route']>[1],
-  answer?: Parameters<typeof RawTask.serve>[1],
+  response?: Parameters<typeof RawTask.serve>[1],
 ): Promise<RawTask> {
-  const task = await RawTask.serve(entrance, answer)
-  entrance.route({ limited: task.address }, options)
+  const task = await RawTask.serve(proxy, response)
+  proxy.route({ limited: task.address }, options)
   return task
 }
 
-/** Piece by piece for so long, and then at once. */
-async function readSlowly(socket: Socket, forMs: number): Promise<void> {
-  const untilMs = performance.now() + forMs
+/** Reads one chunk every 100 ms for `durationMs`, and then at full speed. */
+async function readSlowly(socket: Socket, durationMs: number): Promise<void> {
+  const untilMs = performance.now() + durationMs
   while (performance.now() < untilMs) {
     socket.once('data', () => socket.pause()).resume()
     await new Promise((resolve) => setTimeout(resolve, 100))
@@ -34,250 +36,250 @@ async function readSlowly(socket: Socket, forMs: number): Promise<void> {
   socket.resume()
 }
 
-test('header-timeout: a head that does not end is answered 408, however it trickles', async () => {
+test('header-timeout: responds 408 to a header that never ends, even if bytes keep arriving', async () => {
   const task = await routeWith({ headTimeoutMs: 300 })
-  const socket = entrance.client()
+  const socket = proxy.client()
   socket.write('GET / HTTP/1.1\r\n')
   const trickle = setInterval(() => socket.write('A: b\r\n'), 20)
-  const got = await allOf(socket)
+  const received = await allOf(socket)
   clearInterval(trickle)
-  assert.equal(statusOf(got), 408)
+  assert.equal(statusOf(received), 408)
   assert.equal(task.all, '')
 })
 
-test('header-timeout: a connection on which nothing comes is closed without a word', async () => {
+test('header-timeout: closes a connection that sends nothing, without a response', async () => {
   await routeWith({ headTimeoutMs: 200 })
-  assert.equal(await allOf(entrance.client()), '')
+  assert.equal(await allOf(proxy.client()), '')
 })
 
-test('max-header-size: a larger one is answered 431 as soon as it is larger', async () => {
+test('max-header-size: responds 431 as soon as the header exceeds it', async () => {
   await routeWith({ maxHeadBytes: 1024 })
   const fits = get('GET / HTTP/1.1', `A: ${'a'.repeat(900)}`)
-  assert.equal(statusOf(await say(entrance, fits)), 200)
-  const endless = entrance.client()
+  assert.equal(statusOf(await say(proxy, fits)), 200)
+  const endless = proxy.client()
   endless.write(`GET / HTTP/1.1\r\nA: ${'a'.repeat(1100)}`)
   assert.equal(statusOf(await allOf(endless)), 431)
   const many = Array.from({ length: 200 }, (_, at) => `a${at}:`)
   await routeWith({})
-  assert.equal(statusOf(await say(entrance, get('GET / HTTP/1.1', ...many))), 431)
-  assert.equal(statusOf(await say(entrance, get(`GET /${'a'.repeat(20_000)} HTTP/1.1`))), 431)
+  assert.equal(statusOf(await say(proxy, get('GET / HTTP/1.1', ...many))), 431)
+  assert.equal(statusOf(await say(proxy, get(`GET /${'a'.repeat(20_000)} HTTP/1.1`))), 431)
 })
 
-test('body-timeout: a body that stops is answered 408', async () => {
+test('body-timeout: responds 408 to a request body that stalls', async () => {
   const task = await routeWith({ bodyTimeoutMs: 300 }, () => {})
-  assert.equal(
-    statusOf(await say(entrance, `${get('POST / HTTP/1.1', 'Content-Length: 9')}hi`)),
-    408,
-  )
+  assert.equal(statusOf(await say(proxy, `${get('POST / HTTP/1.1', 'Content-Length: 9')}hi`)), 408)
   await eventually(() => assert.ok(task.sockets[0]?.closed))
 })
 
-test('body-timeout: a client that takes nothing more is reset', async () => {
+test('body-timeout: resets a client that stops reading', async () => {
   await routeWith({ bodyTimeoutMs: 300 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\nContent-Length: 67108864\r\n\r\n')
     socket.write(Buffer.alloc(64 * 1024 * 1024))
   })
-  const socket = entrance.client()
+  const socket = proxy.client()
   socket.write(get())
   await once(socket, 'readable')
-  await eventually(() => assert.equal(entrance.entrance.openConnections, 0))
-  assert.equal(entrance.entrance.port.counters.inFlight, 0)
+  await eventually(() => assert.equal(proxy.entrance.openConnections, 0))
+  assert.equal(proxy.entrance.port.counters.inFlight, 0)
 })
 
-test('body-timeout: a client that reads slowly, but does, gets all of it', async () => {
+test('body-timeout: a client that reads slowly but steadily gets the whole body', async () => {
   const bytes = 12 * 1024 * 1024
   await routeWith({ bodyTimeoutMs: 1500 }, (socket) => {
     socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${bytes}\r\n\r\n`)
     socket.write(Buffer.alloc(bytes))
   })
-  const socket = entrance.client()
+  const socket = proxy.client()
   socket.write(get())
-  const answer = allOf(socket)
+  const response = allOf(socket)
   await readSlowly(socket, 5000)
-  const got = await answer
-  assert.equal(got.slice(got.indexOf('\r\n\r\n') + 4).length, bytes)
+  const received = await response
+  assert.equal(received.slice(received.indexOf('\r\n\r\n') + 4).length, bytes)
 })
 
-test('response-timeout: begins once the task has taken the whole request, however slowly', async () => {
+test('response-timeout: starts only after the task has read the whole request', async () => {
   const bytes = 12 * 1024 * 1024
-  let taken = 0
-  const task = await entrance.tasks.serve((socket) => {
-    socket.on('data', (piece: Buffer) => {
-      taken += piece.length
-      if (taken > bytes) socket.write(ok)
+  let receivedBytes = 0
+  const task = await proxy.tasks.serve((socket) => {
+    socket.on('data', (chunk: Buffer) => {
+      receivedBytes += chunk.length
+      if (receivedBytes > bytes) socket.write(ok)
     })
     void readSlowly(socket, 5000)
   })
-  entrance.route({ task }, { answerTimeoutMs: 1500 })
+  proxy.route({ task }, { answerTimeoutMs: 1500 })
   const body = 'x'.repeat(bytes)
-  const got = await say(entrance, `${get('POST / HTTP/1.1', `Content-Length: ${bytes}`)}${body}`)
-  assert.equal(statusOf(got), 200)
+  const received = await say(proxy, `${get('POST / HTTP/1.1', `Content-Length: ${bytes}`)}${body}`)
+  assert.equal(statusOf(received), 200)
 })
 
-test('a client that has said its last waits for its answer as long as any other', async () => {
-  await RawTask.serve(entrance, (socket) => void setTimeout(() => socket.write(ok), 2500))
-  const socket = entrance.client()
+test('a client that half-closes still gets a slow response', async () => {
+  await RawTask.serve(proxy, (socket) => void setTimeout(() => socket.write(ok), 2500))
+  const socket = proxy.client()
   socket.end('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
   assert.equal(statusOf(await allOf(socket)), 200)
 })
 
-test('response-timeout: who may be gone does not keep a quiet stream, and no task is blamed', async () => {
+test('response-timeout: ends an idle stream to a half-closed client, as a client failure', async () => {
   const task = await routeWith({ answerTimeoutMs: 300 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\n\r\nfirst event')
   })
-  const [stays, leaves] = [entrance.client(), entrance.client()]
+  const [stays, leaves] = [proxy.client(), proxy.client()]
   for (const socket of [stays, leaves]) {
     socket.write(get())
     await once(socket, 'data')
   }
   leaves.end()
   await eventually(() => assert.ok(task.sockets[1]?.closed))
-  assert.equal(entrance.entrance.openConnections, 1)
-  const { failures } = entrance.entrance.port.counters.count()
+  assert.equal(proxy.entrance.openConnections, 1)
+  const { failures } = proxy.entrance.port.counters.count()
   assert.deepEqual(
     failureKinds.filter((_, at) => failures[at] !== 0),
     ['client-timeout'],
   )
 })
 
-test('response-timeout: a task that does not begin is given up, 504', async () => {
+test('response-timeout: responds 504 if the task does not start its response', async () => {
   const task = await routeWith({ answerTimeoutMs: 300 }, () => {})
-  const got = await say(entrance, get())
-  assert.equal(statusOf(got), 504)
-  assert.match(got, /504 Gateway Timeout: the task took too long \(request [0-9a-f-]+\)\n$/)
+  const received = await say(proxy, get())
+  assert.equal(statusOf(received), 504)
+  assert.match(received, /504 Gateway Timeout: the task took too long \(request [0-9a-f-]+\)\n$/)
   await eventually(() => assert.ok(task.sockets[0]?.closed))
-  assert.equal(task.requests, 1, 'time is up: nobody else is asked')
+  assert.equal(task.requests, 1, 'a timed-out request is not retried')
 })
 
-test('response-timeout: a task that leaves 100-continue unsaid is to blame, not the client', async () => {
+test('response-timeout: responds 504, not 408, if the task never sends 100 Continue', async () => {
   await routeWith({ answerTimeoutMs: 300, bodyTimeoutMs: 300 }, () => {})
-  const asked = get('POST / HTTP/1.1', 'Expect: 100-continue', 'Content-Length: 5')
-  assert.equal(statusOf(await say(entrance, asked)), 504)
+  const request = get('POST / HTTP/1.1', 'Expect: 100-continue', 'Content-Length: 5')
+  assert.equal(statusOf(await say(proxy, request)), 504)
 })
 
-test('response-timeout: once an answer has begun it may take its time', async () => {
+test('response-timeout: does not apply once the response has started', async () => {
   await routeWith({ answerTimeoutMs: 200 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nok')
     setTimeout(() => socket.write('ok'), 600)
   })
-  assert.ok((await say(entrance, get())).endsWith('okok'))
+  assert.ok((await say(proxy, get())).endsWith('okok'))
 })
 
-test('idle-timeout: an answer that stops in the middle is reset', async () => {
+test('idle-timeout: resets the connection if a response body stalls', async () => {
   await routeWith({ idleTimeoutMs: 300 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nok')
   })
-  assert.ok((await say(entrance, get())).endsWith('okreset'))
+  assert.ok((await say(proxy, get())).endsWith('okreset'))
 })
 
-test('keep-alive-timeout: announced, and kept a little longer than that', async () => {
+test('keep-alive-timeout: is announced, and the connection is kept slightly longer', async () => {
   await routeWith({ keepAliveTimeoutMs: 1000 })
-  const socket = entrance.client()
+  const socket = proxy.client()
   socket.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
-  const [answer] = (await once(socket, 'data')) as [Buffer]
+  const [response] = (await once(socket, 'data')) as [Buffer]
   const sinceMs = performance.now()
-  assert.match(answer.toString(), /Connection: keep-alive\r\nKeep-Alive: timeout=1\r\n/)
+  assert.match(response.toString(), /Connection: keep-alive\r\nKeep-Alive: timeout=1\r\n/)
   assert.equal(await allOf(socket), '')
   assert.ok(performance.now() - sinceMs > 1500)
 })
 
-test('max-body-size: more is answered 413, announced or not', async () => {
+test('max-body-size: responds 413 to a larger body, with Content-Length or chunked', async () => {
   const task = await routeWith({ maxBodyBytes: 10 })
   const fits = `${get('POST / HTTP/1.1', 'Content-Length: 10')}0123456789`
-  assert.equal(statusOf(await say(entrance, fits)), 200)
+  assert.equal(statusOf(await say(proxy, fits)), 200)
   const { length } = task.got
-  assert.equal(statusOf(await say(entrance, get('POST / HTTP/1.1', 'Content-Length: 11'))), 413)
+  assert.equal(statusOf(await say(proxy, get('POST / HTTP/1.1', 'Content-Length: 11'))), 413)
   assert.equal(task.got.length, length)
   const chunks = get('POST / HTTP/1.1', 'Transfer-Encoding: chunked')
-  const socket = entrance.client()
+  const socket = proxy.client()
   await routeWith({ maxBodyBytes: 10 }, () => {})
   socket.write(`${chunks}6\r\n012345\r\n`)
   socket.write('6\r\n012345\r\n')
   assert.equal(statusOf(await allOf(socket)), 413)
 })
 
-test('max-body-size: a client that reads once it has sent all finds its 413', async () => {
+test('max-body-size: a client that reads only after sending still receives the 413', async () => {
   await routeWith({ maxBodyBytes: 1000 }, () => {})
-  const socket = entrance.client().pause()
-  const answer = allOf(socket)
+  const socket = proxy.client().pause()
+  const response = allOf(socket)
   socket.write(`${get('POST / HTTP/1.1', 'Transfer-Encoding: chunked')}fffffff\r\n`)
   for (let at = 0; at < 35; at++) {
     socket.write(Buffer.alloc(10_000))
     await new Promise((resolve) => setTimeout(resolve, 100))
   }
   socket.resume()
-  assert.match(await answer, /^HTTP\/1\.1 413 [^]*\)\n$/)
+  assert.match(await response, /^HTTP\/1\.1 413 [^]*\)\n$/)
 })
 
 test('a draining task gets no further request, and its idle connections are closed', async () => {
-  const task = await RawTask.serve(entrance)
-  const socket = entrance.client()
+  const task = await RawTask.serve(proxy)
+  const socket = proxy.client()
   socket.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
   await once(socket, 'data')
-  const other = await RawTask.serve(entrance, ok.replaceAll('ok', 'ho'))
-  entrance.route({ old: task.address, other: other.address })
-  assert.equal(entrance.traffic.openOf(`raw-${task.address}`), 1)
+  const other = await RawTask.serve(proxy, ok.replaceAll('ok', 'ho'))
+  proxy.route({ old: task.address, other: other.address })
+  assert.equal(proxy.traffic.openOf(`raw-${task.address}`), 1)
   await eventually(() => assert.ok(task.sockets.every((each) => each.closed)))
-  entrance.routes.markDraining('old')
-  entrance.entrance.routesChanged()
+  proxy.routes.markDraining('old')
+  proxy.entrance.routesChanged()
   const sent = task.requests
   for (let at = 0; at < 5; at++) {
     socket.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
-    const [answer] = (await once(socket, 'data')) as [Buffer]
-    assert.match(answer.toString(), /keep-alive[\s\S]*ho$/)
+    const [response] = (await once(socket, 'data')) as [Buffer]
+    assert.match(response.toString(), /keep-alive[\s\S]*ho$/)
   }
   assert.equal(task.requests, sent)
 })
 
-test('a request that a draining task is answering is answered', async () => {
-  const task = await RawTask.serve(entrance, () => {})
-  const answer = say(entrance, get())
+test('a request in flight to a draining task completes', async () => {
+  const task = await RawTask.serve(proxy, () => {})
+  const response = say(proxy, get())
   await eventually(() => assert.equal(task.requests, 1))
-  entrance.routes.markDraining(`raw-${task.address}`)
-  entrance.entrance.routesChanged()
+  proxy.routes.markDraining(`raw-${task.address}`)
+  proxy.entrance.routesChanged()
   task.sockets[0]?.write(ok)
-  assert.equal(statusOf(await answer), 200)
+  assert.equal(statusOf(await response), 200)
   await eventually(() => assert.ok(task.sockets[0]?.closed))
 })
 
-test('a request is answered by a task that left the table, and its connection is not kept', async () => {
-  const task = await RawTask.serve(entrance, () => {})
-  const answer = say(entrance, get())
+test('a request to a task that left the routes completes, and its connection is not reused', async () => {
+  const task = await RawTask.serve(proxy, () => {})
+  const response = say(proxy, get())
   await eventually(() => assert.equal(task.requests, 1))
-  entrance.routes.markDraining(`raw-${task.address}`)
-  entrance.entrance.routesChanged()
-  await RawTask.serve(entrance)
+  proxy.routes.markDraining(`raw-${task.address}`)
+  proxy.entrance.routesChanged()
+  await RawTask.serve(proxy)
   task.sockets[0]?.write(ok.replace('\r\n', '\r\nKeep-Alive: timeout=75\r\n'))
-  assert.equal(statusOf(await answer), 200)
+  assert.equal(statusOf(await response), 200)
   await eventually(() => assert.ok(task.sockets[0]?.closed))
 })
 
-test('an ingress that ends says so in every answer, and lets the idle go', async () => {
-  const task = await RawTask.serve(entrance, () => {})
-  const idle = entrance.client()
+test('a shutdown adds Connection: close to responses and closes idle connections', async () => {
+  const task = await RawTask.serve(proxy, () => {})
+  const idle = proxy.client()
   await once(idle, 'connect')
-  const busy = entrance.client()
+  const busy = proxy.client()
   busy.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
   await eventually(() => assert.equal(task.requests, 1))
-  entrance.entrance.finish()
+  proxy.entrance.finish()
   task.sockets[0]?.write(ok)
   assert.match(await until(busy, 'ok'), /Connection: close\r\n/)
   assert.equal(await allOf(idle), '')
-  await eventually(() => assert.equal(entrance.entrance.openConnections, 0))
+  await eventually(() => assert.equal(proxy.entrance.openConnections, 0))
 })
 
-test('who asks only for what the entry answers itself has one answer a turn, as others have', async (t) => {
+test('a pipelined flood of requests with local replies does not starve other clients', async (t) => {
   await routeWith({})
-  const asked = 20_000
-  let heard = 0
-  const flood = entrance.client()
+  const floodRequests = 20_000
+  let floodResponses = 0
+  const flood = proxy.client()
   flood.on('data', (data: Buffer) => {
-    heard += data.toString('latin1').split('HTTP/1.1').length - 1
+    floodResponses += data.toString('latin1').split('HTTP/1.1').length - 1
   })
-  flood.write('OPTIONS * HTTP/1.1\r\nHost: a\r\nMax-Forwards: 0\r\n\r\n'.repeat(asked))
+  flood.write('OPTIONS * HTTP/1.1\r\nHost: a\r\nMax-Forwards: 0\r\n\r\n'.repeat(floodRequests))
   await once(flood, 'data')
-  assert.equal(statusOf(await say(entrance, get())), 200)
-  t.diagnostic(`${heard} answers before that of a neighbour`)
-  assert.ok(heard < asked / 10, `a neighbour waited for ${heard} answers`)
+  assert.equal(statusOf(await say(proxy, get())), 200)
+  t.diagnostic(`${floodResponses} flood responses before the other client's`)
+  assert.ok(
+    floodResponses < floodRequests / 10,
+    `the other client waited for ${floodResponses} responses`,
+  )
   flood.destroy()
 })

@@ -35,7 +35,7 @@ test(
     supervisor.setRoutes(tableOf(identity.nodeId, { port, endpoints, localTasks }))
     await eventually(async () => {
       assert.equal(await ask(tasks.client(host, port), ''), 'a')
-      assert.match(supervisor.engine, /node where a worker got no ring: .*io_uring_setup: ENOMEM/)
+      assert.match(supervisor.engine, /a worker fell back to node: .*io_uring_setup: ENOMEM/)
     })
   },
 )

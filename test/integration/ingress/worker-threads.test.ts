@@ -72,15 +72,15 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
           events.onMessage(message)
           if (message.kind === 'counters') counts[at] = message.counts
         },
-        onGone: (reason) => {
-          events.onGone(reason)
+        onExit: (reason) => {
+          events.onExit(reason)
           resolveExit(reason)
         },
       })
       handles.push(handle)
       return handle
     },
-    listener: {
+    events: {
       onLoaded: noop,
       onApplied: (version) => {
         applied = version
@@ -94,10 +94,10 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
       onFinished: noop,
     },
   })
-  pool.complete()
+  pool.startAll()
   const localTasks = [taskAt('a', await task)]
   // Bind first, so that a worker that has applied the table is already listening.
-  pool.changePlaces({ closed: [], opened: [{ protocol: 'tcp', host, port }] })
+  pool.changeAddresses({ closed: [], opened: [{ protocol: 'tcp', host, port }] })
   pool.setRoutes(tableOf(self, { port, endpoints: [endpointOf('a', self)], localTasks }))
   await eventually(async () => {
     assert.ok(applied > 0)
@@ -117,7 +117,7 @@ test('datagrams wait for the successor of the only worker, too', async () => {
   await start(1)
   const { address } = await tasks.datagramEcho('u')
   const listener = { port, protocol: 'udp', endpoints: [endpointOf('u', self)] } as const
-  pool.changePlaces({ closed: [], opened: [{ protocol: 'udp', host, port }] })
+  pool.changeAddresses({ closed: [], opened: [{ protocol: 'udp', host, port }] })
   pool.setRoutes(tableOf(self, { ...listener, localTasks: [taskAt('u', address)] }))
   const client = new UdpClient(await tasks.datagramSocket(host), { host, port })
   assert.equal(await client.ask('before'), 'u')
@@ -192,7 +192,7 @@ for (const size of [1, 2]) {
     shouldRespawn = false
     handles[0]?.terminate()
     await workerExit.promise
-    pool.changePlaces({ closed: [{ protocol: 'tcp', host, port }], opened: [] })
+    pool.changeAddresses({ closed: [{ protocol: 'tcp', host, port }], opened: [] })
     await eventually(async () => {
       const other = createServer().listen(port, host)
       await once(other, 'listening')

@@ -24,9 +24,11 @@ const host = '127.0.0.1'
 const workerDataFor = (resourceMemory: SharedArrayBuffer, dataPathPort = 0): WorkerData => ({
   engine: 'io_uring',
   options: { listenAddress: host, dataPathPort, isShared: false, flowsMost: 100 },
-  census: { memories: [ConnectionLimiter.allocateMemory()], own: 0, seed: 0 },
-  shares: ConnectionBalancer.createMemory(1),
-  estates: resourceMemory,
+  index: 0,
+  limiterMemories: [ConnectionLimiter.allocateMemory()],
+  limiterSeed: 0,
+  balancerMemory: ConnectionBalancer.createMemory(1),
+  resourceMemory,
 })
 
 /** Sends a message that kills the worker, and returns the worker's error once it has exited. */
@@ -55,7 +57,7 @@ test(
     const resources = new ThreadResources(resourceMemory, 0)
     const client = openSync('/dev/null', 'r')
     resources.trackInTransit(client)
-    worker.postMessage({ kind: 'client', client, countedAt: null }, [])
+    worker.postMessage({ kind: 'client', client, countedPort: null }, [])
     // The worker crashes on the very next message.
     await crashWorker(worker)
     resources.reclaim(calls, new Sockets(calls))

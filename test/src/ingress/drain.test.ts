@@ -88,8 +88,8 @@ test('a peer that says nothing is waited for two seconds', async () => {
   const watch = new DrainTracker({
     clock,
     isDropped: () => false,
-    openOf: () => 3,
-    tell: (task, open) => told.push([task, open]),
+    countOpen: () => 3,
+    report: (task, open) => told.push([task, open]),
   })
   watch.watch('b')
   clock.advance(1900)

@@ -9,7 +9,7 @@ import { encodeFrame, encodeJson } from '../../../../mesh/wire/frames.ts'
 import { ControlServer } from '../../../../src/ingress/process/control-server.ts'
 import { eventually } from '../../../support/eventually.ts'
 
-test('nobody is heard before whoever listens can answer', async (t) => {
+test('delivers no message before listen has resolved', async (t) => {
   const folder = await mkdtemp(join(tmpdir(), 'control-'))
   t.after(() => rm(folder, { recursive: true, force: true }))
   for (let round = 0; round < 20; round++) {
@@ -17,10 +17,10 @@ test('nobody is heard before whoever listens can answer', async (t) => {
     const order: string[] = []
     const control = new ControlServer(silentLog, {
       onMessage: ({ kind }) => order.push(kind),
-      onAlone: () => {},
+      onDisconnect: () => {},
     })
     const listening = control.listen(path).then(() => order.push('listening'))
-    // It is there at once, and whoever waits for it comes in the same moment.
+    // The socket exists synchronously, so a waiting daemon can connect at this very moment.
     const socket = connect(path)
     socket.on('error', () => {})
     t.after(() => {

@@ -2,16 +2,16 @@ import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
 import { nodeId } from '../../../../mesh/base/ids.ts'
 import { silentLog, type LogFields } from '../../../../mesh/base/log.ts'
-import type { ControlServer } from '../../../../src/ingress/process/control-server.ts'
-import type { WorkerEvents } from '../../../../src/ingress/process/worker-pool.ts'
-import { aloneLimitMs, IngressMain } from '../../../../src/ingress/process/ingress-main.ts'
 import { formatPort, type BindAddress } from '../../../../src/ingress/listener/bind-address.ts'
 import type { BindProbe } from '../../../../src/ingress/listener/bind-manager.ts'
+import type { ControlServer } from '../../../../src/ingress/process/control-server.ts'
+import { IngressMain, orphanTimeoutMs } from '../../../../src/ingress/process/ingress-main.ts'
 import type { ToWorker } from '../../../../src/ingress/process/worker-message.ts'
+import type { WorkerEvents } from '../../../../src/ingress/process/worker-pool.ts'
 import { defaultIngressOptions } from '../../../../src/model/labels/ingress-options.ts'
 import { diffRoutes } from '../../../../src/routing/route-delta.ts'
 import type { ListenerConfig } from '../../../../src/routing/route-table.ts'
-import type { FromIngress, BindState } from '../../../../src/wire/ingress-message.ts'
+import type { BindState, FromIngress } from '../../../../src/wire/ingress-message.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { tableOf } from '../test-routes.ts'
 
@@ -25,25 +25,25 @@ const settings = {
   engine: 'auto',
 } as const
 
-/** By port. */
-let taken: Set<number>
-/** Why those cannot be listened on. */
-let takenCode: string
+/** The ports whose bind probe fails. */
+let blockedPorts: Set<number>
+/** The errno with which they fail. */
+let bindErrno: string
 let probes = 0
 
-const tryPlace: BindProbe = (place, { onFree, onFailed: onTaken }) => {
+const probeBind: BindProbe = (address, { onFree, onFailed: onTaken }) => {
   probes += 1
   return clock.after(0, () => {
-    if (taken.has(place.port)) onTaken(takenCode)
+    if (blockedPorts.has(address.port)) onTaken(bindErrno)
     else onFree()
   })
 }
 
 let clock: FakeClock
 let local: string[]
-let heard: ToWorker[]
+let toWorkers: ToWorker[]
 let workers: WorkerEvents[]
-let told: FromIngress[]
+let toDaemon: FromIngress[]
 let hasFinished: boolean
 let hasLoaded: boolean
 let logged: LogFields[]
@@ -52,12 +52,12 @@ let ingress: IngressMain
 
 beforeEach(() => {
   clock = new FakeClock()
-  taken = new Set()
-  takenCode = 'EADDRINUSE'
+  blockedPorts = new Set()
+  bindErrno = 'EADDRINUSE'
   local = ['127.0.0.1', '10.0.0.7', '::1', 'fd00::7']
-  heard = []
+  toWorkers = []
   workers = []
-  told = []
+  toDaemon = []
   hasFinished = false
   hasLoaded = false
   written = []
@@ -68,7 +68,7 @@ beforeEach(() => {
 function start(publishAddr: string): void {
   create(publishAddr)
   const control = {
-    send: (message: FromIngress) => told.push(message),
+    send: (message: FromIngress) => toDaemon.push(message),
     stopListening: () => {},
   }
   ingress.serve(control as unknown as ControlServer)
@@ -85,19 +85,19 @@ function create(publishAddr: string): void {
       engine: 'node',
     },
     {
-      tryPlace,
+      tryPlace: probeBind,
       localAddresses: () => local,
       clock,
       log: {
         ...silentLog,
-        warn: (facts) => logged.push(facts),
-        error: (facts) => logged.push(facts),
+        warn: (fields) => logged.push(fields),
+        error: (fields) => logged.push(fields),
       },
       accessLog: async (lines) => void written.push(...lines),
       pid: 1,
       spawn: (events) => {
         workers.push(events)
-        return { post: (message) => heard.push(message), terminate: () => {} }
+        return { post: (message) => toWorkers.push(message), terminate: () => {} }
       },
       onLoaded: () => {
         hasLoaded = true
@@ -111,21 +111,21 @@ function create(publishAddr: string): void {
 
 afterEach(() => ingress.receive({ kind: 'shutdown', graceful: false }))
 
-/** Where the workers were told to listen, once the probes that are under way have answered. */
-function places(): { listening: string[]; dataPath: boolean } {
+/** Completes pending probes, and returns the addresses that the workers were told to listen on. */
+function boundAddresses(): { listening: string[]; dataPath: boolean } {
   clock.advance(0)
   const open = new Set<string>()
-  for (const { closed, opened } of heard.filter((message) => message.kind === 'ports')) {
-    for (const place of closed) open.delete(nameOf(place))
-    for (const place of opened) open.add(nameOf(place))
+  for (const { closed, opened } of toWorkers.filter((message) => message.kind === 'ports')) {
+    for (const address of closed) open.delete(nameOf(address))
+    for (const address of opened) open.add(nameOf(address))
   }
   const listening = [...open].filter((name) => !name.endsWith(` ${dataPathPort}`))
   return { listening, dataPath: listening.length < open.size }
 }
 
-const nameOf = (place: BindAddress): string => `${place.host} ${formatPort(place)}`
+const nameOf = (address: BindAddress): string => `${address.host} ${formatPort(address)}`
 
-/** One service on these ports. */
+/** Sends a route table with one listener for each argument. The default is TCP port 80. */
 function publish(...listeners: Partial<ListenerConfig>[]): void {
   const table = tableOf(self, { port: 80 })
   const [web] = table.listeners
@@ -134,176 +134,180 @@ function publish(...listeners: Partial<ListenerConfig>[]): void {
   ingress.receive({ kind: 'routes', table: { ...table, listeners: published } })
 }
 
-test('a spare touches no port, and says when it could', () => {
+test('a standby binds no port, and reports when it has loaded', () => {
   ingress.receive({ kind: 'shutdown', graceful: false })
-  heard = []
-  told = []
+  toWorkers = []
+  toDaemon = []
   hasLoaded = false
   create('127.0.0.1')
-  workers.at(-1)?.onMessage({ kind: 'loaded', refusal: null })
-  clock.advance(aloneLimitMs)
-  assert.deepEqual(places(), { listening: [], dataPath: false })
-  assert.deepEqual([hasLoaded, told, hasFinished], [true, [], true])
+  workers.at(-1)?.onMessage({ kind: 'loaded', fallbackReason: null })
+  clock.advance(orphanTimeoutMs)
+  assert.deepEqual(boundAddresses(), { listening: [], dataPath: false })
+  assert.deepEqual([hasLoaded, toDaemon, hasFinished], [true, [], true])
 })
 
-test('workers listen on what is free, and on the rest as soon as it is', () => {
-  taken.add(81)
+test('binds the free ports at once, and each other port as soon as it is free', () => {
+  blockedPorts.add(81)
   publish({}, { port: 81 })
-  assert.deepEqual(places(), { listening: ['127.0.0.1 80'], dataPath: true })
+  assert.deepEqual(boundAddresses(), { listening: ['127.0.0.1 80'], dataPath: true })
   clock.advance(5000)
-  assert.deepEqual(places().listening, ['127.0.0.1 80'])
-  taken.clear()
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 80'])
+  blockedPorts.clear()
   clock.advance(1000)
-  assert.deepEqual(places().listening, ['127.0.0.1 80', '127.0.0.1 81'])
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 80', '127.0.0.1 81'])
   publish()
-  assert.deepEqual(places(), { listening: [], dataPath: true })
+  assert.deepEqual(boundAddresses(), { listening: [], dataPath: true })
 })
 
-test('thousands of ports are tried a few at a time, and each is told of once', () => {
-  places()
+test('probes thousands of ports a few at a time, and announces each change once', () => {
+  boundAddresses()
   const ports = Array.from({ length: 2000 }, (_, at) => 10_000 + at)
-  taken = new Set(ports.slice(1500))
-  heard = []
+  blockedPorts = new Set(ports.slice(1500))
+  toWorkers = []
   probes = 0
   publish(...ports.map((port) => ({ port })))
   assert.ok(probes <= 32, `${probes} at once`)
-  assert.equal(places().listening.length, 1500)
+  assert.equal(boundAddresses().listening.length, 1500)
   publish(...ports.slice(1).map((port) => ({ port })))
-  const changes = heard.filter((message) => message.kind === 'ports')
+  const changes = toWorkers.filter((message) => message.kind === 'ports')
   assert.equal(changes.flatMap(({ closed, opened }) => [...closed, ...opened]).length, 1501)
-  const conflicts = told.filter((message) => message.kind === 'port-conflicts')
+  const conflicts = toDaemon.filter((message) => message.kind === 'port-conflicts')
   assert.deepEqual(
     conflicts.map((each) => each.ports.length),
     [500],
   )
 })
 
-test('workers hear what has changed, and one that comes later the whole table', () => {
+test('sends running workers the delta, and a new worker the whole table', () => {
   const before = tableOf(self, { port: 80 })
   const after = tableOf(self, { port: 81 })
   ingress.receive({ kind: 'routes', table: before })
   const message = { kind: 'routes-changed', change: diffRoutes(before, after) } as const
   ingress.receive(message)
-  assert.deepEqual(places().listening, ['127.0.0.1 81'])
-  assert.ok(heard.includes(message))
-  heard = []
-  workers[0]?.onGone('it was killed')
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 81'])
+  assert.ok(toWorkers.includes(message))
+  toWorkers = []
+  workers[0]?.onExit('it was killed')
   clock.advance(1000)
   assert.deepEqual(
-    heard.find(({ kind }) => kind === 'routes'),
+    toWorkers.find(({ kind }) => kind === 'routes'),
     { kind: 'routes', table: after },
   )
 })
 
-test('a port that a worker loses to somebody quicker is closed by all, and tried again', () => {
+test('closes a port in all workers and retries it when one worker fails to bind it', () => {
   publish({})
-  assert.deepEqual(places().listening, ['127.0.0.1 80'])
-  taken.add(80)
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 80'])
+  blockedPorts.add(80)
   const place = { protocol: 'tcp', host: '127.0.0.1', port: 80 } as const
   workers[0]?.onMessage({ kind: 'listen-failed', place, code: 'EADDRINUSE' })
-  assert.deepEqual(places().listening, [])
-  taken.clear()
+  assert.deepEqual(boundAddresses().listening, [])
+  blockedPorts.clear()
   clock.advance(1000)
-  assert.deepEqual(places().listening, ['127.0.0.1 80'])
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 80'])
 })
 
-test('a port that is not opened for want of descriptors is no conflict, and tried again', () => {
-  taken.add(80)
-  takenCode = 'EMFILE'
+test('retries a port after EMFILE and does not report it as a conflict', () => {
+  blockedPorts.add(80)
+  bindErrno = 'EMFILE'
   publish({})
   clock.advance(1000)
-  assert.deepEqual(places().listening, [])
-  const conflicts = told.filter(({ kind }) => kind === 'port-conflicts')
+  assert.deepEqual(boundAddresses().listening, [])
+  const conflicts = toDaemon.filter(({ kind }) => kind === 'port-conflicts')
   assert.deepEqual(conflicts, [])
-  taken.clear()
+  blockedPorts.clear()
   clock.advance(1000)
-  assert.deepEqual(places().listening, ['127.0.0.1 80'])
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 80'])
 })
 
-test('chosen addresses are listened on, each once the machine has it', () => {
-  taken.add(80)
-  takenCode = 'EADDRNOTAVAIL'
+test('binds each address of a listen label once the machine has it', () => {
+  blockedPorts.add(80)
+  bindErrno = 'EADDRNOTAVAIL'
   publish({ options: { ...defaultIngressOptions, listen: ['10.0.0.7', 'fd00::7'] } }, { port: 81 })
-  assert.deepEqual(places().listening, ['127.0.0.1 81'])
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 81'])
   assert.deepEqual(
-    told.filter(({ kind }) => kind === 'port-conflicts'),
+    toDaemon.filter(({ kind }) => kind === 'port-conflicts'),
     [],
   )
-  taken.clear()
+  blockedPorts.clear()
   clock.advance(1000)
-  assert.deepEqual(places().listening.toSorted(), ['10.0.0.7 80', '127.0.0.1 81', 'fd00::7 80'])
+  assert.deepEqual(boundAddresses().listening.toSorted(), [
+    '10.0.0.7 80',
+    '127.0.0.1 81',
+    'fd00::7 80',
+  ])
 })
 
-test('TCP and UDP of one number are two ports', () => {
+test('binds TCP and UDP with the same number as two ports', () => {
   publish({}, { protocol: 'udp' })
-  assert.deepEqual(places().listening, ['127.0.0.1 80', '127.0.0.1 80/udp'])
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 80', '127.0.0.1 80/udp'])
 })
 
-test('a node that listens everywhere does so for IPv6 too, and for UDP on each address', () => {
+test('binds the wildcard as dual-stack TCP, and UDP on each local address', () => {
   ingress.receive({ kind: 'shutdown', graceful: false })
   start('0.0.0.0')
   publish({}, { port: 53, protocol: 'udp' })
   const everywhere = ['127.0.0.1', '10.0.0.7', '::1', 'fd00::7'].map((host) => `${host} 53/udp`)
-  assert.deepEqual(places().listening, [':: 80', ...everywhere])
+  assert.deepEqual(boundAddresses().listening, [':: 80', ...everywhere])
   local = ['127.0.0.1', 'fd00::7']
   clock.advance(5000)
-  assert.deepEqual(places().listening, [':: 80', '127.0.0.1 53/udp', 'fd00::7 53/udp'])
+  assert.deepEqual(boundAddresses().listening, [':: 80', '127.0.0.1 53/udp', 'fd00::7 53/udp'])
   local = ['127.0.0.1', '10.0.0.8']
   clock.advance(5000)
-  assert.deepEqual(places().listening.toSorted(), [
+  assert.deepEqual(boundAddresses().listening.toSorted(), [
     '0.0.0.0 80',
     '10.0.0.8 53/udp',
     '127.0.0.1 53/udp',
   ])
 })
 
-test('whoever greets it hears what it speaks to the kernel through', () => {
+test('replies to hello with its version, pid, engine and settings', () => {
   ingress.receive({ kind: 'hello', version: '1' })
   assert.deepEqual(
-    told.find(({ kind }) => kind === 'ready'),
+    toDaemon.find(({ kind }) => kind === 'ready'),
     { kind: 'ready', version: '1', pid: 1, engine: 'node', settings },
   )
 })
 
-test('a worker without a ring is told of until its successor has one', () => {
-  workers[0]?.onMessage({ kind: 'loaded', refusal: 'ENOMEM' })
-  workers[0]?.onGone('it was killed')
+test("reports a worker's engine fallback until its successor has io_uring", () => {
+  workers[0]?.onMessage({ kind: 'loaded', fallbackReason: 'ENOMEM' })
+  workers[0]?.onExit('it was killed')
   clock.advance(1000)
-  workers[1]?.onMessage({ kind: 'loaded', refusal: null })
-  const engines = told.flatMap((message) => (message.kind === 'ready' ? [message.engine] : []))
-  assert.deepEqual(engines, ['node; node where a worker got no ring: ENOMEM', 'node'])
+  workers[1]?.onMessage({ kind: 'loaded', fallbackReason: null })
+  const engines = toDaemon.flatMap((message) => (message.kind === 'ready' ? [message.engine] : []))
+  assert.deepEqual(engines, ['node; a worker fell back to node: ENOMEM', 'node'])
 })
 
-test('alone for ten minutes it ends; with a daemon it does not', () => {
+test('shuts down after ten minutes without a daemon, and never while one is connected', () => {
   ingress.receive({ kind: 'hello', version: '1' })
-  clock.advance(2 * aloneLimitMs)
-  ingress.alone()
-  clock.advance(aloneLimitMs - 1000)
+  clock.advance(2 * orphanTimeoutMs)
+  ingress.onDaemonDisconnect()
+  clock.advance(orphanTimeoutMs - 1000)
   ingress.receive({ kind: 'hello', version: '1' })
-  clock.advance(aloneLimitMs)
-  assert.equal(heard.at(-1)?.kind, 'ports')
-  ingress.alone()
-  clock.advance(aloneLimitMs)
-  assert.equal(heard.at(-1)?.kind, 'finish')
+  clock.advance(orphanTimeoutMs)
+  assert.equal(toWorkers.at(-1)?.kind, 'ports')
+  ingress.onDaemonDisconnect()
+  clock.advance(orphanTimeoutMs)
+  assert.equal(toWorkers.at(-1)?.kind, 'finish')
 })
 
-test('it ends with its last connection, or after ten seconds', () => {
-  ingress.finish('a test said so')
+test('a shutdown completes when the last connection has closed', () => {
+  ingress.shutDown('test')
   assert.equal(hasFinished, false)
   workers[0]?.onMessage({ kind: 'finished' })
   assert.equal(hasFinished, true)
 })
 
-test('connections that do not end are not waited for beyond ten seconds', () => {
-  ingress.finish('a test said so')
+test('a shutdown waits at most ten seconds for open connections', () => {
+  ingress.shutDown('test')
   clock.advance(9999)
   assert.equal(hasFinished, false)
   clock.advance(1)
   assert.equal(hasFinished, true)
 })
 
-test('meshd knows how long the connections of its tasks may live', () => {
-  ingress.finish('a signal')
+test('the daemon can extend the timeout of a shutdown that a signal began', () => {
+  ingress.shutDown('a signal')
   ingress.receive({ kind: 'shutdown', graceful: true, limitMs: 60_000 })
   clock.advance(59_999)
   assert.equal(hasFinished, false)
@@ -311,68 +315,68 @@ test('meshd knows how long the connections of its tasks may live', () => {
   assert.equal(hasFinished, true)
 })
 
-const acknowledged = (): boolean => heard.some(({ kind }) => kind === 'access-taken')
+const isAcknowledged = (): boolean => toWorkers.some(({ kind }) => kind === 'access-taken')
 
-test('lines of the access log are written, and only then the thread may send more', async () => {
+test('acknowledges an access log batch only after it is written', async () => {
   const line = {
     ...{ startedAtMs: 0, requestId: 'r1', service: 'web', port: 80, client: '192.0.2.1' },
     ...{ method: 'GET', path: '/', status: 200, bytesIn: 0, bytesOut: 5, answeredAfterMs: 1 },
     ...{ durationMs: 2, task: 'a', taskNode: 'n1', isWhole: true },
   }
   workers[0]?.onMessage({ kind: 'access', batch: { lines: [line], dropped: 0 } })
-  const { startedAtMs: _, ...facts } = line
-  assert.deepEqual(written, [{ startedAt: '1970-01-01T00:00:00.000Z', ...facts }])
-  assert.equal(acknowledged(), false)
+  const { startedAtMs: _, ...fields } = line
+  assert.deepEqual(written, [{ startedAt: '1970-01-01T00:00:00.000Z', ...fields }])
+  assert.equal(isAcknowledged(), false)
   await new Promise((resolve) => void setImmediate(resolve))
-  assert.equal(acknowledged(), true)
+  assert.equal(isAcknowledged(), true)
 })
 
-const toldPlaces = (): unknown[] =>
-  told.flatMap((message) =>
+const sentBindStates = (): unknown[] =>
+  toDaemon.flatMap((message) =>
     message.kind === 'places' ? [message.places.map(({ port, state }) => `${port} ${state}`)] : [],
   )
 
-test('where it listens is told when that changes, once a second at most', () => {
-  taken.add(81)
+test('reports bind states when they change, at most once a second', () => {
+  blockedPorts.add(81)
   publish({}, { port: 81 })
   clock.advance(0)
   clock.advance(1000)
-  assert.deepEqual(toldPlaces(), [[`${dataPathPort} bound`, '80 bound', '81 taken']])
-  taken.clear()
+  assert.deepEqual(sentBindStates(), [[`${dataPathPort} bound`, '80 bound', '81 taken']])
+  blockedPorts.clear()
   clock.advance(5000)
-  assert.deepEqual(toldPlaces().at(-1), [`${dataPathPort} bound`, '80 bound', '81 bound'])
-  assert.ok(toldPlaces().length <= 3)
+  assert.deepEqual(sentBindStates().at(-1), [`${dataPathPort} bound`, '80 bound', '81 bound'])
+  assert.ok(sentBindStates().length <= 3)
 })
 
-const lastPlaces = (): readonly BindState[] =>
-  told.findLast((message) => message.kind === 'places')?.places.slice(1) ?? []
+const lastBindStates = (): readonly BindState[] =>
+  toDaemon.findLast((message) => message.kind === 'places')?.places.slice(1) ?? []
 const lastConflicts = (): readonly string[] | undefined =>
-  told.findLast((message) => message.kind === 'port-conflicts')?.ports
+  toDaemon.findLast((message) => message.kind === 'port-conflicts')?.ports
 
 test('reports and logs the errno of a failed bind, again when it changes', () => {
-  taken.add(80)
-  takenCode = 'EACCES'
+  blockedPorts.add(80)
+  bindErrno = 'EACCES'
   publish({})
   clock.advance(2000)
-  const place = { protocol: 'tcp', host: '127.0.0.1', port: 80 }
-  assert.deepEqual(lastPlaces(), [{ ...place, state: 'failed', error: 'EACCES' }])
+  const address = { protocol: 'tcp', host: '127.0.0.1', port: 80 }
+  assert.deepEqual(lastBindStates(), [{ ...address, state: 'failed', error: 'EACCES' }])
   assert.deepEqual(lastConflicts(), ['80'])
   assert.equal(logged.length, 1)
   assert.match(JSON.stringify(logged[0]), /"service":"web".*privileged.*CAP_NET_BIND_SERVICE/)
-  takenCode = 'EADDRINUSE'
+  bindErrno = 'EADDRINUSE'
   clock.advance(2000)
-  assert.deepEqual(lastPlaces(), [{ ...place, state: 'taken' }])
+  assert.deepEqual(lastBindStates(), [{ ...address, state: 'taken' }])
   assert.match(JSON.stringify(logged[1]), /another program listens/)
 })
 
 test('reports a publish address that the machine lacks, and keeps the data path', () => {
   ingress.receive({ kind: 'shutdown', graceful: false })
   start('192.0.2.1')
-  taken.add(80)
-  takenCode = 'EADDRNOTAVAIL'
+  blockedPorts.add(80)
+  bindErrno = 'EADDRNOTAVAIL'
   publish({})
-  assert.deepEqual(places(), { listening: [], dataPath: true })
-  assert.equal(lastPlaces()[0]?.error, 'EADDRNOTAVAIL')
+  assert.deepEqual(boundAddresses(), { listening: [], dataPath: true })
+  assert.equal(lastBindStates()[0]?.error, 'EADDRNOTAVAIL')
 })
 
 test('binds no address that a wildcard of the same listen label covers', () => {
@@ -381,30 +385,30 @@ test('binds no address that a wildcard of the same listen label covers', () => {
     { options: { ...defaultIngressOptions, listen } },
     { port: 81, options: { ...defaultIngressOptions, listen: [...listen, '::'] } },
   )
-  assert.deepEqual(places().listening, ['0.0.0.0 80', 'fd00::7 80', ':: 81'])
+  assert.deepEqual(boundAddresses().listening, ['0.0.0.0 80', 'fd00::7 80', ':: 81'])
 })
 
 test('keeps a listener with an error closed and reported, and opens the others', () => {
   publish({ error: 'invalid label' }, { port: 81 })
-  assert.deepEqual(places().listening, ['127.0.0.1 81'])
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 81'])
   assert.deepEqual(lastConflicts(), ['80'])
   assert.deepEqual(logged, [{ service: 'web', port: '80', reason: 'invalid label' }])
   publish({}, { port: 81 })
-  assert.deepEqual(places().listening.toSorted(), ['127.0.0.1 80', '127.0.0.1 81'])
+  assert.deepEqual(boundAddresses().listening.toSorted(), ['127.0.0.1 80', '127.0.0.1 81'])
   assert.deepEqual(lastConflicts(), [])
 })
 
 test('closes a listener that a worker cannot set up until its options change', () => {
   const options = { ...defaultIngressOptions, trust: ['nonsense'] }
   publish({ options }, { port: 81 })
-  places()
+  boundAddresses()
   const [listener] = ingress.table?.listeners ?? []
   assert.ok(listener !== undefined)
   workers[0]?.onMessage({ kind: 'listener-failed', listener, error: 'it threw' })
   publish({ options }, { port: 81 })
   clock.advance(5000)
-  assert.deepEqual(places().listening, ['127.0.0.1 81'])
-  assert.equal(lastPlaces().find(({ state }) => state === 'invalid')?.error, 'it threw')
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 81'])
+  assert.equal(lastBindStates().find(({ state }) => state === 'invalid')?.error, 'it threw')
   publish({}, { port: 81 })
-  assert.deepEqual(places().listening, ['127.0.0.1 81', '127.0.0.1 80'])
+  assert.deepEqual(boundAddresses().listening, ['127.0.0.1 81', '127.0.0.1 80'])
 })

@@ -14,8 +14,9 @@ import { tableOf, taskAt } from '../test-routes.ts'
 const self = nodeId('0'.repeat(25))
 const peer = nodeId('1'.repeat(25))
 
+/** A worker thread that records the pool's messages and emits what the test chooses. */
 class FakeWorker {
-  readonly heard: ToWorker[] = []
+  readonly received: ToWorker[] = []
   readonly events: WorkerEvents
   isTerminated = false
 
@@ -23,26 +24,26 @@ class FakeWorker {
     this.events = events
   }
 
-  say(message: FromWorker): void {
+  emit(message: FromWorker): void {
     this.events.onMessage(message)
   }
 
   kinds(): string[] {
-    return this.heard.map((message) => message.kind)
+    return this.received.map((message) => message.kind)
   }
 }
 
 let clock: FakeClock
 let workers: FakeWorker[]
-let told: unknown[][]
-let crew: WorkerPool
+let events: unknown[][]
+let pool: WorkerPool
 
 beforeEach(() => {
   clock = new FakeClock()
   workers = []
-  told = []
-  crew = new WorkerPool(options())
-  crew.complete()
+  events = []
+  pool = new WorkerPool(options())
+  pool.startAll()
 })
 
 function options(): WorkerPoolOptions {
@@ -54,22 +55,22 @@ function options(): WorkerPoolOptions {
       const worker = new FakeWorker(events)
       workers.push(worker)
       return {
-        post: (message) => worker.heard.push(message),
+        post: (message) => worker.received.push(message),
         terminate: () => {
           worker.isTerminated = true
         },
       }
     },
-    listener: {
-      onLoaded: (refusal) => told.push(['loaded', refusal]),
-      onApplied: (version) => told.push(['applied', version]),
-      onListenFailed: (port, code) => told.push(['listen-failed', port, code]),
+    events: {
+      onLoaded: (fallbackReason) => events.push(['loaded', fallbackReason]),
+      onApplied: (version) => events.push(['applied', version]),
+      onListenFailed: (port, code) => events.push(['listen-failed', port, code]),
       onListenerFailed: () => {},
-      onPeerStatus: (node, answers) => told.push(['peer', node, answers]),
-      onOpenConnections: (task, open) => told.push(['open', task, open]),
-      onAccess: async ({ lines }) => void told.push(['access', lines.length]),
-      onWarning: (message) => told.push(['warning', message]),
-      onFinished: () => told.push(['finished']),
+      onPeerStatus: (node, isReachable) => events.push(['peer', node, isReachable]),
+      onOpenConnections: (task, open) => events.push(['open', task, open]),
+      onAccess: async ({ lines }) => void events.push(['access', lines.length]),
+      onWarning: (message) => events.push(['warning', message]),
+      onFinished: () => events.push(['finished']),
     },
   }
 }
@@ -81,61 +82,61 @@ function worker(at: number): FakeWorker {
 }
 
 const web = { protocol: 'tcp', host: '127.0.0.1', port: 80 } as const
-const peers = { ...web, port: 4789 }
+const dataPath = { ...web, port: 4789 }
 
-test('it begins with one worker, and hires the others when there is work', () => {
-  const spare = new WorkerPool(options())
+test('starts with one worker, and starts the others on activation', () => {
+  const standby = new WorkerPool(options())
   assert.equal(workers.length, 3)
-  worker(2).say({ kind: 'loaded', refusal: null })
-  assert.deepEqual(told, [['loaded', null]])
-  spare.complete()
-  spare.complete()
+  worker(2).emit({ kind: 'loaded', fallbackReason: null })
+  assert.deepEqual(events, [['loaded', null]])
+  standby.startAll()
+  standby.startAll()
   assert.equal(workers.length, 4)
 })
 
-test('a table counts as applied once every worker follows it', () => {
+test('a table counts as applied once every worker has applied it', () => {
   const { version } = tableOf(self, { port: 80 })
-  worker(0).say({ kind: 'applied', version })
-  assert.deepEqual(told, [])
-  worker(1).say({ kind: 'applied', version })
-  assert.deepEqual(told, [['applied', version]])
+  worker(0).emit({ kind: 'applied', version })
+  assert.deepEqual(events, [])
+  worker(1).emit({ kind: 'applied', version })
+  assert.deepEqual(events, [['applied', version]])
 })
 
-test('a worker that dies is replaced, and its successor hears everything', () => {
+test('replaces a dead worker and sends its successor the current state', () => {
   const table = tableOf(self, { port: 80, localTasks: [taskAt('a', '127.0.0.1:1')] })
-  crew.setRoutes(table)
-  const gone = { ...web, port: 81 }
-  crew.changePlaces({ closed: [], opened: [web, gone] })
-  crew.changePlaces({ closed: [gone], opened: [peers] })
-  crew.drain('a')
-  worker(0).events.onGone('a bug')
+  pool.setRoutes(table)
+  const removed = { ...web, port: 81 }
+  pool.changeAddresses({ closed: [], opened: [web, removed] })
+  pool.changeAddresses({ closed: [removed], opened: [dataPath] })
+  pool.drain('a')
+  worker(0).events.onExit('a bug')
   assert.equal(workers.length, 2)
   clock.advance(50)
   assert.deepEqual(worker(2).kinds(), ['routes', 'drain', 'ports'])
-  assert.deepEqual(worker(2).heard[2], { kind: 'ports', closed: [], opened: [web, peers] })
+  assert.deepEqual(worker(2).received[2], { kind: 'ports', closed: [], opened: [web, dataPath] })
 })
 
-test('a worker that dies at once every time is replaced ever more slowly, to once a second', () => {
+test('backs off to one respawn a second when a worker keeps dying', () => {
   let dead = workers.length - 1
   for (let tenth = 0; tenth < 200; tenth++) {
     if (workers.length > dead) {
       dead = workers.length
-      workers.at(-1)?.events.onGone('a bug')
+      workers.at(-1)?.events.onExit('a bug')
     }
     clock.advance(100)
   }
   assert.ok(workers.length > 20 && workers.length < 30, `${workers.length} workers`)
 })
 
-test('a worker that hangs is ended, and whoever speaks or still loads is not', () => {
+test('terminates a silent worker, but not one that reports or is still loading', () => {
   const counts = { ports: [], tasks: [], http: [], httpTasks: [], peers: [] }
   const third = new WorkerPool(options())
   const [first, second, loading] = [worker(0), worker(1), worker(2)]
-  first.say({ kind: 'loaded', refusal: null })
-  second.say({ kind: 'loaded', refusal: null })
+  first.emit({ kind: 'loaded', fallbackReason: null })
+  second.emit({ kind: 'loaded', fallbackReason: null })
   for (let at = 0; at < 60; at++) {
-    if (at < 10) first.say({ kind: 'counters', counts })
-    second.say({ kind: 'counters', counts })
+    if (at < 10) first.emit({ kind: 'counters', counts })
+    second.emit({ kind: 'counters', counts })
     clock.advance(1000)
     assert.equal(first.isTerminated, at >= 23)
   }
@@ -143,59 +144,59 @@ test('a worker that hangs is ended, and whoever speaks or still loads is not', (
   third.terminate()
 })
 
-test('a worker that finds no thread is tried again, and does not hold up the end', () => {
+test('retries a worker whose thread cannot be created, and finishes without it', () => {
   const { spawn, ...rest } = options()
   let tries = 0
-  const poor = new WorkerPool({
+  const threadless = new WorkerPool({
     ...rest,
     spawn: (events) => {
       tries += 1
       const handle = spawn(events)
-      events.onGone('no thread')
+      events.onExit('no thread')
       return handle
     },
   })
   clock.advance(50)
   assert.equal(tries, 2)
-  poor.finish()
-  assert.deepEqual(told, [['finished']])
+  threadless.finish()
+  assert.deepEqual(events, [['finished']])
 })
 
-test('connections of a task are summed, and only once everybody has answered', () => {
-  crew.setRoutes(tableOf(self, { port: 80, localTasks: [taskAt('a', '127.0.0.1:1')] }))
-  crew.drain('a')
-  worker(0).say({ kind: 'open-connections', task: 'a', open: 0 })
-  assert.deepEqual(told, [])
-  worker(1).say({ kind: 'open-connections', task: 'a', open: 3 })
-  worker(1).say({ kind: 'open-connections', task: 'a', open: 0 })
-  assert.deepEqual(told, [
+test("sums a draining task's connections only once every worker has reported", () => {
+  pool.setRoutes(tableOf(self, { port: 80, localTasks: [taskAt('a', '127.0.0.1:1')] }))
+  pool.drain('a')
+  worker(0).emit({ kind: 'open-connections', task: 'a', open: 0 })
+  assert.deepEqual(events, [])
+  worker(1).emit({ kind: 'open-connections', task: 'a', open: 3 })
+  worker(1).emit({ kind: 'open-connections', task: 'a', open: 0 })
+  assert.deepEqual(events, [
     ['open', 'a', 3],
     ['open', 'a', 0],
   ])
 })
 
-test("a dead worker's connections are gone, and no reason to wait", () => {
-  crew.drain('a')
-  worker(0).say({ kind: 'open-connections', task: 'a', open: 2 })
-  worker(1).say({ kind: 'open-connections', task: 'a', open: 0 })
-  worker(0).events.onGone('a bug')
-  assert.deepEqual(told.at(-1), ['open', 'a', 0])
+test("counts a dead worker's connections as closed", () => {
+  pool.drain('a')
+  worker(0).emit({ kind: 'open-connections', task: 'a', open: 2 })
+  worker(1).emit({ kind: 'open-connections', task: 'a', open: 0 })
+  worker(0).events.onExit('a bug')
+  assert.deepEqual(events.at(-1), ['open', 'a', 0])
 })
 
-test('a peer answers when it answers any worker', () => {
-  worker(0).say({ kind: 'peer-status', node: peer, answers: false })
-  worker(1).say({ kind: 'peer-status', node: peer, answers: true })
-  worker(0).say({ kind: 'peer-status', node: peer, answers: true })
-  worker(1).say({ kind: 'peer-status', node: peer, answers: false })
-  worker(0).events.onGone('a bug')
-  assert.deepEqual(told, [
+test('a peer is reachable if any worker reaches it', () => {
+  worker(0).emit({ kind: 'peer-status', node: peer, answers: false })
+  worker(1).emit({ kind: 'peer-status', node: peer, answers: true })
+  worker(0).emit({ kind: 'peer-status', node: peer, answers: true })
+  worker(1).emit({ kind: 'peer-status', node: peer, answers: false })
+  worker(0).events.onExit('a bug')
+  assert.deepEqual(events, [
     ['peer', peer, false],
     ['peer', peer, true],
     ['peer', peer, false],
   ])
 })
 
-test('what a dead worker has carried still counts, but nothing of it is open', () => {
+test('keeps the counters of a dead worker and zeroes its gauges', () => {
   const traffic = {
     id: 'web',
     opened: 5,
@@ -207,28 +208,28 @@ test('what a dead worker has carried still counts, but nothing of it is open', (
   }
   const none = { tasks: [], http: [], httpTasks: [], peers: [] }
   const report: FromWorker = { kind: 'counters', counts: { ports: [traffic], ...none } }
-  worker(0).say(report)
-  worker(1).say(report)
-  worker(0).events.onGone('a bug')
+  worker(0).emit(report)
+  worker(1).emit(report)
+  worker(0).events.onExit('a bug')
   const sum = { id: 'web', opened: 10, open: 2, failed: 2, bytesIn: 20, bytesOut: 40, dropped: 2 }
-  assert.deepEqual(crew.counts(), { ports: [sum], ...none })
-  assert.deepEqual(crew.counts(), { ports: [sum], ...none })
+  assert.deepEqual(pool.counts(), { ports: [sum], ...none })
+  assert.deepEqual(pool.counts(), { ports: [sum], ...none })
 })
 
-test('finished once every worker is, however it got there', () => {
-  crew.finish()
-  worker(0).say({ kind: 'finished' })
-  assert.deepEqual(told, [])
-  worker(1).events.onGone('a bug')
-  assert.deepEqual(told, [['finished']])
+test('finishes once every worker has finished or died', () => {
+  pool.finish()
+  worker(0).emit({ kind: 'finished' })
+  assert.deepEqual(events, [])
+  worker(1).events.onExit('a bug')
+  assert.deepEqual(events, [['finished']])
   clock.advance(60_000)
   assert.equal(workers.length, 2)
 })
 
-test('whoever has died and is not replaced yet is not waited for', () => {
-  worker(0).events.onGone('a bug')
-  crew.finish()
-  assert.deepEqual(told, [])
-  worker(1).say({ kind: 'finished' })
-  assert.deepEqual(told, [['finished']])
+test('does not wait for a dead worker whose respawn is pending', () => {
+  worker(0).events.onExit('a bug')
+  pool.finish()
+  assert.deepEqual(events, [])
+  worker(1).emit({ kind: 'finished' })
+  assert.deepEqual(events, [['finished']])
 })

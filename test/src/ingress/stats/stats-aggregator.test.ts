@@ -11,32 +11,32 @@ const table = tableOf(self, { port: 80 })
 const id = table.listeners.map(listenerKey).join()
 const none: IngressCounts = { ports: [], tasks: [], http: [], httpTasks: [], peers: [] }
 
-/** As a worker reports it. */
-function opened(count: number): IngressCounts {
+/** Returns a worker's report in which the listener has opened `count` connections. */
+function reportWith(count: number): IngressCounts {
   const ports = new TrafficStatsMap()
   ports.of(id).opened = count
   return { ...none, ports: ports.counts() }
 }
 
-test('what the only worker had counted outlives it, whoever asks before its successor knows', () => {
-  const tally = new StatsAggregator()
+test('keeps the counters of a dead worker and adds those of its successor', () => {
+  const stats = new StatsAggregator()
   const [first, second] = [{}, {}]
-  const openedAt = (): (number | undefined)[] => tally.sum().ports.map((port) => port.opened)
-  tally.report(first, opened(1000))
-  tally.retire(first)
-  assert.deepEqual(openedAt(), [1000])
-  tally.setRoutes(tableOf(self, { port: 80 }))
-  tally.report(second, none)
-  assert.deepEqual(openedAt(), [1000])
-  tally.report(second, opened(5))
-  assert.deepEqual(openedAt(), [1005])
+  const openedTotals = (): (number | undefined)[] => stats.sum().ports.map((port) => port.opened)
+  stats.report(first, reportWith(1000))
+  stats.retire(first)
+  assert.deepEqual(openedTotals(), [1000])
+  stats.setRoutes(tableOf(self, { port: 80 }))
+  stats.report(second, none)
+  assert.deepEqual(openedTotals(), [1000])
+  stats.report(second, reportWith(5))
+  assert.deepEqual(openedTotals(), [1005])
 })
 
-test('what the dead had counted is forgotten with the port that it was counted at', () => {
-  const tally = new StatsAggregator()
+test('drops the counters of a dead worker when their listener leaves the routes', () => {
+  const stats = new StatsAggregator()
   const worker = {}
-  tally.report(worker, opened(1000))
-  tally.retire(worker)
-  tally.setRoutes(tableOf(self, { port: 81 }))
-  assert.deepEqual(tally.sum().ports, [])
+  stats.report(worker, reportWith(1000))
+  stats.retire(worker)
+  stats.setRoutes(tableOf(self, { port: 81 }))
+  assert.deepEqual(stats.sum().ports, [])
 })
