@@ -13,7 +13,7 @@ import { systemRandom } from '../runtime/system-random.ts'
 import { ConnectionLimiter } from './listener/connection-limiter.ts'
 import { IngressWorker } from './process/ingress-worker.ts'
 import type { FromThread, ToThread, WorkerData } from './process/worker-message.ts'
-import { channelsOf } from './tls/channels-of.ts'
+import { createChannels } from './tls/create-channels.ts'
 import { NetDatagrams } from './udp/net-datagrams.ts'
 
 const port = parentPort
@@ -40,7 +40,7 @@ process.once('exit', () => loop.stop())
 const worker = new IngressWorker(options, {
   loop,
   datagrams: new NetDatagrams(loop),
-  channels: channelsOf(engine, loop, systemClock),
+  channels: createChannels(engine, loop, systemClock),
   clock: systemClock,
   random: systemRandom,
   limiter: new ConnectionLimiter(shared.limiterMemories, index, shared.limiterSeed),

@@ -11,8 +11,8 @@ import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import { AccessLog } from '../http/access-log.ts'
 import type { GatewayError } from '../http/http-port.ts'
 import {
-  dataPathAddress,
   bindKey,
+  dataPathAddress,
   type BindAddress,
   type BindChange,
   type PortKey,
@@ -22,9 +22,9 @@ import { TcpListenerManager } from '../listener/tcp-listener-manager.ts'
 import { cachedListenerKey, PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { Dialer } from '../tcp/relay.ts'
 import type { SecureChannels } from '../tls/secure-channel.ts'
+import { WindowPool } from '../tunnel/flow-control.ts'
 import { TunnelPool } from '../tunnel/tunnel-pool.ts'
 import { TunnelServer } from '../tunnel/tunnel-server.ts'
-import { WindowPool } from '../tunnel/window-pool.ts'
 import type { DatagramLoop } from '../udp/datagram-loop.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import type { FlowDialer } from '../udp/flow.ts'
@@ -89,7 +89,7 @@ export class IngressWorker implements Dialer, FlowDialer {
     const { loop, datagrams, clock, random, channels, limiter, send } = deps
     const { flowsMost } = options
     const routes = this.#routes
-    const windows = WindowPool.ofWorker()
+    const windows = WindowPool.forWorker()
     this.#reminder = new LogThrottle(clock)
     this.#gatewayErrors = new LogThrottle(clock)
     const onExhausted = (of: ResourceExhaustion): void => this.#lacks(of)
@@ -128,7 +128,7 @@ export class IngressWorker implements Dialer, FlowDialer {
       onListening: () => {},
       onListenFailed: (code) => this.#listenFailed(dataPathAddress(this.#options), code),
       onRefused: (remote, because) => this.#warn('refused on the data path', remote, because),
-      onMet: (peer) => this.#pool.met(peer),
+      onPeerConnected: (peer) => this.#pool.notifyInbound(peer),
     })
     this.#accessLog = new AccessLog(clock, (batch) => send({ kind: 'access', batch }))
     const load = new ActiveConnections()
@@ -158,7 +158,7 @@ export class IngressWorker implements Dialer, FlowDialer {
     )
     this.#drains = new DrainTracker({
       clock,
-      isDropped: (task) => this.#server.isDropped(task),
+      isDropped: (task) => this.#server.isDrainAcknowledged(task),
       countOpen: (task) => this.#tasks.openOf(task),
       report: (task, open) => send({ kind: 'open-connections', task, open }),
     })
@@ -344,7 +344,7 @@ export class IngressWorker implements Dialer, FlowDialer {
     this.#isFinishing = true
     this.#entrances.finish()
     this.#udpEntrances.closeAll()
-    this.#server.finish()
+    this.#server.stopAccepting()
     this.#stopListeningForPeers()
     const endLooking = this.#deps.clock.every(finishLookMs, () => {
       if (this.#entrances.openConnections + this.#server.openStreams > 0) return

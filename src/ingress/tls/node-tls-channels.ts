@@ -14,16 +14,16 @@ import {
   trustOf,
 } from '../../../mesh/identity/tls-options.ts'
 import type { PeerIdentity, PeerRefused } from '../../../mesh/identity/verify-peer.ts'
-import { DescriptorReserve } from '../../io/resource-exhaustion.ts'
 import type { Address, ListenSpec } from '../../io/loop.ts'
 import { listenOn } from '../../io/node/node-socket.ts'
 import { handleOf } from '../../io/node/tcp-handle.ts'
+import { DescriptorReserve } from '../../io/resource-exhaustion.ts'
 import { keepAliveSeconds } from '../../kernel/sockets.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import {
   acceptTimeoutMs,
-  connectionsLimit,
   handshakeRefusals,
+  maxInboundConnections,
   openTimeoutMs,
   tunnelProtocol,
   wrongNodePrefix,
@@ -35,7 +35,7 @@ import {
 
 const alpn = [tunnelProtocol]
 
-/** Secure channels over `node:tls`, beside a `NetLoop`. */
+/** `SecureChannels` on `node:tls`, for the `node` engine. */
 export class NodeTlsChannels implements SecureChannels {
   readonly #clock: Clock
   readonly #reserve = new DescriptorReserve()
@@ -57,11 +57,11 @@ export class NodeTlsChannels implements SecureChannels {
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void {
     assert(this.#server === null, 'one data path per worker')
     const server = createServer(this.#serverOptions())
-    server.maxConnections = connectionsLimit
+    server.maxConnections = maxInboundConnections
     this.#server = server
     server.on('listening', () => acceptor.onListening())
     server.on('error', (error: NodeJS.ErrnoException) => {
-      // Once it listens, an error is that of one connection that could not be accepted.
+      // While the server listens, an error concerns only one connection that could not be accepted.
       if (server.listening || this.#server !== server) return
       this.#server = null
       acceptor.onListenFailed(error.code ?? error.message)
@@ -72,10 +72,10 @@ export class NodeTlsChannels implements SecureChannels {
     })
     server.on('secureConnection', (socket) => this.#accept(socket, acceptor))
     server.on('tlsClientError', (error, socket) => {
-      const because = `no handshake: ${handshakeErrorReason(error)}`
-      // A port check, as a joining node makes one, connects and closes: nothing was refused.
+      const reason = `no handshake: ${handshakeErrorReason(error)}`
+      // A joining node checks the port by connecting and closing. That is not a refusal.
       const isClosedByPeer = 'code' in error && error.code === 'ECONNRESET'
-      if (!isClosedByPeer) acceptor.onRefused(socket.remoteAddress ?? 'unknown', because)
+      if (!isClosedByPeer) acceptor.onRefused(socket.remoteAddress ?? 'unknown', reason)
       socket.destroy()
     })
     listenOn(server, spec)
@@ -88,10 +88,10 @@ export class NodeTlsChannels implements SecureChannels {
 
   connect(to: Address, expected: NodeId, handler: ChannelHandler): SecureChannel {
     const { host, port } = to
-    const socket = connect({ ...clientTlsOptions(this.#known(), { alpn }), host, port })
-    const channel = new TlsChannel(socket)
+    const socket = connect({ ...clientTlsOptions(this.#requireIdentity(), { alpn }), host, port })
+    const channel = new NodeTlsChannel(socket)
     const cancelTimeout = this.#clock.after(openTimeoutMs, () => {
-      socket.destroy(new Error('no answer in time'))
+      socket.destroy(new Error('timed out'))
     })
     socket.once('close', cancelTimeout)
     socket.once('secureConnect', () => {
@@ -118,7 +118,7 @@ export class NodeTlsChannels implements SecureChannels {
     )
     if (leave === null) return void refuse(handshakeRefusals.full)
     const cancelTimeout = this.#clock.after(acceptTimeoutMs, () =>
-      refuse('no handshake: no answer in time'),
+      refuse('no handshake: timed out'),
     )
     const key = connectionKey(socket)
     const end = (): void => {
@@ -140,23 +140,23 @@ export class NodeTlsChannels implements SecureChannels {
       socket.destroy()
       return
     }
-    const channel = new TlsChannel(socket)
+    const channel = new NodeTlsChannel(socket)
     const handler = acceptor.onAccept(channel, peer)
     if (handler === null) channel.destroy()
     else channel.start(handler)
   }
 
   #authenticate(socket: TLSSocket): PeerIdentity | PeerRefused {
-    if (socket.alpnProtocol !== alpn[0]) return { refused: 'does not speak the tunnel protocol' }
-    return authenticatePeer(socket, trustOf(this.#known(), this.#clock.nowMs()))
+    if (socket.alpnProtocol !== alpn[0]) return { refused: 'does not support the tunnel protocol' }
+    return authenticatePeer(socket, trustOf(this.#requireIdentity(), this.#clock.nowMs()))
   }
 
   #serverOptions() {
-    // Refused by hand, one turn later: Node itself would hang up without saying why.
-    return { ...serverTlsOptions(this.#known(), { alpn }), rejectUnauthorized: false }
+    // The peer is verified after the handshake, because Node would close without giving a reason.
+    return { ...serverTlsOptions(this.#requireIdentity(), { alpn }), rejectUnauthorized: false }
   }
 
-  #known(): NodeIdentity {
+  #requireIdentity(): NodeIdentity {
     assert(this.#identity !== null, 'channels need an identity')
     return this.#identity
   }
@@ -166,10 +166,10 @@ export class NodeTlsChannels implements SecureChannels {
 const connectionKey = ({ remoteAddress, remotePort, localAddress }: Socket): string =>
   `${remoteAddress} ${remotePort} ${localAddress}`
 
-class TlsChannel implements SecureChannel {
+class NodeTlsChannel implements SecureChannel {
   readonly #socket: TLSSocket
   #handler: ChannelHandler | null = null
-  #because = 'closed by the peer'
+  #closeReason = 'closed by the peer'
 
   constructor(socket: TLSSocket) {
     this.#socket = socket
@@ -181,13 +181,13 @@ class TlsChannel implements SecureChannel {
     this.#handler = handler
     this.#socket.on('data', (bytes: Buffer) => this.#handler?.onBytes(bytes))
     this.#socket.on('error', (error: NodeJS.ErrnoException) => {
-      this.#because = error.code ?? error.message
+      this.#closeReason = error.code ?? error.message
     })
     this.#socket.on('end', () => this.#socket.destroy())
     this.#socket.on('close', () => {
-      const last = this.#handler
+      const lastHandler = this.#handler
       this.#handler = null
-      last?.onClosed(this.#because)
+      lastHandler?.onClosed(this.#closeReason)
     })
   }
 

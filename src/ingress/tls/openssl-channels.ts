@@ -11,20 +11,23 @@ import {
 } from '../../../mesh/identity/verify-peer.ts'
 import type {
   Address,
+  CloseCause,
   Conn,
   ConnectionHandler,
   ListenerId,
   ListenSpec,
   Loop,
+  Slab,
+  SlabOwner,
 } from '../../io/loop.ts'
+import { headroom, slabBytes } from '../../kernel/arena.ts'
 import { TlsContext } from '../../kernel/tls/tls-context.ts'
 import { TlsSession } from '../../kernel/tls/tls-session.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
-import { OpenSslChannel } from './openssl-channel.ts'
 import {
   acceptTimeoutMs,
-  connectionsLimit,
   handshakeRefusals,
+  maxInboundConnections,
   openTimeoutMs,
   tunnelProtocol,
   wrongNodePrefix,
@@ -34,20 +37,21 @@ import {
   type SecureChannels,
 } from './secure-channel.ts'
 
-/** All that comes at once, unsealed. */
-const plainBytes = 128 * 1024
+/** Enough to decrypt a typical read in one pass. */
+const plaintextBytes = 128 * 1024
 
-/** Secure channels over the loop's own connections: TLS is done in memory, in this thread. */
+/**
+ * `SecureChannels` for the `io_uring` engine: OpenSSL over memory BIOs, on the loop's connections.
+ */
 export class OpenSslChannels implements SecureChannels {
   readonly #loop: Loop
   readonly #clock: Clock
-  readonly #plain = new Uint8Array(plainBytes)
+  readonly #plaintext = new Uint8Array(plaintextBytes)
   readonly #handshakes = new ConcurrencyLimiter(handshakeLimits)
   #identity: TunnelIdentity | null = null
   #context: TlsContext | null = null
-  #listening: ListenerId | null = null
-  /** Of those who came to us. */
-  #accepted = 0
+  #listener: ListenerId | null = null
+  #inboundCount = 0
 
   constructor(loop: Loop, clock: Clock) {
     this.#loop = loop
@@ -65,11 +69,11 @@ export class OpenSslChannels implements SecureChannels {
   }
 
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void {
-    assert(this.#listening === null, 'one data path per worker')
-    this.#listening = this.#loop.listen(spec, {
+    assert(this.#listener === null, 'one data path per worker')
+    this.#listener = this.#loop.listen(spec, {
       onListening: () => acceptor.onListening(),
       onListenFailed: (code) => {
-        this.#listening = null
+        this.#listener = null
         acceptor.onListenFailed(code)
       },
       onAccept: (conn) => this.#accept(conn, acceptor),
@@ -77,18 +81,18 @@ export class OpenSslChannels implements SecureChannels {
   }
 
   unlisten(): void {
-    if (this.#listening !== null) this.#loop.unlisten(this.#listening)
-    this.#listening = null
+    if (this.#listener !== null) this.#loop.unlisten(this.#listener)
+    this.#listener = null
   }
 
   connect(to: Address, expected: NodeId, handler: ChannelHandler): SecureChannel {
     const channel = this.#open(handler, {
       isServer: false,
       timeoutMs: openTimeoutMs,
-      onOver: () => {},
+      onClosed: () => {},
       onPeer: (peer) => {
-        if ('refused' in peer) channel.giveUp(peer.refused)
-        else if (peer.nodeId !== expected) channel.giveUp(wrongNodePrefix + peer.nodeId)
+        if ('refused' in peer) channel.fail(peer.refused)
+        else if (peer.nodeId !== expected) channel.fail(wrongNodePrefix + peer.nodeId)
         else handler.onOpen(peer)
       },
     })
@@ -97,33 +101,33 @@ export class OpenSslChannels implements SecureChannels {
   }
 
   #accept(conn: Conn, acceptor: ChannelAcceptor): ConnectionHandler | null {
-    if (this.#accepted === connectionsLimit) return null
+    if (this.#inboundCount === maxInboundConnections) return null
     const remote = this.#loop.remoteAddress(conn).host
     const endHandshake = this.#handshakes.enter(remote, () => {
-      channel.giveUp(handshakeRefusals.evicted)
+      channel.fail(handshakeRefusals.evicted)
       return true
     })
     if (endHandshake === null) {
       acceptor.onRefused(remote, handshakeRefusals.full)
       return null
     }
-    this.#accepted += 1
-    const stranger: ChannelHandler = {
+    this.#inboundCount += 1
+    const handshakeHandler: ChannelHandler = {
       onOpen: () => {},
       onBytes: () => {},
       onWritten: () => {},
       isWaiting: () => false,
-      onClosed: (because) => {
-        // A port check, as a joining node makes one, connects and closes: nothing was refused.
-        if (because !== 'closed by the peer') acceptor.onRefused(remote, `no handshake: ${because}`)
+      onClosed: (reason) => {
+        // A joining node checks the port by connecting and closing. That is not a refusal.
+        if (reason !== 'closed by the peer') acceptor.onRefused(remote, `no handshake: ${reason}`)
       },
     }
-    const channel = this.#open(stranger, {
+    const channel = this.#open(handshakeHandler, {
       isServer: true,
       timeoutMs: acceptTimeoutMs,
-      onOver: () => {
+      onClosed: () => {
         endHandshake()
-        this.#accepted -= 1
+        this.#inboundCount -= 1
       },
       onPeer: (peer) => {
         endHandshake()
@@ -140,49 +144,232 @@ export class OpenSslChannels implements SecureChannels {
 
   #open(
     handler: ChannelHandler,
-    of: {
+    options: {
       readonly isServer: boolean
       readonly timeoutMs: number
       readonly onPeer: (peer: PeerIdentity | PeerRefused) => void
-      readonly onOver: () => void
+      readonly onClosed: () => void
     },
   ): OpenSslChannel {
     assert(this.#context !== null, 'channels need an identity')
-    const session = new TlsSession(this.#context, of.isServer)
-    const given = { loop: this.#loop, session, plain: this.#plain, handler }
-    const channel = new OpenSslChannel(given, {
-      onShaken: () => {
+    const session = new TlsSession(this.#context, options.isServer)
+    const deps = { loop: this.#loop, session, plaintext: this.#plaintext, handler }
+    const channel = new OpenSslChannel(deps, {
+      onHandshake: () => {
         cancelTimeout()
-        of.onPeer(this.#authenticate(session))
+        options.onPeer(this.#authenticate(session))
       },
-      onOver: () => {
+      onClosed: () => {
         cancelTimeout()
-        of.onOver()
+        options.onClosed()
       },
     })
-    const giveUp = (): void => channel.giveUp('no answer in time')
-    const cancelTimeout = this.#clock.after(of.timeoutMs, giveUp)
+    const onTimeout = (): void => channel.fail('timed out')
+    const cancelTimeout = this.#clock.after(options.timeoutMs, onTimeout)
     return channel
   }
 
   #authenticate(session: TlsSession): PeerIdentity | PeerRefused {
     assert(this.#identity !== null, 'channels need an identity')
-    if (!session.hasProtocol) return { refused: 'does not speak the tunnel protocol' }
-    const [own, ...above] = session.peerCertificates
+    if (!session.hasProtocol) return { refused: 'does not support the tunnel protocol' }
+    const [leaf, ...intermediates] = session.peerCertificates
     const trust = trustOf(this.#identity, this.#clock.nowMs())
     return verifyPeer(
-      own,
+      leaf,
       trust,
-      above.map(readCertificate).filter((each) => each !== null),
+      intermediates.map(readCertificate).filter((certificate) => certificate !== null),
     )
   }
 }
 
-/** Null when it is none. */
+/** Returns null if `der` is not a certificate. */
 function readCertificate(der: Uint8Array): X509Certificate | null {
   try {
     return new X509Certificate(der)
   } catch {
     return null
+  }
+}
+
+/** More than TLS adds to the records in one slab, which is 22 bytes each. */
+const recordOverheadBytes = 128
+/**
+ * Encrypted in one call. The result fills a slab, and is still in the CPU cache when it is copied
+ * there.
+ */
+const maxChunkBytes = slabBytes - headroom - recordOverheadBytes
+/** The usual size of one flight of the handshake. */
+const handshakeBytes = 4096
+
+interface ChannelObserver {
+  /** The TLS handshake is complete. The observer must still authenticate the peer. */
+  onHandshake(): void
+  /** The channel has closed, for any reason. */
+  onClosed(): void
+}
+
+/** A `SecureChannel` that runs a `TlsSession` over a connection of the loop. */
+class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
+  readonly session: TlsSession
+  readonly #loop: Loop
+  readonly #plaintext: Uint8Array
+  readonly #observer: ChannelObserver
+  #handler: ChannelHandler
+  #conn: Conn | null = null
+  #isConnected = false
+  #isEstablished = false
+  #isClosed = false
+  /** The handler is waiting for `onWritten`. */
+  #isWriting = false
+  /** The slabs in flight, plus one while `write` is still producing more. */
+  #unsent = 0
+  readonly #reportWritten = (): void => {
+    if (!this.#isClosed) this.#handler.onWritten()
+  }
+
+  constructor(
+    options: {
+      readonly loop: Loop
+      readonly session: TlsSession
+      /**
+       * The buffer for decrypted data, valid during `onBytes`. All channels of a thread share it.
+       */
+      readonly plaintext: Uint8Array
+      readonly handler: ChannelHandler
+    },
+    observer: ChannelObserver,
+  ) {
+    this.#loop = options.loop
+    this.session = options.session
+    this.#plaintext = options.plaintext
+    this.#handler = options.handler
+    this.#observer = observer
+  }
+
+  setHandler(handler: ChannelHandler): void {
+    this.#handler = handler
+  }
+
+  /** Sets the connection, so that it can be closed before `onConnected` starts the handshake. */
+  attach(conn: Conn): void {
+    this.#conn = conn
+  }
+
+  write(bytes: Uint8Array, length: number): void {
+    if (this.#isClosed) return
+    this.#isWriting = true
+    this.#unsent += 1
+    for (let at = 0; at < length; at += maxChunkBytes) {
+      const chunkBytes = Math.min(maxChunkBytes, length - at)
+      this.session.write(bytes, at, chunkBytes)
+      this.#flush(chunkBytes)
+    }
+    this.onFreed()
+    if (this.session.error !== null) this.#failLater(this.session.error)
+  }
+
+  pause(): void {
+    if (this.#conn !== null) this.#loop.pause(this.#conn)
+  }
+
+  resume(): void {
+    if (this.#conn !== null) this.#loop.resume(this.#conn)
+  }
+
+  /** Data that was already written is still sent. */
+  destroy(): void {
+    const conn = this.#conn
+    if (!this.#close() || conn === null) return
+    if (this.#isConnected) this.#loop.close(conn)
+    else this.#loop.reset(conn)
+  }
+
+  /** Closes the channel and reports `reason` to its handler. */
+  fail(reason: string): void {
+    if (this.#isClosed) return
+    this.destroy()
+    this.#handler.onClosed(reason)
+  }
+
+  onConnected(conn: Conn): void {
+    if (this.#isClosed) return
+    this.#conn = conn
+    this.#isConnected = true
+    this.#handshake()
+    this.resume()
+  }
+
+  onReceive(_conn: Conn, slab: Slab, offset: number, length: number): void {
+    if (!this.#isClosed) this.session.feed(this.#loop.bytesOf(slab), offset, length)
+    if (!this.#isClosed && !this.#isEstablished) this.#handshake()
+    if (this.#isEstablished) this.#read()
+    this.#loop.release(slab)
+  }
+
+  onEnd(): void {
+    this.fail('closed by the peer')
+  }
+
+  /** Not needed: `onWritten` paces the writes, one at a time. */
+  onDrained(): void {}
+
+  onClosed(_conn: Conn, cause: CloseCause): void {
+    if (this.#close()) this.#handler.onClosed(cause)
+  }
+
+  get isWaiting(): boolean {
+    return this.#isWriting && !this.#isClosed && this.#handler.isWaiting()
+  }
+
+  onFreed(): void {
+    this.#unsent -= 1
+    if (this.#unsent > 0 || !this.#isWriting) return
+    this.#isWriting = false
+    // Deferred, so that the next write includes everything else from this iteration.
+    this.#loop.defer(this.#reportWritten)
+  }
+
+  #failLater(reason: string): void {
+    this.#loop.defer(() => this.fail(reason))
+  }
+
+  #handshake(): void {
+    this.#isEstablished = this.session.handshake()
+    // Flush also after a failure, so that the peer gets the alert.
+    this.#flush(handshakeBytes)
+    if (this.session.error !== null) this.fail(this.session.error)
+    else if (this.#isEstablished) this.#observer.onHandshake()
+  }
+
+  #read(): void {
+    const plaintext = this.#plaintext
+    while (!this.#isClosed) {
+      const length = this.session.read(plaintext)
+      if (length > 0) this.#handler.onBytes(plaintext, length)
+      if (length < plaintext.length) break
+    }
+    if (!this.#isClosed && this.session.error !== null) this.fail(this.session.error)
+  }
+
+  /** Sends all pending ciphertext. `bytes` is its expected size. */
+  #flush(bytes: number): void {
+    const conn = this.#conn
+    if (conn === null) return
+    const capacity = bytes + recordOverheadBytes
+    for (let length = capacity; length === capacity;) {
+      const slab = this.#loop.allocate(capacity, this)
+      this.#unsent += 1
+      length = this.session.readCiphertext(this.#loop.bytesOf(slab), headroom, capacity)
+      this.#loop.send(conn, slab, headroom, length)
+    }
+  }
+
+  /** Returns false if the channel was already closed. */
+  #close(): boolean {
+    if (this.#isClosed) return false
+    this.#isClosed = true
+    this.session.free()
+    this.#observer.onClosed()
+    return true
   }
 }

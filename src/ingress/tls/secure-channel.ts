@@ -1,15 +1,16 @@
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
-import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import type { Address, ListenSpec } from '../../io/loop.ts'
+import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 
-/** What both sides speak inside TLS. */
+/** The ALPN id of the tunnel protocol. */
 export const tunnelProtocol = 'mesh-tunnel/3'
-/** For whoever dials, and for whoever is dialled. */
+/** The time limit for an outbound connection and its handshake. */
 export const openTimeoutMs = 2000
+/** The time limit for the handshake of an inbound connection. */
 export const acceptTimeoutMs = 5000
 /** Inbound connections of one worker. Unauthenticated peers get only `handshakeLimits` of them. */
-export const connectionsLimit = 8192
+export const maxInboundConnections = 8192
 
 /** Why `handshakeLimits` ended a connection, for the log. */
 export const handshakeRefusals = {
@@ -18,48 +19,55 @@ export const handshakeRefusals = {
 } as const
 
 /**
- * A connection between two nodes of the cluster: mutual TLS 1.3, the peer's certificate verified by
- * hand. The tunnel sees bytes and an identity; each loop brings its own TLS.
+ * A mutual TLS 1.3 connection between two nodes of the cluster, whose peer has been verified
+ * against the cluster's CA. A tunnel sees only bytes and an identity; each engine has its own
+ * implementation.
  */
 export interface SecureChannel {
-  /** One at a time: the next after `onWritten`. The bytes must not change before that. */
+  /**
+   * Writes the first `length` bytes. They must not change, and no other write may start, until
+   * `onWritten`.
+   */
   write(bytes: Uint8Array, length: number): void
   pause(): void
   resume(): void
-  /** At once; no event follows. */
+  /** Closes the channel. No event follows. */
   destroy(): void
 }
 
+/** Receives the events of a `SecureChannel`. */
 export interface ChannelHandler {
-  /** The peer is who it should be. Comes first, for a channel that was dialled. */
+  /** The peer is the expected node. This is the first event of an outbound channel. */
   onOpen(peer: PeerIdentity): void
-  /** All of them, or so many at their beginning. Valid until it returns. */
+  /** The data is the first `length` bytes, by default all. It is valid only during the call. */
   onBytes(bytes: Uint8Array, length?: number): void
   onWritten(): void
-  /** There is something to write as soon as what was written has left. */
+  /** Whether another write is waiting for `onWritten`. */
   isWaiting(): boolean
-  /** The last event; also when it never opened. */
-  onClosed(because: string): void
+  /** The last event. It is also called if the channel never opened. */
+  onClosed(reason: string): void
 }
 
+/** Receives the events of the data-path listener. */
 export interface ChannelAcceptor {
   onListening(): void
   onListenFailed(code: string): void
-  /** The peer has proved its identity; null refuses it. */
+  /** The peer is authenticated. Returning null refuses it. */
   onAccept(channel: SecureChannel, peer: PeerIdentity): ChannelHandler | null
-  /** Somebody without a valid certificate of this cluster, and why it got nowhere. */
-  onRefused(remote: string, because: string): void
+  /** A connection was closed before its peer was authenticated. */
+  onRefused(remote: string, reason: string): void
 }
 
+/** Opens and accepts the secure channels of one worker thread. */
 export interface SecureChannels {
-  /** For channels from now on; the open ones live on. */
+  /** Sets the certificate and key for new channels. Open ones are not affected. */
   setIdentity(identity: TunnelIdentity): void
-  /** Only after an identity is set. */
+  /** Requires an identity. */
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void
   unlisten(): void
-  /** Only after an identity is set; `expected` is who must answer there. */
+  /** Requires an identity. The channel fails unless the peer is the node `expected`. */
   connect(to: Address, expected: NodeId, handler: ChannelHandler): SecureChannel
 }
 
-/** Starts the reason why a dial failed when another member answered; that member's id follows. */
-export const wrongNodePrefix = 'it is node '
+/** The start of the close reason if another member answered the dial. Its node id follows. */
+export const wrongNodePrefix = 'reached the wrong node: '

@@ -1,43 +1,45 @@
 import { copyBytes } from '../../io/byte-buffer.ts'
-import { frameHeaderBytes, writeHeader, type FrameType } from '../../wire/tunnel-frame.ts'
 import type { Loop, Slab } from '../../io/loop.ts'
-import { SliceQueue } from '../../io/slice-queue.ts'
 import { BufferPool } from '../../io/object-pool.ts'
+import { SliceQueue } from '../../io/slice-queue.ts'
+import { frameHeaderBytes, writeHeader, type FrameType } from '../../wire/tunnel-frame.ts'
 import type { FrameSink } from './mux-stream.ts'
 
-/** Enough for a usual turn. */
+/** Enough for a typical loop iteration. */
 const smallBytes = 16 * 1024
-/** Enough for a turn of data, and for the frames ahead of it. */
+/** Enough for a full write of data and the control frames before it. */
 const largeBytes = 640 * 1024
-const smallRooms = new BufferPool(smallBytes, 64)
-const largeRooms = new BufferPool(largeBytes, 8)
-const nothing: Uint8Array = new Uint8Array(0)
+const smallBuffers = new BufferPool(smallBytes, 64)
+const largeBuffers = new BufferPool(largeBytes, 8)
+const emptyBuffer: Uint8Array = new Uint8Array(0)
 
-/** The frames of one write, each copied to where it leaves from; then those of the next one. */
+/**
+ * Serialises the frames of one tunnel write into a pooled buffer. It is reused for the next write.
+ */
 export class FrameBatch implements FrameSink {
   bytes = 0
   readonly #loop: Loop
   readonly #slabs = new SliceQueue()
-  #room: Uint8Array = nothing
+  #buffer: Uint8Array = emptyBuffer
 
   constructor(loop: Loop) {
     this.#loop = loop
   }
 
-  /** Where they lie, from its beginning. */
-  get memory(): Uint8Array {
-    return this.#room
+  /** The frames are its first `bytes` bytes. */
+  get buffer(): Uint8Array {
+    return this.#buffer
   }
 
-  header(stream: number, type: FrameType, length: number): void {
-    this.#makeRoom(frameHeaderBytes + length)
-    writeHeader(this.#room, this.bytes, { stream, type, length })
+  addHeader(stream: number, type: FrameType, length: number): void {
+    this.#reserve(frameHeaderBytes + length)
+    writeHeader(this.#buffer, this.bytes, { stream, type, length })
     this.bytes += frameHeaderBytes
   }
 
   add(bytes: Uint8Array, offset: number, length: number): void {
-    this.#makeRoom(length)
-    copyBytes(bytes, offset, offset + length, this.#room, this.bytes)
+    this.#reserve(length)
+    copyBytes(bytes, offset, offset + length, this.#buffer, this.bytes)
     this.bytes += length
   }
 
@@ -45,38 +47,40 @@ export class FrameBatch implements FrameSink {
     this.#slabs.push(slab, 0, 0)
   }
 
-  /** The slabs go back. */
-  finish(): void {
+  /** Releases the slabs whose bytes have been copied. */
+  releaseSlabs(): void {
     this.#slabs.releaseAll(this.#loop)
   }
 
-  /** It was written: nobody looks at the bytes any more. */
-  free(): void {
-    giveBack(this.#room)
+  /** Returns the buffer to its pool. Call it once the write has completed. */
+  reset(): void {
+    releaseBuffer(this.#buffer)
     this.bytes = 0
-    this.#room = nothing
+    this.#buffer = emptyBuffer
   }
 
-  /** Its tunnel has ended, and the channel may still be sending it. */
+  /**
+   * Gives up the buffer when the tunnel closes, because the channel may still be sending from it.
+   */
   abandon(): void {
-    smallRooms.abandon(this.#room)
-    largeRooms.abandon(this.#room)
-    this.#room = nothing
+    smallBuffers.abandon(this.#buffer)
+    largeBuffers.abandon(this.#buffer)
+    this.#buffer = emptyBuffer
   }
 
-  #makeRoom(bytes: number): void {
+  #reserve(bytes: number): void {
     const needed = this.bytes + bytes
-    const room = this.#room
-    if (needed <= room.length) return
-    const rooms = needed <= smallBytes ? smallRooms : largeRooms
-    this.#room = rooms.acquire(Math.max(needed, 2 * room.length))
+    const buffer = this.#buffer
+    if (needed <= buffer.length) return
+    const pool = needed <= smallBytes ? smallBuffers : largeBuffers
+    this.#buffer = pool.acquire(Math.max(needed, 2 * buffer.length))
     if (this.bytes === 0) return
-    copyBytes(room, 0, this.bytes, this.#room, 0)
-    giveBack(room)
+    copyBytes(buffer, 0, this.bytes, this.#buffer, 0)
+    releaseBuffer(buffer)
   }
 }
 
-function giveBack(room: Uint8Array): void {
-  smallRooms.release(room)
-  largeRooms.release(room)
+function releaseBuffer(buffer: Uint8Array): void {
+  smallBuffers.release(buffer)
+  largeBuffers.release(buffer)
 }

@@ -1,44 +1,132 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
-import type { Frame, FrameType } from '../../wire/tunnel-frame.ts'
+import type { DialFailure } from '../../io/byte-stream.ts'
 import type { CloseCause, Loop, Slab } from '../../io/loop.ts'
+import {
+  encodeTunnelFrame,
+  frameType,
+  type Frame,
+  type FrameType,
+} from '../../wire/tunnel-frame.ts'
 
-/** What a stream asks of the tunnel that carries it. */
+/** What a stream needs from the tunnel that carries it. */
 export interface StreamHost {
   readonly loop: Loop
   readonly clock: Clock
-  /** What a stream may have under way either way, and may hold of it here. */
+  /** The current flow-control window: how much a stream may have in flight in each direction. */
   readonly windowBytes: number
-  /** Sends a frame ahead of all data. */
-  control(frame: Uint8Array): void
-  /** An OPEN of the peer was answered, with READY or with GONE. */
-  answered(isAccepted: boolean): void
-  /** The stream has something to collect. */
+  /** Queues a control frame, which is sent before all data. */
+  sendControl(frame: Uint8Array): void
+  /** An OPEN from the peer was answered with READY (accepted) or GONE. */
+  countOpenResponse(isAccepted: boolean): void
+  /** The stream has frames to send, so `collect` will be called. */
   markReady(stream: MuxStream): void
-  forget(stream: MuxStream): void
+  removeStream(stream: MuxStream): void
 }
 
-/** What a tunnel carries under a number: a stream of bytes, or a flow of datagrams. */
+/** What a tunnel multiplexes under one stream id: a byte stream or a datagram flow. */
 export interface MuxStream {
   readonly id: number
-  /** The tunnel's own: it stands in the line of those that have something to send. */
+  /** Whether the stream is in the writer's ready queue. Only the tunnel may set it. */
   isReady: boolean
   readonly queuedBytes: number
-  /** Null when the frame was fine; else how the peer broke the rules. */
+  /** Handles a frame. Returns null, or a description of the peer's protocol violation. */
   receive(frame: Frame): string | null
-  /** It is over without a word to the peer, who said so itself or is gone. */
+  /** Closes the stream without sending a frame, because the peer reset it or the tunnel is gone. */
   abandon(cause: CloseCause): void
-  /** Puts so many bytes into the write, or a little more; true when others could follow in the next one. */
-  collect(into: FrameSink, share: number): boolean
-  /** After the write was handed over: only now may handlers send again. */
-  collected(): void
+  /** Adds about `maxBytes` to the write. Returns true if more is ready for the next write. */
+  collect(sink: FrameSink, maxBytes: number): boolean
+  /** Called once the write has been passed to the channel. Only now may handlers send again. */
+  afterCollect(): void
 }
 
-/** Gathers what leaves in one write. */
+/** Collects the frames of one write. */
 export interface FrameSink {
-  /** Begins a frame; so many bytes are added next. */
-  header(stream: number, type: FrameType, length: number): void
-  /** They are copied. */
+  /** Starts a frame. Its `length` payload bytes must be added next. */
+  addHeader(stream: number, type: FrameType, length: number): void
+  /** Copies payload bytes. */
   add(bytes: Uint8Array, offset: number, length: number): void
-  /** Its last bytes have been copied; who owns them may act on that once the write has left. */
+  /** Releases a fully copied slab when the batch is complete, as its owner may react by sending. */
   releaseLater(slab: Slab): void
+}
+
+/** Receives the result of an OPEN. Exactly one method is called, unless the dial is cancelled. */
+interface OpenHandler<Stream> {
+  onOpen(stream: Stream): void
+  onFailed(failure: DialFailure): void
+}
+
+/** Identifies the stream of a `StreamOpenState`. */
+export interface StreamOpenOptions<Stream> {
+  readonly id: number
+  /** Used in the descriptions of protocol violations. */
+  readonly kind: 'stream' | 'flow'
+  readonly host: StreamHost
+  /** Null for a stream that the peer opened. */
+  readonly dial: OpenHandler<Stream> | null
+}
+
+/**
+ * The opening handshake of a stream or flow: one side sends OPEN, the other answers READY or GONE.
+ */
+export class StreamOpenState<Stream> {
+  readonly #options: StreamOpenOptions<Stream>
+  #phase: 'dialling' | 'accepting' | 'open' | 'closed'
+  #dial: OpenHandler<Stream> | null
+
+  constructor(options: StreamOpenOptions<Stream>) {
+    this.#options = options
+    this.#dial = options.dial
+    this.#phase = options.dial === null ? 'accepting' : 'dialling'
+  }
+
+  get isDialling(): boolean {
+    return this.#phase === 'dialling'
+  }
+
+  get isOpen(): boolean {
+    return this.#phase === 'open'
+  }
+
+  get isClosed(): boolean {
+    return this.#phase === 'closed'
+  }
+
+  /** Answers the peer's OPEN with READY, once the task has accepted the connection. */
+  accept(): void {
+    if (this.#phase !== 'accepting') return
+    this.#phase = 'open'
+    this.sendFrame(frameType.ready)
+    this.#options.host.countOpenResponse(true)
+  }
+
+  /** Answers the peer's OPEN with GONE: the task is not here. False if it was already answered. */
+  refuse(): boolean {
+    if (this.#phase !== 'accepting') return false
+    this.sendFrame(frameType.gone)
+    this.#options.host.countOpenResponse(false)
+    return true
+  }
+
+  /** Handles READY. Returns null, or a description of the protocol violation. */
+  receiveReady(stream: Stream): string | null {
+    const dial = this.#dial
+    if (dial === null || !this.isDialling) return `READY for a ${this.#options.kind} that is open`
+    this.#phase = 'open'
+    this.#dial = null
+    dial.onOpen(stream)
+    return null
+  }
+
+  /** Returns the handler of a pending dial, which the caller notifies after its own clean-up. */
+  close(): OpenHandler<Stream> | null {
+    const dial = this.#dial
+    this.#phase = 'closed'
+    this.#dial = null
+    return dial
+  }
+
+  /** Sends a control frame without payload. */
+  sendFrame(type: FrameType): void {
+    this.#options.host.sendControl(encodeTunnelFrame(this.#options.id, type))
+  }
 }

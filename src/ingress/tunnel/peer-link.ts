@@ -1,3 +1,4 @@
+import { backoffMs, jitterMs } from '../../../mesh/base/backoff.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Random } from '../../../mesh/base/random.ts'
@@ -8,8 +9,9 @@ import { wrongNodePrefix, type SecureChannel, type SecureChannels } from '../tls
 import type { PeerStatsMap, PeerStats } from '../stats/traffic-stats.ts'
 import { Tunnel } from './tunnel.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
-import type { WindowPool } from './window-pool.ts'
+import type { WindowPool } from './flow-control.ts'
 
+/** The services and callbacks that all peer links of a worker share. */
 export interface PeerLinkDeps {
   readonly loop: Loop
   readonly clock: Clock
@@ -17,63 +19,78 @@ export interface PeerLinkDeps {
   readonly channels: SecureChannels
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
-  /** Whether the peer's data path answers; told when it changes. */
-  onStatus(node: NodeId, answers: boolean): void
-  /** There was no way to the peer, and now there is. */
+  /** Reports a change in whether the peer's data path responds. */
+  onStatus(node: NodeId, isReachable: boolean): void
+  /** The peer was unreachable and is now reachable. */
   onReachable(): void
-  /** One of the peer's own tasks is to get no more connections. */
+  /** The peer asks that one of its tasks gets no new connections. */
   onDrain(node: NodeId, task: string): void
-  onRefused(node: NodeId, because: string): void
+  /** A tunnel to the peer could not be opened or was lost. */
+  onRefused(node: NodeId, reason: string): void
 }
 
 const pingPeriodMs = 1000
-/** Silent for longer it has lost its open streams; when membership calls it dead, without delay. */
-const deadAfterMs = 10_000
-/** A node is admitted before its ingress listens: failed dials of a new peer are normal for so long. */
+/**
+ * A tunnel that is silent this long is closed. If membership reports the peer dead, one period is
+ * enough.
+ */
+const pingTimeoutMs = 10_000
+/**
+ * A node joins before its ingress listens, so failed dials to a new peer are normal for this long.
+ */
 const startupGraceMs = 20_000
-const tunnelsPerPeer = 2
-/** A connection that carries this much is helped by a second one; sooner, both would write crumbs. */
+const maxTunnels = 2
+/** The load at which a second tunnel is opened. Any earlier, both would make only small writes. */
 const busyStreams = 256
 const busyBytes = 64 * 1024
-const firstRedialMs = 200
-/** Clients may wait for it, and a peer that is back meets only one of our threads. */
-const longestRedialMs = 1000
-/** Before numbers of streams could run out. */
+const initialRedialMs = 200
+/**
+ * Kept short: clients may be waiting, and a returning peer's dial reaches only one worker thread.
+ */
+const maxRedialMs = 1000
+/** Tunnels are replaced after this time, long before their stream ids could run out. */
 const renewAfterMs = 12 * 3_600_000
-/** Of what the peer's certificate has left: time enough to try again. */
-const renewAtShare = 0.8
+/**
+ * They are also replaced at this fraction of the peer certificate's remaining life, leaving time to
+ * retry.
+ */
+const renewAtFraction = 0.8
 
-interface Line {
+/** One outbound TLS connection. `tunnel` is null until the handshake completes. */
+interface PeerConnection {
   tunnel: Tunnel | null
   channel: SecureChannel | null
-  /** Since when a PING waits for its PONG; null when none does. */
+  /** When the unanswered PING was sent. Null if there is none. */
   pingedAtMs: number | null
   /** The last PING was answered in time. */
-  answers: boolean
-  pings: number
-  /** By the wall clock: when a successor is due, and when the peer's certificate ends. */
+  isResponsive: boolean
+  pingSequence: number
+  /** Wall-clock times: when to open a replacement, and when the peer's certificate expires. */
   renewAtMs: number
   notAfterMs: number
-  /** Serves until its successor does. */
-  isOld: boolean
+  /** A replacement is being opened. This connection is used until that one responds. */
+  isSuperseded: boolean
 }
 
-/** The way to one peer: up to two tunnels, redialled for ever, and whether the other side answers. */
+/**
+ * Maintains up to two outbound tunnels to one peer. It redials without limit, checks the tunnels
+ * with PINGs, replaces them before certificates expire, and reports whether the peer is reachable.
+ */
 export class PeerLink {
   readonly #node: NodeId
   readonly #address: Address
   readonly #deps: PeerLinkDeps
   readonly #traffic: PeerStats
-  readonly #lines = new Set<Line>()
-  /** Take no new streams; end with their last one. */
-  readonly #retiring = new Set<Line>()
+  readonly #connections = new Set<PeerConnection>()
+  /** Replaced connections. They take no new streams and close after their last one. */
+  readonly #retiring = new Set<PeerConnection>()
   #failures = 0
   /** Failures before this monotonic time are not reported; 0 once the peer has answered. */
   #quietUntilMs: number
-  #isRedialPlanned = false
+  #isRedialScheduled = false
   #cancelRedial = (): void => {}
-  readonly #endPings: () => void
-  #told: boolean | null = null
+  readonly #cancelPings: () => void
+  #reportedReachable: boolean | null = null
   #isDead = false
   #isStopped = false
 
@@ -83,236 +100,253 @@ export class PeerLink {
     this.#deps = deps
     this.#quietUntilMs = deps.clock.monotonicMs() + startupGraceMs
     this.#traffic = deps.peers.of(peer.node)
-    // A PONG may wait behind a turn that took long: it is read before anyone is judged.
-    this.#endPings = deps.clock.every(pingPeriodMs, () => {
-      deps.loop.defer(() => this.#beat())
+    // After a long iteration a PONG may still be unread, so the check runs after the pending reads.
+    this.#cancelPings = deps.clock.every(pingPeriodMs, () => {
+      deps.loop.defer(() => this.#tick())
     })
     this.#connect()
   }
 
   get isReachable(): boolean {
-    for (const line of this.#lines) if (this.#isUsable(line)) return true
+    for (const connection of this.#connections) if (this.#isUsable(connection)) return true
     return false
   }
 
-  /** What membership says of the peer. */
+  /** Sets whether the membership protocol considers the peer dead. */
   setDead(isDead: boolean): void {
     this.#isDead = isDead
-    if (isDead) for (const line of [...this.#lines, ...this.#retiring]) this.#giveUpDead(line)
+    if (isDead)
+      for (const connection of [...this.#connections, ...this.#retiring])
+        this.#closeIfSilent(connection)
   }
 
-  /** On the least queued connection; null while none can take a stream. */
+  /** Opens a stream on the least loaded tunnel. Returns null if no tunnel can take one. */
   dial(request: DialRequest, handler: DialHandler): CancelDial | null {
-    const best = this.#leastQueued((tunnel) => tunnel.hasRoom)
+    const best = this.#leastQueued((tunnel) => tunnel.hasStreamCapacity)
     if (best === undefined) return null
     const isBusy = best.openStreams >= busyStreams || best.queuedBytes >= busyBytes
-    if (isBusy && this.#freshLines().length < tunnelsPerPeer) this.#connect()
+    if (isBusy && this.#currentConnections().length < maxTunnels) this.#connect()
     return best.dial(request, handler)
   }
 
-  /** Likewise. */
+  /** Like `dial`, for a datagram flow. */
   dialFlow(request: DialRequest, handler: FlowDialHandler): CancelDial | null {
-    const best = this.#leastQueued((tunnel) => tunnel.hasRoomForFlow)
+    const best = this.#leastQueued((tunnel) => tunnel.hasFlowCapacity)
     return best?.dialFlow(request, handler) ?? null
   }
 
-  /** A new connection replaces the present ones, which end with their last stream. */
+  /** Opens a connection to replace the current ones, which close after their last stream. */
   renew(): void {
-    for (const line of this.#lines) line.isOld = true
+    for (const connection of this.#connections) connection.isSuperseded = true
     this.#connect()
   }
 
-  /** The peer has come to us: it is back, and whoever waits for it need wait no longer. */
-  met(): void {
-    if (!this.#isRedialPlanned) return
+  /** The peer has connected to this node, so it is up again. Skips the remaining back-off. */
+  notifyInbound(): void {
+    if (!this.#isRedialScheduled) return
     this.#cancelRedial()
-    this.#isRedialPlanned = false
-    // It may begin to listen a moment later: from here on it is tried often again.
+    this.#isRedialScheduled = false
+    // The peer may start to listen a moment later, so the back-off restarts from its shortest
+    // delay.
     this.#failures = 1
-    this.#planRedial()
+    this.#scheduleRedial()
   }
 
   stop(): void {
     this.#isStopped = true
-    this.#endPings()
+    this.#cancelPings()
     this.#cancelRedial()
-    for (const line of [...this.#lines, ...this.#retiring]) {
-      if (line.tunnel === null) line.channel?.destroy()
-      else line.tunnel.destroy('the peer is no member any more')
+    for (const connection of [...this.#connections, ...this.#retiring]) {
+      if (connection.tunnel === null) connection.channel?.destroy()
+      else connection.tunnel.destroy('the peer is no longer a member')
     }
-    this.#lines.clear()
+    this.#connections.clear()
     this.#retiring.clear()
   }
 
   #connect(): void {
     const { loop, channels, clock, windows } = this.#deps
     const nowMs = clock.nowMs()
-    const line: Line = {
+    const connection: PeerConnection = {
       tunnel: null,
       channel: null,
       pingedAtMs: null,
-      answers: false,
-      pings: 0,
+      isResponsive: false,
+      pingSequence: 0,
       renewAtMs: nowMs + renewAfterMs,
       notAfterMs: Number.POSITIVE_INFINITY,
-      isOld: false,
+      isSuperseded: false,
     }
-    this.#lines.add(line)
+    this.#connections.add(connection)
     const channel = channels.connect(this.#address, this.#node, {
       onOpen: ({ notAfterMs }) => {
-        const leftMs = notAfterMs - clock.nowMs()
-        line.notAfterMs = notAfterMs
-        const dueMs = clock.nowMs() + Math.max(renewAtShare * leftMs, pingPeriodMs)
-        line.renewAtMs = Math.min(line.renewAtMs, dueMs)
-        line.tunnel = new Tunnel(
+        const remainingMs = notAfterMs - clock.nowMs()
+        connection.notAfterMs = notAfterMs
+        const dueMs = clock.nowMs() + Math.max(renewAtFraction * remainingMs, pingPeriodMs)
+        connection.renewAtMs = Math.min(connection.renewAtMs, dueMs)
+        connection.tunnel = new Tunnel(
           { loop, clock, channel, isDialler: true, traffic: this.#traffic, windows },
           {
-            onOffer: () => {},
-            onOfferFlow: () => {},
-            onPong: (count) => this.#ponged(line, count),
+            onStream: () => {},
+            onFlow: () => {},
+            onPong: (sequence) => this.#onPong(connection, sequence),
             onDrain: (task) => this.#deps.onDrain(this.#node, task),
             onDropped: () => {},
-            onGone: (because) => this.#lost(line, because),
+            onClosed: (reason) => this.#onLost(connection, reason),
           },
         )
-        this.#ping(line)
+        this.#ping(connection)
       },
-      onBytes: (bytes, length) => line.tunnel?.receive(bytes, length),
-      onWritten: () => line.tunnel?.written(),
-      isWaiting: () => line.tunnel?.isWaiting === true,
-      onClosed: (because) => {
-        if (line.tunnel === null) this.#lost(line, because)
-        else line.tunnel.lost(because)
+      onBytes: (bytes, length) => connection.tunnel?.receive(bytes, length),
+      onWritten: () => connection.tunnel?.onWritten(),
+      isWaiting: () => connection.tunnel?.isWaiting === true,
+      onClosed: (reason) => {
+        if (connection.tunnel === null) this.#onLost(connection, reason)
+        else connection.tunnel.onChannelClosed(reason)
       },
     })
-    line.channel = channel
+    connection.channel = channel
   }
 
-  #lost(line: Line, because: string): void {
-    this.#retiring.delete(line)
-    if (!this.#lines.delete(line) || this.#isStopped) return
+  #onLost(connection: PeerConnection, reason: string): void {
+    this.#retiring.delete(connection)
+    if (!this.#connections.delete(connection) || this.#isStopped) return
     const isStarting = this.#deps.clock.monotonicMs() < this.#quietUntilMs
-    if (!isStarting || because.startsWith(wrongNodePrefix))
-      this.#deps.onRefused(this.#node, because)
-    if (this.#freshLines().length > 0) {
-      this.#tell()
+    if (!isStarting || reason.startsWith(wrongNodePrefix)) this.#deps.onRefused(this.#node, reason)
+    if (this.#currentConnections().length > 0) {
+      this.#reportStatus()
       return
     }
     this.#failures += 1
-    // The first loss may be a restart: only a redial that fails as well says that nobody answers.
-    if (this.#failures > 1) this.#tell()
-    this.#planRedial()
+    // The first loss may be a restart. The peer is reported unreachable only if the redial fails
+    // too.
+    if (this.#failures > 1) this.#reportStatus()
+    this.#scheduleRedial()
   }
 
-  #planRedial(): void {
-    if (this.#isRedialPlanned) return
-    this.#isRedialPlanned = true
+  #scheduleRedial(): void {
+    if (this.#isRedialScheduled) return
+    this.#isRedialScheduled = true
     const { clock, random } = this.#deps
-    const backOffMs = Math.min(firstRedialMs * 2 ** (this.#failures - 2), longestRedialMs)
-    const delayMs = this.#failures === 1 ? 0 : backOffMs / 2 + random.below(backOffMs / 2)
+    const retryMs = backoffMs(this.#failures - 2, initialRedialMs, maxRedialMs)
+    const delayMs = this.#failures === 1 ? 0 : jitterMs(retryMs, random)
     this.#cancelRedial = clock.after(delayMs, () => {
-      this.#isRedialPlanned = false
-      if (this.#freshLines().length === 0) this.#connect()
+      this.#isRedialScheduled = false
+      if (this.#currentConnections().length === 0) this.#connect()
     })
   }
 
-  #beat(): void {
+  #tick(): void {
     if (this.#isStopped) return
     const nowMs = this.#deps.clock.monotonicMs()
-    for (const line of [...this.#lines, ...this.#retiring]) {
-      if (line.tunnel === null) continue
-      line.tunnel.lastHeard.note()
-      if (waitedMs(line.pingedAtMs, nowMs) >= pingPeriodMs) this.#missed(line)
-      if (line.pingedAtMs === null) this.#ping(line)
-      if (silentMs(line, nowMs) >= deadAfterMs) line.tunnel.destroy('no answer to PING')
-      if (this.#isDead) this.#giveUpDead(line)
+    for (const connection of [...this.#connections, ...this.#retiring]) {
+      if (connection.tunnel === null) continue
+      connection.tunnel.sampleActivity()
+      if (waitedMs(connection.pingedAtMs, nowMs) >= pingPeriodMs) this.#onPingMissed(connection)
+      if (connection.pingedAtMs === null) this.#ping(connection)
+      if (silentMs(connection, nowMs) >= pingTimeoutMs) connection.tunnel.destroy('PING timed out')
+      if (this.#isDead) this.#closeIfSilent(connection)
     }
-    for (const line of this.#retiring) this.#endWhenIdle(line)
-    const dueMs = this.#deps.clock.nowMs()
-    if (this.#freshLines().some((line) => dueMs >= line.renewAtMs)) this.renew()
-    if ([...this.#lines].some((line) => line.tunnel !== null)) this.#tell()
+    for (const connection of this.#retiring) this.#closeIfIdle(connection)
+    const wallClockMs = this.#deps.clock.nowMs()
+    if (this.#currentConnections().some((connection) => wallClockMs >= connection.renewAtMs))
+      this.renew()
+    if ([...this.#connections].some((connection) => connection.tunnel !== null))
+      this.#reportStatus()
   }
 
-  #missed(line: Line): void {
-    if (line.answers) this.#traffic.latePings += 1
-    line.answers = false
+  #onPingMissed(connection: PeerConnection): void {
+    if (connection.isResponsive) this.#traffic.latePings += 1
+    connection.isResponsive = false
   }
 
-  /** Silent by both accounts: nobody need wait for the streams in it. */
-  #giveUpDead(line: Line): void {
-    if (line.answers || silentMs(line, this.#deps.clock.monotonicMs()) < pingPeriodMs) return
-    line.tunnel?.destroy('no answer to PING, and dead')
+  /**
+   * For a peer that membership reports dead: if it is also silent here, its streams fail at once.
+   */
+  #closeIfSilent(connection: PeerConnection): void {
+    if (
+      connection.isResponsive ||
+      silentMs(connection, this.#deps.clock.monotonicMs()) < pingPeriodMs
+    )
+      return
+    connection.tunnel?.destroy('PING timed out, and the node is dead')
   }
 
-  #leastQueued(hasRoom: (tunnel: Tunnel) => boolean): Tunnel | undefined {
-    return [...this.#lines]
-      .filter((line) => this.#isUsable(line))
-      .flatMap(({ tunnel }) => (tunnel !== null && hasRoom(tunnel) ? [tunnel] : []))
-      .sort(byQueue)[0]
+  #leastQueued(hasCapacity: (tunnel: Tunnel) => boolean): Tunnel | undefined {
+    return [...this.#connections]
+      .filter((connection) => this.#isUsable(connection))
+      .flatMap(({ tunnel }) => (tunnel !== null && hasCapacity(tunnel) ? [tunnel] : []))
+      .sort(compareLoad)[0]
   }
 
-  #isUsable({ tunnel, answers, notAfterMs }: Line): boolean {
-    return tunnel?.hasRoom === true && answers && this.#deps.clock.nowMs() < notAfterMs
+  #isUsable({ tunnel, isResponsive, notAfterMs }: PeerConnection): boolean {
+    return (
+      tunnel?.hasStreamCapacity === true && isResponsive && this.#deps.clock.nowMs() < notAfterMs
+    )
   }
 
-  #ping(line: Line): void {
-    line.pings = (line.pings + 1) >>> 0
+  #ping(connection: PeerConnection): void {
+    connection.pingSequence = (connection.pingSequence + 1) >>> 0
     this.#traffic.pings += 1
-    line.pingedAtMs = this.#deps.clock.monotonicMs()
-    line.tunnel?.ping(line.pings)
+    connection.pingedAtMs = this.#deps.clock.monotonicMs()
+    connection.tunnel?.ping(connection.pingSequence)
   }
 
-  #ponged(line: Line, count: number): void {
-    if (count !== line.pings) return
+  #onPong(connection: PeerConnection, sequence: number): void {
+    if (sequence !== connection.pingSequence) return
     const wasReachable = this.isReachable
-    line.pingedAtMs = null
-    line.answers = true
+    connection.pingedAtMs = null
+    connection.isResponsive = true
     this.#quietUntilMs = 0
     this.#failures = 0
-    if (!line.isOld) this.#retireOld()
-    this.#tell()
+    if (!connection.isSuperseded) this.#retireSuperseded()
+    this.#reportStatus()
     if (!wasReachable && this.isReachable) this.#deps.onReachable()
   }
 
-  /** Only now that a new connection has answered: nobody waits for a handshake in between. */
-  #retireOld(): void {
-    for (const line of this.#lines) {
-      if (!line.isOld) continue
-      this.#lines.delete(line)
-      this.#retiring.add(line)
-      this.#endWhenIdle(line)
+  /** Called only after the new connection has responded, so no client waits for a handshake. */
+  #retireSuperseded(): void {
+    for (const connection of this.#connections) {
+      if (!connection.isSuperseded) continue
+      this.#connections.delete(connection)
+      this.#retiring.add(connection)
+      this.#closeIfIdle(connection)
     }
   }
 
-  #freshLines(): Line[] {
-    return [...this.#lines].filter((line) => !line.isOld)
+  #currentConnections(): PeerConnection[] {
+    return [...this.#connections].filter((connection) => !connection.isSuperseded)
   }
 
-  #endWhenIdle(line: Line): void {
-    if (line.tunnel !== null && line.tunnel.openStreams + line.tunnel.openFlows > 0) return
-    this.#retiring.delete(line)
-    if (line.tunnel === null) line.channel?.destroy()
-    else line.tunnel.destroy('replaced')
+  #closeIfIdle(connection: PeerConnection): void {
+    if (
+      connection.tunnel !== null &&
+      connection.tunnel.openStreams + connection.tunnel.openFlows > 0
+    )
+      return
+    this.#retiring.delete(connection)
+    if (connection.tunnel === null) connection.channel?.destroy()
+    else connection.tunnel.destroy('replaced')
   }
 
-  #tell(): void {
-    const answers = this.isReachable
-    if (answers === this.#told) return
-    this.#told = answers
-    this.#deps.onStatus(this.#node, answers)
+  #reportStatus(): void {
+    const isReachable = this.isReachable
+    if (isReachable === this.#reportedReachable) return
+    this.#reportedReachable = isReachable
+    this.#deps.onStatus(this.#node, isReachable)
   }
 }
 
-/** Timers are not exact: whoever was asked a period ago may seem to have been asked later. */
+/** Adds half a period, because with inexact timers a full period can measure slightly less. */
 const waitedMs = (sinceMs: number | null, nowMs: number): number =>
   sinceMs === null ? 0 : nowMs - sinceMs + pingPeriodMs / 2
 
-/** How long a PING has waited without a word. */
-const silentMs = ({ pingedAtMs, tunnel }: Line, nowMs: number): number =>
-  tunnel === null || tunnel.lastHeard.hasSpoken
+/** How long a PING has been pending without any data from the peer. */
+const silentMs = ({ pingedAtMs, tunnel }: PeerConnection, nowMs: number): number =>
+  tunnel === null || tunnel.hasNewActivity
     ? 0
-    : Math.min(waitedMs(pingedAtMs, nowMs), waitedMs(tunnel.lastHeard.atMs, nowMs))
+    : Math.min(waitedMs(pingedAtMs, nowMs), waitedMs(tunnel.lastActiveAtMs, nowMs))
 
-function byQueue(left: Tunnel, right: Tunnel): number {
+function compareLoad(left: Tunnel, right: Tunnel): number {
   return left.queuedBytes - right.queuedBytes || left.openStreams - right.openStreams
 }

@@ -1,39 +1,43 @@
 import type { SlabOwner } from '../../io/loop.ts'
 import { BufferPool } from '../../io/object-pool.ts'
 
-/** Shorter payloads get memory of their own length. */
-const crumbBytes = 4 * 1024
-/** Pieces that wait are joined beyond so many: of one byte each they would cost far more than that. */
-export const piecesMax = 64
-/** Of this thread: 4 MB at most. */
-const rooms = new BufferPool(64 * 1024, 64)
+/** A shorter payload gets a buffer of its exact length. */
+const minPooledBytes = 4 * 1024
+/**
+ * More chunks than this are concatenated, because tiny chunks cost far more memory than they hold.
+ */
+export const maxChunks = 64
+/** Per thread, 4 MiB at most. */
+const buffers = new BufferPool(64 * 1024, 64)
 
-/** Bytes of a stream in memory of their own, until whoever they were for needs them no more. */
-class Piece implements SlabOwner {
-  readonly #room: Uint8Array
+/** A copy of received bytes. As a slab's owner, it returns its buffer when the slab is released. */
+class Chunk implements SlabOwner {
+  readonly #buffer: Uint8Array
   readonly #owner: SlabOwner
   #length: number
 
-  constructor(room: Uint8Array, length: number, owner: SlabOwner) {
-    this.#room = room
+  constructor(buffer: Uint8Array, length: number, owner: SlabOwner) {
+    this.#buffer = buffer
     this.#length = length
     this.#owner = owner
   }
 
   get bytes(): Uint8Array {
-    return this.#length === this.#room.length ? this.#room : this.#room.subarray(0, this.#length)
+    return this.#length === this.#buffer.length
+      ? this.#buffer
+      : this.#buffer.subarray(0, this.#length)
   }
 
-  /** False when there is no room for it. */
+  /** Returns false if the payload does not fit. */
   append(payload: Uint8Array): boolean {
-    if (this.#length + payload.length > this.#room.length) return false
-    this.#room.set(payload, this.#length)
+    if (this.#length + payload.length > this.#buffer.length) return false
+    this.#buffer.set(payload, this.#length)
     this.#length += payload.length
     return true
   }
 
-  giveBack(): void {
-    rooms.release(this.#room)
+  release(): void {
+    buffers.release(this.#buffer)
   }
 
   get isWaiting(): boolean {
@@ -41,48 +45,48 @@ class Piece implements SlabOwner {
   }
 
   onFreed(bytes: number): void {
-    this.giveBack()
+    this.release()
     this.#owner.onFreed(bytes)
   }
 }
 
-/** What came of a stream, and waits to be delivered. */
+/** The data of a tunnel stream that was received but cannot be delivered yet. */
 export class ReceiveBuffer {
   readonly #owner: SlabOwner
-  #pieces: Piece[] = []
+  #chunks: Chunk[] = []
 
-  /** The owner hears of all that was taken out, once it is needed no more. */
+  /** @param owner - Notified when a chunk that was delivered as a slab is released. */
   constructor(owner: SlabOwner) {
     this.#owner = owner
   }
 
   get isEmpty(): boolean {
-    return this.#pieces.length === 0
+    return this.#chunks.length === 0
   }
 
-  /** The payload is copied. */
+  /** Appends a copy of the payload. */
   push(payload: Uint8Array): void {
-    if (this.#pieces.at(-1)?.append(payload) === true) return
-    this.#pieces.push(this.#pieceOf(payload))
-    if (this.#pieces.length <= piecesMax) return
-    const joined = Buffer.concat(this.#pieces.map(({ bytes }) => bytes))
+    if (this.#chunks.at(-1)?.append(payload) === true) return
+    this.#chunks.push(this.#copyToChunk(payload))
+    if (this.#chunks.length <= maxChunks) return
+    const joined = Buffer.concat(this.#chunks.map(({ bytes }) => bytes))
     this.clear()
-    this.#pieces.push(new Piece(joined, joined.length, this.#owner))
+    this.#chunks.push(new Chunk(joined, joined.length, this.#owner))
   }
 
-  take(): Piece | undefined {
-    return this.#pieces.shift()
+  shift(): Chunk | undefined {
+    return this.#chunks.shift()
   }
 
   clear(): void {
-    for (const piece of this.#pieces.splice(0)) piece.giveBack()
+    for (const chunk of this.#chunks.splice(0)) chunk.release()
   }
 
-  #pieceOf(payload: Uint8Array): Piece {
+  #copyToChunk(payload: Uint8Array): Chunk {
     const { length } = payload
-    if (length < crumbBytes) return new Piece(new Uint8Array(payload), length, this.#owner)
-    const room = rooms.acquire(length)
-    room.set(payload)
-    return new Piece(room, length, this.#owner)
+    if (length < minPooledBytes) return new Chunk(new Uint8Array(payload), length, this.#owner)
+    const buffer = buffers.acquire(length)
+    buffer.set(payload)
+    return new Chunk(buffer, length, this.#owner)
   }
 }

@@ -1,56 +1,59 @@
-import { maxFramePayloadBytes, frameType } from '../../wire/tunnel-frame.ts'
 import type { Loop, Slab } from '../../io/loop.ts'
 import { SliceQueue } from '../../io/slice-queue.ts'
-import { piecesMax } from './receive-buffer.ts'
+import { frameType, maxFramePayloadBytes } from '../../wire/tunnel-frame.ts'
 import type { FrameSink } from './mux-stream.ts'
+import { maxChunks } from './receive-buffer.ts'
 
-/** Not worth being cut, nor a frame of its own. */
-const crumbBytes = 4 * 1024
+/** A slice is not split to fill less than this. */
+const minSplitBytes = 4 * 1024
 
-/** What waits to leave on a stream. */
+/** The data of a tunnel stream that waits for credit or for its share of a write. */
 export class SendBuffer {
   readonly #loop: Loop
-  readonly #pieces = new SliceQueue()
+  readonly #slices = new SliceQueue()
 
   constructor(loop: Loop) {
     this.#loop = loop
   }
 
   get bytes(): number {
-    return this.#pieces.bytes
+    return this.#slices.bytes
   }
 
   push(slab: Slab, offset: number, length: number): void {
-    this.#pieces.push(slab, offset, length)
-    if (this.#pieces.count > piecesMax) this.#join()
+    this.#slices.push(slab, offset, length)
+    if (this.#slices.count > maxChunks) this.#concatenate()
   }
 
-  /** Puts at most so many bytes into a write; how many. */
-  collect(into: FrameSink, stream: number, most: number): number {
-    const pieces = this.#pieces
-    let left = most
-    while (left > 0 && !pieces.isEmpty) {
-      const whole = pieces.length(0)
-      // The crumb of a longer piece leaves with the rest.
-      if (left < crumbBytes && left < most && left < whole) break
-      const length = Math.min(whole, left, maxFramePayloadBytes)
-      into.header(stream, frameType.data, length)
-      into.add(this.#loop.bytesOf(pieces.slab(0)), pieces.offset(0), length)
-      if (length < whole) pieces.skip(length)
-      else into.releaseLater(pieces.shift())
+  /**
+   * Adds DATA frames with up to `maxBytes` of payload to a write. Returns the payload bytes added.
+   */
+  collect(sink: FrameSink, stream: number, maxBytes: number): number {
+    const slices = this.#slices
+    let left = maxBytes
+    while (left > 0 && !slices.isEmpty) {
+      const sliceBytes = slices.length(0)
+      // Do not split off a small fragment. It goes out with the rest of its slice in the next
+      // write.
+      if (left < minSplitBytes && left < maxBytes && left < sliceBytes) break
+      const length = Math.min(sliceBytes, left, maxFramePayloadBytes)
+      sink.addHeader(stream, frameType.data, length)
+      sink.add(this.#loop.bytesOf(slices.slab(0)), slices.offset(0), length)
+      if (length < sliceBytes) slices.skip(length)
+      else sink.releaseLater(slices.shift())
       left -= length
     }
-    return most - left
+    return maxBytes - left
   }
 
   clear(): void {
-    this.#pieces.releaseAll(this.#loop)
+    this.#slices.releaseAll(this.#loop)
   }
 
-  #join(): void {
+  #concatenate(): void {
     const joined = new Uint8Array(this.bytes)
-    this.#pieces.copyInto(joined, this.#loop)
+    this.#slices.copyInto(joined, this.#loop)
     this.clear()
-    this.#pieces.push(this.#loop.wrap(joined), 0, joined.length)
+    this.#slices.push(this.#loop.wrap(joined), 0, joined.length)
   }
 }

@@ -6,7 +6,10 @@ import { parseAddress } from '../../io/loop.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { PeerLink, type PeerLinkDeps } from './peer-link.ts'
 
-/** The ways to all peers, kept warm: the first client of a peer does not wait for a handshake. */
+/**
+ * Keeps tunnels open to all peers, so that the first client for a peer does not wait for a
+ * handshake.
+ */
 export class TunnelPool {
   readonly #deps: PeerLinkDeps
   readonly #links = new Map<NodeId, PeerLink>()
@@ -16,7 +19,10 @@ export class TunnelPool {
     this.#deps = deps
   }
 
-  /** Exactly these; a peer that moved is dialled anew. Only once the channels have an identity. */
+  /**
+   * Sets the full list of peers. One whose address changed is redialled. The channels need an
+   * identity first.
+   */
   setPeers(peers: readonly Peer[]): void {
     const wanted = new Map(peers.map((peer) => [peer.node, peer.address]))
     for (const [node, link] of this.#links) {
@@ -34,26 +40,26 @@ export class TunnelPool {
     for (const { node, isDead = false } of peers) this.#links.get(node)?.setDead(isDead)
   }
 
-  /** That node has come to us. */
-  met(node: NodeId): void {
-    this.#links.get(node)?.met()
+  /** `node` has connected to this node. See `PeerLink.notifyInbound`. */
+  notifyInbound(node: NodeId): void {
+    this.#links.get(node)?.notifyInbound()
   }
 
   isReachable(node: NodeId): boolean {
     return this.#links.get(node)?.isReachable ?? false
   }
 
-  /** Null while there is no way to that node. */
+  /** Opens a stream to a task on `node`. Returns null if no tunnel to that node can take one. */
   dial(node: NodeId, request: DialRequest, handler: DialHandler): CancelDial | null {
     return this.#links.get(node)?.dial(request, handler) ?? null
   }
 
-  /** Likewise. */
+  /** Like `dial`, for a datagram flow. */
   dialFlow(node: NodeId, request: DialRequest, handler: FlowDialHandler): CancelDial | null {
     return this.#links.get(node)?.dialFlow(request, handler) ?? null
   }
 
-  /** After the identity has changed. */
+  /** Replaces all tunnels. Call it after this node's certificate has changed. */
   renew(): void {
     for (const link of this.#links.values()) link.renew()
   }

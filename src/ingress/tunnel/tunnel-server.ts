@@ -11,62 +11,67 @@ import type { CancelDial, DialRequest, LocalDialer } from '../upstream/local-dia
 import type { RouteIndex } from '../upstream/route-index.ts'
 import type { TunnelStream } from './tunnel-stream.ts'
 import { Tunnel, type TunnelLimits } from './tunnel.ts'
-import type { WindowPool } from './window-pool.ts'
+import type { WindowPool } from './flow-control.ts'
 
+/** The services and callbacks of a `TunnelServer`. */
 export interface TunnelServerDeps {
   readonly loop: Loop
   readonly clock: Clock
   readonly routes: RouteIndex
   readonly dialer: LocalDialer
-  /** Of the tasks of this node. */
+  /** The counters of this node's tasks. */
   readonly traffic: TrafficStatsMap
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
   readonly limits?: TunnelLimits
   onListening(): void
   onListenFailed(code: string): void
-  onRefused(remote: string, because: string): void
-  /** A peer is there: it has dialled us. */
-  onMet(peer: NodeId): void
+  onRefused(remote: string, reason: string): void
+  /** A peer has opened a tunnel to this node. */
+  onPeerConnected(peer: NodeId): void
 }
 
-/** A dialler pings every second: one of whom nothing has come for this long is gone. */
-const silenceLimitMs = 10_000
-/** The same of one that membership calls dead. */
-const deadSilenceLimitMs = 2500
+/** The dialling side pings every second, so a tunnel that is silent this long is broken. */
+const idleTimeoutMs = 10_000
+/** The timeout for a peer that membership reports dead. */
+const deadPeerTimeoutMs = 2500
 const sweepMs = 500
-/** All its connections together: a descriptor each, on the side of the tasks. */
-const streamsPerPeer = 16_384
-/** A peer's node waits for a task, however long: the entry gives up before. */
-const longestConnectMs = 120_000
-/** Two for each of its workers is what a peer needs; more is somebody gone astray. */
-const tunnelsPerPeer = 256
+/**
+ * Across all tunnels of the peer. Each stream costs a descriptor for its connection to the task.
+ */
+const maxStreamsPerPeer = 16_384
+/** Only a backstop. The node that accepted the client applies the real connect timeout. */
+const maxConnectMs = 120_000
+/** A peer needs two per worker thread. More than this indicates a faulty peer. */
+const maxTunnelsPerPeer = 256
 
-interface Entry {
+interface InboundTunnel {
   readonly peer: NodeId
-  /** When its certificate ends: a connection may live longer, but gets nothing new. */
+  /**
+   * When the peer's certificate expires. The tunnel may stay open longer, but gets no new streams.
+   */
   readonly notAfterMs: number
   readonly tunnel: Tunnel
-  /** Tasks that it was asked to send nothing more, and has not answered yet. */
-  readonly undropped: Set<string>
+  /** The tasks for which DRAIN was sent and DROPPED has not arrived yet. */
+  readonly pendingDrains: Set<string>
 }
 
-/** The data path's own end: peers that dial this node, and the tasks that they reach through it. */
+/** Accepts tunnels from peers on the data-path port, and connects their streams to local tasks. */
 export class TunnelServer implements ChannelAcceptor {
   readonly #deps: TunnelServerDeps
-  readonly #entries = new Set<Entry>()
-  readonly #endSweep: () => void
-  #isFinishing = false
+  readonly #tunnels = new Set<InboundTunnel>()
+  readonly #cancelSweep: () => void
+  #isShuttingDown = false
 
   constructor(deps: TunnelServerDeps) {
     this.#deps = deps
-    // After a busy while, what has come is heard before anyone is judged.
-    this.#endSweep = deps.clock.every(sweepMs, () => deps.loop.defer(() => this.#sweep()))
+    // After a long iteration data may still be unread, so the sweep runs after the pending reads.
+    this.#cancelSweep = deps.clock.every(sweepMs, () => deps.loop.defer(() => this.#sweep()))
   }
 
   get openStreams(): number {
     let open = 0
-    for (const entry of this.#entries) open += entry.tunnel.openStreams
+    for (const inbound of this.#tunnels) open += inbound.tunnel.openStreams
     return open
   }
 
@@ -78,17 +83,17 @@ export class TunnelServer implements ChannelAcceptor {
     this.#deps.onListenFailed(code)
   }
 
-  onRefused(remote: string, because: string): void {
-    this.#deps.onRefused(remote, because)
+  onRefused(remote: string, reason: string): void {
+    this.#deps.onRefused(remote, reason)
   }
 
   onAccept(channel: SecureChannel, peer: PeerIdentity): ChannelHandler | null {
-    const because = this.#refuses(peer.nodeId)
-    if (because !== null) {
-      this.#deps.onRefused(peer.nodeId, because)
+    const reason = this.#refusalReason(peer.nodeId)
+    if (reason !== null) {
+      this.#deps.onRefused(peer.nodeId, reason)
       return null
     }
-    this.#deps.onMet(peer.nodeId)
+    this.#deps.onPeerConnected(peer.nodeId)
     const { loop, clock, limits, peers, windows } = this.#deps
     const traffic = peers.of(peer.nodeId)
     const tunnel = new Tunnel(
@@ -102,93 +107,98 @@ export class TunnelServer implements ChannelAcceptor {
         ...(limits !== undefined && { limits }),
       },
       {
-        onOffer: (request, stream) => this.#offered(entry, request, stream),
-        onOfferFlow: (request, flow) => this.#offeredFlow(entry, request, flow),
+        onStream: (request, stream) => this.#onStream(inbound, request, stream),
+        onFlow: (request, flow) => this.#onFlow(inbound, request, flow),
         onPong: () => {},
         onDrain: () => {},
-        onDropped: (task) => entry.undropped.delete(task),
-        onGone: (reason, isViolation) => {
-          this.#entries.delete(entry)
+        onDropped: (task) => inbound.pendingDrains.delete(task),
+        onClosed: (reason, isViolation) => {
+          this.#tunnels.delete(inbound)
           if (isViolation) this.#deps.onRefused(peer.nodeId, reason)
         },
       },
     )
-    const entry: Entry = {
+    const inbound: InboundTunnel = {
       peer: peer.nodeId,
       notAfterMs: peer.notAfterMs,
       tunnel,
-      undropped: new Set(),
+      pendingDrains: new Set(),
     }
-    this.#entries.add(entry)
+    this.#tunnels.add(inbound)
     return {
       onOpen: () => {},
       onBytes: (bytes, length) => tunnel.receive(bytes, length),
-      onWritten: () => tunnel.written(),
+      onWritten: () => tunnel.onWritten(),
       isWaiting: () => tunnel.isWaiting,
-      onClosed: (reason) => tunnel.lost(reason),
+      onClosed: (reason) => tunnel.onChannelClosed(reason),
     }
   }
 
-  /** A certificate is valid until it ends; whether its node still belongs here, the table says. */
+  /**
+   * Closes the tunnels of nodes that left the route table. Their certificates may still be valid.
+   */
   recheckPeers(): void {
-    for (const { peer, tunnel } of this.#entries) {
+    for (const { peer, tunnel } of this.#tunnels) {
       if (this.#deps.routes.isPeer(peer)) continue
-      this.#deps.onRefused(peer, 'the node is no member any more')
-      tunnel.destroy('the node is no member any more')
+      this.#deps.onRefused(peer, 'the node is no longer a member')
+      tunnel.destroy('the node is no longer a member')
     }
   }
 
-  /** Asks whoever dials this thread to send a task nothing more; until they obey they hear GONE. */
+  /**
+   * Sends DRAIN for a task on every inbound tunnel. An OPEN for it that still arrives gets GONE.
+   */
   drain(task: string): void {
-    for (const { tunnel, undropped } of this.#entries) {
-      undropped.add(task)
+    for (const { tunnel, pendingDrains } of this.#tunnels) {
+      pendingDrains.add(task)
       tunnel.drain(task)
     }
   }
 
-  /** All who were asked, and are still there, have answered. */
-  isDropped(task: string): boolean {
-    for (const { undropped } of this.#entries) if (undropped.has(task)) return false
+  /** Whether every open tunnel that got DRAIN for the task has answered with DROPPED. */
+  isDrainAcknowledged(task: string): boolean {
+    for (const { pendingDrains } of this.#tunnels) if (pendingDrains.has(task)) return false
     return true
   }
 
-  /** Open streams live on; new ones are told to go elsewhere. */
-  finish(): void {
-    this.#isFinishing = true
+  /** Refuses new tunnels and answers new streams with GONE. Open streams continue. */
+  stopAccepting(): void {
+    this.#isShuttingDown = true
   }
 
   destroyAll(): void {
-    this.#endSweep()
-    for (const { tunnel } of this.#entries) tunnel.destroy('the ingress ends')
+    this.#cancelSweep()
+    for (const { tunnel } of this.#tunnels) tunnel.destroy('the ingress is shutting down')
   }
 
-  #refuses(peer: NodeId): string | null {
-    if (this.#isFinishing) return 'this ingress ends'
-    if (!this.#deps.routes.isPeer(peer)) return 'the node is no member of this cluster'
-    const already = [...this.#entries].filter((entry) => entry.peer === peer).length
-    return already >= tunnelsPerPeer ? 'too many connections of one node' : null
+  #refusalReason(peer: NodeId): string | null {
+    if (this.#isShuttingDown) return 'the ingress is shutting down'
+    if (!this.#deps.routes.isPeer(peer)) return 'the node is not a member of this cluster'
+    const count = [...this.#tunnels].filter((inbound) => inbound.peer === peer).length
+    return count >= maxTunnelsPerPeer ? 'too many tunnels from one node' : null
   }
 
-  /** Null when an OPEN of this peer is welcome; else how to answer it. */
-  #unwelcome({ peer, notAfterMs }: Entry): 'refuse' | 'reset' | null {
-    if (this.#isFinishing || this.#deps.clock.nowMs() > notAfterMs) return 'refuse'
+  /** Returns how to reject an OPEN on this tunnel, or null to accept it. */
+  #rejectionOf({ peer, notAfterMs }: InboundTunnel): 'refuse' | 'reset' | null {
+    if (this.#isShuttingDown || this.#deps.clock.nowMs() > notAfterMs) return 'refuse'
     let open = 0
-    for (const entry of this.#entries) if (entry.peer === peer) open += entry.tunnel.openStreams
-    return open > streamsPerPeer ? 'reset' : null
+    for (const inbound of this.#tunnels)
+      if (inbound.peer === peer) open += inbound.tunnel.openStreams
+    return open > maxStreamsPerPeer ? 'reset' : null
   }
 
-  #offered(entry: Entry, request: DialRequest, stream: TunnelStream): void {
-    const unwelcome = this.#unwelcome(entry)
-    if (unwelcome === 'refuse') stream.refuse()
-    else if (unwelcome === 'reset') stream.reset()
+  #onStream(inbound: InboundTunnel, request: DialRequest, stream: TunnelStream): void {
+    const rejection = this.#rejectionOf(inbound)
+    if (rejection === 'refuse') stream.refuse()
+    else if (rejection === 'reset') stream.reset()
     else {
-      const patient = { ...request, connectTimeoutMs: longestConnectMs }
-      new OfferedStream(stream, this.#deps.dialer).start(patient)
+      const taskRequest = { ...request, connectTimeoutMs: maxConnectMs }
+      new InboundStream(stream, this.#deps.dialer).start(taskRequest)
     }
   }
 
-  #offeredFlow(entry: Entry, request: DialRequest, flow: TunnelFlow): void {
-    if (this.#unwelcome(entry) === 'refuse') flow.refuse()
+  #onFlow(inbound: InboundTunnel, request: DialRequest, flow: TunnelFlow): void {
+    if (this.#rejectionOf(inbound) === 'refuse') flow.refuse()
     else
       acceptInboundFlow(flow, request, { dialer: this.#deps.dialer, traffic: this.#deps.traffic })
   }
@@ -196,19 +206,19 @@ export class TunnelServer implements ChannelAcceptor {
   #sweep(): void {
     const { clock, routes } = this.#deps
     const nowMs = clock.monotonicMs()
-    for (const { peer, tunnel } of this.#entries) {
-      tunnel.lastHeard.note()
+    for (const { peer, tunnel } of this.#tunnels) {
+      tunnel.sampleActivity()
       const isDead = routes.isPeerDead(peer)
-      const limitMs = isDead ? deadSilenceLimitMs : silenceLimitMs
-      if (nowMs - tunnel.lastHeard.atMs <= limitMs) continue
-      this.#deps.onRefused(peer, isDead ? 'silent, and dead' : 'silent')
-      tunnel.destroy('the peer is silent')
+      const timeoutMs = isDead ? deadPeerTimeoutMs : idleTimeoutMs
+      if (nowMs - tunnel.lastActiveAtMs <= timeoutMs) continue
+      this.#deps.onRefused(peer, isDead ? 'idle timeout, and the node is dead' : 'idle timeout')
+      tunnel.destroy('idle timeout')
     }
   }
 }
 
-/** One OPEN of a peer: dials the task, then joins it with the stream. */
-class OfferedStream implements StreamHandler, DialHandler {
+/** Handles one OPEN from a peer: connects to the task, then copies between it and the stream. */
+class InboundStream implements StreamHandler, DialHandler {
   readonly #stream: TunnelStream
   readonly #dialer: LocalDialer
   #cancelDial: CancelDial = () => {}
@@ -233,13 +243,13 @@ class OfferedStream implements StreamHandler, DialHandler {
     else this.#stream.refuse()
   }
 
-  /** The peer has given up before the task answered. */
-  onClosed(_end: ByteStream, _cause: CloseCause): void {
+  /** The peer reset the stream before the task accepted. */
+  onClosed(_stream: ByteStream, _cause: CloseCause): void {
     this.#cancelDial()
   }
 
-  /** Data before READY breaks the rules: the tunnel never lets it through. */
-  onReceive(_end: ByteStream, _slab: Slab): void {}
+  /** Never called: the tunnel rejects DATA before READY as a protocol violation. */
+  onReceive(_stream: ByteStream, _slab: Slab): void {}
 
   onEnd(): void {}
 

@@ -1,5 +1,8 @@
-import { headroom } from '../../kernel/arena.ts'
 import { copyBytes } from '../../io/byte-buffer.ts'
+import type { ByteStream, DialFailure, DialHandler, StreamHandler } from '../../io/byte-stream.ts'
+import { abortIfStalled } from '../../io/connection-close.ts'
+import type { CloseCause, Slab, SlabOwner } from '../../io/loop.ts'
+import { headroom } from '../../kernel/arena.ts'
 import {
   decodeCount,
   encodeCount,
@@ -8,90 +11,99 @@ import {
   payloadOf,
   type Frame,
 } from '../../wire/tunnel-frame.ts'
-import type { DialFailure, DialHandler, ByteStream, StreamHandler } from '../../io/byte-stream.ts'
-import { abortIfStalled } from '../../io/connection-close.ts'
-import type { CloseCause, Slab, SlabOwner } from '../../io/loop.ts'
-import type { MuxStream, FrameSink, StreamHost } from './mux-stream.ts'
+import { maxWindowBytes, ReceiveWindow } from './flow-control.ts'
+import { StreamOpenState, type FrameSink, type MuxStream, type StreamHost } from './mux-stream.ts'
 import { ReceiveBuffer } from './receive-buffer.ts'
-import { StreamOpenState } from './stream-open-state.ts'
 import { SendBuffer } from './send-buffer.ts'
-import { ReceiveWindow } from './receive-window.ts'
-import { longestWindowBytes } from './window-pool.ts'
 
-/** Less than any window: below it the peer always gives more, once it has got rid of what it holds. */
-const leastCreditBytes = 128
-/** A task is read no further ahead of its client, however much its peer would take. */
-const readAheadBytes = 256 * 1024
-const queuedBytesLimit = 1024 * 1024
-/** While so many wait behind us the next ones wait here, where small ones are joined. */
-const lentPieces = 16
+/**
+ * The stream waits for this much credit. It is below any window, so the peer always grants it
+ * eventually.
+ */
+const minCreditBytes = 128
+/** The source is paused when this much is queued, however large the window is. */
+const maxReadAheadBytes = 256 * 1024
+const maxQueuedBytes = 1024 * 1024
+/**
+ * While the handler holds this many slabs, further data waits here, where small frames are merged.
+ */
+const maxOutstandingSlabs = 16
 
-const nobodyWaits = (): void => {}
+const noop = (): void => {}
 
-/** One client's connection inside a tunnel. Credit bounds what either side can hold of it. */
+/**
+ * One client connection, multiplexed over a tunnel. Credit-based flow control bounds what either
+ * node buffers for it.
+ */
 export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   readonly id: number
   isReady = false
   readonly #host: StreamHost
-  readonly #opening: StreamOpenState<TunnelStream>
+  readonly #state: StreamOpenState<TunnelStream>
   #handler: StreamHandler | null = null
-  readonly #outbox: SendBuffer
-  /** Left for the other node, which gives credit for no more than it gets rid of. */
+  readonly #sendBuffer: SendBuffer
+  /**
+   * Bytes sent to the other node. It grants credit only as it passes data on, so this tracks the
+   * reader.
+   */
   ackedBytes = 0
   #sendCredit = 0
   #isDrainAwaited = false
-  #isFinAsked = false
+  #isFinRequested = false
   #isFinSent = false
-  #isResetAsked = false
+  #isResetRequested = false
   #isResetSent = false
-  /** Of how long a peer may take nothing of what goes before a reset. */
-  #endLimit = nobodyWaits
-  readonly #inbox = new ReceiveBuffer(this)
+  /** Limits how long the data before a requested RESET may make no progress. */
+  #cancelResetTimeout = noop
+  readonly #receiveBuffer = new ReceiveBuffer(this)
   readonly #window = new ReceiveWindow()
-  #lent = 0
+  #outstandingSlabs = 0
   #isDelivering = false
-  #isDeliveryDue = false
+  #isDeliveryScheduled = false
   #isPaused = true
   #isFinReceived = false
-  #isEndTold = false
+  #isEofDelivered = false
   #isPeerGone = false
 
   private constructor(id: number, host: StreamHost, dial: DialHandler | null) {
     this.id = id
     this.#host = host
-    this.#outbox = new SendBuffer(host.loop)
-    this.#opening = new StreamOpenState({ id, what: 'stream', host, dial })
+    this.#sendBuffer = new SendBuffer(host.loop)
+    this.#state = new StreamOpenState({ id, kind: 'stream', host, dial })
   }
 
-  static dialled(id: number, host: StreamHost, dial: DialHandler): TunnelStream {
+  static outbound(id: number, host: StreamHost, dial: DialHandler): TunnelStream {
     return new TunnelStream(id, host, dial)
   }
 
-  static offered(id: number, host: StreamHost): TunnelStream {
+  static inbound(id: number, host: StreamHost): TunnelStream {
     return new TunnelStream(id, host, null)
   }
 
   get queuedBytes(): number {
-    return this.#outbox.bytes
+    return this.#sendBuffer.bytes
   }
 
-  /** Answers an OPEN: the task has accepted. */
+  /** Answers the peer's OPEN with READY, once the task has accepted the connection. */
   accept(): void {
-    this.giveCredit()
-    this.#opening.accept()
+    this.grantCredit()
+    this.#state.accept()
   }
 
-  /** As much as there is room for now. Whoever dials begins with it, right after OPEN. */
-  giveCredit(): void {
-    if (this.#opening.isDead || this.#isFinReceived) return
+  /**
+   * Sends CREDIT for the free part of the window. The dialling side first calls it right after
+   * OPEN.
+   */
+  grantCredit(): void {
+    if (this.#state.isClosed || this.#isFinReceived) return
     const bytes = this.#window.grant(this.#host.windowBytes)
     if (bytes === 0) return
-    this.#host.control(encodeTunnelFrame(this.id, frameType.credit, encodeCount(bytes)))
+    this.#host.sendControl(encodeTunnelFrame(this.id, frameType.credit, encodeCount(bytes)))
   }
 
-  /** Answers an OPEN: no such task here. */
+  /** Answers the peer's OPEN with GONE: the task is not here. */
   refuse(): void {
-    if (this.#opening.refuse()) this.#die()
+    if (this.#state.refuse()) this.#teardown()
   }
 
   setHandler(handler: StreamHandler): void {
@@ -99,18 +111,18 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   }
 
   send(slab: Slab, offset: number, length: number): boolean {
-    if (!this.#opening.isOpen || this.#isFinAsked) {
+    if (!this.#state.isOpen || this.#isFinRequested) {
       this.#host.loop.release(slab)
       return true
     }
-    this.#outbox.push(slab, offset, length)
-    if (this.#outbox.bytes > queuedBytesLimit) {
-      this.#opening.tell(frameType.reset)
+    this.#sendBuffer.push(slab, offset, length)
+    if (this.#sendBuffer.bytes > maxQueuedBytes) {
+      this.#state.sendFrame(frameType.reset)
       this.#close('overflow')
       return true
     }
     if (this.#canSend()) this.#host.markReady(this)
-    this.#isDrainAwaited ||= this.#outbox.bytes > this.#readAheadBytes()
+    this.#isDrainAwaited ||= this.#sendBuffer.bytes > this.#readAheadBytes()
     return !this.#isDrainAwaited
   }
 
@@ -124,31 +136,31 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   }
 
   shutdown(): void {
-    if (!this.#opening.isOpen || this.#isFinAsked) return
-    this.#isFinAsked = true
+    if (!this.#state.isOpen || this.#isFinRequested) return
+    this.#isFinRequested = true
     this.#host.markReady(this)
   }
 
   reset(): void {
-    if (this.#opening.isDead) return
-    this.#opening.tell(frameType.reset)
-    this.#die()
+    if (this.#state.isClosed) return
+    this.#state.sendFrame(frameType.reset)
+    this.#teardown()
   }
 
   resetAfterFlush(): void {
-    const isAllSent = this.#outbox.bytes === 0 && this.#isFinAsked === this.#isFinSent
-    if (isAllSent || !this.#opening.isOpen) return this.reset()
-    this.#isResetAsked = true
+    const isAllSent = this.#sendBuffer.bytes === 0 && this.#isFinRequested === this.#isFinSent
+    if (isAllSent || !this.#state.isOpen) return this.reset()
+    this.#isResetRequested = true
     this.#handler = null
-    this.#endLimit = abortIfStalled(this.#host.clock, {
+    this.#cancelResetTimeout = abortIfStalled(this.#host.clock, {
       progressBytes: () => this.ackedBytes,
       abort: () => this.reset(),
     })
   }
 
-  /** Gives up a dial that is under way; later it does nothing. */
+  /** Cancels a pending dial. Does nothing afterwards. */
   cancel(): void {
-    if (this.#opening.isDialling) this.reset()
+    if (this.#state.isDialling) this.reset()
   }
 
   receive(frame: Frame): string | null {
@@ -160,104 +172,104 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
       case frameType.credit:
         return this.#receiveCreditFrame(decodeCount(payloadOf(frame)))
       case frameType.ready:
-        return this.#opening.receiveReady(this)
+        return this.#state.receiveReady(this)
       case frameType.gone:
-        if (!this.#opening.isDialling) return 'GONE for a stream that is open'
+        if (!this.#state.isDialling) return 'GONE for a stream that is open'
         this.#fail({ kind: 'gone' })
         return null
       case frameType.reset:
         this.abandon('reset')
         return null
       case frameType.open:
-        return 'OPEN of a stream that exists'
+        return 'OPEN for an existing stream'
       case frameType.ping:
       case frameType.pong:
       case frameType.drain:
       case frameType.dropped:
-        return 'a frame of the connection on a stream'
+        return 'connection-level frame on a stream'
       case frameType.datagram:
-        return 'a frame of a flow on a stream'
+        return 'DATAGRAM on a stream'
       default:
         return 'unknown frame'
     }
   }
 
   abandon(cause: CloseCause): void {
-    if (this.#opening.isDialling) return this.#fail({ kind: 'failed', cause })
-    this.#deliverRest()
+    if (this.#state.isDialling) return this.#fail({ kind: 'failed', cause })
+    this.#deliverRemaining()
     this.#close(cause)
   }
 
-  collect(into: FrameSink, share: number): boolean {
-    const length = this.#outbox.collect(into, this.id, Math.min(share, this.#sendCredit))
+  collect(sink: FrameSink, maxBytes: number): boolean {
+    const length = this.#sendBuffer.collect(sink, this.id, Math.min(maxBytes, this.#sendCredit))
     this.#sendCredit -= length
     this.ackedBytes += length
-    if (this.#outbox.bytes === 0) this.#collectEnd(into)
+    if (this.#sendBuffer.bytes === 0) this.#collectEnd(sink)
     return this.#canSend()
   }
 
-  collected(): void {
-    if (this.#isResetSent) return void this.#die()
-    const hasRoom = this.#outbox.bytes <= this.#readAheadBytes() / 2
-    if (this.#isDrainAwaited && hasRoom && this.#opening.isOpen) {
+  afterCollect(): void {
+    if (this.#isResetSent) return void this.#teardown()
+    const isBelowLowWater = this.#sendBuffer.bytes <= this.#readAheadBytes() / 2
+    if (this.#isDrainAwaited && isBelowLowWater && this.#state.isOpen) {
       this.#isDrainAwaited = false
       this.#handler?.onDrained(this)
     }
-    this.#closeWhenEnded()
+    this.#closeIfEnded()
   }
 
-  #collectEnd(into: FrameSink): void {
-    if (this.#isFinAsked && !this.#isFinSent) {
+  #collectEnd(sink: FrameSink): void {
+    if (this.#isFinRequested && !this.#isFinSent) {
       this.#isFinSent = true
-      into.header(this.id, frameType.fin, 0)
+      sink.addHeader(this.id, frameType.fin, 0)
     }
-    if (!this.#isResetAsked) return
+    if (!this.#isResetRequested) return
     this.#isResetSent = true
-    into.header(this.id, frameType.reset, 0)
+    sink.addHeader(this.id, frameType.reset, 0)
   }
 
   #readAheadBytes(): number {
-    return Math.min(this.#host.windowBytes, readAheadBytes)
+    return Math.min(this.#host.windowBytes, maxReadAheadBytes)
   }
 
-  /** More credit follows what there is little of. */
+  /** A tiny credit is not used up, because more will follow. */
   #canSend(): boolean {
-    const { bytes } = this.#outbox
-    return bytes > 0 && this.#sendCredit >= Math.min(bytes, leastCreditBytes)
+    const { bytes } = this.#sendBuffer
+    return bytes > 0 && this.#sendCredit >= Math.min(bytes, minCreditBytes)
   }
 
-  /** READY has not been said: nothing may come before it. */
-  #isAwaited(): boolean {
-    return !this.#opening.isOpen && !this.#opening.isDead
+  /** READY has not been exchanged yet, so DATA and FIN are violations. */
+  #isOpening(): boolean {
+    return !this.#state.isOpen && !this.#state.isClosed
   }
 
   #receiveData(frame: Frame): string | null {
-    if (this.#isAwaited()) return 'DATA before READY'
+    if (this.#isOpening()) return 'DATA before READY'
     if (this.#isFinReceived) return 'DATA after FIN'
-    if (!this.#window.receive(frame.length)) return 'more DATA than there was credit for'
-    const handler = this.#inbox.isEmpty ? this.#taker() : null
-    if (handler === null) this.#inbox.push(payloadOf(frame))
-    else this.#passOn(frame, handler)
+    if (!this.#window.receive(frame.length)) return 'DATA exceeds the credit'
+    const handler = this.#receiveBuffer.isEmpty ? this.#readyHandler() : null
+    if (handler === null) this.#receiveBuffer.push(payloadOf(frame))
+    else this.#deliverDirectly(frame, handler)
     return null
   }
 
-  /** What need not wait is copied once, to where the loop sends it from. */
-  #passOn({ bytes, offset, length }: Frame, handler: StreamHandler): void {
+  /** Copies the payload once, into a slab that the loop can send without a further copy. */
+  #deliverDirectly({ bytes, offset, length }: Frame, handler: StreamHandler): void {
     const { loop } = this.#host
     const slab = loop.allocate(length, this)
     copyBytes(bytes, offset, offset + length, loop.bytesOf(slab), headroom)
-    this.#lent += 1
+    this.#outstandingSlabs += 1
     handler.onReceive(this, slab, headroom, length)
   }
 
-  /** Null while nobody is to be given more. */
-  #taker(): StreamHandler | null {
-    const mayLend = this.#lent < lentPieces || this.#isPeerGone
-    return mayLend && !this.#isPaused && this.#opening.isOpen ? this.#handler : null
+  /** Returns the handler if it can take more data now, or else null. */
+  #readyHandler(): StreamHandler | null {
+    const mayDeliver = this.#outstandingSlabs < maxOutstandingSlabs || this.#isPeerGone
+    return mayDeliver && !this.#isPaused && this.#state.isOpen ? this.#handler : null
   }
 
   #receiveFin(): string | null {
-    if (this.#isAwaited()) return 'FIN before READY'
+    if (this.#isOpening()) return 'FIN before READY'
     if (this.#isFinReceived) return 'FIN twice'
     this.#isFinReceived = true
     this.#deliver()
@@ -265,32 +277,32 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   }
 
   #receiveCreditFrame(bytes: number): string | null {
-    if (this.#sendCredit + bytes > longestWindowBytes) return 'more credit than the window'
+    if (this.#sendCredit + bytes > maxWindowBytes) return 'CREDIT exceeds the maximum window'
     this.#sendCredit += bytes
     if (this.#canSend()) this.#host.markReady(this)
     return null
   }
 
-  /** For what was delivered to leave: the peer has to hear of it, or more is to follow. */
+  /** Whether a CREDIT frame or further delivery depends on the delivered slabs being released. */
   get isWaiting(): boolean {
-    const isShort = !this.#isFinReceived && this.#window.isShort(this.#host.windowBytes)
-    return isShort || (this.#lent >= lentPieces && !this.#inbox.isEmpty)
+    const isLow = !this.#isFinReceived && this.#window.isLow(this.#host.windowBytes)
+    return isLow || (this.#outstandingSlabs >= maxOutstandingSlabs && !this.#receiveBuffer.isEmpty)
   }
 
-  /** What was delivered has left, or nobody wants it any more. */
+  /** A delivered slab was sent on or discarded. */
   onFreed(bytes: number): void {
-    const isNextDue = this.#lent === lentPieces && !this.#isDelivering
-    this.#lent -= 1
+    const wasAtLimit = this.#outstandingSlabs === maxOutstandingSlabs && !this.#isDelivering
+    this.#outstandingSlabs -= 1
     this.#window.free(bytes)
-    this.giveCredit()
-    if (isNextDue) this.#deliverLater()
+    this.grantCredit()
+    if (wasAtLimit) this.#deliverLater()
   }
 
   #deliverLater(): void {
-    if (this.#isDeliveryDue) return
-    this.#isDeliveryDue = true
+    if (this.#isDeliveryScheduled) return
+    this.#isDeliveryScheduled = true
     this.#host.loop.defer(() => {
-      this.#isDeliveryDue = false
+      this.#isDeliveryScheduled = false
       this.#deliver()
     })
   }
@@ -298,19 +310,19 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   #deliver(): void {
     if (this.#isDelivering) return
     this.#isDelivering = true
-    for (let handler = this.#taker(); handler !== null; handler = this.#taker()) {
-      const piece = this.#inbox.take()
-      if (piece === undefined) break
-      this.#lent += 1
-      const { bytes } = piece
-      handler.onReceive(this, this.#host.loop.wrap(bytes, piece), 0, bytes.length)
+    for (let handler = this.#readyHandler(); handler !== null; handler = this.#readyHandler()) {
+      const chunk = this.#receiveBuffer.shift()
+      if (chunk === undefined) break
+      this.#outstandingSlabs += 1
+      const { bytes } = chunk
+      handler.onReceive(this, this.#host.loop.wrap(bytes, chunk), 0, bytes.length)
     }
     this.#isDelivering = false
     this.#deliverEnd()
   }
 
-  /** Also to whoever has paused: nothing more will come. */
-  #deliverRest(): void {
+  /** Delivers the buffered data even to a paused handler, because the stream is about to close. */
+  #deliverRemaining(): void {
     if (this.#isDelivering) return
     this.#isPeerGone = true
     this.#isPaused = false
@@ -318,33 +330,33 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   }
 
   #deliverEnd(): void {
-    const isAtEnd = this.#isFinReceived && this.#inbox.isEmpty
-    if (!isAtEnd || this.#isPaused || this.#isEndTold || !this.#opening.isOpen) return
-    this.#isEndTold = true
+    const isAtEnd = this.#isFinReceived && this.#receiveBuffer.isEmpty
+    if (!isAtEnd || this.#isPaused || this.#isEofDelivered || !this.#state.isOpen) return
+    this.#isEofDelivered = true
     this.#handler?.onEnd(this)
-    this.#closeWhenEnded()
+    this.#closeIfEnded()
   }
 
-  #closeWhenEnded(): void {
-    if (this.#isEndTold && this.#isFinSent) this.#close('ended')
+  #closeIfEnded(): void {
+    if (this.#isEofDelivered && this.#isFinSent) this.#close('ended')
   }
 
   #fail(failure: DialFailure): void {
-    this.#die()?.onFailed(failure)
+    this.#teardown()?.onFailed(failure)
   }
 
   #close(cause: CloseCause): void {
-    if (this.#opening.isDead) return
-    this.#die()
+    if (this.#state.isClosed) return
+    this.#teardown()
     this.#handler?.onClosed(this, cause)
   }
 
-  #die(): Pick<DialHandler, 'onFailed'> | null {
-    const dial = this.#opening.die()
-    this.#endLimit()
-    this.#outbox.clear()
-    this.#inbox.clear()
-    this.#host.forget(this)
+  #teardown(): Pick<DialHandler, 'onFailed'> | null {
+    const dial = this.#state.close()
+    this.#cancelResetTimeout()
+    this.#sendBuffer.clear()
+    this.#receiveBuffer.clear()
+    this.#host.removeStream(this)
     return dial
   }
 }

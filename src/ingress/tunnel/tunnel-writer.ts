@@ -5,53 +5,58 @@ import type { SecureChannel } from '../tls/secure-channel.ts'
 import { FrameBatch } from './frame-batch.ts'
 import type { MuxStream } from './mux-stream.ts'
 
-export interface WriterLimits {
-  /** Of data in one write: small enough that a PING does not wait long behind it. */
-  readonly turnBytes: number
-  /** Waiting control frames at which reading stops, and at which the peer is given up. */
-  readonly controlBytes: number
-  readonly controlBytesLimit: number
+/** The limits on what a tunnel writes and queues. */
+export interface TunnelWriterLimits {
+  /** The data in one write. It is small enough that a PING is not delayed long behind it. */
+  readonly maxWriteBytes: number
+  /**
+   * Reading stops at this many queued control bytes, because most of them answer the peer's frames.
+   */
+  readonly pauseAtControlBytes: number
+  /** Above this many, the peer is not reading and the tunnel is closed. */
+  readonly maxControlBytes: number
 }
 
-export interface WriterDeps {
+/** Where a `TunnelWriter` writes and counts. */
+export interface TunnelWriterDeps {
   readonly loop: Loop
   readonly channel: SecureChannel
   readonly traffic: PeerStats
 }
 
-/** Of a write, for each stream in it. */
-const leastShareBytes = 64 * 1024
+/** The smallest share of a write that a stream is offered. */
+const minShareBytes = 64 * 1024
 
 /**
- * The sending half of a tunnel. Frames of one loop turn leave in one write; while a write is on its
- * way the next one collects.
+ * The send side of a tunnel. It batches the frames of one loop iteration into one write, control
+ * frames first. While that write is in flight, the next batch accumulates.
  */
 export class TunnelWriter {
-  readonly #limits: WriterLimits
-  readonly #deps: WriterDeps
+  readonly #limits: TunnelWriterLimits
+  readonly #deps: TunnelWriterDeps
   readonly #batch: FrameBatch
   #control: Uint8Array[] = []
   #controlBytes = 0
-  /** Whoever has something to send, and some who had. */
+  /** The streams with frames to send. Entries whose `isReady` was cleared are skipped. */
   readonly #ready = new Fifo<MuxStream>()
-  /** Who is in the write that is being made. */
+  /** The streams in the batch that is being built. */
   readonly #collected = new Fifo<MuxStream>()
   #isWriting = false
-  #isFlushPlanned = false
-  #isReadingHeld = false
+  #isFlushScheduled = false
+  #isReadPaused = false
   #isStopped = false
-  readonly #flushAsPlanned = (): void => {
-    this.#isFlushPlanned = false
+  readonly #runScheduledFlush = (): void => {
+    this.#isFlushScheduled = false
     this.#flush()
   }
 
-  constructor(limits: WriterLimits, { loop, channel, traffic }: WriterDeps) {
+  constructor(limits: TunnelWriterLimits, { loop, channel, traffic }: TunnelWriterDeps) {
     this.#limits = limits
     this.#deps = { loop, channel, traffic }
     this.#batch = new FrameBatch(loop)
   }
 
-  /** There is more to write. */
+  /** Whether frames are queued for the next write. */
   get isWaiting(): boolean {
     return this.#controlBytes > 0 || this.#ready.length > 0
   }
@@ -62,28 +67,28 @@ export class TunnelWriter {
     return bytes
   }
 
-  /** Ahead of all data. False: too many wait. */
-  control(frame: Uint8Array): boolean {
+  /** Queues a control frame. Returns false if `maxControlBytes` is exceeded. */
+  queueControl(frame: Uint8Array): boolean {
     this.#control.push(frame)
     this.#controlBytes += frame.length
-    if (this.#controlBytes > this.#limits.controlBytesLimit) return false
-    if (this.#controlBytes > this.#limits.controlBytes && !this.#isReadingHeld) {
-      this.#isReadingHeld = true
+    if (this.#controlBytes > this.#limits.maxControlBytes) return false
+    if (this.#controlBytes > this.#limits.pauseAtControlBytes && !this.#isReadPaused) {
+      this.#isReadPaused = true
       this.#deps.channel.pause()
     }
-    this.#planFlush()
+    this.#scheduleFlush()
     return true
   }
 
   markReady(stream: MuxStream): void {
     if (!stream.isReady) this.#ready.push(stream)
     stream.isReady = true
-    this.#planFlush()
+    this.#scheduleFlush()
   }
 
-  /** The channel has written what it was given. */
-  written(): void {
-    this.#batch.free()
+  /** The channel has completed the write. */
+  onWritten(): void {
+    this.#batch.reset()
     this.#isWriting = false
     this.#flush()
   }
@@ -93,10 +98,10 @@ export class TunnelWriter {
     this.#batch.abandon()
   }
 
-  #planFlush(): void {
-    if (this.#isFlushPlanned || this.#isWriting) return
-    this.#isFlushPlanned = true
-    this.#deps.loop.defer(this.#flushAsPlanned)
+  #scheduleFlush(): void {
+    if (this.#isFlushScheduled || this.#isWriting) return
+    this.#isFlushScheduled = true
+    this.#deps.loop.defer(this.#runScheduledFlush)
   }
 
   #flush(): void {
@@ -104,18 +109,18 @@ export class TunnelWriter {
     if (this.#controlBytes > 0) this.#collectControl()
     this.#collectStreams()
     if (this.#batch.bytes > 0) this.#write()
-    while (this.#collected.length > 0) this.#collected.shift().collected()
+    while (this.#collected.length > 0) this.#collected.shift().afterCollect()
   }
 
   #write(): void {
     const { channel, traffic } = this.#deps
-    const { memory, bytes } = this.#batch
+    const { buffer, bytes } = this.#batch
     this.#isWriting = true
     traffic.bytesOut += bytes
-    this.#batch.finish()
-    channel.write(memory, bytes)
-    if (this.#isReadingHeld) channel.resume()
-    this.#isReadingHeld = false
+    this.#batch.releaseSlabs()
+    channel.write(buffer, bytes)
+    if (this.#isReadPaused) channel.resume()
+    this.#isReadPaused = false
   }
 
   #collectControl(): void {
@@ -124,14 +129,14 @@ export class TunnelWriter {
     this.#controlBytes = 0
   }
 
-  /** Streams take turns: whoever has more to send goes to the end of the line. */
+  /** Serves the streams round-robin: one with more to send goes to the back of the queue. */
   #collectStreams(): void {
-    const { turnBytes } = this.#limits
+    const { maxWriteBytes } = this.#limits
     const { length } = this.#ready
     if (length === 0) return
-    // No stream fills a write alone that others wait for.
-    const share = Math.max(leastShareBytes, Math.floor(turnBytes / length))
-    for (let left = length; left > 0 && this.#batch.bytes < turnBytes; left--) {
+    // No stream may fill a write alone while others wait.
+    const share = Math.max(minShareBytes, Math.floor(maxWriteBytes / length))
+    for (let left = length; left > 0 && this.#batch.bytes < maxWriteBytes; left--) {
       const stream = this.#ready.shift()
       if (!stream.isReady) continue
       stream.isReady = stream.collect(this.#batch, share)

@@ -1,6 +1,8 @@
 import { unreachable } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
+import type { DialHandler } from '../../io/byte-stream.ts'
+import type { Loop } from '../../io/loop.ts'
 import {
   decodeCount,
   decodeOpen,
@@ -14,91 +16,99 @@ import {
   payloadOf,
   type Frame,
 } from '../../wire/tunnel-frame.ts'
-import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import type { DialHandler } from '../../io/byte-stream.ts'
-import type { Loop } from '../../io/loop.ts'
-import type { MuxStream, StreamHost } from './mux-stream.ts'
-import { LastHeard } from './liveness.ts'
-import type { SecureChannel } from '../tls/secure-channel.ts'
 import type { PeerStats } from '../stats/traffic-stats.ts'
-import { TunnelStream } from './tunnel-stream.ts'
-import { TunnelWriter, type WriterLimits } from './tunnel-writer.ts'
-import type { WindowPool } from './window-pool.ts'
+import type { SecureChannel } from '../tls/secure-channel.ts'
 import type { FlowDialHandler } from '../udp/datagram-stream.ts'
 import { TunnelFlow } from '../udp/tunnel-flow.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import type { MuxStream, StreamHost } from './mux-stream.ts'
+import { TunnelStream } from './tunnel-stream.ts'
+import { TunnelWriter, type TunnelWriterLimits } from './tunnel-writer.ts'
+import type { WindowPool } from './flow-control.ts'
 
-export interface TunnelLimits extends WriterLimits {
-  readonly streams: number
-  /** Of datagrams: a sender may invent as many as it likes, and streams must not suffer. */
-  readonly flows: number
-  /** So many OPENs for nothing, and none in between that was accepted, are no accident. */
-  readonly refusals: number
+/** The limits of one tunnel. */
+export interface TunnelLimits extends TunnelWriterLimits {
+  readonly maxStreams: number
+  /** Counted apart from streams, because a UDP sender can create any number of flows. */
+  readonly maxFlows: number
+  /** More consecutive refused OPENs than this count as a protocol violation. */
+  readonly maxRefusals: number
 }
 
+/** The limits in production. Tests pass smaller ones. */
 export const tunnelLimits: TunnelLimits = {
-  streams: 4096,
-  flows: 4096,
-  refusals: 16_384,
-  turnBytes: 480 * 1024,
-  controlBytes: 256 * 1024,
-  controlBytesLimit: 2 * 1024 * 1024,
+  maxStreams: 4096,
+  maxFlows: 4096,
+  maxRefusals: 16_384,
+  maxWriteBytes: 480 * 1024,
+  pauseAtControlBytes: 256 * 1024,
+  maxControlBytes: 2 * 1024 * 1024,
 }
 
-export interface TunnelListener {
-  /** The peer wants a task of this node; answered through the stream. Never called on a dialler. */
-  onOffer(request: DialRequest, stream: TunnelStream): void
-  onOfferFlow(request: DialRequest, flow: TunnelFlow): void
-  onPong(count: number): void
-  /** The peer will take no more connections for a task of its own. Only called on a dialler. */
+/** Receives the events of a `Tunnel`. */
+export interface TunnelHandler {
+  /**
+   * The peer opened a stream to a local task. Accept or refuse it on `stream`. Accepting side only.
+   */
+  onStream(request: DialRequest, stream: TunnelStream): void
+  onFlow(request: DialRequest, flow: TunnelFlow): void
+  onPong(sequence: number): void
+  /** The peer accepts no new connections for one of its tasks. Dialling side only. */
   onDrain(task: string): void
-  /** The peer will send a task of this node no more connections. Never called on a dialler. */
+  /** The peer acknowledged a DRAIN, and opens no more streams to the task. Accepting side only. */
   onDropped(task: string): void
-  /** The tunnel is over, because the channel is or, which is a violation, the peer broke the rules. */
-  onGone(because: string, isViolation: boolean): void
+  /** The last event. `isViolation` is set if the peer broke the protocol. */
+  onClosed(reason: string, isViolation: boolean): void
 }
 
-/** Many connections in one secure channel. One side dials streams, the other one is offered them. */
+/**
+ * Multiplexes streams and datagram flows over one secure channel, in the manner of HTTP/2. Only the
+ * side that dialled the channel opens streams. `wire/tunnel-frame.ts` defines the frames.
+ */
 export class Tunnel implements StreamHost {
   readonly loop: Loop
   readonly clock: Clock
-  readonly lastHeard: LastHeard
+  /** The monotonic time of the last `sampleActivity` that found activity. */
+  lastActiveAtMs: number
+  /** Whether anything was received since the last `sampleActivity`. */
+  hasNewActivity = false
   readonly #channel: SecureChannel
-  readonly #listener: TunnelListener
+  readonly #handler: TunnelHandler
   readonly #limits: TunnelLimits
   readonly #isDialler: boolean
   readonly #traffic: PeerStats
   readonly #windows: WindowPool
   readonly #decoder = new FrameDecoder((frame) => this.#receiveFrame(frame))
   readonly #writer: TunnelWriter
-  readonly #carried = new Map<number, MuxStream>()
-  #flows = 0
+  readonly #streams = new Map<number, MuxStream>()
+  #flowCount = 0
   #refusals = 0
-  #lastStream = 0
-  #isGone = false
+  #lastStreamId = 0
+  #isClosed = false
 
   constructor(
-    given: {
+    options: {
       readonly loop: Loop
       readonly clock: Clock
       readonly channel: SecureChannel
       readonly isDialler: boolean
       readonly traffic: PeerStats
-      /** Of all tunnels of this worker. */
+      /** The pool that all tunnels of this worker share. */
       readonly windows: WindowPool
       readonly limits?: TunnelLimits
     },
-    listener: TunnelListener,
+    handler: TunnelHandler,
   ) {
-    this.loop = given.loop
-    this.clock = given.clock
-    this.#channel = given.channel
-    this.#isDialler = given.isDialler
-    this.#traffic = given.traffic
-    this.#windows = given.windows.ofTunnel()
-    this.#limits = given.limits ?? tunnelLimits
-    this.#writer = new TunnelWriter(this.#limits, given)
-    this.#listener = listener
-    this.lastHeard = new LastHeard(given.clock)
+    this.loop = options.loop
+    this.clock = options.clock
+    this.#channel = options.channel
+    this.#isDialler = options.isDialler
+    this.#traffic = options.traffic
+    this.#windows = options.windows.forTunnel()
+    this.#limits = options.limits ?? tunnelLimits
+    this.#writer = new TunnelWriter(this.#limits, options)
+    this.#handler = handler
+    this.lastActiveAtMs = options.clock.monotonicMs()
   }
 
   get windowBytes(): number {
@@ -106,134 +116,143 @@ export class Tunnel implements StreamHost {
   }
 
   get openStreams(): number {
-    return this.#carried.size - this.#flows
+    return this.#streams.size - this.#flowCount
   }
 
   get openFlows(): number {
-    return this.#flows
+    return this.#flowCount
   }
 
-  get hasRoom(): boolean {
-    return !this.#isGone && this.openStreams < this.#limits.streams
+  get hasStreamCapacity(): boolean {
+    return !this.#isClosed && this.openStreams < this.#limits.maxStreams
   }
 
-  get hasRoomForFlow(): boolean {
-    return !this.#isGone && this.#flows < this.#limits.flows
+  get hasFlowCapacity(): boolean {
+    return !this.#isClosed && this.#flowCount < this.#limits.maxFlows
   }
 
-  /** What waits here to be written: how busy this connection is. */
+  /** The bytes that wait to be written, as a measure of the tunnel's load. */
   get queuedBytes(): number {
     return this.#writer.queuedBytes
   }
 
-  /** Only while `hasRoom`. */
+  /** Opens a stream. Requires `hasStreamCapacity`. */
   dial(request: DialRequest, handler: DialHandler): CancelDial {
-    this.#lastStream += 1
-    const stream = TunnelStream.dialled(this.#lastStream, this, handler)
+    this.#lastStreamId += 1
+    const stream = TunnelStream.outbound(this.#lastStreamId, this, handler)
     this.#add(stream)
-    this.control(encodeTunnelFrame(stream.id, frameType.open, encodeOpen(request)))
-    stream.giveCredit()
+    this.sendControl(encodeTunnelFrame(stream.id, frameType.open, encodeOpen(request)))
+    stream.grantCredit()
     return () => stream.cancel()
   }
 
-  /** Only while `hasRoomForFlow`. */
+  /** Opens a datagram flow. Requires `hasFlowCapacity`. */
   dialFlow(request: DialRequest, handler: FlowDialHandler): CancelDial {
-    this.#lastStream += 1
-    const flow = TunnelFlow.outbound(this.#lastStream, this, handler)
+    this.#lastStreamId += 1
+    const flow = TunnelFlow.outbound(this.#lastStreamId, this, handler)
     this.#add(flow)
-    this.control(encodeTunnelFrame(flow.id, frameType.open, encodeOpen(request)))
+    this.sendControl(encodeTunnelFrame(flow.id, frameType.open, encodeOpen(request)))
     return () => flow.cancel()
   }
 
-  ping(count: number): void {
-    this.control(encodeTunnelFrame(0, frameType.ping, encodeCount(count)))
+  /**
+   * Updates `lastActiveAtMs`. Liveness checks call it periodically, so that `receive` need not read
+   * the
+   * clock. Any received byte counts, because a PING or PONG can be queued behind much data.
+   */
+  sampleActivity(): void {
+    if (this.hasNewActivity) this.lastActiveAtMs = this.clock.monotonicMs()
+    this.hasNewActivity = false
+  }
+  ping(sequence: number): void {
+    this.sendControl(encodeTunnelFrame(0, frameType.ping, encodeCount(sequence)))
   }
 
-  /** Asks the peer to send a task of this node no more connections. */
+  /** Asks the peer to open no more streams to a local task. */
   drain(task: string): void {
-    this.control(encodeTunnelFrame(0, frameType.drain, encodeTask(task)))
+    this.sendControl(encodeTunnelFrame(0, frameType.drain, encodeTask(task)))
   }
 
-  /** So many bytes of the channel. */
+  /** Handles the first `length` bytes of `bytes`, which were read from the channel. */
   receive(bytes: Uint8Array, length = bytes.length): void {
-    if (this.#isGone) return
-    this.lastHeard.hasSpoken = true
+    if (this.#isClosed) return
+    this.hasNewActivity = true
     this.#traffic.bytesIn += length
     try {
       this.#decoder.push(bytes, length)
     } catch (error) {
       if (!isFault(error, 'tunnel/malformed')) throw error
-      this.#breakOff(error.message)
+      this.#abortForViolation(error.message)
     }
   }
 
-  /** There is more to write. */
+  /** Whether frames are queued for the next write. */
   get isWaiting(): boolean {
     return this.#writer.isWaiting
   }
 
-  /** The channel has written what it was given. */
-  written(): void {
-    this.#writer.written()
+  /** The channel has completed a write. */
+  onWritten(): void {
+    this.#writer.onWritten()
   }
 
-  /** The channel is gone. */
-  lost(because: string): void {
-    this.#end(because, false)
+  onChannelClosed(reason: string): void {
+    this.#close(reason, false)
   }
 
-  /** Ends the channel and every stream in it. */
-  destroy(because: string): void {
+  /** Closes the channel and resets all streams. */
+  destroy(reason: string): void {
     this.#channel.destroy()
-    this.#end(because, false)
+    this.#close(reason, false)
   }
 
-  control(frame: Uint8Array): void {
-    if (this.#isGone) return
-    if (!this.#writer.control(frame)) this.#breakOff('the peer sends, but does not read')
+  sendControl(frame: Uint8Array): void {
+    if (this.#isClosed) return
+    if (!this.#writer.queueControl(frame))
+      this.#abortForViolation('the peer sends but does not read')
   }
 
   /**
-   * The peer may count a stream as ended a moment before we do, and hear late that a task is gone:
-   * only a flood is a violation.
+   * Some refusals are normal: the peer may count a stream as closed slightly earlier than this
+   * side, or learn late that a task is gone. Only a flood is a violation.
    */
-  answered(isAccepted: boolean): void {
+  countOpenResponse(isAccepted: boolean): void {
     this.#refusals = isAccepted ? 0 : this.#refusals + 1
-    if (this.#refusals > this.#limits.refusals) this.#breakOff('a flood of OPEN')
+    if (this.#refusals > this.#limits.maxRefusals) this.#abortForViolation('too many refused OPENs')
   }
 
   markReady(stream: MuxStream): void {
     this.#writer.markReady(stream)
   }
 
-  forget(stream: MuxStream): void {
+  removeStream(stream: MuxStream): void {
     stream.isReady = false
-    if (!this.#carried.delete(stream.id)) return
+    if (!this.#streams.delete(stream.id)) return
     this.#traffic.open -= 1
-    if (stream instanceof TunnelFlow) this.#flows -= 1
-    else this.#windows.leave()
+    if (stream instanceof TunnelFlow) this.#flowCount -= 1
+    else this.#windows.removeStream()
   }
 
   #add(stream: MuxStream): void {
-    this.#carried.set(stream.id, stream)
+    this.#streams.set(stream.id, stream)
     this.#traffic.opened += 1
     this.#traffic.open += 1
-    if (stream instanceof TunnelFlow) this.#flows += 1
-    else this.#windows.enter()
+    if (stream instanceof TunnelFlow) this.#flowCount += 1
+    else this.#windows.addStream()
   }
 
   #receiveFrame(frame: Frame): void {
-    if (this.#isGone) return
+    if (this.#isClosed) return
     switch (frame.type) {
       case frameType.ping:
-        return this.control(encodeTunnelFrame(0, frameType.pong, payloadOf(frame)))
+        return this.sendControl(encodeTunnelFrame(0, frameType.pong, payloadOf(frame)))
       case frameType.pong:
-        return this.#listener.onPong(decodeCount(payloadOf(frame)))
+        return this.#handler.onPong(decodeCount(payloadOf(frame)))
       case frameType.drain:
         return this.#receiveDrain(frame)
       case frameType.dropped:
-        if (this.#isDialler) return this.#breakOff('DROPPED from the side that drains')
-        return this.#listener.onDropped(decodeTask(payloadOf(frame)))
+        if (this.#isDialler) return this.#abortForViolation('DROPPED from the accepting side')
+        return this.#handler.onDropped(decodeTask(payloadOf(frame)))
       case frameType.open:
         return this.#receiveOpen(frame)
       case frameType.data:
@@ -249,61 +268,62 @@ export class Tunnel implements StreamHost {
     }
   }
 
-  /** Whatever was dialled before has left before this answer: the peer knows that it is the last. */
+  /** DROPPED is queued after all earlier OPENs, so the peer knows that no more will follow. */
   #receiveDrain(frame: Frame): void {
     if (!this.#isDialler) {
-      this.#breakOff('DRAIN from the side that dials')
+      this.#abortForViolation('DRAIN from the dialling side')
       return
     }
-    this.#listener.onDrain(decodeTask(payloadOf(frame)))
-    this.control(encodeTunnelFrame(0, frameType.dropped, payloadOf(frame)))
+    this.#handler.onDrain(decodeTask(payloadOf(frame)))
+    this.sendControl(encodeTunnelFrame(0, frameType.dropped, payloadOf(frame)))
   }
 
   #receiveOpen(frame: Frame): void {
-    if (this.#isDialler || frame.stream <= this.#lastStream) {
-      this.#breakOff('OPEN out of order')
+    if (this.#isDialler || frame.stream <= this.#lastStreamId) {
+      this.#abortForViolation('OPEN out of order')
       return
     }
-    this.#lastStream = frame.stream
+    this.#lastStreamId = frame.stream
     const request = decodeOpen(payloadOf(frame))
     const isFlow = request.protocol === 'udp'
-    if (isFlow ? !this.hasRoomForFlow : !this.hasRoom) {
-      this.control(encodeTunnelFrame(frame.stream, frameType.reset))
-      return this.answered(false)
+    if (isFlow ? !this.hasFlowCapacity : !this.hasStreamCapacity) {
+      this.sendControl(encodeTunnelFrame(frame.stream, frameType.reset))
+      return this.countOpenResponse(false)
     }
     if (isFlow) {
       const flow = TunnelFlow.inbound(frame.stream, this)
       this.#add(flow)
-      this.#listener.onOfferFlow(request, flow)
+      this.#handler.onFlow(request, flow)
       return
     }
-    const stream = TunnelStream.offered(frame.stream, this)
+    const stream = TunnelStream.inbound(frame.stream, this)
     this.#add(stream)
-    this.#listener.onOffer(request, stream)
+    this.#handler.onStream(request, stream)
   }
 
   #receiveForStream(frame: Frame): void {
-    const stream = this.#carried.get(frame.stream)
+    const stream = this.#streams.get(frame.stream)
     if (stream === undefined) {
-      // Frames may still be under way for a stream that has been reset here.
-      if (frame.stream > this.#lastStream) this.#breakOff('frame for a stream never opened')
+      // Frames can still be in flight for a stream that this side has reset.
+      if (frame.stream > this.#lastStreamId)
+        this.#abortForViolation('frame for a stream that was never opened')
       return
     }
     if (frame.type === frameType.gone) this.#traffic.gone += 1
-    const broken = stream.receive(frame)
-    if (broken !== null) this.#breakOff(broken)
+    const violation = stream.receive(frame)
+    if (violation !== null) this.#abortForViolation(violation)
   }
 
-  #breakOff(because: string): void {
+  #abortForViolation(reason: string): void {
     this.#channel.destroy()
-    this.#end(because, true)
+    this.#close(reason, true)
   }
 
-  #end(because: string, isViolation: boolean): void {
-    if (this.#isGone) return
-    this.#isGone = true
+  #close(reason: string, isViolation: boolean): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
     this.#writer.stop()
-    for (const stream of this.#carried.values()) stream.abandon('reset')
-    this.#listener.onGone(because, isViolation)
+    for (const stream of this.#streams.values()) stream.abandon('reset')
+    this.#handler.onClosed(reason, isViolation)
   }
 }

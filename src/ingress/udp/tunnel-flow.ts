@@ -2,8 +2,12 @@ import type { DialFailure } from '../../io/byte-stream.ts'
 import type { CloseCause } from '../../io/loop.ts'
 import { frameHeaderBytes, frameType, payloadOf, type Frame } from '../../wire/tunnel-frame.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
-import type { FrameSink, MuxStream, StreamHost } from '../tunnel/mux-stream.ts'
-import { StreamOpenState } from '../tunnel/stream-open-state.ts'
+import {
+  StreamOpenState,
+  type FrameSink,
+  type MuxStream,
+  type StreamHost,
+} from '../tunnel/mux-stream.ts'
 import type { DialRequest, LocalDialer } from '../upstream/local-dialer.ts'
 import type { DatagramStream, FlowDialHandler, FlowHandler } from './datagram-stream.ts'
 
@@ -27,7 +31,7 @@ export class TunnelFlow implements DatagramStream, MuxStream {
   private constructor(id: number, host: StreamHost, dial: FlowDialHandler | null) {
     this.id = id
     this.#host = host
-    this.#openState = new StreamOpenState({ id, what: 'flow', host, dial })
+    this.#openState = new StreamOpenState({ id, kind: 'flow', host, dial })
   }
 
   /** Creates a flow that this node opens. */
@@ -69,8 +73,8 @@ export class TunnelFlow implements DatagramStream, MuxStream {
   }
 
   close(): void {
-    if (this.#openState.isDead) return
-    this.#openState.tell(frameType.reset)
+    if (this.#openState.isClosed) return
+    this.#openState.sendFrame(frameType.reset)
     this.#destroy()
   }
 
@@ -121,7 +125,7 @@ export class TunnelFlow implements DatagramStream, MuxStream {
     while (remainingBytes > 0) {
       const bytes = this.#queue.shift()
       if (bytes === undefined) break
-      into.header(this.id, frameType.datagram, bytes.length)
+      into.addHeader(this.id, frameType.datagram, bytes.length)
       into.add(bytes, 0, bytes.length)
       remainingBytes -= bytes.length + frameHeaderBytes
       this.#queuedBytes -= bytes.length
@@ -129,17 +133,17 @@ export class TunnelFlow implements DatagramStream, MuxStream {
     return this.#queue.length > 0
   }
 
-  collected(): void {}
+  afterCollect(): void {}
 
   #fail(failure: DialFailure): void {
     this.#destroy()?.onFailed(failure)
   }
 
   #destroy(): Pick<FlowDialHandler, 'onFailed'> | null {
-    const dial = this.#openState.die()
+    const dial = this.#openState.close()
     this.#queue = []
     this.#queuedBytes = 0
-    this.#host.forget(this)
+    this.#host.removeStream(this)
     return dial
   }
 }

@@ -6,7 +6,7 @@ import { createLoop, type Engine } from '../../../src/io/engine.ts'
 import type { Loop } from '../../../src/io/loop.ts'
 import { bindKey, type BindAddress } from '../../../src/ingress/listener/bind-address.ts'
 import { IngressWorker } from '../../../src/ingress/process/ingress-worker.ts'
-import { channelsOf } from '../../../src/ingress/tls/channels-of.ts'
+import { createChannels } from '../../../src/ingress/tls/create-channels.ts'
 import { NetDatagrams } from '../../../src/ingress/udp/net-datagrams.ts'
 import type { FromWorker } from '../../../src/ingress/process/worker-message.ts'
 import type { Peer } from '../../../src/routing/route-table.ts'
@@ -49,7 +49,7 @@ export class TestNode {
       {
         loop,
         datagrams: new NetDatagrams(loop),
-        channels: channelsOf(engine, loop, systemClock),
+        channels: createChannels(engine, loop, systemClock),
         clock,
         random: systemRandom,
         limiter: new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1),

@@ -29,7 +29,7 @@ test('where there is no ring, the sockets of Node take over and say why', () => 
     because: 'no ring: io_uring_setup: EPERM',
     isFallback: true,
   })
-  const { engine, isFallback: isFallback } = chooseEngine('auto', () => 'io_uring_setup: EPERM')
+  const { engine, isFallback } = chooseEngine('auto', () => 'io_uring_setup: EPERM')
   assert.deepEqual(
     { engine, isFallback },
     { engine: 'node', isFallback: false },

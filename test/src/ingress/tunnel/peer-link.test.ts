@@ -11,7 +11,7 @@ import type {
   SecureChannel,
   SecureChannels,
 } from '../../../../src/ingress/tls/secure-channel.ts'
-import { WindowPool } from '../../../../src/ingress/tunnel/window-pool.ts'
+import { WindowPool } from '../../../../src/ingress/tunnel/flow-control.ts'
 import { PeerStatsMap, type PeerStats } from '../../../../src/ingress/stats/traffic-stats.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '../../../../src/wire/tunnel-frame.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
@@ -113,7 +113,7 @@ beforeEach(() => {
       clock,
       channels,
       peers,
-      windows: WindowPool.ofWorker(),
+      windows: WindowPool.forWorker(),
       random: new SeededRandom(1),
       onStatus: (_, answers) => said.push(answers),
       onReachable: () => (wakes += 1),
@@ -281,14 +281,14 @@ test('a peer that comes to us is dialled at once, and often until it listens', a
   channel(8).handler.onClosed('ECONNREFUSED')
   await pass(100)
   assert.equal(channels.channels.length, 9)
-  link.met()
+  link.notifyInbound()
   clock.advance(0)
   assert.equal(channels.channels.length, 10)
   channel(9).handler.onClosed('ECONNREFUSED')
   await pass(200)
   assert.equal(channels.channels.length, 11)
   await open(10)
-  link.met()
+  link.notifyInbound()
   await pass(100)
   assert.equal(channels.channels.length, 11, 'whoever is reached is left in peace')
 })

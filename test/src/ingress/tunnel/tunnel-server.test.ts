@@ -8,7 +8,7 @@ import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
 import type { ChannelHandler, SecureChannel } from '../../../../src/ingress/tls/secure-channel.ts'
 import { PeerStatsMap, TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
 import { TunnelServer } from '../../../../src/ingress/tunnel/tunnel-server.ts'
-import { WindowPool } from '../../../../src/ingress/tunnel/window-pool.ts'
+import { WindowPool } from '../../../../src/ingress/tunnel/flow-control.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
 import {
   encodeCount,
@@ -66,7 +66,7 @@ beforeEach(() => {
     routes,
     traffic,
     peers: new PeerStatsMap(),
-    windows: WindowPool.ofWorker(),
+    windows: WindowPool.forWorker(),
     dialer: new LocalDialer({
       ...{ loop, datagrams: new NetDatagrams(loop), routes, traffic, onExhausted },
       maxFlows: 0,
@@ -74,7 +74,7 @@ beforeEach(() => {
     onListening: () => {},
     onListenFailed: () => {},
     onRefused: (_, because) => refused.push(because),
-    onMet: (node) => met.push(node),
+    onPeerConnected: (node) => met.push(node),
   })
   member({})
 })

@@ -14,10 +14,10 @@ import {
   Tunnel,
   tunnelLimits,
   type TunnelLimits,
-  type TunnelListener,
+  type TunnelHandler,
 } from '../../../../src/ingress/tunnel/tunnel.ts'
 import type { TunnelStream } from '../../../../src/ingress/tunnel/tunnel-stream.ts'
-import { longestWindowBytes, WindowPool } from '../../../../src/ingress/tunnel/window-pool.ts'
+import { maxWindowBytes, WindowPool } from '../../../../src/ingress/tunnel/flow-control.ts'
 import type { TunnelFlow } from '../../../../src/ingress/udp/tunnel-flow.ts'
 import {
   decodeCount,
@@ -49,7 +49,7 @@ let windows: WindowPool
 beforeEach(() => {
   loop = testLoop()
   clock = new FakeClock()
-  windows = WindowPool.ofWorker()
+  windows = WindowPool.forWorker()
 })
 
 afterEach(() => loop.stop())
@@ -114,7 +114,7 @@ test('a reader that stops holds up its own stream only, within its credit', asyn
   slow.server.resume()
   await turns()
   assert.equal(slow.sent.hasDrained, true)
-  assert.ok(slow.received.bytes > longestWindowBytes)
+  assert.ok(slow.received.bytes > maxWindowBytes)
 })
 
 test('all frames of a turn leave in one write, and none while a write is on its way', async () => {
@@ -130,7 +130,7 @@ test('all frames of a turn leave in one write, and none while a write is on its 
   tunnel.dial(request, new Recorder())
   await turns()
   assert.deepEqual([wire.writes.length, tunnel.isWaiting], [1, true])
-  tunnel.written()
+  tunnel.onWritten()
   assert.equal(wire.writes.length, 2)
   const opens = wire.frames().filter((frame) => frame.type === frameType.open)
   assert.deepEqual(
@@ -144,7 +144,7 @@ test('no stream takes more than its share of a write', async () => {
   const { tunnel, streams } = offered(wire, 2)
   for (const stream of streams) {
     stream.accept()
-    tunnel.receive(creditFrame(stream.id, longestWindowBytes))
+    tunnel.receive(creditFrame(stream.id, maxWindowBytes))
   }
   const [greedy, modest] = streams
   assert.ok(greedy !== undefined && modest !== undefined)
@@ -156,9 +156,9 @@ test('no stream takes more than its share of a write', async () => {
   const sent = (of: TunnelStream): number =>
     data.reduce((sum, { stream, payload }) => sum + (stream === of.id ? payload.length : 0), 0)
   assert.equal(sent(modest), 4)
-  assert.ok(sent(greedy) > 0 && sent(greedy) <= tunnelLimits.turnBytes / 2)
+  assert.ok(sent(greedy) > 0 && sent(greedy) <= tunnelLimits.maxWriteBytes / 2)
   assert.equal(tunnel.isWaiting, true)
-  tunnel.written()
+  tunnel.onWritten()
   assert.equal(wire.writes.length, 2)
 })
 
@@ -253,13 +253,13 @@ test('a peer that goes on opening what there is no room for is given up, though 
   const wire = new HeldChannel()
   const { tunnel, gone, violations } = offered(wire, 0, {
     ...tunnelLimits,
-    streams: 10,
-    refusals: 100,
+    maxStreams: 10,
+    maxRefusals: 100,
   })
   for (let id = 1; id <= 110; id++) {
     tunnel.receive(openFrame(id))
     await turns(1)
-    tunnel.written()
+    tunnel.onWritten()
   }
   assert.deepEqual(gone, [])
   tunnel.receive(openFrame(111))
@@ -306,7 +306,7 @@ test('datagrams keep their borders and their order, and what has no room is drop
   const kept = sent.filter((isSent) => isSent).length
   assert.ok(kept > 10 && kept < 1000, String(kept))
   assert.equal(sent.lastIndexOf(true), kept - 1)
-  for (let at = 0; at < 50; at++) tunnel.written()
+  for (let at = 0; at < 50; at++) tunnel.onWritten()
   const texts = wire
     .frames()
     .filter((frame) => frame.type === frameType.datagram)
@@ -376,14 +376,14 @@ test('a peer that sends all it may to 4096 tasks that take nothing makes us hold
     onClosed: () => {},
   }
   const piece = new Uint8Array(maxFramePayloadBytes)
-  for (let id = 1; id <= tunnelLimits.streams; id++) {
+  for (let id = 1; id <= tunnelLimits.maxStreams; id++) {
     tunnel.receive(openFrame(id))
     const stream = streams.at(-1)
     stream?.setHandler(hoarder)
     stream?.resume()
     stream?.accept()
     await turns(1)
-    tunnel.written()
+    tunnel.onWritten()
     for (const [to, bytes] of creditIn(wire)) {
       assert.ok(bytes > 0)
       for (let left = bytes; left > 0; left -= piece.length) {
@@ -392,7 +392,7 @@ test('a peer that sends all it may to 4096 tasks that take nothing makes us hold
       }
     }
   }
-  assert.deepEqual([gone, tunnel.openStreams], [[], tunnelLimits.streams])
+  assert.deepEqual([gone, tunnel.openStreams], [[], tunnelLimits.maxStreams])
   assert.ok(heldBytes > 40_000_000 && heldBytes < 50_000_000, String(heldBytes))
   tunnel.receive(data(1, 1))
   assert.deepEqual(gone, ['more DATA than there was credit for'])
@@ -454,7 +454,7 @@ test('crumbs for a peer that takes nothing wait joined, and leave as they came',
   for (const text of said) sendText(stream, text)
   assert.ok(released.mock.callCount() > 1100, `${released.mock.callCount()} came back`)
   tunnel.receive(creditFrame(stream.id, 100_000))
-  tunnel.written()
+  tunnel.onWritten()
   await turns()
   const left = wire.frames().filter(({ type }) => type === frameType.data)
   assert.equal(Buffer.concat(left.map(({ payload }) => payload)).toString(), said.join(''))
@@ -501,15 +501,15 @@ test('a reset waits no longer than a close for a peer that gives no credit', asy
   clock.advance(2000)
   assert.equal(tunnel.openStreams, 0)
   await turns()
-  tunnel.written()
+  tunnel.onWritten()
   assert.equal(wire.frames().at(-1)?.type, frameType.reset)
 })
 
 test('a lost channel resets every stream, once', async () => {
   const { dialler, offers } = pair()
   const [first, second] = await openTwo(dialler.tunnel, offers)
-  dialler.tunnel.lost('cable')
-  dialler.tunnel.lost('cable')
+  dialler.tunnel.onChannelClosed('cable')
+  dialler.tunnel.onChannelClosed('cable')
   assert.deepEqual([first.sent.cause, second.sent.cause], ['reset', 'reset'])
   assert.deepEqual(dialler.gone, ['cable'])
 })
@@ -567,11 +567,11 @@ function pair(): { dialler: Side; acceptor: Side; offers: Offer[] } {
         },
         {
           ...silent,
-          onOffer: (request, stream) => offers.push({ request, stream }),
+          onStream: (request, stream) => offers.push({ request, stream }),
           onPong: (count) => made.pongs.push(count),
           onDrain: (task) => made.drains.push(task),
           onDropped: (task) => made.drops.push(task),
-          onGone: (because) => made.gone.push(because),
+          onClosed: (because) => made.gone.push(because),
         },
       ),
     }
@@ -592,9 +592,9 @@ function offered(wire: HeldChannel, count: number, limits: TunnelLimits = tunnel
     { loop, clock, channel: wire, isDialler: false, traffic: new PeerStats(), windows, limits },
     {
       ...silent,
-      onOffer: (_, stream) => streams.push(stream),
-      onOfferFlow: (_, flow) => flows.push(flow),
-      onGone: (because, isViolation) => {
+      onStream: (_, stream) => streams.push(stream),
+      onFlow: (_, flow) => flows.push(flow),
+      onClosed: (because, isViolation) => {
         gone.push(because)
         violations.push(isViolation)
       },
@@ -664,13 +664,13 @@ async function turns(count = 12): Promise<void> {
   for (let at = 0; at < count; at++) await new Promise((resolve) => setImmediate(resolve))
 }
 
-const silent: TunnelListener = {
-  onOffer: () => {},
-  onOfferFlow: () => {},
+const silent: TunnelHandler = {
+  onStream: () => {},
+  onFlow: () => {},
   onPong: () => {},
   onDrain: () => {},
   onDropped: () => {},
-  onGone: () => {},
+  onClosed: () => {},
 }
 
 class PairedChannel implements SecureChannel {
@@ -685,7 +685,7 @@ class PairedChannel implements SecureChannel {
   write(bytes: Uint8Array, length: number): void {
     setImmediate(() => {
       this.#other().receive(bytes.slice(0, length))
-      this.#own().written()
+      this.#own().onWritten()
     })
   }
 

@@ -5,6 +5,6 @@ import { OpenSslChannels } from './openssl-channels.ts'
 import type { SecureChannels } from './secure-channel.ts'
 import { NodeTlsChannels } from './node-tls-channels.ts'
 
-/** Where there is a ring there is `node:ffi`, and with it the OpenSSL inside Node. */
-export const channelsOf = (engine: Engine, loop: Loop, clock: Clock): SecureChannels =>
+/** Creates the `SecureChannels` for an engine. io_uring implies `node:ffi`, and with it OpenSSL. */
+export const createChannels = (engine: Engine, loop: Loop, clock: Clock): SecureChannels =>
   engine === 'io_uring' ? new OpenSslChannels(loop, clock) : new NodeTlsChannels(clock)
