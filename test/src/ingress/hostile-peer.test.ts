@@ -97,13 +97,13 @@ const attacks: readonly Attack[] = [
     what: 'credit beyond the window',
     first: [open(1)],
     later: [encodeTunnelFrame(1, frameType.credit, encodeCount(2 ** 31))],
-    because: /more credit than the window/,
+    because: /CREDIT exceeds the maximum window/,
   },
   {
     what: 'a drain of tasks that are not its own',
     first: [encodeTunnelFrame(0, frameType.drain, Buffer.from('b'))],
     later: [],
-    because: /DRAIN from the side that dials/,
+    because: /DRAIN from the dialling side/,
   },
 ]
 

@@ -219,7 +219,7 @@ test('a node that is no member any more is cut off, and the log says why', async
   second.route({ port, peers: [] })
   assert.equal(await failure(client), 'ECONNRESET')
   await eventually(() => {
-    const because = 'refused on the data path: the node is no member of this cluster'
+    const because = 'refused on the data path: the node is not a member of this cluster'
     assert.ok(second.warnings().includes(because), second.warnings().join('\n'))
   })
 })
@@ -261,7 +261,7 @@ test('foreign, absent and wrong certificates get nowhere, and the log says why',
     for (const because of [
       'no certificate',
       'not issued by the CA of this cluster',
-      'the node is no member of this cluster',
+      'the node is not a member of this cluster',
     ]) {
       assert.ok(said.includes(because), `${because}?\n${said}`)
     }
@@ -278,7 +278,9 @@ test('a dialler refuses whoever answers in the place of a peer', async () => {
     const peers = [{ node: second.id, address: impostor.peer.address }]
     first.route({ port, peers, endpoints: [endpointOf('b', second.id)] })
     await eventually(() => assert.equal(first.answers(second.id), false))
-    assert.ok(first.warnings().some((line) => line.includes(`it is node ${impostor.id}`)))
+    assert.ok(
+      first.warnings().some((line) => line.includes(`reached the wrong node: ${impostor.id}`)),
+    )
   } finally {
     impostor.plane.stop()
   }

@@ -140,7 +140,7 @@ test('a peer that has been silent for ten seconds is gone, and the log says so',
   assert.equal(channel.isDestroyed, false)
   await pass(1500)
   assert.equal(channel.isDestroyed, true)
-  assert.deepEqual(refused, ['silent'])
+  assert.deepEqual(refused, ['idle timeout'])
 })
 
 test('one whose PING waits behind what it has to say is not silent', async () => {

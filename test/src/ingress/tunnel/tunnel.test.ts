@@ -206,7 +206,7 @@ test('more DATA than there was credit for ends the tunnel', () => {
   for (let at = 0; at < 16; at++) tunnel.receive(data(1, 64 * 1024))
   assert.deepEqual(gone, [])
   tunnel.receive(data(1, 1))
-  assert.deepEqual(gone, ['more DATA than there was credit for'])
+  assert.deepEqual(gone, ['DATA exceeds the credit'])
 })
 
 test('a stream waits for its bytes to leave once the peer is short of credit, and has more', () => {
@@ -246,7 +246,7 @@ test('a flood of OPEN is refused beyond the limit, and given up when nobody read
   assert.equal(wire.isPaused, true)
   assert.deepEqual(gone, [])
   for (let id = 131; id <= 1000 && gone.length === 0; id++) tunnel.receive(openFrame(id))
-  assert.deepEqual(gone, ['the peer sends, but does not read'])
+  assert.deepEqual(gone, ['the peer sends but does not read'])
 })
 
 test('a peer that goes on opening what there is no room for is given up, though it reads', async () => {
@@ -263,7 +263,7 @@ test('a peer that goes on opening what there is no room for is given up, though 
   }
   assert.deepEqual(gone, [])
   tunnel.receive(openFrame(111))
-  assert.deepEqual([gone, violations], [['a flood of OPEN'], [true]])
+  assert.deepEqual([gone, violations], [['too many refused OPENs'], [true]])
 })
 
 test('a peer that goes on opening what is not here is given up, one that is late is not', () => {
@@ -279,7 +279,7 @@ test('a peer that goes on opening what is not here is given up, one that is late
     tunnel.receive(openFrame(id))
     streams.at(-1)?.refuse()
   }
-  assert.deepEqual(gone, ['a flood of OPEN'])
+  assert.deepEqual(gone, ['too many refused OPENs'])
 })
 
 test('flows have a room of their own: inventing senders crowds out no stream', () => {
@@ -395,7 +395,7 @@ test('a peer that sends all it may to 4096 tasks that take nothing makes us hold
   assert.deepEqual([gone, tunnel.openStreams], [[], tunnelLimits.maxStreams])
   assert.ok(heldBytes > 40_000_000 && heldBytes < 50_000_000, String(heldBytes))
   tunnel.receive(data(1, 1))
-  assert.deepEqual(gone, ['more DATA than there was credit for'])
+  assert.deepEqual(gone, ['DATA exceeds the credit'])
 })
 
 test('single bytes for a task that takes nothing wait joined, not one by one', async () => {
