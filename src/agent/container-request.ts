@@ -1,7 +1,7 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { ContainerRequest } from '../containers/container-engine.ts'
 import type { NodeDescription } from '../model/docker.ts'
-import { type TaskView, taskName } from '../model/task-view.ts'
+import { type TaskView, taskName } from '../model/task.ts'
 import { expandContainer, type TemplateContext } from '../model/container-template.ts'
 
 export interface RequestPlace {

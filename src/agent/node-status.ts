@@ -1,12 +1,8 @@
 import type { Json } from '../../mesh/base/json.ts'
 import type { EngineDescription } from '../containers/container-engine.ts'
-import {
-  beingStopped,
-  type NodeDescription,
-  type NodeRecord,
-  type TlsInfo,
-} from '../model/docker.ts'
+import type { NodeDescription, TlsInfo } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
+import { nodeStoppingMessage, type NodeRecord } from '../model/observed.ts'
 
 export interface NodeStatusOptions {
   readonly hostname: string
@@ -87,7 +83,7 @@ export class NodeStatus {
   }
 
   #change(fields: Partial<NodeRecord>): void {
-    const stopping = { engineReady: false, message: beingStopped }
+    const stopping = { engineReady: false, message: nodeStoppingMessage }
     this.#record = { ...this.#record, ...fields, ...(this.#isStopping && stopping) }
     if (this.#published !== null && jsonEqual(this.#published, this.#record)) return
     this.#published = this.#record

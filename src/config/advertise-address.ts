@@ -2,13 +2,13 @@
 // renumbered.
 import { networkInterfaces } from 'node:os'
 import type { Clock } from '../../mesh/base/clock.ts'
+import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import { isLoopbackIp } from '../../mesh/base/ip-address.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import type { MemberAddress } from '../../mesh/catalog/policy.ts'
 import { isLocalAddress, sourceAddressFor } from '../../mesh/transport/local-address.ts'
-import { hostOf } from '../model/host-port.ts'
 import type { Config } from './config.ts'
 
 /** This machine's addresses and routes, as an interface so that tests can fake them. */
@@ -59,8 +59,8 @@ function knownHosts(
   const peers = members
     .filter((member) => member !== selfMember)
     .sort((left, right) => left.role.localeCompare(right.role))
-    .map(({ gossipAddress }) => hostOf(gossipAddress))
-  return { current: selfMember === undefined ? null : hostOf(selfMember.gossipAddress), peers }
+    .map(({ gossipAddress }) => parseHostPort(gossipAddress)?.host ?? gossipAddress)
+  return { current: parseHostPort(selfMember?.gossipAddress ?? '')?.host ?? null, peers }
 }
 
 /**

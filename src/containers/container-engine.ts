@@ -1,7 +1,6 @@
-import type { ContainerStatus } from '../model/container-status.ts'
 import type { ContainerSettings, Driver } from '../model/container-spec.ts'
-import type { HostPort } from '../model/docker.ts'
-import type { LogLine, LogQuery } from '../model/log-line.ts'
+import type { ContainerStatus, LogLine, LogQuery } from '../model/container-status.ts'
+import type { HostModePort } from '../model/docker.ts'
 
 /** A container engine as a few verbs; `docker` and `process` implement it, one contract suite runs on both. */
 export interface ContainerEngine {
@@ -87,7 +86,7 @@ export interface ContainerRequest {
   /** As a client's `X-Registry-Auth` brought it: not for logs. */
   readonly registryAuth: string | null
   /** Ports on the node's own address; `process` puts the first into PORT. */
-  readonly hostPorts: readonly HostPort[]
+  readonly hostPorts: readonly HostModePort[]
   /** Ports that the ingress will dial; `process` puts the first into PORT. */
   readonly targetPorts: readonly number[]
   /** Facts that the built-in `meshd/whoami` prints; also put into the environment as MESH_*. */

@@ -1,7 +1,7 @@
 // The text that `meshd up` prints on standard output once the node is running.
 
 import { caDigest, formatJoinToken } from '../../mesh/identity/join-token.ts'
-import { unlockKeyOf } from '../model/cluster/autolock.ts'
+import { unlockKeyOf } from '../model/cluster/cluster.ts'
 import { meshPolicy } from '../model/cluster/mesh-policy.ts'
 import { productVersion } from '../runtime/paths.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'

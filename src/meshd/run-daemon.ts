@@ -71,7 +71,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
 
   const name = config.name ?? hostname()
   const names = new LogNames()
-  const nameOf = (id: string): string | undefined => names.of(id)
+  const nameOf = (id: string): string | undefined => names.nameOf(id)
   const log = createLog({ format: config.logFormat, level: config.logLevel, name, nameOf })
   const shutdown = new ShutdownSteps(clock, log)
   if (saved !== null) log.info({ flags: inheritedFlags(config) }, 'using saved settings')

@@ -1,4 +1,4 @@
-/** Docker's ContainerSpec: what a task's container is made of. Durations are nanoseconds. */
+/** Docker's ContainerSpec, which describes the container of a task. Durations are nanoseconds. */
 export interface ContainerSpec extends ContainerSettings {
   readonly Image: string
   readonly Command?: readonly string[]
@@ -11,13 +11,15 @@ export interface ContainerSpec extends ContainerSettings {
   readonly PullOptions?: PullOptions
 }
 
-/** Docker keeps registry credentials with the spec, and so they go where its tasks go. */
+/**
+ * Registry credentials. Swarm stores them in the spec, so they reach the nodes that run its tasks.
+ */
 export interface PullOptions {
-  /** As `X-Registry-Auth` brought it. Never leaves by the API, never in a log. */
+  /** The value of the `X-Registry-Auth` header. It must not appear in API responses or logs. */
   readonly RegistryAuth?: string
 }
 
-/** What an engine is told beside image, command and environment. */
+/** The container options other than the image, command, environment and stop behaviour. */
 export interface ContainerSettings {
   readonly Hostname?: string
   readonly Dir?: string
@@ -29,7 +31,7 @@ export interface ContainerSettings {
   readonly ReadOnly?: boolean
   readonly Mounts?: readonly Mount[]
   readonly Healthcheck?: Healthcheck
-  /** `IP name [name …]`, as a line of /etc/hosts. */
+  /** `IP name [name …]`, as in /etc/hosts. */
   readonly Hosts?: readonly string[]
   readonly DNSConfig?: DnsConfig
   readonly Init?: boolean
@@ -40,9 +42,10 @@ export interface ContainerSettings {
   readonly OomScoreAdj?: number
 }
 
+/** A bind mount, volume or tmpfs of a container. */
 export interface Mount {
   readonly Type?: 'bind' | 'volume' | 'tmpfs'
-  /** A path on the node, or a volume's name; empty for a volume of its own, and for tmpfs. */
+  /** A path on the node or a volume name. Empty for an anonymous volume and for tmpfs. */
   readonly Source?: string
   readonly Target: string
   readonly ReadOnly?: boolean
@@ -67,12 +70,15 @@ export interface Mount {
   }
 }
 
+/** A volume driver or log driver with its options. */
 export interface Driver {
   readonly Name?: string
   readonly Options?: Readonly<Record<string, string>>
 }
 
-/** Empty fields take the image's values; a Test of `NONE` turns the image's check off. */
+/**
+ * A health check. Empty fields inherit from the image, and a `Test` of `NONE` disables the check.
+ */
 export interface Healthcheck {
   readonly Test?: readonly string[]
   readonly Interval?: number
@@ -82,23 +88,26 @@ export interface Healthcheck {
   readonly Retries?: number
 }
 
+/** The contents of the container's /etc/resolv.conf. */
 export interface DnsConfig {
   readonly Nameservers?: readonly string[]
   readonly Search?: readonly string[]
   readonly Options?: readonly string[]
 }
 
+/** A resource limit such as `nofile`; see setrlimit(2). */
 export interface Ulimit {
   readonly Name: string
   readonly Soft?: number
   readonly Hard?: number
 }
 
+/** The security options of a container. */
 export interface Privileges {
   readonly NoNewPrivileges?: boolean
   readonly Seccomp?: {
     readonly Mode?: 'default' | 'unconfined' | 'custom'
-    /** Base64 of its JSON. */
+    /** The profile as Base64-encoded JSON. */
     readonly Profile?: string
   }
   readonly AppArmor?: { readonly Mode?: 'default' | 'disabled' }

@@ -1,31 +1,55 @@
-import type { HostPort } from './docker.ts'
+// What a container engine reports about a container: its status and its log.
+import type { HostModePort } from './docker.ts'
 
-/** A container as its engine shows it. */
+/** The state of a container as its engine reports it. */
 export interface ContainerStatus {
   readonly id: string
-  /** Also while it is paused. */
+  /** Also true while the container is paused. */
   readonly running: boolean
-  /** Somebody froze it by hand. */
+  /** Frozen with `docker pause`. */
   readonly paused?: boolean
-  /** Another value after another start; absent until the first one. */
+  /** Changes with every start. Absent before the first start. */
   readonly startedAt?: string
   readonly started: boolean
   readonly pid: number
   readonly exitCode: number | null
   readonly isOutOfMemory: boolean
-  /** It exited with 0, but because its engine or its machine stopped. */
+  /** The container exited with 0, but only because its engine or machine shut down. */
   readonly isInterrupted?: boolean
-  /** It runs, but has lost the address that it was given. */
+  /** The container runs, but has lost its network address. */
   readonly isDisconnected?: boolean
-  /** Absent when there is none. */
+  /** Absent if there is no limit. */
   readonly memoryLimitBytes?: number
   readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy'
-  /** Target port → where the ingress dials it; filled while it runs. */
+  /** Target port → the `host:port` that the ingress dials. Set while the container runs. */
   readonly targets: Readonly<Record<string, string>>
-  /** What its last health check printed, once it is unhealthy. */
+  /** The output of the last health check. Set once the container is unhealthy. */
   readonly healthOutput?: string
-  /** Host ports as it has them, filled while it runs; absent when there are none. */
-  readonly hostPorts?: readonly HostPort[]
-  /** What it printed last, once it has ended: tells people why. */
+  /** The bound host-mode ports. Set while the container runs, if it has any. */
+  readonly hostPorts?: readonly HostModePort[]
+  /** The last line of output. Set after the container exits, to explain a failure. */
   readonly lastLine?: string
+}
+
+/** Selects lines from the log of a container. */
+export interface LogQuery {
+  readonly stdout: boolean
+  readonly stderr: boolean
+  readonly follow: boolean
+  /** The number of most recent lines for each task. Null selects all. */
+  readonly tail: number | null
+  /** Inclusive bounds, in the format of `LogLine.at`. */
+  readonly since: string | null
+  readonly until: string | null
+}
+
+/** One log message of a container. The engine splits a long line into several messages. */
+export interface LogLine {
+  /** RFC 3339 in UTC with nine decimals, so string order is time order. */
+  readonly at: string
+  readonly stream: 'stdout' | 'stderr'
+  /** What `docker logs --details` prints: `name=value` pairs joined by commas. */
+  readonly attributes: string
+  /** Includes the line terminator, if there is one. */
+  readonly text: Uint8Array
 }

@@ -1,14 +1,17 @@
+// The objects of the Docker Engine API (1.47), limited to the fields that meshd reads. They are
+// stored
+// as submitted, including unknown fields, so that a client's read-modify-write loses nothing. The
+// views in this folder fill in the defaults.
+//
+// Durations are nanoseconds and sizes are bytes. All field names and values are part of the API or
+// of
+// the stored format. "Extension" marks a field that Docker does not have.
 import type { JsonObject } from '../../mesh/base/json.ts'
 import type { ContainerSpec, Driver } from './container-spec.ts'
 
-/**
- * Docker's objects as the Engine API (1.47) documents them, as far as meshd reads them. They are
- * stored as submitted, unknown fields included, so that a client's read-modify-write loses nothing;
- * rules read them through the views of this folder, which fill in defaults once.
- * Durations are nanoseconds, sizes bytes.
- */
 export type { ContainerSpec, JsonObject }
 
+/** The desired state of a service, as a client submits it. */
 export interface ServiceSpec {
   readonly Name: string
   readonly Labels?: Readonly<Record<string, string>>
@@ -19,9 +22,9 @@ export interface ServiceSpec {
   readonly EndpointSpec?: EndpointSpec
 }
 
-/** How tasks are replaced. */
+/** Controls how an update or a rollback replaces tasks. */
 export interface UpdateConfig {
-  /** Places at once; 0: all of them. */
+  /** The number of slots that are updated at a time. 0 means all. */
   readonly Parallelism?: number
   readonly Delay?: number
   readonly FailureAction?: 'pause' | 'continue' | 'rollback'
@@ -30,6 +33,7 @@ export interface UpdateConfig {
   readonly Order?: 'stop-first' | 'start-first'
 }
 
+/** How many tasks a service has. At most one field is set. */
 export interface ServiceMode {
   readonly Replicated?: { readonly Replicas?: number }
   readonly Global?: JsonObject
@@ -37,6 +41,7 @@ export interface ServiceMode {
   readonly GlobalJob?: JsonObject
 }
 
+/** The template from which the tasks of a service are created. */
 export interface TaskSpec {
   readonly ContainerSpec: ContainerSpec
   readonly Resources?: {
@@ -46,7 +51,7 @@ export interface TaskSpec {
       readonly Pids?: number
     }
     readonly Reservations?: { readonly NanoCPUs?: number; readonly MemoryBytes?: number }
-    /** Beyond the memory limit; -1 is no limit. */
+    /** Swap in addition to the memory limit. -1 means unlimited. */
     readonly SwapBytes?: number
     readonly MemorySwappiness?: number
   }
@@ -67,11 +72,15 @@ export interface TaskSpec {
   readonly LogDriver?: Driver
 }
 
+/** The ports that a service asks to publish. */
 export interface EndpointSpec {
   readonly Mode?: 'vip' | 'dnsrr'
   readonly Ports?: readonly PortConfig[]
 }
 
+/**
+ * A published port. In `ingress` mode it is open on all nodes, in `host` mode on the task's node.
+ */
 export interface PortConfig {
   readonly Name?: string
   readonly Protocol?: 'tcp' | 'udp' | 'sctp'
@@ -80,7 +89,7 @@ export interface PortConfig {
   readonly PublishMode?: 'ingress' | 'host'
 }
 
-/** Swarm's task states, in the order in which a task passes them; it never goes back. */
+/** Swarm's task states in lifecycle order. A task never returns to an earlier state. */
 export type TaskState =
   | 'new'
   | 'pending'
@@ -97,28 +106,32 @@ export type TaskState =
   | 'remove'
   | 'orphaned'
 
+/**
+ * The state that the orchestrator wants a task to reach. `ready` means prepared but not started.
+ */
 export type DesiredState = 'ready' | 'running' | 'shutdown' | 'remove'
 
+/** The observed state of a task, as the leader last stored it. */
 export interface TaskStatus {
   /** RFC 3339. */
   readonly Timestamp: string
   readonly State: TaskState
   readonly Message?: string
-  /** Why, when it went wrong; for people. */
+  /** A human-readable error, if the task failed or cannot be scheduled. */
   readonly Err?: string
   readonly ContainerStatus?: {
     readonly ContainerID?: string
     readonly PID?: number
     readonly ExitCode?: number
   }
-  /** Host-mode ports as the node gave them. */
+  /** The host-mode ports that the node bound. */
   readonly PortStatus?: { readonly Ports?: readonly PortConfig[] }
 }
 
 /**
- * Why the leader wants a task to stop although its service still wants it to run: its node was lost
- * or drained, its node no longer fits, another task holds its place, or an update replaces it. Such a
- * task is replaced without the restart delay and does not count as a failed attempt.
+ * Why the orchestrator stopped a task whose service still needs it: its node was lost or drained,
+ * its node no longer qualifies, another task holds its slot, or an update replaced it. Such a task
+ * is replaced without the restart delay and does not count as a failed attempt.
  */
 export type StopCause = 'node-lost' | 'node-drained' | 'not-eligible' | 'superseded' | 'updated'
 
@@ -131,44 +144,49 @@ export interface Task {
   readonly Spec: TaskSpec
   readonly Status: TaskStatus
   readonly DesiredState: DesiredState
-  /** Ours: name of the service, so that a worker needs no service to name a container. */
+  /** Extension: the service's name, so that a worker can name the container without the service. */
   readonly ServiceName: string
-  /** Ours: there only when a template of its spec asks for them. */
+  /** Extension: the service's labels. Present only if a template in the spec uses them. */
   readonly ServiceLabels?: Readonly<Record<string, string>>
-  /** Ours: the host-mode ports that its service published when it was made. */
+  /** Extension: the host-mode ports that the service published when the task was created. */
   readonly HostPorts?: readonly PortConfig[]
-  /** Ours: version of the service's spec that this task was made from. */
+  /** Extension: the version of the service spec from which the task was created. */
   readonly SpecVersion: { readonly Index: number }
   /**
-   * Ours: the tunnel's generation; 0 before the task has a node. The leader takes the index of the
-   * catalog it looked at, plus one: that is at most the Raft index of the assignment, and, as a task
-   * is assigned once and ids are never used again, it never repeats for a task.
+   * Extension: identifies the assignment in task records and tunnel requests; 0 until the task has
+   * a node. The scheduler uses the index of the catalog that it read, plus one, which is at most
+   * the Raft index of the assignment. A task is assigned once and ids are not reused, so it never
+   * repeats for a task.
    */
   readonly Generation: number
-  /** Ours: absent while it is wanted, and on a task that ended by itself. */
+  /** Extension: absent while the task should run, and if it terminated by itself. */
   readonly StopCause?: StopCause
-  /** Ours: when it was first seen running. An update watches it from then on. */
+  /** Extension: when the task was first seen running. An update's monitor period starts then. */
   readonly RunningAt?: string
-  /** Ours: it may not start before; it waits in desired state `ready`. */
+  /**
+   * Extension: the end of the restart delay. The task stays in desired state `ready` until then.
+   */
   readonly NotBefore?: string
-  /** Ours: how many quick failures in its place came one after the other right before it. */
+  /** Extension: the number of consecutive quick failures in the slot just before this task. */
   readonly Restarts?: number
-  /** Ours: an update made it, so how it fares decides how that goes on. */
+  /** Extension: an update created the task, so its outcome decides whether the update continues. */
   readonly IsUpdate?: true
-  /** Ours: how published ports reach it. Follows the service until the task is outdated. */
+  /**
+   * Extension: how published ports map to the task. Follows the service until the task is dirty.
+   */
   readonly IngressPorts?: readonly IngressPortRange[]
   /**
-   * Ours: published TCP ports that its predecessor served, as a port list. It stays `starting` until
-   * it accepts on those that are still published.
+   * Extension: the published TCP ports that the predecessor served, as a port list. The task stays
+   * `starting` until it accepts connections on those that are still published.
    */
   readonly AwaitedPorts?: string
   /**
-   * Ours: id of the task that it replaces stop-first. That task is stopped once this one's container
-   * is created, and this one starts when that task has ended. They may share host ports and
-   * reservations.
+   * Extension: the id of the task that this one replaces stop-first. That task is stopped once this
+   * one's container is created, and this one starts when that task has terminated. They may share
+   * host ports and reservations.
    */
   readonly StartsAfter?: string
-  /** Ours: the error of the task that it restarts. Shown while it waits for the restart delay. */
+  /** Extension: the error of the task that this one restarts. Shown during the restart delay. */
   readonly PreviousErr?: string
 }
 
@@ -178,7 +196,7 @@ export interface IngressPortRange {
   readonly PublishedPort: number
   readonly TargetPort: number
   readonly Count: number
-  /** The PROXY header that the task expects; absent: none. */
+  /** The version of the PROXY header that the task expects, if any. */
   readonly ProxyProtocol?: 'v1' | 'v2'
 }
 
@@ -186,14 +204,15 @@ export interface IngressPortRange {
 export interface Service {
   readonly Spec: ServiceSpec
   readonly PreviousSpec?: ServiceSpec
-  /** Ports as they are, published ones filled in. */
+  /** The effective ports, with dynamic published ports allocated. */
   readonly Endpoint: { readonly Spec?: EndpointSpec; readonly Ports?: readonly PortConfig[] }
-  /** Raft index of the last change of Spec (not of status). */
+  /** The Raft index of the last change to `Spec`. Status changes do not move it. */
   readonly SpecVersion: { readonly Index: number }
-  /** Absent before the first update, and until the leader found that a change replaces tasks. */
+  /** Absent until the orchestrator finds that a spec change requires new tasks. */
   readonly UpdateStatus?: UpdateStatus
 }
 
+/** The phases of an update or rollback, with Swarm's names. */
 export type UpdateState =
   | 'updating'
   | 'paused'
@@ -202,6 +221,7 @@ export type UpdateState =
   | 'rollback_paused'
   | 'rollback_completed'
 
+/** The progress of a service's latest update or rollback. Times are RFC 3339. */
 export interface UpdateStatus {
   readonly State: UpdateState
   readonly StartedAt: string
@@ -209,6 +229,7 @@ export interface UpdateStatus {
   readonly Message: string
 }
 
+/** The settings of a node that an operator can change. */
 export interface NodeSpec {
   readonly Name?: string
   readonly Labels?: Readonly<Record<string, string>>
@@ -216,14 +237,15 @@ export interface NodeSpec {
   readonly Availability: 'active' | 'pause' | 'drain'
 }
 
-/** What a node's certificate rests on; names and keys are DER, base64. */
+/** The trust root and issuer of a node's certificate. Subject and key are Base64-encoded DER. */
 export interface TlsInfo {
-  /** PEM; more than one while the authority is being replaced. */
+  /** PEM. Holds more than one certificate during a CA rotation. */
   readonly TrustRoot: string
   readonly CertIssuerSubject: string
   readonly CertIssuerPublicKey: string
 }
 
+/** What a node reports about its machine and its engine. */
 export interface NodeDescription {
   readonly Hostname: string
   readonly Platform: { readonly Architecture: string; readonly OS: string }
@@ -233,9 +255,9 @@ export interface NodeDescription {
     readonly Labels?: Readonly<Record<string, string>>
   }
   readonly TLSInfo?: TlsInfo
-  /** Ours: which runtime runs its tasks. */
+  /** Extension: the runtime that runs the node's tasks. */
   readonly Runtime: 'docker' | 'process'
-  /** Ours: where the node answers the API and joins, `host:port`. */
+  /** Extension: the `host:port` on which the node serves the API and joins. */
   readonly ApiAddress?: string
 }
 
@@ -248,13 +270,13 @@ export interface Node {
     readonly Message?: string
     readonly Addr: string
   }
-  /** Of managers: where they answer the API. Leader and reachability are filled in when read. */
+  /** A manager's API address. The API adds leadership and reachability when it renders the node. */
   readonly ManagerStatus?: { readonly Addr: string }
-  /** Ours. */
+  /** Extension: the node's identities and addresses in the mesh. */
   readonly Mesh: {
     readonly PeerId: string
     readonly RaftId: number
-    /** SHA-256 of the TLS public key (SPKI), hex: a node keeps it through renewals. */
+    /** SHA-256 of the TLS public key (SPKI) in hex. Certificate renewals do not change it. */
     readonly KeyDigest: string
     readonly GossipAddress: string
     readonly ControlAddress: string
@@ -262,103 +284,64 @@ export interface Node {
   }
 }
 
-/** Body of the one catalog object of kind `cluster`, id = cluster id. */
+/** Body of the only catalog object of kind `cluster`. Its id is the cluster id. */
 export interface Cluster {
   readonly Spec: JsonObject
   readonly CreatedAt: string
-  /** Never leaves the managers. */
+  /** Only managers have this field. */
   readonly Secrets: {
-    /** Of the authority that signs, which is not the root where there is an intermediate. */
+    /** The key of the signing CA: the intermediate if there is one, otherwise the root. */
     readonly CaKeyPem: string
-    /** While it is being replaced: the next one's. */
+    /** The key of the next CA, during a rotation. */
     readonly NextCaKeyPem?: string
     readonly JoinSecrets: { readonly Manager: string; readonly Worker: string }
-    /** AES-256 keys, base64; the first one seals. Every member gets them at its join. */
+    /** AES-256 keys in Base64. The first one encrypts. A node receives them when it joins. */
     readonly GossipKeys: readonly string[]
-    /** When that was last changed. */
+    /** When `GossipKeys` last changed. */
     readonly GossipKeysAtMs?: number
-    /** Opens the keys of managers that are locked; null: not any more. Every change has the next serial. */
+    /**
+     * The autolock key; `Key` is null after autolock was disabled. Each change increments `Serial`.
+     */
     readonly UnlockKey?: { readonly Serial: number; readonly Key: string | null }
-    /** The key is being changed: what was done last, and when. */
+    /** The current step of a gossip key rotation, and when it began. */
     readonly GossipKeyChange?: {
+      /** Stored names. `spread`: the new key only decrypts. `seal`: it also encrypts. */
       readonly Step: 'spread' | 'seal'
       readonly AtMs: number
-      /** How long a step takes. */
+      /** The duration of each step. */
       readonly StepMs: number
     }
   }
-  /** All that a worker sees of `Secrets`: it gossips, too. */
+  /** The copy of `Secrets.GossipKeys` in a worker's projection. Workers gossip too. */
   readonly GossipKeys?: readonly string[]
-  /** The root, which join tokens pin. */
+  /** The root certificate, which join tokens pin. */
   readonly CaCertificatePem: string
-  /** What the root has set under it to sign in its place. */
+  /** An intermediate that the root issued, and that signs node certificates in its place. */
   readonly CaIntermediatePem?: string
-  /** Leads from it to authorities of before, for nodes that were away all the time, newest first. */
+  /**
+   * Cross-signed certificates that chain to former CAs, newest first, for nodes that missed a
+   * rotation.
+   */
   readonly CaFormerPem?: readonly string[]
-  readonly CaRotation?: CaRotation
+  readonly CaRotation?: CaRotationState
 }
 
-/** The authority is being replaced, step by step. */
-export interface CaRotation {
+/** A CA rotation in progress. */
+export interface CaRotationState {
   readonly Id: string
-  /** `trust`: all learn to trust the next root; `issue`: it issues, and all get new certificates. */
+  /** `trust`: all nodes add the new root. `issue`: the new CA signs, and all nodes renew. */
   readonly Step: 'trust' | 'issue'
   readonly AtMs: number
   readonly CaCertificatePem: string
   readonly CaIntermediatePem?: string
-  /** The present authority's word for the next one. */
+  /** The new CA's certificate, cross-signed by the current CA. */
   readonly CrossPem: string
 }
 
-/** A port of a task on its own node, beside the ingress. */
-export interface HostPort {
+/** A port that a task publishes directly on its node, bypassing the ingress. */
+export interface HostModePort {
   readonly protocol: 'tcp' | 'udp' | 'sctp'
   readonly targetPort: number
-  /** 0: any that is free. */
+  /** 0 asks for any free port. */
   readonly publishedPort: number
-}
-
-/** Value of the discovery record `task/<task id>`: what its node says of it. */
-export interface TaskRecord {
-  readonly service: string
-  readonly generation: number
-  readonly state: TaskState
-  readonly at: string
-  readonly message: string
-  readonly err: string
-  readonly containerId: string
-  readonly exitCode: number | null
-  readonly pid: number
-  /** The ingress may send connections to its open ports. */
-  readonly serving: boolean
-  readonly draining: boolean
-  /**
-   * List of target ports (`80,8000-8009`) → where this node's ingress dials them: `host:port`, or
-   * `host` if each is dialled at its own number.
-   */
-  readonly targets: Readonly<Record<string, string>>
-  /** List of the TCP target ports that have not accepted a connection yet; absent: none. */
-  readonly closedPorts?: string
-  /** The first 64 host-mode ports as the node gave them; absent when there are none. */
-  readonly hostPorts?: readonly HostPort[]
-}
-
-/** The message of a node that takes no tasks because it ends, in order. */
-export const beingStopped: string = 'this node is being stopped'
-
-/** Value of the discovery record `node/status`: what a node says of itself. */
-export interface NodeRecord {
-  readonly description: NodeDescription
-  /** It takes tasks: the container engine answers, and the node is not being stopped. */
-  readonly engineReady: boolean
-  readonly message: string
-  readonly ingressReady: boolean
-  /** What the ingress speaks to the kernel through, and why, for people. */
-  readonly ingressEngine?: string
-  /** The address of its published ports; absent if they listen on all addresses. */
-  readonly publishAddr?: string
-  /** Published ports that this node could not bind, with the reason. */
-  readonly portConflicts: Readonly<Record<string, string>>
-  /** Ids of live nodes whose data path this node's ingress cannot reach. */
-  readonly unreachablePeers?: readonly string[]
 }

@@ -1,9 +1,11 @@
+// Observed state: what nodes report by gossip and what this node measures. None of it is in Raft.
+// The field names of the records are wire names.
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import type { Member } from '../../mesh/membership/types.ts'
-import type { NodeRecord, TaskRecord } from './docker.ts'
+import type { HostModePort, NodeDescription, TaskState } from './docker.ts'
 
-/** What is said by the nodes themselves or found out about them; nothing of it went through Raft. */
+/** The observed state of the cluster, as one node sees it. */
 export interface Observed {
   readonly members: ReadonlyMap<NodeId, Member>
   /**
@@ -12,30 +14,87 @@ export interface Observed {
    */
   readonly tasks: ReadonlyMap<NodeId, ReadonlyMap<string, TaskRecord>>
   readonly nodes: ReadonlyMap<NodeId, NodeRecord>
-  /** Whether this node's ingress reaches that node's data path; absent when it never tried. */
+  /** Whether this node's ingress reaches each peer's data path. Absent if it has not tried. */
   readonly dataPath: ReadonlyMap<NodeId, boolean>
-  /** Absent while there is nothing to complain of. */
-  readonly contacts: ReadonlyMap<NodeId, Contact>
+  /** Results of the managers' probes. A node without a problem has no entry. */
+  readonly contacts: ReadonlyMap<NodeId, NodeContact>
 }
 
-/** What a manager finds out when it calls another node; workers call nobody. */
-export interface Contact {
-  /** It can be talked to over the mesh, and hears what the cluster wants of it. */
+/** The result of a manager's probe of another node. Workers do not probe. */
+export interface NodeContact {
+  /** The node is reachable over the mesh and receives catalog updates. */
   readonly isFollowing: boolean
-  /** Its wall clock against ours; 0 when the difference does not matter. */
+  /** How far its wall clock is ahead of this node's. 0 if the difference is negligible. */
   readonly clockAheadMs: number
 }
 
-/** Everything one node knows, at one moment: the input of every rule in `src/`. */
+/** A snapshot of desired and observed state. It is the input of the orchestrator and of routing. */
 export interface ClusterView {
   readonly catalog: CatalogReader
   readonly observed: Observed
 }
 
+/** A node's SWIM state, or `unseen` if this node has no membership entry for it. */
+export type Presence = 'alive' | 'suspect' | 'dead' | 'left' | 'unseen'
+
+/** Looks up the SWIM state of a node. */
+export const presenceOf = (observed: Observed, node: NodeId): Presence =>
+  observed.members.get(node)?.state ?? 'unseen'
+
+/** A suspect counts as present until SWIM declares it dead. */
+export const isPresent = (presence: Presence): boolean =>
+  presence === 'alive' || presence === 'suspect'
 /** The record of a task from the node that the catalog assigns it to; undefined if there is none. */
 export function taskRecordOf(
   observed: Observed,
   task: { readonly id: string; readonly node: NodeId | null },
 ): TaskRecord | undefined {
   return task.node === null ? undefined : observed.tasks.get(task.node)?.get(task.id)
+}
+
+/** The value of the gossiped record `task/<task id>`: the task's state as its node reports it. */
+export interface TaskRecord {
+  readonly service: string
+  readonly generation: number
+  readonly state: TaskState
+  readonly at: string
+  readonly message: string
+  readonly err: string
+  readonly containerId: string
+  readonly exitCode: number | null
+  readonly pid: number
+  /** The ingress may send connections to the task's open ports. */
+  readonly serving: boolean
+  readonly draining: boolean
+  /**
+   * Port list (`80,8000-8009`) → the address that this node's ingress dials: `host:port`, or `host`
+   * if each port is dialled at its own number.
+   */
+  readonly targets: Readonly<Record<string, string>>
+  /** A port list of the TCP target ports that have not accepted a connection yet, if any. */
+  readonly closedPorts?: string
+  /** The first 64 host-mode ports that the node bound, if any. */
+  readonly hostPorts?: readonly HostModePort[]
+}
+
+/**
+ * `NodeRecord.message` during a graceful shutdown. Other nodes compare it, so it must not change.
+ */
+export const nodeStoppingMessage: string = 'this node is being stopped'
+
+/** The value of the gossiped record `node/status`: a node's report about itself. */
+export interface NodeRecord {
+  readonly description: NodeDescription
+  /** The node accepts tasks: its container engine responds, and it is not shutting down. */
+  readonly engineReady: boolean
+  readonly message: string
+  readonly ingressReady: boolean
+  /** The I/O engine of the ingress and the reason for that choice, for display. */
+  readonly ingressEngine?: string
+  /** The address of its published ports; absent if they listen on all addresses. */
+  readonly publishAddr?: string
+  /** Published ports that this node could not bind, with the reason. */
+  readonly portConflicts: Readonly<Record<string, string>>
+  /** Ids of live nodes whose data path this node's ingress cannot reach. */
+  readonly unreachablePeers?: readonly string[]
 }

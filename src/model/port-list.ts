@@ -4,7 +4,7 @@
  */
 export type PortList = string
 
-/** The most ports that one service can publish. The catalog holds one claim for each. */
+/** The maximum number of ports that one service can publish. The catalog holds a claim for each. */
 export const maxPortsPerService = 4000
 
 /** Sorts the ports, drops duplicates and joins consecutive ones into ranges. */

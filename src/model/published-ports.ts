@@ -1,130 +1,154 @@
+// Validates and allocates the published ports of a service, like SwarmKit's port allocator.
+import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
-import { portClaim } from './claims.ts'
 import type { PortConfig } from './docker.ts'
-import { portOf } from './host-port.ts'
-import { type NodeView, nodesOf } from './node-view.ts'
-import { serviceById, servicesOf } from './service-view.ts'
+import { nodesOf, type NodeView } from './node.ts'
+import { portClaim, serviceById, servicesOf } from './service.ts'
 
-/** Swarm's range for ports that nobody asked for by number. */
+/** Swarm's range for dynamically allocated ports. */
 const firstDynamicPort = 30_000
 const lastDynamicPort = 32_767
 
+/** The ports with all defaults filled in, or an error message. */
 export type PublishedPorts =
   | { readonly kind: 'published'; readonly ports: readonly PortConfig[] }
   | { readonly kind: 'refused'; readonly problem: string }
 
+/** The ports that a new or updated service asks for. */
 export interface PortRequest {
   readonly catalog: CatalogReader
   readonly wanted: readonly PortConfig[]
-  /** What the service has now, so that an update keeps the ports it was given; empty for a new one. */
+  /**
+   * The service's current ports, so that an update keeps its dynamic ones. Empty for a new service.
+   */
   readonly current: readonly PortConfig[]
   readonly random: Random
 }
 
-/** A service's ports with defaults and published ports filled in, ready to be claimed. */
+/**
+ * Fills in defaults and allocates dynamic ports. A conflict over a fixed ingress port with another
+ * service is left to the catalog, which detects it when the claims are applied.
+ */
 export function publishPorts(request: PortRequest): PublishedPorts {
   const { catalog, wanted } = request
-  const chosen = new Set<string>()
+  const allocated = new Set<string>()
   const ports: PortConfig[] = []
-  const lookups = lookupsFor(request)
+  const indexed = indexRequest(request)
   for (const [at, port] of explicitFirst(wanted)) {
     const filled = withDefaults(port)
     if (filled.PublishMode === 'host') {
-      const problem = hostPortProblem(filled, lookups)
+      const problem = validateHostModePort(filled, indexed)
       if (problem !== null) return refused(problem)
       ports[at] = filled
       continue
     }
-    const published = filled.PublishedPort || chooseFor(filled, request, chosen)
+    const published = filled.PublishedPort || allocateDynamicPort(filled, request, allocated)
     if (published === null) return refused('every port from 30000 to 32767 is taken')
     const problem =
-      portProblem(catalog, published, filled.Protocol) ?? heldOnNodes(filled, published, lookups)
+      validatePublishedPort(catalog, published, filled.Protocol) ??
+      findHostModeConflict(filled, published, indexed)
     if (problem !== null) return refused(problem)
     const claim = portClaim(filled.Protocol ?? 'tcp', published)
-    if (chosen.has(claim)) {
+    if (allocated.has(claim)) {
       return refused(`port ${published}/${filled.Protocol} is published twice`)
     }
-    chosen.add(claim)
+    allocated.add(claim)
     ports[at] = { ...filled, PublishedPort: published }
   }
   return { kind: 'published', ports }
 }
 
 /** A request, indexed by port claim, so that checking a large range takes linear time. */
-interface Lookups extends PortRequest {
-  /** How often the request names each port. */
-  readonly uses: ReadonlyMap<string, readonly PortConfig[]>
-  /** What the service publishes now. */
-  readonly own: ReadonlyMap<string, readonly PortConfig[]>
+interface IndexedRequest extends PortRequest {
+  /** The requested ports. More than one entry for a claim is a duplicate. */
+  readonly wantedByClaim: ReadonlyMap<string, readonly PortConfig[]>
+  readonly currentByClaim: ReadonlyMap<string, readonly PortConfig[]>
   /** The name of a service that publishes the port in host mode. */
-  readonly hostHolders: ReadonlyMap<string, string>
+  readonly hostModeOwners: ReadonlyMap<string, string>
 }
 
-const byClaim = (ports: readonly PortConfig[]): Map<string, PortConfig[]> =>
+const groupByClaim = (ports: readonly PortConfig[]): Map<string, PortConfig[]> =>
   Map.groupBy(ports, (port) => portClaim(port.Protocol || 'tcp', port.PublishedPort ?? 0))
 
-function lookupsFor(request: PortRequest): Lookups {
-  const hostHolders = new Map<string, string>()
+function indexRequest(request: PortRequest): IndexedRequest {
+  const hostModeOwners = new Map<string, string>()
   for (const { name, template } of servicesOf(request.catalog)) {
     for (const { protocol, publishedPort } of template.hostPorts) {
-      hostHolders.set(portClaim(protocol, publishedPort), name)
+      hostModeOwners.set(portClaim(protocol, publishedPort), name)
     }
   }
-  return { ...request, uses: byClaim(request.wanted), own: byClaim(request.current), hostHolders }
+  return {
+    ...request,
+    wantedByClaim: groupByClaim(request.wanted),
+    currentByClaim: groupByClaim(request.current),
+    hostModeOwners,
+  }
 }
 
-/** Why no service may publish this port; null when it may. Ports of services are claims, not here. */
-export function portProblem(
+/**
+ * Checks that `port` is in range and that no node uses it for meshd itself. Ports of other services
+ * are not checked.
+ *
+ * @returns An error message, or null if the port can be published.
+ */
+export function validatePublishedPort(
   catalog: CatalogReader,
   port: number,
   protocol: string = 'tcp',
 ): string | null {
   if (!Number.isInteger(port) || port < 1 || port > 65_535) return `${port} is not a port`
   for (const node of nodesOf(catalog)) {
-    const use = ownUse(node, port, protocol)
+    const use = findReservedUse(node, port, protocol)
     if (use !== null) return `port ${port} is the ${use} of node ${node.name} itself`
   }
   return null
 }
 
-/** Host-mode ports are each node's own affair, nobody claims them; but the ingress is on every node. */
-function hostPortProblem(port: PortConfig, { catalog, uses, own }: Lookups): string | null {
+/** Host-mode ports have no claim, so a conflict with an ingress port must be detected here. */
+function validateHostModePort(
+  port: PortConfig,
+  { catalog, wantedByClaim, currentByClaim }: IndexedRequest,
+): string | null {
   const { PublishedPort = 0, Protocol = 'tcp' } = port
   if (PublishedPort === 0) return null
   const claim = portClaim(Protocol, PublishedPort)
-  if ((uses.get(claim)?.length ?? 0) > 1)
+  if ((wantedByClaim.get(claim)?.length ?? 0) > 1)
     return `port ${PublishedPort}/${Protocol} is published twice`
   const holder = catalog.holder(claim)
-  const isOwn = own.get(claim)?.some((other) => other.PublishMode !== 'host') === true
-  if (holder === undefined || isOwn) return portProblem(catalog, PublishedPort, Protocol)
+  const isHeldBySelf =
+    currentByClaim.get(claim)?.some((other) => other.PublishMode !== 'host') === true
+  if (holder === undefined || isHeldBySelf)
+    return validatePublishedPort(catalog, PublishedPort, Protocol)
   const name = serviceById(catalog, holder.id)?.name ?? holder.id
   return `port ${PublishedPort}/${Protocol} is published on every node by service ${name}`
 }
 
-/** Why the ingress cannot have a port on every node. */
-function heldOnNodes(
+/** The ingress binds a port on every node, so no other service may publish it in host mode. */
+function findHostModeConflict(
   { Protocol = 'tcp' }: PortConfig,
   published: number,
-  { own, hostHolders }: Lookups,
+  { currentByClaim, hostModeOwners }: IndexedRequest,
 ): string | null {
   const claim = portClaim(Protocol, published)
-  const holder = hostHolders.get(claim)
-  const isOwn = own.get(claim)?.some((port) => port.PublishMode === 'host') === true
-  if (holder === undefined || isOwn) return null
+  const holder = hostModeOwners.get(claim)
+  const isHeldBySelf =
+    currentByClaim.get(claim)?.some((port) => port.PublishMode === 'host') === true
+  if (holder === undefined || isHeldBySelf) return null
   return `port ${published}/${Protocol} is published in mode host by service ${holder}`
 }
 
-/** Names what a node itself uses a port for; null if it does not. Its only UDP port is for gossip. */
-export function ownUse(node: NodeView, port: number, protocol: string): string | null {
-  if (portOf(node.mesh.GossipAddress) === port) return 'gossip port'
+/** Names what meshd itself uses `port` for on a node, or returns null. Only gossip uses UDP. */
+export function findReservedUse(node: NodeView, port: number, protocol: string): string | null {
+  const hasPort = (address: string): boolean => parseHostPort(address)?.port === port
+  if (hasPort(node.mesh.GossipAddress)) return 'gossip port'
   if (protocol !== 'tcp') return null
-  if (portOf(node.apiAddress) === port) return 'API and join port'
-  if (portOf(node.mesh.DataPathAddress) === port) return 'data path port'
+  if (hasPort(node.apiAddress)) return 'API and join port'
+  if (hasPort(node.mesh.DataPathAddress)) return 'data path port'
   return null
 }
 
-/** So that no port is given away that a later entry asks for by number. */
+/** Fixed ports come first, so that a dynamic port never takes one that a later entry asks for. */
 function explicitFirst(ports: readonly PortConfig[]): [at: number, port: PortConfig][] {
   return [...ports.entries()].sort(([, a], [, b]) => Number(isExplicit(b)) - Number(isExplicit(a)))
 }
@@ -139,27 +163,29 @@ function withDefaults(port: PortConfig): PortConfig {
   }
 }
 
-function chooseFor(
+/** Reuses the service's previous port for this target, or else picks a free one at random. */
+function allocateDynamicPort(
   port: PortConfig,
   { catalog, current, random }: PortRequest,
-  chosen: ReadonlySet<string>,
+  allocated: ReadonlySet<string>,
 ): number | null {
   const protocol = port.Protocol ?? 'tcp'
-  const isFree = (number: number): boolean => !chosen.has(portClaim(protocol, number))
-  const kept = current.find(
+  const isFree = (number: number): boolean => !allocated.has(portClaim(protocol, number))
+  const previous = current.find(
     (old) =>
       old.TargetPort === port.TargetPort &&
       (old.Protocol || 'tcp') === protocol &&
       old.PublishMode !== 'host' &&
       isFree(old.PublishedPort ?? 0),
   )
-  if (kept?.PublishedPort) return kept.PublishedPort
+  if (previous?.PublishedPort) return previous.PublishedPort
   const count = lastDynamicPort - firstDynamicPort + 1
   const start = random.below(count)
   for (let step = 0; step < count; step++) {
     const number = firstDynamicPort + ((start + step) % count)
     const isHeld = catalog.holder(portClaim(protocol, number)) !== undefined
-    if (!isHeld && isFree(number) && portProblem(catalog, number, protocol) === null) return number
+    if (!isHeld && isFree(number) && validatePublishedPort(catalog, number, protocol) === null)
+      return number
   }
   return null
 }

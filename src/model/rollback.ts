@@ -1,27 +1,34 @@
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
-import { serviceClaims } from './claims.ts'
+import { serviceClaims } from './service.ts'
 import type { Service, UpdateStatus } from './docker.ts'
 import { publishPorts } from './published-ports.ts'
 
-export type Rollback =
+/** The service after the rollback with its claims, or the reason why it is not possible. */
+export type RollbackResult =
   | { readonly kind: 'rolled-back'; readonly body: Service; readonly claims: readonly string[] }
   | { readonly kind: 'refused'; readonly problem: string }
 
+/** The input of `rollBack`. `status` becomes the service's `UpdateStatus`. */
 export interface RollbackRequest {
   readonly id: string
   readonly catalog: CatalogReader
   readonly random: Random
   readonly status: UpdateStatus
-  /** Whoever asks for it may ask again, which undoes it; what goes back by itself never returns. */
-  readonly isByHand: boolean
+  /**
+   * A manual rollback swaps the two specs and so can be undone. An automatic one drops the failed
+   * spec.
+   */
+  readonly isManual: boolean
 }
 
-/** The service as it was before its last change. Ports that others took meanwhile stand in the way. */
-export function rollBack(service: Service, request: RollbackRequest): Rollback {
+/**
+ * Restores the previous spec of a service. It fails if another service has taken one of its ports.
+ */
+export function rollBack(service: Service, request: RollbackRequest): RollbackResult {
   const { PreviousSpec: spec, UpdateStatus: _former, ...rest } = service
   if (spec === undefined) return refused('there is no previous spec')
-  const { id, catalog, random, status, isByHand } = request
+  const { id, catalog, random, status, isManual } = request
   const current = service.Endpoint.Ports ?? []
   const wanted = spec.EndpointSpec?.Ports ?? []
   const published = publishPorts({ catalog, wanted, current, random })
@@ -30,7 +37,7 @@ export function rollBack(service: Service, request: RollbackRequest): Rollback {
   const body: Service = {
     ...rest,
     Spec: spec,
-    ...(isByHand && { PreviousSpec: service.Spec }),
+    ...(isManual && { PreviousSpec: service.Spec }),
     Endpoint: {
       Spec: { Mode: 'vip', ...spec.EndpointSpec },
       ...(ports.length > 0 && { Ports: ports }),
@@ -44,4 +51,4 @@ export function rollBack(service: Service, request: RollbackRequest): Rollback {
   return { kind: 'rolled-back', body, claims }
 }
 
-const refused = (problem: string): Rollback => ({ kind: 'refused', problem })
+const refused = (problem: string): RollbackResult => ({ kind: 'refused', problem })

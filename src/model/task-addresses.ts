@@ -1,4 +1,4 @@
-/** Address rules of the node-local task bridge: which subnet it gets, and which address a task gets. */
+// Address management for the node-local task bridge: the choice of its subnet, and task addresses.
 import { parseIpRange } from '../../mesh/base/ip-address.ts'
 
 /** A range of IPv4 addresses as numbers; `size` is a power of two. */
@@ -24,6 +24,7 @@ const subnetParts = 16
  */
 export const quarantineMs = 120_000
 
+/** What limits the choice of the bridge's subnet. */
 export interface SubnetConstraints {
   /** The engine's `default-address-pools` as CIDR; empty if it has Docker's defaults. */
   readonly pools: readonly string[]
@@ -75,13 +76,13 @@ export interface SavedAddresses {
 /**
  * Allocates task addresses in rotation, and quarantines each after use.
  *
- * The ingress dials a task by address and keeps its route table while the daemon is away. If the
+ * The ingress dials a task by address and keeps its route table while the daemon is down. If the
  * address went to another container meanwhile, a published port would expose that container.
  */
 export class AddressAllocator {
-  /** Address → the time since which no container has it; null while one may. */
+  /** Address → the time since which no container has it, or null while one may have it. */
   readonly #held = new Map<string, number | null>()
-  /** Allocated, and the container is not created yet, so no listing shows it. */
+  /** Addresses whose container is still being created, and so is missing from listings. */
   readonly #pending = new Set<string>()
   #last: string | null
 
@@ -95,7 +96,8 @@ export class AddressAllocator {
   }
 
   /**
-   * Allocates the next free address after the last one. Call `settle` when the creation has ended.
+   * Allocates the next free address after the last one. Call `markCreated` when the request to
+   * create the container has finished.
    *
    * @returns The address, or null if all are in use or in quarantine.
    */
@@ -117,8 +119,8 @@ export class AddressAllocator {
     return null
   }
 
-  /** The request to create the container has ended: from now on, listings decide. */
-  settle(address: string): void {
+  /** Records that the create request succeeded or failed. From now on, listings decide. */
+  markCreated(address: string): void {
     this.#pending.delete(address)
   }
 

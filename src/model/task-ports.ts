@@ -1,7 +1,10 @@
-import type { IngressPortRange, Task, TaskRecord } from './docker.ts'
+// How published ports map to the ports of a task, and the compact forms that are stored and
+// gossiped.
+import { memoize } from './catalog-object.ts'
+import type { IngressPortRange, Task } from './docker.ts'
+import type { TaskRecord } from './observed.ts'
 import { formatPortList, parsePortList } from './port-list.ts'
-import { memoize } from './memoize.ts'
-import { ingressPortsOf, type ServiceView } from './service-view.ts'
+import { ingressPortsOf, type ServiceView } from './service.ts'
 
 /** How one published port reaches a task. */
 export interface PortMapping {
@@ -14,6 +17,7 @@ export interface PortMapping {
 /** Mappings by `portKey`. */
 export type PortMappings = ReadonlyMap<string, PortMapping>
 
+/** Formats a port as Docker does: `8080/tcp`. */
 export const portKey = (protocol: string, publishedPort: number): string =>
   `${publishedPort}/${protocol}`
 
@@ -36,7 +40,7 @@ export const portRangesOf: (service: ServiceView) => readonly IngressPortRange[]
         ...(ProxyProtocol !== 'none' && { ProxyProtocol }),
       }
       const last = ranges.at(-1)
-      if (last !== undefined && continues(last, next)) {
+      if (last !== undefined && extendsRange(last, next)) {
         ranges[ranges.length - 1] = { ...last, Count: last.Count + 1 }
       } else ranges.push(next)
     }
@@ -44,7 +48,7 @@ export const portRangesOf: (service: ServiceView) => readonly IngressPortRange[]
   },
 )
 
-const continues = (range: IngressPortRange, next: IngressPortRange): boolean =>
+const extendsRange = (range: IngressPortRange, next: IngressPortRange): boolean =>
   range.Protocol === next.Protocol &&
   range.ProxyProtocol === next.ProxyProtocol &&
   range.PublishedPort + range.Count === next.PublishedPort &&
@@ -73,12 +77,13 @@ export interface TaskPorts {
   readonly mappings: PortMappings
   /** All target ports, TCP and UDP. */
   readonly targetPorts: ReadonlySet<number>
-  /** Target ports that a connect can test: those of TCP. */
+  /** The TCP target ports. UDP ports cannot be probed by connecting. */
   readonly probedPorts: readonly number[]
   /** Target ports behind `Task.AwaitedPorts`. */
   readonly awaitedPorts: readonly number[]
 }
 
+/** Expands the port ranges that a task stores. The result is cached. */
 export const portsOfTask: (task: Task) => TaskPorts = memoize((task) => {
   const mappings = mappingsOf(task.IngressPorts ?? [])
   const all = [...mappings.values()]
@@ -119,6 +124,7 @@ export interface ReportedPorts {
   readonly closed: ReadonlySet<number>
 }
 
+/** Expands the port lists of a record; the inverse of `packTargets`. The result is cached. */
 export const portsOfRecord: (record: TaskRecord) => ReportedPorts = memoize((record) => {
   const targets: Record<string, string> = {}
   for (const [list, address] of Object.entries(record.targets)) {

@@ -1,7 +1,6 @@
 import { formatPortList, type PortList } from '../model/port-list.ts'
 import { portsOfRecord, portsOfTask } from '../model/task-ports.ts'
-import type { TaskView } from '../model/task-view.ts'
-import { runningAtMs, youngestFirst } from './task-times.ts'
+import { newestFirst, runningAtMs, type TaskView } from '../model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 
 /**
@@ -16,8 +15,8 @@ export function awaitedPorts(
   history: readonly TaskView[],
   isUpdate: boolean,
 ): PortList {
-  const running = history.find((task) => task.isWanted && task.state === 'running')
-  const predecessor = running ?? youngestFirst(history)[0]
+  const running = history.find((task) => task.isRunnable && task.state === 'running')
+  const predecessor = running ?? newestFirst(history)[0]
   if (predecessor === undefined) return ''
   if (runningAtMs(predecessor) === null) return predecessor.body.AwaitedPorts ?? ''
   const record = sheet.recordOf(predecessor)

@@ -1,5 +1,4 @@
-import type { TaskView } from '../model/task-view.ts'
-import { ranForMs } from './task-times.ts'
+import { runTimeMs, type TaskView } from '../model/task.ts'
 
 /** A task that ran for this long was no quick failure, whatever ended it. */
 const steadyMs = 60_000
@@ -12,7 +11,7 @@ const extraLimitMs = 60_000
 /** How many quick failures in a row a successor of this task looks back on. */
 export function quickFailures(last: TaskView): number {
   const isFailure = last.state === 'failed' || last.state === 'rejected'
-  return isFailure && ranForMs(last) < steadyMs ? (last.body.Restarts ?? 0) + 1 : 0
+  return isFailure && runTimeMs(last) < steadyMs ? (last.body.Restarts ?? 0) + 1 : 0
 }
 
 /** Beyond the restart delay: nothing for the first three, then 1 s, 2 s, 4 s … to a minute. */

@@ -3,12 +3,17 @@ import { generateId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader, Change, StoredObject } from '../../mesh/catalog/types.ts'
-import type { Node, Service, Task, TaskRecord } from '../model/docker.ts'
-import { type NodeView, nodeView } from '../model/node-view.ts'
-import { type ClusterView, type Observed, taskRecordOf } from '../model/observed.ts'
+import type { Node, Service, Task } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
-import { type ServiceView, serviceView } from '../model/service-view.ts'
-import { type TaskView, taskView } from '../model/task-view.ts'
+import { nodeView, type NodeView } from '../model/node.ts'
+import {
+  taskRecordOf,
+  type ClusterView,
+  type Observed,
+  type TaskRecord,
+} from '../model/observed.ts'
+import { serviceView, type ServiceView } from '../model/service.ts'
+import { taskView, type TaskView } from '../model/task.ts'
 import { changesPerPass, maxPassLength } from './limits.ts'
 
 export interface ChangeSetOptions {

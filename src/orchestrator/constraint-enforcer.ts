@@ -1,7 +1,7 @@
 import { jsonEqual } from '../model/json-equal.ts'
-import type { NodeView } from '../model/node-view.ts'
-import type { ServiceView } from '../model/service-view.ts'
-import type { TaskView } from '../model/task-view.ts'
+import type { NodeView } from '../model/node.ts'
+import type { ServiceView } from '../model/service.ts'
+import type { TaskView } from '../model/task.ts'
 import { isOutdated } from './task-dirty.ts'
 import { lastingRefusal } from '../scheduler/scheduler.ts'
 import { stopTask } from './stop-task.ts'
@@ -16,11 +16,11 @@ import type { ChangeSet } from './change-set.ts'
 export function enforcePlacement(sheet: ChangeSet): void {
   for (const service of sheet.services()) {
     for (const task of sheet.tasksOf(service.id)) {
-      if (task.isWanted) followPlacement(sheet, service, task)
+      if (task.isRunnable) followPlacement(sheet, service, task)
     }
   }
   const onNodes = Map.groupBy(
-    sheet.tasks().filter((task) => task.isWanted && sheet.service(task.serviceId) !== undefined),
+    sheet.tasks().filter((task) => task.isRunnable && sheet.service(task.serviceId) !== undefined),
     (task) => task.node,
   )
   for (const node of sheet.nodes()) {

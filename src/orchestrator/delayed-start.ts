@@ -1,8 +1,7 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { TaskView } from '../model/task-view.ts'
-import { notBeforeMs } from './task-times.ts'
-import type { NextDeadline } from './next-deadline.ts'
+import { notBeforeMs, type TaskView } from '../model/task.ts'
 import type { ChangeSet } from './change-set.ts'
+import type { NextDeadline } from './next-deadline.ts'
 
 /**
  * Lets tasks start that were made ahead of their time: when their delay is over, and when nothing
@@ -23,7 +22,7 @@ export function releaseTasks(
 /** A service that says start-first has its tasks overlap; all others never have two in a place. */
 function mustWait(sheet: ChangeSet, task: TaskView, lost: ReadonlySet<NodeId>): boolean {
   const predecessor = sheet.task(task.body.StartsAfter ?? '')
-  if (predecessor !== undefined && (predecessor.isWanted || isEnding(predecessor, lost)))
+  if (predecessor !== undefined && (predecessor.isRunnable || isEnding(predecessor, lost)))
     return true
   if (sheet.service(task.serviceId)?.rollout.order === 'start-first') return false
   return sheet
@@ -33,7 +32,7 @@ function mustWait(sheet: ChangeSet, task: TaskView, lost: ReadonlySet<NodeId>): 
 
 /** It was told to stop and still runs, as far as we can know. */
 export const isEnding = (task: TaskView, lost: ReadonlySet<NodeId>): boolean =>
-  !task.isWanted && !task.hasEnded && task.node !== null && !lost.has(task.node)
+  !task.isRunnable && !task.hasEnded && task.node !== null && !lost.has(task.node)
 
 const sharesPlace = (one: TaskView, other: TaskView): boolean =>
   one.slot === other.slot && (one.slot > 0 || one.node === other.node)

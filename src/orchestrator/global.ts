@@ -1,7 +1,7 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { NodeView } from '../model/node-view.ts'
-import type { ServiceView } from '../model/service-view.ts'
-import type { TaskView } from '../model/task-view.ts'
+import type { NodeView } from '../model/node.ts'
+import type { ServiceView } from '../model/service.ts'
+import type { TaskView } from '../model/task.ts'
 import { explain, type Explanation, type NodeRefusal } from '../scheduler/explain.ts'
 import type { Needs } from '../scheduler/filters.ts'
 import { createTask } from './new-task.ts'
@@ -60,7 +60,7 @@ function placesOf(sheet: ChangeSet, service: ServiceView, placement: Placement):
   return sheet.nodes().flatMap((node) => {
     const tasks = onNode.get(node.id) ?? []
     if (mustBeEmpty(node, service)) {
-      for (const task of tasks.filter((one) => one.isWanted)) stopTask(sheet, task, causeOf(node))
+      for (const task of tasks.filter((one) => one.isRunnable)) stopTask(sheet, task, causeOf(node))
       return []
     }
     const place = placeOn(sheet, service, { node, tasks, placement })

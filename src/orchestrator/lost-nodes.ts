@@ -1,10 +1,10 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { NodeView } from '../model/node-view.ts'
-import type { Observed } from '../model/observed.ts'
-import type { LeaderState } from './leader-state.ts'
-import { findNodeFaults, isPresent, presenceOf, unhealthyTimeoutMs } from './node-health.ts'
-import type { NextDeadline } from './next-deadline.ts'
+import type { NodeView } from '../model/node.ts'
+import { isPresent, presenceOf, type Observed } from '../model/observed.ts'
 import type { ChangeSet } from './change-set.ts'
+import type { LeaderState } from './leader-state.ts'
+import type { NextDeadline } from './next-deadline.ts'
+import { findNodeFaults, unhealthyTimeoutMs } from './node-health.ts'
 
 /** A dead node's tasks move this long after its death was seen: two more probes of it failed. */
 const deadPatienceMs = 2_000
@@ -83,7 +83,7 @@ function patienceMs(observed: Observed, node: NodeId): number {
 
 /** Nodes that are meant to run something. */
 function busyNodes(sheet: ChangeSet): Set<NodeId> {
-  const wanted = sheet.tasks().filter((task) => task.isWanted)
+  const wanted = sheet.tasks().filter((task) => task.isRunnable)
   return new Set(wanted.flatMap((task) => task.node ?? []))
 }
 

@@ -1,16 +1,12 @@
+import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
-import { beingStopped, type NodeRecord } from '../model/docker.ts'
-import { portOf } from '../model/host-port.ts'
-import type { Observed } from '../model/observed.ts'
-
-/** How the members see a node; a suspect is alive until it is found dead. */
-export type Presence = 'alive' | 'suspect' | 'dead' | 'left' | 'unseen'
-
-export const presenceOf = (observed: Observed, node: NodeId): Presence =>
-  observed.members.get(node)?.state ?? 'unseen'
-
-export const isPresent = (presence: Presence): boolean =>
-  presence === 'alive' || presence === 'suspect'
+import {
+  isPresent,
+  nodeStoppingMessage,
+  presenceOf,
+  type NodeRecord,
+  type Observed,
+} from '../model/observed.ts'
 
 /** How long a live node's engine or data path may be unusable before the node is Down. */
 export const unhealthyTimeoutMs = 30_000
@@ -27,7 +23,7 @@ export function findNodeFaults(observed: Observed): Map<NodeId, string> {
   const unreachable = findUnreachable(observed)
   const faults = new Map<NodeId, string>()
   for (const [node, record] of observed.nodes) {
-    if (!isPresent(presenceOf(observed, node)) || record.message === beingStopped) continue
+    if (!isPresent(presenceOf(observed, node)) || record.message === nodeStoppingMessage) continue
     if (!record.engineReady) faults.set(node, record.message || 'the container engine is gone')
     else if (!record.ingressReady) faults.set(node, 'its ingress process does not run; see its log')
     else if (unreachable.has(node)) faults.set(node, describeUnreachable(observed, node, []))
@@ -89,4 +85,4 @@ function describeUnreachable(observed: Observed, node: NodeId, from: readonly st
 }
 
 const bindError = (record: NodeRecord | undefined, address: string): string | undefined =>
-  record?.portConflicts[String(portOf(address))]
+  record?.portConflicts[String(parseHostPort(address)?.port)]

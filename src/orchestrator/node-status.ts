@@ -1,19 +1,19 @@
+import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { Member } from '../../mesh/membership/types.ts'
-import type { Node, NodeDescription, NodeRecord } from '../model/docker.ts'
-import { hostOf } from '../model/host-port.ts'
-import type { NodeView } from '../model/node-view.ts'
-import type { Observed } from '../model/observed.ts'
+import type { Node, NodeDescription } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
-import { unseenPatienceMs } from './lost-nodes.ts'
-import type { LeaderState } from './leader-state.ts'
+import type { NodeView } from '../model/node.ts'
 import {
-  findNodeFaults,
   isPresent,
-  type Presence,
   presenceOf,
-  unhealthyTimeoutMs,
-} from './node-health.ts'
+  type NodeRecord,
+  type Observed,
+  type Presence,
+} from '../model/observed.ts'
 import type { ChangeSet } from './change-set.ts'
+import type { LeaderState } from './leader-state.ts'
+import { unseenPatienceMs } from './lost-nodes.ts'
+import { findNodeFaults, unhealthyTimeoutMs } from './node-health.ts'
 
 /** Writes down what members and nodes say: state, description, addresses. */
 export function updateNodes(sheet: ChangeSet, observed: Observed, memory: LeaderState): void {
@@ -38,7 +38,7 @@ export function updateNodes(sheet: ChangeSet, observed: Observed, memory: Leader
         record,
         isFollowing,
         lastingFault: isOverdue ? faults.get(node.id) : undefined,
-        address: hostOf(mesh.ControlAddress),
+        address: parseHostPort(mesh.ControlAddress)?.host ?? '',
       }),
       ...(node.role === 'manager' && { ManagerStatus: { Addr: mesh.ControlAddress } }),
       Mesh: mesh,

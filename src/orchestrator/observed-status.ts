@@ -1,9 +1,8 @@
-import type { HostPort, PortConfig, TaskRecord, TaskStatus } from '../model/docker.ts'
-import { taskRecordOf, type Observed } from '../model/observed.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
+import type { HostModePort, PortConfig, TaskStatus } from '../model/docker.ts'
+import { taskRecordOf, type Observed, type TaskRecord } from '../model/observed.ts'
 import { portKey } from '../model/task-ports.ts'
-import { compareTaskStates, hasEnded } from '../model/task-state.ts'
-import type { TaskView } from '../model/task-view.ts'
+import { compareTaskStates, hasEnded, type TaskView } from '../model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 
 /**
@@ -41,10 +40,11 @@ function statusFrom(record: TaskRecord, task: TaskView): TaskStatus {
   }
 }
 
-const keyOf = ({ publishedPort, protocol }: HostPort): string => portKey(protocol, publishedPort)
+const keyOf = ({ publishedPort, protocol }: HostModePort): string =>
+  portKey(protocol, publishedPort)
 
 /** A record lists only the first host ports of a large range; the spec has the fixed ones. */
-function hostPortStatus(reported: readonly HostPort[], task: TaskView): PortConfig[] {
+function hostPortStatus(reported: readonly HostModePort[], task: TaskView): PortConfig[] {
   const known = new Set(reported.map(keyOf))
   const rest = task.spec.hostPorts.filter(
     (port) => port.publishedPort > 0 && !known.has(keyOf(port)),
@@ -66,7 +66,7 @@ const rejection: Omit<TaskStatus, 'Timestamp'> = {
   Err: 'assigned node no longer meets constraints',
 }
 
-const inDocker = ({ protocol, targetPort, publishedPort }: HostPort): PortConfig => ({
+const inDocker = ({ protocol, targetPort, publishedPort }: HostModePort): PortConfig => ({
   Protocol: protocol,
   TargetPort: targetPort,
   PublishedPort: publishedPort,

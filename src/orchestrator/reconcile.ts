@@ -1,27 +1,26 @@
+import { unreachable } from '../../mesh/base/assert.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { Change } from '../../mesh/catalog/types.ts'
-import { unreachable } from '../../mesh/base/assert.ts'
-import { clusterOf } from '../model/cluster/cluster-view.ts'
-import type { ClusterView, Observed } from '../model/observed.ts'
-import type { ServiceView } from '../model/service-view.ts'
-import type { TaskView } from '../model/task-view.ts'
-import { enforcePlacement } from './constraint-enforcer.ts'
+import { clusterOf } from '../model/cluster/cluster.ts'
+import { isPresent, presenceOf, type ClusterView, type Observed } from '../model/observed.ts'
+import type { ServiceView } from '../model/service.ts'
+import type { TaskView } from '../model/task.ts'
 import type { Explanation } from '../scheduler/explain.ts'
+import { Placement, placeTasks } from '../scheduler/scheduler.ts'
+import { ChangeSet } from './change-set.ts'
+import { enforcePlacement } from './constraint-enforcer.ts'
+import { releaseTasks } from './delayed-start.ts'
 import { reconcileGlobal } from './global.ts'
-import { findLostNodes } from './lost-nodes.ts'
 import type { LeaderState } from './leader-state.ts'
-import { isPresent, presenceOf } from './node-health.ts'
+import { findLostNodes } from './lost-nodes.ts'
+import { NextDeadline } from './next-deadline.ts'
 import { updateNodes } from './node-status.ts'
 import { adoptObservedStatus } from './observed-status.ts'
-import { followPorts } from './task-dirty.ts'
-import { Placement, placeTasks } from '../scheduler/scheduler.ts'
-import { releaseTasks } from './delayed-start.ts'
 import { reconcileReplicated } from './replicated.ts'
 import { removeTask, stopTask } from './stop-task.ts'
+import { followPorts } from './task-dirty.ts'
 import { reapTasks } from './task-reaper.ts'
-import { NextDeadline } from './next-deadline.ts'
-import { ChangeSet } from './change-set.ts'
 
 export interface ReconcileInput {
   readonly view: ClusterView
@@ -80,7 +79,7 @@ function retireTasks(sheet: ChangeSet, observed: Observed, lost: ReadonlySet<Nod
     return task.slot > 0 && placement.choose(task).kind === 'node'
   }
   for (const task of sheet.tasks()) {
-    if (!task.isWanted) continue
+    if (!task.isRunnable) continue
     if (task.state === 'orphaned' || mustMove(task)) stopTask(sheet, task, 'node-lost')
     else if (task.hasEnded) sheet.patchTask(task, { DesiredState: 'shutdown' })
   }

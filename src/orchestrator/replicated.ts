@@ -1,6 +1,6 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { ServiceView } from '../model/service-view.ts'
-import type { TaskView } from '../model/task-view.ts'
+import type { ServiceView } from '../model/service.ts'
+import type { TaskView } from '../model/task.ts'
 import { changesPerPass } from './limits.ts'
 import { createTask } from './new-task.ts'
 import { bestOf, lookAtPlace, reconcilePlace } from './slot.ts'

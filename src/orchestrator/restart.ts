@@ -1,8 +1,13 @@
-import { isSameContainer } from '../model/container-equal.ts'
-import type { ServiceView } from '../model/service-view.ts'
-import type { TaskView } from '../model/task-view.ts'
+import type { ServiceView } from '../model/service.ts'
+import { isSameContainer } from '../model/task-spec.ts'
+import {
+  endedAtMs,
+  hasEndedByItself,
+  newestFirst,
+  notBeforeMs,
+  type TaskView,
+} from '../model/task.ts'
 import { extraDelayMs, quickFailures } from './back-off.ts'
-import { endedAtMs, endedByItself, notBeforeMs, youngestFirst } from './task-times.ts'
 
 /** How a task comes to its place. */
 export type TaskStart =
@@ -31,8 +36,8 @@ export function decideRestart(
   service: ServiceView,
   nowMs: number,
 ): RestartDecision {
-  const [last, ...earlier] = youngestFirst(history)
-  if (last === undefined || !endedByItself(last)) return { kind: 'now' }
+  const [last, ...earlier] = newestFirst(history)
+  if (last === undefined || !hasEndedByItself(last)) return { kind: 'now' }
   // A settled place starts again when its service asks for something else.
   if (!isSameContainer(last.body.Spec, service.body.Spec.TaskTemplate)) return { kind: 'now' }
   const { condition, delayMs } = service.template.restart
@@ -62,7 +67,7 @@ function attemptsAreUsedUp(
   const sinceMs = windowMs === 0 ? Number.NEGATIVE_INFINITY : endedAtMs(last) - windowMs
   const attempts = earlier.filter(
     (task) =>
-      endedByItself(task) &&
+      hasEndedByItself(task) &&
       endedAtMs(task) >= sinceMs &&
       isSameContainer(task.body.Spec, service.body.Spec.TaskTemplate),
   )

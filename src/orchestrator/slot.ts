@@ -1,16 +1,14 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { StopCause } from '../model/docker.ts'
-import type { ServiceView } from '../model/service-view.ts'
-import { compareTaskStates } from '../model/task-state.ts'
-import type { TaskView } from '../model/task-view.ts'
+import type { ServiceView } from '../model/service.ts'
+import { compareTaskStates, newestFirst, notBeforeMs, type TaskView } from '../model/task.ts'
+import type { ChangeSet } from './change-set.ts'
 import type { TaskOrder } from './new-task.ts'
-import { isOutdated } from './task-dirty.ts'
+import type { NextDeadline } from './next-deadline.ts'
 import { decideRestart, type RestartDecision } from './restart.ts'
 import { stopTask } from './stop-task.ts'
-import { notBeforeMs, youngestFirst } from './task-times.ts'
+import { isOutdated } from './task-dirty.ts'
 import { awaitsFirst, isUpdating, type PlaceOfUpdate } from './update-progress.ts'
-import type { NextDeadline } from './next-deadline.ts'
-import type { ChangeSet } from './change-set.ts'
 
 /** A slot of a replicated service, or a node of a global one, with all tasks that it has or had. */
 export interface Slot extends PlaceOfUpdate {
@@ -31,7 +29,7 @@ export function lookAtPlace(
   },
 ): Slot {
   const { slot, tasks, drained } = given
-  const wanted = tasks.filter((task) => task.isWanted)
+  const wanted = tasks.filter((task) => task.isRunnable)
   const isOld = (task: TaskView): boolean =>
     isOutdated(task, service, task.node === null ? undefined : sheet.node(task.node))
   const isLeaving = (task: TaskView): boolean =>
@@ -144,7 +142,7 @@ function startOf(
   service: ServiceView,
   nowMs: number,
 ): RestartDecision {
-  const [youngest] = youngestFirst(tasks)
+  const [youngest] = newestFirst(tasks)
   const isOutgoing = youngest !== undefined && [...outdated, ...leaving].includes(youngest)
   return isOutgoing ? { kind: 'now' } : decideRestart(tasks, service, nowMs)
 }
@@ -161,7 +159,7 @@ function overlaps({ rollout, body }: ServiceView, { outdated }: Slot): boolean {
 /** The one that got furthest; of equals the oldest. */
 export function bestOf(tasks: readonly TaskView[]): TaskView | null {
   const [best] = tasks
-    .filter((task) => task.isWanted)
+    .filter((task) => task.isRunnable)
     .sort((one, other) => {
       const ahead = compareTaskStates(other.state, one.state)
       return ahead || one.createdAtMs - other.createdAtMs || (one.id < other.id ? -1 : 1)

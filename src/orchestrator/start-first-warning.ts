@@ -1,6 +1,6 @@
 import { SeededRandom } from '../../mesh/base/random.ts'
 import type { ClusterView } from '../model/observed.ts'
-import type { ServiceView } from '../model/service-view.ts'
+import type { ServiceView } from '../model/service.ts'
 import { isOutdated } from './task-dirty.ts'
 import { Placement } from '../scheduler/scheduler.ts'
 import { ChangeSet } from './change-set.ts'
@@ -28,7 +28,7 @@ function lacksRoom(view: ClusterView, service: ServiceView): boolean {
   const sheet = new ChangeSet(view, { nowMs: 0, random: new SeededRandom(0) })
   const placement = new Placement(sheet, view.observed)
   return sheet.tasksOf(service.id).some((old) => {
-    if (!old.isWanted || old.node === null) return false
+    if (!old.isRunnable || old.node === null) return false
     if (!isOutdated(old, service, sheet.node(old.node))) return false
     const needs = { serviceId: service.id, spec: service.template, slot: old.slot }
     if (placement.refusalOn(old.node, needs) === null) return false

@@ -1,5 +1,5 @@
 import type { StopCause } from '../model/docker.ts'
-import type { TaskView } from '../model/task-view.ts'
+import type { TaskView } from '../model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 
 /** It gives its place to another task. One that no node ever saw just goes. */

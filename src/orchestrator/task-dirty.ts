@@ -1,10 +1,10 @@
 import type { PortConfig } from '../model/docker.ts'
-import type { NodeView } from '../model/node-view.ts'
-import { isSameContainer } from '../model/container-equal.ts'
+import type { NodeView } from '../model/node.ts'
+import { isSameContainer } from '../model/task-spec.ts'
 import { jsonEqual } from '../model/json-equal.ts'
-import type { ServiceView } from '../model/service-view.ts'
+import type { ServiceView } from '../model/service.ts'
 import { mappingsOf, portRangesOf, portsOfTask } from '../model/task-ports.ts'
-import type { TaskView } from '../model/task-view.ts'
+import type { TaskView } from '../model/task.ts'
 import { parseConstraint, satisfies } from '../scheduler/constraint.ts'
 import type { ChangeSet } from './change-set.ts'
 
@@ -54,7 +54,7 @@ export function followPorts(sheet: ChangeSet): void {
   for (const service of sheet.services()) {
     const IngressPorts = portRangesOf(service)
     for (const task of sheet.tasksOf(service.id)) {
-      if (!task.isWanted || jsonEqual(task.body.IngressPorts, IngressPorts)) continue
+      if (!task.isRunnable || jsonEqual(task.body.IngressPorts, IngressPorts)) continue
       if (!isOutdated(task, service, undefined)) sheet.patchTask(task, { IngressPorts })
     }
   }

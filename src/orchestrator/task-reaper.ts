@@ -1,9 +1,8 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { TaskView } from '../model/task-view.ts'
-import { countableAttempts } from './restart.ts'
-import { youngestFirst } from './task-times.ts'
-import { isEvidence, isUpdating } from './update-progress.ts'
+import { newestFirst, type TaskView } from '../model/task.ts'
 import type { ChangeSet } from './change-set.ts'
+import { countableAttempts } from './restart.ts'
+import { isEvidence, isUpdating } from './update-progress.ts'
 
 export interface ReaperOptions {
   readonly lost: ReadonlySet<NodeId>
@@ -39,10 +38,10 @@ function reapHistory(
   const surplus = tasks.length - Math.max(historyLimit, counted)
   if (surplus <= 0) return
   // The youngest stays: it decides whether and when the place gets another task.
-  const [, ...older] = youngestFirst(tasks)
+  const [, ...older] = newestFirst(tasks)
   const evidence = isUpdating(service) && older.find((task) => isEvidence(task, service))
   const over = older
-    .filter((task) => !task.isWanted && isOver(task, lost) && task !== evidence)
+    .filter((task) => !task.isRunnable && isOver(task, lost) && task !== evidence)
     .toReversed()
   for (const task of over.slice(0, surplus)) sheet.deleteTask(task)
 }

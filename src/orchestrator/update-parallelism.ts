@@ -1,11 +1,10 @@
-import type { ServiceView } from '../model/service-view.ts'
-import type { TaskView } from '../model/task-view.ts'
-import { isOutdated } from './task-dirty.ts'
-import { outgoingOf, type Slot } from './slot.ts'
-import { decideRestart } from './restart.ts'
-import { runningAtMs, youngestFirst } from './task-times.ts'
-import { deadlineMs, isUpdating, type UpdateProgress } from './update-progress.ts'
+import type { ServiceView } from '../model/service.ts'
+import { newestFirst, runningAtMs, type TaskView } from '../model/task.ts'
 import type { NextDeadline } from './next-deadline.ts'
+import { decideRestart } from './restart.ts'
+import { outgoingOf, type Slot } from './slot.ts'
+import { isOutdated } from './task-dirty.ts'
+import { deadlineMs, isUpdating, type UpdateProgress } from './update-progress.ts'
 
 /**
  * How long a task of a drained node may wait for its successor to run. The operator wants the node
@@ -67,7 +66,7 @@ function awaitsItsTurn(place: Slot, service: ServiceView, nowMs: number): boolea
   if (place.successor !== null || place.isBlocked === true) return false
   if (place.leaving.length > 0) return true
   if (place.outdated.length === 0 || !isUpdating(service)) return false
-  const [youngest] = youngestFirst(place.tasks)
+  const [youngest] = newestFirst(place.tasks)
   const isFirstTry = youngest === undefined || outgoingOf(place).includes(youngest)
   return isFirstTry || decideRestart(place.tasks, service, nowMs).kind !== 'never'
 }
@@ -106,7 +105,7 @@ function successorSince({ tasks, leaving, successor }: Slot, service: ServiceVie
 function justDrained(tasks: readonly TaskView[], successor: TaskView | null): TaskView[] {
   if (successor === null) return []
   // An abandoned successor that never ran can be younger than the drained task.
-  const [before] = youngestFirst(
+  const [before] = newestFirst(
     tasks.filter(
       (task) =>
         task !== successor && (runningAtMs(task) !== null || task.stopCause === 'node-drained'),

@@ -1,10 +1,16 @@
-import { defaultUpdateDeadlineMs } from '../model/labels/ingress-labels.ts'
 import { parseRfc3339 } from '../formats/rfc3339.ts'
-import type { ServiceView } from '../model/service-view.ts'
-import { interruptedErr } from '../model/task-state.ts'
-import type { TaskView } from '../model/task-view.ts'
+import { defaultUpdateDeadlineMs } from '../model/labels/mesh-labels.ts'
+import type { ServiceView } from '../model/service.ts'
+import {
+  endedAtMs,
+  hasEndedByItself,
+  interruptedErr,
+  newestFirst,
+  runningAtMs,
+  runTimeMs,
+  type TaskView,
+} from '../model/task.ts'
 import { isOutdated } from './task-dirty.ts'
-import { endedAtMs, endedByItself, ranForMs, runningAtMs, youngestFirst } from './task-times.ts'
 
 /** How far an update is in one place: a slot, or a node of a global service. */
 export interface UpdateProgress {
@@ -50,7 +56,7 @@ export function progressIn(
 ): UpdateProgress {
   const { tasks, outdated, successor } = place
   const made = tasks.filter((task) => isMadeBy(task, service))
-  const isEmpty = tasks.every((task) => !task.isWanted)
+  const isEmpty = tasks.every((task) => !task.isRunnable)
   const isVacant = isEmpty && awaitsFirst(tasks, service)
   // What stands beside a successor that runs is stopped in the same pass.
   const isWaiting = isVacant || (outdated.length > 0 && successor?.state !== 'running')
@@ -84,16 +90,16 @@ const wasInterrupted = (task: TaskView): boolean => task.body.Status.Err === int
 /** Whether a task shows that the update failed in its place; such a one is not forgotten meanwhile. */
 export const isEvidence = (task: TaskView, service: ServiceView): boolean =>
   isMadeBy(task, service) &&
-  endedByItself(task) &&
+  hasEndedByItself(task) &&
   !wasInterrupted(task) &&
-  (runningAtMs(task) === null || ranForMs(task) < service.rollout.monitorMs)
+  (runningAtMs(task) === null || runTimeMs(task) < service.rollout.monitorMs)
 
 /**
  * The last task here was replaced, or ended and was not what the service asks for now: the next one
  * is the first that shows whether this works.
  */
 export function awaitsFirst(tasks: readonly TaskView[], service: ServiceView): boolean {
-  const [youngest] = youngestFirst(tasks)
+  const [youngest] = newestFirst(tasks)
   if (youngest === undefined) return false
   if (isUpdating(service) && isMadeBy(youngest, service) && wasInterrupted(youngest)) return true
   return youngest.stopCause === 'updated' || isOutdated(youngest, service, undefined)
@@ -110,7 +116,7 @@ function pendingSince(
   service: ServiceView,
   { isBegun, isVacant }: { readonly isBegun: boolean; readonly isVacant: boolean },
 ): Pending | null {
-  const [youngest] = youngestFirst(tasks)
+  const [youngest] = newestFirst(tasks)
   if (isVacant && youngest !== undefined) {
     return { task: youngest, sinceMs: Math.max(youngest.updatedAtMs, startedAtMs(service)) }
   }

@@ -1,8 +1,8 @@
 import type { UpdateStatus } from '../model/docker.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { rollBack } from '../model/rollback.ts'
-import type { ServiceView } from '../model/service-view.ts'
-import { taskName } from '../model/task-view.ts'
+import type { ServiceView } from '../model/service.ts'
+import { taskName } from '../model/task.ts'
 import { isUpdating, type UpdateFailure, type UpdateProgress } from './update-progress.ts'
 import type { NextDeadline } from './next-deadline.ts'
 import type { ChangeSet } from './change-set.ts'
@@ -41,7 +41,7 @@ function failureOfAll(
   places: readonly UpdateProgress[],
   { rollout }: ServiceView,
 ): UpdateFailure | null {
-  if (rollout.onFailure === 'continue') return null
+  if (rollout.failureAction === 'continue') return null
   const touched = places.filter((place) => place.isTouched).length
   const failures = places.flatMap((place) => place.failure ?? [])
   return failures.length > touched * rollout.maxFailureRatio ? (failures.at(-1) ?? null) : null
@@ -51,7 +51,7 @@ function fail(sheet: ChangeSet, service: ServiceView, failure: UpdateFailure): S
   const isRollback = service.updateStatus?.State === 'rollback_started'
   const reason = because(sheet, failure)
   // What is rolled back is never rolled back again.
-  if (isRollback || service.rollout.onFailure !== 'rollback') {
+  if (isRollback || service.rollout.failureAction !== 'rollback') {
     return pause(sheet, service, `${isRollback ? 'rollback' : 'update'} paused ${reason}`)
   }
   const message = `update rolled back ${reason}`
@@ -60,7 +60,7 @@ function fail(sheet: ChangeSet, service: ServiceView, failure: UpdateFailure): S
     catalog: sheet.catalog,
     random: sheet.random,
     status: { ...statusOf(service, sheet.nowMs), State: 'rollback_started', Message: message },
-    isByHand: false,
+    isManual: false,
   })
   if (rolledBack.kind === 'rolled-back') {
     return sheet.replaceService(service, rolledBack.body, rolledBack.claims)

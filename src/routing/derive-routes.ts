@@ -1,21 +1,14 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import { malformedLabelOf } from '../model/labels/ingress-labels.ts'
 import { defaultIngressOptions } from '../model/labels/ingress-options.ts'
-import type { TaskRecord } from '../model/docker.ts'
-import { nodesOf, type NodeView } from '../model/node-view.ts'
-import type { ClusterView, Observed } from '../model/observed.ts'
-import { ownUse } from '../model/published-ports.ts'
-import {
-  ingressPortsOf,
-  type PortView,
-  type ServiceView,
-  servicesOf,
-} from '../model/service-view.ts'
-import { hasEnded } from '../model/task-state.ts'
-import { portKey, type PortMappings, portsOfRecord, portsOfTask } from '../model/task-ports.ts'
-import { taskById } from '../model/task-view.ts'
-import type { Endpoint, ListenerConfig, LocalTask, Peer, RouteTable } from './route-table.ts'
+import { malformedLabelOf } from '../model/labels/mesh-labels.ts'
+import { nodesOf, type NodeView } from '../model/node.ts'
+import type { ClusterView, Observed, TaskRecord } from '../model/observed.ts'
+import { findReservedUse } from '../model/published-ports.ts'
+import { ingressPortsOf, servicesOf, type PortView, type ServiceView } from '../model/service.ts'
+import { portKey, portsOfRecord, portsOfTask, type PortMappings } from '../model/task-ports.ts'
+import { hasEnded, taskById } from '../model/task.ts'
 import { observedHealth, type NodeHealth } from './node-health.ts'
+import type { Endpoint, ListenerConfig, LocalTask, Peer, RouteTable } from './route-table.ts'
 
 /** The input of `deriveRoutes`. */
 export interface RouteInput {
@@ -119,7 +112,7 @@ function listenerError(
   { publishedPort, protocol }: PortView,
   node: NodeView | undefined,
 ): Pick<ListenerConfig, 'error'> {
-  const use = node === undefined ? null : ownUse(node, publishedPort, protocol)
+  const use = node === undefined ? null : findReservedUse(node, publishedPort, protocol)
   if (use !== null) return { error: `it is the ${use} of this node (try: publish another port)` }
   const text = malformedLabelOf(service.mesh, publishedPort)?.text.slice(0, maxLabelTextLength)
   if (text === undefined) return {}
@@ -152,7 +145,7 @@ function servingTasksByService(
     // A record may be stale. The catalog decides the task's service, node and generation, and
     // whether it should still run.
     const task = taskById(view.catalog, id)
-    if (task === undefined || task.node !== node || !task.isWanted) continue
+    if (task === undefined || task.node !== node || !task.isRunnable) continue
     if (task.generation !== record.generation) continue
     const health = nodeHealth(node)
     if (health === 'down') continue

@@ -1,5 +1,5 @@
 import { isInRanges, parseIpRange } from '../../mesh/base/ip-address.ts'
-import type { NodeView } from '../model/node-view.ts'
+import type { NodeView } from '../model/node.ts'
 
 /** Swarm's grammar: `key==value` or `key!=value`; the key is matched whatever its case. */
 export interface Constraint {

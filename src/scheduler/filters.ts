@@ -1,10 +1,9 @@
-import { beingStopped, type NodeRecord } from '../model/docker.ts'
-import type { NodeView } from '../model/node-view.ts'
-import { beyondProcess } from '../model/process-limits.ts'
-import type { Platform, TaskSpecView } from '../model/task-spec-view.ts'
-import type { TaskView } from '../model/task-view.ts'
+import type { NodeView } from '../model/node.ts'
+import { nodeStoppingMessage, type NodeRecord, type Presence } from '../model/observed.ts'
+import { findUnsupportedSetting } from '../model/process-runtime.ts'
+import type { Platform, TaskSpecView } from '../model/task-spec.ts'
+import type { TaskView } from '../model/task.ts'
 import { normalArchitecture, parseConstraint, satisfies } from './constraint.ts'
-import type { Presence } from '../orchestrator/node-health.ts'
 import type { NodeInfo } from './node-info.ts'
 
 export type FilterName =
@@ -67,7 +66,9 @@ function notReady({ node, presence, record, isFollowing }: Candidate): string | 
       if (!isFollowing) return 'takes no orders'
       if (record === undefined) return 'still starting'
       if (record.engineReady) return node.state === 'down' ? 'data path does not work' : null
-      return record.message === beingStopped ? 'being stopped' : 'container engine does not answer'
+      return record.message === nodeStoppingMessage
+        ? 'being stopped'
+        : 'container engine does not answer'
   }
 }
 
@@ -105,7 +106,7 @@ function runtimeCannotRun({ node }: Candidate, { spec }: Needs): string | null {
   if (node.runtime !== 'process') return null
   const hasCommand = spec.command.length > 0 || spec.args.length > 0
   if (!hasCommand && !builtInImage.test(spec.image)) return 'runtime process needs a command'
-  const setting = beyondProcess(spec.settings, spec.logDriver)
+  const setting = findUnsupportedSetting(spec.settings, spec.logDriver)
   return setting === null ? null : `runtime process has no ${setting}`
 }
 

@@ -1,7 +1,7 @@
-import type { HostPort } from '../model/docker.ts'
-import type { Quantities } from '../model/task-spec-view.ts'
+import type { HostModePort } from '../model/docker.ts'
+import type { ResourceAmounts } from '../model/task-spec.ts'
 import { parseRfc3339 } from '../formats/rfc3339.ts'
-import type { TaskView } from '../model/task-view.ts'
+import type { TaskView } from '../model/task.ts'
 
 const failureMemoryMs = 5 * 60_000
 
@@ -18,7 +18,7 @@ export class NodeInfo {
   readonly #failuresOf = new Map<string, number>()
 
   /** Reserved by tasks that still may use it, those on their way out too. */
-  reservedWithout(except: TaskView | undefined): Quantities {
+  reservedWithout(except: TaskView | undefined): ResourceAmounts {
     const freed = this.#holds(except) ? except.spec.reservations : { nanoCpus: 0, memoryBytes: 0 }
     return {
       nanoCpus: this.#nanoCpus - freed.nanoCpus,
@@ -28,11 +28,11 @@ export class NodeInfo {
 
   /** Tasks that are meant to run here. */
   wantedWithout(except: TaskView | undefined): number {
-    return this.#wanted - Number(this.#holds(except) && except.isWanted)
+    return this.#wanted - Number(this.#holds(except) && except.isRunnable)
   }
 
   /** A task here, other than `except`, publishes this port on the node itself. */
-  holdsPort(port: HostPort, except: TaskView | undefined): boolean {
+  holdsPort(port: HostModePort, except: TaskView | undefined): boolean {
     return this.#hostPorts.get(portKey(port))?.some((id) => id !== except?.id) === true
   }
 
@@ -68,14 +68,15 @@ export class NodeInfo {
       const key = portKey(port)
       this.#hostPorts.set(key, [...(this.#hostPorts.get(key) ?? []), task.id])
     }
-    if (!task.isWanted) return
+    if (!task.isRunnable) return
     this.#wanted++
     const slots = this.#slotsOf.get(task.serviceId) ?? new Set()
     this.#slotsOf.set(task.serviceId, slots.add(task.slot))
   }
 }
 
-const portKey = ({ protocol, publishedPort }: HostPort): string => `${publishedPort}/${protocol}`
+const portKey = ({ protocol, publishedPort }: HostModePort): string =>
+  `${publishedPort}/${protocol}`
 
 function isRecentFailure(task: TaskView, nowMs: number): boolean {
   if (task.state !== 'failed' && task.state !== 'rejected') return false

@@ -1,15 +1,14 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
-import type { NodeView } from '../model/node-view.ts'
-import type { Observed } from '../model/observed.ts'
-import type { TaskView } from '../model/task-view.ts'
+import type { NodeView } from '../model/node.ts'
+import { presenceOf, type Observed } from '../model/observed.ts'
+import type { TaskView } from '../model/task.ts'
+import type { ChangeSet } from '../orchestrator/change-set.ts'
 import { errorText, explain, type Explanation, type NodeRefusal } from './explain.ts'
-import { type Candidate, type Filter, filters, type Needs } from './filters.ts'
-import { presenceOf } from '../orchestrator/node-health.ts'
+import { filters, type Candidate, type Filter, type Needs } from './filters.ts'
 import { NodeInfo } from './node-info.ts'
 import { bySpread } from './spread.ts'
-import type { ChangeSet } from '../orchestrator/change-set.ts'
 
 /** So many failures of a service on a node within five minutes, and it is the last one to try. */
 const failuresToAvoid = 5
@@ -64,7 +63,7 @@ export class Placement {
     if (choice.kind === 'node' || replaces !== undefined || task.body.IsUpdate !== true)
       return choice
     const live = this.#sheet.tasksOf(serviceId).filter((other) => this.#isLive(other))
-    const old = live.find((other) => other.slot === slot && other.isWanted)
+    const old = live.find((other) => other.slot === slot && other.isRunnable)
     if (old === undefined || willFreeRoom(live)) return choice
     const instead = this.choose({ serviceId, spec, slot, replaces: old })
     return instead.kind === 'node' ? { ...instead, startsAfter: old } : choice
@@ -105,7 +104,7 @@ function willFreeRoom(live: readonly TaskView[]): boolean {
   const replaced = new Set(live.map((task) => task.body.StartsAfter))
   const own = live.filter((task) => !replaced.has(task.id))
   return (
-    own.some((task) => !task.isWanted) || new Set(own.map(({ slot }) => slot)).size < own.length
+    own.some((task) => !task.isRunnable) || new Set(own.map(({ slot }) => slot)).size < own.length
   )
 }
 
@@ -113,7 +112,7 @@ function willFreeRoom(live: readonly TaskView[]): boolean {
 export function placeTasks(sheet: ChangeSet, placement: Placement): Map<string, Explanation> {
   const explanations = new Map<string, Explanation>()
   for (const task of sheet.tasks()) {
-    if (task.node !== null || !task.isWanted) continue
+    if (task.node !== null || !task.isRunnable) continue
     const choice = placement.chooseFor(task)
     if (choice.kind === 'node') {
       const StartsAfter = choice.startsAfter?.id

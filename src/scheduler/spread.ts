@@ -1,4 +1,4 @@
-import type { NodeView } from '../model/node-view.ts'
+import type { NodeView } from '../model/node.ts'
 import { labelOf } from './constraint.ts'
 import type { Candidate, Needs } from './filters.ts'
 
@@ -14,7 +14,7 @@ export function bySpread(
 ): readonly Candidate[] {
   let chosen = fitting
   const path: string[] = []
-  for (const descriptor of needs.spec.spreadOver) {
+  for (const descriptor of needs.spec.spreadDescriptors) {
     path.push(descriptor)
     const branchOf = ({ node }: Candidate): string => JSON.stringify(path.map(valueOn(node)))
     const filled = new Map<string, number>()

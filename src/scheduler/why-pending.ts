@@ -1,6 +1,6 @@
 import { SeededRandom } from '../../mesh/base/random.ts'
 import type { ClusterView } from '../model/observed.ts'
-import type { ServiceView } from '../model/service-view.ts'
+import type { ServiceView } from '../model/service.ts'
 import type { Explanation } from './explain.ts'
 import type { Needs } from './filters.ts'
 import { reconcileGlobal } from '../orchestrator/global.ts'
@@ -18,7 +18,7 @@ export function whyPending(view: ClusterView, service: ServiceView): Explanation
   const placement = new Placement(sheet, view.observed)
   if (service.mode.kind === 'global')
     return reconcileGlobal(sheet, service, { placement, wake: new NextDeadline() })
-  const wanted = sheet.tasksOf(service.id).filter((task) => task.isWanted)
+  const wanted = sheet.tasksOf(service.id).filter((task) => task.isRunnable)
   const waiting = wanted.find((task) => task.node === null)
   const slots = new Set(wanted.map((task) => task.slot))
   if (waiting === undefined && slots.size >= service.mode.replicas) return null

@@ -7,7 +7,7 @@ import { issuerOfNode, type NodeIdentity } from '../../mesh/identity/node-identi
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import type { Agent } from '../agent/agent.ts'
 import type { TlsInfo } from '../model/docker.ts'
-import { taskView } from '../model/task-view.ts'
+import { taskView } from '../model/task.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
 
 /** Dependencies of `feedAgent`. */

@@ -2,7 +2,7 @@ import type { Log } from '../../mesh/base/log.ts'
 import { parseUnlockKey } from '../../mesh/identity/keys.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import type { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
-import { unlockKeyOf } from '../model/cluster/autolock.ts'
+import { unlockKeyOf } from '../model/cluster/cluster.ts'
 import type { ClusterStore } from './cluster-store.ts'
 
 /** Dependencies of `feedAutolock`. */

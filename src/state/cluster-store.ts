@@ -1,12 +1,11 @@
+import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import { CatalogView } from '../../mesh/catalog/catalog-view.ts'
 import type { DiscoveryRecord } from '../../mesh/discovery/types.ts'
 import type { Member } from '../../mesh/membership/types.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
-import type { NodeRecord, TaskRecord } from '../model/docker.ts'
-import type { ClusterView, Contact } from '../model/observed.ts'
+import type { ClusterView, NodeContact, NodeRecord, TaskRecord } from '../model/observed.ts'
 import { decodeNodeRecord, decodeTaskRecord } from '../wire/records.ts'
-import type { Clock } from '../../mesh/base/clock.ts'
 
 const taskPrefix = 'task/'
 
@@ -23,7 +22,7 @@ export class ClusterStore implements Disposable {
   readonly #tasks = new Map<NodeId, Map<string, TaskRecord>>()
   readonly #nodes = new Map<NodeId, NodeRecord>()
   readonly #dataPath = new Map<NodeId, boolean>()
-  readonly #contacts = new Map<NodeId, Contact>()
+  readonly #contacts = new Map<NodeId, NodeContact>()
   readonly #listeners = new Set<() => void>()
   readonly #unsubscribes: readonly (() => void)[]
 
@@ -72,7 +71,7 @@ export class ClusterStore implements Disposable {
   }
 
   /** Records the results of this node's probes of other nodes. */
-  setContacts(changed: readonly (Contact & { readonly node: NodeId })[]): void {
+  setContacts(changed: readonly (NodeContact & { readonly node: NodeId })[]): void {
     for (const { node, ...contact } of changed) this.#contacts.set(node, contact)
     if (changed.length > 0) this.#notify()
   }

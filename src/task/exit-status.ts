@@ -1,5 +1,5 @@
 import type { ContainerStatus } from '../model/container-status.ts'
-import { interruptedErr } from '../model/task-state.ts'
+import { interruptedErr } from '../model/task.ts'
 
 /** How a task ended, for people; Docker's words, which its users search for. */
 export interface TaskResult {

@@ -1,5 +1,6 @@
 import type { ContainerStatus } from '../model/container-status.ts'
-import type { DesiredState, TaskRecord } from '../model/docker.ts'
+import type { DesiredState } from '../model/docker.ts'
+import type { TaskRecord } from '../model/observed.ts'
 
 export type TaskInput =
   | { readonly kind: 'desired'; readonly desired: DesiredState }

@@ -2,7 +2,7 @@ import { unreachable } from '../../mesh/base/assert.ts'
 import type { DesiredState, TaskState } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import { packTargets } from '../model/task-ports.ts'
-import { compareTaskStates, hasEnded, isWanted } from '../model/task-state.ts'
+import { compareTaskStates, hasEnded, isRunnable } from '../model/task.ts'
 import { createRetryDelayMs } from './create-retries.ts'
 import {
   disconnected,
@@ -161,7 +161,7 @@ export class TaskMachine {
 
   /** Somebody wants it to be over. */
   get #mustEnd(): boolean {
-    return this.#isForgotten || this.#isLeaving || !isWanted(this.#desired)
+    return this.#isForgotten || this.#isLeaving || !isRunnable(this.#desired)
   }
 
   /** Takes the next step towards what is wanted, where no answer is awaited. */
@@ -193,7 +193,7 @@ export class TaskMachine {
 
   /** A daemon that leaves does so although the task is wanted: it must be replaced elsewhere. */
   #wantedEnding(): TaskResult {
-    const isWantedElsewhere = this.#isLeaving && !this.#isForgotten && isWanted(this.#desired)
+    const isWantedElsewhere = this.#isLeaving && !this.#isForgotten && isRunnable(this.#desired)
     return isWantedElsewhere ? failed('the daemon of its node was stopped') : shutdown
   }
 

@@ -3,7 +3,8 @@
 // its writer may be newer than this node, or faulty, and neither may stop this node.
 import * as z from 'zod'
 import type { Json } from '../../mesh/base/json.ts'
-import type { HostPort, NodeDescription, NodeRecord, TaskRecord, TlsInfo } from '../model/docker.ts'
+import type { HostModePort, NodeDescription, TlsInfo } from '../model/docker.ts'
+import type { NodeRecord, TaskRecord } from '../model/observed.ts'
 import { parsePortList } from '../model/port-list.ts'
 
 const maxTextLength = 1024
@@ -46,7 +47,7 @@ const taskState = z.enum([
 ])
 
 const portNumber = z.int().min(0).max(65_535)
-const publishedPort: z.ZodType<HostPort> = z.object({
+const publishedPort: z.ZodType<HostModePort> = z.object({
   protocol: z.enum(['tcp', 'udp', 'sctp']),
   targetPort: portNumber,
   publishedPort: portNumber,

@@ -5,8 +5,8 @@ import { nodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import { isFault } from '../../mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '../../mesh/wire/frames.ts'
-import type { NodeRecord, TaskRecord } from '../../src/model/docker.ts'
 import { defaultIngressOptions } from '../../src/model/labels/ingress-options.ts'
+import type { NodeRecord, TaskRecord } from '../../src/model/observed.ts'
 import { failureKinds, latencyBoundsMs } from '../../src/wire/ingress-counts.ts'
 import {
   fromIngressSchema,

@@ -2,12 +2,12 @@
 import { nodeId } from '../../../mesh/base/ids.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import { nextRaftId } from '../../../mesh/node/consensus/raft-incarnation.ts'
-import { nodeClaims } from '../../model/claims.ts'
 import type { Node, NodeSpec } from '../../model/docker.ts'
+import { nodeClaims } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import { listObjects, asJson, type Stored } from '../server/lookup.ts'
+import { asJson, listObjects, type Stored } from '../server/lookup.ts'
 import { isDaemonUp } from '../server/render.ts'
 
 /** Returns the name that the operator gave a node, or else its hostname. */

@@ -1,7 +1,7 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { nodeId } from '../../../mesh/base/ids.ts'
 import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
-import { nodesOf } from '../../model/node-view.ts'
+import { nodesOf } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { EventJournal, type ApiEvent, type ManagerState } from './journal.ts'
 

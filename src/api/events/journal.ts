@@ -5,7 +5,7 @@ import type {
   StoredObject,
 } from '../../../mesh/catalog/types.ts'
 import type { Node, Service, Task } from '../../model/docker.ts'
-import { modeView } from '../../model/service-view.ts'
+import { modeView } from '../../model/service.ts'
 
 /** A cluster event in the JSON format of Docker's `/events`. */
 export interface ApiEvent {

@@ -1,8 +1,8 @@
 import { nodeId } from '../../../mesh/base/ids.ts'
-import { nodeById } from '../../model/node-view.ts'
+import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { serviceById } from '../../model/service-view.ts'
-import { taskById } from '../../model/task-view.ts'
+import { serviceById } from '../../model/service.ts'
+import { taskById } from '../../model/task.ts'
 import {
   failureKinds,
   latencyBoundsMs,

@@ -2,9 +2,9 @@
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import type { Node, Service, Task, TaskStatus } from '../../model/docker.ts'
-import { nodeById } from '../../model/node-view.ts'
-import type { ClusterView } from '../../model/observed.ts'
-import { dataPathWarning, isPresent, presenceOf } from '../../orchestrator/node-health.ts'
+import { nodeById } from '../../model/node.ts'
+import { isPresent, presenceOf, type ClusterView } from '../../model/observed.ts'
+import { dataPathWarning } from '../../orchestrator/node-health.ts'
 import { withoutServiceAuth, withoutTaskAuth } from '../services/registry-auth.ts'
 import { listObjects, type Stored } from './lookup.ts'
 

@@ -2,8 +2,6 @@
 // cannot.
 import type { Json } from '../../../mesh/base/json.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
-import { whoamiImage } from '../../model/builtin-image.ts'
-import { nameProblem, serviceClaims } from '../../model/claims.ts'
 import type {
   EndpointSpec,
   PortConfig,
@@ -11,13 +9,14 @@ import type {
   ServiceSpec,
   UpdateConfig,
 } from '../../model/docker.ts'
-import { parseMeshLabels, uselessLabel } from '../../model/labels/ingress-labels.ts'
+import { findIneffectiveLabel, parseMeshLabels } from '../../model/labels/mesh-labels.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { formatPortList } from '../../model/port-list.ts'
-import { hostCommandOf } from '../../model/process-limits.ts'
+import { hostCommandOf, whoamiImage } from '../../model/process-runtime.ts'
 import { publishPorts } from '../../model/published-ports.ts'
 import { rollBack } from '../../model/rollback.ts'
-import { taskDefaults } from '../../model/task-defaults.ts'
+import { serviceClaims, validateServiceName } from '../../model/service.ts'
+import { withTaskDefaults } from '../../model/task-spec.ts'
 import { constraintProblem } from '../../scheduler/constraint.ts'
 import { preferenceProblem } from '../../scheduler/spread.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
@@ -42,7 +41,7 @@ interface DraftContext {
  * @throws ApiError 400, 403, 413 or 501 if the spec is not acceptable.
  */
 export function draftService(spec: ServiceSpec, context: DraftContext): ServiceDraft {
-  const problem = nameProblem(spec.Name)
+  const problem = validateServiceName(spec.Name)
   if (problem !== null) throw badRequest(problem)
   return draft(withDefaultMode(spec), null, context)
 }
@@ -85,7 +84,7 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
       StartedAt: formatRfc3339(context.deps.clock.nowMs()),
       Message: 'manually requested rollback',
     },
-    isByHand: true,
+    isManual: true,
   })
   if (rolledBack.kind === 'refused') {
     throw conflict(`service ${name} cannot be rolled back`, rolledBack.problem)
@@ -141,7 +140,7 @@ function checkPortRanges(ports: readonly PortConfig[]): void {
 
 function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortConfig[]): void {
   const [problem] = parseMeshLabels(labels).problems
-  const text = problem?.text ?? uselessLabel(labels, ports)
+  const text = problem?.text ?? findIneffectiveLabel(labels, ports)
   if (text !== null) throw notImplemented(`label ${text}`)
 }
 
@@ -158,7 +157,7 @@ function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec)
 function checkHostCommand({ TaskTemplate: { ContainerSpec: container } }: ServiceSpec): void {
   const denied = hostCommandOf({
     image: container.Image,
-    words: [...(container.Command ?? []), ...(container.Args ?? [])],
+    argv: [...(container.Command ?? []), ...(container.Args ?? [])],
     healthTest: container.Healthcheck?.Test ?? [],
   })
   if (denied === null) return
@@ -206,7 +205,7 @@ const defaultUpdateConfig: UpdateConfig = {
 export function withDefaults(spec: ServiceSpec): ServiceSpec {
   return {
     ...spec,
-    TaskTemplate: taskDefaults(spec.TaskTemplate),
+    TaskTemplate: withTaskDefaults(spec.TaskTemplate),
     UpdateConfig: { ...defaultUpdateConfig, ...spec.UpdateConfig },
     RollbackConfig: { ...defaultUpdateConfig, ...spec.RollbackConfig },
     EndpointSpec: { Mode: 'vip', ...spec.EndpointSpec },

@@ -2,7 +2,7 @@
 import { generateId } from '../../../mesh/base/ids.ts'
 import type { Service, ServiceSpec } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { serviceById, serviceView } from '../../model/service-view.ts'
+import { serviceById, serviceView } from '../../model/service.ts'
 import { startFirstWarning } from '../../orchestrator/start-first-warning.ts'
 import { whyPending } from '../../scheduler/why-pending.ts'
 import type { ApiContext } from '../server/api-context.ts'

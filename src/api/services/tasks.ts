@@ -1,9 +1,9 @@
 // Handlers for `/tasks`.
 import type { Service, Task } from '../../model/docker.ts'
-import { nodeById } from '../../model/node-view.ts'
+import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { serviceById } from '../../model/service-view.ts'
-import { taskById } from '../../model/task-view.ts'
+import { serviceById } from '../../model/service.ts'
+import { taskById } from '../../model/task.ts'
 import { isOutdated } from '../../orchestrator/task-dirty.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiContext } from '../server/api-context.ts'

@@ -5,7 +5,7 @@ import type {
   Mount,
   Privileges,
 } from '../../model/container-spec.ts'
-import type { HostPort } from '../../model/docker.ts'
+import type { HostModePort } from '../../model/docker.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 import { factEnvironment } from '../process/command.ts'
 import type { Attachment } from './task-bridge.ts'
@@ -127,10 +127,10 @@ function securityOptions(privileges: Privileges): string[] {
   return options
 }
 
-const portKey = ({ targetPort, protocol }: HostPort): string => `${targetPort}/${protocol}`
+const portKey = ({ targetPort, protocol }: HostModePort): string => `${targetPort}/${protocol}`
 
 /** One target may be published more than once; without a number Docker takes any free port. */
-function bindings(ports: readonly HostPort[], address: string): Record<string, object[]> {
+function bindings(ports: readonly HostModePort[], address: string): Record<string, object[]> {
   // Docker binds IPv4 only for `0.0.0.0`, and both families for an empty address.
   const HostIp = address === '0.0.0.0' ? '' : address
   const bound: Record<string, object[]> = {}

@@ -11,7 +11,7 @@ import type {
   CreateWatch,
   EngineDescription,
 } from '../container-engine.ts'
-import type { LogLine, LogQuery } from '../../model/log-line.ts'
+import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import { DockerCalls, statusOf } from './calls.ts'
 import { DockerClient } from './docker-client.ts'
 import { DockerEvents } from './events.ts'

@@ -1,7 +1,7 @@
 import type Docker from 'dockerode'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log } from '../../../mesh/base/log.ts'
-import { isWhoami, whoamiImage } from '../../model/builtin-image.ts'
+import { isWhoami, whoamiImage } from '../../model/process-runtime.ts'
 import { isImmutableImage } from '../../formats/image-reference.ts'
 import type { CreateWatch } from '../container-engine.ts'
 import type { DockerCalls } from './calls.ts'

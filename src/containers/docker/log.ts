@@ -1,5 +1,5 @@
 import type Docker from 'dockerode'
-import type { LogLine, LogQuery } from '../../model/log-line.ts'
+import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import { faultOf, type DockerCalls } from './calls.ts'
 import type { Modem } from './docker-client.ts'
 import { RecentLines } from './log-dedup.ts'

@@ -1,6 +1,6 @@
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
-import type { HostPort } from '../../model/docker.ts'
-import type { LogLine } from '../../model/log-line.ts'
+import type { HostModePort } from '../../model/docker.ts'
+import type { LogLine } from '../../model/container-status.ts'
 import type { ContainerRequest, ContainerState, ContainerSummary } from '../container-engine.ts'
 import { lastLineOf } from '../last-line.ts'
 
@@ -120,9 +120,9 @@ function lastHealthOutput(
 
 /** Docker names a binding twice where it has both kinds of address. */
 function hostPortsOf(info: ContainerInspectInfo): Pick<ContainerState, 'hostPorts'> {
-  const found = new Map<string, HostPort>()
+  const found = new Map<string, HostModePort>()
   for (const [key, bindings] of Object.entries(info.NetworkSettings.Ports ?? {})) {
-    const [target, protocol] = key.split('/') as [string, HostPort['protocol']]
+    const [target, protocol] = key.split('/') as [string, HostModePort['protocol']]
     for (const { HostPort } of bindings ?? []) {
       const port = { protocol, targetPort: Number(target), publishedPort: Number(HostPort) }
       found.set(`${key} ${HostPort}`, port)

@@ -87,7 +87,7 @@ export class TaskBridge {
       await this.#save()
       return await create({ network: this.#name, address })
     } finally {
-      this.#allocator.settle(address)
+      this.#allocator.markCreated(address)
     }
   }
 

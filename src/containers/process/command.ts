@@ -1,5 +1,4 @@
-import { isWhoami } from '../../model/builtin-image.ts'
-import { beyondProcess, hostCommandOf } from '../../model/process-limits.ts'
+import { findUnsupportedSetting, hostCommandOf, isWhoami } from '../../model/process-runtime.ts'
 import { whoamiSourcePath } from '../../runtime/paths.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 import { engineFault } from '../engine-fault.ts'
@@ -10,7 +9,7 @@ export function processRefusal(request: ContainerRequest): string | null {
   if (request.command.length + request.args.length === 0 && !isWhoami(request.image)) {
     return `the process runtime cannot run image ${request.image} without a command`
   }
-  const setting = beyondProcess(request.settings, request.logDriver)
+  const setting = findUnsupportedSetting(request.settings, request.logDriver)
   return setting === null ? null : `the process runtime has no ${setting}`
 }
 
@@ -23,7 +22,7 @@ export function processRefusal(request: ContainerRequest): string | null {
 export function builtinOnly(request: ContainerRequest): ContainerRequest {
   const denied = hostCommandOf({
     image: request.image,
-    words: [...request.command, ...request.args],
+    argv: [...request.command, ...request.args],
     healthTest: request.settings.Healthcheck?.Test ?? [],
   })
   if (denied === null) return { ...request, env: [] }

@@ -1,5 +1,5 @@
 import { lastLineOf } from '../last-line.ts'
-import type { LogLine, LogQuery } from '../../model/log-line.ts'
+import type { LogLine, LogQuery } from '../../model/container-status.ts'
 
 /** Docker's limit too: what is longer comes as several messages, the first ones without an end. */
 const maxMessageBytes = 16 * 1024

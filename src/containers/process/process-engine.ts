@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { arch, availableParallelism, homedir, totalmem } from 'node:os'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log } from '../../../mesh/base/log.ts'
-import type { HostPort } from '../../model/docker.ts'
+import type { HostModePort } from '../../model/docker.ts'
 import type {
   ContainerEngine,
   ContainerHandle,
@@ -11,7 +11,7 @@ import type {
   ContainerState,
   EngineDescription,
 } from '../container-engine.ts'
-import type { LogLine, LogQuery } from '../../model/log-line.ts'
+import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import { engineFault } from '../engine-fault.ts'
 import { builtinOnly, commandLine, processRefusal, taskEnvironment } from './command.ts'
 import { findFreePort } from './free-port.ts'
@@ -58,7 +58,7 @@ function dialled(host: string, port: number): string {
 }
 
 /** A process is told one port to listen on: of several the first one counts. */
-const hostPortOf = ({ hostPorts }: ContainerRequest): HostPort | undefined => hostPorts[0]
+const hostPortOf = ({ hostPorts }: ContainerRequest): HostModePort | undefined => hostPorts[0]
 
 /**
  * Runs a task's command as the daemon's own user, without images or isolation: to try meshd out and

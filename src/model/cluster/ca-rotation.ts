@@ -1,41 +1,47 @@
+// CA rotation without downtime, as a state machine in the cluster object that any leader can
+// continue.
+//
+// 1. `trust`: every node adds the new root to its trust store.
+// 2. `issue`: the new CA signs, and every node renews its certificate.
+// 3. The old root is dropped, and new join tokens pin the new one.
+//
+// A step ends when all nodes have completed it. A node that misses the rotation can still
+// reconnect,
+// because the chain keeps the new CA's certificate cross-signed by the old one.
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import type { Json } from '../../../mesh/base/json.ts'
 import type {
-  TrustBundle,
   ClusterCa,
-  RotationMark,
   RotationContext,
+  RotationMark,
+  TrustBundle,
 } from '../../../mesh/catalog/policy.ts'
-import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
-import type { CaRotation, Cluster } from '../docker.ts'
+import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import type { CaRotationState, Cluster } from '../docker.ts'
+import { clusterOf, updateCluster } from './cluster.ts'
 
-/**
- * How the authority changes while everybody goes on: first all learn to trust the next root, then
- * it issues and all get new certificates, then the old one is no longer trusted and join tokens
- * name the new one. A step ends when all have taken it. Who is down is waited for only as long as a
- * restart takes: the old authority's word for the new one stays, and leads it back in later.
- */
-const downWaitMs = 15_000
-/** A node that is up and still cannot follow is treated as one that is down. */
-const stepMsMax = 300_000
-/** Processes beside the daemons hear of a step a moment after them. */
-const stepMsMin = 2000
-/** Words for successors that are kept: so many rotations may a node sleep through. */
-const formerKept = 4
+/** How long a step waits for nodes that are down: about the time of a restart. */
+const downNodeTimeoutMs = 15_000
+/** How long a step waits for a node that is up but makes no progress. */
+const maxStepMs = 300_000
+/** Gives the ingress processes time to receive a step from their daemons. */
+const minStepMs = 2000
+/** Bounds the chain to former CAs, and so the number of rotations that a node can miss. */
+const maxFormerCerts = 4
 
+/** The CA that a rotation switches to. `crossPem` is its certificate signed by the current CA. */
 export interface NextRoot {
   readonly id: string
   readonly rootPem: string
-  /** The same as the root, or an intermediate that it has issued. */
+  /** The root itself, or an intermediate that the root issued. */
   readonly signerPem: string
   readonly crossPem: string
   readonly keyPem: string
 }
 
-/** The cluster with the first step of a rotation to this authority. */
+/** Returns the cluster at the first step of a rotation to `next`. */
 export function beginRotation(cluster: Cluster, next: NextRoot, atMs: number): Cluster {
   const { id, rootPem, signerPem, crossPem, keyPem } = next
-  const CaRotation: CaRotation = {
+  const CaRotation: CaRotationState = {
     Id: id,
     Step: 'trust',
     AtMs: atMs,
@@ -46,85 +52,87 @@ export function beginRotation(cluster: Cluster, next: NextRoot, atMs: number): C
   return { ...cluster, CaRotation, Secrets: { ...cluster.Secrets, NextCaKeyPem: keyPem } }
 }
 
-/** What managers issue certificates with now; null on a worker. */
-export function presentAuthority(catalog: CatalogReader): ClusterCa | null {
-  const object = clusterObject(catalog)
-  if (object === undefined) return null
-  const cluster = bodyOf(object)
-  if (cluster.Secrets === undefined) return null
-  const { CaKeyPem, NextCaKeyPem, JoinSecrets, GossipKeys } = cluster.Secrets
-  const isNextOne = cluster.CaRotation?.Step === 'issue'
+/** Returns the CA with which managers issue certificates now, or null on a worker. */
+export function currentCa(catalog: CatalogReader): ClusterCa | null {
+  const settings = clusterOf(catalog)
+  if (settings?.secrets === undefined) return null
+  const { id, body: cluster } = settings
+  const { CaKeyPem, NextCaKeyPem, JoinSecrets, GossipKeys } = settings.secrets
+  const isIssuing = cluster.CaRotation?.Step === 'issue'
   return {
-    clusterId: object.id,
+    clusterId: id,
     caCertificatePem: cluster.CaCertificatePem,
-    caKeyPem: isNextOne ? (NextCaKeyPem ?? CaKeyPem) : CaKeyPem,
+    caKeyPem: isIssuing ? (NextCaKeyPem ?? CaKeyPem) : CaKeyPem,
     joinSecrets: { manager: JoinSecrets.Manager, worker: JoinSecrets.Worker },
     gossipKeys: GossipKeys,
     signerPem: signerOf(cluster),
-    chainPem: isNextOne ? nextChainOf(cluster) : chainOf(cluster),
-    trustedPem: trustedOf(cluster),
+    chainPem: isIssuing ? nextChainOf(cluster) : chainOf(cluster),
+    trustedPem: trustedRootsOf(cluster),
   }
 }
 
-export function authorityTrust(catalog: CatalogReader): TrustBundle | null {
-  const object = clusterObject(catalog)
-  if (object === undefined) return null
-  const cluster = bodyOf(object)
-  const { CaRotation: change } = cluster
+/**
+ * Returns the roots that a node must trust and the current rotation step. Works on a worker too.
+ */
+export function caTrust(catalog: CatalogReader): TrustBundle | null {
+  const cluster = clusterOf(catalog)?.body
+  if (cluster === undefined) return null
+  const { CaRotation: rotation } = cluster
   return {
-    trustedPem: trustedOf(cluster),
+    trustedPem: trustedRootsOf(cluster),
     signerPem: signerOf(cluster),
-    rotation: change === undefined ? null : { id: change.Id, step: change.Step },
+    rotation: rotation === undefined ? null : { id: rotation.Id, step: rotation.Step },
   }
 }
 
-/** The next step of a rotation, when its time has come. */
-export function rotationDue(catalog: CatalogReader, seen: RotationContext): Change[] {
-  const object = clusterObject(catalog)
-  if (object === undefined) return []
-  const cluster = bodyOf(object)
-  const { CaRotation: change } = cluster
-  if (change === undefined || cluster.Secrets === undefined) return []
-  if (!isStepOver(change, catalog, seen)) return []
-  const founded: Cluster = { ...cluster, Secrets: cluster.Secrets }
-  switch (change.Step) {
-    case 'trust':
-      return [asChange(object, withStep(founded, { ...change, Step: 'issue', AtMs: seen.nowMs }))]
-    case 'issue':
-      return [asChange(object, completed(founded, change, seen))]
+/**
+ * Returns the change that advances a rotation, or no change if its current step is not complete.
+ */
+export function rotationDue(catalog: CatalogReader, context: RotationContext): Change[] {
+  const settings = clusterOf(catalog)
+  if (settings?.secrets === undefined) return []
+  const { body: cluster } = settings
+  const { CaRotation: rotation } = cluster
+  if (rotation === undefined || !isStepComplete(rotation, catalog, context)) return []
+  if (rotation.Step === 'issue') {
+    return [updateCluster(settings, completeRotation(cluster, rotation, context))]
   }
+  const CaRotation = { ...rotation, Step: 'issue', AtMs: context.nowMs } as const
+  return [updateCluster(settings, { ...cluster, CaRotation })]
 }
 
-function isStepOver(change: CaRotation, catalog: CatalogReader, seen: RotationContext): boolean {
-  // A clock that was set back must not hold it up for ever.
-  const passedMs = Math.abs(seen.nowMs - change.AtMs)
-  if (passedMs < stepMsMin) return false
-  const behind = catalog
+function isStepComplete(
+  rotation: CaRotationState,
+  catalog: CatalogReader,
+  context: RotationContext,
+): boolean {
+  // The absolute value keeps a clock that was set back from stalling the rotation.
+  const elapsedMs = Math.abs(context.nowMs - rotation.AtMs)
+  if (elapsedMs < minStepMs) return false
+  const lagging = catalog
     .list('node')
     .map(({ id }): NodeId => nodeId(id))
-    .filter((node) => !hasTaken(seen.markOf(node), change))
-  if (behind.length === 0 || passedMs >= stepMsMax) return true
-  return passedMs >= downWaitMs && behind.every((node) => seen.isDown(node))
+    .filter((node) => !hasReached(context.markOf(node), rotation))
+  if (lagging.length === 0 || elapsedMs >= maxStepMs) return true
+  return elapsedMs >= downNodeTimeoutMs && lagging.every((node) => context.isDown(node))
 }
 
-const hasTaken = (mark: RotationMark | null, { Id, Step }: CaRotation): boolean =>
+const hasReached = (mark: RotationMark | null, { Id, Step }: CaRotationState): boolean =>
   mark?.id === Id && (mark.step === Step || Step === 'trust')
 
-const withStep = (cluster: Cluster, CaRotation: CaRotation): Cluster => ({ ...cluster, CaRotation })
-
-function completed(
+function completeRotation(
   cluster: Cluster,
-  change: CaRotation,
+  rotation: CaRotationState,
   { joinSecrets }: RotationContext,
 ): Cluster {
   const { CaRotation: _, CaIntermediatePem: _former, ...rest } = cluster
   const { NextCaKeyPem, ...secrets } = cluster.Secrets
-  const { CaCertificatePem, CaIntermediatePem, CrossPem } = change
+  const { CaCertificatePem, CaIntermediatePem, CrossPem } = rotation
   return {
     ...rest,
     CaCertificatePem,
     ...(CaIntermediatePem !== undefined && { CaIntermediatePem }),
-    CaFormerPem: [CrossPem, ...chainOf(cluster)].slice(0, formerKept),
+    CaFormerPem: [CrossPem, ...chainOf(cluster)].slice(0, maxFormerCerts),
     Secrets: {
       ...secrets,
       CaKeyPem: NextCaKeyPem ?? secrets.CaKeyPem,
@@ -133,32 +141,20 @@ function completed(
   }
 }
 
-type KnownCluster = Omit<Cluster, 'Secrets'> & Partial<Pick<Cluster, 'Secrets'>>
-
-const trustedOf = ({ CaCertificatePem, CaRotation }: KnownCluster): readonly string[] =>
+const trustedRootsOf = ({ CaCertificatePem, CaRotation }: Cluster): readonly string[] =>
   CaRotation === undefined ? [CaCertificatePem] : [CaCertificatePem, CaRotation.CaCertificatePem]
 
-function signerOf(cluster: KnownCluster): string {
-  const { CaRotation: change } = cluster
-  const { CaIntermediatePem, CaCertificatePem } = change?.Step === 'issue' ? change : cluster
+function signerOf(cluster: Cluster): string {
+  const { CaRotation: rotation } = cluster
+  const { CaIntermediatePem, CaCertificatePem } = rotation?.Step === 'issue' ? rotation : cluster
   return CaIntermediatePem ?? CaCertificatePem
 }
 
-const chainOf = ({ CaIntermediatePem, CaFormerPem = [] }: KnownCluster): readonly string[] =>
+const chainOf = ({ CaIntermediatePem, CaFormerPem = [] }: Cluster): readonly string[] =>
   CaIntermediatePem === undefined ? CaFormerPem : [CaIntermediatePem, ...CaFormerPem]
 
-function nextChainOf(cluster: KnownCluster): readonly string[] {
+function nextChainOf(cluster: Cluster): readonly string[] {
   const { CaIntermediatePem, CrossPem } = cluster.CaRotation ?? {}
-  const own = [CaIntermediatePem, CrossPem].filter((pem) => pem !== undefined)
-  return [...own, ...chainOf(cluster)].slice(0, own.length + formerKept - 1)
+  const added = [CaIntermediatePem, CrossPem].filter((pem) => pem !== undefined)
+  return [...added, ...chainOf(cluster)].slice(0, added.length + maxFormerCerts - 1)
 }
-
-function asChange({ kind, id, claims, version }: StoredObject, cluster: Cluster): Change {
-  const object = { kind, id, claims, body: cluster as unknown as Json }
-  return { kind: 'update', object, ifVersion: version }
-}
-
-const clusterObject = (catalog: CatalogReader): StoredObject | undefined =>
-  catalog.list('cluster')[0]
-
-const bodyOf = (cluster: StoredObject): KnownCluster => cluster.body as unknown as KnownCluster

@@ -1,28 +1,30 @@
+// Rotation of the gossip key while gossip continues, in the three steps of memberlist's keyring:
+// install the new key for decryption (`spread`), make it the primary key that encrypts (`seal`),
+// and
+// remove the old key. Each step lasts long enough to reach every connected node. A node that was
+// offline fetches the keyring from a manager before it gossips.
 import { assert } from '../../../mesh/base/assert.ts'
-import type { Json } from '../../../mesh/base/json.ts'
-import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
+import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
 import type { Cluster } from '../docker.ts'
+import { clusterOf, updateCluster, type ClusterSettings } from './cluster.ts'
 
+const normalStepMs = 15_000
 /**
- * How the key of the gossip changes while everybody gossips: first all learn to open what the new
- * one seals, then all seal with it, then the old one goes. Each step waits until the one before has
- * reached whoever can be reached; whoever was away gets the ring from a manager before it gossips.
+ * Used when a removed node knows the key. Speed then matters more than a slow node's lost packets.
  */
-const calmStepMs = 15_000
-/** Somebody who was removed knows the key: it is worth that a slow node may miss a packet. */
 const urgentStepMs = 1500
-/** As Docker's key manager has it. */
-const keyLifeMs = 12 * 3600 * 1000
+/** The rotation interval of SwarmKit's key manager. */
+const maxKeyAgeMs = 12 * 3600 * 1000
 
-/** Null on a node that does not know them yet. */
+/** Returns the keyring with the primary key first, or null if this node has not received it yet. */
 export function gossipKeys(catalog: CatalogReader): readonly string[] | null {
-  const body = clusterObject(catalog)?.body as unknown as Partial<Cluster> | undefined
-  return body?.Secrets?.GossipKeys ?? body?.GossipKeys ?? null
+  const cluster = clusterOf(catalog)
+  return cluster?.secrets?.GossipKeys ?? cluster?.body.GossipKeys ?? null
 }
 
 /**
- * Begins a change to this key; a change that is under way is given up for it. Whoever is a step
- * behind may still seal with the key before: it opens until all seal with this one.
+ * Starts a rotation to `key`, and abandons one that is in progress. A node that is one step behind
+ * may still encrypt with the previous key, so that key stays until `key` becomes the primary.
  */
 export function beginKeyChange(
   catalog: CatalogReader,
@@ -30,49 +32,51 @@ export function beginKeyChange(
   atMs: number,
   isUrgent = false,
 ): Change[] {
-  const cluster = clusterObject(catalog)
-  assert(cluster !== undefined, 'only a founded cluster has keys')
-  const { GossipKeys, GossipKeyChange: change } = bodyOf(cluster).Secrets
-  const [sealing = key, ...others] = GossipKeys
+  const cluster = clusterOf(catalog)
+  assert(cluster !== null, 'the cluster is bootstrapped')
+  const { GossipKeys, GossipKeyChange: change } = cluster.body.Secrets
+  const [primary = key, ...others] = GossipKeys
   const former = change?.Step === 'spread' ? others.slice(1) : others
-  const stepMs = isUrgent ? urgentStepMs : (change?.StepMs ?? calmStepMs)
-  return [withRing(cluster, { keys: [sealing, key, ...former], step: 'spread', stepMs, atMs })]
+  const stepMs = isUrgent ? urgentStepMs : (change?.StepMs ?? normalStepMs)
+  return [updateKeyring(cluster, { keys: [primary, key, ...former], step: 'spread', stepMs, atMs })]
 }
 
-/** The next step of a change, when its time has come. */
+/** Returns the change that advances a key rotation, or no change if the next step is not due. */
 export function keyChangeDue(catalog: CatalogReader, nowMs: number): Change[] {
-  const cluster = clusterObject(catalog)
-  if (cluster === undefined) return []
-  const { GossipKeys, GossipKeyChange: change } = bodyOf(cluster).Secrets
-  // A clock that was set back must not hold it up for ever.
+  const cluster = clusterOf(catalog)
+  if (cluster === null) return []
+  const { GossipKeys, GossipKeyChange: change } = cluster.body.Secrets
+  // The absolute value keeps a clock that was set back from stalling the rotation.
   if (change === undefined || Math.abs(nowMs - change.AtMs) < change.StepMs) return []
   const { StepMs: stepMs } = change
   const [first = '', second = first] = GossipKeys
   switch (change.Step) {
     case 'spread':
-      return [withRing(cluster, { keys: [second, first], step: 'seal', stepMs, atMs: nowMs })]
+      return [updateKeyring(cluster, { keys: [second, first], step: 'seal', stepMs, atMs: nowMs })]
     case 'seal':
-      return [withRing(cluster, { keys: [first], step: null, stepMs, atMs: nowMs })]
+      return [updateKeyring(cluster, { keys: [first], step: null, stepMs, atMs: nowMs })]
   }
 }
 
-/** The catalog knows since when it is in use: another leader does not begin to count anew. */
-export function isKeyWorn(catalog: CatalogReader, nowMs: number): boolean {
-  const cluster = clusterObject(catalog)
-  if (cluster === undefined) return false
-  const { GossipKeyChange: change, GossipKeysAtMs: sinceMs = 0 } = bodyOf(cluster).Secrets
-  return change === undefined && Math.abs(nowMs - sinceMs) >= keyLifeMs
+/**
+ * Whether the key is due for rotation. Its age is in the catalog, so it survives a leader change.
+ */
+export function isKeyExpiring(catalog: CatalogReader, nowMs: number): boolean {
+  const cluster = clusterOf(catalog)
+  if (cluster === null) return false
+  const { GossipKeyChange: change, GossipKeysAtMs: sinceMs = 0 } = cluster.body.Secrets
+  return change === undefined && Math.abs(nowMs - sinceMs) >= maxKeyAgeMs
 }
 
-interface Ring {
+interface Keyring {
   readonly keys: readonly string[]
   readonly step: 'spread' | 'seal' | null
   readonly stepMs: number
   readonly atMs: number
 }
 
-function withRing(cluster: StoredObject, { keys, step, stepMs, atMs }: Ring): Change {
-  const body = bodyOf(cluster)
+function updateKeyring(cluster: ClusterSettings, { keys, step, stepMs, atMs }: Keyring): Change {
+  const { body } = cluster
   const { GossipKeyChange: _, ...secrets } = body.Secrets
   const Secrets: Cluster['Secrets'] = {
     ...secrets,
@@ -80,12 +84,5 @@ function withRing(cluster: StoredObject, { keys, step, stepMs, atMs }: Ring): Ch
     GossipKeysAtMs: atMs,
     ...(step !== null && { GossipKeyChange: { Step: step, AtMs: atMs, StepMs: stepMs } }),
   }
-  const { kind, id, claims } = cluster
-  const changed = { kind, id, claims, body: { ...body, Secrets } as unknown as Json }
-  return { kind: 'update', object: changed, ifVersion: cluster.version }
+  return updateCluster(cluster, { ...body, Secrets })
 }
-
-const clusterObject = (catalog: CatalogReader): StoredObject | undefined =>
-  catalog.list('cluster')[0]
-
-const bodyOf = (cluster: StoredObject): Cluster => cluster.body as unknown as Cluster

@@ -1,54 +1,55 @@
+import { parseHostPort } from '../../../mesh/base/host-port.ts'
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import type { Json, JsonObject } from '../../../mesh/base/json.ts'
+import type { JsonObject } from '../../../mesh/base/json.ts'
 import type {
   ClusterSecrets,
+  JoiningNode,
   MemberAddress,
   MeshPolicy,
-  JoiningNode,
 } from '../../../mesh/catalog/policy.ts'
 import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
-import { clusterClaims, nodeClaims } from '../claims.ts'
+import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster, Node } from '../docker.ts'
-import { hostOf } from '../host-port.ts'
-import { memoize } from '../memoize.ts'
-import { describedBy } from '../node-description.ts'
-import { nodeById, nodeView, type NodeView } from '../node-view.ts'
-import { withUnlockKey } from './autolock.ts'
-import { authorityTrust, presentAuthority, rotationDue } from './ca-rotation.ts'
-import { beginKeyChange, gossipKeys, isKeyWorn, keyChangeDue } from './keyring.ts'
+import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } from '../node.ts'
+import { caTrust, currentCa, rotationDue } from './ca-rotation.ts'
+import { clusterClaims, withUnlockKey } from './cluster.ts'
+import { beginKeyChange, gossipKeys, isKeyExpiring, keyChangeDue } from './keyring.ts'
 import { project } from './projection.ts'
 
-/** What the objects of the catalog mean for the mesh: who is in, what it may do, where it is. */
+/**
+ * Interprets Docker's objects for the mesh layer, which treats catalog bodies as opaque: which
+ * nodes are members, their roles and addresses, and the cluster's keys.
+ */
 export const meshPolicy: MeshPolicy = {
   roleOf: (catalog, node) => nodeById(catalog, node)?.role ?? null,
-  members: (catalog) => membersAmong(catalog.list('node')),
+  members: (catalog) => listMembers(catalog.list('node')),
   wasWorkerSince(catalog, node, atMs) {
-    const known = nodeById(catalog, node)
-    return known?.role === 'worker' && known.updatedAtMs > atMs
+    const view = nodeById(catalog, node)
+    return view?.role === 'worker' && view.updatedAtMs > atMs
   },
   wasRemovedSince(catalog, node, atMs) {
-    // Each removal changes the cluster's object too: it begins a new key of the gossip.
+    // A removal starts a gossip key rotation, so it also updates the cluster object.
     const [cluster] = catalog.list('cluster')
     return nodeById(catalog, node) === undefined && (cluster?.updatedAtMs ?? 0) > atMs
   },
-  clusterCa: presentAuthority,
-  trustBundle: authorityTrust,
+  clusterCa: currentCa,
+  trustBundle: caTrust,
   nextRotationStep: rotationDue,
-  bootstrap: (given, founder, atMs) => [
-    createChange('cluster', given.clusterId, clusterClaims, newCluster(given, atMs)),
-    ...admit(founder),
+  bootstrap: (ca, firstNode, atMs) => [
+    createChange('cluster', ca.clusterId, clusterClaims, newCluster(ca, atMs)),
+    ...admit(firstNode),
   ],
   admit,
-  forceNewCluster: survive,
+  forceNewCluster: forceNewCluster,
   gossipKeys,
   beginKeyChange,
   nextKeyChangeStep: keyChangeDue,
-  isKeyExpiring: isKeyWorn,
-  project: (catalog: CatalogReader, worker: NodeId) => project(catalog, worker),
+  isKeyExpiring: isKeyExpiring,
+  project,
 }
 
-/** As Docker fills them in; the Raft ticks are ours (100 ms each). */
+/** Docker's defaults, except for the Raft ticks, which are meshd's and last 100 ms. */
 const defaultClusterSpec: JsonObject = {
   Name: 'default',
   Labels: {},
@@ -66,37 +67,37 @@ const defaultClusterSpec: JsonObject = {
   EncryptionConfig: { AutoLockManagers: false },
 }
 
-function newCluster(given: ClusterSecrets, atMs: number): Cluster {
+function newCluster(ca: ClusterSecrets, atMs: number): Cluster {
   const cluster: Cluster = {
     Spec: defaultClusterSpec,
     CreatedAt: formatRfc3339(atMs),
     Secrets: {
-      CaKeyPem: given.caKeyPem,
-      JoinSecrets: { Manager: given.joinSecrets.manager, Worker: given.joinSecrets.worker },
-      GossipKeys: given.gossipKeys,
+      CaKeyPem: ca.caKeyPem,
+      JoinSecrets: { Manager: ca.joinSecrets.manager, Worker: ca.joinSecrets.worker },
+      GossipKeys: ca.gossipKeys,
       GossipKeysAtMs: atMs,
     },
-    CaCertificatePem: given.caCertificatePem,
+    CaCertificatePem: ca.caCertificatePem,
   }
-  return given.unlockKey === undefined ? cluster : withUnlockKey(cluster, given.unlockKey)
+  return ca.unlockKey === undefined ? cluster : withUnlockKey(cluster, ca.unlockKey)
 }
 
-function admit(newcomer: JoiningNode): Change[] {
-  const node = newNode(newcomer)
-  return [createChange('node', newcomer.node, nodeClaims(node), node)]
+function admit(joiner: JoiningNode): Change[] {
+  const node = newNode(joiner)
+  return [createChange('node', joiner.node, nodeClaims(node), node)]
 }
 
-/** The other managers are demoted, as what they agreed on without the survivor is lost. */
-function survive(
+/** Makes the survivor the only manager. Entries that the others committed without it are lost. */
+function forceNewCluster(
   catalog: CatalogReader,
   { node: survivor, raftId }: { readonly node: NodeId; readonly raftId: number },
 ): Change[] {
   return catalog.list('node').flatMap((object): Change[] => {
-    const node = object.body as unknown as Node
-    const body = object.id === survivor ? asSurvivor(node, raftId) : asLost(node)
+    const node = typedBody('node', object)
+    const body = object.id === survivor ? asSurvivor(node, raftId) : asDemoted(node)
     if (body === null) return []
     const { kind, id } = object
-    const changed = { kind, id, claims: nodeClaims(body), body: body as unknown as Json }
+    const changed = { kind, id, claims: nodeClaims(body), body: toJson(body) }
     return [{ kind: 'update', object: changed, ifVersion: null }]
   })
 }
@@ -107,8 +108,8 @@ const asSurvivor = (node: Node, raftId: number): Node => ({
   Mesh: { ...node.Mesh, RaftId: raftId },
 })
 
-/** Null for a worker, of which nothing was lost. */
-function asLost(node: Node): Node | null {
+/** Returns null for a worker, which needs no change. */
+function asDemoted(node: Node): Node | null {
   if (node.Spec.Role !== 'manager') return null
   const { ManagerStatus: _, ...others } = node
   const Message = 'demoted when the cluster was recovered without it'
@@ -119,30 +120,30 @@ function asLost(node: Node): Node | null {
   }
 }
 
-/** Its state is unknown until the leader sees it among the members. */
-function newNode(newcomer: JoiningNode): Node {
+/** The state is `unknown` until the leader sees the node in the membership. */
+function newNode(joiner: JoiningNode): Node {
   return {
     Spec: {
       Labels: {},
-      Role: newcomer.role,
-      Availability: newcomer.availability,
+      Role: joiner.role,
+      Availability: joiner.availability,
     },
-    Description: describedBy(newcomer),
-    Status: { State: 'unknown', Addr: hostOf(newcomer.controlAddress) },
-    ...(newcomer.role === 'manager' && { ManagerStatus: { Addr: newcomer.controlAddress } }),
+    Description: sanitizeDescription(joiner),
+    Status: { State: 'unknown', Addr: parseHostPort(joiner.controlAddress)?.host ?? '' },
+    ...(joiner.role === 'manager' && { ManagerStatus: { Addr: joiner.controlAddress } }),
     Mesh: {
-      PeerId: newcomer.peerId,
-      RaftId: newcomer.raftId,
-      KeyDigest: newcomer.keyDigest,
-      GossipAddress: newcomer.gossipAddress,
-      ControlAddress: newcomer.controlAddress,
-      DataPathAddress: newcomer.dataPathAddress,
+      PeerId: joiner.peerId,
+      RaftId: joiner.raftId,
+      KeyDigest: joiner.keyDigest,
+      GossipAddress: joiner.gossipAddress,
+      ControlAddress: joiner.controlAddress,
+      DataPathAddress: joiner.dataPathAddress,
     },
   }
 }
 
-/** Asked for with every change of the catalog, of which hardly any is one of the nodes. */
-const membersAmong = memoize((nodes: readonly StoredObject[]): readonly MemberAddress[] =>
+/** Cached, because it is called on every catalog change, and few of those affect nodes. */
+const listMembers = memoize((nodes: readonly StoredObject[]): readonly MemberAddress[] =>
   nodes.map((node) => memberAddress(nodeView(node))),
 )
 
@@ -166,5 +167,5 @@ function createChange(
   claims: readonly string[],
   body: Cluster | Node,
 ): Change {
-  return { kind: 'create', object: { kind, id, claims, body: body as unknown as Json } }
+  return { kind: 'create', object: { kind, id, claims, body: toJson(body) } }
 }

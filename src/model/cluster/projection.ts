@@ -1,12 +1,11 @@
 import type { NodeId } from '../../../mesh/base/ids.ts'
-import type { Json } from '../../../mesh/base/json.ts'
 import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
-import type { Cluster, Node, Service, Task } from '../docker.ts'
+import { toJson, typedBody } from '../catalog-object.ts'
 
 /**
- * What a worker may see: its own tasks whole, of everything else what routing and display need.
- * It lists what goes out, never what stays: a field or kind that is added later is not seen until
- * somebody writes it here.
+ * Returns the part of the catalog that a worker may see: its own node and tasks in full, and of
+ * other objects only what routing and display need. This is an allow-list, so a new field or kind
+ * stays hidden until it is added here.
  */
 export function project(catalog: CatalogReader, worker: NodeId): StoredObject[] {
   return [
@@ -18,8 +17,10 @@ export function project(catalog: CatalogReader, worker: NodeId): StoredObject[] 
 }
 
 function reduceCluster(object: StoredObject): StoredObject {
-  const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation, Secrets } =
-    object.body as unknown as Cluster
+  const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation, Secrets } = typedBody(
+    'cluster',
+    object,
+  )
   const { GossipKeys } = Secrets
   return withBody(object, {
     CreatedAt,
@@ -32,7 +33,7 @@ function reduceCluster(object: StoredObject): StoredObject {
 
 function reduceNode(object: StoredObject, worker: NodeId): StoredObject {
   if (object.id === worker) return object
-  const { Spec, Description, Status, ManagerStatus, Mesh } = object.body as unknown as Node
+  const { Spec, Description, Status, ManagerStatus, Mesh } = typedBody('node', object)
   const { Hostname, Platform, Runtime } = Description
   return withBody(object, {
     Spec: { Name: Spec.Name, Role: Spec.Role, Availability: Spec.Availability },
@@ -44,7 +45,7 @@ function reduceNode(object: StoredObject, worker: NodeId): StoredObject {
 }
 
 function reduceService(object: StoredObject): StoredObject {
-  const { Spec, Endpoint, SpecVersion } = object.body as unknown as Service
+  const { Spec, Endpoint, SpecVersion } = typedBody('service', object)
   const labels = Object.entries(Spec.Labels ?? {}).filter(([name]) => name.startsWith('mesh.'))
   return withBody(object, {
     Spec: { Name: Spec.Name, Labels: Object.fromEntries(labels), Mode: Spec.Mode },
@@ -53,9 +54,9 @@ function reduceService(object: StoredObject): StoredObject {
   })
 }
 
-/** Nothing of a task that has no node: nobody can send a connection to it. */
+/** An unassigned task is omitted, because no connection can be routed to it. */
 function reduceTask(object: StoredObject, worker: NodeId): StoredObject[] {
-  const task = object.body as unknown as Task
+  const task = typedBody('task', object)
   if (task.NodeID === undefined) return []
   if (task.NodeID === worker) return [object]
   const { ServiceID, Slot, NodeID, DesiredState, Generation, IngressPorts } = task
@@ -66,5 +67,5 @@ function reduceTask(object: StoredObject, worker: NodeId): StoredObject[] {
 
 const withBody = (object: StoredObject, body: object): StoredObject => ({
   ...object,
-  body: body as Json,
+  body: toJson(body),
 })

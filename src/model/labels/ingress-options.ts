@@ -1,43 +1,52 @@
 import { canonicalIp, isBindableIp, parseIpRange } from '../../../mesh/base/ip-address.ts'
 import { parseByteSize, parseGoDuration } from '../../formats/units.ts'
 
-/** What the labels `mesh.ingress.<published>.<option>` of a service ask for one of its ports. */
+/**
+ * The options of one published port, set by the labels `mesh.ingress.<published>.<option>`.
+ *
+ * Field names and values are wire names: the route table that holds them is saved to disk and sent
+ * to a running ingress process. Some therefore differ from the names of their labels.
+ */
 export interface IngressOptions {
   readonly protocol: 'tcp' | 'http'
-  /** `draws`: the better of two drawn at random. */
+  /** `draws` is the wire name of the default, power of two choices. */
   readonly balance: 'draws' | 'least' | 'round-robin' | 'source-hash'
   readonly prefer: 'any' | 'local'
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
-  /** Addresses of nodes to listen on; empty: those that a node serves by itself. */
+  /** The node addresses to listen on. If empty, each node uses its own publish address. */
   readonly listen: readonly string[]
   /**
-   * Clients, as addresses or CIDRs, that are believed when they say for whom they speak: with `tcp`
-   * by a PROXY header, which each of their connections must begin with.
+   * Addresses or CIDRs of proxies that may state the original client's address. With `tcp`, each of
+   * their connections must begin with a PROXY header.
    */
   readonly trust: readonly string[]
-  /** How long a task may take to accept. */
+  /** The timeout for connecting to a task. */
   readonly connectTimeoutMs: number
-  /** How long nothing may pass, either way. 0: no limit. Null: no limit, but one minute for UDP. */
+  /**
+   * The time without traffic in either direction. 0: no limit. Null: none for TCP, 1 min for UDP.
+   */
   readonly idleTimeoutMs: number | null
-  /** Open at once on one node; null: no limit. */
+  /** The limit of concurrent connections on one node, or null for no limit. */
   readonly maxConnections: number | null
-  /** Of one IPv4 address or one IPv6 /64, likewise. */
+  /** The same limit for one IPv4 address or one IPv6 /64. */
   readonly maxConnectionsPerSource: number | null
-  /** A request's head must have arrived whole within this. */
+  /** `header-timeout`: the time within which the complete request head must arrive. */
   readonly headTimeoutMs: number
+  /** `max-header-size`. */
   readonly maxHeadBytes: number
-  /** How long the client may neither send its body on nor take more of the answer. */
+  /** How long a client may stall while it sends a request body or reads a response. */
   readonly bodyTimeoutMs: number
-  /** From the end of a request to the head of its response; null: no limit. */
+  /** `response-timeout`: from the end of a request to the response head, or null for no limit. */
   readonly answerTimeoutMs: number | null
-  /** How long a client's connection may wait for its next request. */
+  /** How long a client connection may be idle between requests. */
   readonly keepAliveTimeoutMs: number
-  /** Null: as much as the client likes. */
+  /** `max-body-size`: the limit for a request body, or null for no limit. */
   readonly maxBodyBytes: number | null
-  /** Of so many requests one is told in the access log, drawn at random; null: none. */
+  /** One request in this many is logged, sampled at random. Null disables the access log. */
   readonly accessLogEvery: number | null
 }
 
+/** The options of a port that has no labels. */
 export const defaultIngressOptions: IngressOptions = {
   protocol: 'tcp',
   balance: 'draws',
@@ -58,139 +67,155 @@ export const defaultIngressOptions: IngressOptions = {
   accessLogEvery: null,
 }
 
-export interface IngressOption {
-  /** Null when the value is none. */
-  readonly read: (value: string) => Partial<IngressOptions> | null
-  /** All there are, when they can be listed; else what a value must be. */
+/** How one option is parsed. */
+export interface OptionSpec {
+  /** Returns null if the value is invalid. */
+  readonly parse: (value: string) => Partial<IngressOptions> | null
+  /** For error messages: the list of valid values, or a description of them. */
   readonly values: readonly string[] | string
-  /** Has an effect with this protocol only. */
-  readonly only: IngressOptions['protocol'] | null
+  /** The only protocol for which the option has an effect, or null for any. */
+  readonly protocol: IngressOptions['protocol'] | null
 }
 
-/** By name; the order is that in which people read them. */
-export const ingressOptions: Readonly<Record<string, IngressOption>> = {
-  protocol: word({ tcp: { protocol: 'tcp' }, http: { protocol: 'http' } }),
-  prefer: word({ any: { prefer: 'any' }, local: { prefer: 'local' } }),
-  balance: word({
+/**
+ * All options by label name. The earlier one is suggested if a misspelling is equally close to two.
+ */
+export const ingressOptions: Readonly<Record<string, OptionSpec>> = {
+  protocol: enumOption({ tcp: { protocol: 'tcp' }, http: { protocol: 'http' } }),
+  prefer: enumOption({ any: { prefer: 'any' }, local: { prefer: 'local' } }),
+  balance: enumOption({
     least: { balance: 'least' },
     'round-robin': { balance: 'round-robin' },
     'source-hash': { balance: 'source-hash' },
   }),
-  'proxy-protocol': word({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' } }),
-  listen: list(
+  'proxy-protocol': enumOption({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' } }),
+  listen: listOption(
     (item) => (isBindableIp(item) ? canonicalIp(item) : null),
     'IP addresses such as 10.0.0.7,fd00::7 (unicast; no leading zeros, no IPv6 link-local)',
     (listen) => ({ listen }),
   ),
-  trust: list(
+  trust: listOption(
     (item) => (parseIpRange(item) === null ? null : item),
     'addresses or CIDRs such as 10.0.0.0/8,192.0.2.7 (no leading zeros)',
     (trust) => ({ trust }),
   ),
-  'connect-timeout': duration((connectTimeoutMs) => ({ connectTimeoutMs }), null),
-  'idle-timeout': optionalTimeout((idleTimeoutMs) => ({ idleTimeoutMs }), null),
-  'max-connections': amount((maxConnections) => ({ maxConnections })),
-  'max-connections-per-source': amount((maxConnectionsPerSource) => ({ maxConnectionsPerSource })),
-  'header-timeout': duration((headTimeoutMs) => ({ headTimeoutMs })),
-  'body-timeout': duration((bodyTimeoutMs) => ({ bodyTimeoutMs })),
-  'response-timeout': optionalTimeout((ms) => ({ answerTimeoutMs: ms === 0 ? null : ms }), 'http'),
-  'keep-alive-timeout': duration((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
-  'max-header-size': size([1024, 64 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 64k'),
-  'max-body-size': size([0, 2 ** 50], (maxBodyBytes) => ({ maxBodyBytes }), 'a size such as 10m'),
-  'access-log': share((accessLogEvery) => ({ accessLogEvery })),
+  'connect-timeout': timeoutOption((connectTimeoutMs) => ({ connectTimeoutMs }), null),
+  'idle-timeout': optionalTimeoutOption((idleTimeoutMs) => ({ idleTimeoutMs }), null),
+  'max-connections': countOption((maxConnections) => ({ maxConnections })),
+  'max-connections-per-source': countOption((maxConnectionsPerSource) => ({
+    maxConnectionsPerSource,
+  })),
+  'header-timeout': timeoutOption((headTimeoutMs) => ({ headTimeoutMs })),
+  'body-timeout': timeoutOption((bodyTimeoutMs) => ({ bodyTimeoutMs })),
+  'response-timeout': optionalTimeoutOption(
+    (ms) => ({ answerTimeoutMs: ms === 0 ? null : ms }),
+    'http',
+  ),
+  'keep-alive-timeout': timeoutOption((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
+  'max-header-size': sizeOption(
+    [1024, 64 * 1024],
+    (maxHeadBytes) => ({ maxHeadBytes }),
+    '1k to 64k',
+  ),
+  'max-body-size': sizeOption(
+    [0, 2 ** 50],
+    (maxBodyBytes) => ({ maxBodyBytes }),
+    'a size such as 10m',
+  ),
+  'access-log': sampleRateOption((accessLogEvery) => ({ accessLogEvery })),
 }
 
-function word(values: Readonly<Record<string, Partial<IngressOptions>>>): IngressOption {
+function enumOption(values: Readonly<Record<string, Partial<IngressOptions>>>): OptionSpec {
   return {
-    read: (value) => (Object.hasOwn(values, value) ? (values[value] ?? null) : null),
+    parse: (value) => (Object.hasOwn(values, value) ? (values[value] ?? null) : null),
     values: Object.keys(values),
-    only: null,
+    protocol: null,
   }
 }
 
-function list(
-  readItem: (text: string) => string | null,
+function listOption(
+  parseItem: (text: string) => string | null,
   values: string,
-  set: (items: readonly string[]) => Partial<IngressOptions>,
-): IngressOption {
-  const most = 64
+  toOptions: (items: readonly string[]) => Partial<IngressOptions>,
+): OptionSpec {
+  const maxItems = 64
   return {
-    read: (value) => {
+    parse: (value) => {
       const items = value.split(',')
-      if (items.length > most) return null
-      const read = items.map((item) => readItem(item.trim()))
-      return read.every((item) => item !== null) ? set([...new Set(read)]) : null
+      if (items.length > maxItems) return null
+      const parsed = items.map((item) => parseItem(item.trim()))
+      return parsed.every((item) => item !== null) ? toOptions([...new Set(parsed)]) : null
     },
     values,
-    only: null,
+    protocol: null,
   }
 }
 
-function amount(set: (count: number) => Partial<IngressOptions>): IngressOption {
-  const most = 1_000_000
+function countOption(toOptions: (count: number) => Partial<IngressOptions>): OptionSpec {
+  const maxCount = 1_000_000
   return {
-    read: (value) =>
-      /^[1-9]\d{0,6}$/.test(value) && Number(value) <= most ? set(Number(value)) : null,
-    values: `a number from 1 to ${most}`,
-    only: null,
+    parse: (value) =>
+      /^[1-9]\d{0,6}$/.test(value) && Number(value) <= maxCount ? toOptions(Number(value)) : null,
+    values: `a number from 1 to ${maxCount}`,
+    protocol: null,
   }
 }
 
 /** A timeout that bounds what a connection can cost the ingress, and so cannot be switched off. */
-function duration(
-  set: (ms: number) => Partial<IngressOptions>,
-  only: IngressOption['only'] = 'http',
-): IngressOption {
+function timeoutOption(
+  toOptions: (ms: number) => Partial<IngressOptions>,
+  protocol: OptionSpec['protocol'] = 'http',
+): OptionSpec {
   return {
-    read: (value) => {
+    parse: (value) => {
       const ms = parseGoDuration(value)
-      return ms !== null && ms >= 1 && ms <= Number.MAX_SAFE_INTEGER ? set(ms) : null
+      return ms !== null && ms >= 1 && ms <= Number.MAX_SAFE_INTEGER ? toOptions(ms) : null
     },
     values: 'a duration such as 10s or 48h, and not 0: this timeout protects the ingress',
-    only,
+    protocol,
   }
 }
 
 /** A timeout that `0` switches off. */
-function optionalTimeout(
-  set: (ms: number) => Partial<IngressOptions>,
-  only: IngressOption['only'],
-): IngressOption {
-  const { read } = duration(set, only)
+function optionalTimeoutOption(
+  toOptions: (ms: number) => Partial<IngressOptions>,
+  protocol: OptionSpec['protocol'],
+): OptionSpec {
+  const { parse } = timeoutOption(toOptions, protocol)
   return {
-    read: (value) => (parseGoDuration(value) === 0 ? set(0) : read(value)),
+    parse: (value) => (parseGoDuration(value) === 0 ? toOptions(0) : parse(value)),
     values: 'a duration such as 10s or 48h, or 0 for no timeout',
-    only,
+    protocol,
   }
 }
 
-function size(
-  [least, most]: readonly [number, number],
-  set: (bytes: number) => Partial<IngressOptions>,
+function sizeOption(
+  [minBytes, maxBytes]: readonly [number, number],
+  toOptions: (bytes: number) => Partial<IngressOptions>,
   values: string,
-): IngressOption {
+): OptionSpec {
   return {
-    read: (value) => {
+    parse: (value) => {
       const bytes = parseByteSize(value)
-      return bytes !== null && bytes >= least && bytes <= most ? set(bytes) : null
+      return bytes !== null && bytes >= minBytes && bytes <= maxBytes ? toOptions(bytes) : null
     },
     values,
-    only: 'http',
+    protocol: 'http',
   }
 }
 
-function share(set: (every: number) => Partial<IngressOptions>): IngressOption {
+function sampleRateOption(toOptions: (every: number) => Partial<IngressOptions>): OptionSpec {
   return {
-    read: (value) => {
+    parse: (value) => {
       const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]
-      return every === undefined ? null : set(Number(every))
+      return every === undefined ? null : toOptions(Number(every))
     },
     values: 'all, or a share such as 1/100',
-    only: 'http',
+    protocol: 'http',
   }
 }
 
-/** Names of the options that mean something for a published UDP port. */
+/** The options that also apply to a published UDP port. */
 export const udpOptions: readonly string[] = [
   'prefer',
   'balance',

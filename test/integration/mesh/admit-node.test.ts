@@ -9,7 +9,7 @@ import { requestJoin, type JoinOptions } from '../../../mesh/transport/control/j
 import { explainFault } from '../../../src/meshd/explain-fault.ts'
 import type { Node } from '../../../src/model/docker.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
-import { nodeView } from '../../../src/model/node-view.ts'
+import { nodeView } from '../../../src/model/node.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { waitFor } from '../../support/eventually.ts'
 import { RealNodes } from '../../mesh/node/real-nodes.ts'

@@ -2,10 +2,9 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
 import type { Catalog } from '../../../mesh/catalog/catalog.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
-import { nodesOf } from '../../../src/model/node-view.ts'
-import { type ServiceView, serviceById, servicesOf } from '../../../src/model/service-view.ts'
-import { compareTaskStates } from '../../../src/model/task-state.ts'
-import { taskById, type TaskView, tasksOf } from '../../../src/model/task-view.ts'
+import { nodesOf } from '../../../src/model/node.ts'
+import { serviceById, servicesOf, type ServiceView } from '../../../src/model/service.ts'
+import { compareTaskStates, taskById, tasksOf, type TaskView } from '../../../src/model/task.ts'
 import type { Agreed } from './agreement.ts'
 import { brokenConstraint, misfit, shortage, withoutReplaced } from './fitness.ts'
 import type { ControlMachine } from './machine.ts'
@@ -99,7 +98,7 @@ export class ControlChecker {
 
   /** Also of what was placed before something changed. */
   #judgeNodes(catalog: Catalog): void {
-    const wanted = tasksOf(catalog).filter((task) => task.isWanted && !task.hasEnded)
+    const wanted = tasksOf(catalog).filter((task) => task.isRunnable && !task.hasEnded)
     for (const node of nodesOf(catalog)) {
       if (node.availability !== 'active') continue
       const own = wanted.filter((task) => task.node === node.id)
@@ -112,7 +111,7 @@ export class ControlChecker {
 
   #judgeService(service: ServiceView, catalog: Catalog, leader: NodeId): void {
     const tasks = tasksOf(catalog).filter((task) => task.serviceId === service.id)
-    const wanted = withoutReplaced(tasks.filter((task) => task.isWanted))
+    const wanted = withoutReplaced(tasks.filter((task) => task.isRunnable))
     const desired =
       service.mode.kind === 'replicated' ? service.mode.replicas : this.#world.machines.length
     const most = desired + surgeOf(service, desired)
@@ -125,13 +124,13 @@ export class ControlChecker {
 
   #judgePlaces(tasks: readonly TaskView[], leader: NodeId): void {
     for (const places of Map.groupBy(tasks, placeOf).values()) {
-      const wanted = withoutReplaced(places.filter((task) => task.isWanted))
+      const wanted = withoutReplaced(places.filter((task) => task.isRunnable))
       if (wanted.length > 1) {
         this.#report('one a place', `wanted at once: ${wanted.map(brief).join('; ')}`)
       }
-      const runner = places.find((task) => task.isWanted && task.desired === 'running')
+      const runner = places.find((task) => task.isRunnable && task.desired === 'running')
       const rival = places.find(
-        (task) => task !== runner && !task.hasEnded && task.node !== null && !task.isWanted,
+        (task) => task !== runner && !task.hasEnded && task.node !== null && !task.isRunnable,
       )
       if (runner === undefined || rival === undefined || this.#isExcusedTo(rival, leader)) continue
       if (this.#mayRun(runner)) {
@@ -150,7 +149,11 @@ export class ControlChecker {
     if (was === undefined) return
     if (is === undefined) return this.#judgeEnd(was)
     const isOtherNode = was.node !== null && is.node !== was.node
-    if (compareTaskStates(is.state, was.state) < 0 || isOtherNode || (is.isWanted && !was.isWanted))
+    if (
+      compareTaskStates(is.state, was.state) < 0 ||
+      isOtherNode ||
+      (is.isRunnable && !was.isRunnable)
+    )
       this.#report('one way', `${brief(was)} becomes ${brief(is)}`)
   }
 
@@ -167,7 +170,7 @@ export class ControlChecker {
     // One more is the proof that an update failed, and one the youngest.
     const most = Math.max(historyLimit, attempts + 1) + 1
     for (const [place, all] of Map.groupBy(tasks, placeOf)) {
-      const over = all.filter((task) => task.hasEnded && !task.isWanted)
+      const over = all.filter((task) => task.hasEnded && !task.isRunnable)
       if (over.length > most) this.#report('history', `${over.length} ended in ${place}`)
     }
   }
@@ -180,7 +183,7 @@ export class ControlChecker {
     if (task.stopCause === 'node-lost' || task.state === 'orphaned' || isForgotten) {
       this.#givenUp.add(task.id)
     }
-    if ((!task.isWanted || after === undefined) && !this.#stopAskedAtMs.has(task.id)) {
+    if ((!task.isRunnable || after === undefined) && !this.#stopAskedAtMs.has(task.id)) {
       this.#stopAskedAtMs.set(task.id, this.#world.nowMs)
     }
   }

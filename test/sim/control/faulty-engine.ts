@@ -8,7 +8,7 @@ import type {
   CreateWatch,
   EngineDescription,
 } from '../../../src/containers/container-engine.ts'
-import type { LogLine } from '../../../src/model/log-line.ts'
+import type { LogLine } from '../../../src/model/container-status.ts'
 import { engineFault } from '../../../src/containers/engine-fault.ts'
 import { FakeEngine } from '../../support/fakes/fake-engine.ts'
 

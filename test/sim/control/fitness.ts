@@ -1,6 +1,6 @@
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import type { Node } from '../../../src/model/docker.ts'
-import { type TaskView, tasksOf } from '../../../src/model/task-view.ts'
+import { type TaskView, tasksOf } from '../../../src/model/task.ts'
 
 /** Why a task must not have been given to its node, told without the product's filters; null when it fits. */
 export function misfit(task: TaskView, catalog: CatalogReader): string | null {
@@ -62,7 +62,7 @@ const portsOf = ({ body }: TaskView): (number | undefined)[] =>
 
 function crowd(task: TaskView, beside: readonly TaskView[]): string | null {
   const most = task.body.Spec.Placement?.MaxReplicas ?? 0
-  const own = beside.filter((other) => other.serviceId === task.serviceId && other.isWanted)
+  const own = beside.filter((other) => other.serviceId === task.serviceId && other.isRunnable)
   const slots = new Set(own.map((other) => other.slot))
   return most > 0 && slots.size > most ? `${slots.size} replicas where ${most} may be` : null
 }

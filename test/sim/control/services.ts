@@ -1,6 +1,6 @@
 import type { Json } from '../../../mesh/base/json.ts'
 import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
-import { serviceClaims } from '../../../src/model/claims.ts'
+import { serviceClaims } from '../../../src/model/service.ts'
 import type { Node, Service, ServiceSpec } from '../../../src/model/docker.ts'
 
 const second = 1e9

@@ -1,5 +1,5 @@
-import { type TaskView, tasksOf } from '../../../src/model/task-view.ts'
-import { servicesOf } from '../../../src/model/service-view.ts'
+import { type TaskView, tasksOf } from '../../../src/model/task.ts'
+import { servicesOf } from '../../../src/model/service.ts'
 import type { Played } from '../seed-search.ts'
 import { brief } from './checker.ts'
 import { Faults } from './faults.ts'
@@ -82,11 +82,11 @@ function unrest(world: ControlWorld): string | null {
     const good = own.filter(
       (task) =>
         task.spec.image === service.template.image &&
-        (isBatch ? task.state === 'complete' : task.isWanted && task.state === 'running'),
+        (isBatch ? task.state === 'complete' : task.isRunnable && task.state === 'running'),
     )
     const desired =
       service.mode.kind === 'replicated' ? service.mode.replicas : world.machines.length
-    const wanted = own.filter((task) => task.isWanted)
+    const wanted = own.filter((task) => task.isRunnable)
     if (good.length < desired || wanted.length > (isBatch ? 0 : desired)) {
       return `${service.name} has ${good.length} of ${desired}: ${own.map(brief).join('; ')} ${JSON.stringify(service.updateStatus)}`
     }
@@ -114,8 +114,9 @@ function unrestOfTasks(world: ControlWorld, tasks: readonly TaskView[]): string 
   for (const task of tasks) {
     const isRunning = running.get(task.id) === task.node
     if (task.state === 'running' && !isRunning) return `${brief(task)} has no container`
-    if (task.isWanted !== isRunning) return `${brief(task)} ${isRunning ? 'runs' : 'does not run'}`
-    if (!task.isWanted) continue
+    if (task.isRunnable !== isRunning)
+      return `${brief(task)} ${isRunning ? 'runs' : 'does not run'}`
+    if (!task.isRunnable) continue
     const node = world.agreement.catalog.get('node', task.node ?? '')
     const why = node === undefined ? 'no node' : brokenConstraint(task, node.body as never)
     if (why !== null) return `${brief(task)}: ${why}`

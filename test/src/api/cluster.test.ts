@@ -7,7 +7,7 @@ import { gossipKeys } from '../../../src/model/cluster/keyring.ts'
 import { startApi, type ApiServer, type Reply } from '../../support/api-server.ts'
 import { eventually } from '../../support/eventually.ts'
 import { webSpec } from './service-spec.ts'
-import { nodesOf, nodeView } from '../../../src/model/node-view.ts'
+import { nodesOf, nodeView } from '../../../src/model/node.ts'
 
 interface ShownNode extends Node {
   readonly ID: string

@@ -8,7 +8,7 @@ import type {
   ContainerRequest,
   ContainerState,
 } from '../../../src/containers/container-engine.ts'
-import type { LogLine, LogQuery } from '../../../src/model/log-line.ts'
+import type { LogLine, LogQuery } from '../../../src/model/container-status.ts'
 import { containerRequest } from './container-request.ts'
 import { eventually } from '../../support/eventually.ts'
 

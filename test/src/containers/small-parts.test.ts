@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isWhoami } from '../../../src/model/builtin-image.ts'
+import { isWhoami } from '../../../src/model/process-runtime.ts'
 import { apiNeeds, minorOf } from '../../../src/containers/docker/min-api-version.ts'
 import { readDockerLog } from '../../../src/containers/docker/log-stream.ts'
 import { lastLineOfLog } from '../../../src/containers/docker/state.ts'

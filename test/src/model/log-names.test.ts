@@ -12,7 +12,7 @@ test('a worker knows the names of nodes, services and tasks, also after their re
   twin.settle()
   const upserts = project(twin.view.catalog, idOf('n2'))
   const names = new LogNames()
-  const all = (): string[] => upserts.flatMap(({ id }) => names.of(id) ?? []).sort()
+  const all = (): string[] => upserts.flatMap(({ id }) => names.nameOf(id) ?? []).sort()
   const expected = ['agent', 'agent.n1', 'agent.n2', 'n1', 'n2', 'web', 'web.1', 'web.2']
   names.apply({ index: 1, reset: true, upserts, removals: [] })
   assert.deepEqual(all(), expected)

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../mesh/base/random.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import type { PortConfig } from '../../../src/model/docker.ts'
-import { portProblem, publishPorts } from '../../../src/model/published-ports.ts'
+import { validatePublishedPort, publishPorts } from '../../../src/model/published-ports.ts'
 import { FakeCluster } from '../orchestrator/fake-cluster.ts'
 
 function publish(
@@ -79,7 +79,7 @@ test('ports in host mode are left to the nodes', () => {
 
 for (const port of [2377, 7946, 4789, 0, -1, 65_536, 1.5]) {
   test(`port ${port} cannot be published`, () => {
-    assert.notEqual(portProblem(cluster().catalog, port), null)
+    assert.notEqual(validatePublishedPort(cluster().catalog, port), null)
   })
 }
 
@@ -89,14 +89,15 @@ test('the ports that count are those that the nodes have, as they are configured
     ...node,
     Mesh: { ...node.Mesh, DataPathAddress: '10.0.0.1:5000' },
   }))
-  assert.equal(portProblem(twin.catalog, 4789), null)
-  assert.match(portProblem(twin.catalog, 5000) ?? '', /data path port of node n1/)
+  assert.equal(validatePublishedPort(twin.catalog, 4789), null)
+  assert.match(validatePublishedPort(twin.catalog, 5000) ?? '', /data path port of node n1/)
 })
 
 test('with UDP a node itself uses its gossip port alone', () => {
   const { catalog } = cluster()
-  assert.match(portProblem(catalog, 7946, 'udp') ?? '', /gossip port/)
-  for (const port of [2377, 4789, 53]) assert.equal(portProblem(catalog, port, 'udp'), null)
+  assert.match(validatePublishedPort(catalog, 7946, 'udp') ?? '', /gossip port/)
+  for (const port of [2377, 4789, 53])
+    assert.equal(validatePublishedPort(catalog, port, 'udp'), null)
 })
 
 test('a port is of the ingress on every node, or of single nodes, never both', () => {

@@ -40,7 +40,7 @@ const subnet = '10.0.0.0/26'
 function allocateAll(allocator: AddressAllocator): string[] {
   const addresses: string[] = []
   for (let next = allocator.allocate(subnet); next !== null; next = allocator.allocate(subnet)) {
-    allocator.settle(next)
+    allocator.markCreated(next)
     addresses.push(next)
   }
   return addresses
@@ -73,7 +73,7 @@ test('holds the address of a container that is still being created', () => {
 
 test('after a restart, goes on in rotation and quarantines what was held', () => {
   const former = new AddressAllocator()
-  former.settle(former.allocate(subnet) ?? assert.fail())
+  former.markCreated(former.allocate(subnet) ?? assert.fail())
   former.observe([], 0)
   former.observe([], quarantineMs)
   assert.equal(former.allocate(subnet), '10.0.0.5')

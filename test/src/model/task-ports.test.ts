@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { TaskRecord } from '../../../src/model/docker.ts'
+import type { TaskRecord } from '../../../src/model/observed.ts'
 import { formatPortList, parsePortList } from '../../../src/model/port-list.ts'
 import { packTargets, portsOfRecord } from '../../../src/model/task-ports.ts'
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { serviceByName, serviceView } from '../../../src/model/service-view.ts'
-import { taskName, taskView } from '../../../src/model/task-view.ts'
+import { serviceByName, serviceView } from '../../../src/model/service.ts'
+import { taskName, taskView } from '../../../src/model/task.ts'
 import { FakeCluster } from '../orchestrator/fake-cluster.ts'
 
 test('a service without settings has those of Swarm', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { NodeDescription } from '../../../src/model/docker.ts'
-import { nodeById } from '../../../src/model/node-view.ts'
+import { nodeById } from '../../../src/model/node.ts'
 import { FakeCluster, idOf } from './fake-cluster.ts'
 
 const gigabyte = 2 ** 30

@@ -5,23 +5,19 @@ import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
 import { Catalog } from '../../../mesh/catalog/catalog.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import type { Member, MemberState } from '../../../mesh/membership/types.ts'
-import { serviceClaims } from '../../../src/model/claims.ts'
-import type {
-  Node,
-  NodeRecord,
-  Service,
-  ServiceSpec,
-  TaskRecord,
-  TaskState,
-} from '../../../src/model/docker.ts'
-import { nodeById } from '../../../src/model/node-view.ts'
-import type { ClusterView, Contact } from '../../../src/model/observed.ts'
 import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
-import { type ServiceView, serviceByName } from '../../../src/model/service-view.ts'
-import { compareTaskStates } from '../../../src/model/task-state.ts'
-import { taskById, type TaskView, tasksOf } from '../../../src/model/task-view.ts'
+import type { Node, Service, ServiceSpec, TaskState } from '../../../src/model/docker.ts'
+import { nodeById } from '../../../src/model/node.ts'
+import type {
+  ClusterView,
+  NodeContact,
+  NodeRecord,
+  TaskRecord,
+} from '../../../src/model/observed.ts'
+import { serviceByName, serviceClaims, type ServiceView } from '../../../src/model/service.ts'
+import { compareTaskStates, taskById, tasksOf, type TaskView } from '../../../src/model/task.ts'
 import { emptyMemory, type LeaderState } from '../../../src/orchestrator/leader-state.ts'
-import { type Reconciled, reconcile } from '../../../src/orchestrator/reconcile.ts'
+import { reconcile, type Reconciled } from '../../../src/orchestrator/reconcile.ts'
 
 export interface NodeOptions {
   readonly labels?: Readonly<Record<string, string>>
@@ -47,7 +43,7 @@ export class FakeCluster {
   readonly records = new Map<string, { readonly node: NodeId; readonly record: TaskRecord }>()
   readonly nodeRecords = new Map<NodeId, NodeRecord>()
   readonly dataPath = new Map<NodeId, boolean>()
-  readonly contacts = new Map<NodeId, Contact>()
+  readonly contacts = new Map<NodeId, NodeContact>()
   /** Images whose tasks fail instead of running. */
   readonly broken = new Set<string>()
   readonly #random: SeededRandom
@@ -75,7 +71,7 @@ export class FakeCluster {
   }
 
   get wanted(): TaskView[] {
-    return this.tasks.filter((task) => task.isWanted)
+    return this.tasks.filter((task) => task.isRunnable)
   }
 
   get running(): TaskView[] {

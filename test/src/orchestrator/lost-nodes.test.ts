@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeById } from '../../../src/model/node-view.ts'
+import { nodeById } from '../../../src/model/node.ts'
 import { FakeCluster, idOf } from './fake-cluster.ts'
 
 function cluster(nodes: number, replicas: number): FakeCluster {

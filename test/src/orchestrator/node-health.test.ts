@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { beingStopped, type NodeRecord } from '../../../src/model/docker.ts'
-import { nodeById, nodesOf } from '../../../src/model/node-view.ts'
+import { nodeById, nodesOf } from '../../../src/model/node.ts'
+import { nodeStoppingMessage, type NodeRecord } from '../../../src/model/observed.ts'
 import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
 import { dataPathWarning } from '../../../src/orchestrator/node-health.ts'
 import { FakeCluster, idOf } from './fake-cluster.ts'
@@ -105,7 +105,7 @@ test('a restart of the daemon does not reset the timer of a dead engine', () => 
 
 test('a node that drains for long before it stops is not unhealthy', () => {
   const twin = cluster(2)
-  report(twin, 'n2', { engineReady: false, message: beingStopped })
+  report(twin, 'n2', { engineReady: false, message: nodeStoppingMessage })
   run(twin, 60_000)
   assert.deepEqual([down(twin), tasksOn(twin, 'n2')], [[], 1])
 })
@@ -172,7 +172,7 @@ for (const [name, nodes, links, expected] of partitions) {
     block(twin, links)
     run(twin, 30_000)
     assert.deepEqual(down(twin), expected)
-    const moved = twin.tasks.filter(({ isWanted }) => !isWanted).map(({ node }) => node)
+    const moved = twin.tasks.filter(({ isRunnable: isWanted }) => !isWanted).map(({ node }) => node)
     assert.deepEqual(moved, expected.map(idOf))
   })
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Random, SeededRandom } from '../../../mesh/base/random.ts'
-import { isPresent, presenceOf } from '../../../src/orchestrator/node-health.ts'
+import { SeededRandom, type Random } from '../../../mesh/base/random.ts'
+import { isPresent, presenceOf } from '../../../src/model/observed.ts'
 import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
 import { FakeCluster, idOf } from './fake-cluster.ts'
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TaskSpec, TaskState } from '../../../src/model/docker.ts'
-import type { TaskView } from '../../../src/model/task-view.ts'
+import type { TaskView } from '../../../src/model/task.ts'
 import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
 import { FakeCluster } from './fake-cluster.ts'
 

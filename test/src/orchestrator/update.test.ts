@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ServiceSpec, UpdateConfig, UpdateState } from '../../../src/model/docker.ts'
-import { interruptedErr } from '../../../src/model/task-state.ts'
-import type { TaskView } from '../../../src/model/task-view.ts'
+import { interruptedErr, type TaskView } from '../../../src/model/task.ts'
 import { FakeCluster, idOf } from './fake-cluster.ts'
 
 const second = 1e9

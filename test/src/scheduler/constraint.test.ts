@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nodeView, type NodeView } from '../../../src/model/node-view.ts'
+import { nodeView, type NodeView } from '../../../src/model/node.ts'
 import { constraintProblem, parseConstraint, satisfies } from '../../../src/scheduler/constraint.ts'
 import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
 

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { beingStopped, type ServiceSpec, type TaskSpec } from '../../../src/model/docker.ts'
-import { nodeById } from '../../../src/model/node-view.ts'
+import type { ServiceSpec, TaskSpec } from '../../../src/model/docker.ts'
+import { nodeById } from '../../../src/model/node.ts'
+import { nodeStoppingMessage } from '../../../src/model/observed.ts'
 import { errorText } from '../../../src/scheduler/explain.ts'
 import { whyPending } from '../../../src/scheduler/why-pending.ts'
 import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
@@ -146,7 +147,7 @@ test('a node gets nothing while it is down, starting, stopping, without engine, 
   const record = twin.nodeRecords.get(idOf('n3'))
   assert.ok(record !== undefined)
   twin.nodeRecords.set(idOf('n3'), { ...record, engineReady: false })
-  twin.nodeRecords.set(idOf('n6'), { ...record, engineReady: false, message: beingStopped })
+  twin.nodeRecords.set(idOf('n6'), { ...record, engineReady: false, message: nodeStoppingMessage })
   twin.setAvailability('n4', 'pause')
   twin.setAvailability('n5', 'drain')
   twin.addService('web', spec({}))

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Json } from '../../../mesh/base/json.ts'
-import type { NodeRecord, TaskRecord } from '../../../src/model/docker.ts'
+import type { NodeRecord, TaskRecord } from '../../../src/model/observed.ts'
 import { decodeNodeRecord, decodeTaskRecord } from '../../../src/wire/records.ts'
 
 const task: TaskRecord = {

@@ -5,7 +5,7 @@ import type {
   ContainerState,
   EngineDescription,
 } from '../../../src/containers/container-engine.ts'
-import type { LogLine } from '../../../src/model/log-line.ts'
+import type { LogLine } from '../../../src/model/container-status.ts'
 import { engineFault } from '../../../src/containers/engine-fault.ts'
 
 interface FakeContainer {

@@ -5,6 +5,7 @@ import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { SeededRandom } from '../../../mesh/base/random.ts'
 import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
 import { Catalog } from '../../../mesh/catalog/catalog.ts'
+import type { JoiningNode } from '../../../mesh/catalog/policy.ts'
 import type {
   ApplyResult,
   CatalogDelta,
@@ -14,12 +15,11 @@ import type {
 import type { Member, MemberState } from '../../../mesh/membership/types.ts'
 import { raftIdOf } from '../../../mesh/node/consensus/raft-incarnation.ts'
 import type { LeaderView, NodeRole } from '../../../mesh/node/mesh-node.ts'
-import type { JoiningNode } from '../../../mesh/catalog/policy.ts'
-import type { Node, NodeRecord, Service, Task } from '../../../src/model/docker.ts'
-import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
-import { nodesOf, type NodeView } from '../../../src/model/node-view.ts'
-import type { ClusterView, Contact } from '../../../src/model/observed.ts'
 import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
+import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
+import type { Node, Service, Task } from '../../../src/model/docker.ts'
+import { nodesOf, type NodeView } from '../../../src/model/node.ts'
+import type { ClusterView, NodeContact, NodeRecord } from '../../../src/model/observed.ts'
 
 /**
  * A cluster in memory, as its first node's API sees it: the real table and the real model, without
@@ -38,7 +38,7 @@ export class FakeMesh {
   readonly stuck = new Map<string, string>()
   /** Ports that the first node could not bind, with the reason. */
   readonly portConflicts: Record<string, string> = {}
-  readonly contacts = new Map<NodeId, Contact>()
+  readonly contacts = new Map<NodeId, NodeContact>()
   readonly #random = new SeededRandom(7)
   readonly #clock: Clock
   readonly #members = new Map<NodeId, Member>()

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { LogLine, LogQuery } from '../../../../src/model/log-line.ts'
+import type { LogLine, LogQuery } from '../../../../src/model/container-status.ts'
 import { RecentLines } from '../../../../src/containers/docker/log-dedup.ts'
 
 const at = (number: number): string =>

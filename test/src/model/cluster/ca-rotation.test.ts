@@ -6,9 +6,9 @@ import { CatalogView } from '../../../../mesh/catalog/catalog-view.ts'
 import type { RotationMark } from '../../../../mesh/catalog/policy.ts'
 import type { Change, StoredObject } from '../../../../mesh/catalog/types.ts'
 import {
-  authorityTrust,
+  caTrust,
   beginRotation,
-  presentAuthority,
+  currentCa,
   rotationDue,
 } from '../../../../src/model/cluster/ca-rotation.ts'
 import type { Cluster } from '../../../../src/model/docker.ts'
@@ -61,7 +61,7 @@ class Rotating {
   }
 
   mark(node: NodeId): void {
-    const { rotation } = authorityTrust(this.catalog) ?? { rotation: null }
+    const { rotation } = caTrust(this.catalog) ?? { rotation: null }
     if (rotation !== null) this.marks.set(node, rotation)
   }
 
@@ -77,8 +77,8 @@ test('all trust the next root before it issues, and the old one goes when all ha
   const it = new Rotating()
   assert.equal(it.look(), false)
   it.begin(1)
-  assert.equal(presentAuthority(it.catalog)?.signerPem, 'root 0')
-  assert.deepEqual(authorityTrust(it.catalog)?.trustedPem, ['root 0', 'root 1'])
+  assert.equal(currentCa(it.catalog)?.signerPem, 'root 0')
+  assert.deepEqual(caTrust(it.catalog)?.trustedPem, ['root 0', 'root 1'])
   for (const step of ['trust', 'issue']) {
     it.nowMs += 10_000
     for (const node of nodes) {
@@ -87,11 +87,11 @@ test('all trust the next root before it issues, and the old one goes when all ha
     }
     assert.equal(it.look(), true)
     if (step === 'issue') break
-    const present = presentAuthority(it.catalog)
+    const present = currentCa(it.catalog)
     assert.deepEqual([present?.signerPem, present?.caKeyPem], ['root 1', 'key 1'])
     assert.deepEqual([present?.caCertificatePem, present?.chainPem], ['root 0', ['cross 1']])
   }
-  const { trustedPem, chainPem, caKeyPem, joinSecrets } = presentAuthority(it.catalog) ?? {}
+  const { trustedPem, chainPem, caKeyPem, joinSecrets } = currentCa(it.catalog) ?? {}
   assert.deepEqual([trustedPem, chainPem, caKeyPem], [['root 1'], ['cross 1'], 'key 1'])
   assert.deepEqual(joinSecrets, { manager: 'm1', worker: 'w1' })
   assert.equal(JSON.stringify(it.cluster).includes('key 0'), false, 'the old key is gone')
@@ -134,10 +134,10 @@ test('an intermediate signs in place of its root, and words for successors are k
     for (const _ of ['trust', 'issue']) {
       it.nowMs += 400_000
       assert.equal(it.look(), true)
-      assert.equal(presentAuthority(it.catalog)?.signerPem, `signer ${number}`)
+      assert.equal(currentCa(it.catalog)?.signerPem, `signer ${number}`)
     }
   }
-  const chain = presentAuthority(it.catalog)?.chainPem
+  const chain = currentCa(it.catalog)?.chainPem
   assert.deepEqual(chain, ['signer 8', 'cross 8', 'signer 7', 'cross 7', 'signer 6'])
 })
 
@@ -148,8 +148,8 @@ test('a worker sees whom to trust at every step, and never a key', () => {
     const worker = new CatalogView()
     const upserts = project(it.catalog, nodeId('a'))
     worker.apply({ index: 1, reset: true, upserts, removals: [] })
-    assert.deepEqual(authorityTrust(worker), authorityTrust(it.catalog), step)
-    assert.equal(presentAuthority(worker), null)
+    assert.deepEqual(caTrust(worker), caTrust(it.catalog), step)
+    assert.equal(currentCa(worker), null)
     assert.doesNotMatch(JSON.stringify(upserts), /key \d/)
     it.nowMs += 400_000
     it.look()
@@ -168,7 +168,7 @@ test('over 300 seeds, whoever is told things in whatever order: nobody is left w
       const node = nodes[random.below(nodes.length)] ?? nodeId('')
       if (random.below(20) === 0 && it.down.size === 0) it.down.add(node)
       else if (random.below(10) === 0) it.down.clear()
-      const trust = authorityTrust(it.catalog)
+      const trust = caTrust(it.catalog)
       assert.ok(trust !== null)
       if (!it.down.has(node)) {
         const before = held.get(node)
@@ -179,7 +179,7 @@ test('over 300 seeds, whoever is told things in whatever order: nobody is left w
       }
       it.look()
       const up = nodes.filter((id) => !it.down.has(id) && it.marks.has(id))
-      const present = presentAuthority(it.catalog)
+      const present = currentCa(it.catalog)
       const isEnding = it.cluster.CaRotation === undefined
       for (const id of isEnding ? [] : up) {
         const roots = held.get(id)?.trusts ?? []
@@ -189,6 +189,6 @@ test('over 300 seeds, whoever is told things in whatever order: nobody is left w
       assert.ok(present !== null)
     }
     assert.equal(it.cluster.CaRotation, undefined, `seed ${seed}: it ends`)
-    assert.deepEqual(presentAuthority(it.catalog)?.chainPem, ['cross 1'])
+    assert.deepEqual(currentCa(it.catalog)?.chainPem, ['cross 1'])
   }
 })

@@ -5,7 +5,7 @@ import type { Change } from '../../../../mesh/catalog/types.ts'
 import {
   beginKeyChange,
   gossipKeys,
-  isKeyWorn,
+  isKeyExpiring,
   keyChangeDue,
 } from '../../../../src/model/cluster/keyring.ts'
 
@@ -83,11 +83,11 @@ test('changes in a row never take away a key that somebody still seals with, and
 test('a key is worn after twelve hours, which any leader counts from the last change', () => {
   const hourMs = 3600_000
   const cluster = new OneCluster()
-  assert.equal(isKeyWorn(cluster.catalog, 1e12), true, 'nobody knows how old it is')
+  assert.equal(isKeyExpiring(cluster.catalog, 1e12), true, 'nobody knows how old it is')
   cluster.apply(beginKeyChange(cluster.catalog, 'new', 1e12))
-  assert.equal(isKeyWorn(cluster.catalog, 1e12 + 13 * hourMs), false, 'a change is under way')
+  assert.equal(isKeyExpiring(cluster.catalog, 1e12 + 13 * hourMs), false, 'a change is under way')
   cluster.apply(keyChangeDue(cluster.catalog, 1e12 + 20_000))
   cluster.apply(keyChangeDue(cluster.catalog, 1e12 + 40_000))
-  assert.equal(isKeyWorn(cluster.catalog, 1e12 + 11 * hourMs), false)
-  assert.equal(isKeyWorn(cluster.catalog, 1e12 + 12 * hourMs + 40_000), true)
+  assert.equal(isKeyExpiring(cluster.catalog, 1e12 + 11 * hourMs), false)
+  assert.equal(isKeyExpiring(cluster.catalog, 1e12 + 12 * hourMs + 40_000), true)
 })

@@ -9,11 +9,11 @@ import type { ClusterSecrets, JoiningNode } from '../../../../mesh/catalog/polic
 import type { CatalogDelta, CatalogReader, Change } from '../../../../mesh/catalog/types.ts'
 import { CatalogFeed } from '../../../../mesh/node/replica/catalog-feed.ts'
 import type { FrameStream, Transport } from '../../../../mesh/transport/transport.ts'
-import { clusterOf } from '../../../../src/model/cluster/cluster-view.ts'
+import { clusterOf } from '../../../../src/model/cluster/cluster.ts'
 import { meshPolicy } from '../../../../src/model/cluster/mesh-policy.ts'
-import { nodesOf } from '../../../../src/model/node-view.ts'
-import { serviceByName } from '../../../../src/model/service-view.ts'
-import { tasksOf } from '../../../../src/model/task-view.ts'
+import { nodesOf } from '../../../../src/model/node.ts'
+import { serviceByName } from '../../../../src/model/service.ts'
+import { tasksOf } from '../../../../src/model/task.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '../../orchestrator/fake-cluster.ts'
 
@@ -220,14 +220,16 @@ test('rules read a projection as they read the whole', () => {
   const web = serviceByName(projection, 'web')
   assert.deepEqual(web?.ports, serviceByName(catalog, 'web')?.ports)
   assert.deepEqual([web?.mesh.drainMs, web?.mode.kind], [3000, 'global'])
-  const placed = tasksOf(projection).map(({ id, node, generation, isWanted, state, serviceId }) => [
-    id,
-    node,
-    generation,
-    isWanted,
-    state,
-    serviceId,
-  ])
+  const placed = tasksOf(projection).map(
+    ({ id, node, generation, isRunnable: isWanted, state, serviceId }) => [
+      id,
+      node,
+      generation,
+      isWanted,
+      state,
+      serviceId,
+    ],
+  )
   assert.equal(placed.length, 2)
   for (const [id, node] of placed) {
     assert.equal(tasksOf(catalog).find((task) => task.id === id)?.node, node)

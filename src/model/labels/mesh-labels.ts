@@ -1,3 +1,4 @@
+// Parses and validates the `mesh.*` labels of a service.
 import { closestMatch } from '../../formats/did-you-mean.ts'
 import { parseGoDuration } from '../../formats/units.ts'
 import type { PortConfig } from '../docker.ts'
@@ -9,23 +10,28 @@ import {
   type IngressOptions,
 } from './ingress-options.ts'
 
-/** What the labels of a service ask of the ingress. */
+/** The settings that the `mesh.*` labels of a service select. */
 export interface MeshLabels {
-  /** By published port; a port without labels has the defaults and stands here not. */
+  /** Options by published port. A port without labels has no entry and uses the defaults. */
   readonly ingress: ReadonlyMap<number, IngressOptions>
-  /** `mesh.drain`; null: the default. */
+  /** `mesh.drain`, or null for the default. */
   readonly drainMs: number | null
-  /** `mesh.update.deadline`: how long a replaced task may take to run; null: the default. */
+  /**
+   * `mesh.update.deadline`, the time that a new task has to start running, or null for the default.
+   */
   readonly updateDeadlineMs: number | null
-  /** Labels that cannot be followed; a spec that has any is refused. */
+  /** The API rejects a spec that has any. */
   readonly problems: readonly LabelProblem[]
 }
 
+/** An invalid label. */
 export interface LabelProblem {
-  /** `not-yet` is a documented label that has no effect, yet or beside the others. */
-  readonly kind: 'not-yet' | 'unknown' | 'malformed' | 'renamed'
+  /** `no-effect`: the option does not apply to the port's protocol. `renamed`: a former name. */
+  readonly kind: 'no-effect' | 'unknown' | 'malformed' | 'renamed'
   readonly label: string
-  /** For people: what is wrong with it, and the nearest label that would do; sought when it is read. */
+  /**
+   * The error message. It is built on access, because finding the closest valid label is costly.
+   */
   readonly text: string
 }
 
@@ -37,10 +43,12 @@ const drainLabel = 'mesh.drain'
 const deadlineLabel = 'mesh.update.deadline'
 const durationLabels: readonly string[] = [drainLabel, deadlineLabel]
 const ingressPattern = /^mesh\.ingress\.([1-9]\d{0,4})\.([a-z-]+)$/
-/** What may be meant as a port. More digits are not, and would stand in every proposal. */
+/**
+ * A number that could be a port. A longer one is not, and would be copied into every suggestion.
+ */
 const portDigits = /(?<!\d)\d{1,5}(?!\d)/
 
-/** Reads every label that begins with `mesh.`; others are not ours. */
+/** Parses the labels that start with `mesh.`. It never throws; invalid labels become `problems`. */
 export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshLabels {
   const ingress = new Map<number, IngressOptions>()
   const problems: LabelProblem[] = []
@@ -54,14 +62,17 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
       if (Object.hasOwn(labels, currentName)) continue
     }
     const isDuration = durationLabels.includes(label)
-    const read = isDuration ? readDuration(label, value) : readIngress(label, value)
-    if (read.kind === 'problem') problems.push(read.problem)
-    if (read.kind === 'duration') durations.set(label, read.durationMs)
-    if (read.kind === 'option') {
-      ingress.set(read.port, { ...(ingress.get(read.port) ?? defaultIngressOptions), ...read.set })
+    const parsed = isDuration ? parseDurationLabel(label, value) : parseIngressLabel(label, value)
+    if (parsed.kind === 'problem') problems.push(parsed.problem)
+    if (parsed.kind === 'duration') durations.set(label, parsed.durationMs)
+    if (parsed.kind === 'option') {
+      ingress.set(parsed.port, {
+        ...(ingress.get(parsed.port) ?? defaultIngressOptions),
+        ...parsed.options,
+      })
     }
   }
-  problems.push(...idleLabels(labels, ingress))
+  problems.push(...findProtocolMismatches(labels, ingress))
   const drainMs = durations.get(drainLabel) ?? null
   return { ingress, drainMs, updateDeadlineMs: durations.get(deadlineLabel) ?? null, problems }
 }
@@ -71,27 +82,31 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
  * labels, but the catalog may hold one from an older version or from a snapshot.
  */
 export function malformedLabelOf({ problems }: MeshLabels, port: number): LabelProblem | null {
-  const ofPort = `mesh.ingress.${port}.`
+  const portPrefix = `mesh.ingress.${port}.`
   return (
-    problems.find(({ kind, label }) => kind === 'malformed' && label.startsWith(ofPort)) ?? null
+    problems.find(({ kind, label }) => kind === 'malformed' && label.startsWith(portPrefix)) ?? null
   )
 }
 
-/** Why a label, though well written, would do nothing for these ports; null when each does. */
-export function uselessLabel(
+/**
+ * Finds a well-formed label that would have no effect on these ports, or a harmful one.
+ *
+ * @returns An error message, or null if there is no such label.
+ */
+export function findIneffectiveLabel(
   labels: Readonly<Record<string, string>>,
   ports: readonly PortConfig[],
 ): string | null {
   for (const label of Object.keys(labels)) {
     const [, digits, option = ''] = ingressPattern.exec(label) ?? []
     if (digits === undefined) continue
-    const named = ports.filter((port) => port.PublishedPort === Number(digits))
-    if (named.length === 0) {
+    const matching = ports.filter((port) => port.PublishedPort === Number(digits))
+    if (matching.length === 0) {
       const published = ports.flatMap((port) => port.PublishedPort || [])
       const known = published.length === 0 ? 'no port' : `port ${published.join(', ')}`
       return `mesh.ingress.${digits}.… has no effect: the service publishes ${known}`
     }
-    const proxied = named.filter((port) => port.PublishMode !== 'host')
+    const proxied = matching.filter((port) => port.PublishMode !== 'host')
     if (proxied.length === 0) {
       const hint = option === 'listen' ? '; meshd up --publish-addr sets its address' : ''
       return `${label} has no effect: port ${digits} is published in mode host and bypasses the ingress${hint}`
@@ -101,17 +116,18 @@ export function uselessLabel(
     if (!protocols.includes('tcp') && !appliesToUdp) {
       return `${label} has no effect on port ${digits}/${protocols[0]}`
     }
-    const neverIdle = parseGoDuration(labels[`mesh.ingress.${digits}.idle-timeout`] ?? '') === 0
-    if (appliesToUdp && neverIdle && option.startsWith('max-connections')) {
-      return `${label} would block port ${digits}/udp for good: with idle-timeout=0 its flows never end`
+    const hasNoIdleTimeout =
+      parseGoDuration(labels[`mesh.ingress.${digits}.idle-timeout`] ?? '') === 0
+    if (appliesToUdp && hasNoIdleTimeout && option.startsWith('max-connections')) {
+      return `${label} would block port ${digits}/udp permanently: with idle-timeout=0 its flows never end`
     }
   }
   return null
 }
 
-type Reading =
+type ParsedLabel =
   | { readonly kind: 'duration'; readonly durationMs: number }
-  | { readonly kind: 'option'; readonly port: number; readonly set: Partial<IngressOptions> }
+  | { readonly kind: 'option'; readonly port: number; readonly options: Partial<IngressOptions> }
   | { readonly kind: 'problem'; readonly problem: LabelProblem }
 
 /** Returns the label with a former option name replaced. Other labels are returned unchanged. */
@@ -121,52 +137,60 @@ function currentNameOf(label: string): string {
   return replacement === undefined ? label : `mesh.ingress.${port}.${replacement}`
 }
 
-function readDuration(label: string, value: string): Reading {
+function parseDurationLabel(label: string, value: string): ParsedLabel {
   const durationMs = parseGoDuration(value)
   if (durationMs !== null && durationMs >= 0) return { kind: 'duration', durationMs }
   const text = `${label}=${value}: must be a duration such as 10s or 1m30s`
   return problem('malformed', label, () => text)
 }
 
-function readIngress(label: string, value: string): Reading {
+function parseIngressLabel(label: string, value: string): ParsedLabel {
   const match = ingressPattern.exec(label)
   const port = Number(match?.[1])
   const name = match?.[2] ?? ''
   const option = renamedOptions.get(name) ?? name
-  if (match === null || port > 65_535) return unknown(label)
-  const known = Object.hasOwn(ingressOptions, option) ? ingressOptions[option] : undefined
-  if (known === undefined) return unknown(label)
-  const set = known.read(value)
-  return set === null ? malformed(label, value, known.values) : { kind: 'option', port, set }
+  if (match === null || port > 65_535) return unknownLabel(label)
+  const spec = Object.hasOwn(ingressOptions, option) ? ingressOptions[option] : undefined
+  if (spec === undefined) return unknownLabel(label)
+  const options = spec.parse(value)
+  return options === null
+    ? malformedLabel(label, value, spec.values)
+    : { kind: 'option', port, options }
 }
 
-/** Labels of a port that are right in themselves, and do nothing with its protocol. */
-function idleLabels(
+/** Finds options that require another `protocol` than their port has. */
+function findProtocolMismatches(
   labels: Readonly<Record<string, string>>,
   ingress: ReadonlyMap<number, IngressOptions>,
 ): LabelProblem[] {
   const problems: LabelProblem[] = []
   for (const [label, value] of Object.entries(labels)) {
     const [, port, option = ''] = ingressPattern.exec(label) ?? []
-    const only = Object.hasOwn(ingressOptions, option) ? ingressOptions[option]?.only : null
+    const only = Object.hasOwn(ingressOptions, option) ? ingressOptions[option]?.protocol : null
     const options = ingress.get(Number(port))
     if (!only || options === undefined || options.protocol === only) continue
     const text = `${label}=${value}: has no effect without mesh.ingress.${port}.protocol=${only}`
-    problems.push({ kind: 'not-yet', label, text })
+    problems.push({ kind: 'no-effect', label, text })
   }
   return problems
 }
 
-function unknown(label: string): Reading {
+function unknownLabel(label: string): ParsedLabel {
   return problem('unknown', label, () => {
     const port = portDigits.exec(label)?.[0] ?? '<published port>'
-    const ofPort = Object.keys(ingressOptions).map((option) => `mesh.ingress.${port}.${option}`)
-    const valid = label.startsWith('mesh.ingress.') ? ofPort : [...durationLabels, ...ofPort]
+    const portLabels = Object.keys(ingressOptions).map((option) => `mesh.ingress.${port}.${option}`)
+    const valid = label.startsWith('mesh.ingress.')
+      ? portLabels
+      : [...durationLabels, ...portLabels]
     return `${label}: unknown; did you mean ${closestMatch(label, valid)}?`
   })
 }
 
-function malformed(label: string, value: string, values: readonly string[] | string): Reading {
+function malformedLabel(
+  label: string,
+  value: string,
+  values: readonly string[] | string,
+): ParsedLabel {
   if (typeof values === 'string') {
     return problem('malformed', label, () => `${label}=${value}: must be ${values}`)
   }
@@ -175,13 +199,17 @@ function malformed(label: string, value: string, values: readonly string[] | str
   return problem('malformed', label, text)
 }
 
-const problem = (kind: LabelProblem['kind'], label: string, tell: () => string): Reading => ({
+const problem = (
+  kind: LabelProblem['kind'],
+  label: string,
+  describe: () => string,
+): ParsedLabel => ({
   kind: 'problem',
   problem: {
     kind,
     label,
     get text() {
-      return tell()
+      return describe()
     },
   },
 })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nameProblem, serviceClaims } from '../../../src/model/claims.ts'
+import { validateServiceName, serviceClaims } from '../../../src/model/service.ts'
 import type { PortConfig } from '../../../src/model/docker.ts'
 
 function claimsOf(Name: string, Ports: readonly PortConfig[] = []): string[] {
@@ -22,10 +22,10 @@ test('a service claims its name whatever its case, and the ports of the ingress'
 })
 
 for (const name of ['a', 'web', 'web-1', 'a__b', 'A-_9', '7', 'x'.repeat(63)]) {
-  test(`${name} is a name`, () => assert.equal(nameProblem(name), null))
+  test(`${name} is a name`, () => assert.equal(validateServiceName(name), null))
 }
 
 const almost = `${'x'.repeat(62)}!`
 for (const name of ['', '-web', 'web-', 'we b', 'wéb', 'web.1', 'a/b', 'x'.repeat(64), almost]) {
-  test(`${JSON.stringify(name)} is no name`, () => assert.notEqual(nameProblem(name), null))
+  test(`${JSON.stringify(name)} is no name`, () => assert.notEqual(validateServiceName(name), null))
 }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseMeshLabels, uselessLabel } from '../../../../src/model/labels/ingress-labels.ts'
+import { parseMeshLabels, findIneffectiveLabel } from '../../../../src/model/labels/mesh-labels.ts'
 import { defaultIngressOptions } from '../../../../src/model/labels/ingress-options.ts'
 
 test('options are read per published port, and the drain time', () => {
@@ -47,7 +47,7 @@ test('a label that would do nothing for the ports of its service is named', () =
   const web = { TargetPort: 80, PublishedPort: 8080, Protocol: 'tcp' } as const
   const dns = { TargetPort: 53, PublishedPort: 53, Protocol: 'udp' } as const
   const useless = (option: string, ports = [web, dns]): string | null =>
-    uselessLabel({ [`mesh.ingress.${option}`]: 'x' }, ports)
+    findIneffectiveLabel({ [`mesh.ingress.${option}`]: 'x' }, ports)
   assert.equal(useless('8080.trust'), null)
   assert.equal(useless('53.idle-timeout'), null)
   assert.equal(useless('53.trust'), 'mesh.ingress.53.trust has no effect on port 53/udp')
@@ -173,7 +173,7 @@ test('the access log is for all requests, or for a share of them', () => {
 
 test('an option of HTTP on a port that is none is refused, and why', () => {
   const read = parseMeshLabels({ 'mesh.ingress.80.max-body-size': '1m' })
-  assert.equal(read.problems[0]?.kind, 'not-yet')
+  assert.equal(read.problems[0]?.kind, 'no-effect')
   assert.match(read.problems[0]?.text ?? '', /without mesh\.ingress\.80\.protocol=http/)
 })
 
@@ -199,17 +199,23 @@ test('rejects labels for a port that bypasses the ingress', () => {
   const host = { TargetPort: 80, PublishedPort: 80, PublishMode: 'host' } as const
   const udp = { TargetPort: 80, PublishedPort: 80, Protocol: 'udp' } as const
   const listen = { 'mesh.ingress.80.listen': '10.0.0.1' }
-  assert.match(uselessLabel(listen, [host]) ?? '', /mode host.*--publish-addr/)
-  assert.equal(uselessLabel(listen, [host, udp]), null)
-  assert.match(uselessLabel({ 'mesh.ingress.80.trust': '::1' }, [host, udp]) ?? '', /80\/udp/)
-  assert.match(uselessLabel(listen, [{ ...udp, Protocol: 'sctp' }]) ?? '', /80\/sctp/)
+  assert.match(findIneffectiveLabel(listen, [host]) ?? '', /mode host.*--publish-addr/)
+  assert.equal(findIneffectiveLabel(listen, [host, udp]), null)
+  assert.match(
+    findIneffectiveLabel({ 'mesh.ingress.80.trust': '::1' }, [host, udp]) ?? '',
+    /80\/udp/,
+  )
+  assert.match(findIneffectiveLabel(listen, [{ ...udp, Protocol: 'sctp' }]) ?? '', /80\/sctp/)
 })
 
 test('rejects a limit on UDP flows that never expire', () => {
   const labels = { 'mesh.ingress.53.idle-timeout': '0', 'mesh.ingress.53.max-connections': '9' }
   const port = { TargetPort: 53, PublishedPort: 53 }
-  assert.equal(uselessLabel(labels, [port]), null)
-  assert.match(uselessLabel(labels, [port, { ...port, Protocol: 'udp' }]) ?? '', /never end/)
+  assert.equal(findIneffectiveLabel(labels, [port]), null)
+  assert.match(
+    findIneffectiveLabel(labels, [port, { ...port, Protocol: 'udp' }]) ?? '',
+    /never end/,
+  )
 })
 
 test('reads 0 as no timeout, and durations beyond a day', () => {

@@ -1,0 +1,63 @@
+// Typed access to catalog objects. The catalog stores bodies as opaque JSON; this file maps each kind
+// to its Docker type, and holds what the views of all kinds share.
+import { assert } from '../../mesh/base/assert.ts'
+import type { Json } from '../../mesh/base/json.ts'
+import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import type { Cluster, Node, Service, Task } from './docker.ts'
+
+/** The type of the body for each kind of object. A worker's projection omits some fields. */
+export interface BodyByKind {
+  readonly cluster: Cluster
+  readonly node: Node
+  readonly service: Service
+  readonly task: Task
+}
+
+/**
+ * Returns the body of an object with the type of its kind. The body is not validated here, because
+ * that happened before it was stored.
+ *
+ * @throws InvariantError if the object is of another kind.
+ */
+export function typedBody<Kind extends keyof BodyByKind>(
+  kind: Kind,
+  object: Pick<StoredObject, 'kind' | 'body'>,
+): BodyByKind[Kind] {
+  assert(object.kind === kind, 'the object is of the expected kind')
+  return object.body as unknown as BodyByKind[Kind]
+}
+
+/** Looks up an object by id, and returns its typed body. */
+export function getBody<Kind extends keyof BodyByKind>(
+  catalog: CatalogReader,
+  kind: Kind,
+  id: string,
+): BodyByKind[Kind] | undefined {
+  const object = catalog.get(kind, id)
+  return object && typedBody(kind, object)
+}
+
+/** Widens a body for storing. TypeScript does not treat an interface as assignable to `Json`. */
+export const toJson = (body: object): Json => body as Json
+
+/** The claim that makes a name unique within a kind. As in Swarm, case does not matter. */
+export const nameClaim = (kind: string, name: string): string =>
+  `name/${kind}/${name.toLowerCase()}`
+
+/**
+ * Caches `compute` by the identity of its argument, for as long as the argument is alive. Catalog
+ * objects and lists are immutable, so a result stays valid, and the orchestrator reads the views of
+ * the whole catalog many times a second.
+ */
+export function memoize<Source extends object, View extends object>(
+  compute: (source: Source) => View,
+): (source: Source) => View {
+  const cache = new WeakMap<Source, View>()
+  return (source) => {
+    const cached = cache.get(source)
+    if (cached !== undefined) return cached
+    const view = compute(source)
+    cache.set(source, view)
+    return view
+  }
+}

@@ -1,0 +1,80 @@
+// The `cluster` kind: the only object that holds cluster-wide settings and secrets.
+import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
+import { nameClaim, toJson, typedBody } from '../catalog-object.ts'
+import type { Cluster } from '../docker.ts'
+
+/** The view of the cluster object. */
+export interface ClusterSettings {
+  readonly id: string
+  readonly version: number
+  readonly createdAtMs: number
+  readonly updatedAtMs: number
+  /** The number of tasks kept per slot, including the running one. Negative keeps all. */
+  readonly taskHistoryLimit: number
+  readonly caCertificatePem: string
+  /** Undefined on a worker, because the projection omits it. */
+  readonly secrets: Cluster['Secrets'] | undefined
+  readonly body: Cluster
+}
+
+/** Swarm's default for `TaskHistoryRetentionLimit`. */
+export const defaultTaskHistoryLimit = 5
+
+/** A fixed name claim ensures that only one cluster object can exist. */
+export const clusterClaims: readonly string[] = [nameClaim('cluster', 'default')]
+
+function clusterSettings(object: StoredObject): ClusterSettings {
+  const body = typedBody('cluster', object)
+  const orchestration = body.Spec?.['Orchestration'] as
+    | { readonly TaskHistoryRetentionLimit?: number }
+    | undefined
+  return {
+    id: object.id,
+    version: object.version,
+    createdAtMs: object.createdAtMs,
+    updatedAtMs: object.updatedAtMs,
+    taskHistoryLimit: orchestration?.TaskHistoryRetentionLimit ?? defaultTaskHistoryLimit,
+    caCertificatePem: body.CaCertificatePem,
+    secrets: body.Secrets,
+    body,
+  }
+}
+
+/** Returns null until the cluster is bootstrapped and this node has received its object. */
+export function clusterOf(catalog: CatalogReader): ClusterSettings | null {
+  const object = catalog.list('cluster')[0]
+  return object === undefined ? null : clusterSettings(object)
+}
+
+/**
+ * Builds the change that replaces the cluster's body. It applies only to the version that was read.
+ */
+export function updateCluster({ id, version }: ClusterSettings, body: Cluster): Change {
+  const object = { kind: 'cluster', id, claims: clusterClaims, body: toJson(body) }
+  return { kind: 'update', object, ifVersion: version }
+}
+
+/** The autolock state, which a manager needs to encrypt its keys on disk. */
+export interface UnlockKey {
+  readonly serial: number
+  /** Null if autolock is disabled. */
+  readonly key: string | null
+}
+
+/** Returns null before the cluster exists, and on a worker, whose projection has no secrets. */
+export function unlockKeyOf(catalog: CatalogReader): UnlockKey | null {
+  const secrets = clusterOf(catalog)?.secrets
+  if (secrets === undefined) return null
+  const { Serial: serial = 0, Key: key = null } = secrets.UnlockKey ?? {}
+  return { serial, key }
+}
+
+/** Returns the cluster with a new unlock key. A null key disables autolock. */
+export function withUnlockKey(cluster: Cluster, key: string | null): Cluster {
+  const Serial = (cluster.Secrets.UnlockKey?.Serial ?? 0) + 1
+  return {
+    ...cluster,
+    Spec: { ...cluster.Spec, EncryptionConfig: { AutoLockManagers: key !== null } },
+    Secrets: { ...cluster.Secrets, UnlockKey: { Serial, Key: key } },
+  }
+}

@@ -1,0 +1,124 @@
+// The `node` kind: its view, its claims, and the description of a joining node.
+import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
+import type { Json } from '../../mesh/base/json.ts'
+import type { JoiningNode } from '../../mesh/catalog/policy.ts'
+import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import { memoize, typedBody } from './catalog-object.ts'
+import type { Node, NodeDescription } from './docker.ts'
+import type { Platform, ResourceAmounts } from './task-spec.ts'
+
+/** A node of the catalog, with defaults filled in. */
+export interface NodeView {
+  readonly id: NodeId
+  readonly version: number
+  readonly createdAtMs: number
+  readonly updatedAtMs: number
+  /** The name that an operator set, or else the hostname. */
+  readonly name: string
+  readonly hostname: string
+  readonly role: 'manager' | 'worker'
+  readonly availability: 'active' | 'pause' | 'drain'
+  readonly labels: Readonly<Record<string, string>>
+  readonly engineLabels: Readonly<Record<string, string>>
+  readonly engineVersion: string
+  readonly platform: Platform
+  readonly resources: ResourceAmounts
+  readonly runtime: 'docker' | 'process'
+  readonly state: Node['Status']['State']
+  readonly message: string
+  /** The address of the host, without a port. */
+  readonly address: string
+  /** The `host:port` on which the node serves the API and joins. */
+  readonly apiAddress: string
+  readonly mesh: Node['Mesh']
+  readonly body: Node
+}
+
+/** Returns the cached view of a node. It also accepts the reduced body of a worker's projection. */
+export const nodeView: (object: StoredObject) => NodeView = memoize(buildNodeView)
+
+function buildNodeView(object: StoredObject): NodeView {
+  const body = typedBody('node', object)
+  const { Spec: spec, Description: description, Status: status } = body
+  return {
+    id: nodeId(object.id),
+    version: object.version,
+    createdAtMs: object.createdAtMs,
+    updatedAtMs: object.updatedAtMs,
+    name: spec.Name || description.Hostname,
+    hostname: description.Hostname,
+    role: spec.Role,
+    availability: spec.Availability,
+    labels: spec.Labels ?? {},
+    engineLabels: description.Engine?.Labels ?? {},
+    engineVersion: description.Engine?.EngineVersion ?? '',
+    platform: { os: description.Platform.OS, architecture: description.Platform.Architecture },
+    resources: {
+      nanoCpus: description.Resources?.NanoCPUs ?? 0,
+      memoryBytes: description.Resources?.MemoryBytes ?? 0,
+    },
+    runtime: description.Runtime,
+    state: status.State,
+    message: status.Message ?? '',
+    address: status.Addr,
+    apiAddress: body.Mesh.ControlAddress,
+    mesh: body.Mesh,
+    body,
+  }
+}
+
+/** Lists all nodes in order of creation. */
+export const nodesOf = (catalog: CatalogReader): NodeView[] => catalog.list('node').map(nodeView)
+
+/** A node claims its Raft id, which must be unique. Swarm allows duplicate node names. */
+export const nodeClaims = (node: Node): string[] => [`raft/${node.Mesh.RaftId}`]
+
+/** Returns undefined if the node was removed or never joined. */
+export function nodeById(catalog: CatalogReader, id: string): NodeView | undefined {
+  const object = catalog.get('node', id)
+  return object && nodeView(object)
+}
+
+type Fields = Readonly<Record<string, Json>>
+
+/**
+ * Builds a well-formed description from a join request. Any holder of a join token can send
+ * arbitrary JSON, and the scheduler and API clients must be able to read the result. The node's
+ * agent reports the full description later.
+ */
+export function sanitizeDescription({ name, description }: JoiningNode): NodeDescription {
+  const { Platform, Resources, Engine, Runtime } = description
+  const [platform, resources, engine] = [Platform, Resources, Engine].map(asFields)
+  return {
+    // Admission has validated `name`, so the description's own hostname is ignored.
+    Hostname: name,
+    Platform: {
+      Architecture: asString(platform?.['Architecture']),
+      OS: asString(platform?.['OS']),
+    },
+    Resources: {
+      NanoCPUs: asAmount(resources?.['NanoCPUs']),
+      MemoryBytes: asAmount(resources?.['MemoryBytes']),
+    },
+    Engine: {
+      EngineVersion: asString(engine?.['EngineVersion']),
+      Labels: asLabels(asFields(engine?.['Labels'])),
+    },
+    Runtime: Runtime === 'process' ? 'process' : 'docker',
+  }
+}
+
+const asFields = (value: Json | undefined): Fields =>
+  typeof value === 'object' && value !== null && !Array.isArray(value) ? (value as Fields) : {}
+
+const asString = (value: Json | undefined): string => (typeof value === 'string' ? value : '')
+
+const asAmount = (value: Json | undefined): number =>
+  typeof value === 'number' && value >= 0 && value <= Number.MAX_SAFE_INTEGER ? value : 0
+
+const asLabels = (fields: Fields): Record<string, string> =>
+  Object.fromEntries(
+    Object.entries(fields).flatMap(([key, value]) =>
+      typeof value === 'string' ? [[key, value]] : [],
+    ),
+  )

@@ -1,0 +1,156 @@
+// The `service` kind: its view, its claims and the rule for its name.
+import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import { memoize, nameClaim, typedBody } from './catalog-object.ts'
+import type { PortConfig, Service, ServiceMode, UpdateConfig, UpdateStatus } from './docker.ts'
+import { parseMeshLabels, type MeshLabels } from './labels/mesh-labels.ts'
+import { taskSpecView, type TaskSpecView } from './task-spec.ts'
+
+/** A service of the catalog, with Swarm's defaults filled in and its labels parsed. */
+export interface ServiceView {
+  readonly id: string
+  readonly version: number
+  readonly createdAtMs: number
+  readonly updatedAtMs: number
+  readonly name: string
+  readonly labels: Readonly<Record<string, string>>
+  readonly mode: ModeView
+  readonly template: TaskSpecView
+  readonly specVersion: number
+  /** The config in effect: `RollbackConfig` during a rollback, otherwise `UpdateConfig`. */
+  readonly rollout: RolloutView
+  readonly updateStatus: UpdateStatus | null
+  /** The effective ports, with dynamic published ports allocated. */
+  readonly ports: readonly PortView[]
+  readonly mesh: MeshLabels
+  readonly body: Service
+}
+
+/** A fixed number of replicas, or one task on every eligible node. */
+export type ModeView =
+  | { readonly kind: 'replicated'; readonly replicas: number }
+  | { readonly kind: 'global' }
+
+/** A `PortConfig` with defaults filled in. */
+export interface PortView {
+  readonly name: string
+  readonly protocol: 'tcp' | 'udp' | 'sctp'
+  readonly targetPort: number
+  /** 0 if no port has been allocated. */
+  readonly publishedPort: number
+  readonly publishMode: 'ingress' | 'host'
+}
+
+/** Returns the cached view of a service. */
+export const serviceView: (object: StoredObject) => ServiceView = memoize(buildServiceView)
+
+function buildServiceView(object: StoredObject): ServiceView {
+  const body = typedBody('service', object)
+  const labels = body.Spec.Labels ?? {}
+  return {
+    id: object.id,
+    version: object.version,
+    createdAtMs: object.createdAtMs,
+    updatedAtMs: object.updatedAtMs,
+    name: body.Spec.Name,
+    labels,
+    mode: modeView(body.Spec.Mode),
+    template: taskSpecView(body.Spec.TaskTemplate, body.Endpoint.Ports),
+    specVersion: body.SpecVersion.Index,
+    rollout: rolloutView(isRollback(body) ? body.Spec.RollbackConfig : body.Spec.UpdateConfig),
+    updateStatus: body.UpdateStatus ?? null,
+    ports: (body.Endpoint.Ports ?? []).map(portView),
+    mesh: parseMeshLabels(labels),
+    body,
+  }
+}
+
+const isRollback = ({ UpdateStatus: status }: Service): boolean =>
+  status?.State.startsWith('rollback_') === true
+
+/** Lists all services in order of creation. */
+export const servicesOf = (catalog: CatalogReader): ServiceView[] =>
+  catalog.list('service').map(serviceView)
+
+/** Looks up a service by its full id. */
+export function serviceById(catalog: CatalogReader, id: string): ServiceView | undefined {
+  const object = catalog.get('service', id)
+  return object && serviceView(object)
+}
+
+/** Looks up a service through its name claim, ignoring case. */
+export function serviceByName(catalog: CatalogReader, name: string): ServiceView | undefined {
+  const holder = catalog.holder(nameClaim('service', name))
+  return holder && serviceById(catalog, holder.id)
+}
+
+/** Applies Swarm's default mode: replicated, with one replica. */
+export function modeView(mode: ServiceMode | undefined): ModeView {
+  if (mode?.Global !== undefined) return { kind: 'global' }
+  return { kind: 'replicated', replicas: mode?.Replicated?.Replicas ?? 1 }
+}
+
+function portView(port: PortConfig): PortView {
+  return {
+    name: port.Name ?? '',
+    protocol: port.Protocol || 'tcp',
+    targetPort: port.TargetPort,
+    publishedPort: port.PublishedPort ?? 0,
+    publishMode: port.PublishMode || 'ingress',
+  }
+}
+
+/** The ports on which every node's ingress listens for this service. SCTP is not proxied. */
+export const ingressPortsOf = ({ ports }: ServiceView): PortView[] =>
+  ports.filter(({ publishMode, protocol }) => publishMode === 'ingress' && protocol !== 'sctp')
+
+/** An `UpdateConfig` or `RollbackConfig` with Swarm's defaults filled in. */
+export interface RolloutView {
+  /** The number of slots that are updated at a time. Infinity means all. */
+  readonly parallelism: number
+  /** The pause after a slot is updated, before the next one starts. */
+  readonly delayMs: number
+  /** A new task that terminates within this time after it started running counts as a failure. */
+  readonly monitorMs: number
+  readonly failureAction: 'pause' | 'continue' | 'rollback'
+  /** The share of failed slots above which the update as a whole fails. */
+  readonly maxFailureRatio: number
+  readonly order: 'stop-first' | 'start-first'
+}
+
+const defaultMonitorNs = 5e9
+
+function rolloutView(config: UpdateConfig = {}): RolloutView {
+  return {
+    parallelism: config.Parallelism === 0 ? Number.POSITIVE_INFINITY : (config.Parallelism ?? 1),
+    delayMs: (config.Delay ?? 0) / 1e6,
+    monitorMs: (config.Monitor ?? defaultMonitorNs) / 1e6,
+    failureAction: config.FailureAction || 'pause',
+    maxFailureRatio: config.MaxFailureRatio ?? 0,
+    order: config.Order || 'stop-first',
+  }
+}
+
+/** Swarm's rule for names, written without nested repetition to avoid exponential backtracking. */
+const namePattern = /^[a-zA-Z0-9](?:[-\w]*[a-zA-Z0-9])?$/
+const maxNameLength = 63
+
+/** The claim that reserves a published port on the ingress of every node. */
+export const portClaim = (protocol: string, port: number): string => `port/${protocol}/${port}`
+
+/** A service claims its name and every port that it publishes through the ingress. */
+export function serviceClaims(service: Service): string[] {
+  const ports = (service.Endpoint.Ports ?? []).filter(isClaimed)
+  const claims = ports.map((port) => portClaim(port.Protocol || 'tcp', port.PublishedPort ?? 0))
+  return [nameClaim('service', service.Spec.Name), ...claims]
+}
+
+/** @returns An error message, or null if `name` is a valid service name. */
+export function validateServiceName(name: string): string | null {
+  if (name === '') return 'a name is needed'
+  if (name.length > maxNameLength) return `name must be ${maxNameLength} characters or fewer`
+  if (namePattern.test(name)) return null
+  return `name ${JSON.stringify(name)} must be letters and digits, with - and _ between them`
+}
+
+const isClaimed = (port: PortConfig): boolean =>
+  (port.PublishMode || 'ingress') === 'ingress' && (port.PublishedPort ?? 0) > 0

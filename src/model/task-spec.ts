@@ -1,0 +1,223 @@
+// Task specs: their view, Swarm's defaults, and whether two specs produce the same container.
+import type { Json, JsonObject } from '../../mesh/base/json.ts'
+import { toJson } from './catalog-object.ts'
+import type { ContainerSettings, ContainerSpec, Driver } from './container-spec.ts'
+import type { HostModePort, PortConfig, TaskSpec } from './docker.ts'
+import { jsonEqual } from './json-equal.ts'
+
+/** An amount of CPU, in billionths of a core, and of memory. */
+export interface ResourceAmounts {
+  readonly nanoCpus: number
+  readonly memoryBytes: number
+}
+
+/** The resource limits of a container. 0 means unlimited. */
+export interface ResourceLimits extends ResourceAmounts {
+  readonly pids: number
+  /** Swap in addition to the memory limit. Null uses the engine's default; -1 means unlimited. */
+  readonly swapBytes: number | null
+  readonly swappiness: number | null
+}
+
+/** When and how often a slot gets a new task after its task has terminated. */
+export interface RestartPolicy {
+  readonly condition: 'none' | 'on-failure' | 'any'
+  readonly delayMs: number
+  /** 0 means unlimited. */
+  readonly maxAttempts: number
+  /** Only attempts within this window count. 0 counts all of them. */
+  readonly windowMs: number
+}
+
+/** A task spec with Swarm's defaults filled in. */
+export interface TaskSpecView {
+  readonly image: string
+  readonly command: readonly string[]
+  readonly args: readonly string[]
+  readonly env: readonly string[]
+  readonly containerLabels: Readonly<Record<string, string>>
+  readonly stopSignal: string | null
+  readonly stopGraceMs: number
+  /** An absent setting takes its value from the image or the engine. */
+  readonly settings: ContainerSettings
+  readonly logDriver: Driver | null
+  /** The value of the `X-Registry-Auth` header. It must not be logged. */
+  readonly registryAuth: string | null
+  readonly limits: ResourceLimits
+  readonly reservations: ResourceAmounts
+  readonly restart: RestartPolicy
+  readonly constraints: readonly string[]
+  /** The labels of the spread preferences, such as `node.labels.zone`, outermost first. */
+  readonly spreadDescriptors: readonly string[]
+  /** 0 means unlimited. */
+  readonly maxReplicasPerNode: number
+  readonly platforms: readonly Platform[]
+  readonly hostPorts: readonly HostModePort[]
+}
+
+/** An operating system and CPU architecture. An empty string matches any. */
+export interface Platform {
+  readonly os: string
+  readonly architecture: string
+}
+
+const defaultRestartDelayNs = 5e9
+const defaultStopGraceNs = 10e9
+const noContainer: ContainerSpec = { Image: '' }
+
+/**
+ * Builds the view of a task spec.
+ *
+ * @param spec - Undefined if a worker's projection omits it.
+ * @param ports - Published ports. Only those in host mode are part of the view.
+ */
+export function taskSpecView(
+  spec: TaskSpec | undefined,
+  ports: readonly PortConfig[] = [],
+): TaskSpecView {
+  const container = spec?.ContainerSpec ?? noContainer
+  const placement = spec?.Placement
+  return {
+    image: container.Image,
+    command: container.Command ?? [],
+    args: container.Args ?? [],
+    env: container.Env ?? [],
+    containerLabels: container.Labels ?? {},
+    stopSignal: container.StopSignal || null,
+    stopGraceMs: nsToMs(container.StopGracePeriod ?? defaultStopGraceNs),
+    settings: container,
+    logDriver: spec?.LogDriver?.Name === undefined ? null : spec.LogDriver,
+    registryAuth: container.PullOptions?.RegistryAuth || null,
+    limits: limitsOf(spec?.Resources),
+    reservations: amountsOf(spec?.Resources?.Reservations),
+    restart: restartPolicyOf(spec?.RestartPolicy),
+    constraints: placement?.Constraints ?? [],
+    spreadDescriptors: (placement?.Preferences ?? []).flatMap(
+      ({ Spread: spread }) => spread?.SpreadDescriptor ?? [],
+    ),
+    maxReplicasPerNode: placement?.MaxReplicas ?? 0,
+    platforms: (placement?.Platforms ?? []).map((platform) => ({
+      os: platform.OS ?? '',
+      architecture: platform.Architecture ?? '',
+    })),
+    hostPorts: ports.filter(({ PublishMode }) => PublishMode === 'host').map(toHostModePort),
+  }
+}
+
+const toHostModePort = (port: PortConfig): HostModePort => ({
+  protocol: port.Protocol || 'tcp',
+  targetPort: port.TargetPort,
+  publishedPort: port.PublishedPort ?? 0,
+})
+
+function limitsOf(resources: TaskSpec['Resources']): ResourceLimits {
+  return {
+    ...amountsOf(resources?.Limits),
+    pids: resources?.Limits?.Pids ?? 0,
+    swapBytes: resources?.SwapBytes ?? null,
+    swappiness: resources?.MemorySwappiness ?? null,
+  }
+}
+
+function restartPolicyOf(policy: TaskSpec['RestartPolicy']): RestartPolicy {
+  return {
+    condition: policy?.Condition || 'any',
+    delayMs: nsToMs(policy?.Delay ?? defaultRestartDelayNs),
+    maxAttempts: policy?.MaxAttempts ?? 0,
+    windowMs: nsToMs(policy?.Window ?? 0),
+  }
+}
+
+function amountsOf(resources?: {
+  readonly NanoCPUs?: number
+  readonly MemoryBytes?: number
+}): ResourceAmounts {
+  return { nanoCpus: resources?.NanoCPUs ?? 0, memoryBytes: resources?.MemoryBytes ?? 0 }
+}
+
+const nsToMs = (nanoseconds: number): number => nanoseconds / 1e6
+
+/** Fills in the defaults that Swarm applies to a task spec. */
+export function withTaskDefaults(task: TaskSpec): TaskSpec {
+  return {
+    Runtime: 'container',
+    ...task,
+    ContainerSpec: containerDefaults(task.ContainerSpec),
+    Resources: { Limits: {}, Reservations: {}, ...task.Resources },
+    RestartPolicy: {
+      Condition: 'any',
+      Delay: defaultRestartDelayNs,
+      MaxAttempts: 0,
+      ...task.RestartPolicy,
+    },
+    Placement: { ...task.Placement },
+  }
+}
+
+/** `Isolation` matters only on Windows and is not in `ContainerSpec`, so `defaults` is untyped. */
+function containerDefaults(spec: ContainerSpec): ContainerSpec {
+  const defaults = { StopGracePeriod: defaultStopGraceNs, Isolation: 'default' }
+  return { ...defaults, ...spec }
+}
+
+const comparisonCache = new WeakMap<TaskSpec, WeakMap<TaskSpec, boolean>>()
+
+/**
+ * Whether two task specs produce the same container. Placement, restart policy and registry
+ * credentials are ignored, because changing them needs no new container. Results are cached: specs
+ * are immutable, and the orchestrator compares every task's spec many times a second.
+ */
+export function isSameContainer(left: TaskSpec, right: TaskSpec): boolean {
+  if (left === right) return true
+  const cached = comparisonCache.get(left)?.get(right)
+  if (cached !== undefined) return cached
+  const isSame = isEquivalent(normalize(left), normalize(right))
+  const leftCache = comparisonCache.get(left) ?? new WeakMap<TaskSpec, boolean>()
+  comparisonCache.set(left, leftCache.set(right, isSame))
+  return isSame
+}
+
+function normalize(spec: TaskSpec): Json {
+  const { Placement: _placement, RestartPolicy: _policy, ...rest } = withTaskDefaults(spec)
+  const { Image, PullOptions: _credentials, ...container } = rest.ContainerSpec
+  return toJson({ ...rest, ContainerSpec: { ...container, Image: withDefaultTag(Image) } })
+}
+
+/** Docker's CLI adds `:latest` when it updates a service that was created without a tag. */
+function withDefaultTag(image: string): string {
+  const isTagged = image.includes('@') || image.lastIndexOf(':') > image.lastIndexOf('/')
+  return isTagged ? image : `${image}:latest`
+}
+
+/** Fields in which an empty value is significant: maps with user-defined keys, and `Init`. */
+const exactFields: ReadonlySet<string> = new Set(['Labels', 'Sysctls', 'Options', 'Init'])
+
+/** Treats a zero value as equal to an absent field, because Go clients may send either. */
+function isEquivalent(left: Json | undefined, right: Json | undefined): boolean {
+  if (isZeroValue(left) && isZeroValue(right)) return true
+  if (!isObject(left) || !isObject(right)) return areItemsEquivalent(left, right)
+  const names = new Set([...Object.keys(left), ...Object.keys(right)])
+  return [...names].every((name) =>
+    exactFields.has(name)
+      ? jsonEqual(left[name] ?? {}, right[name] ?? {})
+      : isEquivalent(left[name], right[name]),
+  )
+}
+
+function areItemsEquivalent(left: Json | undefined, right: Json | undefined): boolean {
+  if (!Array.isArray(left) || !Array.isArray(right)) return jsonEqual(left, right)
+  return left.length === right.length && left.every((item, at) => isEquivalent(item, right[at]))
+}
+
+function isZeroValue(value: Json | undefined): boolean {
+  if (value === undefined || value === null || value === '') return true
+  if (value === 0 || value === false) return true
+  if (Array.isArray(value)) return value.length === 0
+  if (!isObject(value)) return false
+  return Object.entries(value).every(([name, inner]) =>
+    exactFields.has(name) ? jsonEqual(inner, {}) : isZeroValue(inner),
+  )
+}
+
+const isObject = (value: Json | undefined): value is JsonObject =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)

@@ -1,0 +1,142 @@
+// The `task` kind: its view, the order of its states, and the times in its lifecycle.
+import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
+import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import { parseRfc3339 } from '../formats/rfc3339.ts'
+import { memoize, typedBody } from './catalog-object.ts'
+import type { DesiredState, StopCause, Task, TaskState } from './docker.ts'
+import { defaultUpdateDeadlineMs, parseMeshLabels } from './labels/mesh-labels.ts'
+import { taskSpecView, type TaskSpecView } from './task-spec.ts'
+
+/** A task of the catalog, with defaults filled in. */
+export interface TaskView {
+  readonly id: string
+  readonly version: number
+  readonly createdAtMs: number
+  readonly updatedAtMs: number
+  readonly serviceId: string
+  readonly serviceName: string
+  /** 0 for the task of a global service, whose node acts as its slot. */
+  readonly slot: number
+  readonly node: NodeId | null
+  readonly generation: number
+  readonly desired: DesiredState
+  readonly state: TaskState
+  /** The desired state is `ready` or `running`. */
+  readonly isRunnable: boolean
+  /** The observed state is terminal. */
+  readonly hasEnded: boolean
+  readonly stopCause: StopCause | null
+  readonly spec: TaskSpecView
+  readonly specVersion: number
+  /** The service's `mesh.drain` label when the task was created, or null. */
+  readonly drainMs: number | null
+  /** The service's `mesh.update.deadline` label when the task was created, or the default. */
+  readonly updateDeadlineMs: number
+  readonly body: Task
+}
+
+/** Returns the cached view of a task. In a worker's projection, other nodes' tasks have no spec. */
+export const taskView: (object: StoredObject) => TaskView = memoize(buildTaskView)
+
+function buildTaskView(object: StoredObject): TaskView {
+  const body = typedBody('task', object)
+  const mesh = parseMeshLabels(body.Labels ?? {})
+  return {
+    id: object.id,
+    version: object.version,
+    createdAtMs: object.createdAtMs,
+    updatedAtMs: object.updatedAtMs,
+    serviceId: body.ServiceID,
+    serviceName: body.ServiceName ?? '',
+    slot: body.Slot ?? 0,
+    node: body.NodeID === undefined ? null : nodeId(body.NodeID),
+    generation: body.Generation,
+    desired: body.DesiredState,
+    state: body.Status.State,
+    isRunnable: isRunnable(body.DesiredState),
+    hasEnded: hasEnded(body.Status.State),
+    stopCause: body.StopCause ?? null,
+    spec: taskSpecView(body.Spec, body.HostPorts),
+    specVersion: body.SpecVersion?.Index ?? 0,
+    drainMs: mesh.drainMs,
+    updateDeadlineMs: mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs,
+    body,
+  }
+}
+
+/** Lists all tasks in order of creation. */
+export const tasksOf = (catalog: CatalogReader): TaskView[] => catalog.list('task').map(taskView)
+
+/** Looks up a task by its full id. */
+export function taskById(catalog: CatalogReader, id: string): TaskView | undefined {
+  const object = catalog.get('task', id)
+  return object && taskView(object)
+}
+
+/** Returns Swarm's name for a task: `web.2`, or `agent.<node id>` for a global service. */
+export const taskName = (task: TaskView): string =>
+  `${task.serviceName}.${task.slot === 0 ? (task.node ?? '') : task.slot}`
+
+/** The numeric values of SwarmKit's `TaskState`. A task only moves to a higher one. */
+const stateOrder: Readonly<Record<TaskState, number>> = {
+  new: 0,
+  pending: 64,
+  assigned: 192,
+  accepted: 256,
+  preparing: 320,
+  ready: 384,
+  starting: 448,
+  running: 512,
+  complete: 576,
+  shutdown: 640,
+  failed: 704,
+  rejected: 768,
+  remove: 800,
+  orphaned: 832,
+}
+
+/** Negative if `left` comes before `right` in the lifecycle of a task. */
+export const compareTaskStates = (left: TaskState, right: TaskState): number =>
+  stateOrder[left] - stateOrder[right]
+
+/** Whether a state is terminal. A task in such a state never runs again. */
+export const hasEnded = (state: TaskState): boolean => stateOrder[state] > stateOrder.running
+
+/** Whether a task should run, now or after its restart delay. SwarmKit calls this runnable. */
+export const isRunnable = (desired: DesiredState): boolean =>
+  desired === 'ready' || desired === 'running'
+
+/**
+ * `Status.Err` of a task that an engine or machine shutdown terminated. The orchestrator compares
+ * stored tasks with this text, so it must not change.
+ */
+export const interruptedErr = 'its container was stopped by a shutdown of the engine or the machine'
+
+/** When a task terminated. Meaningful only in a terminal state. */
+export const endedAtMs = (task: TaskView): number =>
+  parseRfc3339(task.body.Status.Timestamp) ?? task.updatedAtMs
+
+/** When a task was first seen running, or null if it never was. */
+export const runningAtMs = ({ body: { RunningAt } }: TaskView): number | null =>
+  RunningAt === undefined ? null : parseRfc3339(RunningAt)
+
+/** When the restart delay of a task ends, or 0 if it has none. */
+export const notBeforeMs = ({ body: { NotBefore } }: TaskView): number =>
+  NotBefore === undefined ? 0 : (parseRfc3339(NotBefore) ?? 0)
+
+/** How long a terminated task ran, or 0 if it was never seen running. */
+export function runTimeMs(task: TaskView): number {
+  const since = runningAtMs(task)
+  return since === null ? 0 : Math.max(0, endedAtMs(task) - since)
+}
+
+/** Whether a task terminated without the orchestrator stopping it. */
+export const hasEndedByItself = (task: TaskView): boolean =>
+  task.hasEnded && task.stopCause === null
+
+/** Returns a copy sorted by creation time, newest first. Ties are broken deterministically. */
+export const newestFirst = (tasks: readonly TaskView[]): TaskView[] =>
+  [...tasks].sort((left, right) => {
+    const age = right.createdAtMs - left.createdAtMs || right.generation - left.generation
+    return age || (left.id < right.id ? 1 : -1)
+  })
