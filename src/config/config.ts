@@ -17,7 +17,7 @@ export interface Config {
   readonly dataDir: string
   readonly socketPath: string
   /** The cluster to join on the first start. */
-  readonly join: JoinTarget | null
+  readonly join: JoinSetting | null
   /** Recover from the permanent loss of a quorum by continuing as the only manager. */
   readonly forceNewCluster: boolean
   /** Enable autolock. It applies only when this start creates a cluster. */
@@ -52,7 +52,7 @@ export interface Config {
 }
 
 /** The parsed value of `--join`: a join token and the control address of a manager. */
-export interface JoinTarget extends HostPort {
+export interface JoinSetting extends HostPort {
   readonly token: string
 }
 
@@ -251,7 +251,7 @@ function parseMetricsAddr(text: string, context: z.RefinementCtx): HostPort {
 }
 
 /** Parses `TOKEN@HOST[:PORT]`, with an IPv6 address in brackets. */
-function parseJoin(text: string): JoinTarget {
+function parseJoin(text: string): JoinSetting {
   const [, token, target = ''] = /^([^@\s]+)@(\S+)$/.exec(text) ?? []
   const address = parseHostPort(target) ?? parseHostPort(`${target}:2377`)
   if (token === undefined || address === null || address.port === 0) {

@@ -34,7 +34,7 @@ export class IngressDrains {
   }
 
   get counts(): DrainCounts {
-    return { underWay: this.#drains.size, byService: this.#counts }
+    return { inProgress: this.#drains.size, byService: this.#counts }
   }
 
   get tasks(): readonly string[] {
@@ -48,7 +48,7 @@ export class IngressDrains {
    */
   begin({ task, serviceId }: DrainTarget, deadlineMs: number): Promise<void> {
     const count = this.#countOf(serviceId)
-    count.begun += 1
+    count.started += 1
     const { promise, resolve } = Promise.withResolvers<void>()
     const drain: Drain = {
       task,
@@ -85,7 +85,7 @@ export class IngressDrains {
   #countOf(serviceId: string): DrainCount {
     const hasOwnCount = this.#counts.has(serviceId) || this.#counts.size < maxServices
     const id = hasOwnCount ? serviceId : othersId
-    const count = this.#counts.get(id) ?? { begun: 0, overdue: 0 }
+    const count = this.#counts.get(id) ?? { started: 0, overdue: 0 }
     this.#counts.set(id, count)
     return count
   }

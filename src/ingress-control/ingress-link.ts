@@ -18,7 +18,7 @@ import {
   type ToIngress,
 } from '../wire/ingress-message.ts'
 import type { StartupSettings } from '../wire/ingress-settings.ts'
-import { peerProcess } from './peer-process.ts'
+import { peerPidOf } from '../io/node/node-socket.ts'
 
 /** Options of `IngressLink.connect`. */
 export interface IngressLinkOptions {
@@ -200,7 +200,7 @@ export class IngressLink {
 
   /** The pid from `ready`, or before that the one that the kernel reports for the socket's peer. */
   get #knownPid(): number | null {
-    return this.pid > 0 ? this.pid : peerProcess(this.#socket)
+    return this.pid > 0 ? this.pid : peerPidOf(this.#socket)
   }
 
   #flushTable(): void {

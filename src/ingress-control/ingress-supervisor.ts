@@ -7,7 +7,7 @@ import { MeshError } from '../../mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import { productVersion } from '../runtime/paths.ts'
-import type { DrainCounts, IngressCounts, Replacement } from '../wire/ingress-counts.ts'
+import type { DrainCounts, IngressCounts, FailoverCounts } from '../wire/ingress-counts.ts'
 import {
   defaultShutdownTimeoutMs,
   type BindState,
@@ -121,8 +121,8 @@ export class IngressSupervisor {
     return this.#table
   }
 
-  get replacement(): Replacement {
-    return { takeOvers: this.#failovers, isSpareReady: this.#standby.isReady }
+  get failover(): FailoverCounts {
+    return { failovers: this.#failovers, isStandbyReady: this.#standby.isReady }
   }
 
   get drains(): DrainCounts {

@@ -1,9 +1,8 @@
 // Turns the ingress's bind states into what operators see in `meshctl ingress ls` and node records.
 import type { IngressPort } from '../api/metrics/ingress-report.ts'
-import { formatPort } from '../ingress/listener/bind-address.ts'
-import { explainBindError } from '../ingress/listener/bind-error.ts'
+import { explainBindError } from '../io/bind-error.ts'
 import type { ListenerConfig, RouteTable } from '../routing/route-table.ts'
-import type { BindState } from '../wire/ingress-message.ts'
+import { formatPort, type BindState } from '../wire/ingress-message.ts'
 
 interface IngressState {
   readonly table: RouteTable | null

@@ -82,7 +82,7 @@ const workerOptions: IngressWorkerOptions = {
   listenAddress: settings['listen-addr'],
   dataPathPort: settings['data-path-port'],
   isShared: workers > 1,
-  flowsMost: flowLimit(workers),
+  maxFlows: flowLimit(workers),
 }
 
 const threads = new WorkerThreads(workers, engine, workerOptions)
@@ -104,7 +104,7 @@ const ingress = new IngressMain(
     engine: `${engine} (${reason})`,
   },
   {
-    tryPlace: createBindProbe({ loop, datagrams: new NetDatagrams(loop) }),
+    probeBind: createBindProbe({ loop, datagrams: new NetDatagrams(loop) }),
     localAddresses,
     clock: systemClock,
     log,

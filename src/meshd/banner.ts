@@ -9,7 +9,7 @@ import type { ClusterStore } from '../state/cluster-store.ts'
 /** The node as the banner describes it. */
 export interface NodeSummary {
   /** How this start entered the cluster. */
-  readonly how: 'founded' | 'joined' | 'resumed'
+  readonly mode: 'founded' | 'joined' | 'resumed'
   readonly name: string
   readonly nodeId: string
   readonly role: string
@@ -30,14 +30,14 @@ const verbs = { founded: 'created', joined: 'joined', resumed: 'rejoined' } as c
  */
 export function printBanner(node: NodeSummary, store: ClusterStore): void {
   print(
-    `meshd ${productVersion}: ${node.name} ${verbs[node.how]} cluster ${node.clusterId} as a ${node.role}`,
+    `meshd ${productVersion}: ${node.name} ${verbs[node.mode]} cluster ${node.clusterId} as a ${node.role}`,
     `  Node ID:  ${node.nodeId}`,
     `  Address:  ${node.controlAddress}`,
     `  Runtime:  ${node.runtime}`,
     `  API:      unix://${node.socketPath}`,
     `  Try:      meshctl -H unix://${node.socketPath} ${node.role === 'manager' ? 'node ls' : 'info'}`,
   )
-  if (node.how !== 'founded') return
+  if (node.mode !== 'founded') return
   if (!process.stdout.isTTY) {
     print(
       'To get the command that adds a machine, run: meshctl swarm join-token worker (or manager)',

@@ -1,7 +1,7 @@
 // Turns the errors that end `meshd` into three lines for the operator: error, why, try.
 
 import { MeshError, type Fault } from '../../mesh/base/mesh-error.ts'
-import { explainBindError } from '../ingress/listener/bind-error.ts'
+import { explainBindError } from '../io/bind-error.ts'
 
 interface Explanation {
   /** What failed, in the operator's terms. */

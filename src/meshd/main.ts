@@ -31,9 +31,10 @@ const program = new Command('meshd')
   .addHelpText(
     'after',
     `
-Run "meshd dev" to try a cluster on this machine, and "meshd up --help" for the flags of a node.
-Use meshctl, or docker -H, to manage a running cluster.`,
+Run "meshd dev" to try a cluster on this machine, and "meshd up --help" for the
+flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
   )
+  .configureHelp({ minWidthToWrap: 30 })
   .enablePositionalOptions()
   .exitOverride()
 
@@ -151,8 +152,8 @@ Signals:
   SIGUSR2          Stop only the daemon; the next one adopts the running ingress
 
 Examples:
-  meshd up                                       Create a cluster, or restart
-  meshd up --join SWMTKN-1-...@10.0.0.1:2377     Join a cluster`,
+  meshd up                                    Create or rejoin a cluster
+  meshd up --join SWMTKN-1-...@10.0.0.1:2377  Join a cluster`,
   )
   .action(runUp)
 

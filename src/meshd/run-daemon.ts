@@ -100,7 +100,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   const describeNode = () =>
     buildRegistration({ config, name, advertiseAddr: address.current, runtime })
 
-  const { node, mode: how } = await startMeshNode(
+  const { node, mode } = await startMeshNode(
     {
       registration: describeNode(),
       listenHost: config.listenAddr,
@@ -209,13 +209,13 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   // Saved last, so that a flag that prevents the start is not inherited by the next one.
   await saveSettings(disk, startup, log)
   const warnings = settingWarnings(startup, {
-    isResumed: how === 'resumed',
+    isResumed: mode === 'resumed',
     wasLocked,
     hasAdoptedIngress: ingress.isAdopted,
     hasPublishAddr: config.publishAddr === '0.0.0.0' || (await hostNetwork.has(config.publishAddr)),
   })
   for (const warning of warnings) log.warn({}, warning)
-  const summary = { how, name, nodeId: node.self, role: node.role, runtime }
+  const summary = { mode, name, nodeId: node.self, role: node.role, runtime }
   log.info({ version: productVersion, ...summary, cluster: node.clusterId }, 'meshd is up')
   const { socketPath } = config
   printBanner({ ...summary, clusterId: node.clusterId, controlAddress, socketPath }, store)

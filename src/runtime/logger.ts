@@ -6,7 +6,7 @@ import { formatPrettyLine } from './pretty-line.ts'
 import { redact } from './redact.ts'
 
 /** Options of `createLog`. */
-export interface LogOptions {
+export interface LoggerOptions {
   readonly format: 'json' | 'pretty'
   readonly level: 'debug' | 'info' | 'warn' | 'error'
   /** The node's name, written as `hostname` in every line. Empty: the field is omitted. */
@@ -21,7 +21,7 @@ export type NameResolver = (id: string) => string | undefined
  * Creates a log that writes synchronously to standard error, so that the last line before a crash
  * is not lost. Write errors are ignored: a closed pipe loses lines but does not stop the node.
  */
-export function createLog(options: LogOptions): Log {
+export function createLog(options: LoggerOptions): Log {
   for (const stream of [process.stderr, process.stdout]) {
     if (stream.listenerCount('error', ignore) === 0) stream.on('error', ignore)
   }

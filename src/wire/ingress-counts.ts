@@ -178,19 +178,19 @@ export const ingressCountsSchema: z.ZodType<IngressCounts> = z.object({
 
 /** The drains of one service's tasks on this node. */
 export interface DrainCount {
-  begun: number
+  started: number
   /** Drains that reached their deadline with connections still open. */
   overdue: number
 }
 
 /** Drain counters since the daemon started, for `/metrics`. */
 export interface DrainCounts {
-  readonly underWay: number
+  readonly inProgress: number
   readonly byService: ReadonlyMap<string, Readonly<DrainCount>>
 }
 
 /** How often a standby replaced the ingress process, and whether the next standby is ready. */
-export interface Replacement {
-  readonly takeOvers: number
-  readonly isSpareReady: boolean
+export interface FailoverCounts {
+  readonly failovers: number
+  readonly isStandbyReady: boolean
 }

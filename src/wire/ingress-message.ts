@@ -70,6 +70,10 @@ export type FromIngress =
   /** The ingress has already logged the warning, with `facts` as its fields. */
   | { readonly kind: 'warning'; readonly message: string; readonly facts: WarningFields }
 
+/** Formats a published port as `port-conflicts` and operators name it: `80` or `53/udp`. */
+export const formatPort = ({ protocol, port }: Pick<BindState, 'protocol' | 'port'>): string =>
+  protocol === 'tcp' ? String(port) : `${port}/${protocol}`
+
 /** The log fields of a warning. */
 export type WarningFields = Readonly<Record<string, string | number | boolean>>
 

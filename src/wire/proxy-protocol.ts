@@ -170,5 +170,5 @@ function parseIpv6Groups(host: string): number[] {
 }
 
 function malformed(reason: string): MeshError {
-  return new MeshError({ code: 'proxy-protocol/malformed', because: reason })
+  return new MeshError({ code: 'proxy-protocol/malformed', reason })
 }

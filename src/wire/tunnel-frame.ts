@@ -316,5 +316,5 @@ function decodeSocketAddress(
 }
 
 function malformed(reason: string): MeshError {
-  return new MeshError({ code: 'tunnel/malformed', because: reason })
+  return new MeshError({ code: 'tunnel/malformed', reason })
 }

@@ -86,7 +86,7 @@ const readLockFile = (daemon: Daemon): string => {
   }
 }
 
-const hasSealedKeys = (daemon: Daemon): boolean => readLockFile(daemon).includes('"isSealed":true')
+const hasLockedKeys = (daemon: Daemon): boolean => readLockFile(daemon).includes('"isSealed":true')
 
 test('restarted managers wait for the unlock key and resume once each has received it', async () => {
   await using cluster = new Cluster()
@@ -100,7 +100,7 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   const firstKey = await ok(n2, 'swarm', 'unlock-key', '-q')
   assert.match(firstKey, /^SWMKEY-1-[A-Za-z0-9+/]{43}$/)
   assert.match(n1.log(), /meshctl swarm unlock-key/)
-  await waitUntil('all three are locked', 15_000, () => managers.every(hasSealedKeys))
+  await waitUntil('all three are locked', 15_000, () => managers.every(hasLockedKeys))
   assert.equal(readLockFile(worker), '', 'a worker has no lock file')
   await ok(
     n1,
@@ -183,7 +183,7 @@ test('restarted managers wait for the unlock key and resume once each has receiv
   }
 
   await ok(n2, 'swarm', 'update', '--autolock=false')
-  await waitUntil('no manager is locked', 20_000, () => !managers.some(hasSealedKeys))
+  await waitUntil('no manager is locked', 20_000, () => !managers.some(hasLockedKeys))
   await n2.killNode()
   n2.start()
   await waitUntilUp(n2)

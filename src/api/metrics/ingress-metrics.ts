@@ -13,7 +13,7 @@ import {
   type HttpCount,
   type IngressCounts,
   type PeerCount,
-  type Replacement,
+  type FailoverCounts,
   type TrafficCount,
 } from '../../wire/ingress-counts.ts'
 import { histogram, type Labels, type Metric, type Sample } from './exposition.ts'
@@ -21,7 +21,7 @@ import { histogram, type Labels, type Metric, type Sample } from './exposition.t
 interface IngressStats {
   readonly counts: IngressCounts
   readonly drains: DrainCounts
-  readonly replacement: Replacement
+  readonly failover: FailoverCounts
 }
 
 /**
@@ -29,7 +29,7 @@ interface IngressStats {
  * them.
  */
 export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[] {
-  const { counts, drains, replacement } = stats
+  const { counts, drains, failover } = stats
   const resolver = new LabelResolver(view)
   const ports = counts.ports.map(({ id, ...count }) => ({ labels: resolver.listener(id), count }))
   const tasks = counts.tasks.map(({ id, ...count }) => ({ labels: resolver.task(id), count }))
@@ -47,7 +47,7 @@ export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[]
     ...metricsOf('meshd_tunnel_', peerSpecs, peers),
     tunnelUpMetric(view, resolver),
     ...drainMetrics(drains, resolver),
-    ...replacementMetrics(replacement),
+    ...failoverMetrics(failover),
   ]
 }
 
@@ -176,13 +176,17 @@ const tunnelUpMetric = ({ observed }: ClusterView, resolver: LabelResolver): Met
   })),
 })
 
-function drainMetrics({ underWay, byService }: DrainCounts, resolver: LabelResolver): Metric[] {
+function drainMetrics({ inProgress, byService }: DrainCounts, resolver: LabelResolver): Metric[] {
   const drained = [...byService].map(([id, count]) => ({
     labels: { service: resolver.service(id) },
     count,
   }))
   const specs = [
-    counter<DrainCount>('drains', 'Tasks of this node that were drained.', ({ begun }) => begun),
+    counter<DrainCount>(
+      'drains',
+      'Tasks of this node that were drained.',
+      ({ started }) => started,
+    ),
     counter<DrainCount>(
       'overdue_drains',
       'Drains that reached their deadline with connections open.',
@@ -193,23 +197,23 @@ function drainMetrics({ underWay, byService }: DrainCounts, resolver: LabelResol
     name: 'meshd_ingress_draining_tasks',
     type: 'gauge',
     help: 'Tasks of this node that are being drained.',
-    samples: [{ value: underWay }],
+    samples: [{ value: inProgress }],
   }
   return [draining, ...metricsOf('meshd_ingress_', specs, drained)]
 }
 
-const replacementMetrics = ({ takeOvers, isSpareReady }: Replacement): Metric[] => [
+const failoverMetrics = ({ failovers, isStandbyReady }: FailoverCounts): Metric[] => [
   {
     name: 'meshd_ingress_take_overs_total',
     type: 'counter',
     help: 'Times that a standby replaced the ingress process of this node.',
-    samples: [{ value: takeOvers }],
+    samples: [{ value: failovers }],
   },
   {
     name: 'meshd_ingress_spare_ready',
     type: 'gauge',
     help: 'Whether a standby ingress process is ready to take over.',
-    samples: [{ value: Number(isSpareReady) }],
+    samples: [{ value: Number(isStandbyReady) }],
   },
 ]
 

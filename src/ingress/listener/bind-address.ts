@@ -29,10 +29,6 @@ export const dataPathAddress = (node: {
   readonly dataPathPort: number
 }): BindAddress => ({ protocol: 'tcp', host: node.listenAddress, port: node.dataPathPort })
 
-/** Formats a published port for operators: `80` or `53/udp`. */
-export const formatPort = ({ protocol, port }: PortKey): string =>
-  protocol === 'tcp' ? String(port) : `${port}/${protocol}`
-
 /** The addresses of this node. */
 export interface NodeAddresses {
   /** The address for ports without a `listen` label. */

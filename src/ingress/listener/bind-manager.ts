@@ -1,17 +1,11 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log, LogFields } from '../../../mesh/base/log.ts'
 import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
+import { explainBindError } from '../../io/bind-error.ts'
 import { exhaustionByErrno } from '../../io/resource-exhaustion.ts'
 import type { ListenerConfig } from '../../routing/route-table.ts'
-import type { BindState } from '../../wire/ingress-message.ts'
-import {
-  bindKey,
-  formatPort,
-  type BindAddress,
-  type BindChange,
-  type PortKey,
-} from './bind-address.ts'
-import { explainBindError } from './bind-error.ts'
+import { formatPort, type BindState } from '../../wire/ingress-message.ts'
+import { bindKey, type BindAddress, type BindChange, type PortKey } from './bind-address.ts'
 
 /**
  * Binds an address exclusively and releases it again. The result is reported in a later loop

@@ -107,7 +107,7 @@ export class ControlServer {
   }
 
   #reject(socket: Socket, reason: string): void {
-    this.#log.error({ because: reason }, 'invalid control message; closing the connection')
+    this.#log.error({ reason }, 'invalid control message; closing the connection')
     socket.destroy()
   }
 }

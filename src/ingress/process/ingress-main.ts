@@ -6,12 +6,13 @@ import { applyRouteDelta } from '../../routing/route-delta.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import {
   defaultShutdownTimeoutMs,
+  formatPort,
   type FromIngress,
   type ToIngress,
 } from '../../wire/ingress-message.ts'
 import type { StartupSettings } from '../../wire/ingress-settings.ts'
 import type { AccessBatch } from '../http/access-log.ts'
-import { bindAddressesOf, dataPathAddress, formatPort } from '../listener/bind-address.ts'
+import { bindAddressesOf, dataPathAddress } from '../listener/bind-address.ts'
 import { BindManager, type BindProbe } from '../listener/bind-manager.ts'
 import type { ControlServer } from './control-server.ts'
 import type { RoutesMessage } from './worker-message.ts'
@@ -31,7 +32,7 @@ export interface IngressMainOptions {
 
 /** Dependencies of an `IngressMain`. */
 export interface IngressMainDeps {
-  readonly tryPlace: BindProbe
+  readonly probeBind: BindProbe
   /** Returns the machine's current IP addresses. */
   readonly localAddresses: () => readonly string[]
   readonly clock: Clock
@@ -85,9 +86,9 @@ export class IngressMain {
     this.#options = options
     this.#deps = deps
     this.#engine = options.engine
-    const { tryPlace, clock, log, spawn } = deps
+    const { probeBind, clock, log, spawn } = deps
     this.#binds = new BindManager({
-      probe: tryPlace,
+      probe: probeBind,
       clock,
       log,
       isRequiredHost: (host) =>
@@ -190,7 +191,7 @@ export class IngressMain {
     this.#cancelShutdownTimeout = this.#deps.clock.after(timeoutMs, () => this.#terminate())
     if (this.#isShuttingDown) return
     this.#isShuttingDown = true
-    this.#deps.log.info({ because: reason }, 'draining connections before shutdown')
+    this.#deps.log.info({ reason }, 'draining connections before shutdown')
     this.#cancelOrphanTimeout()
     // The daemon starts the successor on `stopping`, so the socket's path must be free by then.
     this.#control?.stopListening()

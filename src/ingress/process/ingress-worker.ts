@@ -87,7 +87,7 @@ export class IngressWorker implements Dialer, FlowDialer {
     this.#options = options
     this.#deps = deps
     const { loop, datagrams, clock, random, channels, limiter, send } = deps
-    const { flowsMost } = options
+    const { maxFlows: flowsMost } = options
     const routes = this.#routes
     const windows = WindowPool.forWorker()
     this.#reminder = new LogThrottle(clock)
@@ -114,7 +114,7 @@ export class IngressWorker implements Dialer, FlowDialer {
         routes.markRemoteDraining(node, task)
         this.#tasksChanged()
       },
-      onStatus: (node, answers) => send({ kind: 'peer-status', node, answers }),
+      onStatus: (node, answers) => send({ kind: 'peer-status', node, isReachable: answers }),
       onRefused: (node, because) => this.#warn('no tunnel to a peer', node, because),
     })
     this.#server = new TunnelServer({
@@ -318,12 +318,12 @@ export class IngressWorker implements Dialer, FlowDialer {
 
   #listenFailed(place: BindAddress, code: string): void {
     if (this.#isDataPath(place)) this.#isListeningForPeers = false
-    this.#deps.send({ kind: 'listen-failed', place, code })
+    this.#deps.send({ kind: 'listen-failed', address: place, code })
   }
 
   #warn(message: string, peer: string, because: string): void {
     if (!this.#reminder.shouldLog(`${peer} ${because}`)) return
-    this.#deps.send({ kind: 'warning', message, facts: { peer, because } })
+    this.#deps.send({ kind: 'warning', message, fields: { peer, because } })
   }
 
   /** Logs each distinct cause of a port at most once a minute. */
@@ -331,13 +331,13 @@ export class IngressWorker implements Dialer, FlowDialer {
     const { status, reason, detail, task } = error
     if (!this.#gatewayErrors.shouldLog(`${service} ${port} ${reason} ${detail}`)) return
     const facts = { service, port, status, reason, detail, ...(task !== undefined && { task }) }
-    this.#deps.send({ kind: 'warning', message: 'HTTP request failed', facts })
+    this.#deps.send({ kind: 'warning', message: 'HTTP request failed', fields: facts })
   }
 
   #lacks(what: ResourceExhaustion): void {
     if (!this.#reminder.shouldLog(what)) return
     const message = 'this node cannot open more connections'
-    this.#deps.send({ kind: 'warning', message, facts: { ...exhaustionAdvice[what] } })
+    this.#deps.send({ kind: 'warning', message, fields: { ...exhaustionAdvice[what] } })
   }
 
   #finish(): void {

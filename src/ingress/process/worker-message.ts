@@ -47,15 +47,15 @@ export type FromWorker =
    */
   | { readonly kind: 'loaded'; readonly fallbackReason: string | null }
   | { readonly kind: 'applied'; readonly version: number }
-  | { readonly kind: 'listen-failed'; readonly place: BindAddress; readonly code: string }
+  | { readonly kind: 'listen-failed'; readonly address: BindAddress; readonly code: string }
   /** Setting up the listener threw. It cannot be served until its options change. */
   | { readonly kind: 'listener-failed'; readonly listener: ListenerConfig; readonly error: string }
-  | { readonly kind: 'peer-status'; readonly node: NodeId; readonly answers: boolean }
+  | { readonly kind: 'peer-status'; readonly node: NodeId; readonly isReachable: boolean }
   | { readonly kind: 'open-connections'; readonly task: string; readonly open: number }
   /** This worker's complete counters. Cardinality limits apply later, to the sum of all workers. */
   | { readonly kind: 'counters'; readonly counts: IngressCounts }
   | { readonly kind: 'access'; readonly batch: AccessBatch }
-  | { readonly kind: 'warning'; readonly message: string; readonly facts: WarningFields }
+  | { readonly kind: 'warning'; readonly message: string; readonly fields: WarningFields }
   | { readonly kind: 'finished' }
 
 /** A message from a worker thread: `FromWorker`, or an accepted client for another thread. */
@@ -68,7 +68,7 @@ export interface IngressWorkerOptions {
   /** Whether other workers listen on the same ports. */
   readonly isShared: boolean
   /** This worker's share of the process's limit on UDP flows. */
-  readonly flowsMost: number
+  readonly maxFlows: number
 }
 
 /** The `workerData` of a worker thread. Its memories are shared by all threads of the process. */

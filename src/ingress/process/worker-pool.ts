@@ -253,11 +253,11 @@ export class WorkerPool {
         worker.applied = message.version
         return this.#reportApplied()
       case 'listen-failed':
-        return events.onListenFailed(message.place, message.code)
+        return events.onListenFailed(message.address, message.code)
       case 'listener-failed':
         return events.onListenerFailed(message.listener, message.error)
       case 'peer-status':
-        worker.peerStatus.set(message.node, message.answers)
+        worker.peerStatus.set(message.node, message.isReachable)
         return this.#reportPeerStatus(message.node)
       case 'open-connections':
         worker.openConnections.set(message.task, message.open)
@@ -267,7 +267,7 @@ export class WorkerPool {
       case 'access':
         return void this.#writeAccess(worker, message.batch)
       case 'warning':
-        return events.onWarning(message.message, message.facts)
+        return events.onWarning(message.message, message.fields)
       case 'finished':
         return this.#markFinished(worker)
       default:

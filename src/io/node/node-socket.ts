@@ -1,4 +1,4 @@
-import { createServer, type Server } from 'node:net'
+import { createServer, type Server, type Socket } from 'node:net'
 import { assert } from '../../../mesh/base/assert.ts'
 import { keepAliveSeconds, Sockets } from '../../kernel/sockets.ts'
 import { getSyscalls } from '../../kernel/syscalls.ts'
@@ -77,4 +77,13 @@ function boundAddress(server: Server): Address {
   const address = server.address()
   assert(address !== null && typeof address === 'object', 'a TCP listener has a port')
   return { host: address.address, port: address.port }
+}
+
+/**
+ * Returns the pid of the process at the other end of a unix socket (SO_PEERCRED, unix(7)). Null if
+ * the socket is closed, or if native calls are not available.
+ */
+export function peerPidOf(socket: Socket): number | null {
+  const handle = handleOf(socket)
+  return handle === null ? null : (nativeSockets()?.peerPid(handle.fd) ?? null)
 }

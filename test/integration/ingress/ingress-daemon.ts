@@ -36,5 +36,5 @@ async function supervise(setup: DaemonSetup): Promise<void> {
   supervisor.setIdentity(setup.identity)
   supervisor.setRoutes(setup.table)
   await eventually(() => assert.ok(supervisor.standbyPid !== null))
-  process.send?.({ sparePid: supervisor.standbyPid })
+  process.send?.({ standbyPid: supervisor.standbyPid })
 }

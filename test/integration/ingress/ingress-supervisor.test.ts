@@ -65,9 +65,9 @@ function routeTo(supervisor: IngressSupervisor, address: string): void {
   )
 }
 
-function assertStandbyReady({ standbyPid: sparePid }: IngressSupervisor): number {
-  assert.ok(sparePid !== null)
-  return sparePid
+function assertStandbyReady({ standbyPid }: IngressSupervisor): number {
+  assert.ok(standbyPid !== null)
+  return standbyPid
 }
 
 /** Sends SIGSTOP, so that the ingress keeps its sockets but does nothing. Returns its pid. */
@@ -225,7 +225,7 @@ test('a standby takes over from a killed ingress, with its identity and routes',
   const coldMs = await measureFailoverMs(supervisor)
   t.diagnostic(`a standby served after ${warmMs} ms, a new process after ${coldMs} ms`)
   assert.notEqual(supervisor.pid, standby)
-  assert.equal(supervisor.replacement.takeOvers, 2)
+  assert.equal(supervisor.failover.failovers, 2)
 })
 
 test('a hung ingress is killed by its own daemon, and also by the next daemon', async () => {
@@ -303,7 +303,7 @@ test('no connection breaks when the daemon is killed', async () => {
       localTasks: [taskAt('a', await tasks.echo())],
     }),
   })
-  const [{ sparePid }] = (await once(daemon, 'message')) as [{ sparePid: number }]
+  const [{ standbyPid }] = (await once(daemon, 'message')) as [{ standbyPid: number }]
   await waitForEcho('x')
   const client = tasks.client(host, port)
   client.write('one')
@@ -312,7 +312,7 @@ test('no connection breaks when the daemon is killed', async () => {
   daemon.stderr?.destroy()
   daemon.kill('SIGKILL')
   await once(daemon, 'exit')
-  await eventually(() => assert.equal(isAlive(sparePid), false))
+  await eventually(() => assert.equal(isAlive(standbyPid), false))
   client.write('two')
   const [received] = (await once(client, 'data')) as [Buffer]
   assert.equal(received.toString(), 'two')

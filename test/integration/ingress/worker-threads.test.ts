@@ -53,7 +53,7 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
     listenAddress: host,
     dataPathPort: await freePort(),
     isShared: size > 1,
-    flowsMost: 100,
+    maxFlows: 100,
   }
   const threads = new WorkerThreads(size, testEngine, options)
   // Bind to this test's promise: workers of the previous test may still be exiting.

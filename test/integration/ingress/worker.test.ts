@@ -23,7 +23,7 @@ const host = '127.0.0.1'
 
 const workerDataFor = (resourceMemory: SharedArrayBuffer, dataPathPort = 0): WorkerData => ({
   engine: 'io_uring',
-  options: { listenAddress: host, dataPathPort, isShared: false, flowsMost: 100 },
+  options: { listenAddress: host, dataPathPort, isShared: false, maxFlows: 100 },
   index: 0,
   limiterMemories: [ConnectionLimiter.allocateMemory()],
   limiterSeed: 0,

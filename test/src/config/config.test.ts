@@ -30,7 +30,7 @@ test('flags win over the environment', () => {
   assert.deepEqual(config.labels, { a: 'b', c: 'd=e' })
 })
 
-test('publishes on all addresses unless --publish-addr or a loopback --listen-addr says otherwise', () => {
+test('publishes on all addresses unless --publish-addr or a loopback --listen-addr restricts it', () => {
   assert.equal(parse({}).publishAddr, '0.0.0.0')
   assert.equal(parse({ listenAddr: '10.0.0.1' }).publishAddr, '0.0.0.0')
   assert.equal(parse({ listenAddr: '127.0.0.2' }).publishAddr, '127.0.0.2')

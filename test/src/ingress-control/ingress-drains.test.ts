@@ -61,22 +61,22 @@ test('ends all drains when the ingress is gone', async () => {
   await assertEnded('a', 'b')
 })
 
-test('counts begun and overdue drains by service', () => {
+test('counts started and overdue drains by service', () => {
   begin('a', 10_000)
   begin('b', 10_000)
   begin('c', 0)
-  assert.equal(drains.counts.underWay, 3)
+  assert.equal(drains.counts.inProgress, 3)
   drains.reportOpenConnections('a', 2)
   drains.reportOpenConnections('b', 0)
   clock.advance(10_000)
   drains.reportOpenConnections('c', 0)
-  assert.equal(drains.counts.underWay, 0)
+  assert.equal(drains.counts.inProgress, 0)
   assert.deepEqual(
     [...drains.counts.byService],
     [
-      ['of a', { begun: 1, overdue: 1 }],
-      ['of b', { begun: 1, overdue: 0 }],
-      ['of c', { begun: 1, overdue: 0 }],
+      ['of a', { started: 1, overdue: 1 }],
+      ['of b', { started: 1, overdue: 0 }],
+      ['of c', { started: 1, overdue: 0 }],
     ],
   )
 })
@@ -84,5 +84,5 @@ test('counts begun and overdue drains by service', () => {
 test('counts services beyond the cardinality limit together', () => {
   for (let at = 0; at < 300; at++) begin(`task-${at}`, 0)
   assert.equal(drains.counts.byService.size, 257)
-  assert.equal(drains.counts.byService.get('others')?.begun, 44)
+  assert.equal(drains.counts.byService.get('others')?.started, 44)
 })

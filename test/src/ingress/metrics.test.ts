@@ -64,10 +64,10 @@ function scrape(node: TestNode): Map<string, number> {
   const last = node.said.findLast((message) => message.kind === 'counters')
   if (last !== undefined) tally.report(node, last.counts)
   const view = new FakeMesh(systemClock).view()
-  const drains = { underWay: 0, byService: new Map() }
-  const replacement = { takeOvers: 0, isSpareReady: false }
+  const drains = { inProgress: 0, byService: new Map() }
+  const failover = { failovers: 0, isStandbyReady: false }
   const lines = formatMetrics(
-    ingressMetrics({ counts: tally.sum(), drains, replacement }, view),
+    ingressMetrics({ counts: tally.sum(), drains, failover }, view),
   ).split('\n')
   const series = lines.filter((line) => line !== '' && !line.startsWith('#'))
   return new Map(

@@ -44,7 +44,7 @@ export class TestNode {
         listenAddress: at.address,
         dataPathPort: at.port,
         isShared: true,
-        flowsMost: testFlowsMost,
+        maxFlows: testFlowsMost,
       },
       {
         loop,
@@ -86,13 +86,13 @@ export class TestNode {
   answers(peer: NodeId): boolean | undefined {
     return this.said
       .filter((message) => message.kind === 'peer-status')
-      .findLast((message) => message.node === peer)?.answers
+      .findLast((message) => message.node === peer)?.isReachable
   }
 
   warnings(): string[] {
     return this.said
       .filter((message) => message.kind === 'warning')
-      .map((message) => `${message.message}: ${String(message.facts['because'])}`)
+      .map((message) => `${message.message}: ${String(message.fields['because'])}`)
   }
 
   openConnections(task: string): number | undefined {

@@ -75,7 +75,7 @@ function request(): Promise<number> {
 
 const logged = () =>
   node.said.flatMap((message) =>
-    message.kind === 'warning' && message.message === 'HTTP request failed' ? [message.facts] : [],
+    message.kind === 'warning' && message.message === 'HTTP request failed' ? [message.fields] : [],
   )
 
 for (const options of [{}, { idleTimeoutMs: 0 }]) {

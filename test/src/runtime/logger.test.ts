@@ -2,10 +2,14 @@ import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import type { LogFields } from '../../../mesh/base/log.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import { createLog, type LogOptions } from '../../../src/runtime/logger.ts'
+import { createLog, type LoggerOptions } from '../../../src/runtime/logger.ts'
 
 /** Logs one message and returns the line that was written to standard error. */
-function captureLine(t: TestContext, fields: LogFields, options: Partial<LogOptions> = {}): string {
+function captureLine(
+  t: TestContext,
+  fields: LogFields,
+  options: Partial<LoggerOptions> = {},
+): string {
   const write = t.mock.method(process.stderr, 'write', () => true)
   createLog({ format: 'json', level: 'info', name: 'n1', ...options }).info(fields, 'message')
   write.mock.restore()

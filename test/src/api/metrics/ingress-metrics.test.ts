@@ -39,9 +39,9 @@ const counts: IngressCounts = {
     },
   ],
 }
-const drains = { underWay: 1, byService: new Map([['s1', { begun: 4, overdue: 1 }]]) }
-const replacement = { takeOvers: 3, isSpareReady: true }
-const text = formatMetrics(ingressMetrics({ counts, drains, replacement }, mesh.view()))
+const drains = { inProgress: 1, byService: new Map([['s1', { started: 4, overdue: 1 }]]) }
+const failover = { failovers: 3, isStandbyReady: true }
+const text = formatMetrics(ingressMetrics({ counts, drains, failover }, mesh.view()))
 const lines = text.split('\n')
 
 const tells = (line: string): void => assert.ok(lines.includes(line), `${line}\n---\n${text}`)
@@ -107,7 +107,7 @@ test('however much there is to count, a scrape has a bound', () => {
     peers: full(maxSeries.peers, peer),
   }
   assert.deepEqual(ingressCountsSchema.parse(most), most)
-  const series = formatMetrics(ingressMetrics({ counts: most, drains, replacement }, mesh.view()))
+  const series = formatMetrics(ingressMetrics({ counts: most, drains, failover }, mesh.view()))
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))
   assert.ok(series.length < 26_000, String(series.length))

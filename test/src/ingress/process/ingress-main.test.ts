@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
 import { nodeId } from '../../../../mesh/base/ids.ts'
 import { silentLog, type LogFields } from '../../../../mesh/base/log.ts'
-import { formatPort, type BindAddress } from '../../../../src/ingress/listener/bind-address.ts'
+import type { BindAddress } from '../../../../src/ingress/listener/bind-address.ts'
 import type { BindProbe } from '../../../../src/ingress/listener/bind-manager.ts'
 import type { ControlServer } from '../../../../src/ingress/process/control-server.ts'
 import { IngressMain, orphanTimeoutMs } from '../../../../src/ingress/process/ingress-main.ts'
@@ -11,7 +11,11 @@ import type { WorkerEvents } from '../../../../src/ingress/process/worker-pool.t
 import { defaultIngressOptions } from '../../../../src/model/labels/ingress-options.ts'
 import { diffRoutes } from '../../../../src/routing/route-delta.ts'
 import type { ListenerConfig } from '../../../../src/routing/route-table.ts'
-import type { BindState, FromIngress } from '../../../../src/wire/ingress-message.ts'
+import {
+  formatPort,
+  type BindState,
+  type FromIngress,
+} from '../../../../src/wire/ingress-message.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { tableOf } from '../test-routes.ts'
 
@@ -85,7 +89,7 @@ function create(publishAddr: string): void {
       engine: 'node',
     },
     {
-      tryPlace: probeBind,
+      probeBind: probeBind,
       localAddresses: () => local,
       clock,
       log: {
@@ -200,7 +204,7 @@ test('closes a port in all workers and retries it when one worker fails to bind 
   assert.deepEqual(boundAddresses().listening, ['127.0.0.1 80'])
   blockedPorts.add(80)
   const place = { protocol: 'tcp', host: '127.0.0.1', port: 80 } as const
-  workers[0]?.onMessage({ kind: 'listen-failed', place, code: 'EADDRINUSE' })
+  workers[0]?.onMessage({ kind: 'listen-failed', address: place, code: 'EADDRINUSE' })
   assert.deepEqual(boundAddresses().listening, [])
   blockedPorts.clear()
   clock.advance(1000)

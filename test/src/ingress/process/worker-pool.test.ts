@@ -184,10 +184,10 @@ test("counts a dead worker's connections as closed", () => {
 })
 
 test('a peer is reachable if any worker reaches it', () => {
-  worker(0).emit({ kind: 'peer-status', node: peer, answers: false })
-  worker(1).emit({ kind: 'peer-status', node: peer, answers: true })
-  worker(0).emit({ kind: 'peer-status', node: peer, answers: true })
-  worker(1).emit({ kind: 'peer-status', node: peer, answers: false })
+  worker(0).emit({ kind: 'peer-status', node: peer, isReachable: false })
+  worker(1).emit({ kind: 'peer-status', node: peer, isReachable: true })
+  worker(0).emit({ kind: 'peer-status', node: peer, isReachable: true })
+  worker(1).emit({ kind: 'peer-status', node: peer, isReachable: false })
   worker(0).events.onExit('a bug')
   assert.deepEqual(events, [
     ['peer', peer, false],

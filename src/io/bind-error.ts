@@ -1,4 +1,4 @@
-import { exhaustionAdvice, exhaustionByErrno } from '../../io/resource-exhaustion.ts'
+import { exhaustionAdvice, exhaustionByErrno } from './resource-exhaustion.ts'
 
 /** Why an address cannot be bound, and what an operator can do about it. */
 export interface BindExplanation {
