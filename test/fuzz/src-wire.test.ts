@@ -32,7 +32,7 @@ import {
   type OpenPayload,
 } from '../../src/wire/tunnel-frame.ts'
 import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
-import { keepingDecoder, type KeptFrame } from '../support/io/tunnel-frames.ts'
+import { copyingDecoder, type CopiedFrame } from '../support/io/tunnel-frames.ts'
 
 /** Runs a decoder. Returns null if it throws the fault `code`; any other error fails the test. */
 function decodeOrNull<T>(code: string, decode: () => T): T | null {
@@ -87,9 +87,12 @@ const frameCorpus = [
 ]
 
 /** Decodes `chunks` into frames, merging the parts of a DATA payload. */
-function decodeFrames(chunks: readonly Uint8Array[]): { frames: KeptFrame[]; isRefused: boolean } {
-  const frames: KeptFrame[] = []
-  const onFrame = (frame: KeptFrame): void => {
+function decodeFrames(chunks: readonly Uint8Array[]): {
+  frames: CopiedFrame[]
+  isRefused: boolean
+} {
+  const frames: CopiedFrame[] = []
+  const onFrame = (frame: CopiedFrame): void => {
     assert.ok(frame.payload.length <= maxFramePayloadBytes)
     if (frame.type === frameType.credit) decodeCount(frame.payload)
     if (frame.type === frameType.open)
@@ -102,7 +105,7 @@ function decodeFrames(chunks: readonly Uint8Array[]): { frames: KeptFrame[]; isR
     frames.push({ ...frame, payload: Buffer.concat([before ?? Buffer.alloc(0), frame.payload]) })
   }
   const result = decodeOrNull('tunnel/malformed', () => {
-    const decoder = keepingDecoder(onFrame)
+    const decoder = copyingDecoder(onFrame)
     for (const chunk of chunks) decoder.push(chunk)
     return true
   })

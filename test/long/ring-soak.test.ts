@@ -14,7 +14,7 @@ import { eventually } from '../support/eventually.ts'
 import { BulkClients, type BulkFailure, type BulkTarget } from '../support/load/bulk-clients.ts'
 import { IngressPair, type PairNode, type ResourceUsage } from '../support/ingress-pair.ts'
 import { MachineLoad } from '../support/load/process-cost.ts'
-import { RingProbes } from '../support/io/ring-probes.ts'
+import { RingInspector } from '../support/io/ring-inspector.ts'
 import {
   runEchoClient,
   runHttpEchoClient,
@@ -110,7 +110,7 @@ const upload = 'POST / HTTP/1.1\r\nHost: mesh\r\nContent-Length: 1000000\r\n\r\n
 const hungryPlaces = (port: number): BulkTarget[] =>
   Array.from({ length: hungryClients }, (_, at) => ({ host: hosts[at % 2] ?? '', port }))
 
-type Trouble = (node: PairNode, probes: RingProbes) => void
+type Trouble = (node: PairNode, probes: RingInspector) => void
 
 const pidOf = (node: PairNode): number => node.supervisor.pid ?? 0
 
@@ -128,7 +128,7 @@ const phases: readonly Phase[] = [
   { what: 'services go on changing', trouble: null, growthMaxBytes: 32 * 2 ** 20 },
   {
     what: 'workers die',
-    trouble: (node, probes) => probes.throwIn(pidOf(node)),
+    trouble: (node, probes) => probes.crashWorker(pidOf(node)),
     // A new thread does not take the very memory that a dead one gave back.
     growthMaxBytes: 64 * 2 ** 20,
   },
@@ -150,12 +150,12 @@ interface Effort {
 
 class Scene {
   readonly #pair: IngressPair
-  readonly #probes: RingProbes
+  readonly #probes: RingInspector
   readonly #services: Services
   /** That were ever seen in use by one worker. */
   mostSlabs = 0
 
-  constructor(pair: IngressPair, probes: RingProbes, services: Services) {
+  constructor(pair: IngressPair, probes: RingInspector, services: Services) {
     this.#pair = pair
     this.#probes = probes
     this.#services = services
@@ -311,7 +311,7 @@ test(
   `whatever happens to an ingress on the ring in ${seconds} s, it loses and keeps nothing`,
   { skip: probeRing() ?? false },
   async (t) => {
-    using probes = new RingProbes()
+    using probes = new RingInspector()
     await using pair = await IngressPair.start(hosts, { engine: 'io_uring', workers })
     const tasks = new TestTasks()
     const web = createServer((asked, answer) => void asked.pipe(answer))

@@ -12,16 +12,16 @@ import {
 import { eventually } from '../../support/eventually.ts'
 import type { TestNode } from './test-node.ts'
 import { targetPort } from './test-routes.ts'
-import { keepingDecoder, type KeptFrame } from '../../support/io/tunnel-frames.ts'
+import { copyingDecoder, type CopiedFrame } from '../../support/io/tunnel-frames.ts'
 
 /** A peer's tunnel, in the hands of the test. */
 export class RawPeer {
   readonly #socket: TLSSocket
-  readonly #decoder = keepingDecoder((frame) => {
+  readonly #decoder = copyingDecoder((frame) => {
     if (frame.type !== frameType.pong) this.frames.push(frame)
   })
   /** The frames that came, in order, but for PONG; answers to nothing. */
-  readonly frames: KeptFrame[] = []
+  readonly frames: CopiedFrame[] = []
   isClosed = false
 
   private constructor(socket: TLSSocket) {

@@ -1,3 +1,4 @@
+// Stress tests of a whole loop: random client behaviour, splicing, and workers that crash.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readdirSync, readlinkSync } from 'node:fs'
@@ -20,27 +21,27 @@ import { runEchoClient, runAbortingClient } from '../../support/load/chaos-clien
 const host = '127.0.0.1'
 const skip = probeRing() ?? false
 const clients = Number(process.env['MESH_RING_CLIENTS'] ?? '600')
-const atOnce = 40
+const concurrency = 40
 const random = new SeededRandom(Number(process.env['MESH_SEED'] ?? '1'))
-const descriptors = (): number => readdirSync('/proc/self/fd').length
+const countDescriptors = (): number => readdirSync('/proc/self/fd').length
 
-/** Of this process. */
+/** Counts the pipe descriptors of this process. */
 const countPipes = (): number => readdirSync('/proc/self/fd').filter(isPipe).length
 
 function isPipe(fd: string): boolean {
   try {
     return readlinkSync(`/proc/self/fd/${fd}`).startsWith('pipe:')
   } catch {
-    // The one that read the folder.
+    // This was the descriptor that listed the directory.
     return false
   }
 }
 
-/** Joins every client of the loop with a connection to the task. */
+/** Listens, and relays every client to the task. Returns the port. */
 function relay(loop: Loop, taskPort: number, traffic = new TrafficStats()): Promise<number> {
   const address = { host, port: taskPort }
   const onExhausted = assert.fail
-  const given = {
+  const dialOptions = {
     address,
     timeoutMs: 5000,
     preface: null,
@@ -48,7 +49,7 @@ function relay(loop: Loop, taskPort: number, traffic = new TrafficStats()): Prom
     onExhausted,
   }
   const join = (client: DownstreamSocket): UpstreamSocket =>
-    new UpstreamSocket(loop, given, {
+    new UpstreamSocket(loop, dialOptions, {
       onOpen: (right) =>
         new BidirectionalCopy({ left: client, right }, { onFinished: () => {} }).start(),
       onFailed: () => client.reset(),
@@ -71,7 +72,7 @@ function relay(loop: Loop, taskPort: number, traffic = new TrafficStats()): Prom
 
 for (const AnyLoop of [RingLoop, NodeLoop]) {
   test(
-    `${AnyLoop.name}: whatever clients do, bytes are right, and slabs and descriptors come back`,
+    `${AnyLoop.name}: relays random clients correctly and leaks no slab or descriptor`,
     { skip: AnyLoop === RingLoop && skip },
     async () => {
       const task = createServer({ allowHalfOpen: true }, (socket) => {
@@ -84,27 +85,27 @@ for (const AnyLoop of [RingLoop, NodeLoop]) {
       const loop = new AnyLoop(systemClock)
       const port = await relay(loop, (task.address() as AddressInfo).port)
       const pipes = countPipes()
-      const before = descriptors() - pipes
+      const before = countDescriptors() - pipes
       let served = 0
-      const one = async (): Promise<void> => {
+      const runClient = async (): Promise<void> => {
         const socket = connect({ host, port, allowHalfOpen: true }).on('error', () => {})
         if (random.below(3) === 0) return runAbortingClient(socket, random)
         try {
           await runEchoClient(socket, { random, waitMs: 100 })
           served += 1
         } catch (error) {
-          // The task resets some.
+          // The task resets some connections on purpose.
           const { code = '' } = error as NodeJS.ErrnoException
           assert.match(code, /^(ECONNRESET|ERR_STREAM_PREMATURE_CLOSE)$/)
         }
       }
-      const lane = async (): Promise<void> => {
-        for (let at = 0; at < clients / atOnce; at++) await one()
+      const runSequence = async (): Promise<void> => {
+        for (let at = 0; at < clients / concurrency; at++) await runClient()
       }
-      await Promise.all(Array.from({ length: atOnce }, lane))
+      await Promise.all(Array.from({ length: concurrency }, runSequence))
       assert.ok(served > clients / 3, `${served} of ${clients} were served`)
       await eventually(() => {
-        assert.deepEqual([loop.slabsInUse, descriptors() - countPipes()], [0, before])
+        assert.deepEqual([loop.slabsInUse, countDescriptors() - countPipes()], [0, before])
       })
       assert.ok(countPipes() <= pipes + 2 * maxIdlePipes)
       loop.stop()
@@ -114,7 +115,7 @@ for (const AnyLoop of [RingLoop, NodeLoop]) {
   )
 }
 
-/** How much of what comes to each connection passes through our hands. */
+/** Counts the bytes for each connection that pass through `send` instead of being spliced. */
 function watchCopies(loop: RingLoop): Map<Conn, number> {
   const copied = new Map<Conn, number>()
   const send = loop.send.bind(loop)
@@ -126,7 +127,7 @@ function watchCopies(loop: RingLoop): Map<Conn, number> {
 }
 
 test(
-  'long streams stay in the kernel both ways, and are counted all the same',
+  'splices bulk transfers in both directions and still counts their bytes',
   { skip },
   async () => {
     const task = createServer({ allowHalfOpen: true }, (socket) => socket.pipe(socket))
@@ -136,34 +137,36 @@ test(
     const copied = watchCopies(loop)
     const traffic = new TrafficStats()
     const port = await relay(loop, (task.address() as AddressInfo).port, traffic)
-    const said = Buffer.alloc(50_000_000, 'a stream of some length; ')
+    const payload = Buffer.alloc(50_000_000, 'a stream of some length; ')
     const socket = connect({ host, port, allowHalfOpen: true })
-    socket.end(said)
-    const heard: Buffer[] = []
-    for await (const bytes of socket) heard.push(bytes as Buffer)
-    assert.ok(Buffer.concat(heard).equals(said))
-    assert.deepEqual([traffic.bytesIn, traffic.bytesOut], [said.length, said.length])
+    socket.end(payload)
+    const received: Buffer[] = []
+    for await (const bytes of socket) received.push(bytes as Buffer)
+    assert.ok(Buffer.concat(received).equals(payload))
+    assert.deepEqual([traffic.bytesIn, traffic.bytesOut], [payload.length, payload.length])
     assert.equal(copied.size, 2)
-    for (const bytes of copied.values()) assert.ok(bytes < said.length / 10, `${bytes} were copied`)
+    for (const bytes of copied.values())
+      assert.ok(bytes < payload.length / 10, `${bytes} were copied`)
     loop.stop()
     task.close()
   },
 )
 
-test('whoever waits after a long answer holds no pipe', { skip }, async () => {
+test('a connection that is idle after a bulk transfer holds no pipe', { skip }, async () => {
   const task = createServer((socket) => socket.on('error', () => {}).pipe(socket))
   task.listen(0, host)
   await once(task, 'listening')
   const loop = new RingLoop(systemClock)
   const port = await relay(loop, (task.address() as AddressInfo).port)
   const before = countPipes()
-  const said = Buffer.alloc(400_000, 'x')
+  const payload = Buffer.alloc(400_000, 'x')
   const sockets = await Promise.all(
     Array.from({ length: 4 * maxIdlePipes }, async () => {
       const socket = connect({ host, port })
-      socket.write(said)
-      let heard = 0
-      while (heard < said.length) heard += ((await once(socket, 'data')) as [Buffer])[0].length
+      socket.write(payload)
+      let received = 0
+      while (received < payload.length)
+        received += ((await once(socket, 'data')) as [Buffer])[0].length
       return socket
     }),
   )
@@ -173,37 +176,33 @@ test('whoever waits after a long answer holds no pipe', { skip }, async () => {
   task.close()
 })
 
-for (const meets of ['the first byte', 'the first of many clients'] as const) {
-  test(
-    `a worker that dies of a bug with ${meets} leaves no descriptor behind`,
-    { skip },
-    async () => {
-      const connections = 50
-      const before = descriptors()
-      for (let round = 0; round < 3; round++) {
-        const gate = meets === 'the first byte' ? null : new Int32Array(new SharedArrayBuffer(4))
-        const worker = new Worker(new URL('throwing-worker.ts', import.meta.url), {
-          workerData: gate,
-        })
-        const errors: string[] = []
-        worker.on('error', (error) => errors.push(String(error)))
-        const [port] = (await once(worker, 'message')) as [number]
-        const sockets = Array.from({ length: connections }, () =>
-          connect({ host, port }).on('error', () => {}),
-        )
-        await Promise.all(sockets.map((socket) => once(socket, 'connect')))
-        const exited = new Promise((resolve) => worker.once('exit', resolve))
-        sockets[0]?.write('x')
-        if (gate !== null) {
-          Atomics.store(gate, 0, 1)
-          Atomics.notify(gate, 0)
-        }
-        await exited
-        assert.deepEqual(errors, ['Error: a bug'])
-        for (const socket of sockets) socket.destroy()
+for (const trigger of ['the first byte', 'the first of many clients'] as const) {
+  test(`a worker that throws on ${trigger} leaves no descriptor behind`, { skip }, async () => {
+    const connections = 50
+    const before = countDescriptors()
+    for (let round = 0; round < 3; round++) {
+      const gate = trigger === 'the first byte' ? null : new Int32Array(new SharedArrayBuffer(4))
+      const worker = new Worker(new URL('throwing-worker.ts', import.meta.url), {
+        workerData: gate,
+      })
+      const errors: string[] = []
+      worker.on('error', (error) => errors.push(String(error)))
+      const [port] = (await once(worker, 'message')) as [number]
+      const sockets = Array.from({ length: connections }, () =>
+        connect({ host, port }).on('error', () => {}),
+      )
+      await Promise.all(sockets.map((socket) => once(socket, 'connect')))
+      const exited = new Promise((resolve) => worker.once('exit', resolve))
+      sockets[0]?.write('x')
+      if (gate !== null) {
+        Atomics.store(gate, 0, 1)
+        Atomics.notify(gate, 0)
       }
-      // A process opens a few by itself.
-      await eventually(() => assert.ok(descriptors() < before + connections))
-    },
-  )
+      await exited
+      assert.deepEqual(errors, ['Error: a bug'])
+      for (const socket of sockets) socket.destroy()
+    }
+    // The process opens a few descriptors of its own.
+    await eventually(() => assert.ok(countDescriptors() < before + connections))
+  })
 }

@@ -4,49 +4,49 @@ import { abortWhenFlushed } from '../../../src/io/connection-close.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
 let clock: FakeClock
-let left: number
-let givenUp: number
+let unackedBytes: number
+let aborts: number
 
 beforeEach(() => {
   clock = new FakeClock()
-  left = 100
-  givenUp = 0
+  unackedBytes = 100
+  aborts = 0
 })
 
-function giveUp(): void {
+function startClosing(): void {
   abortWhenFlushed(clock, {
-    progressBytes: () => 100 - left,
-    isFlushed: () => left === 0,
-    abort: () => (givenUp += 1),
+    progressBytes: () => 100 - unackedBytes,
+    isFlushed: () => unackedBytes === 0,
+    abort: () => (aborts += 1),
   })
 }
 
-test('who has all is given up at once, once', () => {
-  left = 0
-  giveUp()
-  assert.equal(givenUp, 1)
+test('aborts immediately, and only once, if the peer has all data', () => {
+  unackedBytes = 0
+  startClosing()
+  assert.equal(aborts, 1)
   clock.advance(120_000)
-  assert.equal(givenUp, 1)
+  assert.equal(aborts, 1)
 })
 
-test('who goes on taking is waited for, however long it takes', () => {
-  giveUp()
-  for (; left > 0; left -= 10) {
+test('waits for as long as the peer makes progress', () => {
+  startClosing()
+  for (; unackedBytes > 0; unackedBytes -= 10) {
     clock.advance(20_000)
-    assert.equal(givenUp, 0)
+    assert.equal(aborts, 0)
   }
   clock.advance(1000)
-  assert.equal(givenUp, 1)
+  assert.equal(aborts, 1)
   clock.advance(120_000)
-  assert.equal(givenUp, 1)
+  assert.equal(aborts, 1)
 })
 
-test('who takes nothing any more is given up, and looked at no longer', () => {
-  giveUp()
+test('aborts after 30 s without progress and then stops polling', () => {
+  startClosing()
   clock.advance(29_000)
-  assert.equal(givenUp, 0)
+  assert.equal(aborts, 0)
   clock.advance(2000)
-  assert.equal(givenUp, 1)
+  assert.equal(aborts, 1)
   clock.advance(120_000)
-  assert.equal(givenUp, 1)
+  assert.equal(aborts, 1)
 })

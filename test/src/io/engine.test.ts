@@ -2,37 +2,37 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { chooseEngine } from '../../../src/io/engine.ts'
 
-test('there is a ring where the kernel allows it, and nobody asks it who wants none', () => {
-  const asked: string[] = []
-  const refusal = (): null => {
-    asked.push('probed')
+test('chooses io_uring if it works, and does not probe if node is requested', () => {
+  const probes: string[] = []
+  const probe = (): null => {
+    probes.push('probed')
     return null
   }
-  assert.equal(chooseEngine('node', refusal).engine, 'node')
-  assert.deepEqual(asked, [])
-  for (const [engine, because] of [
-    ['auto', 'the kernel allows it'],
-    ['io_uring', 'asked for'],
+  assert.equal(chooseEngine('node', probe).engine, 'node')
+  assert.deepEqual(probes, [])
+  for (const [engine, reason] of [
+    ['auto', 'detected'],
+    ['io_uring', 'requested'],
   ] as const) {
-    assert.deepEqual(chooseEngine(engine, refusal), {
+    assert.deepEqual(chooseEngine(engine, probe), {
       engine: 'io_uring',
-      because,
+      reason,
       isFallback: false,
     })
   }
 })
 
-test('where there is no ring, the sockets of Node take over and say why', () => {
+test('falls back to node with a reason if io_uring is unavailable', () => {
   const choice = chooseEngine('io_uring', () => 'io_uring_setup: EPERM')
   assert.deepEqual(choice, {
     engine: 'node',
-    because: 'no ring: io_uring_setup: EPERM',
+    reason: 'io_uring is unavailable: io_uring_setup: EPERM',
     isFallback: true,
   })
   const { engine, isFallback } = chooseEngine('auto', () => 'io_uring_setup: EPERM')
   assert.deepEqual(
     { engine, isFallback },
     { engine: 'node', isFallback: false },
-    'nothing to warn of',
+    'auto needs no warning',
   )
 })

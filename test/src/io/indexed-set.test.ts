@@ -3,33 +3,33 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../mesh/base/random.ts'
 import { IndexedSet, type Indexed } from '../../../src/io/indexed-set.ts'
 
-test('whoever came and has not left is here, once, in whatever order they go', () => {
+test('matches a Set under random adds and deletes', () => {
   const random = new SeededRandom(5)
-  const roster = new IndexedSet<Indexed>()
+  const set = new IndexedSet<Indexed>()
   const expected = new Set<Indexed>()
-  const known = Array.from({ length: 50 }, (): Indexed => ({ setIndex: 0 }))
+  const candidates = Array.from({ length: 50 }, (): Indexed => ({ setIndex: 0 }))
   for (let step = 0; step < 5000; step++) {
-    const member = known[random.below(known.length)]
+    const member = candidates[random.below(candidates.length)]
     assert.ok(member !== undefined)
     if (expected.has(member)) {
-      roster.delete(member)
+      set.delete(member)
       expected.delete(member)
     } else if (random.below(2) === 0) {
-      roster.add(member)
+      set.add(member)
       expected.add(member)
-    } else roster.delete(member)
-    assert.equal(roster.size, expected.size)
+    } else set.delete(member)
+    assert.equal(set.size, expected.size)
   }
-  assert.deepEqual(new Set(roster), expected)
+  assert.deepEqual(new Set(set), expected)
 })
 
-test('all may leave while they are looked at', () => {
-  const roster = new IndexedSet<Indexed>()
-  for (let count = 0; count < 5; count++) roster.add({ setIndex: 0 })
+test('allows deleting members during iteration', () => {
+  const set = new IndexedSet<Indexed>()
+  for (let count = 0; count < 5; count++) set.add({ setIndex: 0 })
   let seen = 0
-  for (const member of roster) {
-    roster.delete(member)
+  for (const member of set) {
+    set.delete(member)
     seen += 1
   }
-  assert.deepEqual([seen, roster.size], [5, 0])
+  assert.deepEqual([seen, set.size], [5, 0])
 })

@@ -1,14 +1,14 @@
-/** A worker whose loop meets a bug: with the first byte that comes, or with the first of many clients. */
+/** A worker for `chaos.test.ts` that throws on the first byte, or on the first of many clients. */
 import { parentPort, workerData } from 'node:worker_threads'
 import { noopHandler } from '../../../src/io/loop.ts'
 import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 
-/** Null, or what it waits for before it looks at its clients. */
+/** If set, the worker blocks on it before it accepts, and then throws in `onAccept`. */
 const gate = workerData as Int32Array | null
 const loop = new RingLoop(systemClock)
 process.once('exit', () => loop.stop())
-const meetBug = (): never => {
+const crash = (): never => {
   throw new Error('a bug')
 }
 loop.listen(
@@ -18,11 +18,11 @@ loop.listen(
       parentPort?.postMessage(port, [])
       if (gate !== null) Atomics.wait(gate, 0, 0, 10_000)
     },
-    onListenFailed: meetBug,
+    onListenFailed: crash,
     onAccept: (conn) => {
-      if (gate !== null) meetBug()
+      if (gate !== null) crash()
       loop.defer(() => loop.resume(conn))
-      return { ...noopHandler, onReceive: meetBug }
+      return { ...noopHandler, onReceive: crash }
     },
   },
 )

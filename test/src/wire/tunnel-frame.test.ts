@@ -12,7 +12,7 @@ import {
   frameType,
   type OpenPayload,
 } from '../../../src/wire/tunnel-frame.ts'
-import { decodeAll, keepingDecoder, type KeptFrame } from '../../support/io/tunnel-frames.ts'
+import { decodeAll, copyingDecoder, type CopiedFrame } from '../../support/io/tunnel-frames.ts'
 
 const open: OpenPayload = {
   task: 'kq1x3r8v5m2n7p4s6t9w0y1z2',
@@ -102,7 +102,7 @@ test('throws only tunnel/malformed for arbitrary frames and OPEN payloads', () =
   )
 })
 
-const toComparable = (frame: KeptFrame): unknown => ({ ...frame, payload: [...frame.payload] })
+const toComparable = (frame: CopiedFrame): unknown => ({ ...frame, payload: [...frame.payload] })
 
 /** Builds a frame header without validation. */
 function rawHeader(stream: number, type: number, length: number): Uint8Array {
@@ -118,7 +118,7 @@ const isMalformed = (error: unknown): boolean => isFault(error, 'tunnel/malforme
 test('reassembles a frame from single bytes whose buffer is reused', () => {
   const frame = encodeTunnelFrame(1, frameType.data, new Uint8Array(maxFramePayloadBytes).fill(7))
   const payloads: Uint8Array[] = []
-  const decoder = keepingDecoder(({ payload }) => payloads.push(payload))
+  const decoder = copyingDecoder(({ payload }) => payloads.push(payload))
   const chunk = new Uint8Array(2)
   for (const byte of frame) decoder.push(chunk.fill(byte), 1)
   assert.equal(payloads[0]?.length, 4096)

@@ -12,9 +12,9 @@ import { eventually } from '../eventually.ts'
 
 const host = '127.0.0.1'
 
-/** What UDP entrances and task flows expect of a loop for datagrams, whatever drives it. */
+/** The tests that every `DatagramLoop` must pass. */
 export function datagramContract(name: string, makeLoop: () => DatagramLoop): void {
-  describe(`${name} as a loop of datagrams`, () => {
+  describe(`${name} as a DatagramLoop`, () => {
     let loop: DatagramLoop
     const sockets: Socket[] = []
 
@@ -27,128 +27,132 @@ export function datagramContract(name: string, makeLoop: () => DatagramLoop): vo
       for (const socket of sockets.splice(0)) socket.close()
     })
 
-    const peer = async (): Promise<{ socket: Socket; at: Address; heard: string[] }> => {
+    const openPeer = async (): Promise<{ socket: Socket; at: Address; received: string[] }> => {
       const socket = createSocket('udp4')
       sockets.push(socket)
-      const heard: string[] = []
-      socket.on('message', (bytes) => heard.push(bytes.toString()))
+      const received: string[] = []
+      socket.on('message', (bytes) => received.push(bytes.toString()))
       socket.bind(0, host)
       await once(socket, 'listening')
-      return { socket, at: { host, port: socket.address().port }, heard }
+      return { socket, at: { host, port: socket.address().port }, received }
     }
 
-    const bind = async (port: number, shared = false): Promise<[DatagramSocket, Recorder]> => {
-      const recorder = new Recorder()
-      const socket = loop.bind({ host, port, reusePort: shared }, recorder)
+    const bind = async (
+      port: number,
+      reusePort = false,
+    ): Promise<[DatagramSocket, DatagramRecorder]> => {
+      const recorder = new DatagramRecorder()
+      const socket = loop.bind({ host, port, reusePort }, recorder)
       assert.deepEqual([recorder.isBound, recorder.failure], [false, null])
       await eventually(() => assert.ok(recorder.isBound || recorder.failure !== null))
       return [socket, recorder]
     }
 
-    test('receives from everybody, and answers each', async () => {
-      const { at } = await freePlace(peer, sockets)
+    test('receives from several peers and replies to each', async () => {
+      const { at } = await unusedAddress(openPeer, sockets)
       const [bound, recorder] = await bind(at.port)
-      const [one, two] = [await peer(), await peer()]
+      const [one, two] = [await openPeer(), await openPeer()]
       one.socket.send('from one', at.port, host)
       two.socket.send('from two', at.port, host)
-      await eventually(() => assert.equal(recorder.heard.length, 2))
-      for (const { text, from } of recorder.heard) bound.send(Buffer.from(`re: ${text}`), from)
+      await eventually(() => assert.equal(recorder.received.length, 2))
+      for (const { text, from } of recorder.received) bound.send(Buffer.from(`re: ${text}`), from)
       await eventually(() => {
-        assert.deepEqual([one.heard, two.heard], [['re: from one'], ['re: from two']])
+        assert.deepEqual([one.received, two.received], [['re: from one'], ['re: from two']])
       })
     })
 
-    test('a place that is taken is told by its code, also for those who would share it', async () => {
-      const { at } = await peer()
-      for (const shared of [false, true]) {
-        const [, recorder] = await bind(at.port, shared)
+    test('reports EADDRINUSE for a taken address, also with reusePort', async () => {
+      const { at } = await openPeer()
+      for (const reusePort of [false, true]) {
+        const [, recorder] = await bind(at.port, reusePort)
         assert.deepEqual([recorder.isBound, recorder.failure], [false, 'EADDRINUSE'])
       }
     })
 
-    test('an address that the machine does not have is told by its code', async () => {
-      const recorder = new Recorder()
+    test('reports EADDRNOTAVAIL for an address that the host does not have', async () => {
+      const recorder = new DatagramRecorder()
       loop.bind({ host: '192.0.2.77', port: 9, reusePort: false }, recorder)
       await eventually(() => assert.equal(recorder.failure, 'EADDRNOTAVAIL'))
     })
 
-    test('several share a place that they all mean to share', async () => {
-      const { at } = await freePlace(peer, sockets)
+    test('binds several sockets to one address if all set reusePort', async () => {
+      const { at } = await unusedAddress(openPeer, sockets)
       for (let times = 0; times < 2; times++) {
         const [, recorder] = await bind(at.port, true)
         assert.equal(recorder.isBound, true)
       }
     })
 
-    test('a connected one may send at once, and hears its peer alone', async () => {
-      const { socket, at, heard } = await peer()
-      const recorder = new Recorder()
+    test('a connected socket can send at once and receives only from its peer', async () => {
+      const { socket, at, received } = await openPeer()
+      const recorder = new DatagramRecorder()
       const connected = loop.connect(at, recorder)
       assert.equal(connected.send(Buffer.from('early')), true)
       const [, from] = (await once(socket, 'message')) as [Buffer, { port: number }]
-      const stranger = await peer()
-      stranger.socket.send('not for you', from.port, host)
+      const otherPeer = await openPeer()
+      otherPeer.socket.send('not for you', from.port, host)
       socket.send('for you', from.port, host)
-      await eventually(() => assert.equal(recorder.heard.length, 1))
-      assert.deepEqual([heard, recorder.heard[0]?.text], [['early'], 'for you'])
+      await eventually(() => assert.equal(recorder.received.length, 1))
+      assert.deepEqual([received, recorder.received[0]?.text], [['early'], 'for you'])
     })
 
-    test('a connected one hears that nobody listens there', async () => {
-      const { at } = await freePlace(peer, sockets)
-      const recorder = new Recorder()
+    test('a connected socket reports ECONNREFUSED for a closed port', async () => {
+      const { at } = await unusedAddress(openPeer, sockets)
+      const recorder = new DatagramRecorder()
       const connected = loop.connect(at, recorder)
       assert.equal(recorder.failure, null)
       await eventually(() => {
-        connected.send(Buffer.from('anybody?'))
+        connected.send(Buffer.from('probe'))
         assert.equal(recorder.failure, 'ECONNREFUSED')
       })
       assert.equal(connected.send(Buffer.from('x')), false)
     })
 
-    test('what waits is bounded, and what is too large hurts nobody', async () => {
-      const { socket, at } = await peer()
-      const recorder = new Recorder()
+    test('bounds the send queue and survives an oversized datagram', async () => {
+      const { socket, at } = await openPeer()
+      const recorder = new DatagramRecorder()
       const connected = loop.connect(at, recorder)
       const sent = Array.from({ length: 40 }, () => connected.send(new Uint8Array(60_000)))
       assert.ok(sent.includes(true) && sent.includes(false))
       await once(socket, 'message')
       connected.send(new Uint8Array(70_000))
       await eventually(async () => {
-        const heard = once(socket, 'message', { signal: AbortSignal.timeout(300) })
+        const received = once(socket, 'message', { signal: AbortSignal.timeout(300) })
         connected.send(Buffer.from('still here'))
-        const [bytes] = (await heard) as [Buffer]
+        const [bytes] = (await received) as [Buffer]
         assert.equal(bytes.toString(), 'still here')
       })
       assert.equal(recorder.failure, null)
     })
 
-    test('a closed one says and hears nothing', async () => {
-      const { at } = await freePlace(peer, sockets)
+    test('a closed socket neither sends nor receives', async () => {
+      const { at } = await unusedAddress(openPeer, sockets)
       const [bound, recorder] = await bind(at.port)
       bound.close()
       bound.close()
-      const { socket, at: from } = await peer()
+      const { socket, at: from } = await openPeer()
       socket.send('too late', at.port, host)
       assert.equal(bound.send(Buffer.from('x'), from), false)
       await new Promise((resolve) => setTimeout(resolve, 50))
-      assert.deepEqual([recorder.heard, recorder.failure], [[], null])
+      assert.deepEqual([recorder.received, recorder.failure], [[], null])
     })
   })
 }
 
-/** Where somebody was, and is no more. */
-async function freePlace<T extends { socket: Socket; at: Address }>(
-  peer: () => Promise<T>,
+/** Binds and closes a socket, to get an address on which nothing listens. */
+async function unusedAddress<T extends { socket: Socket; at: Address }>(
+  openPeer: () => Promise<T>,
   sockets: Socket[],
 ): Promise<T> {
-  const made = await peer()
-  sockets.splice(sockets.indexOf(made.socket), 1)
-  await new Promise<void>((resolve) => void made.socket.close(resolve))
-  return made
+  const probe = await openPeer()
+  sockets.splice(sockets.indexOf(probe.socket), 1)
+  await new Promise<void>((resolve) => void probe.socket.close(resolve))
+  return probe
 }
 
-class Recorder implements DatagramHandler {
-  readonly heard: { readonly text: string; readonly from: Address }[] = []
+/** Records the events of one datagram socket. */
+class DatagramRecorder implements DatagramHandler {
+  readonly received: { readonly text: string; readonly from: Address }[] = []
   isBound = false
   failure: string | null = null
 
@@ -157,7 +161,7 @@ class Recorder implements DatagramHandler {
   }
 
   onDatagram(bytes: Uint8Array, from: Address): void {
-    this.heard.push({ text: Buffer.from(bytes).toString(), from })
+    this.received.push({ text: Buffer.from(bytes).toString(), from })
   }
 
   onFailed(code: string): void {

@@ -9,14 +9,16 @@ import { nativeSockets } from '../../../src/io/node/node-socket.ts'
 import { handleOf } from '../../../src/io/node/tcp-handle.ts'
 import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 import { eventually } from '../eventually.ts'
-import { closeAll, isStalled, listen, Recorder, sendText, turn } from './loop-recorder.ts'
+import { closeAll, isStalled, listen, Recorder, sendText, shortDelay } from './loop-recorder.ts'
 
 const host = '127.0.0.1'
 const skip = process.platform !== 'linux'
 
-/** The third part of the loop's contract: what was said before a reset counts, either way. */
-export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
-  describe(`${name} before a reset`, () => {
+/**
+ * The part of the `Loop` contract about resets: data that was sent before one is still delivered.
+ */
+export function loopCloseContract(name: string, makeLoop: () => Loop): void {
+  describe(`${name} around a reset`, () => {
     let loop: Loop
     const opened: (Socket | Server)[] = []
 
@@ -29,113 +31,117 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
       closeAll(opened)
     })
 
-    /** A connection to somebody who says his last at once; nothing of it has been read. */
+    /** Connects, paused, to a server whose socket `closePeer` writes to and closes. */
     const dial = async (
-      sayLast: (socket: Socket) => void,
-    ): Promise<{ readonly end: Recorder; readonly conn: Conn }> => {
+      closePeer: (socket: Socket) => void,
+    ): Promise<{ readonly recorder: Recorder; readonly conn: Conn }> => {
       const server = createServer({ allowHalfOpen: true })
       opened.push(server)
       server.listen(0, host)
       await once(server, 'listening')
       const accepted = once(server, 'connection') as Promise<[Socket]>
-      const end = new Recorder(loop)
+      const recorder = new Recorder(loop)
       const { port } = server.address() as AddressInfo
-      const conn = loop.connect({ host, port }, end, 2000)
-      await end.connected
+      const conn = loop.connect({ host, port }, recorder, 2000)
+      await recorder.connected
       const [socket] = await accepted
       socket.on('error', () => {})
       opened.push(socket)
-      const gone = once(socket, 'close')
-      sayLast(socket)
-      await gone
-      return { end, conn }
+      const closed = once(socket, 'close')
+      closePeer(socket)
+      await closed
+      return { recorder, conn }
     }
 
-    const sendInVain = async (conn: Conn): Promise<void> => {
+    const sendToClosedPeer = async (conn: Conn): Promise<void> => {
       for (let at = 0; at < 3; at++) {
         sendText(loop, conn, 'too late')
-        await turn()
+        await shortDelay()
       }
     }
 
-    test('whoever takes nothing any more is heard out, then told as reset', async () => {
-      const { end, conn } = await dial((socket) => {
-        socket.write('answer', () => socket.resetAndDestroy())
+    test('delivers buffered data after a peer reset, then reports the reset', async () => {
+      const { recorder, conn } = await dial((socket) => {
+        socket.write('response', () => socket.resetAndDestroy())
       })
-      await sendInVain(conn)
-      assert.equal(await end.closed, 'reset')
-      assert.equal(end.text(), 'answer')
-      assert.equal(end.hasEnded, false)
+      await sendToClosedPeer(conn)
+      assert.equal(await recorder.closed, 'reset')
+      assert.equal(recorder.text(), 'response')
+      assert.equal(recorder.hasEnded, false)
     })
 
-    test('who had said that it was all has ended, though it is reset thereafter', async () => {
-      const { end, conn } = await dial((socket) => {
-        socket.end('answer', () => socket.destroy())
+    test('reports the FIN of a peer that reset afterwards', async () => {
+      const { recorder, conn } = await dial((socket) => {
+        socket.end('response', () => socket.destroy())
       })
-      await sendInVain(conn)
-      assert.equal(await end.closed, 'reset')
-      assert.equal(end.text(), 'answer')
-      assert.equal(end.hasEnded, true)
+      await sendToClosedPeer(conn)
+      assert.equal(await recorder.closed, 'reset')
+      assert.equal(recorder.text(), 'response')
+      assert.equal(recorder.hasEnded, true)
     })
 
-    test('whoever is heard out takes whatever is sent to it', async () => {
-      const { end, conn } = await dial((socket) => {
-        socket.write('answer', () => socket.resetAndDestroy())
+    test('discards sends to a reset peer without an overflow', async () => {
+      const { recorder, conn } = await dial((socket) => {
+        socket.write('response', () => socket.resetAndDestroy())
       })
       const bytes = new Uint8Array(300 * 1024)
       for (let at = 0; at < 10; at++) loop.send(conn, loop.wrap(bytes), 0, 64)
-      await turn()
+      await shortDelay()
       for (let at = 0; at < 10; at++) loop.send(conn, loop.wrap(bytes), 0, bytes.length)
-      assert.equal(await end.closed, 'reset')
-      assert.equal(end.text(), 'answer')
+      assert.equal(await recorder.closed, 'reset')
+      assert.equal(recorder.text(), 'response')
     })
 
-    /** It has said more than is told past a pause, and our kernel has it all. */
-    const dialTalker = async (): Promise<{ end: Recorder; conn: Conn; saidBytes: number }> => {
+    /** A peer writes more than is delivered past a pause, waits for the ACKs, and resets. */
+    const resetAfterLargeWrite = async (): Promise<{
+      recorder: Recorder
+      conn: Conn
+      sentBytes: number
+    }> => {
       const { port, accepted } = await listen(loop, { isPaused: true })
       const socket = connect({ host, port })
       opened.push(socket)
-      const end = await accepted
-      widen(port)
-      const saidBytes = 450_000
-      await new Promise((resolve) => void socket.write(Buffer.alloc(saidBytes), resolve))
+      const recorder = await accepted
+      growReceiveBuffers(port)
+      const sentBytes = 450_000
+      await new Promise((resolve) => void socket.write(Buffer.alloc(sentBytes), resolve))
       await eventually(() => assert.ok(nativeSockets()?.isFullyAcked(handleOf(socket)?.fd ?? -1)))
       socket.resetAndDestroy()
-      await sendInVain(end.conn)
+      await sendToClosedPeer(recorder.conn)
       await sleep(100)
-      return { end, conn: end.conn, saidBytes }
+      return { recorder, conn: recorder.conn, sentBytes }
     }
 
-    test('long last words wait for whoever has paused', { skip }, async () => {
-      const { end, conn, saidBytes } = await dialTalker()
-      assert.ok(end.length < saidBytes && !end.isClosed)
+    test('holds back most of a large remainder until the reader resumes', { skip }, async () => {
+      const { recorder, conn, sentBytes } = await resetAfterLargeWrite()
+      assert.ok(recorder.length < sentBytes && !recorder.isClosed)
       loop.resume(conn)
-      assert.equal(await end.closed, 'reset')
-      assert.equal(end.length, saidBytes)
+      assert.equal(await recorder.closed, 'reset')
+      assert.equal(recorder.length, sentBytes)
     })
 
-    test('meanwhile nobody sends into the void for ever', { skip }, async () => {
-      const { conn } = await dialTalker()
+    test('eventually pauses a source that keeps sending to a reset peer', { skip }, async () => {
+      const { conn } = await resetAfterLargeWrite()
       const bytes = new Uint8Array(2 ** 19)
       const send = (): boolean => loop.send(conn, loop.wrap(bytes), 0, bytes.length)
-      const hadRoom = Array.from({ length: 100 }, send)
-      assert.deepEqual([hadRoom[0], hadRoom.at(-1)], [true, false])
+      const results = Array.from({ length: 100 }, send)
+      assert.deepEqual([results[0], results.at(-1)], [true, false])
     })
 
-    for (const who of ['a client', 'a client that has said its last']) {
-      test(`${who} hears the end that was said before a reset`, async () => {
+    for (const client of ['a client', 'a half-closed client']) {
+      test(`${client} receives the FIN that was sent before a reset`, async () => {
         const { port, accepted } = await listen(loop)
         const socket = connect({ host, port, allowHalfOpen: true })
         opened.push(socket)
-        const end = await accepted
-        if (who !== 'a client') {
+        const recorder = await accepted
+        if (client !== 'a client') {
           socket.end()
-          await end.ended
+          await recorder.ended
         }
-        sendText(loop, end.conn, 'answer')
+        sendText(loop, recorder.conn, 'response')
         await once(socket, 'data')
-        loop.shutdown(end.conn)
-        loop.resetAfterFlush(end.conn)
+        loop.shutdown(recorder.conn)
+        loop.resetAfterFlush(recorder.conn)
         const events: string[] = []
         socket.on('end', () => events.push('end')).on('error', () => events.push('error'))
         await eventually(() => assert.ok(events.length > 0))
@@ -144,7 +150,7 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
     }
 
     for (const how of ['close', 'resetAfterFlush'] as const) {
-      test(`after ${how} there is something unsent until the peer has read on`, async () => {
+      test(`after ${how} hasUnsent is true until the peer has read everything`, async () => {
         const { port, accepted } = await listen(loop)
         const socket = connect({ host, port }).on('error', () => {})
         opened.push(socket.pause())
@@ -153,29 +159,29 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
         const bytes = new Uint8Array(64 * 1024)
         while (!(await isStalled(loop))) loop.send(conn, loop.wrap(bytes), 0, bytes.length)
         loop[how](conn)
-        await turn()
+        await shortDelay()
         assert.equal(loop.hasUnsent(), true)
         socket.resume()
         await eventually(() => assert.equal(loop.hasUnsent(), false))
       })
     }
 
-    test('a reset may wait until the peer has got all, however slowly it reads', async () => {
+    test('resetAfterFlush waits until a slow reader has all data', async () => {
       const { port, accepted } = await listen(loop)
       const socket = connect({ host, port, allowHalfOpen: true }).pause()
       opened.push(socket)
-      const end = await accepted
+      const recorder = await accepted
       const bytes = new Uint8Array(64 * 1024)
       let sent = 0
-      for (let hasRoom = true; hasRoom; sent += bytes.length) {
-        hasRoom = loop.send(end.conn, loop.wrap(bytes), 0, bytes.length)
-        await turn()
+      for (let canSend = true; canSend; sent += bytes.length) {
+        canSend = loop.send(recorder.conn, loop.wrap(bytes), 0, bytes.length)
+        await shortDelay()
       }
-      loop.resetAfterFlush(end.conn)
-      await turn()
+      loop.resetAfterFlush(recorder.conn)
+      await shortDelay()
       let received = 0
-      socket.on('data', (piece: Buffer) => {
-        received += piece.length
+      socket.on('data', (chunk: Buffer) => {
+        received += chunk.length
         socket.pause()
         setImmediate(() => socket.resume())
       })
@@ -183,21 +189,22 @@ export function loopEndingsContract(name: string, makeLoop: () => Loop): void {
       const [error] = (await once(socket, 'error')) as [NodeJS.ErrnoException]
       assert.equal(error.code, 'ECONNRESET')
       assert.equal(received, sent)
-      assert.equal(end.isClosed, false)
+      assert.equal(recorder.isClosed, false)
     })
   })
 }
 
 /**
- * The sockets of a port hold a megabyte, as after a while of quick reading. Linux makes room for what
- * SO_RCVLOWAT asks, without the rights that SO_RCVBUF would need, and leaves it there.
+ * Grows the receive buffers of a port's sockets to 1 MiB, as autotuning does after fast reads.
+ * Linux grows the buffer to fit SO_RCVLOWAT, without the privilege that SO_RCVBUF would need, and
+ * keeps it.
  */
-function widen(port: number): void {
-  const [levelSocket, lowWater] = [1, 18]
+function growReceiveBuffers(port: number): void {
+  const [SOL_SOCKET, SO_RCVLOWAT] = [1, 18]
   for (const fd of readdirSync('/proc/self/fd').map(Number)) {
     if (nativeSockets()?.localAddress(fd)?.port !== port) continue
     for (const bytes of [2 ** 20, 1]) {
-      getSyscalls()?.setsockopt(fd, levelSocket, lowWater, Int32Array.of(bytes), 4)
+      getSyscalls()?.setsockopt(fd, SOL_SOCKET, SO_RCVLOWAT, Int32Array.of(bytes), 4)
     }
   }
 }

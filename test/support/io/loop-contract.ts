@@ -4,15 +4,25 @@ import { connect, createServer, type AddressInfo, type Server, type Socket } fro
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import type { Loop } from '../../../src/io/loop.ts'
 import { headroom } from '../../../src/kernel/arena.ts'
-import { loopEndingsContract } from './loop-close-contract.ts'
+import { loopCloseContract } from './loop-close-contract.ts'
 import { loopLimitsContract } from './loop-limits-contract.ts'
-import { closeAll, freePort, listen, readAll, Recorder, sendText, turn } from './loop-recorder.ts'
+import {
+  closeAll,
+  freePort,
+  listen,
+  readAll,
+  Recorder,
+  sendText,
+  shortDelay,
+} from './loop-recorder.ts'
 
 const host = '127.0.0.1'
 
-/** Everything that the relay, the tunnel and HTTP expect of a loop, whatever drives it. */
+/**
+ * The tests that every `Loop` must pass: what the relay, the tunnels and the HTTP proxy rely on.
+ */
 export function loopContract(name: string, makeLoop: () => Loop): void {
-  describe(`${name} as a loop`, () => {
+  describe(`${name} as a Loop`, () => {
     let loop: Loop
     const opened: (Socket | Server)[] = []
 
@@ -33,164 +43,164 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
     }
 
     const server = async (onSocket: (socket: Socket) => void): Promise<number> => {
-      const made = createServer({ allowHalfOpen: true }, (socket) => {
+      const listener = createServer({ allowHalfOpen: true }, (socket) => {
         socket.on('error', () => {})
         opened.push(socket)
         onSocket(socket)
       })
-      opened.push(made)
-      made.listen(0, host)
-      await once(made, 'listening')
-      return (made.address() as AddressInfo).port
+      opened.push(listener)
+      listener.listen(0, host)
+      await once(listener, 'listening')
+      return (listener.address() as AddressInfo).port
     }
 
-    test('accepts, knows both addresses, and receives what was sent in order', async () => {
+    test('accepts a connection, reports both addresses and receives its data', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
       socket.end('hello')
-      const end = await accepted
-      await end.ended
-      assert.equal(end.text(), 'hello')
-      assert.deepEqual(loop.remoteAddress(end.conn), end.remote)
-      assert.equal(end.remote.host, host)
-      assert.equal(loop.localAddress(end.conn).port, port)
+      const recorder = await accepted
+      await recorder.ended
+      assert.equal(recorder.text(), 'hello')
+      assert.deepEqual(loop.remoteAddress(recorder.conn), recorder.remote)
+      assert.equal(recorder.remote.host, host)
+      assert.equal(loop.localAddress(recorder.conn).port, port)
     })
 
-    test('says that a dial was refused, once, as its only event', async () => {
+    test('reports a refused connect as the only event', async () => {
       const port = await freePort()
-      const end = new Recorder(loop)
-      loop.connect({ host, port }, end, 2000)
-      assert.equal(await end.closed, 'refused')
-      assert.equal(end.isConnected, false)
+      const recorder = new Recorder(loop)
+      loop.connect({ host, port }, recorder, 2000)
+      assert.equal(await recorder.closed, 'refused')
+      assert.equal(recorder.isConnected, false)
     })
 
-    test('goes on receiving after its own half-close', async () => {
+    test('keeps receiving after its own half-close', async () => {
       const port = await server((socket) => {
         socket.on('data', () => {})
-        socket.on('end', () => socket.end('late answer'))
+        socket.on('end', () => socket.end('late response'))
       })
-      const end = new Recorder(loop)
-      const conn = loop.connect({ host, port }, end, 2000)
-      await end.connected
-      sendText(loop, conn, 'question')
+      const recorder = new Recorder(loop)
+      const conn = loop.connect({ host, port }, recorder, 2000)
+      await recorder.connected
+      sendText(loop, conn, 'request')
       loop.shutdown(conn)
       loop.resume(conn)
-      assert.equal(await end.closed, 'ended')
-      assert.equal(end.text(), 'late answer')
+      assert.equal(await recorder.closed, 'ended')
+      assert.equal(recorder.text(), 'late response')
     })
 
-    test("goes on sending after the peer's half-close", async () => {
+    test("keeps sending after the peer's half-close", async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
-      socket.end('question')
-      const end = await accepted
-      await end.ended
-      sendText(loop, end.conn, 'late answer')
-      loop.shutdown(end.conn)
-      const answer = await readAll(socket)
-      assert.equal(answer.toString(), 'late answer')
-      assert.equal(await end.closed, 'ended')
+      socket.end('request')
+      const recorder = await accepted
+      await recorder.ended
+      sendText(loop, recorder.conn, 'late response')
+      loop.shutdown(recorder.conn)
+      const response = await readAll(socket)
+      assert.equal(response.toString(), 'late response')
+      assert.equal(await recorder.closed, 'ended')
     })
 
-    test('a reset reaches the peer as a reset', async () => {
+    test('reset sends RST to the peer', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
       const failed = once(socket, 'error') as Promise<[NodeJS.ErrnoException]>
-      const end = await accepted
-      loop.reset(end.conn)
+      const recorder = await accepted
+      loop.reset(recorder.conn)
       const [error] = await failed
       assert.equal(error.code, 'ECONNRESET')
     })
 
-    test("the peer's reset is told as one", async () => {
+    test("reports the peer's reset", async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
-      const end = await accepted
+      const recorder = await accepted
       socket.resetAndDestroy()
-      assert.equal(await end.closed, 'reset')
+      assert.equal(await recorder.closed, 'reset')
     })
 
-    test('no event follows a reset of our own', async () => {
+    test('delivers no event after a local reset', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
-      const end = await accepted
+      const recorder = await accepted
       socket.write('too late')
-      loop.reset(end.conn)
+      loop.reset(recorder.conn)
       await new Promise((resolve) => void socket.once('close', resolve))
-      await turn()
-      assert.equal(end.text(), '')
-      assert.equal(end.isClosed, false)
+      await shortDelay()
+      assert.equal(recorder.text(), '')
+      assert.equal(recorder.isClosed, false)
     })
 
-    test('a half-close that waits for what is queued can still be reset, as a reset', async () => {
+    test('reset sends RST while a half-close waits behind queued data', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port).pause()
-      const end = await accepted
-      // More than the kernel takes from somebody who does not read.
+      const recorder = await accepted
+      // Send more than the kernel buffers for a peer that does not read.
       const bytes = new Uint8Array(64 * 1024)
-      let hasRoom = true
-      while (hasRoom) {
-        hasRoom = loop.send(end.conn, loop.wrap(bytes), 0, bytes.length)
-        await turn()
+      let canSend = true
+      while (canSend) {
+        canSend = loop.send(recorder.conn, loop.wrap(bytes), 0, bytes.length)
+        await shortDelay()
       }
-      loop.shutdown(end.conn)
-      await turn()
-      loop.reset(end.conn)
+      loop.shutdown(recorder.conn)
+      await shortDelay()
+      loop.reset(recorder.conn)
       await assert.rejects(readAll(socket.resume()), { code: 'ECONNRESET' })
     })
 
     test('close sends what is queued first', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
-      const end = await accepted
-      sendText(loop, end.conn, 'goodbye')
-      loop.close(end.conn)
-      const answer = await readAll(socket)
-      assert.equal(answer.toString(), 'goodbye')
+      const recorder = await accepted
+      sendText(loop, recorder.conn, 'goodbye')
+      loop.close(recorder.conn)
+      const response = await readAll(socket)
+      assert.equal(response.toString(), 'goodbye')
     })
 
-    test('slabs of the loop and of others leave in order, and their owners hear of each', async () => {
+    test('sends allocated and wrapped slabs in order and notifies their owner', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
       const { conn } = await accepted
       const lengths = [1, 300, 65_536, 200_000, 16_384, ...Array.from({ length: 80 }, () => 2000)]
-      const pieces = lengths.map((length, at) => Buffer.alloc(length, at))
+      const chunks = lengths.map((length, at) => Buffer.alloc(length, at))
       const freed: number[] = []
       const owner = { onFreed: (bytes: number) => void freed.push(bytes) }
-      for (const [at, piece] of pieces.entries()) {
-        const isOurs = at !== 70
-        const slab = isOurs ? loop.allocate(piece.length, owner) : loop.wrap(piece, owner)
-        if (isOurs) loop.bytesOf(slab).set(piece, headroom)
-        loop.send(conn, slab, isOurs ? headroom : 0, piece.length)
+      for (const [at, chunk] of chunks.entries()) {
+        const isAllocated = at !== 70
+        const slab = isAllocated ? loop.allocate(chunk.length, owner) : loop.wrap(chunk, owner)
+        if (isAllocated) loop.bytesOf(slab).set(chunk, headroom)
+        loop.send(conn, slab, isAllocated ? headroom : 0, chunk.length)
       }
       loop.close(conn)
-      assert.ok((await readAll(socket)).equals(Buffer.concat(pieces)))
+      assert.ok((await readAll(socket)).equals(Buffer.concat(chunks)))
       assert.deepEqual(freed, lengths)
     })
 
-    test('a slab given back twice is a bug, also once its memory is another one', () => {
+    test('rejects a released slab, also after its slot is reused', () => {
       const first = loop.wrap(new Uint8Array(1))
       loop.release(first)
       const second = loop.wrap(new Uint8Array(2))
-      assert.throws(() => loop.bytesOf(first), /given back/)
-      assert.throws(() => loop.release(first), /given back/)
+      assert.throws(() => loop.bytesOf(first), /after its release/)
+      assert.throws(() => loop.release(first), /after its release/)
       assert.equal(loop.bytesOf(second).length, 2)
       loop.release(second)
     })
 
-    test('a stop also ends what was being closed, for a peer that does not read', async () => {
+    test('stop ends a closing connection whose peer does not read', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
       socket.pause()
-      const over = new Promise((resolve) => void socket.once('close', resolve))
+      const closed = new Promise((resolve) => void socket.once('close', resolve))
       socket.once('end', () => socket.destroy())
-      const end = await accepted
-      for (let at = 0; at < 15; at++) sendText(loop, end.conn, 'x'.repeat(65_536))
-      loop.close(end.conn)
-      await turn()
+      const recorder = await accepted
+      for (let at = 0; at < 15; at++) sendText(loop, recorder.conn, 'x'.repeat(65_536))
+      loop.close(recorder.conn)
+      await shortDelay()
       loop.stop()
       socket.resume()
-      await over
+      await closed
       assert.equal(loop.hasUnsent(), false)
     })
 
@@ -198,8 +208,9 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
     test('delivers each byte that arrives after an idle period', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
-      const end = await accepted
-      end.onReceive = (conn, slab, offset, length) => void loop.send(conn, slab, offset, length)
+      const recorder = await accepted
+      recorder.onReceive = (conn, slab, offset, length) =>
+        void loop.send(conn, slab, offset, length)
       for (const text of 'abc') {
         await new Promise((resolve) => setTimeout(resolve, 20))
         socket.write(text)
@@ -211,127 +222,127 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       const { port, accepted } = await listen(loop, { isPaused: true })
       const socket = client(port)
       socket.write('waits')
-      const end = await accepted
-      for (let at = 0; at < 5; at++) await turn()
-      assert.equal(end.text(), '')
-      loop.resume(end.conn)
-      await end.received
-      assert.equal(end.text(), 'waits')
+      const recorder = await accepted
+      for (let at = 0; at < 5; at++) await shortDelay()
+      assert.equal(recorder.text(), '')
+      loop.resume(recorder.conn)
+      await recorder.received
+      assert.equal(recorder.text(), 'waits')
     })
 
-    test("a paused connection hears of the peer's end once it is resumed", async () => {
+    test('a paused connection reports EOF only after it is resumed', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
       socket.write('hello')
-      const end = await accepted
-      await end.received
-      loop.pause(end.conn)
+      const recorder = await accepted
+      await recorder.received
+      loop.pause(recorder.conn)
       socket.end()
-      for (let at = 0; at < 10; at++) await turn()
-      assert.equal(end.hasEnded, false)
-      loop.resume(end.conn)
-      assert.equal(end.hasEnded, false)
-      await end.ended
+      for (let at = 0; at < 10; at++) await shortDelay()
+      assert.equal(recorder.hasEnded, false)
+      loop.resume(recorder.conn)
+      assert.equal(recorder.hasEnded, false)
+      await recorder.ended
     })
 
-    test('asks a sender to pause, and says when there is room again', async () => {
+    test('send returns false above the high-water mark, and onDrained follows', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
       socket.pause()
-      const end = await accepted
-      const piece = new Uint8Array(64 * 1024)
+      const recorder = await accepted
+      const chunk = new Uint8Array(64 * 1024)
       let sent = 0
-      let hasRoom = true
+      let canSend = true
       // The kernel's own buffers may take several megabytes before the loop's queue fills.
-      for (let at = 0; at < 4096 && hasRoom; at++) {
-        hasRoom = loop.send(end.conn, loop.wrap(piece), 0, piece.length)
-        sent += piece.length
-        await turn()
+      for (let at = 0; at < 4096 && canSend; at++) {
+        canSend = loop.send(recorder.conn, loop.wrap(chunk), 0, chunk.length)
+        sent += chunk.length
+        await shortDelay()
       }
-      assert.equal(hasRoom, false)
-      const answered = readAll(socket)
-      await end.drained
-      loop.shutdown(end.conn)
+      assert.equal(canSend, false)
+      const reading = readAll(socket)
+      await recorder.drained
+      loop.shutdown(recorder.conn)
       socket.end()
-      const answer = await answered
-      assert.equal(answer.length, sent)
+      const response = await reading
+      assert.equal(response.length, sent)
     })
 
-    test('resets a connection whose sender never pauses, instead of queueing for ever', async () => {
+    test('resets a connection whose sender never pauses, instead of queueing without limit', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
       socket.pause()
-      const end = await accepted
-      const piece = new Uint8Array(256 * 1024)
-      for (let at = 0; at < 256 && !end.isClosed; at++) {
-        loop.send(end.conn, loop.wrap(piece), 0, piece.length)
-        await turn()
+      const recorder = await accepted
+      const chunk = new Uint8Array(256 * 1024)
+      for (let at = 0; at < 256 && !recorder.isClosed; at++) {
+        loop.send(recorder.conn, loop.wrap(chunk), 0, chunk.length)
+        await shortDelay()
       }
-      assert.equal(await end.closed, 'overflow')
+      assert.equal(await recorder.closed, 'overflow')
     })
 
-    test('many small pieces arrive complete and in order', async () => {
+    test('many small sends arrive complete and in order', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port)
-      const end = await accepted
+      const recorder = await accepted
       const expected: string[] = []
       for (let at = 0; at < 2000; at++) {
         expected.push(`${at},`)
-        sendText(loop, end.conn, `${at},`)
+        sendText(loop, recorder.conn, `${at},`)
       }
-      loop.shutdown(end.conn)
-      const answer = await readAll(socket)
-      assert.equal(answer.toString(), expected.join(''))
+      loop.shutdown(recorder.conn)
+      const response = await readAll(socket)
+      assert.equal(response.toString(), expected.join(''))
     })
 
-    test('a number of a closed connection means nothing any more', async () => {
+    test('ignores calls with the id of a closed connection', async () => {
       const { port, accepted } = await listen(loop)
       client(port)
       const first = await accepted
       loop.reset(first.conn)
-      await turn()
+      await shortDelay()
       const second = new Recorder(loop)
       const conn = loop.connect({ host, port }, second, 2000)
       await second.connected
       loop.reset(first.conn)
-      sendText(loop, first.conn, 'to nobody')
-      await turn()
+      sendText(loop, first.conn, 'stale')
+      await shortDelay()
       assert.equal(second.isClosed, false)
       assert.notEqual(conn, first.conn)
     })
 
-    test('a closed listener refuses, and its connections live on', async () => {
+    test('a closed listener refuses clients and keeps its connections open', async () => {
       const { port, accepted, close } = await listen(loop)
       const socket = client(port)
-      const end = await accepted
+      const recorder = await accepted
       close()
-      await turn()
+      await shortDelay()
       const late = new Recorder(loop)
       loop.connect({ host, port }, late, 2000)
       assert.equal(await late.closed, 'refused')
       socket.end('still here')
-      await end.ended
-      assert.equal(end.text(), 'still here')
+      await recorder.ended
+      assert.equal(recorder.text(), 'still here')
     })
 
     test('no handler is called before the call that caused it has returned', async () => {
       const port = await freePort()
-      const heard: string[] = []
+      const events: string[] = []
       const recorder = new Recorder(loop)
       loop.listen(
         { host, port, reusePort: false },
         {
-          onListening: () => heard.push('listening'),
-          onListenFailed: () => heard.push('failed'),
+          onListening: () => events.push('listening'),
+          onListenFailed: () => events.push('failed'),
           onAccept: () => null,
         },
       )
       loop.connect({ host, port: 1 }, recorder, 2000)
-      assert.deepEqual([heard, recorder.isClosed], [[], false])
+      assert.deepEqual([events, recorder.isClosed], [[], false])
       await recorder.closed
     })
 
-    test('a port in use is told by its code', async () => {
+    test('reports EADDRINUSE for a port that is in use', async () => {
       const { port } = await listen(loop)
       const failed = new Promise<string>((resolve) => {
         loop.listen(
@@ -342,110 +353,110 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
       assert.equal(await failed, 'EADDRINUSE')
     })
 
-    test('a dial of a network that cannot be reached says so', async () => {
-      const end = new Recorder(loop)
-      // The broadcast address of the loopback network: no TCP connection leads there.
-      loop.connect({ host: '127.255.255.255', port: 9 }, end, 2000)
-      assert.equal(await end.closed, 'unreachable')
-      assert.equal(end.isConnected, false)
+    test('reports an unreachable network', async () => {
+      const recorder = new Recorder(loop)
+      // TCP cannot connect to the broadcast address of the loopback network.
+      loop.connect({ host: '127.255.255.255', port: 9 }, recorder, 2000)
+      assert.equal(await recorder.closed, 'unreachable')
+      assert.equal(recorder.isConnected, false)
     })
 
-    test('pieces of one byte arrive complete, in order and both ways', async () => {
+    test('one-byte sends arrive complete and in order in both directions', async () => {
       const { port, accepted } = await listen(loop)
-      const near = new Recorder(loop)
-      const conn = loop.connect({ host, port }, near, 2000)
-      await near.connected
+      const outbound = new Recorder(loop)
+      const conn = loop.connect({ host, port }, outbound, 2000)
+      await outbound.connected
       loop.resume(conn)
-      const far = await accepted
+      const inbound = await accepted
       const text = Array.from({ length: 3000 }, (_, at) => at % 10).join('')
       for (let at = 0; at < text.length; at++) {
         const digit = text.charAt(at)
         sendText(loop, conn, digit)
-        sendText(loop, far.conn, digit)
-        if (at % 500 === 0) await turn()
+        sendText(loop, inbound.conn, digit)
+        if (at % 500 === 0) await shortDelay()
       }
       loop.shutdown(conn)
-      loop.shutdown(far.conn)
-      assert.deepEqual([await near.closed, await far.closed], ['ended', 'ended'])
-      assert.deepEqual([near.text(), far.text()], [text, text])
+      loop.shutdown(inbound.conn)
+      assert.deepEqual([await outbound.closed, await inbound.closed], ['ended', 'ended'])
+      assert.deepEqual([outbound.text(), inbound.text()], [text, text])
     })
 
-    test('both sides may close at once, and each hears of one end', async () => {
+    test('reports exactly one close to each side after a simultaneous close', async () => {
       for (let at = 0; at < 20; at++) {
         const { port, accepted, close } = await listen(loop)
-        const near = new Recorder(loop)
-        const conn = loop.connect({ host, port }, near, 2000)
-        await near.connected
+        const outbound = new Recorder(loop)
+        const conn = loop.connect({ host, port }, outbound, 2000)
+        await outbound.connected
         loop.resume(conn)
-        const far = await accepted
+        const inbound = await accepted
         loop.shutdown(conn)
-        loop.shutdown(far.conn)
-        assert.deepEqual([await near.closed, await far.closed], ['ended', 'ended'])
-        await turn()
-        assert.deepEqual([near.closings, far.closings], [1, 1])
+        loop.shutdown(inbound.conn)
+        assert.deepEqual([await outbound.closed, await inbound.closed], ['ended', 'ended'])
+        await shortDelay()
+        assert.deepEqual([outbound.closeCount, inbound.closeCount], [1, 1])
         close()
       }
     })
 
-    test('both sides may reset at once', async () => {
+    test('delivers no event after a simultaneous reset', async () => {
       const { port, accepted } = await listen(loop)
-      const near = new Recorder(loop)
-      const conn = loop.connect({ host, port }, near, 2000)
-      await near.connected
-      const far = await accepted
+      const outbound = new Recorder(loop)
+      const conn = loop.connect({ host, port }, outbound, 2000)
+      await outbound.connected
+      const inbound = await accepted
       loop.reset(conn)
-      loop.reset(far.conn)
+      loop.reset(inbound.conn)
       loop.reset(conn)
-      await turn()
-      assert.deepEqual([near.isClosed, far.isClosed], [false, false])
+      await shortDelay()
+      assert.deepEqual([outbound.isClosed, inbound.isClosed], [false, false])
     })
 
-    test('numbers are never used again, however often their descriptors are', async () => {
+    test('does not reuse a connection id when it reuses the descriptor', async () => {
       const { port } = await listen(loop)
       const seen = new Set<number>()
       let last: Recorder | null = null
       for (let at = 0; at < 300; at++) {
-        const end = new Recorder(loop)
-        const conn = loop.connect({ host, port }, end, 2000)
-        await end.connected
+        const recorder = new Recorder(loop)
+        const conn = loop.connect({ host, port }, recorder, 2000)
+        await recorder.connected
         assert.equal(seen.has(conn), false)
-        // Words for every connection that was: none of them may reach this one.
+        // Send on every earlier id. None of it may reach the new connection.
         for (const old of seen) sendText(loop, old as typeof conn, 'x')
         seen.add(conn)
-        if (at === 299) last = end
+        if (at === 299) last = recorder
         else loop.reset(conn)
       }
-      await turn()
+      await shortDelay()
       assert.equal(last?.isClosed, false)
     })
 
-    test('IPv6 clients and IPv4 clients reach one listener, each by its own address', async () => {
+    test('a dual-stack listener reports IPv4 and IPv6 addresses in their own form', async () => {
       for (const from of ['127.0.0.1', '::1']) {
         const { port, accepted, close } = await listen(loop, { host: '::' })
         opened.push(connect({ host: from, port }))
-        const end = await accepted
-        assert.equal(end.remote.host, from)
-        assert.equal(loop.localAddress(end.conn).host, from)
+        const recorder = await accepted
+        assert.equal(recorder.remote.host, from)
+        assert.equal(loop.localAddress(recorder.conn).host, from)
         close()
       }
     })
 
-    test('a listener of IPv6 alone leaves the port to another one of IPv4', async () => {
+    test('an IPv6-only listener shares its port with an IPv4 listener', async () => {
       const v6 = await listen(loop, { host: '::', isV6Only: true })
       const v4 = await listen(loop, { host: '0.0.0.0', port: v6.port })
       client(v4.port)
       assert.equal((await v4.accepted).remote.host, '127.0.0.1')
     })
 
-    test('work for the end of a turn runs once', async () => {
+    test('runs a deferred action once, and not synchronously', async () => {
       let runs = 0
       loop.defer(() => runs++)
       assert.equal(runs, 0)
-      await turn()
-      await turn()
+      await shortDelay()
+      await shortDelay()
       assert.equal(runs, 1)
     })
   })
   loopLimitsContract(name, makeLoop)
-  loopEndingsContract(name, makeLoop)
+  loopCloseContract(name, makeLoop)
 }

@@ -15,12 +15,12 @@ import { TrafficStats } from '../../../src/ingress/stats/traffic-stats.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { DescriptorLimit } from '../load/descriptor-limit.ts'
 import { eventually } from '../eventually.ts'
-import { closeAll, listen, Recorder, sendText, turn } from './loop-recorder.ts'
+import { closeAll, listen, Recorder, sendText, shortDelay } from './loop-recorder.ts'
 
 const host = '127.0.0.1'
 const isLinux = process.platform === 'linux'
 
-/** The second part of the loop's contract: many connections, too many, silent ones. */
+/** The part of the `Loop` contract about limits: many connections, exhaustion, and idle peers. */
 export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
   describe(`${name} at its limits`, () => {
     let loop: Loop
@@ -42,73 +42,73 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       return socket
     }
 
-    test('a dial that got there while the thread was busy did not take too long', async () => {
+    test('does not time out a connect that completed while the thread was blocked', async () => {
       const { port } = await listen(loop)
-      const end = new Recorder(loop)
-      loop.connect({ host, port }, end, 50)
+      const recorder = new Recorder(loop)
+      loop.connect({ host, port }, recorder, 50)
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100)
-      assert.equal(await Promise.race([end.connected, end.closed]), undefined)
+      assert.equal(await Promise.race([recorder.connected, recorder.closed]), undefined)
     })
 
-    test('5,000 connections opened and closed give every descriptor back', async () => {
-      const { port } = await listen(loop, { answersEnd: true })
-      const before = descriptors()
+    test('leaks no descriptor over 5,000 connections', async () => {
+      const { port } = await listen(loop, { echoesFin: true })
+      const before = countDescriptors()
       for (let round = 0; round < 20; round++) {
-        const ends = Array.from({ length: 250 }, () => new Recorder(loop))
-        const conns = ends.map((end) => loop.connect({ host, port }, end, 20_000))
-        await Promise.all(ends.map((end) => end.connected))
-        assert.ok(descriptors() >= before + 250)
+        const recorders = Array.from({ length: 250 }, () => new Recorder(loop))
+        const conns = recorders.map((recorder) => loop.connect({ host, port }, recorder, 20_000))
+        await Promise.all(recorders.map((recorder) => recorder.connected))
+        assert.ok(countDescriptors() >= before + 250)
         conns.forEach((conn, at) => {
           if (at % 3 === 0) loop.reset(conn)
           else if (at % 3 === 1) loop.close(conn)
-          else end(loop, conn)
+          else closeCleanly(loop, conn)
         })
-        await eventually(() => assert.ok(descriptors() <= before))
+        await eventually(() => assert.ok(countDescriptors() <= before))
       }
     })
 
-    test('tells a peer that reads slowly from one that does not, before there is room', async () => {
+    test('ackedBytes distinguishes a slow reader from a stalled one before onDrained', async () => {
       const { port, accepted } = await listen(loop)
       const socket = client(port).pause()
-      const end = await accepted
-      const piece = new Uint8Array(64 * 1024)
-      while (loop.send(end.conn, loop.wrap(piece), 0, piece.length)) await turn()
+      const recorder = await accepted
+      const chunk = new Uint8Array(64 * 1024)
+      while (loop.send(recorder.conn, loop.wrap(chunk), 0, chunk.length)) await shortDelay()
       let isDrained = false
-      void end.drained.then(() => (isDrained = true))
-      let taken = -1
+      void recorder.drained.then(() => (isDrained = true))
+      let acked = -1
       await eventually(async () => {
-        const before = taken
-        taken = loop.ackedBytes(end.conn)
-        for (let at = 0; at < 20; at++) await turn()
-        assert.equal(taken, before)
+        const before = acked
+        acked = loop.ackedBytes(recorder.conn)
+        for (let at = 0; at < 20; at++) await shortDelay()
+        assert.equal(acked, before)
       })
-      assert.ok(taken > 0)
+      assert.ok(acked > 0)
       await eventually(async () => {
         socket.once('data', () => socket.pause()).resume()
-        await turn()
-        assert.ok(loop.ackedBytes(end.conn) > taken)
+        await shortDelay()
+        assert.ok(loop.ackedBytes(recorder.conn) > acked)
       })
       assert.equal(isDrained, false)
     })
 
-    test('a dial that nobody answers is given up in time', async () => {
+    test('times out a connect that gets no response', async () => {
       await using stuck = await StuckListener.start()
-      const ends = Array.from({ length: 12 }, () => new Recorder(loop))
-      for (const each of ends) loop.connect({ host, port: stuck.port }, each, 400)
-      // The kernel accepts a few for the listener that never does; the others hear nothing.
+      const recorders = Array.from({ length: 12 }, () => new Recorder(loop))
+      for (const recorder of recorders) loop.connect({ host, port: stuck.port }, recorder, 400)
+      // The kernel completes the few connections that fit the backlog, and drops the other SYNs.
       await eventually(() => {
-        for (const each of ends) assert.ok(each.isConnected || each.isClosed)
+        for (const recorder of recorders) assert.ok(recorder.isConnected || recorder.isClosed)
       })
-      const late = ends.filter((each) => !each.isConnected)
+      const late = recorders.filter((recorder) => !recorder.isConnected)
       assert.ok(late.length > 0)
       assert.deepEqual(
-        [...new Set(await Promise.all(late.map((each) => each.closed)))],
+        [...new Set(await Promise.all(late.map((recorder) => recorder.closed)))],
         ['timed-out'],
       )
     })
 
     test(
-      'without descriptors dials fail, clients are refused, and all is well again later',
+      'fails connects while out of descriptors, and recovers afterwards',
       {
         skip: !isLinux,
       },
@@ -118,19 +118,19 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
         const kept = loop.connect({ host, port }, first, 5000)
         await first.connected
         await using limit = await DescriptorLimit.lower(12)
-        const ends = Array.from({ length: 40 }, () => new Recorder(loop))
-        for (const each of ends) loop.connect({ host, port }, each, 5000)
+        const recorders = Array.from({ length: 40 }, () => new Recorder(loop))
+        for (const recorder of recorders) loop.connect({ host, port }, recorder, 5000)
         await eventually(() => {
-          for (const each of ends) assert.ok(each.isConnected || each.isClosed)
+          for (const recorder of recorders) assert.ok(recorder.isConnected || recorder.isClosed)
         })
         const causes = await Promise.all(
-          ends.filter((each) => each.isClosed).map((end) => end.closed),
+          recorders.filter((recorder) => recorder.isClosed).map((recorder) => recorder.closed),
         )
         assert.ok(causes.includes('no-descriptors'), String(causes))
         await limit.restore()
         assert.equal(first.isClosed, false)
         sendText(loop, kept, 'still here')
-        await turn()
+        await shortDelay()
         const later = new Recorder(loop)
         await eventually(async () => {
           loop.connect({ host, port }, later, 5000)
@@ -140,21 +140,21 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       },
     )
 
-    test('a quiet connection is reset to both sides, one that is in use is not', async () => {
+    test('the idle timeout resets both sides of an idle copy and spares a busy one', async () => {
       const reset = Promise.withResolvers<void>()
-      const sweep = new IdleTimeout<BidirectionalCopy & Indexed>(systemClock, 400, (junction) => {
-        junction.reset('timed-out')
+      const idleTimeout = new IdleTimeout<BidirectionalCopy & Indexed>(systemClock, 400, (copy) => {
+        copy.reset('timed-out')
         reset.resolve()
       })
-      const quiet = await joined(loop)
-      const busy = await joined(loop)
-      sweep.add(Object.assign(quiet.junction, { setIndex: 0 }))
-      sweep.add(Object.assign(busy.junction, { setIndex: 0 }))
-      const failures = [once(quiet.left, 'error'), once(quiet.right, 'error')]
-      const talk = setInterval(() => busy.left.write('x'), 20)
+      const idle = await startCopy(loop)
+      const busy = await startCopy(loop)
+      idleTimeout.add(Object.assign(idle.junction, { setIndex: 0 }))
+      idleTimeout.add(Object.assign(busy.junction, { setIndex: 0 }))
+      const failures = [once(idle.left, 'error'), once(idle.right, 'error')]
+      const writer = setInterval(() => busy.left.write('x'), 20)
       await reset.promise
-      clearInterval(talk)
-      sweep.stop()
+      clearInterval(writer)
+      idleTimeout.stop()
       const errors = (await Promise.all(failures)) as [NodeJS.ErrnoException][]
       assert.deepEqual(
         errors.map(([error]) => error.code),
@@ -164,21 +164,21 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
     })
 
     test(
-      'the kernel looks after silent connections, accepted and dialled',
+      'enables TCP keepalive on inbound and outbound connections',
       {
         skip: !isLinux,
       },
       async () => {
         const { port, accepted } = await listen(loop)
-        const near = new Recorder(loop)
-        const conn = loop.connect({ host, port }, near, 2000)
-        await near.connected
-        const far = await accepted
+        const outbound = new Recorder(loop)
+        const conn = loop.connect({ host, port }, outbound, 2000)
+        await outbound.connected
+        const inbound = await accepted
         await eventually(() => {
-          for (const each of [conn, far.conn]) {
-            const seconds = keepAliveSeconds(
-              loop.localAddress(each).port,
-              loop.remoteAddress(each).port,
+          for (const id of [conn, inbound.conn]) {
+            const seconds = keepAliveTimerSeconds(
+              loop.localAddress(id).port,
+              loop.remoteAddress(id).port,
             )
             assert.ok(seconds !== null && seconds > 5 && seconds <= 15.1, String(seconds))
           }
@@ -188,7 +188,7 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
 
     test('a client that does not read costs at most a megabyte', async () => {
       const count = 10
-      const before = heldBytes()
+      const before = liveBufferBytes()
       for (let at = 0; at < count; at++) {
         const { port, accepted, close } = await listen(loop)
         client(port).pause()
@@ -197,14 +197,14 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
         while (send()) await new Promise((resolve) => setImmediate(resolve))
         close()
       }
-      // Freed memory is swept beside us: a moment may pass before it is seen.
+      // Buffers are swept concurrently, so freed memory may show up a moment later.
       await eventually(() => {
-        const grown = heldBytes() - before
+        const grown = liveBufferBytes() - before
         assert.ok(grown <= count * 2 ** 20, `${Math.round(grown / count / 1024)} KiB each`)
       })
     })
 
-    test('whoever keeps what came leaves neighbours all they need, and still has it', async () => {
+    test('slabs that a handler keeps stay valid and do not starve other connections', async () => {
       const count = 1200
       const kept: { readonly slab: Slab; readonly offset: number; readonly length: number }[] = []
       const keeper = Object.assign(new Recorder(loop), {
@@ -223,8 +223,8 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
           { onListening, onListenFailed: assert.fail, onAccept },
         )
       })
-      const said = Array.from({ length: count }, (_, at) => `client ${at}`)
-      for (const text of said) client(port).write(text)
+      const messages = Array.from({ length: count }, (_, at) => `client ${at}`)
+      for (const text of messages) client(port).write(text)
       const neighbour = await listen(loop)
       client(neighbour.port).write('served')
       const { received } = await neighbour.accepted
@@ -235,76 +235,76 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
         loop.release(slab)
         return text
       })
-      assert.deepEqual(texts.toSorted(), said.toSorted())
+      assert.deepEqual(texts.toSorted(), messages.toSorted())
     })
 
-    test('whoever owns bytes hears when they have left, or are dropped, and not before', async () => {
-      let held = 0
-      const owner = { onFreed: (bytes: number): void => void (held -= bytes) }
+    test('notifies a slab owner only when its bytes are sent or discarded', async () => {
+      let pendingBytes = 0
+      const owner = { onFreed: (bytes: number): void => void (pendingBytes -= bytes) }
       const fill = async (): Promise<{ readonly socket: Socket; readonly conn: Conn }> => {
         const { port, accepted, close } = await listen(loop)
         const socket = client(port).pause()
         const { conn } = await accepted
-        for (let hasRoom = true; hasRoom;) {
-          held += 65_536
-          hasRoom = loop.send(conn, loop.wrap(new Uint8Array(65_536), owner), 0, 65_536)
+        for (let canSend = true; canSend;) {
+          pendingBytes += 65_536
+          canSend = loop.send(conn, loop.wrap(new Uint8Array(65_536), owner), 0, 65_536)
           await new Promise((resolve) => setImmediate(resolve))
         }
         close()
         return { socket, conn }
       }
       const slow = await fill()
-      assert.ok(held > 0)
+      assert.ok(pendingBytes > 0)
       slow.socket.resume()
-      await eventually(() => assert.equal(held, 0))
+      await eventually(() => assert.equal(pendingBytes, 0))
       const { conn } = await fill()
-      assert.ok(held > 0)
+      assert.ok(pendingBytes > 0)
       loop.reset(conn)
-      await eventually(() => assert.equal(held, 0))
-      loop.release(loop.wrap(new Uint8Array(5), { onFreed: (bytes) => (held = bytes) }))
-      assert.equal(held, 5)
+      await eventually(() => assert.equal(pendingBytes, 0))
+      loop.release(loop.wrap(new Uint8Array(5), { onFreed: (bytes) => (pendingBytes = bytes) }))
+      assert.equal(pendingBytes, 5)
     })
 
-    /** Two sockets of the test, joined in the loop. */
-    async function joined(of: Loop) {
-      const ends: DownstreamSocket[] = []
+    /** Connects two client sockets and joins them with a `BidirectionalCopy`. */
+    async function startCopy(owner: Loop) {
+      const recorders: DownstreamSocket[] = []
       const sockets: Socket[] = []
       for (let at = 0; at < 2; at++) {
         const accepted = Promise.withResolvers<DownstreamSocket>()
         const { port } = await new Promise<{ port: number }>((resolve) => {
-          of.listen(
+          owner.listen(
             { host, port: 0, reusePort: false },
             {
               onListening: resolve,
               onListenFailed: () => {},
               onAccept: (conn) => {
-                const made = new DownstreamSocket(of, conn, new TrafficStats())
-                accepted.resolve(made)
-                return made
+                const stream = new DownstreamSocket(owner, conn, new TrafficStats())
+                accepted.resolve(stream)
+                return stream
               },
             },
           )
         })
         sockets.push(client(port).resume())
-        ends.push(await accepted.promise)
+        recorders.push(await accepted.promise)
       }
-      const [left, right] = ends as [DownstreamSocket, DownstreamSocket]
-      const junction = new BidirectionalCopy({ left, right }, { onFinished: () => {} })
-      junction.start()
-      return { junction, left: sockets[0] as Socket, right: sockets[1] as Socket }
+      const [left, right] = recorders as [DownstreamSocket, DownstreamSocket]
+      const copy = new BidirectionalCopy({ left, right }, { onFinished: () => {} })
+      copy.start()
+      return { junction: copy, left: sockets[0] as Socket, right: sockets[1] as Socket }
     }
   })
 }
 
-/** The orderly way; the other side of the test's connections answers with the same. */
-function end(loop: Loop, conn: Conn): void {
+/** Closes with a FIN. The listener's side responds with its own. */
+function closeCleanly(loop: Loop, conn: Conn): void {
   loop.shutdown(conn)
   loop.close(conn)
 }
 
-const descriptors = (): number => readdirSync('/proc/self/fd').length
+const countDescriptors = (): number => readdirSync('/proc/self/fd').length
 
-/** A port whose owner accepts nothing: its thread is asleep. */
+/** A listener that never accepts, because its thread is blocked. */
 class StuckListener implements AsyncDisposable {
   readonly port: number
   readonly #worker: Worker
@@ -325,7 +325,7 @@ class StuckListener implements AsyncDisposable {
       { eval: true },
     )
     const [port] = (await once(worker, 'message')) as [number]
-    await turn()
+    await shortDelay()
     return new StuckListener(port, worker)
   }
 
@@ -334,20 +334,18 @@ class StuckListener implements AsyncDisposable {
   }
 }
 
-/** Of buffers that somebody still holds. */
-function heldBytes(): number {
+/** The size of all reachable `ArrayBuffer`s, after a garbage collection. */
+function liveBufferBytes(): number {
   setFlagsFromString('--expose-gc')
   runInNewContext('gc')()
   return process.memoryUsage().arrayBuffers
 }
 
-/** When the kernel will look whether the other side is still there; null when it never will. */
-function keepAliveSeconds(localPort: number, remotePort: number): number | null {
+/** Returns the time until the kernel's next keepalive probe, or null if keepalive is off. */
+function keepAliveTimerSeconds(localPort: number, remotePort: number): number | null {
   const line = readFileSync('/proc/net/tcp', 'utf8')
     .split('\n')
-    .find(
-      (each) => each.includes(`:${hex(localPort)} `) && each.includes(`:${hex(remotePort)} 01 `),
-    )
+    .find((row) => row.includes(`:${hex(localPort)} `) && row.includes(`:${hex(remotePort)} 01 `))
   // Fields: number, local, remote, state, queues, timer:when …; timer 2 is keep-alive, in 1/100 s.
   const [timer, when] = line?.trim().split(/\s+/)[5]?.split(':') ?? []
   return timer === '02' && when !== undefined ? Number.parseInt(when, 16) / 100 : null

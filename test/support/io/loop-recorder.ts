@@ -11,10 +11,10 @@ import type {
 
 const host = '127.0.0.1'
 
-/** Remembers what happened to one connection. */
+/** Records the events and the data of one connection. */
 export class Recorder implements ConnectionHandler {
   readonly #loop: Loop
-  readonly #pieces: Buffer[] = []
+  readonly #chunks: Buffer[] = []
   readonly #connected = Promise.withResolvers<void>()
   readonly #received = Promise.withResolvers<void>()
   readonly #ended = Promise.withResolvers<void>()
@@ -25,8 +25,8 @@ export class Recorder implements ConnectionHandler {
   isConnected = false
   hasEnded = false
   isClosed = false
-  closings = 0
-  answersEnd = false
+  closeCount = 0
+  echoesFin = false
 
   constructor(loop: Loop) {
     this.#loop = loop
@@ -36,9 +36,9 @@ export class Recorder implements ConnectionHandler {
     return this.#connected.promise
   }
 
-  /** Bytes so far. */
+  /** The number of bytes received so far. */
   get length(): number {
-    return this.#pieces.reduce((sum, piece) => sum + piece.length, 0)
+    return this.#chunks.reduce((sum, chunk) => sum + chunk.length, 0)
   }
 
   get received(): Promise<void> {
@@ -58,7 +58,7 @@ export class Recorder implements ConnectionHandler {
   }
 
   text(): string {
-    return Buffer.concat(this.#pieces).toString()
+    return Buffer.concat(this.#chunks).toString()
   }
 
   onConnected(): void {
@@ -67,7 +67,7 @@ export class Recorder implements ConnectionHandler {
   }
 
   onReceive(_conn: Conn, slab: Slab, offset: number, length: number): void {
-    this.#pieces.push(Buffer.from(this.#loop.bytesOf(slab).subarray(offset, offset + length)))
+    this.#chunks.push(Buffer.from(this.#loop.bytesOf(slab).subarray(offset, offset + length)))
     this.#loop.release(slab)
     this.#received.resolve()
   }
@@ -75,7 +75,7 @@ export class Recorder implements ConnectionHandler {
   onEnd(): void {
     this.hasEnded = true
     this.#ended.resolve()
-    if (this.answersEnd) this.#loop.shutdown(this.conn)
+    if (this.echoesFin) this.#loop.shutdown(this.conn)
   }
 
   onDrained(): void {
@@ -84,63 +84,68 @@ export class Recorder implements ConnectionHandler {
 
   onClosed(_conn: Conn, cause: CloseCause): void {
     this.isClosed = true
-    this.closings += 1
+    this.closeCount += 1
     this.#closed.resolve(cause)
   }
 }
 
-export interface Listened {
+/** A listener that `listen` has opened. */
+export interface TestListener {
   readonly port: number
   readonly accepted: Promise<Recorder>
   readonly close: () => void
 }
 
-export interface ListenOptions {
+/** Options of `listen`. */
+export interface TestListenOptions {
   readonly isPaused?: boolean
   readonly host?: string
   readonly port?: number
   readonly isV6Only?: boolean
   /** Half-closes as soon as the peer has. */
-  readonly answersEnd?: boolean
+  readonly echoesFin?: boolean
 }
 
-/** A listener of the loop; `accepted` is its first connection. */
-export function listen(loop: Loop, options: ListenOptions = {}): Promise<Listened> {
+/** Listens on the loop. `accepted` resolves with the recorder of the first connection. */
+export function listen(loop: Loop, options: TestListenOptions = {}): Promise<TestListener> {
   const accepted = Promise.withResolvers<Recorder>()
   return new Promise((resolve, reject) => {
-    const acceptor: ListenerHandler = {
+    const handler: ListenerHandler = {
       onListening: ({ port }) => {
-        resolve({ port, accepted: accepted.promise, close: () => loop.unlisten(listening) })
+        resolve({ port, accepted: accepted.promise, close: () => loop.unlisten(listener) })
       },
       onListenFailed: (code) => reject(new Error(code)),
       onAccept: (conn) => {
-        const end = new Recorder(loop)
-        end.answersEnd = options.answersEnd === true
-        end.conn = conn
-        end.remote = loop.remoteAddress(conn)
+        const recorder = new Recorder(loop)
+        recorder.echoesFin = options.echoesFin === true
+        recorder.conn = conn
+        recorder.remote = loop.remoteAddress(conn)
         if (options.isPaused !== true) loop.defer(() => loop.resume(conn))
-        accepted.resolve(end)
-        return end
+        accepted.resolve(recorder)
+        return recorder
       },
     }
     const { host: at = host, port = 0, isV6Only = false } = options
-    const listening = loop.listen({ host: at, port, reusePort: false, isV6Only }, acceptor)
+    const listener = loop.listen({ host: at, port, reusePort: false, isV6Only }, handler)
   })
 }
 
+/** Sends a string on a connection of the loop. */
 export function sendText(loop: Loop, conn: Conn, text: string): void {
   const bytes = Buffer.from(text)
   loop.send(conn, loop.wrap(bytes), 0, bytes.length)
 }
 
+/** Reads a socket to EOF. */
 export async function readAll(socket: Socket): Promise<Buffer> {
-  const pieces: Buffer[] = []
-  socket.on('data', (piece: Buffer) => pieces.push(piece))
+  const chunks: Buffer[] = []
+  socket.on('data', (chunk: Buffer) => chunks.push(chunk))
   socket.resume()
   await once(socket, 'end')
-  return Buffer.concat(pieces)
+  return Buffer.concat(chunks)
 }
 
+/** Returns a TCP port on which nothing listens. */
 export async function freePort(): Promise<number> {
   const probe = createServer().listen(0, host)
   await once(probe, 'listening')
@@ -150,18 +155,21 @@ export async function freePort(): Promise<number> {
   return port
 }
 
-export const turn = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 2))
+/** Waits 2 ms, which lets the loop run at least one iteration. */
+export const shortDelay = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 2))
 
-/** The kernel takes no more, also when the last acknowledgements have made it room. */
+/**
+ * Whether data stays unsent for 300 ms, long enough for the last ACKs to have freed buffer space.
+ */
 export async function isStalled(loop: Loop): Promise<boolean> {
-  for (let look = 0; look < 150 && loop.hasUnsent(); look++) await turn()
+  for (let attempt = 0; attempt < 150 && loop.hasUnsent(); attempt++) await shortDelay()
   return loop.hasUnsent()
 }
 
-/** What a test has opened; the list is empty then. */
+/** Closes the sockets and servers of a test, and empties the list. */
 export function closeAll(opened: (Socket | Server)[]): void {
-  for (const each of opened.splice(0)) {
-    if ('destroy' in each) each.destroy()
-    else each.close()
+  for (const resource of opened.splice(0)) {
+    if ('destroy' in resource) resource.destroy()
+    else resource.close()
   }
 }

@@ -11,4 +11,5 @@ export const testEngine: Engine = chooseEngine(
   process.env['MESHD_INGRESS_ENGINE'] === 'node' ? 'node' : 'auto',
 ).engine
 
+/** Creates a loop of the engine under test. */
 export const testLoop = (clock: Clock = systemClock): Loop => createLoop(testEngine, clock)

@@ -1,7 +1,7 @@
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
-import { turn } from '../io/loop-recorder.ts'
+import { shortDelay } from '../io/loop-recorder.ts'
 
 /**
  * Lowers this process's `RLIMIT_NOFILE` so that only a few descriptors are free, until it is
@@ -19,7 +19,7 @@ export class DescriptorLimit implements AsyncDisposable {
     const old = /open files\s+(\d+)/.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1]
     // The shell starts first, because no process can be started under the low limit.
     const shell = spawn('sh', ['-c', `read n; ${set}=$n:; echo done; read x; ${set}=${old}:`])
-    await turn()
+    await shortDelay()
     shell.stdin.write(`${limitFor(available)}\n`)
     await once(shell.stdout, 'data')
     return new DescriptorLimit(shell)

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../../support/eventually.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { isStalled, readAll, turn } from '../../../support/io/loop-recorder.ts'
+import { isStalled, readAll, shortDelay } from '../../../support/io/loop-recorder.ts'
 import { TestNode } from '../test-node.ts'
 import { endpointOf, taskAt } from '../test-routes.ts'
 import { freePort, TestTasks } from '../test-tasks.ts'
@@ -26,7 +26,7 @@ test('an ingress that ends waits until a slow client has the last of its answer'
   const endpoints = [endpointOf('a', node.id)]
   const port = await freePort()
   node.route({ port, endpoints, localTasks, options: { protocol: 'http' } })
-  await turn()
+  await shortDelay()
   const client = tasks.client(address, port).pause()
   client.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
 
@@ -35,14 +35,14 @@ test('an ingress that ends waits until a slow client has the last of its answer'
   task.write('HTTP/1.1 200 OK\r\n\r\n')
   while (!(await isStalled(node.loop))) {
     task.write('x'.repeat(32_768))
-    await turn()
+    await shortDelay()
   }
   await once(task.end('the last'), 'close')
 
   node.plane.receive({ kind: 'finish' })
   const hasFinished = async (): Promise<boolean> => {
     clock.advance(1000)
-    await turn()
+    await shortDelay()
     return node.said.some(({ kind }) => kind === 'finished')
   }
   for (let second = 0; second < 20; second++) assert.equal(await hasFinished(), false)

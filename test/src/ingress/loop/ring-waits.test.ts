@@ -6,7 +6,7 @@ import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
 import { getSyscalls } from '../../../../src/kernel/syscalls.ts'
 import { probeRing } from '../../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
-import { listen, Recorder, sendText, turn } from '../../../support/io/loop-recorder.ts'
+import { listen, Recorder, sendText, shortDelay } from '../../../support/io/loop-recorder.ts'
 
 const skip = probeRing() ?? false
 let loop: RingLoop
@@ -66,7 +66,7 @@ async function waitsUntil(
   const speaker = (await accepted).conn
   while (!isBegun) {
     sendText(loop, speaker, 'go')
-    await turn()
+    await shortDelay()
   }
   return counted.promise
 }

@@ -16,7 +16,7 @@ import { PeerStatsMap, type PeerStats } from '../../../../src/ingress/stats/traf
 import { encodeCount, encodeTunnelFrame, frameType } from '../../../../src/wire/tunnel-frame.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { testLoop } from '../../../support/io/test-loop.ts'
-import { keepingDecoder } from '../../../support/io/tunnel-frames.ts'
+import { copyingDecoder } from '../../../support/io/tunnel-frames.ts'
 
 const peer: PeerIdentity = {
   nodeId: nodeId('1'.repeat(25)),
@@ -43,7 +43,7 @@ const deaf = { onOpen: () => {}, onFailed: () => {} }
 /** A channel whose peer answers PING for as long as it is well. */
 class FakeChannel implements SecureChannel {
   readonly handler: ChannelHandler
-  readonly #decoder = keepingDecoder((frame) => {
+  readonly #decoder = copyingDecoder((frame) => {
     if (frame.type === frameType.open) this.opens += 1
     if (frame.type !== frameType.ping || !this.#isWell()) return
     const pong = encodeTunnelFrame(0, frameType.pong, frame.payload)

@@ -31,7 +31,7 @@ import {
 } from '../../../../src/wire/tunnel-frame.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { testLoop } from '../../../support/io/test-loop.ts'
-import { decodeAll, type KeptFrame } from '../../../support/io/tunnel-frames.ts'
+import { decodeAll, type CopiedFrame } from '../../../support/io/tunnel-frames.ts'
 
 const request: DialRequest = {
   task: 'task-a',
@@ -702,7 +702,7 @@ class HeldChannel implements SecureChannel {
   isDestroyed = false
   isPaused = false
 
-  frames(): KeptFrame[] {
+  frames(): CopiedFrame[] {
     return decodeAll(this.writes)
   }
 

@@ -14,7 +14,7 @@ import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 const host = '127.0.0.1'
 
 test(
-  'a client that is gone is not heard out for ever by a task that reads nothing',
+  'stops draining a reset client if the task reads nothing',
   { skip: probeRing() ?? false },
   async () => {
     const clock = new FakeClock()
@@ -26,18 +26,18 @@ test(
     try {
       await once(server, 'listening')
       const accepted = once(server, 'connection') as Promise<[Socket]>
-      const port = await join(loop, server.address() as AddressInfo, (cause) => (finished = cause))
+      const port = await relay(loop, server.address() as AddressInfo, (cause) => (finished = cause))
       client = connect({ host, port })
       client.on('error', () => {})
       ;[task] = await accepted
       task.on('error', () => {})
       task.pause()
-      await fill(client)
+      await fillBuffers(client)
       client.resetAndDestroy()
-      const answering = task
+      const taskSocket = task
       await eventually(() => {
-        answering.write('into the void')
-        assert.ok(answering.bytesWritten > 1000)
+        taskSocket.write('to a reset client')
+        assert.ok(taskSocket.bytesWritten > 1000)
       })
       assert.equal(finished, null)
       clock.advance(61_000)
@@ -51,15 +51,21 @@ test(
   },
 )
 
-/** Joins the client with the task; where it is to come. */
-function join(
+/** Listens, and relays the client to the task. Returns the port. */
+function relay(
   loop: RingLoop,
   address: AddressInfo,
   onFinished: (cause: CloseCause) => void,
 ): Promise<number> {
   const traffic = new TrafficStats()
   const to = { host, port: address.port }
-  const given = { address: to, timeoutMs: 5000, preface: null, traffic, onExhausted: assert.fail }
+  const dialOptions = {
+    address: to,
+    timeoutMs: 5000,
+    preface: null,
+    traffic,
+    onExhausted: assert.fail,
+  }
   return new Promise((resolve) => {
     loop.listen(
       { host, port: 0, reusePort: false },
@@ -71,7 +77,7 @@ function join(
           const onOpen = (right: UpstreamSocket): void =>
             new BidirectionalCopy({ left, right }, { onFinished }).start()
           loop.defer(
-            () => new UpstreamSocket(loop, given, { onOpen, onFailed: () => assert.fail() }),
+            () => new UpstreamSocket(loop, dialOptions, { onOpen, onFailed: () => assert.fail() }),
           )
           return left
         },
@@ -80,12 +86,12 @@ function join(
   })
 }
 
-/** Until nothing on the way takes more. */
-async function fill(socket: Socket): Promise<void> {
-  for (let waiting = -1; waiting !== socket.writableLength;) {
-    waiting = socket.writableLength
+/** Writes until all buffers on the path are full. */
+async function fillBuffers(socket: Socket): Promise<void> {
+  for (let queued = -1; queued !== socket.writableLength;) {
+    queued = socket.writableLength
     socket.write(Buffer.alloc(8 * 1024 * 1024))
     await new Promise((resolve) => setTimeout(resolve, 200))
-    waiting += 8 * 1024 * 1024
+    queued += 8 * 1024 * 1024
   }
 }

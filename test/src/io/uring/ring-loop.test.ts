@@ -4,6 +4,6 @@ import { probeRing } from '../../../../src/kernel/uring/ring-probe.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { loopContract } from '../../../support/io/loop-contract.ts'
 
-const refusal = probeRing()
-if (refusal === null) loopContract('RingLoop', () => new RingLoop(systemClock))
-else test('io_uring serves', { skip: refusal }, () => {})
+const unavailable = probeRing()
+if (unavailable === null) loopContract('RingLoop', () => new RingLoop(systemClock))
+else test('RingLoop as a Loop', { skip: unavailable }, () => {})

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { firstConnId, generationOf, slotOf, nextConnId } from '../../../src/io/connection-table.ts'
 import type { Conn } from '../../../src/io/loop.ts'
 
-test('the owners of a slot have numbers of their own', () => {
+test('successive connections in a slot get different ids', () => {
   const first = firstConnId(7)
   const second = nextConnId(first)
   assert.notEqual(second, first)
@@ -11,11 +11,11 @@ test('the owners of a slot have numbers of their own', () => {
   assert.deepEqual([generationOf(first), generationOf(second)], [1, 2])
 })
 
-test('after two thousand million owners the kernel still gives back what it was told', () => {
+test('the generation wraps before it overflows a signed 32-bit word', () => {
   const word = new Int32Array(1)
-  const beforeTheLast = (2 ** 31 - 3) * 2 ** 20 + 7
-  let conn = beforeTheLast as Conn
-  for (let owner = 0; owner < 6; owner++) {
+  const nearWrap = (2 ** 31 - 3) * 2 ** 20 + 7
+  let conn = nearWrap as Conn
+  for (let step = 0; step < 6; step++) {
     word[0] = generationOf(conn)
     assert.equal(word[0], generationOf(conn))
     assert.equal(slotOf(conn), 7)

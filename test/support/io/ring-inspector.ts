@@ -2,20 +2,22 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-export const tellingOf = (pid: number, thread: number): string => `slabs-${pid}-${thread}`
-export const orderTo = (pid: number): string => `throw-${pid}`
+/** The file in which a worker reports its slab count. */
+export const slabCountFile = (pid: number, thread: number): string => `slabs-${pid}-${thread}`
+/** The file whose presence makes one worker of the process throw. */
+export const crashRequestFile = (pid: number): string => `throw-${pid}`
 
-/** Sees into the workers of every ingress that is started while it is there. */
-export class RingProbes implements Disposable {
+/** Inspects and crashes the workers of every ingress process that starts during its lifetime. */
+export class RingInspector implements Disposable {
   readonly #folder = mkdtempSync(join(tmpdir(), 'ring-probes-'))
 
   constructor() {
-    const probe = new URL('ring-probe.ts', import.meta.url)
+    const probe = new URL('ring-inspector-preload.ts', import.meta.url)
     process.env['NODE_OPTIONS'] = `--import=${probe.href}`
     process.env['MESH_RING_PROBES'] = this.#folder
   }
 
-  /** By worker that serves. */
+  /** Returns one count for each worker that listens. */
   slabsInUse(pid: number): number[] {
     const names = readdirSync(this.#folder).filter((name) =>
       new RegExp(`^slabs-${pid}-\\d+$`).test(name),
@@ -23,9 +25,9 @@ export class RingProbes implements Disposable {
     return names.map((name) => Number(readFileSync(join(this.#folder, name), 'utf8')))
   }
 
-  /** One of the workers, whichever comes first, dies of a bug. */
-  throwIn(pid: number): void {
-    writeFileSync(join(this.#folder, orderTo(pid)), '')
+  /** Makes one worker of the process throw an uncaught error. */
+  crashWorker(pid: number): void {
+    writeFileSync(join(this.#folder, crashRequestFile(pid)), '')
   }
 
   [Symbol.dispose](): void {
