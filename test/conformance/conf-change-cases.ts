@@ -8,15 +8,15 @@ import { renderPeer } from './etcd-text.ts'
 
 const limits = { maxMessages: 10, maxBytes: Infinity }
 
-/** `simple`, `enter-joint` and `leave-joint`, one after the other on the same membership. */
+/** Runs etcd's `simple`, `enter-joint` and `leave-joint` cases in sequence on one membership. */
 export class ConfChangeCases {
   readonly #tracker = new ProgressTracker(limits)
-  /** Grows with every case, so that `next` shows in which one a peer joined. */
+  /** Increases with every case, so that `next` shows in which case a peer was added. */
   #lastIndex = 0
 
-  run(given: Case): string {
+  run(testCase: Case): string {
     const changer = new ConfChanger(this.#tracker, limits, this.#lastIndex++)
-    const change = perform(changer, given)
+    const change = perform(changer, testCase)
     if (change.kind === 'refused') return `${change.reason}\n`
     this.#tracker.setMembership(change.membership)
     const { configuration, progress } = this.#tracker
@@ -53,13 +53,13 @@ const kinds: Readonly<Record<string, ConfChangeKind>> = {
   u: 'update-node',
 }
 
-/** `v1 l2 r3 u4`: make voter, make learner, remove, update. */
+/** Parses changes such as `v1 l2 r3 u4`: add voter, add learner, remove, update. */
 export function parseConfChanges(text: string): ConfChangeSingle[] {
-  const words = text.split(/\s+/).filter((word) => word !== '')
-  return words.map((word) => {
-    const kind = kinds[word.charAt(0)]
-    const node = Number(word.slice(1))
-    if (kind === undefined || !Number.isInteger(node)) throw new Error(`unknown change ${word}`)
+  const tokens = text.split(/\s+/).filter((token) => token !== '')
+  return tokens.map((token) => {
+    const kind = kinds[token.charAt(0)]
+    const node = Number(token.slice(1))
+    if (kind === undefined || !Number.isInteger(node)) throw new Error(`unknown change ${token}`)
     return { kind, node }
   })
 }

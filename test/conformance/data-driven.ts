@@ -1,15 +1,19 @@
 /**
- * Reads the data-driven test format: a command line, an optional input below it, `----`, the
- * expected output up to a blank line. Output that itself has blank lines stands between doubled
- * `----` lines. Lines that begin with `#` between cases are comments.
+ * Parses the data-driven test format that etcd uses: a command line, optional input, `----`, and
+ * the
+ * expected output up to a blank line. Output with blank lines is enclosed in doubled `----` lines.
+ * Lines that start with `#` between cases are comments.
  */
+
+/** An argument of the form `key`, `key=value` or `key=(a, b)`. */
 export interface Argument {
   readonly key: string
   readonly values: readonly string[]
 }
 
+/** One command with its expected output. */
 export interface Case {
-  /** Where the command stands in its file, from 1. */
+  /** The one-based line number of the command. */
   readonly line: number
   readonly command: string
   readonly args: readonly Argument[]
@@ -19,6 +23,7 @@ export interface Case {
 
 const separator = '----'
 
+/** Parses a transcript. It throws if a separator is missing. */
 export function parseCases(text: string): Case[] {
   const lines = text.split('\n')
   const cases: Case[] = []
@@ -36,7 +41,7 @@ export function parseCases(text: string): Case[] {
     if (end < 0) throw new Error(`line ${start + 1}: no ---- after ${first}`)
     const input = lines.slice(at + 1, end).join('\n')
     const { expected, next } = readExpected(lines, end + 1)
-    const [command = '', ...args] = splitWords(directive)
+    const [command = '', ...args] = tokenize(directive)
     cases.push({ line: start + 1, command, args: args.map(parseArgument), input, expected })
     at = next
   }
@@ -56,14 +61,14 @@ function readExpected(lines: readonly string[], from: number): { expected: strin
   return { expected: lines.slice(from, end).join('\n'), next: end + 1 }
 }
 
-/** At blanks, except inside of parentheses. */
-const splitWords = (line: string): string[] => line.match(/(?:\([^)]*\)|[^\s(])+/g) ?? []
+/** Splits at whitespace outside parentheses. */
+const tokenize = (line: string): string[] => line.match(/(?:\([^)]*\)|[^\s(])+/g) ?? []
 
-function parseArgument(word: string): Argument {
-  const equals = word.indexOf('=')
-  if (equals < 0) return { key: word, values: [] }
-  const value = word.slice(equals + 1)
+function parseArgument(token: string): Argument {
+  const equals = token.indexOf('=')
+  if (equals < 0) return { key: token, values: [] }
+  const value = token.slice(equals + 1)
   const isList = value.startsWith('(') && value.endsWith(')')
   const values = (isList ? value.slice(1, -1) : value).split(',').map((item) => item.trim())
-  return { key: word.slice(0, equals), values: values.filter((item) => item !== '') }
+  return { key: token.slice(0, equals), values: values.filter((item) => item !== '') }
 }

@@ -4,12 +4,12 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { runTranscript, runTranscripts } from './transcripts.ts'
 
-/** The cases are other people's: they lie beside the checkout, and nothing of them is kept in it. */
+/** etcd's test data is not part of this repository. It is read from beside the checkout. */
 const shared = join(import.meta.dirname, '../../../shared/etcd-raft-testdata')
 const skip = !existsSync(shared) && `no etcd-raft-testdata in ../shared beside the checkout`
 
 for (const folder of ['quorum', 'confchange', 'interaction']) {
-  test(`every ${folder} case of etcd's Raft comes out as written there`, { skip }, () => {
+  test(`passes all of etcd’s ${folder} cases`, { skip }, () => {
     const results = runTranscripts(join(shared, folder))
     assert.ok(results.length > 0, `no cases in ${folder}`)
     for (const { file, difference } of results) {
@@ -18,7 +18,7 @@ for (const folder of ['quorum', 'confchange', 'interaction']) {
   })
 }
 
-test('a transcript that says something else is told by its first different line', () => {
+test('reports the first line that differs from the transcript', () => {
   const text = 'vote cfg=(1,2) votes=(y,_)\n----\nVotePending\n\nvote\n----\nVoteLost\n'
   const { cases, difference } = runTranscript('made-up.txt', text)
   assert.equal(cases, 2)
@@ -27,12 +27,12 @@ test('a transcript that says something else is told by its first different line'
   assert.match(difference ?? '', /actual: {3}VoteWon/)
 })
 
-const told = (text: string): string | null => runTranscript('made-up.txt', text).difference
+const differenceOf = (text: string): string | null => runTranscript('made-up.txt', text).difference
 const nodes = (options = ''): string => `add-nodes 1 voters=(1) index=2 ${options}\n----\nok\n`
 
-test('what is left out fails with one line that names it, before anything is run', () => {
+test('reports an unsupported feature in one line, before running any case', () => {
   const wrong = 'raft-state\n----\nno such state\n'
-  const leftOut = [
+  const unsupported = [
     [nodes('async-storage-writes=true'), 'line 1: asynchronous storage writes: left out here'],
     [
       `${nodes()}\n${wrong}\nprocess-append-thread 1\n----\nok\n`,
@@ -41,13 +41,13 @@ test('what is left out fails with one line that names it, before anything is run
     [`${nodes()}\nprocess-apply-thread 1\n----\nok\n`, /^line 5: asynchronous .*out here$/],
     [`${nodes()}\n${wrong}\nforget-leader 1\n----\nok\n`, /^line 9: forget-leader: left out here$/],
   ] as const
-  for (const [text, line] of leftOut) {
-    if (typeof line === 'string') assert.equal(told(text), line)
-    else assert.match(told(text) ?? '', line)
+  for (const [text, line] of unsupported) {
+    if (typeof line === 'string') assert.equal(differenceOf(text), line)
+    else assert.match(differenceOf(text) ?? '', line)
   }
 })
 
-test('other transcripts of that format run, with every option that etcd gives nodes', () => {
+test('accepts every node option of etcd’s transcripts', () => {
   const options = [
     'async-storage-writes=false',
     'prevote=true checkquorum=true inflight=7',
@@ -58,35 +58,42 @@ test('other transcripts of that format run, with every option that etcd gives no
   for (const each of options) {
     const elected = '1: StateLeader (Voter) Term:1 Lead:1'
     const campaign = `_breakpoint\n----\nok\n\ncampaign 1\n----\nok\n\nstabilize log-level=none\n----\nok\n`
-    assert.equal(told(`${nodes(each)}\n${campaign}\nraft-state\n----\n${elected}\n`), null, each)
+    assert.equal(
+      differenceOf(`${nodes(each)}\n${campaign}\nraft-state\n----\n${elected}\n`),
+      null,
+      each,
+    )
   }
 })
 
-const silent = (command: string): string => `${command}\n----\nok\n`
+const expectOk = (command: string): string => `${command}\n----\nok\n`
 
-test('a snapshot that does not name its receiver is ignored there, as etcd does', () => {
+test('ignores a snapshot whose configuration lacks the receiver, as etcd does', () => {
   const steps = ['campaign 1', 'stabilize log-level=none', 'add-nodes 1', 'log-level none']
   const sending = ['send-snapshot 1 2', 'stabilize 2', 'log-level info']
   const log = 'raft-log 2\n----\nlog is empty: first index=1, last index=0\n'
-  assert.equal(told([nodes(), ...[...steps, ...sending].map(silent), log].join('\n')), null)
+  assert.equal(
+    differenceOf([nodes(), ...[...steps, ...sending].map(expectOk), log].join('\n')),
+    null,
+  )
 })
 
-test('what a node tells itself is not dropped with what others tell it', () => {
+test('does not drop the messages that a node sends to itself', () => {
   const log = 'MsgSnap Term:1 Log:0/0\n  Snapshot: Index:3 Term:1 ConfState:'
   const confState = 'Voters:[1] VotersOutgoing:[] Learners:[] LearnersNext:[] AutoLeave:false'
   const sent = `1->1 ${log}${confState}\n`
-  const elected = [nodes(), ...['campaign 1', 'stabilize log-level=none'].map(silent)]
+  const elected = [nodes(), ...['campaign 1', 'stabilize log-level=none'].map(expectOk)]
   const steps = [`send-snapshot 1 1\n----\n${sent}`, 'deliver-msgs drop=(1)\n----\nno messages\n']
   const delivery = `deliver-msgs 1\n----\n${sent}`
-  assert.equal(told([...elected, ...steps, delivery].join('\n')), null)
+  assert.equal(differenceOf([...elected, ...steps, delivery].join('\n')), null)
 })
 
-test('a warning is compared, word for word and only where it is to be written', () => {
+test('compares warnings exactly, and only if the log level includes them', () => {
   const learner = 'add-nodes 1 learners=(1) voters=(2) index=2\n----\nok\n'
   const warned = (text: string): string => `${learner}\ncampaign 1\n----\n${text}\n`
   const warning = 'WARN 1 is unpromotable and can not campaign'
-  assert.equal(told(warned(warning)), null)
-  assert.match(told(warned(`${warning} now`)) ?? '', /expected: WARN .* now\n/)
-  assert.match(told(warned('ok')) ?? '', /actual: {3}WARN/)
-  assert.equal(told(`${silent('log-level error')}\n${warned('ok')}`), null)
+  assert.equal(differenceOf(warned(warning)), null)
+  assert.match(differenceOf(warned(`${warning} now`)) ?? '', /expected: WARN .* now\n/)
+  assert.match(differenceOf(warned('ok')) ?? '', /actual: {3}WARN/)
+  assert.equal(differenceOf(`${expectOk('log-level error')}\n${warned('ok')}`), null)
 })

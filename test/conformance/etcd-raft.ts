@@ -1,6 +1,7 @@
 /**
- * Runs etcd-io/raft's data-driven cases against our core: `bin/node test/conformance/etcd-raft.ts
- * DIR`. A line for every file, `pass` or the first difference; the last line counts.
+ * Runs etcd-io/raft's data-driven cases against `mesh/raft`: `bin/node
+ * test/conformance/etcd-raft.ts DIR`. It prints `pass` or the first difference for each file, and
+ * then the totals.
  */
 import { statSync } from 'node:fs'
 import { runTranscripts } from './transcripts.ts'

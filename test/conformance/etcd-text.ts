@@ -1,3 +1,4 @@
+/** Renders Raft state and messages in the text format of etcd's transcripts. */
 import { decodeConfChange } from '../../mesh/raft/confchange/conf-change.ts'
 import type { PeerStatus } from '../../mesh/raft/raft-status.ts'
 import type {
@@ -14,8 +15,7 @@ import type {
   Snapshot,
 } from '../../mesh/raft/types.ts'
 
-/** How etcd's transcripts write what passes through a Raft node. */
-
+/** etcd's names for the roles. */
 export const roleNames: Readonly<Record<Role, string>> = {
   follower: 'StateFollower',
   'pre-candidate': 'StatePreCandidate',
@@ -23,6 +23,7 @@ export const roleNames: Readonly<Record<Role, string>> = {
   leader: 'StateLeader',
 }
 
+/** etcd's names for the message kinds. */
 export const messageNames: Readonly<Record<MessageKind, string>> = {
   hup: 'MsgHup',
   beat: 'MsgBeat',
@@ -60,6 +61,7 @@ const changeLetters: Readonly<Record<ConfChangeKind, string>> = {
 
 const peerStates = { probe: 'StateProbe', replicate: 'StateReplicate', snapshot: 'StateSnapshot' }
 
+/** Renders a Ready like etcd's `DescribeReady`. */
 export function renderReady(ready: Ready): string {
   const lines: string[] = []
   const { softState, hardState, readStates, entries, snapshot, committed, messages } = ready
@@ -81,6 +83,7 @@ function renderHardState({ term, vote, commit }: HardState): string {
   return `Term:${term}${vote === 0 ? '' : ` Vote:${vote}`} Commit:${commit}`
 }
 
+/** Renders an entry like etcd's `DescribeEntry`. */
 export function renderEntry(entry: Entry): string {
   const content = renderContent(entry)
   const tail = content === '' ? '' : ` ${content}`
@@ -94,6 +97,7 @@ function renderContent(entry: Entry): string {
   return change.changes.map(({ kind, node }) => `${changeLetters[kind]}${node}`).join(' ')
 }
 
+/** Renders a message like etcd's `DescribeMessage`. */
 export function renderMessage(message: Message): string {
   const { kind, term, logTerm, index, entries, snapshot } = message
   const ends = `${renderId(message.from)}->${renderId(message.to)}`
@@ -101,9 +105,10 @@ export function renderMessage(message: Message): string {
   if (message.reject) text += ` Rejected (Hint: ${message.rejectHint})`
   if (message.commit !== 0) text += ` Commit:${message.commit}`
   if (message.vote !== 0) text += ` Vote:${message.vote}`
-  const shown = entries.map(renderEntry)
-  if (shown.length === 1) text += ` Entries:[${shown[0]}]`
-  if (shown.length > 1) text += ` Entries:[${shown.map((entry) => `\n  ${entry}`).join('')}\n]`
+  const rendered = entries.map(renderEntry)
+  if (rendered.length === 1) text += ` Entries:[${rendered[0]}]`
+  if (rendered.length > 1)
+    text += ` Entries:[${rendered.map((entry) => `\n  ${entry}`).join('')}\n]`
   if (snapshot) text += `\n  Snapshot: ${renderSnapshot(snapshot)}`
   return text
 }
@@ -113,8 +118,8 @@ const renderId = (id: RaftId): string => (id === 0 ? 'None' : id.toString(16))
 const renderSnapshot = ({ meta }: Snapshot): string =>
   `Index:${meta.index} Term:${meta.term} ConfState:${renderConfState(meta.confState)}`
 
-/** Our warnings, and how etcd's nodes put them. */
-const warnings: readonly (readonly [string, (about: WarningFacts) => string])[] = [
+/** The warnings of `mesh/raft`, each with etcd's wording. */
+const warnings: readonly (readonly [string, (context: WarningContext) => string])[] = [
   ['cannot campaign: not a voter', () => 'is unpromotable and can not campaign'],
   [
     'cannot campaign: a committed conf change is not applied yet',
@@ -133,17 +138,20 @@ const warnings: readonly (readonly [string, (about: WarningFacts) => string])[] 
   ],
 ]
 
-export interface WarningFacts {
+/** The node state that etcd's warnings mention. */
+export interface WarningContext {
   readonly term: number
-  /** The last one that the node received. */
+  /** The last message that the node received. */
   readonly message: Message | null
 }
 
-export function renderWarning(text: string, about: WarningFacts): string {
-  for (const [ours, theirs] of warnings) {
-    if (text.endsWith(` ${ours}`)) return text.slice(0, -ours.length) + theirs(about)
+/** Translates a warning to etcd's wording. It throws for an unknown warning. */
+export function renderWarning(text: string, context: WarningContext): string {
+  for (const [meshText, renderEtcdText] of warnings) {
+    if (text.endsWith(` ${meshText}`))
+      return text.slice(0, -meshText.length) + renderEtcdText(context)
   }
-  throw new Error(`no words of etcd's for: ${text}`)
+  throw new Error(`no etcd wording for: ${text}`)
 }
 
 function membershipOf(message: Message | null): string {
@@ -164,13 +172,14 @@ function renderConfState(state: ConfState): string {
   return `${sets.join(' ')} AutoLeave:${autoLeave}`
 }
 
+/** Renders a peer like etcd's `Progress.String`. */
 export function renderPeer(peer: PeerStatus): string {
-  const words = [peerStates[peer.state], `match=${peer.match}`, `next=${peer.next}`]
-  if (peer.isLearner) words.push('learner')
-  if (peer.isPaused) words.push('paused')
-  if (peer.pendingSnapshot > 0) words.push(`pendingSnap=${peer.pendingSnapshot}`)
-  if (!peer.isRecentlyActive) words.push('inactive')
+  const fields = [peerStates[peer.state], `match=${peer.match}`, `next=${peer.next}`]
+  if (peer.isLearner) fields.push('learner')
+  if (peer.isPaused) fields.push('paused')
+  if (peer.pendingSnapshot > 0) fields.push(`pendingSnap=${peer.pendingSnapshot}`)
+  if (!peer.isRecentlyActive) fields.push('inactive')
   const full = peer.isInflightFull ? '[full]' : ''
-  if (peer.inflightMessages > 0) words.push(`inflight=${peer.inflightMessages}${full}`)
-  return words.join(' ')
+  if (peer.inflightMessages > 0) fields.push(`inflight=${peer.inflightMessages}${full}`)
+  return fields.join(' ')
 }

@@ -8,16 +8,16 @@ import { messageNames, renderMessage } from './etcd-text.ts'
 import { errorTexts, InteractionEnv } from './interaction-env.ts'
 import { InteractionMember } from './interaction-member.ts'
 
-type Command = (env: InteractionEnv, given: Case) => string | void
+type Command = (env: InteractionEnv, testCase: Case) => string | void
 
-/** The commands of a transcript, on one network of nodes. A returned text is an error. */
+/** Runs etcd's interaction commands on one group of nodes. A command returns text on error. */
 export class InteractionCases {
   readonly #env = new InteractionEnv()
 
-  run(given: Case): string {
-    const command = commands[given.command]
-    if (command === undefined) throw new Error(`unknown command ${given.command}`)
-    const error = command(this.#env, given) ?? ''
+  run(testCase: Case): string {
+    const command = commands[testCase.command]
+    if (command === undefined) throw new Error(`unknown command ${testCase.command}`)
+    const error = command(this.#env, testCase) ?? ''
     const written = this.#env.takeOutput()
     const output = this.#env.isQuiet ? error : written + error
     return output === '' ? 'ok' : output
@@ -25,46 +25,46 @@ export class InteractionCases {
 }
 
 const commands: Readonly<Record<string, Command>> = {
-  // Where etcd's people halt a debugger.
+  // A debugging aid in etcd's transcripts.
   _breakpoint: () => {},
   'add-nodes': addNodes,
-  campaign: (env, given) => memberOf(env, given).node.campaign(),
+  campaign: (env, testCase) => memberOf(env, testCase).node.campaign(),
   compact,
   'deliver-msgs': deliverMessages,
   'log-level': (env, { args }) => env.setLevel(args[0]?.key ?? ''),
   'process-ready': processReady,
-  propose: (env, given) => {
-    const data = new TextEncoder().encode(given.args[1]?.key)
-    return errorOf(memberOf(env, given).node.propose(data))
+  propose: (env, testCase) => {
+    const data = new TextEncoder().encode(testCase.args[1]?.key)
+    return errorOf(memberOf(env, testCase).node.propose(data))
   },
   'propose-conf-change': proposeConfChange,
-  'raft-log': (env, given) => env.writeLog(memberOf(env, given)),
+  'raft-log': (env, testCase) => env.writeLog(memberOf(env, testCase)),
   'raft-state': (env) => env.writeStates(),
-  'report-unreachable': (env, given) => {
-    const [reporter, lost = 0] = idsOf(given)
+  'report-unreachable': (env, testCase) => {
+    const [reporter, lost = 0] = idsOf(testCase)
     env.member(reporter ?? 0).node.reportUnreachable(lost)
   },
   'send-snapshot': sendSnapshot,
-  'set-randomized-election-timeout': (env, given) => {
-    memberOf(env, given).node.overrideElectionTicks(numberOf(given, 'timeout'))
+  'set-randomized-election-timeout': (env, testCase) => {
+    memberOf(env, testCase).node.overrideElectionTicks(numberOf(testCase, 'timeout'))
   },
   stabilize,
-  status: (env, given) => env.writeStatus(memberOf(env, given)),
-  'tick-election': (env, given) => {
-    const { node, options } = memberOf(env, given)
+  status: (env, testCase) => env.writeStatus(memberOf(env, testCase)),
+  'tick-election': (env, testCase) => {
+    const { node, options } = memberOf(env, testCase)
     for (let tick = 0; tick < options.electionTicks; tick++) node.tick()
   },
-  'tick-heartbeat': (env, given) => {
-    const { node, options } = memberOf(env, given)
+  'tick-heartbeat': (env, testCase) => {
+    const { node, options } = memberOf(env, testCase)
     for (let tick = 0; tick < options.heartbeatTicks; tick++) node.tick()
   },
-  'transfer-leadership': (env, given) => {
-    env.member(numberOf(given, 'from')).node.transferLeader(numberOf(given, 'to'))
+  'transfer-leadership': (env, testCase) => {
+    env.member(numberOf(testCase, 'from')).node.transferLeader(numberOf(testCase, 'to'))
   },
 }
 
-/** Transcripts run without limits, unless they set one. */
-const optionsStub: Omit<RaftOptions, 'id'> = {
+/** Transcripts run without limits unless they set one. */
+const defaultOptions: Omit<RaftOptions, 'id'> = {
   electionTicks: 3,
   heartbeatTicks: 1,
   maxBytesPerMessage: Infinity,
@@ -81,9 +81,9 @@ const optionsStub: Omit<RaftOptions, 'id'> = {
   readOnly: 'safe',
 }
 
-/** What etcd's core can and ours, which has no use for it, cannot; null when a case needs none of it. */
-export function leftOutIn(given: Case): string | null {
-  const { command, args } = given
+/** Returns the etcd feature that a case needs and `mesh/raft` does not implement, or null. */
+export function unsupportedFeatureOf(testCase: Case): string | null {
+  const { command, args } = testCase
   if (command === 'forget-leader') return 'forget-leader'
   const isThread = command === 'process-append-thread' || command === 'process-apply-thread'
   const isAsync = args.some(({ key, values }) => key === asyncOption && values[0] === 'true')
@@ -103,30 +103,30 @@ const optionReaders: Readonly<Record<string, (value: string) => Partial<RaftOpti
   'step-down-on-removal': (value) => ({ stepDownOnRemoval: value === 'true' }),
 }
 
-function addNodes(env: InteractionEnv, given: Case): string | void {
-  const [count, ...args] = given.args
-  const start = readStart(given)
+function addNodes(env: InteractionEnv, testCase: Case): string | void {
+  const [count, ...args] = testCase.args
+  const start = readStart(testCase)
   if (start.meta.term > 0 && start.meta.index <= 1) {
     return 'index must be specified as > 1 due to bootstrap'
   }
-  let options: Omit<RaftOptions, 'id'> = { ...optionsStub, applied: start.meta.index }
+  let options: Omit<RaftOptions, 'id'> = { ...defaultOptions, applied: start.meta.index }
   for (const { key, values } of args) {
-    // As there, a word that is no option says nothing.
+    // As in etcd, unknown options are ignored.
     options = { ...options, ...optionReaders[key]?.(values[0] ?? '') }
   }
   for (let added = 0; added < Number(count?.key); added++) {
-    const own = { ...options, id: env.members.length + 1 }
-    env.members.push(new InteractionMember(own, start, (text) => env.warn(text)))
+    const nodeOptions = { ...options, id: env.members.length + 1 }
+    env.members.push(new InteractionMember(nodeOptions, start, (text) => env.warn(text)))
   }
 }
 
-/** The snapshot that all of them hold; an empty one, of term 0, when nothing is said about it. */
-function readStart(given: Case): Snapshot {
-  const voters = valuesOf(given, 'voters').map(Number)
-  const learners = valuesOf(given, 'learners').map(Number)
+/** Returns the nodes' initial snapshot. It has term 0 if the case specifies none. */
+function readStart(testCase: Case): Snapshot {
+  const voters = valuesOf(testCase, 'voters').map(Number)
+  const learners = valuesOf(testCase, 'learners').map(Number)
   const confState = { voters, learners, votersOutgoing: [], learnersNext: [], autoLeave: false }
-  const content = valuesOf(given, 'content')[0] ?? ''
-  const index = Number(valuesOf(given, 'index')[0] ?? 0)
+  const content = valuesOf(testCase, 'content')[0] ?? ''
+  const index = Number(valuesOf(testCase, 'index')[0] ?? 0)
   const isEmpty = index === 0 && voters.length === 0 && learners.length === 0 && content === ''
   return {
     meta: { index, term: isEmpty ? 0 : 1, confState },
@@ -134,17 +134,17 @@ function readStart(given: Case): Snapshot {
   }
 }
 
-function compact(env: InteractionEnv, given: Case): string | void {
-  const member = memberOf(env, given)
-  const result = member.log.compact(Number(given.args[1]?.key))
+function compact(env: InteractionEnv, testCase: Case): string | void {
+  const member = memberOf(env, testCase)
+  const result = member.log.compact(Number(testCase.args[1]?.key))
   if (result === 'compacted') return 'requested index is unavailable due to compaction'
   env.writeLog(member)
 }
 
-function deliverMessages(env: InteractionEnv, given: Case): void {
-  const kind = kindNamed(valuesOf(given, 'type')[0])
+function deliverMessages(env: InteractionEnv, testCase: Case): void {
+  const kind = kindNamed(valuesOf(testCase, 'type')[0])
   let handled = 0
-  for (const { key, values } of given.args) {
+  for (const { key, values } of testCase.args) {
     if (values.length === 0) {
       const messages = env.takeMessages(Number(key), kind)
       handled += messages.length
@@ -166,8 +166,8 @@ function kindNamed(name: string | undefined): Message['kind'] | null {
   return found[0] as Message['kind']
 }
 
-function processReady(env: InteractionEnv, given: Case): void {
-  const ids = idsOf(given)
+function processReady(env: InteractionEnv, testCase: Case): void {
+  const ids = idsOf(testCase)
   for (const id of ids) {
     if (ids.length === 1) {
       env.processReady(env.member(id))
@@ -178,11 +178,11 @@ function processReady(env: InteractionEnv, given: Case): void {
   }
 }
 
-function proposeConfChange(env: InteractionEnv, given: Case): string | void {
-  const { id, node } = memberOf(env, given)
-  const changes = parseConfChanges(given.input)
-  if (valuesOf(given, 'v1')[0] !== 'true') {
-    const transition = transitions[valuesOf(given, 'transition')[0] ?? 'auto']
+function proposeConfChange(env: InteractionEnv, testCase: Case): string | void {
+  const { id, node } = memberOf(env, testCase)
+  const changes = parseConfChanges(testCase.input)
+  if (valuesOf(testCase, 'v1')[0] !== 'true') {
+    const transition = transitions[valuesOf(testCase, 'transition')[0] ?? 'auto']
     if (transition === undefined) throw new Error('unknown transition')
     return errorOf(node.proposeConfChange({ transition, changes, context: noBytes }))
   }
@@ -199,8 +199,8 @@ const transitions: Readonly<Record<string, ConfChange['transition']>> = {
   explicit: 'joint-explicit',
 }
 
-function sendSnapshot(env: InteractionEnv, given: Case): void {
-  const [from = 0, to = 0] = idsOf(given)
+function sendSnapshot(env: InteractionEnv, testCase: Case): void {
+  const [from = 0, to = 0] = idsOf(testCase)
   const { node, latest } = env.member(from)
   const { term } = node.status()
   const message = makeMessage('snapshot', to, { from, term, snapshot: latest })
@@ -208,20 +208,20 @@ function sendSnapshot(env: InteractionEnv, given: Case): void {
   env.write(renderMessage(message))
 }
 
-function stabilize(env: InteractionEnv, given: Case): string | void {
+function stabilize(env: InteractionEnv, testCase: Case): string | void {
   const before = env.level
-  const error = env.setLevel(valuesOf(given, 'log-level')[0] ?? before)
+  const error = env.setLevel(valuesOf(testCase, 'log-level')[0] ?? before)
   if (error !== undefined) return error
-  const ids = idsOf(given)
+  const ids = idsOf(testCase)
   env.stabilize(ids.length === 0 ? env.members : ids.map((id) => env.member(id)))
   if (env.isQuiet) env.takeOutput()
   env.setLevel(before)
 }
 
-const memberOf = (env: InteractionEnv, given: Case): InteractionMember =>
-  env.member(idsOf(given)[0] ?? 0)
+const memberOf = (env: InteractionEnv, testCase: Case): InteractionMember =>
+  env.member(idsOf(testCase)[0] ?? 0)
 
-/** The arguments that are bare numbers. */
+/** Returns the arguments that are bare numbers. */
 const idsOf = ({ args }: Case): RaftId[] => args.filter(isBareNumber).map(({ key }) => Number(key))
 
 const isBareNumber = ({ key, values }: Argument): boolean =>
@@ -230,7 +230,7 @@ const isBareNumber = ({ key, values }: Argument): boolean =>
 const valuesOf = ({ args }: Case, key: string): readonly string[] =>
   args.find((arg) => arg.key === key)?.values ?? []
 
-const numberOf = (given: Case, key: string): number => Number(valuesOf(given, key)[0])
+const numberOf = (testCase: Case, key: string): number => Number(valuesOf(testCase, key)[0])
 
 const errorOf = (result: 'ok' | keyof typeof errorTexts): string | void =>
   result === 'ok' ? undefined : errorTexts[result]

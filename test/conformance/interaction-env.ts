@@ -2,14 +2,14 @@ import type { Message, RaftId } from '../../mesh/raft/types.ts'
 import { renderEntry, renderMessage, renderPeer, renderReady, roleNames } from './etcd-text.ts'
 import type { InteractionMember } from './interaction-member.ts'
 
-/** Rounds of one `stabilize`; transcripts need a few dozen at most. */
+/** Limits the rounds of one `stabilize`. Transcripts need a few dozen at most. */
 const maxRounds = 1000
 
-/** From each on, with all that follow. */
+/** In ascending severity. A level includes all later ones. */
 const logLevels = ['debug', 'info', 'warn', 'error', 'fatal', 'none'] as const
 type LogLevel = (typeof logLevels)[number]
 
-/** The nodes of a transcript, the messages between them, and what has been written down. */
+/** The nodes of a transcript, the messages in flight, and the output so far. */
 export class InteractionEnv {
   readonly members: InteractionMember[] = []
   messages: Message[] = []
@@ -20,7 +20,7 @@ export class InteractionEnv {
     return this.#level
   }
 
-  /** Returns etcd's words when there is no such level. */
+  /** Returns etcd's error text for an unknown level. */
   setLevel(name: string): string | void {
     const names = logLevels.join(' ').toUpperCase()
     const level = logLevels.find((each) => each === name.toLowerCase())
@@ -43,7 +43,7 @@ export class InteractionEnv {
     this.#output += text
   }
 
-  /** What a node warns of; what else it says is not compared, and not written. */
+  /** Writes a warning. Less severe log lines are not compared, so they are never written. */
   warn(text: string): void {
     if (logLevels.indexOf(this.#level) <= logLevels.indexOf('warn')) this.write(`WARN ${text}\n`)
   }
@@ -62,12 +62,12 @@ export class InteractionEnv {
     member.node.advance()
   }
 
-  /** Takes the messages to `to`, of one kind or all, out of the network. */
+  /** Removes and returns the messages to `to`, optionally of one kind. */
   takeMessages(to: RaftId, kind: Message['kind'] | null, isToDrop = false): Message[] {
     const isTaken = (message: Message): boolean =>
       message.to === to &&
       (kind === null || message.kind === kind) &&
-      // What a node tells itself cannot get lost.
+      // A node's messages to itself cannot be dropped.
       !(isToDrop && message.from === to)
     const taken = this.messages.filter(isTaken)
     this.messages = this.messages.filter((message) => !isTaken(message))
@@ -82,14 +82,14 @@ export class InteractionEnv {
     }
   }
 
-  /** Readies and deliveries in turns, until nothing is left to do among these nodes. */
+  /** Alternates between processing Readys and delivering messages until the nodes are idle. */
   stabilize(members: readonly InteractionMember[]): void {
     for (let round = 0; round < maxRounds; round++) {
       const hasProcessed = members.filter((member) => this.#processIfReady(member)).length > 0
       const hasDelivered = members.filter((member) => this.#deliverIfAny(member)).length > 0
       if (!hasProcessed && !hasDelivered) return
     }
-    throw new Error('the nodes do not come to rest')
+    throw new Error('the nodes do not stabilize')
   }
 
   #processIfReady(member: InteractionMember): boolean {
@@ -140,7 +140,7 @@ export class InteractionEnv {
   }
 }
 
-/** How etcd words the refusals of an input. */
+/** etcd's error texts for refused inputs. */
 export const errorTexts = {
   'no-leader': 'raft proposal dropped',
   'proposal-dropped': 'raft proposal dropped',

@@ -6,12 +6,12 @@ import type { StepResult } from '../../mesh/raft/step.ts'
 import type { Entry, LogStorage, Message, Ready, Snapshot } from '../../mesh/raft/types.ts'
 import { renderWarning } from './etcd-text.ts'
 
-/** A node of a transcript: a Raft node, its log, and a state machine that appends what it is told. */
+/** A node in a transcript: a Raft node, its log, and a state machine that concatenates entries. */
 export class InteractionMember {
   readonly options: RaftOptions
   readonly node: RaftNode
   readonly log = new MemoryLog()
-  /** The state machine after every entry: a snapshot is always at hand, and the latest. */
+  /** The state after each entry, so that a current snapshot is always available. */
   readonly #history: Snapshot[]
 
   #received: Message | null = null
@@ -20,7 +20,7 @@ export class InteractionMember {
     this.options = options
     this.#history = [start]
     if (start.meta.index > 0) this.log.applySnapshot(start)
-    // Transcripts that depend on the drawn timeout set it themselves.
+    // Transcripts that depend on the randomised timeout set it explicitly.
     this.node = new RaftNode(options, {
       storage: this.#storage(),
       random: { below: () => 0 },
@@ -42,11 +42,11 @@ export class InteractionMember {
 
   get latest(): Snapshot {
     const latest = this.#history.at(-1)
-    if (latest === undefined) throw new Error('the history begins with the start')
+    if (latest === undefined) throw new Error('the history must not be empty')
     return latest
   }
 
-  /** Does the work of a Ready in memory, without `advance`. */
+  /** Persists and applies a Ready in memory. It does not call `advance`. */
   perform(ready: Ready): void {
     if (ready.hardState) this.log.setHardState(ready.hardState)
     if (ready.snapshot) this.log.applySnapshot(ready.snapshot)

@@ -10,17 +10,17 @@ import {
 import type { RaftId } from '../../mesh/raft/types.ts'
 import type { Case } from './data-driven.ts'
 
-/** `committed` and `vote`: one majority, or two of them when `cfgj` is given. */
-export function runQuorumCase(given: Case): string {
-  const incoming = readIds(given, 'cfg')
-  const outgoing = readIds(given, 'cfgj')
-  const isJoint = given.args.some(({ key }) => key === 'cfgj')
+/** Runs a `committed` or `vote` case, for a joint quorum if `cfgj` is given. */
+export function runQuorumCase(testCase: Case): string {
+  const incoming = readIds(testCase, 'cfg')
+  const outgoing = readIds(testCase, 'cfgj')
+  const isJoint = testCase.args.some(({ key }) => key === 'cfgj')
   const voters = { incoming: new Set(incoming), outgoing: new Set(outgoing) }
-  const answers = assignAnswers(given, [...incoming, ...outgoing])
-  if (typeof answers === 'string') return answers
-  return given.command === 'committed'
-    ? runCommitted(voters, isJoint, answers)
-    : runVote(voters, isJoint, answers)
+  const inputs = assignInputs(testCase, [...incoming, ...outgoing])
+  if (typeof inputs === 'string') return inputs
+  return testCase.command === 'committed'
+    ? runCommitted(voters, isJoint, inputs)
+    : runVote(voters, isJoint, inputs)
 }
 
 function readIds({ args }: Case, key: string): RaftId[] {
@@ -28,30 +28,30 @@ function readIds({ args }: Case, key: string): RaftId[] {
   return values.filter((value) => value !== 'zero').map(Number)
 }
 
-/** Answers are listed for the voters as they first appear; `_` is a voter that has not answered. */
-function assignAnswers({ args }: Case, ids: readonly RaftId[]): Map<RaftId, string> | string {
-  const answers = args.find(({ key }) => key === 'idx' || key === 'votes')?.values ?? []
+/** Assigns the listed indexes or votes to the voters in order of appearance. `_` means none. */
+function assignInputs({ args }: Case, ids: readonly RaftId[]): Map<RaftId, string> | string {
+  const inputs = args.find(({ key }) => key === 'idx' || key === 'votes')?.values ?? []
   const voters = [...new Set(ids)]
-  if (voters.length !== answers.length) {
-    return `error: ${voters.length} voters, but ${answers.length} answers`
+  if (voters.length !== inputs.length) {
+    return `error: ${voters.length} voters, but ${inputs.length} inputs`
   }
-  const pairs = voters.map((voter, at): [RaftId, string] => [voter, answers[at] ?? '_'])
-  return new Map(pairs.filter(([, answer]) => answer !== '_'))
+  const pairs = voters.map((voter, at): [RaftId, string] => [voter, inputs[at] ?? '_'])
+  return new Map(pairs.filter(([, input]) => input !== '_'))
 }
 
 function runCommitted(
   voters: JointVoters,
   isJoint: boolean,
-  answers: ReadonlyMap<RaftId, string>,
+  inputs: ReadonlyMap<RaftId, string>,
 ): string {
   const acked: AckedIndex = (voter) => {
-    const answer = answers.get(voter)
-    return answer === undefined ? undefined : Number(answer)
+    const input = inputs.get(voter)
+    return input === undefined ? undefined : Number(input)
   }
   const index = isJoint ? jointCommitted(voters, acked) : majorityCommitted(voters.incoming, acked)
   const swapped = { incoming: voters.outgoing, outgoing: voters.incoming }
   const selfJoint = { incoming: voters.incoming, outgoing: voters.incoming }
-  // Each must be the same number, found on another way.
+  // These alternative computations must all give the same index.
   const others: [number, string][] = isJoint
     ? [[jointCommitted(swapped, acked), 'via symmetry']]
     : [
@@ -61,25 +61,25 @@ function runCommitted(
       ]
   const wrong = others
     .filter(([other]) => other !== index)
-    .map(([other, way]) => `${describeIndex(other)} <-- ${way}\n`)
+    .map(([other, method]) => `${describeIndex(other)} <-- ${method}\n`)
   return `${describeAcked(jointIds(voters), acked)}${wrong.join('')}${describeIndex(index)}\n`
 }
 
-/** The slow way: for each index that somebody holds, count who holds it. */
+/** A reference implementation that counts the voters for each acknowledged index. */
 function committedByCounting(voters: ReadonlySet<RaftId>, acked: AckedIndex): number {
   if (voters.size === 0) return Infinity
   const indexes = Array.from(voters, (voter) => acked(voter) ?? 0)
-  const isHeldByMajority = (index: number): boolean =>
-    indexes.filter((held) => held >= index).length > voters.size / 2
-  return Math.max(0, ...indexes.filter(isHeldByMajority))
+  const hasMajority = (index: number): boolean =>
+    indexes.filter((ackedIndex) => ackedIndex >= index).length > voters.size / 2
+  return Math.max(0, ...indexes.filter(hasMajority))
 }
 
 function runVote(
   voters: JointVoters,
   isJoint: boolean,
-  answers: ReadonlyMap<RaftId, string>,
+  inputs: ReadonlyMap<RaftId, string>,
 ): string {
-  const votes = new Map(Array.from(answers, ([voter, answer]) => [voter, answer === 'y']))
+  const votes = new Map(Array.from(inputs, ([voter, input]) => [voter, input === 'y']))
   if (!isJoint) return `${voteNames[majorityVote(voters.incoming, votes)]}\n`
   const result = jointVote(voters, votes)
   const swapped = jointVote({ incoming: voters.outgoing, outgoing: voters.incoming }, votes)
@@ -91,7 +91,7 @@ const voteNames = { pending: 'VotePending', lost: 'VoteLost', won: 'VoteWon' }
 
 const describeIndex = (index: number): string => (index === Infinity ? '∞' : String(index))
 
-/** A bar for each voter: as long as the number of voters that hold less. */
+/** Draws etcd's bar chart. A voter's bar is as long as the number of voters behind it. */
 function describeAcked(ids: readonly RaftId[], acked: AckedIndex): string {
   if (ids.length === 0) return '<empty majority quorum>'
   const pad = ' '.repeat(ids.length)

@@ -74,18 +74,18 @@ const swimMessages = bodies.map((body): SwimMessage => ({
 }))
 
 const [anyMessage] = swimMessages
-const rumours = anyMessage?.updates ?? []
-const memberQuestions: MemberSyncRequest[] = [
+const updates = anyMessage?.updates ?? []
+const memberRequests: MemberSyncRequest[] = [
   { kind: 'compare', fingerprint: 2 ** 51 },
   { kind: 'digest', digest: [{ node: n1, incarnation: 3, state: 'suspect' }] },
-  { kind: 'news', rumours },
+  { kind: 'news', rumours: updates },
 ]
-const memberAnswers: MemberSyncResponse[] = [
+const memberResponses: MemberSyncResponse[] = [
   { isSame: true, news: [], wanted: [] },
-  { isSame: false, news: rumours, wanted: [n2] },
+  { isSame: false, news: updates, wanted: [n2] },
 ]
 
-const section: VersionRange = {
+const range: VersionRange = {
   ...{ node: n1, epoch: 1_795_000_000_000, since: 0, through: 4, isComplete: true },
   records: [
     { version: 2, key: 'task/a', value: { state: 'running', targets: { '80': '127.0.0.1:1' } } },
@@ -132,16 +132,18 @@ const renewalReplies: RenewalReply[] = [
   { kind: 'wait', reason: 'no leader' },
 ]
 
-/** A member that hears of another asks others to ping it: its longest message, made of their words. */
-function assertRepeatable(heard: SwimMessage): void {
-  const told = heard.updates.flatMap((rumour) => (rumour.kind === 'alive' ? [rumour.meta] : []))
-  const metas = [heard.sender.meta, ...told]
+/** A ping request that relays the longest accepted fields must still fit in one packet. */
+function assertRelayFits(received: SwimMessage): void {
+  const relayed = received.updates.flatMap((update) =>
+    update.kind === 'alive' ? [update.meta] : [],
+  )
+  const metas = [received.sender.meta, ...relayed]
   const addresses = metas.map(({ gossipAddress }) => gossipAddress)
-  if (heard.kind === 'ping-request') addresses.push(heard.targetAddress)
+  if (received.kind === 'ping-request') addresses.push(received.targetAddress)
   const targetAddress = longest(addresses)
-  const sender = { ...heard.sender, meta: longest(metas) }
-  const question = { kind: 'ping-request', seq: 2 ** 32 - 1, target: n2, targetAddress } as const
-  const { length } = encodeSwimMessage({ ...question, sender, updates: [] })
+  const sender = { ...received.sender, meta: longest(metas) }
+  const request = { kind: 'ping-request', seq: 2 ** 32 - 1, target: n2, targetAddress } as const
+  const { length } = encodeSwimMessage({ ...request, sender, updates: [] })
   assert.ok(length <= lanDefaults.maxPayloadBytes, `${length} bytes do not fit into a packet`)
 }
 
@@ -152,13 +154,13 @@ const targets: readonly FuzzTarget[] = [
   codecTarget('swim', swimMessages, {
     encode: encodeSwimMessage,
     decode: decodeSwimMessage,
-    check: assertRepeatable,
+    check: assertRelayFits,
   }),
-  codecTarget('published records', [section], {
+  codecTarget('published records', [range], {
     encode: encodePublishedRecords,
     decode: decodePublishedRecords,
   }),
-  codecTarget('sync question', [{ groups: [0, 63], digest, sections: [section] }], {
+  codecTarget('sync request', [{ groups: [0, 63], digest, sections: [range] }], {
     encode: encodeSyncRequest,
     decode: decodeSyncRequest,
   }),
@@ -167,15 +169,15 @@ const targets: readonly FuzzTarget[] = [
     decode: decodeSummary,
   }),
   codecTarget('differences', [[0, 63]], { encode: encodeDifferences, decode: decodeDifferences }),
-  codecTarget('member question', memberQuestions, {
+  codecTarget('member sync request', memberRequests, {
     encode: encodeMemberSyncRequest,
     decode: decodeMemberSyncRequest,
   }),
-  codecTarget('member answer', memberAnswers, {
+  codecTarget('member sync response', memberResponses, {
     encode: encodeMemberSyncResponse,
     decode: decodeMemberSyncResponse,
   }),
-  codecTarget('sync answer', [{ digest, sections: [section], isWhole: true }], {
+  codecTarget('sync response', [{ digest, sections: [range], isWhole: true }], {
     encode: encodeSyncResponse,
     decode: decodeSyncResponse,
   }),
@@ -195,18 +197,18 @@ const targets: readonly FuzzTarget[] = [
     encode: encodeJson,
     decode: (bytes) => decodeJson(renewalReply, bytes),
   }),
-  codecTarget('question for a manager', [{ node: n1 }], {
+  codecTarget('manager check request', [{ node: n1 }], {
     encode: encodeManagerCheckRequest,
     decode: decodeManagerCheckRequest,
   }),
-  codecTarget('answer of a manager', [{ isManager: true, index: 9 }], {
+  codecTarget('manager check response', [{ isManager: true, index: 9 }], {
     encode: encodeManagerCheckResponse,
     decode: decodeManagerCheckResponse,
   }),
 ]
 
 for (const target of targets) {
-  test(`no bytes of a peer harm the decoder: ${target.name}`, (t) => {
+  test(`the decoder handles arbitrary bytes: ${target.name}`, (t) => {
     return fuzzTest(t, target)
   })
 }

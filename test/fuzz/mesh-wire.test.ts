@@ -93,7 +93,7 @@ const feedMessages: FeedMessage[] = [
 
 const numbers = [0, 1, 2 ** 32 - 1, 2 ** 32, Number.MAX_SAFE_INTEGER]
 
-/** Any numbers in a message whose lengths fit: a damaged length hides what comes behind it. */
+/** Encodes extreme integers with valid lengths, because a bad length would end decoding early. */
 function raftWithAnyNumbers(random: Random): Uint8Array {
   const number = (): number => pick(numbers, random)
   const entries = Array.from({ length: random.below(6) }, () => ({
@@ -101,14 +101,14 @@ function raftWithAnyNumbers(random: Random): Uint8Array {
     data: randomBytes(random, random.below(40)),
   }))
   const message = pick(raftMessages, random)
-  const own = { to: number(), from: number(), term: number(), index: number(), commit: number() }
-  const bytes = encodeRaftMessage({ ...message, ...own, entries })
+  const fields = { to: number(), from: number(), term: number(), index: number(), commit: number() }
+  const bytes = encodeRaftMessage({ ...message, ...fields, entries })
   return random.below(2) === 0 ? bytes : mutate([bytes], random)
 }
 
 const frameLimitBytes = 1000
 
-/** Whatever the chunks, the same frames come out, and no more is held than was sent. */
+/** Any chunking must give the same frames, and buffer no more than was received. */
 const frames: FuzzTarget = {
   name: 'frames',
   corpus: [
@@ -117,20 +117,20 @@ const frames: FuzzTarget = {
     Buffer.concat([0, 1, 999, 1000].map((length) => encodeFrame(Buffer.alloc(length, 7)))),
   ],
   decode: (bytes, random) => {
-    const whole = new FrameSplitter(frameLimitBytes).push(bytes)
+    const unchunked = new FrameSplitter(frameLimitBytes).push(bytes)
     const splitter = new FrameSplitter(frameLimitBytes)
     const payloads: Uint8Array[] = []
     for (const chunk of chunked(bytes, random)) {
-      const found = splitter.push(chunk)
+      const result = splitter.push(chunk)
       assert.ok(splitter.bufferedBytes <= Math.min(bytes.length, frameLimitBytes + 4))
-      if ('refused' in found) {
-        assert.ok('refused' in whole)
+      if ('refused' in result) {
+        assert.ok('refused' in unchunked)
         return false
       }
-      payloads.push(...found)
+      payloads.push(...result)
     }
-    assert.ok(!('refused' in whole))
-    assert.deepEqual(payloads, whole)
+    assert.ok(!('refused' in unchunked))
+    assert.deepEqual(payloads, unchunked)
     return true
   },
 }
@@ -142,18 +142,18 @@ const partCorpus = [
   ),
 ]
 
-/** Parts from a peer in any order and shape: one message at most is held. */
+/** For parts in any order and shape, the assembler must buffer at most one message. */
 const parts: FuzzTarget = {
   name: 'parts of raft messages',
   corpus: partCorpus,
   decode: (bytes, random) => {
     const assembler = new RaftAssembler()
-    for (let turn = 0; turn < 4; turn++) {
-      const isOurs = random.below(2) === 0
-      const whole = assembler.push(isOurs ? bytes : pick(partCorpus, random))
-      if (whole === null) continue
-      assert.ok(whole.length <= 4 * (bytes.length + 600))
-      const message = decodeRaftMessage(whole)
+    for (let round = 0; round < 4; round++) {
+      const useFuzzInput = random.below(2) === 0
+      const assembled = assembler.push(useFuzzInput ? bytes : pick(partCorpus, random))
+      if (assembled === null) continue
+      assert.ok(assembled.length <= 4 * (bytes.length + 600))
+      const message = decodeRaftMessage(assembled)
       assert.ok(isRefused(message) || message.to >= 0)
     }
     return true
@@ -179,7 +179,7 @@ const targets: readonly FuzzTarget[] = [
 ]
 
 for (const target of targets) {
-  test(`no bytes of a peer harm the decoder: ${target.name}`, (t) => {
+  test(`the decoder handles arbitrary bytes: ${target.name}`, (t) => {
     return fuzzTest(t, target)
   })
 }

@@ -28,7 +28,7 @@ const snapshotAt = (index: number, term: number): Snapshot => ({
   data: Buffer.from(`state at ${index}`),
 })
 
-class Writer {
+class LogWriter {
   readonly disk = new MemoryDisk()
   #storage: RaftStorage | null = null
   readonly #segmentBytes: number
@@ -46,22 +46,22 @@ class Writer {
   async append(from: number, to: number, term: number, length = 0): Promise<void> {
     const storage = await this.#open()
     for (let index = from; index <= to; index++) {
-      const turn = {
+      const ready = {
         entries: [entry(index, term, length)],
         hardState: hardStateAt(index - 1, term),
       }
-      await storage.save({ ...turn, snapshot: null, mustSync: true })
+      await storage.save({ ...ready, snapshot: null, mustSync: true })
     }
   }
 
-  async snapshot(index: number, term: number, entriesKept: number): Promise<void> {
+  async snapshot(index: number, term: number, maxEntries: number): Promise<void> {
     const storage = await this.#open()
     await storage.saveSnapshotFile(snapshotAt(index, term))
-    await storage.commitSnapshot(snapshotAt(index, term), entriesKept)
+    await storage.commitSnapshot(snapshotAt(index, term), maxEntries)
   }
 }
 
-/** Without the witness, which refuses more: what segments and snapshots tell by themselves. */
+/** Returns the segments and snapshots. The manifest is left out, to test their own checks. */
 async function filesOf(disk: MemoryDisk): Promise<Files> {
   const files = new Map<string, Buffer>()
   for (const folder of folders) {
@@ -73,16 +73,16 @@ async function filesOf(disk: MemoryDisk): Promise<Files> {
   return files
 }
 
-/** Logs of one and of several segments, with long and overwritten entries, and with snapshots. */
-async function scenarios(): Promise<Writer[]> {
-  const long = new Writer(1 << 20)
+/** Builds logs with one or several segments, long and overwritten entries, and snapshots. */
+async function scenarios(): Promise<LogWriter[]> {
+  const long = new LogWriter(1 << 20)
   await long.append(1, 2, 1, 1100)
-  const plain = new Writer(1 << 20)
+  const plain = new LogWriter(1 << 20)
   await plain.append(1, 5, 1)
-  const segments = new Writer(300)
+  const segments = new LogWriter(300)
   await segments.append(1, 4, 1)
   await segments.append(3, 6, 2)
-  const compacted = new Writer(400)
+  const compacted = new LogWriter(400)
   await compacted.append(1, 4, 1)
   await compacted.snapshot(3, 1, 1)
   await compacted.append(5, 8, 2)
@@ -91,8 +91,8 @@ async function scenarios(): Promise<Writer[]> {
   return [long, plain, segments, compacted]
 }
 
-/** What a node knows when it starts from these files: null when it refuses to. */
-async function stateFrom(files: Files, key: Uint8Array): Promise<string | null> {
+/** Returns the state recovered from these files, or null if recovery reports corruption. */
+async function recoverState(files: Files, key: Uint8Array): Promise<string | null> {
   const disk = new MemoryDisk()
   await disk.replace('storage.key', key)
   for (const [path, bytes] of files) await disk.replace(path, bytes)
@@ -117,16 +117,16 @@ function describe(storage: RaftStorage): string {
   ])
 }
 
-const describeDamage = (files: Files, whole: Files): string =>
-  [...whole]
+const describeDamage = (files: Files, original: Files): string =>
+  [...original]
     .filter(([path, bytes]) => files.get(path)?.equals(bytes) !== true)
     .map(([path, bytes]) => {
-      const found = files.get(path)?.toString('base64') ?? 'gone'
+      const found = files.get(path)?.toString('base64') ?? 'missing'
       return `${path}\n  was ${bytes.toString('base64')}\n  is  ${found}`
     })
     .join('\n')
 
-/** Damages files of that folder, again and again, and compares what a start makes of them with the rules. */
+/** Damages files in the folder at random, and compares recovery with a reference model. */
 const damageEach = (folder: string, t: TestContext): Promise<void> =>
   withFuzzSeeds(folder, (inputs, seed) => damageFolder(folder, t, { inputs, seed }))
 
@@ -138,32 +138,37 @@ async function damageFolder(
   const random = new SeededRandom(seed)
   const disks = []
   for (const { disk } of await scenarios()) {
-    const whole = await filesOf(disk)
-    const paths = [...whole.keys()].filter((path) => path.startsWith(folder))
-    if (paths.length > 0) disks.push({ disk, whole, paths })
+    const original = await filesOf(disk)
+    const paths = [...original.keys()].filter((path) => path.startsWith(folder))
+    if (paths.length > 0) disks.push({ disk, whole: original, paths })
   }
   const counts = { refused: 0, cut: 0, same: 0 }
   let slowestMs = 0
-  for (const { disk, whole, paths } of disks) {
+  for (const { disk, whole: original, paths } of disks) {
     const key = (await disk.read('storage.key')) ?? new Uint8Array()
     const expected = new Map<string, string | null>()
-    const intact = await stateFrom(whole, key)
+    const intact = await recoverState(original, key)
     assert.ok(intact !== null)
     for (let input = 0; input < inputs / disks.length; input++) {
-      let damaged = damage(whole, paths, random)
-      if (random.below(4) === 0) damaged = damage(damaged, [...whole.keys()], random)
-      const rest = undamagedPart(whole, damaged)
+      let damaged = damage(original, paths, random)
+      if (random.below(4) === 0) damaged = damage(damaged, [...original.keys()], random)
+      const recoverable = undamagedPart(original, damaged)
       const startedMs = performance.now()
-      const state = await stateFrom(damaged, key)
+      const state = await recoverState(damaged, key)
       slowestMs = Math.max(slowestMs, performance.now() - startedMs)
 
-      const restKey =
-        rest === null ? 'none' : [...rest].map(([path, bytes]) => path + bytes.length).join()
-      if (!expected.has(restKey)) {
-        expected.set(restKey, rest === null ? null : await stateFrom(rest, key))
+      const recoverableKey =
+        recoverable === null
+          ? 'none'
+          : [...recoverable].map(([path, bytes]) => path + bytes.length).join()
+      if (!expected.has(recoverableKey)) {
+        expected.set(
+          recoverableKey,
+          recoverable === null ? null : await recoverState(recoverable, key),
+        )
       }
-      const known = expected.get(restKey) ?? null
-      assert.equal(state, known, describeDamage(damaged, whole))
+      const expectedState = expected.get(recoverableKey) ?? null
+      assert.equal(state, expectedState, describeDamage(damaged, original))
       counts[state === null ? 'refused' : state === intact ? 'same' : 'cut']++
     }
   }
@@ -171,12 +176,12 @@ async function damageFolder(
   t.diagnostic(`${inputs} disks: ${JSON.stringify(counts)}; slowest ${slowestMs.toFixed(1)} ms`)
 }
 
-test('a damaged log is cut at a torn tail, or stops the start; nothing else is lost', (t) =>
+test('recovery truncates a torn tail, and fails on any other damage to the log', (t) =>
   damageEach('raft/wal', t))
 
 test('a damaged snapshot is never used', (t) => damageEach('raft/snapshots', t))
 
-test('no snapshot harms what reads the state in it', async (t) => {
+test('restoring arbitrary snapshot data fails cleanly', async (t) => {
   const machine = new StateMachine()
   const claims = ['name/a']
   const changes: Change[] = ['a', 'b'].map((id) => ({
@@ -206,7 +211,7 @@ const records: WalRecord[] = [
   { kind: 'snapshot-marker', index: 5, term: 2 },
 ]
 
-test('no payload of a record harms its decoder', (t) => {
+test('the WAL record decoder handles arbitrary payloads', (t) => {
   const target = {
     name: 'records of the log',
     corpus: records.map((record) => {

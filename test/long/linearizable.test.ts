@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { describeRun, runLinearizable } from '../support/linearizability/linearizable-run.ts'
-import { cuttingUnavailable, type FaultKind } from '../support/linearizability/nemesis.ts'
+import { cutSkipReason, type FaultKind } from '../support/linearizability/nemesis.ts'
 
 const operations = Number(process.env['MESH_LINEARIZABLE_OPERATIONS'] ?? '10000')
 const minMs = 60_000
-/** A busy machine gets many times what it takes: some 6 ms each. */
+/** An operation takes about 6 ms. The limit leaves a wide margin for a busy machine. */
 const limitMs = operations * 40
 const seed = Number(process.env['MESH_SEED'] ?? '1')
 
 test(
-  'what clients are told is linearizable under kill -9, SIGSTOP and cut connections',
-  { skip: cuttingUnavailable() ?? false },
+  'client histories are linearizable under SIGKILL, SIGSTOP and killed connections',
+  { skip: cutSkipReason() ?? false },
   async (t) => {
     const kinds: FaultKind[] = ['kill', 'pause', 'cut']
 
@@ -19,7 +19,7 @@ test(
     const report = await runLinearizable({ seed, kinds, ...size })
 
     t.diagnostic(describeRun(report, seed))
-    assert.deepEqual(report.verdict, { kind: 'linearizable' })
+    assert.deepEqual(report.result, { kind: 'linearizable' })
     assert.ok(report.operations >= operations, `only ${report.operations} operations`)
     for (const kind of kinds) assert.ok(report.faults[kind] >= 3, `${report.faults[kind]} ${kind}`)
   },

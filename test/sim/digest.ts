@@ -1,31 +1,27 @@
-const prime = 0x01000193
-const basis = 0x811c9dc5
+import { fnv1a, fnvBasis } from '../../mesh/base/hash.ts'
 
-/** FNV-1a over bytes: to compare, not to protect. */
-export function digestOf(bytes: Uint8Array, seed: number = basis): number {
-  let hash = seed
-  for (let at = 0; at < bytes.length; at++) hash = Math.imul(hash ^ (bytes[at] as number), prime)
-  return hash >>> 0
-}
+/** Returns the unsigned FNV-1a hash of `text`, for comparing simulation state. */
+export const digestOfText = (text: string, seed: number = fnvBasis): number =>
+  fnv1a(text, seed) >>> 0
 
-export function digestOfText(text: string, seed: number = basis): number {
-  let hash = seed
-  for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), prime)
-  return hash >>> 0
-}
+/** Like `digestOfText`, for bytes. */
+export const digestOf = (bytes: Uint8Array, seed: number = fnvBasis): number =>
+  digestOfText(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1'), seed)
 
-/** All that happened in a run, in one number: two runs of a seed must agree in it. */
+/**
+ * A running hash of all events in a simulation. Two runs of the same seed must produce the same.
+ */
 export class Trace {
-  #hash = basis
+  #hash = fnvBasis
   events = 0
 
-  note(text: string): void {
+  record(text: string): void {
     this.events++
     this.#hash = digestOfText(text, this.#hash)
   }
 
   mix(...numbers: readonly number[]): void {
-    for (const number of numbers) this.#hash = Math.imul(this.#hash ^ Math.floor(number), prime)
+    this.#hash = fnv1a(numbers.map(Math.floor).join(), this.#hash)
   }
 
   get hash(): string {

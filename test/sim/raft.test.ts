@@ -1,13 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { failedSeeds, firstSeed, recordFailedSeed } from '../support/failed-seeds.ts'
-import { simulateRaft } from './raft/simulation.ts'
 import { RegisterChecker } from './raft/register-checker.ts'
-import { RaftSearch } from './raft/search.ts'
+import { RaftSearch, simulateRaft } from './raft/simulation.ts'
 
 const cpuSeconds = Number(process.env['MESH_SIM_CPU_SECONDS'] ?? 10)
 
-test('whole clusters keep every promise under every fault, and go on when it is over', async () => {
+test('simulated clusters keep all invariants under faults, and recover afterwards', async () => {
   const search = new RaftSearch({ firstSeed, cpuSeconds, failuresWanted: 1 })
   await search.run()
   const [failed] = search.failed
@@ -29,7 +28,7 @@ for (const seed of failedSeeds('raft')) {
   })
 }
 
-test('a seed plays the same each time, and another one differently', async () => {
+test('a seed is deterministic, and different seeds differ', async () => {
   const shortMs = 40_000
   const once = await simulateRaft(7, shortMs)
   const again = await simulateRaft(7, shortMs)
@@ -39,35 +38,35 @@ test('a seed plays the same each time, and another one differently', async () =>
   assert.notEqual(once.trace, other.trace)
 })
 
-test('the judge of registers knows a stale read, a lost write and two values of one version', () => {
-  const fair = broken((checker) => {
+test('the register checker detects a stale read, a reordered write and two values of one version', () => {
+  const valid = violatedRules((checker) => {
     const early = checker.begin('k')
-    checker.wrote(checker.begin('k'), 5, 'x')
-    // It began before the write ended: either value will do.
-    checker.read(early, 3, 'w')
-    checker.read(checker.begin('k'), 5, 'x')
+    checker.onWrite(checker.begin('k'), 5, 'x')
+    // This read began before the write ended, so either value is valid.
+    checker.onRead(early, 3, 'w')
+    checker.onRead(checker.begin('k'), 5, 'x')
   })
-  assert.deepEqual(fair, [])
-  const stale = broken((checker) => {
-    checker.wrote(checker.begin('k'), 5, 'x')
-    checker.read(checker.begin('k'), 3, 'w')
+  assert.deepEqual(valid, [])
+  const stale = violatedRules((checker) => {
+    checker.onWrite(checker.begin('k'), 5, 'x')
+    checker.onRead(checker.begin('k'), 3, 'w')
   })
   assert.deepEqual(stale, ['linearizable reads'])
-  const early = broken((checker) => {
-    checker.read(checker.begin('k'), 5, 'x')
-    checker.wrote(checker.begin('k'), 4, 'y')
+  const early = violatedRules((checker) => {
+    checker.onRead(checker.begin('k'), 5, 'x')
+    checker.onWrite(checker.begin('k'), 4, 'y')
   })
   assert.deepEqual(early, ['linearizable writes'])
-  const twice = broken((checker) => {
-    checker.wrote(checker.begin('k'), 5, 'x')
-    checker.read(checker.begin('k'), 5, 'y')
+  const twice = violatedRules((checker) => {
+    checker.onWrite(checker.begin('k'), 5, 'x')
+    checker.onRead(checker.begin('k'), 5, 'y')
   })
-  assert.deepEqual(twice, ['one value a version'])
+  assert.deepEqual(twice, ['one value per version'])
 })
 
-/** The rules that a history breaks. */
-function broken(act: (checker: RegisterChecker) => void): string[] {
+/** Returns the rules that a history violates. */
+function violatedRules(playHistory: (checker: RegisterChecker) => void): string[] {
   const rules: string[] = []
-  act(new RegisterChecker((rule) => rules.push(rule)))
+  playHistory(new RegisterChecker((rule) => rules.push(rule)))
   return rules
 }

@@ -1,16 +1,17 @@
 /**
- * Whole clusters from seeds, until the time is over or a promise is broken:
+ * Simulates clusters over consecutive seeds, until the time is up or an invariant is violated:
  *
  *     bin/node test/sim/run.ts [--control] [--seed 1] [--minutes 1] [--until-failures 1] [--only]
  *
- * What is played is how managers agree; with `--control` what leaders, agents and engines make of
- * what was agreed on. `--minutes` are of this processor's time. `--only` plays just the one seed, to
- * look at a failure again: a seed always plays the same. The exit code says whether all seeds passed.
+ * By default it simulates Raft. With `--control` it simulates the leader, agents and engines.
+ * `--minutes` is CPU time. `--only` runs a single seed, which reproduces a failure exactly. The
+ * exit
+ * code is 0 if all seeds passed.
  */
 import { parseArgs } from 'node:util'
 import { ControlSearch } from './control/control-search.ts'
-import { RaftSearch } from './raft/search.ts'
-import type { Violation } from './violation.ts'
+import { RaftSearch } from './raft/simulation.ts'
+import type { Violation } from './seed-search.ts'
 
 const { values } = parseArgs({
   options: {
@@ -28,37 +29,38 @@ const failuresWanted = Number(values['until-failures'])
 
 const inSeconds = (ms: number): string => `${Math.round(ms / 1000)} s`
 
-function tell(facts: string, violations: readonly Violation[]): void {
-  console.log(facts)
-  for (const { rule, what, atMs } of violations) {
+function print(summary: string, violations: readonly Violation[]): void {
+  console.log(summary)
+  for (const { rule, detail: what, atMs } of violations) {
     console.log(`  VIOLATED ${rule} after ${atMs} ms: ${what}`)
   }
 }
 
-const agreement = (): RaftSearch =>
+const createRaftSearch = (): RaftSearch =>
   new RaftSearch({
     firstSeed,
     cpuSeconds,
     failuresWanted,
-    onSeed: ({ seed, trace, violations, elections, agreed, simulatedMs }) => {
-      const facts = `${inSeconds(simulatedMs)}, ${elections} elections, ${agreed} entries`
-      tell(`seed ${seed}: ${facts}, trace ${trace}`, violations)
+    onSeed: ({ seed, trace, violations, elections, appliedEntries: agreed, simulatedMs }) => {
+      const summary = `${inSeconds(simulatedMs)}, ${elections} elections, ${agreed} entries`
+      print(`seed ${seed}: ${summary}, trace ${trace}`, violations)
     },
   })
 
-const control = (): ControlSearch =>
+const createControlSearch = (): ControlSearch =>
   new ControlSearch({
     firstSeed,
     cpuSeconds,
     failuresWanted,
     onSeed: ({ seed, trace, violations, passes, starts, simulatedMs, convergedMs }) => {
-      const rest = convergedMs === null ? 'no rest' : `at rest after ${inSeconds(convergedMs)}`
-      const facts = `${inSeconds(simulatedMs)}, ${passes} passes, ${starts} containers, ${rest}`
-      tell(`seed ${seed}: ${facts}, trace ${trace}`, violations)
+      const convergence =
+        convergedMs === null ? 'not converged' : `converged after ${inSeconds(convergedMs)}`
+      const summary = `${inSeconds(simulatedMs)}, ${passes} passes, ${starts} containers, ${convergence}`
+      print(`seed ${seed}: ${summary}, trace ${trace}`, violations)
     },
   })
 
-const search = values.control ? control() : agreement()
+const search = values.control ? createControlSearch() : createRaftSearch()
 await search.run()
 console.log(search.describe())
 process.exit(search.failed.length > 0 ? 1 : 0)

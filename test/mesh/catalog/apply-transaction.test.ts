@@ -51,7 +51,7 @@ const toSnapshot = (catalog: Catalog): CatalogSnapshot =>
 const last = (steps: readonly TransactionOutcome[]): Catalog =>
   steps.at(-1)?.catalog ?? Catalog.empty
 
-test('a created object carries the index as version and the leader’s time', () => {
+test('a created object gets the index as its version and the transaction’s time', () => {
   const { catalog, result } = applyTransaction(
     Catalog.empty,
     transaction('r', create('a', ['n/a'])),
@@ -63,7 +63,7 @@ test('a created object carries the index as version and the leader’s time', ()
   assert.deepEqual(catalog.holder('n/a'), { kind: 'service', id: 'a' })
 })
 
-test('a transaction with one refused change changes nothing at all', () => {
+test('a transaction with one refused change changes nothing', () => {
   const before = last(applyAll([transaction('1', create('a', ['n/web']))]))
   const { catalog, result } = applyTransaction(
     before,
@@ -117,7 +117,7 @@ test('a name is free again once its holder is deleted', () => {
   assert.equal(last(steps).holder('n')?.id, 'b')
 })
 
-test('a retried request gets its first result, refused ones too', () => {
+test('a retried request returns its original result, even a refusal', () => {
   const steps = applyAll([
     transaction('1', create('a')),
     transaction('1', create('a')),
@@ -130,34 +130,36 @@ test('a retried request gets its first result, refused ones too', () => {
   assert.equal(steps[3]?.result.index, 3)
 })
 
-test('a request is remembered for the promised number of entries, and not for twice as many', () => {
+test('retains a request for one window of entries, and evicts it within two', () => {
   const count = 3 * requestWindowEntries
   const many = Array.from({ length: count }, (_, at) => transaction(`r${at}`))
   const steps = applyAll(many)
-  const remembers = (after: number, request: number): boolean =>
+  const isRecorded = (after: number, request: number): boolean =>
     steps[after]?.catalog.parts.requests.resultOf(`r${request}`) !== undefined
   for (let request = 0; request < count; request += 997) {
-    const kept = request + requestWindowEntries
-    if (kept < count) assert.ok(remembers(kept, request), `${request} after as many`)
-    const gone = request + 2 * requestWindowEntries
-    if (gone < count) assert.ok(!remembers(gone, request), `${request} after twice as many`)
+    const retainedUntil = request + requestWindowEntries
+    if (retainedUntil < count)
+      assert.ok(isRecorded(retainedUntil, request), `${request} after one window`)
+    const evictedBy = request + 2 * requestWindowEntries
+    if (evictedBy < count)
+      assert.ok(!isRecorded(evictedBy, request), `${request} after two windows`)
   }
 })
 
-const known = ({ parts }: Catalog): unknown[] =>
+const historyOf = ({ parts }: Catalog): unknown[] =>
   [...parts.requests.entries()].map(({ request, result }) => [request, result.index])
 
-test('histories that went on from the same one know nothing of each other', () => {
+test('histories that branch from a common one are independent', () => {
   const common = last(applyAll([transaction('1')]))
   const one = last(applyAll([transaction('2'), transaction('3')], common))
   const other = last(applyAll([transaction('4'), transaction('2')], common))
-  assert.deepEqual(known(common), [['1', 1]])
+  assert.deepEqual(historyOf(common), [['1', 1]])
   assert.equal(common.parts.requests.resultOf('2'), undefined)
-  assert.deepEqual(known(one), [...known(common), ['2', 2], ['3', 3]])
-  assert.deepEqual(known(other), [...known(common), ['4', 2], ['2', 3]])
+  assert.deepEqual(historyOf(one), [...historyOf(common), ['2', 2], ['3', 3]])
+  assert.deepEqual(historyOf(other), [...historyOf(common), ['4', 2], ['2', 3]])
 })
 
-test('a manager that starts from a snapshot forgets what the others forget', () => {
+test('a catalog restored from a snapshot evicts the same requests as the original', () => {
   const many = Array.from({ length: 15_000 }, (_, at) => transaction(`r${at}`))
   const { catalog } = applyAll(many).at(-1) ?? assert.fail()
   const restored = fromSnapshot(toSnapshot(catalog))
@@ -169,7 +171,7 @@ test('a manager that starts from a snapshot forgets what the others forget', () 
   assert.deepEqual(requestsOf(restored), requestsOf(catalog))
 })
 
-test('a deep copy of the past is not needed: older catalogs stay as they were', () => {
+test('later transactions do not modify an earlier catalog', () => {
   const [first] = applyAll([transaction('1', create('a'))])
   assert.ok(first)
   const later = Array.from({ length: 500 }, (_, at) => transaction(`t${at}`, create(`x${at}`)))
@@ -202,17 +204,17 @@ test('law: a claim is held by exactly the one object that lists it', () => {
   fc.assert(
     fc.property(history, (transactions) => {
       const catalog = last(applyAll(transactions))
-      const held = catalog.all().flatMap((each) => each.claims.map((claim) => ({ claim, each })))
-      assert.equal(new Set(held.map(({ claim }) => claim)).size, held.length)
-      assert.equal(catalog.parts.claims.size, held.length)
-      for (const { claim, each } of held) {
+      const claimed = catalog.all().flatMap((each) => each.claims.map((claim) => ({ claim, each })))
+      assert.equal(new Set(claimed.map(({ claim }) => claim)).size, claimed.length)
+      assert.equal(catalog.parts.claims.size, claimed.length)
+      for (const { claim, each } of claimed) {
         assert.deepEqual(catalog.holder(claim), { kind: each.kind, id: each.id })
       }
     }),
   )
 })
 
-test('law: a refused transaction leaves every object as it was', () => {
+test('law: a refused transaction leaves every object unchanged', () => {
   fc.assert(
     fc.property(history, anyTransaction, (transactions, next) => {
       const before = last(applyAll(transactions))
@@ -222,21 +224,21 @@ test('law: a refused transaction leaves every object as it was', () => {
   )
 })
 
-test('law: the same log gives the same catalog, also through a snapshot in its middle', () => {
+test('law: the same log gives the same catalog, with or without a snapshot in between', () => {
   fc.assert(
     fc.property(history, history, (early, late) => {
-      const whole = toSnapshot(last(applyAll([...early, ...late])))
+      const expected = toSnapshot(last(applyAll([...early, ...late])))
       const saved = JSON.stringify(toSnapshot(last(applyAll(early))))
       const resumed = last([
         { catalog: fromSnapshot(JSON.parse(saved)) } as TransactionOutcome,
         ...applyAll(late, fromSnapshot(JSON.parse(saved))),
       ])
-      assert.deepEqual(toSnapshot(resumed), whole)
+      assert.deepEqual(toSnapshot(resumed), expected)
     }),
   )
 })
 
-test('law: a view that follows the deltas reads as the catalog does', () => {
+test('law: a view that applies the deltas equals the catalog', () => {
   fc.assert(
     fc.property(history, (transactions) => {
       const view = new CatalogView()

@@ -68,7 +68,7 @@ async function afterEachCut(
   for (let steps = 0; steps < 5; steps++) {
     const disk = new FailingDisk()
     await prepare(disk)
-    disk.left = steps
+    disk.writesLeft = steps
     await change(disk).catch((error: unknown) => assert.ok(isFault(error, 'storage/io')))
     found.push((await loadNodeState(disk)) === null ? 'nobody' : 'member')
   }

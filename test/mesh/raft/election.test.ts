@@ -4,7 +4,7 @@ import { makeMessage } from '../../../mesh/raft/message.ts'
 import { bytes, RaftNetwork } from './raft-network.ts'
 
 for (const voters of [[1], [1, 2, 3], [1, 2, 3, 4, 5]]) {
-  test(`${voters.length} nodes elect a leader, and another one when it is gone`, () => {
+  test(`${voters.length} nodes elect a leader, and another one when it fails`, () => {
     const network = new RaftNetwork({ voters })
     const first = network.leader()
     network.commit('before')
@@ -20,23 +20,23 @@ for (const voters of [[1], [1, 2, 3], [1, 2, 3, 4, 5]]) {
   })
 }
 
-test('a node that was cut off raises no term and costs the leader nothing when it returns', () => {
+test('a partitioned node does not raise its term or depose the leader when it rejoins', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   const leader = network.leader()
   const { term } = leader.node.status()
-  const away = network.up.find(({ id }) => id !== leader.id)
-  assert.ok(away)
-  network.isolate(away.id)
+  const isolated = network.up.find(({ id }) => id !== leader.id)
+  assert.ok(isolated)
+  network.isolate(isolated.id)
   network.tick(100)
-  assert.equal(away.node.status().role, 'pre-candidate')
-  assert.equal(away.node.status().term, term)
+  assert.equal(isolated.node.status().role, 'pre-candidate')
+  assert.equal(isolated.node.status().term, term)
   network.heal()
   network.commit('after')
   assert.equal(network.leader().id, leader.id)
   assert.equal(leader.node.status().term, term)
 })
 
-test('a leader that no majority answers steps down and takes no more proposals', () => {
+test('a leader without a quorum steps down and refuses proposals', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   const leader = network.leader()
   network.isolate(leader.id)
@@ -46,7 +46,7 @@ test('a leader that no majority answers steps down and takes no more proposals',
   assert.notEqual(network.leader().id, leader.id)
 })
 
-test('a vote is not asked of those who have just heard their leader', () => {
+test('a follower ignores vote requests while the leader lease is valid', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   const leader = network.leader()
   const { term, lastIndex } = leader.node.status()
@@ -54,27 +54,27 @@ test('a vote is not asked of those who have just heard their leader', () => {
   assert.ok(follower)
   const request = { from: 9, term: term + 5, index: lastIndex + 9, logTerm: term + 4 }
   follower.node.step(makeMessage('vote', follower.id, request))
-  network.settle()
+  network.stabilize()
   assert.equal(follower.node.status().term, term)
 })
 
-test('a node votes once in a term, also when it restarts in between', () => {
+test('a node votes once per term, even across a restart', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3], raft: { isCheckQuorumOn: false } })
   const voter = network.at(3)
-  const ask = (from: number): boolean => {
+  const isVoteRejected = (from: number): boolean => {
     voter.node.step(makeMessage('vote', 3, { from, term: 7, index: 9, logTerm: 6 }))
-    const answers = voter.processReady()
-    assert.equal(answers.length, 1)
-    assert.equal(answers[0]?.kind, 'vote-response')
-    return answers[0].reject
+    const responses = voter.processReady()
+    assert.equal(responses.length, 1)
+    assert.equal(responses[0]?.kind, 'vote-response')
+    return responses[0].reject
   }
-  assert.equal(ask(1), false)
+  assert.equal(isVoteRejected(1), false)
   voter.restart()
-  assert.equal(ask(2), true)
-  assert.equal(ask(1), false)
+  assert.equal(isVoteRejected(2), true)
+  assert.equal(isVoteRejected(1), false)
 })
 
-test('a candidate whose log is behind gets no vote', () => {
+test('rejects a candidate whose log is behind', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
@@ -82,7 +82,7 @@ test('a candidate whose log is behind gets no vote', () => {
   assert.ok(behind)
   network.isolate(behind.id)
   leader.node.propose(bytes('b'))
-  network.settle()
+  network.stabilize()
   leader.isUp = false
   network.heal()
   const next = network.leader()
@@ -91,27 +91,27 @@ test('a candidate whose log is behind gets no vote', () => {
   assert.deepEqual(behind.applied, ['a', 'b', 'c'])
 })
 
-test('leadership goes to the node that it is given to, without waiting for a time-out', () => {
+test('transfers leadership without waiting for an election timeout', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
-  const heir = network.up.find(({ id }) => id !== leader.id)
-  assert.ok(heir)
-  leader.node.transferLeader(heir.id)
-  network.settle()
-  assert.equal(heir.node.status().role, 'leader')
-  assert.equal(leader.node.status().lead, heir.id)
+  const transferee = network.up.find(({ id }) => id !== leader.id)
+  assert.ok(transferee)
+  leader.node.transferLeader(transferee.id)
+  network.stabilize()
+  assert.equal(transferee.node.status().role, 'leader')
+  assert.equal(leader.node.status().lead, transferee.id)
   network.commit('b')
 })
 
-test('a leader takes no proposals while it gives leadership away, and again when that fails', () => {
+test('drops proposals during a leadership transfer, and accepts them after it fails', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
-  const heir = network.up.find(({ id }) => id !== leader.id)
-  assert.ok(heir)
-  heir.isUp = false
-  leader.node.transferLeader(heir.id)
+  const transferee = network.up.find(({ id }) => id !== leader.id)
+  assert.ok(transferee)
+  transferee.isUp = false
+  leader.node.transferLeader(transferee.id)
   assert.equal(leader.node.propose(bytes('b')), 'proposal-dropped')
   network.tick(5)
   assert.equal(leader.node.propose(bytes('c')), 'ok')

@@ -21,7 +21,7 @@ const entry = (index: number, term: number): Entry => ({
   data: noBytes,
 })
 
-/** Entries 4, 5 and 6 behind a snapshot at 3, all of the term of their index. */
+/** A snapshot at index 3 and the entries 4 to 6. Each term equals its index. */
 function filledLog(): MemoryLog {
   const log = new MemoryLog()
   log.applySnapshot({ meta: { index: 3, term: 3, confState }, data: noBytes })
@@ -39,7 +39,7 @@ test('an empty log begins at 1 and has no snapshot', () => {
   assert.deepEqual(log.initialState().confState.voters, [])
 })
 
-test('terms and entries outside of the log are told apart', () => {
+test('distinguishes compacted from unavailable indexes', () => {
   const log = filledLog()
   assert.deepEqual(
     [2, 3, 4, 6, 7].map((index) => log.term(index)),
@@ -50,7 +50,7 @@ test('terms and entries outside of the log are told apart', () => {
   assert.deepEqual(indexes(log.entries(4, 7, Infinity)), [4, 5, 6])
 })
 
-test('entries are limited by size, but one comes always', () => {
+test('limits entries by size, but returns at least one', () => {
   const log = filledLog()
   const size = entrySize(entry(4, 4))
   assert.deepEqual(indexes(log.entries(4, 7, 0)), [4])
@@ -65,7 +65,7 @@ test('an append replaces everything from its first entry on', () => {
   assert.equal(log.term(5), 7)
 })
 
-test('what a snapshot already covers is not appended again', () => {
+test('skips appended entries that the snapshot covers', () => {
   const log = filledLog()
   log.append([entry(2, 2), entry(3, 3), entry(4, 9)])
   assert.deepEqual([log.firstIndex(), log.lastIndex(), log.term(4)], [4, 4, 9])
@@ -73,11 +73,11 @@ test('what a snapshot already covers is not appended again', () => {
   assert.equal(log.lastIndex(), 4)
 })
 
-test('a gap is a bug', () => {
+test('throws on an append that would leave a gap', () => {
   assert.throws(() => filledLog().append([entry(8, 8)]), InvariantError)
 })
 
-test('a snapshot keeps the log until it is compacted', () => {
+test('keeps the entries after a snapshot is created, until they are compacted', () => {
   const log = filledLog()
   const snapshot = log.createSnapshot(5, confState, noBytes)
   assert.ok(snapshot !== 'out-of-date')
@@ -89,7 +89,7 @@ test('a snapshot keeps the log until it is compacted', () => {
   assert.deepEqual([log.firstIndex(), log.lastIndex(), log.term(4)], [5, 6, 4])
 })
 
-test('a snapshot from elsewhere replaces the log, an old one does nothing', () => {
+test('applying a snapshot replaces the log, unless it is out of date', () => {
   const log = filledLog()
   const meta = { index: 9, term: 8, confState }
   assert.equal(log.applySnapshot({ meta, data: noBytes }), 'ok')

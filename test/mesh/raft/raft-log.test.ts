@@ -9,8 +9,8 @@ import type { Entry } from '../../../mesh/raft/types.ts'
 const entries = (first: number, ...terms: number[]): Entry[] =>
   terms.map((term, at) => ({ index: first + at, term, kind: 'normal', data: noBytes }))
 
-/** Terms 1 1 2 on disk, 2 3 still to be written. */
-function someLog(): RaftLog {
+/** Stable entries with the terms 1, 1, 2 and unstable entries with the terms 2, 3. */
+function sampleLog(): RaftLog {
   const storage = new MemoryLog()
   storage.append(entries(1, 1, 1, 2))
   const log = new RaftLog(storage, Infinity)
@@ -18,8 +18,8 @@ function someLog(): RaftLog {
   return log
 }
 
-test('stable and unstable entries are one log', () => {
-  const log = someLog()
+test('reads stable and unstable entries as one log', () => {
+  const log = sampleLog()
   const all = log.entriesFrom(1, Infinity)
   assert.ok(all !== 'compacted')
   assert.deepEqual(
@@ -33,13 +33,13 @@ test('stable and unstable entries are one log', () => {
   )
 })
 
-test('an append that does not continue our log is refused', () => {
-  assert.equal(someLog().maybeAppend({ index: 5, term: 4 }, [], 0), null)
-  assert.equal(someLog().maybeAppend({ index: 9, term: 3 }, [], 0), null)
+test('rejects an append whose previous entry does not match', () => {
+  assert.equal(sampleLog().maybeAppend({ index: 5, term: 4 }, [], 0), null)
+  assert.equal(sampleLog().maybeAppend({ index: 9, term: 3 }, [], 0), null)
 })
 
-test('only what differs is replaced, and the commit index stays within what was sent', () => {
-  const log = someLog()
+test('replaces only conflicting entries, and commits only up to the last one sent', () => {
+  const log = sampleLog()
   assert.equal(log.maybeAppend({ index: 1, term: 1 }, entries(2, 1, 2), 9), 3)
   assert.equal(log.lastIndex, 5)
   assert.equal(log.committed, 3)
@@ -48,14 +48,14 @@ test('only what differs is replaced, and the commit index stays within what was 
 })
 
 test('a committed entry is never replaced', () => {
-  const log = someLog()
+  const log = sampleLog()
   log.commitTo(4)
   assert.throws(() => log.maybeAppend({ index: 2, term: 1 }, entries(3, 9), 4), InvariantError)
   assert.throws(() => log.commitTo(6), InvariantError)
 })
 
-test('entries that were replaced while they were written are not taken for stable', () => {
-  const log = someLog()
+test('entries that are replaced during their write stay unstable', () => {
+  const log = sampleLog()
   log.unstable.acceptInProgress()
   log.append(entries(5, 4))
   assert.deepEqual(log.unstable.nextEntries, entries(5, 4))
@@ -65,23 +65,23 @@ test('entries that were replaced while they were written are not taken for stabl
   assert.equal(log.unstable.offset, 5)
 })
 
-test('a probe skips all entries whose term is above what the other side may hold', () => {
-  const log = someLog()
+test('findConflictByTerm skips entries with a higher term', () => {
+  const log = sampleLog()
   assert.deepEqual(log.findConflictByTerm(5, 2), { index: 4, term: 2 })
   assert.deepEqual(log.findConflictByTerm(4, 1), { index: 2, term: 1 })
   assert.deepEqual(log.findConflictByTerm(2, 0), { index: 0, term: 0 })
 })
 
-test('a candidate needs a later last term, or as much of the same', () => {
-  const log = someLog()
+test('a log is up to date with a later last term, or the same term and no fewer entries', () => {
+  const log = sampleLog()
   assert.ok(log.isUpToDate({ term: 4, index: 1 }))
   assert.ok(log.isUpToDate({ term: 3, index: 5 }))
   assert.ok(!log.isUpToDate({ term: 3, index: 4 }))
   assert.ok(!log.isUpToDate({ term: 2, index: 9 }))
 })
 
-test('what is counted commits only when it is of the term that counts', () => {
-  const log = someLog()
+test('commits by counting replicas only for an entry of the given term', () => {
+  const log = sampleLog()
   assert.equal(log.maybeCommit({ index: 4, term: 3 }), false)
   assert.equal(log.maybeCommit({ index: 5, term: 3 }), true)
   assert.equal(log.maybeCommit({ index: 5, term: 3 }), false)

@@ -6,13 +6,17 @@ import { RaftNode } from '../../../mesh/raft/raft-node.ts'
 import { lanRaftOptions, type RaftOptions } from '../../../mesh/raft/raft-options.ts'
 import type { ConfState, Entry, Message, RaftId } from '../../../mesh/raft/types.ts'
 
+/** Encodes text as entry data. */
 export const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
+/** Decodes entry data as text. */
 export const textOf = (data: Uint8Array): string => new TextDecoder().decode(data)
 
-/** Far more deliveries than any of these tests needs within one tick. */
+/** Far more delivery rounds than any test needs within one tick. */
 const maxRounds = 500
 
-/** A Raft node with a disk that outlives it and a state machine that lists what was applied. */
+/**
+ * A Raft node with a log that survives restarts, and a state machine that lists applied entries.
+ */
 export class NetworkNode {
   readonly id: RaftId
   readonly log = new MemoryLog()
@@ -49,7 +53,7 @@ export class NetworkNode {
     return new RaftNode({ ...this.#options, id: this.id, applied }, { storage: this.log, random })
   }
 
-  /** Everything but the disk is gone. */
+  /** Restarts the node from its log. All other state is lost. */
   restart(): void {
     this.isUp = true
     this.reads = []
@@ -85,7 +89,7 @@ export class NetworkNode {
     else if (entry.data.length > 0) this.applied.push(textOf(entry.data))
   }
 
-  /** Takes a snapshot of what is applied, and keeps no entry before it. */
+  /** Takes a snapshot at the applied index and discards the entries before it. */
   compact(): void {
     const { applied } = this.node.status()
     this.log.createSnapshot(applied, this.#confState, bytes(JSON.stringify(this.applied)))
@@ -93,35 +97,39 @@ export class NetworkNode {
   }
 }
 
-export interface NetworkOptions {
+/** The initial voters, the random seed, and overrides of the Raft options. */
+export interface RaftNetworkOptions {
   readonly voters: readonly RaftId[]
   readonly seed?: number
   readonly raft?: Partial<Omit<RaftOptions, 'id'>>
 }
 
-/** A cluster in one process: messages are lost, doubled and reordered as a seed says. */
+/**
+ * A synchronous Raft group for unit tests, with seeded loss, duplication and reordering. It checks
+ * election safety and state machine safety after every delivery round.
+ */
 export class RaftNetwork {
   readonly nodes = new Map<RaftId, NetworkNode>()
   readonly random: SeededRandom
   readonly #options: Omit<RaftOptions, 'id'>
   readonly #seed: number
-  readonly #cut = new Set<string>()
+  readonly #blockedLinks = new Set<string>()
   readonly #leaders = new Map<number, RaftId>()
-  /** What any node has applied, which no other may contradict. */
-  readonly #agreed: string[] = []
+  /** The entries applied by any node. No other node may apply different ones. */
+  readonly #committed: string[] = []
   #messages: Message[] = []
   lossPercent = 0
-  /** Called for every message that leaves; false loses it. */
-  passes: (message: Message) => boolean = () => true
+  /** Called for every message. Returning false drops it. */
+  filter: (message: Message) => boolean = () => true
 
-  constructor({ voters, seed = 1, raft = {} }: NetworkOptions) {
+  constructor({ voters, seed = 1, raft = {} }: RaftNetworkOptions) {
     this.#seed = seed
     this.random = new SeededRandom(seed)
     this.#options = { ...lanRaftOptions, ...raft }
     for (const id of voters) this.add(id, voters)
   }
 
-  /** Without voters it starts empty and waits to be told. */
+  /** Adds a node. Without `voters` it starts with an empty log and waits for a leader. */
   add(id: RaftId, voters: readonly RaftId[] = []): NetworkNode {
     const node = new NetworkNode(id, voters, this.#options, this.#seed)
     this.nodes.set(id, node)
@@ -138,39 +146,39 @@ export class RaftNetwork {
     return [...this.nodes.values()].filter(({ isUp }) => isUp)
   }
 
-  /** Nobody outside of the group hears anybody inside of it, nor the other way. */
+  /** Blocks all messages between the group and the other nodes. */
   isolate(...group: RaftId[]): void {
     for (const inside of group) {
       for (const outside of this.nodes.keys()) {
         if (group.includes(outside)) continue
-        this.#cut.add(`${inside}-${outside}`).add(`${outside}-${inside}`)
+        this.#blockedLinks.add(`${inside}-${outside}`).add(`${outside}-${inside}`)
       }
     }
   }
 
   heal(): void {
-    this.#cut.clear()
+    this.#blockedLinks.clear()
     this.lossPercent = 0
-    this.passes = () => true
+    this.filter = () => true
   }
 
-  /** Time passes on every node, then the network comes to rest. */
+  /** Ticks every running node and delivers all resulting messages. */
   tick(count = 1): void {
     for (let tick = 0; tick < count; tick++) {
       for (const { node } of this.up) node.tick()
-      this.settle()
+      this.stabilize()
     }
   }
 
-  tickUntil(isDone: () => boolean, because: string): void {
+  tickUntil(isDone: () => boolean, description: string): void {
     for (let tick = 0; tick < 400; tick++) {
       if (isDone()) return
       this.tick()
     }
-    assert.fail(`not within 400 ticks: ${because}`)
+    assert.fail(`not within 400 ticks: ${description}`)
   }
 
-  settle(): void {
+  stabilize(): void {
     for (let round = 0; round < maxRounds; round++) {
       for (const node of this.up) {
         while (node.node.hasReady()) this.#messages.push(...node.processReady())
@@ -181,17 +189,17 @@ export class RaftNetwork {
       this.#messages = []
       for (const message of messages) this.#deliver(message)
     }
-    assert.fail('the network does not come to rest')
+    assert.fail('the network does not stabilize')
   }
 
   #deliver(message: Message): void {
     const isDelivered = this.#isDelivered(message)
     if (isDelivered) this.at(message.to).node.step(message)
-    // Doubled, and later than what was sent after it.
+    // Deliver a duplicate in the next round, after later messages.
     if (isDelivered && this.lossPercent > 0 && this.random.below(20) === 0) {
       this.#messages.push(message)
     }
-    // Senders are told how a snapshot went, as a transport would tell them.
+    // Report the snapshot status to the sender, as the transport would.
     const sender = this.nodes.get(message.from)
     if (message.kind === 'snapshot' && sender?.isUp) {
       sender.node.reportSnapshot(message.to, isDelivered)
@@ -199,25 +207,26 @@ export class RaftNetwork {
   }
 
   #isDelivered(message: Message): boolean {
-    const isCut = this.#cut.has(`${message.from}-${message.to}`)
+    const isBlocked = this.#blockedLinks.has(`${message.from}-${message.to}`)
     const isUp = this.nodes.get(message.to)?.isUp === true
-    return isUp && !isCut && this.passes(message) && this.random.below(100) >= this.lossPercent
+    return isUp && !isBlocked && this.filter(message) && this.random.below(100) >= this.lossPercent
   }
 
   #check({ id, node, applied }: NetworkNode): void {
     const { role, term } = node.status()
     if (role === 'leader') {
-      const known = this.#leaders.get(term) ?? id
-      assert.equal(known, id, `two leaders in term ${term}, seed ${this.#seed}`)
+      const leader = this.#leaders.get(term) ?? id
+      assert.equal(leader, id, `two leaders in term ${term}, seed ${this.#seed}`)
       this.#leaders.set(term, id)
     }
     for (const [at, text] of applied.entries()) {
-      const agreed = (this.#agreed[at] ??= text)
-      if (text !== agreed) assert.fail(`node ${id} applied ${text}, not ${agreed} (${this.#seed})`)
+      const committed = (this.#committed[at] ??= text)
+      if (text !== committed)
+        assert.fail(`node ${id} applied ${text}, not ${committed} (${this.#seed})`)
     }
   }
 
-  /** The leader that a majority follows. */
+  /** Ticks until a majority follows one leader, and returns it. */
   leader(): NetworkNode {
     let found: NetworkNode | undefined
     this.tickUntil(() => {
@@ -235,7 +244,7 @@ export class RaftNetwork {
 
   /** Proposes at the leader and waits until every node that is up has applied it. */
   commit(text: string): void {
-    // Dropped while leadership is being transferred.
+    // Retry, because proposals are dropped during a leadership transfer.
     this.tickUntil(() => this.leader().node.propose(bytes(text)) === 'ok', `propose ${text}`)
     this.tickUntil(() => this.up.every(({ applied }) => applied.includes(text)), `commit ${text}`)
   }

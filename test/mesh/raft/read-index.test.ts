@@ -5,20 +5,20 @@ import { bytes, RaftNetwork, type NetworkNode } from './raft-network.ts'
 const contexts = ({ reads }: NetworkNode): string[] => reads.map(({ context }) => context)
 
 for (const voters of [[1], [1, 2, 3]]) {
-  test(`with ${voters.length} nodes a read at any of them is answered at or after the last write`, () => {
+  test(`with ${voters.length} nodes, a read on any node returns at least the last commit index`, () => {
     const network = new RaftNetwork({ voters })
     network.commit('a')
     const { commit } = network.leader().node.status()
     for (const reader of network.up) {
       reader.node.readIndex(bytes(`read at ${reader.id}`))
-      network.settle()
+      network.stabilize()
       assert.deepEqual(contexts(reader), [`read at ${reader.id}`])
       assert.ok((reader.reads[0]?.index ?? 0) >= commit)
     }
   })
 }
 
-test('a leader that was cut off answers no read, though it still believes in itself', () => {
+test('a partitioned leader serves no read before it steps down', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
@@ -29,40 +29,40 @@ test('a leader that was cut off answers no read, though it still believes in its
   assert.deepEqual(leader.reads, [])
 })
 
-test('answers to heartbeats sent before a read do not confirm it', () => {
+test('heartbeats sent before a read do not confirm it', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
-  // A round without the read is on its way back when the read comes.
-  network.passes = ({ kind }) => kind !== 'heartbeat'
+  // Drop heartbeats, so that none that carries the read's context is acknowledged.
+  network.filter = ({ kind }) => kind !== 'heartbeat'
   network.tick()
   leader.node.readIndex(bytes('r'))
-  network.settle()
+  network.stabilize()
   assert.deepEqual(contexts(leader), [])
-  network.passes = () => true
+  network.filter = () => true
   network.tick()
   assert.deepEqual(contexts(leader), ['r'])
 })
 
-test('one round of heartbeats confirms all reads that wait', () => {
+test('one round of heartbeats confirms all pending reads', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
-  network.passes = ({ kind }) => kind !== 'heartbeat-response'
+  network.filter = ({ kind }) => kind !== 'heartbeat-response'
   for (const context of ['x', 'y', 'z']) leader.node.readIndex(bytes(context))
-  network.settle()
+  network.stabilize()
   assert.deepEqual(contexts(leader), [])
-  network.passes = () => true
+  network.filter = () => true
   network.tick()
   assert.deepEqual(contexts(leader), ['x', 'y', 'z'])
 })
 
-test('a new leader answers reads only after it has committed something of its own', () => {
+test('a new leader serves reads only after it has committed an entry of its term', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const old = network.leader()
   old.isUp = false
-  network.passes = ({ kind }) => kind !== 'append'
+  network.filter = ({ kind }) => kind !== 'append'
   network.tickUntil(
     () => network.up.some(({ node }) => node.status().role === 'leader'),
     'a new leader',
@@ -70,22 +70,22 @@ test('a new leader answers reads only after it has committed something of its ow
   const leader = network.up.find(({ node }) => node.status().role === 'leader')
   assert.ok(leader)
   leader.node.readIndex(bytes('early'))
-  network.settle()
+  network.stabilize()
   assert.deepEqual(contexts(leader), [])
-  network.passes = () => true
+  network.filter = () => true
   network.tick(3)
   assert.deepEqual(contexts(leader), ['early'])
 })
 
-test('a read that meets no leader is dropped', () => {
+test('drops a read when no leader is known', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
-  network.at(1).node.readIndex(bytes('nobody'))
-  network.settle()
+  network.at(1).node.readIndex(bytes('dropped'))
+  network.stabilize()
   network.leader()
   assert.deepEqual(network.at(1).reads, [])
 })
 
-test('what was asked of an earlier leadership is not answered by a later one', () => {
+test('a re-elected leader does not serve reads from its earlier term', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
@@ -99,6 +99,6 @@ test('what was asked of an earlier leadership is not answered by a later one', (
   network.commit('c')
   assert.equal(network.leader().id, leader.id)
   leader.node.readIndex(bytes('new'))
-  network.settle()
+  network.stabilize()
   assert.deepEqual(contexts(leader), ['new'])
 })

@@ -12,7 +12,7 @@ const change = (
 
 const voters = (network: RaftNetwork, id: number): number[] => {
   const { incoming, outgoing } = network.at(id).node.status().configuration
-  assert.equal(outgoing.size, 0, 'no change is under way')
+  assert.equal(outgoing.size, 0, 'the configuration is not joint')
   return [...incoming].sort((a, b) => a - b)
 }
 
@@ -31,7 +31,7 @@ test('a cluster of one grows to three, one learner at a time', () => {
   network.commit('c')
 })
 
-test('a node joins by a snapshot that is older than its joining, and the log behind it', () => {
+test('a node joins from a snapshot that predates its addition', () => {
   const network = new RaftNetwork({ voters: [1] })
   network.commit('a')
   network.at(1).compact()
@@ -44,20 +44,20 @@ test('a node joins by a snapshot that is older than its joining, and the log beh
   assert.deepEqual(voters(network, 2), [1, 2])
 })
 
-test('a learner does not count, and does not campaign', () => {
+test('a learner does not count towards the quorum and does not campaign', () => {
   const network = new RaftNetwork({ voters: [1] })
   network.add(2)
   network.leader().node.proposeConfChange(change([{ kind: 'add-learner', node: 2 }]))
   network.commit('a')
   network.isolate(2)
   network.at(1).node.propose(new TextEncoder().encode('alone'))
-  network.settle()
+  network.stabilize()
   assert.deepEqual(network.at(1).applied, ['a', 'alone'])
   network.tick(50)
   assert.equal(network.at(2).node.status().role, 'follower')
 })
 
-test('two voters are replaced at once through a joint configuration that is left by itself', () => {
+test('replaces two voters at once through a joint configuration with auto-leave', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
@@ -77,7 +77,7 @@ test('two voters are replaced at once through a joint configuration that is left
   network.commit('b')
 })
 
-test('in a joint configuration both majorities are needed', () => {
+test('a joint configuration needs both majorities to commit', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3], raft: { isCheckQuorumOn: false } })
   const leader = network.leader()
   network.add(4)
@@ -90,7 +90,7 @@ test('in a joint configuration both majorities are needed', () => {
   ]
   leader.node.proposeConfChange(change(changes, 'joint-explicit'))
   network.commit('in')
-  // The incoming majority is there, but the outgoing one is not.
+  // The incoming majority is available, but the outgoing one is not.
   for (const id of others) network.at(id).isUp = false
   leader.node.propose(new TextEncoder().encode('blocked'))
   network.tick(5)
@@ -101,7 +101,7 @@ test('in a joint configuration both majorities are needed', () => {
   network.tickUntil(() => leader.node.status().configuration.outgoing.size === 0, 'left')
 })
 
-test('a leader that removes itself steps down, and the others go on', () => {
+test('a leader that removes itself steps down, and the others continue', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
@@ -125,7 +125,7 @@ test('a second change before the first is applied becomes an empty entry', () =>
   assert.deepEqual([...learners], [2])
 })
 
-test('the membership outlives a restart, from the log and from a snapshot', () => {
+test('restores the configuration after a restart, from the log and from a snapshot', () => {
   const network = new RaftNetwork({ voters: [1] })
   network.add(2)
   network.leader().node.proposeConfChange(change([{ kind: 'add-node', node: 2 }]))
@@ -142,7 +142,7 @@ test('the membership outlives a restart, from the log and from a snapshot', () =
   }
 })
 
-test('nobody campaigns before it has applied the change of membership that it knows of', () => {
+test('a node does not campaign while a committed conf change is unapplied', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3], raft: { isPreVoteOn: false } })
   const { node } = network.at(1)
   const data = encodeConfChange(change([{ kind: 'remove-node', node: 1 }]))

@@ -9,7 +9,7 @@ test('a proposal at a follower reaches the leader and is applied everywhere', ()
   const leader = network.leader()
   const follower = network.up.find(({ id }) => id !== leader.id)
   assert.equal(follower?.node.propose(bytes('forwarded')), 'ok')
-  network.settle()
+  network.stabilize()
   network.tick(2)
   for (const { applied } of network.up) assert.deepEqual(applied, ['forwarded'])
 })
@@ -23,7 +23,7 @@ test('without a majority nothing is applied', () => {
   assert.deepEqual(leader.applied, [])
 })
 
-test('what a lost leader alone held gives way to what the others agreed on', () => {
+test('overwrites the uncommitted entries of a lost leader', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const old = network.leader()
@@ -36,8 +36,8 @@ test('what a lost leader alone held gives way to what the others agreed on', () 
   for (const { applied } of network.up) assert.deepEqual(applied, ['a', 'b', 'c'])
 })
 
-test('an entry of an earlier term is committed only behind one of the leader’s own', () => {
-  // Figure 8 of the Raft paper: counted alone, it could still be replaced later.
+test('commits an entry of an earlier term only with one of the current term', () => {
+  // Figure 8 of the Raft paper: the old entry could still be overwritten, even on a majority.
   const member = new RaftNetwork({ voters: [1, 2, 3] }).at(1)
   const old = { term: 2, index: 2, kind: 'normal', data: bytes('old') } as const
   const append = { from: 2, term: 2, index: 1, logTerm: 1, entries: [old] }
@@ -48,12 +48,12 @@ test('an entry of an earlier term is committed only behind one of the leader’s
   member.node.step(makeMessage('vote-response', 1, { from: 2, term: 3 }))
   member.processReady()
   assert.equal(member.node.status().role, 'leader')
-  const hear = (index: number): number => {
+  const acknowledge = (index: number): number => {
     member.node.step(makeMessage('append-response', 1, { from: 3, term: 3, index }))
     return member.node.status().commit
   }
-  assert.equal(hear(2), 1)
-  assert.equal(hear(3), 3)
+  assert.equal(acknowledge(2), 1)
+  assert.equal(acknowledge(3), 3)
 })
 
 test('a follower that is too far behind gets a snapshot and then the rest of the log', () => {
@@ -72,7 +72,7 @@ test('a follower that is too far behind gets a snapshot and then the rest of the
   assert.equal(behind.log.snapshot()?.meta.index, leader.log.snapshot()?.meta.index)
 })
 
-test('after a snapshot that was lost on the way the leader tries again', () => {
+test('resends a snapshot that was lost', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
@@ -82,7 +82,7 @@ test('after a snapshot that was lost on the way the leader tries again', () => {
   network.commit('b')
   for (const node of network.up) node.compact()
   let lost = 0
-  network.passes = ({ kind }) => {
+  network.filter = ({ kind }) => {
     if (kind !== 'snapshot' || lost === 2) return true
     lost++
     return false
@@ -92,27 +92,27 @@ test('after a snapshot that was lost on the way the leader tries again', () => {
   assert.equal(lost, 2)
 })
 
-test('a heartbeat never tells a commit index that its receiver may not hold', () => {
+test('a heartbeat carries no commit index beyond the follower’s log', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3] })
   network.commit('a')
   const leader = network.leader()
   const behind = network.up.find(({ id }) => id !== leader.id)
   assert.ok(behind)
-  const told: number[] = []
-  network.passes = (message) => {
+  const sentCommits: number[] = []
+  network.filter = (message) => {
     if (message.to !== behind.id) return true
-    if (message.kind === 'heartbeat') told.push(message.commit)
+    if (message.kind === 'heartbeat') sentCommits.push(message.commit)
     return message.kind === 'heartbeat'
   }
   leader.node.propose(bytes('b'))
   network.tick(5)
   assert.ok(leader.applied.includes('b'))
-  assert.ok(told.length > 0)
-  const held = behind.node.status().lastIndex
-  assert.ok(told.every((commit) => commit <= held))
+  assert.ok(sentCommits.length > 0)
+  const lastIndex = behind.node.status().lastIndex
+  assert.ok(sentCommits.every((commit) => commit <= lastIndex))
 })
 
-test('the window bounds what is sent ahead to a peer that does not answer', () => {
+test('the inflight window limits the appends to an unresponsive peer', () => {
   const raft = { maxInflightMessages: 4, isCheckQuorumOn: false }
   const network = new RaftNetwork({ voters: [1, 2, 3], raft })
   network.commit('a')
@@ -120,21 +120,21 @@ test('the window bounds what is sent ahead to a peer that does not answer', () =
   const silent = network.up.find(({ id }) => id !== leader.id)
   assert.ok(silent)
   let sent = 0
-  network.passes = ({ kind, to, entries }) => {
+  network.filter = ({ kind, to, entries }) => {
     if (to !== silent.id) return true
     if (kind === 'append' && entries.length > 0) sent++
     return false
   }
   for (let count = 0; count < 20; count++) {
     leader.node.propose(bytes(String(count)))
-    network.settle()
+    network.stabilize()
   }
   assert.equal(sent, 4)
   network.heal()
   network.tickUntil(() => silent.applied.length === 21, 'catching up')
 })
 
-test('entries travel in messages of limited size, but the largest entry travels too', () => {
+test('limits the size of appends, but still sends an oversized entry', () => {
   const network = new RaftNetwork({ voters: [1, 2], raft: { maxBytesPerMessage: 100 } })
   network.commit('a')
   const leader = network.leader()
@@ -143,9 +143,9 @@ test('entries travel in messages of limited size, but the largest entry travels 
   other.isUp = false
   for (let count = 0; count < 10; count++) leader.node.propose(bytes('x'.repeat(40)))
   leader.node.propose(bytes('y'.repeat(500)))
-  network.settle()
+  network.stabilize()
   const sizes: number[] = []
-  network.passes = (message) => {
+  network.filter = (message) => {
     const size = message.entries.reduce((sum, { data }) => sum + data.length, 0)
     if (message.kind === 'append') sizes.push(size)
     return true
@@ -159,7 +159,7 @@ test('entries travel in messages of limited size, but the largest entry travels 
 test('a leader drops proposals while too much is uncommitted', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3], raft: { maxUncommittedBytes: 100 } })
   const leader = network.leader()
-  network.passes = () => false
+  network.filter = () => false
   assert.equal(leader.node.propose(bytes('x'.repeat(90))), 'ok')
   assert.equal(leader.node.propose(bytes('x'.repeat(90))), 'proposal-dropped')
   network.heal()
@@ -167,32 +167,32 @@ test('a leader drops proposals while too much is uncommitted', () => {
   assert.equal(leader.node.propose(bytes('x'.repeat(90))), 'ok')
 })
 
-test('committed entries are handed out in portions of limited size', () => {
+test('limits the size of the committed entries per Ready', () => {
   const network = new RaftNetwork({ voters: [1], raft: { maxCommittedBytesPerReady: 100 } })
   const { node, log } = network.leader()
   for (let count = 0; count < 5; count++) node.propose(bytes('x'.repeat(60)))
-  const portions: number[] = []
-  for (let turn = 0; turn < 10 && node.hasReady(); turn++) {
+  const batchSizes: number[] = []
+  for (let round = 0; round < 10 && node.hasReady(); round++) {
     const ready = node.ready()
     if (ready.hardState) log.setHardState(ready.hardState)
     log.append(ready.entries)
-    portions.push(ready.committed.length)
+    batchSizes.push(ready.committed.length)
     node.advance()
   }
-  assert.deepEqual(portions, [0, 1, 1, 1, 1, 1])
+  assert.deepEqual(batchSizes, [0, 1, 1, 1, 1, 1])
 })
 
-test('local kinds and answers of strangers are refused', () => {
+test('refuses local message kinds and responses from non-members', () => {
   const { node } = new RaftNetwork({ voters: [1, 2, 3] }).at(1)
-  const refusalOf = (kind: Message['kind'], from: number): string =>
+  const resultOf = (kind: Message['kind'], from: number): string =>
     node.step(makeMessage(kind, 1, { from, term: 1 }))
-  assert.equal(refusalOf('hup', 2), 'local-message')
-  assert.equal(refusalOf('unreachable', 2), 'local-message')
-  assert.equal(refusalOf('append-response', 9), 'unknown-peer')
-  assert.equal(refusalOf('append-response', 2), 'ok')
+  assert.equal(resultOf('hup', 2), 'local-message')
+  assert.equal(resultOf('unreachable', 2), 'local-message')
+  assert.equal(resultOf('append-response', 9), 'unknown-peer')
+  assert.equal(resultOf('append-response', 2), 'ok')
 })
 
-test('a proposal that carries nothing, or a change that cannot be read, is dropped', () => {
+test('drops a proposal without entries or with a malformed conf change', () => {
   const network = new RaftNetwork({ voters: [1] })
   const { node } = network.leader()
   assert.equal(node.step(makeMessage('propose', 1, { from: 1 })), 'proposal-dropped')

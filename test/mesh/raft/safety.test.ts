@@ -6,8 +6,8 @@ import { bytes, RaftNetwork } from './raft-network.ts'
 const seeds = 40
 const ticks = 150
 
-/** One bad tick: somebody crashes or returns, is cut off or heard again, or forgets its log. */
-function disturb(network: RaftNetwork): void {
+/** Randomly crashes, restarts, isolates or compacts a node, heals, or transfers leadership. */
+function injectFault(network: RaftNetwork): void {
   const ids = [...network.nodes.keys()]
   const victim = network.at(ids[network.random.below(ids.length)] ?? 1)
   switch (network.random.below(24)) {
@@ -35,13 +35,13 @@ function disturb(network: RaftNetwork): void {
   }
 }
 
-/** How much they agreed on. The network itself checks: one leader a term, and nobody applies anything else than others. */
-function runSeed(seed: number, disturbAlso: (network: RaftNetwork) => void): number {
+/** Runs one seed and returns the number of applied commands. The network checks safety. */
+function runSeed(seed: number, injectExtraFault: (network: RaftNetwork) => void): number {
   const network = new RaftNetwork({ voters: [1, 2, 3, 4, 5], seed })
   network.lossPercent = 20
   for (let tick = 0; tick < ticks; tick++) {
-    disturb(network)
-    disturbAlso(network)
+    injectFault(network)
+    injectExtraFault(network)
     const proposer = network.up[network.random.below(Math.max(1, network.up.length))]
     proposer?.node.propose(bytes(`${seed}/${tick}`))
     network.tick()
@@ -54,16 +54,16 @@ function runSeed(seed: number, disturbAlso: (network: RaftNetwork) => void): num
   return first?.applied.length ?? 0
 }
 
-test('whatever is lost, cut off or crashed, all apply the same, and go on once it heals', () => {
-  let agreed = 0
-  for (let seed = 1; seed <= seeds; seed++) agreed += runSeed(seed, () => {})
-  assert.ok(agreed > seeds * 20, `only ${agreed} commands in ${seeds} seeds`)
+test('all nodes apply the same commands under message loss, partitions and crashes', () => {
+  let applied = 0
+  for (let seed = 1; seed <= seeds; seed++) applied += runSeed(seed, () => {})
+  assert.ok(applied > seeds * 20, `only ${applied} commands in ${seeds} seeds`)
 })
 
-test('the same holds while the membership changes all the time', () => {
-  let agreed = 0
+test('all nodes apply the same commands under faults and constant conf changes', () => {
+  let applied = 0
   for (let seed = 1; seed <= seeds; seed++) {
-    agreed += runSeed(seed + 1000, (network) => {
+    applied += runSeed(seed + 1000, (network) => {
       const leader = network.up.find(({ node }) => node.status().role === 'leader')
       if (leader === undefined || network.random.below(4) > 0) return
       const node = 2 + network.random.below(4)
@@ -75,5 +75,5 @@ test('the same holds while the membership changes all the time', () => {
       leader.node.proposeConfChange({ transition: 'auto', changes, context: noBytes })
     })
   }
-  assert.ok(agreed > seeds * 20, `only ${agreed} commands in ${seeds} seeds`)
+  assert.ok(applied > seeds * 20, `only ${applied} commands in ${seeds} seeds`)
 })

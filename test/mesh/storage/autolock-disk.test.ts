@@ -7,7 +7,7 @@ import { AutolockDisk } from '../../../mesh/storage/autolock-disk.ts'
 import { FailingDisk } from '../../support/fakes/failing-disk.ts'
 import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
 
-const guarded = {
+const protectedFiles = {
   paths: ['identity.json', 'storage.key'],
   anchor: 'identity.json',
   pendingMarker: 'unsettled',
@@ -22,28 +22,28 @@ async function diskWithSecrets(): Promise<MemoryDisk> {
   return disk
 }
 
-const open = (disk: MemoryDisk): Promise<AutolockDisk> => AutolockDisk.open(disk, guarded)
+const open = (disk: MemoryDisk): Promise<AutolockDisk> => AutolockDisk.open(disk, protectedFiles)
 
-async function assertReadable(vault: AutolockDisk): Promise<void> {
+async function assertReadable(autolock: AutolockDisk): Promise<void> {
   for (const [path, text] of Object.entries(secrets)) {
-    assert.equal(Buffer.from((await vault.read(path)) ?? []).toString(), text)
+    assert.equal(Buffer.from((await autolock.read(path)) ?? []).toString(), text)
   }
 }
 
-async function isInClear(disk: MemoryDisk): Promise<boolean> {
-  const files = await Promise.all(guarded.paths.map((path) => disk.read(path)))
+async function hasPlaintext(disk: MemoryDisk): Promise<boolean> {
+  const files = await Promise.all(protectedFiles.paths.map((path) => disk.read(path)))
   return files.some((file) => Buffer.from(file ?? []).includes('KEY'))
 }
 
-test('a lock leaves nothing in clear, and only its key opens it after a restart', async () => {
+test('locking leaves no plaintext, and a restart needs the unlock key', async () => {
   const disk = await diskWithSecrets()
   const running = await open(disk)
   assert.equal(await running.apply({ serial: 1, unlockKey: first }), 'changed')
   assert.equal(await running.apply({ serial: 1, unlockKey: first }), 'unchanged')
-  assert.equal(await isInClear(disk), false)
+  assert.equal(await hasPlaintext(disk), false)
   await assertReadable(running)
   await running.replace('identity.json', Buffer.from(secrets['identity.json']))
-  assert.equal(await isInClear(disk), false, 'nor does what is written later')
+  assert.equal(await hasPlaintext(disk), false, 'later writes are encrypted too')
 
   const restarted = await open(disk)
   assert.equal(restarted.isLocked, true)
@@ -57,14 +57,14 @@ test('a lock leaves nothing in clear, and only its key opens it after a restart'
   await assertReadable(restarted)
 })
 
-test('a node that was down while the key changed starts with the old one, then has the new', async () => {
+test('a node that missed a key rotation unlocks with the old key, then switches to the new one', async () => {
   const disk = await diskWithSecrets()
   await (await open(disk)).apply({ serial: 1, unlockKey: first })
   const late = await open(disk)
-  assert.equal(late.unlock(second), false, 'the key of today is none for it')
+  assert.equal(late.unlock(second), false, 'the new key does not work yet')
   assert.equal(late.unlock(first), true)
   await late.apply({ serial: 2, unlockKey: second })
-  // Its log says once more what was true before.
+  // Replaying the Raft log applies the older state again.
   assert.equal(await late.apply({ serial: 1, unlockKey: first }), 'unchanged')
   const again = await open(disk)
   assert.equal(again.unlock(first), false)
@@ -72,11 +72,11 @@ test('a node that was down while the key changed starts with the old one, then h
   await assertReadable(again)
 })
 
-test('without the lock a restart needs no key, and an older order does not bring it back', async () => {
+test('a disabled lock needs no key, and an older state does not re-enable it', async () => {
   const disk = await diskWithSecrets()
-  const vault = await open(disk)
-  await vault.apply({ serial: 1, unlockKey: first })
-  await vault.apply({ serial: 2, unlockKey: null })
+  const autolock = await open(disk)
+  await autolock.apply({ serial: 1, unlockKey: first })
+  await autolock.apply({ serial: 2, unlockKey: null })
   const restarted = await open(disk)
   assert.equal(restarted.isLocked, false)
   await assertReadable(restarted)
@@ -84,70 +84,70 @@ test('without the lock a restart needs no key, and an older order does not bring
   assert.equal((await open(disk)).isLocked, false)
 })
 
-test('a worker is released whatever the order was, and locked again as a manager', async () => {
+test('a demoted node disables the lock, and locks again when promoted', async () => {
   const disk = await diskWithSecrets()
-  const vault = await open(disk)
-  await vault.apply({ serial: 3, unlockKey: first })
-  assert.equal(await vault.disableLock(), 'changed')
+  const autolock = await open(disk)
+  await autolock.apply({ serial: 3, unlockKey: first })
+  assert.equal(await autolock.disableLock(), 'changed')
   assert.equal((await open(disk)).isLocked, false)
-  assert.equal(await vault.apply({ serial: 3, unlockKey: first }), 'changed')
+  assert.equal(await autolock.apply({ serial: 3, unlockKey: first }), 'changed')
   assert.equal((await open(disk)).isLocked, true)
 })
 
-test('wherever a change of the lock is cut off, the old key or the new one opens everything', async () => {
-  const orders = [
+test('an interrupted lock change leaves the files readable with the old key or the new one', async () => {
+  const states = [
     { serial: 1, unlockKey: first },
     { serial: 2, unlockKey: second },
     { serial: 3, unlockKey: null },
   ] as const
-  let cuts = 0
-  for (const [at, order] of orders.entries()) {
+  let interruptions = 0
+  for (const [at, state] of states.entries()) {
     for (let writes = 0; writes < 5; writes++) {
       const disk = new FailingDisk()
       for (const [path, text] of Object.entries(secrets)) {
         await disk.replace(path, Buffer.from(text))
       }
-      const vault = await open(disk)
-      for (const before of orders.slice(0, at)) await vault.apply(before)
-      disk.left = writes
-      const isCut = await vault.apply(order).then(
+      const autolock = await open(disk)
+      for (const before of states.slice(0, at)) await autolock.apply(before)
+      disk.writesLeft = writes
+      const isInterrupted = await autolock.apply(state).then(
         () => false,
         () => true,
       )
-      if (isCut) cuts++
-      disk.left = Infinity
+      if (isInterrupted) interruptions++
+      disk.writesLeft = Infinity
       const restarted = await open(disk)
-      const before = orders[at - 1]?.unlockKey ?? null
-      const keys = isCut ? [before] : [order.unlockKey]
+      const before = states[at - 1]?.unlockKey ?? null
+      const keys = isInterrupted ? [before] : [state.unlockKey]
       const isOpen = keys.some((key) =>
         key === null ? !restarted.isLocked : restarted.unlock(key),
       )
-      assert.equal(isOpen, true, `order ${at}, cut after ${writes} writes`)
+      assert.equal(isOpen, true, `state ${at}, interrupted after ${writes} writes`)
       await assertReadable(restarted)
-      await restarted.apply(order)
-      assert.equal((await open(disk)).isLocked, order.unlockKey !== null)
-      assert.equal(await isInClear(disk), false)
+      await restarted.apply(state)
+      assert.equal((await open(disk)).isLocked, state.unlockKey !== null)
+      assert.equal(await hasPlaintext(disk), false)
     }
   }
-  assert.equal(cuts, 6, 'four writes lock, one changes the key, one takes the lock away')
+  assert.equal(interruptions, 6, 'four writes to lock, one to rotate, one to disable')
 })
 
-test('who forgets the cluster forgets the lock, also when that was cut off', async () => {
+test('an interrupted leave removes the lock at the next start', async () => {
   const disk = await diskWithSecrets()
-  const vault = await open(disk)
-  await vault.apply({ serial: 4, unlockKey: first })
+  const autolock = await open(disk)
+  await autolock.apply({ serial: 4, unlockKey: first })
   await disk.remove('identity.json')
-  assert.equal((await open(disk)).isLocked, true, 'a file that is lost takes no other with it')
+  assert.equal((await open(disk)).isLocked, true, 'a lost anchor does not remove other files')
   assert.notEqual(await disk.read('storage.key'), null)
   await disk.replace('unsettled', new Uint8Array())
   const restarted = await open(disk)
   assert.equal(restarted.isLocked, false)
   assert.deepEqual(await disk.list(''), [])
-  await disk.replace('identity.json', Buffer.from('another life'))
+  await disk.replace('identity.json', Buffer.from('new identity'))
   assert.equal(await restarted.apply({ serial: 1, unlockKey: second }), 'changed')
 })
 
-test('what was to be forgotten or begun long ago takes no lock and no key with it', async () => {
+test('a stale pending marker does not remove the lock or the keys', async () => {
   const disk = await diskWithSecrets()
   await (await open(disk)).apply({ serial: 4, unlockKey: first })
   await disk.replace('unsettled', new Uint8Array())
@@ -157,7 +157,7 @@ test('what was to be forgotten or begun long ago takes no lock and no key with i
   assert.notEqual(await disk.read('storage.key'), null)
 })
 
-test('an unlock key is written as Docker writes it, and anything else is none', () => {
+test('unlock keys have Docker’s format, and other text is rejected', () => {
   const key = generateUnlockKey()
   assert.match(key, /^SWMKEY-1-[A-Za-z0-9+/]{43}$/)
   assert.equal(parseUnlockKey(` ${key}\n`)?.length, 32)

@@ -5,11 +5,11 @@ import { isFault } from '../../../mesh/base/mesh-error.ts'
 import type { Entry, Snapshot } from '../../../mesh/raft/types.ts'
 import { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
 import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
-import { entries, entry, open, save, snapshotAt, textsOf } from './stored-raft.ts'
+import { entries, entry, open, save, snapshotAt, textsOf } from './storage-fixtures.ts'
 
 const walPath = 'raft/wal/0000000000000001.wal'
 
-/** Two entries and a hard state, each sealed on its own. */
+/** A log in the earliest format: two entries and a hard state, each in its own frame. */
 const oldLog = {
   key: '{"version":1,"key":"bpWNxCtfIIP37Z/JMlLkIoxQFkIE203qFVy46prpUo0="}',
   segment: [
@@ -20,7 +20,7 @@ const oldLog = {
   ].join(''),
 }
 
-test('what was saved is there after a crash: entries, hard state, kinds and terms', async () => {
+test('entries and hard state survive a crash', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   assert.ok(storage.isEmpty)
@@ -36,7 +36,7 @@ test('what was saved is there after a crash: entries, hard state, kinds and term
   assert.deepEqual(textsOf(again), ['e1', 'e2', 'e3'])
 })
 
-test('an entry voids what stood at its index and after it', async () => {
+test('an entry overwrites the entries at its index and after it', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: entries(1, 5) })
@@ -45,7 +45,7 @@ test('an entry voids what stood at its index and after it', async () => {
   assert.deepEqual(textsOf(await open(disk)), ['e1', 'e2', 'new'])
 })
 
-test('unsynced writes may be lost, and no others', async () => {
+test('a crash loses only unsynced writes', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: [entry(1)] })
@@ -56,7 +56,7 @@ test('unsynced writes may be lost, and no others', async () => {
   assert.equal(again.initialState().hardState.commit, 0)
 })
 
-test('a commit index alone costs no write, and goes out with the next record or at the end', async () => {
+test('defers a change of only the commit index until the next write or close', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: entries(1, 2), hardState: { term: 1, vote: 1, commit: 0 } })
@@ -71,7 +71,7 @@ test('a commit index alone costs no write, and goes out with the next record or 
   assert.equal((await open(disk)).initialState().hardState.commit, 3)
 })
 
-test('a log of single records, as an older meshd wrote it, is read and continued', async () => {
+test('reads and continues a log in the old format of one record per frame', async () => {
   const disk = new MemoryDisk()
   await disk.replace('storage.key', Buffer.from(oldLog.key))
   await disk.replace(walPath, Buffer.from(oldLog.segment, 'base64'))
@@ -82,7 +82,7 @@ test('a log of single records, as an older meshd wrote it, is read and continued
   assert.deepEqual(textsOf(await open(disk)), ['e1', 'e2', 'e3'])
 })
 
-test('a torn tail of any length is cut with a word in the log, and the log goes on', async () => {
+test('truncates a torn tail of any length, logs a warning and continues', async () => {
   for (let tornBytes = 1; tornBytes < 130; tornBytes += 16) {
     const disk = new MemoryDisk()
     const storage = await open(disk)
@@ -90,7 +90,7 @@ test('a torn tail of any length is cut with a word in the log, and the log goes 
     await save(storage, { entries: entries(4, 9), mustSync: false })
     disk.crash(tornBytes)
     const warnings: LogFields[] = []
-    const log: Log = { ...silentLog, warn: (facts) => warnings.push(facts) }
+    const log: Log = { ...silentLog, warn: (fields) => warnings.push(fields) }
     const again = await open(disk, undefined, log)
     assert.ok(again.lastIndex() >= 3 && again.lastIndex() < 9, `torn at ${tornBytes}`)
     assert.ok(warnings.length === 1 || again.lastIndex() > 3)
@@ -100,18 +100,18 @@ test('a torn tail of any length is cut with a word in the log, and the log goes 
   }
 })
 
-test('garbage that follows the last record is a torn tail too', async () => {
+test('treats garbage after the last record as a torn tail', async () => {
   const disk = new MemoryDisk()
   await save(await open(disk), { entries: entries(1, 3) })
-  disk.scribble(walPath, new Uint8Array(300))
+  disk.appendGarbage(walPath, new Uint8Array(300))
   assert.equal((await open(disk)).lastIndex(), 3)
 })
 
-test('a flipped bit before the last record stops the start, naming file, offset and way out', async () => {
+test('a flipped bit before the last record fails recovery with file, offset and remedy', async () => {
   const disk = new MemoryDisk()
   const hardState = { term: 1, vote: 1, commit: 0 }
   await save(await open(disk), { entries: entries(1, 3), hardState })
-  // In each part of what holds the entries: its length, its checksum, its payload.
+  // The offsets are in the frame's length, checksum and payload.
   for (const offset of [46, 50, 70]) {
     disk.flipBit(walPath, offset)
     await assert.rejects(open(disk), (error) => {
@@ -133,7 +133,7 @@ async function fillSegments(): Promise<MemoryDisk> {
   return disk
 }
 
-test('a damaged or missing segment that is not the last stops the start', async () => {
+test('recovery fails if an earlier segment is damaged or missing', async () => {
   const missing = await fillSegments()
   const names = await missing.list('raft/wal')
   assert.ok(names.length >= 3)
@@ -144,13 +144,13 @@ test('a damaged or missing segment that is not the last stops the start', async 
   await assert.rejects(open(torn), (error) => isFault(error, 'storage/corrupt'))
 })
 
-test('a crash while a segment begins loses nothing', async () => {
+test('a crash while a segment is created loses nothing', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk, 200)
   for (let index = 1; index <= 6; index++) await save(storage, { entries: [entry(index)] })
   const names = await disk.list('raft/wal')
   const next = (names.length + 1).toString(16).padStart(16, '0')
-  disk.scribble(`raft/wal/${next}.wal`, Buffer.from('MESHWAL1 and no'))
+  disk.appendGarbage(`raft/wal/${next}.wal`, Buffer.from('MESHWAL1 and no'))
   const again = await open(disk, 200)
   assert.equal(again.lastIndex(), 6)
   await save(again, { entries: entries(7, 20) })
@@ -158,7 +158,7 @@ test('a crash while a segment begins loses nothing', async () => {
   assert.equal((await open(disk, 200)).lastIndex(), 22)
 })
 
-test('nothing on the disk shows what an entry or a snapshot says', async () => {
+test('entries and snapshots are encrypted on disk', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: [entry(1, 1, 'a very secret word')] })
@@ -172,7 +172,7 @@ test('nothing on the disk shows what an entry or a snapshot says', async () => {
   }
 })
 
-test('without its key, or with another one, a log is refused and not begun anew', async () => {
+test('refuses to open a log with a missing or wrong key', async () => {
   const disk = new MemoryDisk()
   await save(await open(disk), { entries: [entry(1)] })
   const key = (await disk.read('storage.key')) ?? new Uint8Array()
@@ -184,7 +184,7 @@ test('without its key, or with another one, a log is refused and not begun anew'
   await assert.rejects(open(disk), (error) => isFault(error, 'storage/wrong-key'))
 })
 
-test('a failed sync is told as such', async () => {
+test('reports a failed sync as storage/sync-failed', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   disk.failSyncs(1)
@@ -193,7 +193,7 @@ test('a failed sync is told as such', async () => {
   )
 })
 
-test('a log that was begun is there without a record, and missed when it is gone', async () => {
+test('distinguishes a created but empty log from a missing one', async () => {
   const disk = new MemoryDisk()
   await (await open(disk)).create()
   disk.crash()

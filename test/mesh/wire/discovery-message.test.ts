@@ -19,7 +19,7 @@ import {
 import { encodeJson, isRefused } from '../../../mesh/wire/frames.ts'
 
 const node = nodeId('n'.repeat(25))
-const section: fc.Arbitrary<VersionRange> = fc
+const versionRange: fc.Arbitrary<VersionRange> = fc
   .tuple(
     fc.nat(1000),
     fc.nat(100),
@@ -38,25 +38,25 @@ const section: fc.Arbitrary<VersionRange> = fc
     })),
   }))
 
-test('sections, questions and answers come back as they were sent', () => {
+test('version ranges, requests and responses round-trip', () => {
   fc.assert(
-    fc.property(section, fc.boolean(), (given, isWhole) => {
+    fc.property(versionRange, fc.boolean(), (range, isWhole) => {
       const digest = [{ node, epoch: 5, through: 9 }]
-      const question = { groups: [0, 63], digest, sections: [given] }
-      assert.deepEqual(decodePublishedRecords(encodePublishedRecords(given)), given)
-      assert.deepEqual(decodeSyncRequest(encodeSyncRequest(question)), question)
-      const answer = { digest, sections: [given], isWhole }
+      const request = { groups: [0, 63], digest, sections: [range] }
+      assert.deepEqual(decodePublishedRecords(encodePublishedRecords(range)), range)
+      assert.deepEqual(decodeSyncRequest(encodeSyncRequest(request)), request)
+      const response = { digest, sections: [range], isWhole }
       const summary = { salt: 7, sums: [0, 2 ** 32 - 1] }
       assert.deepEqual(decodeSummary(encodeSummary(summary)), summary)
       assert.deepEqual(decodeDifferences(encodeDifferences([3, 4])), [3, 4])
-      assert.deepEqual(decodeSyncResponse(encodeSyncResponse(answer)), answer)
+      assert.deepEqual(decodeSyncResponse(encodeSyncResponse(response)), response)
     }),
     { numRuns: 100 },
   )
 })
 
-test('what breaks the promise of a section is refused', () => {
-  const refusals = [
+test('refuses an invalid version range', () => {
+  const invalid = [
     [node, 1, 5, 4, true, []],
     [node, 1, 5, 9, true, [[5, 'x', 1]]],
     ['short', 1, 0, 0, true, []],
@@ -68,21 +68,21 @@ test('what breaks the promise of a section is refused', () => {
   ]
   const accepted = [node, 1, 0, 1, true, [[1, 'x', 1]]]
   assert.ok(!isRefused(decodePublishedRecords(encodeJson(accepted))))
-  for (const refused of refusals) {
+  for (const refused of invalid) {
     assert.ok(isRefused(decodePublishedRecords(encodeJson(refused))), JSON.stringify(refused))
   }
 })
 
-test('values nested too deep, and frames too long, are refused without harm', () => {
+test('refuses deeply nested values and oversized frames', () => {
   const deep = `["${node}",1,0,1,true,[[1,"x",${'['.repeat(9000)}${']'.repeat(9000)}]]]`
   assert.ok(isRefused(decodePublishedRecords(new TextEncoder().encode(deep))))
   assert.ok(isRefused(decodePublishedRecords(new Uint8Array(200_000))))
 })
 
-test('damaged bytes never throw', () => {
+test('decoding corrupted bytes never throws', () => {
   fc.assert(
-    fc.property(section, fc.nat(), fc.nat(255), (given, at, byte) => {
-      const bytes = encodeSyncRequest({ groups: [1], digest: [], sections: [given] })
+    fc.property(versionRange, fc.nat(), fc.nat(255), (range, at, byte) => {
+      const bytes = encodeSyncRequest({ groups: [1], digest: [], sections: [range] })
       bytes[at % bytes.length] = byte
       assert.doesNotThrow(() => decodeSyncRequest(bytes))
     }),

@@ -4,7 +4,7 @@ import * as fc from 'fast-check'
 import * as z from 'zod'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter } from '../../../mesh/wire/frames.ts'
 
-test('frames come out as they went in, however the stream is cut', () => {
+test('frames round-trip for any chunking of the stream', () => {
   const payloads = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 12 })
   const cuts = fc.array(fc.integer({ min: 1, max: 50 }), { minLength: 1, maxLength: 20 })
   fc.assert(
@@ -25,7 +25,7 @@ test('frames come out as they went in, however the stream is cut', () => {
   )
 })
 
-test('a frame above the limit is refused by its header, and nothing is kept', () => {
+test('refuses an oversized frame at its header and buffers nothing', () => {
   const splitter = new FrameSplitter(100)
   assert.deepEqual(splitter.push(encodeFrame(new Uint8Array(100))), [new Uint8Array(100)])
   const refused = splitter.push(Uint8Array.of(0, 0, 0, 101))
@@ -35,7 +35,7 @@ test('a frame above the limit is refused by its header, and nothing is kept', ()
   assert.ok('refused' in splitter.push(Uint8Array.of(0, 0, 0, 1, 7)))
 })
 
-test('frames longer than one allocation arrive whole', () => {
+test('reassembles a frame larger than the initial allocation', () => {
   const payload = Uint8Array.from({ length: 100_000 }, (_, at) => at % 251)
   const stream = encodeFrame(payload)
   const splitter = new FrameSplitter(100_000)
@@ -54,7 +54,7 @@ test('a payload does not share memory with the chunk it came in', () => {
   assert.deepEqual(payloads, [Uint8Array.of(1, 2, 3)])
 })
 
-test('JSON of a peer is checked, and a refusal names the place', () => {
+test('decodeJson validates its input and names the invalid field', () => {
   const schema = z.object({ name: z.string(), at: z.object({ port: z.number() }) })
   const good = { name: 'n1', at: { port: 7 } }
   assert.deepEqual(decodeJson(schema, encodeJson(good)), good)
@@ -64,9 +64,9 @@ test('JSON of a peer is checked, and a refusal names the place', () => {
     [Uint8Array.of(0xff, 0xfe), /not JSON/],
     [new TextEncoder().encode('{"name":'), /not JSON/],
   ]
-  for (const [bytes, because] of refusals) {
+  for (const [bytes, reason] of refusals) {
     const result = decodeJson(schema, bytes)
     assert.ok('refused' in result)
-    assert.match(result.refused, because)
+    assert.match(result.refused, reason)
   }
 })

@@ -21,8 +21,8 @@ const request: JoinRequest = {
   description: { Hostname: 'n1', Platform: { OS: 'linux' } },
 }
 
-/** The request with some JSON text in place of its description. */
-function describedBy(description: string): Uint8Array {
+/** Encodes the request with raw JSON text as its description. */
+function withDescription(description: string): Uint8Array {
   const text = JSON.stringify({ ...request, description: 0 })
   return Buffer.from(text.replace('"description":0', `"description":${description}`))
 }
@@ -30,30 +30,30 @@ function describedBy(description: string): Uint8Array {
 const nested = (open: string, close: string, depth: number): string =>
   `{"a":${open.repeat(depth)}1${close.repeat(depth)}}`
 
-test('a join request arrives as it was sent', () => {
+test('a join request round-trips', () => {
   assert.deepEqual(decodeJson(joinRequest, encodeJson(request)), request)
 })
 
-test("a stranger's description cannot be nested so deep that walking it runs out of stack", () => {
+test('refuses a description nested deeply enough to overflow the stack', () => {
   for (const [open, close] of [
     ['[', ']'],
     ['{"1":', '}'],
     ['{"toJSON":', '}'],
   ] as const) {
-    const decoded = decodeJson(joinRequest, describedBy(nested(open, close, 9000)))
+    const decoded = decodeJson(joinRequest, withDescription(nested(open, close, 9000)))
     assert.ok(isRefused(decoded), open)
     assert.match(decoded.refused, /^description: /)
   }
 })
 
-test('a description may be as large and as deep as machines need, and no larger', () => {
-  assert.ok(!isRefused(decodeJson(joinRequest, describedBy(nested('{"a":', '}', 20)))))
-  const large = describedBy(JSON.stringify({ a: 'x'.repeat(17_000) }))
+test('accepts a realistic description, and refuses an oversized one or an array', () => {
+  assert.ok(!isRefused(decodeJson(joinRequest, withDescription(nested('{"a":', '}', 20)))))
+  const large = withDescription(JSON.stringify({ a: 'x'.repeat(17_000) }))
   assert.ok(isRefused(decodeJson(joinRequest, large)))
-  assert.ok(isRefused(decodeJson(joinRequest, describedBy('[]'))))
+  assert.ok(isRefused(decodeJson(joinRequest, withDescription('[]'))))
 })
 
-test('a reply that is none is refused', () => {
+test('validates join replies', () => {
   assert.ok(isRefused(decodeJson(joinReply, encodeJson({ kind: 'accepted' }))))
   const refused = { kind: 'refused', reason: 'bad token' } as const
   assert.deepEqual(decodeJson(joinReply, encodeJson(refused)), refused)

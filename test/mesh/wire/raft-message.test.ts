@@ -11,19 +11,19 @@ import {
   maxRaftPartBytes,
 } from '../../../mesh/wire/raft-message.ts'
 
-const whole = fc.nat({ max: Number.MAX_SAFE_INTEGER })
+const uint53 = fc.nat({ max: Number.MAX_SAFE_INTEGER })
 const bytes = fc.uint8Array({ maxLength: 40 })
-const ids = fc.array(whole, { maxLength: 4 })
+const ids = fc.array(uint53, { maxLength: 4 })
 const entry = fc.record({
-  term: whole,
-  index: whole,
+  term: uint53,
+  index: uint53,
   kind: fc.constantFrom('normal' as const, 'conf-change' as const, 'conf-change-v2' as const),
   data: bytes,
 })
 const snapshot = fc.record({
   meta: fc.record({
-    index: whole,
-    term: whole,
+    index: uint53,
+    term: uint53,
     confState: fc.record({
       voters: ids,
       votersOutgoing: ids,
@@ -36,21 +36,21 @@ const snapshot = fc.record({
 })
 const message: fc.Arbitrary<Message> = fc.record({
   kind: fc.constantFrom('append' as const, 'vote' as const, 'snapshot' as const),
-  to: whole,
-  from: whole,
-  term: whole,
-  logTerm: whole,
-  index: whole,
+  to: uint53,
+  from: uint53,
+  term: uint53,
+  logTerm: uint53,
+  index: uint53,
   entries: fc.array(entry, { maxLength: 5 }),
-  commit: whole,
-  vote: whole,
+  commit: uint53,
+  vote: uint53,
   snapshot: fc.option(snapshot),
   reject: fc.boolean(),
-  rejectHint: whole,
+  rejectHint: uint53,
   context: bytes,
 })
 
-/** Buffers and arrays of bytes alike. */
+/** Converts Buffers and Uint8Arrays to plain arrays, so that they compare equal. */
 const plain = (value: unknown): unknown =>
   JSON.parse(
     JSON.stringify(value, (_, inner: unknown) => {
@@ -60,7 +60,7 @@ const plain = (value: unknown): unknown =>
     }),
   )
 
-test('a message comes out as it went in', () => {
+test('a message round-trips', () => {
   fc.assert(
     fc.property(message, (sent) => {
       const received = decodeRaftMessage(encodeRaftMessage(sent))
@@ -70,7 +70,7 @@ test('a message comes out as it went in', () => {
   )
 })
 
-test('no bytes of a peer make the decoder throw', () => {
+test('decoding corrupted bytes never throws', () => {
   fc.assert(
     fc.property(
       message,
@@ -85,7 +85,7 @@ test('no bytes of a peer make the decoder throw', () => {
   )
 })
 
-test('a message that is cut short or has something behind it is refused', () => {
+test('refuses a message that is truncated or has trailing bytes', () => {
   fc.assert(
     fc.property(message, (sent) => {
       const frame = encodeRaftMessage(sent)
@@ -95,7 +95,7 @@ test('a message that is cut short or has something behind it is refused', () => 
   )
 })
 
-test('a kind that a node only says to itself does not cross the wire', () => {
+test('refuses local message kinds', () => {
   for (const kind of ['hup', 'beat', 'propose', 'snapshot-status'] as const) {
     const [sample] = fc.sample(message, 1)
     assert.ok(sample)
@@ -103,7 +103,7 @@ test('a kind that a node only says to itself does not cross the wire', () => {
   }
 })
 
-test('parts in order make the message; with one missing they make nothing', () => {
+test('reassembles parts in order, and yields nothing if one is missing', () => {
   const long = new Uint8Array(maxRaftPartBytes * 2 + 5).map((_, at) => at % 251)
   const parts = splitRaftMessage(long, 7)
   assert.equal(parts.length, 3)

@@ -18,7 +18,7 @@ const meta = fc.record({
   controlAddress: address,
   dataPathAddress: address,
 })
-const rumour: fc.Arbitrary<MemberUpdate> = fc.oneof(
+const update: fc.Arbitrary<MemberUpdate> = fc.oneof(
   fc.record({ kind: fc.constant('alive' as const), node: id, incarnation, meta }),
   fc.record({ kind: fc.constant('suspect' as const), node: id, incarnation, by: id }),
   fc.record({ kind: fc.constant('dead' as const), node: id, incarnation, by: id }),
@@ -37,42 +37,42 @@ const body = fc.oneof(
 )
 const sender = fc.record({ id, incarnation, meta, health: fc.integer({ min: 0, max: 7 }) })
 const message = fc
-  .tuple(body, sender, fc.array(rumour, { maxLength: 5 }))
-  .map(([body, sender, rumours]): SwimMessage => ({ ...body, sender, updates: rumours }))
+  .tuple(body, sender, fc.array(update, { maxLength: 5 }))
+  .map(([body, sender, updates]): SwimMessage => ({ ...body, sender, updates: updates }))
 
-/** fast-check makes objects without a prototype. */
-const plain = (given: SwimMessage): SwimMessage => structuredClone(given)
+/** Adds the prototypes that objects from fast-check lack. */
+const plain = (sent: SwimMessage): SwimMessage => structuredClone(sent)
 
-const sorted = (given: SwimMessage): SwimMessage => {
+const sorted = (sent: SwimMessage): SwimMessage => {
   const order = ['alive', 'suspect', 'dead', 'left']
-  const rumours = given.updates.toSorted((a, b) => order.indexOf(a.kind) - order.indexOf(b.kind))
-  return { ...given, updates: rumours }
+  const updates = sent.updates.toSorted((a, b) => order.indexOf(a.kind) - order.indexOf(b.kind))
+  return { ...sent, updates: updates }
 }
 
-test('a message comes back as it was sent, its rumours sorted by kind', () => {
+test('a message round-trips, with its updates sorted by kind', () => {
   fc.assert(
-    fc.property(message, (given) => {
-      assert.deepEqual(decodeSwimMessage(encodeSwimMessage(given)), sorted(plain(given)))
+    fc.property(message, (sent) => {
+      assert.deepEqual(decodeSwimMessage(encodeSwimMessage(sent)), sorted(plain(sent)))
     }),
     { numRuns: 200 },
   )
 })
 
-test('a message is never longer than the packer counts', () => {
+test('swimSizes never underestimates the encoded size', () => {
   fc.assert(
-    fc.property(message, (given) => {
-      const bare = swimSizes.messageBytes({ ...given, updates: [] })
-      const rumours = given.updates.reduce((sum, one) => sum + swimSizes.updateBytes(one), 0)
-      assert.ok(encodeSwimMessage(given).length <= bare + rumours)
+    fc.property(message, (sent) => {
+      const bare = swimSizes.messageBytes({ ...sent, updates: [] })
+      const updates = sent.updates.reduce((sum, one) => sum + swimSizes.updateBytes(one), 0)
+      assert.ok(encodeSwimMessage(sent).length <= bare + updates)
     }),
     { numRuns: 100 },
   )
 })
 
-test('bytes that are no message are refused, never thrown at', () => {
+test('refuses invalid bytes without throwing', () => {
   fc.assert(
-    fc.property(message, fc.nat(), fc.nat(255), (given, at, byte) => {
-      const bytes = encodeSwimMessage(given)
+    fc.property(message, fc.nat(), fc.nat(255), (sent, at, byte) => {
+      const bytes = encodeSwimMessage(sent)
       bytes[at % bytes.length] = byte
       assert.doesNotThrow(() => decodeSwimMessage(bytes))
     }),
@@ -83,24 +83,24 @@ test('bytes that are no message are refused, never thrown at', () => {
   }
 })
 
-test('an incarnation that nobody could outlive is refused', () => {
-  const [given] = fc.sample(message, { numRuns: 1, seed: 1 })
-  assert.ok(given !== undefined)
-  const high = { ...given, sender: { ...given.sender, incarnation: Number.MAX_SAFE_INTEGER } }
+test('refuses an incarnation too high to be refuted', () => {
+  const [sent] = fc.sample(message, { numRuns: 1, seed: 1 })
+  assert.ok(sent !== undefined)
+  const high = { ...sent, sender: { ...sent.sender, incarnation: Number.MAX_SAFE_INTEGER } }
   assert.ok(isRefused(decodeSwimMessage(encodeSwimMessage(high))))
 })
 
-test('words of a member that would fill the packets of others are refused', () => {
-  const [given] = fc.sample(message, { numRuns: 1, seed: 1 })
-  assert.ok(given !== undefined)
-  const { sender } = given
+test('refuses member metadata that is oversized or malformed', () => {
+  const [sent] = fc.sample(message, { numRuns: 1, seed: 1 })
+  assert.ok(sent !== undefined)
+  const { sender } = sent
   for (const meta of [
     { ...sender.meta, gossipAddress: '\u0001'.repeat(170) },
     { ...sender.meta, gossipAddress: 'a host and no port' },
     { ...sender.meta, name: 'ä'.repeat(255), dataPathAddress: `${'a'.repeat(200)}:1` },
   ]) {
     assert.ok(
-      isRefused(decodeSwimMessage(encodeSwimMessage({ ...given, sender: { ...sender, meta } }))),
+      isRefused(decodeSwimMessage(encodeSwimMessage({ ...sent, sender: { ...sender, meta } }))),
     )
   }
 })

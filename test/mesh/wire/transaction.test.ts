@@ -29,29 +29,29 @@ const transaction: Transaction = {
   ],
 }
 
-test('a transaction comes out as it went in', () => {
+test('a transaction round-trips', () => {
   assert.deepEqual(decodeTransaction(encodeTransaction(transaction)), transaction)
 })
 
-test('fields that this version does not know are ignored', () => {
+test('ignores unknown fields', () => {
   const newer = Buffer.from(JSON.stringify({ ...transaction, later: true }))
   assert.deepEqual(decodeTransaction(newer), transaction)
 })
 
-function refused(value: unknown): string {
+function refusalOf(value: unknown): string {
   const decoded = decodeTransaction(Buffer.from(JSON.stringify(value)))
   return isRefused(decoded) ? decoded.refused : 'accepted'
 }
 
-test('what is no transaction is refused with the place of the fault', () => {
-  assert.match(refused({ ...transaction, atMs: 'now' }), /^atMs/)
-  assert.match(refused({ ...transaction, changes: [{ kind: 'rename' }] }), /^changes\.0/)
+test('refuses an invalid transaction and names the invalid field', () => {
+  assert.match(refusalOf({ ...transaction, atMs: 'now' }), /^atMs/)
+  assert.match(refusalOf({ ...transaction, changes: [{ kind: 'rename' }] }), /^changes\.0/)
   const bodiless = { kind: 'service', id: 'a', claims: [] }
   const without = { kind: 'create', object: bodiless }
-  assert.match(refused({ ...transaction, changes: [without] }), /body/)
+  assert.match(refusalOf({ ...transaction, changes: [without] }), /body/)
 })
 
-test('replies and feed messages come out as they went in', () => {
+test('propose replies and feed messages round-trip', () => {
   const refusal = { code: 'catalog/claim-taken', claim: 'name/a', holder: ref } as const
   const reply = { kind: 'done', result: { kind: 'refused', index: 9, refusal } } as const
   assert.deepEqual(decodeProposeReply(encodeProposeReply(reply)), reply)
@@ -67,7 +67,7 @@ test('replies and feed messages come out as they went in', () => {
   assert.deepEqual(decodeFeedMessage(encodeFeedMessage(part)), part)
 })
 
-test('no bytes make a decoder throw', () => {
+test('decoding arbitrary bytes never throws', () => {
   fc.assert(
     fc.property(
       fc.oneof(
@@ -91,19 +91,19 @@ function withBodyOf(levels: number): Uint8Array {
   return Buffer.from(`{"request":"r","atMs":0,"changes":[${text}]}`)
 }
 
-test('a body nested so deep that walking it would run out of stack is refused', () => {
+test('refuses a body nested deeply enough to overflow the stack', () => {
   assert.ok(!isRefused(decodeTransaction(withBodyOf(90))))
   const decoded = decodeTransaction(withBodyOf(20_000))
   assert.ok(isRefused(decoded))
   assert.match(decoded.refused, /^changes\.0\.object\.body: must not be nested deeper/)
 })
 
-test('so it is in what a manager tells of its table', () => {
+test('refuses a deeply nested body in a feed message', () => {
   const stored = { ...object, body: 0, version: 4, createdAtMs: 1, updatedAtMs: 2 }
   const part = { kind: 'part', index: 4, reset: true, upserts: [stored], removals: [] } as const
   const text = Buffer.from(encodeFeedMessage({ ...part, isLast: true })).toString()
-  const told = (levels: number) =>
+  const decodeNested = (levels: number) =>
     decodeFeedMessage(Buffer.from(text.replace('"body":0', `"body":${nested(levels)}`)))
-  assert.ok(!isRefused(told(90)))
-  assert.ok(isRefused(told(20_000)))
+  assert.ok(!isRefused(decodeNested(90)))
+  assert.ok(isRefused(decodeNested(20_000)))
 })

@@ -48,7 +48,7 @@ export class ControlChecker {
 
   agreed({ before, after, transaction }: Agreed): void {
     const { trace, managers } = this.#world
-    trace.note(transaction.request)
+    trace.record(transaction.request)
     trace.mix(after.index, transaction.changes.length)
     for (const change of transaction.changes) {
       const id = change.kind === 'delete' ? change.ref.id : change.object.id
@@ -72,7 +72,7 @@ export class ControlChecker {
   started(taskId: string, on: ControlMachine): void {
     this.starts++
     const { agreement, machines, trace } = this.#world
-    trace.note(`${taskId} runs on ${on.id}`)
+    trace.record(`${taskId} runs on ${on.id}`)
     const task = this.#tasks.get(taskId)
     if (task === undefined) return this.#report('containers', `${taskId} was never agreed on`)
     const service = serviceById(agreement.catalog, task.serviceId)

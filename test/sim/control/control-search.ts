@@ -7,7 +7,7 @@ export class ControlSearch extends SeedSearch<ControlOutcome> {
   starts = 0
   slowestMs = 0
 
-  protected play(seed: number): Promise<ControlOutcome> {
+  protected simulate(seed: number): Promise<ControlOutcome> {
     return simulateControl(seed)
   }
 
@@ -17,7 +17,7 @@ export class ControlSearch extends SeedSearch<ControlOutcome> {
     this.slowestMs = Math.max(this.slowestMs, convergedMs ?? 0)
   }
 
-  protected facts(): readonly string[] {
+  protected summaryLines(): readonly string[] {
     return [
       `${this.passes} passes of ${this.elections} leaders, ${this.starts} containers started`,
       `at rest ${Math.round(this.slowestMs / 1000)} s after the last fault at the latest`,

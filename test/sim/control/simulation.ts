@@ -1,6 +1,6 @@
-import { type TaskView, tasksOf } from '../../../src/model/task.ts'
 import { servicesOf } from '../../../src/model/service.ts'
-import type { Played } from '../seed-search.ts'
+import { tasksOf, type TaskView } from '../../../src/model/task.ts'
+import type { SeedResult } from '../seed-search.ts'
 import { brief } from './checker.ts'
 import { Faults } from './faults.ts'
 import { brokenConstraint } from './fitness.ts'
@@ -15,7 +15,7 @@ const convergenceMs = 180_000
 const restMs = 30_000
 const stepMs = 1000
 
-export interface ControlOutcome extends Played {
+export interface ControlOutcome extends SeedResult {
   readonly convergedMs: number | null
   readonly passes: number
   readonly starts: number

@@ -3,16 +3,15 @@ import { SeededRandom } from '../../../mesh/base/random.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { FakeClock, settleMicrotasks } from '../../support/fakes/fake-clock.ts'
 import { Trace } from '../digest.ts'
-import { Tally } from '../tally.ts'
-import type { Report, Violation } from '../violation.ts'
+import { EventCounts, type ReportViolation, type Violation } from '../seed-search.ts'
 import { Agreement } from './agreement.ts'
 import { ControlChecker } from './checker.ts'
 import { Feeds } from './feeds.ts'
 import { ControlMachine } from './machine.ts'
 import { Managers } from './managers.ts'
+import { addressOf, Observations } from './observations.ts'
 import { Reach } from './reach.ts'
 import { Records } from './records.ts'
-import { addressOf, Observations } from './observations.ts'
 
 const letters = ['a', 'b', 'c', 'd', 'e', 'f']
 const managerCount = 3
@@ -24,7 +23,7 @@ export class ControlWorld {
   readonly clock = new FakeClock(settleMicrotasks)
   readonly random: SeededRandom
   readonly trace = new Trace()
-  readonly tally = new Tally()
+  readonly tally = new EventCounts()
   readonly violations: Violation[] = []
   readonly agreement = new Agreement()
   readonly checker: ControlChecker
@@ -61,9 +60,9 @@ export class ControlWorld {
     return this.clock.monotonicMs()
   }
 
-  readonly report: Report = (rule, what) => {
-    this.trace.note(rule)
-    this.violations.push({ rule, what, atMs: Math.round(this.nowMs) })
+  readonly report: ReportViolation = (rule, what) => {
+    this.trace.record(rule)
+    this.violations.push({ rule, detail: what, atMs: Math.round(this.nowMs) })
   }
 
   pick<T>(items: readonly T[]): T {

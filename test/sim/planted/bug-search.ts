@@ -1,5 +1,5 @@
 /** The child process of `plant.ts`. It runs the Raft simulation and prints the result as JSON. */
-import { RaftSearch } from '../raft/search.ts'
+import { RaftSearch } from '../raft/simulation.ts'
 import type { BugSearchResult } from './plant.ts'
 
 const [failuresWanted = 1, cpuSeconds = 60] = process.argv.slice(2).map(Number)

@@ -7,9 +7,10 @@ import type { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
 import { encodeTransaction } from '../../../mesh/wire/transaction.ts'
 import { createNode, idOf } from '../../mesh/node/consensus/consensus-cluster.ts'
 
-/** What clients read and write. */
+/** The keys that the simulated clients read and write. */
 export const registers: readonly string[] = ['k0', 'k1', 'k2']
 
+/** Stores a register's value as a catalog object. */
 export const registerObject = (key: string, value: string): NewObject => ({
   kind: 'service',
   id: key,
@@ -17,22 +18,26 @@ export const registerObject = (key: string, value: string): NewObject => ({
   body: { value },
 })
 
-/** The first machine founds the cluster; the managers among the others are taken in by it. */
-export async function foundSimply(
+/** Bootstraps the cluster on the first machine. The first `managers` machines become managers. */
+export async function bootstrapSimple(
   storage: RaftStorage,
   names: readonly string[],
   managers: number,
 ): Promise<void> {
-  const [founder = ''] = names
-  // A founder that crashed early founds nothing anew.
-  if (storage.isEmpty) await bootstrapLog(storage, idOf(founder), founding(names, managers))
+  const [first = ''] = names
+  // The log is not empty if the machine crashed after bootstrapping.
+  if (storage.isEmpty)
+    await bootstrapLog(storage, idOf(first), bootstrapTransaction(names, managers))
 }
 
 /**
- * As if agreed: the cluster is on its way from its first three machines to its last three, and
- * nobody ends the change, so that every election, commit and read needs both majorities.
+ * Bootstraps the cluster in a joint configuration of the first three and the last three machines.
+ * It is never left, so every election, commit and read needs both majorities.
  */
-export async function foundInJoint(storage: RaftStorage, names: readonly string[]): Promise<void> {
+export async function bootstrapJoint(
+  storage: RaftStorage,
+  names: readonly string[],
+): Promise<void> {
   if (!storage.isEmpty) return
   const change = (kind: ConfChangeSingle['kind'], at: number): ConfChangeSingle => ({
     kind,
@@ -44,7 +49,7 @@ export async function foundInJoint(storage: RaftStorage, names: readonly string[
   steps.push(confChange('joint-explicit', both))
   const data = [
     ...steps.map((step) => ({ kind: 'conf-change-v2' as const, data: encodeConfChange(step) })),
-    { kind: 'normal' as const, data: encodeTransaction(founding(names, names.length)) },
+    { kind: 'normal' as const, data: encodeTransaction(bootstrapTransaction(names, names.length)) },
   ]
   const entries = data.map((entry, at): Entry => ({ term: 1, index: at + 1, ...entry }))
   const hardState = { term: 1, vote: 0, commit: entries.length }
@@ -56,11 +61,11 @@ const confChange = (
   changes: readonly ConfChangeSingle[],
 ): ConfChange => ({ transition, changes, context: new Uint8Array() })
 
-function founding(names: readonly string[], managers: number): Transaction {
+function bootstrapTransaction(names: readonly string[], managers: number): Transaction {
   const nodes = names.map((name, at) => createNode(name, at < managers ? 'manager' : 'worker'))
   const services = registers.map((key): Change => ({
     kind: 'create',
     object: registerObject(key, 'first'),
   }))
-  return { request: 'founding', atMs: 1, changes: [...nodes, ...services] }
+  return { request: 'bootstrap', atMs: 1, changes: [...nodes, ...services] }
 }

@@ -2,32 +2,32 @@ import type { CatalogDelta, StoredObject } from '../../../mesh/catalog/types.ts'
 import type { Entry, LogStorage, Message, MessageKind } from '../../../mesh/raft/types.ts'
 import type { Persistable } from '../../../mesh/storage/raft-storage.ts'
 import { digestOf, digestOfText } from '../digest.ts'
-import type { Report } from '../violation.ts'
+import type { ReportViolation } from '../seed-search.ts'
 
-/** What is watched of one node; `boot` parts start anew with each process. */
-interface Witness {
+/** What the checker tracks for one node. The `boot` fields are reset when its process restarts. */
+interface NodeRecord {
   storage: LogStorage | null
-  /** Durable whatever happens: the latest term, and the log as far as it was acknowledged. */
-  promisedTerm: number
-  promisedIndex: number
-  /** The leader of this term counts on this node up to here. */
+  /** The term and log index that the node has acknowledged, and that must survive a crash. */
+  durableTerm: number
+  durableIndex: number
+  /** The highest index acknowledged to the leader of this term. */
   acknowledged: { readonly term: number; readonly index: number }
   bootApplied: number
   bootCommit: number
 }
 
-/** An entry of which some node says that it is agreed. */
-interface Agreed {
+/** An entry that some node has applied. */
+interface CommittedEntry {
   readonly term: number
-  /** No leader of a later term may miss it. */
-  readonly agreedInTerm: number
-  /** What it changed. */
+  /** Every leader of a later term must have the entry. */
+  readonly committedInTerm: number
+  /** A digest of its delta. */
   readonly delta: number
-  /** All objects after it. */
+  /** A digest of all objects after it. */
   readonly state: number
 }
 
-/** What nobody but a leader says. */
+/** The message kinds that only a leader sends. */
 const leaderKinds: ReadonlySet<MessageKind> = new Set([
   'append',
   'heartbeat',
@@ -35,100 +35,100 @@ const leaderKinds: ReadonlySet<MessageKind> = new Set([
   'timeout-now',
 ])
 
-/** The rules of Raft's paper (§5.2–5.4), held against everything that nodes say, store and apply. */
+/** Checks Raft's safety properties (paper §5.2–5.4) on all that nodes send, store and apply. */
 export class RaftChecker {
-  readonly #report: Report
-  readonly #witnesses = new Map<string, Witness>()
+  readonly #report: ReportViolation
+  readonly #records = new Map<string, NodeRecord>()
   readonly #leaders = new Map<number, string>()
   readonly #votes = new Map<string, string>()
-  /** By term and index: what the entry holds, and the term of the one before it. */
+  /** By term and index: a digest of the entry, and the term of the previous entry. */
   readonly #entries = new Map<string, { readonly digest: number; previousTerm: number | null }>()
-  /** By index; nothing is agreed at 0. */
-  readonly #agreed: Agreed[] = [{ term: 0, agreedInTerm: 0, delta: 0, state: 0 }]
-  /** The highest commit index of which anybody spoke. */
+  /** By index. Index 0 is a placeholder. */
+  readonly #applied: CommittedEntry[] = [{ term: 0, committedInTerm: 0, delta: 0, state: 0 }]
+  /** The highest commit index that any node has sent or stored. */
   #committed = 0
   readonly #objects = new Map<string, number>()
 
-  constructor(report: Report) {
+  constructor(report: ReportViolation) {
     this.#report = report
   }
 
-  /** How many terms had a leader. */
+  /** The number of terms that had a leader. */
   get elections(): number {
     return this.#leaders.size
   }
 
-  get agreedIndex(): number {
-    return this.#agreed.length - 1
+  get appliedIndex(): number {
+    return this.#applied.length - 1
   }
 
-  /** A process begins with what is on its disk; it must be all that the one before it promised. */
-  started(node: string, storage: LogStorage): void {
-    const witness = this.#witness(node)
+  /** Checks that a restarted node recovered everything that it had acknowledged. */
+  onStart(node: string, storage: LogStorage): void {
+    const record = this.#recordOf(node)
     const { term, commit } = storage.initialState().hardState
     const last = storage.lastIndex()
-    if (term < witness.promisedTerm) {
-      this.#report('durable term', `${node} is back at ${term}, promised ${witness.promisedTerm}`)
+    if (term < record.durableTerm) {
+      this.#report('durable term', `${node} is back at ${term}, acknowledged ${record.durableTerm}`)
     }
-    if (last < witness.promisedIndex) {
-      this.#report('durable log', `${node} ends at ${last}, promised ${witness.promisedIndex}`)
+    if (last < record.durableIndex) {
+      this.#report('durable log', `${node} ends at ${last}, acknowledged ${record.durableIndex}`)
     }
-    witness.storage = storage
-    witness.bootApplied = 0
-    witness.bootCommit = commit
+    record.storage = storage
+    record.bootApplied = 0
+    record.bootCommit = commit
     this.#committed = Math.max(this.#committed, commit)
-    this.#checkAgreed(node, storage)
+    this.#checkCommitted(node, storage)
     this.#checkLog(node, storage)
   }
 
-  /** Before a save: what it replaces is promised no more, however much of it reaches the disk. */
-  saves(node: string, { entries, snapshot, hardState }: Persistable): void {
-    const witness = this.#witness(node)
-    const term = hardState?.term ?? witness.storage?.initialState().hardState.term
+  /** Entries that a save overwrites need not be durable any more, even if the save is torn. */
+  beforeSave(node: string, { entries, snapshot, hardState }: Persistable): void {
+    const record = this.#recordOf(node)
+    const term = hardState?.term ?? record.storage?.initialState().hardState.term
     const last = entries.at(-1)?.index ?? Infinity
-    const { acknowledged } = witness
+    const { acknowledged } = record
     if (acknowledged.term === term && last < acknowledged.index) {
       const cut = `${acknowledged.index} to ${last} in the same term ${term}`
-      this.#report('append only', `${node} cuts its log from ${cut}`)
+      this.#report('append only', `${node} truncates its log from ${cut}`)
     }
     const end = Math.min(snapshot?.meta.index ?? Infinity, (entries[0]?.index ?? Infinity) - 1)
-    witness.promisedIndex = Math.min(witness.promisedIndex, end)
+    record.durableIndex = Math.min(record.durableIndex, end)
     const first = entries[0]?.index ?? Infinity
-    if (first <= witness.bootApplied) {
+    if (first <= record.bootApplied) {
       this.#report('state machine safety', `${node} replaces ${first}, which it applied`)
     }
   }
 
-  /** After a save: entries, term and vote that are on the disk now. */
-  saved(node: string, { hardState, entries, snapshot }: Persistable): void {
-    const witness = this.#witness(node)
-    if (snapshot !== null) witness.bootCommit = Math.max(witness.bootCommit, snapshot.meta.index)
+  /** Checks the entries and the commit index that are now on disk. */
+  afterSave(node: string, { hardState, entries, snapshot }: Persistable): void {
+    const record = this.#recordOf(node)
+    if (snapshot !== null) record.bootCommit = Math.max(record.bootCommit, snapshot.meta.index)
     for (const [at, entry] of entries.entries()) {
-      const before = entries[at - 1]?.term ?? witness.storage?.term(entry.index - 1)
-      this.#match(node, entry, typeof before === 'number' ? before : null)
+      const before = entries[at - 1]?.term ?? record.storage?.term(entry.index - 1)
+      this.#checkLogMatching(node, entry, typeof before === 'number' ? before : null)
     }
     if (hardState === null) return
-    if (hardState.commit < witness.bootCommit) {
-      const went = `${witness.bootCommit} to ${hardState.commit}`
-      this.#report('monotone commit', `${node} went from ${went}`)
+    if (hardState.commit < record.bootCommit) {
+      const change = `${record.bootCommit} to ${hardState.commit}`
+      this.#report('monotone commit', `${node} went from ${change}`)
     }
-    witness.bootCommit = hardState.commit
+    record.bootCommit = hardState.commit
     this.#committed = Math.max(this.#committed, hardState.commit)
   }
 
-  sent(node: string, to: string, message: Message): void {
+  onSend(node: string, to: string, message: Message): void {
     const { kind, term, reject, index } = message
-    if (leaderKinds.has(kind)) this.leads(node, term)
-    if (kind === 'append') this.#claims(node, message)
-    const isPromise = kind === 'append-response' || kind === 'vote-response'
-    if (!isPromise || reject) return
-    const witness = this.#witness(node)
-    witness.promisedTerm = Math.max(witness.promisedTerm, term)
-    if (kind === 'vote-response') this.#voted(node, term, to)
-    else acknowledge(witness, term, index)
+    if (leaderKinds.has(kind)) this.onLeader(node, term)
+    if (kind === 'append') this.#checkCommit(node, message)
+    const isAcknowledgement = kind === 'append-response' || kind === 'vote-response'
+    if (!isAcknowledgement || reject) return
+    const record = this.#recordOf(node)
+    record.durableTerm = Math.max(record.durableTerm, term)
+    if (kind === 'vote-response') this.#checkVote(node, term, to)
+    else acknowledge(record, term, index)
   }
 
-  leads(node: string, term: number): void {
+  onLeader(node: string, term: number): void {
     const known = this.#leaders.get(term)
     if (known === node) return
     if (known !== undefined) {
@@ -139,21 +139,21 @@ export class RaftChecker {
     this.#checkComplete(node, term)
   }
 
-  applied(node: string, delta: CatalogDelta): void {
-    const witness = this.#witness(node)
-    if (delta.index < witness.bootApplied) {
-      const went = `${witness.bootApplied} to ${delta.index}`
-      this.#report('monotone apply', `${node} went from ${went}`)
+  onApply(node: string, delta: CatalogDelta): void {
+    const record = this.#recordOf(node)
+    if (delta.index < record.bootApplied) {
+      const change = `${record.bootApplied} to ${delta.index}`
+      this.#report('monotone apply', `${node} went from ${change}`)
     }
     if (delta.reset) this.#checkState(node, delta)
-    else this.#checkDelta(node, witness, delta)
-    witness.bootApplied = delta.index
+    else this.#checkDelta(node, record, delta)
+    record.bootApplied = delta.index
   }
 
-  #witness(node: string): Witness {
-    const known = this.#witnesses.get(node)
+  #recordOf(node: string): NodeRecord {
+    const known = this.#records.get(node)
     if (known !== undefined) return known
-    const witness = {
+    const record = {
       storage: null,
       promisedTerm: 0,
       promisedIndex: 0,
@@ -161,42 +161,42 @@ export class RaftChecker {
       bootApplied: 0,
       bootCommit: 0,
     }
-    this.#witnesses.set(node, witness)
-    return witness
+    this.#records.set(node, record)
+    return record
   }
 
-  #voted(node: string, term: number, candidate: string): void {
+  #checkVote(node: string, term: number, candidate: string): void {
     const key = `${node} ${term}`
     const known = this.#votes.get(key)
     if (known !== undefined && known !== candidate) {
-      this.#report('one vote a term', `${node} for ${known} and ${candidate} in term ${term}`)
+      this.#report('one vote per term', `${node} for ${known} and ${candidate} in term ${term}`)
     }
     this.#votes.set(key, candidate)
   }
 
-  /** Figure 8: what is committed newly was written by the leader itself, in its own term. */
-  #claims(node: string, { commit, term }: Message): void {
+  /** A leader may advance the commit index only to an entry of its term (Raft paper, figure 8). */
+  #checkCommit(node: string, { commit, term }: Message): void {
     if (commit <= this.#committed) return
     this.#committed = commit
-    const ours = this.#witness(node).storage?.term(commit)
-    if (typeof ours === 'number' && ours !== term) {
-      this.#report('commit in its own term', `${node} commits ${commit} of ${ours} in ${term}`)
+    const localTerm = this.#recordOf(node).storage?.term(commit)
+    if (typeof localTerm === 'number' && localTerm !== term) {
+      this.#report('commit in its own term', `${node} commits ${commit} of ${localTerm} in ${term}`)
     }
   }
 
-  /** The log of a restarted node fits together as it did before. */
+  /** Checks Log Matching for the recovered log of a restarted node. */
   #checkLog(node: string, storage: LogStorage): void {
     const first = storage.firstIndex()
     const entries = storage.entries(first, storage.lastIndex() + 1, Infinity)
     if (typeof entries === 'string') return
     for (const [at, entry] of entries.entries()) {
       const before = entries[at - 1]?.term ?? storage.term(first - 1)
-      this.#match(node, entry, typeof before === 'number' ? before : null)
+      this.#checkLogMatching(node, entry, typeof before === 'number' ? before : null)
     }
   }
 
-  /** Log Matching: equal index and term mean equal entries, and by induction all before them. */
-  #match(node: string, entry: Entry, previousTerm: number | null): void {
+  /** Log Matching: entries with the same index and term are equal, and so are all earlier ones. */
+  #checkLogMatching(node: string, entry: Entry, previousTerm: number | null): void {
     const key = `${entry.term} ${entry.index}`
     const digest = digestOf(entry.data, digestOfText(entry.kind))
     const known = this.#entries.get(key)
@@ -211,64 +211,64 @@ export class RaftChecker {
     }
   }
 
-  /** Leader Completeness: what was agreed in an earlier term is in its log. */
+  /** Leader Completeness: a leader has all entries that were committed in earlier terms. */
   #checkComplete(node: string, term: number): void {
-    const { storage } = this.#witness(node)
-    for (let index = this.agreedIndex; index > 0; index--) {
-      const agreed = this.#agreed[index]
-      if (agreed === undefined || agreed.agreedInTerm >= term) continue
-      const ours = storage?.term(index)
-      if (ours === agreed.term || ours === 'compacted') return
-      const has = `at ${index} it has ${ours}, not ${agreed.term}`
+    const { storage } = this.#recordOf(node)
+    for (let index = this.appliedIndex; index > 0; index--) {
+      const committed = this.#applied[index]
+      if (committed === undefined || committed.committedInTerm >= term) continue
+      const localTerm = storage?.term(index)
+      if (localTerm === committed.term || localTerm === 'compacted') return
+      const has = `at ${index} it has ${localTerm}, not ${committed.term}`
       this.#report('leader completeness', `${node} leads in term ${term}, but ${has}`)
       return
     }
   }
 
-  /** What a node holds below its own commit index is what everybody agreed on. */
-  #checkAgreed(node: string, storage: LogStorage): void {
-    const index = Math.min(storage.initialState().hardState.commit, this.agreedIndex)
-    const ours = storage.term(index)
-    const agreed = this.#agreed[index]?.term
-    if (agreed === undefined || ours === 'compacted' || ours === agreed) return
-    this.#report('state machine safety', `${node} restarts with ${index} of term ${ours}`)
+  /** Checks that the entry at the node's commit index is the one that others applied. */
+  #checkCommitted(node: string, storage: LogStorage): void {
+    const index = Math.min(storage.initialState().hardState.commit, this.appliedIndex)
+    const localTerm = storage.term(index)
+    const committed = this.#applied[index]?.term
+    if (committed === undefined || localTerm === 'compacted' || localTerm === committed) return
+    this.#report('state machine safety', `${node} restarts with ${index} of term ${localTerm}`)
   }
 
-  #checkDelta(node: string, witness: Witness, delta: CatalogDelta): void {
+  #checkDelta(node: string, record: NodeRecord, delta: CatalogDelta): void {
     const { index } = delta
-    if (index !== witness.bootApplied + 1) {
-      this.#report('monotone apply', `${node} went from ${witness.bootApplied} to ${index}`)
+    if (index !== record.bootApplied + 1) {
+      this.#report('monotone apply', `${node} went from ${record.bootApplied} to ${index}`)
       return
     }
-    const term = witness.storage?.term(index)
+    const term = record.storage?.term(index)
     if (typeof term !== 'number') {
       this.#report('apply after fsync', `${node} applied ${index}, which is not on its disk`)
       return
     }
     const digest = digestOfText(JSON.stringify([delta.upserts, delta.removals]))
-    const known = this.#agreed[index]
-    if (known === undefined) this.#agree(witness, { delta, term, digest })
+    const known = this.#applied[index]
+    if (known === undefined) this.#recordApplied(record, { delta, term, digest })
     else if (known.term !== term || known.delta !== digest) {
       this.#report('state machine safety', `${node} applied another entry ${index}`)
     }
   }
 
-  #agree(
-    { storage }: Witness,
+  #recordApplied(
+    { storage }: NodeRecord,
     { delta, term, digest }: { delta: CatalogDelta; term: number; digest: number },
   ): void {
     for (const { kind, id } of delta.removals) this.#objects.delete(`${kind}/${id}`)
     for (const object of delta.upserts) this.#objects.set(nameOf(object), digestOfObject(object))
-    this.#agreed[delta.index] = {
+    this.#applied[delta.index] = {
       term,
-      agreedInTerm: Math.max(term, storage?.initialState().hardState.term ?? 0),
+      committedInTerm: Math.max(term, storage?.initialState().hardState.term ?? 0),
       delta: digest,
       state: sumOf(this.#objects.values()),
     }
   }
 
   #checkState(node: string, { index, upserts }: CatalogDelta): void {
-    const known = this.#agreed[index]
+    const known = this.#applied[index]
     if (index === 0 || known === undefined) return
     if (known.state !== sumOf(upserts.map(digestOfObject))) {
       this.#report('state machine safety', `${node} has another state at ${index}`)
@@ -276,11 +276,11 @@ export class RaftChecker {
   }
 }
 
-function acknowledge(witness: Witness, term: number, index: number): void {
-  witness.promisedIndex = Math.max(witness.promisedIndex, index)
-  const before = witness.acknowledged
+function acknowledge(record: NodeRecord, term: number, index: number): void {
+  record.durableIndex = Math.max(record.durableIndex, index)
+  const before = record.acknowledged
   if (term < before.term) return
-  witness.acknowledged = {
+  record.acknowledged = {
     term,
     index: term === before.term ? Math.max(index, before.index) : index,
   }
@@ -290,7 +290,7 @@ const nameOf = ({ kind, id }: StoredObject): string => `${kind}/${id}`
 
 const digestOfObject = (object: StoredObject): number => digestOfText(JSON.stringify(object))
 
-/** Does not depend on the order. */
+/** Combines digests independently of their order. */
 function sumOf(digests: Iterable<number>): number {
   let sum = 0
   for (const digest of digests) sum = (sum + digest) % 2 ** 32

@@ -4,25 +4,25 @@ import type { Consensus } from '../../../mesh/node/consensus/consensus.ts'
 import { registerObject, registers } from './bootstrap.ts'
 import type { RaftMachine } from './machine.ts'
 import type { RaftWorld } from './world.ts'
-import { RegisterChecker, type Operation } from './register-checker.ts'
+import { RegisterChecker, type RegisterOperation } from './register-checker.ts'
 
 const clients = 4
-/** A client that has heard nothing for so long asks somebody else. */
-const patienceMs = 6000
-const triesMax = 4
-/** Between two operations of a client, at most. */
+/** A client abandons a call after this long. */
+const timeoutMs = 6000
+const maxAttempts = 4
+/** The maximum pause between two operations of a client. */
 const usualThinkMs = 3000
-const rushThinkMs = 200
+const burstThinkMs = 200
 
 interface Write {
-  readonly operation: Operation
+  readonly operation: RegisterOperation
   readonly transaction: Transaction
   readonly value: string
   result: ApplyResult | null
-  tries: number
+  attempts: number
 }
 
-/** Clients that read and write a few registers, one operation at a time each, and judge the answers. */
+/** Simulated clients that each run one register read or write at a time, and check the results. */
 export class RaftClients {
   readonly #world: RaftWorld
   readonly checker: RegisterChecker
@@ -43,23 +43,24 @@ export class RaftClients {
     this.#isStopped = true
   }
 
-  rush(ms: number): void {
-    this.#thinkMs = rushThinkMs
+  /** Raises the request rate for `ms`. */
+  burst(ms: number): void {
+    this.#thinkMs = burstThinkMs
     this.#world.clock.after(ms, () => {
       this.#thinkMs = usualThinkMs
     })
   }
 
-  /** A write through this machine; true once it is applied there. */
+  /** Writes and then reads all registers through this machine. Returns false if it is down. */
   async probe(machine: RaftMachine): Promise<boolean> {
     const write = this.#newWrite()
     const result = await machine.consensus?.propose(write.transaction)
     if (result === undefined) return false
-    this.#acknowledged(write, result)
+    this.#onWriteResult(write, result)
     for (const key of registers) {
       const operation = this.checker.begin(key)
       await machine.consensus?.barrier()
-      if (machine.consensus !== null) this.#readHere(machine.consensus, operation)
+      if (machine.consensus !== null) this.#readLocally(machine.consensus, operation)
     }
     return true
   }
@@ -67,20 +68,20 @@ export class RaftClients {
   #think(): void {
     const { clock, random } = this.#world
     clock.after(1 + random.below(this.#thinkMs), () => {
-      if (!this.#isStopped) this.#act()
+      if (!this.#isStopped) this.#runOperation()
     })
   }
 
-  #act(): void {
+  #runOperation(): void {
     const { random } = this.#world
-    const machine = this.#machine()
+    const machine = this.#pickMachine()
     if (machine === null) return this.#think()
     if (random.below(100) < 55) this.#read(machine)
     else this.#write(machine, this.#newWrite())
   }
 
-  /** Clients find leaders more often than others, and the wrong one as well. */
-  #machine(): RaftMachine | null {
+  /** Picks a running machine, with a bias towards those that consider themselves leader. */
+  #pickMachine(): RaftMachine | null {
     const { random, machines } = this.#world
     const running = machines.filter(({ consensus }) => consensus !== null)
     if (running.length === 0) return null
@@ -99,84 +100,85 @@ export class RaftClients {
       transaction: { request: value, atMs: clock.nowMs(), changes },
       value,
       result: null,
-      tries: 0,
+      attempts: 0,
     }
   }
 
   #read(machine: RaftMachine): void {
     const operation = this.checker.begin(this.#world.pick(registers))
-    this.#until(machine, {
+    this.#call(machine, {
       call: async () => {
         const { consensus } = machine
         await consensus?.barrier()
-        if (consensus !== null) this.#readHere(consensus, operation)
+        if (consensus !== null) this.#readLocally(consensus, operation)
       },
       next: () => this.#think(),
     })
   }
 
-  #readHere(consensus: Consensus, operation: Operation): void {
+  #readLocally(consensus: Consensus, operation: RegisterOperation): void {
     const object = consensus.catalog().get('service', operation.key)
-    if (object === undefined) return this.#world.report('linearizable reads', 'a register is gone')
-    this.#world.trace.note(`read ${operation.key} ${object.version}`)
-    this.checker.read(operation, object.version, (object.body as { value: string }).value)
+    if (object === undefined)
+      return this.#world.report('linearizable reads', 'a register is missing')
+    this.#world.trace.record(`read ${operation.key} ${object.version}`)
+    this.checker.onRead(operation, object.version, (object.body as { value: string }).value)
   }
 
   #write(machine: RaftMachine, write: Write): void {
-    write.tries++
+    write.attempts++
     const { random } = this.#world
-    this.#until(machine, {
+    this.#call(machine, {
       call: async () => {
         const { consensus } = machine
         if (consensus === null) return
         const result = await consensus.propose(write.transaction)
-        this.#acknowledged(write, result)
-        // Some answers get lost on their way: the client asks again, perhaps much later.
+        this.#onWriteResult(write, result)
+        // Simulate a lost response: the client repeats the request, possibly much later.
         if (random.below(8) === 0) this.#repeatLater(write)
       },
       next: () => this.#think(),
       failed: (error) => {
         if (isFault(error, 'raft/no-leader')) this.#think()
-        else this.#again(write)
+        else this.#retry(write)
       },
     })
   }
 
-  #acknowledged(write: Write, result: ApplyResult): void {
+  #onWriteResult(write: Write, result: ApplyResult): void {
     const { report, trace } = this.#world
     const { operation, value } = write
-    trace.note(`wrote ${value} ${result.index}`)
+    trace.record(`wrote ${value} ${result.index}`)
     if (result.kind === 'refused') return report('writes are not refused', result.refusal.code)
-    if (write.result === null) this.checker.wrote(operation, result.index, value)
+    if (write.result === null) this.checker.onWrite(operation, result.index, value)
     else if (write.result.index !== result.index) {
       report('applied once', `${value} at ${write.result.index} and ${result.index}`)
     }
     write.result = result
   }
 
-  #again(write: Write): void {
-    const machine = this.#machine()
-    if (this.#isStopped || machine === null || write.tries >= triesMax) this.#think()
+  #retry(write: Write): void {
+    const machine = this.#pickMachine()
+    if (this.#isStopped || machine === null || write.attempts >= maxAttempts) this.#think()
     else this.#write(machine, write)
   }
 
   #repeatLater(write: Write): void {
     const { clock, random } = this.#world
     clock.after(random.below(20_000), () => {
-      const machine = this.#machine()
+      const machine = this.#pickMachine()
       if (this.#isStopped || machine === null) return
-      this.#until(machine, {
+      this.#call(machine, {
         call: async () => {
           const result = await machine.consensus?.propose(write.transaction)
-          if (result !== undefined) this.#acknowledged(write, result)
+          if (result !== undefined) this.#onWriteResult(write, result)
         },
         next: () => {},
       })
     })
   }
 
-  /** Calls a process, which may be paused or end without an answer. */
-  #until(
+  /** Calls into a process with a timeout, because the process may be paused or crash. */
+  #call(
     machine: RaftMachine,
     {
       call,
@@ -184,14 +186,14 @@ export class RaftClients {
       failed = next,
     }: { call: () => Promise<void>; next: () => void; failed?: (error: unknown) => void },
   ): void {
-    let isOver = false
-    const once = (act: () => void): void => {
-      if (isOver) return
-      isOver = true
+    let isDone = false
+    const once = (action: () => void): void => {
+      if (isDone) return
+      isDone = true
       cancel()
-      act()
+      action()
     }
-    const cancel = this.#world.clock.after(patienceMs, () => once(() => failed(null)))
+    const cancel = this.#world.clock.after(timeoutMs, () => once(() => failed(null)))
     machine.whenRunning(() => {
       call().then(
         () => once(next),

@@ -2,30 +2,30 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { TornTail } from '../../support/fakes/memory-disk.ts'
 import type { RaftClients } from './clients.ts'
 import type { RaftMachine } from './machine.ts'
-import { fairWeather } from './network.ts'
+import { normalFaultRates } from './network.ts'
 import type { RaftOperator } from './operator.ts'
 import type { RaftWorld } from './world.ts'
 
-type Way = readonly [NodeId, NodeId]
+type Link = readonly [NodeId, NodeId]
 
-/** How a fault looks for its moment: what a node has just said or done may be what it must not forget. */
+/** The chance per mille of a crash right after an event, to hit the state that must be durable. */
 const crashAfter: ReadonlyMap<string, number> = new Map([
   ['vote-response', 12],
   ['vote', 4],
   ['append-response', 1],
   ['append', 1],
   ['snapshot', 20],
-  ['cut', 150],
+  ['overwrite', 150],
   ['shortening', 900],
 ])
 const perMille = 1000
 
-/** Everything that goes wrong, drawn from the seed. The mix is the same for every seed. */
+/** Injects random faults into the simulation. The weights are the same for every seed. */
 export class RaftFaults {
   readonly #world: RaftWorld
   readonly #operator: RaftOperator
   readonly #clients: RaftClients
-  #isOver = false
+  #isHealed = false
 
   constructor(world: RaftWorld, others: { operator: RaftOperator; clients: RaftClients }) {
     this.#world = world
@@ -38,17 +38,17 @@ export class RaftFaults {
   start(): void {
     const { clock, random } = this.#world
     clock.after(200 + random.below(4000), () => {
-      if (this.#isOver) return
-      this.#strike()
+      if (this.#isHealed) return
+      this.#injectFault()
       this.start()
     })
   }
 
-  /** Nothing goes wrong any more, and what went wrong is mended. */
+  /** Stops injecting faults and reverts the active ones. */
   heal(): void {
-    this.#isOver = true
+    this.#isHealed = true
     this.#world.onSent = () => {}
-    this.#world.weather.heal()
+    this.#world.faultyNetwork.heal()
     for (const machine of this.#world.machines) {
       machine.disk.isFull = false
       machine.disk.failSyncs(0)
@@ -59,63 +59,63 @@ export class RaftFaults {
     }
   }
 
-  readonly #mix: readonly (readonly [number, () => string | null])[] = [
-    [14, () => this.#crash(this.#victim())],
+  readonly #weightedFaults: readonly (readonly [number, () => string | null])[] = [
+    [14, () => this.#crash(this.#pickVictim())],
     [2, () => this.#crashAll()],
     [8, () => this.#pause()],
-    [14, () => this.#cut('isolated', this.#isolate())],
-    [6, () => this.#cut('halves', this.#halves())],
-    [5, () => this.#cut('bridge', this.#bridge())],
-    [4, () => this.#cut('ring', this.#ring())],
-    [8, () => this.#cut('one way', this.#oneWay())],
+    [14, () => this.#partition('isolated', this.#isolate())],
+    [6, () => this.#partition('halves', this.#halves())],
+    [5, () => this.#partition('bridge', this.#bridge())],
+    [4, () => this.#partition('ring', this.#ring())],
+    [8, () => this.#partition('one way', this.#oneWay())],
     [6, () => this.#slowNetwork()],
-    [5, () => this.#storm()],
+    [5, () => this.#packetStorm()],
     [4, () => this.#clockDrift()],
     [5, () => this.#slowDisk()],
     [3, () => this.#syncError()],
     [3, () => this.#fullDisk()],
-    [3, () => this.#handOver()],
+    [3, () => this.#transferLeadership()],
     [3, () => this.#restart()],
     [5, () => this.#demote()],
     [7, () => this.#promote()],
-    [2, () => this.#damage()],
-    [2, () => this.#rot()],
-    [4, () => this.#rush()],
+    [2, () => this.#loseDisk()],
+    [2, () => this.#bitRot()],
+    [4, () => this.#burst()],
   ]
 
-  #strike(): void {
-    const { random, tally, trace } = this.#world
-    const weights = this.#mix.reduce((sum, [weight]) => sum + weight, 0)
-    let drawn = random.below(weights)
-    for (const [weight, act] of this.#mix) {
-      drawn -= weight
-      if (drawn >= 0) continue
-      const kind = act()
+  #injectFault(): void {
+    const { random, faultCounts: tally, trace } = this.#world
+    const weights = this.#weightedFaults.reduce((sum, [weight]) => sum + weight, 0)
+    let roll = random.below(weights)
+    for (const [weight, action] of this.#weightedFaults) {
+      roll -= weight
+      if (roll >= 0) continue
+      const kind = action()
       if (kind === null) return
       tally.count(kind)
-      trace.note(kind)
+      trace.record(kind)
       return
     }
   }
 
-  /** Leaders more often than others: there is more to be lost with them. */
-  #victim(): RaftMachine {
+  /** Picks a machine, with a bias towards the leader. */
+  #pickVictim(): RaftMachine {
     const { random, machines } = this.#world
     const leader = this.#world.leader()
     return leader !== null && random.below(2) === 0 ? leader : this.#world.pick(machines)
   }
 
-  /** Runs after some time, unless all is over by then. */
-  #later(leastMs: number, mostMs: number, act: () => void): void {
+  /** Runs `action` after a random delay, unless the faults are healed by then. */
+  #later(minMs: number, maxMs: number, action: () => void): void {
     const { clock, random } = this.#world
-    clock.after(leastMs + random.below(mostMs - leastMs), () => {
-      if (!this.#isOver) act()
+    clock.after(minMs + random.below(maxMs - minMs), () => {
+      if (!this.#isHealed) action()
     })
   }
 
-  #restartLater(machine: RaftMachine, mostMs: number): void {
+  #restartLater(machine: RaftMachine, maxMs: number): void {
     const { clock, random } = this.#world
-    clock.after(20 + random.below(mostMs), () => {
+    clock.after(20 + random.below(maxMs), () => {
       if (!machine.isLost) machine.start()
     })
   }
@@ -123,24 +123,24 @@ export class RaftFaults {
   #tornTail(machine: RaftMachine): TornTail {
     const { random } = this.#world
     if (random.below(4) === 0) {
-      this.#world.tally.count('sector missing in a torn tail')
+      this.#world.faultCounts.count('sector missing in a torn tail')
       return { bytes: random.below(2000), missingSector: random.below(3) }
     }
     const bytes = random.below(2) === 0 ? 0 : random.below(400)
-    // A whole record may stand behind the bit: then nobody can tell the tail from rot, and the node
-    // must come back as another one.
-    const isTurned = bytes > 0 && random.below(2) === 0 && this.#operator.mayLose(machine)
-    if (!isTurned) return { bytes }
-    this.#world.tally.count('bit turned in a torn tail')
+    // An intact frame may follow the flipped bit. Recovery then reports corruption, and the node
+    // must be replaced.
+    const isFlipped = bytes > 0 && random.below(2) === 0 && this.#operator.mayLose(machine)
+    if (!isFlipped) return { bytes }
+    this.#world.faultCounts.count('bit flipped in a torn tail')
     return { bytes, flippedAt: random.below(bytes) }
   }
 
   #crash(machine: RaftMachine): string | null {
     if (!machine.isUp) return null
-    const { random, tally } = this.#world
+    const { random, faultCounts: tally } = this.#world
     const torn = this.#tornTail(machine)
     if (torn.bytes > 0) tally.count('torn write')
-    if (torn.flippedAt !== undefined) machine.isDiskHurt = true
+    if (torn.flippedAt !== undefined) machine.hasDiskFault = true
     machine.crash(random.below(3) === 0 ? 'silent' : 'refused', torn)
     this.#restartLater(machine, random.below(3) === 0 ? 6000 : 600)
     return 'crash'
@@ -152,74 +152,76 @@ export class RaftFaults {
   }
 
   #maybeCrashAfter(machine: RaftMachine, kind: string): void {
-    const { random, clock, tally } = this.#world
+    const { random, clock, faultCounts: tally } = this.#world
     const chance = crashAfter.get(kind) ?? 0
     if (chance === 0 || random.below(perMille) >= chance) return
     clock.after(random.below(4), () => {
-      if (!this.#isOver && this.#crash(machine) !== null) tally.count(`crash after ${kind}`)
+      if (!this.#isHealed && this.#crash(machine) !== null) tally.count(`crash after ${kind}`)
     })
   }
 
   #pause(): string | null {
-    const machine = this.#victim()
+    const machine = this.#pickVictim()
     if (!machine.isUp || machine.isPaused) return null
     machine.pause()
-    this.#maybeRush()
+    this.#maybeBurst()
     this.#later(100, 4000, () => machine.resume())
     return 'pause'
   }
 
-  #cut(kind: string, ways: readonly Way[]): string {
-    const { random, weather, network } = this.#world
-    const mend = weather.block(ways)
-    // Half of the time everybody is told at once, half of the time frames just vanish.
+  #partition(kind: string, links: readonly Link[]): string {
+    const { random, faultyNetwork: weather, network } = this.#world
+    const unblock = weather.block(links)
+    // Half of the partitions break the connections. The others drop frames silently.
     if (random.below(2) === 0) {
-      for (const [from, to] of ways) network.transport(from)?.breakLinks((peer) => peer === to)
+      for (const [from, to] of links) network.transport(from)?.breakLinks((peer) => peer === to)
     }
-    this.#maybeRush()
-    this.#later(200, 5000, mend)
+    this.#maybeBurst()
+    this.#later(200, 5000, unblock)
     return `partition: ${kind}`
   }
 
-  #isolate(): Way[] {
-    const { id } = this.#victim()
-    return this.#ids().flatMap((other) => (other === id ? [] : both(id, other)))
+  #isolate(): Link[] {
+    const { id } = this.#pickVictim()
+    return this.#ids().flatMap((other) => (other === id ? [] : bothDirections(id, other)))
   }
 
-  #halves(): Way[] {
+  #halves(): Link[] {
     const [one, other] = this.#split()
-    return one.flatMap((from) => other.flatMap((to) => both(from, to)))
+    return one.flatMap((from) => other.flatMap((to) => bothDirections(from, to)))
   }
 
-  /** Two sides that one machine alone still reaches. */
-  #bridge(): Way[] {
+  /** Two sides that are connected only through one machine. */
+  #bridge(): Link[] {
     const [bridge, ...others] = this.#shuffledIds()
     const cut = others
       .slice(0, 2)
-      .flatMap((from) => others.slice(2).flatMap((to) => both(from, to)))
+      .flatMap((from) => others.slice(2).flatMap((to) => bothDirections(from, to)))
     return bridge === undefined ? [] : cut
   }
 
-  /** Everybody reaches two neighbours only. */
-  #ring(): Way[] {
+  /** Each machine reaches only its two neighbours. */
+  #ring(): Link[] {
     const ids = this.#shuffledIds()
     const isFar = (one: number, other: number): boolean => {
       const distance = Math.abs(one - other)
       return distance !== 1 && distance !== ids.length - 1
     }
     return ids.flatMap((from, at) =>
-      ids.flatMap((to, index): Way[] => (at < index && isFar(at, index) ? both(from, to) : [])),
+      ids.flatMap((to, index): Link[] =>
+        at < index && isFar(at, index) ? bothDirections(from, to) : [],
+      ),
     )
   }
 
-  #oneWay(): Way[] {
+  #oneWay(): Link[] {
     const [from, to] = this.#split()
-    return from.flatMap((sender) => to.map((receiver): Way => [sender, receiver]))
+    return from.flatMap((sender) => to.map((receiver): Link => [sender, receiver]))
   }
 
   #slowNetwork(): string {
-    const { random, weather } = this.#world
-    const nodes = random.below(2) === 0 ? this.#ids() : [this.#victim().id]
+    const { random, faultyNetwork: weather } = this.#world
+    const nodes = random.below(2) === 0 ? this.#ids() : [this.#pickVictim().id]
     this.#later(
       500,
       6000,
@@ -228,24 +230,28 @@ export class RaftFaults {
     return 'slow network'
   }
 
-  #storm(): string {
-    const { random, weather } = this.#world
+  #packetStorm(): string {
+    const { random, faultyNetwork: weather } = this.#world
     const chance = (): number => random.below(2000)
-    weather.weather = { lossChance: chance(), doubleChance: chance(), strayChance: chance() }
+    weather.faultRates = {
+      lossChance: chance(),
+      duplicateChance: chance(),
+      reorderChance: chance(),
+    }
     this.#later(500, 4000, () => {
-      weather.weather = fairWeather
+      weather.faultRates = normalFaultRates
     })
-    return 'storm'
+    return 'packet storm'
   }
 
   #clockDrift(): string {
     const { random } = this.#world
-    this.#victim().setClockRate((70 + random.below(70)) / 100)
+    this.#pickVictim().setClockRate((70 + random.below(70)) / 100)
     return 'clock drift'
   }
 
   #slowDisk(): string {
-    const machine = this.#victim()
+    const machine = this.#pickVictim()
     machine.syncMs = { least: 5, spread: 20 + this.#world.random.below(800) }
     this.#later(500, 5000, () => {
       machine.syncMs = { least: 1, spread: 3 }
@@ -254,17 +260,17 @@ export class RaftFaults {
   }
 
   #syncError(): string | null {
-    const machine = this.#victim()
+    const machine = this.#pickVictim()
     if (!machine.isUp) return null
-    machine.isDiskHurt = true
+    machine.hasDiskFault = true
     machine.disk.failSyncs(1)
     return 'fsync error'
   }
 
   #fullDisk(): string {
-    const machine = this.#victim()
+    const machine = this.#pickVictim()
     const { disk } = machine
-    machine.isDiskHurt = true
+    machine.hasDiskFault = true
     disk.isFull = true
     this.#later(100, 4000, () => {
       disk.isFull = false
@@ -272,14 +278,14 @@ export class RaftFaults {
     return 'full disk'
   }
 
-  #handOver(): string | null {
+  #transferLeadership(): string | null {
     const leader = this.#world.leader()
     leader?.whenRunning(() => void leader.consensus?.transferLeadership())
-    return leader === null ? null : 'leadership handed over'
+    return leader === null ? null : 'leadership transfer'
   }
 
   #restart(): string | null {
-    const machine = this.#victim()
+    const machine = this.#pickVictim()
     if (!machine.isUp) return null
     machine.whenRunning(() => {
       void machine.stopGracefully().then(() => this.#restartLater(machine, 1000))
@@ -288,7 +294,7 @@ export class RaftFaults {
   }
 
   #demote(): string | null {
-    return this.#operator.demote(this.#victim()) ? 'manager demoted' : null
+    return this.#operator.demote(this.#pickVictim()) ? 'manager demoted' : null
   }
 
   #promote(): string | null {
@@ -296,9 +302,9 @@ export class RaftFaults {
     return worker !== undefined && this.#operator.promote(worker) ? 'manager promoted' : null
   }
 
-  /** Everything on its disk is found to be damaged at the next start. */
-  #damage(): string | null {
-    const machine = this.#victim()
+  /** Destroys a machine's disk, so that the operator must replace the node. */
+  #loseDisk(): string | null {
+    const machine = this.#pickVictim()
     if (!machine.isUp || !this.#operator.mayLose(machine)) return null
     machine.crash('silent', { bytes: 0 })
     machine.isLost = true
@@ -306,30 +312,30 @@ export class RaftFaults {
   }
 
   /**
-   * A bit turns in what was synced: the next start finds it, or does without that file. The newest
-   * segment is left alone, for at its end rot looks like a torn write.
+   * Flips a bit in a synced file. Recovery must detect it or not need that file. The newest segment
+   * is excluded, because corruption at its end looks like a torn write.
    */
-  #rot(): string | null {
-    const machine = this.#victim()
+  #bitRot(): string | null {
+    const machine = this.#pickVictim()
     if (!machine.isUp || !this.#operator.mayLose(machine)) return null
     machine.crash('silent', { bytes: 0 })
     const { disk } = machine
     const newest = disk.paths.findLast((path) => path.endsWith('.wal'))
     const older = disk.paths.filter((path) => path.startsWith('raft/') && path !== newest)
-    if (older.length > 0) disk.rot(this.#world.pick(older), this.#world.random)
-    machine.isDiskHurt = true
+    if (older.length > 0) disk.flipRandomBit(this.#world.pick(older), this.#world.random)
+    machine.hasDiskFault = true
     this.#restartLater(machine, 600)
     return 'bit rot'
   }
 
-  /** What a leader that is one no more says is worth most while others go on without it. */
-  #maybeRush(): void {
-    if (this.#world.random.below(2) === 0) this.#clients.rush(2000)
+  /** A stale leader is most likely to be caught while the others commit many writes. */
+  #maybeBurst(): void {
+    if (this.#world.random.below(2) === 0) this.#clients.burst(2000)
   }
 
-  #rush(): string {
-    this.#clients.rush(300 + this.#world.random.below(1500))
-    return 'rush of writes'
+  #burst(): string {
+    this.#clients.burst(300 + this.#world.random.below(1500))
+    return 'burst of writes'
   }
 
   #ids(): NodeId[] {
@@ -340,7 +346,7 @@ export class RaftFaults {
     return this.#split().flat()
   }
 
-  /** Two sides, neither of them empty. */
+  /** Splits the machines into two non-empty groups. */
   #split(): [NodeId[], NodeId[]] {
     const left = this.#ids()
     const side: NodeId[] = []
@@ -352,7 +358,7 @@ export class RaftFaults {
   }
 }
 
-const both = (one: NodeId, other: NodeId): Way[] => [
+const bothDirections = (one: NodeId, other: NodeId): Link[] => [
   [one, other],
   [other, one],
 ]

@@ -2,22 +2,22 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import type { FakeClock } from '../../support/fakes/fake-clock.ts'
 
 /**
- * The clock of one process: it runs faster or slower than the world, stands still while the process
- * is paused, and ends with it.
+ * The clock of one simulated process. It can drift from the world's clock, defers its timers while
+ * the process is paused, and drops them when the process ends.
  */
 export class MachineClock implements Clock {
   readonly #world: FakeClock
-  /** What a timer throws comes here. */
-  readonly #guard: (act: () => void) => void
-  /** By how much its wall clock is wrong. */
+  /** Runs a callback and handles what it throws. */
+  readonly #guard: (callback: () => void) => void
+  /** The offset of the wall clock. */
   readonly #skewMs: number
   #rate = 1
   #anchor: { readonly worldMs: number; readonly localMs: number }
-  /** What fell due during a pause, in order; null while the process runs. */
-  #held: (() => void)[] | null = null
-  #isOver = false
+  /** The callbacks that became due during a pause, in order. Null while the process runs. */
+  #deferred: (() => void)[] | null = null
+  #isEnded = false
 
-  constructor(world: FakeClock, guard: (act: () => void) => void, skewMs = 0) {
+  constructor(world: FakeClock, guard: (callback: () => void) => void, skewMs = 0) {
     this.#world = world
     this.#skewMs = skewMs
     this.#guard = guard
@@ -25,7 +25,7 @@ export class MachineClock implements Clock {
   }
 
   get isPaused(): boolean {
-    return this.#held !== null
+    return this.#deferred !== null
   }
 
   nowMs(): number {
@@ -37,7 +37,7 @@ export class MachineClock implements Clock {
     return localMs + (this.#world.monotonicMs() - worldMs) * this.#rate
   }
 
-  /** How many of its own milliseconds pass in one of the world's. */
+  /** Sets the number of local milliseconds per world millisecond. */
   setRate(rate: number): void {
     this.#anchor = { worldMs: this.#world.monotonicMs(), localMs: this.monotonicMs() }
     this.#rate = rate
@@ -45,53 +45,53 @@ export class MachineClock implements Clock {
 
   after(delayMs: number, action: () => void): () => void {
     let isCancelled = false
-    const act = (): void => {
+    const callback = (): void => {
       if (!isCancelled) action()
     }
-    const cancel = this.#world.after(delayMs / this.#rate, () => this.whenRunning(act))
+    const cancel = this.#world.after(delayMs / this.#rate, () => this.whenRunning(callback))
     return () => {
       isCancelled = true
       cancel()
     }
   }
 
-  /** As Node's: a period that was slept through is not made up for. */
+  /** Like `setInterval`, it does not catch up on missed periods. */
   every(periodMs: number, action: () => void): () => void {
     let isEnded = false
     let cancel: (() => void) | null = null
-    const again = (): void => {
+    const schedule = (): void => {
       cancel = this.after(periodMs, () => {
         if (isEnded) return
-        again()
+        schedule()
         action()
       })
     }
-    again()
+    schedule()
     return () => {
       isEnded = true
       cancel?.()
     }
   }
 
-  /** Now or, when the process is paused, as soon as it goes on; never when it has ended. */
-  whenRunning(act: () => void): void {
-    if (this.#isOver) return
-    if (this.#held !== null) this.#held.push(act)
-    else this.#guard(act)
+  /** Runs the callback now, or after the pause. It never runs if the process has ended. */
+  whenRunning(callback: () => void): void {
+    if (this.#isEnded) return
+    if (this.#deferred !== null) this.#deferred.push(callback)
+    else this.#guard(callback)
   }
 
   pause(): void {
-    this.#held ??= []
+    this.#deferred ??= []
   }
 
   resume(): void {
-    const held = this.#held ?? []
-    this.#held = null
-    for (const act of held) this.whenRunning(act)
+    const deferred = this.#deferred ?? []
+    this.#deferred = null
+    for (const callback of deferred) this.whenRunning(callback)
   }
 
   end(): void {
-    this.#isOver = true
-    this.#held = null
+    this.#isEnded = true
+    this.#deferred = null
   }
 }

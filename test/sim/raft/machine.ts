@@ -11,42 +11,43 @@ import { MemoryDisk, type TornTail } from '../../support/fakes/memory-disk.ts'
 import type { MemoryNetwork } from '../../support/fakes/memory-network.ts'
 import { MachineClock } from './machine-clock.ts'
 import type { RaftChecker } from './checker.ts'
-import type { Report } from '../violation.ts'
+import type { ReportViolation } from '../seed-search.ts'
 
-export interface MachineDeps {
+/** What a `RaftMachine` needs from the simulated world. */
+export interface RaftMachineDeps {
   readonly clock: FakeClock
   readonly network: MemoryNetwork
   readonly random: Random
   readonly checker: RaftChecker
-  readonly report: Report
+  readonly report: ReportViolation
   readonly snapshotEveryEntries: number
   readonly segmentBytes: number
-  /** Where the others are. */
+  /** Returns the ids of all machines. */
   readonly peers: () => readonly NodeId[]
-  /** A part of its log is void now, and what voids it is on its disk. */
-  readonly onCut: (machine: RaftMachine, cut: Cut) => void
-  /** The process ended by itself. */
+  /** Called after a save that overwrote entries. */
+  readonly onTruncate: (machine: RaftMachine, truncation: Truncation) => void
+  /** Called when the process ends because of an error. */
   readonly onEnded: (machine: RaftMachine) => void
 }
 
-/** One machine: a disk that stays, and a process of the product that comes and goes. */
+/** A simulated machine: a persistent disk, and a `Consensus` process that can crash and restart. */
 export class RaftMachine {
   readonly letter: string
-  readonly #deps: MachineDeps
+  readonly #deps: RaftMachineDeps
   #incarnation = 1
   #id: NodeId
   #boot = 0
   #process: { readonly clock: MachineClock; readonly consensus: Consensus | null } | null = null
   disk = new MemoryDisk()
-  /** How long a sync takes now. */
+  /** The current sync latency. */
   syncMs = { least: 1, spread: 3 }
   clockRate = 1
-  /** Its disk has been hurt in a way that may end the process. */
-  isDiskHurt = false
-  /** What it kept was damaged beyond repair: it must come back as another node. */
+  /** A disk fault was injected, so a storage error may legitimately end the process. */
+  hasDiskFault = false
+  /** The disk is unrecoverable, so the machine must rejoin as a new node. */
   isLost = false
 
-  constructor(letter: string, deps: MachineDeps) {
+  constructor(letter: string, deps: RaftMachineDeps) {
     this.letter = letter
     this.#deps = deps
     this.#id = idOf(this.name)
@@ -73,34 +74,38 @@ export class RaftMachine {
     return this.#process?.consensus ?? null
   }
 
-  /** Runs what is done to the process from outside; never when it has ended. */
-  whenRunning(act: () => void): void {
-    this.#process?.clock.whenRunning(act)
+  /** Runs `action` in the process once it is not paused. Does nothing if the process is down. */
+  whenRunning(action: () => void): void {
+    this.#process?.clock.whenRunning(action)
   }
 
-  start(found?: (storage: RaftStorage, self: NodeId) => Promise<void>): void {
+  start(bootstrap?: (storage: RaftStorage, self: NodeId) => Promise<void>): void {
     if (this.#process !== null) return
     const boot = ++this.#boot
-    const clock = new MachineClock(this.#deps.clock, (act) => this.#guard(boot, act))
+    const clock = new MachineClock(this.#deps.clock, (action) => this.#guard(boot, action))
     clock.setRate(this.clockRate)
     this.#process = { clock, consensus: null }
     this.disk.pace = (operation) => this.#pace(clock, operation === 'sync' ? 1 : 4)
-    this.#run(boot, clock, found).catch((error: unknown) => this.#ended(boot, error))
+    this.#run(boot, clock, bootstrap).catch((error: unknown) => this.#onFailure(boot, error))
   }
 
   async #run(
     boot: number,
     clock: MachineClock,
-    found?: (storage: RaftStorage, self: NodeId) => Promise<void>,
+    bootstrap?: (storage: RaftStorage, self: NodeId) => Promise<void>,
   ): Promise<void> {
     const { segmentBytes, network, random, checker, snapshotEveryEntries } = this.#deps
     const { disk, id, name } = this
     const storage = await RaftStorage.open({ disk, log: silentLog, segmentBytes })
-    if (found !== undefined) await found(storage, id)
+    if (bootstrap !== undefined) await bootstrap(storage, id)
     if (boot !== this.#boot) return
-    checker.started(name, storage)
-    watchSaves(storage, { name, checker, onCut: (cut) => this.#deps.onCut(this, cut) })
-    // Whoever still held a connection to the process before this one learns that it is gone.
+    checker.onStart(name, storage)
+    watchSaves(storage, {
+      name,
+      checker,
+      onTruncate: (truncation) => this.#deps.onTruncate(this, truncation),
+    })
+    // Break the connections that peers still have to the previous process.
     network.transport(id)?.breakLinks()
     const { transport } = network.attach(id, name)
     transport.setTargets(this.#deps.peers().map(targetOf))
@@ -112,13 +117,13 @@ export class RaftMachine {
       clock,
       random,
       log: silentLog,
-      fatal: (error) => this.#ended(boot, error),
+      fatal: (error) => this.#onFailure(boot, error),
       snapshotEveryEntries,
     })
     this.#process = { clock, consensus }
-    consensus.watchCatalog((delta) => checker.applied(name, delta))
+    consensus.watchCatalog((delta) => checker.onApply(name, delta))
     consensus.watchLeader(({ isSelf, term }) => {
-      if (isSelf) checker.leads(name, term)
+      if (isSelf) checker.onLeader(name, term)
     })
   }
 
@@ -135,7 +140,7 @@ export class RaftMachine {
       if (boot !== this.#boot) return
       await consensus?.stop()
     } catch (error) {
-      return this.#ended(boot, error)
+      return this.#onFailure(boot, error)
     }
     if (boot === this.#boot) this.#end('refused')
   }
@@ -153,14 +158,14 @@ export class RaftMachine {
     this.#process?.clock.setRate(rate)
   }
 
-  /** An empty disk, and with it another node. */
-  renew(): void {
+  /** Gives the machine an empty disk and a new node id. */
+  replace(): void {
     this.crash('refused', { bytes: 0 })
     this.disk = new MemoryDisk()
     this.#incarnation++
     this.#id = idOf(this.name)
     this.isLost = false
-    this.isDiskHurt = false
+    this.hasDiskFault = false
   }
 
   #end(how: 'refused' | 'silent'): void {
@@ -170,40 +175,41 @@ export class RaftMachine {
     this.#deps.network.crash(this.id, how)
   }
 
-  #guard(boot: number, act: () => void): void {
+  #guard(boot: number, action: () => void): void {
     try {
-      act()
+      action()
     } catch (error) {
-      this.#ended(boot, error)
+      this.#onFailure(boot, error)
     }
   }
 
-  /** A process may end by what its disk did to it, and by nothing else. */
-  #ended(boot: number, error: unknown): void {
+  /** Only an injected disk fault may end a process. Any other failure is a violation. */
+  #onFailure(boot: number, error: unknown): void {
     if (boot !== this.#boot) return
     const code = error instanceof MeshError ? error.fault.code : ''
-    const isDamage = code === 'storage/corrupt'
-    if (!this.isDiskHurt || !code.startsWith('storage/')) {
-      const rule = error instanceof InvariantError ? 'no broken invariant' : 'no failure of its own'
+    const isCorrupt = code === 'storage/corrupt'
+    if (!this.hasDiskFault || !code.startsWith('storage/')) {
+      const rule = error instanceof InvariantError ? 'no broken invariant' : 'no unexpected failure'
       this.#deps.report(rule, `${this.name}: ${String(error)}`)
     }
-    this.isLost ||= isDamage
+    this.isLost ||= isCorrupt
     this.crash('refused', { bytes: 0 })
     this.#deps.onEnded(this)
   }
 
   #pace(clock: MachineClock, factor: number): Promise<void> {
-    const { least, spread } = this.syncMs
+    const { least: min, spread } = this.syncMs
     const { random } = this.#deps
-    // Now and then a disk is busy with something else.
+    // Add an occasional latency spike.
     const hiccupMs = random.below(25) === 0 ? random.below(80) : 0
-    const delayMs = (least + random.below(spread)) * factor + hiccupMs
+    const delayMs = (min + random.below(spread)) * factor + hiccupMs
     return new Promise((resolve) => {
       clock.after(delayMs, resolve)
     })
   }
 }
 
+/** Returns the dial target of a node. */
 export const targetOf = (
   node: NodeId,
 ): { readonly node: NodeId; readonly peerId: string; readonly address: string } => ({
@@ -212,24 +218,24 @@ export const targetOf = (
   address: node,
 })
 
-/** `shortening`: fewer entries came than went, so that the disk holds some beyond the log's end. */
-type Cut = 'cut' | 'shortening'
+/** `shortening`: fewer entries were written than removed, so stale ones remain on disk. */
+type Truncation = 'overwrite' | 'shortening'
 
 interface SaveWatch {
   readonly name: string
   readonly checker: RaftChecker
-  readonly onCut: (cut: Cut) => void
+  readonly onTruncate: (truncation: Truncation) => void
 }
 
-/** Lets the checker see every save; the storage itself knows nothing of it. */
-function watchSaves(storage: RaftStorage, { name, checker, onCut }: SaveWatch): void {
+/** Wraps `storage.save` so that the checker sees every save. */
+function watchSaves(storage: RaftStorage, { name, checker, onTruncate }: SaveWatch): void {
   const save = storage.save.bind(storage)
-  storage.save = async (turn) => {
+  storage.save = async (ready) => {
     const lastBefore = storage.lastIndex()
-    const isCut = (turn.entries[0]?.index ?? Infinity) <= lastBefore
-    checker.saves(name, turn)
-    await save(turn)
-    checker.saved(name, turn)
-    if (isCut) onCut(storage.lastIndex() < lastBefore ? 'shortening' : 'cut')
+    const isTruncating = (ready.entries[0]?.index ?? Infinity) <= lastBefore
+    checker.beforeSave(name, ready)
+    await save(ready)
+    checker.afterSave(name, ready)
+    if (isTruncating) onTruncate(storage.lastIndex() < lastBefore ? 'shortening' : 'overwrite')
   }
 }

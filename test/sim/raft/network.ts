@@ -2,42 +2,50 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import { raftProtocol } from '../../../mesh/node/consensus/raft-link.ts'
 import type { Message } from '../../../mesh/raft/types.ts'
+import { isRefused } from '../../../mesh/wire/frames.ts'
+import { decodeRaftMessage } from '../../../mesh/wire/raft-message.ts'
 import type { NetworkFaults, Sending } from '../../support/fakes/memory-network.ts'
-import { readMessage } from './frames.ts'
-import type { Tally } from '../tally.ts'
+import type { EventCounts } from '../seed-search.ts'
 
-export interface RaftNetworkDeps {
+/** What a `FaultyNetwork` needs from the simulated world. */
+export interface FaultyNetworkDeps {
   readonly random: Random
-  readonly tally: Tally
-  readonly deliver: (to: NodeId, act: () => void) => void
+  readonly tally: EventCounts
+  readonly deliver: (to: NodeId, action: () => void) => void
   readonly onMessage: (from: NodeId, to: NodeId, message: Message) => void
 }
 
-/** Chances out of ten thousand frames. */
-export interface Weather {
+/** Probabilities, out of 10,000 frames. */
+export interface FrameFaultRates {
   readonly lossChance: number
-  readonly doubleChance: number
-  readonly strayChance: number
+  readonly duplicateChance: number
+  readonly reorderChance: number
 }
 
-export const fairWeather: Weather = { lossChance: 30, doubleChance: 40, strayChance: 30 }
-export const stillWeather: Weather = { lossChance: 0, doubleChance: 0, strayChance: 0 }
+/** The background rates while faults are injected. */
+export const normalFaultRates: FrameFaultRates = {
+  lossChance: 30,
+  duplicateChance: 40,
+  reorderChance: 30,
+}
+/** The rates after the faults are healed. */
+export const noFaultRates: FrameFaultRates = { lossChance: 0, duplicateChance: 0, reorderChance: 0 }
 
-const usualMs = 1
-/** A frame that went astray comes behind others that were sent after it. */
-const strayMaxMs = 60
-const snapshotDoubleChance = 3000
-/** How late the second copy of a frame may come. */
-const doubleMaxMs = 12_000
+const baseDelayMs = 1
+/** The maximum extra delay of a reordered frame. */
+const maxReorderMs = 60
+const snapshotDuplicateChance = 3000
+/** The maximum extra delay of a duplicate. */
+const maxDuplicateDelayMs = 12_000
 
-/** What the network does to frames. */
-export class RaftNetwork implements NetworkFaults {
-  readonly #deps: RaftNetworkDeps
+/** Drops, delays, duplicates and blocks frames, and shows each Raft message to the checker. */
+export class FaultyNetwork implements NetworkFaults {
+  readonly #deps: FaultyNetworkDeps
   readonly #blocked = new Map<string, number>()
   readonly #slow = new Map<NodeId, number>()
-  weather: Weather = fairWeather
+  faultRates: FrameFaultRates = normalFaultRates
 
-  constructor(deps: RaftNetworkDeps) {
+  constructor(deps: FaultyNetworkDeps) {
     this.#deps = deps
   }
 
@@ -45,44 +53,44 @@ export class RaftNetwork implements NetworkFaults {
     const message = sending?.protocol === raftProtocol ? readMessage(sending.frame) : null
     if (message !== null) this.#deps.onMessage(from, to, message)
     const { random, tally } = this.#deps
-    const { lossChance, strayChance } = this.weather
-    const doubleChance = this.#doubleChance(message)
+    const { lossChance, reorderChance } = this.faultRates
+    const duplicateChance = this.#duplicateChance(message)
     const slowMs = Math.max(this.#slow.get(from) ?? 0, this.#slow.get(to) ?? 0)
-    const delayMs = usualMs + (slowMs === 0 ? 0 : random.below(slowMs))
-    const drawn = random.below(10_000)
-    if (drawn < lossChance) {
+    const delayMs = baseDelayMs + (slowMs === 0 ? 0 : random.below(slowMs))
+    const roll = random.below(10_000)
+    if (roll < lossChance) {
       tally.count('frame lost')
       return []
     }
-    if (drawn < lossChance + doubleChance) {
-      tally.count('frame doubled')
-      return [delayMs, delayMs + random.below(doubleMaxMs)]
+    if (roll < lossChance + duplicateChance) {
+      tally.count('frame duplicated')
+      return [delayMs, delayMs + random.below(maxDuplicateDelayMs)]
     }
-    if (drawn < lossChance + doubleChance + strayChance) {
+    if (roll < lossChance + duplicateChance + reorderChance) {
       tally.count('frame out of order')
-      return [delayMs + 1 + random.below(strayMaxMs)]
+      return [delayMs + 1 + random.below(maxReorderMs)]
     }
     return [delayMs]
   }
 
-  /** There are few snapshots, and one that comes again is out of date by then. */
-  #doubleChance(message: Message | null): number {
-    const { doubleChance } = this.weather
-    const isRare = message?.kind === 'snapshot' && doubleChance > 0
-    return isRare ? Math.max(doubleChance, snapshotDoubleChance) : doubleChance
+  /** Snapshots are rare, so duplicate them more often to exercise stale snapshots. */
+  #duplicateChance(message: Message | null): number {
+    const { duplicateChance } = this.faultRates
+    const isRare = message?.kind === 'snapshot' && duplicateChance > 0
+    return isRare ? Math.max(duplicateChance, snapshotDuplicateChance) : duplicateChance
   }
 
   passes(from: NodeId, to: NodeId): boolean {
     return this.#blocked.size === 0 || !this.#blocked.has(from + to)
   }
 
-  deliver(to: NodeId, act: () => void): void {
-    this.#deps.deliver(to, act)
+  deliver(to: NodeId, action: () => void): void {
+    this.#deps.deliver(to, action)
   }
 
-  /** Blocks the ways until the returned function is called; blocks may overlap. */
-  block(ways: readonly (readonly [NodeId, NodeId])[]): () => void {
-    const keys = ways.map(([from, to]) => from + to)
+  /** Blocks the directed links until the returned function is called. Blocks may overlap. */
+  block(links: readonly (readonly [NodeId, NodeId])[]): () => void {
+    const keys = links.map(([from, to]) => from + to)
     for (const key of keys) this.#blocked.set(key, (this.#blocked.get(key) ?? 0) + 1)
     return () => {
       for (const key of keys) {
@@ -93,7 +101,7 @@ export class RaftNetwork implements NetworkFaults {
     }
   }
 
-  /** Frames from and to these nodes take up to this much longer. */
+  /** Delays the frames from and to these nodes by up to `ms`. */
   slowDown(nodes: readonly NodeId[], ms: number): () => void {
     for (const node of nodes) this.#slow.set(node, ms)
     return () => {
@@ -104,6 +112,16 @@ export class RaftNetwork implements NetworkFaults {
   heal(): void {
     this.#blocked.clear()
     this.#slow.clear()
-    this.weather = stillWeather
+    this.faultRates = noFaultRates
   }
+}
+
+const partHeaderBytes = 12
+
+/**
+ * Decodes a Raft frame. Returns null for a multi-part message, which the simulation never sends.
+ */
+function readMessage(frame: Uint8Array): Message | null {
+  const message = decodeRaftMessage(frame.subarray(partHeaderBytes))
+  return isRefused(message) ? null : message
 }

@@ -4,8 +4,8 @@ import type { RaftMachine } from './machine.ts'
 import type { RaftWorld } from './world.ts'
 
 const everyMs = 400
-/** Fewer could not lose one and go on. */
-const managersMin = 3
+/** With fewer managers, the cluster could not survive the loss of one. */
+const minManagers = 3
 
 interface Task {
   readonly changes: readonly Change[]
@@ -13,7 +13,7 @@ interface Task {
   readonly request: string
 }
 
-/** Who changes the membership, through the catalog as an operator does: one step at a time. */
+/** A simulated operator that promotes, demotes and replaces nodes, one change at a time. */
 export class RaftOperator {
   readonly #world: RaftWorld
   readonly #managers: Set<RaftMachine>
@@ -23,11 +23,11 @@ export class RaftOperator {
 
   constructor(world: RaftWorld) {
     this.#world = world
-    this.#managers = new Set(world.machines.slice(0, world.setting.managers))
+    this.#managers = new Set(world.machines.slice(0, world.config.managers))
   }
 
   start(): void {
-    this.#stop = this.#world.clock.every(everyMs, () => this.#work())
+    this.#stop = this.#world.clock.every(everyMs, () => this.#tick())
   }
 
   stop(): void {
@@ -52,32 +52,37 @@ export class RaftOperator {
     return this.#begin([setRole(machine, 'manager')], () => void this.#managers.add(machine))
   }
 
-  /** Whether its disk may be damaged for good: the others are enough, and everybody knows of it. */
+  /** Whether the machine's disk may be destroyed without the cluster losing its quorum. */
   mayLose(machine: RaftMachine): boolean {
-    return this.#isChangePossible() && this.isIdle && this.#mayLose(machine) && this.#isSettled()
+    return (
+      this.#isChangePossible() &&
+      this.isIdle &&
+      this.#mayLose(machine) &&
+      this.#isConfigurationStable()
+    )
   }
 
-  /** What the machine kept is of no use any more: it comes back as another node. */
+  /** Replaces a machine that lost its disk with a new node. */
   #replace(machine: RaftMachine): void {
     const old = idOf(machine.name)
-    machine.renew()
+    machine.replace()
     const remove: Change = { kind: 'delete', ref: { kind: 'node', id: old }, ifVersion: null }
     const role = this.#managers.has(machine) ? 'manager' : 'worker'
-    this.#world.retarget()
+    this.#world.updateTargets()
     this.#begin([remove, createNode(machine.name, role)], () => machine.start())
   }
 
-  /** In the middle of a joint change Raft takes no other one. */
+  /** Raft accepts no conf change while the configuration is joint. */
   #isChangePossible(): boolean {
-    return !this.#world.setting.isJoint && this.#task === null
+    return !this.#world.config.isJoint && this.#task === null
   }
 
   #mayLose(machine: RaftMachine): boolean {
-    return !this.#managers.has(machine) || this.#managers.size > managersMin
+    return !this.#managers.has(machine) || this.#managers.size > minManagers
   }
 
-  /** The leader, whoever it is, counts exactly the managers as voters. */
-  #isSettled(): boolean {
+  /** Whether the leader's voters are exactly the managers. */
+  #isConfigurationStable(): boolean {
     const voters = this.#world.leader()?.consensus?.voters() ?? []
     const managers = [...this.#managers].map(({ id }) => id)
     return voters.length === managers.length && managers.every((id) => voters.includes(id))
@@ -88,7 +93,7 @@ export class RaftOperator {
     return true
   }
 
-  #work(): void {
+  #tick(): void {
     const lost = this.#world.machines.find(({ isLost }) => isLost)
     if (this.#task === null && lost !== undefined) this.#replace(lost)
     const [task, leader] = [this.#task, this.#world.leader()]
@@ -99,7 +104,7 @@ export class RaftOperator {
       proposed?.then(
         () => this.#finish(task),
         () => {
-          // Tried again under the same request id, with whoever leads then.
+          // The next tick retries with the same request id.
         },
       )
     })

@@ -1,9 +1,9 @@
-import type { Report } from '../violation.ts'
+import type { ReportViolation } from '../seed-search.ts'
 
-/** A read or write on its way, with what was known to be true before it began. */
-export interface Operation {
+/** A read or write in progress. */
+export interface RegisterOperation {
   readonly key: string
-  /** No operation that ended before this one began saw, or made, a later version. */
+  /** The highest version that any operation had observed before this one began. */
   readonly floor: number
 }
 
@@ -13,47 +13,47 @@ interface Register {
 }
 
 /**
- * Registers, judged while the history grows. The index of the log at which a value was written is
- * its version, and the order of versions is the order of writes: a history is linearizable when
- * that order never runs against real time, and a version never has two values.
+ * Checks the linearizability of registers online. A value's version is the log index of its write,
+ * which gives the order of writes. The history is linearizable if that order agrees with real time
+ * and no version has two values.
  */
 export class RegisterChecker {
   readonly #registers = new Map<string, Register>()
-  readonly #report: Report
+  readonly #report: ReportViolation
   reads = 0
   writes = 0
 
-  constructor(report: Report) {
+  constructor(report: ReportViolation) {
     this.#report = report
   }
 
-  begin(key: string): Operation {
+  begin(key: string): RegisterOperation {
     return { key, floor: this.#register(key).floor }
   }
 
-  wrote(operation: Operation, version: number, value: string): void {
+  onWrite(operation: RegisterOperation, version: number, value: string): void {
     this.writes++
     const { key, floor } = operation
     if (version <= floor) {
       this.#report('linearizable writes', `${key}: written as ${version}, known before: ${floor}`)
     }
-    this.#saw(key, version, value)
+    this.#observe(key, version, value)
   }
 
-  read(operation: Operation, version: number, value: string): void {
+  onRead(operation: RegisterOperation, version: number, value: string): void {
     this.reads++
     const { key, floor } = operation
     if (version < floor) {
       this.#report('linearizable reads', `${key}: read ${version}, known before: ${floor}`)
     }
-    this.#saw(key, version, value)
+    this.#observe(key, version, value)
   }
 
-  #saw(key: string, version: number, value: string): void {
+  #observe(key: string, version: number, value: string): void {
     const register = this.#register(key)
     const known = register.values.get(version)
     if (known !== undefined && known !== value) {
-      this.#report('one value a version', `${key} at ${version}: ${known}, ${value}`)
+      this.#report('one value per version', `${key} at ${version}: ${known}, ${value}`)
     }
     register.values.set(version, value)
     register.floor = Math.max(register.floor, version)

@@ -3,26 +3,26 @@ import { SeededRandom } from '../../../mesh/base/random.ts'
 import { FakeClock, settleMicrotasks } from '../../support/fakes/fake-clock.ts'
 import { MemoryNetwork } from '../../support/fakes/memory-network.ts'
 import { Trace } from '../digest.ts'
-import { foundInJoint, foundSimply } from './bootstrap.ts'
+import { EventCounts, type ReportViolation, type Violation } from '../seed-search.ts'
+import { bootstrapJoint, bootstrapSimple } from './bootstrap.ts'
 import { RaftChecker } from './checker.ts'
 import { RaftMachine, targetOf } from './machine.ts'
-import { RaftNetwork } from './network.ts'
-import { Tally } from '../tally.ts'
-import type { Report, Violation } from '../violation.ts'
+import { FaultyNetwork } from './network.ts'
 
 const letters = ['a', 'b', 'c', 'd', 'e'] as const
 
-/** What a seed decides before anything happens. */
-export interface Setting {
+/** The parameters that a seed determines before the run. */
+export interface RaftWorldConfig {
   readonly seed: number
   readonly managers: number
-  /** The cluster stands in the middle of a joint change of membership all the time. */
+  /** The cluster stays in a joint configuration for the entire run. */
   readonly isJoint: boolean
   readonly snapshotEveryEntries: number
   readonly segmentBytes: number
 }
 
-export function settingOf(seed: number): Setting {
+/** Derives the parameters of a seed. */
+export function configOf(seed: number): RaftWorldConfig {
   const random = new SeededRandom(seed * 7919)
   const isJoint = random.below(4) === 0
   return {
@@ -34,40 +34,40 @@ export function settingOf(seed: number): Setting {
   }
 }
 
-/** Five machines, the network between them, and who watches it all. */
+/** The state of one Raft simulation: five machines, their network, the clock and the checker. */
 export class RaftWorld {
-  readonly setting: Setting
+  readonly config: RaftWorldConfig
   readonly clock = new FakeClock(settleMicrotasks)
   readonly random: SeededRandom
   readonly trace = new Trace()
-  readonly tally = new Tally()
+  readonly faultCounts = new EventCounts()
   readonly violations: Violation[] = []
   readonly checker: RaftChecker
-  readonly weather: RaftNetwork
+  readonly faultyNetwork: FaultyNetwork
   readonly network: MemoryNetwork
   readonly machines: readonly RaftMachine[]
-  /** What becomes of a machine whose process ended by itself. */
+  /** Called when a machine's process ends because of an error. */
   onEnded: (machine: RaftMachine) => void = () => {}
-  /** After every message that a node sent, and after it has cut its log. */
+  /** Called after each message that a node sends, and after it overwrites log entries. */
   onSent: (from: RaftMachine, kind: string) => void = () => {}
 
-  constructor(setting: Setting) {
-    this.setting = setting
-    this.random = new SeededRandom(setting.seed)
+  constructor(config: RaftWorldConfig) {
+    this.config = config
+    this.random = new SeededRandom(config.seed)
     this.checker = new RaftChecker(this.report)
     const machineOf = (node: NodeId): RaftMachine | undefined =>
       this.machines.find(({ id }) => id === node)
-    this.weather = new RaftNetwork({
+    this.faultyNetwork = new FaultyNetwork({
       random: this.random,
-      tally: this.tally,
-      deliver: (to, act) => machineOf(to)?.whenRunning(act),
+      tally: this.faultCounts,
+      deliver: (to, action) => machineOf(to)?.whenRunning(action),
       onMessage: (from, to, message) => {
         const [sender, receiver] = [machineOf(from), machineOf(to)]
         if (sender === undefined) return
         const { kind, term, index, commit, reject } = message
-        this.trace.note(kind)
+        this.trace.record(kind)
         this.trace.mix(this.nowMs, term, index, commit, from.charCodeAt(0), to.charCodeAt(0))
-        this.checker.sent(sender.name, receiver?.name ?? to, message)
+        this.checker.onSend(sender.name, receiver?.name ?? to, message)
         this.onSent(sender, reject ? 'refusal' : kind)
       },
     })
@@ -75,7 +75,7 @@ export class RaftWorld {
       clock: this.clock,
       random: this.random,
       redialMs: 200,
-      faults: this.weather,
+      faults: this.faultyNetwork,
     })
     this.machines = letters.map(
       (letter) =>
@@ -85,10 +85,10 @@ export class RaftWorld {
           random: this.random,
           checker: this.checker,
           report: this.report,
-          snapshotEveryEntries: setting.snapshotEveryEntries,
-          segmentBytes: setting.segmentBytes,
+          snapshotEveryEntries: config.snapshotEveryEntries,
+          segmentBytes: config.segmentBytes,
           peers: () => this.machines.map(({ id }) => id),
-          onCut: (machine, cut) => this.onSent(machine, cut),
+          onTruncate: (machine, cut) => this.onSent(machine, cut),
           onEnded: (machine) => this.onEnded(machine),
         }),
     )
@@ -98,28 +98,28 @@ export class RaftWorld {
     return this.clock.monotonicMs()
   }
 
-  readonly report: Report = (rule, what) => {
-    this.trace.note(rule)
-    this.violations.push({ rule, what, atMs: Math.round(this.nowMs) })
+  readonly report: ReportViolation = (rule, detail) => {
+    this.trace.record(rule)
+    this.violations.push({ rule, detail, atMs: Math.round(this.nowMs) })
   }
 
-  found(): void {
+  bootstrap(): void {
     const [first, ...others] = this.machines
     const names = this.machines.map(({ name }) => name)
-    const { isJoint, managers } = this.setting
+    const { isJoint, managers } = this.config
     first?.start((storage) =>
-      isJoint ? foundInJoint(storage, names) : foundSimply(storage, names, managers),
+      isJoint ? bootstrapJoint(storage, names) : bootstrapSimple(storage, names, managers),
     )
     for (const machine of others) machine.start()
   }
 
-  /** Everybody knows where everybody is: a machine has come back as another node. */
-  retarget(): void {
+  /** Updates every machine's dial targets after a node was replaced. */
+  updateTargets(): void {
     const targets = this.machines.map(({ id }) => targetOf(id))
     for (const { id } of this.machines) this.network.transport(id)?.setTargets(targets)
   }
 
-  /** Of those that run; of several that think they lead, the one of the latest term. */
+  /** Returns the running machine that considers itself leader in the latest term. */
   leader(): RaftMachine | null {
     let best: { readonly machine: RaftMachine; readonly term: number } | null = null
     for (const machine of this.machines) {

@@ -1,3 +1,6 @@
+/**
+ * Random corruption of WAL and snapshot files, and a reference model of how recovery must react.
+ */
 import type { Random } from '../../../mesh/base/random.ts'
 import { randomBytes, pick } from '../fuzz-mutations.ts'
 
@@ -8,7 +11,7 @@ const segmentHeaderBytes = 44
 const frameHeadBytes = 8
 const sectorBytes = 512
 
-/** Does one thing to one of the files that disks do to files. */
+/** Returns a copy of `files` in which one of `paths` is corrupted or removed. */
 export function damage(
   files: Files,
   paths: readonly string[],
@@ -31,11 +34,11 @@ const damages: readonly Damage[] = [
   overwrite,
   overwrite,
   loseBlock,
-  cutOff,
-  cutOff,
+  truncate,
+  truncate,
   (file, random) => Buffer.concat([file, randomBytes(random, 1 + random.below(200))]),
   (file, random) => Buffer.concat([file, Buffer.alloc(1 + random.below(200))]),
-  putAnother,
+  replaceWithOtherFile,
   (_, random) => Buffer.from(randomBytes(random, random.below(300))),
   (_, random) => (random.below(4) === 0 ? null : Buffer.alloc(0)),
 ]
@@ -56,20 +59,20 @@ function overwrite(file: Buffer, random: Random): Buffer {
   return file
 }
 
-/** A block that never reached the disk reads as zeros. */
+/** Zeroes a block, as if it had never reached the disk. */
 function loseBlock(file: Buffer, random: Random): Buffer {
   const block = pick([16, 64, 512], random)
   const at = random.below(Math.ceil(file.length / block) + 1) * block
   return file.fill(0, Math.min(at, file.length), Math.min(at + block, file.length))
 }
 
-/** A file in the place of another one. */
-function putAnother(file: Buffer, random: Random, files: Files): Buffer {
+/** Simulates a misdirected write. */
+function replaceWithOtherFile(file: Buffer, random: Random, files: Files): Buffer {
   const others = [...files.values()]
   return others.length === 0 ? file : Buffer.from(pick(others, random))
 }
 
-function cutOff(file: Buffer, random: Random): Buffer {
+function truncate(file: Buffer, random: Random): Buffer {
   return file.subarray(0, random.below(file.length + 1))
 }
 
@@ -78,7 +81,7 @@ interface Frame {
   readonly end: number
 }
 
-/** Where the records of an undamaged segment lie. */
+/** Returns the byte ranges of the frames of an intact segment. */
 function framesOf(segment: Buffer): Frame[] {
   const frames: Frame[] = []
   for (let start = segmentHeaderBytes; start < segment.length;) {
@@ -89,32 +92,34 @@ function framesOf(segment: Buffer): Frame[] {
   return frames
 }
 
-/** Its length and what is sealed: proof that it was written, whatever became of its checksum. */
-const sealedPartsOf = ({ start, end }: Frame): Frame[] => [
+/** A frame's length and ciphertext, which prove that it was written even with a bad checksum. */
+const authenticatedPartsOf = ({ start, end }: Frame): Frame[] => [
   { start, end: start + 4 },
   { start: start + frameHeadBytes, end },
 ]
 
 /**
- * What must come of damaged files by the rules of recovery, decided without any of its code: `null`
- * when the start must be refused; otherwise the files without what may be lost.
+ * Predicts the result of recovery, without using its code.
+ *
+ * @returns The intact files without the parts that may be lost, or null if recovery must fail.
  */
-export function undamagedPart(whole: Files, damaged: Files): Files | null {
-  const kept = new Map(whole)
-  // Where the last segment is gone without a trace, the one before it is the last.
-  const isThere = (path: string): boolean => path.endsWith('.wal') && damaged.has(path)
-  const [last, lastButOne] = [...whole.keys()].filter(isThere).toSorted().toReversed()
-  const isLastUnborn = intactEndOf(last, whole, damaged) === 0
-  for (const [path, original] of whole) {
+export function undamagedPart(intact: Files, damaged: Files): Files | null {
+  const kept = new Map(intact)
+  // If the last segment is missing, the previous one counts as the last.
+  const isPresent = (path: string): boolean => path.endsWith('.wal') && damaged.has(path)
+  const [last, lastButOne] = [...intact.keys()].filter(isPresent).toSorted().toReversed()
+  const isLastUnfinished = intactEndOf(last, intact, damaged) === 0
+  for (const [path, original] of intact) {
     const found = damaged.get(path)
     if (found?.equals(original) === true) continue
     if (path.endsWith('.snap') || found === undefined) {
-      // A snapshot is whole or useless; what a lost segment means shows in the others.
+      // A damaged snapshot is unusable. The effect of a missing segment shows in the others.
       kept.delete(path)
       continue
     }
-    const isCutUnseen = path === lastButOne && isLastUnborn && endsWhole(original, found)
-    if (path !== last && !isCutUnseen) return null
+    const isUndetectableTruncation =
+      path === lastButOne && isLastUnfinished && endsAtFrameBoundary(original, found)
+    if (path !== last && !isUndetectableTruncation) return null
     const end = intactEnd(original, found)
     if (end === null) return null
     if (end === 0) kept.delete(path)
@@ -123,45 +128,42 @@ export function undamagedPart(whole: Files, damaged: Files): Files | null {
   return kept
 }
 
-function intactEndOf(path: string | undefined, whole: Files, damaged: Files): number | null {
-  const [original, found] = [whole.get(path ?? ''), damaged.get(path ?? '')]
+function intactEndOf(path: string | undefined, intact: Files, damaged: Files): number | null {
+  const [original, found] = [intact.get(path ?? ''), damaged.get(path ?? '')]
   return original === undefined || found === undefined ? null : intactEnd(original, found)
 }
 
-/** Cut between two records: only the header of the next segment could tell that some are missing. */
-const endsWhole = (original: Buffer, found: Buffer): boolean =>
+/** Truncation between two frames can be detected only by the header of the next segment. */
+const endsAtFrameBoundary = (original: Buffer, found: Buffer): boolean =>
   found.length >= segmentHeaderBytes && intactEnd(original, found) === found.length
 
-/**
- * Where the last segment is to be cut; null when what stands whole behind the damage shows that it is
- * no write that a crash cut short.
- */
+/** Returns where to truncate the last segment, or null if the damage cannot be a torn write. */
 function intactEnd(original: Buffer, found: Buffer): number | null {
   const common = commonLength(original, found)
   if (common < segmentHeaderBytes) return found.length > segmentHeaderBytes ? null : 0
   const frames = framesOf(original)
-  const isKept = ({ start, end: partEnd }: Frame): boolean =>
+  const isUnchanged = ({ start, end: partEnd }: Frame): boolean =>
     found.subarray(start, partEnd).equals(original.subarray(start, partEnd))
   const end = frames.findLast((frame) => frame.end <= common)?.end ?? segmentHeaderBytes
   const damagedAt = frames.findIndex(({ start }) => start === end)
-  const behind = [...frames.entries()].filter(
-    ([at, frame]) => at > damagedAt && sealedPartsOf(frame).every(isKept),
+  const laterFrames = [...frames.entries()].filter(
+    ([at, frame]) => at > damagedAt && authenticatedPartsOf(frame).every(isUnchanged),
   )
-  const [first] = behind
+  const [first] = laterFrames
   if (damagedAt < 0 || first === undefined) return end
   const writeAt = writeOf(damagedAt, frames.length)
-  const isOneWrite = behind.every(([at]) => writeOf(at, frames.length) === writeAt)
-  return isOneWrite && lacksSector(found, end, first[1].start) ? end : null
+  const isOneWrite = laterFrames.every(([at]) => writeOf(at, frames.length) === writeAt)
+  return isOneWrite && hasZeroSector(found, end, first[1].start) ? end : null
 }
 
 /**
- * Which write a frame came with. Each one makes two, what is new and the hard state; the first one to
- * a later segment makes another one before them, which repeats what older segments said.
+ * Returns the number of the write that produced a frame. Each write has two frames: entries and
+ * hard state. The first write to a later segment starts with a third, which repeats earlier state.
  */
 const writeOf = (at: number, frameCount: number): number =>
   Math.max(0, Math.floor((at - (frameCount % 2)) / 2))
 
-function lacksSector(found: Buffer, from: number, to: number): boolean {
+function hasZeroSector(found: Buffer, from: number, to: number): boolean {
   const sectors = Math.ceil(to / sectorBytes)
   return Array.from({ length: sectors }, (_, at) => at * sectorBytes).some((start) => {
     const sector = found.subarray(Math.max(start, from), start + sectorBytes)

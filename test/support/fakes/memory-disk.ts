@@ -3,65 +3,63 @@ import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 
 interface MemoryFile {
-  /** Has room for more than the file holds, so that appending does not copy it each time. */
+  /** Has spare capacity, so that an append rarely copies. */
   bytes: Buffer
   length: number
-  /** How much of it a crash leaves. */
+  /** The number of bytes that survive a crash. */
   syncedBytes: number
 }
 
-/** What a disk writes whole or not at all. */
+/** The unit that a disk writes atomically. */
 const sectorBytes = 512
 
-/** What a crash leaves of each unsynced tail: its first bytes, not all of them as they were written. */
+/** What a crash leaves of each file's unsynced tail: its first `bytes`, possibly damaged. */
 export interface TornTail {
   readonly bytes: number
-  /** Where a bit is turned, counted from the end of what was synced; null when none is. */
+  /** The offset within the tail at which a bit is flipped. */
   readonly flippedAt?: number | null
-  /** Which sector never arrived, counted from the one in which the tail begins. */
+  /** The sector that was never written, counted from the one in which the tail starts. */
   readonly missingSector?: number | null
 }
 
+/** The operations that `MemoryDisk.pace` can delay. */
 export type DiskOperation = 'sync' | 'replace'
 
-/**
- * A disk in memory that forgets, at a crash, whatever was not synced: the twin of `NodeDisk`.
- * Faults are asked for by the test.
- */
+/** An in-memory fake of `FsDisk` with fault injection. A crash discards unsynced data. */
 export class MemoryDisk implements Disk {
   readonly #files = new Map<string, MemoryFile>()
-  /** Files opened before a crash belong to a process that is no more. */
+  /** Increases with each crash. Operations that began before a crash never complete. */
   #boot = 0
   #syncFailures = 0
-  #held: Promise<void> = Promise.resolve()
-  /** How long an operation takes; at once when null. */
+  #syncGate: Promise<void> = Promise.resolve()
+  /** Delays operations. If null, they complete at once. */
   pace: ((operation: DiskOperation) => Promise<void>) | null = null
-  /** While it is set, writing rejects. */
+  /** While set, writes fail with `ENOSPC`. */
   isFull = false
-  /** As it says itself, beside what is on it. */
+  /** The capacity from which `freeSpace` is computed. It is not enforced. */
   sizeBytes = 1 << 30
-  /** As with a quota: it is full, and says that there is room. */
-  hidesItsEnd = false
-  /** How much of a write that no longer fits is on the disk all the same. */
+  /** Reports free space even while `isFull`, as under a quota. */
+  reportsFreeSpace = false
+  /** The number of bytes of a failed append that still reach the file. */
   bytesBeforeFull = 0
   syncs = 0
 
-  /** The next `count` syncs fail, as a broken disk's do. */
+  /** Makes the next `count` syncs fail. */
   failSyncs(count: number): void {
     this.#syncFailures = count
   }
 
-  /** Syncs from now on end when the returned function is called, as on a disk that hangs. */
+  /** Blocks all syncs until the returned function is called. */
   holdSyncs(): () => void {
     const { promise, resolve } = Promise.withResolvers<void>()
-    this.#held = promise
+    this.#syncGate = promise
     return () => {
-      this.#held = Promise.resolve()
+      this.#syncGate = Promise.resolve()
       resolve()
     }
   }
 
-  /** The machine loses power; what was not synced is gone but for what happens to be written. */
+  /** Simulates a power loss. Unsynced data is lost, except for the `torn` tail. */
   crash(torn: number | TornTail = 0): void {
     this.#boot++
     const tail = typeof torn === 'number' ? { bytes: torn } : torn
@@ -76,21 +74,21 @@ export class MemoryDisk implements Disk {
     }
   }
 
-  /** Turns one bit of a file over. */
+  /** Flips the lowest bit of the byte at `offset`. */
   flipBit(path: string, offset: number): void {
     const file = this.#files.get(path)
     if (file === undefined || offset >= file.length) throw new RangeError(`no byte there: ${path}`)
     file.bytes[offset] = (file.bytes[offset] ?? 0) ^ 1
   }
 
-  /** Turns one bit, wherever it is. */
-  rot(path: string, random: Random): void {
+  /** Flips a bit at a random offset. */
+  flipRandomBit(path: string, random: Random): void {
     const length = this.#files.get(path)?.length ?? 0
     if (length > 0) this.flipBit(path, random.below(length))
   }
 
-  /** Appends bytes that were never asked for, as a torn write leaves them. */
-  scribble(path: string, bytes: Uint8Array): void {
+  /** Appends bytes durably, as a torn write may leave them. */
+  appendGarbage(path: string, bytes: Uint8Array): void {
     const file = this.#fileAt(path)
     append(file, bytes)
     file.syncedBytes = file.length
@@ -126,12 +124,12 @@ export class MemoryDisk implements Disk {
     return Promise.resolve(names.sort())
   }
 
-  /** All that is on it. */
+  /** The paths of all files, sorted. */
   get paths(): readonly string[] {
     return [...this.#files.keys()].toSorted()
   }
 
-  /** What the files of a directory take. */
+  /** Returns the total size of the files in a directory. */
   async bytesIn(directory: string): Promise<number> {
     const names = await this.list(directory)
     const lengths = names.map((name) => this.#files.get(`${directory}/${name}`)?.length ?? 0)
@@ -142,14 +140,14 @@ export class MemoryDisk implements Disk {
     const boot = this.#boot
     if (!this.#files.has(path)) this.#refuseWhenFull('open', path)
     const file = this.#fileAt(path)
-    const whileAlive = async (act: () => void): Promise<void> => {
-      // A process that is gone never hears how its write ended.
+    const whileAlive = async (action: () => void): Promise<void> => {
+      // The process has crashed, so its operation never completes.
       if (boot !== this.#boot) await never()
-      act()
+      action()
     }
     const sync = async (): Promise<void> => {
       if (this.pace !== null) await this.pace('sync')
-      await this.#held
+      await this.#syncGate
       return whileAlive(() => this.#sync(path, file))
     }
     return {
@@ -165,9 +163,9 @@ export class MemoryDisk implements Disk {
   }
 
   freeSpace(): Promise<DiskSpace> {
-    const isSeenFull = this.isFull && !this.hidesItsEnd
-    const taken = [...this.#files.values()].reduce((sum, { length }) => sum + length, 0)
-    const freeBytes = isSeenFull ? 0 : Math.max(0, this.sizeBytes - taken)
+    const isSeenFull = this.isFull && !this.reportsFreeSpace
+    const usedBytes = [...this.#files.values()].reduce((sum, { length }) => sum + length, 0)
+    const freeBytes = isSeenFull ? 0 : Math.max(0, this.sizeBytes - usedBytes)
     return Promise.resolve({ freeBytes, where: 'memory' })
   }
 
@@ -198,7 +196,7 @@ export class MemoryDisk implements Disk {
   }
 }
 
-/** The part of it that was synced before stays. */
+/** Zeroes the unsynced part of a sector. */
 function loseSector({ bytes, syncedBytes }: MemoryFile, number: number, end: number): void {
   const start = (Math.floor(syncedBytes / sectorBytes) + number) * sectorBytes
   const from = Math.min(Math.max(start, syncedBytes), end)

@@ -1,47 +1,55 @@
 /**
- * Decides whether a history of concurrent operations could have come from registers that do one
- * thing at a time: the algorithm of Wing and Gong with Lowe's memory of configurations, key by key
- * (a history is linearizable exactly when each key's part of it is).
+ * Checks whether a history of concurrent register operations is linearizable, with the algorithm of
+ * Wing and Gong and Lowe's cache of configurations. Linearizability is a local property, so each
+ * key
+ * is checked separately.
  */
-export type Value = string | null
 
-export type Action =
-  | { readonly kind: 'read'; readonly value: Value }
-  | { readonly kind: 'write'; readonly value: Value }
-  /** `isTaken` is null when nobody knows whether the register held what was expected. */
+/** The value of a register. Null means absent. */
+export type RegisterValue = string | null
+
+/** An operation on a register, with its result. */
+export type RegisterAction =
+  | { readonly kind: 'read'; readonly value: RegisterValue }
+  | { readonly kind: 'write'; readonly value: RegisterValue }
+  /** `isSwapped` is null if the outcome is unknown. */
   | {
       readonly kind: 'compare-and-set'
-      readonly expected: Value
-      readonly value: Value
-      readonly isTaken: boolean | null
+      readonly expected: RegisterValue
+      readonly value: RegisterValue
+      readonly isSwapped: boolean | null
     }
 
+/** One call in a history. */
 export interface Operation {
   readonly key: string
   readonly calledAt: number
-  /** Infinity when the outcome is unknown: it may have happened at any later time, or never. */
+  /** Infinity if the outcome is unknown: it may have taken effect at any later time, or never. */
   readonly returnedAt: number
-  readonly action: Action
+  readonly action: RegisterAction
 }
 
-export type Verdict =
+/** The result of `checkLinearizable`. */
+export type LinearizabilityResult =
   | { readonly kind: 'linearizable' }
-  /** No order explains what `key` answered; the longest one that was found ends before `stuckAt`. */
+  /** No order explains the results for `key`. The longest one found ends before `stuckAt`. */
   | { readonly kind: 'anomaly'; readonly key: string; readonly stuckAt: readonly Operation[] }
-  /** Time was up before all orders were tried. */
+  /** The time limit was reached before all orders were tried. */
   | { readonly kind: 'undecided'; readonly key: string }
 
-export interface CheckOptions {
-  /** What the register holds before anybody writes; null when absent. */
-  readonly initial?: Value
-  /** Of this thread's CPU, whatever else runs here; 10 s when absent, for all keys together. */
+/** Options of `checkLinearizable`. */
+export interface LinearizabilityOptions {
+  /** The value before the first write. Defaults to null. */
+  readonly initial?: RegisterValue
+  /** The CPU time limit of this thread, for all keys together. Defaults to 10 s. */
   readonly limitMs?: number
 }
 
+/** Searches for a sequential order of the history that respects real time. */
 export function checkLinearizable(
   history: readonly Operation[],
-  { initial = null, limitMs = 10_000 }: CheckOptions = {},
-): Verdict {
+  { initial = null, limitMs = 10_000 }: LinearizabilityOptions = {},
+): LinearizabilityResult {
   const deadlineMs = cpuMs() + limitMs
   for (const [key, operations] of Map.groupBy(history, (operation) => operation.key)) {
     const search = new Search(operations, initial, deadlineMs)
@@ -57,8 +65,8 @@ function cpuMs(): number {
   return (user + system) / 1000
 }
 
-/** What the register holds after the action; undefined when it could not have answered so. */
-function step(state: Value, action: Action): Value | undefined {
+/** Returns the value after the action, or undefined if its result is impossible in `state`. */
+function step(state: RegisterValue, action: RegisterAction): RegisterValue | undefined {
   switch (action.kind) {
     case 'read':
       return action.value === state ? state : undefined
@@ -66,13 +74,13 @@ function step(state: Value, action: Action): Value | undefined {
       return action.value
     case 'compare-and-set': {
       const holds = action.expected === state
-      if (action.isTaken !== null && action.isTaken !== holds) return undefined
+      if (action.isSwapped !== null && action.isSwapped !== holds) return undefined
       return holds ? action.value : state
     }
   }
 }
 
-/** The call or the return of an operation, in a list from which pairs are lifted and put back. */
+/** A call or return in a doubly linked list, from which the search removes and restores pairs. */
 interface Event {
   readonly operation: number
   readonly isCall: boolean
@@ -84,10 +92,10 @@ interface Event {
 
 interface Choice {
   readonly call: Event
-  readonly before: Value
+  readonly before: RegisterValue
 }
 
-const stepsBetweenLooks = 1024
+const stepsPerTimeCheck = 1024
 
 class Search {
   readonly #operations: readonly Operation[]
@@ -96,13 +104,13 @@ class Search {
   readonly #done: OperationSet
   readonly #seen = new Set<string>()
   readonly #choices: Choice[] = []
-  #state: Value
-  /** Known answers that the order so far does not explain yet; the end is when there are none. */
+  #state: RegisterValue
+  /** The number of completed operations that are not linearized yet. The search succeeds at 0. */
   #unexplained: number
   #fewestUnexplained: number
   #stuckAt: Event | null = null
 
-  constructor(operations: readonly Operation[], initial: Value, deadlineMs: number) {
+  constructor(operations: readonly Operation[], initial: RegisterValue, deadlineMs: number) {
     this.#operations = operations
     this.#deadlineMs = deadlineMs
     this.#head = listOf(operations)
@@ -115,15 +123,15 @@ class Search {
   run(): 'found' | 'none' | 'undecided' {
     let event = this.#head.next
     for (let steps = 1; this.#unexplained > 0; steps++) {
-      if (steps % stepsBetweenLooks === 0 && cpuMs() > this.#deadlineMs) {
+      if (steps % stepsPerTimeCheck === 0 && cpuMs() > this.#deadlineMs) {
         return 'undecided'
       }
       if (event?.isCall === true) {
         event = this.#tryNext(event) ? this.#head.next : event.next
         continue
       }
-      // Something returned before it could happen: the last choice was wrong.
-      this.#noteStuck(event)
+      // An operation returned before it was linearized, so backtrack.
+      this.#recordStuck(event)
       const choice = this.#choices.pop()
       if (choice === undefined) return 'none'
       this.#undo(choice)
@@ -132,7 +140,7 @@ class Search {
     return 'found'
   }
 
-  /** The operation that could not be explained in the best order found, and those beside it. */
+  /** Returns the operation at which the best order failed, and those concurrent with it. */
   stuckAt(): readonly Operation[] {
     const stuck = this.#operations[this.#stuckAt?.operation ?? -1]
     if (stuck === undefined) return []
@@ -145,7 +153,7 @@ class Search {
     const operation = this.#operations[call.operation] as Operation
     const after = step(this.#state, operation.action)
     if (after === undefined) return false
-    // Without an answer to explain, an operation that changes nothing need not happen.
+    // An operation of unknown outcome that changes nothing need not be linearized.
     if (!isKnown(operation) && after === this.#state) return false
     this.#done.add(call.operation)
     if (!this.#isNew(after)) {
@@ -159,7 +167,7 @@ class Search {
     return true
   }
 
-  #isNew(state: Value): boolean {
+  #isNew(state: RegisterValue): boolean {
     const configuration = `${this.#done.text()} ${JSON.stringify(state)}`
     if (this.#seen.has(configuration)) return false
     this.#seen.add(configuration)
@@ -170,10 +178,10 @@ class Search {
     this.#done.remove(call.operation)
     this.#state = before
     if (call.match !== null) this.#unexplained++
-    putBack(call)
+    unlift(call)
   }
 
-  #noteStuck(event: Event | null): void {
+  #recordStuck(event: Event | null): void {
     if (this.#unexplained > this.#fewestUnexplained) return
     this.#fewestUnexplained = this.#unexplained
     this.#stuckAt = event
@@ -182,7 +190,7 @@ class Search {
 
 const isKnown = ({ returnedAt }: Operation): boolean => returnedAt !== Infinity
 
-/** All calls and returns by time; at one instant calls come first, for who can tell. */
+/** Links all calls and returns by time. At equal times calls come first, as they may overlap. */
 function listOf(operations: readonly Operation[]): Event {
   const timed = operations.flatMap((operation, at) => {
     const call: Event = { operation: at, isCall: true, match: null, previous: null, next: null }
@@ -213,8 +221,8 @@ function lift(call: Event): void {
   }
 }
 
-/** The reverse of `lift`, in reverse order: the two may stand side by side. */
-function putBack(call: Event): void {
+/** Undoes `lift`, in reverse order because the two events may be adjacent. */
+function unlift(call: Event): void {
   for (const event of [call.match, call]) {
     if (event === null) continue
     if (event.previous !== null) event.previous.next = event
@@ -222,30 +230,30 @@ function putBack(call: Event): void {
   }
 }
 
-/** Which operations have happened; its text leaves out the long beginning where all have. */
+/** A bit set of linearized operations. Its text omits the leading run of set bits. */
 class OperationSet {
-  readonly #words: Uint32Array
+  readonly #bits: Uint32Array
 
   constructor(size: number) {
-    this.#words = new Uint32Array(Math.ceil(size / 32))
+    this.#bits = new Uint32Array(Math.ceil(size / 32))
   }
 
   add(operation: number): void {
     const at = operation >>> 5
-    this.#words[at] = (this.#words[at] ?? 0) | (1 << (operation & 31))
+    this.#bits[at] = (this.#bits[at] ?? 0) | (1 << (operation & 31))
   }
 
   remove(operation: number): void {
     const at = operation >>> 5
-    this.#words[at] = (this.#words[at] ?? 0) & ~(1 << (operation & 31))
+    this.#bits[at] = (this.#bits[at] ?? 0) & ~(1 << (operation & 31))
   }
 
   text(): string {
-    const words = this.#words
+    const bits = this.#bits
     let from = 0
-    while (words[from] === 0xffffffff) from++
-    let to = words.length
-    while (to > from && words[to - 1] === 0) to--
-    return `${from}:${words.subarray(from, to).join(',')}`
+    while (bits[from] === 0xffffffff) from++
+    let to = bits.length
+    while (to > from && bits[to - 1] === 0) to--
+    return `${from}:${bits.subarray(from, to).join(',')}`
   }
 }

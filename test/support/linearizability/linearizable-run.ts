@@ -1,32 +1,34 @@
 import { SeededRandom } from '../../../mesh/base/random.ts'
 import { Cluster, type Daemon } from '../daemon.ts'
-import { checkLinearizable, type Verdict } from './linearizability.ts'
+import { checkLinearizable, type LinearizabilityResult } from './linearizability.ts'
 import { Nemesis, type FaultKind } from './nemesis.ts'
 import { RegisterClient } from './register-client.ts'
 import { RegisterWorkload } from './register-workload.ts'
 
+/** The size, seed and fault kinds of a run. */
 export interface LinearizableRun {
   readonly seed: number
   readonly operations: number
-  /** It goes on until then although there are enough operations: faults take their time. */
+  /** The run lasts at least this long, so that enough faults are injected. */
   readonly minMs: number
   readonly limitMs: number
   readonly kinds: readonly FaultKind[]
 }
 
+/** The statistics of a run and the checker's result. */
 export interface LinearizableReport {
   readonly operations: number
   readonly unknown: number
   readonly durationMs: number
   readonly checkerMs: number
   readonly faults: Readonly<Record<FaultKind, number>>
-  readonly verdict: Verdict
+  readonly result: LinearizabilityResult
 }
 
 const clients = 24
 const checkerLimitMs = 60_000
 
-/** Three real managers, clients that ask all of them, and a nemesis; then the checker's verdict. */
+/** Runs register clients against three real managers under faults, and checks the history. */
 export async function runLinearizable(options: LinearizableRun): Promise<LinearizableReport> {
   const { seed, kinds } = options
   await using cluster = new Cluster()
@@ -41,32 +43,33 @@ export async function runLinearizable(options: LinearizableRun): Promise<Lineari
   const nemesis = new Nemesis({ daemons, isActive, kinds, random: new SeededRandom(seed + 1) })
 
   const startedMs = performance.now()
-  const harming = nemesis.run()
+  const injecting = nemesis.run()
   const working = workload.run(options).finally(() => nemesis.stop())
-  await Promise.allSettled([working, harming])
+  await Promise.allSettled([working, injecting])
   const durationMs = performance.now() - startedMs
   for (const register of registers.values()) register.close()
-  await Promise.all([working, harming])
+  await Promise.all([working, injecting])
 
   const checkingMs = performance.now()
-  const verdict = checkLinearizable(workload.history, { limitMs: checkerLimitMs })
+  const result = checkLinearizable(workload.history, { limitMs: checkerLimitMs })
   return {
     operations: workload.history.length,
     unknown: workload.unknownCount,
     durationMs,
     checkerMs: performance.now() - checkingMs,
     faults: nemesis.counts,
-    verdict,
+    result,
   }
 }
 
+/** Formats a report as one line. */
 export function describeRun(report: LinearizableReport, seed: number): string {
   const { operations, unknown, durationMs, checkerMs, faults } = report
-  const harm = Object.entries(faults).map(([kind, count]) => `${count} ${kind}`)
+  const faultCounts = Object.entries(faults).map(([kind, count]) => `${count} ${kind}`)
   return [
     `seed ${seed}: ${operations} operations in ${(durationMs / 1000).toFixed(1)} s`,
     `${unknown} of unknown outcome`,
-    `faults: ${harm.join(', ')}`,
+    `faults: ${faultCounts.join(', ')}`,
     `checked in ${checkerMs.toFixed(0)} ms`,
   ].join('; ')
 }

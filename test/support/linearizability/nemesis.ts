@@ -2,12 +2,14 @@ import { spawnSync } from 'node:child_process'
 import type { Random } from '../../../mesh/base/random.ts'
 import { waitUntil, sleep, type Daemon } from '../daemon.ts'
 
+/** SIGKILL, SIGSTOP, or killing the daemon's TCP connections. */
 export type FaultKind = 'kill' | 'pause' | 'cut'
 
 const meshPort = 7946
 const cutPeriodMs = 50
 const upWithinMs = 30_000
 
+/** The daemons to disrupt, and how. */
 export interface NemesisOptions {
   readonly daemons: readonly Daemon[]
   readonly isActive: (daemon: Daemon) => Promise<boolean>
@@ -15,38 +17,38 @@ export interface NemesisOptions {
   readonly random: Random
 }
 
-/** Does harm to daemons, one fault after the other; mostly to a minority, sometimes to a majority. */
+/** Injects one fault after another, usually into a minority of daemons and sometimes a majority. */
 export class Nemesis {
   readonly #options: NemesisOptions
   readonly #counts: Record<FaultKind, number> = { kill: 0, pause: 0, cut: 0 }
-  #isEnding = false
+  #isStopping = false
 
   constructor(options: NemesisOptions) {
     this.#options = options
   }
 
-  /** How often each fault was done to a daemon. */
+  /** How often each kind of fault was injected. */
   get counts(): Readonly<Record<FaultKind, number>> {
     return this.#counts
   }
 
-  /** Until `stop`; all daemons are up again when it resolves. */
+  /** Runs until `stop`. All daemons are up again when it resolves. */
   async run(): Promise<void> {
     const { random, kinds } = this.#options
-    for (let turn = 0; !this.#isEnding; turn++) {
-      // Each kind comes once before any comes again.
-      const kind = kinds[turn % kinds.length] as FaultKind
-      const victims = this.#drawVictims()
-      await Promise.all(victims.map((daemon) => this.#harm(kind, daemon)))
+    for (let round = 0; !this.#isStopping; round++) {
+      // Cycle through the kinds, so that each is used equally often.
+      const kind = kinds[round % kinds.length] as FaultKind
+      const victims = this.#pickVictims()
+      await Promise.all(victims.map((daemon) => this.#inject(kind, daemon)))
       await sleep(300 + random.below(1200))
     }
   }
 
   stop(): void {
-    this.#isEnding = true
+    this.#isStopping = true
   }
 
-  #drawVictims(): Daemon[] {
+  #pickVictims(): Daemon[] {
     const { daemons, random } = this.#options
     const first = random.below(daemons.length)
     const count = random.below(6) === 0 ? 2 : 1
@@ -56,7 +58,7 @@ export class Nemesis {
     )
   }
 
-  #harm(kind: FaultKind, daemon: Daemon): Promise<void> {
+  #inject(kind: FaultKind, daemon: Daemon): Promise<void> {
     this.#counts[kind]++
     switch (kind) {
       case 'kill':
@@ -78,14 +80,14 @@ export class Nemesis {
     })
   }
 
-  /** Longer than an election takes: a leader that wakes up must not believe it still is one. */
+  /** The pause can outlast an election, so that a stale leader resumes. */
   async #pause(daemon: Daemon): Promise<void> {
     process.kill(daemon.pid, 'SIGSTOP')
     await sleep(200 + this.#options.random.below(2500))
     process.kill(daemon.pid, 'SIGCONT')
   }
 
-  /** Whatever connection others have to it is cut, and each new one, for a while. */
+  /** Repeatedly kills all mesh connections to the daemon, for a random time. */
   async #cut(daemon: Daemon): Promise<void> {
     const untilMs = performance.now() + this.#options.random.below(1500)
     do {
@@ -101,8 +103,8 @@ function cutConnections(address: string): void {
   spawnSync('ss', ['--kill', '--no-header', '--tcp', ...cutFilter(address)], { stdio: 'ignore' })
 }
 
-/** Why connections cannot be cut here; null when they can. */
-export function cuttingUnavailable(): string | null {
+/** Returns why connections cannot be killed on this machine, or null if they can. */
+export function cutSkipReason(): string | null {
   if (process.getuid?.() !== 0) return 'only root can cut connections of other processes'
   const { error } = spawnSync('ss', ['--version'], { stdio: 'ignore' })
   return error === undefined ? null : 'there is no ss on the PATH'

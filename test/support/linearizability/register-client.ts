@@ -1,39 +1,42 @@
 import { Agent, request } from 'node:http'
 
-/** What came back on a call: an answer, nothing because nothing was sent, or nobody knows. */
+/** The result of an HTTP call. After `lost`, the request may or may not have been processed. */
 type Reply =
-  | { readonly kind: 'answer'; readonly status: number; readonly body: unknown }
+  | { readonly kind: 'response'; readonly status: number; readonly body: unknown }
   | { readonly kind: 'not-sent' }
   | { readonly kind: 'lost' }
 
-export interface Held {
+/** A register's service id, version and value. */
+export interface RegisterState {
   readonly id: string
   readonly version: number
   readonly value: string
 }
 
+/** The result of a read. */
 export type ReadOutcome =
-  | { readonly kind: 'held'; readonly held: Held }
+  | { readonly kind: 'found'; readonly state: RegisterState }
   | { readonly kind: 'absent' }
-  /** Nothing was read. */
-  | { readonly kind: 'nothing' }
+  /** The read failed, and is left out of the history. */
+  | { readonly kind: 'unavailable' }
 
+/** The result of a create or swap. */
 export type WriteOutcome =
-  | { readonly kind: 'taken' }
+  | { readonly kind: 'written' }
   | { readonly kind: 'refused' }
-  /** It was certainly not written, for want of a daemon or of a leader. */
-  | { readonly kind: 'nothing' }
+  /** It was certainly not written, because the daemon was down or had no leader. */
+  | { readonly kind: 'unavailable' }
   | { readonly kind: 'unknown' }
 
 const timeoutMs = 8000
 const valueLabel = 'value'
-const notSent = new Set(['ECONNREFUSED', 'ENOENT'])
-/** Faults whose words say that nothing was written. */
-const unwritten = new Set(['raft/no-leader', 'raft/stopped', 'raft/overloaded'])
+const notSentCodes = new Set(['ECONNREFUSED', 'ENOENT'])
+/** The error codes that guarantee that nothing was written. */
+const notWrittenCodes = new Set(['raft/no-leader', 'raft/stopped', 'raft/overloaded'])
 
 /**
- * A service without replicas as a register: a label is its value, the version that an update names
- * makes it a compare-and-set. Asks one daemon on its unix socket.
+ * Uses a service without replicas as a register, through one daemon's unix socket. A label holds
+ * the value, and the version of an update makes it a compare-and-set.
  */
 export class RegisterClient {
   readonly #socketPath: string
@@ -49,54 +52,54 @@ export class RegisterClient {
 
   async read(reference: string): Promise<ReadOutcome> {
     const reply = await this.#call('GET', `/services/${reference}`)
-    if (reply.kind !== 'answer' || reply.status === 503) return { kind: 'nothing' }
+    if (reply.kind !== 'response' || reply.status === 503) return { kind: 'unavailable' }
     if (reply.status === 404) return { kind: 'absent' }
     if (reply.status !== 200) throw unexpected('read', reply)
     const { ID, Version, Spec } = reply.body as ServiceBody
     const value = Spec.Labels[valueLabel] ?? ''
-    return { kind: 'held', held: { id: ID, version: Version.Index, value } }
+    return { kind: 'found', state: { id: ID, version: Version.Index, value } }
   }
 
   async create(name: string, value: string): Promise<WriteOutcome> {
     const reply = await this.#call('POST', '/services/create', specOf(name, value))
-    return this.#written('create', reply, (status) => status === 409)
+    return this.#toWriteOutcome('create', reply, (status) => status === 409)
   }
 
-  async swap(name: string, held: Held, value: string): Promise<WriteOutcome> {
-    const path = `/services/${held.id}/update?version=${held.version}`
+  async swap(name: string, state: RegisterState, value: string): Promise<WriteOutcome> {
+    const path = `/services/${state.id}/update?version=${state.version}`
     const reply = await this.#call('POST', path, specOf(name, value))
-    // Nobody removes a register: where one is missing, that is for the checker to find.
+    // Registers are never removed, so `not-found` is recorded for the checker to flag.
     const refusals = ['api/out-of-sequence', 'api/not-found']
-    return this.#written('swap', reply, (_, code) => refusals.includes(code))
+    return this.#toWriteOutcome('swap', reply, (_, code) => refusals.includes(code))
   }
 
-  /** Whether the daemon is an active member by its own word. */
+  /** Whether the daemon reports itself as an active member. */
   async isActive(): Promise<boolean> {
     const reply = await this.#call('GET', '/info')
-    if (reply.kind !== 'answer' || reply.status !== 200) return false
+    if (reply.kind !== 'response' || reply.status !== 200) return false
     return (reply.body as InfoBody).Swarm.LocalNodeState === 'active'
   }
 
-  #written(
-    what: string,
+  #toWriteOutcome(
+    operation: string,
     reply: Reply,
     isRefusal: (status: number, code: string) => boolean,
   ): WriteOutcome {
-    if (reply.kind === 'not-sent') return { kind: 'nothing' }
+    if (reply.kind === 'not-sent') return { kind: 'unavailable' }
     if (reply.kind === 'lost') return { kind: 'unknown' }
     const { status, body } = reply
-    if (status === 200 || status === 201) return { kind: 'taken' }
+    if (status === 200 || status === 201) return { kind: 'written' }
     const { code } = body as { readonly code: string }
     if (isRefusal(status, code)) return { kind: 'refused' }
-    if (status !== 503) throw unexpected(what, reply)
-    return { kind: unwritten.has(code) ? 'nothing' : 'unknown' }
+    if (status !== 503) throw unexpected(operation, reply)
+    return { kind: notWrittenCodes.has(code) ? 'unavailable' : 'unknown' }
   }
 
   #call(method: string, path: string, body?: unknown): Promise<Reply> {
     const { promise, resolve } = Promise.withResolvers<Reply>()
     const text = body === undefined ? '' : JSON.stringify(body)
     const headers = { 'content-type': 'application/json', 'content-length': text.length }
-    const asked = request({
+    const outgoing = request({
       socketPath: this.#socketPath,
       agent: this.#agent,
       timeout: timeoutMs,
@@ -104,21 +107,21 @@ export class RegisterClient {
       path,
       ...(body === undefined ? {} : { headers }),
     })
-    asked.once('response', (response) => {
+    outgoing.once('response', (response) => {
       const chunks: Buffer[] = []
       response.on('data', (chunk: Buffer) => chunks.push(chunk))
       response.once('error', () => resolve({ kind: 'lost' }))
       response.once('end', () => {
         if (!response.complete) return resolve({ kind: 'lost' })
-        const answer: unknown = JSON.parse(Buffer.concat(chunks).toString('utf8'))
-        resolve({ kind: 'answer', status: response.statusCode ?? 0, body: answer })
+        const parsed: unknown = JSON.parse(Buffer.concat(chunks).toString('utf8'))
+        resolve({ kind: 'response', status: response.statusCode ?? 0, body: parsed })
       })
     })
-    asked.once('timeout', () => asked.destroy(new Error(`no answer in ${timeoutMs} ms`)))
-    asked.once('error', (error: NodeJS.ErrnoException) => {
-      resolve({ kind: notSent.has(error.code ?? '') ? 'not-sent' : 'lost' })
+    outgoing.once('timeout', () => outgoing.destroy(new Error(`no response in ${timeoutMs} ms`)))
+    outgoing.once('error', (error: NodeJS.ErrnoException) => {
+      resolve({ kind: notSentCodes.has(error.code ?? '') ? 'not-sent' : 'lost' })
     })
-    asked.end(text)
+    outgoing.end(text)
     return promise
   }
 }
@@ -140,5 +143,5 @@ const specOf = (name: string, value: string): unknown => ({
   Mode: { Replicated: { Replicas: 0 } },
 })
 
-const unexpected = (what: string, reply: Reply): Error =>
-  new Error(`${what} was answered in a way that no client expects: ${JSON.stringify(reply)}`)
+const unexpected = (operation: string, reply: Reply): Error =>
+  new Error(`${operation} got an unexpected response: ${JSON.stringify(reply)}`)

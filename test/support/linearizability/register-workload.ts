@@ -1,20 +1,22 @@
 import type { Random } from '../../../mesh/base/random.ts'
 import { sleep } from '../daemon.ts'
-import type { Operation, Value } from './linearizability.ts'
-import type { Held, RegisterClient, WriteOutcome } from './register-client.ts'
+import type { Operation, RegisterValue } from './linearizability.ts'
+import type { RegisterState, RegisterClient, WriteOutcome } from './register-client.ts'
 
 const operationsPerKey = 150
 const keysInUse = 8
-/** Before asking again when a daemon is away: its socket refuses at once. */
-const awayMs = 20
+/** Avoids a busy loop, because the socket of a stopped daemon refuses at once. */
+const retryDelayMs = 20
 
+/** The daemons and the number of concurrent clients. */
 export interface WorkloadOptions {
-  /** One a daemon; each client asks all of them. */
+  /** One per daemon. Every client uses all of them. */
   readonly daemons: readonly RegisterClient[]
   readonly clients: number
   readonly random: Random
 }
 
+/** When a workload ends. See `RegisterWorkload.run`. */
 export interface WorkloadSize {
   readonly operations: number
   readonly minMs: number
@@ -22,15 +24,14 @@ export interface WorkloadSize {
 }
 
 /**
- * Clients that read and swap a few registers at a time, each call on a daemon drawn anew, and the
- * history of what they were told. Registers are left behind after a while, so that each one's part
- * of the history stays short.
+ * Runs concurrent clients that read and swap registers through random daemons, and records the
+ * history. The set of keys in use moves on over time, so that each key's history stays short.
  */
 export class RegisterWorkload {
   readonly #options: WorkloadOptions
   readonly #history: Operation[] = []
   readonly #ids = new Map<string, string>()
-  /** Each value is written once, so versions and values must stand for one another. */
+  /** Each value is written once, so it must always be read with the same version. */
   readonly #versions = new Map<string, number>()
   #values = 0
   #unknown = 0
@@ -39,7 +40,7 @@ export class RegisterWorkload {
     this.#options = options
   }
 
-  /** Without what certainly did not happen: a refused connection, or no leader to write. */
+  /** The recorded operations, without those that certainly had no effect. */
   get history(): readonly Operation[] {
     return this.#history
   }
@@ -48,52 +49,52 @@ export class RegisterWorkload {
     return this.#unknown
   }
 
-  /** Ends with so many operations in the history, but not before its least time; or at its limit. */
+  /** Runs until it has `operations` operations and `minMs` has passed, or until `limitMs`. */
   async run({ operations, minMs, limitMs }: WorkloadSize): Promise<void> {
     const startedMs = performance.now()
-    const isOver = (): boolean => {
+    const isDone = (): boolean => {
       const tookMs = performance.now() - startedMs
       return tookMs >= limitMs || (tookMs >= minMs && this.#history.length >= operations)
     }
-    const clients = Array.from({ length: this.#options.clients }, () => this.#client(isOver))
+    const clients = Array.from({ length: this.#options.clients }, () => this.#client(isDone))
     await Promise.all(clients)
   }
 
-  async #client(isOver: () => boolean): Promise<void> {
-    while (!isOver()) {
-      const key = this.#drawKey()
+  async #client(isDone: () => boolean): Promise<void> {
+    while (!isDone()) {
+      const key = this.#pickKey()
       const seen = await this.#read(key)
-      if (seen === 'nothing') await sleep(awayMs)
+      if (seen === 'unavailable') await sleep(retryDelayMs)
       else if (seen === 'absent') await this.#create(key)
-      // A while may pass between looking and writing: somebody else is then quicker.
+      // Another client may write between the read and the swap, which then fails.
       else if (this.#options.random.below(3) > 0) await this.#swap(key, seen)
     }
   }
 
-  #drawKey(): string {
+  #pickKey(): string {
     const first = Math.floor(this.#history.length / operationsPerKey)
     return `register-${first + this.#options.random.below(keysInUse)}`
   }
 
-  #drawDaemon(): RegisterClient {
+  #pickDaemon(): RegisterClient {
     const { daemons, random } = this.#options
     return daemons[random.below(daemons.length)] as RegisterClient
   }
 
-  async #read(key: string): Promise<Held | 'absent' | 'nothing'> {
+  async #read(key: string): Promise<RegisterState | 'absent' | 'unavailable'> {
     const calledAt = performance.now()
-    const outcome = await this.#drawDaemon().read(this.#ids.get(key) ?? key)
-    if (outcome.kind === 'nothing') return 'nothing'
-    const value = outcome.kind === 'held' ? outcome.held.value : null
+    const outcome = await this.#pickDaemon().read(this.#ids.get(key) ?? key)
+    if (outcome.kind === 'unavailable') return 'unavailable'
+    const value = outcome.kind === 'found' ? outcome.state.value : null
     const returnedAt = performance.now()
     this.#history.push({ key, calledAt, returnedAt, action: { kind: 'read', value } })
     if (outcome.kind === 'absent') return 'absent'
-    this.#ids.set(key, outcome.held.id)
-    this.#compareVersion(outcome.held)
-    return outcome.held
+    this.#ids.set(key, outcome.state.id)
+    this.#compareVersion(outcome.state)
+    return outcome.state
   }
 
-  #compareVersion({ value, version }: Held): void {
+  #compareVersion({ value, version }: RegisterState): void {
     const known = this.#versions.get(value) ?? version
     this.#versions.set(value, known)
     if (known === version) return
@@ -101,33 +102,33 @@ export class RegisterWorkload {
   }
 
   async #create(key: string): Promise<void> {
-    await this.#write(key, null, (value) => this.#drawDaemon().create(key, value))
+    await this.#write(key, null, (value) => this.#pickDaemon().create(key, value))
   }
 
-  async #swap(key: string, held: Held): Promise<void> {
-    await this.#write(key, held.value, (value) => this.#drawDaemon().swap(key, held, value))
+  async #swap(key: string, state: RegisterState): Promise<void> {
+    await this.#write(key, state.value, (value) => this.#pickDaemon().swap(key, state, value))
   }
 
   async #write(
     key: string,
-    expected: Value,
+    expected: RegisterValue,
     call: (value: string) => Promise<WriteOutcome>,
   ): Promise<void> {
     const value = `v${++this.#values}`
     const calledAt = performance.now()
     const outcome = await call(value)
     const action = { kind: 'compare-and-set', expected, value } as const
-    if (outcome.kind === 'nothing') return sleep(awayMs)
+    if (outcome.kind === 'unavailable') return sleep(retryDelayMs)
     if (outcome.kind === 'unknown') {
       this.#unknown++
       this.#history.push({
         ...{ key, calledAt, returnedAt: Infinity },
-        action: { ...action, isTaken: null },
+        action: { ...action, isSwapped: null },
       })
       return
     }
-    const isTaken = outcome.kind === 'taken'
+    const isSwapped = outcome.kind === 'written'
     const returnedAt = performance.now()
-    this.#history.push({ key, calledAt, returnedAt, action: { ...action, isTaken } })
+    this.#history.push({ key, calledAt, returnedAt, action: { ...action, isSwapped } })
   }
 }

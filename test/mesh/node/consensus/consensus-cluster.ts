@@ -18,20 +18,22 @@ import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { MemoryDisk } from '../../../support/fakes/memory-disk.ts'
 import { MemoryNetwork, type MemoryHost } from '../../../support/fakes/memory-network.ts'
 
+/** Pads a name to a valid node id. */
 export const idOf = (name: string): NodeId => nodeId(name.padEnd(25, '0'))
 
-/** A node of the test's catalog: its name and role are all that matters. */
+/** Returns the change that creates a node, with only a name and a role. */
 export const createNode = (name: string, role: NodeRole): Change => ({
   kind: 'create',
   object: { kind: 'node', id: idOf(name), claims: [`name/node/${name}`], body: { name, role } },
 })
 
+/** Returns the change that creates a service and claims its name. */
 export const createService = (id: string): Change => ({
   kind: 'create',
   object: { kind: 'service', id, claims: [`name/service/${id}`], body: { id } },
 })
 
-/** Nodes are objects with a role; a worker sees services, and tasks that are its own. */
+/** A minimal policy: nodes have a role, and a worker sees all services and its own tasks. */
 export const testPolicy: MeshPolicy = {
   roleOf: (catalog, node) => {
     const body = catalog.get('node', node)?.body as { role: NodeRole } | undefined
@@ -47,8 +49,8 @@ export const testPolicy: MeshPolicy = {
   admit: () => [],
   forceNewCluster: (catalog, { node: survivor, raftId }) =>
     catalog.list('node').map(({ id, claims, body }) => {
-      const now = id === survivor ? { role: 'manager', raftId } : { role: 'worker' }
-      const object = { kind: 'node', id, claims, body: { ...(body as object), ...now } }
+      const updated = id === survivor ? { role: 'manager', raftId } : { role: 'worker' }
+      const object = { kind: 'node', id, claims, body: { ...(body as object), ...updated } }
       return { kind: 'update', object, ifVersion: null }
     }),
   gossipKeys: () => null,
@@ -77,61 +79,65 @@ function addressOf(id: string, body: unknown): MemberAddress {
   }
 }
 
-export interface Manager {
+/** A running manager. `fatals` collects the errors that would have ended its process. */
+export interface TestManager {
   readonly name: string
   readonly consensus: Consensus
   readonly host: MemoryHost
   readonly fatals: Error[]
 }
 
-export interface ClusterOptions {
+/** Overrides for a `ConsensusCluster`. */
+export interface ConsensusClusterOptions {
   readonly seed?: number
   readonly log?: Log
   readonly snapshotEvery?: number
-  readonly logBytesMax?: number
-  /** Other nodes to keep connections to. */
+  readonly maxLogBytes?: number
+  /** Additional nodes that the managers connect to. */
   readonly reachable?: readonly string[]
 }
 
-/** Managers in one process: a fake clock, a network and disks in memory. */
+/** Runs `Consensus` for several managers in one process, with a fake clock, network and disks. */
 export class ConsensusCluster {
   readonly clock = new FakeClock()
   readonly network: MemoryNetwork
   readonly disks = new Map<string, MemoryDisk>()
-  readonly managers = new Map<string, Manager>()
+  readonly managers = new Map<string, TestManager>()
   readonly #names: string[]
   readonly #random: SeededRandom
   readonly #log: Log
   readonly snapshotEveryEntries: number
-  readonly #logBytesMax: number
+  readonly #maxLogBytes: number
 
-  constructor(names: readonly string[], options: ClusterOptions = {}) {
+  constructor(names: readonly string[], options: ConsensusClusterOptions = {}) {
     this.#random = new SeededRandom(options.seed ?? 1)
     this.#names = [...names, ...(options.reachable ?? [])]
     this.#log = options.log ?? silentLog
     this.snapshotEveryEntries = options.snapshotEvery ?? 10_000
-    this.#logBytesMax = options.logBytesMax ?? 64 * 1024 * 1024
+    this.#maxLogBytes = options.maxLogBytes ?? 64 * 1024 * 1024
     this.network = new MemoryNetwork({ clock: this.clock, random: this.#random })
   }
 
-  /** The first of the names founds the cluster, which admits the others as managers. */
-  static async founded(
+  /** Bootstraps a cluster on the first name, and adds the others as managers. */
+  static async bootstrap(
     names: readonly string[],
-    options: ClusterOptions = {},
+    options: ConsensusClusterOptions = {},
   ): Promise<ConsensusCluster> {
     const cluster = new ConsensusCluster(names, options)
     const [first, ...others] = names
     if (first === undefined) return cluster
     await cluster.start(first, [createNode(first, 'manager')])
     if (!(await cluster.runUntil(() => cluster.leaderName() === first))) {
-      throw new Error('the founder does not lead')
+      throw new Error('the first manager did not become leader')
     }
     for (const name of others) {
       await cluster.start(name)
       await cluster.write(first, createNode(name, 'manager'))
     }
-    const isWhole = await cluster.runUntil(() => others.every((name) => cluster.knows(name, 0)))
-    if (!isWhole) throw new Error('the managers did not come together')
+    const hasConverged = await cluster.runUntil(() =>
+      others.every((name) => cluster.isVoterEverywhere(name, 0)),
+    )
+    if (!hasConverged) throw new Error('the managers did not all become voters')
     return cluster
   }
 
@@ -146,18 +152,22 @@ export class ConsensusCluster {
     return host
   }
 
-  /** Starts or restarts a manager; with `founding` as the first of a new cluster. */
-  async start(name: string, founding?: readonly Change[]): Promise<Manager> {
+  /** Starts or restarts a manager. With `bootstrapChanges` it creates a new cluster. */
+  async start(name: string, bootstrapChanges?: readonly Change[]): Promise<TestManager> {
     const self = idOf(name)
     const disk = this.disks.get(name) ?? (await this.#newDisk(name))
     const log = this.#log.child(name)
     const storage = await RaftStorage.open({
       disk,
       log,
-      segmentBytes: segmentBytesOf(this.#logBytesMax),
+      segmentBytes: segmentBytesOf(this.#maxLogBytes),
     })
-    if (founding !== undefined) {
-      await bootstrapLog(storage, self, { request: 'founding', atMs: 1, changes: founding })
+    if (bootstrapChanges !== undefined) {
+      await bootstrapLog(storage, self, {
+        request: 'bootstrap',
+        atMs: 1,
+        changes: bootstrapChanges,
+      })
     }
     const fatals: Error[] = []
     const host = this.host(name)
@@ -173,7 +183,7 @@ export class ConsensusCluster {
       log,
       fatal: (error) => fatals.push(error),
       snapshotEveryEntries: this.snapshotEveryEntries,
-      maxLogBytes: this.#logBytesMax,
+      maxLogBytes: this.#maxLogBytes,
     })
     const manager = { name, consensus, host, fatals }
     this.managers.set(name, manager)
@@ -187,8 +197,8 @@ export class ConsensusCluster {
     return disk
   }
 
-  /** Killed, and started with the order to go on without the others (`--force-new-cluster`). */
-  async goOnAlone(name: string): Promise<void> {
+  /** Kills a manager and restarts it as with `--force-new-cluster`. */
+  async forceRecovery(name: string): Promise<void> {
     this.crash(name)
     const disk = this.disks.get(name)
     if (disk === undefined) throw new Error(`${name} never ran`)
@@ -206,14 +216,14 @@ export class ConsensusCluster {
     await this.start(name)
   }
 
-  /** Kills the process; of what it had not synced at most `tornBytes` reach the disk. */
+  /** Kills a manager. At most `tornBytes` of its unsynced data reach the disk. */
   crash(name: string, tornBytes = 0): void {
     this.network.crash(idOf(name), 'refused')
     this.disks.get(name)?.crash(tornBytes)
     this.managers.delete(name)
   }
 
-  manager(name: string): Manager {
+  manager(name: string): TestManager {
     const manager = this.managers.get(name)
     if (manager === undefined) throw new Error(`${name} does not run`)
     return manager
@@ -231,7 +241,7 @@ export class ConsensusCluster {
     return [...this.managers.values()].find(({ consensus }) => consensus.leader().isSelf)?.name
   }
 
-  /** The name of a leader that all running managers agree on. */
+  /** Waits until all running managers agree on a leader, and returns its name. */
   async agreedLeader(): Promise<string> {
     const agreed = (): string | undefined => {
       const views = [...this.managers.values()].map(({ consensus }) => consensus.leader().leader)
@@ -245,30 +255,32 @@ export class ConsensusCluster {
     return leader
   }
 
-  /** Whether a manager is a voter in the eyes of all, and has applied at least `index`. */
-  knows(name: string, index: number): boolean {
+  /** Whether all running managers list `name` as a voter and have applied `index`. */
+  isVoterEverywhere(name: string, index: number): boolean {
     return [...this.managers.values()].every(
       ({ consensus }) =>
         consensus.catalog().index >= index && consensus.voters().includes(idOf(name)),
     )
   }
 
-  /** Proposes and lets time pass until the outcome is known. */
+  /** Proposes changes and advances the clock until they are applied. Returns their index. */
   async write(through: string, ...changes: Change[]): Promise<number> {
     const request = `r${this.#random.below(2 ** 32)}`
     const atMs = this.clock.nowMs()
-    const result = await this.settled(this.consensus(through).propose({ request, atMs, changes }))
+    const result = await this.runUntilSettled(
+      this.consensus(through).propose({ request, atMs, changes }),
+    )
     if (result.kind === 'refused') throw new Error(`refused: ${result.refusal.code}`)
     return result.index
   }
 
-  /** The outcome of a promise that needs time to pass. */
-  async settled<T>(promise: Promise<T>, limitMs = 10_000): Promise<T> {
+  /** Advances the clock until the promise settles. */
+  async runUntilSettled<T>(promise: Promise<T>, limitMs = 10_000): Promise<T> {
     let isSettled = false
-    const note = (): void => {
+    const markSettled = (): void => {
       isSettled = true
     }
-    promise.then(note, note)
+    promise.then(markSettled, markSettled)
     await this.runUntil(() => isSettled, limitMs)
     if (!isSettled) throw new Error('never settled')
     return promise
@@ -279,5 +291,6 @@ export class ConsensusCluster {
   }
 }
 
-export const has = (catalog: CatalogReader, service: string): boolean =>
+/** Whether the catalog contains the service. */
+export const hasService = (catalog: CatalogReader, service: string): boolean =>
   catalog.get('service', service) !== undefined

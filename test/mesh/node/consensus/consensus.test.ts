@@ -7,7 +7,13 @@ import { raftIdOf } from '../../../../mesh/node/consensus/raft-incarnation.ts'
 import { raftProtocol } from '../../../../mesh/node/consensus/raft-link.ts'
 import { makeMessage } from '../../../../mesh/raft/message.ts'
 import { splitRaftMessage, encodeRaftMessage } from '../../../../mesh/wire/raft-message.ts'
-import { ConsensusCluster, createNode, createService, has, idOf } from './consensus-cluster.ts'
+import {
+  ConsensusCluster,
+  createNode,
+  createService,
+  hasService,
+  idOf,
+} from './consensus-cluster.ts'
 
 const three = ['ann', 'bob', 'cyd']
 const five = [...three, 'dan', 'eve']
@@ -16,20 +22,20 @@ function others(cluster: ConsensusCluster, name: string): string[] {
   return [...cluster.managers.keys()].filter((other) => other !== name)
 }
 
-const everywhere = (cluster: ConsensusCluster, service: string): boolean =>
-  [...cluster.managers.values()].every(({ consensus }) => has(consensus.catalog(), service))
+const isOnAllManagers = (cluster: ConsensusCluster, service: string): boolean =>
+  [...cluster.managers.values()].every(({ consensus }) => hasService(consensus.catalog(), service))
 
-test('a founder leads alone, and its first transaction is there', async () => {
-  const cluster = await ConsensusCluster.founded(['ann'])
+test('a bootstrapped manager becomes leader and applies its first transaction', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann'])
   assert.equal(cluster.leaderName(), 'ann')
   assert.ok(cluster.consensus('ann').catalog().get('node', idOf('ann')))
   await cluster.write('ann', createService('web'))
-  assert.ok(has(cluster.consensus('ann').catalog(), 'web'))
+  assert.ok(hasService(cluster.consensus('ann').catalog(), 'web'))
   await cluster.stop()
 })
 
-test('managers that appear in the catalog become voters and get the whole table', async () => {
-  const cluster = await ConsensusCluster.founded(five)
+test('managers added to the catalog become voters and receive the full catalog', async () => {
+  const cluster = await ConsensusCluster.bootstrap(five)
   for (const name of five) {
     assert.deepEqual([...cluster.consensus(name).voters()].sort(), five.map(idOf).sort())
     assert.equal(cluster.consensus(name).catalog().list('node').length, 5)
@@ -38,17 +44,17 @@ test('managers that appear in the catalog become voters and get the whole table'
 })
 
 test('a write through a follower is readable there when it is acknowledged', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+  const cluster = await ConsensusCluster.bootstrap(three)
   const [follower] = others(cluster, await cluster.agreedLeader())
   assert.ok(follower)
   await cluster.write(follower, createService('web'))
-  assert.ok(has(cluster.consensus(follower).catalog(), 'web'))
-  assert.ok(await cluster.runUntil(() => everywhere(cluster, 'web')))
+  assert.ok(hasService(cluster.consensus(follower).catalog(), 'web'))
+  assert.ok(await cluster.runUntil(() => isOnAllManagers(cluster, 'web')))
   await cluster.stop()
 })
 
-test('a write that is agreed but not applied here in time is not told as done', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('a committed write that is not applied locally in time has an unknown outcome', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   const [follower] = others(cluster, leader)
   assert.ok(follower)
@@ -56,15 +62,15 @@ test('a write that is agreed but not applied here in time is not told as done', 
   await assert.rejects(cluster.write(follower, createService('web')), (error) =>
     isFault(error, 'raft/outcome-unknown'),
   )
-  assert.ok(has(cluster.consensus(leader).catalog(), 'web'))
-  assert.ok(!has(cluster.consensus(follower).catalog(), 'web'))
+  assert.ok(hasService(cluster.consensus(leader).catalog(), 'web'))
+  assert.ok(!hasService(cluster.consensus(follower).catalog(), 'web'))
   release?.()
-  assert.ok(await cluster.runUntil(() => everywhere(cluster, 'web')))
+  assert.ok(await cluster.runUntil(() => isOnAllManagers(cluster, 'web')))
   await cluster.stop()
 })
 
-test('a refusal reaches the follower that passed the transaction on', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('a follower receives the refusal of a transaction that it forwarded', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   await cluster.write('ann', createService('web'))
   const [follower] = others(cluster, await cluster.agreedLeader())
   assert.ok(follower)
@@ -72,8 +78,8 @@ test('a refusal reaches the follower that passed the transaction on', async () =
   await cluster.stop()
 })
 
-test('what no manager could read back is refused before it reaches the log', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('refuses an undecodable transaction before it reaches the log', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   const claims = Array.from({ length: 10_000 }, (_, at) => `port/tcp/${at}`)
   const object = { kind: 'service', id: 'wide', claims, body: {} }
   for (const name of three) {
@@ -86,8 +92,8 @@ test('what no manager could read back is refused before it reaches the log', asy
   await cluster.stop()
 })
 
-test('after the leader is lost another one takes writes, and the lost one catches up', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('a new leader accepts writes after a crash, and the old leader catches up', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   const first = await cluster.agreedLeader()
   await cluster.write(first, createService('before'))
   cluster.crash(first)
@@ -96,15 +102,15 @@ test('after the leader is lost another one takes writes, and the lost one catche
   const startedMs = cluster.clock.monotonicMs()
   await cluster.write(survivor, createService('after'))
   assert.ok(cluster.clock.monotonicMs() - startedMs < 3000, 'writes again within 3 s')
-  assert.ok(has(cluster.consensus(survivor).catalog(), 'before'))
+  assert.ok(hasService(cluster.consensus(survivor).catalog(), 'before'))
   await cluster.start(first)
-  assert.ok(await cluster.runUntil(() => everywhere(cluster, 'after')))
+  assert.ok(await cluster.runUntil(() => isOnAllManagers(cluster, 'after')))
   await cluster.stop()
 })
 
-test('no acknowledged write is lost when all crash at once, whatever was torn', async () => {
+test('loses no acknowledged write when all managers crash with torn tails', async () => {
   for (let seed = 1; seed <= 4; seed++) {
-    const cluster = await ConsensusCluster.founded(three, { seed })
+    const cluster = await ConsensusCluster.bootstrap(three, { seed })
     const acknowledged: string[] = []
     for (let at = 0; at < 8; at++) {
       const through = three[at % 3] ?? 'ann'
@@ -114,30 +120,33 @@ test('no acknowledged write is lost when all crash at once, whatever was torn', 
     for (const [at, name] of three.entries()) cluster.crash(name, seed * 13 + at * 7)
     for (const name of three) await cluster.start(name)
     const leader = await cluster.agreedLeader()
-    await cluster.settled(cluster.consensus(leader).barrier())
+    await cluster.runUntilSettled(cluster.consensus(leader).barrier())
     for (const service of acknowledged) {
-      assert.ok(has(cluster.consensus(leader).catalog(), service), `${service} lost, seed ${seed}`)
+      assert.ok(
+        hasService(cluster.consensus(leader).catalog(), service),
+        `${service} lost, seed ${seed}`,
+      )
     }
     await cluster.write(leader, createService('next'))
     await cluster.stop()
   }
 })
 
-test('a barrier on a follower shows what was acknowledged elsewhere before', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('a barrier on a follower makes earlier acknowledged writes visible', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   for (let at = 0; at < 5; at++) {
     await cluster.write(leader, createService(`s${at}`))
     for (const follower of others(cluster, leader)) {
-      await cluster.settled(cluster.consensus(follower).barrier())
-      assert.ok(has(cluster.consensus(follower).catalog(), `s${at}`))
+      await cluster.runUntilSettled(cluster.consensus(follower).barrier())
+      assert.ok(hasService(cluster.consensus(follower).catalog(), `s${at}`))
     }
   }
   await cluster.stop()
 })
 
 test('without a majority a write names the managers that cannot be reached', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   const [survivor, other] = others(cluster, leader)
   assert.ok(survivor !== undefined && other !== undefined)
@@ -149,14 +158,14 @@ test('without a majority a write names the managers that cannot be reached', asy
     assert.deepEqual([...(error.fault['unreachable'] as string[])].sort(), [leader, other].sort())
     return true
   })
-  await assert.rejects(cluster.settled(cluster.consensus(survivor).barrier()), (error) =>
+  await assert.rejects(cluster.runUntilSettled(cluster.consensus(survivor).barrier()), (error) =>
     isFault(error, 'raft/no-leader'),
   )
   await cluster.stop()
 })
 
-test('a leader cut off from the others says that the outcome is unknown, and steps down', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('a partitioned leader reports an unknown outcome and steps down', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   const rest = others(cluster, leader)
   cluster.network.partition([idOf(leader)], rest.map(idOf))
@@ -167,13 +176,13 @@ test('a leader cut off from the others says that the outcome is unknown, and ste
   assert.ok(majority)
   await cluster.write(majority, createService('kept'))
   cluster.network.heal()
-  assert.ok(await cluster.runUntil(() => everywhere(cluster, 'kept')))
-  for (const name of three) assert.ok(!has(cluster.consensus(name).catalog(), 'lost?'))
+  assert.ok(await cluster.runUntil(() => isOnAllManagers(cluster, 'kept')))
+  for (const name of three) assert.ok(!hasService(cluster.consensus(name).catalog(), 'lost?'))
   await cluster.stop()
 })
 
 test('a request that is retried after a lost leader applies once', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   const [follower] = others(cluster, leader)
   assert.ok(follower)
@@ -181,25 +190,28 @@ test('a request that is retried after a lost leader applies once', async () => {
   const first = cluster.consensus(follower).propose(transaction)
   await cluster.clock.run(2)
   cluster.crash(leader)
-  const result = await cluster.settled(first)
+  const result = await cluster.runUntilSettled(first)
   assert.equal(result.kind, 'applied')
-  assert.deepEqual(await cluster.settled(cluster.consensus(follower).propose(transaction)), result)
+  assert.deepEqual(
+    await cluster.runUntilSettled(cluster.consensus(follower).propose(transaction)),
+    result,
+  )
   await cluster.stop()
 })
 
-test('leadership is handed over at once, and writes go on', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('transfers leadership without an election timeout, and writes continue', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   const startedMs = cluster.clock.monotonicMs()
-  await cluster.settled(cluster.consensus(leader).transferLeadership())
+  await cluster.runUntilSettled(cluster.consensus(leader).transferLeadership())
   assert.ok(cluster.clock.monotonicMs() - startedMs < 500, 'without an election timeout')
   assert.notEqual(await cluster.agreedLeader(), leader)
   await cluster.write(leader, createService('web'))
   await cluster.stop()
 })
 
-test('a manager far behind is brought up by a snapshot in parts', async () => {
-  const cluster = await ConsensusCluster.founded(three, { snapshotEvery: 20 })
+test('a lagging manager catches up from a multi-part snapshot', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three, { snapshotEvery: 20 })
   const leader = await cluster.agreedLeader()
   const [behind, other] = others(cluster, leader)
   assert.ok(behind !== undefined && other !== undefined)
@@ -216,32 +228,32 @@ test('a manager far behind is brought up by a snapshot in parts', async () => {
     view.apply(delta)
     if (delta.reset) resets.push(delta)
   })
-  assert.ok(await cluster.runUntil(() => has(view, 's59')))
+  assert.ok(await cluster.runUntil(() => hasService(view, 's59')))
   assert.equal(view.list('service').length, 60)
-  assert.equal(resets.length, 2, 'one at the beginning, one by the snapshot')
+  assert.equal(resets.length, 2, 'one initial reset, and one for the snapshot')
   cluster.crash(behind)
   await cluster.start(behind)
-  assert.ok(has(cluster.consensus(behind).catalog(), 's30'), 'from its own snapshot')
+  assert.ok(hasService(cluster.consensus(behind).catalog(), 's30'), 'from its own snapshot')
   await cluster.stop()
 })
 
-test('a watcher that follows deltas reads as the catalog does', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('a watcher that applies the deltas equals the catalog', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   const view = new CatalogView()
   const stop = cluster.consensus('bob').watchCatalog((delta) => view.apply(delta))
   await cluster.write('ann', createService('a'), createService('b'))
   await cluster.write('cyd', { kind: 'delete', ref: { kind: 'service', id: 'a' }, ifVersion: null })
-  await cluster.settled(cluster.consensus('bob').barrier())
+  await cluster.runUntilSettled(cluster.consensus('bob').barrier())
   assert.deepEqual(view.list('service'), cluster.consensus('bob').catalog().list('service'))
   assert.equal(view.index, cluster.consensus('bob').catalog().index)
   stop()
   await cluster.write('ann', createService('c'))
-  assert.ok(!has(view, 'c'))
+  assert.ok(!hasService(view, 'c'))
   await cluster.stop()
 })
 
-test('a failed fsync ends the node, and nothing it promised is lost', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('a failed fsync is fatal to the leader, and the write still succeeds', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   cluster.disks.get(leader)?.failSyncs(1)
   const [follower] = others(cluster, leader)
@@ -254,7 +266,7 @@ test('a failed fsync ends the node, and nothing it promised is lost', async () =
 })
 
 test('a write is acknowledged only when a majority has synced it', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   const releases = others(cluster, leader).map((name) => cluster.disks.get(name)?.holdSyncs())
   let isAcknowledged = false
@@ -269,8 +281,8 @@ test('a write is acknowledged only when a majority has synced it', async () => {
   await cluster.stop()
 })
 
-test('a barrier waits until what was acknowledged is applied here', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('a barrier waits until acknowledged writes are applied locally', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   const [slow] = others(cluster, leader)
   assert.ok(slow)
@@ -279,19 +291,19 @@ test('a barrier waits until what was acknowledged is applied here', async () => 
   const seen = cluster
     .consensus(slow)
     .barrier()
-    .then(() => has(cluster.consensus(slow).catalog(), 'web'))
+    .then(() => hasService(cluster.consensus(slow).catalog(), 'web'))
   await cluster.clock.run(300)
   release?.()
-  assert.equal(await cluster.settled(seen), true)
+  assert.equal(await cluster.runUntilSettled(seen), true)
   await cluster.stop()
 })
 
-test('writes in a row wait for the network, never for a tick', async () => {
-  const cluster = await ConsensusCluster.founded(three)
+test('sequential writes and barriers do not wait for ticks', async () => {
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   for (const through of three) {
     const { consensus } = cluster.manager(through)
-    const inARow = async (): Promise<void> => {
+    const writeSequentially = async (): Promise<void> => {
       for (let at = 0; at < 10; at++) {
         const changes = [createService(`${through}${at}`)]
         await consensus.propose({ request: `${through}${at}`, atMs: 1, changes })
@@ -299,29 +311,29 @@ test('writes in a row wait for the network, never for a tick', async () => {
       }
     }
     const startedMs = cluster.clock.monotonicMs()
-    await cluster.settled(inARow())
+    await cluster.runUntilSettled(writeSequentially())
     const passedMs = cluster.clock.monotonicMs() - startedMs
     assert.ok(passedMs < 200, `${passedMs} ms for ten through ${through}, ${leader} leads`)
   }
   await cluster.stop()
 })
 
-test('many proposals of one moment share their syncs', async () => {
-  const cluster = await ConsensusCluster.founded(['ann'])
+test('concurrent proposals share their syncs', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann'])
   const before = cluster.disks.get('ann')?.syncs ?? 0
   const writes = Array.from({ length: 100 }, (_, at) =>
     cluster
       .consensus('ann')
       .propose({ request: `r${at}`, atMs: 1, changes: [createService(`s${at}`)] }),
   )
-  const results = await cluster.settled(Promise.all(writes))
+  const results = await cluster.runUntilSettled(Promise.all(writes))
   assert.ok(results.every(({ kind }) => kind === 'applied'))
   assert.ok((cluster.disks.get('ann')?.syncs ?? 0) - before <= 3)
   await cluster.stop()
 })
 
-test('a transaction that is too large is refused before it goes anywhere', async () => {
-  const cluster = await ConsensusCluster.founded(['ann'])
+test('refuses an oversized transaction', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann'])
   const body = 'x'.repeat(3_000_000)
   const object = { kind: 'config', id: 'big', claims: [], body }
   await assert.rejects(cluster.write('ann', { kind: 'create', object }), (error) =>
@@ -330,8 +342,8 @@ test('a transaction that is too large is refused before it goes anywhere', async
   await cluster.stop()
 })
 
-test('a worker’s Raft messages are not listened to', async () => {
-  const cluster = await ConsensusCluster.founded(['ann'])
+test('a worker does not become a Raft member or receive the log', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann'])
   await cluster.write('ann', createNode('wes', 'worker'))
   await cluster.start('wes')
   await cluster.clock.run(3000)
@@ -340,12 +352,12 @@ test('a worker’s Raft messages are not listened to', async () => {
   await cluster.stop()
 })
 
-test('a newcomer with an empty log listens to managers alone', async () => {
-  const cluster = await ConsensusCluster.founded(['ann'], { reachable: ['new', 'wes'] })
+test('a new manager with an empty log accepts Raft messages only from managers', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann'], { reachable: ['new', 'wes'] })
   const { consensus } = await cluster.start('new')
-  const newcomer = cluster.network.transport(idOf('new'))
-  assert.ok(newcomer)
-  newcomer.isManager = (node) => node !== idOf('wes')
+  const joiner = cluster.network.transport(idOf('new'))
+  assert.ok(joiner)
+  joiner.isManager = (node) => node !== idOf('wes')
   const worker = cluster.host('wes').transport
   await cluster.clock.run(1000)
   const claim = makeMessage('heartbeat', raftIdOf(idOf('new')), {
@@ -363,15 +375,15 @@ test('a newcomer with an empty log listens to managers alone', async () => {
 })
 
 test('managers do not all take a snapshot at the same moment', async () => {
-  const cluster = await ConsensusCluster.founded(three, { snapshotEvery: 40 })
-  const begun = async (): Promise<string[]> => {
+  const cluster = await ConsensusCluster.bootstrap(three, { snapshotEvery: 40 })
+  const firstSnapshots = async (): Promise<string[]> => {
     const names = [...cluster.disks.values()].map((disk) => disk.list('raft/snapshots'))
     return (await Promise.all(names)).map(([first]) => first ?? '')
   }
-  for (let number = 0; (await begun()).includes(''); number++) {
-    assert.ok(number < 60, 'each takes one within as many entries')
+  for (let number = 0; (await firstSnapshots()).includes(''); number++) {
+    assert.ok(number < 60, 'each manager takes a snapshot within one interval')
     await cluster.write('ann', createService(`s${number}`))
   }
-  assert.ok(new Set(await begun()).size > 1)
+  assert.ok(new Set(await firstSnapshots()).size > 1)
   await cluster.stop()
 })

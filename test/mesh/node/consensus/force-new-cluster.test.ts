@@ -1,18 +1,18 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConsensusCluster, createService, has } from './consensus-cluster.ts'
+import { ConsensusCluster, createService, hasService } from './consensus-cluster.ts'
 
-test('a survivor that has lost the number of its life says so, and can go on alone again', async () => {
-  const cluster = await ConsensusCluster.founded(['a', 'b', 'c'])
+test('a survivor that lost its Raft id file fails to start, and can be recovered again', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['a', 'b', 'c'])
   for (const name of ['b', 'c']) cluster.crash(name)
-  await cluster.goOnAlone('a')
+  await cluster.forceRecovery('a')
   await cluster.write('a', createService('afterwards'))
   cluster.crash('a')
   await cluster.disks.get('a')?.remove('raft/id.json')
-  // Under the number of its first life it would have no vote in the cluster of one.
+  // With the id of its first incarnation, it would not be a voter of the new cluster.
   await assert.rejects(cluster.start('a'), /path="raft\/id.json"/)
-  await cluster.goOnAlone('a')
+  await cluster.forceRecovery('a')
   await cluster.write('a', createService('at last'))
-  assert.ok(has(cluster.consensus('a').catalog(), 'afterwards'))
+  assert.ok(hasService(cluster.consensus('a').catalog(), 'afterwards'))
   await cluster.stop()
 })

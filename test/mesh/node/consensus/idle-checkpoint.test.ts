@@ -2,23 +2,23 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConsensusCluster, createService } from './consensus-cluster.ts'
 
-test('a quiet manager notes where its log ends: once, and not while it writes', async () => {
-  const cluster = await ConsensusCluster.founded(['ann'])
+test('writes one checkpoint when the log becomes idle, and none while it is busy', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann'])
   const disk = cluster.disks.get('ann')
   assert.ok(disk !== undefined)
   await cluster.clock.run(2000)
-  let notes = 0
+  let checkpoints = 0
   disk.pace = (operation) => {
-    if (operation === 'replace') notes++
+    if (operation === 'replace') checkpoints++
     return Promise.resolve()
   }
   for (let at = 0; at < 20; at++) {
     await cluster.write('ann', createService(`s${at}`))
     await cluster.clock.run(100)
   }
-  assert.equal(notes, 0)
+  assert.equal(checkpoints, 0)
   await cluster.clock.run(10_000)
-  assert.equal(notes, 1)
+  assert.equal(checkpoints, 1)
   const path = 'raft/wal/0000000000000001.wal'
   const length = (await disk.read(path))?.length ?? 0
   cluster.crash('ann')

@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Change } from '../../../../mesh/catalog/types.ts'
-import { ConsensusCluster, createNode, createService, has, idOf } from './consensus-cluster.ts'
+import {
+  ConsensusCluster,
+  createNode,
+  createService,
+  hasService,
+  idOf,
+} from './consensus-cluster.ts'
 
 const demotion = (name: string): Change => ({
   kind: 'update',
@@ -14,8 +20,8 @@ const demotion = (name: string): Change => ({
   ifVersion: null,
 })
 
-test('a manager that comes back hears a leader that joined while it was away', async () => {
-  const cluster = await ConsensusCluster.founded(['ann', 'bob', 'cyd'], { reachable: ['dee'] })
+test('a restarted manager follows a leader that joined while it was down', async () => {
+  const cluster = await ConsensusCluster.bootstrap(['ann', 'bob', 'cyd'], { reachable: ['dee'] })
   cluster.crash('cyd')
   await cluster.start('dee')
   const first = cluster.consensus('ann')
@@ -23,12 +29,12 @@ test('a manager that comes back hears a leader that joined while it was away', a
   assert.ok(await cluster.runUntil(() => first.voters().includes(idOf('dee'))))
   await cluster.write('ann', demotion('bob'))
   assert.ok(await cluster.runUntil(() => !first.voters().includes(idOf('bob'))))
-  await cluster.settled(first.transferLeadership())
+  await cluster.runUntilSettled(first.transferLeadership())
   await cluster.write('dee', createService('web'))
   assert.equal(cluster.consensus('ann').leader().leader, idOf('dee'))
 
   const late = (await cluster.start('cyd')).consensus
-  assert.ok(await cluster.runUntil(() => has(late.catalog(), 'web')), 'it caught up')
+  assert.ok(await cluster.runUntil(() => hasService(late.catalog(), 'web')), 'it caught up')
   assert.equal(late.leader().leader, idOf('dee'))
   await cluster.stop()
 })

@@ -4,20 +4,20 @@ import { isFault } from '../../../../mesh/base/mesh-error.ts'
 import { ReadBarrier } from '../../../../mesh/node/consensus/read-barrier.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 
-function setUp(boot = 1) {
+function setUp(bootId = 1) {
   const clock = new FakeClock()
-  const asked: Uint8Array[] = []
-  const world = { applied: 0 }
+  const contexts: Uint8Array[] = []
+  const state = { applied: 0 }
   const reads = new ReadBarrier({
     clock,
     raftId: 7,
-    bootId: boot,
-    readIndex: (context) => asked.push(context),
-    appliedIndex: () => world.applied,
+    bootId: bootId,
+    readIndex: (context) => contexts.push(context),
+    appliedIndex: () => state.applied,
     stallError: () => null,
     unreachable: () => ['bob'],
   })
-  return { clock, asked, world, reads }
+  return { clock, asked: contexts, world: state, reads }
 }
 
 async function isPending(promise: Promise<void>): Promise<boolean> {
@@ -27,81 +27,81 @@ async function isPending(promise: Promise<void>): Promise<boolean> {
   ])
 }
 
-test('a barrier passes when the index that the leader named is applied, not before', async () => {
-  const { asked, world, reads } = setUp()
+test('a barrier resolves only when the read index is applied', async () => {
+  const { asked: contexts, world: state, reads } = setUp()
   const barrier = reads.barrier()
   reads.sendIfNeeded()
-  const [context] = asked
+  const [context] = contexts
   assert.ok(context)
-  world.applied = 4
+  state.applied = 4
   reads.onReadStates([{ index: 5, context }])
   reads.release()
   assert.ok(await isPending(barrier))
-  world.applied = 5
+  state.applied = 5
   reads.release()
   await barrier
 })
 
-test('barriers of one moment share a question, later ones need their own', async () => {
-  const { asked, world, reads } = setUp()
+test('concurrent barriers share a request, and later ones need a new one', async () => {
+  const { asked: contexts, world: state, reads } = setUp()
   const early = [reads.barrier(), reads.barrier()]
   reads.sendIfNeeded()
   reads.sendIfNeeded()
   const late = reads.barrier()
-  assert.equal(asked.length, 1)
-  const [context] = asked
+  assert.equal(contexts.length, 1)
+  const [context] = contexts
   assert.ok(context)
-  world.applied = 9
+  state.applied = 9
   reads.onReadStates([{ index: 9, context }])
   reads.release()
   await Promise.all(early)
-  assert.ok(await isPending(late), 'an answer from before the call says nothing about it')
+  assert.ok(await isPending(late), 'a response to an earlier request does not cover it')
 })
 
-test('a lost question is asked again under another context', async () => {
-  const { clock, asked, world, reads } = setUp()
+test('retries a lost request with a new context', async () => {
+  const { clock, asked: contexts, world: state, reads } = setUp()
   const barrier = reads.barrier()
   reads.sendIfNeeded()
   clock.advance(250)
   reads.tick()
-  assert.equal(asked.length, 2)
-  const [first, second] = asked
+  assert.equal(contexts.length, 2)
+  const [first, second] = contexts
   assert.ok(first && second)
   assert.notDeepEqual(first, second)
-  world.applied = 3
+  state.applied = 3
   reads.onReadStates([{ index: 3, context: second }])
   reads.release()
   await barrier
 })
 
-test('an answer to the process before this one is nobody’s', async () => {
+test('ignores responses to the requests of an earlier process', async () => {
   const before = setUp(1)
   void before.reads.barrier()
   before.reads.sendIfNeeded()
-  const { reads, world } = setUp(2)
+  const { reads, world: state } = setUp(2)
   const barrier = reads.barrier()
   reads.sendIfNeeded()
-  world.applied = 9
+  state.applied = 9
   reads.onReadStates(before.asked.map((context) => ({ index: 1, context })))
   reads.release()
   assert.ok(await isPending(barrier))
 })
 
-test('who waits while this node stops is not told that the cluster has no leader', async () => {
+test('rejects pending barriers with raft/stopped when the node stops', async () => {
   const { reads } = setUp()
-  const told = assert.rejects(reads.barrier(), (error) => isFault(error, 'raft/stopped'))
+  const rejection = assert.rejects(reads.barrier(), (error) => isFault(error, 'raft/stopped'))
   reads.stop()
-  await told
+  await rejection
 })
 
-test('without an answer it fails in the end, naming who cannot be reached', async () => {
+test('times out without a response, and names the unreachable managers', async () => {
   const { clock, reads } = setUp()
   const barrier = reads.barrier()
-  const told = assert.rejects(
+  const rejection = assert.rejects(
     barrier,
     (error) => isFault(error, 'raft/no-leader') && String(error.fault['unreachable']) === 'bob',
   )
   clock.advance(4000)
   reads.tick()
-  await told
+  await rejection
 })

@@ -9,7 +9,7 @@ import {
   ConsensusCluster,
   createNode,
   createService,
-  has,
+  hasService,
   idOf,
   testPolicy,
 } from '../consensus/consensus-cluster.ts'
@@ -21,7 +21,7 @@ async function feedingCluster(
   names = managers,
   cutOff: ReadonlySet<string> = new Set(),
 ): Promise<ConsensusCluster> {
-  const cluster = await ConsensusCluster.founded(names, { reachable: ['wes'] })
+  const cluster = await ConsensusCluster.bootstrap(names, { reachable: ['wes'] })
   for (const name of names) feed(cluster, name, cutOff)
   await cluster.write('ann', createNode('wes', 'worker'))
   return cluster
@@ -73,7 +73,7 @@ test('a worker gets its projection and then what changes, and nothing of others'
     createTask('his', 'bob'),
   )
   const follower = follow(cluster)
-  assert.ok(await cluster.runUntil(() => has(follower.catalog(), 'web')))
+  assert.ok(await cluster.runUntil(() => hasService(follower.catalog(), 'web')))
   assert.deepEqual(taskIds(follower.catalog()), ['mine'])
   await cluster.write('bob', createTask('too', 'wes'), createTask('no', 'cyd'))
   assert.ok(await cluster.runUntil(() => taskIds(follower.catalog()).includes('too')))
@@ -104,7 +104,7 @@ test('changes within a moment reach the worker as one', async () => {
   const deltas: CatalogDelta[] = []
   follower.watchCatalog((delta) => deltas.push(delta))
   for (let at = 0; at < 10; at++) await cluster.write('ann', createService(`s${at}`))
-  assert.ok(await cluster.runUntil(() => has(follower.catalog(), 's9')))
+  assert.ok(await cluster.runUntil(() => hasService(follower.catalog(), 's9')))
   const changes = deltas.slice(1).filter(({ upserts }) => upserts.length > 0)
   assert.ok(changes.length < 10, `${changes.length} deltas`)
   assert.ok(changes.every(({ reset }) => !reset))
@@ -122,7 +122,7 @@ test('when its manager is lost a worker follows another one', async () => {
   const survivor = managers.find((name) => name !== first)
   assert.ok(survivor)
   await cluster.write(survivor, createService('later'))
-  assert.ok(await cluster.runUntil(() => has(follower.catalog(), 'later')))
+  assert.ok(await cluster.runUntil(() => hasService(follower.catalog(), 'later')))
   assert.notEqual(follower.manager(), idOf(first))
   follower.stop()
   await cluster.stop()
@@ -139,7 +139,7 @@ test('a worker leaves a manager that hears no leader any more', async () => {
   const hasMoved = (): boolean => ![idOf(first), null].includes(follower.manager())
   assert.ok(await cluster.runUntil(hasMoved, 20_000))
   await cluster.write('ann', createService('later'))
-  assert.ok(await cluster.runUntil(() => has(follower.catalog(), 'later')))
+  assert.ok(await cluster.runUntil(() => hasService(follower.catalog(), 'later')))
   follower.stop()
   await cluster.stop()
 })
@@ -156,13 +156,13 @@ test('a worker that is removed is fed no more', async () => {
   await cluster.write('ann', removal, createService('secret'))
   await cluster.clock.run(8000)
   assert.equal(follower.manager(), null)
-  assert.ok(!has(follower.catalog(), 'secret'))
+  assert.ok(!hasService(follower.catalog(), 'secret'))
   follower.stop()
   await cluster.stop()
 })
 
 test('a stranger is fed nothing', async () => {
-  const cluster = await ConsensusCluster.founded(['ann'], { reachable: ['wes'] })
+  const cluster = await ConsensusCluster.bootstrap(['ann'], { reachable: ['wes'] })
   feed(cluster, 'ann')
   const follower = follow(cluster)
   await cluster.clock.run(5000)
@@ -175,13 +175,13 @@ test('a restarted worker knows its saved table before it hears anyone', async ()
   const cluster = await feedingCluster()
   await cluster.write('ann', createService('web'))
   const follower = follow(cluster)
-  assert.ok(await cluster.runUntil(() => has(follower.catalog(), 'web')))
+  assert.ok(await cluster.runUntil(() => hasService(follower.catalog(), 'web')))
   const saved = JSON.parse(JSON.stringify(follower.snapshot())) as CatalogDelta
   follower.stop()
   const restarted = follow(cluster, saved)
-  assert.ok(has(restarted.catalog(), 'web'))
+  assert.ok(hasService(restarted.catalog(), 'web'))
   await cluster.write('bob', createService('later'))
-  assert.ok(await cluster.runUntil(() => has(restarted.catalog(), 'later')))
+  assert.ok(await cluster.runUntil(() => hasService(restarted.catalog(), 'later')))
   restarted.stop()
   await cluster.stop()
 })

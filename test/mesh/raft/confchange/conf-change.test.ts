@@ -30,22 +30,24 @@ const confChange: fc.Arbitrary<ConfChange> = fc.record(
   asLiteral,
 )
 
-const read = (data: Uint8Array): ConfChange | null =>
+const decode = (data: Uint8Array): ConfChange | null =>
   decodeConfChange({ kind: 'conf-change-v2', data })
 
-const wants = (transition: ConfChange['transition'], changes: ConfChange['changes']): unknown =>
-  wantsJoint({ transition, changes, context: noBytes })
+const jointModeOf = (
+  transition: ConfChange['transition'],
+  changes: ConfChange['changes'],
+): unknown => wantsJoint({ transition, changes, context: noBytes })
 
-test('a change comes back from its entry as it was', () => {
+test('a conf change round-trips through its encoding', () => {
   fc.assert(
     fc.property(confChange, (change) => {
       const data = encodeConfChange(change)
-      assert.deepEqual(read(data), change)
+      assert.deepEqual(decode(data), change)
     }),
   )
 })
 
-test('a change of version 1 is a simple change of version 2', () => {
+test('decodes a version 1 change as a simple version 2 change', () => {
   fc.assert(
     fc.property(single, fc.uint8Array({ maxLength: 20 }), (change, bytes) => {
       const context = Uint8Array.from(bytes)
@@ -56,7 +58,7 @@ test('a change of version 1 is a simple change of version 2', () => {
   )
 })
 
-test('whatever bytes an entry holds, reading it ends in a change or in null', () => {
+test('decoding arbitrary bytes never throws', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), (data) => {
       for (const kind of ['conf-change', 'conf-change-v2'] as const) {
@@ -67,31 +69,31 @@ test('whatever bytes an entry holds, reading it ends in a change or in null', ()
   )
 })
 
-test('what is cut off or names an unknown kind is no change', () => {
+test('returns null for truncated data and unknown enum values', () => {
   const changes = [{ kind: 'add-node' as const, node: 300 }]
   const data = encodeConfChange({ transition: 'auto', changes, context: noBytes })
-  assert.equal(read(data.slice(0, -1)), null)
-  assert.equal(read(Uint8Array.of(8, 7)), null)
-  assert.equal(read(Uint8Array.of(18, 4, 8, 9, 16, 1)), null)
+  assert.equal(decode(data.slice(0, -1)), null)
+  assert.equal(decode(Uint8Array.of(8, 7)), null)
+  assert.equal(decode(Uint8Array.of(18, 4, 8, 9, 16, 1)), null)
   assert.equal(decodeConfChange({ kind: 'normal', data }), null)
 })
 
-test('the bytes are those of etcd', () => {
+test('encodes the same bytes as etcd', () => {
   const changes = [{ kind: 'remove-node' as const, node: 300 }]
   const data = encodeConfChange({ transition: 'joint-explicit', changes, context: noBytes })
   assert.deepEqual([...data], [0x08, 2, 0x12, 5, 0x08, 1, 0x10, 0xac, 0x02])
 })
 
-test('no bytes at all are the way out of a joint configuration', () => {
+test('empty data decodes as the change that leaves a joint configuration', () => {
   const change = decodeConfChange({ kind: 'conf-change-v2', data: noBytes })
   assert.ok(change !== null && isLeaveJoint(change))
 })
 
-test('a joint configuration is entered for more than one change, or when asked for', () => {
+test('enters a joint configuration for several changes, or on request', () => {
   const one = { kind: 'add-node' as const, node: 1 }
   const two = { kind: 'add-node' as const, node: 2 }
-  assert.equal(wants('auto', [one]), null)
-  assert.deepEqual(wants('auto', [one, two]), { autoLeave: true })
-  assert.deepEqual(wants('joint-implicit', [one]), { autoLeave: true })
-  assert.deepEqual(wants('joint-explicit', [one]), { autoLeave: false })
+  assert.equal(jointModeOf('auto', [one]), null)
+  assert.deepEqual(jointModeOf('auto', [one, two]), { autoLeave: true })
+  assert.deepEqual(jointModeOf('joint-implicit', [one]), { autoLeave: true })
+  assert.deepEqual(jointModeOf('joint-explicit', [one]), { autoLeave: false })
 })

@@ -30,7 +30,7 @@ test('a replicating peer gets messages until its window is full', () => {
   assert.equal(peer.isPaused, false)
 })
 
-test('old answers change nothing', () => {
+test('ignores stale responses', () => {
   const peer = newProgress()
   assert.equal(peer.maybeUpdate(3), false)
   assert.equal(peer.maybeDecrease(7, 5), false)
@@ -39,7 +39,7 @@ test('old answers change nothing', () => {
   assert.equal(peer.next, 4)
 })
 
-test('a rejected probe goes back to the hint, but never behind what is known to match', () => {
+test('a rejected probe moves next back to the hint, but not below match', () => {
   const peer = newProgress()
   assert.ok(peer.maybeDecrease(9, 6))
   assert.equal(peer.next, 7)
@@ -47,7 +47,7 @@ test('a rejected probe goes back to the hint, but never behind what is known to 
   assert.equal(peer.next, 4)
 })
 
-test('after a snapshot the peer is probed behind it, after a failed one where it was', () => {
+test('probes after the snapshot index if it was sent, and after match if it failed', () => {
   const peer = newProgress()
   peer.becomeSnapshot(20)
   assert.deepEqual([peer.isPaused, peer.next], [true, 21])
@@ -59,7 +59,7 @@ test('after a snapshot the peer is probed behind it, after a failed one where it
   assert.equal(peer.next, 4)
 })
 
-test('a window is full by messages or by bytes, and empties from its front', () => {
+test('the inflight window fills by count or by bytes, and frees the oldest first', () => {
   const window = new Inflights({ maxMessages: 3, maxBytes: 100 })
   window.add(5, 60)
   assert.equal(window.isFull, false)

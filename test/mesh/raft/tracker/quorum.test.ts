@@ -18,20 +18,20 @@ const votes = fc
   .array(fc.option(fc.boolean()), { minLength: 10, maxLength: 10 })
   .map((all) => new Map(all.flatMap((vote, id) => (vote === null ? [] : [[id, vote]]))))
 
-test('a majority holds what is committed, and none holds more', () => {
+test('the committed index is the highest one that a majority has acknowledged', () => {
   fc.assert(
-    fc.property(voters, indexes, (ids, held) => {
-      const committed = majorityCommitted(ids, (id) => held[id])
-      const holding = (index: number): number =>
-        [...ids].filter((id) => (held[id] ?? 0) >= index).length
-      assert.ok(holding(committed) > ids.size / 2)
-      assert.ok(holding(committed + 1) <= ids.size / 2)
+    fc.property(voters, indexes, (ids, acked) => {
+      const committed = majorityCommitted(ids, (id) => acked[id])
+      const countAcked = (index: number): number =>
+        [...ids].filter((id) => (acked[id] ?? 0) >= index).length
+      assert.ok(countAcked(committed) > ids.size / 2)
+      assert.ok(countAcked(committed + 1) <= ids.size / 2)
     }),
   )
 })
 
-test('of two majorities the one that holds less decides', () => {
-  const held = new Map([
+test('the joint committed index is the lower of the two majorities', () => {
+  const acked = new Map([
     [1, 5],
     [2, 5],
     [3, 1],
@@ -41,30 +41,30 @@ test('of two majorities the one that holds less decides', () => {
   ])
   const both = { incoming: new Set([1, 2, 3]), outgoing: new Set([4, 5, 6]) }
   assert.equal(
-    jointCommitted(both, (id) => held.get(id)),
+    jointCommitted(both, (id) => acked.get(id)),
     2,
   )
   const one = { ...both, outgoing: new Set<number>() }
   assert.equal(
-    jointCommitted(one, (id) => held.get(id)),
+    jointCommitted(one, (id) => acked.get(id)),
     5,
   )
 })
 
-test('a vote is decided exactly when those that are missing cannot change it', () => {
+test('a vote is decided exactly when the missing votes cannot change it', () => {
   fc.assert(
-    fc.property(voters, votes, (ids, given) => {
-      const ifAllMissingSay = (vote: boolean): string =>
-        majorityVote(ids, new Map([...ids].map((id) => [id, given.get(id) ?? vote])))
-      const [best, worst] = [ifAllMissingSay(true), ifAllMissingSay(false)]
-      assert.equal(majorityVote(ids, given), best === worst ? best : 'pending')
+    fc.property(voters, votes, (ids, cast) => {
+      const resultIfMissingVote = (vote: boolean): string =>
+        majorityVote(ids, new Map([...ids].map((id) => [id, cast.get(id) ?? vote])))
+      const [best, worst] = [resultIfMissingVote(true), resultIfMissingVote(false)]
+      assert.equal(majorityVote(ids, cast), best === worst ? best : 'pending')
     }),
   )
 })
 
-test('two majorities must both grant, and each of them can refuse', () => {
+test('a joint vote is won by both majorities, and lost by either', () => {
   const both = { incoming: new Set([1]), outgoing: new Set([2]) }
-  const result = (...answers: [number, boolean][]): string => jointVote(both, new Map(answers))
+  const result = (...ballots: [number, boolean][]): string => jointVote(both, new Map(ballots))
   assert.equal(result([1, true]), 'pending')
   assert.equal(result([1, false]), 'lost')
   assert.equal(result([2, false]), 'lost')

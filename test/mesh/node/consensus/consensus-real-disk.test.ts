@@ -12,9 +12,9 @@ import { FsDisk } from '../../../../mesh/storage/fs-disk.ts'
 import { RaftStorage } from '../../../../mesh/storage/raft-storage.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { MemoryNetwork } from '../../../support/fakes/memory-network.ts'
-import { createNode, createService, has, idOf, testPolicy } from './consensus-cluster.ts'
+import { createNode, createService, hasService, idOf, testPolicy } from './consensus-cluster.ts'
 
-test('a manager on a real disk resumes with all it acknowledged, through snapshots', async (context) => {
+test('a manager on a real disk recovers all acknowledged writes, across snapshots', async (context) => {
   const folder = await mkdtemp(join(tmpdir(), 'meshd-consensus-'))
   context.after(() => rm(folder, { recursive: true }))
   const clock = new FakeClock()
@@ -23,8 +23,8 @@ test('a manager on a real disk resumes with all it acknowledged, through snapsho
 
   async function start(isFirst: boolean): Promise<Consensus> {
     const storage = await RaftStorage.open({ disk: new FsDisk(folder), log: silentLog })
-    const founding = { request: 'f', atMs: 1, changes: [createNode('ann', 'manager')] }
-    if (isFirst) await bootstrapLog(storage, idOf('ann'), founding)
+    const bootstrap = { request: 'f', atMs: 1, changes: [createNode('ann', 'manager')] }
+    if (isFirst) await bootstrapLog(storage, idOf('ann'), bootstrap)
     return new Consensus({
       self: idOf('ann'),
       policy: testPolicy,
@@ -38,13 +38,15 @@ test('a manager on a real disk resumes with all it acknowledged, through snapsho
     })
   }
 
-  /** The disk takes real time, the clock is ours: a little of both until it is done. */
-  async function settled<T>(promise: Promise<T>): Promise<T> {
+  /**
+   * Advances both the fake clock and real time, which the disk needs, until the promise settles.
+   */
+  async function runUntilSettled<T>(promise: Promise<T>): Promise<T> {
     let isSettled = false
-    const note = (): void => {
+    const markSettled = (): void => {
       isSettled = true
     }
-    promise.then(note, note)
+    promise.then(markSettled, markSettled)
     for (let round = 0; round < 1000 && !isSettled; round++) {
       await clock.run(2)
       await sleep(1)
@@ -53,18 +55,18 @@ test('a manager on a real disk resumes with all it acknowledged, through snapsho
   }
 
   const first = await start(true)
-  await settled(first.barrier())
+  await runUntilSettled(first.barrier())
   for (let at = 0; at < 35; at++) {
     const changes = [createService(`s${at}`)]
-    await settled(first.propose({ request: `r${at}`, atMs: at, changes }))
+    await runUntilSettled(first.propose({ request: `r${at}`, atMs: at, changes }))
   }
   await first.stop()
   const second = await start(false)
-  await settled(second.barrier())
+  await runUntilSettled(second.barrier())
   assert.equal(second.catalog().list('service').length, 35)
-  assert.ok(has(second.catalog(), 's34'))
+  assert.ok(hasService(second.catalog(), 's34'))
   const again = { request: 'r34', atMs: 99, changes: [createService('s34')] }
-  assert.equal((await settled(second.propose(again))).kind, 'applied')
+  assert.equal((await runUntilSettled(second.propose(again))).kind, 'applied')
   await second.stop()
   assert.deepEqual(fatals, [])
 })

@@ -19,28 +19,28 @@ const save = (storage: RaftStorage, index: number): Promise<void> =>
 const open = (disk: MemoryDisk, segmentBytes = 400): Promise<RaftStorage> =>
   RaftStorage.open({ disk, log: silentLog, segmentBytes })
 
-test('a write that did not fit leaves nothing behind, wherever it was cut', async () => {
+test('rolls back a write that fails on a full disk, at any offset', async () => {
   for (const bytesBeforeFull of [0, 1, 20, 44, 60, 100, 200]) {
     const disk = new MemoryDisk()
     const storage = await open(disk)
-    // Long enough for segments to end and begin in between.
+    // Enough entries to cross several segment boundaries.
     for (let index = 1; index <= 12; index++) {
       disk.isFull = true
       disk.bytesBeforeFull = bytesBeforeFull
       await assert.rejects(save(storage, index), isDiskFull)
       await assert.rejects(save(storage, index), isDiskFull)
-      assert.equal(storage.lastIndex(), index - 1, 'what is not kept is not known')
+      assert.equal(storage.lastIndex(), index - 1, 'a failed write does not reach the mirror')
       disk.isFull = false
       await save(storage, index)
     }
     disk.crash()
     const again = await open(disk)
-    assert.equal(again.lastIndex(), 12, `cut after ${bytesBeforeFull}`)
+    assert.equal(again.lastIndex(), 12, `disk full after ${bytesBeforeFull}`)
     await save(again, 13)
   }
 })
 
-test('a crash while the disk is full costs nothing that was kept', async () => {
+test('a crash on a full disk loses no saved entry', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, 1)
@@ -55,7 +55,7 @@ test('a crash while the disk is full costs nothing that was kept', async () => {
   assert.equal((await open(disk)).lastIndex(), 2)
 })
 
-test('a log is closed on a full disk, too: what it still owed may be forgotten', async () => {
+test('closes on a full disk, and drops only the unwritten commit index', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, 1)

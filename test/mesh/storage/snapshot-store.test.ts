@@ -2,9 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
 import { MemoryDisk } from '../../support/fakes/memory-disk.ts'
-import { confState, entries, entry, open, save, snapshotAt, textsOf } from './stored-raft.ts'
+import { confState, entries, entry, open, save, snapshotAt, textsOf } from './storage-fixtures.ts'
 
-test('a snapshot lets old entries, segments and snapshots go, and a restart begins with it', async () => {
+test('a snapshot removes old entries, segments and snapshots, and a restart loads it', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk, 300)
   for (let index = 1; index <= 40; index++) {
@@ -25,7 +25,7 @@ test('a snapshot lets old entries, segments and snapshots go, and a restart begi
   assert.equal(again.initialState().hardState.commit, 40)
 })
 
-test('a snapshot from the leader replaces a log that does not lead up to it', async () => {
+test('a snapshot from the leader replaces a conflicting log', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: entries(1, 30) })
@@ -38,7 +38,7 @@ test('a snapshot from the leader replaces a log that does not lead up to it', as
   assert.deepEqual(textsOf(again), ['e21'])
 })
 
-test('it stays while its marker is on the way to the log, whatever the node snapshots itself', async () => {
+test('a local snapshot does not remove the leader’s snapshot before its marker is synced', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: entries(1, 30) })
@@ -51,7 +51,7 @@ test('it stays while its marker is on the way to the log, whatever the node snap
   assert.equal((await open(disk)).lastIndex(), 40)
 })
 
-test('without it the start stops: the log before it does not say what it said', async () => {
+test('recovery fails if the leader’s snapshot is missing', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { snapshot: snapshotAt(10) })
@@ -61,7 +61,7 @@ test('without it the start stops: the log before it does not say what it said', 
   await assert.rejects(open(disk), (error) => isFault(error, 'storage/corrupt'))
 })
 
-test('entries behind a snapshot survive when the segment of its own entry is gone', async () => {
+test('keeps the entries after a snapshot whose own segment was removed', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk, 200)
   for (let index = 1; index <= 12; index++) await save(storage, { entries: [entry(index)] })
@@ -72,7 +72,7 @@ test('entries behind a snapshot survive when the segment of its own entry is gon
   assert.deepEqual([again.firstIndex(), again.lastIndex()], [5, 12])
 })
 
-test('a damaged newest snapshot falls back on the one before while the log still covers it', async () => {
+test('falls back to the previous snapshot if the newest is damaged and the log covers the gap', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: entries(1, 30) })
@@ -86,13 +86,13 @@ test('a damaged newest snapshot falls back on the one before while the log still
   assert.deepEqual([again.firstIndex(), again.lastIndex()], [11, 30])
 })
 
-test('what kills left of snapshots is removed at the next start, and replaces no valid one', async () => {
+test('removes unmarked and temporary snapshot files at the next start', async () => {
   const disk = new MemoryDisk()
   const first = await open(disk)
   await save(first, { entries: entries(1, 60) })
   await first.saveSnapshotFile(snapshotAt(20))
   await first.commitSnapshot(snapshotAt(20), 0)
-  // Killed before the log had a marker for them, and while a third one was being written.
+  // Simulate kills before these two got markers, and during the write of a third.
   await first.saveSnapshotFile(snapshotAt(50))
   await first.saveSnapshotFile(snapshotAt(52))
   const [valid = ''] = await disk.list('raft/snapshots')
@@ -105,7 +105,7 @@ test('what kills left of snapshots is removed at the next start, and replaces no
   assert.equal((await open(disk)).snapshot()?.meta.index, 48)
 })
 
-test('there are never more than two snapshots, with the one that is being written', async () => {
+test('keeps at most two snapshots, including the one being written', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: entries(1, 60) })
@@ -123,7 +123,7 @@ test('there are never more than two snapshots, with the one that is being writte
   assert.equal((await open(disk)).snapshot()?.meta.index, 40)
 })
 
-test('a snapshot without a marker is never kept in the place of one that counts', async () => {
+test('an unmarked snapshot never displaces a marked one', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: entries(1, 60) })
@@ -133,7 +133,7 @@ test('a snapshot without a marker is never kept in the place of one that counts'
   assert.equal((await open(disk)).snapshot()?.meta.index, 48)
 })
 
-test('a snapshot under the name of a newer one is not taken for it', async () => {
+test('rejects a snapshot stored under the name of a newer one', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: entries(1, 30) })
@@ -148,7 +148,7 @@ test('a snapshot under the name of a newer one is not taken for it', async () =>
   assert.equal((await open(disk)).snapshot(), null)
 })
 
-test('a bit turned in any part of a snapshot makes it unreadable', async () => {
+test('a flipped bit at any offset makes a snapshot unreadable', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { entries: entries(1, 5) })

@@ -15,19 +15,19 @@ async function temporaryFolder(context: TestContext): Promise<string> {
 }
 
 const disks: readonly [string, (context: TestContext) => Promise<Disk>][] = [
-  ['NodeDisk', async (context) => new FsDisk(await temporaryFolder(context))],
+  ['FsDisk', async (context) => new FsDisk(await temporaryFolder(context))],
   ['MemoryDisk', () => Promise.resolve(new MemoryDisk())],
 ]
 
 for (const [name, make] of disks) {
-  test(`${name} reads null where nothing is, and lists nothing`, async (context) => {
+  test(`${name} reads null for a missing file, and lists a missing directory as empty`, async (context) => {
     const disk = await make(context)
     assert.equal(await disk.read('a/b'), null)
     assert.deepEqual(await disk.list('a'), [])
     await disk.remove('a/b')
   })
 
-  test(`${name} replaces a file whole and lists names in order`, async (context) => {
+  test(`${name} replaces a file entirely and lists names in order`, async (context) => {
     const disk = await make(context)
     await disk.replace('deep/er/b', Buffer.from('long content'))
     await disk.replace('deep/er/b', Buffer.from('short'))
@@ -39,7 +39,7 @@ for (const [name, make] of disks) {
     assert.deepEqual(await disk.list('deep/er'), ['b'])
   })
 
-  test(`${name} appends across reopening and cuts`, async (context) => {
+  test(`${name} appends after reopening, and truncates`, async (context) => {
     const disk = await make(context)
     for (const part of ['one', 'two']) {
       const file = await disk.openAppend('log/1')
@@ -52,7 +52,7 @@ for (const [name, make] of disks) {
   })
 }
 
-test('NodeDisk keeps files and folders from everybody else', async (context) => {
+test('FsDisk makes files and directories accessible only to the owner', async (context) => {
   const folder = await temporaryFolder(context)
   const disk = new FsDisk(folder)
   await disk.replace('secret/key', Buffer.from('k'))
@@ -64,7 +64,7 @@ test('NodeDisk keeps files and folders from everybody else', async (context) => 
   assert.equal(await modeOf('secret/log'), 0o600)
 })
 
-test('NodeDisk names path, operation and reason when the file system refuses', async (context) => {
+test('FsDisk reports a failed operation as storage/io with the path', async (context) => {
   const folder = await temporaryFolder(context)
   const disk = new FsDisk(folder)
   await disk.replace('file', Buffer.from('x'))

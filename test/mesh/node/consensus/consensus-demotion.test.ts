@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isFault } from '../../../../mesh/base/mesh-error.ts'
 import type { Change } from '../../../../mesh/catalog/types.ts'
-import { ConsensusCluster, createService, has, idOf } from './consensus-cluster.ts'
+import { ConsensusCluster, createService, hasService, idOf } from './consensus-cluster.ts'
 
 const three = ['ann', 'bob', 'cyd']
 
@@ -12,7 +12,7 @@ const demotionOf = (name: string): Change => {
 }
 
 async function setUp() {
-  const cluster = await ConsensusCluster.founded(three)
+  const cluster = await ConsensusCluster.bootstrap(three)
   const leader = await cluster.agreedLeader()
   const [follower = '', other = ''] = three.filter((name) => name !== leader)
   return { cluster, leader, follower, other }
@@ -20,7 +20,7 @@ async function setUp() {
 
 const web = { request: 'web', atMs: 1, changes: [createService('web')] }
 
-test('a manager that is demoted can write until Raft has let it go', async () => {
+test('a demoted manager can write until Raft removes it', async () => {
   const { cluster, leader, follower } = await setUp()
   await cluster.write(leader, demotionOf(follower))
   assert.ok(cluster.consensus(leader).isRaftMember(idOf(follower)))
@@ -28,31 +28,31 @@ test('a manager that is demoted can write until Raft has let it go', async () =>
   await cluster.stop()
 })
 
-test('a manager that stops tells what the leader answered, though it cannot apply it', async () => {
+test('a stopping manager returns the leader’s result without applying it', async () => {
   const { cluster, leader, follower } = await setUp()
   const release = cluster.disks.get(follower)?.holdSyncs()
   const written = cluster.consensus(follower).propose(web)
-  assert.ok(await cluster.runUntil(() => has(cluster.consensus(leader).catalog(), 'web')))
+  assert.ok(await cluster.runUntil(() => hasService(cluster.consensus(leader).catalog(), 'web')))
   await cluster.clock.run(50)
   const stopped = cluster.consensus(follower).stop()
   release?.()
   await stopped
-  assert.equal((await cluster.settled(written)).kind, 'applied')
+  assert.equal((await cluster.runUntilSettled(written)).kind, 'applied')
   await cluster.stop()
 })
 
-test('a manager that stops waits for the leader that it has asked, and asks no more', async () => {
+test('a stopping manager completes forwarded proposals and refuses new ones', async () => {
   const { cluster, follower } = await setUp()
   const written = cluster.consensus(follower).propose(web)
   await cluster.consensus(follower).stop()
   await assert.rejects(cluster.write(follower, createService('late')), (error) =>
     isFault(error, 'raft/stopped'),
   )
-  assert.equal((await cluster.settled(written)).kind, 'applied')
+  assert.equal((await cluster.runUntilSettled(written)).kind, 'applied')
   await cluster.stop()
 })
 
-test('a demoted leader hands over and is removed; a removed node does not come back', async () => {
+test('a demoted leader transfers leadership and is removed for good', async () => {
   const { cluster, leader, follower, other } = await setUp()
   await cluster.write(leader, demotionOf(leader))
   const rest = [follower, other]

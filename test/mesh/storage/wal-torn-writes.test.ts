@@ -12,7 +12,7 @@ const segmentBytes = 20_000
 const open = (disk: MemoryDisk): Promise<RaftStorage> =>
   RaftStorage.open({ disk, log: silentLog, segmentBytes })
 
-/** `bytes` long, so that a write of a few of them spans several pages. */
+/** Creates entries large enough that a write spans several sectors. */
 const entries = (from: number, to: number, bytes = 3000): Entry[] =>
   Array.from({ length: to - from + 1 }, (_, at) => ({
     ...{ term: 1, index: from + at, kind: 'normal', data: Buffer.alloc(bytes, 7) },
@@ -28,8 +28,8 @@ const save = (storage: RaftStorage, added: Entry[], mustSync = true): Promise<vo
 
 const isCorrupt = (error: unknown): boolean => isFault(error, 'storage/corrupt')
 
-test('a write that nobody was told of may lack any of its sectors, the first ones too', async () => {
-  // The tail begins at another place of its sector each time.
+test('recovers from an unsynced write with any one sector missing', async () => {
+  // Vary the offset within a sector at which the tail starts.
   for (let first = 1; first < sectorBytes; first += 37) {
     for (let missingSector = 0; missingSector < 15; missingSector++) {
       const disk = new MemoryDisk()
@@ -38,7 +38,7 @@ test('a write that nobody was told of may lack any of its sectors, the first one
       await save(storage, entries(2, 3), false)
       disk.crash({ bytes: Infinity, missingSector })
       const again = await open(disk)
-      // All of it, or nothing.
+      // The write is recovered entirely or not at all.
       assert.ok([1, 3].includes(again.lastIndex()), `${first}, ${missingSector}`)
       await save(again, entries(again.lastIndex() + 1, 5))
       disk.crash()
@@ -47,7 +47,7 @@ test('a write that nobody was told of may lack any of its sectors, the first one
   }
 })
 
-test('a sector that ends within the length of the next record may be missing, too', async () => {
+test('recovers when the missing sector ends within the length field of the next frame', async () => {
   for (let first = 1; first <= sectorBytes; first++) {
     const disk = new MemoryDisk()
     const storage = await open(disk)
@@ -58,7 +58,7 @@ test('a sector that ends within the length of the next record may be missing, to
   }
 })
 
-test('so may the first write to a segment, whose header is in its first sector', async () => {
+test('recovers when the missing sector holds the header of a new segment', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, entries(1, 7))
@@ -71,32 +71,32 @@ test('so may the first write to a segment, whose header is in its first sector',
   assert.equal((await open(disk)).lastIndex(), 8)
 })
 
-test('a write that lacks a sector was synced, and is missed, when another one follows it', async () => {
+test('a missing sector is corruption if a later write follows it', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, entries(1, 1))
   await save(storage, entries(2, 3))
   await save(storage, entries(4, 4, 10))
   const path = 'raft/wal/0000000000000001.wal'
-  const whole = (await disk.read(path)) ?? new Uint8Array()
-  for (let sector = 0; (sector + 2) * sectorBytes < whole.length; sector++) {
-    const damaged = Buffer.from(whole)
+  const intact = (await disk.read(path)) ?? new Uint8Array()
+  for (let sector = 0; (sector + 2) * sectorBytes < intact.length; sector++) {
+    const damaged = Buffer.from(intact)
     damaged.fill(0, sector * sectorBytes, (sector + 1) * sectorBytes)
     await disk.replace(path, damaged)
     await assert.rejects(open(disk), isCorrupt, `sector ${sector}`)
   }
 })
 
-test('what a restart finds is on the disk before anybody relies on it', async () => {
+test('recovery syncs the entries that it finds', async () => {
   const disk = new MemoryDisk()
   await save(await open(disk), entries(1, 3), false)
-  // The process was killed, the machine went on; it loses power only later.
+  // The process is killed and restarted. The machine loses power only afterwards.
   assert.equal((await open(disk)).lastIndex(), 3)
   disk.crash()
   assert.equal((await open(disk)).lastIndex(), 3)
 })
 
-test('what a snapshot holds is committed, though the crash came before the log said so', async () => {
+test('recovery raises the commit index to that of a durable snapshot', async () => {
   const confState = {
     ...{ voters: [1], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false },
   }

@@ -29,7 +29,7 @@ async function newestSegment(disk: MemoryDisk): Promise<{ path: string; length: 
   return { path, length: (await disk.read(path))?.length ?? 0 }
 }
 
-test('a synced vote is not forgotten, whatever becomes of the end of the log', async () => {
+test('detects the loss of a synced vote at the end of the log', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { term: 1, vote: 1, commit: 0 }, [entry(1)])
@@ -39,15 +39,15 @@ test('a synced vote is not forgotten, whatever becomes of the end of the log', a
   for (let offset = before; offset < length; offset++) {
     disk.flipBit(path, offset)
     await assert.rejects(open(disk), isCorrupt, `a bit at ${offset}`)
-    await assert.rejects(open(disk), isCorrupt, 'and again at the next start')
+    await assert.rejects(open(disk), isCorrupt, 'the next start fails too')
     disk.flipBit(path, offset)
   }
   assert.deepEqual((await open(disk)).initialState().hardState, { term: 5, vote: 2, commit: 1 })
   await disk.truncate(path, before)
-  await assert.rejects(open(disk), isCorrupt, 'cut off')
+  await assert.rejects(open(disk), isCorrupt, 'truncated')
 })
 
-test('a bit turned in a synced entry stops the start, though no hard state came with it', async () => {
+test('a flipped bit in a synced entry fails recovery, even if the hard state did not change', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { term: 1, vote: 1, commit: 0 }, [entry(1)])
@@ -57,7 +57,7 @@ test('a bit turned in a synced entry stops the start, though no hard state came 
   await assert.rejects(open(disk), isCorrupt)
 })
 
-test('the newest segment is missed when it is gone, emptied or cut to its header', async () => {
+test('detects a newest segment that is missing, empty or truncated within its header', async () => {
   const losses: ((disk: MemoryDisk, path: string) => Promise<void>)[] = [
     (disk, path) => disk.remove(path),
     (disk, path) => disk.truncate(path, 0),
@@ -73,11 +73,11 @@ test('the newest segment is missed when it is gone, emptied or cut to its header
     assert.notEqual(path, 'raft/wal/0000000000000001.wal')
     await lose(disk, path)
     await assert.rejects(open(disk), isCorrupt)
-    await assert.rejects(open(disk), isCorrupt, 'and again at the next start')
+    await assert.rejects(open(disk), isCorrupt, 'the next start fails too')
   }
 })
 
-test('a log at rest misses the last thing written, however it is lost', async () => {
+test('after a checkpoint, detects damage to the last write', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { term: 1, vote: 1, commit: 0 }, [entry(1)])
@@ -92,10 +92,10 @@ test('a log at rest misses the last thing written, however it is lost', async ()
   }
   assert.equal((await open(disk)).lastIndex(), 2)
   await disk.truncate(path, before)
-  await assert.rejects(open(disk), isCorrupt, 'cut off')
+  await assert.rejects(open(disk), isCorrupt, 'truncated')
 })
 
-test('what a crash cuts short after a rest is no loss', async () => {
+test('a torn write after a checkpoint is not corruption', async () => {
   const disk = new MemoryDisk()
   const storage = await open(disk)
   await save(storage, { term: 1, vote: 1, commit: 0 }, [entry(1)])
@@ -106,7 +106,7 @@ test('what a crash cuts short after a rest is no loss', async () => {
   assert.equal((await open(disk)).lastIndex(), 1)
 })
 
-test('what the log must know costs no write of its own for each commit', async () => {
+test('ordinary commits do not write the manifest', async () => {
   const disk = new MemoryDisk()
   let replaced = 0
   const storage = await open(disk)
