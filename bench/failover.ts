@@ -64,7 +64,7 @@ async function writeUntilAccepted(client: RegisterClient, name: string): Promise
   const deadlineMs = performance.now() + writeTimeoutMs
   for (let attempt = 0; performance.now() < deadlineMs; attempt++) {
     const { kind } = await client.create(`${name}-${attempt}`, 'x')
-    if (kind === 'taken') return
+    if (kind === 'written') return
     await sleep(10)
   }
   throw new Error(`no write was accepted within ${writeTimeoutMs} ms`)

@@ -155,8 +155,8 @@ export class RaftChecker {
     if (known !== undefined) return known
     const record = {
       storage: null,
-      promisedTerm: 0,
-      promisedIndex: 0,
+      durableTerm: 0,
+      durableIndex: 0,
       acknowledged: { term: 0, index: 0 },
       bootApplied: 0,
       bootCommit: 0,
