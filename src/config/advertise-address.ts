@@ -1,5 +1,6 @@
 // Chooses the address that other nodes use to reach this one, and follows it when the machine is
 // renumbered.
+
 import { networkInterfaces } from 'node:os'
 import type { Clock } from '../../mesh/base/clock.ts'
 import { parseHostPort } from '../../mesh/base/host-port.ts'

@@ -1,4 +1,5 @@
 // Start-up checks of the local Docker engine, made before the node enters a cluster.
+
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'

@@ -1,4 +1,5 @@
 // Parses and validates the settings of `meshd up`: flags, `MESHD_*` variables and saved settings.
+
 import * as z from 'zod'
 import { parseHostPort, type HostPort } from '../../mesh/base/host-port.ts'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '../../mesh/base/ip-address.ts'

@@ -1,6 +1,6 @@
 // Saves the settings of `meshd up` in the data directory, so that a restart needs no flags, and
-// warns
-// about flags that a restart ignores or changes.
+// warns about flags that a restart ignores or changes.
+
 import { resolve } from 'node:path'
 import type { Disk } from '../../mesh/base/disk.ts'
 import { isLoopbackIp } from '../../mesh/base/ip-address.ts'

@@ -1,4 +1,5 @@
 // The service that `meshd dev` deploys, so that there is something to try at once.
+
 import { request } from 'node:http'
 import { text } from 'node:stream/consumers'
 import type { MeshClient } from '../client/mesh-client.ts'

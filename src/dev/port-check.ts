@@ -1,4 +1,5 @@
 // Checks that the ports of a `meshd dev` cluster are free before any node is started.
+
 import { createServer } from 'node:net'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 

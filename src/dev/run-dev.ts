@@ -44,7 +44,7 @@ export async function runDev(flags: DevFlags): Promise<void> {
   })
   const started = startCluster(count, { ...flags, baseDir }, nodes)
   const isStarted = await Promise.race([started.then(() => true), signal.then(() => false)])
-  // After a signal the nodes are stopped under the start, whose error no longer matters.
+  // A signal during the start stops the nodes. The error that this causes is of no interest.
   started.catch(() => {})
   if (isStarted)
     print(`${formatSuggestions(nodes)}\nPress Ctrl-C to stop the nodes and delete their data.`)
@@ -116,7 +116,7 @@ async function startNode(
   const node = new DevNode({ ...options, join: joinLine })
   nodes.push(node)
   print(`starting ${node.name} on ${node.address} ...`)
-  await waitUntil(node, 'it to become a member', (client) => isMember(client))
+  await waitUntil(node, 'it to become a member', isMember)
   return node
 }
 

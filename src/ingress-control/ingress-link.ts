@@ -237,8 +237,7 @@ export class IngressLink {
 
 /**
  * Calls `onSuspect` after half of `timeoutMs` without a `feed`, and `onHung` after all of it, once
- * each.
- * Time in which this process was blocked or suspended does not count.
+ * each. Time in which this process was blocked or suspended does not count.
  */
 export function watchForHang(
   clock: Clock,

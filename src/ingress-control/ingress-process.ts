@@ -1,5 +1,6 @@
 // Spawns the ingress as a child process. It starts as a standby and binds nothing until it is
 // activated.
+
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { entryScripts } from '../runtime/paths.ts'

@@ -22,8 +22,8 @@ export interface IngressStatusDeps {
 }
 
 /**
- * Reports the status of the ingress now, once a second, and whenever an ingress becomes ready or its
- * closed ports change.
+ * Reports the status of the ingress now, once a second, and whenever an ingress becomes ready or
+ * its closed ports change.
  *
  * @returns A function that stops the periodic reports.
  */

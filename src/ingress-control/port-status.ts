@@ -1,4 +1,5 @@
 // Turns the ingress's bind states into what operators see in `meshctl ingress ls` and node records.
+
 import type { IngressPort } from '../api/metrics/ingress-report.ts'
 import { explainBindError } from '../io/bind-error.ts'
 import type { ListenerConfig, RouteTable } from '../routing/route-table.ts'

@@ -1,7 +1,7 @@
 // Entry point of the ingress process, which the daemon starts. The process loads, reports that on
 // standard output, and stays a standby until a line on standard input activates it. Its identity
-// and
-// routes arrive later over the control socket, so no secret appears on the command line.
+// and routes arrive later over the control socket, so no secret appears on the command line.
+
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { flushCompileCache } from 'node:module'
 import { availableParallelism } from 'node:os'
@@ -69,14 +69,14 @@ const logOptions = {
 }
 const log = createLog(logOptions).child('ingress')
 const accessLog = new StreamedLog({ ...logOptions, area: 'access', message: 'request' })
-// The terminal or pipe may close with the daemon, which must not end this process.
+// The terminal or pipe may close when the daemon exits. That must not end this process.
 process.stderr.on('error', () => {})
 process.stdout.on('error', () => {})
 
 // Several workers need a kernel that balances connections across SO_REUSEPORT listeners.
 const hasReusePort = process.platform === 'linux' || process.platform === 'freebsd'
 const workers = hasReusePort ? (settings.workers ?? availableParallelism()) : 1
-const { engine, reason, isFallback: isFallback } = chooseEngine(settings.engine)
+const { engine, reason, isFallback } = chooseEngine(settings.engine)
 const pidPath = join(settings['data-dir'], 'ingress.pid')
 const workerOptions: IngressWorkerOptions = {
   listenAddress: settings['listen-addr'],

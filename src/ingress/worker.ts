@@ -1,6 +1,6 @@
 // Entry point of an ingress worker thread. It creates the thread's event loop and `IngressWorker`,
-// and
-// connects them to the main thread's message port.
+// and connects them to the main thread's message port.
+
 import { flushCompileCache } from 'node:module'
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../mesh/base/assert.ts'
@@ -24,12 +24,8 @@ const { engine: requestedEngine, options, index, ...shared } = workerData as Wor
 const resources = new ThreadResources(shared.resourceMemory, index)
 if (requestedEngine === 'io_uring') trackResources(resources)
 const balancer = new ConnectionBalancer(shared.balancerMemory, index, systemClock)
-const {
-  engine,
-  loop,
-  fallbackReason: refusal,
-} = createWorkerLoop(requestedEngine, systemClock, {
-  balancer: balancer,
+const { engine, loop, fallbackReason } = createWorkerLoop(requestedEngine, systemClock, {
+  balancer,
   send: (handoff) => {
     resources.trackInTransit(handoff.client)
     send({ kind: 'handoff', ...handoff })
@@ -44,15 +40,15 @@ const worker = new IngressWorker(options, {
   clock: systemClock,
   random: systemRandom,
   limiter: new ConnectionLimiter(shared.limiterMemories, index, shared.limiterSeed),
-  send: send,
+  send,
 })
 // Save the counters before a crash. A monitor does not handle the exception, so the thread still
 // dies.
 process.once('uncaughtExceptionMonitor', () => worker.reportCounters())
 port.on('message', (message: ToThread) => {
   if (message.kind !== 'client') return worker.receive(message)
-  const { client, countedPort: countedAt } = message
-  if (countedAt !== null) balancer.releaseReservation(countedAt)
+  const { client, countedPort } = message
+  if (countedPort !== null) balancer.releaseReservation(countedPort)
   // With io_uring this thread tracks the descriptor until it is closed. Otherwise Node owns it from
   // now on.
   if (engine === 'io_uring') resources.trackFd(client)
@@ -60,4 +56,4 @@ port.on('message', (message: ToThread) => {
   loop.adopt(client)
 })
 flushCompileCache()
-send({ kind: 'loaded', fallbackReason: refusal })
+send({ kind: 'loaded', fallbackReason })

@@ -25,8 +25,8 @@ const verbs = { founded: 'created', joined: 'joined', resumed: 'rejoined' } as c
 /**
  * Prints the node's summary and, for a new cluster, how to add machines to it.
  *
- * Join tokens and the unlock key are printed only on a terminal, because a file or the journal would
- * keep them.
+ * Join tokens and the unlock key are printed only on a terminal, because a file or the journal
+ * would keep them.
  */
 export function printBanner(node: NodeSummary, store: ClusterStore): void {
   print(

@@ -53,8 +53,8 @@ const normalStop: StopRequest = { leaveRunning: false, membership: 'kept' }
 const retireTimeoutMs = 60_000
 
 /**
- * Runs one node until it is asked to stop. This is the composition root: the parts start in the order
- * in which they appear here, and `scope` stops them in reverse order.
+ * Runs one node until it is asked to stop. This is the composition root: the parts start in the
+ * order in which they appear here, and `scope` stops them in reverse order.
  *
  * @param saved - The settings of the previous start, or null on the first one.
  * @throws MeshError if the node cannot start, or `daemon/removed` if its cluster removes it.

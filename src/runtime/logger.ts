@@ -1,4 +1,5 @@
 // The product's logger: pino with redaction of secrets, names for ids, and an optional text format.
+
 import { pino, type Logger } from 'pino'
 import { isId } from '../../mesh/base/ids.ts'
 import type { Log, LogFields } from '../../mesh/base/log.ts'

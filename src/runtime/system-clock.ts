@@ -37,7 +37,8 @@ function after(delayMs: number, action: () => void): () => void {
 }
 
 /**
- * Returns when a periodic timer fires next, after the tick that was due at `dueMs` and ran at `nowMs`.
+ * Returns when a periodic timer fires next, after the tick that was due at `dueMs` and ran at
+ * `nowMs`.
  *
  * Ticks move towards multiples of the period, by at most a tenth of it each, so that the timers of
  * an idle process wake it together. Ticks that were missed are skipped, not made up for.

@@ -71,11 +71,11 @@ export class RouteFeed implements Disposable {
     const nowMs = clock.monotonicMs()
     if (view.catalog.index === 0 || nowMs < this.#startAtMs) return
     if (!isCurrent() && nowMs < this.#managerDeadlineMs) return
-    const trust = this.#updateHealth(view.observed, nowMs)
-    const table = deriveRoutes({ view, self, version: 0, healthOf: trust })
-    const text = JSON.stringify(table)
-    if (text === this.#lastJson) return
-    this.#lastJson = text
+    const healthOf = this.#updateHealth(view.observed, nowMs)
+    const table = deriveRoutes({ view, self, version: 0, healthOf })
+    const json = JSON.stringify(table)
+    if (json === this.#lastJson) return
+    this.#lastJson = json
     this.#version++
     setRoutes({ ...table, version: this.#version })
   }

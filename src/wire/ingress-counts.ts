@@ -1,11 +1,11 @@
 // The counters that an ingress process sends to its daemon once a second, for `/metrics`. All field
 // names are wire names, because the ingress may be of an older build than the daemon.
+
 import * as z from 'zod'
 
 /**
  * Totals since the ingress process started, for the listeners, tasks and peers of its current
- * routes.
- * Each list is limited by `maxSeries`; further series are summed under `othersId`.
+ * routes. Each list is limited by `maxSeries`; further series are summed under `othersId`.
  */
 export interface IngressCounts {
   /** Client traffic, by `listenerKey`. */
@@ -175,6 +175,8 @@ export const ingressCountsSchema: z.ZodType<IngressCounts> = z.object({
   httpTasks: z.array(http).max(maxSeries.httpTasks + 1),
   peers: z.array(peer).max(maxSeries.peers + 1),
 })
+
+// The daemon itself keeps the counters below. They are never serialised.
 
 /** The drains of one service's tasks on this node. */
 export interface DrainCount {

@@ -1,10 +1,10 @@
 // The control protocol between the daemon and its ingress process: length-prefixed JSON on the unix
 // socket `ingress.sock` in the data directory. The daemon sends `hello` and the ingress replies
-// with
-// `ready`. If their versions or settings differ, the daemon replaces the ingress.
+// with `ready`. If their versions or settings differ, the daemon replaces the ingress.
 //
 // An ingress outlives its daemon, also across an upgrade. Every field name and string value here is
 // therefore a wire name and must not change.
+
 import * as z from 'zod'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import { canonicalIp } from '../../mesh/base/ip-address.ts'
@@ -97,6 +97,8 @@ const node = z.string().transform((text) => nodeId(text))
 const port = z.int().min(1).max(65_535)
 const count = z.int().min(0)
 
+// `headTimeoutMs`, `maxHeadBytes`, `answerTimeoutMs` and `draws` (power of two choices) are wire
+// names. They are older than the terms that labels and comments use.
 const options: z.ZodType<ListenerConfig['options']> = z.object({
   protocol: z.enum(['tcp', 'http']),
   balance: z.enum(['draws', 'least', 'round-robin', 'source-hash']),
@@ -153,8 +155,8 @@ const listener: z.ZodType<ListenerConfig> = listenerIdentity.extend({
 })
 
 /**
- * Decodes one listener so that it fails alone: an invalid one is kept with an `error`, or left out if
- * it does not even name a port. Rejecting the message would freeze the routes of every service.
+ * Decodes one listener so that it fails alone: an invalid one is kept with an `error`, or left out
+ * if it does not even name a port. Rejecting the message would freeze the routes of every service.
  */
 function decodeListener(value: unknown): ListenerConfig[] {
   const decoded = listener.safeParse(value)

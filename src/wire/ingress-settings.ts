@@ -21,7 +21,8 @@ export const currentEngineName = (value: unknown): unknown =>
 /** Validates the settings that an ingress reports in `ready`. */
 export const startupSettingsSchema: z.ZodType<StartupSettings> = z.object({
   listenAddr: z.string(),
-  // An ingress of an older build does not send it. It then differs from any setting, and is replaced.
+  // An ingress of an older build does not send it. It then differs from any setting, and is
+  // replaced.
   publishAddr: z.string().default(''),
   dataPathPort: z.int(),
   workers: z.int().nullable(),

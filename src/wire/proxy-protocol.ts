@@ -1,6 +1,6 @@
 // Codec of HAProxy's PROXY protocol, whose header carries the client's address ahead of the first
-// byte
-// of a TCP connection (proxy-protocol.txt §2.1 and §2.2).
+// byte of a TCP connection (proxy-protocol.txt §2.1 and §2.2).
+
 import { isIPv4, isIPv6 } from 'node:net'
 import type { HostPort } from '../../mesh/base/host-port.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'

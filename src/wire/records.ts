@@ -1,6 +1,6 @@
 // Validates the task and node records that other nodes gossip. An invalid record is treated as
-// absent:
-// its writer may be newer than this node, or faulty, and neither may stop this node.
+// absent: its writer may be newer than this node, or faulty, and neither may stop this node.
+
 import * as z from 'zod'
 import type { Json } from '../../mesh/base/json.ts'
 import type { HostModePort, NodeDescription, TlsInfo } from '../model/docker.ts'

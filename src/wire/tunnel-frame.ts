@@ -4,6 +4,7 @@
 // stream (4 bytes) | type (1) | payload length (3) | payload
 //
 // The dialling side numbers the streams. Stream 0 stands for the connection itself.
+
 import type { HostPort } from '../../mesh/base/host-port.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { copyBytes } from '../io/byte-buffer.ts'

@@ -1,4 +1,5 @@
 // Fuzzes every decoder of `src/wire`.
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '../../mesh/base/ids.ts'

@@ -1,5 +1,6 @@
 // Load tests of two real ingress processes. Clients connect to the first; the only task is behind
 // the second.
+
 import assert from 'node:assert/strict'
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'

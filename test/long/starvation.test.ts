@@ -10,9 +10,8 @@ const listers = 4
 const listMs = 8000
 
 // One thread runs Raft, the API and SWIM, so large work must not delay heartbeats and probe
-// replies.
-// The test fails on any election or any member declared dead. Refuted suspicions are only reported,
-// because other load on a busy machine is enough to cause one.
+// replies. The test fails on any election or any member declared dead. Refuted suspicions are only
+// reported, because other load on a busy machine is enough to cause one.
 test('large requests, snapshots and lists cause no election and no false failure', async (context) => {
   await using cluster = new Cluster('127.0.46', { flags: ['--log-level', 'debug'] })
   const managers = [...(await cluster.startManagers(3))]

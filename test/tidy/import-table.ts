@@ -73,7 +73,6 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/wire',
     'src/agent',
     'src/api',
-    'src/ingress',
     'src/io',
     'src/model',
     'src/routing',

@@ -115,12 +115,13 @@ export class IngressMain {
           })
           this.#updateBinds()
         },
-        onPeerStatus: (node, answers) => this.#send({ kind: 'peer-status', node, answers }),
+        onPeerStatus: (node, isReachable) =>
+          this.#send({ kind: 'peer-status', node, answers: isReachable }),
         onOpenConnections: (task, open) => this.#send({ kind: 'open-connections', task, open }),
         onAccess: (batch) => this.#writeAccess(batch),
-        onWarning: (message, facts) => {
-          log.warn(facts, message)
-          this.#send({ kind: 'warning', message, facts })
+        onWarning: (message, fields) => {
+          log.warn(fields, message)
+          this.#send({ kind: 'warning', message, facts: fields })
         },
         onFinished: () => this.#terminate(),
       },
@@ -212,8 +213,8 @@ export class IngressMain {
     this.#send({ kind: 'applied', version: this.#pool.applied })
     this.#lastBindStates = ''
     this.#sendConflicts(this.#binds.conflicts)
-    for (const [node, answers] of this.#pool.peerStatus) {
-      this.#send({ kind: 'peer-status', node, answers })
+    for (const [node, isReachable] of this.#pool.peerStatus) {
+      this.#send({ kind: 'peer-status', node, answers: isReachable })
     }
   }
 
@@ -278,11 +279,11 @@ export class IngressMain {
    * Sends all bind states if they changed. It runs on a timer, because ports often change in bulk.
    */
   #sendBindStates(): void {
-    const places = this.#binds.states
-    const json = JSON.stringify(places)
+    const { states } = this.#binds
+    const json = JSON.stringify(states)
     if (json === this.#lastBindStates) return
     this.#lastBindStates = json
-    this.#send({ kind: 'places', places })
+    this.#send({ kind: 'places', places: states })
   }
 
   #writeAccess({ lines, dropped }: AccessBatch): Promise<void> {

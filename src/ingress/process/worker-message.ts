@@ -1,6 +1,6 @@
 // Messages between the ingress's main thread and its workers. Both run the same build, so unlike
-// the
-// messages of `src/wire` these can change freely.
+// the messages of `src/wire` these can change freely.
+
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Handoff } from '../../io/node/node-listeners.ts'
 import type { Engine } from '../../io/engine.ts'

@@ -167,10 +167,13 @@ export class WorkerThreads {
    */
   #updateStandIns(): void {
     const hasLiveWorker = this.#slots.some(({ worker }) => worker !== null)
-    if (!hasLiveWorker) for (const { sockets } of this.#slots) sockets.stopAccepting()
-    else
-      for (const { sockets } of this.#freeSlots)
-        sockets.startAccepting((each) => this.#distribute([each]))
+    if (!hasLiveWorker) {
+      for (const { sockets } of this.#slots) sockets.stopAccepting()
+      return
+    }
+    for (const { sockets } of this.#freeSlots) {
+      sockets.startAccepting((client) => this.#distribute([client]))
+    }
   }
 
   /** Relays a client to its target worker, or to any other if the target has exited meanwhile. */

@@ -1,4 +1,5 @@
 // The mutable counters that one worker thread increments on the data path.
+
 import type { ListenerConfig } from '../../routing/route-table.ts'
 import { listenerKey, type PeerCount, type TrafficCount } from '../../wire/ingress-counts.ts'
 

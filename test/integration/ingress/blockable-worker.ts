@@ -1,7 +1,7 @@
 // Preloaded into an ingress with `--import`. When a test writes the file `<pid>-block`, one worker
 // renames it to `<pid>-blocked` and blocks until the test deletes it. The file's content selects
-// what
-// the worker does next: `throw`, `vanish`, or continue.
+// what the worker does next: `throw`, `vanish`, or continue.
+
 import { existsSync, readFileSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { isMainThread } from 'node:worker_threads'

@@ -1,5 +1,6 @@
 // An ingress worker that counts its OpenSSL objects in shared memory, and exhausts its heap on
 // request.
+
 import { parentPort, workerData } from 'node:worker_threads'
 import { countTls } from '../../src/kernel/count-tls.ts'
 

@@ -1,4 +1,5 @@
 // Tests the HTTP timeouts, size limits and draining of one listener, over real sockets.
+
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'

@@ -1,4 +1,5 @@
 // A minimal daemon that only supervises an ingress. The test that forks it kills it.
+
 import assert from 'node:assert/strict'
 import { silentLog } from '../../../mesh/base/log.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'

@@ -1,4 +1,5 @@
 // Tests a real ingress process with several worker threads, one of which is made to block or die.
+
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'

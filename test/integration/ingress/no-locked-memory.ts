@@ -1,5 +1,6 @@
 // Preloaded into every thread of an ingress with `--import`. It makes io_uring_setup(2) fail with
 // ENOMEM in the workers only, as if RLIMIT_MEMLOCK ran out after the main thread chose io_uring.
+
 import { isMainThread } from 'node:worker_threads'
 import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 

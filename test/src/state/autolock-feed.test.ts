@@ -18,7 +18,7 @@ import { ClusterStore } from '../../../src/state/cluster-store.ts'
 import { waitFor } from '../../support/eventually.ts'
 
 const host = '127.0.55.9'
-const facts = {
+const registration = {
   name: 'n1',
   gossipAddress: `${host}:7946`,
   controlAddress: `${host}:2377`,
@@ -29,10 +29,10 @@ const facts = {
 
 /** Starts a single-node cluster with autolock on `disk`, and feeds the setting to that disk. */
 async function start(disk: AutolockDisk) {
-  const { node, mode: how } = await startMeshNode(
-    { registration: facts, listenHost: host, gossipPort: 7946, join: null, autolock: true },
+  const { node, mode } = await startMeshNode(
+    { registration, listenHost: host, gossipPort: 7946, join: null, autolock: true },
     {
-      disk: disk,
+      disk,
       policy: meshPolicy,
       clock: systemClock,
       random: systemRandom,
@@ -48,7 +48,7 @@ async function start(disk: AutolockDisk) {
     store[Symbol.dispose]()
     await node.stop()
   }
-  return { node, how, store, stop }
+  return { node, mode, store, stop }
 }
 
 test('locks the keys of a new autolock cluster, and resumes the same node after an unlock', async () => {
@@ -68,7 +68,7 @@ test('locks the keys of a new autolock cluster, and resumes the same node after 
     assert.equal(disk.isLocked, true)
     assert.equal(disk.unlock(parseUnlockKey(key) ?? new Uint8Array(32)), true)
     const restarted = await start(disk)
-    assert.equal(restarted.how, 'resumed')
+    assert.equal(restarted.mode, 'resumed')
     assert.equal(restarted.node.self, first.node.self)
     await waitFor('the node is the leader', () => restarted.node.leader().isSelf)
     await restarted.stop()

@@ -89,7 +89,7 @@ function create(publishAddr: string): void {
       engine: 'node',
     },
     {
-      probeBind: probeBind,
+      probeBind,
       localAddresses: () => local,
       clock,
       log: {
@@ -203,8 +203,8 @@ test('closes a port in all workers and retries it when one worker fails to bind 
   publish({})
   assert.deepEqual(boundAddresses().listening, ['127.0.0.1 80'])
   blockedPorts.add(80)
-  const place = { protocol: 'tcp', host: '127.0.0.1', port: 80 } as const
-  workers[0]?.onMessage({ kind: 'listen-failed', address: place, code: 'EADDRINUSE' })
+  const address = { protocol: 'tcp', host: '127.0.0.1', port: 80 } as const
+  workers[0]?.onMessage({ kind: 'listen-failed', address, code: 'EADDRINUSE' })
   assert.deepEqual(boundAddresses().listening, [])
   blockedPorts.clear()
   clock.advance(1000)
