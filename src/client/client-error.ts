@@ -1,8 +1,8 @@
-/** Why a call gave no result. Codes are the API's, the words are for people. */
+/** Why an API call failed. */
 export type ClientFault =
-  /** Nobody answered at the address. */
+  /** The connection failed, or the server is not a meshd. */
   | { readonly kind: 'unreachable'; readonly host: string; readonly reason: string }
-  /** The daemon answered with something else than what was asked for. */
+  /** The daemon sent an error response. `code` is stable, and the texts are for the user. */
   | {
       readonly kind: 'refused'
       readonly status: number
@@ -12,6 +12,7 @@ export type ClientFault =
       readonly hint: string
     }
 
+/** The error with which every method of `MeshClient` rejects. */
 export class ClientError extends Error {
   override readonly name = 'ClientError'
   readonly fault: ClientFault
@@ -22,10 +23,11 @@ export class ClientError extends Error {
   }
 }
 
+/** Whether `error` is a 404 response. */
 export const isNotFound = (error: unknown): boolean =>
   error instanceof ClientError && error.fault.kind === 'refused' && error.fault.status === 404
 
-/** Somebody else changed the object between our read and our write. */
+/** Whether an update failed because the object changed after it was read. */
 export const isOutOfSequence = (error: unknown): boolean =>
   error instanceof ClientError &&
   error.fault.kind === 'refused' &&

@@ -1,9 +1,11 @@
-import type { Endpoint } from './endpoint.ts'
-import { HttpCaller } from './http-call.ts'
-import { readBareLog, readLogFrames, type LogFrame } from './log-frames.ts'
-import { readLines } from './read-lines.ts'
+import { pipeline, Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
+import { LogFrameDecoder, type LogFrame } from '../formats/log-frames.ts'
+import type { NodeSpec, ServiceSpec } from '../model/docker.ts'
+import { HttpClient, type DaemonAddress } from './http-client.ts'
 import type {
   ApiEvent,
+  ApiExplanation,
   ApiInfo,
   ApiIngress,
   ApiNode,
@@ -11,34 +13,35 @@ import type {
   ApiSwarm,
   ApiTask,
   EventOptions,
-  Explanation,
-  Filters,
   ImageDistribution,
+  ListFilters,
   LogOptions,
   LogSubject,
-  NodeSpec,
-  Restored,
-  ServiceSpec,
-  Warned,
+  RestoreResult,
+  WriteResult,
 } from './types.ts'
+import split from 'split2'
 
-/** All that meshctl knows of the daemon. Every method rejects with `ClientError`. */
+/**
+ * A typed client for the Swarm part of the Docker Engine API and for meshd's extensions. Every
+ * method rejects with `ClientError`.
+ */
 export class MeshClient implements Disposable {
-  readonly #http: HttpCaller
+  readonly #http: HttpClient
 
-  constructor(endpoint: Endpoint) {
-    this.#http = new HttpCaller(endpoint)
+  constructor(address: DaemonAddress) {
+    this.#http = new HttpClient(address)
   }
 
   info(): Promise<ApiInfo> {
     return this.#http.call({ method: 'GET', path: '/info' })
   }
 
-  nodes(filters: Filters = {}): Promise<ApiNode[]> {
+  nodes(filters: ListFilters = {}): Promise<ApiNode[]> {
     return this.#http.call({ method: 'GET', path: '/nodes', query: filterQuery(filters) })
   }
 
-  /** By id, name, start of an id, or `self`. */
+  /** @param reference - An id, a name, an id prefix, or `self`. */
   node(reference: string): Promise<ApiNode> {
     return this.#http.call({ method: 'GET', path: `/nodes/${encodeURIComponent(reference)}` })
   }
@@ -58,7 +61,7 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path: '/swarm' })
   }
 
-  /** The node that is asked leaves; it answers before it ends. */
+  /** Makes the connected node leave the cluster. Its daemon exits after it has responded. */
   async leaveSwarm(isForced: boolean): Promise<void> {
     const query = { force: isForced ? '1' : undefined }
     await this.#http.call({ method: 'POST', path: '/swarm/leave', query })
@@ -70,13 +73,13 @@ export class MeshClient implements Disposable {
     await this.#http.call({ method: 'POST', path: '/swarm/update', query, body: swarm.Spec })
   }
 
-  /** The spec whole, as it was read but for what is to change. */
+  /** `spec` must be complete: the one that was read, with the changes applied. */
   async updateSwarm(swarm: ApiSwarm, spec: ApiSwarm['Spec']): Promise<void> {
     const query = { version: String(swarm.Version.Index) }
     await this.#http.call({ method: 'POST', path: '/swarm/update', query, body: spec })
   }
 
-  /** Empty while managers do not lock their keys. */
+  /** Returns '' while autolock is off. */
   async unlockKey(): Promise<string> {
     const path = '/swarm/unlockkey'
     return (await this.#http.call<{ UnlockKey: string }>({ method: 'GET', path })).UnlockKey
@@ -87,31 +90,29 @@ export class MeshClient implements Disposable {
     await this.#http.call({ method: 'POST', path: '/swarm/update', query, body: swarm.Spec })
   }
 
-  /** Begins it; the change takes the cluster about half a minute. */
+  /** Starts a rotation, which takes the cluster about 30 s. */
   async rotateGossipKey(): Promise<void> {
     await this.#http.call({ method: 'POST', path: '/mesh/gossip-key/rotate' })
   }
 
-  /** The one node that is asked. */
+  /** Unlocks the connected manager only. */
   async unlock(key: string): Promise<void> {
     const body = { UnlockKey: key }
     await this.#http.call({ method: 'POST', path: '/swarm/unlock', body })
   }
 
-  /** The table of the cluster as a file, with all its secrets. */
+  /** Downloads a backup of the catalog. It contains all secrets of the cluster. */
   async saveSnapshot(): Promise<Buffer> {
     const { chunks } = await this.#http.stream({ method: 'GET', path: '/mesh/snapshot' })
-    const parts: Buffer[] = []
-    for await (const chunk of chunks) parts.push(chunk)
-    return Buffer.concat(parts)
+    return buffer(chunks)
   }
 
-  restoreSnapshot(file: Uint8Array, isForced: boolean): Promise<Restored> {
+  restoreSnapshot(file: Uint8Array, isForced: boolean): Promise<RestoreResult> {
     const query = { force: isForced ? '1' : undefined }
     return this.#http.call({ method: 'POST', path: '/mesh/snapshot', query, file })
   }
 
-  services(filters: Filters = {}): Promise<ApiService[]> {
+  services(filters: ListFilters = {}): Promise<ApiService[]> {
     const query = { ...filterQuery(filters), status: 'true' }
     return this.#http.call({ method: 'GET', path: '/services', query })
   }
@@ -125,11 +126,11 @@ export class MeshClient implements Disposable {
   createService(
     spec: ServiceSpec,
     registryAuth: string | null = null,
-  ): Promise<Warned & { readonly ID: string }> {
+  ): Promise<WriteResult & { readonly ID: string }> {
     return this.#http.call({ method: 'POST', path: '/services/create', body: spec, registryAuth })
   }
 
-  /** What a registry says of an image, as the daemon's engine asks it. */
+  /** Looks up an image's digest and platforms in its registry, through the daemon's engine. */
   distribution(image: string, registryAuth: string | null): Promise<ImageDistribution> {
     const path = `/distribution/${encodeURI(image)}/json`
     return this.#http.call({ method: 'GET', path, registryAuth })
@@ -139,15 +140,15 @@ export class MeshClient implements Disposable {
     id: string,
     version: number,
     change: { readonly spec: ServiceSpec; readonly registryAuth?: string | null },
-  ): Promise<Warned> {
+  ): Promise<WriteResult> {
     const { spec: body, registryAuth = null } = change
     const query = { version: String(version) }
     const path = `/services/${id}/update`
     return this.#http.call({ method: 'POST', path, query, body, registryAuth })
   }
 
-  /** To the spec before the last change; `spec` is the one to go back from. */
-  rollBackService(id: string, version: number, spec: ServiceSpec): Promise<Warned> {
+  /** Reverts to the previous spec. `spec` is the current one, which the API expects as the body. */
+  rollBackService(id: string, version: number, spec: ServiceSpec): Promise<WriteResult> {
     const query = { version: String(version), rollback: 'previous' }
     return this.#http.call({ method: 'POST', path: `/services/${id}/update`, query, body: spec })
   }
@@ -157,12 +158,12 @@ export class MeshClient implements Disposable {
     await this.#http.call({ method: 'DELETE', path })
   }
 
-  /** Why tasks of the service have no node yet. */
-  explain(id: string): Promise<Explanation> {
+  /** Returns the reasons why tasks of the service are pending. */
+  explain(id: string): Promise<ApiExplanation> {
     return this.#http.call({ method: 'GET', path: `/services/${id}/explanation` })
   }
 
-  tasks(filters: Filters = {}): Promise<ApiTask[]> {
+  tasks(filters: ListFilters = {}): Promise<ApiTask[]> {
     return this.#http.call({ method: 'GET', path: '/tasks', query: filterQuery(filters) })
   }
 
@@ -170,9 +171,9 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path: `/tasks/${encodeURIComponent(reference)}` })
   }
 
-  /** Docker's messages, whole: with their time and details when those were asked for. */
-  async *logs(of: LogSubject, options: LogOptions): AsyncGenerator<LogFrame> {
-    const path = `/${of.kind}s/${encodeURIComponent(of.id)}/logs`
+  /** Streams log messages. Each starts with its timestamp and details, if those were requested. */
+  async *logs(subject: LogSubject, options: LogOptions): AsyncGenerator<LogFrame> {
+    const path = `/${subject.kind}s/${encodeURIComponent(subject.id)}/logs`
     const { since, until, tail } = options
     const query = {
       stdout: '1',
@@ -185,21 +186,28 @@ export class MeshClient implements Disposable {
       until,
     }
     const { contentType, chunks } = await this.#http.stream({ method: 'GET', path, query })
-    const isFramed = contentType.includes('multiplexed')
-    yield* isFramed ? readLogFrames(chunks) : readBareLog(chunks)
+    // A task with a TTY has a single stream, which has no frames.
+    const decoder = contentType.includes('multiplexed') ? new LogFrameDecoder() : null
+    for await (const chunk of chunks) {
+      yield* decoder?.decode(chunk) ?? [{ stream: 'stdout', message: chunk } as const]
+    }
   }
 
-  /** What every node listens on; those that cannot be asked say why. */
+  /** Returns the published ports of every node. An unreachable node has an `Error` instead. */
   ingress(): Promise<ApiIngress[]> {
     return this.#http.call({ method: 'GET', path: '/mesh/ingress' })
   }
 
-  /** What happens in the cluster, until `until`. */
+  /** Streams events. It ends only if `options.until` is set. */
   async *events(options: EventOptions): AsyncGenerator<ApiEvent> {
     const { since, until, filters = {} } = options
     const query = { since, until, ...filterQuery(filters) }
     const { chunks } = await this.#http.stream({ method: 'GET', path: '/events', query })
-    for await (const line of readLines(chunks)) yield JSON.parse(line) as ApiEvent
+    // The pipeline's errors surface through the iterator.
+    const lines = pipeline(Readable.from(chunks), split('\n'), () => {})
+    for await (const line of lines as AsyncIterable<string>) {
+      if (line !== '') yield JSON.parse(line) as ApiEvent
+    }
   }
 
   [Symbol.dispose](): void {
@@ -209,7 +217,7 @@ export class MeshClient implements Disposable {
 
 const flag = (isSet: boolean): string | undefined => (isSet ? '1' : undefined)
 
-function filterQuery(filters: Filters): { filters: string | undefined } {
+function filterQuery(filters: ListFilters): { filters: string | undefined } {
   const isEmpty = Object.keys(filters).length === 0
   return { filters: isEmpty ? undefined : JSON.stringify(filters) }
 }

@@ -1,22 +1,18 @@
-/** Docker's objects as the API answers them, as far as meshctl reads them. */
+// The API's responses, as far as its clients read them. Specs are the types of `src/model`.
+import type { NodeSpec, PortConfig, ServiceSpec, Task, UpdateStatus } from '../model/docker.ts'
 
-export interface Meta {
+type Labels = Readonly<Record<string, string>>
+
+/** The fields that every Swarm object has. An update must name `Version.Index`. */
+interface ApiObject {
   readonly ID: string
   readonly Version: { readonly Index: number }
   readonly CreatedAt: string
   readonly UpdatedAt: string
 }
 
-export type Labels = Readonly<Record<string, string>>
-
-export interface NodeSpec {
-  readonly Name?: string
-  readonly Labels?: Labels
-  readonly Role: 'manager' | 'worker'
-  readonly Availability: string
-}
-
-export interface ApiNode extends Meta {
+/** A node, from `GET /nodes`. */
+export interface ApiNode extends ApiObject {
   readonly Spec: NodeSpec
   readonly Description: {
     readonly Hostname: string
@@ -36,9 +32,9 @@ export interface ApiNode extends Meta {
     readonly PortConflicts?: Readonly<Record<string, string>>
     /** The address of its published ports; absent if they listen on all addresses. */
     readonly PublishAddr?: string
-    /** The node that answers reaches it by TCP only. */
+    /** Whether the responding node can reach it over TCP only. */
     readonly UdpBlocked?: boolean
-    /** What its ingress speaks to the kernel through, and why. */
+    /** The I/O engine that its ingress uses, and the reason. */
     readonly IngressEngine?: string
   }
 }
@@ -47,130 +43,40 @@ export interface ApiNode extends Meta {
 export interface ApiIngress {
   readonly NodeID: string
   readonly NodeName: string
-  /** Why its ports are not known; absent when they are. */
+  /** Why its ports are unknown. Absent if the node reported them. */
   readonly Error?: string
   readonly Ports: readonly ApiIngressPort[]
 }
 
+/** One published port on one node. */
 export interface ApiIngressPort {
   readonly Port: number
   readonly Protocol: string
   readonly Mode: string
   readonly ServiceID: string
   readonly ServiceName: string
-  /** Addresses at which it is bound, and whether that is everywhere where it should be. */
+  /** The addresses on which the port is bound. */
   readonly Listening: readonly string[]
+  /** Whether it is bound on all requested addresses that the node has. */
   readonly Bound: boolean
-  /** That clients can be sent to. */
+  /** The number of tasks that can receive traffic. */
   readonly Tasks: number
   readonly Warnings: readonly string[]
 }
 
-export interface PortConfig {
-  readonly Protocol?: string
-  readonly TargetPort: number
-  readonly PublishedPort?: number
-  readonly PublishMode?: string
-}
-
-export interface Quantities {
-  readonly NanoCPUs?: number
-  readonly MemoryBytes?: number
-}
-
-export interface ContainerSpec {
-  readonly Image: string
-  readonly Command?: readonly string[]
-  readonly Args?: readonly string[]
-  readonly Env?: readonly string[]
-  readonly Labels?: Labels
-  readonly StopSignal?: string
-  readonly StopGracePeriod?: number
-  readonly Mounts?: readonly Mount[]
-  readonly [other: string]: unknown
-}
-
-export interface Mount {
-  readonly Type: string
-  readonly Source?: string
-  readonly Target: string
-  readonly ReadOnly?: boolean
-  readonly [other: string]: unknown
-}
-
-export interface PlacementPreference {
-  readonly Spread?: { readonly SpreadDescriptor: string }
-}
-
-export interface UpdateConfig {
-  readonly Parallelism?: number
-  readonly Delay?: number
-  readonly FailureAction?: string
-  readonly Monitor?: number
-  readonly MaxFailureRatio?: number
-  readonly Order?: string
-}
-
-/** Of the last update or rollback. */
-export interface UpdateStatus {
-  readonly State: string
-  readonly StartedAt?: string
-  readonly CompletedAt?: string
-  readonly Message?: string
-}
-
-export interface ServiceSpec {
-  readonly Name: string
-  readonly Labels?: Labels
-  readonly TaskTemplate: {
-    readonly ContainerSpec: ContainerSpec
-    readonly Resources?: { readonly Limits?: Quantities; readonly Reservations?: Quantities }
-    readonly RestartPolicy?: {
-      readonly Condition?: string
-      readonly Delay?: number
-      readonly MaxAttempts?: number
-      readonly Window?: number
-    }
-    readonly Placement?: {
-      readonly Constraints?: readonly string[]
-      readonly Preferences?: readonly PlacementPreference[]
-      readonly MaxReplicas?: number
-      readonly Platforms?: readonly { readonly Architecture: string; readonly OS: string }[]
-    }
-    readonly [other: string]: unknown
-  }
-  readonly Mode: {
-    readonly Replicated?: { readonly Replicas?: number }
-    readonly Global?: object
-  }
-  readonly UpdateConfig?: UpdateConfig
-  readonly RollbackConfig?: UpdateConfig
-  readonly EndpointSpec?: { readonly Mode?: string; readonly Ports?: readonly PortConfig[] }
-  readonly [other: string]: unknown
-}
-
-export interface ApiService extends Meta {
+/** A service, from `GET /services`. */
+export interface ApiService extends ApiObject {
   readonly Spec: ServiceSpec
   readonly Endpoint?: { readonly Ports?: readonly PortConfig[] }
   readonly UpdateStatus?: UpdateStatus
   readonly ServiceStatus?: { readonly RunningTasks: number; readonly DesiredTasks: number }
 }
 
-export interface ApiTask extends Meta {
-  readonly ServiceID: string
-  readonly ServiceName: string
-  readonly Slot?: number
-  readonly NodeID?: string
-  readonly Spec: { readonly ContainerSpec: { readonly Image: string } }
-  readonly Status: {
-    readonly Timestamp: string
-    readonly State: string
-    readonly Message?: string
-    readonly Err?: string
-  }
-  readonly DesiredState: string
-}
+/** A task, from `GET /tasks`. */
+export type ApiTask = ApiObject &
+  Pick<Task, 'ServiceID' | 'ServiceName' | 'Slot' | 'NodeID' | 'Spec' | 'Status' | 'DesiredState'>
 
+/** The response of `GET /info`. */
 export interface ApiInfo {
   readonly ID: string
   readonly Name: string
@@ -200,7 +106,8 @@ export interface ApiInfo {
   }
 }
 
-export interface ApiSwarm extends Meta {
+/** The cluster object, from `GET /swarm`. */
+export interface ApiSwarm extends ApiObject {
   readonly Spec: Readonly<Record<string, unknown>> & {
     readonly CAConfig?: { readonly ForceRotate?: number }
     readonly EncryptionConfig?: { readonly AutoLockManagers: boolean }
@@ -210,24 +117,28 @@ export interface ApiSwarm extends Meta {
   readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
 }
 
-export interface Explanation {
+/** Why tasks of a service are pending: one line per scheduling filter, and a suggestion. */
+export interface ApiExplanation {
   readonly Lines: readonly string[]
   readonly Hint: string
 }
 
+/** An image's digest and platforms, according to its registry. */
 export interface ImageDistribution {
   readonly Descriptor: { readonly digest: string }
   readonly Platforms: readonly { readonly architecture?: string; readonly os?: string }[] | null
 }
 
-export type Filters = Readonly<Record<string, readonly string[]>>
+/** Docker's `filters` parameter. An object must match every key, and any one value of each key. */
+export type ListFilters = Readonly<Record<string, readonly string[]>>
 
+/** The service or task whose logs are read. */
 export interface LogSubject {
   readonly kind: 'service' | 'task'
   readonly id: string
 }
 
-/** Times are seconds since 1970, or RFC 3339. */
+/** The options of a log request. Times are Unix seconds or RFC 3339. */
 export interface LogOptions {
   readonly follow: boolean
   readonly timestamps: boolean
@@ -237,12 +148,14 @@ export interface LogOptions {
   readonly until?: string | undefined
 }
 
+/** The options of an event stream. Times are Unix seconds or RFC 3339. */
 export interface EventOptions {
   readonly since?: string | undefined
   readonly until?: string | undefined
-  readonly filters?: Filters
+  readonly filters?: ListFilters
 }
 
+/** An event of the cluster or of the node's engine. */
 export interface ApiEvent {
   readonly Type: string
   readonly Action: string
@@ -252,8 +165,8 @@ export interface ApiEvent {
   readonly timeNano: number
 }
 
-/** What a restore did. */
-export interface Restored {
+/** The numbers of objects that a restore changed. */
+export interface RestoreResult {
   readonly Created: number
   readonly Updated: number
   readonly Removed: number
@@ -261,7 +174,7 @@ export interface Restored {
   readonly MissingNodes: readonly string[]
 }
 
-/** The response to a change that was accepted, possibly with reservations. */
-export interface Warned {
+/** The response to an accepted change. */
+export interface WriteResult {
   readonly Warnings?: readonly string[] | null
 }

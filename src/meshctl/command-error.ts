@@ -1,5 +1,6 @@
 import { ClientError, type ClientFault } from '../client/client-error.ts'
 
+/** The exit codes of meshctl. Scripts rely on them. */
 export const exitCodes = {
   error: 1,
   usage: 2,
@@ -11,40 +12,47 @@ export const exitCodes = {
   interrupted: 130,
 } as const
 
+/** One of `exitCodes`. */
 export type ExitCode = (typeof exitCodes)[keyof typeof exitCodes]
 
-interface Words {
+interface ErrorText {
   readonly what: string
   readonly why?: string
   readonly hint?: string
 }
 
-/** A command that did not do what was asked, with the words and the exit code for it. */
+/** The failure of a command: the message for the user, and the exit code. */
 export class CommandError extends Error {
   override readonly name = 'CommandError'
   readonly exitCode: ExitCode
-  readonly words: Words
+  readonly text: ErrorText
 
-  constructor(exitCode: ExitCode, words: Words) {
-    super(words.what)
+  constructor(exitCode: ExitCode, text: ErrorText) {
+    super(text.what)
     this.exitCode = exitCode
-    this.words = words
+    this.text = text
   }
 }
 
-export const usage = (what: string, hint?: string): CommandError =>
+/** Creates the error for a wrong command line (exit code 2). */
+export const usageError = (what: string, hint?: string): CommandError =>
   new CommandError(exitCodes.usage, hint === undefined ? { what } : { what, hint })
 
-/** Whatever was thrown, as what is said and how the program ends. */
-export function asCommandError(error: unknown): CommandError {
+/** Creates the usage error for a malformed flag value. */
+export const invalidValue = (flag: string, text: string, hint?: string): CommandError =>
+  usageError(`invalid ${flag} ${JSON.stringify(text)}`, hint)
+
+/** Converts any thrown value. API errors get the exit code that matches their status. */
+export function toCommandError(error: unknown): CommandError {
   if (error instanceof CommandError) return error
   if (error instanceof ClientError) return fromFault(error.fault)
   const what = error instanceof Error ? error.message : String(error)
   return new CommandError(exitCodes.error, { what })
 }
 
-export function describe({ words }: CommandError): string {
-  const { what, why, hint } = words
+/** Formats an error as `error:`, `why:` and `try:` lines. */
+export function formatError({ text }: CommandError): string {
+  const { what, why, hint } = text
   const lines = [`error: ${what}`, ...labelled('why', why), ...labelled('try', hint)]
   return `${lines.join('\n')}\n`
 }
@@ -57,7 +65,7 @@ function fromFault(fault: ClientFault): CommandError {
     return new CommandError(exitCodes.unreachable, {
       what: `cannot reach meshd at ${fault.host}`,
       why: fault.reason,
-      hint: 'start it with `meshd up`, or name another one with -H or MESH_HOST',
+      hint: 'start it with `meshd up`, or select another daemon with -H or MESH_HOST',
     })
   }
   const { status, code, what, why, hint } = fault

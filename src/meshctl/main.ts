@@ -1,28 +1,46 @@
+import { createInterface } from 'node:readline/promises'
+import { Writable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Io } from './io.ts'
+import type { CliIo } from './session.ts'
 import { runMeshctl } from './program.ts'
-import { readSecret } from './commands/read-secret.ts'
+
+// The entry point of meshctl: it connects `runMeshctl` to the real process.
 
 const interrupt = new AbortController()
 
-// `meshctl service ls | head` closes the pipe early: that is no failure of ours.
+// A reader such as `head` may close the pipe early, which is not a failure.
 process.stdout.on('error', () => process.exit(0))
 
-const io: Io = {
+const io: CliIo = {
   out: (text) => void process.stdout.write(text),
   err: (text) => void process.stderr.write(text),
   readSecret,
   env: process.env,
   isTerminal: process.stdout.isTTY,
-  // A terminal that does not know its width says 0.
+  // A terminal of unknown width reports 0.
   columns: process.stdout.columns || 80,
   nowMs: () => Date.now(),
-  pause: (ms) => sleep(ms, undefined, { signal: interrupt.signal }).catch(() => {}),
+  sleep: (ms) => sleep(ms, undefined, { signal: interrupt.signal }).catch(() => {}),
   watchInterrupt() {
-    // Once: a second Ctrl-C ends the process.
+    // A second Ctrl-C kills the process.
     process.once('SIGINT', () => interrupt.abort())
     return interrupt.signal
   },
 }
 
 process.exitCode = await runMeshctl(process.argv.slice(2), io)
+
+/** Reads one line of standard input. On a terminal it prompts and does not echo. */
+async function readSecret(prompt: string): Promise<string> {
+  const isTerminal = process.stdin.isTTY
+  if (isTerminal) process.stderr.write(prompt)
+  const discard = new Writable({ write: (_chunk, _encoding, done) => done() })
+  const lines = createInterface({ input: process.stdin, output: discard, terminal: isTerminal })
+  try {
+    for await (const line of lines) return line.trim()
+    return ''
+  } finally {
+    lines.close()
+    if (isTerminal) process.stderr.write('\n')
+  }
+}

@@ -1,12 +1,9 @@
 import { Command, CommanderError, type Option } from 'commander'
+import { exitCodes, formatError, toCommandError } from './command-error.ts'
 import { restoreHelp, restoreSnapshot, saveSnapshot } from './commands/cluster.ts'
-import { asCommandError, describe, exitCodes } from './command-error.ts'
-import { showAuthority } from './commands/ca.ts'
 import { showEvents, type EventFlags } from './commands/events.ts'
 import { imageOptions } from './commands/image-pin.ts'
 import { listIngress } from './commands/ingress.ts'
-import type { Io } from './io.ts'
-import { unlock, unlockKey, updateSwarm } from './commands/lock.ts'
 import { showLogs, type LogFlags } from './commands/logs.ts'
 import {
   changeRole,
@@ -22,101 +19,126 @@ import {
   listServices,
   listServiceTasks,
   removeServices,
+  rollBackService,
   scaleServices,
+  updateOptions,
+  updateService,
   waitFlagOptions,
 } from './commands/service.ts'
+import {
+  leaveSwarm,
+  rotateGossipKey,
+  showInfo,
+  showJoinToken,
+  showOrRotateCa,
+  showUnlockKey,
+  unlock,
+  updateSwarm,
+} from './commands/swarm.ts'
 import { withSpecFlags } from './flags/service-spec.ts'
-import { rollBackService, updateOptions, updateService } from './flags/service-update.ts'
-import { defaultHost, openClient, type Session } from './session.ts'
-import { joinToken, leaveSwarm, rotateGossipKey, showInfo } from './commands/swarm.ts'
+import { defaultHost, openClient, type CliIo, type Session } from './session.ts'
 
-/** Runs one command line; answers with the exit code of the process. */
-export async function runMeshctl(args: readonly string[], io: Io): Promise<number> {
+/** Runs one meshctl command line, and resolves with its exit code. */
+export async function runMeshctl(args: readonly string[], io: CliIo): Promise<number> {
   const program = createProgram(io)
   try {
     await program.parseAsync(args, { from: 'user' })
     return 0
   } catch (error) {
-    // Commander has said what it had to say: help, version, or what is wrong with the line.
+    // Commander has already printed the help or the usage error.
     if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : exitCodes.usage
-    const failure = asCommandError(error)
-    io.err(describe(failure))
+    const failure = toCommandError(error)
+    io.err(formatError(failure))
     return failure.exitCode
   }
 }
 
-type Act<Rest extends unknown[]> = (session: Session, ...rest: Rest) => Promise<void>
+const listFormatHelp = "Output format: table, json, a Go template, or 'table TEMPLATE'"
+type Action<Rest extends unknown[]> = (session: Session, ...rest: Rest) => Promise<void>
 
-function createProgram(io: Io): Command {
+function createProgram(io: CliIo): Command {
   const program = new Command('meshctl')
-    .description('Manage a mesh of machines and the services on it.')
-    .option('-H, --host <host>', `daemon to ask (env MESH_HOST, default ${defaultHost})`)
+    .description('Manage a meshd cluster and its services')
+    .option('-H, --host <host>', `Daemon to connect to (env MESH_HOST, default ${defaultHost})`)
+    .helpOption('-h, --help', 'Show this help')
+    .helpCommand('help [command]', 'Show the help of a command')
     .enablePositionalOptions()
     .configureOutput({ writeOut: (text) => io.out(text), writeErr: (text) => io.err(text) })
     .exitOverride()
-    .showHelpAfterError('(add --help for more)')
-  /** Opens the daemon named by -H for one action and closes it after. */
+    .showHelpAfterError('(run with --help for usage)')
+  /** Wraps an action so that it runs with a client for the selected daemon. */
   const withSession =
-    <Rest extends unknown[]>(act: Act<Rest>) =>
+    <Rest extends unknown[]>(action: Action<Rest>) =>
     async (...rest: Rest): Promise<void> => {
       const { host } = program.opts<{ host?: string }>()
       using client = openClient(host ?? (io.env['MESH_HOST'] || defaultHost))
-      await act({ io, client }, ...rest)
+      await action({ io, client }, ...rest)
     }
   addNodeCommands(program.command('node').description('Manage nodes'), withSession)
   addServiceCommands(program.command('service').description('Manage services'), withSession)
-  addSwarmCommands(program.command('swarm').description('Manage membership'), withSession)
-  addClusterCommands(program.command('cluster').description('Back the cluster up'), withSession)
+  addSwarmCommands(
+    program.command('swarm').description('Manage membership, keys and certificates'),
+    withSession,
+  )
+  addClusterCommands(
+    program.command('cluster').description('Back up and restore the cluster'),
+    withSession,
+  )
   program
     .command('ingress')
-    .description('Look at the published ports')
+    .description('Inspect published ports')
     .command('ls')
-    .description('List them on every node: what listens, and what keeps it from it')
-    .option('-q, --quiet', 'only show IDs: node, port and protocol')
-    .option('--format <format>', 'table, json, a Go template, or `table` and a template')
+    .description('List the published ports of every node, with any problems')
+    .option('-q, --quiet', 'Print only IDs (node/port/protocol)')
+    .option('--format <format>', listFormatHelp)
     .action(withSession(listIngress))
   program
     .command('events')
-    .description('Show what happens in the cluster')
-    .option('--since <time>', 'what happened since: a date, or a duration such as 10m')
-    .option('--until <time>', 'end then')
+    .description('Stream cluster events')
+    .option(
+      '--since <time>',
+      'Include past events from this time (a timestamp, or a duration such as 10m)',
+    )
+    .option('--until <time>', 'Stop streaming at this time')
     .option(
       '-f, --filter <key=value>',
-      'only what matches: type, event, service, node, task',
+      'Show only matching events (keys include type, event, service, node, task)',
       collect,
     )
-    .option('--format <format>', 'json, or a Go template')
+    .option('--format <format>', 'Output format: json, or a Go template')
     .action(withSession((session, flags: EventFlags) => showEvents(session, flags)))
   program
     .command('info')
-    .description('Show what the daemon knows of itself and its cluster')
-    .option('-f, --format <format>', 'json, or a Go template')
+    .description('Show information about the daemon and its cluster')
+    .option('-f, --format <format>', 'Output format: json, or a Go template')
     .action(withSession((session, flags: { format?: string }) => showInfo(session, flags)))
   return program
 }
 
-type WithSession = <Rest extends unknown[]>(act: Act<Rest>) => (...rest: Rest) => Promise<void>
+type WithSession = <Rest extends unknown[]>(
+  action: Action<Rest>,
+) => (...rest: Rest) => Promise<void>
 
-const collect = (value: string, before: readonly string[] = []): readonly string[] => [
-  ...before,
+const collect = (value: string, previous: readonly string[] = []): readonly string[] => [
+  ...previous,
   value,
 ]
 
 const withListFlags = (command: Command): Command =>
   command
-    .option('-q, --quiet', 'only show IDs')
-    .option('-f, --filter <key=value>', 'only show what matches', collect)
-    .option('--format <format>', 'table, json, a Go template, or `table` and a template')
+    .option('-q, --quiet', 'Print only IDs')
+    .option('-f, --filter <key=value>', 'Show only entries that match this filter', collect)
+    .option('--format <format>', listFormatHelp)
 
 const withPsFlags = (command: Command): Command =>
   withListFlags(command)
-    .option('--no-trunc', 'do not cut IDs and errors')
-    .option('--no-resolve', 'show IDs instead of names')
+    .option('--no-trunc', 'Print IDs, images and errors in full')
+    .option('--no-resolve', 'Print IDs instead of names')
 
 const withInspectFlags = (command: Command): Command =>
   command
-    .option('-f, --format <format>', 'json, or a Go template')
-    .option('--pretty', 'print for people')
+    .option('-f, --format <format>', 'Output format: json, or a Go template')
+    .option('--pretty', 'Print a readable summary instead of JSON')
 
 const withOptions = (command: Command, options: readonly Option[]): Command => {
   for (const option of options) command.addOption(option)
@@ -132,30 +154,32 @@ const roleCommands = [
 
 function addNodeCommands(node: Command, withSession: WithSession): void {
   withListFlags(node.command('ls').description('List nodes')).action(withSession(listNodes))
-  withInspectFlags(node.command('inspect <node...>').description('Show nodes')).action(
+  withInspectFlags(node.command('inspect <node...>').description('Show details of nodes')).action(
     withSession(inspectNodes),
   )
-  withPsFlags(node.command('ps [node...]').description('List tasks of nodes')).action(
-    withSession(listNodeTasks),
-  )
+  withPsFlags(
+    node.command('ps [node...]').description('List the tasks on nodes (default: this node)'),
+  ).action(withSession(listNodeTasks))
   node
     .command('update <node>')
-    .description('Change a node')
-    .option('--availability <availability>', 'active, pause or drain')
-    .option('--label-add <key=value>', 'add or change a label', collect)
-    .option('--label-rm <key>', 'remove a label', collect)
-    .option('--role <role>', 'manager or worker')
+    .description('Change the role, availability or labels of a node')
+    .option('--availability <availability>', 'Scheduling availability: active, pause or drain')
+    .option('--label-add <key=value>', 'Add a node label, or change its value', collect)
+    .option('--label-rm <key>', 'Remove a node label', collect)
+    .option('--role <role>', 'New role: manager or worker')
     .action(withSession(updateNode))
   for (const [name, role] of roleCommands) {
     node
       .command(`${name} <node...>`)
-      .description(role === 'manager' ? 'Make workers managers' : 'Make managers workers')
+      .description(
+        role === 'manager' ? 'Promote workers to managers' : 'Demote managers to workers',
+      )
       .action(withSession((session: Session, names: string[]) => changeRole(session, names, role)))
   }
   node
     .command('rm <node...>')
     .description('Remove nodes from the cluster')
-    .option('-f, --force', 'also one that is up')
+    .option('-f, --force', 'Remove a node even if it is not down')
     .action(withSession(removeNodes))
 }
 
@@ -163,7 +187,7 @@ function addServiceCommands(service: Command, withSession: WithSession): void {
   service.enablePositionalOptions()
   const create = service
     .command('create <image> [args...]')
-    .description('Create a service; what follows IMAGE goes to the container')
+    .description('Create a service (arguments after the image go to the container)')
     .passThroughOptions()
   withWaitFlags(withOptions(withSpecFlags(create, 'create'), imageOptions))
     .addHelpText('after', '\nExample:\n  meshctl service create --name web -p 8080:80 nginx:1')
@@ -175,39 +199,48 @@ function addServiceCommands(service: Command, withSession: WithSession): void {
   withListFlags(service.command('ls').description('List services')).action(
     withSession(listServices),
   )
-  withPsFlags(service.command('ps <service...>').description('List tasks of services')).action(
+  withPsFlags(service.command('ps <service...>').description('List the tasks of services')).action(
     withSession(listServiceTasks),
   )
   service
     .command('logs <service|task>')
-    .description('Show what a service or a task printed')
-    .option('-f, --follow', 'go on, with tasks that start later too')
-    .option('-n, --tail <lines>', 'so many of the last ones of each task, or all')
-    .option('--since <time>', 'not before: a date, or a duration such as 10m')
-    .option('--until <time>', 'not after')
-    .option('-t, --timestamps', 'show when each line was printed')
-    .option('--details', 'show what the log driver tells beside')
-    .option('--raw', 'lines as they were printed')
-    .option('--no-resolve', 'show IDs instead of names')
-    .option('--no-task-ids', 'leave task IDs out')
-    .option('--no-trunc', 'do not cut IDs')
+    .description('Print the logs of a service or task')
+    .option('-f, --follow', 'Keep streaming new output, including that of new tasks')
+    .option('-n, --tail <lines>', 'Print only this many final lines of each task (default all)')
+    .option(
+      '--since <time>',
+      'Skip lines before this time (a timestamp, or a duration such as 10m)',
+    )
+    .option('--until <time>', 'Skip lines after this time')
+    .option('-t, --timestamps', 'Prefix each line with its timestamp')
+    .option('--details', 'Include the attributes added by the log driver')
+    .option('--raw', 'Print lines unchanged, without the task prefix')
+    .option('--no-resolve', 'Print IDs instead of names')
+    .option('--no-task-ids', 'Omit task IDs from the prefix')
+    .option('--no-trunc', 'Print task IDs in full')
     .action(
       withSession((session: Session, reference: string, flags: LogFlags) =>
         showLogs(session, reference, flags),
       ),
     )
-  withInspectFlags(service.command('inspect <service...>').description('Show services')).action(
-    withSession(inspectServices),
+  withInspectFlags(
+    service.command('inspect <service...>').description('Show details of services'),
+  ).action(withSession(inspectServices))
+  withWaitFlags(
+    service
+      .command('scale <service=replicas...>')
+      .description('Set the number of replicas of services'),
   )
-  withWaitFlags(service.command('scale <service=replicas...>').description('Scale services'))
     .addHelpText('after', '\nExample:\n  meshctl service scale web=5 api=2')
     .action(withSession(scaleServices))
-  const update = service.command('update <service>').description('Change a service')
+  const update = service
+    .command('update <service>')
+    .description('Change a service and roll out the change')
   withWaitFlags(withOptions(withSpecFlags(update, 'update'), [...updateOptions, ...imageOptions]))
     .addHelpText('after', '\nExample:\n  meshctl service update --image nginx:2 web')
     .action(withSession(updateService))
   withWaitFlags(service.command('rollback <service>'))
-    .description('Take the last change of a service back')
+    .description('Revert a service to its previous spec')
     .action(withSession(rollBackService))
   service
     .command('rm <service...>')
@@ -218,55 +251,60 @@ function addServiceCommands(service: Command, withSession: WithSession): void {
 function addSwarmCommands(swarm: Command, withSession: WithSession): void {
   swarm
     .command('join-token <role>')
-    .description('Print the command that adds a manager or worker')
-    .option('-q, --quiet', 'only print the token')
-    .option('--rotate', 'make a new token; the old one stops working')
-    .action(withSession(joinToken))
+    .description('Print the command that joins a node as a manager or worker')
+    .option('-q, --quiet', 'Print only the token')
+    .option('--rotate', 'Generate a new token and invalidate the old one')
+    .action(withSession(showJoinToken))
   swarm
     .command('update')
-    .description('Change the swarm')
-    .option('--autolock <bool>', 'whether managers lock their keys: true or false')
+    .description('Change swarm settings')
+    .option('--autolock <bool>', 'Require an unlock key when a manager restarts: true or false')
     .action(withSession(updateSwarm))
   swarm
     .command('unlock')
-    .description('Unlock this manager; the key is asked for, or read from standard input')
+    .description('Unlock this manager with a key from the prompt or standard input')
     .action(withSession(unlock))
   swarm
     .command('unlock-key')
     .description('Print the key that unlocks managers')
-    .option('-q, --quiet', 'only print the key')
-    .option('--rotate', 'make a new key; a manager that is down still starts with the old one')
-    .action(withSession(unlockKey))
+    .option('-q, --quiet', 'Print only the key')
+    .option('--rotate', 'Generate a new key (a manager that is down still needs the old one)')
+    .action(withSession(showUnlockKey))
   swarm
     .command('ca')
-    .description('Print the root CA of the swarm, or replace it')
-    .option('--rotate', 'replace it: all nodes get new certificates, and join tokens change')
-    .option('--ca-cert <file>', 'the new CA in PEM; an intermediate, then its root')
-    .option('--ca-key <file>', 'its key in PEM, not encrypted')
-    .option('-d, --detach', 'do not wait for the end')
-    .option('-q, --quiet', 'no progress')
-    .action(withSession(showAuthority))
+    .description('Print or rotate the root CA certificate')
+    .option('--rotate', 'Replace the CA; all nodes get new certificates and the join tokens change')
+    .option(
+      '--ca-cert <file>',
+      'PEM certificate of the new CA (for an intermediate CA, followed by its root)',
+    )
+    .option('--ca-key <file>', 'Unencrypted PEM private key of the new CA')
+    .option('-d, --detach', 'Return without waiting for the rotation to finish')
+    .option('-q, --quiet', 'Do not print progress')
+    .action(withSession(showOrRotateCa))
   swarm
     .command('rotate-gossip-key')
-    .description('Replace the key of the gossip now; otherwise it is replaced every 12 hours')
+    .description('Rotate the gossip encryption key now (automatic every 12 hours)')
     .action(withSession(rotateGossipKey))
   swarm
     .command('leave')
-    .description('Take this node out of its swarm: its tasks stop, and so does its daemon')
-    .option('-f, --force', 'also a manager')
+    .description("Leave the swarm, stopping this node's tasks and its daemon")
+    .option('-f, --force', 'Leave even if this node is a manager')
     .action(withSession(leaveSwarm))
 }
 
 function addClusterCommands(cluster: Command, withSession: WithSession): void {
-  const snapshot = cluster.command('snapshot').description('Save and restore what the cluster is')
+  const snapshot = cluster
+    .command('snapshot')
+    .description('Save and restore snapshots of the cluster state')
   snapshot
     .command('save <file>')
-    .description('Save services, secrets, configs and settings; the file holds all secrets')
+    .description('Save the cluster state, including all secrets, to a file')
     .action(withSession((session: Session, path: string) => saveSnapshot(session, path)))
   snapshot
     .command('restore <file>')
-    .description('Make the cluster what the snapshot says')
-    .option('-f, --force', 'take a snapshot of another cluster, when this one is empty')
+    .description('Restore the cluster state from a snapshot file')
+    .option('-f, --force', 'Accept a snapshot of another cluster (this one must be empty)')
     .addHelpText('after', restoreHelp)
     .action(withSession(restoreSnapshot))
 }

@@ -1,75 +1,102 @@
 import { isOutOfSequence } from '../client/client-error.ts'
+import { parseDaemonAddress } from '../client/http-client.ts'
 import { MeshClient } from '../client/mesh-client.ts'
-import type { ApiNode, Filters, Warned } from '../client/types.ts'
-import { parseEndpoint } from '../client/endpoint.ts'
-import { asCommandError, describe, usage, type CommandError } from './command-error.ts'
-import type { Io } from './io.ts'
+import type { ApiNode, ListFilters, WriteResult } from '../client/types.ts'
+import { formatError, toCommandError, usageError, type CommandError } from './command-error.ts'
 
+/** The daemon to use without `-H` or `MESH_HOST`. */
 export const defaultHost = 'unix:///run/meshd.sock'
 
-/** What every command works with. */
+/** The context of one command: the terminal, and the client for the selected daemon. */
 export interface Session {
-  readonly io: Io
+  readonly io: CliIo
   readonly client: MeshClient
 }
 
+/**
+ * Creates a client for a `-H` value. It connects on the first call.
+ *
+ * @throws CommandError (usage) if `host` is malformed.
+ */
 export function openClient(host: string): MeshClient {
-  const endpoint = parseEndpoint(host)
-  if (endpoint !== null) return new MeshClient(endpoint)
-  throw usage(
+  const address = parseDaemonAddress(host)
+  if (address !== null) return new MeshClient(address)
+  throw usageError(
     `invalid host ${JSON.stringify(host)}`,
     `write it as ${defaultHost} or tcp://host:port`,
   )
 }
 
-/** `--filter key=value`, several times; the same key again is an alternative. */
-export function parseFilterFlags(flags: readonly string[] = []): Filters {
+/** Parses repeated `--filter key=value` flags. Values of the same key are alternatives. */
+export function parseFilterFlags(flags: readonly string[] = []): ListFilters {
   const filters: Record<string, string[]> = {}
   for (const flag of flags) {
-    const cut = flag.indexOf('=')
-    if (cut < 1) throw usage(`invalid --filter ${JSON.stringify(flag)}`, 'write it as key=value')
-    const key = flag.slice(0, cut).trim()
-    filters[key] = [...(filters[key] ?? []), flag.slice(cut + 1).trim()]
+    const separator = flag.indexOf('=')
+    if (separator < 1)
+      throw usageError(`invalid --filter ${JSON.stringify(flag)}`, 'write it as key=value')
+    const key = flag.slice(0, separator).trim()
+    filters[key] = [...(filters[key] ?? []), flag.slice(separator + 1).trim()]
   }
   return filters
 }
 
+/** Returns the name that the operator gave a node, or else its hostname. */
 export const nodeName = (node: ApiNode): string => node.Spec.Name || node.Description.Hostname
 
-/** Does it for each, says what failed, and fails like the first failure in the end. */
-export async function forEach<T>(
+/**
+ * Runs `action` for every item, continuing after failures. It then prints all errors but the first,
+ * and throws that one, which decides the exit code.
+ */
+export async function forEachItem<T>(
   items: readonly T[],
   session: Session,
-  act: (item: T) => Promise<void>,
+  action: (item: T) => Promise<void>,
 ): Promise<void> {
   const failures: CommandError[] = []
   for (const item of items) {
     try {
-      await act(item)
+      await action(item)
     } catch (error) {
-      failures.push(asCommandError(error))
+      failures.push(toCommandError(error))
     }
   }
   const [first, ...others] = failures
   if (first === undefined) return
-  for (const other of others) session.io.err(describe(other))
+  for (const other of others) session.io.err(formatError(other))
   throw first
 }
 
-const attempts = 4
+const maxAttempts = 4
 
-/** Reads and writes again when somebody else was faster; gives up when that goes on. */
+/** Repeats a read-modify-write while it loses to a concurrent update, at most 4 times. */
 export async function retryOutOfSequence<T>(write: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {
       return await write()
     } catch (error) {
-      if (attempt === attempts || !isOutOfSequence(error)) throw error
+      if (attempt === maxAttempts || !isOutOfSequence(error)) throw error
     }
   }
 }
 
 /** Prints the warnings of a response to standard error. */
-export function printWarnings({ io }: Session, { Warnings }: Warned): void {
+export function printWarnings({ io }: Session, { Warnings }: WriteResult): void {
   for (const warning of Warnings ?? []) io.err(`warning: ${warning}\n`)
+}
+
+/** The terminal, the environment and the clock. Commands use nothing else, so tests can fake it. */
+export interface CliIo {
+  out(text: string): void
+  err(text: string): void
+  /** Reads one line from the terminal without echo, or from a pipe. */
+  readSecret(prompt: string): Promise<string>
+  readonly env: Readonly<Record<string, string | undefined>>
+  /** Progress bars are drawn only on a terminal. */
+  readonly isTerminal: boolean
+  readonly columns: number
+  nowMs(): number
+  /** Resolves after `ms`, or as soon as the user interrupts. */
+  sleep(ms: number): Promise<void>
+  /** After this call, Ctrl-C aborts the returned signal instead of killing the process. */
+  watchInterrupt(): AbortSignal
 }

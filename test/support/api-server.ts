@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLog } from '../../mesh/base/log.ts'
 import { createApi, type Api } from '../../src/api/create-api.ts'
-import type { ApiDeps, Caller } from '../../src/api/server/deps.ts'
 import { EventLog } from '../../src/api/events/event-log.ts'
+import type { ApiDeps, Caller } from '../../src/api/server/deps.ts'
 import { systemClock } from '../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../src/runtime/system-random.ts'
 import { FakeMesh } from './fakes/fake-mesh.ts'
@@ -16,21 +16,23 @@ export interface ApiServer extends AsyncDisposable {
   readonly api: Api
   readonly events: EventLog
   readonly socketPath: string
-  call(method: string, path: string, body?: unknown): Promise<Reply>
+  call(method: string, path: string, body?: unknown): Promise<ApiReply>
 }
 
-export interface Reply {
+/** A complete response. */
+export interface ApiReply {
   readonly status: number
   readonly headers: IncomingMessage['headers']
   readonly text: string
-  /** The body as JSON; null when it is none. */
+  /** The parsed body, or null if it is not JSON. */
   readonly json: unknown
 }
 
-const nobody = (): never => {
-  throw new Error('nobody to dial in this test')
+const failDial = (): never => {
+  throw new Error('this test did not expect a connection to another node')
 }
 
+/** Starts the API of a `FakeMesh`, by default for a local caller and with three managers. */
 export async function startApi(
   overrides: Partial<ApiDeps> = {},
   options: { readonly caller?: Caller; readonly nodes?: readonly string[] } = {},
@@ -54,8 +56,8 @@ export async function startApi(
     ingressPorts: () => [],
     advertiseAddress: '127.0.0.1',
     dataPathPort: 4789,
-    dialApi: nobody,
-    dialStream: nobody,
+    dialApi: failDial,
+    dialStream: failDial,
     leave: () => {},
     clock: systemClock,
     random: systemRandom,
@@ -85,20 +87,24 @@ export async function startApi(
   }
 }
 
-interface Call {
+interface TestRequest {
   readonly method: string
   readonly path: string
-  /** Strings and buffers go out as they are, the rest as JSON. */
+  /** Strings and buffers are sent unchanged, and other values as JSON. */
   readonly body?: unknown
 }
 
-export function callApi(socketPath: string, { method, path, body }: Call): Promise<Reply> {
+/** Sends one request to a unix socket, on a new connection. */
+export function callApi(
+  socketPath: string,
+  { method, path, body }: TestRequest,
+): Promise<ApiReply> {
   return new Promise((resolve, reject) => {
     const headers = { 'content-type': 'application/json', connection: 'close' }
     const req = request({ socketPath, method, path, headers }, (res) => {
       const chunks: Buffer[] = []
       res.on('data', (chunk: Buffer) => chunks.push(chunk))
-      res.on('end', () => resolve(reply(res, Buffer.concat(chunks).toString())))
+      res.on('end', () => resolve(toReply(res, Buffer.concat(chunks).toString())))
       res.on('error', reject)
     })
     req.on('error', reject)
@@ -107,12 +113,12 @@ export function callApi(socketPath: string, { method, path, body }: Call): Promi
   })
 }
 
-function reply(res: IncomingMessage, text: string): Reply {
+function toReply(res: IncomingMessage, text: string): ApiReply {
   let json: unknown = null
   try {
     json = JSON.parse(text)
   } catch {
-    // Not every answer is JSON; tests that need it will say so.
+    // Some responses are not JSON.
   }
   return { status: res.statusCode ?? 0, headers: res.headers, text, json }
 }

@@ -1,3 +1,4 @@
+// Shorthands for running meshctl against a real daemon.
 import type { Daemon } from './daemon.ts'
 
 /** Runs a meshctl command that must succeed, and returns its trimmed output. */
@@ -16,6 +17,7 @@ async function output(daemon: Daemon, args: readonly string[]): Promise<string> 
   return stdout
 }
 
+/** Counts the tasks of a service that are running and meant to run. */
 export async function runningTasks(daemon: Daemon, service: string): Promise<number> {
   const filter = ['--filter', 'desired-state=running', '--format', '{{.CurrentState}}']
   const states = await lines(daemon, 'service', 'ps', service, ...filter)

@@ -4,15 +4,15 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 
-/** Answers clients just enough that they say what they want of a service, and writes that down. */
+/** A minimal API that records the service specs that a CLI posts. */
 export class RecordedApi implements AsyncDisposable {
   readonly socketPath: string
-  /** Bodies that were posted, and how they were asked for. */
+  /** The POST requests received, in order. */
   readonly posted: { readonly path: string; readonly body: unknown }[] = []
-  /** What a client finds that asks for any service. */
+  /** The spec that is returned for any service. */
   spec: unknown = {}
   readonly #dir: string
-  readonly #server = createServer((request, response) => void this.#answer(request, response))
+  readonly #server = createServer((request, response) => void this.#respond(request, response))
 
   private constructor(dir: string) {
     this.#dir = dir
@@ -31,7 +31,7 @@ export class RecordedApi implements AsyncDisposable {
     await rm(this.#dir, { recursive: true })
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
     response.setHeader('Api-Version', '1.50')
     response.setHeader('Content-Type', 'application/json')
     const path = (request.url ?? '').replace(/^\/v\d+\.\d+/, '')

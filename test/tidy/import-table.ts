@@ -43,7 +43,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/scheduler',
     'src/wire',
   ],
-  'src/client': [],
+  'src/client': ['mesh/base', 'src/formats', 'src/model'],
   'src/config': [
     'mesh/base',
     'mesh/catalog',
@@ -82,7 +82,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/io': ['mesh/base', 'src/kernel'],
   'src/kernel': ['mesh/base'],
   'src/leader': ['mesh/base', 'mesh/node', 'src/model', 'src/orchestrator', 'src/scheduler'],
-  'src/meshctl': ['src/client', 'src/formats'],
+  'src/meshctl': ['src/client', 'src/formats', 'src/model'],
   'src/meshd': [
     'mesh/base',
     'mesh/identity',

@@ -3,12 +3,12 @@ import { nodeId } from '../../../mesh/base/ids.ts'
 import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
 import { nodesOf } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { EventJournal, type ApiEvent, type ManagerState } from './journal.ts'
+import { EventJournal, type ClusterEvent, type ManagerState } from './journal.ts'
 
 /** An event with the catalog index at which it was seen. The field names are saved to disk. */
 export interface StoredEvent {
   readonly index: number
-  readonly event: ApiEvent
+  readonly event: ClusterEvent
 }
 
 /**
@@ -74,7 +74,7 @@ export class EventLog implements Disposable {
     return this.#first
   }
 
-  at(sequence: number): ApiEvent | undefined {
+  at(sequence: number): ClusterEvent | undefined {
     return this.#events[sequence - this.#first]?.event
   }
 
@@ -107,7 +107,7 @@ export class EventLog implements Disposable {
   }
 
   /** Workers record nothing, because they see only a part of the catalog. */
-  #add(events: readonly ApiEvent[], index: number): void {
+  #add(events: readonly ClusterEvent[], index: number): void {
     this.#index = index
     if (events.length === 0 || this.#deps.node.role !== 'manager') return
     const stored = events.map((event) => ({ index, event }))

@@ -6,7 +6,7 @@ import type { RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
 import { EngineEvents, type EventLine } from './engine-events.ts'
 import type { EventLog } from './event-log.ts'
-import type { ApiEvent } from './journal.ts'
+import type { ClusterEvent } from './journal.ts'
 
 const clusterKinds = ['service', 'node', 'task', 'network', 'secret', 'config'] as const
 /** Filters that only the engine's events can match. */
@@ -38,7 +38,7 @@ export async function streamEvents(context: ApiContext, request: RequestContext)
   res.flushHeaders()
 
   const { sinceNs, untilNs } = range
-  const linesOf = (event: ApiEvent | undefined): EventLine[] => {
+  const linesOf = (event: ClusterEvent | undefined): EventLine[] => {
     if (event === undefined || !matchesFilters(event, filters)) return []
     const timeNs = BigInt(Math.round(event.timeNano / 1e6)) * 1_000_000n
     const isInRange = timeNs >= (sinceNs ?? 0n) && timeNs <= (untilNs ?? timeNs)
@@ -106,7 +106,7 @@ class EventFollower {
     this.#wake()
   }
 
-  async *read(): AsyncGenerator<ApiEvent> {
+  async *read(): AsyncGenerator<ClusterEvent> {
     const wake = (): void => this.#wake()
     const unsubscribe = this.#log.watch(wake)
     this.#signal.addEventListener('abort', wake)
@@ -129,7 +129,7 @@ class EventFollower {
   }
 }
 
-function matchesFilters({ Type, Action, Actor, scope }: ApiEvent, filters: Filters): boolean {
+function matchesFilters({ Type, Action, Actor, scope }: ClusterEvent, filters: Filters): boolean {
   const { ID, Attributes } = Actor
   const isActor = (kind: string) => (reference: string) =>
     (Type === kind && (ID.startsWith(reference) || matchesName(kind, Attributes, reference))) ||

@@ -8,7 +8,7 @@ import type { Node, Service, Task } from '../../model/docker.ts'
 import { modeView } from '../../model/service.ts'
 
 /** A cluster event in the JSON format of Docker's `/events`. */
-export interface ApiEvent {
+export interface ClusterEvent {
   readonly Type: string
   readonly Action: 'create' | 'update' | 'remove'
   readonly Actor: { readonly ID: string; readonly Attributes: Readonly<Record<string, string>> }
@@ -36,7 +36,7 @@ export class EventJournal {
   #isPrimed = false
 
   /** Returns the events for a delta. The initial load of the catalog produces none. */
-  read(delta: CatalogDelta, nowMs: number): ApiEvent[] {
+  read(delta: CatalogDelta, nowMs: number): ClusterEvent[] {
     const shouldEmit = this.#isPrimed && !(delta.reset && this.#objects.size === 0)
     const upserts = delta.upserts.filter(({ kind }) => hasEvents(kind))
     const removals = [...delta.removals, ...(delta.reset ? this.#missingFrom(upserts) : [])]
@@ -52,7 +52,7 @@ export class EventJournal {
    * Returns events for changes of leadership and reachability. The first call produces none, and
    * neither does an added or removed manager, since the catalog already reports that.
    */
-  readManagers(managers: ReadonlyMap<string, ManagerState>, nowMs: number): ApiEvent[] {
+  readManagers(managers: ReadonlyMap<string, ManagerState>, nowMs: number): ClusterEvent[] {
     const before = this.#managers ?? managers
     this.#managers = managers
     return [...managers].flatMap(([id, current]) => {
@@ -73,14 +73,14 @@ export class EventJournal {
       .map((key) => ({ kind: key.split('/')[0] ?? '', id: key.split('/')[1] ?? '' }))
   }
 
-  #onRemoved(ref: ObjectRef, nowMs: number): ApiEvent[] {
+  #onRemoved(ref: ObjectRef, nowMs: number): ClusterEvent[] {
     const before = this.#objects.get(keyOf(ref))
     if (before === undefined) return []
     this.#objects.delete(keyOf(ref))
     return [createEvent(ref, 'remove', before.attributes.identity, nowMs)]
   }
 
-  #onUpserted(object: StoredObject): ApiEvent[] {
+  #onUpserted(object: StoredObject): ClusterEvent[] {
     const attributes = attributesOf(object)
     if (attributes === null) return []
     const before = this.#objects.get(keyOf(object))
@@ -126,10 +126,10 @@ function diffAttributes(
 
 function createEvent(
   { kind, id }: ObjectRef,
-  Action: ApiEvent['Action'],
+  Action: ClusterEvent['Action'],
   Attributes: Readonly<Record<string, string>>,
   atMs: number,
-): ApiEvent {
+): ClusterEvent {
   const time = Math.floor(atMs / 1000)
   const Actor = { ID: id, Attributes }
   return { Type: kind, Action, Actor, scope: 'swarm', time, timeNano: Math.floor(atMs) * 1e6 }

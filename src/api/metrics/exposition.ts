@@ -12,12 +12,12 @@ export interface Metric {
 export interface Sample {
   /** For a histogram: `_bucket`, `_sum` or `_count`. */
   readonly suffix?: string
-  readonly labels?: Labels
+  readonly labels?: MetricLabels
   readonly value: number
 }
 
 /** Label values by name. */
-export type Labels = Readonly<Record<string, string>>
+export type MetricLabels = Readonly<Record<string, string>>
 
 /** The `Content-Type` of a scrape response. */
 export const expositionContentType = 'text/plain; version=0.0.4; charset=utf-8'
@@ -36,7 +36,7 @@ function formatMetric({ name, help, type, samples }: Metric): string {
   return `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${lines.join('')}`
 }
 
-function formatLabels(labels: Labels): string {
+function formatLabels(labels: MetricLabels): string {
   const pairs = Object.entries(labels).map(([name, value]) => `${name}="${escapeLabel(value)}"`)
   return pairs.length === 0 ? '' : `{${pairs.join(',')}}`
 }
@@ -49,7 +49,7 @@ const escapeLabel = (value: string): string =>
  * per bucket and has one more element than `bounds`, for `+Inf`.
  */
 export function histogram(
-  labels: Labels,
+  labels: MetricLabels,
   data: {
     readonly bounds: readonly number[]
     readonly counts: readonly number[]

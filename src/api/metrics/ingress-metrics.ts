@@ -16,7 +16,7 @@ import {
   type FailoverCounts,
   type TrafficCount,
 } from '../../wire/ingress-counts.ts'
-import { histogram, type Labels, type Metric, type Sample } from './exposition.ts'
+import { histogram, type MetricLabels, type Metric, type Sample } from './exposition.ts'
 
 interface IngressStats {
   readonly counts: IngressCounts
@@ -55,11 +55,11 @@ interface MetricSpec<Count> {
   readonly name: string
   readonly type: Metric['type']
   readonly help: string
-  readonly samples: (count: Count, labels: Labels) => Sample[]
+  readonly samples: (count: Count, labels: MetricLabels) => Sample[]
 }
 
 interface Labelled<Count> {
-  readonly labels: Labels
+  readonly labels: MetricLabels
   readonly count: Count
 }
 
@@ -77,7 +77,7 @@ const metricsOf = <Count>(
 
 const singleSample =
   <Count>(read: (count: Count) => number) =>
-  (count: Count, labels: Labels): Sample[] => [{ labels, value: read(count) }]
+  (count: Count, labels: MetricLabels): Sample[] => [{ labels, value: read(count) }]
 
 const counter = <Count>(
   name: string,
@@ -229,7 +229,7 @@ class LabelResolver {
     return serviceById(this.#view.catalog, id)?.name ?? id
   }
 
-  listener(id: string): Labels {
+  listener(id: string): MetricLabels {
     const entry = parseListenerKey(id)
     if (entry === null) return { service: othersId, port: '', protocol: '' }
     const { serviceId, protocol, port, task } = entry
@@ -237,13 +237,13 @@ class LabelResolver {
     return task === null ? labels : { ...labels, task }
   }
 
-  task(id: string): Labels {
+  task(id: string): MetricLabels {
     const serviceId = taskById(this.#view.catalog, id)?.serviceId
     const service = serviceId === undefined ? '' : this.service(serviceId)
     return { service: id === othersId ? othersId : service, task: id }
   }
 
-  peer(id: string): Labels {
+  peer(id: string): MetricLabels {
     return { peer: nodeById(this.#view.catalog, nodeId(id))?.name ?? id }
   }
 }

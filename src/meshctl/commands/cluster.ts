@@ -1,43 +1,48 @@
+// The `cluster snapshot` commands.
 import { createHash } from 'node:crypto'
 import { open, readFile, rename, rm } from 'node:fs/promises'
-import { CommandError, exitCodes, usage } from '../command-error.ts'
+import { CommandError, exitCodes, usageError } from '../command-error.ts'
 import type { Session } from '../session.ts'
 
+/** Appended to the help of `cluster snapshot restore`. */
 export const restoreHelp = `
-What it does: services, networks, secrets and configs become what they were when the snapshot was
-taken, and so do the settings and join tokens of the cluster, and labels and availability of nodes
-that are still members. What was created since is removed.
-What it does not: roles and members stay as they are (nodes that left have to join again), the
-cluster's authority too, and nothing of volumes is in a snapshot.
-The file is checked before anything is changed. A snapshot of another cluster is taken only with
---force and by an empty cluster, which keeps its own id, tokens and members.`
+Restored: services, networks, secrets, configs, cluster settings, join tokens,
+and the labels and availability of nodes that are still members. Services and
+other objects that were created after the snapshot are removed.
 
-/** For its owner alone, and whole or not there: a backup that was cut off is none. */
+Not restored: membership and roles (nodes that left must join again), the
+cluster's CA, and the contents of volumes.
+
+The file is verified before anything is changed. A snapshot of another cluster
+needs --force and an empty cluster, which keeps its own ID, tokens and nodes.`
+
+/** `cluster snapshot save`. The file is written atomically, and only its owner can read it. */
 export async function saveSnapshot({ client, io }: Session, path: string): Promise<void> {
   const file = await client.saveSnapshot()
-  if (!isWhole(file)) {
-    const what = 'the snapshot did not arrive whole: nothing was saved'
+  if (!hasValidChecksum(file)) {
+    const what = 'the snapshot was damaged or cut off in transit, so nothing was saved'
     throw new CommandError(exitCodes.unreachable, { what, hint: 'try again' })
   }
   try {
-    await writePrivately(path, file)
+    await writePrivateFile(path, file)
   } catch (error) {
-    throw usage(`cannot write ${path}`, messageOf(error))
+    throw usageError(`cannot write ${path}`, messageOf(error))
   }
   io.out(`Saved ${file.length} bytes to ${path}\n`)
   io.err(
-    'warning: the file holds every secret of the cluster, with the key of its authority and its ' +
-      'join tokens. Who can read it can join as a manager: keep it where only you can read it.\n',
+    'warning: the file contains all secrets of the cluster, including its CA key and join tokens. ' +
+      'Access to it is enough to join as a manager, so store it securely.\n',
   )
 }
 
+/** `cluster snapshot restore`. */
 export async function restoreSnapshot(
   { client, io }: Session,
   path: string,
   flags: { readonly force?: boolean },
 ): Promise<void> {
   const file = await readFile(path).catch((error: unknown) => {
-    throw usage(`cannot read ${path}`, messageOf(error))
+    throw usageError(`cannot read ${path}`, messageOf(error))
   })
   const { Created, Updated, Removed, MissingNodes } = await client.restoreSnapshot(
     file,
@@ -45,17 +50,17 @@ export async function restoreSnapshot(
   )
   io.out(`Restored ${path}: ${Created} created, ${Updated} changed, ${Removed} removed\n`)
   if (MissingNodes.length === 0) return
-  io.err(`no members of this cluster any more, let them join: ${MissingNodes.join(', ')}\n`)
+  io.err(`these nodes are no longer members and must join again: ${MissingNodes.join(', ')}\n`)
 }
 
-/** Its first line ends with the SHA-256 of the rest. */
-function isWhole(file: Buffer): boolean {
+/** The first line of a snapshot ends with the SHA-256 of the rest. */
+function hasValidChecksum(file: Buffer): boolean {
   const end = file.indexOf('\n')
   const rest = createHash('sha256').update(file.subarray(end + 1))
   return file.toString('utf8', 0, end).split(' ').at(-1) === rest.digest('hex')
 }
 
-async function writePrivately(path: string, file: Buffer): Promise<void> {
+async function writePrivateFile(path: string, file: Buffer): Promise<void> {
   const temporary = `${path}.part`
   await rm(temporary, { force: true })
   const handle = await open(temporary, 'wx', 0o600)

@@ -1,60 +1,65 @@
 import { ClientError } from '../../client/client-error.ts'
-import type { ApiService, ApiTask, Explanation } from '../../client/types.ts'
+import type { ApiService, ApiTask, ApiExplanation } from '../../client/types.ts'
 import { CommandError, exitCodes } from '../command-error.ts'
 import { createProgressView, type ProgressView } from '../output/progress-view.ts'
 import { progressOf, type Progress } from '../output/progress.ts'
 import { nodeName, type Session } from '../session.ts'
-import { sayUrls } from '../output/service-urls.ts'
+import { printUrls } from '../output/service-urls.ts'
 
 const pollMs = 200
-/** How long all tasks must be up before we believe it. */
+/** How long all tasks must stay up before the service counts as converged. */
 const stableMs = 1_000
 const explainAfterMs = 2_000
 const defaultTimeoutMs = 600_000
-/** Without --timeout: nothing can be placed, and nothing that we wait for will change that. */
+/** The shorter default timeout while no task can be placed, which waiting is unlikely to change. */
 const unplacedTimeoutMs = 60_000
 
+/** How to wait for a service. */
 export interface WaitOptions {
-  /** Null: the defaults. */
+  /** Null selects the default timeouts. */
   readonly timeoutMs: number | null
   readonly isQuiet: boolean
-  /** A rollback is what was asked for: then it is no failure. */
+  /** Set if the user requested a rollback, which then does not count as a failure. */
   readonly isRollback?: boolean
 }
 
-/** Waits until the service is as it was asked to be, showing how; rejects when it does not get there. */
+/**
+ * Waits until a service's tasks match its spec, and prints the progress and finally its URLs.
+ *
+ * @throws CommandError if the wait times out or is interrupted, or if the update fails.
+ */
 export async function converge(session: Session, id: string, options: WaitOptions): Promise<void> {
   const view = options.isQuiet ? silentView : createProgressView(session.io)
-  const wait = new Wait(session, id, view)
+  const watcher = new ConvergenceWatcher(session, id, view)
   try {
-    const service = await wait.untilStable(options.timeoutMs)
+    const service = await watcher.untilStable(options.timeoutMs)
     view.end()
-    if (options.isRollback !== true) refuseRollback(service)
-    for (const warning of wait.warnings) session.io.err(`warning: ${warning}\n`)
+    if (options.isRollback !== true) failIfRolledBack(service)
+    for (const warning of watcher.warnings) session.io.err(`warning: ${warning}\n`)
     if (options.isQuiet) return
     session.io.out(`service ${service.Spec.Name} converged\n`)
     if (service.ServiceStatus?.DesiredTasks !== 0)
-      sayUrls(session, service, await session.client.nodes())
+      printUrls(session, service, await session.client.nodes())
   } finally {
     view.end()
   }
 }
 
-const silentView: ProgressView = { show: () => {}, say: () => {}, end: () => {} }
+const silentView: ProgressView = { show: () => {}, printLine: () => {}, end: () => {} }
 
-/** One waiting for one service: what was seen and said so far. */
-class Wait {
+/** Polls one service and its tasks until they are stable. */
+class ConvergenceWatcher {
   readonly #session: Session
   readonly #id: string
   readonly #view: ProgressView
   readonly #startedMs: number
-  #nodes = new Map<string, string>()
+  #nodeNames = new Map<string, string>()
   #service: ApiService | null = null
   #tasks: readonly ApiTask[] = []
   readonly #interrupt: AbortSignal
   #doneSinceMs: number | null = null
-  #saidOfUpdate = ''
-  #explanation: Explanation = { Lines: [], Hint: '' }
+  #lastUpdateMessage = ''
+  #explanation: ApiExplanation = { Lines: [], Hint: '' }
   /** Distinct errors of the tasks that run, such as a closed target port, at the last poll. */
   warnings: readonly string[] = []
 
@@ -69,19 +74,19 @@ class Wait {
   async untilStable(timeoutMs: number | null): Promise<ApiService> {
     const { io } = this.#session
     for (;;) {
-      const progress = await this.#look()
+      const progress = await this.#poll()
       this.#watchUpdate()
-      if (this.#isStable(progress)) return this.#found()
+      if (this.#isStable(progress)) return this.#requireService()
       if (this.#interrupt.aborted) throw this.#interrupted()
-      if (progress?.isHopeless === true && !this.#isUpdating) throw this.#failed(progress)
-      const limitMs = timeoutMs ?? limitFor(progress)
-      if (io.nowMs() - this.#startedMs >= limitMs) throw this.#timedOut(limitMs, progress)
-      await io.pause(pollMs)
+      if (progress?.hasFailedPermanently === true && !this.#isUpdating) throw this.#failed(progress)
+      const deadlineMs = timeoutMs ?? defaultTimeoutFor(progress)
+      if (io.nowMs() - this.#startedMs >= deadlineMs) throw this.#timedOut(deadlineMs, progress)
+      await io.sleep(pollMs)
     }
   }
 
-  /** Null while the cluster does not answer: a new leader may be on its way. */
-  async #look(): Promise<Progress | null> {
+  /** Returns null while the cluster is unavailable, for example during a leader election. */
+  async #poll(): Promise<Progress | null> {
     const { client } = this.#session
     try {
       const [service, tasks, current] = await Promise.all([
@@ -91,14 +96,14 @@ class Wait {
       ])
       this.#service = service
       this.#tasks = tasks
-      await this.#learnNodes(tasks)
+      await this.#loadNodeNames(tasks)
       const progress = progressOf(service, tasks, new Set(current.map(({ ID }) => ID)))
       this.warnings = warningsOf(progress)
-      this.#view.show(progress, this.#nodes)
+      this.#view.show(progress, this.#nodeNames)
       await this.#explain(tasks, progress)
       return progress
     } catch (error) {
-      if (isPassing(error)) return null
+      if (isTransient(error)) return null
       throw error
     }
   }
@@ -109,7 +114,7 @@ class Wait {
       this.#doneSinceMs = null
       return false
     }
-    if (progress.wanted === 0) return true
+    if (progress.desired === 0) return true
     this.#doneSinceMs ??= nowMs
     return nowMs - this.#doneSinceMs >= stableMs
   }
@@ -119,46 +124,46 @@ class Wait {
     return state === 'updating' || state === 'rollback_started'
   }
 
-  /** Says that it goes back, and why; fails when it goes neither on nor back. */
+  /** Reports a rollback when it starts, and throws if the update or rollback is paused. */
   #watchUpdate(): void {
     const { State = '', Message = '' } = this.#service?.UpdateStatus ?? {}
     if (State.endsWith('paused')) {
       throw new CommandError(exitCodes.error, {
         what: `the ${State === 'paused' ? 'update' : 'rollback'} of service ${this.#name} is paused`,
         why: withTaskError(Message, this.#tasks),
-        hint: `meshctl service ps ${this.#name}, then update it again or meshctl service rollback ${this.#name}`,
+        hint: `find the cause with \`meshctl service ps ${this.#name}\`, then update it again or run \`meshctl service rollback ${this.#name}\``,
       })
     }
-    if (State !== 'rollback_started' || this.#saidOfUpdate === Message) return
-    this.#saidOfUpdate = Message
-    this.#view.say(withTaskError(Message, this.#tasks))
+    if (State !== 'rollback_started' || this.#lastUpdateMessage === Message) return
+    this.#lastUpdateMessage = Message
+    this.#view.printLine(withTaskError(Message, this.#tasks))
   }
 
-  async #learnNodes(tasks: readonly ApiTask[]): Promise<void> {
-    if (tasks.every(({ NodeID }) => NodeID === undefined || this.#nodes.has(NodeID))) return
+  async #loadNodeNames(tasks: readonly ApiTask[]): Promise<void> {
+    if (tasks.every(({ NodeID }) => NodeID === undefined || this.#nodeNames.has(NodeID))) return
     const nodes = await this.#session.client.nodes()
-    this.#nodes = new Map(nodes.map((node) => [node.ID, nodeName(node)]))
+    this.#nodeNames = new Map(nodes.map((node) => [node.ID, nodeName(node)]))
     for (const { NodeID } of tasks) {
-      if (NodeID !== undefined && !this.#nodes.has(NodeID)) this.#nodes.set(NodeID, NodeID)
+      if (NodeID !== undefined && !this.#nodeNames.has(NodeID)) this.#nodeNames.set(NodeID, NodeID)
     }
   }
 
-  /** Says why tasks wait for a node, once for each reason that is new. */
+  /** Prints why tasks are pending, whenever the explanation changes. */
   async #explain(tasks: readonly ApiTask[], progress: Progress): Promise<void> {
     if (progress.isDone || this.#session.io.nowMs() - this.#startedMs < explainAfterMs) return
     const isWaiting = progress.tasks.some(({ NodeID }) => NodeID === undefined)
-    if (!isWaiting && progress.tasks.length >= progress.wanted && progress.wanted > 0) return
-    const explanation = withStatuses(await this.#session.client.explain(this.#id), tasks)
+    if (!isWaiting && progress.tasks.length >= progress.desired && progress.desired > 0) return
+    const explanation = withTaskErrors(await this.#session.client.explain(this.#id), tasks)
     const isNew = explanation.Lines.join('\n') !== this.#explanation.Lines.join('\n')
     if (explanation.Lines.length === 0 || !isNew) return
     this.#explanation = explanation
-    this.#view.say('tasks wait for a node:')
-    for (const line of explanation.Lines) this.#view.say(` * ${line}`)
-    if (explanation.Hint !== '') this.#view.say(`hint: ${explanation.Hint}`)
+    this.#view.printLine('tasks are waiting for a node:')
+    for (const line of explanation.Lines) this.#view.printLine(` * ${line}`)
+    if (explanation.Hint !== '') this.#view.printLine(`hint: ${explanation.Hint}`)
   }
 
-  #found(): ApiService {
-    if (this.#service === null) throw new Error('a stable service was seen')
+  #requireService(): ApiService {
+    if (this.#service === null) throw new Error('the service has not been read yet')
     return this.#service
   }
 
@@ -169,7 +174,7 @@ class Wait {
   #interrupted(): CommandError {
     return new CommandError(exitCodes.interrupted, {
       what: 'stopped waiting; the operation continues in the background',
-      hint: `meshctl service ps ${this.#name}   shows how far it is`,
+      hint: `follow it with \`meshctl service ps ${this.#name}\``,
     })
   }
 
@@ -182,29 +187,29 @@ class Wait {
     })
   }
 
-  #timedOut(limitMs: number, progress: Progress | null): CommandError {
+  #timedOut(deadlineMs: number, progress: Progress | null): CommandError {
     const state =
       progress === null
-        ? 'the cluster does not answer'
-        : `${progress.running} out of ${progress.wanted} tasks run`
+        ? 'the cluster is not responding'
+        : `${progress.running} out of ${progress.desired} tasks are running`
     const lastErrors = progress?.tasks.flatMap(({ Status }) => Status.Err ?? []) ?? []
     const { Lines, Hint } = this.#explanation
     const reasons = Lines.length > 0 ? Lines : [...new Set(lastErrors)]
     return new CommandError(exitCodes.notConverged, {
-      what: `service ${this.#name} did not converge within ${limitMs / 1000} s: ${state}`,
+      what: `service ${this.#name} did not converge within ${deadlineMs / 1000} s: ${state}`,
       why: reasons.join('; '),
       hint: Hint || `meshctl service ps --no-trunc ${this.#name}`,
     })
   }
 }
 
-/** It converged, but not to what was asked for. */
-function refuseRollback({ Spec, UpdateStatus: status }: ApiService): void {
+/** A service that was rolled back has converged, but not to the requested spec. */
+function failIfRolledBack({ Spec, UpdateStatus: status }: ApiService): void {
   if (status?.State !== 'rollback_completed') return
   throw new CommandError(exitCodes.rolledBack, {
     what: `service ${Spec.Name} was rolled back`,
     why: status.Message ?? '',
-    hint: `meshctl service ps --no-trunc ${Spec.Name}   shows what failed`,
+    hint: `see what failed with \`meshctl service ps --no-trunc ${Spec.Name}\``,
   })
 }
 
@@ -219,15 +224,15 @@ function warningsOf({ tasks }: Progress): string[] {
   return [...new Set(running.flatMap(({ Status }) => Status.Err || []))]
 }
 
-const limitFor = (progress: Progress | null): number =>
+const defaultTimeoutFor = (progress: Progress | null): number =>
   progress?.isUnplaced === true ? unplacedTimeoutMs : defaultTimeoutMs
 
-/** The leader's explanation, or what stands in the tasks when it has none (any more). */
-function withStatuses(explanation: Explanation, tasks: readonly ApiTask[]): Explanation {
+/** Falls back to the errors of the pending tasks if the leader has no explanation. */
+function withTaskErrors(explanation: ApiExplanation, tasks: readonly ApiTask[]): ApiExplanation {
   if (explanation.Lines.length > 0) return explanation
   const waiting = tasks.filter(({ NodeID, Status }) => NodeID === undefined && Status.Err)
   return { ...explanation, Lines: [...new Set(waiting.map(({ Status }) => Status.Err ?? ''))] }
 }
 
-const isPassing = (error: unknown): boolean =>
+const isTransient = (error: unknown): boolean =>
   error instanceof ClientError && (error.fault.kind === 'unreachable' || error.fault.status === 503)

@@ -1,8 +1,9 @@
 import type { ApiEvent } from '../../client/types.ts'
 import { parseTemplate } from '../output/template.ts'
-import { parseMoment } from '../flags/timestamp.ts'
+import { parseTimestamp } from '../flags/value-parsers.ts'
 import { parseFilterFlags, type Session } from '../session.ts'
 
+/** The flags of `events`. */
 export interface EventFlags {
   readonly since?: string
   readonly until?: string
@@ -10,6 +11,9 @@ export interface EventFlags {
   readonly format?: string
 }
 
+/**
+ * With one of these filters the user selects the sources. Otherwise only cluster events are shown.
+ */
 const scopingFilters = [
   'scope',
   'type',
@@ -21,29 +25,29 @@ const scopingFilters = [
   'daemon',
 ]
 
-/** Prints the cluster's events, a line each; those of the node's engine if a filter asks for them. */
+/** `events`: prints one line per cluster event. Filters can also select the engine's events. */
 export async function showEvents({ io, client }: Session, flags: EventFlags): Promise<void> {
   const render = rendererOf(flags.format)
   const filters = parseFilterFlags(flags.filter)
   const isScoped = scopingFilters.some((key) => key in filters)
   const events = client.events({
-    since: parseMoment(io, 'since', flags.since),
-    until: parseMoment(io, 'until', flags.until),
+    since: parseTimestamp(io, 'since', flags.since),
+    until: parseTimestamp(io, 'until', flags.until),
     filters: isScoped ? filters : { ...filters, scope: ['swarm'] },
   })
   for await (const event of events) io.out(`${render(event)}\n`)
 }
 
 function rendererOf(format: string | undefined): (event: ApiEvent) => string {
-  if (format === undefined || format === '') return inWords
+  if (format === undefined || format === '') return formatEvent
   if (format === 'json') return JSON.stringify
   const template = parseTemplate(format)
-  // Docker's names for the fields, beside those that the API has.
+  // Docker's templates also offer `.ID` and `.Scope`.
   return (event) => template.render({ ...event, ID: event.Actor.ID, Scope: event.scope })
 }
 
-/** As docker writes it. */
-function inWords({ timeNano, Type, Action, Actor }: ApiEvent): string {
+/** The default format of `docker events`. */
+function formatEvent({ timeNano, Type, Action, Actor }: ApiEvent): string {
   const attributes = Object.entries(Actor.Attributes)
     .toSorted(([left], [right]) => (left < right ? -1 : 1))
     .map(([name, value]) => `${name}=${value}`)

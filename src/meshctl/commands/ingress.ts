@@ -1,5 +1,10 @@
 import type { ApiIngress, ApiIngressPort } from '../../client/types.ts'
-import { printListing, type Listing, type ListingOptions, type Row } from '../output/listing.ts'
+import {
+  printListing,
+  type Listing,
+  type ListingOptions,
+  type ListingRow,
+} from '../output/listing.ts'
 import type { Session } from '../session.ts'
 
 const columns: Listing['columns'] = [
@@ -13,22 +18,24 @@ const columns: Listing['columns'] = [
   ['Warnings', 'WARNINGS'],
 ]
 
-/** Each published port on each node; a node that does not answer has a line that says so. */
+/**
+ * `ingress ls`: one row for each published port on each node, and one for each unreachable node.
+ */
 export async function listIngress(session: Session, flags: ListingOptions): Promise<void> {
   const nodes = [...(await session.client.ingress())].sort((left, right) =>
     left.NodeName < right.NodeName ? -1 : 1,
   )
   const ports = nodes.flatMap((node) => node.Ports.map((port) => ({ node, port })))
-  // By port, and within one by node: a port that some nodes lack is seen at once.
+  // Sorted by port and then by node, so that a port that is missing on some nodes stands out.
   const sorted = ports.sort((left, right) => left.port.Port - right.port.Port)
   const rows = sorted.map(({ node, port }) => rowOf(node, port))
-  const silent = nodes.filter(({ Error: because }) => because !== undefined)
-  if (flags.quiet !== true) rows.push(...silent.map(failedRow))
-  else for (const node of silent) session.io.err(`warning: node ${node.NodeName} ${node.Error}\n`)
+  const failed = nodes.filter(({ Error: reason }) => reason !== undefined)
+  if (flags.quiet !== true) rows.push(...failed.map(failedRow))
+  else for (const node of failed) session.io.err(`warning: node ${node.NodeName} ${node.Error}\n`)
   printListing(session.io, { columns, rows }, flags)
 }
 
-function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): Row {
+function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): ListingRow {
   const name = `${port.Port}/${port.Protocol}`
   const plain = {
     ID: `${NodeID}/${name}`,
@@ -39,22 +46,25 @@ function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): Row {
     Service: port.ServiceName,
     ServiceID: port.ServiceID,
     Tasks: String(port.Tasks),
-    Bound: boundWord(port),
+    Bound: formatBound(port),
     Listening: port.Listening.join(','),
     Warnings: port.Warnings.join('; '),
   }
-  return { plain, marked: { Listening: plain.Listening || '-' } }
+  return { fields: plain, tableOverrides: { Listening: plain.Listening || '-' } }
 }
 
-const boundWord = ({ Bound, Listening }: ApiIngressPort): string => {
+const formatBound = ({ Bound, Listening }: ApiIngressPort): string => {
   if (Bound) return 'yes'
   return Listening.length > 0 ? 'partly' : 'no'
 }
 
-function failedRow({ NodeID, NodeName, Error: because = '' }: ApiIngress): Row {
+function failedRow({ NodeID, NodeName, Error: reason = '' }: ApiIngress): ListingRow {
   const plain = {
     ...{ ID: NodeID, Node: NodeName, NodeID, Port: '', Mode: '', Service: '', ServiceID: '' },
-    ...{ Tasks: '', Bound: 'unknown', Listening: '', Warnings: because },
+    ...{ Tasks: '', Bound: 'unknown', Listening: '', Warnings: reason },
   }
-  return { plain, marked: { Port: '-', Mode: '-', Service: '-', Tasks: '-', Listening: '-' } }
+  return {
+    fields: plain,
+    tableOverrides: { Port: '-', Mode: '-', Service: '-', Tasks: '-', Listening: '-' },
+  }
 }

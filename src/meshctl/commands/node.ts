@@ -1,16 +1,17 @@
-import type { ApiNode, NodeSpec } from '../../client/types.ts'
-import { usage } from '../command-error.ts'
-import { capitalized, humanBytes } from '../output/format.ts'
-import { printListing, printObjects, type Listing, type Row } from '../output/listing.ts'
-import { pairs } from '../flags/spec-parts.ts'
+// The `node` commands.
+import type { ApiNode } from '../../client/types.ts'
+import type { NodeSpec } from '../../model/docker.ts'
+import { oneOf, parsePairs } from '../flags/value-parsers.ts'
+import { capitalize, humanBytes, labelLines } from '../output/format.ts'
+import { printListing, printObjects, type Listing, type ListingRow } from '../output/listing.ts'
+import { printTasks } from '../output/task-listing.ts'
 import {
-  forEach,
+  forEachItem,
   nodeName,
   parseFilterFlags,
   retryOutOfSequence,
   type Session,
 } from '../session.ts'
-import { printTasks } from '../output/task-listing.ts'
 
 const columns: Listing['columns'] = [
   ['ID', 'ID'],
@@ -28,6 +29,7 @@ interface ListFlags {
   readonly filter?: readonly string[]
 }
 
+/** `node ls`. The MESSAGE column appears only if a node has a status message. */
 export async function listNodes(session: Session, flags: ListFlags): Promise<void> {
   const { client, io } = session
   const [nodes, info] = await Promise.all([
@@ -37,47 +39,58 @@ export async function listNodes(session: Session, flags: ListFlags): Promise<voi
   const sorted = [...nodes].sort((left, right) => (nodeName(left) < nodeName(right) ? -1 : 1))
   const rows = sorted.map((node) => rowOf(node, node.ID === info.Swarm.NodeID))
   const hasMessage = nodes.some(({ Status }) => Status.Message)
-  const shown = hasMessage ? [...columns, ['Message', 'MESSAGE'] as const] : columns
-  printListing(io, { columns: shown, rows }, flags)
+  const visibleColumns = hasMessage ? [...columns, ['Message', 'MESSAGE'] as const] : columns
+  printListing(io, { columns: visibleColumns, rows }, flags)
 }
 
-function rowOf(node: ApiNode, isSelf: boolean): Row {
+function rowOf(node: ApiNode, isSelf: boolean): ListingRow {
   const { ManagerStatus: manager } = node
   const plain = {
     ID: node.ID,
     Self: String(isSelf),
     Hostname: nodeName(node),
-    Status: capitalized(node.Status.State),
-    Availability: capitalized(node.Spec.Availability),
-    ManagerStatus: manager === undefined ? '' : roleWord(manager),
+    Status: capitalize(node.Status.State),
+    Availability: capitalize(node.Spec.Availability),
+    ManagerStatus: manager === undefined ? '' : formatManagerStatus(manager),
     Runtime: node.Description.Runtime ?? '',
     EngineVersion: node.Description.Engine?.EngineVersion ?? '',
     Address: node.Status.Addr,
     Message: node.Status.Message ?? '',
   }
-  return { plain, marked: { ID: isSelf ? `${node.ID} *` : node.ID, Runtime: runtimeWords(node) } }
+  return {
+    fields: plain,
+    tableOverrides: { ID: isSelf ? `${node.ID} *` : node.ID, Runtime: formatRuntime(node) },
+  }
 }
 
-function runtimeWords({ Description }: ApiNode): string {
+function formatRuntime({ Description }: ApiNode): string {
   const { Runtime = '' } = Description
-  // Said plainly: such a node runs commands of this machine's user, not containers.
+  // Make it obvious that such a node runs tasks directly on the host.
   return Runtime === 'process' ? 'process (no containers)' : Runtime
 }
 
-const roleWord = ({ Leader, Reachability }: NonNullable<ApiNode['ManagerStatus']>): string =>
-  Leader === true ? 'Leader' : capitalized(Reachability)
+const formatManagerStatus = ({
+  Leader,
+  Reachability,
+}: NonNullable<ApiNode['ManagerStatus']>): string =>
+  Leader === true ? 'Leader' : capitalize(Reachability)
 
+/** `node inspect`. The nodes that exist are printed even if others are not found. */
 export async function inspectNodes(
   session: Session,
   names: readonly string[],
   flags: { readonly pretty?: boolean; readonly format?: string },
 ): Promise<void> {
-  const found: ApiNode[] = []
+  const nodes: ApiNode[] = []
   try {
-    await forEach(names, session, async (name) => void found.push(await session.client.node(name)))
+    await forEachItem(
+      names,
+      session,
+      async (name) => void nodes.push(await session.client.node(name)),
+    )
   } finally {
-    if (flags.pretty === true) for (const node of found) session.io.out(prettyNode(node))
-    else printObjects(session.io, found, flags)
+    if (flags.pretty === true) for (const node of nodes) session.io.out(prettyNode(node))
+    else printObjects(session.io, nodes, flags)
   }
 }
 
@@ -90,16 +103,16 @@ function prettyNode(node: ApiNode): string {
     `Hostname:\t\t${description.Hostname}`,
     `Joined at:\t\t${node.CreatedAt}`,
     'Status:',
-    ` State:\t\t\t${capitalized(node.Status.State)}`,
+    ` State:\t\t\t${capitalize(node.Status.State)}`,
     ...(node.Status.Message ? [` Message:\t\t${node.Status.Message}`] : []),
-    ` Availability:\t\t${capitalized(spec.Availability)}`,
+    ` Availability:\t\t${capitalize(spec.Availability)}`,
     ` Address:\t\t${node.Status.Addr}`,
     ...(manager === undefined
       ? []
       : [
           'Manager Status:',
           ` Address:\t\t${manager.Addr}`,
-          ` Raft Status:\t\t${capitalized(manager.Reachability)}`,
+          ` Raft Status:\t\t${capitalize(manager.Reachability)}`,
           ` Leader:\t\t${manager.Leader === true ? 'Yes' : 'No'}`,
         ]),
     'Platform:',
@@ -118,16 +131,11 @@ function prettyNode(node: ApiNode): string {
   return `${lines.join('\n')}\n`
 }
 
-/** Published ports that do not answer on this node. */
+/** Published ports that this node could not bind. */
 function conflictLines({ Mesh }: ApiNode): string[] {
   const conflicts = Object.entries(Mesh?.PortConflicts ?? {})
   if (conflicts.length === 0) return []
   return ['Closed Ports:', ...conflicts.map(([port, reason]) => ` ${port}: ${reason}`)]
-}
-
-export function labelLines(title: string, labels: Readonly<Record<string, string>> = {}): string[] {
-  const entries = Object.entries(labels)
-  return entries.length === 0 ? [] : [title, ...entries.map(([key, value]) => ` - ${key}=${value}`)]
 }
 
 interface PsFlags extends ListFlags {
@@ -135,15 +143,16 @@ interface PsFlags extends ListFlags {
   readonly resolve: boolean
 }
 
+/** `node ps`. */
 export async function listNodeTasks(
   session: Session,
   names: readonly string[],
   flags: PsFlags,
 ): Promise<void> {
   const ids: string[] = []
-  const wanted = names.length === 0 ? ['self'] : names
-  await forEach(
-    wanted,
+  const references = names.length === 0 ? ['self'] : names
+  await forEachItem(
+    references,
     session,
     async (name) => void ids.push((await session.client.node(name)).ID),
   )
@@ -158,21 +167,22 @@ interface UpdateFlags {
   readonly labelRm?: readonly string[]
 }
 
-const availabilities = ['active', 'pause', 'drain']
+const availabilities = ['active', 'pause', 'drain'] as const
 
+/** `node update`. */
 export async function updateNode(
   session: Session,
   name: string,
   flags: UpdateFlags,
 ): Promise<void> {
-  const { availability, role, labelAdd = [], labelRm = [] } = flags
-  if (availability !== undefined && !availabilities.includes(availability)) {
-    throw usage(`invalid --availability ${availability}`, `use ${availabilities.join(', ')}`)
-  }
-  if (role !== undefined && role !== 'manager' && role !== 'worker') {
-    throw usage(`invalid --role ${role}`, 'use manager or worker')
-  }
-  const added = pairs('--label-add', labelAdd)
+  const { labelAdd = [], labelRm = [] } = flags
+  const availability =
+    flags.availability === undefined
+      ? undefined
+      : oneOf('--availability', flags.availability, availabilities)
+  const role =
+    flags.role === undefined ? undefined : oneOf('--role', flags.role, ['manager', 'worker'])
+  const added = parsePairs('--label-add', labelAdd)
   await retryOutOfSequence(async () => {
     const node = await session.client.node(name)
     const kept = Object.entries(node.Spec.Labels ?? {}).filter(([key]) => !labelRm.includes(key))
@@ -187,34 +197,39 @@ export async function updateNode(
   session.io.out(`${name}\n`)
 }
 
-/** The nodes follow within seconds: they ask for the certificate of their new role. */
+/**
+ * `node promote` and `node demote`. A node adopts its role once it has the matching certificate.
+ */
 export async function changeRole(
   session: Session,
   names: readonly string[],
   role: 'manager' | 'worker',
 ): Promise<void> {
-  await forEach(names, session, async (name) => {
-    const hadIt = await retryOutOfSequence(async () => {
+  await forEachItem(names, session, async (name) => {
+    const isUnchanged = await retryOutOfSequence(async () => {
       const node = await session.client.node(name)
       if (node.Spec.Role === role) return true
       await session.client.updateNode(node.ID, node.Version.Index, { ...node.Spec, Role: role })
       return false
     })
-    session.io.out(hadIt ? `Node ${name} is already a ${role}.\n` : asChanged(name, role))
+    session.io.out(
+      isUnchanged ? `Node ${name} is already a ${role}.\n` : roleChangedMessage(name, role),
+    )
   })
 }
 
-const asChanged = (name: string, role: 'manager' | 'worker'): string =>
+const roleChangedMessage = (name: string, role: 'manager' | 'worker'): string =>
   role === 'manager'
     ? `Node ${name} promoted to a manager in the swarm.\n`
     : `Manager ${name} demoted in the swarm.\n`
 
+/** `node rm`. */
 export async function removeNodes(
   session: Session,
   names: readonly string[],
   flags: { readonly force?: boolean },
 ): Promise<void> {
-  await forEach(names, session, async (name) => {
+  await forEachItem(names, session, async (name) => {
     await session.client.removeNode(name, flags.force === true)
     session.io.out(`${name}\n`)
   })

@@ -1,51 +1,60 @@
 import type { Option } from 'commander'
+import { findService } from '../../api/services/services.ts'
 import { isNotFound } from '../../client/client-error.ts'
-import type { ApiService, ApiTask, PortConfig } from '../../client/types.ts'
-import { CommandError, exitCodes, usage } from '../command-error.ts'
-import { converge, type WaitOptions } from './converge.ts'
-import { Given, onOff, single } from '../flags/flag.ts'
+import type { ApiService, ApiTask } from '../../client/types.ts'
+import type { PortConfig, ServiceSpec } from '../../model/docker.ts'
+import { CommandError, exitCodes, usageError } from '../command-error.ts'
+import { booleanOptions, FlagValues, valueOption } from '../flags/flag-values.ts'
+import { parseCount, parseDurationNs } from '../flags/value-parsers.ts'
+import { applyFlags, buildSpec } from '../flags/service-spec.ts'
 import { shortId, shortImage } from '../output/format.ts'
-import { pinImage } from './image-pin.ts'
-import { printListing, printObjects, type Listing, type Row } from '../output/listing.ts'
-import { count, durationNs } from '../flags/quantities.ts'
+import { printListing, printObjects, type Listing, type ListingRow } from '../output/listing.ts'
 import { prettyService, waitingLines } from '../output/service-pretty.ts'
-import { closedDoorLines } from '../output/service-urls.ts'
-import { createdSpec } from '../flags/service-spec.ts'
+import { unboundPortLines } from '../output/service-urls.ts'
+import { printTasks } from '../output/task-listing.ts'
 import {
-  forEach,
+  forEachItem,
   parseFilterFlags,
-  retryOutOfSequence,
   printWarnings,
+  retryOutOfSequence,
   type Session,
 } from '../session.ts'
-import { printTasks } from '../output/task-listing.ts'
+import { converge, type WaitOptions } from './converge.ts'
+import { pinImage } from './image-pin.ts'
 
-export interface WaitFlags {
+// The `service` commands, except for `logs`.
+
+interface WaitFlags {
   readonly detach?: boolean
   readonly quiet?: boolean
   readonly timeout?: string
 }
 
+/** The flags of the commands that wait for a service to converge. */
 export const waitFlagOptions: readonly Option[] = [
-  ...onOff('-d, --detach', 'do not wait'),
-  ...onOff('-q, --quiet', 'wait without showing progress'),
-  single('--timeout <duration>', 'give up waiting (default 10m; 60s when nothing can be placed)'),
+  ...booleanOptions('-d, --detach', 'Return without waiting for the service to converge'),
+  ...booleanOptions('-q, --quiet', 'Do not print progress while waiting'),
+  valueOption(
+    '--timeout <duration>',
+    'Maximum time to wait (default 10m, or 60s if no task can be placed)',
+  ),
 ]
 
-export const waitOptions = ({ quiet, timeout }: WaitFlags): WaitOptions => ({
+const waitOptions = ({ quiet, timeout }: WaitFlags): WaitOptions => ({
   isQuiet: quiet === true,
-  timeoutMs: timeout === undefined ? null : durationNs('--timeout', timeout) / 1e6,
+  timeoutMs: timeout === undefined ? null : parseDurationNs('--timeout', timeout) / 1e6,
 })
 
+/** `service create`. */
 export async function createService(
   session: Session,
   [image = '', ...args]: readonly string[],
   flags: WaitFlags,
 ): Promise<void> {
   const options = waitOptions(flags)
-  const given = new Given(flags, session.io.env)
-  const wanted = createdSpec(image, args, given)
-  const { spec, registryAuth } = await pinImage(session, wanted, given)
+  const flagValues = new FlagValues(flags, session.io.env)
+  const requested = buildSpec(image, args, flagValues)
+  const { spec, registryAuth } = await pinImage(session, requested, flagValues)
   const { ID, ...response } = await session.client.createService(spec, registryAuth)
   printWarnings(session, response)
   session.io.out(`${ID}\n`)
@@ -67,25 +76,26 @@ interface ListFlags {
   readonly filter?: readonly string[]
 }
 
+/** `service ls`. */
 export async function listServices(session: Session, flags: ListFlags): Promise<void> {
   const services = await session.client.services(parseFilterFlags(flags.filter))
   const rows = [...services].sort(byName).map((service) => rowOf(service, flags.quiet === true))
   printListing(session.io, { columns, rows }, flags)
 }
 
-function rowOf(service: ApiService, isWhole: boolean): Row {
+function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
   const { Spec, ServiceStatus: status } = service
-  const limit = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
+  const maxReplicas = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
   const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}`
   const plain = {
-    ID: isWhole ? service.ID : shortId(service.ID),
+    ID: hasFullId ? service.ID : shortId(service.ID),
     Name: Spec.Name,
-    Mode: Spec.Mode.Global === undefined ? 'replicated' : 'global',
-    Replicas: limit === 0 ? replicas : `${replicas} (max ${limit} per node)`,
+    Mode: Spec.Mode?.Global === undefined ? 'replicated' : 'global',
+    Replicas: maxReplicas === 0 ? replicas : `${replicas} (max ${maxReplicas} per node)`,
     Image: shortImage(Spec.TaskTemplate.ContainerSpec.Image),
     Ports: (service.Endpoint?.Ports ?? []).map(portText).join(', '),
   }
-  return { plain }
+  return { fields: plain }
 }
 
 const portText = ({ PublishedPort, TargetPort, Protocol }: PortConfig): string =>
@@ -99,6 +109,7 @@ interface PsFlags extends ListFlags {
   readonly resolve: boolean
 }
 
+/** `service ps`. It also explains why tasks are pending. */
 export async function listServiceTasks(
   session: Session,
   names: readonly string[],
@@ -106,21 +117,21 @@ export async function listServiceTasks(
 ): Promise<void> {
   const tasks: ApiTask[] = []
   const waiting: string[] = []
-  let found = 0
+  let foundCount = 0
   const filters = parseFilterFlags(flags.filter)
   const collect = async (name: string): Promise<void> => {
     const { ID } = await findService(session, name)
-    found++
-    const ofService = await session.client.tasks({ ...filters, service: [ID] })
-    tasks.push(...ofService)
-    if (!ofService.some(isWaiting)) return
+    foundCount++
+    const serviceTasks = await session.client.tasks({ ...filters, service: [ID] })
+    tasks.push(...serviceTasks)
+    if (!serviceTasks.some(isWaiting)) return
     waiting.push(...waitingLines(await session.client.explain(ID)))
   }
   try {
-    await forEach(names, session, collect)
+    await forEachItem(names, session, collect)
   } finally {
-    if (found > 0) await printTasks(session, tasks, flags)
-    // For people: what reads the table, or an own format, gets nothing else on stdout.
+    if (foundCount > 0) await printTasks(session, tasks, flags)
+    // The explanation goes to stderr, and is left out when a script is likely to read the output.
     if (flags.quiet !== true && flags.format === undefined) {
       for (const line of waiting) session.io.err(`${line}\n`)
     }
@@ -130,20 +141,22 @@ export async function listServiceTasks(
 const isWaiting = ({ NodeID, DesiredState }: ApiTask): boolean =>
   NodeID === undefined && (DesiredState === 'running' || DesiredState === 'ready')
 
+/** `service inspect`. The services that exist are printed even if others are not found. */
 export async function inspectServices(
   session: Session,
   names: readonly string[],
   flags: { readonly pretty?: boolean; readonly format?: string },
 ): Promise<void> {
-  const found: ApiService[] = []
+  const services: ApiService[] = []
   const insertDefaults = flags.pretty === true
   try {
-    await forEach(names, session, async (name) => {
-      found.push(await findService(session, name, insertDefaults))
+    await forEachItem(names, session, async (name) => {
+      services.push(await findService(session, name, insertDefaults))
     })
   } finally {
-    if (flags.pretty === true) await printPretty(session, found)
-    else printObjects(session.io, found, { ...flags, optional: ['UpdateStatus', 'PreviousSpec'] })
+    if (flags.pretty === true) await printPretty(session, services)
+    else
+      printObjects(session.io, services, { ...flags, optional: ['UpdateStatus', 'PreviousSpec'] })
   }
 }
 
@@ -151,12 +164,12 @@ async function printPretty(session: Session, services: readonly ApiService[]): P
   const nodes = services.length === 0 ? [] : await session.client.nodes()
   for (const service of services) {
     const explanation = await session.client.explain(service.ID)
-    const closed = closedDoorLines(service, nodes)
+    const closed = unboundPortLines(service, nodes)
     session.io.out(prettyService(service, { explanation, closed }))
   }
 }
 
-export async function findService(
+async function findService(
   { client }: Session,
   name: string,
   insertDefaults = false,
@@ -167,20 +180,21 @@ export async function findService(
     if (!isNotFound(error)) throw error
     throw new CommandError(exitCodes.notFound, {
       what: `no such service: ${name}`,
-      hint: 'meshctl service ls',
+      hint: 'list the services with `meshctl service ls`',
     })
   }
 }
 
+/** `service scale`. All services are updated before it waits for any. */
 export async function scaleServices(
   session: Session,
-  orders: readonly string[],
+  args: readonly string[],
   flags: WaitFlags,
 ): Promise<void> {
   const options = waitOptions(flags)
-  const parsed = orders.map(parseScale)
+  const parsed = args.map(parseScale)
   const scaled: string[] = []
-  await forEach(parsed, session, async ({ name, replicas }) => {
+  await forEachItem(parsed, session, async ({ name, replicas }) => {
     scaled.push(await scaleOne(session, name, replicas))
     session.io.out(`${name} scaled to ${replicas}\n`)
   })
@@ -188,20 +202,24 @@ export async function scaleServices(
   for (const id of scaled) await converge(session, id, options)
 }
 
-function parseScale(order: string): { name: string; replicas: number } {
-  const match = /^([^=]+)=(\d+)$/.exec(order)
-  if (match?.[1] === undefined) throw usage(`invalid scale ${JSON.stringify(order)}`, 'web=3')
-  return { name: match[1], replicas: count('scale', match[2] ?? '') }
+function parseScale(arg: string): { name: string; replicas: number } {
+  const match = /^([^=]+)=(\d+)$/.exec(arg)
+  if (match?.[1] === undefined)
+    throw usageError(
+      `invalid scale ${JSON.stringify(arg)}`,
+      'write it as SERVICE=REPLICAS, such as web=3',
+    )
+  return { name: match[1], replicas: parseCount('scale', match[2] ?? '') }
 }
 
 async function scaleOne(session: Session, name: string, replicas: number): Promise<string> {
   let id = ''
   await retryOutOfSequence(async () => {
     const service = await findService(session, name)
-    if (service.Spec.Mode.Global !== undefined) {
+    if (service.Spec.Mode?.Global !== undefined) {
       throw new CommandError(exitCodes.error, {
         what: `service ${name} cannot be scaled`,
-        why: 'it is global: one task a node',
+        why: 'it is a global service, which runs one task on each node',
       })
     }
     const spec = { ...service.Spec, Mode: { Replicated: { Replicas: replicas } } }
@@ -211,10 +229,81 @@ async function scaleOne(session: Session, name: string, replicas: number): Promi
   return id
 }
 
+/** `service rm`. */
 export async function removeServices(session: Session, names: readonly string[]): Promise<void> {
-  await forEach(names, session, async (name) => {
+  await forEachItem(names, session, async (name) => {
     const { ID } = await findService(session, name)
     await session.client.removeService(ID)
     session.io.out(`${name}\n`)
   })
+}
+
+/** The flags that only `service update` has and that do not change a field of the spec. */
+export const updateOptions: readonly Option[] = booleanOptions(
+  '--rollback',
+  'Revert to the previous spec',
+)
+
+/** The flags that may be combined with `--rollback`. */
+const nonSpecFlags: ReadonlySet<string> = new Set([
+  'rollback',
+  'detach',
+  'quiet',
+  'timeout',
+  'no-resolve-image',
+  'with-registry-auth',
+])
+
+/** `service update`. */
+export async function updateService(
+  session: Session,
+  name: string,
+  flags: WaitFlags,
+): Promise<void> {
+  const flagValues = new FlagValues(flags, session.io.env)
+  if (flagValues.isOn('rollback') === true) {
+    if (flagValues.namesExcept(nonSpecFlags).length > 0)
+      throw usageError('other flags may not be combined with --rollback')
+    return rollBackService(session, name, flags)
+  }
+  const options = waitOptions(flags)
+  let id = ''
+  await retryOutOfSequence(async () => {
+    const service = await findService(session, name)
+    id = service.ID
+    const requested = applyFlags(service.Spec, flagValues)
+    const { spec, registryAuth } = await pinImageIfChanged(session, requested, flagValues)
+    const change = { spec, registryAuth }
+    printWarnings(session, await session.client.updateService(id, service.Version.Index, change))
+  })
+  session.io.out(`${name}\n`)
+  if (flags.detach !== true) await converge(session, id, options)
+}
+
+async function pinImageIfChanged(
+  session: Session,
+  spec: ServiceSpec,
+  flagValues: FlagValues,
+): Promise<{ readonly spec: ServiceSpec; readonly registryAuth: string | null }> {
+  // Without --image, the service keeps the digest that it runs.
+  const shouldPin = flagValues.has('image') || flagValues.isOn('with-registry-auth') === true
+  return shouldPin ? pinImage(session, spec, flagValues) : { spec, registryAuth: null }
+}
+
+/** `service rollback`. */
+export async function rollBackService(
+  session: Session,
+  name: string,
+  flags: WaitFlags,
+): Promise<void> {
+  const options = { ...waitOptions(flags), isRollback: true }
+  let id = ''
+  await retryOutOfSequence(async () => {
+    const service = await findService(session, name)
+    id = service.ID
+    const { Version, Spec } = service
+    printWarnings(session, await session.client.rollBackService(id, Version.Index, Spec))
+  })
+  session.io.out(`${name}\n`)
+  if (flags.detach !== true) await converge(session, id, options)
 }

@@ -1,16 +1,20 @@
+import { readFile } from 'node:fs/promises'
 import type { ApiInfo } from '../../client/types.ts'
-import { usage } from '../command-error.ts'
+import { CommandError, exitCodes, usageError } from '../command-error.ts'
 import { humanBytes } from '../output/format.ts'
 import { printObjects } from '../output/listing.ts'
 import { retryOutOfSequence, type Session } from '../session.ts'
 
-export async function joinToken(
+// The `swarm` commands and `info`.
+
+/** `swarm join-token`: prints the join command, after rotating the token if `--rotate` is set. */
+export async function showJoinToken(
   session: Session,
   role: string,
   flags: { readonly quiet?: boolean; readonly rotate?: boolean },
 ): Promise<void> {
   if (role !== 'manager' && role !== 'worker') {
-    throw usage(`invalid role ${JSON.stringify(role)}`, 'use manager or worker')
+    throw usageError(`invalid role ${JSON.stringify(role)}`, 'use manager or worker')
   }
   const { client, io } = session
   if (flags.rotate === true) {
@@ -24,17 +28,19 @@ export async function joinToken(
   io.out(`    meshd up --join ${token}@${addressOf(await client.info())}\n\n`)
 }
 
-/** Where the newcomer finds the node that was asked. */
+/** The address at which a joining node reaches the connected manager. */
 function addressOf({ Swarm }: ApiInfo): string {
-  const own = Swarm.RemoteManagers.find(({ NodeID }) => NodeID === Swarm.NodeID)
-  return own?.Addr ?? `${Swarm.NodeAddr}:2377`
+  const self = Swarm.RemoteManagers.find(({ NodeID }) => NodeID === Swarm.NodeID)
+  return self?.Addr ?? `${Swarm.NodeAddr}:2377`
 }
 
+/** `swarm rotate-gossip-key`. */
 export async function rotateGossipKey({ client, io }: Session): Promise<void> {
   await client.rotateGossipKey()
-  io.out('The gossip key is being replaced; all nodes have the new one in about half a minute.\n')
+  io.out('Rotating the gossip key. All nodes will use the new one in about half a minute.\n')
 }
 
+/** `swarm leave`. */
 export async function leaveSwarm(
   { client, io }: Session,
   flags: { readonly force?: boolean },
@@ -43,6 +49,7 @@ export async function leaveSwarm(
   io.out('Node left the swarm.\n')
 }
 
+/** `info`. */
 export async function showInfo(
   session: Session,
   flags: { readonly format?: string },
@@ -75,4 +82,149 @@ function prettyInfo(info: ApiInfo): string {
     ...swarm.RemoteManagers.map(({ Addr }) => `  ${Addr}`),
   ]
   return `${lines.join('\n')}\n`
+}
+
+const unlockKeyIntro =
+  'To unlock a swarm manager after it restarts, run the `meshctl swarm unlock`\n' +
+  'command and provide the following key:\n\n'
+const unlockKeyWarning =
+  'Remember to store this key in a safe place: without it you will not be able\n' +
+  'to restart the manager.\n'
+
+/** `swarm update`: turns autolock on or off, and prints a new unlock key. */
+export async function updateSwarm(
+  session: Session,
+  flags: { readonly autolock?: string },
+): Promise<void> {
+  const { client, io } = session
+  const { autolock } = flags
+  if (autolock === undefined)
+    throw usageError('nothing to change', 'add --autolock=true or --autolock=false')
+  if (autolock !== 'true' && autolock !== 'false') {
+    throw usageError(`invalid --autolock ${JSON.stringify(autolock)}`, 'use true or false')
+  }
+  const AutoLockManagers = autolock === 'true'
+  const before = await client.unlockKey()
+  await retryOutOfSequence(async () => {
+    const swarm = await client.swarm()
+    await client.updateSwarm(swarm, { ...swarm.Spec, EncryptionConfig: { AutoLockManagers } })
+  })
+  io.out('Swarm updated.\n')
+  if (AutoLockManagers && before === '') printUnlockKey(session, await client.unlockKey())
+}
+
+/** `swarm unlock-key`: prints the unlock key, after rotating it if `--rotate` is set. */
+export async function showUnlockKey(
+  session: Session,
+  flags: { readonly rotate?: boolean; readonly quiet?: boolean },
+): Promise<void> {
+  const { client, io } = session
+  const before = await client.unlockKey()
+  if (before === '') throw noUnlockKeyError()
+  if (flags.rotate === true) {
+    await retryOutOfSequence(async () => client.rotateUnlockKey(await client.swarm()))
+  }
+  const key = flags.rotate === true ? await client.unlockKey() : before
+  if (flags.quiet === true) return io.out(`${key}\n`)
+  if (flags.rotate === true) io.out('Successfully rotated manager unlock key.\n\n')
+  printUnlockKey(session, key)
+}
+
+/**
+ * `swarm unlock`. The key is read from stdin, because an argument would show in the process list.
+ */
+export async function unlock({ client, io }: Session): Promise<void> {
+  const { Swarm } = await client.info()
+  if (Swarm.LocalNodeState !== 'locked') {
+    throw new CommandError(exitCodes.conflict, { what: 'swarm is not locked' })
+  }
+  const key = await io.readSecret('Enter unlock key: ')
+  if (key === '')
+    throw usageError(
+      'no unlock key was entered',
+      'type it at the prompt, or pipe it to standard input',
+    )
+  await client.unlock(key)
+}
+
+const printUnlockKey = ({ io }: Session, key: string): void =>
+  io.out(`${unlockKeyIntro}    ${key}\n\n${unlockKeyWarning}`)
+
+const noUnlockKeyError = (): CommandError =>
+  new CommandError(exitCodes.error, {
+    what: 'no unlock key is set',
+    hint: 'turn on autolock with `meshctl swarm update --autolock=true`',
+  })
+
+interface CaFlags {
+  readonly rotate?: boolean
+  readonly caCert?: string
+  readonly caKey?: string
+  readonly detach?: boolean
+  readonly quiet?: boolean
+}
+
+const pollMs = 500
+
+/** `swarm ca`: prints the root certificate, after rotating it if `--rotate` is set. */
+export async function showOrRotateCa(session: Session, flags: CaFlags): Promise<void> {
+  const { client, io } = session
+  if (flags.rotate === true) {
+    await beginRotation(session, flags)
+    if (flags.detach === true) return
+    if (!(await waitForRotation(session, flags.quiet === true))) return
+  } else if (flags.caCert !== undefined || flags.caKey !== undefined || flags.detach === true) {
+    throw usageError('--ca-cert, --ca-key and --detach need --rotate', 'add --rotate')
+  }
+  const { TLSInfo } = await client.swarm()
+  io.out(`${TLSInfo.TrustRoot.trim()}\n`)
+}
+
+/**
+ * The certificate and key are read from files, so that the key never appears in the process list.
+ */
+async function beginRotation({ client }: Session, { caCert, caKey }: CaFlags): Promise<void> {
+  if ((caCert === undefined) !== (caKey === undefined)) {
+    throw usageError(
+      '--ca-cert and --ca-key must be used together',
+      'give both, or neither to generate a new CA',
+    )
+  }
+  const externalCa = {
+    SigningCACert: caCert === undefined ? '' : await readPem(caCert),
+    SigningCAKey: caKey === undefined ? '' : await readPem(caKey),
+  }
+  await retryOutOfSequence(async () => {
+    const swarm = await client.swarm()
+    const current = swarm.Spec.CAConfig
+    const CAConfig = { ...current, ...externalCa, ForceRotate: (current?.ForceRotate ?? 0) + 1 }
+    await client.updateSwarm(swarm, { ...swarm.Spec, CAConfig })
+  })
+}
+
+async function readPem(path: string): Promise<string> {
+  try {
+    return await readFile(path, 'utf8')
+  } catch (error) {
+    const why = error instanceof Error ? error.message : String(error)
+    throw new CommandError(exitCodes.usage, { what: `cannot read ${path}`, why })
+  }
+}
+
+/** Returns false if the user interrupts the wait. */
+async function waitForRotation({ client, io }: Session, isQuiet: boolean): Promise<boolean> {
+  const interrupt = io.watchInterrupt()
+  const report = (text: string): void => {
+    if (!isQuiet) io.err(text)
+  }
+  report('rotating the root CA: all nodes get new certificates …\n')
+  while ((await client.swarm()).RootRotationInProgress) {
+    if (interrupt.aborted) {
+      report('stopped waiting; the rotation continues in the background\n')
+      return false
+    }
+    await io.sleep(pollMs)
+  }
+  report('rotation complete; the join tokens have changed\n')
+  return true
 }

@@ -1,139 +1,241 @@
 import { isIP } from 'node:net'
-import { capabilityRow } from './capability-flags.ts'
-import { usage } from '../command-error.ts'
-import { envRow } from './env-flags.ts'
-import { asText, type FlagRow, list, map, toggle, value } from './flag-specs.ts'
-import { healthRows } from './health-flags.ts'
-import { hostRow } from './host-flags.ts'
-import { mergedMounts, parseMount } from './mount-flag.ts'
-import { durationNs } from './quantities.ts'
-import { without } from './spec-parts.ts'
-import { container } from './spec-path.ts'
-import { wordsOf } from './shell-split.ts'
+import type { Ulimit } from '../../model/container-spec.ts'
+import type { ServiceSpec } from '../../model/docker.ts'
+import { invalidValue } from '../command-error.ts'
+import { envFlags } from './env-flags.ts'
+import {
+  asText,
+  booleanFlag,
+  containerPath,
+  listFlag,
+  mapFlag,
+  valueAt,
+  valueFlag,
+  withValue,
+  type FlagSpec,
+  type ListChange,
+} from './flag-specs.ts'
+import { repeatedOption, type FlagValues } from './flag-values.ts'
+import { healthFlags } from './health-flags.ts'
+import { mergeMounts, parseMount } from './mount-flag.ts'
+import { parseDurationNs, splitShellWords, without } from './value-parsers.ts'
 
-/** No words are the image's own. */
-const command = (flag: string, text: string): readonly string[] | undefined => {
-  const words = wordsOf(flag, text)
+const addPath = containerPath('CapabilityAdd')
+const dropPath = containerPath('CapabilityDrop')
+
+/**
+ * `--cap-add` and `--cap-drop` cancel each other: adding a dropped capability only removes it from
+ * the drop list, and vice versa. `RESET` clears a list.
+ */
+const capabilityFlags: FlagSpec = {
+  options: () => [
+    repeatedOption('--cap-add <capability>', 'Grant a Linux capability'),
+    repeatedOption('--cap-drop <capability>', 'Take away a Linux capability'),
+  ],
+  apply(spec, flags) {
+    if (!flags.has('cap-add', 'cap-drop')) return spec
+    const toAdd = requestedCapabilities(flags, 'cap-add')
+    const toDrop = requestedCapabilities(flags, 'cap-drop')
+    const adds = toAdd.delete('RESET') ? new Set<string>() : currentCapabilities(spec, addPath)
+    const drops = toDrop.delete('RESET') ? new Set<string>() : currentCapabilities(spec, dropPath)
+    for (const name of toDrop) if (!toAdd.has(name) && !adds.delete(name)) drops.add(name)
+    for (const name of toAdd) if (!drops.delete(name)) adds.add(name)
+    for (const name of adds) drops.delete(name)
+    return withValue(
+      withValue(spec, addPath, sortCapabilities(adds)),
+      dropPath,
+      sortCapabilities(drops),
+    )
+  },
+}
+
+const requestedCapabilities = (flags: FlagValues, flag: string): Set<string> =>
+  new Set((flags.texts(flag) ?? []).map(normalizeCapability))
+
+const currentCapabilities = (spec: ServiceSpec, path: readonly string[]): Set<string> =>
+  new Set(((valueAt(spec, path) ?? []) as readonly string[]).map(normalizeCapability))
+
+/** `ALL` replaces every other entry. */
+const sortCapabilities = (names: ReadonlySet<string>): readonly string[] =>
+  names.has('ALL') ? ['ALL'] : [...names].toSorted()
+
+/** Docker's canonical form: upper case, with the `CAP_` prefix. */
+function normalizeCapability(text: string): string {
+  const name = text.trim().toUpperCase()
+  return ['ALL', 'RESET'].includes(name) || name.startsWith('CAP_') ? name : `CAP_${name}`
+}
+
+/** The spec stores lines of /etc/hosts, in which one address can have several names. */
+const hostFlag: FlagSpec = listFlag<string>('--host <name:ip>', 'an /etc/hosts entry', {
+  ...{ path: containerPath('Hosts'), removeArgument: '<name[:ip]>' },
+  parse: (flag, text) => {
+    const { name, address } = parseHost(text)
+    if (name !== '' && isIP(address) !== 0) return [`${address} ${name}`]
+    throw invalidValue(flag, text, 'write it as db:10.0.0.5')
+  },
+  merge: mergeHosts,
+})
+
+/** Splits at the first `:` or `=`, since an IPv6 address contains colons. It may be in brackets. */
+function parseHost(text: string): { readonly name: string; readonly address: string } {
+  const [, name = text, address = ''] = /^([^:=\s]*)[:=](.*)$/.exec(text) ?? []
+  return { name, address: address.replace(/^\[(.+)\]$/, '$1') }
+}
+
+/** A name without an address is removed from every line. */
+function mergeHosts({ before, added, removed }: ListChange<string>): readonly string[] {
+  const removals = removed.map(parseHost)
+  const remaining = before.map((line) => {
+    const [address = '', ...names] = line.trim().split(/\s+/)
+    const isRemoved = (name: string): boolean =>
+      removals.some(
+        (removal) =>
+          removal.name === name && (removal.address === '' || removal.address === address),
+      )
+    return [address, ...names.filter((name) => !isRemoved(name))].join(' ')
+  })
+  return [...new Set([...remaining.filter((line) => line.includes(' ')), ...added])]
+}
+
+/** An empty value clears the field, which restores the image's default. */
+const parseCommand = (flag: string, text: string): readonly string[] | undefined => {
+  const words = splitShellWords(flag, text)
   return words.length === 0 ? undefined : words
 }
 
-/** Flags that say what a task's container is made of. */
-export const containerFlags: readonly FlagRow[] = [
-  value('--image <image>', 'run this image from now on', {
-    at: container('Image'),
-    parse: (_flag, text) => tagged(text),
-    only: 'update',
+/** The flags that set fields of a service's `ContainerSpec`. */
+export const containerFlags: readonly FlagSpec[] = [
+  valueFlag('--image <image>', 'New image for the tasks', {
+    path: containerPath('Image'),
+    parse: (_flag, text) => withDefaultTag(text),
+    onlyFor: 'update',
   }),
-  value('--args <words>', 'what follows the image', {
-    at: container('Args'),
-    parse: command,
-    only: 'update',
+  valueFlag('--args <words>', 'New arguments for the container command', {
+    path: containerPath('Args'),
+    parse: parseCommand,
+    onlyFor: 'update',
   }),
-  value('--entrypoint <command>', "instead of the image's", {
-    at: container('Command'),
-    parse: command,
+  valueFlag('--entrypoint <command>', "Command to run in place of the image's ENTRYPOINT", {
+    path: containerPath('Command'),
+    parse: parseCommand,
   }),
-  envRow,
-  map('--container-label <key=value>', 'a label of its containers', container('Labels')),
-  value('-u, --user <user>', 'name or id, and group: user:group', {
-    at: container('User'),
+  envFlags,
+  mapFlag('--container-label <key=value>', 'a container label', containerPath('Labels')),
+  valueFlag('-u, --user <user>', 'User to run as, by name or ID: user[:group]', {
+    path: containerPath('User'),
     parse: asText,
   }),
-  list('--group <group>', 'a group of that user', {
-    ...{ at: container('Groups'), removedBy: '<group>' },
+  listFlag('--group <group>', 'a supplementary group of the container user', {
+    ...{ path: containerPath('Groups'), removeArgument: '<group>' },
     parse: (_flag, text) => [text],
     merge: ({ before, added, removed }) => without([...before, ...added], removed).toSorted(),
   }),
-  value('-w, --workdir <path>', 'where the command starts', {
-    at: container('Dir'),
+  valueFlag('-w, --workdir <path>', 'Working directory of the container command', {
+    path: containerPath('Dir'),
     parse: asText,
   }),
-  value('--hostname <name>', 'of the container', { at: container('Hostname'), parse: asText }),
-  list('--mount <mount>', 'a mount: type=bind|volume|tmpfs,source=…,target=…', {
-    ...{ at: container('Mounts'), removedBy: '<target>' },
+  valueFlag('--hostname <name>', 'Hostname inside the container', {
+    path: containerPath('Hostname'),
+    parse: asText,
+  }),
+  listFlag('--mount <mount>', 'a mount: type=bind|volume|tmpfs,source=…,target=…', {
+    ...{ path: containerPath('Mounts'), removeArgument: '<target>' },
     parse: (flag, text) => [parseMount(flag, text)],
-    merge: mergedMounts,
+    merge: mergeMounts,
   }),
-  toggle('--read-only', 'mount the root file system read-only', container('ReadOnly')),
-  toggle('-t, --tty', 'give it a terminal', container('TTY')),
-  toggle('--init', 'run an init that reaps processes', container('Init')),
-  capabilityRow,
-  map('--sysctl <name=value>', 'a kernel parameter', container('Sysctls')),
-  list('--ulimit <name=soft:hard>', 'a limit of its processes', {
-    ...{ at: container('Ulimits'), removedBy: '<name>' },
+  booleanFlag(
+    '--read-only',
+    'Make the root filesystem of the container read-only',
+    containerPath('ReadOnly'),
+  ),
+  booleanFlag('-t, --tty', 'Attach a pseudo-terminal to the container', containerPath('TTY')),
+  booleanFlag(
+    '--init',
+    'Run an init process that forwards signals and reaps zombies',
+    containerPath('Init'),
+  ),
+  capabilityFlags,
+  mapFlag('--sysctl <name=value>', 'a kernel parameter', containerPath('Sysctls')),
+  listFlag('--ulimit <name=soft:hard>', 'a process resource limit', {
+    ...{ path: containerPath('Ulimits'), removeArgument: '<name>' },
     parse: (flag, text) => [parseUlimit(flag, text)],
-    first: (limits) => byName(limits),
+    normalize: (limits) => uniqueByName(limits),
     merge: ({ before, added, removed }) =>
-      byName([...before.filter(({ Name }) => !removed.includes(Name)), ...added]),
+      uniqueByName([...before.filter(({ Name }) => !removed.includes(Name)), ...added]),
   }),
-  value('--oom-score-adj <score>', 'from -1000 to 1000', {
-    at: container('OomScoreAdj'),
-    parse: oomScore,
-  }),
-  dnsRow('--dns <ip>', 'a name server to ask', { key: 'Nameservers', parse: address }),
-  dnsRow('--dns-search <domain>', 'a domain to search in', { key: 'Search', parse: domain }),
-  dnsRow('--dns-option <option>', 'an option of its resolver', { key: 'Options', parse: asText }),
-  hostRow,
-  ...healthRows,
-  value('--stop-grace-period <duration>', 'before a container is killed (default 10s)', {
-    at: container('StopGracePeriod'),
-    parse: durationNs,
-  }),
-  value('--stop-signal <signal>', 'that stops the container', {
-    at: container('StopSignal'),
+  valueFlag(
+    '--oom-score-adj <score>',
+    'Bias of the OOM killer towards the container, from -1000 to 1000',
+    {
+      path: containerPath('OomScoreAdj'),
+      parse: parseOomScore,
+    },
+  ),
+  dnsFlag('--dns <ip>', 'a DNS server', { key: 'Nameservers', parse: parseIp }),
+  dnsFlag('--dns-search <domain>', 'a DNS search domain', { key: 'Search', parse: parseDomain }),
+  dnsFlag('--dns-option <option>', 'a DNS resolver option', { key: 'Options', parse: asText }),
+  hostFlag,
+  ...healthFlags,
+  valueFlag(
+    '--stop-grace-period <duration>',
+    'Time from the stop signal until the container is killed (default 10s)',
+    {
+      path: containerPath('StopGracePeriod'),
+      parse: parseDurationNs,
+    },
+  ),
+  valueFlag('--stop-signal <signal>', 'Signal that asks the container to stop', {
+    path: containerPath('StopSignal'),
     parse: asText,
   }),
-  value('--isolation <mode>', 'only default', { at: container('Isolation'), parse: asText }),
+  valueFlag('--isolation <mode>', 'Isolation technology (only "default" is supported)', {
+    path: containerPath('Isolation'),
+    parse: asText,
+  }),
 ]
 
-/** As docker has it: an image without a tag is the latest. */
-export const tagged = (image: string): string =>
+/** Appends `:latest` to an image without a tag or digest, as Docker does. */
+export const withDefaultTag = (image: string): string =>
   /[:@]/.test(image.slice(image.lastIndexOf('/') + 1)) ? image : `${image}:latest`
 
-interface DnsRow {
+interface DnsFlagOptions {
   readonly key: string
   readonly parse: (flag: string, text: string) => string
 }
 
-function dnsRow(flags: string, noun: string, { key, parse }: DnsRow): FlagRow {
-  return list(flags, noun, {
-    at: container('DNSConfig', key),
-    removedBy: flags.slice(flags.indexOf('<')),
+function dnsFlag(flags: string, noun: string, { key, parse }: DnsFlagOptions): FlagSpec {
+  return listFlag(flags, noun, {
+    path: containerPath('DNSConfig', key),
+    removeArgument: flags.slice(flags.indexOf('<')),
     parse: (flag, text) => [parse(flag, text)],
     merge: ({ before, added, removed }) =>
       without([...new Set([...before, ...added])], removed).toSorted(),
   })
 }
 
-function address(flag: string, text: string): string {
+function parseIp(flag: string, text: string): string {
   if (isIP(text) !== 0) return text
-  throw usage(`invalid ${flag} ${JSON.stringify(text)}`, 'it must be an IP address')
+  throw invalidValue(flag, text, 'use an IP address')
 }
 
-/** A full stop at its end says nothing more; alone it is the root. */
-function domain(_flag: string, text: string): string {
+/** Removes a trailing dot, except from the root domain. */
+function parseDomain(_flag: string, text: string): string {
   return text === '.' ? text : text.replace(/\.$/, '')
-}
-
-interface Ulimit {
-  readonly Name: string
-  readonly Soft: number
-  readonly Hard: number
 }
 
 function parseUlimit(flag: string, text: string): Ulimit {
   const [, Name, soft, hard = soft] = /^([a-z]+)=(-?\d+)(?::(-?\d+))?$/.exec(text) ?? []
   if (Name !== undefined) return { Name, Soft: Number(soft), Hard: Number(hard) }
-  throw usage(`invalid ${flag} ${JSON.stringify(text)}`, 'write it as nofile=1024:2048')
+  throw invalidValue(flag, text, 'write it as nofile=1024:2048')
 }
 
-/** The last of each name. */
-const byName = (limits: readonly Ulimit[]): readonly Ulimit[] =>
-  [...new Map(limits.map((limit) => [limit.Name, limit])).values()].toSorted((one, other) =>
-    one.Name < other.Name ? -1 : 1,
+/** Keeps the last limit of each name, sorted by name. */
+const uniqueByName = (limits: readonly Ulimit[]): readonly Ulimit[] =>
+  [...new Map(limits.map((limit) => [limit.Name, limit])).values()].toSorted((left, right) =>
+    left.Name < right.Name ? -1 : 1,
   )
 
-function oomScore(flag: string, text: string): number {
+function parseOomScore(flag: string, text: string): number {
   if (/^-?\d{1,4}$/.test(text) && Math.abs(Number(text)) <= 1000) return Number(text)
-  throw usage(`invalid ${flag} ${JSON.stringify(text)}`, 'from -1000 to 1000')
+  throw invalidValue(flag, text, 'use a whole number from -1000 to 1000')
 }

@@ -1,55 +1,54 @@
-import { usage } from '../command-error.ts'
-import { readEnvFile } from './env-file.ts'
-import { type Given, several } from './flag.ts'
-import { type FlagRow, list } from './flag-specs.ts'
-import { container, valueAt, withValue } from './spec-path.ts'
+import { readFileSync } from 'node:fs'
+import { invalidValue, usageError } from '../command-error.ts'
+import { containerPath, listFlag, valueAt, withValue, type FlagSpec } from './flag-specs.ts'
+import { repeatedOption, type FlagValues } from './flag-values.ts'
 
-const at = container('Env')
+const envPath = containerPath('Env')
 
-const variables = list<string>('-e, --env <name=value>', 'an environment variable', {
-  ...{ at, removedBy: '<name>' },
-  parse: (flag, text, { env }) => [entryOf(flag, text, env)],
-  first: latestOfEach,
+const variables = listFlag<string>('-e, --env <name=value>', 'an environment variable', {
+  ...{ path: envPath, removeArgument: '<name>' },
+  parse: (flag, text, { env }) => [resolveEntry(flag, text, env)],
+  normalize: uniqueByName,
   merge: ({ before, added, removed }) =>
-    latestOfEach([...before.filter((entry) => !removed.includes(nameOf(entry))), ...added]),
+    uniqueByName([...before.filter((entry) => !removed.includes(nameOf(entry))), ...added]),
 })
 
-/** What is in files stands before what is on the command line. */
-export const envRow: FlagRow = {
+/** `--env` and `--env-file`. A variable on the command line overrides one from a file. */
+export const envFlags: FlagSpec = {
   options: (verb) => [
     ...variables.options(verb),
     ...(verb === 'create'
-      ? [several('--env-file <file>', 'read environment variables from a file')]
+      ? [repeatedOption('--env-file <file>', 'Load environment variables from a file')]
       : []),
   ],
-  apply(spec, given) {
-    const after = variables.apply(spec, given)
-    const paths = given.texts('env-file')
+  apply(spec, flags) {
+    const after = variables.apply(spec, flags)
+    const paths = flags.texts('env-file')
     if (paths === undefined) return after
-    const ofFiles = paths.flatMap((path) => entriesOfFile(path, given))
-    const said = (valueAt(after, at) ?? []) as readonly string[]
-    return withValue(after, at, latestOfEach([...ofFiles, ...said]))
+    const fromFiles = paths.flatMap((path) => entriesOfFile(path, flags))
+    const fromFlags = (valueAt(after, envPath) ?? []) as readonly string[]
+    return withValue(after, envPath, uniqueByName([...fromFiles, ...fromFlags]))
   },
 }
 
-/** A name alone takes the value that it has here; without one, docker makes it unset there. */
-function entryOf(flag: string, entry: string, env: Given['env']): string {
+/** A bare name takes its value from meshctl's environment. If it has none, the engine unsets it. */
+function resolveEntry(flag: string, entry: string, env: FlagValues['env']): string {
   if (entry.startsWith('=') || entry === '') {
-    throw usage(`invalid ${flag} ${JSON.stringify(entry)}`)
+    throw invalidValue(flag, entry, 'write it as NAME=value or NAME')
   }
   if (entry.includes('=')) return entry
   const value = env[entry]
   return value === undefined ? entry : `${entry}=${value}`
 }
 
-/** In a file a name without a value, here or there, is nothing. */
-const entriesOfFile = (path: string, { env }: Given): readonly string[] =>
+/** In a file, a bare name that has no value in meshctl's environment is skipped. */
+const entriesOfFile = (path: string, { env }: FlagValues): readonly string[] =>
   readEnvFile(path)
-    .map((entry) => entryOf('--env-file', entry, env))
+    .map((entry) => resolveEntry('--env-file', entry, env))
     .filter((entry) => entry.includes('='))
 
-/** Of a variable that is named twice the last one counts, and where it stands. */
-function latestOfEach(entries: readonly string[]): readonly string[] {
+/** Keeps the last entry of each name, at the position of that entry. */
+function uniqueByName(entries: readonly string[]): readonly string[] {
   const byName = new Map<string, string>()
   for (const entry of entries) {
     byName.delete(nameOf(entry))
@@ -59,3 +58,20 @@ function latestOfEach(entries: readonly string[]): readonly string[] {
 }
 
 const nameOf = (entry: string): string => entry.split('=', 1)[0] ?? entry
+
+/** Reads a Docker env file: one entry per line, `#` comments, and no quoting or expansion. */
+function readEnvFile(path: string): string[] {
+  return readText(path)
+    .replace(/^\uFEFF/, '')
+    .split('\n')
+    .map((line) => line.trimStart().replace(/\r$/, ''))
+    .filter((line) => line !== '' && !line.startsWith('#'))
+}
+
+function readText(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch (error) {
+    throw usageError(`cannot read --env-file ${path}`, error instanceof Error ? error.message : '')
+  }
+}

@@ -1,147 +1,198 @@
 import type { Option } from 'commander'
-import type { ServiceSpec } from '../../client/types.ts'
+import type { ServiceSpec } from '../../model/docker.ts'
 import { CommandError, exitCodes } from '../command-error.ts'
-import { type Given, onOff, several, single } from './flag.ts'
-import { pairs } from './spec-parts.ts'
-import { type Path, valueAt, withValue } from './spec-path.ts'
+import { booleanOptions, repeatedOption, valueOption, type FlagValues } from './flag-values.ts'
+import { parsePairs } from './value-parsers.ts'
 
-export type Verb = 'create' | 'update'
+/** The command that a flag is defined for. */
+export type ServiceVerb = 'create' | 'update'
 
 /**
- * What one flag, or a few that go together, make of a spec. Creating a service is changing an empty
- * one; only lists are spelt differently: `--env` then, `--env-add` and `--env-rm` later.
+ * One flag or a group of related flags, and its effect on a service spec. `create` applies the
+ * flags to an empty spec, and `update` to the current one. Only list flags differ between the two:
+ * `--env` becomes `--env-add` and `--env-rm`.
  */
-export interface FlagRow {
-  readonly options: (verb: Verb) => readonly Option[]
-  readonly apply: (spec: ServiceSpec, given: Given) => ServiceSpec
+export interface FlagSpec {
+  readonly options: (verb: ServiceVerb) => readonly Option[]
+  readonly apply: (spec: ServiceSpec, values: FlagValues) => ServiceSpec
 }
 
-/** Takes the flag's name too, to say what is wrong with the value. */
-export type Parse<T> = (flag: string, text: string) => T
+/** Parses a flag's value. `flag` is the name to use in an error. */
+export type FlagParser<T> = (flag: string, text: string) => T
 
-export const asText: Parse<string> = (_flag, text) => text
+/** The parser for a value that needs no conversion. */
+export const asText: FlagParser<string> = (_flag, text) => text
 
-interface ValueRow {
-  readonly at: Path
-  readonly parse: Parse<unknown>
-  readonly only?: Verb
-  /** What is filled in around it where there was nothing. */
-  readonly basis?: { readonly at: Path; readonly defaults: object }
+interface ValueFlagOptions {
+  readonly path: SpecPath
+  readonly parse: FlagParser<unknown>
+  readonly onlyFor?: ServiceVerb
+  /** An enclosing object that gets these defaults if the spec does not have it yet. */
+  readonly parent?: { readonly path: SpecPath; readonly defaults: object }
 }
 
-/** `--hostname NAME`: the flag's value stands in one place of the spec. */
-export function value(flags: string, help: string, row: ValueRow): FlagRow {
-  const { at, parse, only, basis } = row
+/** Defines a flag whose value sets one field of the spec, such as `--hostname NAME`. */
+export function valueFlag(flags: string, help: string, options: ValueFlagOptions): FlagSpec {
+  const { path, parse, onlyFor, parent } = options
   const name = nameOf(flags)
   return {
     options(verb) {
-      if (only !== undefined && only !== verb) return []
-      // What no flag names stays as it is.
-      return [single(flags, verb === 'create' ? help : help.replace(/ \(default .*\)$/, ''))]
+      if (onlyFor !== undefined && onlyFor !== verb) return []
+      // An update keeps the current value of an absent flag, so its help shows no default.
+      return [valueOption(flags, verb === 'create' ? help : help.replace(/ \(default .*\)$/, ''))]
     },
-    apply(spec, given) {
-      const text = given.text(name)
+    apply(spec, values) {
+      const text = values.text(name)
       if (text === undefined) return spec
-      const hasBasis = basis === undefined || valueAt(spec, basis.at) !== undefined
-      const around = hasBasis ? spec : withValue(spec, basis.at, basis.defaults)
-      return withValue(around, at, parse(`--${name}`, text))
+      const hasParent = parent === undefined || valueAt(spec, parent.path) !== undefined
+      const base = hasParent ? spec : withValue(spec, parent.path, parent.defaults)
+      return withValue(base, path, parse(`--${name}`, text))
     },
   }
 }
 
-/** `--tty`, or `--tty=false`. */
-export function toggle(flags: string, help: string, at: Path): FlagRow {
+/** Defines a boolean flag, such as `--tty` or `--tty=false`. */
+export function booleanFlag(flags: string, help: string, path: SpecPath): FlagSpec {
   const name = nameOf(flags)
   return {
-    options: () => onOff(flags, help),
-    apply: (spec, given) => (given.has(name) ? withValue(spec, at, given.isOn(name)) : spec),
+    options: () => booleanOptions(flags, help),
+    apply: (spec, values) => (values.has(name) ? withValue(spec, path, values.isOn(name)) : spec),
   }
 }
 
+/** The input for merging `-add` and `-rm` flags into a list. */
 export interface ListChange<Item> {
   readonly before: readonly Item[]
   readonly added: readonly Item[]
-  /** As the command line says it. */
+  /** The unparsed values of the `-rm` flag. */
   readonly removed: readonly string[]
 }
 
-interface ListRow<Item> {
-  readonly at: Path
-  /** What is written behind `-rm`. */
-  readonly removedBy: string
-  readonly parse: (flag: string, text: string, given: Given) => readonly Item[]
-  /** Of what `create` is told. */
-  readonly first?: (items: readonly Item[]) => readonly Item[]
+interface ListFlagOptions<Item> {
+  readonly path: SpecPath
+  /** The argument of the `-rm` flag in the help, such as `<target>`. */
+  readonly removeArgument: string
+  readonly parse: (flag: string, text: string, values: FlagValues) => readonly Item[]
+  /** Applied to the items of `create`. */
+  readonly normalize?: (items: readonly Item[]) => readonly Item[]
   readonly merge: (change: ListChange<Item>) => readonly Item[]
 }
 
-/** `--mount M` when it is created, `--mount-add M` and `--mount-rm TARGET` later. */
-export function list<Item>(flags: string, noun: string, row: ListRow<Item>): FlagRow {
-  const { at, removedBy, parse, first = (items) => items, merge } = row
+/**
+ * Defines a list flag: `--mount` for `create`, and `--mount-add` and `--mount-rm` for `update`.
+ *
+ * @param noun - Completes the help texts "Add …" and "Remove …".
+ */
+export function listFlag<Item>(
+  flags: string,
+  noun: string,
+  options: ListFlagOptions<Item>,
+): FlagSpec {
+  const { path, removeArgument, parse, normalize = (items) => items, merge } = options
   const name = nameOf(flags)
-  const itemsOf = (flag: string, given: Given): readonly Item[] =>
-    (given.texts(flag) ?? []).flatMap((text) => parse(`--${flag}`, text, given))
+  const itemsOf = (flag: string, values: FlagValues): readonly Item[] =>
+    (values.texts(flag) ?? []).flatMap((text) => parse(`--${flag}`, text, values))
   return {
-    options: (verb) => listOptions({ flags, noun, removedBy, verb }),
-    apply(spec, given) {
-      if (given.has(name)) return withValue(spec, at, first(itemsOf(name, given)))
-      if (!given.has(`${name}-add`, `${name}-rm`)) return spec
-      const before = (valueAt(spec, at) ?? []) as readonly Item[]
-      const added = itemsOf(`${name}-add`, given)
-      return withValue(spec, at, merge({ before, added, removed: given.texts(`${name}-rm`) ?? [] }))
+    options: (verb) => listOptions({ flags, noun, removeArgument, verb }),
+    apply(spec, values) {
+      if (values.has(name)) return withValue(spec, path, normalize(itemsOf(name, values)))
+      if (!values.has(`${name}-add`, `${name}-rm`)) return spec
+      const before = (valueAt(spec, path) ?? []) as readonly Item[]
+      const added = itemsOf(`${name}-add`, values)
+      return withValue(
+        spec,
+        path,
+        merge({ before, added, removed: values.texts(`${name}-rm`) ?? [] }),
+      )
     },
   }
 }
 
-/** A list whose items are `key=value` and stand in the spec as a map. */
-export function map(flags: string, noun: string, at: Path): FlagRow {
+/** Like `listFlag`, for `key=value` items that the spec stores as a map. */
+export function mapFlag(flags: string, noun: string, path: SpecPath): FlagSpec {
   const name = nameOf(flags)
   return {
-    options: (verb) => listOptions({ flags, noun, removedBy: '<key>', verb }),
-    apply(spec, given) {
-      if (!given.has(name, `${name}-add`, `${name}-rm`)) return spec
-      const before = (valueAt(spec, at) ?? {}) as Readonly<Record<string, string>>
-      const removed = given.texts(`${name}-rm`) ?? []
+    options: (verb) => listOptions({ flags, noun, removeArgument: '<key>', verb }),
+    apply(spec, values) {
+      if (!values.has(name, `${name}-add`, `${name}-rm`)) return spec
+      const before = (valueAt(spec, path) ?? {}) as Readonly<Record<string, string>>
+      const removed = values.texts(`${name}-rm`) ?? []
       const kept = Object.entries(before).filter(([key]) => !removed.includes(key))
-      const added = { ...pairsOf(name, given), ...pairsOf(`${name}-add`, given) }
-      return withValue(spec, at, { ...Object.fromEntries(kept), ...added })
+      const added = { ...pairsOf(name, values), ...pairsOf(`${name}-add`, values) }
+      return withValue(spec, path, { ...Object.fromEntries(kept), ...added })
     },
   }
 }
 
-const pairsOf = (flag: string, given: Given): Readonly<Record<string, string>> =>
-  pairs(`--${flag}`, given.texts(flag) ?? [])
+const pairsOf = (flag: string, values: FlagValues): Readonly<Record<string, string>> =>
+  parsePairs(`--${flag}`, values.texts(flag) ?? [])
 
-/** Flags that docker has and that nothing would come of: said, rather than ignored. */
-export function refused(...names: readonly string[]): FlagRow {
+/**
+ * Defines hidden flags that docker has and meshd does not support. They fail with a clear error.
+ */
+export function unsupportedFlags(...names: readonly string[]): FlagSpec {
   return {
-    options: () => names.map((name) => several(`--${name} <value>`, '').hideHelp()),
-    apply(spec, given) {
-      const name = names.find((one) => given.has(one))
+    options: () => names.map((name) => repeatedOption(`--${name} <value>`, '').hideHelp()),
+    apply(spec, values) {
+      const name = names.find((candidate) => values.has(candidate))
       if (name === undefined) return spec
-      throw noEffectYet(`--${name}`)
+      throw unsupportedError(`--${name}`)
     },
   }
 }
 
-export const noEffectYet = (what: string): CommandError =>
-  new CommandError(exitCodes.error, { what: `${what} has no effect yet` })
+/** Creates the error for a flag or value that docker has and meshd does not support yet. */
+export const unsupportedError = (what: string): CommandError =>
+  new CommandError(exitCodes.error, { what: `${what} is not supported yet` })
 
-interface ListOptions {
+interface ListHelp {
   readonly flags: string
   readonly noun: string
-  readonly removedBy: string
-  readonly verb: Verb
+  readonly removeArgument: string
+  readonly verb: ServiceVerb
 }
 
-function listOptions({ flags, noun, removedBy, verb }: ListOptions): readonly Option[] {
-  if (verb === 'create') return [several(flags, noun)]
+function listOptions({ flags, noun, removeArgument, verb }: ListHelp): readonly Option[] {
+  if (verb === 'create') return [repeatedOption(flags, `Add ${noun}`)]
   const [, argument = ''] = / (<.*)$/.exec(flags) ?? []
   const name = nameOf(flags)
   return [
-    several(`--${name}-add ${argument}`, `add or change ${noun}`),
-    several(`--${name}-rm ${removedBy}`, `remove ${noun.replace(/(:| such as) .*/, '')}`),
+    repeatedOption(`--${name}-add ${argument}`, `Add or replace ${noun}`),
+    repeatedOption(
+      `--${name}-rm ${removeArgument}`,
+      `Remove ${noun.replace(/(:|, such as) .*/, '')}`,
+    ),
   ]
 }
 
 const nameOf = (flags: string): string => /--([a-z-]+)/.exec(flags)?.[1] ?? ''
+
+/** The keys that lead to a field of a service spec. */
+export type SpecPath = readonly string[]
+
+/** Returns the path of a field of the `ContainerSpec`. */
+export const containerPath = (...path: SpecPath): SpecPath => [
+  'TaskTemplate',
+  'ContainerSpec',
+  ...path,
+]
+
+type Fields = Readonly<Record<string, unknown>>
+
+/** Returns the value at a path, or undefined if any key is missing. */
+export function valueAt(node: unknown, [key, ...rest]: SpecPath): unknown {
+  if (key === undefined) return node
+  return valueAt((node as Fields | undefined)?.[key], rest)
+}
+
+/** Returns a copy of `node` with `value` at a path. An undefined value removes the field. */
+export function withValue<T extends object>(
+  node: T,
+  [key = '', ...rest]: SpecPath,
+  value: unknown,
+): T {
+  const { [key]: before, ...others } = node as Fields
+  const inside = (before ?? {}) as Fields
+  const after = rest.length === 0 ? value : withValue(inside, rest, value)
+  return (after === undefined ? others : { ...node, [key]: after }) as T
+}

@@ -1,52 +1,87 @@
-import { usage } from '../command-error.ts'
-import { onOff } from './flag.ts'
-import { type FlagRow, type Parse, value } from './flag-specs.ts'
-import { count, durationNs } from './quantities.ts'
-import { container, valueAt, withValue } from './spec-path.ts'
+import { usageError } from '../command-error.ts'
+import {
+  containerPath,
+  valueAt,
+  valueFlag,
+  withValue,
+  type FlagParser,
+  type FlagSpec,
+} from './flag-specs.ts'
+import { booleanOptions } from './flag-values.ts'
+import { parseCount, parseDurationNs } from './value-parsers.ts'
 
-const off = 'no-healthcheck'
-const test = container('Healthcheck', 'Test')
+const disableFlag = 'no-healthcheck'
+const testPath = containerPath('Healthcheck', 'Test')
 
-const setting = (flags: string, help: string, key: string, parse: Parse<unknown>): FlagRow =>
-  value(flags, help, { at: container('Healthcheck', key), parse })
+const healthFlag = (
+  flags: string,
+  help: string,
+  key: string,
+  parse: FlagParser<unknown>,
+): FlagSpec => valueFlag(flags, help, { path: containerPath('Healthcheck', key), parse })
 
-const settings: readonly FlagRow[] = [
-  setting('--health-cmd <command>', 'that tells whether it is healthy', 'Test', (_flag, text) =>
-    text === '' ? undefined : ['CMD-SHELL', text],
+const settings: readonly FlagSpec[] = [
+  healthFlag(
+    '--health-cmd <command>',
+    'Shell command that checks whether the container is healthy',
+    'Test',
+    (_flag, text) => (text === '' ? undefined : ['CMD-SHELL', text]),
   ),
-  setting('--health-interval <duration>', 'between checks', 'Interval', durationNs),
-  setting('--health-timeout <duration>', 'of one check', 'Timeout', durationNs),
-  setting('--health-retries <count>', 'failures until it is unhealthy', 'Retries', count),
-  setting(
+  healthFlag(
+    '--health-interval <duration>',
+    'Time between health checks',
+    'Interval',
+    parseDurationNs,
+  ),
+  healthFlag(
+    '--health-timeout <duration>',
+    'Maximum time for one health check',
+    'Timeout',
+    parseDurationNs,
+  ),
+  healthFlag(
+    '--health-retries <count>',
+    'Failed checks in a row that make the container unhealthy',
+    'Retries',
+    parseCount,
+  ),
+  healthFlag(
     '--health-start-period <duration>',
-    'in which failures do not count',
+    'Startup time during which failed checks do not count',
     'StartPeriod',
-    durationNs,
+    parseDurationNs,
   ),
-  setting(
+  healthFlag(
     '--health-start-interval <duration>',
-    'between checks in that period',
+    'Time between health checks during the start period',
     'StartInterval',
-    durationNs,
+    parseDurationNs,
   ),
 ]
 
-const names = settings
+const settingNames = settings
   .flatMap(({ options }) => options('create'))
   .map((option) => option.attributeName())
 
-/** A check that was off is the image's again, until another one is named. */
-const offRow: FlagRow = {
-  options: () => onOff(`--${off}`, "turn the image's check off"),
-  apply(spec, given) {
-    const isAsked = given.has(...names)
-    if (given.isOn(off) === true) {
-      if (isAsked) throw usage(`--${off} does not go with --health-… flags`)
-      return withValue(spec, container('Healthcheck'), { Test: ['NONE'] })
+/**
+ * Any `--health-*` flag re-enables a disabled check, with the image's command unless it sets one.
+ */
+const noHealthcheckFlag: FlagSpec = {
+  options: () =>
+    booleanOptions(
+      `--${disableFlag}`,
+      "Disable the health check, including the image's HEALTHCHECK",
+    ),
+  apply(spec, flags) {
+    const hasSettings = flags.has(...settingNames)
+    if (flags.isOn(disableFlag) === true) {
+      if (hasSettings) throw usageError(`--${disableFlag} cannot be combined with --health-* flags`)
+      return withValue(spec, containerPath('Healthcheck'), { Test: ['NONE'] })
     }
-    const [kind] = (valueAt(spec, test) ?? []) as readonly string[]
-    return isAsked && kind === 'NONE' ? withValue(spec, test, undefined) : spec
+    const [kind] = (valueAt(spec, testPath) ?? []) as readonly string[]
+    return hasSettings && kind === 'NONE' ? withValue(spec, testPath, undefined) : spec
   },
 }
 
-export const healthRows: readonly FlagRow[] = [offRow, ...settings]
+/** The flags that set a container's `Healthcheck`. */
+export const healthFlags: readonly FlagSpec[] = [noHealthcheckFlag, ...settings]

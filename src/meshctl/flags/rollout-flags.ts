@@ -1,11 +1,10 @@
-import type { UpdateConfig } from '../../client/types.ts'
-import { usage } from '../command-error.ts'
-import { type FlagRow, type Parse, value } from './flag-specs.ts'
-import { count, durationNs } from './quantities.ts'
-import { oneOf } from './spec-parts.ts'
+import type { UpdateConfig } from '../../model/docker.ts'
+import { invalidValue } from '../command-error.ts'
+import { valueFlag, type FlagParser, type FlagSpec } from './flag-specs.ts'
+import { oneOf, parseCount, parseDurationNs } from './value-parsers.ts'
 
-/** Docker's, filled in as soon as one of the flags is there. */
-const defaults: UpdateConfig = {
+/** Docker's defaults, which its CLI fills in as soon as one of these flags is given. */
+const rolloutDefaults: UpdateConfig = {
   Parallelism: 1,
   FailureAction: 'pause',
   Monitor: 5e9,
@@ -13,67 +12,76 @@ const defaults: UpdateConfig = {
   Order: 'stop-first',
 }
 
-interface Rollout {
+interface RolloutKind {
   readonly name: 'update' | 'rollback'
   readonly key: string
-  readonly done: string
+  readonly participle: string
   readonly actions: readonly string[]
 }
 
-/** How tasks are replaced, forwards or back. */
-function rolloutRows({ name, key, done, actions }: Rollout): readonly FlagRow[] {
-  const basis = { at: [key], defaults }
-  const row = (flags: string, help: string, field: string, parse: Parse<unknown>): FlagRow =>
-    value(`--${name}-${flags}`, help, { at: [key, field], parse, basis })
+/** Defines the `--update-*` or the `--rollback-*` flags. */
+function rolloutFlagsFor({ name, key, participle, actions }: RolloutKind): readonly FlagSpec[] {
+  const parent = { path: [key], defaults: rolloutDefaults }
+  const flag = (flags: string, help: string, field: string, parse: FlagParser<unknown>): FlagSpec =>
+    valueFlag(`--${name}-${flags}`, help, { path: [key, field], parse, parent })
   return [
-    row(
+    flag(
       'parallelism <count>',
-      `tasks ${done} at a time; 0: all of them (default 1)`,
+      `Number of tasks ${participle} at a time, or 0 for all (default 1)`,
       'Parallelism',
-      count,
+      parseCount,
     ),
-    row('delay <duration>', 'between one and the next (default 0s)', 'Delay', durationNs),
-    row(
+    flag(
+      'delay <duration>',
+      `Pause between the steps of the ${name} (default 0s)`,
+      'Delay',
+      parseDurationNs,
+    ),
+    flag(
       'monitor <duration>',
-      'in which a new task must not fail (default 5s)',
+      `Time to watch each ${participle} task for failure (default 5s)`,
       'Monitor',
-      durationNs,
+      parseDurationNs,
     ),
-    row(
+    flag(
       'failure-action <action>',
-      `${actions.join(' or ')} (default pause)`,
+      `What to do if the ${name} fails: ${actions.join(', ')} (default pause)`,
       'FailureAction',
       (flag, text) => oneOf(flag, text, actions),
     ),
-    row(
+    flag(
       'max-failure-ratio <ratio>',
-      'share of failures that is tolerated, 0 to 1 (default 0)',
+      `Fraction of tasks that may fail during the ${name}, from 0 to 1 (default 0)`,
       'MaxFailureRatio',
-      ratio,
+      parseRatio,
     ),
-    row('order <order>', 'stop-first or start-first (default stop-first)', 'Order', (flag, text) =>
-      oneOf(flag, text, ['stop-first', 'start-first']),
+    flag(
+      'order <order>',
+      `Order within each ${name} step: stop-first or start-first (default stop-first)`,
+      'Order',
+      (flag, text) => oneOf(flag, text, ['stop-first', 'start-first']),
     ),
   ]
 }
 
-export const rolloutFlags: readonly FlagRow[] = [
-  ...rolloutRows({
+/** The flags that control how tasks are replaced in an update and in a rollback. */
+export const rolloutFlags: readonly FlagSpec[] = [
+  ...rolloutFlagsFor({
     name: 'update',
     key: 'UpdateConfig',
-    done: 'replaced',
+    participle: 'updated',
     actions: ['pause', 'continue', 'rollback'],
   }),
-  ...rolloutRows({
+  ...rolloutFlagsFor({
     name: 'rollback',
     key: 'RollbackConfig',
-    done: 'rolled back',
+    participle: 'rolled back',
     actions: ['pause', 'continue'],
   }),
 ]
 
-function ratio(flag: string, text: string): number {
+function parseRatio(flag: string, text: string): number {
   const number = Number(text)
   if (/^\d*\.?\d+$/.test(text) && number <= 1) return number
-  throw usage(`invalid ${flag} ${JSON.stringify(text)}`, 'a number from 0 to 1')
+  throw invalidValue(flag, text, 'use a number from 0 to 1')
 }

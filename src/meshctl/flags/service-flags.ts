@@ -1,122 +1,227 @@
-import type { ServiceSpec } from '../../client/types.ts'
-import { usage } from '../command-error.ts'
-import { onOff, several, single } from './flag.ts'
-import { asText, type FlagRow, list, map, noEffectYet, type Parse, value } from './flag-specs.ts'
-import { samePreference, parsePreference } from './placement-flags.ts'
-import { mergedPorts, parsePublish } from './publish.ts'
-import { count, durationNs, nanoCpus, sizeBytes } from './quantities.ts'
-import { oneOf, pairs, without } from './spec-parts.ts'
-import { valueAt, withValue } from './spec-path.ts'
+import type { ServiceMode, TaskSpec } from '../../model/docker.ts'
+import { usageError } from '../command-error.ts'
+import {
+  asText,
+  listFlag,
+  mapFlag,
+  unsupportedError,
+  valueAt,
+  valueFlag,
+  withValue,
+  type FlagParser,
+  type FlagSpec,
+} from './flag-specs.ts'
+import { booleanOptions, repeatedOption, valueOption } from './flag-values.ts'
+import { mergePorts, parsePublish } from './publish-flag.ts'
+import {
+  oneOf,
+  parseCount,
+  parseDurationNs,
+  parseNanoCpus,
+  parsePairs,
+  parseSizeBytes,
+  without,
+} from './value-parsers.ts'
 
-const policy = ['TaskTemplate', 'RestartPolicy']
-/** Docker's, filled in as soon as one of the flags is there. */
+const restartPolicyPath = ['TaskTemplate', 'RestartPolicy']
+/** Docker's defaults, which its CLI fills in as soon as a `--restart-*` flag is given. */
 const defaultPolicy = { Condition: 'any', Delay: 5e9, MaxAttempts: 0 }
 
-const resource = (flags: string, help: string, key: string, parse: Parse<number>): FlagRow => {
-  const side = flags.startsWith('--limit') ? 'Limits' : 'Reservations'
-  return value(flags, help, { at: ['TaskTemplate', 'Resources', side, key], parse })
+const resourceFlag = (
+  flags: string,
+  help: string,
+  key: string,
+  parse: FlagParser<number>,
+): FlagSpec => {
+  const section = flags.startsWith('--limit') ? 'Limits' : 'Reservations'
+  return valueFlag(flags, help, { path: ['TaskTemplate', 'Resources', section, key], parse })
 }
 
-const restart = (flags: string, help: string, key: string, parse: Parse<unknown>): FlagRow => {
-  const basis = { at: policy, defaults: defaultPolicy }
-  return value(flags, help, { at: [...policy, key], parse, basis })
+const restartFlag = (
+  flags: string,
+  help: string,
+  key: string,
+  parse: FlagParser<unknown>,
+): FlagSpec => {
+  const parent = { path: restartPolicyPath, defaults: defaultPolicy }
+  return valueFlag(flags, help, { path: [...restartPolicyPath, key], parse, parent })
 }
 
-const modeRow: FlagRow = {
+const modeFlags: FlagSpec = {
   options: (verb) => [
-    ...(verb === 'create' ? [single('--mode <mode>', 'replicated (default) or global')] : []),
-    single('--replicas <count>', 'number of tasks'),
+    ...(verb === 'create'
+      ? [valueOption('--mode <mode>', 'Service mode: replicated (default) or global')]
+      : []),
+    valueOption('--replicas <count>', 'Number of tasks to run'),
   ],
-  apply(spec, given) {
-    const mode = given.text('mode')
-    const ofMode = mode === undefined ? spec : { ...spec, Mode: modeOf(mode) }
-    const replicas = given.text('replicas')
-    if (replicas === undefined) return ofMode
-    if (ofMode.Mode.Global !== undefined) throw usage('--replicas does not go with mode global')
-    return withValue(ofMode, ['Mode', 'Replicated', 'Replicas'], count('--replicas', replicas))
+  apply(spec, values) {
+    const mode = values.text('mode')
+    const withMode = mode === undefined ? spec : { ...spec, Mode: parseMode(mode) }
+    const replicas = values.text('replicas')
+    if (replicas === undefined) return withMode
+    if (withMode.Mode?.Global !== undefined)
+      throw usageError('--replicas cannot be used with a global service')
+    return withValue(
+      withMode,
+      ['Mode', 'Replicated', 'Replicas'],
+      parseCount('--replicas', replicas),
+    )
   },
 }
 
-function modeOf(mode: string): ServiceSpec['Mode'] {
-  if (mode.endsWith('-job')) throw noEffectYet(`--mode ${mode}`)
+function parseMode(mode: string): ServiceMode {
+  if (mode.endsWith('-job')) throw unsupportedError(`--mode ${mode}`)
   return oneOf('--mode', mode, ['replicated', 'global']) === 'global'
     ? { Global: {} }
     : { Replicated: {} }
 }
 
-/** Another driver begins with no options. */
-const logRow: FlagRow = {
+/** Setting a log driver discards the options of the previous one. */
+const logFlags: FlagSpec = {
   options: () => [
-    single('--log-driver <driver>', 'where its output goes'),
-    several('--log-opt <name=value>', 'an option of that driver'),
+    valueOption('--log-driver <driver>', 'Logging driver of the containers'),
+    repeatedOption('--log-opt <name=value>', 'Option for the logging driver'),
   ],
-  apply(spec, given) {
-    const Name = given.text('log-driver')
-    const options = given.texts('log-opt')
+  apply(spec, values) {
+    const Name = values.text('log-driver')
+    const options = values.texts('log-opt')
     if (Name === undefined && options === undefined) return spec
-    if (!Name) throw usage('--log-opt needs --log-driver')
-    const Options = options === undefined ? {} : { Options: pairs('--log-opt', options) }
+    if (!Name) throw usageError('--log-opt needs --log-driver')
+    const Options = options === undefined ? {} : { Options: parsePairs('--log-opt', options) }
     return withValue(spec, ['TaskTemplate', 'LogDriver'], { Name, ...Options })
   },
 }
 
-const forceRow: FlagRow = {
+const forceFlag: FlagSpec = {
   options: (verb) =>
-    verb === 'update' ? onOff('--force', 'replace all tasks although nothing changed') : [],
-  apply(spec, given) {
-    if (given.isOn('force') !== true) return spec
-    const at = ['TaskTemplate', 'ForceUpdate']
-    return withValue(spec, at, Number(valueAt(spec, at) ?? 0) + 1)
+    verb === 'update'
+      ? booleanOptions('--force', 'Replace all tasks even if nothing has changed')
+      : [],
+  apply(spec, values) {
+    if (values.isOn('force') !== true) return spec
+    const path = ['TaskTemplate', 'ForceUpdate']
+    return withValue(spec, path, Number(valueAt(spec, path) ?? 0) + 1)
   },
 }
 
-/** Flags that say how many tasks a service has, where they run and what they may use. */
-export const serviceFlags: readonly FlagRow[] = [
-  value('--name <name>', 'name of the service', { at: ['Name'], parse: asText, only: 'create' }),
-  modeRow,
-  map('-l, --label <key=value>', 'a label of the service', ['Labels']),
-  list('-p, --publish <port>', 'a port: published:target, or published=…,target=…', {
-    ...{ at: ['EndpointSpec', 'Ports'], removedBy: '<target>' },
-    parse: parsePublish,
-    merge: mergedPorts,
+/** The flags for a service's mode, ports, placement, resources, restarts and logging. */
+export const serviceFlags: readonly FlagSpec[] = [
+  valueFlag('--name <name>', 'Name of the service', {
+    path: ['Name'],
+    parse: asText,
+    onlyFor: 'create',
   }),
-  value('--endpoint-mode <mode>', 'only vip', {
-    at: ['EndpointSpec', 'Mode'],
+  modeFlags,
+  mapFlag('-l, --label <key=value>', 'a service label', ['Labels']),
+  listFlag('-p, --publish <port>', 'a published port: 8080:80, or published=8080,target=80', {
+    ...{ path: ['EndpointSpec', 'Ports'], removeArgument: '<target>' },
+    parse: parsePublish,
+    merge: mergePorts,
+  }),
+  valueFlag('--endpoint-mode <mode>', 'Service discovery mode (only "vip" is supported)', {
+    path: ['EndpointSpec', 'Mode'],
     parse: (_flag, text) => text.toLowerCase(),
   }),
-  list<string>('--constraint <expression>', 'a constraint such as node.labels.zone==a', {
-    ...{ at: ['TaskTemplate', 'Placement', 'Constraints'], removedBy: '<expression>' },
-    parse: (_flag, text) => [text],
-    merge: ({ before, added, removed }) => without([...before, ...added], removed).toSorted(),
-  }),
-  list('--placement-pref <preference>', 'a preference such as spread=node.labels.zone', {
-    ...{ at: ['TaskTemplate', 'Placement', 'Preferences'], removedBy: '<preference>' },
-    parse: (_flag, text) => [parsePreference(text)],
-    merge: ({ before, added, removed }) => {
-      const gone = removed.map(parsePreference)
-      const isGone = (one: (typeof gone)[number]) =>
-        gone.some((other) => samePreference(one, other))
-      return [...before.filter((one) => !isGone(one)), ...added]
+  listFlag<string>(
+    '--constraint <expression>',
+    'a placement constraint, such as node.labels.zone==a',
+    {
+      ...{ path: ['TaskTemplate', 'Placement', 'Constraints'], removeArgument: '<expression>' },
+      parse: (_flag, text) => [text],
+      merge: ({ before, added, removed }) => without([...before, ...added], removed).toSorted(),
     },
-  }),
-  value('--replicas-max-per-node <count>', 'at most so many on one node; 0: any number', {
-    at: ['TaskTemplate', 'Placement', 'MaxReplicas'],
-    parse: count,
-  }),
-  resource('--limit-cpu <cpus>', 'at most, such as 0.5', 'NanoCPUs', nanoCpus),
-  resource('--limit-memory <bytes>', 'at most, such as 512m', 'MemoryBytes', sizeBytes),
-  resource('--limit-pids <count>', 'processes at most; 0: any number', 'Pids', count),
-  resource('--reserve-cpu <cpus>', 'set aside on the node', 'NanoCPUs', nanoCpus),
-  resource('--reserve-memory <bytes>', 'set aside on the node', 'MemoryBytes', sizeBytes),
-  restart(
+  ),
+  listFlag(
+    '--placement-pref <preference>',
+    'a placement preference, such as spread=node.labels.zone',
+    {
+      ...{ path: ['TaskTemplate', 'Placement', 'Preferences'], removeArgument: '<preference>' },
+      parse: (_flag, text) => [parsePreference(text)],
+      merge: ({ before, added, removed }) => {
+        const removals = removed.map(parsePreference)
+        const isRemoved = (preference: (typeof removals)[number]) =>
+          removals.some((other) => isSamePreference(preference, other))
+        return [...before.filter((preference) => !isRemoved(preference)), ...added]
+      },
+    },
+  ),
+  valueFlag(
+    '--replicas-max-per-node <count>',
+    'Maximum number of tasks on one node, or 0 for no limit',
+    {
+      path: ['TaskTemplate', 'Placement', 'MaxReplicas'],
+      parse: parseCount,
+    },
+  ),
+  resourceFlag(
+    '--limit-cpu <cpus>',
+    'CPU limit of each task, such as 0.5',
+    'NanoCPUs',
+    parseNanoCpus,
+  ),
+  resourceFlag(
+    '--limit-memory <bytes>',
+    'Memory limit of each task, such as 512m',
+    'MemoryBytes',
+    parseSizeBytes,
+  ),
+  resourceFlag(
+    '--limit-pids <count>',
+    'Maximum number of processes in each task, or 0 for no limit',
+    'Pids',
+    parseCount,
+  ),
+  resourceFlag(
+    '--reserve-cpu <cpus>',
+    'CPUs to reserve on the node for each task',
+    'NanoCPUs',
+    parseNanoCpus,
+  ),
+  resourceFlag(
+    '--reserve-memory <bytes>',
+    'Memory to reserve on the node for each task',
+    'MemoryBytes',
+    parseSizeBytes,
+  ),
+  restartFlag(
     '--restart-condition <condition>',
-    'none, on-failure or any (default any)',
+    'When to restart a task: none, on-failure or any (default any)',
     'Condition',
     (flag, text) => oneOf(flag, text, ['none', 'on-failure', 'any']),
   ),
-  restart('--restart-delay <duration>', 'between attempts (default 5s)', 'Delay', durationNs),
-  restart('--restart-max-attempts <count>', 'before giving up', 'MaxAttempts', count),
-  restart('--restart-window <duration>', 'in which attempts are counted', 'Window', durationNs),
-  logRow,
-  forceRow,
+  restartFlag(
+    '--restart-delay <duration>',
+    'Time to wait before each restart (default 5s)',
+    'Delay',
+    parseDurationNs,
+  ),
+  restartFlag(
+    '--restart-max-attempts <count>',
+    'Number of restarts after which a task stays down',
+    'MaxAttempts',
+    parseCount,
+  ),
+  restartFlag(
+    '--restart-window <duration>',
+    'Period over which restarts are counted',
+    'Window',
+    parseDurationNs,
+  ),
+  logFlags,
+  forceFlag,
 ]
+
+type PlacementPreference = NonNullable<NonNullable<TaskSpec['Placement']>['Preferences']>[number]
+
+/** Parses `spread=<label>`, such as `spread=node.labels.zone`. */
+function parsePreference(text: string): PlacementPreference {
+  const [, SpreadDescriptor] = /^spread=(\S+)$/.exec(text) ?? []
+  if (SpreadDescriptor !== undefined) return { Spread: { SpreadDescriptor } }
+  throw usageError(
+    `invalid placement preference ${JSON.stringify(text)}`,
+    'write it as spread=node.labels.zone',
+  )
+}
+
+const isSamePreference = (left: PlacementPreference, right: PlacementPreference): boolean =>
+  left.Spread?.SpreadDescriptor === right.Spread?.SpreadDescriptor

@@ -1,43 +1,46 @@
 import type { Command } from 'commander'
-import type { ServiceSpec } from '../../client/types.ts'
-import { containerFlags, tagged } from './container-flags.ts'
-import type { Given } from './flag.ts'
-import { type FlagRow, refused, type Verb } from './flag-specs.ts'
+import type { ServiceSpec } from '../../model/docker.ts'
+import { containerFlags, withDefaultTag } from './container-flags.ts'
+import { unsupportedFlags, type FlagSpec, type ServiceVerb } from './flag-specs.ts'
+import type { FlagValues } from './flag-values.ts'
 import { rolloutFlags } from './rollout-flags.ts'
 import { serviceFlags } from './service-flags.ts'
 
-const lists = ['secret', 'config', 'network', 'generic-resource']
+const unsupportedLists = ['secret', 'config', 'network', 'generic-resource']
 
-const rows: readonly FlagRow[] = [
+const flagSpecs: readonly FlagSpec[] = [
   ...serviceFlags,
   ...containerFlags,
   ...rolloutFlags,
-  refused('credential-spec', 'max-concurrent', ...lists),
-  refused(...lists.flatMap((name) => [`${name}-add`, `${name}-rm`])),
+  unsupportedFlags('credential-spec', 'max-concurrent', ...unsupportedLists),
+  unsupportedFlags(...unsupportedLists.flatMap((name) => [`${name}-add`, `${name}-rm`])),
 ]
 
-/** Every flag that says what a service shall be. */
-export function withSpecFlags(command: Command, verb: Verb): Command {
-  for (const option of rows.flatMap(({ options }) => options(verb))) command.addOption(option)
+/** Adds all flags that set fields of a service spec to `command`. */
+export function withSpecFlags(command: Command, verb: ServiceVerb): Command {
+  for (const option of flagSpecs.flatMap(({ options }) => options(verb))) command.addOption(option)
   return command
 }
 
-/** The spec that docker's CLI would post for the same flags; what they do not name stays as it is. */
-export const changedSpec = (spec: ServiceSpec, given: Given): ServiceSpec =>
-  rows.reduce((changed, row) => row.apply(changed, given), spec)
+/**
+ * Returns the spec that Docker's CLI would send for these flags. Other fields are left unchanged.
+ */
+export const applyFlags = (spec: ServiceSpec, flags: FlagValues): ServiceSpec =>
+  flagSpecs.reduce((changed, flagSpec) => flagSpec.apply(changed, flags), spec)
 
-export const createdSpec = (image: string, args: readonly string[], given: Given): ServiceSpec =>
-  changedSpec(
+/** Builds the spec of a new service from its image, arguments and flags. */
+export const buildSpec = (image: string, args: readonly string[], flags: FlagValues): ServiceSpec =>
+  applyFlags(
     {
       Name: '',
       Labels: {},
       TaskTemplate: {
-        ContainerSpec: { Image: tagged(image), ...(args.length > 0 && { Args: args }) },
+        ContainerSpec: { Image: withDefaultTag(image), ...(args.length > 0 && { Args: args }) },
         Resources: { Limits: {}, Reservations: {} },
         Placement: {},
       },
       Mode: { Replicated: {} },
       EndpointSpec: { Mode: 'vip' },
     },
-    given,
+    flags,
   )

@@ -1,65 +1,73 @@
 import { parseTemplate } from './template.ts'
-import type { Io } from '../io.ts'
-import { table } from './table.ts'
+import type { CliIo } from '../session.ts'
+import { formatTable } from './format.ts'
 
-/** A row's fields go by docker's names, such as `.CurrentState`. */
-export type Fields = Readonly<Record<string, string>>
+/** The values of a row by Docker's template names, such as `CurrentState`. */
+type RowFields = Readonly<Record<string, string>>
 
-export interface Row {
-  readonly plain: Fields
-  /** Cells that the table alone marks for people, such as `ID *` for this node. */
-  readonly marked?: Fields
+/** One object of a listing. */
+export interface ListingRow {
+  readonly fields: RowFields
+  /** Cells that differ in the default table only, such as the `*` after this node's ID. */
+  readonly tableOverrides?: RowFields
 }
 
+/** The output of an `ls` or `ps` command, before formatting. */
 export interface Listing {
   /** Field and heading, in order. */
   readonly columns: readonly (readonly [field: string, heading: string])[]
-  readonly rows: readonly Row[]
+  readonly rows: readonly ListingRow[]
 }
 
+/** The `--format` and `--quiet` flags. */
 export interface ListingOptions {
   readonly format?: string
   readonly quiet?: boolean
 }
 
-export function printListing(io: Io, listing: Listing, options: ListingOptions): void {
+/** Prints a listing as ids, a table, JSON lines or through a template. */
+export function printListing(io: CliIo, listing: Listing, options: ListingOptions): void {
   if (options.quiet === true) return printEach(io, listing.rows, (fields) => fields['ID'] ?? '')
   const format = options.format ?? 'table'
   if (format === 'json') return printEach(io, listing.rows, JSON.stringify)
   if (format === 'table') return printTable(io, listing)
-  if (format.startsWith('table ')) return printOwnTable(io, listing, format.slice(6))
+  if (format.startsWith('table ')) return printCustomTable(io, listing, format.slice(6))
   const template = parseTemplate(format)
   printEach(io, listing.rows, (fields) => template.render(fields))
 }
 
-function printEach(io: Io, rows: readonly Row[], render: (fields: Fields) => string): void {
-  for (const { plain } of rows) io.out(`${render(plain)}\n`)
+function printEach(
+  io: CliIo,
+  rows: readonly ListingRow[],
+  render: (fields: RowFields) => string,
+): void {
+  for (const { fields } of rows) io.out(`${render(fields)}\n`)
 }
 
-function printTable(io: Io, { columns, rows }: Listing): void {
-  const cells = rows.map(({ plain, marked }) =>
-    columns.map(([field]) => marked?.[field] ?? plain[field] ?? ''),
+function printTable(io: CliIo, { columns, rows }: Listing): void {
+  const cells = rows.map(({ fields, tableOverrides }) =>
+    columns.map(([field]) => tableOverrides?.[field] ?? fields[field] ?? ''),
   )
-  io.out(table([columns.map(([, heading]) => heading), ...cells]))
+  io.out(formatTable([columns.map(([, heading]) => heading), ...cells]))
 }
 
-function printOwnTable(io: Io, { columns, rows }: Listing, text: string): void {
+function printCustomTable(io: CliIo, { columns, rows }: Listing, text: string): void {
   const template = parseTemplate(text)
   const headings = new Map(columns)
-  const header: Fields = Object.fromEntries(
+  const header: RowFields = Object.fromEntries(
     template.fields.map((field) => [field, headings.get(field) ?? field.toUpperCase()]),
   )
-  const fields = [header, ...rows.map(({ plain }) => plain)]
-  const cells = fields.map((row) => template.render(row).split('\t'))
-  io.out(table(cells))
+  const records = [header, ...rows.map(({ fields }) => fields)]
+  const cells = records.map((row) => template.render(row).split('\t'))
+  io.out(formatTable(cells))
 }
 
 /**
- * `inspect`: a JSON list, or each object through the template, for which fields that an object may
- * lack are null.
+ * Prints the output of `inspect`: a JSON array, JSON lines, or each object through a template. A
+ * template sees the `optional` fields as null if an object lacks them.
  */
 export function printObjects(
-  io: Io,
+  io: CliIo,
   objects: readonly object[],
   { format, optional = [] }: { readonly format?: string; readonly optional?: readonly string[] },
 ): void {
@@ -72,7 +80,7 @@ export function printObjects(
   for (const object of objects) io.out(`${template.render(withNulls(object, optional))}\n`)
 }
 
-/** Not enumerable, so that the whole object is printed as it is. */
+/** The added fields are not enumerable, so that `{{json .}}` prints the object unchanged. */
 function withNulls(object: object, fields: readonly string[]): object {
   const filled = { ...object }
   for (const field of fields) {

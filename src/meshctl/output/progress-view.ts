@@ -1,27 +1,28 @@
 import type { ApiTask } from '../../client/types.ts'
-import { truncated } from './format.ts'
-import type { Io } from '../io.ts'
+import { truncate } from './format.ts'
+import type { CliIo } from '../session.ts'
 import type { Progress } from './progress.ts'
 import { taskName } from './task-listing.ts'
 
-/** Shows how a service comes up. */
+/** Displays the progress of a service while it converges. */
 export interface ProgressView {
   show(progress: Progress, nodes: ReadonlyMap<string, string>): void
-  /** A line that stays, such as why tasks wait. */
-  say(line: string): void
+  /** Prints a permanent line, such as why tasks are pending. */
+  printLine(line: string): void
   end(): void
 }
 
-export function createProgressView(io: Io): ProgressView {
+/** Returns progress bars on a terminal, and plain lines otherwise. */
+export function createProgressView(io: CliIo): ProgressView {
   return io.isTerminal ? new BarsView(io) : new LinesView(io)
 }
 
-/** For logs and CI: a line for each change of a task's state, and nothing while nothing changes. */
+/** For logs and CI: prints one line whenever a task changes state. */
 class LinesView implements ProgressView {
-  readonly #io: Io
+  readonly #io: CliIo
   readonly #seen = new Map<string, string>()
 
-  constructor(io: Io) {
+  constructor(io: CliIo) {
     this.#io = io
   }
 
@@ -34,7 +35,7 @@ class LinesView implements ProgressView {
     }
   }
 
-  say(line: string): void {
+  printLine(line: string): void {
     this.#io.out(`${line}\n`)
   }
 
@@ -46,42 +47,42 @@ class LinesView implements ProgressView {
 const maxBars = 20
 const barWidth = 30
 
-/** For people: a bar a task, drawn over itself. */
+/** For a terminal: one bar per task, redrawn in place. */
 class BarsView implements ProgressView {
-  readonly #io: Io
-  #drawn = 0
-  #last = ''
+  readonly #io: CliIo
+  #drawnLines = 0
+  #lastText = ''
 
-  constructor(io: Io) {
+  constructor(io: CliIo) {
     this.#io = io
   }
 
   show(progress: Progress, nodes: ReadonlyMap<string, string>): void {
-    const { running, wanted, tasks } = progress
-    const shown = tasks.slice(0, maxBars)
-    const width = Math.max(0, ...shown.map((task) => taskName(task).length))
+    const { running, desired: wanted, tasks } = progress
+    const visible = tasks.slice(0, maxBars)
+    const width = Math.max(0, ...visible.map((task) => taskName(task).length))
     const lines = [
       `overall progress: ${running} out of ${wanted} tasks`,
-      ...shown.map((task) => barLine(task, width, nodes)),
-    ].map((line) => truncated(line, Math.max(20, this.#io.columns - 1)))
+      ...visible.map((task) => barLine(task, width, nodes)),
+    ].map((line) => truncate(line, Math.max(20, this.#io.columns - 1)))
     const text = lines.map((line) => `${line}\x1b[K\n`).join('')
-    if (text === this.#last) return
-    this.#io.out(`${this.#home()}\x1b[J${text}`)
-    this.#drawn = lines.length
-    this.#last = text
+    if (text === this.#lastText) return
+    this.#io.out(`${this.#cursorToTop()}\x1b[J${text}`)
+    this.#drawnLines = lines.length
+    this.#lastText = text
   }
 
-  say(line: string): void {
-    this.#io.out(`${this.#home()}\x1b[J${line}\n${this.#last}`)
+  printLine(line: string): void {
+    this.#io.out(`${this.#cursorToTop()}\x1b[J${line}\n${this.#lastText}`)
   }
 
   end(): void {
-    this.#drawn = 0
-    this.#last = ''
+    this.#drawnLines = 0
+    this.#lastText = ''
   }
 
-  #home(): string {
-    return this.#drawn === 0 ? '' : `\x1b[${this.#drawn}A\r`
+  #cursorToTop(): string {
+    return this.#drawnLines === 0 ? '' : `\x1b[${this.#drawnLines}A\r`
   }
 }
 
@@ -104,15 +105,15 @@ function barLine(task: ApiTask, width: number, nodes: ReadonlyMap<string, string
   if (stage < 0 || Err !== '') return `${name}  ${State.padEnd(10)} ${Err}`
   const filled = Math.round((stage / stages.indexOf('running')) * barWidth)
   const bar = `${'='.repeat(Math.max(0, filled - 1))}${filled > 0 ? '>' : ''}`.padEnd(barWidth)
-  return `${name}  ${State.padEnd(10)} [${bar}] ${whereOf(task, nodes)}`.trimEnd()
+  return `${name}  ${State.padEnd(10)} [${bar}] ${nodeNameOf(task, nodes)}`.trimEnd()
 }
 
 function stateLine(task: ApiTask, nodes: ReadonlyMap<string, string>): string {
   const { State, Err = '' } = task.Status
-  const where = whereOf(task, nodes)
-  const on = where === '' ? '' : ` on ${where}`
+  const node = nodeNameOf(task, nodes)
+  const on = node === '' ? '' : ` on ${node}`
   return `${taskName(task)}: ${State}${on}${Err === '' ? '' : `: ${Err}`}`
 }
 
-const whereOf = ({ NodeID = '' }: ApiTask, nodes: ReadonlyMap<string, string>): string =>
+const nodeNameOf = ({ NodeID = '' }: ApiTask, nodes: ReadonlyMap<string, string>): string =>
   nodes.get(NodeID) ?? NodeID

@@ -1,20 +1,25 @@
 import type { ApiService, ApiTask } from '../../client/types.ts'
 import { slotOf } from './task-listing.ts'
 
-/** How far a service is, from one look at it. */
+/** A service's progress towards its desired state, at one poll. */
 export interface Progress {
-  readonly wanted: number
+  readonly desired: number
   readonly running: number
-  /** One a slot or node, in order: the task that counts there now. */
+  /** The current task of each slot or node, in order. */
   readonly tasks: readonly ApiTask[]
   readonly isDone: boolean
-  /** Tasks failed and nothing will start them again. */
-  readonly isHopeless: boolean
-  /** No task has found a node. */
+  /** Whether tasks have failed and the restart policy will not replace them. */
+  readonly hasFailedPermanently: boolean
+  /** Whether no task has been assigned to a node. */
   readonly isUnplaced: boolean
 }
 
-/** `upToDate` are the ids of tasks that are as the service asks for; others are on their way out. */
+/**
+ * Computes the progress of a service from its tasks.
+ *
+ * @param upToDate - The ids of the tasks that match the current spec. Only those count as
+ *   running.
+ */
 export function progressOf(
   service: ApiService,
   tasks: readonly ApiTask[],
@@ -23,35 +28,38 @@ export function progressOf(
   const current = newestPerSlot(tasks)
   const live = current.filter(isLive)
   const finished = current.filter((task) => !isLive(task) && task.Status.State === 'complete')
-  const broken = current.filter((task) => !isLive(task) && hasFailed(task))
-  const wanted =
-    service.Spec.Mode.Global === undefined
-      ? (service.Spec.Mode.Replicated?.Replicas ?? 1)
+  const failed = current.filter((task) => !isLive(task) && hasFailed(task))
+  const desired =
+    service.Spec.Mode?.Global === undefined
+      ? (service.Spec.Mode?.Replicated?.Replicas ?? 1)
       : (service.ServiceStatus?.DesiredTasks ?? live.length)
   const running = live.filter(
     (task) => task.Status.State === 'running' && upToDate.has(task.ID),
   ).length
-  const restarts = service.Spec.TaskTemplate.RestartPolicy?.Condition ?? 'any'
+  const restartCondition = service.Spec.TaskTemplate.RestartPolicy?.Condition ?? 'any'
   return {
-    wanted,
+    desired,
     running,
-    tasks: [...live, ...finished, ...broken].sort(bySlot),
-    isDone: isSettled({ wanted, running, live: live.length, finished: finished.length }),
-    isHopeless: restarts === 'none' && broken.length > 0 && live.length === running,
-    isUnplaced: wanted > 0 && live.every((task) => task.NodeID === undefined),
+    tasks: [...live, ...finished, ...failed].sort(bySlot),
+    isDone: isConverged({ desired, running, live: live.length, finished: finished.length }),
+    hasFailedPermanently:
+      restartCondition === 'none' && failed.length > 0 && live.length === running,
+    isUnplaced: desired > 0 && live.every((task) => task.NodeID === undefined),
   }
 }
 
 interface Counts {
-  readonly wanted: number
+  readonly desired: number
   readonly running: number
   readonly live: number
   readonly finished: number
 }
 
-/** Surplus tasks must be on their way out too; one that ended well and stays so is done. */
-const isSettled = ({ wanted, running, live, finished }: Counts): boolean =>
-  live === running && (running === wanted || (finished > 0 && running + finished >= wanted))
+/**
+ * Surplus tasks must be shutting down. A task that completed and is not restarted counts as done.
+ */
+const isConverged = ({ desired, running, live, finished }: Counts): boolean =>
+  live === running && (running === desired || (finished > 0 && running + finished >= desired))
 
 const isLive = (task: ApiTask): boolean =>
   task.DesiredState === 'running' || task.DesiredState === 'ready'
@@ -62,17 +70,17 @@ const hasFailed = (task: ApiTask): boolean =>
 function newestPerSlot(tasks: readonly ApiTask[]): ApiTask[] {
   const newest = new Map<string, ApiTask>()
   for (const task of tasks) {
-    const known = newest.get(slotOf(task))
-    if (known === undefined || isNewer(task, known)) newest.set(slotOf(task), task)
+    const other = newest.get(slotOf(task))
+    if (other === undefined || isNewer(task, other)) newest.set(slotOf(task), task)
   }
   return [...newest.values()]
 }
 
-/** A task that is wanted counts before one that is not, whenever they were made. */
-function isNewer(task: ApiTask, known: ApiTask): boolean {
-  if (isLive(task) !== isLive(known)) return isLive(task)
-  if (task.CreatedAt !== known.CreatedAt) return task.CreatedAt > known.CreatedAt
-  return task.Version.Index > known.Version.Index
+/** A task that is meant to run wins over one that is not, regardless of their age. */
+function isNewer(task: ApiTask, other: ApiTask): boolean {
+  if (isLive(task) !== isLive(other)) return isLive(task)
+  if (task.CreatedAt !== other.CreatedAt) return task.CreatedAt > other.CreatedAt
+  return task.Version.Index > other.Version.Index
 }
 
 function bySlot(left: ApiTask, right: ApiTask): number {

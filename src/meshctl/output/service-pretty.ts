@@ -1,15 +1,15 @@
-import type { ApiService, Explanation, Quantities, UpdateConfig } from '../../client/types.ts'
-import { humanBytes } from './format.ts'
-import { labelLines } from '../commands/node.ts'
+import type { ApiExplanation, ApiService } from '../../client/types.ts'
+import type { UpdateConfig } from '../../model/docker.ts'
+import { humanBytes, labelLines } from './format.ts'
 
-export interface PrettyFacts {
-  readonly explanation: Explanation
-  /** Where its ports do not answer. */
+interface ServiceDiagnostics {
+  readonly explanation: ApiExplanation
+  /** The lines about published ports that nodes could not bind. */
   readonly closed: readonly string[]
 }
 
-/** `service inspect --pretty`: what was asked for, why it is not so yet, and where it answers. */
-export function prettyService(service: ApiService, more: PrettyFacts): string {
+/** Formats `service inspect --pretty`: the spec, unbound ports, and why tasks are pending. */
+export function prettyService(service: ApiService, diagnostics: ServiceDiagnostics): string {
   const { Spec } = service
   const lines = [
     '',
@@ -25,23 +25,23 @@ export function prettyService(service: ApiService, more: PrettyFacts): string {
     ...resourceLines(service),
     ...restartLines(service),
     ...portLines(service),
-    ...more.closed,
-    ...waitingLines(more.explanation),
+    ...diagnostics.closed,
+    ...waitingLines(diagnostics.explanation),
     '',
   ]
   return `${lines.join('\n')}\n`
 }
 
-/** Why tasks have no node; nothing when none waits for one. */
-export function waitingLines({ Lines, Hint }: Explanation): string[] {
+/** Formats why tasks are pending. It is empty if none are. */
+export function waitingLines({ Lines, Hint }: ApiExplanation): string[] {
   if (Lines.length === 0) return []
   const hint = Hint === '' ? [] : [` hint: ${Hint}`]
-  return ['Tasks wait for a node:', ...Lines.map((line) => ` * ${line}`), ...hint]
+  return ['Tasks are waiting for a node:', ...Lines.map((line) => ` * ${line}`), ...hint]
 }
 
 function modeLines({ Spec }: ApiService): string[] {
-  if (Spec.Mode.Global !== undefined) return ['Service Mode:\tGlobal']
-  return ['Service Mode:\tReplicated', ` Replicas:\t${Spec.Mode.Replicated?.Replicas ?? 1}`]
+  if (Spec.Mode?.Global !== undefined) return ['Service Mode:\tGlobal']
+  return ['Service Mode:\tReplicated', ` Replicas:\t${Spec.Mode?.Replicated?.Replicas ?? 1}`]
 }
 
 function statusLines({ UpdateStatus: status }: ApiService): string[] {
@@ -104,7 +104,10 @@ function resourceLines({ Spec }: ApiService): string[] {
   return lines.length === 0 ? [] : ['Resources:', ...lines]
 }
 
-function quantityLines(title: string, { NanoCPUs = 0, MemoryBytes = 0 }: Quantities): string[] {
+function quantityLines(
+  title: string,
+  { NanoCPUs = 0, MemoryBytes = 0 }: { readonly NanoCPUs?: number; readonly MemoryBytes?: number },
+): string[] {
   const lines = [
     ...(NanoCPUs === 0 ? [] : [`  CPU:\t\t${NanoCPUs / 1e9}`]),
     ...(MemoryBytes === 0 ? [] : [`  Memory:\t${humanBytes(MemoryBytes)}`]),

@@ -3,27 +3,31 @@ import { nodeName, type Session } from '../session.ts'
 
 const maxUrls = 10
 
-/** Where the service answers now: every published port on every node that could bind it. */
-export function sayUrls({ io }: Session, service: ApiService, nodes: readonly ApiNode[]): void {
-  const doors = doorsOf(service, nodes)
-  const urls = [...new Set(doors.flatMap((door) => (door.conflict === undefined ? door.urls : [])))]
-  if (urls.length > 0) io.out('it answers on:\n')
+/**
+ * Prints a URL for each published port on each ready node, and warns of ports that are not bound.
+ */
+export function printUrls({ io }: Session, service: ApiService, nodes: readonly ApiNode[]): void {
+  const bindings = bindingsOf(service, nodes)
+  const urls = [
+    ...new Set(bindings.flatMap((binding) => (binding.conflict === undefined ? binding.urls : []))),
+  ]
+  if (urls.length > 0) io.out('reachable at:\n')
   for (const url of urls.slice(0, maxUrls)) io.out(`  ${url}\n`)
   if (urls.length > maxUrls) io.out(`  … and ${urls.length - maxUrls} more\n`)
-  for (const { node, port, conflict } of doors) {
+  for (const { node, port, conflict } of bindings) {
     if (conflict !== undefined) io.err(`warning: port ${port} is closed on ${node}: ${conflict}\n`)
   }
 }
 
-/** Nodes on which the service does not answer, with the reason. */
-export function closedDoorLines(service: ApiService, nodes: readonly ApiNode[]): string[] {
-  const closed = doorsOf(service, nodes).flatMap(({ node, port, conflict }) =>
+/** Formats the published ports that nodes could not bind, with the reasons. */
+export function unboundPortLines(service: ApiService, nodes: readonly ApiNode[]): string[] {
+  const closed = bindingsOf(service, nodes).flatMap(({ node, port, conflict }) =>
     conflict === undefined ? [] : [` ${port} on ${node}: ${conflict}`],
   )
   return closed.length === 0 ? [] : ['Closed Ports:', ...closed]
 }
 
-function doorsOf(service: ApiService, nodes: readonly ApiNode[]): Door[] {
+function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding[] {
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
   return (service.Endpoint?.Ports ?? []).flatMap(({ PublishedPort: port, Protocol }) => {
     if (port === undefined) return []
@@ -39,7 +43,7 @@ function doorsOf(service: ApiService, nodes: readonly ApiNode[]): Door[] {
   })
 }
 
-interface Door {
+interface PortBinding {
   readonly node: string
   /** `80`, or `53/udp`. */
   readonly port: string

@@ -1,9 +1,9 @@
 import type { ApiTask } from '../../client/types.ts'
-import { capitalized, humanDuration, shortId, shortImage, truncated } from './format.ts'
-import { printListing, type Listing, type ListingOptions, type Row } from './listing.ts'
+import { capitalize, humanDuration, shortId, shortImage, truncate } from './format.ts'
+import { printListing, type Listing, type ListingOptions, type ListingRow } from './listing.ts'
 import { nodeName, type Session } from '../session.ts'
 
-export interface TaskListingOptions extends ListingOptions {
+interface TaskListingOptions extends ListingOptions {
   readonly trunc: boolean
   readonly resolve: boolean
 }
@@ -19,39 +19,39 @@ const columns: Listing['columns'] = [
   ['Ports', 'PORTS'],
 ]
 
-/** `service ps` and `node ps`. */
+/** Prints the table of `service ps` and `node ps`, with earlier tasks indented below their slot. */
 export async function printTasks(
   session: Session,
   tasks: readonly ApiTask[],
   options: TaskListingOptions,
 ): Promise<void> {
-  const names = options.resolve ? await namesOfNodes(session) : new Map<string, string>()
+  const names = options.resolve ? await loadNodeNames(session) : new Map<string, string>()
   const sorted = [...tasks].sort(bySlotThenNewest)
-  const rows = sorted.map((task, at) => {
-    const isOlder = at > 0 && slotOf(sorted[at - 1] as ApiTask) === slotOf(task)
+  const rows = sorted.map((task, index) => {
+    const isOlder = index > 0 && slotOf(sorted[index - 1] as ApiTask) === slotOf(task)
     return rowOf(task, { names, isOlder, options, nowMs: session.io.nowMs() })
   })
   printListing(session.io, { columns, rows }, options)
 }
 
-async function namesOfNodes({ client }: Session): Promise<Map<string, string>> {
+async function loadNodeNames({ client }: Session): Promise<Map<string, string>> {
   const nodes = await client.nodes()
   return new Map(nodes.map((node) => [node.ID, nodeName(node)]))
 }
 
-interface Setting {
+interface RowContext {
   readonly names: ReadonlyMap<string, string>
   readonly isOlder: boolean
   readonly options: TaskListingOptions
   readonly nowMs: number
 }
 
-function rowOf(task: ApiTask, { names, isOlder, options, nowMs }: Setting): Row {
+function rowOf(task: ApiTask, { names, isOlder, options, nowMs }: RowContext): ListingRow {
   const { NodeID = '', Status } = task
   const ago = humanDuration(nowMs - Date.parse(Status.Timestamp))
   const name = taskName(task)
   const error = Status.Err ?? ''
-  const shown = options.trunc ? truncated(error, 30) : error
+  const errorText = options.trunc ? truncate(error, 30) : error
   const plain = {
     ID: options.trunc ? shortId(task.ID) : task.ID,
     Name: name,
@@ -59,19 +59,20 @@ function rowOf(task: ApiTask, { names, isOlder, options, nowMs }: Setting): Row 
       ? shortImage(task.Spec.ContainerSpec.Image)
       : task.Spec.ContainerSpec.Image,
     Node: names.get(NodeID) ?? NodeID,
-    DesiredState: capitalized(task.DesiredState),
-    CurrentState: `${capitalized(Status.State)} ${ago} ago`,
-    Error: error === '' ? '' : JSON.stringify(shown),
+    DesiredState: capitalize(task.DesiredState),
+    CurrentState: `${capitalize(Status.State)} ${ago} ago`,
+    Error: error === '' ? '' : JSON.stringify(errorText),
     Ports: '',
   }
-  return { plain, marked: isOlder ? { Name: ` \\_ ${name}` } : {} }
+  return { fields: plain, tableOverrides: isOlder ? { Name: ` \\_ ${name}` } : {} }
 }
 
+/** Returns `service.slot`, or `service.node` for a global service. */
 export function taskName(task: ApiTask): string {
   return `${task.ServiceName}.${task.Slot ?? task.NodeID ?? ''}`
 }
 
-/** What one task after another fills: a slot, or a node where there are no slots. */
+/** Returns a key that is the same for a task and its replacements. */
 export const slotOf = (task: ApiTask): string =>
   `${task.ServiceID}/${task.Slot ?? task.NodeID ?? ''}`
 

@@ -7,7 +7,7 @@ import {
   TemplateError,
   type TemplateFunction,
 } from '../../formats/go-template.ts'
-import { usage } from '../command-error.ts'
+import { usageError } from '../command-error.ts'
 
 /** A parsed `--format` value. */
 export interface Template {
@@ -53,8 +53,8 @@ function parseOrThrowUsage(text: string): GoTemplate {
     return parseGoTemplate(text, functions)
   } catch (error) {
     if (!(error instanceof TemplateError)) throw error
-    if (error.action === null) throw usage(`invalid --format: ${error.message}`)
-    throw usage(
+    if (error.action === null) throw usageError(`invalid --format: ${error.message}`)
+    throw usageError(
       `invalid --format: ${error.action} is not understood`,
       'use {{.Field}}, {{.A.B}}, {{json .}}, upper, lower, len or index',
     )
@@ -64,5 +64,5 @@ function parseOrThrowUsage(text: string): GoTemplate {
 function readField(value: unknown, name: string, action: string): unknown {
   if (isRecord(value) && Object.hasOwn(value, name)) return value[name]
   const known = isRecord(value) ? Object.keys(value).slice(0, 20).join(', ') : 'none'
-  throw usage(`--format: ${action}: there is no field ${name}`, `fields here: ${known}`)
+  throw usageError(`--format: ${action}: there is no field ${name}`, `fields here: ${known}`)
 }

@@ -5,14 +5,18 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
 
+/** The `engine` dependency of an API whose engine listens on `socketPath`. */
 export const dockerAt = (socketPath: string) => ({ runtime: 'docker' as const, socketPath })
 
-/** A stand-in for the engine's HTTP API. A path that it does not know is echoed in the response. */
+/**
+ * A fake of the engine's HTTP API. It echoes the method and path of any request that it does not
+ * know.
+ */
 class FakeEngineApi implements AsyncDisposable {
   readonly socketPath: string
   readonly server = createServer((req, res) => this.#request(req, res))
-  /** The requests that arrived, except for those that ask about the engine itself. */
-  readonly seen: { readonly req: IncomingMessage; readonly body: string }[] = []
+  /** The requests received, except for `/_ping`, `/version`, `/info` and `/events`. */
+  readonly requests: { readonly req: IncomingMessage; readonly body: string }[] = []
   range = { min: '1.24', max: '1.51' }
   isHung = false
   readonly #directory: string
@@ -88,12 +92,13 @@ class FakeEngineApi implements AsyncDisposable {
     let body = ''
     req.on('data', (chunk: Buffer) => (body += chunk.toString()))
     req.on('end', () => {
-      this.seen.push({ req, body })
+      this.requests.push({ req, body })
       then()
     })
   }
 }
 
+/** Starts a `FakeEngineApi` on a temporary unix socket. */
 export async function startEngine(): Promise<FakeEngineApi> {
   const engine = new FakeEngineApi(await mkdtemp(join(tmpdir(), 'mesh-engine-')))
   await once(engine.server.listen(engine.socketPath), 'listening')
@@ -108,7 +113,7 @@ function respond(route: string, req: IncomingMessage, res: ServerResponse): void
   else {
     res.setHeader('x-private', '1')
     res.setHeader('connection', 'x-private')
-    res.end(`answer to ${req.method} ${req.url}`)
+    res.end(`response to ${req.method} ${req.url}`)
   }
 }
 

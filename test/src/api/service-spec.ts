@@ -15,7 +15,7 @@ export const webSpec = {
   },
 }
 
-/** The same with every flag that has an effect (recorded). */
+/** A recorded spec with more flags: labels, resources, restart policy and placement. */
 export const fullSpec = {
   Name: 'full',
   Labels: { x: 'y' },
@@ -47,7 +47,8 @@ export const fullSpec = {
   EndpointSpec: { Mode: 'vip' },
 }
 
-export interface ShownService {
+/** The fields of a service response that tests read. */
+export interface RenderedService {
   readonly ID: string
   readonly Version: { readonly Index: number }
   readonly Spec: typeof webSpec & { readonly [field: string]: unknown }

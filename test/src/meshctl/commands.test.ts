@@ -4,7 +4,7 @@ import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { startApi } from '../../support/api-server.ts'
 import { meshctl } from '../../support/fakes/fake-io.ts'
 
-test('a created service is waited for, task by task, and ends with its URLs', async () => {
+test('service create prints the progress of each task, and then the URLs', async () => {
   await using server = await startApi()
   const args = ['service', 'create', '--name', 'web', '--replicas', '2', '-p', '8080:80', 'img']
   const { code, out, err } = await meshctl(server.socketPath, args)
@@ -15,14 +15,14 @@ test('a created service is waited for, task by task, and ends with its URLs', as
     'web.1: running on n1',
     'web.2: running on n2',
     'service web converged',
-    'it answers on:',
+    'reachable at:',
     '  http://127.0.0.1:8080',
     '  http://127.0.0.2:8080',
     '  http://127.0.0.3:8080',
   ])
 })
 
-test('a node that could not bind the port is warned of, not promised', async () => {
+test('warns of a port that a node could not bind, and omits its URL', async () => {
   await using server = await startApi()
   server.mesh.portConflicts['8080'] = 'another program listens there'
   const args = ['service', 'create', '-p', '8080:80', 'img']
@@ -52,7 +52,7 @@ test('prints the URLs of a listen label, and warns of a closed UDP port', async 
   assert.equal(err, 'warning: port 53/udp is closed on n1: permission denied\n')
 })
 
-test('with --detach only the id is printed, with --quiet nothing but it', async () => {
+test('--detach and --quiet print only the id', async () => {
   await using server = await startApi()
   for (const flag of ['--detach', '--quiet']) {
     const { code, out } = await meshctl(server.socketPath, ['service', 'create', flag, 'img'])
@@ -70,7 +70,7 @@ test('flags after the image belong to the container', async () => {
   assert.equal(out, '["sh","-c","x y","--name","z"]\n')
 })
 
-test('what a service may lack is null to a template, and absent from the whole', async () => {
+test('a template sees missing optional fields as null, and {{json .}} omits them', async () => {
   await using server = await startApi()
   const create = ['service', 'create', '-d', '--name', 'a', 'img', 'sh']
   assert.equal((await meshctl(server.socketPath, create)).code, 0)
@@ -81,20 +81,23 @@ test('what a service may lack is null to a template, and absent from the whole',
   assert.equal(await inspect('{{.Nothing}}'), '')
 })
 
-test('what cannot be placed says why after 2 s, a line a filter, and ends with 6', async () => {
+test('explains once why tasks cannot be placed, and exits with 6 at the timeout', async () => {
   await using server = await startApi()
-  server.mesh.stuck.set('web', 'no suitable node')
+  server.mesh.pendingServices.set('web', 'no suitable node')
   const { code, out, err } = await meshctl(server.socketPath, [
     ...['service', 'create', '--name', 'web', '--constraint', 'node.role==worker'],
     ...['--timeout', '5s', 'img'],
   ])
   assert.equal(code, 6)
   assert.match(out, / \* 3 nodes: constraint node\.role==worker not satisfied\nhint: /)
-  assert.equal(out.match(/tasks wait for a node/g)?.length, 1)
-  assert.match(err, /^error: service web did not converge within 5 s: 0 out of 1 tasks run\nwhy: /)
+  assert.equal(out.match(/tasks are waiting for a node/g)?.length, 1)
+  assert.match(
+    err,
+    /^error: service web did not converge within 5 s: 0 out of 1 tasks are running\nwhy: /,
+  )
 })
 
-test('on a terminal a bar a task is drawn over itself', async () => {
+test('draws a progress bar for each task on a terminal', async () => {
   await using server = await startApi()
   const args = ['service', 'create', '--name', 'web', 'img']
   const { out } = await meshctl(server.socketPath, args, { isTerminal: true })
@@ -102,9 +105,9 @@ test('on a terminal a bar a task is drawn over itself', async () => {
   assert.match(out, /web\.1 {2}running +\[=+>\] n1/)
 })
 
-test('Ctrl-C ends the waiting, not the service', async () => {
+test('Ctrl-C stops the wait and leaves the service', async () => {
   await using server = await startApi()
-  server.mesh.stuck.set('web', 'no suitable node')
+  server.mesh.pendingServices.set('web', 'no suitable node')
   const interrupt = AbortSignal.abort()
   const args = ['service', 'create', '--name', 'web', 'img']
   const { code, err } = await meshctl(server.socketPath, args, { interrupt })
@@ -113,7 +116,7 @@ test('Ctrl-C ends the waiting, not the service', async () => {
   assert.equal((await meshctl(server.socketPath, ['service', 'ps', 'web'])).code, 0)
 })
 
-test('services are listed and shown as docker does it', async () => {
+test("lists and inspects services in Docker's formats", async () => {
   await using server = await startApi()
   await meshctl(server.socketPath, [
     ...['service', 'create', '-d', '--name', 'web', '--replicas', '2', '-p', '8080:80', 'img:1'],
@@ -133,7 +136,7 @@ test('services are listed and shown as docker does it', async () => {
   assert.equal((JSON.parse(json.out) as { Name: string }).Name, 'web')
 })
 
-test('scale takes several services, and retries when somebody was faster', async () => {
+test('scale takes several services, and retries after a version conflict', async () => {
   await using server = await startApi()
   for (const name of ['a', 'b']) {
     await meshctl(server.socketPath, ['service', 'create', '-d', '--name', name, 'img'])
@@ -160,7 +163,7 @@ test('scale takes several services, and retries when somebody was faster', async
   assert.equal(ls.out, 'a 3/3\nb 0/0\n')
 })
 
-test('nodes are listed with their runtime in plain words, inspected and changed', async () => {
+test('lists, updates and inspects nodes', async () => {
   await using server = await startApi()
   const ls = await meshctl(server.socketPath, ['node', 'ls'])
   assert.match(ls.out, /^ID +HOSTNAME +STATUS +AVAILABILITY +MANAGER STATUS +RUNTIME/)
@@ -180,7 +183,7 @@ test('nodes are listed with their runtime in plain words, inspected and changed'
   assert.match(ps.out, /^ID +NAME/)
 })
 
-test('a node whose engine does not answer is listed with the reason', async () => {
+test('node ls shows the status message of a node whose engine is down', async () => {
   await using server = await startApi()
   const stored = server.mesh.view().catalog.get('node', server.mesh.self)
   assert.ok(stored !== undefined)
@@ -192,11 +195,13 @@ test('a node whose engine does not answer is listed with the reason', async () =
   assert.match(ls.out, / n2 +Ready +Active +\S* *process \(no containers\)/)
 })
 
-test('join-token prints the line for the newcomer, and rotates', async () => {
+test('join-token prints the join command, and rotates the token', async () => {
   await using server = await startApi()
-  const whole = await meshctl(server.socketPath, ['swarm', 'join-token', 'worker'])
-  const token = /meshd up --join (SWMTKN-1-digest-[0-9a-z]{25})@127\.0\.0\.1:2377\n/.exec(whole.out)
-  assert.ok(token?.[1] !== undefined, whole.out)
+  const full = await meshctl(server.socketPath, ['swarm', 'join-token', 'worker'])
+  const token = /meshd up --join (SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25})@127\.0\.0\.1:2377\n/.exec(
+    full.out,
+  )
+  assert.ok(token?.[1] !== undefined, full.out)
   const before = await meshctl(server.socketPath, ['swarm', 'join-token', '-q', 'worker'])
   assert.equal(before.out, `${token[1]}\n`)
   const after = await meshctl(server.socketPath, [
@@ -209,7 +214,7 @@ test('join-token prints the line for the newcomer, and rotates', async () => {
   assert.notEqual(after.out, before.out)
 })
 
-test('the exit code says what kind of failure it was, and the words what to do', async (t) => {
+test('each kind of failure has its exit code and a helpful message', async (t) => {
   await using server = await startApi()
   await meshctl(server.socketPath, ['service', 'create', '-d', '--name', 'web', 'img'])
   const cases: readonly (readonly [string, string[], number, RegExp])[] = [
@@ -239,25 +244,30 @@ test('the exit code says what kind of failure it was, and the words what to do',
       4,
       /why: it belongs to web/,
     ],
-    ['nobody there', ['-H', 'unix:///nowhere/x.sock', 'info'], 5, /try: start it with `meshd up`/],
     [
-      'a field with no effect',
+      'no daemon at the address',
+      ['-H', 'unix:///nowhere/x.sock', 'info'],
+      5,
+      /try: start it with `meshd up`/,
+    ],
+    [
+      'an unsupported field',
       ['service', 'create', '--endpoint-mode', 'dnsrr', 'x'],
       1,
-      /Mode has no effect yet/,
+      /Mode is not supported yet/,
     ],
   ]
-  for (const [what, args, code, says] of cases) {
-    await t.test(what, async () => {
-      const ran = await meshctl(server.socketPath, args)
-      assert.equal(ran.code, code, ran.err)
-      assert.match(ran.err, says)
+  for (const [name, args, code, message] of cases) {
+    await t.test(name, async () => {
+      const result = await meshctl(server.socketPath, args)
+      assert.equal(result.code, code, result.err)
+      assert.match(result.err, message)
     })
   }
   assert.equal((await meshctl(server.socketPath, ['--help'])).code, 0)
 })
 
-test('a cluster without a leader is exit code 5, naming who is missing', async () => {
+test('exits with 5 without a leader, and names the unreachable managers', async () => {
   await using server = await startApi()
   server.mesh.fault = new MeshError({ code: 'raft/no-leader', unreachable: ['n2'] })
   const { code, err } = await meshctl(server.socketPath, ['service', 'ls'])
@@ -265,7 +275,7 @@ test('a cluster without a leader is exit code 5, naming who is missing', async (
   assert.match(err, /why: managers that cannot be reached: n2/)
 })
 
-test('services are removed one by one, and the missing one is told', async () => {
+test('service rm continues after a missing service, and exits with 3', async () => {
   await using server = await startApi()
   await meshctl(server.socketPath, ['service', 'create', '-d', '--name', 'web', 'img'])
   const { code, out } = await meshctl(server.socketPath, ['service', 'rm', 'nope', 'web'])

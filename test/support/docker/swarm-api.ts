@@ -1,12 +1,7 @@
 import { request } from 'node:http'
 import { text } from 'node:stream/consumers'
-import type {
-  ApiNode,
-  ApiService,
-  ApiTask,
-  NodeSpec,
-  ServiceSpec,
-} from '../../../src/client/types.ts'
+import type { ApiNode, ApiService, ApiTask } from '../../../src/client/types.ts'
+import type { NodeSpec, ServiceSpec } from '../../../src/model/docker.ts'
 
 /** What Docker 20.10 speaks, and so do we. */
 const prefix = '/v1.41'

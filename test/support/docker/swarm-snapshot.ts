@@ -1,4 +1,5 @@
-import type { ApiNode, ApiTask, ServiceSpec } from '../../../src/client/types.ts'
+import type { ApiNode, ApiTask } from '../../../src/client/types.ts'
+import type { ServiceSpec } from '../../../src/model/docker.ts'
 import type { InspectedService } from './swarm-api.ts'
 
 /** What an operator sees of one service, free of ids, times and choices that are left to chance. */

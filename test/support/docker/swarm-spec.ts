@@ -1,4 +1,4 @@
-import type { ServiceSpec, UpdateConfig } from '../../../src/client/types.ts'
+import type { ServiceSpec, UpdateConfig } from '../../../src/model/docker.ts'
 
 /** What a story may say of its service; the rest is short delays and a `sleep` that lasts. */
 export interface ServiceWish {

@@ -1,42 +1,44 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { runMeshctl } from '../../../src/meshctl/program.ts'
-import type { Io } from '../../../src/meshctl/io.ts'
+import type { CliIo } from '../../../src/meshctl/session.ts'
 
-export interface Ran {
+/** The exit code and the output of a command. */
+export interface MeshctlResult {
   readonly code: number
   readonly out: string
   readonly err: string
 }
 
+/** Settings of the fake terminal. */
 export interface FakeIoOptions {
   readonly isTerminal?: boolean
   readonly env?: Readonly<Record<string, string | undefined>>
-  /** What is typed when a secret is asked for. */
+  /** The input for a secret prompt. */
   readonly secret?: string
-  /** Waits are that many times faster than they say. */
-  readonly haste?: number
+  /** The factor by which time runs faster than real time. */
+  readonly speedup?: number
   readonly interrupt?: AbortSignal
 }
 
-/** Runs meshctl in this process, in front of a terminal that is none. */
+/** Runs meshctl in this process with a fake terminal, and captures its output. */
 export async function meshctl(
   socketPath: string,
   args: readonly string[],
   options: FakeIoOptions = {},
-): Promise<Ran> {
-  const { haste = 20, isTerminal = false, env = {} } = options
+): Promise<MeshctlResult> {
+  const { speedup = 20, isTerminal = false, env = {} } = options
   const startedMs = Date.now()
   let out = ''
   let err = ''
-  const io: Io = {
+  const io: CliIo = {
     out: (text) => void (out += text),
     err: (text) => void (err += text),
     readSecret: () => Promise.resolve(options.secret ?? ''),
     env: { MESH_HOST: `unix://${socketPath}`, ...env },
     isTerminal,
     columns: 80,
-    nowMs: () => startedMs + (Date.now() - startedMs) * haste,
-    pause: (ms) => sleep(ms / haste),
+    nowMs: () => startedMs + (Date.now() - startedMs) * speedup,
+    sleep: (ms) => sleep(ms / speedup),
     watchInterrupt: () => options.interrupt ?? new AbortController().signal,
   }
   const code = await runMeshctl(args, io)

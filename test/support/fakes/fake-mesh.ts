@@ -12,6 +12,7 @@ import type {
   Change,
   StoredObject,
 } from '../../../mesh/catalog/types.ts'
+import { createRootCa } from '../../../mesh/identity/certificate-authority.ts'
 import type { Member, MemberState } from '../../../mesh/membership/types.ts'
 import { raftIdOf } from '../../../mesh/node/consensus/raft-incarnation.ts'
 import type { LeaderView, NodeRole } from '../../../mesh/node/mesh-node.ts'
@@ -22,20 +23,20 @@ import { nodesOf, type NodeView } from '../../../src/model/node.ts'
 import type { ClusterView, NodeContact, NodeRecord } from '../../../src/model/observed.ts'
 
 /**
- * A cluster in memory, as its first node's API sees it: the real table and the real model, without
- * consensus. Tasks are pretended: a placement and a running state appear as soon as a service does.
+ * An in-memory cluster for API tests, seen from its first node. It uses the real catalog and model,
+ * without Raft. Each proposal creates a service's tasks at once, already assigned and running.
  */
 export class FakeMesh {
   readonly self: NodeId
   readonly clusterId: string
   role: NodeRole = 'manager'
-  /** What the next calls of `propose` and `barrier` reject with. */
+  /** If set, `propose` and `barrier` reject with it. */
   fault: MeshError | null = null
   leaderId: NodeId | null
-  /** Demoted managers that Raft still counts. */
+  /** Demoted managers that are still Raft members. */
   readonly raftMembers = new Set<NodeId>()
-  /** Services by name whose tasks stay pending, with the reason. */
-  readonly stuck = new Map<string, string>()
+  /** The services whose tasks stay pending, by name, with the reason. */
+  readonly pendingServices = new Map<string, string>()
   /** Ports that the first node could not bind, with the reason. */
   readonly portConflicts: Record<string, string> = {}
   readonly contacts = new Map<NodeId, NodeContact>()
@@ -48,15 +49,15 @@ export class FakeMesh {
   constructor(clock: Clock, nodeNames: readonly string[] = ['n1', 'n2', 'n3']) {
     this.#clock = clock
     this.clusterId = generateId(this.#random)
-    const newcomers = nodeNames.map((name, at) => this.#newcomer(name, at))
-    const [founder, ...joiners] = newcomers
-    if (founder === undefined) throw new Error('a cluster needs a node')
-    this.self = founder.node
-    this.leaderId = founder.node
-    this.apply(meshPolicy.bootstrap(this.#authority(), founder, clock.nowMs()))
+    const nodes = nodeNames.map((name, at) => this.#joiningNode(name, at))
+    const [bootstrapNode, ...joiners] = nodes
+    if (bootstrapNode === undefined) throw new Error('a cluster needs a node')
+    this.self = bootstrapNode.node
+    this.leaderId = bootstrapNode.node
+    this.apply(meshPolicy.bootstrap(this.#authority(), bootstrapNode, clock.nowMs()))
     for (const joiner of joiners) this.apply(meshPolicy.admit(joiner, clock.nowMs()))
-    for (const newcomer of newcomers) this.setMember(newcomer.node, 'alive')
-    this.apply(this.#catalog.list('node').map(becomesReady))
+    for (const joining of nodes) this.setMember(joining.node, 'alive')
+    this.apply(this.#catalog.list('node').map(markReady))
   }
 
   get nodeIds(): NodeId[] {
@@ -89,7 +90,7 @@ export class FakeMesh {
   async propose(changes: readonly Change[], request?: string): Promise<ApplyResult> {
     if (this.fault !== null) throw this.fault
     const result = this.apply(changes, request)
-    this.#settle()
+    this.#reconcile()
     return result
   }
 
@@ -136,7 +137,7 @@ export class FakeMesh {
     }
   }
 
-  #newcomer(name: string, at: number): JoiningNode {
+  #joiningNode(name: string, at: number): JoiningNode {
     const host = `127.0.0.${at + 1}`
     const node = nodeId(generateId(this.#random))
     return {
@@ -163,33 +164,33 @@ export class FakeMesh {
   #authority(): Parameters<typeof meshPolicy.bootstrap>[0] {
     return {
       clusterId: this.clusterId,
-      caCertificatePem: 'CERTIFICATE OF THE TEST',
-      caKeyPem: 'KEY OF THE TEST',
+      ...createRootCa(this.clusterId, this.#clock.nowMs()),
+
       joinSecrets: { manager: generateId(this.#random), worker: generateId(this.#random) },
       gossipKeys: ['GOSSIP KEY OF THE TEST'],
     }
   }
 
-  /** What leader and agents would do in some seconds, at once: one task a slot or node. */
-  #settle(): void {
+  /** Does the work of the leader and the agents synchronously: one task per slot or node. */
+  #reconcile(): void {
     const services = this.#catalog.list('service')
     const tasks = this.#catalog.list('task')
-    const gone = tasks.filter((task) => !services.some(({ id }) => id === serviceIdOf(task)))
+    const orphaned = tasks.filter((task) => !services.some(({ id }) => id === serviceIdOf(task)))
     const changes = [
-      ...gone.map((task): Change => ({ kind: 'delete', ref: task, ifVersion: null })),
-      ...services.flatMap((service) => this.#settleService(service, tasks)),
+      ...orphaned.map((task): Change => ({ kind: 'delete', ref: task, ifVersion: null })),
+      ...services.flatMap((service) => this.#reconcileService(service, tasks)),
     ]
     if (changes.length > 0) this.apply(changes)
   }
 
-  #settleService(service: StoredObject, tasks: readonly StoredObject[]): Change[] {
+  #reconcileService(service: StoredObject, tasks: readonly StoredObject[]): Change[] {
     const body = service.body as unknown as Service
-    const have = tasks.filter((task) => serviceIdOf(task) === service.id)
+    const existing = tasks.filter((task) => serviceIdOf(task) === service.id)
     const isGlobal = body.Spec.Mode?.Global !== undefined
-    const wanted = isGlobal ? this.nodeIds.length : (body.Spec.Mode?.Replicated?.Replicas ?? 1)
-    const surplus = have.slice(wanted)
-    const missing = Math.max(0, wanted - have.length)
-    const slots = Array.from({ length: missing }, (_, at) => have.length + at)
+    const desired = isGlobal ? this.nodeIds.length : (body.Spec.Mode?.Replicated?.Replicas ?? 1)
+    const surplus = existing.slice(desired)
+    const missing = Math.max(0, desired - existing.length)
+    const slots = Array.from({ length: missing }, (_, at) => existing.length + at)
     return [
       ...surplus.map((task): Change => ({ kind: 'delete', ref: task, ifVersion: null })),
       ...slots.map((slot): Change => this.#newTask(service.id, body, isGlobal ? null : slot)),
@@ -197,7 +198,7 @@ export class FakeMesh {
   }
 
   #newTask(serviceId: string, service: Service, slot: number | null): Change {
-    const why = this.stuck.get(service.Spec.Name)
+    const pendingReason = this.pendingServices.get(service.Spec.Name)
     const nodes = this.nodeIds
     const node = nodes[(slot ?? 0) % nodes.length] ?? this.self
     const Timestamp = formatRfc3339(this.#clock.nowMs())
@@ -205,12 +206,12 @@ export class FakeMesh {
       ServiceID: serviceId,
       ServiceName: service.Spec.Name,
       ...(slot === null ? {} : { Slot: slot + 1 }),
-      ...(why === undefined ? { NodeID: node } : {}),
+      ...(pendingReason === undefined ? { NodeID: node } : {}),
       Spec: service.Spec.TaskTemplate,
       Status:
-        why === undefined
+        pendingReason === undefined
           ? { Timestamp, State: 'running', Message: 'started' }
-          : { Timestamp, State: 'pending', Message: 'pending task scheduling', Err: why },
+          : { Timestamp, State: 'pending', Message: 'pending task scheduling', Err: pendingReason },
       DesiredState: 'running',
       SpecVersion: service.SpecVersion,
       Generation: 1,
@@ -221,7 +222,7 @@ export class FakeMesh {
   }
 }
 
-function becomesReady({ kind, id, claims, body }: StoredObject): Change {
+function markReady({ kind, id, claims, body }: StoredObject): Change {
   const node = body as unknown as Node
   const ready = { ...node, Status: { ...node.Status, State: 'ready' } } as unknown as Json
   return { kind: 'update', object: { kind, id, claims, body: ready }, ifVersion: null }

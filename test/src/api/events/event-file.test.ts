@@ -9,7 +9,7 @@ import { EventFile } from '../../../../src/api/events/event-file.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { FakeMesh } from '../../../support/fakes/fake-mesh.ts'
 
-function folder(t: TestContext): string {
+function tempDir(t: TestContext): string {
   const directory = mkdtempSync(join(tmpdir(), 'meshd-events-'))
   t.after(() => rmSync(directory, { recursive: true }))
   return directory
@@ -27,8 +27,8 @@ const stored = (index: number, padding = ''): StoredEvent => ({
   },
 })
 
-test('events are there again after a restart, without the half line of a crash', async (t) => {
-  const directory = folder(t)
+test('reloads events after a restart, skipping a partial line', async (t) => {
+  const directory = tempDir(t)
   {
     await using file = await EventFile.open(directory, silentLog)
     file.append([stored(1), stored(2)])
@@ -42,8 +42,8 @@ test('events are there again after a restart, without the half line of a crash',
   assert.deepEqual(file.past, [stored(1), stored(2), stored(4)])
 })
 
-test('old events make room for new ones', async (t) => {
-  const directory = folder(t)
+test('rotates the files, so that their size stays bounded', async (t) => {
+  const directory = tempDir(t)
   {
     await using file = await EventFile.open(directory, silentLog)
     for (let index = 0; index < 15; index++) {
@@ -57,8 +57,8 @@ test('old events make room for new ones', async (t) => {
   assert.ok(Math.max(...bytes) < 16 * 1024 * 1024)
 })
 
-test('a restarted manager goes on with its events, and repeats none', async (t) => {
-  const directory = folder(t)
+test('a restarted manager continues its event history without duplicates', async (t) => {
+  const directory = tempDir(t)
   const mesh = new FakeMesh(systemClock)
   const watchView = (listener: () => void): (() => void) => mesh.watchCatalog(() => listener())
   const open = async (): Promise<AsyncDisposable & { names: () => string[] }> => {

@@ -44,45 +44,45 @@ const failover = { failovers: 3, isStandbyReady: true }
 const text = formatMetrics(ingressMetrics({ counts, drains, failover }, mesh.view()))
 const lines = text.split('\n')
 
-const tells = (line: string): void => assert.ok(lines.includes(line), `${line}\n---\n${text}`)
+const assertLine = (line: string): void => assert.ok(lines.includes(line), `${line}\n---\n${text}`)
 
-test('connections, bytes and datagrams are told by entry, and by task', () => {
-  tells('meshd_ingress_connections_total{service="s1",port="80",protocol="tcp"} 5')
-  tells('meshd_ingress_open_connections{service="s1",port="80",protocol="tcp"} 2')
-  tells('meshd_ingress_dropped_datagrams_total{service="s1",port="53",protocol="udp"} 3')
-  tells('meshd_task_received_bytes_total{service="",task="t1"} 10')
-  tells('meshd_task_sent_bytes_total{service="others",task="others"} 20')
+test('exports connections, bytes and datagrams by listener and by task', () => {
+  assertLine('meshd_ingress_connections_total{service="s1",port="80",protocol="tcp"} 5')
+  assertLine('meshd_ingress_open_connections{service="s1",port="80",protocol="tcp"} 2')
+  assertLine('meshd_ingress_dropped_datagrams_total{service="s1",port="53",protocol="udp"} 3')
+  assertLine('meshd_task_received_bytes_total{service="",task="t1"} 10')
+  assertLine('meshd_task_sent_bytes_total{service="others",task="others"} 20')
 })
 
-test('requests are told by entry, and by task behind it', () => {
+test('exports HTTP requests by listener and by task', () => {
   const entry = 'service="s1",port="80",protocol="tcp"'
-  tells(`meshd_http_requests_total{${entry}} 7`)
-  tells(`meshd_http_requests_in_flight{${entry}} 1`)
-  tells(`meshd_http_responses_total{${entry},code="2xx"} 5`)
-  tells(`meshd_http_responses_total{${entry},code="4xx"} 1`)
-  tells(`meshd_http_failures_total{${entry},reason="connect"} 1`)
-  tells(`meshd_http_retries_total{${entry}} 2`)
-  tells(`meshd_http_ejections_total{${entry}} 1`)
-  tells(`meshd_http_latency_seconds_bucket{${entry},le="0.001"} 4`)
-  tells(`meshd_http_latency_seconds_bucket{${entry},le="+Inf"} 6`)
-  tells(`meshd_http_latency_seconds_sum{${entry}} 1.5`)
-  tells(`meshd_http_task_requests_total{${entry},task="t1"} 7`)
+  assertLine(`meshd_http_requests_total{${entry}} 7`)
+  assertLine(`meshd_http_requests_in_flight{${entry}} 1`)
+  assertLine(`meshd_http_responses_total{${entry},code="2xx"} 5`)
+  assertLine(`meshd_http_responses_total{${entry},code="4xx"} 1`)
+  assertLine(`meshd_http_failures_total{${entry},reason="connect"} 1`)
+  assertLine(`meshd_http_retries_total{${entry}} 2`)
+  assertLine(`meshd_http_ejections_total{${entry}} 1`)
+  assertLine(`meshd_http_latency_seconds_bucket{${entry},le="0.001"} 4`)
+  assertLine(`meshd_http_latency_seconds_bucket{${entry},le="+Inf"} 6`)
+  assertLine(`meshd_http_latency_seconds_sum{${entry}} 1.5`)
+  assertLine(`meshd_http_task_requests_total{${entry},task="t1"} 7`)
 })
 
-test('tunnels are told by the name of the peer, drains by service', () => {
-  tells('meshd_tunnel_streams_total{peer="n2"} 9')
-  tells('meshd_tunnel_late_pings_total{peer="n2"} 1')
-  tells('meshd_ingress_drains_total{service="s1"} 4')
-  tells('meshd_ingress_overdue_drains_total{service="s1"} 1')
-  tells('meshd_ingress_draining_tasks 1')
+test("labels tunnels with the peer's name, and drains with the service", () => {
+  assertLine('meshd_tunnel_streams_total{peer="n2"} 9')
+  assertLine('meshd_tunnel_late_pings_total{peer="n2"} 1')
+  assertLine('meshd_ingress_drains_total{service="s1"} 4')
+  assertLine('meshd_ingress_overdue_drains_total{service="s1"} 1')
+  assertLine('meshd_ingress_draining_tasks 1')
 })
 
-test('take-overs are told, and whether one could follow at once', () => {
-  tells('meshd_ingress_take_overs_total 3')
-  tells('meshd_ingress_spare_ready 1')
+test('exports take-overs and the readiness of the standby', () => {
+  assertLine('meshd_ingress_take_overs_total 3')
+  assertLine('meshd_ingress_spare_ready 1')
 })
 
-test('every name is declared once, and ends as Prometheus would have it', () => {
+test('declares each metric once, with the suffix that its type requires', () => {
   const declared = lines.flatMap((line) => /^# TYPE (\S+) (\S+)$/.exec(line)?.slice(1) ?? [])
   const names = declared.filter((_, at) => at % 2 === 0)
   assert.equal(new Set(names).size, names.length)
@@ -93,21 +93,21 @@ test('every name is declared once, and ends as Prometheus would have it', () => 
   })
 })
 
-const full = <Count extends { readonly id: string }>(limit: number, count: Count): Count[] =>
+const overLimit = <Count extends { readonly id: string }>(limit: number, count: Count): Count[] =>
   Array.from({ length: limit + 1 }, (_, at) => ({ ...count, id: `s${at}/tcp/80` }))
 
-test('however much there is to count, a scrape has a bound', () => {
-  const [port, asked, peer] = [counts.ports[0], counts.http[0], counts.peers[0]]
-  assert.ok(port !== undefined && asked !== undefined && peer !== undefined)
-  const most = {
-    ports: full(maxSeries.ports, port),
-    tasks: full(maxSeries.tasks, port),
-    http: full(maxSeries.http, asked),
-    httpTasks: full(maxSeries.httpTasks, asked),
-    peers: full(maxSeries.peers, peer),
+test('bounds the number of series when all counters are at their limits', () => {
+  const [port, httpCount, peer] = [counts.ports[0], counts.http[0], counts.peers[0]]
+  assert.ok(port !== undefined && httpCount !== undefined && peer !== undefined)
+  const maxCounts = {
+    ports: overLimit(maxSeries.ports, port),
+    tasks: overLimit(maxSeries.tasks, port),
+    http: overLimit(maxSeries.http, httpCount),
+    httpTasks: overLimit(maxSeries.httpTasks, httpCount),
+    peers: overLimit(maxSeries.peers, peer),
   }
-  assert.deepEqual(ingressCountsSchema.parse(most), most)
-  const series = formatMetrics(ingressMetrics({ counts: most, drains, failover }, mesh.view()))
+  assert.deepEqual(ingressCountsSchema.parse(maxCounts), maxCounts)
+  const series = formatMetrics(ingressMetrics({ counts: maxCounts, drains, failover }, mesh.view()))
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))
   assert.ok(series.length < 26_000, String(series.length))

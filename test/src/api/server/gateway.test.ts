@@ -15,14 +15,14 @@ import { waitFor } from '../../../support/eventually.ts'
 import { dockerAt, startEngine } from '../fake-engine-api.ts'
 import { webSpec } from '../service-spec.ts'
 
-/** Sends bytes as they are and answers what comes back until the other end closes. */
-async function raw(socketPath: string, text: string): Promise<string> {
+/** Sends raw bytes, and resolves with everything received until the connection closes. */
+async function rawRequest(socketPath: string, text: string): Promise<string> {
   const socket = connect(socketPath)
-  let answer = ''
-  socket.on('data', (chunk: Buffer) => (answer += chunk.toString()))
+  let response = ''
+  socket.on('data', (chunk: Buffer) => (response += chunk.toString()))
   socket.write(text)
   await once(socket, 'close')
-  return answer
+  return response
 }
 
 /** Resolves with the response as soon as its headers arrive. */
@@ -35,66 +35,66 @@ async function open(socketPath: string, method: string, path: string): Promise<I
 const upgradeOf = (path: string, fields = ''): string =>
   `POST ${path} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n${fields}\r\n`
 
-test("calls about containers reach the node's engine", async () => {
+test("proxies container requests to the node's engine", async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   const { text, headers } = await server.call('GET', '/v1.50/containers/json?all=1')
-  assert.equal(text, 'answer to GET /v1.50/containers/json?all=1')
+  assert.equal(text, 'response to GET /v1.50/containers/json?all=1')
   assert.equal(headers['x-private'], undefined)
 })
 
-test('a worker answers for its own containers', async () => {
+test('a worker proxies requests to its engine too', async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   server.mesh.role = 'worker'
   assert.equal((await server.call('GET', '/images/json')).status, 200)
 })
 
-test('a chunked DELETE stays one request: nothing is smuggled behind it', async () => {
+test('does not split a chunked DELETE into a smuggled second request', async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   const inner = 'GET /containers/admin HTTP/1.1\r\nHost: x\r\n\r\n'
   const head = 'DELETE /containers/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n'
   const body = `${inner.length.toString(16)}\r\n${inner}\r\n0\r\n\r\n`
-  await raw(server.socketPath, `${head}Connection: close\r\n\r\n${body}`)
+  await rawRequest(server.socketPath, `${head}Connection: close\r\n\r\n${body}`)
   assert.deepEqual(
-    engine.seen.map(({ req, body }) => [req.method, req.url, body]),
+    engine.requests.map(({ req, body }) => [req.method, req.url, body]),
     [['DELETE', '/v1.50/containers/a', inner]],
   )
 })
 
-test('headers of one hop stay on it, and a Trailer crashes nobody', async () => {
+test('strips hop-by-hop headers, including Trailer', async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   const head = 'GET /containers/a HTTP/1.1\r\nHost: x\r\nConnection: close, x-secret\r\n'
   const fields = 'X-Secret: 1\r\nTrailer: a\r\nTE: trailers\r\nX-Kept: 1\r\n\r\n'
-  const answer = await raw(server.socketPath, head + fields)
-  assert.match(answer, /^HTTP\/1\.1 200/)
-  const headers = engine.seen[0]?.req.headers ?? {}
+  const response = await rawRequest(server.socketPath, head + fields)
+  assert.match(response, /^HTTP\/1\.1 200/)
+  const headers = engine.requests[0]?.req.headers ?? {}
   assert.equal(headers['x-kept'], '1')
   for (const name of ['x-secret', 'trailer', 'te']) assert.equal(headers[name], undefined, name)
 })
 
-test('an answer that breaks off is no whole answer', async () => {
+test('passes a truncated response on as an error', async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   await assert.rejects(server.call('GET', '/containers/cut/json'))
 })
 
-test('a client that goes away takes its call to the engine along', async () => {
+test('closes the upstream connection when the client disconnects', async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   const socket = connect(server.socketPath)
   socket.write('GET /containers/slow/logs HTTP/1.1\r\nHost: x\r\n\r\n')
   await once(socket, 'data')
-  const [upstream] = engine.seen
+  const [upstream] = engine.requests
   assert.ok(upstream !== undefined)
   const closed = once(upstream.req.socket, 'close')
   socket.destroy()
   await closed
 })
 
-test('an exec is a raw stream both ways, and its body comes first', async () => {
+test('an exec sends its body first, and then is a raw stream in both directions', async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   const socket = connect(server.socketPath)
@@ -107,38 +107,38 @@ test('an exec is a raw stream both ways, and its body comes first', async () => 
   const [head] = (await once(socket, 'data')) as [Buffer]
   assert.match(head.toString(), /^HTTP\/1\.1 101 /)
   assert.deepEqual(
-    engine.seen.map(({ req, body }) => [req.method, req.url, body]),
+    engine.requests.map(({ req, body }) => [req.method, req.url, body]),
     [['POST', '/v1.50/exec/abc/start', body]],
   )
   socket.write('hello')
   const [echo] = (await once(socket, 'data')) as [Buffer]
   assert.equal(echo.toString(), 'echo hello')
-  const [upstream] = engine.seen
+  const [upstream] = engine.requests
   assert.ok(upstream !== undefined)
   const closed = once(upstream.req.socket, 'close')
   socket.destroy()
   await closed
 })
 
-test('an engine that is away is a 503 that says so, for streams too', async () => {
+test('responds with 503 while the engine is down, also to upgrades', async () => {
   await using server = await startApi({ engine: dockerAt('/nowhere/docker.sock') })
   const { status, text } = await server.call('GET', '/containers/json')
   assert.equal(status, 503)
-  assert.match(text, /container engine does not answer/)
-  const answer = await raw(
+  assert.match(text, /container engine does not respond/)
+  const response = await rawRequest(
     server.socketPath,
     'POST /containers/a/attach HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n',
   )
-  assert.match(answer, /^HTTP\/1\.1 503 .*container engine/s)
+  assert.match(response, /^HTTP\/1\.1 503 .*container engine/s)
 })
 
-test('a call about the cluster cannot be upgraded', async () => {
+test('rejects an upgrade on a cluster path', async () => {
   await using server = await startApi()
-  const answer = await raw(
+  const response = await rawRequest(
     server.socketPath,
     'GET /services HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n',
   )
-  assert.match(answer, /^HTTP\/1\.1 501 /)
+  assert.match(response, /^HTTP\/1\.1 501 /)
 })
 
 test('everything but Swarm objects reaches the engine, on managers and workers', async () => {
@@ -152,13 +152,13 @@ test('everything but Swarm objects reaches the engine, on managers and workers',
       const method = path.startsWith('/distribution') ? 'GET' : 'POST'
       const body = method === 'GET' ? undefined : '{"Driver":"bridge"}'
       const { text } = await server.call(method, path, body)
-      assert.equal(text, `answer to ${method} /v1.50${path}`)
-      assert.equal(engine.seen.at(-1)?.body, body ?? '')
+      assert.equal(text, `response to ${method} /v1.50${path}`)
+      assert.equal(engine.requests.at(-1)?.body, body ?? '')
     }
   }
 })
 
-test("the engine's own Swarm API is out of reach", async () => {
+test("never proxies to the engine's own Swarm API", async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   for (const path of ['/swarm/init', '//swarm/init', '/%73warm/init', '/v1.41/services/a/b']) {
@@ -168,18 +168,18 @@ test("the engine's own Swarm API is out of reach", async () => {
     assert.equal((await server.call('POST', '/networks/create', network)).status, 501)
   }
   assert.equal((await server.call('GET', '/secrets/a')).status, 404)
-  assert.equal(engine.seen.length, 0)
+  assert.equal(engine.requests.length, 0)
 })
 
-test('a peer that is not a manager reaches nothing of the engine', async () => {
+test('rejects engine requests from a peer that is not a manager', async () => {
   await using engine = await startEngine()
   const caller = { kind: 'peer', node: nodeId('unknown') } as const
   await using server = await startApi({ engine: dockerAt(engine.socketPath) }, { caller })
   for (const path of ['/build', '/networks', '/events', '/info', '/new']) {
     assert.equal((await server.call('GET', path)).status, 403, path)
   }
-  assert.match(await raw(server.socketPath, upgradeOf('/grpc')), /^HTTP\/1\.1 403 /)
-  assert.equal(engine.seen.length, 0)
+  assert.match(await rawRequest(server.socketPath, upgradeOf('/grpc')), /^HTTP\/1\.1 403 /)
+  assert.equal(engine.requests.length, 0)
 })
 
 test("the client's version is clamped to the engine's range, also after an upgrade", async () => {
@@ -193,11 +193,11 @@ test("the client's version is clamped to the engine's range, also after an upgra
     engine.range = { min, max }
     for (const [at, prefix] of ['/v1.24', '/v1.41', '/v1.47', '/v1.55', ''].entries()) {
       const { text } = await server.call('POST', `${prefix}/images/load`, 'upload')
-      assert.equal(text, `answer to POST /v${sent[at]}/images/load`)
+      assert.equal(text, `response to POST /v${sent[at]}/images/load`)
     }
     const { headers } = await server.call('HEAD', '/_ping')
-    const shown = [headers['api-version'], headers['builder-version'], headers['swarm']]
-    assert.deepEqual(shown, [ping, '2', 'active/manager'])
+    const pingHeaders = [headers['api-version'], headers['builder-version'], headers['swarm']]
+    assert.deepEqual(pingHeaders, [ping, '2', 'active/manager'])
   }
 })
 
@@ -206,7 +206,7 @@ test('a prune of anonymous volumes is not clamped to a version that deletes name
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   engine.range = { min: '1.12', max: '1.41' }
   assert.equal((await server.call('POST', '/v1.50/volumes/prune')).status, 400)
-  assert.equal(engine.seen.length, 0)
+  assert.equal(engine.requests.length, 0)
   assert.equal((await server.call('POST', '/v1.41/volumes/prune')).status, 200)
 })
 
@@ -236,21 +236,21 @@ test('an upgraded stream keeps repeated fields, and its output outlasts its inpu
   socket.write(upgradeOf('/session', 'X-Method: a\r\nX-Method: b\r\n'))
   await once(socket, 'readable')
   assert.match(await readText(socket.end('input')), /^HTTP\/1\.1 101 .*echo input, ended$/s)
-  assert.deepEqual(engine.seen[0]?.req.headersDistinct['x-method'], ['a', 'b'])
+  assert.deepEqual(engine.requests[0]?.req.headersDistinct['x-method'], ['a', 'b'])
 })
 
 test('a rejected upgrade ends the connection, and closing the API ends an accepted one', async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
-  const rejected = await raw(server.socketPath, upgradeOf('/containers/missing/attach'))
+  const rejected = await rawRequest(server.socketPath, upgradeOf('/containers/missing/attach'))
   assert.match(rejected, /^HTTP\/1\.1 404 .*connection: close\r\n\r\nmissing$/s)
-  const accepted = raw(server.socketPath, upgradeOf('/containers/a/attach'))
-  await waitFor('the engine has the call', () => engine.seen.length === 1)
+  const accepted = rawRequest(server.socketPath, upgradeOf('/containers/a/attach'))
+  await waitFor('the engine has received the request', () => engine.requests.length === 1)
   server.api.close()
   await accepted
 })
 
-test("info and version hold the engine's part and meshd's", async () => {
+test("merges the engine's info and version with meshd's", async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   const info = (await server.call('GET', '/info')).text
@@ -280,7 +280,7 @@ test('a hung engine does not block ping, info and version', async () => {
 const typesIn = (text: string): string[] =>
   [...text.matchAll(/"Type":"(\w+)"/g)].map(([, type]) => type ?? '')
 
-test('past events of the engine and the cluster are merged by time, and filters choose', async () => {
+test('merges past events of the engine and the cluster by time, and applies filters', async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   const startMs = Date.now()
@@ -288,7 +288,7 @@ test('past events of the engine and the cluster are merged by time, and filters 
   await server.call('POST', '/services/create', webSpec)
   const createdMs = Date.now()
   engine.emit(createdMs + 1)
-  await waitFor('both are past', () => Date.now() > createdMs + 2)
+  await waitFor('both events are in the past', () => Date.now() > createdMs + 2)
   const types = async (filters: object, sinceMs = 1000): Promise<string[]> => {
     const range = `since=${sinceMs / 1000}&until=${(createdMs + 2) / 1000}`
     const query = `${range}&filters=${encodeURIComponent(JSON.stringify(filters))}`
@@ -305,7 +305,7 @@ test('past events of the engine and the cluster are merged by time, and filters 
   assert.deepEqual(await types({}), ['container', 'container'])
 })
 
-test('live events of both come in one stream, which outlasts a restart of the engine', async () => {
+test('streams live events of both sources, across a restart of the engine', async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
   let text = ''
@@ -315,7 +315,8 @@ test('live events of both come in one stream, which outlasts a restart of the en
     '/events?filters={"type":["container","service"]}',
   )
   stream.on('data', (chunk: Buffer) => (text += chunk.toString()))
-  const received = (count: number) => waitFor('it arrives', () => typesIn(text).length >= count)
+  const received = (count: number) =>
+    waitFor('the event arrives', () => typesIn(text).length >= count)
   engine.emit(Date.now() + 1)
   await received(1)
   engine.server.closeAllConnections()
@@ -326,9 +327,9 @@ test('live events of both come in one stream, which outlasts a restart of the en
   assert.deepEqual(typesIn(text), ['container', 'service', 'container'])
 })
 
-test('why a service waits is asked of the leader, once', async () => {
+test('forwards a request for an explanation to the leader', async () => {
   await using leader = await startApi()
-  leader.mesh.stuck.set('web', 'no suitable node')
+  leader.mesh.pendingServices.set('web', 'no suitable node')
   const Placement = { Constraints: ['node.role==worker'] }
   const spec = { ...webSpec, TaskTemplate: { ...webSpec.TaskTemplate, Placement } }
   await leader.call('POST', '/services/create', spec)
@@ -363,5 +364,8 @@ test('a locked manager still passes calls and upgrades to its engine', async (t)
   assert.equal((await get('/containers/json')).status, 200)
   assert.match((await get('/info')).text, /overlay2.*"locked"/)
   assert.equal((await get('/services')).status, 503)
-  assert.match(await raw(socketPath, upgradeOf('/containers/missing/attach')), /^HTTP\/1\.1 404 /)
+  assert.match(
+    await rawRequest(socketPath, upgradeOf('/containers/missing/attach')),
+    /^HTTP\/1\.1 404 /,
+  )
 })

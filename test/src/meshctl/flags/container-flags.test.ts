@@ -3,11 +3,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { registryLogin, registryOf } from '../../../../src/meshctl/commands/registry-login.ts'
+import { registryLogin, registryOf } from '../../../../src/meshctl/commands/image-pin.ts'
 import { meshctl } from '../../../support/fakes/fake-io.ts'
 import { RecordedApi } from '../../../support/recorded-api.ts'
 
-for (const words of [
+for (const args of [
   '--ulimit x',
   '--ulimit nofile=many',
   '--host x',
@@ -34,41 +34,44 @@ for (const words of [
   '--mode global --replicas 2',
   '--restart-condition sometimes',
 ]) {
-  test(`${words} is refused before anything is asked`, async () => {
+  test(`${args} is rejected before any request is sent`, async () => {
     await using api = await RecordedApi.start()
     const create = ['service', 'create', '-d', '--no-resolve-image']
-    const { code, err } = await meshctl(api.socketPath, [...create, ...words.split(' '), 'img'])
+    const { code, err } = await meshctl(api.socketPath, [...create, ...args.split(' '), 'img'])
     assert.equal(code, 2, err)
     assert.deepEqual(api.posted, [])
   })
 }
 
-const later = ['secret', 'config', 'network', 'generic-resource']
+const unsupported = ['secret', 'config', 'network', 'generic-resource']
 
-test('flags that nothing would come of are refused by name', async () => {
+test('rejects unsupported flags by name', async () => {
   await using api = await RecordedApi.start()
-  const names = [...later, 'credential-spec', 'max-concurrent']
-  const changes = later.flatMap((name) => [`${name}-add`, `${name}-rm`])
-  const refusal = async (...words: string[]): Promise<string> =>
-    (await meshctl(api.socketPath, ['service', ...words])).err
+  const names = [...unsupported, 'credential-spec', 'max-concurrent']
+  const changes = unsupported.flatMap((name) => [`${name}-add`, `${name}-rm`])
+  const errorOf = async (...args: string[]): Promise<string> =>
+    (await meshctl(api.socketPath, ['service', ...args])).err
   for (const name of names) {
     assert.equal(
-      await refusal('create', `--${name}`, '1', 'img'),
-      `error: --${name} has no effect yet\n`,
+      await errorOf('create', `--${name}`, '1', 'img'),
+      `error: --${name} is not supported yet\n`,
     )
   }
   api.spec = { Name: 'web', TaskTemplate: { ContainerSpec: { Image: 'i' } }, Mode: {} }
   for (const name of changes) {
     assert.match(
-      await refusal('update', `--${name}=1`, 'web'),
-      new RegExp(`--${name} has no effect`),
+      await errorOf('update', `--${name}=1`, 'web'),
+      new RegExp(`--${name} is not supported`),
     )
   }
-  assert.match(await refusal('create', '--mode', 'global-job', 'img'), /global-job has no effect/)
+  assert.match(
+    await errorOf('create', '--mode', 'global-job', 'img'),
+    /global-job is not supported/,
+  )
   assert.deepEqual(api.posted, [])
 })
 
-test('what docker login left is found by the registry of the image', (t) => {
+test("finds the credentials of docker login by the image's registry", (t) => {
   assert.equal(registryOf('busybox'), 'https://index.docker.io/v1/')
   assert.equal(registryOf('me/app:1'), 'https://index.docker.io/v1/')
   assert.equal(registryOf('localhost/app'), 'localhost')
@@ -79,7 +82,7 @@ test('what docker login left is found by the registry of the image', (t) => {
   const config = { auths: { 'r.example:5000': { auth } } }
   writeFileSync(join(dir, 'config.json'), JSON.stringify(config))
   const login = registryLogin('r.example:5000/app', { DOCKER_CONFIG: dir }) ?? ''
-  assert.equal(login.length % 4, 0, 'engines want its padding')
+  assert.equal(login.length % 4, 0, 'the engine requires padding')
   assert.deepEqual(JSON.parse(Buffer.from(login, 'base64url').toString()), {
     username: 'me',
     password: 'a:b',

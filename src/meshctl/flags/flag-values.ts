@@ -1,0 +1,80 @@
+import { Option } from 'commander'
+
+/**
+ * The parsed flags of a command line, by their Docker names. A getter returns undefined if absent.
+ */
+export class FlagValues {
+  readonly env: Readonly<Record<string, string | undefined>>
+  readonly #flags: Readonly<Record<string, unknown>>
+
+  constructor(flags: object, env: Readonly<Record<string, string | undefined>>) {
+    this.#flags = { ...flags }
+    this.env = env
+  }
+
+  /** Returns the value of a single-valued flag. */
+  text(name: string): string | undefined {
+    return this.#flags[name] as string | undefined
+  }
+
+  /** Returns the values of a repeatable flag. */
+  texts(name: string): readonly string[] | undefined {
+    return this.#flags[name] as readonly string[] | undefined
+  }
+
+  isOn(name: string): boolean | undefined {
+    return this.#flags[name] as boolean | undefined
+  }
+
+  has(...names: readonly string[]): boolean {
+    return names.some((name) => this.#flags[name] !== undefined)
+  }
+
+  /** Returns the names of the flags that are present and not in `names`. */
+  namesExcept(names: ReadonlySet<string>): readonly string[] {
+    return Object.keys(this.#flags).filter((name) => !names.has(name))
+  }
+}
+
+/**
+ * Stores its value under the flag's exact name. Commander would treat `--no-x` as negating `--x`.
+ */
+class NamedOption extends Option {
+  readonly #name: string
+
+  constructor(flags: string, help = '') {
+    super(flags, help)
+    this.negate = false
+    this.#name = (this.long ?? '').slice(2).replace(/=.*/, '')
+  }
+
+  override attributeName(): string {
+    return this.#name
+  }
+}
+
+/** Creates the option for a flag with one value. */
+export const valueOption = (flags: string, help: string): Option => new NamedOption(flags, help)
+
+/** Creates the option for a flag that can be repeated. */
+export const repeatedOption = (flags: string, help: string): Option =>
+  valueOption(flags, help).argParser((value: string, previous: readonly string[] | undefined) => [
+    ...(previous ?? []),
+    value,
+  ])
+
+const booleanLiterals: Readonly<Record<string, boolean>> = {
+  true: true,
+  1: true,
+  false: false,
+  0: false,
+}
+
+/** Creates the options for a boolean flag. As in Go, `--flag=true` and `--flag=false` also work. */
+export function booleanOptions(flags: string, help: string): readonly Option[] {
+  const option = new NamedOption(flags, help)
+  const explicit = Object.entries(booleanLiterals).map(([literal, isOn]) =>
+    new NamedOption(`${option.long}=${literal}`).preset(isOn).hideHelp(),
+  )
+  return [option, ...explicit]
+}
