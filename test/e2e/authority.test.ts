@@ -6,11 +6,11 @@ import { test } from 'node:test'
 import { proposeProtocol } from '../../mesh/node/consensus/proposals.ts'
 import { decodeProposeReply, encodeTransaction } from '../../mesh/wire/transaction.ts'
 import {
-  askMesh,
-  callersOf,
+  sendMeshRequests,
+  createPrincipals,
   holdConnections,
   memberOf,
-  tryEverything,
+  buildAuthzMatrix,
 } from '../support/authz-matrix.ts'
 import {
   Cluster,
@@ -82,7 +82,7 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
   const given = ['--rotate', '--ca-cert', certFile, '--ca-key', keyFile]
   await ok(n1, 'swarm', 'ca', '--detach', ...given)
   const second = await n1.meshctl('swarm', 'ca', '--rotate')
-  assert.match(second.stderr, /under way/)
+  assert.match(second.stderr, /already in progress/)
   // The ingress goes on; the next daemon goes on with the rotation.
   await n1.killDaemon()
   n1.start()
@@ -122,11 +122,11 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
   await n5.exited()
   const [caCertificatePem, caKeyPem] = [certFile, keyFile].map((file) => readFileSync(file, 'utf8'))
   assert.ok(caCertificatePem !== undefined && caKeyPem !== undefined)
-  const callers = callersOf({
+  const callers = createPrincipals({
     ...{ manager: memberOf(n1), worker: memberOf(n2), removed },
-    authority: { caCertificatePem, caKeyPem },
+    ca: { caCertificatePem, caKeyPem },
   })
-  const table = await tryEverything(n3, callers)
+  const table = await buildAuthzMatrix(n3, callers)
   console.log(table.join('\n'))
   const readme = readFileSync(join(import.meta.dirname, '../../README.md'), 'utf8')
   assert.deepEqual(table.map(unpadded), tableIn(readme).map(unpadded))
@@ -137,7 +137,7 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
   for (const name of ['worker', 'demoted manager']) {
     const { member } = callers[name] ?? {}
     assert.ok(member !== undefined)
-    const [reply] = await askMesh(n1, member, [[proposeProtocol, proposed]])
+    const [reply] = await sendMeshRequests(n1, member, [[proposeProtocol, proposed]])
     assert.deepEqual(reply && decodeProposeReply(reply), { kind: 'not-leader' }, `of a ${name}`)
   }
 

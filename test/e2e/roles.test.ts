@@ -105,7 +105,7 @@ test('a manager leaves only by force, and then in order', async () => {
   )
   const refused = await n1.meshctl('swarm', 'leave')
   assert.equal(refused.code, 5)
-  assert.match(refused.stderr, /of the 2 managers that stay 2 must agree, and 2 can be reached/)
+  assert.match(refused.stderr, /needs 2 of the 2 remaining managers \(reachable: \w+, \w+\)/)
   await ok(n1, 'swarm', 'leave', '--force')
   await n1.exited()
   assert.equal(n1.exitCode, 0, n1.log().slice(-1000))

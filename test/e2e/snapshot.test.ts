@@ -16,7 +16,7 @@ test('a snapshot brings back what was removed and changed, and refuses what is n
   const file = join(cluster.dir, 'cluster.snapshot')
   const saved = await n1.meshctl('cluster', 'snapshot', 'save', file)
   assert.equal(saved.code, 0, saved.stderr)
-  assert.match(saved.stderr, /every secret of the cluster/)
+  assert.match(saved.stderr, /all secrets of the cluster/)
   assert.equal(statSync(file).mode & 0o777, 0o600)
 
   await ok(n1, 'service', 'rm', 'web')

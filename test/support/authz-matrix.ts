@@ -1,3 +1,5 @@
+// Probes every port of a daemon with every kind of credential, and builds the authorization matrix
+// that the documentation shows.
 import { createPublicKey, randomBytes, X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { request as httpsRequest } from 'node:https'
@@ -41,90 +43,97 @@ import {
   type Credentials,
 } from './load/unauthenticated-clients.ts'
 
-/** Somebody who comes to a port. */
-export interface Caller {
-  readonly shown: Credentials
-  /** Of who once was a member, with what it then holds. */
-  readonly member?: Member
+/** A client of the cluster's ports, and the credentials that it presents. */
+export interface Principal {
+  readonly credentials: Credentials
+  /** Set for a current or former member. */
+  readonly member?: MemberSecrets
 }
 
-export type Callers = Readonly<Record<string, Caller>>
+/** Principals by the name of their column in the matrix. */
+export type Principals = Readonly<Record<string, Principal>>
 
-/** What a node has on its disk. */
-export interface Member {
+/** The keys in a node's data directory. */
+export interface MemberSecrets {
   readonly identity: NodeIdentity
   readonly gossipKeys: readonly string[]
 }
 
-export function memberOf({ options }: Daemon): Member {
+/** Reads a daemon's identity and gossip keys from its data directory. */
+export function memberOf({ options }: Daemon): MemberSecrets {
   const read = (name: string): unknown =>
     JSON.parse(readFileSync(join(options.dir, 'data', name), 'utf8'))
-  const { gossipKeys } = read('members.json') as Pick<Member, 'gossipKeys'>
+  const { gossipKeys } = read('members.json') as Pick<MemberSecrets, 'gossipKeys'>
   return { identity: identityFile.parse(read('identity.json')), gossipKeys }
 }
 
-const proved = (member: Member): Caller => ({
-  shown: { cert: member.identity.certificatePem, key: member.identity.tlsKeyPem },
+const asPrincipal = (member: MemberSecrets): Principal => ({
+  credentials: { cert: member.identity.certificatePem, key: member.identity.tlsKeyPem },
   member,
 })
 
-interface Cast {
-  readonly manager: Member
-  readonly worker: Member
-  readonly removed: Member
-  readonly authority: SigningCa
+interface ClusterSecrets {
+  readonly manager: MemberSecrets
+  readonly worker: MemberSecrets
+  readonly removed: MemberSecrets
+  readonly ca: SigningCa
 }
 
-/** Whoever may come to a port, with what it shows there. */
-export function callersOf({ manager, worker, removed, authority }: Cast): Callers {
-  const issue = ({ identity, gossipKeys }: Member, role: NodeRole, atMs: number): Caller => {
+/** Creates one principal for each column: valid, outdated, forged and missing credentials. */
+export function createPrincipals({ manager, worker, removed, ca }: ClusterSecrets): Principals {
+  const issue = (
+    { identity, gossipKeys }: MemberSecrets,
+    role: NodeRole,
+    atMs: number,
+  ): Principal => {
     const { nodeId: node, clusterId, peerId, tlsKeyPem } = identity
     const publicKey = createPublicKey(tlsKeyPem).export({ type: 'spki', format: 'der' })
     const subject = { node, clusterId, role, peerId, publicKey }
-    const certificatePem = issueCertificate(authority, subject, atMs)
-    return proved({ identity: { ...identity, role, certificatePem }, gossipKeys })
+    const certificatePem = issueCertificate(ca, subject, atMs)
+    return asPrincipal({ identity: { ...identity, role, certificatePem }, gossipKeys })
   }
   const dayMs = 24 * 3_600_000
   const { foreign, selfSigned } = forge(new X509Certificate(manager.identity.certificatePem))
-  // Whoever was away until its certificate expired missed all changes of the key, too.
+  // A node that was offline until its certificate expired has also missed the gossip key rotations.
   const outdated = { ...manager, gossipKeys: [randomBytes(32).toString('base64')] }
   return {
-    manager: proved(manager),
-    worker: proved(worker),
+    manager: asPrincipal(manager),
+    worker: asPrincipal(worker),
     'demoted manager': issue(worker, 'manager', Date.now()),
-    removed: proved(removed),
+    removed: asPrincipal(removed),
     expired: issue(outdated, 'manager', Date.now() - 91 * dayMs),
-    foreign: { shown: foreign },
-    'self-signed': { shown: selfSigned },
-    none: { shown: {} },
+    foreign: { credentials: foreign },
+    'self-signed': { credentials: selfSigned },
+    none: { credentials: {} },
   }
 }
 
-/** For an answer, where none is as good as a refusal. */
-const patienceMs = 2000
+/** No response within this time counts as a rejection. */
+const responseTimeoutMs = 2000
 
-/** What came of one try. */
+/** The result of one probe, as the matrix shows it. */
 type Outcome = 'yes' | 'no (403)' | 'cut off'
 
-/** Calls that reach beyond the cluster, or end it. */
-const untried = ['/distribution/{*}/json', '/swarm/leave', '/mesh/gossip-key/rotate']
+/** Requests that contact a registry or disrupt the cluster. */
+const skippedForManager = ['/distribution/{*}/json', '/swarm/leave', '/mesh/gossip-key/rotate']
 
-interface Call {
+interface ApiRequest {
   readonly method: string
   readonly path: string
 }
 
-function callsFor(caller: string): Call[] {
+function requestsFor(caller: string): ApiRequest[] {
   const engine = ['/containers/json', '/images/json', '/volumes', '/exec/x/json', '/no/such/page']
   const known = [...routes, ...engine.map((path) => ({ method: 'GET', path }))]
-  // A manager may do it all; what changes something is not tried with its certificate.
+  // A manager is authorized for everything, so only requests without effects are sent as one.
   const tried = known.filter(
-    ({ method, path }) => caller !== 'manager' || (method === 'GET' && !untried.includes(path)),
+    ({ method, path }) =>
+      caller !== 'manager' || (method === 'GET' && !skippedForManager.includes(path)),
   )
   return tried.map(({ method, path }) => ({ method, path: path.replace(/\{\*?\}/, 'web') }))
 }
 
-function callApi(host: string, call: Call, credentials: Credentials): Promise<Outcome> {
+function callApi(host: string, call: ApiRequest, credentials: Credentials): Promise<Outcome> {
   return new Promise((resolve) => {
     const request = httpsRequest({
       ...{ ...call, ...credentials, host, port: 2377, agent: false, rejectUnauthorized: false },
@@ -139,42 +148,46 @@ function callApi(host: string, call: Call, credentials: Credentials): Promise<Ou
   })
 }
 
-interface Door {
+interface TlsProbe {
   readonly port: number
   readonly alpn: string
   readonly payload: Uint8Array | string
   readonly prepare?: (socket: Socket) => Promise<void>
 }
 
-async function knockAt(host: string, door: Door, credentials: Credentials): Promise<string> {
-  const socket = connect({ host, port: door.port })
-  await door.prepare?.(socket)
-  const { response: answer } = await dialTls(socket, { ...door, alpn: [door.alpn], credentials })
-  return answer.toString('latin1')
+async function sendProbe(host: string, probe: TlsProbe, credentials: Credentials): Promise<string> {
+  const socket = connect({ host, port: probe.port })
+  await probe.prepare?.(socket)
+  const { response: response } = await dialTls(socket, {
+    ...probe,
+    alpn: [probe.alpn],
+    credentials,
+  })
+  return response.toString('latin1')
 }
 
-const isLetIn = (answer: string): Outcome => (answer.length > 0 ? 'yes' : 'cut off')
+const outcomeOf = (response: string): Outcome => (response.length > 0 ? 'yes' : 'cut off')
 
-const mesh: Door = {
+const libp2pProbe: TlsProbe = {
   ...{ port: 7946, alpn: 'mesh-libp2p/1', payload: encodeMultistream('/multistream/1.0.0') },
   prepare: agreeOnSecurity,
 }
 
-const tunnelDoor = (...payload: Uint8Array[]): Door => {
+const tunnelProbe = (...payload: Uint8Array[]): TlsProbe => {
   return { port: 4789, alpn: 'mesh-tunnel/3', payload: Buffer.concat(payload) }
 }
 
-/** Whatever else is said on other connections, a member is answered its ping, and nobody else. */
+/** Only a member gets a reply to its ping, also after arbitrary frames on other connections. */
 async function tryTunnel(host: string, credentials: Credentials): Promise<Outcome[]> {
   const ping = encodeTunnelFrame(0, frameType.ping, encodeCount(1))
-  const answered = isLetIn(await knockAt(host, tunnelDoor(ping), credentials))
+  const replied = outcomeOf(await sendProbe(host, tunnelProbe(ping), credentials))
   const others = Object.values(frameType).map(async (type) => {
-    const door = tunnelDoor(encodeTunnelFrame(1, type, new Uint8Array(25)))
-    return isLetIn(await knockAt(host, door, credentials))
+    const probe = tunnelProbe(encodeTunnelFrame(1, type, new Uint8Array(25)))
+    return outcomeOf(await sendProbe(host, probe, credentials))
   })
   const outcomes = await Promise.all(others)
-  if (answered !== 'yes') return [answered, ...outcomes]
-  return [answered, isLetIn(await knockAt(host, tunnelDoor(ping), credentials))]
+  if (replied !== 'yes') return [replied, ...outcomes]
+  return [replied, outcomeOf(await sendProbe(host, tunnelProbe(ping), credentials))]
 }
 
 async function transportAs(identity: NodeIdentity, host: string): Promise<Libp2pTransport> {
@@ -191,35 +204,35 @@ function targetOf(daemon: Daemon): DialTarget {
   return { node, peerId, address: `${daemon.address}:7946` }
 }
 
-/** What every node answers to members. */
-const meshQuestions: readonly (readonly [string, Uint8Array])[] = [
+/** Requests that every node serves to members. */
+const meshRequests: readonly (readonly [string, Uint8Array])[] = [
   [recordSumsProtocol, encodeSummary({ salt: 1, sums: [] })],
   [recordsProtocol, encodeSyncRequest({ groups: [], digest: [], sections: [] })],
   [memberSyncProtocol, encodeMemberSyncRequest({ kind: 'compare', fingerprint: 1 })],
 ]
 
-/** Asks as a member would, over libp2p. */
-export async function askMesh(
+/** Sends requests over libp2p with a member's identity. A failed request gives null. */
+export async function sendMeshRequests(
   to: Daemon,
-  { identity }: Member,
-  questions = meshQuestions,
+  { identity }: MemberSecrets,
+  requests = meshRequests,
 ): Promise<readonly (Uint8Array | null)[]> {
   const transport = await transportAs(identity, to.address)
   const target = targetOf(to)
   const up = Promise.withResolvers<void>()
   transport.onConnection((_, event) => event === 'up' && up.resolve())
   transport.setTargets([target])
-  await Promise.race([up.promise, sleep(patienceMs)])
-  const asked = questions.map(([protocol, question]) =>
-    transport.request(target.node, protocol, question, patienceMs).catch(() => null),
+  await Promise.race([up.promise, sleep(responseTimeoutMs)])
+  const pending = requests.map(([protocol, payload]) =>
+    transport.request(target.node, protocol, payload, responseTimeoutMs).catch(() => null),
   )
-  const answers = await Promise.all(asked)
+  const responses = await Promise.all(pending)
   await transport.stop()
-  return answers
+  return responses
 }
 
-/** Pings by UDP as that node, with the keys that it has. */
-async function pingBySwim(to: Daemon, { identity, gossipKeys }: Member): Promise<Outcome> {
+/** Sends a SWIM ping as that node, encrypted with its gossip keys. */
+async function pingBySwim(to: Daemon, { identity, gossipKeys }: MemberSecrets): Promise<Outcome> {
   const keys = gossipKeys.map((key) => Buffer.from(key, 'base64'))
   const listen = { host: to.address, port: 0 }
   const datagrams = await EncryptedUdp.open({ listen, keys }, { log: silentLog })
@@ -227,20 +240,22 @@ async function pingBySwim(to: Daemon, { identity, gossipKeys }: Member): Promise
   const meta = { gossipAddress: address, controlAddress: address, dataPathAddress: address }
   const sender = { id: identity.nodeId, incarnation: 0, health: 0, meta: { name: 'x', ...meta } }
   const { node: target, address: at } = targetOf(to)
-  const answered = new Promise<Outcome>((resolve) => {
+  const replied = new Promise<Outcome>((resolve) => {
     datagrams.onPacket(() => resolve('yes'))
   })
   const ping = encodeSwimMessage({ kind: 'ping', seq: 1, target, sender, updates: [] })
-  for (let tries = 0; tries < 3; tries++) datagrams.send(at, ping)
-  const outcome = await Promise.race([answered, sleep(patienceMs, 'cut off' as const)])
+  for (let attempt = 0; attempt < 3; attempt++) datagrams.send(at, ping)
+  const outcome = await Promise.race([replied, sleep(responseTimeoutMs, 'cut off' as const)])
   await datagrams.close()
   return outcome
 }
 
-/** Opens a connection of a member to each port; a promise of each settles when it is ended. */
+/**
+ * Opens a connection to each TCP port. Each returned promise resolves when its connection closes.
+ */
 export async function holdConnections(
   to: Daemon,
-  as: NodeIdentity,
+  identity: NodeIdentity,
 ): Promise<readonly Promise<unknown>[]> {
   const host = to.address
   const ended: Promise<unknown>[] = []
@@ -248,12 +263,12 @@ export async function holdConnections(
     [2377, 'http/1.1'],
     [4789, 'mesh-tunnel/3'],
   ] as const) {
-    const socket = connectTls({ ...clientTlsOptions(as, { alpn: [alpn] }), host, port })
+    const socket = connectTls({ ...clientTlsOptions(identity, { alpn: [alpn] }), host, port })
     socket.on('error', () => {}).resume()
     await new Promise((resolve) => socket.once('secureConnect', resolve))
     ended.push(new Promise((resolve) => socket.once('close', resolve)))
   }
-  const transport = await transportAs(as, host)
+  const transport = await transportAs(identity, host)
   const [up, down] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   transport.onConnection((_, event) => (event === 'up' ? up : down).resolve())
   transport.setTargets([targetOf(to)])
@@ -262,49 +277,55 @@ export async function holdConnections(
   return ended
 }
 
-async function questions(node: NodeIdentity): Promise<Door[]> {
+async function controlProbes(node: NodeIdentity): Promise<TlsProbe[]> {
   const certificateRequest = createCertificateRequest(await generateNodeKeys())
   const addresses = { gossipAddress: ':1', controlAddress: ':2', dataPathAddress: ':3' }
   const machine = { name: 'n9', word: '0123456789abcdef'.repeat(2), ...addresses }
   const more = { availability: 'active', description: {}, secret: 'x'.repeat(25) }
-  const asked = { version: 1, certificateRequest }
+  const common = { version: 1, certificateRequest }
   return [
     {
       port: 2377,
       alpn: joinAlpn,
-      payload: encodeControlMessage({ ...asked, ...machine, ...more }),
+      payload: encodeControlMessage({ ...common, ...machine, ...more }),
     },
-    { port: 2377, alpn: renewAlpn, payload: encodeControlMessage({ ...asked, node: node.nodeId }) },
+    {
+      port: 2377,
+      alpn: renewAlpn,
+      payload: encodeControlMessage({ ...common, node: node.nodeId }),
+    },
   ]
 }
 
-/** Tries everything as each of them; a row that says more than one thing is a fault. */
-export async function tryEverything(daemon: Daemon, callers: Callers): Promise<string[]> {
+/** Returns the matrix as lines of Markdown. A cell with several outcomes indicates a bug. */
+export async function buildAuthzMatrix(daemon: Daemon, callers: Principals): Promise<string[]> {
   const host = daemon.address
   const self = memberOf(daemon).identity
-  const [joining, renewing] = await questions(self)
+  const [joining, renewing] = await controlProbes(self)
   const rows = new Map<string, string[]>()
   const put = (row: string, outcomes: readonly string[]): void => {
-    const said = [...new Set(outcomes)].join(', ')
-    rows.set(row, [...(rows.get(row) ?? []), said])
+    const cell = [...new Set(outcomes)].join(', ')
+    rows.set(row, [...(rows.get(row) ?? []), cell])
   }
-  for (const [caller, { shown: credentials, member }] of Object.entries(callers)) {
+  for (const [caller, { credentials: credentials, member }] of Object.entries(callers)) {
     const api: string[] = []
-    for (const call of callsFor(caller)) api.push(await callApi(host, call, credentials))
+    for (const call of requestsFor(caller)) api.push(await callApi(host, call, credentials))
     put('every call of the API (2377)', api)
-    const asked: string[] = []
-    for (const door of [joining, renewing]) {
-      const answer = door === undefined ? '' : await knockAt(host, door, credentials)
-      asked.push(/"kind":"(refused|removed|wait)"/.test(answer) ? 'asks' : `got ${answer}`)
+    const controlOutcomes: string[] = []
+    for (const probe of [joining, renewing]) {
+      const response = probe === undefined ? '' : await sendProbe(host, probe, credentials)
+      controlOutcomes.push(
+        /"kind":"(refused|removed|wait)"/.test(response) ? 'asks' : `got ${response}`,
+      )
     }
-    put('join with a token, renewal by its own keys (2377)', asked)
-    const [answers, pinged] =
+    put('join with a token, renewal by its own keys (2377)', controlOutcomes)
+    const [responses, pinged] =
       member === undefined
         ? [[], 'cut off']
-        : await Promise.all([askMesh(daemon, member), pingBySwim(daemon, member)])
+        : await Promise.all([sendMeshRequests(daemon, member), pingBySwim(daemon, member)])
     put('questions of the mesh (7946/tcp)', [
-      isLetIn(await knockAt(host, mesh, credentials)),
-      ...answers.map((answer) => (answer === null ? 'cut off' : 'yes')),
+      outcomeOf(await sendProbe(host, libp2pProbe, credentials)),
+      ...responses.map((response) => (response === null ? 'cut off' : 'yes')),
     ])
     put('pings of the gossip, by its key (7946/udp)', [pinged])
     put('every frame of a tunnel (4789)', await tryTunnel(host, credentials))

@@ -1,5 +1,4 @@
 import type { Option } from 'commander'
-import { findService } from '../../api/services/services.ts'
 import { isNotFound } from '../../client/client-error.ts'
 import type { ApiService, ApiTask } from '../../client/types.ts'
 import type { PortConfig, ServiceSpec } from '../../model/docker.ts'

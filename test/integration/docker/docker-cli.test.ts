@@ -74,7 +74,7 @@ test("docker's own CLI changes a node and shows what is refused", { skip }, asyn
   const mount = ['--mount', 'type=cluster,source=a,target=/b']
   const refused = await docker(server, 'service', 'create', '--detach', ...mount, 'img')
   assert.equal(refused.code, 1)
-  assert.match(refused.err, /ContainerSpec\.Mounts.* has no effect yet/)
+  assert.match(refused.err, /ContainerSpec\.Mounts.* is not supported yet/)
   const missing = await docker(server, 'service', 'inspect', 'nosuch')
   assert.match(missing.err, /no such service: nosuch/)
 })
@@ -104,5 +104,5 @@ test("docker's own CLI replaces the CA of the swarm", { skip }, async () => {
   const { text } = await server.call('GET', '/swarm')
   assert.match(text, /"RootRotationInProgress":true/)
   const again = await docker(server, 'swarm', 'ca', '--rotate', '--detach')
-  assert.match(again.err, /under way/)
+  assert.match(again.err, /already in progress/)
 })

@@ -136,7 +136,7 @@ const versionOf = (template: ApiTask['Spec']): string => {
 }
 
 function describe({ TaskTemplate, Mode }: ServiceSpec): string {
-  const size = Mode.Replicated === undefined ? 'global' : `x${Mode.Replicated.Replicas ?? 1}`
+  const size = Mode?.Replicated === undefined ? 'global' : `x${Mode.Replicated.Replicas ?? 1}`
   return `${versionOf(TaskTemplate)} ${size}`
 }
 

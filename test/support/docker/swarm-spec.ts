@@ -11,7 +11,11 @@ export interface ServiceWish {
   readonly spread?: readonly string[]
   readonly maxPerNode?: number
   readonly reserveBytes?: number
-  readonly restart?: { readonly on?: string; readonly attempts?: number; readonly delayMs?: number }
+  readonly restart?: {
+    readonly on?: 'none' | 'on-failure' | 'any'
+    readonly attempts?: number
+    readonly delayMs?: number
+  }
   readonly update?: Rollout
   readonly rollback?: Rollout
   readonly force?: number
