@@ -24,7 +24,7 @@ const sequentialProposals = 500
 async function measure(): Promise<Result[]> {
   await using scope = new AsyncDisposableStack()
   const nodes = scope.use(new RealNodes(block))
-  const leader = await nodes.found()
+  const leader = await nodes.bootstrap()
   const followers = [await startFollower(2, leader), await startFollower(3, leader)]
   scope.defer(async () => {
     for (const follower of followers) follower.disconnect()

@@ -183,14 +183,14 @@ export class RecordSet {
   tick(nowMs: number): DiscoveryRecord[] {
     const deleted: DiscoveryRecord[] = []
     for (const [node, log] of this.#logs) {
-      if (node !== this.#self && !this.#isMember(node)) deleted.push(...this.forget(node))
+      if (node !== this.#self && !this.#isMember(node)) deleted.push(...this.removeWriter(node))
       else deleted.push(...log.tick(nowMs))
     }
     return deleted
   }
 
   /** Drops all records of `node`, and returns them with null values. */
-  forget(node: NodeId): DiscoveryRecord[] {
+  removeWriter(node: NodeId): DiscoveryRecord[] {
     const log = this.#logs.get(node)
     if (log === undefined || node === this.#self) return []
     this.#logs.delete(node)

@@ -99,8 +99,8 @@ export const isIssuedWith = ({ certificatePem }: NodeIdentity, signerPem: string
 export function renewalTimeMs(certificatePem: string, random: Random): number {
   const certificate = new X509Certificate(certificatePem)
   const fromMs = certificate.validFromDate.getTime()
-  const lifeMs = certificate.validToDate.getTime() - fromMs
-  return fromMs + (lifeMs * (500 + random.below(301))) / 1000
+  const lifetimeMs = certificate.validToDate.getTime() - fromMs
+  return fromMs + (lifetimeMs * (500 + random.below(301))) / 1000
 }
 
 /** A CA's subject and public key as DER. Its root and cross certificates share both. */

@@ -1,7 +1,13 @@
 import type { NodeId } from '../base/ids.ts'
 import type { BroadcastQueue } from './broadcast-queue.ts'
 import { toMember, type MemberEntry } from './member-table.ts'
-import type { MembershipEffect, MessageBody, MemberUpdate, Sender, SwimMessage } from './message.ts'
+import type {
+  MembershipEffect,
+  MessageBody,
+  MemberUpdate,
+  MessageSender,
+  SwimMessage,
+} from './message.ts'
 
 /** Encoded sizes in bytes. The codec supplies them, so that this folder does not depend on it. */
 export interface WireSizes {
@@ -16,7 +22,7 @@ export type Recipient =
   | { readonly over: 'stream'; readonly member: NodeId }
 
 export interface EffectQueueDeps {
-  readonly sender: () => Sender
+  readonly sender: () => MessageSender
   readonly broadcasts: BroadcastQueue
   readonly sizes: WireSizes
   readonly maxPayloadBytes: number

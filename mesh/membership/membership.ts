@@ -6,7 +6,13 @@ import { byBestPath, EffectQueue, type Recipient, type WireSizes } from './effec
 import { LocalHealth } from './local-health.ts'
 import { MemberTable, RemovedNodes, toMember, toUpdate, type MemberEntry } from './member-table.ts'
 import { MessageHandler } from './message-handler.ts'
-import type { MembershipEffect, MembershipInput, MemberUpdate, Seed, Sender } from './message.ts'
+import type {
+  MembershipEffect,
+  MembershipInput,
+  MemberUpdate,
+  Seed,
+  MessageSender,
+} from './message.ts'
 import type { MembershipOptions } from './options.ts'
 import { Prober } from './prober.ts'
 import {
@@ -188,8 +194,8 @@ export class Membership {
       case 'event-loop-delay':
         this.#health.recordStall(input.delayMs)
         break
-      case 'forget':
-        this.#forget(input.node, nowMs)
+      case 'remove':
+        this.#remove(input.node, nowMs)
         break
       default:
         return unreachable(input)
@@ -361,7 +367,7 @@ export class Membership {
     this.#gossip([{ kind: 'left', node: this.#self, incarnation }])
   }
 
-  #forget(node: NodeId, nowMs: number): void {
+  #remove(node: NodeId, nowMs: number): void {
     if (node === this.#self) return
     this.#removed.add(node)
     this.#broadcasts.removeFor(node)
@@ -374,7 +380,7 @@ export class Membership {
     this.#effects.emitMemberChanged(entry)
   }
 
-  #sender(): Sender {
+  #sender(): MessageSender {
     const { id, incarnation, meta } = this.#selfEntry()
     return { id, incarnation, meta, health: this.#health.score }
   }

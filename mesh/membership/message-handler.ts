@@ -2,7 +2,7 @@ import { unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/ids.ts'
 import type { EffectQueue, Recipient } from './effect-queue.ts'
 import { toUpdate, type MemberEntry, type MemberTable, type RemovedNodes } from './member-table.ts'
-import type { MemberUpdate, Sender, SwimMessage } from './message.ts'
+import type { MemberUpdate, MessageSender, SwimMessage } from './message.ts'
 import type { Prober } from './prober.ts'
 import type { StateMerge } from './state-merge.ts'
 
@@ -89,7 +89,7 @@ export class MessageHandler {
    * Replies at once if this node refuted the sender's update, or if the sender has something to
    * refute.
    */
-  #sendCorrections(sender: Sender, replyTo: Recipient, wasRefuted: boolean): void {
+  #sendCorrections(sender: MessageSender, replyTo: Recipient, wasRefuted: boolean): void {
     const corrections = this.#correctionsFor(sender)
     if (!wasRefuted && corrections.length === 0) return
     this.#deps.effects.send(replyTo, { kind: 'gossip' }, corrections)
@@ -99,7 +99,7 @@ export class MessageHandler {
    * Returns the update that the sender must refute: it is not considered alive, or an earlier run
    * had a higher incarnation because its clock went back across a restart.
    */
-  #correctionsFor(sender: Sender): MemberUpdate[] {
+  #correctionsFor(sender: MessageSender): MemberUpdate[] {
     const entry = this.#deps.table.get(sender.id)
     if (entry === undefined) return []
     const isStale = entry.state !== 'alive' || entry.incarnation > sender.incarnation

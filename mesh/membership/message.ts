@@ -36,7 +36,7 @@ export interface DeadUpdate {
 }
 
 /** The header of every message, so that direct peers always have the sender's latest state. */
-export interface Sender {
+export interface MessageSender {
   readonly id: NodeId
   readonly incarnation: number
   readonly meta: MemberMeta
@@ -62,7 +62,7 @@ export type MessageBody =
 
 /** A complete message: body, sender and piggybacked updates. */
 export type SwimMessage = MessageBody & {
-  readonly sender: Sender
+  readonly sender: MessageSender
   readonly updates: readonly MemberUpdate[]
 }
 
@@ -87,7 +87,7 @@ export type MembershipInput =
   | { readonly kind: 'update-meta'; readonly meta: MemberMeta }
   | { readonly kind: 'event-loop-delay'; readonly delayMs: number }
   /** The node was removed from the cluster. Later updates about it are ignored. */
-  | { readonly kind: 'forget'; readonly node: NodeId }
+  | { readonly kind: 'remove'; readonly node: NodeId }
 
 /** A member to contact before any gossip about it has arrived. */
 export interface Seed {

@@ -19,7 +19,7 @@ import type { MeshNodeDeps } from './mesh-node-options.ts'
 import type { LeaderView, MeshNode } from './mesh-node.ts'
 import { saveKnownPeers, type KnownPeers } from './node-state.ts'
 import { admitNode } from './pki/admit-node.ts'
-import { CaRotation } from './pki/ca-rotation.ts'
+import { CaRotationDriver } from './pki/ca-rotation.ts'
 import type { CertRenewer } from './pki/cert-renewer.ts'
 import {
   handleLocalRenewal,
@@ -53,7 +53,7 @@ export class LocalMeshNode implements MeshNode {
   readonly #components: MeshComponents
   readonly #deps: MeshNodeDeps
   readonly #renewer: CertRenewer
-  readonly #caRotation: CaRotation
+  readonly #caRotation: CaRotationDriver
   readonly #managerProbe: ManagerProbe
   readonly #stopWatching: () => void
   readonly #removal = Promise.withResolvers<void>()
@@ -76,7 +76,7 @@ export class LocalMeshNode implements MeshNode {
         handleLocalRenewal(request, this.identity.certificatePem, this.#renewalDeps()),
       onRemoved: () => this.#onRemoved(),
     })
-    this.#caRotation = new CaRotation({
+    this.#caRotation = new CaRotationDriver({
       ...components,
       ...deps,
       log: deps.log.child('authority'),
@@ -269,8 +269,8 @@ export class LocalMeshNode implements MeshNode {
     if (hasNewKeys || change !== null) this.#saveKnownPeers()
     if (change === null) return
     for (const node of change.removed) {
-      membership.forget(node)
-      discovery.forget(node)
+      membership.removeMember(node)
+      discovery.removeWriter(node)
     }
     this.#connectToMembers()
     transport.recheckPeers()

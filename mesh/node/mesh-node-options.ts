@@ -15,7 +15,7 @@ export interface MeshNodeOptions {
    * Null bootstraps a new cluster. If the node has saved state, the token must only name the same
    * cluster.
    */
-  readonly join: JoinTarget | null
+  readonly join: JoinParams | null
   /** Enables autolock from the start. It applies only when bootstrapping. */
   readonly autolock?: boolean
   /**
@@ -30,7 +30,7 @@ export interface MeshNodeOptions {
 }
 
 /** The manager to join through, and the token to present. */
-export interface JoinTarget {
+export interface JoinParams {
   readonly token: string
   readonly host: string
   readonly port: number

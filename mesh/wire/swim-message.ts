@@ -5,7 +5,12 @@
 import * as z from 'zod'
 import { unreachable } from '../base/assert.ts'
 import type { WireSizes } from '../membership/effect-queue.ts'
-import type { MemberUpdate, MessageBody, Sender, SwimMessage } from '../membership/message.ts'
+import type {
+  MemberUpdate,
+  MessageBody,
+  MessageSender,
+  SwimMessage,
+} from '../membership/message.ts'
 import type { MemberMeta } from '../membership/types.ts'
 import { decodeBounded, encodeJson, type FrameRefused } from './frames.ts'
 import { hostPortText, nodeIdText } from './member-address.ts'
@@ -52,7 +57,12 @@ const body = z.union([
 
 const sender = z
   .tuple([id, incarnation, z.int().min(0).max(255), meta])
-  .transform(([id, incarnation, health, meta]): Sender => ({ id, incarnation, health, meta }))
+  .transform(([id, incarnation, health, meta]): MessageSender => ({
+    id,
+    incarnation,
+    health,
+    meta,
+  }))
 
 const alive = z
   .tuple([id, incarnation, meta])

@@ -1,7 +1,7 @@
 /**
- * libp2p under stress: many nodes in one process on loopback join at once, a third of them restarts
- * at once, connections are cut at random; then all must be connected and gossiping again soon, and
- * nothing may have leaked.
+ * Stress test of the libp2p transport, with many nodes in one process. All join at once, a third
+ * restart at once, and connections are cut at random. After each phase they must reconnect and
+ * gossip again, without leaking sockets, streams or memory.
  */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -23,16 +23,19 @@ import { TestCluster } from '../mesh/identity/test-cluster.ts'
 const count = Number(process.env['MESH_STRESS_NODES'] ?? '12')
 const cutSeconds = Number(process.env['MESH_STRESS_SECONDS'] ?? '60')
 const recoveryMs = 10_000
-/** Each two nodes shake hands, and all of them in this one process. */
-const patienceMs = Math.max(30_000, count ** 2 * 40)
-/** Every few seconds, again and again. */
+/** Grows quadratically, because this process performs a handshake for each pair of nodes. */
+const timeoutMs = Math.max(30_000, count ** 2 * 40)
+/** One node restarts every few seconds. */
 const cutsPerRestart = count
-/** One each way for the gossip and the two protocols of records; as many may come and go. */
+/**
+ * One in each direction for gossipsub and the two record protocols, doubled for streams in
+ * transition.
+ */
 const streamsPerConnection = 12
 const host = '127.0.52.99'
 const firstPort = 21_000
 
-/** What a comparison of two moments needs: the heap without garbage. */
+/** Returns the heap size after a garbage collection. */
 function heapBytes(): number {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
@@ -40,16 +43,19 @@ function heapBytes(): number {
   return process.memoryUsage().heapUsed
 }
 
-/** Time without that for which others held the processor: they make this slower, not wrong. */
-function ownMs(): number {
+/**
+ * Monotonic time minus the time spent waiting for a CPU, so that a busy machine does not fail the
+ * test.
+ */
+function scheduledMs(): number {
   const [, waitedNs] = readFileSync('/proc/self/schedstat', 'utf8').split(' ')
   return performance.now() - Number(waitedNs) / 1e6
 }
 
 async function eventually(what: string, check: () => boolean): Promise<void> {
-  const deadlineMs = ownMs() + patienceMs
+  const deadlineMs = scheduledMs() + timeoutMs
   while (!check()) {
-    assert.ok(ownMs() < deadlineMs, `not within ${patienceMs} ms: ${what}`)
+    assert.ok(scheduledMs() < deadlineMs, `not within ${timeoutMs} ms: ${what}`)
     await sleep(100)
   }
 }
@@ -57,14 +63,14 @@ async function eventually(what: string, check: () => boolean): Promise<void> {
 const sockets = (): number =>
   process.getActiveResourcesInfo().filter((name) => name.includes('TCPSocketWrap')).length
 
-/** Nodes that know one another, on a port each. */
-class Swarm implements AsyncDisposable {
+/** Fully connected nodes, each on its own port. */
+class StressCluster implements AsyncDisposable {
   readonly #identities: readonly NodeIdentity[]
   readonly #targets: readonly DialTarget[]
   readonly #members: Parameters<typeof createRecordSigner>[1]['members']
   readonly #transports: Libp2pTransport[] = []
   readonly #drivers: DiscoveryDriver[] = []
-  /** Pairs that may not be connected just now. */
+  /** Pairs whose connection is being refused. */
   readonly #cut = new Set<string>()
   #round = 0
 
@@ -110,12 +116,12 @@ class Swarm implements AsyncDisposable {
     await this.#transports[at]?.stop()
   }
 
-  /** Of all nodes together. */
+  /** The total over all nodes. */
   get streams(): number {
     return this.#transports.reduce((sum, transport) => sum + transport.streamCount, 0)
   }
 
-  /** Breaks the connection of two nodes, as if somebody had pulled the cable for a moment. */
+  /** Breaks the connection between two nodes once. */
   cut(one: number, other: number): void {
     const peer = this.#identities[other]?.nodeId
     const pair = `${this.#identities[one]?.nodeId} ${peer}`
@@ -124,21 +130,26 @@ class Swarm implements AsyncDisposable {
     this.#cut.delete(pair)
   }
 
-  /** All are connected to all, and what each says now reaches each; answers how long that took. */
-  async isWhole(what: string): Promise<number> {
-    const startedMs = ownMs()
-    const word = ++this.#round
+  /**
+   * Waits until all nodes are connected and a new record of each has reached all. Returns the time
+   * taken.
+   */
+  async waitForConvergence(what: string): Promise<number> {
+    const startedMs = scheduledMs()
+    const round = ++this.#round
     await eventually(`${what}: all are connected`, () =>
       this.#transports.every((transport) => transport.connected().length === this.size - 1),
     )
-    for (const driver of this.#drivers) driver.publish('word', word)
-    await eventually(`${what}: all hear of all`, () =>
+    for (const driver of this.#drivers) driver.publish('round', round)
+    await eventually(`${what}: all records arrived`, () =>
       this.#drivers.every((driver) => {
-        const heard = driver.records().filter(({ key, value }) => key === 'word' && value === word)
-        return heard.length === this.size
+        const current = driver
+          .records()
+          .filter(({ key, value }) => key === 'round' && value === round)
+        return current.length === this.size
       }),
     )
-    return Math.round(ownMs() - startedMs)
+    return Math.round(scheduledMs() - startedMs)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -150,44 +161,44 @@ const random = new SeededRandom(Number(process.env['MESH_SEED'] ?? '7'))
 const cluster = new TestCluster()
 const identities: NodeIdentity[] = []
 while (identities.length < count) identities.push(await cluster.member())
-await using swarm = new Swarm(identities)
+await using mesh = new StressCluster(identities)
 const all = identities.map((_, at) => at)
-const say = (what: string, ms: number): void => console.log(`${what}: whole after ${ms} ms`)
+const report = (what: string, ms: number): void => console.log(`${what}: converged after ${ms} ms`)
 
-await Promise.all(all.map((at) => swarm.start(at)))
-say('all joined at once', await swarm.isWhole('a start'))
+await Promise.all(all.map((at) => mesh.start(at)))
+report('all joined at once', await mesh.waitForConvergence('a start'))
 const heapBefore = heapBytes()
 
 const third = shuffled(all, random).slice(0, Math.floor(count / 3))
-await Promise.all(third.map((at) => swarm.stop(at)))
-await Promise.all(third.map((at) => swarm.start(at)))
-say('a third restarted at once', await swarm.isWhole('a restart'))
+await Promise.all(third.map((at) => mesh.stop(at)))
+await Promise.all(third.map((at) => mesh.start(at)))
+report('a third restarted at once', await mesh.waitForConvergence('a restart'))
 
 const untilMs = performance.now() + cutSeconds * 1000
 let cuts = 0
 let restarts = 0
 for (; performance.now() < untilMs; cuts++) {
   const [one = 0, other = 1] = shuffled(all, random)
-  swarm.cut(one, other)
+  mesh.cut(one, other)
   await sleep(2000 / count)
   if (cuts % cutsPerRestart !== 0) continue
-  await swarm.stop(one)
-  await swarm.start(one)
+  await mesh.stop(one)
+  await mesh.start(one)
   restarts++
 }
 const churn = `${cuts} connections cut and ${restarts} nodes restarted in ${cutSeconds} s`
-const recoveredMs = await swarm.isWhole('the churn')
-say(churn, recoveredMs)
+const recoveredMs = await mesh.waitForConvergence('the churn')
+report(churn, recoveredMs)
 assert.ok(recoveredMs <= recoveryMs, `${recoveredMs} ms`)
 
-// Two nodes that dial each other at once have two connections; never more.
+// A pair has at most two connections, if both nodes dialed at once.
 await sleep(1000)
 const open = sockets()
 const pairs = count * (count - 1)
 console.log(`${open} ends of connections for ${pairs / 2} pairs of nodes`)
 assert.ok(open >= pairs && open <= 2 * pairs, `${open}`)
-console.log(`${swarm.streams} ends of streams`)
-assert.ok(swarm.streams <= open * streamsPerConnection, `${swarm.streams}`)
+console.log(`${mesh.streams} ends of streams`)
+assert.ok(mesh.streams <= open * streamsPerConnection, `${mesh.streams}`)
 const grownBytes = heapBytes() - heapBefore
 console.log(`the heap grew by ${Math.round(grownBytes / 1024)} KiB`)
 assert.ok(grownBytes < 16_000_000 + heapBefore / 2, `${grownBytes} bytes`)

@@ -3,34 +3,32 @@ import type { Datagrams } from '../../mesh/base/datagrams.ts'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import { silentLog } from '../../mesh/base/log.ts'
 import { SeededRandom } from '../../mesh/base/random.ts'
-import type { MembershipOptions } from '../../mesh/membership/options.ts'
 import type { Seed } from '../../mesh/membership/message.ts'
+import type { MembershipOptions } from '../../mesh/membership/options.ts'
 import type { Member, MemberState } from '../../mesh/membership/types.ts'
 import { MembershipDriver } from '../../mesh/node/gossip/membership-driver.ts'
 import { FakeClock, settleMicrotasks } from '../support/fakes/fake-clock.ts'
-import {
-  MemoryNetwork,
-  type MemoryHost,
-  type NetworkFaults,
-} from '../support/fakes/memory-network.ts'
+import { MemoryNetwork, type MemoryHost } from '../support/fakes/memory-network.ts'
+import type { NetworkFaults } from '../support/fakes/memory-transport.ts'
 import { MachineClock } from './raft/machine-clock.ts'
 
+/** One running member of a `MembershipCluster`. */
 export interface SimulatedMember {
   readonly id: NodeId
   readonly driver: MembershipDriver
   readonly host: MemoryHost
 }
 
-/** Something that a member was told of another. */
-export interface Sighting {
+/** The member `by` saw the member `of` in `state`. */
+interface Observation {
   readonly by: NodeId
   readonly of: NodeId
   readonly state: MemberState
   readonly atMs: number
 }
 
-/** What is different about this life of a member. */
-export interface Life {
+/** What differs in this run of a member. */
+interface StartOptions {
   /** Added to its wall clock. */
   readonly clockMs?: number
   readonly address?: string
@@ -40,27 +38,29 @@ export interface MembershipClusterOptions {
   readonly nodes: number
   readonly seed: number
   readonly lossPercent?: number
-  /** Without connections every crash is found out by pings alone. */
+  /** With false, there are no TCP connections, and only probes detect a crash. */
   readonly connections?: boolean
   readonly membership?: Partial<MembershipOptions>
-  /** False while nothing gets through in this direction. */
+  /** Returns false while this direction is blocked. */
   readonly passes?: (from: NodeId, to: NodeId) => boolean
 }
 
-/** Header and tag of a sealed packet. */
-const sealBytes = 45
+/** The header and tag of an encrypted packet. */
+const cipherOverheadBytes = 45
 
-/** Real drivers on a network in memory: production's composition, at the speed of the processor. */
+/**
+ * Runs the production `MembershipDriver` for many nodes, on an in-memory network in simulated time.
+ */
 export class MembershipCluster {
   readonly clock = new FakeClock(settleMicrotasks)
   readonly network: MemoryNetwork
-  readonly sightings: Sighting[] = []
-  /** All that members sent, sealed, without the headers of IP. */
+  readonly observations: Observation[] = []
+  /** UDP payload that all members sent, including the encryption overhead. */
   sentBytes = 0
   sentPackets = 0
   readonly #running = new Map<NodeId, SimulatedMember>()
   readonly #clocks = new Map<NodeId, MachineClock>()
-  /** Packets that came while a process stood still. */
+  /** Packets that arrived while a process was paused. */
   readonly #unread = new Map<NodeId, (() => void)[]>()
   readonly #options: MembershipClusterOptions
   readonly #random: SeededRandom
@@ -101,7 +101,7 @@ export class MembershipCluster {
     return this.#running.get(id) as SimulatedMember
   }
 
-  start(id: NodeId, { clockMs = 0, address }: Life = {}): void {
+  start(id: NodeId, { clockMs = 0, address }: StartOptions = {}): void {
     const known = (this.#seeds.find((seed) => seed.id === id) as Seed).meta
     const meta = address === undefined ? known : { ...known, gossipAddress: address }
     const host = this.network.attach(id, meta.gossipAddress)
@@ -121,15 +121,12 @@ export class MembershipCluster {
     )
     this.#running.set(id, { id, driver, host })
     host.transport.onConnection((node, event) => driver.connectionEvent(node, event))
-    driver.watch((members) => this.#note(id, members))
+    driver.watch((members) => this.#observe(id, members))
     driver.join(this.#seeds)
     if (connections) host.transport.setTargets(this.#seeds.map(targetOf))
   }
 
-  /**
-   * It stands still for so long. Then, as in Node, what timers missed comes first: packets lie unread
-   * while the process thinks that nobody answered.
-   */
+  /** Pauses a process. As in Node, overdue timers then run before the queued packets are read. */
   pause(id: NodeId, durationMs: number): void {
     const clock = this.#clocks.get(id)
     clock?.pause()
@@ -139,13 +136,13 @@ export class MembershipCluster {
     })
   }
 
-  crash(id: NodeId, how: 'refused' | 'silent'): void {
+  crash(id: NodeId, mode: 'refused' | 'silent'): void {
     this.member(id).driver.stop()
     this.#running.delete(id)
-    this.network.crash(id, how)
+    this.network.crash(id, mode)
   }
 
-  /** What everybody who runs holds of that node, each state once. */
+  /** Returns the distinct states in which the other running members see `id`. */
   statesOf(id: NodeId): MemberState[] {
     const states = this.running
       .filter((member) => member.id !== id)
@@ -153,7 +150,10 @@ export class MembershipCluster {
     return [...new Set(states)]
   }
 
-  /** How long it takes until everybody holds this of that node; null when it is over the limit. */
+  /**
+   * Advances time until all members see `id` in `state`. Returns the time taken, or null beyond
+   * `limitMs`.
+   */
   msUntil(id: NodeId, state: MemberState, limitMs: number): number | null {
     for (let passedMs = 0; passedMs <= limitMs; passedMs += 10) {
       const states = this.statesOf(id)
@@ -168,7 +168,7 @@ export class MembershipCluster {
     this.#unread.set(node, unread)
     return {
       send: (to, packet) => {
-        this.sentBytes += packet.length + sealBytes
+        this.sentBytes += packet.length + cipherOverheadBytes
         this.sentPackets++
         datagrams.send(to, packet)
       },
@@ -182,9 +182,9 @@ export class MembershipCluster {
     }
   }
 
-  #note(by: NodeId, members: readonly Member[]): void {
+  #observe(by: NodeId, members: readonly Member[]): void {
     const atMs = this.clock.monotonicMs()
-    for (const { id: of, state } of members) this.sightings.push({ by, of, state, atMs })
+    for (const { id: of, state } of members) this.observations.push({ by, of, state, atMs })
   }
 }
 

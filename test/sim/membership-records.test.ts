@@ -7,9 +7,9 @@ import type { DiscoveryOptions } from '../../mesh/discovery/limits.ts'
 import { DiscoveryDriver } from '../../mesh/node/gossip/discovery-driver.ts'
 import { FakeClock, settleMicrotasks } from '../support/fakes/fake-clock.ts'
 import { MemoryNetwork } from '../support/fakes/memory-network.ts'
-import { simpleTrust } from '../support/fakes/record-signer.ts'
+import { fakeRecordSigner } from '../support/fakes/record-signer.ts'
 
-interface Given {
+interface RecordClusterOptions {
   readonly nodes: number
   readonly seed: number
   readonly lossPercent: number
@@ -18,24 +18,24 @@ interface Given {
 
 const name = (id: NodeId, at: number): string => `task/${id.slice(0, 6)}-${at}`
 
-/** Every node says what its tasks do; broadcasts are lost now and then. */
+/** Runs a `DiscoveryDriver` for each node, on a network that loses some broadcasts. */
 class RecordCluster {
   readonly clock = new FakeClock(settleMicrotasks)
   readonly network: MemoryNetwork
   readonly ids: readonly NodeId[]
-  /** The longest frame that a comparison took, asked or answered. */
+  /** The longest anti-entropy request or response, in bytes. */
   longestFrame = 0
   syncBytes = 0
   readonly #drivers = new Map<NodeId, DiscoveryDriver>()
   readonly #random: SeededRandom
-  readonly #given: Given
+  readonly #options: RecordClusterOptions
 
-  constructor(given: Given) {
-    const { nodes, seed, lossPercent } = given
-    this.#given = given
+  constructor(options: RecordClusterOptions) {
+    const { nodes, seed, lossPercent } = options
+    this.#options = options
     this.#random = new SeededRandom(seed)
     const random = this.#random
-    // Broadcasts alone get lost: see MemoryNetwork.
+    // Only broadcasts are lost. See `MemoryNetwork`.
     this.network = new MemoryNetwork({ clock: this.clock, random, lossPercent, delayMs: 2 })
     this.ids = Array.from({ length: nodes }, (_, at) => nodeId(`node${at}`.padEnd(25, 'x')))
     for (const id of this.ids) this.start(id)
@@ -45,7 +45,7 @@ class RecordCluster {
     return this.#drivers.get(id) as DiscoveryDriver
   }
 
-  /** With an empty disk, as discovery always begins. */
+  /** Starts or restarts a node. Records are never saved, so it starts empty. */
   start(id: NodeId): void {
     this.#drivers.get(id)?.stop()
     const { transport } = this.network.attach(id, `${id}:1`)
@@ -54,7 +54,7 @@ class RecordCluster {
       this.syncBytes += frame.length
       return frame
     }
-    const { discovery } = this.#given
+    const { discovery } = this.#options
     const driver = new DiscoveryDriver(
       {
         transport: Object.assign(Object.create(transport) as typeof transport, {
@@ -70,7 +70,7 @@ class RecordCluster {
         random: this.#random,
         log: silentLog,
         isMember: () => true,
-        signer: simpleTrust(id, this.ids.slice(0, 3)),
+        signer: fakeRecordSigner(id, this.ids.slice(0, 3)),
       },
       { self: id, epoch: this.clock.nowMs(), ...(discovery !== undefined && { discovery }) },
     )
@@ -78,8 +78,8 @@ class RecordCluster {
     transport.setTargets(this.ids.map((node) => ({ node, peerId: node, address: node })))
   }
 
-  /** Says so many things about each node, in bursts. */
-  async sayAll(records: number, overMs: number): Promise<void> {
+  /** Publishes `records` records on each node, in four bursts. */
+  async publishAll(records: number, overMs: number): Promise<void> {
     const bursts = 4
     const value = { state: 'running', serving: true, targets: { '80': '127.0.0.1:49152' } }
     for (let burst = 0; burst < bursts; burst++) {
@@ -92,8 +92,8 @@ class RecordCluster {
     }
   }
 
-  /** What that node holds, in words that are the same for the same. */
-  heldBy(id: NodeId): string {
+  /** Returns a text that is equal on nodes that hold the same record versions. */
+  fingerprintOf(id: NodeId): string {
     return this.driver(id)
       .records()
       .map(({ node, epoch, version, key }) => `${node} ${epoch} ${version} ${key}`)
@@ -101,10 +101,10 @@ class RecordCluster {
       .join('\n')
   }
 
-  disagreeing(): number {
+  countDiverged(): number {
     const [first] = this.ids
-    const expected = this.heldBy(first as NodeId)
-    return this.ids.filter((id) => this.heldBy(id) !== expected).length
+    const expected = this.fingerprintOf(first as NodeId)
+    return this.ids.filter((id) => this.fingerprintOf(id) !== expected).length
   }
 
   count(id: NodeId): number {
@@ -112,33 +112,33 @@ class RecordCluster {
   }
 }
 
-test('10,000 records of 100 nodes are the same everywhere 3 s after the last change', async (t) => {
+test('10,000 records of 100 nodes converge within 3 s of the last change', async (t) => {
   const cluster = new RecordCluster({ nodes: 100, seed: 1, lossPercent: 2 })
   await cluster.clock.run(3000)
-  await cluster.sayAll(100, 800)
+  await cluster.publishAll(100, 800)
   await cluster.clock.run(3000)
   for (const id of cluster.ids) assert.equal(cluster.count(id), 10_000)
-  assert.equal(cluster.disagreeing(), 0)
+  assert.equal(cluster.countDiverged(), 0)
 
-  // One that comes back with nothing gets it all, in portions.
+  // A restarted node receives all records, in responses of limited size.
   cluster.longestFrame = 0
   const returned = cluster.ids[42] as NodeId
   cluster.start(returned)
   await cluster.clock.run(3000)
   assert.equal(cluster.count(returned), 9900)
   assert.ok(cluster.longestFrame < 1_200_000, `${cluster.longestFrame} bytes`)
-  t.diagnostic(`longest frame of a comparison: ${cluster.longestFrame} bytes`)
+  t.diagnostic(`longest anti-entropy frame: ${cluster.longestFrame} bytes`)
 
-  // Where all agree, comparing is a short question.
+  // When all nodes agree, anti-entropy costs only a summary.
   await cluster.clock.run(10_000)
   cluster.syncBytes = 0
   await cluster.clock.run(10_000)
   const perNode = cluster.syncBytes / 100 / 10
-  t.diagnostic(`comparing costs ${perNode.toFixed(0)} bytes a second and node when nothing changes`)
+  t.diagnostic(`idle anti-entropy costs ${perNode.toFixed(0)} bytes per second and node`)
   assert.ok(perNode < 300, `${perNode} B/s`)
 })
 
-test('who was away for longer than withdrawals are told comes back to what is said now', async () => {
+test('a node converges after a partition that outlasts the tombstones', async () => {
   const cluster = new RecordCluster({
     nodes: 6,
     seed: 2,
@@ -146,7 +146,7 @@ test('who was away for longer than withdrawals are told comes back to what is sa
     discovery: { tombstoneMs: 5000 },
   })
   await cluster.clock.run(3000)
-  await cluster.sayAll(20, 400)
+  await cluster.publishAll(20, 400)
   await cluster.clock.run(2000)
   const [away, ...others] = cluster.ids
   assert.ok(away !== undefined)
@@ -156,9 +156,9 @@ test('who was away for longer than withdrawals are told comes back to what is sa
   }
   cluster.driver(away).publish('task/new', { state: 'running' })
   await cluster.clock.run(60_000)
-  assert.equal(cluster.count(away), 121, 'nobody has told it')
+  assert.equal(cluster.count(away), 121, 'the partitioned node still has the deleted records')
   cluster.network.heal()
   await cluster.clock.run(3000)
-  assert.equal(cluster.disagreeing(), 0)
+  assert.equal(cluster.countDiverged(), 0)
   assert.equal(cluster.count(away), 5 * 10 + 21)
 })

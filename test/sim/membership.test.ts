@@ -4,29 +4,32 @@ import { MembershipCluster } from './membership-cluster.ts'
 
 const minuteMs = 60_000
 
-function settled(given: ConstructorParameters<typeof MembershipCluster>[0]): MembershipCluster {
-  const cluster = new MembershipCluster(given)
-  cluster.clock.advance(4000 + given.seed * 37)
+/** Starts a cluster, and runs it until the initial gossip has ended. */
+function startCluster(
+  options: ConstructorParameters<typeof MembershipCluster>[0],
+): MembershipCluster {
+  const cluster = new MembershipCluster(options)
+  cluster.clock.advance(4000 + options.seed * 37)
   return cluster
 }
 
 function deaths(cluster: MembershipCluster): string[] {
-  return cluster.sightings
+  return cluster.observations
     .filter(({ state }) => state === 'dead')
-    .map(({ by, of, atMs }) => `${by.slice(0, 6)} buried ${of.slice(0, 6)} at ${atMs} ms`)
+    .map(({ by, of, atMs }) => `${by.slice(0, 6)} declared ${of.slice(0, 6)} dead at ${atMs} ms`)
 }
 
 for (const { nodes, seeds, minutes } of [
   { nodes: 5, seeds: 2, minutes: 2 },
   { nodes: 30, seeds: 1, minutes: 0.25 },
 ]) {
-  test(`nobody of ${nodes} members is buried alive while a tenth of all packets is lost`, () => {
+  test(`none of ${nodes} members is falsely declared dead at 10 % packet loss`, () => {
     for (let seed = 1; seed <= seeds; seed++) {
-      const cluster = settled({ nodes, seed, lossPercent: 10, connections: false })
+      const cluster = startCluster({ nodes, seed, lossPercent: 10, connections: false })
       cluster.clock.advance(minutes * minuteMs)
       assert.deepEqual(deaths(cluster), [], `seed ${seed}`)
-      const suspects = cluster.sightings.filter(({ state }) => state === 'suspect')
-      assert.ok(suspects.length > 0, 'the loss is such that somebody must have been suspected')
+      const suspects = cluster.observations.filter(({ state }) => state === 'suspect')
+      assert.ok(suspects.length > 0, 'the loss causes at least one suspicion')
     }
   })
 }
@@ -37,26 +40,26 @@ for (const { nodes, seeds } of [
   { nodes: 5, seeds: 6 },
   { nodes: 30, seeds: 1 },
 ]) {
-  test(`a silent one of ${nodes} members is dead to all within 2.5 s, a refusing one within 1 s`, () => {
-    for (const [how, limitMs] of [
+  test(`${nodes} members detect a silent crash within 2.5 s, and a process exit within 1 s`, () => {
+    for (const [mode, limitMs] of [
       ['silent', 2500],
       ['refused', 1000],
     ] as const) {
       for (let seed = 1; seed <= seeds; seed++) {
-        const cluster = settled({ nodes, seed })
+        const cluster = startCluster({ nodes, seed })
         const victim = cluster.id(seed % nodes)
-        cluster.crash(victim, how)
+        cluster.crash(victim, mode)
         const ms = cluster.msUntil(victim, 'dead', 10_000)
-        assert.ok(ms !== null && ms <= limitMs, `${how}, seed ${seed}: ${ms} ms`)
+        assert.ok(ms !== null && ms <= limitMs, `${mode}, seed ${seed}: ${ms} ms`)
       }
     }
   })
 }
 
-test('two members that fall silent together are both dead within 2.5 s, also to a lone survivor', () => {
+test('two simultaneous crashes are detected within 2.5 s, even by a single survivor', () => {
   for (const nodes of [3, 5]) {
     for (let seed = 1; seed <= 5; seed++) {
-      const cluster = settled({ nodes, seed })
+      const cluster = startCluster({ nodes, seed })
       const victims = [cluster.id(0), cluster.id(1)]
       for (const victim of victims) cluster.crash(victim, 'silent')
       cluster.clock.advance(2500)
@@ -66,9 +69,9 @@ test('two members that fall silent together are both dead within 2.5 s, also to 
   }
 })
 
-test('a member that restarts under its old id is alive to all soon', () => {
+test('a restarted member is alive to all others within 2 s', () => {
   for (let seed = 1; seed <= 4; seed++) {
-    const cluster = settled({ nodes: 5, seed })
+    const cluster = startCluster({ nodes: 5, seed })
     const victim = cluster.id(seed % 5)
     cluster.crash(victim, 'silent')
     assert.notEqual(cluster.msUntil(victim, 'dead', 10_000), null)
@@ -78,9 +81,9 @@ test('a member that restarts under its old id is alive to all soon', () => {
   }
 })
 
-test('both sides of a partition bury each other and find together again', () => {
+test('the sides of a partition declare each other dead, and recover when it heals', () => {
   for (let seed = 1; seed <= 3; seed++) {
-    const cluster = settled({ nodes: 6, seed, connections: seed % 2 === 0 })
+    const cluster = startCluster({ nodes: 6, seed, connections: seed % 2 === 0 })
     const [one, two] = [cluster.ids.slice(0, 3), cluster.ids.slice(3)]
     cluster.network.partition(one, two)
     cluster.clock.advance(20_000)
@@ -96,8 +99,8 @@ test('both sides of a partition bury each other and find together again', () => 
   }
 })
 
-test('a member that cannot receive is buried, and buries nobody for good', () => {
-  const cluster = settled({ nodes: 5, seed: 3, connections: false })
+test('a member that receives nothing is declared dead, and causes no lasting false deaths', () => {
+  const cluster = startCluster({ nodes: 5, seed: 3, connections: false })
   const deaf = cluster.id(2)
   cluster.member(deaf).host.datagrams.onPacket(() => {})
   cluster.clock.advance(20_000)
@@ -110,13 +113,13 @@ test('a member that cannot receive is buried, and buries nobody for good', () =>
   }
 })
 
-test('a goodbye is heard by all at once, and nobody takes it for a death', async () => {
+test('a leave reaches all members within 400 ms, and is not treated as a death', async () => {
   for (let seed = 1; seed <= 3; seed++) {
-    const cluster = settled({ nodes: 10, seed, lossPercent: 5 })
+    const cluster = startCluster({ nodes: 10, seed, lossPercent: 5 })
     const leaver = cluster.id(4)
-    const gone = cluster.member(leaver).driver.leave()
+    const leaving = cluster.member(leaver).driver.leave()
     cluster.clock.advance(400)
-    await gone
+    await leaving
     assert.deepEqual(cluster.statesOf(leaver), ['left'], `seed ${seed}`)
     cluster.crash(leaver, 'refused')
     cluster.clock.advance(5000)
@@ -124,58 +127,59 @@ test('a goodbye is heard by all at once, and nobody takes it for a death', async
   }
 })
 
-test('whose packets a firewall drops lives on by its streams, and everybody who asks it says so', () => {
-  const cluster = settled({ nodes: 6, seed: 9 })
-  const walled = cluster.id(3)
-  cluster.network.blockDatagrams(walled, true)
+test('a member with blocked UDP stays alive over TCP, and is reported as blocked', () => {
+  const cluster = startCluster({ nodes: 6, seed: 9 })
+  const firewalled = cluster.id(3)
+  cluster.network.blockDatagrams(firewalled, true)
   cluster.clock.advance(30_000)
   assert.deepEqual(deaths(cluster), [])
   const reporters = (): number =>
     cluster.running.filter(({ id, driver }) => {
       const blocked = driver.members().filter(({ isUdpBlocked }) => isUdpBlocked === true)
-      // Who is walled in cannot tell on which side the wall is.
-      const expected = id === walled ? cluster.ids.filter((other) => other !== walled) : [walled]
+      // The firewalled member cannot tell on which side UDP is blocked.
+      const expected =
+        id === firewalled ? cluster.ids.filter((other) => other !== firewalled) : [firewalled]
       for (const { id: node } of blocked) assert.ok(expected.includes(node))
       return blocked.length > 0
     }).length
-  assert.ok(reporters() >= 2, `${reporters()} say so`)
+  assert.ok(reporters() >= 2, `${reporters()} members report it`)
 
-  // News reaches it, and it is missed, as if nothing were in the way.
+  // It still receives updates, and its own crash is detected as usual.
   const victim = cluster.id(0)
   cluster.crash(victim, 'silent')
   assert.ok(cluster.msUntil(victim, 'dead', 10_000) !== null)
-  cluster.network.blockDatagrams(walled, false)
+  cluster.network.blockDatagrams(firewalled, false)
   cluster.clock.advance(20_000)
   assert.equal(reporters(), 0)
-  cluster.crash(walled, 'silent')
-  const ms = cluster.msUntil(walled, 'dead', 10_000)
+  cluster.crash(firewalled, 'silent')
+  const ms = cluster.msUntil(firewalled, 'dead', 10_000)
   assert.ok(ms !== null && ms <= 2500, `${ms} ms`)
 })
 
-test('a member of whom packets are dropped is found dead as fast as others', () => {
+test('the crash of a member with blocked UDP is detected within 2.5 s', () => {
   for (let seed = 1; seed <= 4; seed++) {
-    const cluster = settled({ nodes: 5, seed })
-    const walled = cluster.id(seed)
-    cluster.network.blockDatagrams(walled, true)
+    const cluster = startCluster({ nodes: 5, seed })
+    const firewalled = cluster.id(seed)
+    cluster.network.blockDatagrams(firewalled, true)
     cluster.clock.advance(20_000)
-    assert.deepEqual(cluster.statesOf(walled), ['alive'])
-    cluster.crash(walled, 'silent')
-    const ms = cluster.msUntil(walled, 'dead', 10_000)
+    assert.deepEqual(cluster.statesOf(firewalled), ['alive'])
+    cluster.crash(firewalled, 'silent')
+    const ms = cluster.msUntil(firewalled, 'dead', 10_000)
     assert.ok(ms !== null && ms <= 2500, `seed ${seed}: ${ms} ms`)
   }
 })
 
-test('a link that is dead in one direction buries nobody', () => {
+test('a link that fails in one direction causes no false death', () => {
   const seen: string[] = []
   for (const connections of [true, false]) {
-    let isHalfDead = false
-    const cluster = settled({
+    let isBlocked = false
+    const cluster = startCluster({
       nodes: 5,
       seed: 4,
       connections,
-      passes: (from, to) => !isHalfDead || from !== cluster.id(0) || to !== cluster.id(1),
+      passes: (from, to) => !isBlocked || from !== cluster.id(0) || to !== cluster.id(1),
     })
-    isHalfDead = true
+    isBlocked = true
     cluster.clock.advance(60_000)
     assert.deepEqual(deaths(cluster), [], `connections: ${connections}`)
     for (const id of cluster.ids) seen.push(...cluster.statesOf(id))
@@ -183,7 +187,7 @@ test('a link that is dead in one direction buries nobody', () => {
   assert.deepEqual([...new Set(seen)], ['alive'])
 })
 
-test('tables that packets could not agree on agree by comparing', async () => {
+test('push-pull spreads an update when all UDP is blocked', async () => {
   const cluster = new MembershipCluster({ nodes: 20, seed: 5 })
   for (const id of cluster.ids) cluster.network.blockDatagrams(id, true)
   const moved = cluster.id(7)
@@ -196,9 +200,9 @@ test('tables that packets could not agree on agree by comparing', async () => {
 })
 
 for (const clockMs of [0, -3_600_000]) {
-  const how = clockMs === 0 ? '' : ', though its clock went back by an hour'
-  test(`a member that comes back elsewhere is known there by all${how}`, () => {
-    const cluster = settled({ nodes: 6, seed: 8, connections: false })
+  const variant = clockMs === 0 ? '' : ', even if its clock went back by an hour'
+  test(`all members learn the new address of a restarted member${variant}`, () => {
+    const cluster = startCluster({ nodes: 6, seed: 8, connections: false })
     const moved = cluster.id(2)
     cluster.crash(moved, 'silent')
     cluster.clock.advance(500)

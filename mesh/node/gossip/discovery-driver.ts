@@ -163,8 +163,8 @@ export class DiscoveryDriver {
   }
 
   /** Drops a removed node's records at once. `isMember` keeps them out afterwards. */
-  forget(node: NodeId): void {
-    this.#watchers.emit(this.#records.forget(node))
+  removeWriter(node: NodeId): void {
+    this.#watchers.emit(this.#records.removeWriter(node))
   }
 
   stop(): void {

@@ -156,8 +156,8 @@ export class MembershipDriver {
   }
 
   /** Drops a node that was removed from the cluster. Watchers see it once more, as `left`. */
-  forget(node: NodeId): void {
-    this.#step({ kind: 'forget', node })
+  removeMember(node: NodeId): void {
+    this.#step({ kind: 'remove', node })
   }
 
   /** Checks whether a process at `address` uses this node's id. See `onDuplicateIdentity`. */

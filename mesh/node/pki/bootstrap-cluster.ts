@@ -40,7 +40,7 @@ export async function bootstrapCluster(
   const verified = verifyCertificateRequest(createCertificateRequest(keys))
   assert('peerId' in verified, 'a freshly created CSR is valid')
   const subject = { node, clusterId, role: 'manager', ...verified } as const
-  const authority: ClusterSecrets = {
+  const clusterCa: ClusterSecrets = {
     clusterId,
     ...ca,
     joinSecrets: { manager: generateJoinSecret(), worker: generateJoinSecret() },
@@ -66,7 +66,7 @@ export async function bootstrapCluster(
     raftId: raftIdOf(node),
   }
   return {
-    state: { identity, knownPeers: { gossipKeys: authority.gossipKeys, members: [] } },
-    changes: deps.policy.bootstrap(authority, firstNode, nowMs),
+    state: { identity, knownPeers: { gossipKeys: clusterCa.gossipKeys, members: [] } },
+    changes: deps.policy.bootstrap(clusterCa, firstNode, nowMs),
   }
 }

@@ -15,7 +15,7 @@ import type { RoleManager } from '../role-manager.ts'
 const checkMs = 500
 const recordKey = 'node/authority'
 
-export interface CaRotationDeps {
+export interface CaRotationDriverDeps {
   readonly roles: RoleManager
   readonly discovery: DiscoveryDriver
   readonly membership: MembershipDriver
@@ -29,8 +29,8 @@ export interface CaRotationDeps {
  * This node's part in a CA rotation. It trusts the roots that the catalog lists, and gossips which
  * step it has completed. On the leader, it also proposes the next step when that is due.
  */
-export class CaRotation {
-  readonly #deps: CaRotationDeps
+export class CaRotationDriver {
+  readonly #deps: CaRotationDriverDeps
   readonly #cancels: readonly (() => void)[]
   readonly #marks = new Map<NodeId, RotationMark>()
   readonly #up = new Set<NodeId>()
@@ -38,7 +38,7 @@ export class CaRotation {
   #isSavingRoots = false
   #isProposing = false
 
-  constructor(deps: CaRotationDeps) {
+  constructor(deps: CaRotationDriverDeps) {
     this.#deps = deps
     this.#cancels = [
       deps.clock.every(checkMs, () => this.#check()),

@@ -5,7 +5,7 @@ import { createCertificateRequest } from '../../identity/certificate-request.ts'
 import { generateNodeKeys } from '../../identity/keys.ts'
 import { requestJoin } from '../../transport/control/join-client.ts'
 import { probeTcpConnect } from '../../transport/control/reachability.ts'
-import type { JoinTarget, NodeRegistration } from '../mesh-node-options.ts'
+import type { JoinParams, NodeRegistration } from '../mesh-node-options.ts'
 import type { NodeState } from '../node-state.ts'
 
 /** Probing more managers would only slow down a join behind a firewall. */
@@ -23,7 +23,7 @@ export interface JoinRegistration extends NodeRegistration {
  * @throws MeshError `join/…`, as `requestJoin` does.
  */
 export async function joinCluster(
-  target: JoinTarget,
+  target: JoinParams,
   registration: JoinRegistration,
   deps: { readonly clock: Clock; readonly log: Log },
 ): Promise<NodeState> {

@@ -5,7 +5,7 @@ import type { Change } from '../../catalog/types.ts'
 import { caDigest, parseJoinToken } from '../../identity/join-token.ts'
 import { startReachabilityResponder } from '../../transport/control/reachability.ts'
 import { clearRaftFiles, raftIdOf, saveRaftIncarnation } from '../consensus/raft-incarnation.ts'
-import type { JoinTarget, MeshNodeDeps, MeshNodeOptions } from '../mesh-node-options.ts'
+import type { JoinParams, MeshNodeDeps, MeshNodeOptions } from '../mesh-node-options.ts'
 import { loadNodeState, saveNodeState, type NodeState } from '../node-state.ts'
 import { bootstrapCluster } from './bootstrap-cluster.ts'
 import { joinCluster } from './join-cluster.ts'
@@ -69,7 +69,7 @@ const portOf = (address: string): number => parseHostPort(address)?.port ?? 0
 /**
  * `--join` may stay in a service unit's command line, as long as its token is for the same cluster.
  */
-function resume(state: NodeState, join: JoinTarget | null): StartResult {
+function resume(state: NodeState, join: JoinParams | null): StartResult {
   if (join === null) return { state, mode: 'resumed', initialChanges: [] }
   const token = parseJoinToken(join.token)
   if ('refused' in token) {

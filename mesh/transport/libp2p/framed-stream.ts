@@ -109,7 +109,7 @@ export class FramedStream implements FrameStream {
   }
 }
 
-export interface LongLivedStreamEvents {
+interface LongLivedStreamEvents {
   readonly onFrame: (frame: Uint8Array) => void
   /** Called once. The stream cannot be reopened. */
   readonly onClose: () => void

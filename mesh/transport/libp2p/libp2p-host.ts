@@ -97,10 +97,6 @@ export function tcpMultiaddr({ host, port }: HostPort): string {
   return `/${isIP(host) === 6 ? 'ip6' : 'ip4'}/${host}/tcp/${port}`
 }
 
-/**
- * Disables libp2p's own log, which reports every stream event and treats every failed dial as an
- * error. The transport logs what an operator needs.
- */
 const silent: Logger = Object.assign(() => {}, {
   enabled: false,
   error: () => {},
@@ -108,4 +104,8 @@ const silent: Logger = Object.assign(() => {}, {
   newScope: () => silent,
 })
 
+/**
+ * Disables libp2p's own log, which reports every stream event and treats every failed dial as an
+ * error. The transport logs what an operator needs.
+ */
 export const silentLogger: ComponentLogger = { forComponent: () => silent }

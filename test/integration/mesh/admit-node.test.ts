@@ -14,7 +14,7 @@ import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { waitFor } from '../../support/eventually.ts'
 import { RealNodes } from '../../mesh/node/real-nodes.ts'
 
-const word = '0123456789abcdef'.repeat(2)
+const nonce = '0123456789abcdef'.repeat(2)
 
 type Request = JoinOptions['request']
 
@@ -25,17 +25,17 @@ async function requestOf(host: string): Promise<Request> {
     gossipAddress: `${host}:7946`,
     controlAddress: `${host}:2377`,
     dataPathAddress: `${host}:4789`,
-    word,
+    word: nonce,
     availability: 'active',
     description: {},
   }
 }
 
-async function worker(cluster: RealNodes) {
-  const authority = meshPolicy.clusterCa(cluster.get(1).view)
-  assert.ok(authority !== null)
-  const digest = caDigest(authority.caCertificatePem)
-  const token = formatJoinToken({ caDigest: digest, secret: authority.joinSecrets.worker })
+async function workerJoinClient(cluster: RealNodes) {
+  const ca = meshPolicy.clusterCa(cluster.get(1).view)
+  assert.ok(ca !== null)
+  const digest = caDigest(ca.caCertificatePem)
+  const token = formatJoinToken({ caDigest: digest, secret: ca.joinSecrets.worker })
   const to = { token, host: cluster.hostOf(1), port: 2377, timeoutMs: 10_000 }
   return (request: unknown, clock = systemClock) =>
     requestJoin({ ...to, clock, request: request as Request })
@@ -46,10 +46,10 @@ const refusedFor = (reason: RegExp) => (error: unknown) => {
   return true
 }
 
-test('a joiner that lies about its address, its name or its role is refused or corrected', async () => {
+test('refuses a false address, name, clock or CSR, and ignores a claimed role', async () => {
   await using cluster = new RealNodes()
-  await cluster.found()
-  const join = await worker(cluster)
+  await cluster.bootstrap()
+  const join = await workerJoinClient(cluster)
   const unreachable = (node: number) => new RegExp(`cannot reach ${cluster.hostOf(node)}:2377/tcp`)
   const honest = await requestOf(cluster.hostOf(2))
 
@@ -58,8 +58,8 @@ test('a joiner that lies about its address, its name or its role is refused or c
   await assert.rejects(join(elsewhere), refusedFor(unreachable(1)))
   const remote = await requestOf('192.0.2.7')
   await assert.rejects(join(remote), refusedFor(/advertises the loopback address/))
-  const { word: _, ...wordless } = honest
-  await assert.rejects(join(wordless), refusedFor(/ended before a complete message/))
+  const { word: _, ...withoutNonce } = honest
+  await assert.rejects(join(withoutNonce), refusedFor(/ended before a complete message/))
   await assert.rejects(join({ ...honest, name: 'n2\u001b[2J' }), refusedFor(/ended before/))
 
   const early = { ...systemClock, nowMs: () => Date.now() + 3 * 3600 * 1000 }
@@ -67,7 +67,7 @@ test('a joiner that lies about its address, its name or its role is refused or c
     join(honest, early),
     refusedFor(/clocks-differ.*180 minutes ahead of that of/),
   )
-  assert.equal(cluster.get(1).view.list('node').length, 1, 'nobody was let in for that')
+  assert.equal(cluster.get(1).view.list('node').length, 1, 'no node was admitted')
 
   const others = createCertificateRequest(await generateNodeKeys())
   const { publicKey } = honest.certificateRequest
@@ -78,7 +78,7 @@ test('a joiner that lies about its address, its name or its role is refused or c
 
   const ports = { host: cluster.hostOf(2), tcpPorts: [2377, 7946, 4789], udpPort: 7946 }
   await using scope = new AsyncDisposableStack()
-  scope.use(await startReachabilityResponder({ ...ports, nonce: word }))
+  scope.use(await startReachabilityResponder({ ...ports, nonce: nonce }))
   const description = { Hostname: 'n1', Spec: { Role: 'manager' }, Platform: 'linux', Engine: 7 }
   const { accepted } = await join({ ...honest, role: 'manager', description })
   assert.equal(accepted.role, 'worker')
@@ -90,15 +90,15 @@ test('a joiner that lies about its address, its name or its role is refused or c
   assert.deepEqual(nodeView(stored).platform, { os: '', architecture: '' })
 })
 
-test('without a quorum a joiner hears who is missing, and that its token is still good', async () => {
+test('without a quorum, the refusal names the unreachable managers and allows a retry', async () => {
   await using cluster = new RealNodes('127.0.50')
-  const { node } = await cluster.found()
+  const { node } = await cluster.bootstrap()
   const second = await cluster.join(2, 'manager')
-  await waitFor('the second manager votes, so that it may lead', async () => {
+  await waitFor('the second manager becomes the leader', async () => {
     await node.handOver()
     return second.node.leader().isSelf
   })
-  const join = await worker(cluster)
+  const join = await workerJoinClient(cluster)
   await second.stop()
 
   const honest = await requestOf('127.0.50.3')

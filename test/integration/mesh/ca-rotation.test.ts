@@ -17,10 +17,10 @@ import { RealNodes, type RealNode } from '../../mesh/node/real-nodes.ts'
 async function rotate({ node, view }: RealNode): Promise<void> {
   const stored = view.list('cluster')[0]
   assert.ok(stored !== undefined)
-  const drawn = { id: generateId(systemRandom), nowMs: Date.now() }
-  const next = prepareNextRoot(null, view, drawn)
+  const rotation = { id: generateId(systemRandom), nowMs: Date.now() }
+  const next = prepareNextRoot(null, view, rotation)
   assert.ok('rootPem' in next)
-  const body = beginRotation(stored.body as unknown as Cluster, next, drawn.nowMs)
+  const body = beginRotation(stored.body as unknown as Cluster, next, rotation.nowMs)
   const { kind, id, claims } = stored
   const object = { kind, id, claims, body: body as unknown as Json }
   const result = await node.propose([{ kind: 'update', object, ifVersion: stored.version }])
@@ -29,38 +29,38 @@ async function rotate({ node, view }: RealNode): Promise<void> {
 
 const rootsOf = ({ node }: RealNode): readonly string[] => node.identity.caCertificatesPem
 
-test('the authority is replaced again and again while a node is away, and that one comes back by itself', async () => {
+test('a node that was down during five CA rotations rejoins by itself', async () => {
   await using nodes = new RealNodes()
-  const manager = await nodes.found()
+  const manager = await nodes.bootstrap()
   const worker = await nodes.join(2, 'worker')
   const away = await nodes.join(3, 'worker')
   const all = [manager, worker]
   const [first = ''] = rootsOf(manager)
   const secret = meshPolicy.clusterCa(manager.view)?.joinSecrets.worker ?? ''
   const token = formatJoinToken({ caDigest: caDigest(first), secret })
-  const oldWay = { token, host: nodes.hostOf(1), port: 2377, timeoutMs: 10_000 }
-  await waitFor('the worker is fed', () => worker.view.list('node').length === 3)
+  const oldJoin = { token, host: nodes.hostOf(1), port: 2377, timeoutMs: 10_000 }
+  await waitFor('the worker has the catalog', () => worker.view.list('node').length === 3)
   await away.stop()
 
   const seen = new Set<string>()
   for (const { node } of all) {
     node.onIdentity((identity) => seen.add(rootsAndIssuer(identity, first)))
   }
-  // More often than words for successors are kept.
+  // More rotations than cross certificates are kept for.
   for (const round of [1, 2, 3, 4, 5]) {
     const before = rootsOf(manager)[0] ?? ''
     await rotate(manager)
     await waitFor(`both roots are trusted, round ${round}`, () =>
       all.every((each) => rootsOf(each).length === 2),
     )
-    // Who is down is waited for as long as a restart takes.
+    // Skips the time that a rotation waits for a node that is down.
     nodes.offsetMs += 20_000
-    await waitFor(`the next one issues, round ${round}`, () => {
+    await waitFor(`the new CA issues certificates, round ${round}`, () => {
       const signer = meshPolicy.trustBundle(worker.view)?.signerPem ?? before
       return signer !== before && all.every(({ node }) => isIssuedWith(node.identity, signer))
     })
     nodes.offsetMs += 20_000
-    await waitFor(`the old one counts no more, round ${round}`, () =>
+    await waitFor(`the old root is dropped, round ${round}`, () =>
       all.every((each) => rootsOf(each).length === 1 && rootsOf(each)[0] !== before),
     )
   }
@@ -69,28 +69,31 @@ test('the authority is replaced again and again while a node is away, and that o
     '2 roots, issued by another',
     '1 root, issued by another',
   ])
-  const present = meshPolicy.clusterCa(manager.view)
-  assert.ok(present !== null && present.joinSecrets.worker !== secret)
+  const current = meshPolicy.clusterCa(manager.view)
+  assert.ok(current !== null && current.joinSecrets.worker !== secret)
   assert.equal(JSON.stringify(worker.view.list('cluster')).includes('PRIVATE KEY'), false)
 
   const file = (): string => readFileSync(join(nodes.dir, '3', 'identity.json'), 'utf8')
-  assert.ok(file().includes(JSON.stringify(first).slice(1, -1)), 'it knows only the first one')
-  const returned = await nodes.start(3)
-  await waitFor('it has a certificate of today', () =>
-    isIssuedWith(returned.node.identity, present.signerPem),
+  assert.ok(
+    file().includes(JSON.stringify(first).slice(1, -1)),
+    'node 3 still trusts the first root',
   )
-  await waitFor('it is fed', () => returned.node.isCurrent)
-  assert.deepEqual(rootsOf(returned), [present.caCertificatePem])
-  await assert.rejects(nodes.start(4, oldWay), /join\/other-cluster/)
+  const returned = await nodes.start(3)
+  await waitFor('node 3 has a certificate from the current CA', () =>
+    isIssuedWith(returned.node.identity, current.signerPem),
+  )
+  await waitFor('node 3 has a current catalog', () => returned.node.isCurrent)
+  assert.deepEqual(rootsOf(returned), [current.caCertificatePem])
+  await assert.rejects(nodes.start(4, oldJoin), /join\/other-cluster/)
   await worker.stop()
-  const again = await nodes.start(2, oldWay)
+  const again = await nodes.start(2, oldJoin)
   assert.equal(
     again.node.self,
     worker.node.self,
-    'a member may keep the old one in its command line',
+    'a member may keep an old token in its command line',
   )
   const fourth = await nodes.join(4, 'worker')
-  await waitFor('who joins now is fed', () => fourth.node.isCurrent)
+  await waitFor('a new node receives the catalog', () => fourth.node.isCurrent)
 })
 
 function rootsAndIssuer(identity: NodeIdentity, first: string): string {

@@ -3,12 +3,12 @@ import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-test('a connection may end in every way at every moment, and the process lives', () => {
-  const program = join(import.meta.dirname, 'every-ending.ts')
-  const words = ['--disable-warning=ExperimentalWarning', program]
-  const ended = spawnSync(process.execPath, words, { encoding: 'utf8', timeout: 120_000 })
-  assert.equal(ended.signal, null, ended.stderr)
-  assert.equal(ended.status, 0, ended.stderr)
-  // A few are reset before anybody is told of them.
-  assert.ok(Number.parseInt(ended.stdout, 10) > 300, ended.stdout)
+test('closing a connection in any way at any stage does not crash the process', () => {
+  const program = join(import.meta.dirname, 'close-at-every-stage.ts')
+  const args = ['--disable-warning=ExperimentalWarning', program]
+  const result = spawnSync(process.execPath, args, { encoding: 'utf8', timeout: 120_000 })
+  assert.equal(result.signal, null, result.stderr)
+  assert.equal(result.status, 0, result.stderr)
+  // A few connections are reset before the dial returns, and are not counted.
+  assert.ok(Number.parseInt(result.stdout, 10) > 300, result.stdout)
 })

@@ -13,11 +13,11 @@ import { waitFor } from '../../support/eventually.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { RealNodes } from '../../mesh/node/real-nodes.ts'
 
-test('a copy of a node that runs is refused, and a node that moved is not', async () => {
+test('a copy of a running node fails to start, but a node that moved starts', async () => {
   await using nodes = new RealNodes()
-  await nodes.found()
+  await nodes.bootstrap()
   const original = await nodes.join(2, 'worker')
-  await waitFor('node 2 knows where it is', () => original.view.list('node').length === 2)
+  await waitFor('node 2 has the catalog', () => original.view.list('node').length === 2)
   await original.stop()
   await nodes.start(2)
   const copy = (to: number): void =>
@@ -30,9 +30,9 @@ test('a copy of a node that runs is refused, and a node that moved is not', asyn
   assert.equal(moved.node.self, original.node.self)
 })
 
-test('a copy that no packet reaches finds the original by a connection, at once or later', async () => {
+test('a copy without UDP detects the original over TCP, at the start and later', async () => {
   await using nodes = new RealNodes()
-  const { node } = await nodes.found()
+  const { node } = await nodes.bootstrap()
   const listen = { host: nodes.hostOf(2), port: 7946 }
   const address = `${listen.host}:7946`
   const transport = await Libp2pTransport.create(
@@ -40,21 +40,21 @@ test('a copy that no packet reaches finds the original by a connection, at once 
     { clock: systemClock, random: systemRandom, log: silentLog },
   )
   const clock = new FakeClock()
-  const ended = Promise.withResolvers<Error>()
-  const twins = new DuplicateIdentityDetector({
+  const fatal = Promise.withResolvers<Error>()
+  const detector = new DuplicateIdentityDetector({
     ...{ self: node.self, address: () => address, clock, log: silentLog },
     knownAddress: () => `${nodes.hostOf(1)}:7946`,
     probeIdentity: (at) => transport.probeIdentity(at),
-    fatal: (error) => ended.resolve(error),
+    fatal: (error) => fatal.resolve(error),
   })
-  const refused = twins.checkAtStart({ challenge: () => {}, onDuplicateIdentity: () => {} })
+  const refused = detector.checkAtStart({ challenge: () => {}, onDuplicateIdentity: () => {} })
   await Promise.all([
     assert.rejects(refused, (error) => isFault(error, 'membership/identity-in-use')),
     clock.run(1000),
   ])
-  const stop = twins.watch()
+  const stop = detector.watch()
   await clock.run(10_000)
-  assert.ok(isFault(await ended.promise, 'membership/identity-in-use'))
+  assert.ok(isFault(await fatal.promise, 'membership/identity-in-use'))
   stop()
   assert.equal(await transport.probeIdentity(address), null)
 })
@@ -64,20 +64,20 @@ for (const { known, stays } of [
   { known: 'b:1', stays: false },
   { known: 'z:1', stays: true },
 ]) {
-  test(`of two copies that meet, that at a:1 ${stays ? 'stays' : 'goes'} when the node is known at ${known}`, () => {
-    const ended: Error[] = []
-    const said: string[] = []
-    const twins = new DuplicateIdentityDetector({
+  test(`the duplicate at a:1 ${stays ? 'stays' : 'exits'} if the recorded address is ${known}`, () => {
+    const fatal: Error[] = []
+    const errors: string[] = []
+    const detector = new DuplicateIdentityDetector({
       self: nodeId('n'.repeat(25)),
       address: () => 'a:1',
       knownAddress: () => known,
       probeIdentity: () => Promise.resolve(null),
       clock: new FakeClock(),
-      log: { ...silentLog, error: (_, message) => said.push(message) },
-      fatal: (error) => ended.push(error),
+      log: { ...silentLog, error: (_, message) => errors.push(message) },
+      fatal: (error) => fatal.push(error),
     })
-    for (let time = 0; time < 5; time++) twins.onDuplicate('b:1')
-    assert.equal(said.length, stays ? 1 : 0)
-    assert.equal(ended.length > 0, !stays)
+    for (let time = 0; time < 5; time++) detector.onDuplicate('b:1')
+    assert.equal(errors.length, stays ? 1 : 0)
+    assert.equal(fatal.length > 0, !stays)
   })
 }

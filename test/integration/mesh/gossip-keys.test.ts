@@ -7,9 +7,9 @@ import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { waitFor } from '../../support/eventually.ts'
 import { RealNodes } from '../../mesh/node/real-nodes.ts'
 
-test('the key of the gossip changes in three steps, and not one packet is lost by it', async () => {
+test('rotates the gossip key in three steps without rejecting a packet', async () => {
   await using nodes = new RealNodes()
-  const manager = await nodes.found()
+  const manager = await nodes.bootstrap()
   const worker = await nodes.join(2, 'worker')
   const away = await nodes.join(3, 'worker')
   const all = [manager, worker]
@@ -19,7 +19,7 @@ test('the key of the gossip changes in three steps, and not one packet is lost b
   }
   const [old] = ringOf(1)
   assert.ok(old !== undefined)
-  await waitFor('the worker is fed', () => worker.view.list('node').length === 3)
+  await waitFor('the worker has the catalog', () => worker.view.list('node').length === 3)
   await away.stop()
 
   const states = new Set<MemberState>()
@@ -32,17 +32,20 @@ test('the key of the gossip changes in three steps, and not one packet is lost b
   assert.equal((await manager.node.rotateGossipKey()).kind, 'applied')
   const rings: number[] = []
   for (const length of [2, 2, 1]) {
-    await waitFor(`the ring of step ${rings.length + 1} is with all`, () => {
+    await waitFor(`all nodes have the keyring of step ${rings.length + 1}`, () => {
       const known = all.map(({ view }) => meshPolicy.gossipKeys(view)?.join())
       const isNext = meshPolicy.gossipKeys(worker.view)?.length === length
-      const isTold = known[0] === known[1] && ringOf(1).join() === known[0]
+      const isSaved = known[0] === known[1] && ringOf(1).join() === known[0]
       const isFresh = rings.length !== 1 || ringOf(2)[0] !== old
-      return isNext && isTold && isFresh && ringOf(2).join() === known[0]
+      return isNext && isSaved && isFresh && ringOf(2).join() === known[0]
     })
     rings.push(length)
-    const sent = worker.node.packetCounters.received
-    await waitFor('they go on gossiping', () => worker.node.packetCounters.received > sent + 4)
-    // As if so much time had passed: the next step is due.
+    const receivedBefore = worker.node.packetCounters.received
+    await waitFor(
+      'gossip continues',
+      () => worker.node.packetCounters.received > receivedBefore + 4,
+    )
+    // Advances the wall clock, so that the next step is due.
     nodes.offsetMs += 20_000
   }
   assert.ok(ringOf(1).length === 1 && ringOf(1)[0] !== old)
@@ -50,10 +53,13 @@ test('the key of the gossip changes in three steps, and not one packet is lost b
   assert.deepEqual(refused, [0, 0])
   assert.deepEqual([...states], ['alive'])
 
-  // Who was away for all of it is let in by the streams, and told the new key.
+  // A node that missed the whole rotation connects over TCP and receives the new key.
   assert.deepEqual(ringOf(3), [old])
   const returned = await nodes.start(3)
-  await waitFor('it has the new key', () => ringOf(3).join() === ringOf(1).join())
-  const heard = returned.node.packetCounters.received
-  await waitFor('it gossips', () => returned.node.packetCounters.received > heard + 4)
+  await waitFor('node 3 has the new key', () => ringOf(3).join() === ringOf(1).join())
+  const receivedBefore = returned.node.packetCounters.received
+  await waitFor(
+    'node 3 receives gossip',
+    () => returned.node.packetCounters.received > receivedBefore + 4,
+  )
 })

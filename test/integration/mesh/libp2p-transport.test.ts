@@ -29,20 +29,20 @@ afterEach(async () => {
   running.clear()
 })
 
-interface Given {
+interface StartOptions {
   readonly isMember?: (peer: PeerIdentity) => boolean
   readonly port?: number
   readonly log?: Log
   readonly prepare?: (transport: Libp2pTransport) => void
 }
 
-async function start(identity: NodeIdentity, given: Given = {}): Promise<Libp2pTransport> {
-  const { isMember = () => true, port = 0, log = silentLog } = given
+async function start(identity: NodeIdentity, options: StartOptions = {}): Promise<Libp2pTransport> {
+  const { isMember = () => true, port = 0, log = silentLog } = options
   const transport = await Libp2pTransport.create(
     { identity, listen: { host: '127.0.0.1', port }, topics: [topic], isMember },
     { clock: systemClock, random: systemRandom, log },
   )
-  given.prepare?.(transport)
+  options.prepare?.(transport)
   await transport.start()
   running.add(transport)
   return transport
@@ -60,19 +60,19 @@ async function stop(transport: Libp2pTransport): Promise<void> {
 }
 
 const text = (bytes: Uint8Array): string => new TextDecoder().decode(bytes)
-const bytes = (said: string): Uint8Array => new TextEncoder().encode(said)
+const bytes = (message: string): Uint8Array => new TextEncoder().encode(message)
 
 async function slowEcho(frame: Uint8Array): Promise<Uint8Array> {
   await new Promise((resolve) => setTimeout(resolve, 100))
   return frame
 }
 
-/** Connected nodes, each of which has all others as targets. */
-async function mesh(cluster: TestCluster, count: number, given: Given = {}) {
+/** Starts `count` nodes, and waits until all are connected to each other. */
+async function mesh(cluster: TestCluster, count: number, options: StartOptions = {}) {
   const nodes: { identity: NodeIdentity; transport: Libp2pTransport }[] = []
   for (let n = 0; n < count; n++) {
     const identity = await cluster.member()
-    nodes.push({ identity, transport: await start(identity, given) })
+    nodes.push({ identity, transport: await start(identity, options) })
   }
   const targets = nodes.map(({ identity, transport }) => targetOf(identity, transport))
   for (const { transport } of nodes) transport.setTargets(targets)
@@ -82,7 +82,7 @@ async function mesh(cluster: TestCluster, count: number, given: Given = {}) {
   return nodes
 }
 
-test('frames reach every peer, in order, from whom they are', async () => {
+test('delivers frames in order, with their sender', async () => {
   const received: string[] = []
   const [one, two, three] = await mesh(new TestCluster(), 3, {
     prepare: (transport) => {
@@ -100,33 +100,33 @@ test('frames reach every peer, in order, from whom they are', async () => {
     fromOne,
     Array.from({ length: 20 }, (_, n) => `${one.identity.nodeId} ${n}`),
   )
-  assert.equal(one.transport.send(new TestCluster(9).drawNodeId(), frames, bytes('x')), false)
+  assert.equal(one.transport.send(new TestCluster(9).generateNodeId(), frames, bytes('x')), false)
 })
 
-test('requests are answered, fail with the reason, and time out', async () => {
+test('a request gets a response, fails with the remote code, or times out', async () => {
   const [one, two] = await mesh(new TestCluster(), 2, {
     prepare: (transport) => {
       transport.onRequest(requests, async (_, frame) => {
-        const asked = text(frame)
-        if (asked === 'fail') throw new MeshError({ code: 'raft/no-leader' })
-        if (asked === 'never') await new Promise(() => {})
-        return bytes(`re: ${asked}`)
+        const payload = text(frame)
+        if (payload === 'fail') throw new MeshError({ code: 'raft/no-leader' })
+        if (payload === 'never') await new Promise(() => {})
+        return bytes(`re: ${payload}`)
       })
     },
   })
   assert.ok(one !== undefined && two !== undefined)
-  const ask = (said: string, timeoutMs = 5000): Promise<Uint8Array> =>
-    one.transport.request(two.identity.nodeId, requests, bytes(said), timeoutMs)
-  const answers = await Promise.all(['a', 'b', 'c'].map((said) => ask(said)))
-  assert.deepEqual(answers.map(text), ['re: a', 're: b', 're: c'])
-  await assert.rejects(ask('fail'), /transport\/failed .*raft\/no-leader/)
-  await assert.rejects(ask('never', 50), /transport\/timeout/)
-  const stranger = new TestCluster(9).drawNodeId()
+  const request = (message: string, timeoutMs = 5000): Promise<Uint8Array> =>
+    one.transport.request(two.identity.nodeId, requests, bytes(message), timeoutMs)
+  const responses = await Promise.all(['a', 'b', 'c'].map((message) => request(message)))
+  assert.deepEqual(responses.map(text), ['re: a', 're: b', 're: c'])
+  await assert.rejects(request('fail'), /transport\/failed .*raft\/no-leader/)
+  await assert.rejects(request('never', 50), /transport\/timeout/)
+  const unknownNode = new TestCluster(9).generateNodeId()
   await assert.rejects(
-    one.transport.request(stranger, requests, bytes('a'), 1000),
+    one.transport.request(unknownNode, requests, bytes('a'), 1000),
     /transport\/unreachable/,
   )
-  const waiting = assert.rejects(ask('never', 60_000), /transport\/unreachable/)
+  const waiting = assert.rejects(request('never', 60_000), /transport\/unreachable/)
   await stop(two.transport)
   await waiting
 })
@@ -143,11 +143,11 @@ test('a stream carries frames both ways and ends on both sides', async () => {
   })
   assert.ok(one !== undefined && two !== undefined)
   const stream: FrameStream = await one.transport.openStream(two.identity.nodeId, streams)
-  const answers: string[] = []
-  stream.onFrame((frame) => answers.push(text(frame)))
+  const responses: string[] = []
+  stream.onFrame((frame) => responses.push(text(frame)))
   stream.onClose(() => ended.push('opened'))
   assert.equal(stream.send(bytes('hello')), true)
-  await eventually(() => assert.deepEqual(answers, ['re: hello']))
+  await eventually(() => assert.deepEqual(responses, ['re: hello']))
   stream.close()
   assert.equal(stream.send(bytes('late')), false)
   await eventually(() => assert.deepEqual(ended.toSorted(), ['accepted', 'opened']))
@@ -157,7 +157,7 @@ test('a stream carries frames both ways and ends on both sides', async () => {
   )
 })
 
-test('what is sent before somebody listens is held back, not lost', async () => {
+test('buffers frames that arrive before a listener is set', async () => {
   const accepted: FrameStream[] = []
   const [one, two] = await mesh(new TestCluster(), 2, {
     prepare: (transport) => transport.onStream(streams, (stream) => accepted.push(stream)),
@@ -187,7 +187,7 @@ test('a frame above the limit is never sent', async () => {
   )
 })
 
-test('streams that end leave nothing behind', async () => {
+test('closed streams do not count against the stream limit', async () => {
   const [one, two] = await mesh(new TestCluster(), 2, {
     prepare: (transport) => transport.onStream(streams, (stream) => stream.onFrame(() => {})),
   })
@@ -198,7 +198,7 @@ test('streams that end leave nothing behind', async () => {
   }
 })
 
-test('what is published reaches all others once', async () => {
+test('a published message reaches every other node once', async () => {
   const received = new Map<Libp2pTransport, string[]>()
   const nodes = await mesh(new TestCluster(), 3, {
     prepare: (transport) => {
@@ -216,14 +216,14 @@ test('what is published reaches all others once', async () => {
   one.publish(topic, bytes('once'))
   await eventually(() => {
     for (const other of [two, three]) {
-      const copies = received.get(other)?.filter((said) => said === 'once')
+      const copies = received.get(other)?.filter((message) => message === 'once')
       assert.equal(copies?.length, 1)
     }
   })
   assert.deepEqual(received.get(one), [])
 })
 
-test('a node that stopped is refused at once, and met again when it is back', async () => {
+test('reports a stopped peer as down and refused, and reconnects when it restarts', async () => {
   const cluster = new TestCluster()
   const [one, two] = await mesh(cluster, 2)
   assert.ok(one !== undefined && two !== undefined)
@@ -249,15 +249,15 @@ test('a node that stopped is refused at once, and met again when it is back', as
   })
 })
 
-test('a stranger with the same names is refused, and the reason is logged', async () => {
+test('rejects a peer from a foreign CA with the same name, and logs the reason', async () => {
   const cluster = new TestCluster(1)
   const member = await cluster.member()
-  const impostor = await new TestCluster(1).member({ node: cluster.drawNodeId() })
+  const impostor = await new TestCluster(1).member({ node: cluster.generateNodeId() })
   const reasons: unknown[] = []
-  const log: Log = { ...silentLog, warn: (facts) => reasons.push(facts['reason']) }
+  const log: Log = { ...silentLog, warn: (fields) => reasons.push(fields['reason']) }
   const inside = await start(member, { log })
-  // Believes everybody: what is tested is that the member does not.
-  const trusting = { ...impostor, caCertificatesPem: [cluster.authority.caCertificatePem] }
+  // The impostor trusts the real CA, so that only the member's check can fail.
+  const trusting = { ...impostor, caCertificatesPem: [cluster.ca.caCertificatePem] }
   const outside = await start(trusting)
   outside.setTargets([targetOf(member, inside)])
   await eventually(() => assert.match(String(reasons[0]), /not issued by the CA/))
@@ -267,25 +267,25 @@ test('a stranger with the same names is refused, and the reason is logged', asyn
   assert.deepEqual(inside.connected(), [])
 })
 
-test('what is no handshake is refused with the reason, and a mere look is not told', async () => {
-  const told: unknown[] = []
-  const log: Log = { ...silentLog, warn: (facts) => told.push(facts) }
+test('logs a non-libp2p client with the reason, but not a port scan', async () => {
+  const warnings: unknown[] = []
+  const log: Log = { ...silentLog, warn: (fields) => warnings.push(fields) }
   const inside = await start(await new TestCluster().member(), { log })
   const { host, port } = parseHostPort(inside.address) ?? { host: '', port: 0 }
-  const look = connect({ host, port })
-  await once(look, 'connect')
-  look.end().resume()
-  await once(look, 'close')
-  const babbler = connect({ host, port }).on('error', () => {})
-  babbler.end('GET / HTTP/1.1\r\nHost: mesh\r\nX-Filler: '.padEnd(200, 'x'))
-  await eventually(() => assert.equal(told.length, 1))
-  const [{ reason, ...facts }] = told as [{ reason: string }]
+  const portScan = connect({ host, port })
+  await once(portScan, 'connect')
+  portScan.end().resume()
+  await once(portScan, 'close')
+  const httpClient = connect({ host, port }).on('error', () => {})
+  httpClient.end('GET / HTTP/1.1\r\nHost: mesh\r\nX-Filler: '.padEnd(200, 'x'))
+  await eventually(() => assert.equal(warnings.length, 1))
+  const [{ reason, ...fields }] = warnings as [{ reason: string }]
   assert.match(reason, /^no handshake: ./)
-  assert.deepEqual(facts, { remoteAddress: '127.0.0.1', direction: 'inbound' })
-  babbler.destroy()
+  assert.deepEqual(fields, { remoteAddress: '127.0.0.1', direction: 'inbound' })
+  httpClient.destroy()
 })
 
-test('half-done upgrades end by themselves, and one address cannot keep members out', async () => {
+test('unfinished upgrades time out, and one address cannot block members', async () => {
   const cluster = new TestCluster()
   const [self, other] = [await cluster.member(), await cluster.member()]
   const reasons = new Set<unknown>()
@@ -296,10 +296,10 @@ test('half-done upgrades end by themselves, and one address cannot keep members 
   const security = `${String.fromCharCode(12)}/mesh-tls/1\n`
   const half = ['', begin.slice(0, 5), begin, begin + security]
   let closed = 0
-  for (let at160 = 0; at160 < 160; at160++) {
+  for (let index = 0; index < 160; index++) {
     const socket = connect(at).on('error', () => {})
     socket.once('close', () => closed++).resume()
-    socket.write(half[at160 % half.length] ?? '')
+    socket.write(half[index % half.length] ?? '')
   }
   await eventually(() => assert.ok(reasons.has('too many unauthenticated connections')))
   const outside = await start(other)
@@ -308,7 +308,7 @@ test('half-done upgrades end by themselves, and one address cannot keep members 
   await eventually(() => assert.equal(closed, 160))
 })
 
-test('a peer that is not who was dialled is refused', async () => {
+test('rejects a peer that is not the one that was dialed', async () => {
   const cluster = new TestCluster()
   const [one, two, absent] = [
     await cluster.member(),
@@ -316,12 +316,12 @@ test('a peer that is not who was dialled is refused', async () => {
     await cluster.member(),
   ]
   const reasons: unknown[] = []
-  const log: Log = { ...silentLog, warn: (facts) => reasons.push(facts['reason']) }
-  const dialling = await start(one, { log })
+  const log: Log = { ...silentLog, warn: (fields) => reasons.push(fields['reason']) }
+  const dialer = await start(one, { log })
   const listening = await start(two)
-  dialling.setTargets([{ node: absent.nodeId, peerId: absent.peerId, address: listening.address }])
+  dialer.setTargets([{ node: absent.nodeId, peerId: absent.peerId, address: listening.address }])
   await eventually(() => assert.match(String(reasons[0]), /expected peer/))
-  assert.deepEqual(dialling.connected(), [])
+  assert.deepEqual(dialer.connected(), [])
 })
 
 test('a removed member loses its connection and does not get a new one', async () => {
@@ -339,7 +339,7 @@ test('a removed member loses its connection and does not get a new one', async (
   assert.deepEqual(one.transport.connected(), [two.identity.nodeId])
 })
 
-test('a connection may end in the very moment in which a stream is opened over it', async () => {
+test('opening a stream fails cleanly if the connection closes at the same moment', async () => {
   let isMember = true
   const [one, two] = await mesh(new TestCluster(), 2, {
     isMember: () => isMember,
@@ -347,7 +347,7 @@ test('a connection may end in the very moment in which a stream is opened over i
   })
   assert.ok(one !== undefined && two !== undefined)
   const other = two.identity.nodeId
-  // The muxer knows by then how long a round trip takes, and gives a new stream more credit at once.
+  // Once the muxer knows the round-trip time, it sends a window update for each new stream at once.
   await one.transport.request(other, requests, bytes('hello'), 5000)
   const opening = one.transport.openStream(other, streams)
   isMember = false
@@ -355,12 +355,12 @@ test('a connection may end in the very moment in which a stream is opened over i
   await assert.rejects(opening, MeshError)
 })
 
-test('a listener that throws costs the sender its stream, not the node its life', async () => {
+test('an exception in a frame listener aborts the stream, but not the process', async () => {
   const received: string[] = []
   const [one, two] = await mesh(new TestCluster(), 2, {
     prepare: (transport) => {
       transport.onFrame(frames, (_, frame) => {
-        if (text(frame) === 'bad') throw new Error('stumbled')
+        if (text(frame) === 'bad') throw new Error('listener failed')
         received.push(text(frame))
       })
     },
@@ -373,7 +373,7 @@ test('a listener that throws costs the sender its stream, not the node its life'
   })
 })
 
-test('a renewed certificate serves new connections', async () => {
+test('new connections use a renewed certificate', async () => {
   const cluster = new TestCluster()
   const member = await cluster.member()
   const expired = await cluster.member({ nowMs: Date.now() - 91 * 24 * 3600 * 1000 })
@@ -385,7 +385,7 @@ test('a renewed certificate serves new connections', async () => {
   await eventually(() => assert.deepEqual(one.connected(), [expired.nodeId]))
 })
 
-test('whoever gets another role shows it to those that it is connected with', async () => {
+test('connected peers see the new role after a promotion', async () => {
   const cluster = new TestCluster()
   const [manager, worker] = [await cluster.member(), await cluster.member({ role: 'worker' })]
   const [one, two] = [await start(manager), await start(worker)]
@@ -397,11 +397,11 @@ test('whoever gets another role shows it to those that it is connected with', as
   await eventually(() => assert.deepEqual(one.managers(), [worker.nodeId]))
 })
 
-test('when an authority is trusted no more, there is a new connection first, and nothing is lost', async () => {
+test('replaces connections after a CA rotation without a disconnect or a lost frame', async () => {
   const cluster = new TestCluster()
   const next = new TestCluster(1)
   const received: string[] = []
-  const heard = new Set<string>()
+  const published = new Set<string>()
   const replaced = new Set<unknown>()
   const info: Log['info'] = ({ node }, message) => {
     if (message.startsWith('connection replaced')) replaced.add(node)
@@ -411,21 +411,21 @@ test('when an authority is trusted no more, there is a new connection first, and
     prepare: (transport) => {
       transport.onFrame(frames, (_, frame) => received.push(text(frame)))
       transport.onRequest(requests, (_, frame) => slowEcho(frame))
-      transport.onPublished(topic, (data) => heard.add(text(data)))
+      transport.onPublished(topic, (data) => published.add(text(data)))
     },
   })
   const [one, two] = nodes as [(typeof nodes)[0], (typeof nodes)[0]]
   const events: string[] = []
   for (const { transport } of nodes) transport.onConnection((_, event) => events.push(event))
-  let isOver = false
-  const asking = (async () => {
-    for (let asked = 0; !isOver || asked === 0; asked++) {
-      const said = bytes(String(asked))
-      assert.ok(one.transport.send(two.identity.nodeId, frames, said))
-      await two.transport.request(one.identity.nodeId, requests, said, 5000)
+  let isStopped = false
+  const traffic = (async () => {
+    for (let count = 0; !isStopped || count === 0; count++) {
+      const message = bytes(String(count))
+      assert.ok(one.transport.send(two.identity.nodeId, frames, message))
+      await two.transport.request(one.identity.nodeId, requests, message, 5000)
     }
   })()
-  const both = [cluster, next].map(({ authority }) => authority.caCertificatePem)
+  const both = [cluster, next].map(({ ca: authority }) => authority.caCertificatePem)
   for (const caCertificatesPem of [both, both.slice(1)]) {
     for (const { identity, transport } of nodes) {
       const certificatePem = next.renew(identity)
@@ -433,20 +433,20 @@ test('when an authority is trusted no more, there is a new connection first, and
     }
   }
   await eventually(() => assert.equal(replaced.size, 2))
-  // Until the old connection has ended on both sides.
+  // Waits until both sides have closed the old connection.
   await new Promise((resolve) => setTimeout(resolve, 5000))
-  isOver = true
-  await asking
-  assert.deepEqual(events, [], 'they were connected all the time')
+  isStopped = true
+  await traffic
+  assert.deepEqual(events, [], 'the nodes stayed connected')
   assert.deepEqual(
     received,
     received.map((_, at) => String(at)),
   )
   for (const { identity, transport } of nodes) transport.publish(topic, bytes(identity.nodeId))
-  await eventually(() => assert.equal(heard.size, 2, 'both hear what the other one publishes'))
+  await eventually(() => assert.equal(published.size, 2, 'broadcasts work in both directions'))
 })
 
-test('who comes with our own certificate is reset, and that is all', async () => {
+test("resets a connection that presents this node's own certificate", async () => {
   const self = await new TestCluster().member()
   const inside = await start(self)
   const { host, port } = parseHostPort(inside.address) ?? { host: '', port: 0 }
@@ -454,13 +454,13 @@ test('who comes with our own certificate is reset, and that is all', async () =>
     const socket = connect({ host, port })
     await agreeOnSecurity(socket)
     const credentials = { cert: self.certificatePem, key: self.tlsKeyPem }
-    const knocked = await dialTls(socket, {
+    const result = await dialTls(socket, {
       alpn: ['mesh-libp2p/1'],
       credentials,
       payload: 'hello',
     })
-    assert.ok(knocked.isClosed)
-    assert.equal(knocked.response.length, 0)
+    assert.ok(result.isClosed)
+    assert.equal(result.response.length, 0)
   }
   assert.deepEqual(inside.connected(), [])
 })

@@ -13,11 +13,15 @@ import { waitUntil } from '../../support/daemon.ts'
 const dayMs = 24 * 3600 * 1000
 
 const createService = ({ node }: RealNode, id: string) =>
-  node.propose([{ kind: 'create', object: { kind: 'service', id, claims: [], body: bodyOf } }])
+  node.propose([{ kind: 'create', object: { kind: 'service', id, claims: [], body: serviceBody } }])
 
 const spkiOf = (key: KeyObject): Uint8Array => key.export({ type: 'spki', format: 'der' })
 
-const bodyOf = { Spec: { Name: 'web', TaskTemplate: {} }, Endpoint: {}, SpecVersion: { Index: 1 } }
+const serviceBody = {
+  Spec: { Name: 'web', TaskTemplate: {} },
+  Endpoint: {},
+  SpecVersion: { Index: 1 },
+}
 
 const has = ({ view }: RealNode, id: string): boolean => view.get('service', id) !== undefined
 
@@ -32,27 +36,27 @@ function walFiles(nodes: RealNodes, number: number): string[] {
   }
 }
 
-// They mostly wait.
-suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
-  test('workers are promoted, managers demoted and promoted again, and the leader too', async () => {
+// These tests mostly wait, so two run at once.
+suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
+  test('promotes workers, demotes the leader, and promotes it again', async () => {
     await using nodes = new RealNodes()
-    const first = await nodes.found()
+    const first = await nodes.bootstrap()
     const second = await nodes.join(2, 'worker')
     const third = await nodes.join(3, 'worker')
     await createService(first, 'before')
-    await waitUntil('the workers know of it', 5000, () => has(second, 'before'))
+    await waitUntil('the worker has the service', 5000, () => has(second, 'before'))
     const seen: number[] = []
     second.node.watchCatalog(() => seen.push(second.view.index))
 
     for (const { node } of [second, third]) await nodes.setRole(node.self, 'manager')
     for (const { node } of [second, third]) {
-      await waitUntil('it is a manager', 10_000, () => node.role === 'manager')
+      await waitUntil('the node is a manager', 10_000, () => node.role === 'manager')
       assert.equal(node.identity.role, 'manager')
     }
     assert.deepEqual(
       seen,
       seen.toSorted((left, right) => left - right),
-      'it never went back in time',
+      'the catalog index never decreased',
     )
     assert.equal((await createService(second, 'through a promoted one')).kind, 'applied')
     const votes = () =>
@@ -61,83 +65,92 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
 
     await nodes.setRole(first.node.self, 'worker')
     await waitUntil('the leader became a worker', 15_000, () => first.node.role === 'worker')
-    await waitUntil('another leads', 5000, () =>
+    await waitUntil('another manager is the leader', 5000, () =>
       [second, third].some(({ node }) => node.leader().isSelf),
     )
     assert.equal(second.node.isRaftMember(first.node.self), false)
     assert.equal(first.node.identity.role, 'worker')
-    // It is a worker before the last of that is gone.
-    await waitUntil('nothing of the log stays', 5000, () => walFiles(nodes, 1).length === 0)
-    assert.equal(has(first, 'before'), true, 'it goes on from what it knew')
+    // The role changes before the log is deleted.
+    await waitUntil('the Raft log is deleted', 5000, () => walFiles(nodes, 1).length === 0)
+    assert.equal(has(first, 'before'), true, 'the catalog survives the demotion')
     await assert.rejects(first.node.propose([]), /raft\/not-a-manager/)
     await createService(second, 'while it was a worker')
-    await waitUntil('it is fed', 5000, () => has(first, 'while it was a worker'))
+    await waitUntil('the worker receives the change', 5000, () =>
+      has(first, 'while it was a worker'),
+    )
 
     await nodes.setRole(first.node.self, 'manager')
-    await waitUntil('it is a manager again', 15_000, () => first.node.role === 'manager')
+    await waitUntil('node 1 is a manager again', 15_000, () => first.node.role === 'manager')
     assert.equal((await createService(first, 'after')).kind, 'applied')
-    await waitUntil('all have it', 5000, () =>
+    await waitUntil('all nodes have the service', 5000, () =>
       [first, second, third].every((node) => has(node, 'after')),
     )
 
     await first.stop()
     const again = await nodes.start(1)
-    await waitUntil('a restart resumes its new life', 5000, () => has(again, 'after'))
+    await waitUntil('the restarted node has its new log', 5000, () => has(again, 'after'))
     await createService(second, 'after its restart')
-    await waitUntil('and follows', 5000, () => has(again, 'after its restart'))
+    await waitUntil('the restarted node receives changes', 5000, () =>
+      has(again, 'after its restart'),
+    )
     assert.equal(again.node.role, 'manager')
   })
 
-  test('a manager that was demoted while it was away learns it when it comes back', async () => {
+  test('a manager that was demoted while it was down becomes a worker after its restart', async () => {
     await using nodes = new RealNodes()
-    await nodes.found()
+    await nodes.bootstrap()
     for (const number of [2, 3]) await nodes.join(number, 'manager')
     const third = nodes.get(3)
     const { self } = third.node
-    await waitUntil('it is in Raft', 5000, () => nodes.get(1).node.isRaftMember(self))
-    await waitUntil('it has a table', 5000, () => third.view.index > 0)
+    await waitUntil('node 3 is a Raft member', 5000, () => nodes.get(1).node.isRaftMember(self))
+    await waitUntil('the node has a catalog', 5000, () => third.view.index > 0)
     await third.stop()
     await nodes.setRole(self, 'worker')
-    await waitUntil('Raft let it go', 10_000, () => !nodes.get(1).node.isRaftMember(self))
+    await waitUntil('node 3 has left Raft', 10_000, () => !nodes.get(1).node.isRaftMember(self))
     const back = await nodes.start(3)
     assert.equal(back.node.role, 'manager')
-    await waitUntil('it asked, and is a worker', 20_000, () => back.node.role === 'worker')
+    await waitUntil('node 3 is a worker', 20_000, () => back.node.role === 'worker')
     await createService(nodes.get(1), 'web')
-    await waitUntil('it is fed', 10_000, () => has(back, 'web'))
+    await waitUntil('the worker receives the change', 10_000, () => has(back, 'web'))
   })
 
-  test('a node that was removed learns it, online or when it comes back', async () => {
+  test('a removed node learns of its removal, while running or after a restart', async () => {
     await using nodes = new RealNodes()
-    await nodes.found()
+    await nodes.bootstrap()
     const online = await nodes.join(2, 'worker')
     const away = await nodes.join(3, 'worker')
     for (const { view } of [online, away]) {
-      await waitUntil('it has a table', 5000, () => view.index > 0)
+      await waitUntil('the node has a catalog', 5000, () => view.index > 0)
     }
     await away.stop()
-    let told = 0
-    void online.node.removed.then(() => told++)
+    let removals = 0
+    void online.node.removed.then(() => removals++)
     await nodes.removeNode(away.node.self)
     await nodes.removeNode(online.node.self)
-    await waitUntil('it knows', 15_000, () => told === 1)
+    await waitUntil('the running node reports its removal', 15_000, () => removals === 1)
     const back = await nodes.start(3)
-    void back.node.removed.then(() => told++)
-    await waitUntil('this one too', 20_000, () => told === 2)
+    void back.node.removed.then(() => removals++)
+    await waitUntil('the restarted node reports its removal', 20_000, () => removals === 2)
   })
 
-  test('certificates are renewed in time, by every role, and stay on the disk', async () => {
+  test('managers and workers renew and save their certificates', async () => {
     await using nodes = new RealNodes()
-    // 83 % of 90 days: beyond any time that may be drawn for the renewal.
+    // 83 % of 90 days, which is later than any renewal time.
     nodes.offsetMs = -75 * dayMs
-    await nodes.found()
+    await nodes.bootstrap()
     await nodes.join(2, 'manager')
     await nodes.join(3, 'worker')
     const all = [1, 2, 3].map((number) => nodes.get(number))
-    for (const { view } of all) await waitUntil('it has a table', 5000, () => view.index > 0)
+    for (const { view } of all)
+      await waitUntil('the node has a catalog', 5000, () => view.index > 0)
     const before = all.map(serial)
     nodes.offsetMs = 0
     for (const [at, each] of all.entries()) {
-      await waitUntil(`node ${at + 1} has a new one`, 10_000, () => serial(each) !== before[at])
+      await waitUntil(
+        `node ${at + 1} has a new certificate`,
+        10_000,
+        () => serial(each) !== before[at],
+      )
       const certificate = new X509Certificate(each.node.identity.certificatePem)
       assert.ok(certificate.validToDate.getTime() > Date.now() + 89 * dayMs)
     }
@@ -148,48 +161,54 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
     await nodes.get(3).stop()
     await nodes.start(3)
     await createService(nodes.get(1), 'web')
-    await waitUntil('members meet with the new ones', 10_000, () => has(nodes.get(3), 'web'))
+    await waitUntil('node 3 connects with its new certificate', 10_000, () =>
+      has(nodes.get(3), 'web'),
+    )
   })
 
-  test('a cluster that was off for longer than its certificates last comes back by itself', async () => {
+  test('a cluster recovers by itself after all its certificates have expired', async () => {
     await using nodes = new RealNodes()
-    const first = await nodes.found()
+    const first = await nodes.bootstrap()
     for (const number of [2, 3]) await nodes.join(number, 'manager')
     await nodes.join(4, 'worker')
     const numbers = [1, 2, 3, 4]
-    await waitUntil('all know all', 10_000, () =>
+    await waitUntil('every node lists all nodes', 10_000, () =>
       numbers.every((number) => nodes.get(number).view.list('node').length === 4),
     )
     await waitUntil('all managers vote', 10_000, () =>
       [2, 3].every((number) => first.node.isRaftMember(nodes.get(number).node.self)),
     )
-    const authority = meshPolicy.clusterCa(first.view)
-    assert.ok(authority !== null)
+    const ca = meshPolicy.clusterCa(first.view)
+    assert.ok(ca !== null)
     for (const number of numbers) {
       const { identity } = nodes.get(number).node
       await nodes.get(number).stop()
       const { publicKey } = new X509Certificate(identity.certificatePem)
       const subject = { ...identity, node: identity.nodeId, publicKey: spkiOf(publicKey) }
-      const certificatePem = issueChain(authority, subject, Date.now() - 100 * dayMs)
+      const certificatePem = issueChain(ca, subject, Date.now() - 100 * dayMs)
       const disk = new FsDisk(join(nodes.dir, String(number)))
       await saveIdentity(disk, { ...identity, certificatePem })
     }
     const back = await Promise.all(numbers.map((number) => nodes.start(number)))
-    await waitUntil('somebody leads', 30_000, () => back.some(({ node }) => node.leader().isSelf))
-    await waitUntil('all follow', 30_000, () => back.every(({ node }) => node.isCurrent))
+    await waitUntil('there is a leader', 30_000, () =>
+      back.some(({ node }) => node.leader().isSelf),
+    )
+    await waitUntil('all catalogs are current', 30_000, () =>
+      back.every(({ node }) => node.isCurrent),
+    )
     for (const { node } of back) {
       const { validToDate } = new X509Certificate(node.identity.certificatePem)
       assert.ok(validToDate.getTime() > Date.now())
     }
   })
 
-  test('who was away while every manager it knew was replaced finds the new ones', async () => {
+  test('a node finds the new managers after all that it knew were replaced', async () => {
     await using nodes = new RealNodes()
-    const first = await nodes.found()
+    const first = await nodes.bootstrap()
     const second = await nodes.join(2, 'manager')
     const awayManager = await nodes.join(3, 'manager')
     const awayWorker = await nodes.join(4, 'worker')
-    await waitUntil('all know all', 10_000, () =>
+    await waitUntil('every node lists all nodes', 10_000, () =>
       [first, second, awayManager, awayWorker].every(({ view }) => view.list('node').length === 4),
     )
     await awayManager.stop()
@@ -197,17 +216,21 @@ suite('a node becomes what its cluster says', { concurrency: 2 }, () => {
 
     for (const number of [5, 6]) {
       const { node } = await nodes.join(number, 'manager')
-      await waitUntil('it is counted', 15_000, () => node.isCurrent && node.isRaftMember(node.self))
+      await waitUntil(
+        'the new manager is a Raft member',
+        15_000,
+        () => node.isCurrent && node.isRaftMember(node.self),
+      )
     }
     for (const old of [second, first]) {
       await nodes.setRole(old.node.self, 'worker')
-      await waitUntil('it is a worker', 15_000, () => old.node.role === 'worker')
+      await waitUntil('the old manager is a worker', 15_000, () => old.node.role === 'worker')
       await old.stop()
     }
 
     for (const number of [3, 4]) {
       const { node, view } = await nodes.start(number)
-      await waitUntil(`node ${number} hears of all that happened`, 20_000, () => {
+      await waitUntil(`node ${number} has caught up`, 20_000, () => {
         return node.isCurrent && view.list('node').length === 6
       })
     }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { VersionCoverage } from '../../../mesh/discovery/version-coverage.ts'
 
-test('stretches ahead wait until what is between has come', () => {
+test('the high-water mark advances only when the gap is filled', () => {
   const coverage = new VersionCoverage(8)
   coverage.cover(5, 7)
   coverage.cover(2, 5)
@@ -11,14 +11,14 @@ test('stretches ahead wait until what is between has come', () => {
   assert.deepEqual([coverage.through, coverage.hasGap], [7, false])
 })
 
-test('what is known already takes nothing back', () => {
+test('the high-water mark never decreases', () => {
   const coverage = new VersionCoverage(8)
   coverage.cover(0, 9)
   coverage.cover(0, 3)
   assert.equal(coverage.through, 9)
 })
 
-test('at most so many stretches are held, the nearest ones', () => {
+test('keeps only the intervals nearest to the high-water mark', () => {
   const coverage = new VersionCoverage(2)
   for (const since of [10, 20, 30, 40]) coverage.cover(since, since + 5)
   coverage.cover(0, 20)
@@ -30,7 +30,7 @@ test('at most so many stretches are held, the nearest ones', () => {
   assert.equal(coverage.through, 30)
 })
 
-test('stretches that touch or overlap count as one', () => {
+test('merges adjacent and overlapping intervals', () => {
   const coverage = new VersionCoverage(1)
   for (const since of [30, 10, 20, 25, 10]) coverage.cover(since, since + 10)
   coverage.cover(0, 10)

@@ -30,8 +30,8 @@ function makeRoot(name: string, more = '', key = ec): void {
   )
 }
 
-/** Under a root that was made before. */
-function makeUnder(name: string, root: string, extensions: string): void {
+/** Creates a certificate that an existing root signs. */
+function makeSigned(name: string, root: string, extensions: string): void {
   openssl(`req ${ec} -nodes -keyout ${name}.key -out ${name}.csr -subj /CN=${name}`)
   writeFileSync(join(dir, `${name}.ext`), extensions)
   const issuer = `-CA ${root}.pem -CAkey ${root}.key -CAcreateserial`
@@ -40,8 +40,8 @@ function makeUnder(name: string, root: string, extensions: string): void {
   )
 }
 
-const authority = 'basicConstraints=critical,CA:TRUE,pathlen:0\nkeyUsage=critical,keyCertSign\n'
-const identified = 'subjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid\n'
+const caExtensions = 'basicConstraints=critical,CA:TRUE,pathlen:0\nkeyUsage=critical,keyCertSign\n'
+const keyIdExtensions = 'subjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid\n'
 
 makeRoot('root')
 makeRoot('rsa', '', '-newkey rsa:2048')
@@ -50,9 +50,9 @@ makeRoot('small', '', '-newkey rsa:1024')
 makeRoot('edwards', '', '-newkey ed25519')
 makeRoot('old', ' -sha1', '-newkey rsa:2048')
 makeRoot('mute', ' -addext keyUsage=critical,digitalSignature')
-makeUnder('between', 'root', authority + identified)
-makeUnder('cramped', 'narrow', authority + identified)
-makeUnder('leaf', 'root', 'basicConstraints=critical,CA:FALSE\n')
+makeSigned('between', 'root', caExtensions + keyIdExtensions)
+makeSigned('cramped', 'narrow', caExtensions + keyIdExtensions)
+makeSigned('leaf', 'root', 'basicConstraints=critical,CA:FALSE\n')
 
 const read = (certificates: string, key: string, nowMs = Date.now()) =>
   parseExternalRoot({ certificatesPem: certificates, keyPem: key }, nowMs)
@@ -66,7 +66,7 @@ function accepted(certificates: string, key: string): ExternalRoot {
 const kinds = [
   ['an EC root', ['root.pem'], 'root.key'],
   ['an RSA root', ['rsa.pem'], 'rsa.key'],
-  ['a root that allows none under it', ['narrow.pem'], 'narrow.key'],
+  ['a root with path length 0', ['narrow.pem'], 'narrow.key'],
   ['an intermediate with its root', ['between.pem', 'root.pem'], 'between.key'],
 ] as const
 
@@ -81,10 +81,10 @@ for (const [name, certificates, key] of kinds) {
     const nowMs = Date.now()
     const pem = issueCertificate(signer, { node, clusterId, role, ...keys }, nowMs)
     const leaf = new X509Certificate(pem)
-    const between = new X509Certificate(signer.caCertificatePem)
-    const shown = rootPem === signer.caCertificatePem ? [] : [between]
+    const intermediate = new X509Certificate(signer.caCertificatePem)
+    const chain = rootPem === signer.caCertificatePem ? [] : [intermediate]
     const trust = { caCertificatesPem: [rootPem], clusterId, nowMs }
-    const peer = verifyPeer(leaf.raw, trust, shown)
+    const peer = verifyPeer(leaf.raw, trust, chain)
     assert.ok(!('refused' in peer), 'refused' in peer ? peer.refused : '')
 
     writeFileSync(join(dir, 'node.pem'), pem)
@@ -94,46 +94,43 @@ for (const [name, certificates, key] of kinds) {
     const certificatePem = pem + signer.caCertificatePem
     const issuer = issuerOfNode({ ...member, certificatePem, caCertificatesPem: [rootPem] })
     assert.deepEqual(issuer, issuerOf(signer.caCertificatePem))
-    const publicKey = between.publicKey.export({ type: 'spki', format: 'der' })
+    const publicKey = intermediate.publicKey.export({ type: 'spki', format: 'der' })
     assert.deepEqual(issuer?.publicKey, publicKey)
-    assert.ok(
-      leaf.raw.includes(issuer.subject),
-      'the name stands in the certificate, byte for byte',
-    )
+    assert.ok(leaf.raw.includes(issuer.subject), 'the leaf repeats the issuer name byte for byte')
 
-    // Who knows only the authority of before is led to it by its word for the next one.
-    const former = { ...trust, caCertificatesPem: [cluster.authority.caCertificatePem] }
-    assert.ok('refused' in verifyPeer(leaf.raw, former, shown))
-    const cross = new X509Certificate(crossSign(cluster.authority, signer.caCertificatePem, nowMs))
+    // A node that trusts only the previous root needs the cross certificate.
+    const former = { ...trust, caCertificatesPem: [cluster.ca.caCertificatePem] }
+    assert.ok('refused' in verifyPeer(leaf.raw, former, chain))
+    const cross = new X509Certificate(crossSign(cluster.ca, signer.caCertificatePem, nowMs))
     assert.ok(isIssuedBy(leaf, cross))
     assert.ok(!('refused' in verifyPeer(leaf.raw, former, [cross])))
-    const stranger = {
+    const foreign = {
       ...trust,
-      caCertificatesPem: [new TestCluster(2).authority.caCertificatePem],
+      caCertificatesPem: [new TestCluster(2).ca.caCertificatePem],
     }
-    assert.ok('refused' in verifyPeer(leaf.raw, stranger, [cross]))
+    assert.ok('refused' in verifyPeer(leaf.raw, foreign, [cross]))
   })
 }
 
-test('what cannot be the next authority is refused with the reason, and never with the key', () => {
+test('rejects an unusable external CA with the reason, and never reveals the key', () => {
   const both = file('between.pem') + file('root.pem')
   const refusals: readonly (readonly [string, string, RegExp, number?])[] = [
     ['', file('root.key'), /no certificate/],
     ['-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----', file('root.key'), /be read/],
     [file('root.pem'), '', /key cannot be read/],
-    [file('root.pem'), file('rsa.key'), /not that of the first/],
-    [both, file('root.key'), /not that of the first/],
+    [file('root.pem'), file('rsa.key'), /does not match the first/],
+    [both, file('root.key'), /does not match the first/],
     [both + file('rsa.pem'), file('between.key'), /3 certificates/],
     [file('between.pem'), file('between.key'), /not a root/],
     [file('between.pem') + file('rsa.pem'), file('between.key'), /not issued by/],
     [file('cramped.pem') + file('narrow.pem'), file('cramped.key'), /path length is 0/],
     [file('leaf.pem') + file('root.pem'), file('leaf.key'), /not a certificate authority/],
     [file('mute.pem'), file('mute.key'), /keyCertSign/],
-    [file('small.pem'), file('small.key'), /RSA \(from 2048 bits\)/],
+    [file('small.pem'), file('small.key'), /RSA \(at least 2048 bits\)/],
     [file('edwards.pem'), file('edwards.key'), /ED25519/i],
     [file('old.pem'), file('old.key'), /signed with .*sha1/i],
     [file('root.pem'), file('root.key'), /not valid before/, Date.now() - 10 * 24 * 3600 * 1000],
-    [file('root.pem'), file('root.key'), /a day/, Date.now() + 900 * 24 * 3600 * 1000],
+    [file('root.pem'), file('root.key'), /one more day/, Date.now() + 900 * 24 * 3600 * 1000],
     ['x'.repeat(70_000), file('root.key'), /too long/],
   ]
   for (const [certificates, key, reason, nowMs] of refusals) {
@@ -145,24 +142,21 @@ test('what cannot be the next authority is refused with the reason, and never wi
   }
 })
 
-test('a way to an authority leads only through authorities that are valid now', async () => {
+test('a chain may pass only through a limited number of currently valid CA certificates', async () => {
   const [former, next] = [new TestCluster(1), new TestCluster(2)]
   const member = await next.member()
   const leaf = new X509Certificate(member.certificatePem)
   const nowMs = Date.now()
   const trust = {
-    caCertificatesPem: [former.authority.caCertificatePem],
+    caCertificatesPem: [former.ca.caCertificatePem],
     clusterId: next.clusterId,
     nowMs,
   }
   const cross = (atMs: number): X509Certificate =>
-    new X509Certificate(crossSign(former.authority, next.authority.caCertificatePem, atMs))
+    new X509Certificate(crossSign(former.ca, next.ca.caCertificatePem, atMs))
   assert.ok(!('refused' in verifyPeer(leaf.raw, trust, [cross(nowMs)])))
   assert.ok('refused' in verifyPeer(leaf.raw, trust, [cross(nowMs + 9e6)]), 'not valid yet')
-  assert.ok('refused' in verifyPeer(leaf.raw, trust, [leaf]), 'a node vouches for nobody')
-  const crowd = Array.from(
-    { length: 8 },
-    () => new X509Certificate(former.authority.caCertificatePem),
-  )
-  assert.ok('refused' in verifyPeer(leaf.raw, trust, [...crowd, cross(nowMs)]), 'too many')
+  assert.ok('refused' in verifyPeer(leaf.raw, trust, [leaf]), 'a leaf cannot act as a CA')
+  const padding = Array.from({ length: 8 }, () => new X509Certificate(former.ca.caCertificatePem))
+  assert.ok('refused' in verifyPeer(leaf.raw, trust, [...padding, cross(nowMs)]), 'too many')
 })

@@ -9,15 +9,15 @@ import {
 } from '../../../mesh/identity/join-token.ts'
 import { TestCluster } from './test-cluster.ts'
 
-test('a token comes back as it was made', () => {
-  const digest = caDigest(new TestCluster().authority.caCertificatePem)
+test('a token round-trips through its text form', () => {
+  const digest = caDigest(new TestCluster().ca.caCertificatePem)
   const secret = generateJoinSecret()
   const text = formatJoinToken({ caDigest: digest, secret })
   assert.match(text, /^SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}$/)
   assert.deepEqual(parseJoinToken(` ${text}\n`), { caDigest: digest, secret })
 })
 
-test('a malformed token says which part is wrong', () => {
+test('the error for a malformed token names the wrong part', () => {
   const digest = 'd'.repeat(50)
   const secret = 's'.repeat(25)
   const refusals: [string, RegExp][] = [
@@ -30,23 +30,20 @@ test('a malformed token says which part is wrong', () => {
     [`SWMTKN-1-${digest}-${secret.slice(1)}`, /fourth part/],
     [`SWMTKN-1-${digest}-${secret.slice(1)}S`, /fourth part/],
   ]
-  for (const [text, because] of refusals) {
+  for (const [text, reason] of refusals) {
     const parsed = parseJoinToken(text)
     assert.ok('refused' in parsed, text)
-    assert.match(parsed.refused, because)
+    assert.match(parsed.refused, reason)
   }
 })
 
-test('different authorities have different digests, and secrets differ', () => {
+test('CA digests and generated secrets are unique', () => {
   const [one, other] = [new TestCluster(), new TestCluster()]
-  assert.notEqual(
-    caDigest(one.authority.caCertificatePem),
-    caDigest(other.authority.caCertificatePem),
-  )
+  assert.notEqual(caDigest(one.ca.caCertificatePem), caDigest(other.ca.caCertificatePem))
   assert.notEqual(generateJoinSecret(), generateJoinSecret())
 })
 
-test('secrets are compared whole, whatever their length', () => {
+test('compares secrets of equal and different lengths', () => {
   assert.equal(isSameSecret('abc', 'abc'), true)
   assert.equal(isSameSecret('abc', 'abd'), false)
   assert.equal(isSameSecret('abc', 'abcd'), false)

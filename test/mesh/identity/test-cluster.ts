@@ -12,43 +12,46 @@ import {
 import { generateNodeKeys } from '../../../mesh/identity/keys.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 
-/** A cluster's authority, and as many members of it as a test wants. */
+/**
+ * A root CA that issues member identities. Equal seeds give the same cluster id but different CA
+ * keys.
+ */
 export class TestCluster {
   readonly clusterId: string
-  readonly authority: SigningCa
+  readonly ca: SigningCa
   readonly #random: SeededRandom
 
   constructor(seed = 1, nowMs = Date.now()) {
     this.#random = new SeededRandom(seed)
     this.clusterId = generateId(this.#random)
-    this.authority = createRootCa(this.clusterId, nowMs)
+    this.ca = createRootCa(this.clusterId, nowMs)
   }
 
-  drawNodeId(): NodeId {
+  generateNodeId(): NodeId {
     return nodeId(generateId(this.#random))
   }
 
   async member(
-    given: { role?: NodeRole; node?: NodeId; nowMs?: number } = {},
+    options: { role?: NodeRole; node?: NodeId; nowMs?: number } = {},
   ): Promise<NodeIdentity> {
     const { peerId, tlsKeyPem, libp2pPrivateKey } = await generateNodeKeys()
     const identity = {
-      nodeId: given.node ?? this.drawNodeId(),
+      nodeId: options.node ?? this.generateNodeId(),
       clusterId: this.clusterId,
-      role: given.role ?? 'manager',
+      role: options.role ?? 'manager',
       peerId,
       tlsKeyPem,
-      caCertificatesPem: [this.authority.caCertificatePem],
+      caCertificatesPem: [this.ca.caCertificatePem],
       libp2pPrivateKey,
     }
-    return { ...identity, certificatePem: this.renew(identity, given.nowMs) }
+    return { ...identity, certificatePem: this.renew(identity, options.nowMs) }
   }
 
-  /** A certificate for a member's keys, issued now or at `nowMs`. */
+  /** Issues a new certificate for the member's keys. */
   renew(member: Omit<NodeIdentity, 'certificatePem'>, nowMs = Date.now()): string {
     const keys = verifyCertificateRequest(createCertificateRequest(member))
     if ('refused' in keys) throw new Error(keys.refused)
     const { nodeId, clusterId, role } = member
-    return issueCertificate(this.authority, { node: nodeId, clusterId, role, ...keys }, nowMs)
+    return issueCertificate(this.ca, { node: nodeId, clusterId, role, ...keys }, nowMs)
   }
 }

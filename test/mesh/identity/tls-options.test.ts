@@ -21,40 +21,40 @@ async function handshake(server: NodeIdentity, client: NodeIdentity, session?: B
   const { port } = listener.address() as AddressInfo
   const accepted = once(listener, 'secureConnection')
   const options = { ...clientTlsOptions(client, { alpn }), host: '127.0.0.1', port }
-  const dialled = connect(session === undefined ? options : { ...options, session })
+  const outbound = connect(session === undefined ? options : { ...options, session })
   try {
-    const [[inbound]] = await Promise.all([accepted, once(dialled, 'secureConnect')])
-    return { inbound: inbound as TLSSocket, dialled, close: () => listener.close() }
+    const [[inbound]] = await Promise.all([accepted, once(outbound, 'secureConnect')])
+    return { inbound: inbound as TLSSocket, dialled: outbound, close: () => listener.close() }
   } catch (error) {
-    dialled.destroy()
+    outbound.destroy()
     listener.close()
     throw error
   }
 }
 
-test('both ends of a connection learn who the other one is', async () => {
+test('both ends of a connection authenticate each other', async () => {
   const cluster = new TestCluster()
   const [server, client] = [await cluster.member(), await cluster.member({ role: 'worker' })]
-  const { inbound, dialled, close } = await handshake(server, client)
+  const { inbound, dialled: outbound, close } = await handshake(server, client)
   const seenByServer = authenticatePeer(inbound, trustOf(server, Date.now()))
-  const seenByClient = authenticatePeer(dialled, trustOf(client, Date.now()))
+  const seenByClient = authenticatePeer(outbound, trustOf(client, Date.now()))
   assert.ok(!('refused' in seenByServer) && !('refused' in seenByClient))
   assert.equal(seenByServer.nodeId, client.nodeId)
   assert.equal(seenByClient.nodeId, server.nodeId)
-  assert.equal(dialled.alpnProtocol, alpn[0])
-  assert.equal(dialled.getProtocol(), 'TLSv1.3')
-  dialled.destroy()
+  assert.equal(outbound.alpnProtocol, alpn[0])
+  assert.equal(outbound.getProtocol(), 'TLSv1.3')
+  outbound.destroy()
   close()
 })
 
-test('a stranger with the same names fails the handshake on either side', async () => {
+test('the handshake fails on either side for a foreign CA with the same name', async () => {
   const [cluster, impostors] = [new TestCluster(1), new TestCluster(1)]
   const [member, impostor] = [await cluster.member(), await impostors.member()]
   await assert.rejects(handshake(member, impostor))
   await assert.rejects(handshake(impostor, member))
 })
 
-test('a server gives out no session that could be resumed', async () => {
+test('sessions are never resumed', async () => {
   const cluster = new TestCluster()
   const [server, client] = [await cluster.member(), await cluster.member()]
   const first = await handshake(server, client)

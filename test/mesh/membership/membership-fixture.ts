@@ -12,13 +12,16 @@ import { lanDefaults, type MembershipOptions } from '../../../mesh/membership/op
 import type { Member, MemberMeta } from '../../../mesh/membership/types.ts'
 import { swimSizes } from '../../../mesh/wire/swim-message.ts'
 
+/** Returns the node id for a short name. */
 export const idOf = (name: string): NodeId => nodeId(name.padEnd(25, '0'))
+/** Returns metadata whose addresses use the name as the host. */
 export const metaOf = (name: string): MemberMeta => ({
   name,
   gossipAddress: `${name}:7946`,
   controlAddress: `${name}:2377`,
   dataPathAddress: `${name}:4789`,
 })
+/** Builds an alive update. */
 export const aliveOf = (name: string, incarnation: number): MemberUpdate => ({
   kind: 'alive',
   node: idOf(name),
@@ -26,6 +29,7 @@ export const aliveOf = (name: string, incarnation: number): MemberUpdate => ({
   meta: metaOf(name),
 })
 
+/** Builds a suspect update. */
 export const suspectOf = (name: string, incarnation: number, by: string): MemberUpdate => ({
   kind: 'suspect',
   node: idOf(name),
@@ -33,12 +37,12 @@ export const suspectOf = (name: string, incarnation: number, by: string): Member
   by: idOf(by),
 })
 
-/** One member of the rules, stepped by hand; `a` is itself, incarnation 100. */
-export class OneMember {
+/** Steps one `Membership` by hand. Its node is `a`, with incarnation 100. */
+export class MembershipHarness {
   readonly membership: Membership
   nowMs = 1000
   readonly effects: MembershipEffect[] = []
-  #unanswered: SwimMessage[] = []
+  #pendingPings: SwimMessage[] = []
 
   constructor(options: Partial<MembershipOptions> = {}) {
     this.membership = new Membership({
@@ -55,7 +59,7 @@ export class OneMember {
   step(input: MembershipInput): MembershipEffect[] {
     const effects = this.membership.step(input, this.nowMs)
     this.effects.push(...effects)
-    this.#unanswered.push(...sentIn(effects).filter(({ kind }) => kind === 'ping'))
+    this.#pendingPings.push(...sentIn(effects).filter(({ kind }) => kind === 'ping'))
     return effects
   }
 
@@ -66,29 +70,33 @@ export class OneMember {
     })
   }
 
-  /** Ticks of 25 ms; every ping to a name in `answering` is acked by the next one. */
-  pass(ms: number, answering: readonly string[] = []): void {
+  /**
+   * Advances time in ticks of 25 ms. Pings to the members in `acking` are acked before the next
+   * tick.
+   */
+  advance(ms: number, acking: readonly string[] = []): void {
     for (let passed = 0; passed < ms; passed += 25) {
-      const pings = this.#unanswered
-      this.#unanswered = []
+      const pings = this.#pendingPings
+      this.#pendingPings = []
       for (const ping of pings) {
-        const name = answering.find((name) => ping.kind === 'ping' && ping.target === idOf(name))
+        const name = acking.find((name) => ping.kind === 'ping' && ping.target === idOf(name))
         if (name === undefined || ping.kind !== 'ping') continue
-        this.hear(name, { kind: 'ack', seq: ping.seq, subject: idOf(name) })
+        this.receive(name, { kind: 'ack', seq: ping.seq, subject: idOf(name) })
       }
       this.nowMs += 25
       this.step({ kind: 'tick' })
     }
   }
 
-  hear(
+  /** Delivers a UDP message from the member `name`. */
+  receive(
     name: string,
     body: MessageBody,
-    rumours: readonly MemberUpdate[] = [],
+    updates: readonly MemberUpdate[] = [],
     incarnation = 1,
   ): MembershipEffect[] {
     const sender = { id: idOf(name), incarnation, meta: metaOf(name), health: 0 }
-    const message: SwimMessage = { ...body, sender, updates: rumours }
+    const message: SwimMessage = { ...body, sender, updates: updates }
     return this.step({ kind: 'packet', from: `${name}:7946`, message })
   }
 
@@ -101,6 +109,7 @@ export class OneMember {
   }
 }
 
+/** Returns the UDP messages among `effects`, each with its destination. */
 export function sentIn(
   effects: readonly MembershipEffect[],
 ): (SwimMessage & { readonly to: string })[] {

@@ -12,13 +12,13 @@ const [self, other] = ['self', 'other'].map((name) => nodeId(name.padEnd(25, '0'
   NodeId,
 ]
 
-/** One manager that calls one other node. */
-class Caller {
+/** A manager that probes one other node. */
+class ProbeHarness {
   readonly clock = new FakeClock()
-  readonly heard: Omit<ProbeResult, 'node'>[] = []
-  /** Null when there is no connection to it. */
+  readonly results: Omit<ProbeResult, 'node'>[] = []
+  /** The response of the other node, or null if it is unreachable. */
   other: { readonly aheadMs: number; readonly isInTouch: boolean } | null = null
-  #tell: (members: readonly Member[]) => void = () => {}
+  #emitMembers: (members: readonly Member[]) => void = () => {}
 
   constructor() {
     const request = (): Promise<Uint8Array> => {
@@ -28,10 +28,10 @@ class Caller {
       return Promise.resolve(encodeManagerProbeResponse({ nowMs, isInTouch }))
     }
     const watch = (listener: (members: readonly Member[]) => void): (() => void) => {
-      this.#tell = listener
+      this.#emitMembers = listener
       return () => {}
     }
-    const calls = new ManagerProbe({
+    const probe = new ManagerProbe({
       self,
       transport: { request, onRequest: () => {} },
       membership: { watch },
@@ -39,54 +39,54 @@ class Caller {
       isManager: () => true,
       isConnected: () => true,
     })
-    calls.watch((contacts) => {
-      for (const { node: _, ...contact } of contacts) this.heard.push(contact)
+    probe.watch((results) => {
+      for (const { node: _, ...result } of results) this.results.push(result)
     })
   }
 
-  see(state: MemberState): void {
+  setState(state: MemberState): void {
     const meta = { name: 'n', gossipAddress: '', controlAddress: '', dataPathAddress: '' }
-    this.#tell([self, other].map((id) => ({ id, state, incarnation: 1, sinceMs: 0, meta })))
+    this.#emitMembers([self, other].map((id) => ({ id, state, incarnation: 1, sinceMs: 0, meta })))
   }
 }
 
-test('a node that is alive, and cannot be talked to or hears no manager, follows no more', async () => {
-  const caller = new Caller()
-  caller.see('alive')
-  await caller.clock.run(15_000)
-  assert.deepEqual(caller.heard, [], 'it may just be starting')
-  await caller.clock.run(10_000)
-  assert.deepEqual(caller.heard, [{ isFollowing: false, clockAheadMs: 0 }])
-  caller.other = { aheadMs: 0, isInTouch: false }
-  await caller.clock.run(10_000)
-  assert.equal(caller.heard.length, 1)
-  caller.other = { aheadMs: 0, isInTouch: true }
-  await caller.clock.run(5000)
-  assert.deepEqual(caller.heard.at(-1), { isFollowing: true, clockAheadMs: 0 })
+test('a live node stops following after 20 s unreachable or without a manager', async () => {
+  const harness = new ProbeHarness()
+  harness.setState('alive')
+  await harness.clock.run(15_000)
+  assert.deepEqual(harness.results, [], 'the node may still be starting')
+  await harness.clock.run(10_000)
+  assert.deepEqual(harness.results, [{ isFollowing: false, clockAheadMs: 0 }])
+  harness.other = { aheadMs: 0, isInTouch: false }
+  await harness.clock.run(10_000)
+  assert.equal(harness.results.length, 1)
+  harness.other = { aheadMs: 0, isInTouch: true }
+  await harness.clock.run(5000)
+  assert.deepEqual(harness.results.at(-1), { isFollowing: true, clockAheadMs: 0 })
 })
 
-test('what was held against a node is forgotten when it dies: it may come back in order', async () => {
-  const caller = new Caller()
-  caller.see('alive')
-  await caller.clock.run(30_000)
-  caller.see('dead')
-  caller.see('alive')
-  await caller.clock.run(10_000)
+test('resets the result of a node when it dies', async () => {
+  const harness = new ProbeHarness()
+  harness.setState('alive')
+  await harness.clock.run(30_000)
+  harness.setState('dead')
+  harness.setState('alive')
+  await harness.clock.run(10_000)
   assert.deepEqual(
-    caller.heard.map(({ isFollowing }) => isFollowing),
+    harness.results.map(({ isFollowing }) => isFollowing),
     [false, true],
   )
 })
 
-test('a clock that differs is told once, to the second, as long as it stays so', async () => {
-  const caller = new Caller()
-  caller.see('alive')
-  caller.other = { aheadMs: 4000, isInTouch: true }
-  await caller.clock.run(10_000)
-  assert.deepEqual(caller.heard, [])
-  caller.other = { aheadMs: 3_600_300, isInTouch: true }
-  await caller.clock.run(10_000)
-  caller.other = { aheadMs: 3_600_900, isInTouch: true }
-  await caller.clock.run(10_000)
-  assert.deepEqual(caller.heard, [{ isFollowing: true, clockAheadMs: 3_600_000 }])
+test('reports a stable clock skew once, rounded to seconds', async () => {
+  const harness = new ProbeHarness()
+  harness.setState('alive')
+  harness.other = { aheadMs: 4000, isInTouch: true }
+  await harness.clock.run(10_000)
+  assert.deepEqual(harness.results, [])
+  harness.other = { aheadMs: 3_600_300, isInTouch: true }
+  await harness.clock.run(10_000)
+  harness.other = { aheadMs: 3_600_900, isInTouch: true }
+  await harness.clock.run(10_000)
+  assert.deepEqual(harness.results, [{ isFollowing: true, clockAheadMs: 3_600_000 }])
 })

@@ -21,9 +21,9 @@ const [one, two, late] = ['one', 'two', 'late'].map(member) as [
   MemberAddress,
 ]
 let members: readonly MemberAddress[] = []
-/** When each of them was last known to be a worker. */
+/** The time at which each node was last known to be a worker. */
 const demotedAtMs = new Map<NodeId, number>()
-/** Since when the catalog is known not to have lost anybody. */
+/** The time of the catalog. An unlisted node with an older certificate was removed. */
 let catalogAtMs = 0
 const policy = {
   members: () => members,
@@ -33,63 +33,66 @@ const policy = {
 } as Partial<MeshPolicy> as MeshPolicy
 const catalog = new CatalogView()
 const admits = (
-  roster: MemberRegistry,
+  registry: MemberRegistry,
   { node, peerId }: MemberAddress,
   issuedAtMs = 5000,
-): boolean => roster.isMember({ nodeId: node, peerId, issuedAtMs })
+): boolean => registry.isMember({ nodeId: node, peerId, issuedAtMs })
 
-test('a newcomer without a catalog believes every certificate of the cluster', () => {
+test('without a catalog, accepts any certificate of the cluster', () => {
   assert.ok(admits(new MemberRegistry(policy, []), late))
 })
 
-test('a node that hears the leader knows exactly whom its catalog names', () => {
-  const roster = new MemberRegistry(policy, [])
+test('with a known leader, accepts only the members in the catalog', () => {
+  const registry = new MemberRegistry(policy, [])
   members = [one, two]
-  roster.update(catalog)
-  assert.ok(roster.followLeader(one.node))
-  assert.ok(admits(roster, two))
-  assert.ok(!admits(roster, late))
-  assert.ok(!admits(roster, { ...two, peerId: 'another peer' }))
+  registry.update(catalog)
+  assert.ok(registry.followLeader(one.node))
+  assert.ok(admits(registry, two))
+  assert.ok(!admits(registry, late))
+  assert.ok(!admits(registry, { ...two, peerId: 'another peer' }))
 })
 
-test('a node that was away lets in a leader that joined meanwhile, until it is up to date', () => {
-  const roster = new MemberRegistry(policy, [])
+test('without a known leader, also accepts a node that joined later', () => {
+  const registry = new MemberRegistry(policy, [])
   members = [one, two]
-  roster.update(catalog)
-  roster.followLeader(one.node)
-  roster.followLeader(null)
-  assert.ok(admits(roster, late))
-  assert.ok(!admits(roster, { ...two, peerId: 'another peer' }), 'a known node has its own key')
-  assert.ok(!roster.followLeader(late.node), 'a leader that is not in the catalog proves nothing')
-  assert.ok(admits(roster, late))
+  registry.update(catalog)
+  registry.followLeader(one.node)
+  registry.followLeader(null)
+  assert.ok(admits(registry, late))
+  assert.ok(
+    !admits(registry, { ...two, peerId: 'another peer' }),
+    'a listed node must use its own key',
+  )
+  assert.ok(!registry.followLeader(late.node), 'a leader that is not in the catalog proves nothing')
+  assert.ok(admits(registry, late))
   members = [one, two, late]
-  roster.update(catalog)
-  assert.ok(roster.followLeader(late.node), 'now its word is strict again')
-  assert.ok(admits(roster, late))
+  registry.update(catalog)
+  assert.ok(registry.followLeader(late.node), 'the check is strict again')
+  assert.ok(admits(registry, late))
 })
 
-test('a removed node stays out, leader or not', () => {
-  const roster = new MemberRegistry(policy, [])
+test('rejects a removed node, even without a leader', () => {
+  const registry = new MemberRegistry(policy, [])
   members = [one, two]
-  roster.update(catalog)
+  registry.update(catalog)
   members = [one]
   catalogAtMs = 6000
-  assert.deepEqual(roster.update(catalog)?.removed, [two.node])
-  roster.followLeader(null)
-  assert.ok(!admits(roster, two))
+  assert.deepEqual(registry.update(catalog)?.removed, [two.node])
+  registry.followLeader(null)
+  assert.ok(!admits(registry, two))
   const restarted = new MemberRegistry(policy, [one])
   restarted.update(catalog)
-  assert.ok(!admits(restarted, two), 'nor after a restart')
-  assert.ok(admits(restarted, late, 7000), 'who has a newer certificate joined since')
+  assert.ok(!admits(restarted, two), 'it is also rejected after a restart')
+  assert.ok(admits(restarted, late, 7000), 'a newer certificate means a later join')
 })
 
-test('the certificate of a manager that was demoted since is believed no more, a new one is', () => {
-  const roster = new MemberRegistry(policy, [])
+test('distrusts a manager certificate that is older than a demotion', () => {
+  const registry = new MemberRegistry(policy, [])
   demotedAtMs.set(two.node, 2000)
-  assert.ok(roster.mayLead(two.node, 1000), 'a newcomer knows nothing of that')
+  assert.ok(registry.mayLead(two.node, 1000), 'without a catalog, the demotion is unknown')
   members = [one, two]
-  roster.update(catalog)
-  assert.ok(!roster.mayLead(two.node, 1000))
-  assert.ok(roster.mayLead(two.node, 3000), 'promoted again while this node was away')
-  assert.ok(roster.mayLead(late.node, 1000))
+  registry.update(catalog)
+  assert.ok(!registry.mayLead(two.node, 1000))
+  assert.ok(registry.mayLead(two.node, 3000), 'promoted again while this node was away')
+  assert.ok(registry.mayLead(late.node, 1000))
 })

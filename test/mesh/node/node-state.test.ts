@@ -15,15 +15,15 @@ import { TestCluster } from '../identity/test-cluster.ts'
 
 async function savedState(): Promise<MemoryDisk> {
   const disk = new MemoryDisk()
-  const acquaintance = { gossipKeys: [Buffer.alloc(32).toString('base64')], members: [] }
+  const knownPeers = { gossipKeys: [Buffer.alloc(32).toString('base64')], members: [] }
   await saveNodeState(disk, {
     identity: await new TestCluster().member(),
-    knownPeers: acquaintance,
+    knownPeers: knownPeers,
   })
   return disk
 }
 
-test('a node that has lost the half of what it was does not begin anew', async () => {
+test('reports corruption if only one of the two state files exists', async () => {
   for (const path of ['identity.json', 'members.json']) {
     const disk = await savedState()
     assert.ok((await loadNodeState(disk)) !== null)
@@ -34,21 +34,21 @@ test('a node that has lost the half of what it was does not begin anew', async (
   }
 })
 
-test('wherever its first start is cut off, a node starts again', async () => {
+test('the state loads after a crash at any step of saving it', async () => {
   const state = await loadNodeState(await savedState())
   assert.ok(state !== null)
-  const found = await afterEachCut(async (disk) => saveNodeState(disk, state))
-  assert.deepEqual(found, ['nobody', 'nobody', 'nobody', 'member', 'member'])
+  const found = await stateAfterEachCrash(async (disk) => saveNodeState(disk, state))
+  assert.deepEqual(found, ['none', 'none', 'none', 'member', 'member'])
 })
 
-test('wherever its leaving is cut off, a node is a member or none', async () => {
+test('the state loads after a crash at any step of clearing it', async () => {
   const state = await loadNodeState(await savedState())
   assert.ok(state !== null)
-  const found = await afterEachCut(clearNodeState, (disk) => saveNodeState(disk, state))
-  assert.deepEqual(found, ['member', 'member', 'nobody', 'nobody', 'nobody'])
+  const found = await stateAfterEachCrash(clearNodeState, (disk) => saveNodeState(disk, state))
+  assert.deepEqual(found, ['member', 'member', 'none', 'none', 'none'])
 })
 
-test('a start that was cut off at its very end excuses no later loss', async () => {
+test('a leftover transition marker does not hide a later loss of a file', async () => {
   for (const path of ['identity.json', 'members.json']) {
     const disk = await savedState()
     await disk.replace('unsettled', new Uint8Array())
@@ -59,8 +59,8 @@ test('a start that was cut off at its very end excuses no later loss', async () 
   }
 })
 
-/** What a node finds itself to be when the machine died after no step, one, two and so on. */
-async function afterEachCut(
+/** Returns whether the node is a member after a crash at each of the first five disk operations. */
+async function stateAfterEachCrash(
   change: (disk: Disk) => Promise<void>,
   prepare: (disk: Disk) => Promise<void> = () => Promise.resolve(),
 ): Promise<string[]> {
@@ -70,12 +70,12 @@ async function afterEachCut(
     await prepare(disk)
     disk.writesLeft = steps
     await change(disk).catch((error: unknown) => assert.ok(isFault(error, 'storage/io')))
-    found.push((await loadNodeState(disk)) === null ? 'nobody' : 'member')
+    found.push((await loadNodeState(disk)) === null ? 'none' : 'member')
   }
   return found
 }
 
-test('an empty file names the way out', async () => {
+test('the error for an empty file includes a remedy', async () => {
   for (const path of ['identity.json', 'members.json']) {
     const disk = await savedState()
     await disk.replace(path, new Uint8Array())

@@ -28,17 +28,18 @@ const description = {
   Runtime: 'process',
 }
 
+/** One running node of `RealNodes`. */
 export interface RealNode {
   readonly node: LocalMeshNode
-  /** What it knows, kept up to date. */
+  /** The node's catalog, kept up to date. */
   readonly view: CatalogView
   stop(): Promise<void>
 }
 
-/** Other test files run beside this process, and tests of one file beside each other. */
-const ownBlock = `127.${100 + ((process.pid >> 8) % 100)}.${process.pid % 256}`
+/** A /24 of loopback derived from the pid, because test files run in parallel. */
+const processBlock = `127.${100 + ((process.pid >> 8) % 100)}.${process.pid % 256}`
 
-/** Whole nodes of the mesh in this process: real sockets on loopback, real disks. */
+/** Runs complete mesh nodes in this process, with real loopback sockets and real disks. */
 export class RealNodes implements AsyncDisposable {
   static #count = 0
   /** Added to the wall clock of all nodes. */
@@ -54,9 +55,9 @@ export class RealNodes implements AsyncDisposable {
     every: (periodMs, action) => systemClock.every(periodMs, action),
   }
 
-  /** `block` such as `127.0.31`, when processes share it: node 1 gets .1 and so on. */
+  /** @param block - A fixed prefix such as `127.0.31`. Node 1 then gets `127.0.31.1`. */
   constructor(block: string | null = null) {
-    this.#block = block ?? ownBlock
+    this.#block = block ?? processBlock
     this.#firstHost = block === null ? 10 * RealNodes.#count++ : 0
   }
 
@@ -70,13 +71,13 @@ export class RealNodes implements AsyncDisposable {
     return running
   }
 
-  async found(): Promise<RealNode> {
-    const founder = await this.start(1, null)
-    await waitFor('the founder leads', () => founder.node.leader().isSelf)
-    return founder
+  async bootstrap(): Promise<RealNode> {
+    const first = await this.start(1, null)
+    await waitFor('node 1 is the leader', () => first.node.leader().isSelf)
+    return first
   }
 
-  /** Through node 1. */
+  /** Joins through node 1. */
   join(number: number, role: NodeRole): Promise<RealNode> {
     const cluster = meshPolicy.clusterCa(this.get(1).view)
     assert.ok(cluster !== null)
@@ -85,10 +86,10 @@ export class RealNodes implements AsyncDisposable {
     return this.start(number, { token, host: this.hostOf(1), port: 2377, timeoutMs: 10_000 })
   }
 
-  /** With what is on its disk when `joinVia` is null. */
+  /** With a null `joinVia`, the node resumes from its disk or bootstraps a cluster. */
   async start(number: number, joinVia: MeshNodeOptions['join'] = null): Promise<RealNode> {
     const host = this.hostOf(number)
-    const facts = {
+    const registration = {
       name: `n${number}`,
       gossipAddress: `${host}:7946`,
       controlAddress: `${host}:2377`,
@@ -106,7 +107,7 @@ export class RealNodes implements AsyncDisposable {
       fatal: (error) => assert.fail(error),
     }
     const { node } = await startMeshNode(
-      { registration: facts, listenHost: host, gossipPort: 7946, join: joinVia },
+      { registration: registration, listenHost: host, gossipPort: 7946, join: joinVia },
       deps,
     )
     const listener = await ControlListener.open(
@@ -136,10 +137,10 @@ export class RealNodes implements AsyncDisposable {
     return running
   }
 
-  /** As the API does it, through the node that leads. */
+  /** Changes a node's role through the leader, as the API does. */
   async setRole(self: NodeId, role: NodeRole): Promise<void> {
     const leader = [...this.#running.values()].find(({ node }) => node.leader().isSelf)
-    assert.ok(leader !== undefined, 'somebody leads')
+    assert.ok(leader !== undefined, 'there is a leader')
     const stored = leader.view.get('node', self)
     const body = stored?.body as unknown as Node
     const raftId = role === 'manager' ? nextRaftId(self, body.Mesh.RaftId) : body.Mesh.RaftId

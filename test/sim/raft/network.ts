@@ -4,7 +4,7 @@ import { raftProtocol } from '../../../mesh/node/consensus/raft-link.ts'
 import type { Message } from '../../../mesh/raft/types.ts'
 import { isRefused } from '../../../mesh/wire/frames.ts'
 import { decodeRaftMessage } from '../../../mesh/wire/raft-message.ts'
-import type { NetworkFaults, Sending } from '../../support/fakes/memory-network.ts'
+import type { NetworkFaults, SentFrame } from '../../support/fakes/memory-transport.ts'
 import type { EventCounts } from '../seed-search.ts'
 
 /** What a `FaultyNetwork` needs from the simulated world. */
@@ -49,7 +49,7 @@ export class FaultyNetwork implements NetworkFaults {
     this.#deps = deps
   }
 
-  travel(from: NodeId, to: NodeId, sending: Sending | null): readonly number[] {
+  travel(from: NodeId, to: NodeId, sending: SentFrame | null): readonly number[] {
     const message = sending?.protocol === raftProtocol ? readMessage(sending.frame) : null
     if (message !== null) this.#deps.onMessage(from, to, message)
     const { random, tally } = this.#deps

@@ -21,7 +21,7 @@ function pair() {
   return { clock, network, left, right, events }
 }
 
-test('timers of a fake clock run in the order of their instants, then of their making', () => {
+test('the fake clock runs timers by due time, then in creation order', () => {
   const clock = new FakeClock()
   const ran: string[] = []
   for (const at of [30, 10, 20, 10]) clock.after(at, () => ran.push(`${at}@${clock.monotonicMs()}`))
@@ -32,12 +32,12 @@ test('timers of a fake clock run in the order of their instants, then of their m
   assert.deepEqual(ran, ['10@10', '10@10', 'tick', '20@20', '30@30', 'tick'])
 })
 
-test('requests are answered, and a silent crash makes them time out', async () => {
+test('a request gets a response, and times out after a silent crash', async () => {
   const { clock, network, left, right } = pair()
   right.transport.onRequest('echo', (_, frame) => Promise.resolve(frame))
-  const answer = left.transport.request(two, 'echo', Uint8Array.of(7), 500)
+  const response = left.transport.request(two, 'echo', Uint8Array.of(7), 500)
   await clock.run(5)
-  assert.deepEqual(await answer, Uint8Array.of(7))
+  assert.deepEqual(await response, Uint8Array.of(7))
   network.crash(two, 'silent')
   const lost = assert.rejects(left.transport.request(two, 'echo', Uint8Array.of(7), 500), {
     fault: { code: 'transport/timeout', node: two, protocol: 'echo' },
@@ -57,8 +57,8 @@ test('a refused crash breaks the connection and refuses redials until the node i
 
 test('a partition breaks connections and stops datagrams; healing brings both back', () => {
   const { clock, network, left, right, events } = pair()
-  const heard: string[] = []
-  right.datagrams.onPacket((from, packet) => heard.push(`${from} ${packet.join()}`))
+  const received: string[] = []
+  right.datagrams.onPacket((from, packet) => received.push(`${from} ${packet.join()}`))
   network.partition([one], [two])
   left.datagrams.send('b:1', Uint8Array.of(1))
   clock.advance(300)
@@ -67,7 +67,7 @@ test('a partition breaks connections and stops datagrams; healing brings both ba
   left.datagrams.send('b:1', Uint8Array.of(2))
   clock.advance(10)
   assert.deepEqual(events, ['2 up', '2 down', '2 up'])
-  assert.deepEqual(heard, ['a:1 2'])
+  assert.deepEqual(received, ['a:1 2'])
 })
 
 test('streams keep their order and end on both sides', async () => {

@@ -3,65 +3,33 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { Transport } from '../../../mesh/transport/transport.ts'
 import type { FakeClock } from './fake-clock.ts'
-import { MemoryTransport } from './memory-transport.ts'
+import {
+  MemoryTransport,
+  type MemoryLink,
+  type MemorySwitch,
+  type NetworkFaults,
+} from './memory-transport.ts'
 
 export interface MemoryNetworkOptions {
   readonly clock: FakeClock
   readonly random: Random
-  /** Of datagrams and of broadcasts; streams lose nothing while they are open. */
+  /** Applies to datagrams and broadcasts. Open streams lose nothing. */
   readonly lossPercent?: number
   readonly delayMs?: number
-  /** Datagrams take up to this much longer, so they overtake one another. */
+  /** The maximum extra delay of a datagram, which causes reordering. */
   readonly jitterMs?: number
   readonly redialMs?: number
-  /** After how long a connection to a silent peer is given up. */
+  /** The time until a connection to a silently crashed peer breaks. */
   readonly silentBreakMs?: number
   readonly faults?: NetworkFaults
 }
 
-/** What a simulation does to frames and to those who send them; without it streams are perfect. */
-export interface NetworkFaults {
-  /**
-   * How long each copy of what a transport takes on is under way: none is a loss, two a duplicate.
-   * Null for questions and answers, of which the rest does not tell either.
-   */
-  travel(from: NodeId, to: NodeId, sending: Sending | null): readonly number[]
-  /** False while nothing gets through in this direction, though nobody is told. */
-  passes(from: NodeId, to: NodeId): boolean
-  /** Runs what a node receives: later while it is paused, and with an eye on what it throws. */
-  deliver(to: NodeId, act: () => void): void
-}
-
-export interface Sending {
-  readonly protocol: string
-  readonly frame: Uint8Array
-}
-
-/** What one node has of the network: both interfaces, as a production node gets them. */
+/** One node's attachment to the network, with the same interfaces as in production. */
 export interface MemoryHost {
   readonly node: NodeId
   readonly address: string
   readonly transport: Transport
   readonly datagrams: Datagrams
-}
-
-/** A connection between two transports; frames in flight are lost with it. */
-export interface MemoryLink {
-  isOpen: boolean
-  readonly onBreak: Set<() => void>
-}
-
-/** What the transports ask of the network. */
-export interface MemorySwitch {
-  readonly clock: FakeClock
-  readonly delayMs: number
-  readonly redialMs: number
-  readonly faults: NetworkFaults | null
-  transport(node: NodeId): MemoryTransport | undefined
-  transports(): readonly MemoryTransport[]
-  dial(from: MemoryTransport, to: NodeId): 'connected' | 'refused' | 'silent'
-  reaches(from: NodeId, to: NodeId): boolean
-  loses(): boolean
 }
 
 /** The network of a simulated cluster: loss, delay, partitions and crashes on a fake clock. */
@@ -78,8 +46,8 @@ export class MemoryNetwork implements MemorySwitch {
   readonly #sockets = new Map<string, MemoryDatagrams>()
   /** Side of the partition that a node is on; nodes without an entry are on side 0. */
   readonly #sides = new Map<NodeId, number>()
-  /** Whose packets a firewall drops, both ways; streams pass. */
-  readonly #withoutDatagrams = new Set<NodeId>()
+  /** Nodes whose UDP is dropped in both directions. Their streams still work. */
+  readonly #udpBlocked = new Set<NodeId>()
 
   constructor(options: MemoryNetworkOptions) {
     this.clock = options.clock
@@ -92,7 +60,7 @@ export class MemoryNetwork implements MemorySwitch {
     this.faults = options.faults ?? null
   }
 
-  /** A process comes up; whatever ran under this id before has crashed. */
+  /** Starts a process. A previous process of the same node crashes first. */
   attach(node: NodeId, address: string): MemoryHost {
     this.crash(node, 'refused')
     const transport = new MemoryTransport(node, this)
@@ -104,19 +72,22 @@ export class MemoryNetwork implements MemorySwitch {
     return { node, address, transport, datagrams }
   }
 
-  /** `refused`: the machine lives, so peers see resets. `silent`: it is gone, they see nothing. */
-  crash(node: NodeId, how: 'refused' | 'silent'): void {
+  /**
+   * `refused`: the process exits, so peers see resets. `silent`: the machine fails, so they see
+   * nothing.
+   */
+  crash(node: NodeId, mode: 'refused' | 'silent'): void {
     for (const [address, socket] of this.#sockets) {
       if (socket.node === node) this.#sockets.delete(address)
     }
     const transport = this.#transports.get(node)
-    if (transport === undefined || transport.isGone) return
-    transport.crash(how)
-    if (how === 'refused') transport.breakLinks()
+    if (transport === undefined || transport.isCrashed) return
+    transport.crash(mode)
+    if (mode === 'refused') transport.breakLinks()
     else this.clock.after(this.#silentBreakMs, () => transport.breakLinks())
   }
 
-  /** Nodes of different groups stop hearing each other; connections between them break. */
+  /** Isolates the groups from each other, and breaks the connections between them. */
   partition(...groups: readonly (readonly NodeId[])[]): void {
     this.#sides.clear()
     for (const [at, group] of groups.entries()) {
@@ -132,8 +103,8 @@ export class MemoryNetwork implements MemorySwitch {
   }
 
   blockDatagrams(node: NodeId, isBlocked: boolean): void {
-    if (isBlocked) this.#withoutDatagrams.add(node)
-    else this.#withoutDatagrams.delete(node)
+    if (isBlocked) this.#udpBlocked.add(node)
+    else this.#udpBlocked.delete(node)
   }
 
   transport(node: NodeId): MemoryTransport | undefined {
@@ -149,30 +120,30 @@ export class MemoryNetwork implements MemorySwitch {
     return (this.#sides.get(from) ?? 0) === (this.#sides.get(to) ?? 0)
   }
 
-  loses(): boolean {
+  shouldDrop(): boolean {
     return this.lossPercent > 0 && this.#random.below(10_000) < this.lossPercent * 100
   }
 
   dial(from: MemoryTransport, to: NodeId): 'connected' | 'refused' | 'silent' {
     const peer = this.#transports.get(to)
-    const isThrough = this.reaches(from.node, to) && this.reaches(to, from.node)
-    if (peer === undefined || !isThrough) return 'silent'
-    if (peer.isGone) return peer.isSilent ? 'silent' : 'refused'
+    const isReachable = this.reaches(from.node, to) && this.reaches(to, from.node)
+    if (peer === undefined || !isReachable) return 'silent'
+    if (peer.isCrashed) return peer.isSilent ? 'silent' : 'refused'
     const link: MemoryLink = { isOpen: true, onBreak: new Set() }
-    from.linked(to, link)
-    peer.linked(from.node, link)
+    from.addLink(to, link)
+    peer.addLink(from.node, link)
     return 'connected'
   }
 
   #sendDatagram(from: MemoryDatagrams, to: string, packet: Uint8Array): void {
-    // A socket that was replaced belongs to a process that is no more.
-    if (this.#sockets.get(from.address) !== from || this.loses()) return
+    // A replaced socket belongs to a process that has crashed.
+    if (this.#sockets.get(from.address) !== from || this.shouldDrop()) return
     const copy = new Uint8Array(packet)
     const delayMs = this.delayMs + (this.#jitterMs > 0 ? this.#random.below(this.#jitterMs + 1) : 0)
     this.clock.after(delayMs, () => {
       const target = this.#sockets.get(to)
       if (target === undefined || !this.reaches(from.node, target.node)) return
-      const isDropped = [from.node, target.node].some((node) => this.#withoutDatagrams.has(node))
+      const isDropped = [from.node, target.node].some((node) => this.#udpBlocked.has(node))
       if (!isDropped) target.receive(from.address, copy)
     })
   }

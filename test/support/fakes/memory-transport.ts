@@ -1,32 +1,73 @@
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
-import type { DialTarget, FrameStream, Transport } from '../../../mesh/transport/transport.ts'
-import type { MemoryLink, MemorySwitch } from './memory-network.ts'
+import type {
+  ConnectionEvent,
+  DialTarget,
+  FrameStream,
+  RequestHandler,
+  Transport,
+} from '../../../mesh/transport/transport.ts'
+import { FakeClock } from './fake-clock.ts'
 
-type ConnectionEvent = 'up' | 'down' | 'refused'
-type Answer = (from: NodeId, frame: Uint8Array) => Promise<Uint8Array>
+/** Hooks through which a simulation injects faults. Without them, streams are reliable. */
+export interface NetworkFaults {
+  /**
+   * Returns the delay of each copy of a frame. No copy is a loss, and two are a duplicate. `frame`
+   * is null for requests and responses.
+   */
+  travel(from: NodeId, to: NodeId, frame: SentFrame | null): readonly number[]
+  /** Returns false while this direction silently drops everything. */
+  passes(from: NodeId, to: NodeId): boolean
+  /** Runs a delivery at the receiver. It may defer it during a pause, and catch what it throws. */
+  deliver(to: NodeId, action: () => void): void
+}
 
-/** The twin of the libp2p transport; `MemoryNetwork` makes them. */
+/** A frame passed to `Transport.send`. */
+export interface SentFrame {
+  readonly protocol: string
+  readonly frame: Uint8Array
+}
+
+/** A connection between two transports. Frames in flight are lost when it breaks. */
+export interface MemoryLink {
+  isOpen: boolean
+  readonly onBreak: Set<() => void>
+}
+
+/** The part of `MemoryNetwork` that its transports use. */
+export interface MemorySwitch {
+  readonly clock: FakeClock
+  readonly delayMs: number
+  readonly redialMs: number
+  readonly faults: NetworkFaults | null
+  transport(node: NodeId): MemoryTransport | undefined
+  transports(): readonly MemoryTransport[]
+  dial(from: MemoryTransport, to: NodeId): 'connected' | 'refused' | 'silent'
+  reaches(from: NodeId, to: NodeId): boolean
+  shouldDrop(): boolean
+}
+
+/** An in-memory fake of the libp2p transport. `MemoryNetwork.attach` creates it. */
 export class MemoryTransport implements Transport {
   readonly node: NodeId
   readonly #switch: MemorySwitch
   readonly #links = new Map<NodeId, MemoryLink>()
   readonly #frameListeners = new Map<string, (from: NodeId, frame: Uint8Array) => void>()
-  readonly #answers = new Map<string, Answer>()
+  readonly #handlers = new Map<string, RequestHandler>()
   readonly #streamListeners = new Map<string, (stream: FrameStream) => void>()
   readonly #topicListeners = new Map<string, (data: Uint8Array) => void>()
   readonly #connectionListeners: ((node: NodeId, event: ConnectionEvent) => void)[] = []
-  readonly #endRedials: () => void
+  readonly #stopRedials: () => void
   #targets: readonly DialTarget[] = []
   #state: 'running' | 'refusing' | 'silent' = 'running'
 
   constructor(node: NodeId, network: MemorySwitch) {
     this.node = node
     this.#switch = network
-    this.#endRedials = network.clock.every(network.redialMs, () => this.#dialAll())
+    this.#stopRedials = network.clock.every(network.redialMs, () => this.#dialAll())
   }
 
-  get isGone(): boolean {
+  get isCrashed(): boolean {
     return this.#state !== 'running'
   }
 
@@ -37,16 +78,16 @@ export class MemoryTransport implements Transport {
   send(to: NodeId, protocol: string, frame: Uint8Array): boolean {
     const { faults } = this.#switch
     const link = this.#links.get(to)
-    if (link === undefined || this.isGone) return false
+    if (link === undefined || this.isCrashed) return false
     const copy = Buffer.from(frame)
     const arrive = (peer: MemoryTransport): void =>
       peer.#frameListeners.get(protocol)?.(this.node, copy)
     if (faults === null) {
-      this.#later(to, link, arrive)
+      this.#afterDelay(to, link, arrive)
       return true
     }
     const delaysMs = faults.travel(this.node, to, { protocol, frame })
-    for (const delayMs of delaysMs) this.#later(to, link, arrive, delayMs)
+    for (const delayMs of delaysMs) this.#afterDelay(to, link, arrive, delayMs)
     return true
   }
 
@@ -58,9 +99,9 @@ export class MemoryTransport implements Transport {
     const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
     const fail = (code: string): void => reject(new MeshError({ code, node: to, protocol }))
     const isSent = this.#transfer(to, frame, (peer, copy) => {
-      const answer = peer.#answers.get(protocol)
-      if (answer === undefined) return fail('transport/unreachable')
-      answer(this.node, copy).then(
+      const handler = peer.#handlers.get(protocol)
+      if (handler === undefined) return fail('transport/unreachable')
+      handler(this.node, copy).then(
         (reply) => void peer.#transfer(this.node, reply, (_, replyCopy) => resolve(replyCopy)),
         () => fail('transport/failed'),
       )
@@ -70,21 +111,23 @@ export class MemoryTransport implements Transport {
     return promise.finally(cancel)
   }
 
-  onRequest(protocol: string, answer: Answer): void {
-    this.#answers.set(protocol, answer)
+  onRequest(protocol: string, handler: RequestHandler): void {
+    this.#handlers.set(protocol, handler)
   }
 
   openStream(to: NodeId, protocol: string): Promise<FrameStream> {
     const link = this.#links.get(to)
     const peer = this.#switch.transport(to)
-    if (link === undefined || peer === undefined || this.isGone) {
+    if (link === undefined || peer === undefined || this.isCrashed) {
       return Promise.reject(new MeshError({ code: 'transport/unreachable', node: to, protocol }))
     }
-    const near = new MemoryStream(to, link, (act) => this.#later(to, link, act))
-    const far = new MemoryStream(this.node, link, (act) => peer.#later(this.node, link, act))
+    const near = new MemoryStream(to, link, (action) => this.#afterDelay(to, link, action))
+    const far = new MemoryStream(this.node, link, (action) =>
+      peer.#afterDelay(this.node, link, action),
+    )
     near.pair(far)
     far.pair(near)
-    this.#later(to, link, () => {
+    this.#afterDelay(to, link, () => {
       const listener = peer.#streamListeners.get(protocol)
       if (listener === undefined) far.close()
       else listener(far)
@@ -97,12 +140,12 @@ export class MemoryTransport implements Transport {
   }
 
   publish(topic: string, data: Uint8Array): void {
-    if (this.isGone) return
+    if (this.isCrashed) return
     for (const peer of this.#switch.transports()) {
-      if (peer === this || this.#switch.loses()) continue
+      if (peer === this || this.#switch.shouldDrop()) continue
       const copy = new Uint8Array(data)
       this.#switch.clock.after(this.#switch.delayMs, () => {
-        if (peer.isGone || !this.#switch.reaches(this.node, peer.node)) return
+        if (peer.isCrashed || !this.#switch.reaches(this.node, peer.node)) return
         peer.#topicListeners.get(topic)?.(copy)
       })
     }
@@ -121,7 +164,7 @@ export class MemoryTransport implements Transport {
     return [...this.#links.keys()]
   }
 
-  /** Whose certificate says so; as if nobody's were renewed when it is demoted. */
+  /** Whether a peer presents a manager certificate. The fake does not model demotion. */
   isManager: (node: NodeId) => boolean = () => true
 
   managers(): readonly NodeId[] {
@@ -132,7 +175,7 @@ export class MemoryTransport implements Transport {
     this.#connectionListeners.push(listener)
   }
 
-  /** The twin admits everybody who is attached. */
+  /** The fake accepts every attached node. */
   recheckPeers(): void {}
 
   stop(): Promise<void> {
@@ -141,16 +184,16 @@ export class MemoryTransport implements Transport {
     return Promise.resolve()
   }
 
-  /** Not part of the interface: the process behind it ends. */
-  crash(how: 'refused' | 'silent'): void {
-    this.#state = how === 'silent' ? 'silent' : 'refusing'
-    this.#endRedials()
+  /** Simulates the end of the process. */
+  crash(mode: 'refused' | 'silent'): void {
+    this.#state = mode === 'silent' ? 'silent' : 'refusing'
+    this.#stopRedials()
   }
 
-  linked(peer: NodeId, link: MemoryLink): void {
+  addLink(peer: NodeId, link: MemoryLink): void {
     this.#links.set(peer, link)
     this.#switch.clock.after(this.#switch.delayMs, () => {
-      if (link.isOpen) this.#tell(peer, 'up')
+      if (link.isOpen) this.#emit(peer, 'up')
     })
   }
 
@@ -160,7 +203,7 @@ export class MemoryTransport implements Transport {
       link.isOpen = false
       this.unlink(node, link)
       this.#switch.transport(node)?.unlink(this.node, link)
-      for (const act of link.onBreak) act()
+      for (const action of link.onBreak) action()
       link.onBreak.clear()
     }
   }
@@ -168,30 +211,30 @@ export class MemoryTransport implements Transport {
   unlink(peer: NodeId, link: MemoryLink): void {
     if (this.#links.get(peer) !== link) return
     this.#links.delete(peer)
-    this.#switch.clock.after(this.#switch.delayMs, () => this.#tell(peer, 'down'))
+    this.#switch.clock.after(this.#switch.delayMs, () => this.#emit(peer, 'down'))
   }
 
   #dialAll(): void {
-    if (this.isGone) return
+    if (this.isCrashed) return
     for (const { node } of this.#targets) {
       if (this.#links.has(node)) continue
-      if (this.#switch.dial(this, node) === 'refused') this.#tell(node, 'refused')
+      if (this.#switch.dial(this, node) === 'refused') this.#emit(node, 'refused')
     }
   }
 
-  #tell(peer: NodeId, event: ConnectionEvent): void {
-    if (this.isGone) return
+  #emit(peer: NodeId, event: ConnectionEvent): void {
+    if (this.isCrashed) return
     this.#deliver(this, () => {
       for (const listener of this.#connectionListeners) listener(peer, event)
     })
   }
 
-  #deliver(receiver: MemoryTransport, act: () => void): void {
+  #deliver(receiver: MemoryTransport, action: () => void): void {
     const { faults } = this.#switch
-    if (faults === null) return act()
+    if (faults === null) return action()
     faults.deliver(receiver.node, () => {
-      // It may have waited for a process that ended in the meantime.
-      if (!receiver.isGone) act()
+      // The receiver may have crashed while the delivery was deferred.
+      if (!receiver.isCrashed) action()
     })
   }
 
@@ -201,43 +244,43 @@ export class MemoryTransport implements Transport {
     arrive: (peer: MemoryTransport, copy: Uint8Array) => void,
   ): boolean {
     const link = this.#links.get(to)
-    if (link === undefined || this.isGone) return false
+    if (link === undefined || this.isCrashed) return false
     const copy = new Uint8Array(frame)
-    // A question is asked once: whether its first copy arrives is all that counts.
+    // Requests are never duplicated, so only the first copy counts.
     const delayMs = this.#switch.faults?.travel(this.node, to, null)[0]
     const isLost = this.#switch.faults !== null && delayMs === undefined
-    if (!isLost) this.#later(to, link, (peer) => arrive(peer, copy), delayMs)
+    if (!isLost) this.#afterDelay(to, link, (peer) => arrive(peer, copy), delayMs)
     return true
   }
 
-  /** One network delay later, unless the connection or the receiver is gone by then. */
-  #later(
+  /** Runs `action` after the network delay, unless the link or the receiver has failed by then. */
+  #afterDelay(
     to: NodeId,
     link: MemoryLink,
-    act: (peer: MemoryTransport) => void,
+    action: (peer: MemoryTransport) => void,
     delayMs = this.#switch.delayMs,
   ): void {
-    if (this.isGone) return
+    if (this.isCrashed) return
     this.#switch.clock.after(delayMs, () => {
       const peer = this.#switch.transport(to)
-      if (peer === undefined || peer.isGone || !link.isOpen) return
-      if (this.#switch.reaches(this.node, to)) this.#deliver(peer, () => act(peer))
+      if (peer === undefined || peer.isCrashed || !link.isOpen) return
+      if (this.#switch.reaches(this.node, to)) this.#deliver(peer, () => action(peer))
     })
   }
 }
 
 class MemoryStream implements FrameStream {
   readonly peer: NodeId
-  readonly #later: (act: () => void) => void
+  readonly #afterDelay: (action: () => void) => void
   readonly #unread: Uint8Array[] = []
   #far: MemoryStream | null = null
   #isClosed = false
   #frameListener: ((frame: Uint8Array) => void) | null = null
   #closeListener: () => void = () => {}
 
-  constructor(peer: NodeId, link: MemoryLink, later: (act: () => void) => void) {
+  constructor(peer: NodeId, link: MemoryLink, later: (action: () => void) => void) {
     this.peer = peer
-    this.#later = later
+    this.#afterDelay = later
     link.onBreak.add(() => this.end())
   }
 
@@ -248,7 +291,7 @@ class MemoryStream implements FrameStream {
   send(frame: Uint8Array): boolean {
     if (this.#isClosed) return false
     const copy = new Uint8Array(frame)
-    this.#later(() => this.#far?.receive(copy))
+    this.#afterDelay(() => this.#far?.receive(copy))
     return true
   }
 
@@ -264,7 +307,7 @@ class MemoryStream implements FrameStream {
 
   close(): void {
     if (this.#isClosed) return
-    this.#later(() => this.#far?.end())
+    this.#afterDelay(() => this.#far?.end())
     this.end()
   }
 

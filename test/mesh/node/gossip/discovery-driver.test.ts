@@ -13,7 +13,7 @@ import {
 } from '../../../../mesh/wire/discovery-message.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { MemoryNetwork, type MemoryHost } from '../../../support/fakes/memory-network.ts'
-import { simpleTrust } from '../../../support/fakes/record-signer.ts'
+import { fakeRecordSigner } from '../../../support/fakes/record-signer.ts'
 
 const idOf = (at: number): NodeId => nodeId(`node${at}`.padEnd(25, 'x'))
 
@@ -43,7 +43,7 @@ class Cluster {
         random: this.#random,
         log: silentLog,
         isMember: (node) => !this.removed.has(node),
-        signer: simpleTrust(self, this.managers),
+        signer: fakeRecordSigner(self, this.managers),
       },
       { self, epoch: this.clock.nowMs() },
     )
@@ -54,8 +54,8 @@ class Cluster {
     return this.drivers[at] as DiscoveryDriver
   }
 
-  /** What that node knows of another. */
-  known(at: number, of: number): Record<string, Json> {
+  /** Returns the records of the writer `of`, as the node `at` holds them. */
+  valuesAt(at: number, of: number): Record<string, Json> {
     const records = this.driver(at)
       .records()
       .filter(({ node }) => node === idOf(of))
@@ -63,18 +63,18 @@ class Cluster {
   }
 }
 
-test('what one node says all know within 100 ms, in one message for many words', async () => {
+test('a burst of records reaches all nodes within 100 ms, in one broadcast', async () => {
   const cluster = new Cluster(3)
   await cluster.clock.run(3000)
   let messages = 0
   cluster.hosts[2]?.transport.onPublished(recordsTopic, () => messages++)
   for (let at = 0; at < 50; at++) cluster.driver(0).publish(`task/${at}`, { state: 'running' })
   await cluster.clock.run(100)
-  assert.equal(Object.keys(cluster.known(1, 0)).length, 50)
+  assert.equal(Object.keys(cluster.valuesAt(1, 0)).length, 50)
   assert.equal(messages, 1)
 })
 
-test('watchers see what is known, then every change once, own ones at once', async () => {
+test('a watcher receives the current records, then each change once, and local ones at once', async () => {
   const cluster = new Cluster(2)
   await cluster.clock.run(1000)
   cluster.driver(0).publish('x', 1)
@@ -95,29 +95,29 @@ test('watchers see what is known, then every change once, own ones at once', asy
   ])
 })
 
-test('lost broadcasts are noticed by the next one and repaired from the writer', async () => {
+test('the next broadcast reveals a lost one, which is then repaired from the writer', async () => {
   const cluster = new Cluster(3)
   await cluster.clock.run(3000)
   cluster.network.lossPercent = 100
   cluster.driver(0).publish('lost', 1)
   await cluster.clock.run(200)
   cluster.network.lossPercent = 0
-  assert.deepEqual(cluster.known(1, 0), {})
+  assert.deepEqual(cluster.valuesAt(1, 0), {})
   cluster.driver(0).publish('next', 2)
   await cluster.clock.run(1000)
-  assert.deepEqual(cluster.known(1, 0), { lost: 1, next: 2 })
+  assert.deepEqual(cluster.valuesAt(1, 0), { lost: 1, next: 2 })
 })
 
-test('a lost last broadcast is found by comparing, within a few periods', async () => {
+test('anti-entropy repairs the loss of the last broadcast', async () => {
   const cluster = new Cluster(4)
   await cluster.clock.run(3000)
   cluster.network.lossPercent = 100
   cluster.driver(0).publish('lost', 1)
   await cluster.clock.run(60_000)
-  for (const at of [1, 2, 3]) assert.deepEqual(cluster.known(at, 0), { lost: 1 })
+  for (const at of [1, 2, 3]) assert.deepEqual(cluster.valuesAt(at, 0), { lost: 1 })
 })
 
-test('both sides of a partition tell each other everything when it heals', async () => {
+test('all records converge after a partition heals', async () => {
   const cluster = new Cluster(4)
   await cluster.clock.run(3000)
   cluster.network.partition([idOf(0), idOf(1)], [idOf(2), idOf(3)])
@@ -125,13 +125,13 @@ test('both sides of a partition tell each other everything when it heals', async
     for (let key = 0; key < 300; key++) cluster.driver(at).publish(`k${key}`, 'v'.repeat(500))
   }
   await cluster.clock.run(5000)
-  assert.deepEqual(cluster.known(0, 3), {})
+  assert.deepEqual(cluster.valuesAt(0, 3), {})
   cluster.network.heal()
   await cluster.clock.run(2000)
   for (const at of [0, 1, 2, 3]) assert.equal(cluster.driver(at).records().length, 1200)
 })
 
-test('after a restart the old words stay a moment, then only the new ones', async () => {
+test('after a restart, old records stay for the grace period and then expire', async () => {
   const cluster = new Cluster(3)
   await cluster.clock.run(1000)
   cluster.driver(0).publish('adopted', 1)
@@ -140,47 +140,47 @@ test('after a restart the old words stay a moment, then only the new ones', asyn
   cluster.driver(0).stop()
   cluster.network.crash(idOf(0), 'refused')
   await cluster.clock.run(3000)
-  assert.deepEqual(cluster.known(1, 0), { adopted: 1, lost: 1 })
+  assert.deepEqual(cluster.valuesAt(1, 0), { adopted: 1, lost: 1 })
   cluster.start(0, [idOf(1), idOf(2)])
   cluster.driver(0).publish('adopted', 2)
   await cluster.clock.run(500)
-  assert.deepEqual(cluster.known(1, 0), { adopted: 2, lost: 1 })
+  assert.deepEqual(cluster.valuesAt(1, 0), { adopted: 2, lost: 1 })
   await cluster.clock.run(5000)
-  assert.deepEqual(cluster.known(1, 0), { adopted: 2 })
-  assert.deepEqual(cluster.known(0, 0), { adopted: 2 })
+  assert.deepEqual(cluster.valuesAt(1, 0), { adopted: 2 })
+  assert.deepEqual(cluster.valuesAt(0, 0), { adopted: 2 })
 })
 
-test('records of a removed node go everywhere and no comparison brings them back', async () => {
+test('drops the records of a removed node, and anti-entropy does not restore them', async () => {
   const cluster = new Cluster(3)
   await cluster.clock.run(1000)
   cluster.driver(2).publish('x', 1)
   await cluster.clock.run(1000)
   cluster.removed.add(idOf(2))
   await cluster.clock.run(1500)
-  for (const at of [0, 1]) assert.deepEqual(cluster.known(at, 2), {})
+  for (const at of [0, 1]) assert.deepEqual(cluster.valuesAt(at, 2), {})
   await cluster.clock.run(30_000)
-  for (const at of [0, 1]) assert.deepEqual(cluster.known(at, 2), {})
+  for (const at of [0, 1]) assert.deepEqual(cluster.valuesAt(at, 2), {})
 })
 
-test('two peers that disagree about a member do not go on comparing for ever', async () => {
+test('two peers that disagree about a member do not sync in a loop', async () => {
   const cluster = new Cluster(2)
   await cluster.clock.run(3000)
-  let questions = 0
+  let requests = 0
   const { transport } = cluster.hosts[1] as MemoryHost
   const request = transport.request.bind(transport)
-  transport.request = (...asked) => {
-    questions++
-    return request(...asked)
+  transport.request = (...pending) => {
+    requests++
+    return request(...pending)
   }
-  // Node 1's records are refused by node 0, whose own records node 1 takes.
+  // Node 0 ignores the records of node 1, but node 1 accepts those of node 0.
   cluster.removed.add(idOf(1))
   cluster.driver(1).publish('x', 1)
   cluster.driver(0).publish('x', 1)
   await cluster.clock.run(60_000)
-  assert.ok(questions > 0 && questions < 40, `${questions} questions in a minute`)
+  assert.ok(requests > 0 && requests < 40, `${requests} requests in a minute`)
 })
 
-test('bytes that are no message are survived and refused', async () => {
+test('rejects malformed broadcasts and requests, and keeps working', async () => {
   const cluster = new Cluster(2)
   await cluster.clock.run(1000)
   const { transport } = cluster.hosts[1] as MemoryHost
@@ -192,36 +192,36 @@ test('bytes that are no message are survived and refused', async () => {
   await refused
   cluster.driver(1).publish('x', 1)
   await cluster.clock.run(100)
-  assert.deepEqual(cluster.known(0, 1), { x: 1 })
+  assert.deepEqual(cluster.valuesAt(0, 1), { x: 1 })
 })
 
-test('nobody but a manager tells of others, and nobody speaks in their name', async () => {
+test('a worker cannot forge or relay the records of another node', async () => {
   const cluster = new Cluster(4)
   await cluster.clock.run(1000)
   cluster.driver(3).publish('x', 1)
   const { transport } = cluster.hosts[1] as MemoryHost
-  const liar = simpleTrust(idOf(1), [])
+  const forger = fakeRecordSigner(idOf(1), [])
   for (const epoch of [2 ** 52, cluster.clock.nowMs() + 1000]) {
     const records = [{ version: 1, key: 'x', value: 'forged' }]
-    const section = { node: idOf(3), epoch, since: 0, through: 1, isComplete: true, records }
+    const range = { node: idOf(3), epoch, since: 0, through: 1, isComplete: true, records }
     const digest = [{ node: idOf(3), epoch, through: 1 }]
-    const question = encodeSyncRequest({ groups: [], digest, sections: [section] })
+    const request = encodeSyncRequest({ groups: [], digest, sections: [range] })
     for (const to of [0, 2, 3]) {
-      const asked = transport.request(idOf(to), recordsProtocol, question, 1000)
+      const pending = transport.request(idOf(to), recordsProtocol, request, 1000)
       await cluster.clock.run(100)
-      await asked
+      await pending
     }
-    const said = encodePublishedRecords(section)
-    transport.publish(recordsTopic, Buffer.concat([liar.sign(said), said]))
+    const payload = encodePublishedRecords(range)
+    transport.publish(recordsTopic, Buffer.concat([forger.sign(payload), payload]))
     await cluster.clock.run(5000)
-    for (const at of [0, 1, 2, 3]) assert.deepEqual(cluster.known(at, 3), { x: 1 })
+    for (const at of [0, 1, 2, 3]) assert.deepEqual(cluster.valuesAt(at, 3), { x: 1 })
   }
   cluster.driver(3).publish('x', 2)
   await cluster.clock.run(100)
-  for (const at of [0, 1, 2, 3]) assert.deepEqual(cluster.known(at, 3), { x: 2 })
+  for (const at of [0, 1, 2, 3]) assert.deepEqual(cluster.valuesAt(at, 3), { x: 2 })
 })
 
-test('of a writer that is gone, managers tell whoever comes', async () => {
+test('a manager supplies the records of a crashed writer to a restarted node', async () => {
   const cluster = new Cluster(3)
   await cluster.clock.run(1000)
   cluster.driver(2).publish('x', 1)
@@ -230,5 +230,5 @@ test('of a writer that is gone, managers tell whoever comes', async () => {
   cluster.network.crash(idOf(2), 'silent')
   cluster.start(1, [idOf(0), idOf(2)])
   await cluster.clock.run(1000)
-  assert.deepEqual(cluster.known(1, 2), { x: 1 })
+  assert.deepEqual(cluster.valuesAt(1, 2), { x: 1 })
 })

@@ -19,13 +19,13 @@ const seedOf = (name: string) => ({
   },
 })
 
-/** Counts how often somebody is woken by it. */
+/** Counts the timers that fire. */
 class CountingClock extends FakeClock {
-  wakes = 0
+  timerCount = 0
 
   override after(delayMs: number, action: () => void): () => void {
     return super.after(delayMs, () => {
-      this.wakes++
+      this.timerCount++
       action()
     })
   }
@@ -45,7 +45,7 @@ function cluster(names: readonly string[], eventLoopDelayMs?: () => number) {
   return { clock, network, seeds, drivers }
 }
 
-test('a watcher gets everybody first, then what changes, and nothing after it has ended', () => {
+test('a watcher receives all members, then changes, and nothing after it unsubscribes', () => {
   const { clock, drivers, seeds } = cluster(['a', 'b'])
   const [a, b] = drivers
   assert.ok(a !== undefined && b !== undefined)
@@ -64,7 +64,7 @@ test('a watcher gets everybody first, then what changes, and nothing after it ha
   assert.equal(a.members().find(({ id }) => nameOf(id) === 'b')?.state, 'dead')
 })
 
-test('who knows one member gets to know all, with what they say of themselves', () => {
+test('one seed is enough to learn all members and their metadata', () => {
   const { clock, drivers, seeds } = cluster(['a', 'b', 'c', 'd'])
   for (const [at, driver] of drivers.entries()) driver.join(seeds.slice(Math.max(0, at - 1), at))
   clock.advance(3000)
@@ -77,38 +77,38 @@ test('who knows one member gets to know all, with what they say of themselves', 
   }
 })
 
-test('a late event loop shows in the health of the node', () => {
+test('event loop delay raises the local health score', () => {
   const { clock, drivers } = cluster(['a'], () => 450)
   clock.advance(1000)
   assert.equal(drivers[0]?.health, 2)
 })
 
-test('packets that are none are survived', () => {
+test('ignores malformed packets', () => {
   const { clock, network, drivers } = cluster(['a'])
-  const stranger = network.attach(nodeId('z'.repeat(25)), 'z:1')
+  const sender = network.attach(nodeId('z'.repeat(25)), 'z:1')
   for (const bytes of [[], [0], [0x5b, 0x5d]]) {
-    stranger.datagrams.send('a:7946', Uint8Array.from(bytes))
+    sender.datagrams.send('a:7946', Uint8Array.from(bytes))
   }
   clock.advance(100)
   assert.equal(drivers[0]?.members().length, 1)
 })
 
-test('a stopped driver says nothing any more', () => {
+test('a stopped driver sends nothing', () => {
   const { clock, network, drivers, seeds } = cluster(['a'])
   drivers[0]?.join([seedOf('b')])
-  const heard: string[] = []
-  network.attach(seedOf('b').id, 'b:7946').datagrams.onPacket((from) => heard.push(from))
+  const received: string[] = []
+  network.attach(seedOf('b').id, 'b:7946').datagrams.onPacket((from) => received.push(from))
   clock.advance(1000)
-  assert.ok(heard.length > 0)
+  assert.ok(received.length > 0)
   drivers[0]?.stop()
   clock.advance(10)
-  heard.length = 0
+  received.length = 0
   drivers[0]?.join(seeds)
   clock.advance(5000)
-  assert.deepEqual(heard, [])
+  assert.deepEqual(received, [])
 })
 
-test('a name that leaves no room in a packet is refused at the start', () => {
+test('the constructor rejects metadata that is too large for a packet', () => {
   const deps = { ...cluster([]), random: new SeededRandom(1), log: silentLog }
   const { datagrams, transport } = deps.network.attach(seedOf('a').id, 'a:1')
   const { id: self, meta } = seedOf('a')
@@ -118,27 +118,27 @@ test('a name that leaves no room in a packet is refused at the start', () => {
   assert.throws(() => create('ä'.repeat(400)), /membership\/meta-too-long/)
 })
 
-test('members that hear one another wake seldom, and say little', () => {
+test('an idle cluster fires few timers', () => {
   const { clock, drivers, seeds } = cluster(['a', 'b', 'c'])
   for (const driver of drivers) driver.join(seeds)
   clock.advance(5000)
-  clock.wakes = 0
+  clock.timerCount = 0
   clock.advance(10_000)
-  // Of each a second: ten ticks, ten looks of its twin of a transport, and what comes of probes.
-  assert.ok(clock.wakes < 3 * 10 * 30, `${clock.wakes} wakes`)
+  // For each node and second: ten ticks, ten redial checks of the fake transport, and the probes.
+  assert.ok(clock.timerCount < 3 * 10 * 30, `${clock.timerCount} timers`)
 })
 
-test('one rumour of an incarnation that nobody can outdo buries nobody', () => {
+test('a forged death with a very high incarnation is ignored or refuted', () => {
   const { clock, network, drivers, seeds } = cluster(['a', 'b', 'c'])
   for (const driver of drivers) driver.join(seeds)
   clock.advance(1000)
   const c = seeds[2]
   assert.ok(c !== undefined)
-  const liar = { ...seedOf('x'), incarnation: 1, health: 0 }
-  const { datagrams } = network.attach(liar.id, liar.meta.gossipAddress)
+  const forger = { ...seedOf('x'), incarnation: 1, health: 0 }
+  const { datagrams } = network.attach(forger.id, forger.meta.gossipAddress)
   for (const incarnation of [2 ** 52, clock.nowMs() + 80 * 24 * 3600 * 1000]) {
-    const lie = { kind: 'dead', node: c.id, incarnation, by: liar.id } as const
-    const packet = encodeSwimMessage({ kind: 'gossip', sender: liar, updates: [lie] })
+    const forged = { kind: 'dead', node: c.id, incarnation, by: forger.id } as const
+    const packet = encodeSwimMessage({ kind: 'gossip', sender: forger, updates: [forged] })
     for (const { meta } of seeds) datagrams.send(meta.gossipAddress, packet)
     clock.advance(2000)
     for (const driver of drivers) {

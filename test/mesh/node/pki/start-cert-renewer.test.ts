@@ -10,23 +10,29 @@ import {
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { TestCluster } from '../../identity/test-cluster.ts'
 
-/** Whom a node that is out of touch asks, in that order; nobody can be reached. */
-async function askedOf(names: readonly string[], times: number, seed: number): Promise<string[]> {
-  const asked: string[] = []
+/**
+ * Returns the managers that a disconnected node contacts, in order. All of them are unreachable.
+ */
+async function contactedManagers(
+  names: readonly string[],
+  times: number,
+  seed: number,
+): Promise<string[]> {
+  const contacted: string[] = []
   const clock = new FakeClock()
   const log = {
     ...silentLog,
     child: () => log,
-    info: ({ fault }: { fault: { manager: string } }) => asked.push(fault.manager),
+    info: ({ fault }: { fault: { manager: string } }) => contacted.push(fault.manager),
   }
-  const renewals = startCertRenewer({
-    standing: {
+  const renewer = startCertRenewer({
+    roles: {
       identity: await new TestCluster().member(),
-      isInTouch: false,
+      isConnected: false,
       onIdentity: () => {},
-      table: { catalog: () => null },
+      source: { catalog: () => null },
     },
-    roster: {
+    registry: {
       members: names.map((name) => ({ node: name, name, role: 'manager', controlAddress: '' })),
     },
     policy: { members: () => [] },
@@ -34,21 +40,21 @@ async function askedOf(names: readonly string[], times: number, seed: number): P
     clock,
     log,
   } as unknown as RenewalClientDeps)
-  for (let second = 0; second < 1000 && asked.length < times; second++) {
+  for (let second = 0; second < 1000 && contacted.length < times; second++) {
     clock.advance(1000)
     await nextTurn()
   }
-  renewals.stop()
-  return asked
+  renewer.stop()
+  return contacted
 }
 
-test('who is out of touch asks every manager before it asks one again', async () => {
+test('a disconnected node tries every manager before it repeats one', async () => {
   const names = ['a', 'b', 'c']
   const firsts = new Set<string | undefined>()
   for (let seed = 1; seed <= 10; seed++) {
-    const asked = await askedOf(names, names.length, seed)
-    assert.deepEqual(asked.toSorted(), names)
-    firsts.add(asked[0])
+    const contacted = await contactedManagers(names, names.length, seed)
+    assert.deepEqual(contacted.toSorted(), names)
+    firsts.add(contacted[0])
   }
-  assert.ok(firsts.size > 1, 'all nodes begin with the same manager')
+  assert.ok(firsts.size > 1, 'the first manager varies between nodes')
 })

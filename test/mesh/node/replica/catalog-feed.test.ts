@@ -16,7 +16,7 @@ import {
 
 const managers = ['ann', 'bob', 'cyd']
 
-/** Managers that feed, and a worker `wes` that follows. */
+/** Starts managers that serve the feed, and registers the worker `wes`. */
 async function feedingCluster(
   names = managers,
   cutOff: ReadonlySet<string> = new Set(),
@@ -64,13 +64,13 @@ const createTask = (id: string, node: string, body: object = {}): Change => ({
 
 const taskIds = (catalog: CatalogReader): string[] => catalog.list('task').map(({ id }) => id)
 
-test('a worker gets its projection and then what changes, and nothing of others', async () => {
+test('a worker receives its projection and later changes, but no tasks of other nodes', async () => {
   const cluster = await feedingCluster()
   await cluster.write(
     'ann',
     createService('web'),
     createTask('mine', 'wes'),
-    createTask('his', 'bob'),
+    createTask('other', 'bob'),
   )
   const follower = follow(cluster)
   assert.ok(await cluster.runUntil(() => hasService(follower.catalog(), 'web')))
@@ -84,7 +84,7 @@ test('a worker gets its projection and then what changes, and nothing of others'
   await cluster.stop()
 })
 
-test('a large table comes in parts and counts as one change', async () => {
+test('a large catalog arrives in parts and is applied as one delta', async () => {
   const cluster = await feedingCluster(['ann'])
   const body = { filling: 'x'.repeat(20_000) }
   for (let at = 0; at < 50; at++) await cluster.write('ann', createTask(`t${at}`, 'wes', body))
@@ -97,7 +97,7 @@ test('a large table comes in parts and counts as one change', async () => {
   await cluster.stop()
 })
 
-test('changes within a moment reach the worker as one', async () => {
+test('changes in quick succession are batched', async () => {
   const cluster = await feedingCluster()
   const follower = follow(cluster)
   assert.ok(await cluster.runUntil(() => follower.catalog().index > 0))
@@ -112,7 +112,7 @@ test('changes within a moment reach the worker as one', async () => {
   await cluster.stop()
 })
 
-test('when its manager is lost a worker follows another one', async () => {
+test('a worker switches to another manager when its own crashes', async () => {
   const cluster = await feedingCluster()
   const follower = follow(cluster)
   assert.ok(await cluster.runUntil(() => follower.catalog().index > 0))
@@ -128,7 +128,7 @@ test('when its manager is lost a worker follows another one', async () => {
   await cluster.stop()
 })
 
-test('a worker leaves a manager that hears no leader any more', async () => {
+test('a worker leaves a manager that has lost its leader', async () => {
   const cutOff = new Set<string>()
   const cluster = await feedingCluster(managers, cutOff)
   const follower = follow(cluster)
@@ -144,7 +144,7 @@ test('a worker leaves a manager that hears no leader any more', async () => {
   await cluster.stop()
 })
 
-test('a worker that is removed is fed no more', async () => {
+test('a removed worker receives no more changes', async () => {
   const cluster = await feedingCluster(['ann'])
   const follower = follow(cluster)
   assert.ok(await cluster.runUntil(() => follower.catalog().index > 0))
@@ -161,7 +161,7 @@ test('a worker that is removed is fed no more', async () => {
   await cluster.stop()
 })
 
-test('a stranger is fed nothing', async () => {
+test('a node that is not in the catalog receives no feed', async () => {
   const cluster = await ConsensusCluster.bootstrap(['ann'], { reachable: ['wes'] })
   feed(cluster, 'ann')
   const follower = follow(cluster)
@@ -171,7 +171,7 @@ test('a stranger is fed nothing', async () => {
   await cluster.stop()
 })
 
-test('a restarted worker knows its saved table before it hears anyone', async () => {
+test('a restarted worker has its saved catalog before it connects', async () => {
   const cluster = await feedingCluster()
   await cluster.write('ann', createService('web'))
   const follower = follow(cluster)
@@ -186,11 +186,11 @@ test('a restarted worker knows its saved table before it hears anyone', async ()
   await cluster.stop()
 })
 
-test('heartbeats move the index of a table that does not change', async () => {
+test('heartbeats advance the index of an unchanged projection', async () => {
   const cluster = await feedingCluster()
   const follower = follow(cluster)
   assert.ok(await cluster.runUntil(() => follower.catalog().index > 0))
-  const index = await cluster.write('ann', createTask('his', 'bob'))
+  const index = await cluster.write('ann', createTask('other', 'bob'))
   assert.ok(await cluster.runUntil(() => follower.catalog().index >= index, 5000))
   follower.stop()
   await cluster.stop()

@@ -36,14 +36,14 @@ async function open(log: Log = silentLog, handshakeTimeoutMs = 60_000): Promise<
   )
 }
 
-test('who never ends its handshake loses its connection, silent or byte by byte', async () => {
+test('closes a connection that does not finish its handshake, whether silent or trickling', async () => {
   const listener = await open(silentLog, 500)
   try {
     const address = parseHostPort(listener.address)
     assert.ok(address !== null)
     const silent = connect(address)
     const slow = connect(address)
-    // A record of a handshake that claims 512 bytes, of which hardly any ever come.
+    // The header of a 512-byte handshake record, whose body then arrives one byte at a time.
     slow.write(Uint8Array.of(22, 3, 1, 2, 0))
     const trickle = setInterval(() => slow.write(Uint8Array.of(1)), 50)
     await Promise.all([silent, slow].map(closed))
@@ -56,7 +56,7 @@ test('who never ends its handshake loses its connection, silent or byte by byte'
   }
 })
 
-test('one address cannot keep the others out by handshakes that it never ends', async () => {
+test('unfinished handshakes from one address do not block other addresses', async () => {
   const reasons = new Set<unknown>()
   const listener = await open({ ...silentLog, warn: ({ reason }) => reasons.add(reason) })
   try {
@@ -82,15 +82,15 @@ test('one address cannot keep the others out by handshakes that it never ends', 
   }
 })
 
-test('nor can many addresses, however often they come again', async () => {
+test('unfinished handshakes from many reconnecting addresses do not block a new client', async () => {
   const listener = await open()
   const attackers = new Set<Socket>()
-  let isOver = false
+  let isStopped = false
   try {
     const address = parseHostPort(listener.address)
     assert.ok(address !== null)
     const hold = (localAddress: string): void => {
-      if (isOver) return
+      if (isStopped) return
       const socket = connect({ ...address, localAddress })
       attackers.add(socket)
       void closed(socket).then(() => setTimeout(hold, 20, localAddress))
@@ -107,13 +107,13 @@ test('nor can many addresses, however often they come again', async () => {
       other.destroy()
     }
   } finally {
-    isOver = true
+    isStopped = true
     for (const socket of attackers) socket.destroy()
     await listener.close()
   }
 })
 
-test('a connection ends when its member would not be let in any more', async () => {
+test('closes an API connection after removal, certificate expiry or a change of the root CA', async () => {
   const [cluster, clock] = [new TestCluster(), new FakeClock()]
   const offsetMs = clock.nowMs() - Date.now()
   const at = (ms: number): number => Date.now() + offsetMs + ms
@@ -124,12 +124,12 @@ test('a connection ends when its member would not be let in any more', async () 
     await cluster.member(issued),
     await cluster.member({ nowMs: at(-90 * 24 * 3_600_000 + 60_000) }),
   ]
-  const gone = new Set<string>()
+  const removedIds = new Set<string>()
   const listener = await ControlListener.open(
     {
       identity: self,
       listen: { host: '127.0.0.1', port: 0 },
-      isMember: ({ nodeId }) => !gone.has(nodeId),
+      isMember: ({ nodeId }) => !removedIds.has(nodeId),
       onJoin: () => Promise.resolve({ kind: 'refused', reason: 'no' }),
       onRenewal: () => Promise.resolve({ kind: 'removed' }),
       onApiConnection: (socket) => socket.write('hello'),
@@ -139,8 +139,8 @@ test('a connection ends when its member would not be let in any more', async () 
   const ended: string[] = []
   const open = async (name: string, member: NodeIdentity): Promise<void> => {
     const address = parseHostPort(listener.address)
-    const own = clientTlsOptions(member, { alpn: ['http/1.1'] })
-    const socket = connectTls({ ...own, ...address, rejectUnauthorized: false })
+    const tlsOptions = clientTlsOptions(member, { alpn: ['http/1.1'] })
+    const socket = connectTls({ ...tlsOptions, ...address, rejectUnauthorized: false })
     socket.on('error', () => {}).once('close', () => ended.push(name))
     await once(socket, 'data')
     socket.resume()
@@ -151,15 +151,15 @@ test('a connection ends when its member would not be let in any more', async () 
     await open('old', old)
     await clock.run(10_000)
     assert.deepEqual(ended, [])
-    gone.add(removed.nodeId)
+    removedIds.add(removed.nodeId)
     await clock.run(2000)
     await eventually(() => assert.deepEqual(ended, ['removed']))
     await clock.run(120_000)
     await eventually(() => assert.deepEqual(ended, ['removed', 'old']))
-    const next = new TestCluster(1, at(0)).authority.caCertificatePem
+    const next = new TestCluster(1, at(0)).ca.caCertificatePem
     listener.useIdentity({ ...self, caCertificatesPem: [next] })
     await clock.run(5000)
-    assert.deepEqual(ended, ['removed', 'old'], 'a call may end')
+    assert.deepEqual(ended, ['removed', 'old'], 'a request in flight has a grace period')
     await clock.run(30_000)
     await eventually(() => assert.deepEqual(ended, ['removed', 'old', 'kept']))
   } finally {

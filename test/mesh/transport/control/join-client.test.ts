@@ -43,7 +43,7 @@ afterEach(async () => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup()
 })
 
-/** Admits whoever knows the secret. */
+/** Returns a join handler that admits any request with the right secret. */
 function admit(
   cluster: TestCluster,
   nowMs: () => number = Date.now,
@@ -52,8 +52,8 @@ function admit(
     if (request.secret !== secret) return { kind: 'refused', reason: 'wrong secret' }
     const keys = verifyCertificateRequest(request.certificateRequest)
     if ('refused' in keys) return { kind: 'refused', reason: keys.refused }
-    const node = cluster.drawNodeId()
-    const { clusterId, authority } = cluster
+    const node = cluster.generateNodeId()
+    const { clusterId, ca: authority } = cluster
     const subject = { node, clusterId, role: 'worker' as const, ...keys }
     return {
       kind: 'accepted',
@@ -88,7 +88,7 @@ interface Running {
 
 async function listen(
   cluster: TestCluster,
-  given: Partial<ControlListenerOptions> = {},
+  overrides: Partial<ControlListenerOptions> = {},
   { log = silentLog, clock = systemClock }: { log?: Log; clock?: Clock } = {},
 ): Promise<Running> {
   const identity = await cluster.member()
@@ -100,7 +100,7 @@ async function listen(
       onJoin: admit(cluster),
       onRenewal: async () => ({ kind: 'removed' }),
       onApiConnection: (socket) => socket.destroy(),
-      ...given,
+      ...overrides,
     },
     { clock, log },
   )
@@ -110,10 +110,10 @@ async function listen(
   return { ...bound, identity }
 }
 
-const tokenOf = (cluster: TestCluster, given = secret): string =>
-  formatJoinToken({ caDigest: caDigest(cluster.authority.caCertificatePem), secret: given })
+const tokenOf = (cluster: TestCluster, tokenSecret = secret): string =>
+  formatJoinToken({ caDigest: caDigest(cluster.ca.caCertificatePem), secret: tokenSecret })
 
-async function newcomer() {
+async function createRequest() {
   return {
     certificateRequest: createCertificateRequest(await generateNodeKeys()),
     name: 'n2',
@@ -131,7 +131,7 @@ async function join(
   at: { host: string; port: number },
   clock: Clock = systemClock,
 ): Promise<JoinResult> {
-  const request = await newcomer()
+  const request = await createRequest()
   return requestJoin({ ...at, token, request, timeoutMs: 5000, clock })
 }
 
@@ -142,7 +142,7 @@ const failsWith = (code: string, reason?: RegExp) => (error: unknown) => {
   return true
 }
 
-/** Resolves when the connection is gone, in whatever way. */
+/** Resolves when the socket closes, with or without an error. */
 const closed = (socket: TLSSocket): Promise<void> =>
   new Promise((resolve) => {
     socket.on('error', () => {}).once('close', () => resolve())
@@ -157,24 +157,24 @@ function joinConnection(at: Running, localAddress = '127.0.0.1'): TLSSocket {
   return socket
 }
 
-/** What a machine with a token is answered that comes from there. */
-async function askFrom(localAddress: string, at: Running): Promise<string> {
+/** Sends a valid join request from `localAddress`, and returns the raw reply. */
+async function joinFrom(localAddress: string, at: Running): Promise<string> {
   const socket = joinConnection(at, localAddress)
-  socket.write(encodeControlMessage({ ...(await newcomer()), version: 1, secret }))
+  socket.write(encodeControlMessage({ ...(await createRequest()), version: 1, secret }))
   const chunks: Buffer[] = []
   socket.on('data', (chunk: Buffer) => chunks.push(chunk))
   await once(socket, 'close')
   return Buffer.concat(chunks).toString()
 }
 
-/** A log that keeps its warnings. */
+/** Returns a log that records the fields of its warnings. */
 function recordingLog(): { log: Log; warnings: LogFields[] } {
   const warnings: LogFields[] = []
-  const log: Log = { ...silentLog, warn: (facts) => warnings.push(facts), child: () => log }
+  const log: Log = { ...silentLog, warn: (fields) => warnings.push(fields), child: () => log }
   return { log, warnings }
 }
 
-test('a machine with a token joins, and learns under which address it was seen', async () => {
+test('a node with a token joins, and learns the address that the manager saw', async () => {
   const cluster = new TestCluster()
   const server = await listen(cluster)
   const { accepted, clockWarning } = await join(tokenOf(cluster), server)
@@ -186,7 +186,7 @@ test('a machine with a token joins, and learns under which address it was seen',
   assert.equal(self?.controlAddress, '10.0.0.2:2377')
 })
 
-test('a cluster of many hundred members fits into the reply', async () => {
+test('the reply can list 800 members', async () => {
   const cluster = new TestCluster()
   const honest = admit(cluster)
   const server = await listen(cluster, {
@@ -202,7 +202,7 @@ test('a cluster of many hundred members fits into the reply', async () => {
   assert.equal(accepted.members.length, 800)
 })
 
-test('a clock that differs by more than 5 s is reported, and does not hinder', async () => {
+test('a clock skew of more than 5 s is reported, but the join succeeds', async () => {
   const cluster = new TestCluster()
   const server = await listen(cluster, { onJoin: admit(cluster, () => Date.now() + 60_000) })
   const { clockWarning } = await join(tokenOf(cluster), server)
@@ -219,7 +219,7 @@ test('a wrong secret is refused with the reason', async () => {
   )
 })
 
-test('a malformed token and a closed port say so', async () => {
+test('a malformed token and a closed port have their own error codes', async () => {
   const cluster = new TestCluster()
   const server = await listen(cluster)
   await assert.rejects(join('SWMTKN-1-x', server), failsWith('join/token-malformed'))
@@ -229,25 +229,25 @@ test('a malformed token and a closed port say so', async () => {
 
 test('a server of another cluster never gets the secret', async () => {
   const [mine, other] = [new TestCluster(1), new TestCluster(1)]
-  let asked = 0
+  let calls = 0
   const server = await listen(other, {
     onJoin: async () => {
-      asked++
+      calls++
       return { kind: 'refused', reason: 'never' }
     },
   })
   await assert.rejects(join(tokenOf(mine), server), failsWith('join/other-cluster'))
-  assert.equal(asked, 0)
+  assert.equal(calls, 0)
 })
 
-test("a server that only shows the cluster's authority never gets a byte", async () => {
+test('sends nothing to a server that presents the pinned root without a leaf from it', async () => {
   const [mine, other] = [new TestCluster(1), new TestCluster(1)]
   const impostor = await other.member()
   let received = 0
   const server = createServer(
     {
       key: impostor.tlsKeyPem,
-      cert: impostor.certificatePem + mine.authority.caCertificatePem,
+      cert: impostor.certificatePem + mine.ca.caCertificatePem,
       ALPNProtocols: [joinAlpn],
     },
     (socket) => socket.on('error', () => {}).on('data', (chunk) => (received += chunk.length)),
@@ -263,7 +263,7 @@ test("a server that only shows the cluster's authority never gets a byte", async
   assert.equal(received, 0)
 })
 
-test('a clock that is hours behind the certificate of the manager is called by its name', async () => {
+test('reports a clock that is hours behind the certificate of the manager', async () => {
   const cluster = new TestCluster()
   const server = await listen(cluster)
   const hoursMs = 3 * 3600 * 1000
@@ -272,20 +272,20 @@ test('a clock that is hours behind the certificate of the manager is called by i
   await assert.rejects(here, failsWith('join/clocks-differ', /not valid before/))
 })
 
-test('a reply with the certificate of somebody else is not taken', async () => {
+test('rejects a reply with the certificate of another node', async () => {
   const cluster = new TestCluster()
   const honest = admit(cluster)
-  const stranger = await cluster.member({ role: 'worker' })
+  const otherNode = await cluster.member({ role: 'worker' })
   const server = await listen(cluster, {
     onJoin: async (request, from) => ({
       ...(await honest(request, from)),
-      certificatePem: stranger.certificatePem,
+      certificatePem: otherNode.certificatePem,
     }),
   })
   await assert.rejects(join(tokenOf(cluster), server), failsWith('join/bad-reply', /another node/))
 })
 
-test('a fault while answering is told by its code', async () => {
+test('a fault in the join handler reaches the client as its code', async () => {
   const cluster = new TestCluster()
   const server = await listen(cluster, {
     onJoin: () => Promise.reject(new MeshError({ code: 'raft/no-leader', unreachable: [] })),
@@ -296,7 +296,7 @@ test('a fault while answering is told by its code', async () => {
   )
 })
 
-test('an oversized frame, garbage and silence each cost the stranger its connection', async () => {
+test('closes a connection after an oversized frame, a malformed request or a timeout', async () => {
   const cluster = new TestCluster()
   const { log, warnings } = recordingLog()
   const clock = new FakeClock()
@@ -314,44 +314,44 @@ test('an oversized frame, garbage and silence each cost the stranger its connect
     clock.advance(100)
     assert.ok(slow.closed)
   })
-  const reasons = warnings.map((facts) => String(facts['reason']))
+  const reasons = warnings.map((fields) => String(fields['reason']))
   assert.match(reasons[0] ?? '', /65537 bytes/)
   assert.match(reasons[1] ?? '', /version/)
   assert.match(reasons[2] ?? '', /within 100 ms/)
   assert.ok('accepted' in (await join(tokenOf(cluster), server)), 'others are still served')
 })
 
-test('more than 64 machines at once from one address are told to come back, others served', async () => {
+test('limits one address to 64 concurrent joins, and still serves other addresses', async () => {
   const cluster = new TestCluster()
   const server = await listen(cluster, { joinTimeoutMs: 20_000 })
   const waiting = Array.from({ length: 64 }, () => joinConnection(server))
   await Promise.all(waiting.map((socket) => once(socket, 'secureConnect')))
   await assert.rejects(join(tokenOf(cluster), server), failsWith('join/not-now', /too many/))
-  assert.match(await askFrom('127.0.0.2', server), /"accepted"/)
+  assert.match(await joinFrom('127.0.0.2', server), /"accepted"/)
 })
 
-test('who asks again and again is told to wait, and others are served', async () => {
+test('limits the request rate of one address, and still serves other addresses', async () => {
   const cluster = new TestCluster()
-  let asked = 0
+  let calls = 0
   const admitted = admit(cluster)
   const onJoin: ControlListenerOptions['onJoin'] = (request, remote) => {
-    asked++
+    calls++
     return admitted(request, remote)
   }
-  // However long this machine takes for them, they come at once.
+  // The clock stands still, so the token bucket never refills.
   const server = await listen(cluster, { onJoin }, { clock: new FakeClock() })
-  let answer = ''
+  let reply = ''
   let tries = 0
-  while (!answer.includes('too many requests') && tries < 400) {
+  while (!reply.includes('too many requests') && tries < 400) {
     tries++
-    answer = await askFrom('127.0.0.1', server)
+    reply = await joinFrom('127.0.0.1', server)
   }
-  assert.match(answer, /too many requests/)
-  assert.equal(asked, tries - 1)
-  assert.match(await askFrom('127.0.0.2', server), /"accepted"/)
+  assert.match(reply, /too many requests/)
+  assert.equal(calls, tries - 1)
+  assert.match(await joinFrom('127.0.0.2', server), /"accepted"/)
 })
 
-test('a member may speak HTTP, and the listener says who it is', async () => {
+test('hands over the HTTP connection of a member together with its identity', async () => {
   const cluster = new TestCluster()
   const peers: PeerIdentity[] = []
   const api = createHttpServer((_, response) => response.end('hello'))
@@ -373,7 +373,7 @@ test('a member may speak HTTP, and the listener says who it is', async () => {
   assert.equal(peers[0]?.role, 'worker')
 })
 
-test('strangers, impostors, removed members and unknown protocols get no HTTP', async () => {
+test('refuses HTTP without a certificate, with a foreign one, after removal or with a wrong ALPN', async () => {
   const cluster = new TestCluster(1)
   const removed = await cluster.member()
   const impostor = await new TestCluster(1).member()
@@ -398,12 +398,12 @@ test('strangers, impostors, removed members and unknown protocols get no HTTP', 
   await closed(connect(at))
   await closed(connect({ ...at, ALPNProtocols: ['h2'] }))
   assert.equal(served, 0)
-  const reasons = warnings.map((facts) => String(facts['reason']))
+  const reasons = warnings.map((fields) => String(fields['reason']))
   assert.equal(reasons.length, 5)
   assert.match(reasons[0] ?? '', /no certificate/)
   assert.match(reasons[1] ?? '', /not issued/)
   assert.match(reasons[2] ?? '', /not a member/)
   assert.match(reasons[3] ?? '', /no ALPN protocol/)
   assert.equal(reasons[4], 'no handshake: no application protocol')
-  assert.ok(warnings.every((facts) => facts['remoteAddress'] === '127.0.0.1'))
+  assert.ok(warnings.every((fields) => fields['remoteAddress'] === '127.0.0.1'))
 })

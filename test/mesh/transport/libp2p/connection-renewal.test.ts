@@ -9,47 +9,47 @@ import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 
 const [self, peer, smaller] = ['bbb', 'ccc', 'aaa'].map(nodeId) as [never, never, never]
 
-interface Line {
+interface FakeConnection {
   readonly name: string
-  standing: CertState
+  state: CertState
 }
 
-/** Connections to one node, and what became of them. */
-function setUp(node: typeof peer, answers: boolean) {
+/** Starts renewal for one connection to `node`, and records what it does. */
+function setUp(node: typeof peer, canDial: boolean) {
   const clock = new FakeClock()
-  const open: Line[] = [{ name: 'old', standing: 'valid' }]
+  const open: FakeConnection[] = [{ name: 'old', state: 'valid' }]
   const events: string[] = []
-  const renewal = new ConnectionRenewal<Line>({
+  const renewal = new ConnectionRenewal<FakeConnection>({
     self,
     clock,
     connections: () => new Map(open.length > 0 ? [[node, [...open]]] : []),
-    certState: (line) => line.standing,
+    certState: (connection) => connection.state,
     dial: async () => {
       events.push('dial')
-      if (answers) open.push({ name: 'new', standing: 'valid' })
+      if (canDial) open.push({ name: 'new', state: 'valid' })
     },
     retire: ({ name }) => events.push(`retire ${name}`),
-    close: (line) => {
-      events.push(`close ${line.name}`)
-      open.splice(open.indexOf(line), 1)
+    close: (connection) => {
+      events.push(`close ${connection.name}`)
+      open.splice(open.indexOf(connection), 1)
     },
   })
   renewal.start()
-  const pass = async (ms: number): Promise<void> => {
+  const advance = async (ms: number): Promise<void> => {
     for (let passed = 0; passed < ms; passed += 500) await clock.run(500)
   }
-  return { open, events, pass, stop: () => renewal.stop() }
+  return { open, events, pass: advance, stop: () => renewal.stop() }
 }
 
-for (const standing of ['expiring', 'invalid'] as const) {
-  test(`for a ${standing} connection there is a new one before it ends`, async () => {
-    const { open, events, pass } = setUp(peer, true)
-    await pass(10_000)
+for (const state of ['expiring', 'invalid'] as const) {
+  test(`opens a replacement before it closes an ${state} connection`, async () => {
+    const { open, events, pass: advance } = setUp(peer, true)
+    await advance(10_000)
     assert.deepEqual(events, [])
     const [old] = open
     assert.ok(old !== undefined)
-    old.standing = standing
-    await pass(10_000)
+    old.state = state
+    await advance(10_000)
     assert.deepEqual(events, ['dial', 'retire old', 'close old'])
     assert.deepEqual(
       open.map(({ name }) => name),
@@ -58,26 +58,26 @@ for (const standing of ['expiring', 'invalid'] as const) {
   })
 }
 
-test('whose certificate is refused, and who gets no other, is cut off', async () => {
-  const { open, events, pass } = setUp(peer, false)
+test('without a replacement, closes an invalid connection but keeps an expiring one', async () => {
+  const { open, events, pass: advance } = setUp(peer, false)
   const [old] = open
   assert.ok(old !== undefined)
-  old.standing = 'expiring'
-  await pass(60_000)
-  assert.ok(!events.includes('close old'), 'it is believed for a while yet')
-  old.standing = 'invalid'
-  await pass(1500)
+  old.state = 'expiring'
+  await advance(60_000)
+  assert.ok(!events.includes('close old'), 'an expiring connection stays open')
+  old.state = 'invalid'
+  await advance(1500)
   assert.equal(events.at(-1), 'close old')
 })
 
 test('the node with the smaller id dials first', async () => {
-  const { open, events, pass, stop } = setUp(smaller, true)
+  const { open, events, pass: advance, stop } = setUp(smaller, true)
   const [old] = open
   assert.ok(old !== undefined)
-  old.standing = 'expiring'
-  await pass(2500)
+  old.state = 'expiring'
+  await advance(2500)
   assert.deepEqual(events, [])
-  await pass(2000)
+  await advance(2000)
   assert.equal(events[0], 'dial')
   stop()
 })

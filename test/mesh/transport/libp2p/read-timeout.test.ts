@@ -11,8 +11,8 @@ import { eventually } from '../../../support/eventually.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { TestCluster } from '../../identity/test-cluster.ts'
 
-/** A cable: it carries connections to that port until it is cut, of which nobody is told. */
-async function layCable(port: number) {
+/** Starts a TCP proxy to `port`. After `cut`, it drops all data without closing the connections. */
+async function startProxy(port: number) {
   const ends: Socket[] = []
   const server = createServer((near) => {
     const far = connect(port, '127.0.0.1')
@@ -42,32 +42,32 @@ async function start(identity: NodeIdentity, checks: FakeClock): Promise<Libp2pT
   return transport
 }
 
-test('a connection ends at both ends when nothing comes any more, not while a peer is slow', async () => {
+test('both ends close a connection that receives nothing, and keep one with sparse traffic', async () => {
   const checks = new FakeClock()
   const cluster = new TestCluster()
-  const [dialler, listener] = [await cluster.member(), await cluster.member()]
-  const transports = [await start(dialler, checks), await start(listener, checks)] as const
+  const [dialer, listener] = [await cluster.member(), await cluster.member()]
+  const transports = [await start(dialer, checks), await start(listener, checks)] as const
   const [one, other] = transports
   const eachHas = (connections: number): void => {
     for (const transport of transports) assert.equal(transport.connected().length, connections)
   }
-  using cable = await layCable(Number(other.address.split(':')[1]))
-  one.setTargets([{ node: listener.nodeId, peerId: listener.peerId, address: cable.address }])
+  using proxy = await startProxy(Number(other.address.split(':')[1]))
+  one.setTargets([{ node: listener.nodeId, peerId: listener.peerId, address: proxy.address }])
   await eventually(() => eachHas(1))
 
-  let asked = 0
+  let requests = 0
   other.onRequest('/test/1', async (_, frame) => {
-    asked++
+    requests++
     return frame
   })
   for (let times = 1; times <= 4; times++) {
     await checks.run(10_000)
     await one.request(listener.nodeId, '/test/1', new Uint8Array(1), 5000)
   }
-  assert.equal(asked, 4)
+  assert.equal(requests, 4)
   eachHas(1)
 
-  cable.cut()
+  proxy.cut()
   await checks.run(20_000)
   await eventually(() => eachHas(0))
   await Promise.all(transports.map((each) => each.stop()))

@@ -1,4 +1,4 @@
-/** Many redialling nodes on one simulated machine, whose processor does one handshake after another. */
+/** Simulates 50 redialing nodes on one machine whose CPU performs one handshake at a time. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId, type NodeId } from '../../../../mesh/base/ids.ts'
@@ -20,13 +20,13 @@ class SlowMachine {
   readonly #handshakeMs: number
   readonly #random = new SeededRandom(1)
   readonly #connected = new Set<string>()
-  readonly #rediallers = new Map<NodeId, Redialer>()
+  readonly #redialers = new Map<NodeId, Redialer>()
   #busyUntilMs = 0
 
   constructor(handshakeMs: number) {
     this.#handshakeMs = handshakeMs
     for (const self of nodes) {
-      const redialler = new Redialer({
+      const redialer = new Redialer({
         self,
         dial: ({ node }) => this.#dial(self, node),
         isConnected: (node) => this.#connected.has(pairOf(self, node)),
@@ -34,7 +34,7 @@ class SlowMachine {
         clock: this.clock,
         random: this.#random,
       })
-      this.#rediallers.set(self, redialler)
+      this.#redialers.set(self, redialer)
     }
   }
 
@@ -43,18 +43,18 @@ class SlowMachine {
   }
 
   start(): void {
-    for (const redialler of this.#rediallers.values()) redialler.setTargets(targets)
+    for (const redialer of this.#redialers.values()) redialer.setTargets(targets)
   }
 
-  /** So many connections break, and both ends see it. */
+  /** Breaks `count` random connections, and notifies both ends. */
   cut(count: number): void {
     for (const pair of shuffled([...this.#connected], this.#random).slice(0, count)) {
       this.#connected.delete(pair)
-      this.#tell(pair, 'onDown')
+      this.#notify(pair, 'onDown')
     }
   }
 
-  /** Work that comes too late was done all the same. */
+  /** A handshake that times out still consumes its CPU time. */
   #dial(from: NodeId, to: NodeId): Promise<DialOutcome> {
     this.handshakes++
     const nowMs = this.clock.monotonicMs()
@@ -68,30 +68,33 @@ class SlowMachine {
       this.clock.after(takesMs, () => {
         const pair = pairOf(from, to)
         this.#connected.add(pair)
-        this.#tell(pair, 'onUp')
+        this.#notify(pair, 'onUp')
         resolve('connected')
       })
     })
   }
 
-  #tell(pair: string, event: 'onUp' | 'onDown'): void {
+  #notify(pair: string, event: 'onUp' | 'onDown'): void {
     const [one, other] = pair.split(' ') as [NodeId, NodeId]
-    this.#rediallers.get(one)?.[event](other)
-    this.#rediallers.get(other)?.[event](one)
+    this.#redialers.get(one)?.[event](other)
+    this.#redialers.get(other)?.[event](one)
   }
 }
 
 const pairOf = (one: NodeId, other: NodeId): string => [one, other].toSorted().join(' ')
 
-test('a cluster that starts at once on a slow machine does hardly a handshake in vain', async () => {
+test('a cluster that starts at once on a slow machine wastes few handshakes', async () => {
   const machine = new SlowMachine(50)
   machine.start()
-  const isWhole = await machine.clock.runUntil(() => machine.connections === pairs, 120_000)
-  assert.ok(isWhole, `${machine.connections} of ${pairs} after ${machine.handshakes} handshakes`)
+  const isConnected = await machine.clock.runUntil(() => machine.connections === pairs, 120_000)
+  assert.ok(
+    isConnected,
+    `${machine.connections} of ${pairs} after ${machine.handshakes} handshakes`,
+  )
   assert.ok(machine.handshakes < pairs * 1.2, `${machine.handshakes} for ${pairs}`)
 })
 
-test('a connection that breaks is made once again, not once from each end', async () => {
+test('a broken connection is redialed from one end only', async () => {
   const machine = new SlowMachine(1)
   machine.start()
   assert.ok(await machine.clock.runUntil(() => machine.connections === pairs, 60_000))

@@ -16,13 +16,13 @@ const target = (node: NodeId, address = '10.0.0.1:7946'): DialTarget => ({
   address,
 })
 
-/** A node in the middle whose dials all end as `outcome` says. */
-function world(outcome: DialOutcome) {
+/** Creates a redialer for the node `middle`, all of whose dials end with `outcome`. */
+function setUp(outcome: DialOutcome) {
   const clock = new FakeClock()
   const dials: { node: NodeId; address: string; atMs: number }[] = []
   const refused: NodeId[] = []
   const connected = new Set<NodeId>()
-  const redialler = new Redialer({
+  const redialer = new Redialer({
     self: middle,
     dial: async ({ node, address }) => {
       dials.push({ node, address, atMs: clock.monotonicMs() })
@@ -34,12 +34,12 @@ function world(outcome: DialOutcome) {
     clock,
     random: new SeededRandom(1),
   })
-  return { clock, dials, refused, connected, redialler }
+  return { clock, dials, refused, connected, redialler: redialer }
 }
 
 test('the node with the smaller id dials first', async () => {
-  const { clock, dials, redialler } = world('connected')
-  redialler.setTargets([target(small), target(large), target(middle)])
+  const { clock, dials, redialler: redialer } = setUp('connected')
+  redialer.setTargets([target(small), target(large), target(middle)])
   await clock.run(2000)
   assert.deepEqual(
     dials.map(({ node, atMs }) => [node, atMs]),
@@ -50,25 +50,25 @@ test('the node with the smaller id dials first', async () => {
   )
 })
 
-test('a peer that cannot be reached is dialled for ever, less and less often', async () => {
-  const { clock, dials, redialler } = world('failed')
-  redialler.setTargets([target(large)])
+test('redials an unreachable peer indefinitely, with exponential back-off and jitter', async () => {
+  const { clock, dials, redialler: redialer } = setUp('failed')
+  redialer.setTargets([target(large)])
   await clock.run(120_000)
   const gaps = dials.slice(1).map(({ atMs }, at) => atMs - (dials[at]?.atMs ?? 0))
   assert.ok((gaps[0] ?? 0) >= 100 && (gaps[0] ?? 0) <= 200, `${gaps[0]}`)
   const late = gaps.slice(6)
-  assert.ok(late.length > 20, 'it never gives up')
+  assert.ok(late.length > 20, 'it keeps dialing')
   assert.ok(late.every((gap) => gap >= 2500 && gap <= 5001))
   assert.ok(new Set(late).size > 5, 'with jitter')
 })
 
-test('who was cut off from everybody looks for all others once somebody is back', async () => {
-  const { clock, dials, connected, redialler } = world('failed')
-  redialler.setTargets([target(small), target(large)])
+test('an isolated node redials all targets when the first one connects', async () => {
+  const { clock, dials, connected, redialler: redialer } = setUp('failed')
+  redialer.setTargets([target(small), target(large)])
   await clock.run(60_000)
   const before = dials.length
   connected.add(small)
-  redialler.onUp(small)
+  redialer.onUp(small)
   await clock.run(1)
   assert.deepEqual(
     dials.slice(before).map(({ node }) => node),
@@ -76,43 +76,43 @@ test('who was cut off from everybody looks for all others once somebody is back'
   )
 })
 
-test('a lost connection is redialled at once, and a refusal is told', async () => {
-  const { clock, dials, refused, redialler, connected } = world('refused')
+test('redials a lost connection at once, and reports a refusal', async () => {
+  const { clock, dials, refused, redialler: redialer, connected } = setUp('refused')
   connected.add(large)
-  redialler.setTargets([target(large)])
+  redialer.setTargets([target(large)])
   await clock.run(10_000)
   assert.equal(dials.length, 0)
   connected.delete(large)
-  redialler.onDown(large)
+  redialer.onDown(large)
   await clock.run(1)
   assert.equal(dials.length, 1)
   assert.deepEqual(refused, [large])
 })
 
-test('a member that moved is dialled at its new address, one that left no more', async () => {
-  const { clock, dials, redialler } = world('failed')
-  redialler.setTargets([target(large)])
+test('dials a moved member at its new address, and stops dialing a removed one', async () => {
+  const { clock, dials, redialler: redialer } = setUp('failed')
+  redialer.setTargets([target(large)])
   await clock.run(60_000)
   const before = dials.length
-  redialler.setTargets([target(large, '10.0.0.2:7946')])
+  redialer.setTargets([target(large, '10.0.0.2:7946')])
   await clock.run(1)
   assert.equal(dials.length, before + 1)
   assert.equal(dials.at(-1)?.address, '10.0.0.2:7946')
-  redialler.setTargets([])
+  redialer.setTargets([])
   await clock.run(60_000)
   assert.equal(dials.length, before + 1)
 })
 
-test('few are dialled at once, but whoever was lost just now is not kept waiting', async () => {
+test('limits concurrent dials, except for a connection that was just lost', async () => {
   const clock = new FakeClock()
-  const dialled: NodeId[] = []
-  const answers: (() => void)[] = []
+  const dialed: NodeId[] = []
+  const failDials: (() => void)[] = []
   const connected = new Set<NodeId>([large])
-  const redialler = new Redialer({
+  const redialer = new Redialer({
     self: small,
     dial: ({ node }) => {
-      dialled.push(node)
-      return new Promise((resolve) => answers.push(() => resolve('failed')))
+      dialed.push(node)
+      return new Promise((resolve) => failDials.push(() => resolve('failed')))
     },
     isConnected: (node) => connected.has(node),
     onRefused: () => {},
@@ -120,26 +120,26 @@ test('few are dialled at once, but whoever was lost just now is not kept waiting
     random: new SeededRandom(1),
   })
   const many = Array.from({ length: 20 }, (_, at) => nodeId(`b${at + 10}`.padEnd(25, 'b')))
-  redialler.setTargets([large, ...many].map((node) => target(node)))
+  redialer.setTargets([large, ...many].map((node) => target(node)))
   await clock.run(1)
-  assert.deepEqual(dialled, many.slice(0, 2))
+  assert.deepEqual(dialed, many.slice(0, 2))
   connected.delete(large)
-  redialler.onDown(large)
+  redialer.onDown(large)
   await clock.run(1)
-  assert.equal(dialled.at(-1), large)
-  // Those that have failed come after those that were never tried.
-  while (dialled.length < 21) {
-    answers.shift()?.()
+  assert.equal(dialed.at(-1), large)
+  // Targets that have failed come after those that were never tried.
+  while (dialed.length < 21) {
+    failDials.shift()?.()
     await clock.run(1000)
   }
-  assert.deepEqual(new Set(dialled).size, 21)
+  assert.deepEqual(new Set(dialed).size, 21)
 })
 
-test('after the stop nothing is dialled', async () => {
-  const { clock, dials, redialler } = world('failed')
-  redialler.setTargets([target(large)])
-  redialler.stop()
-  redialler.setTargets([target(small)])
+test('dials nothing after stop', async () => {
+  const { clock, dials, redialler: redialer } = setUp('failed')
+  redialer.setTargets([target(large)])
+  redialer.stop()
+  redialer.setTargets([target(small)])
   await clock.run(60_000)
   assert.deepEqual(dials, [])
 })

@@ -28,14 +28,14 @@ async function datagrams(...keys: Uint8Array[]): Promise<EncryptedUdp> {
   return opened
 }
 
-test('a packet opens for whoever holds the key, and for nobody else', () => {
+test('only a keyring that holds the key decrypts a packet', () => {
   const packet = new PacketCipher([keyOf(1)]).encrypt(payload)
   assert.deepEqual(new PacketCipher([keyOf(1)]).decrypt(packet), payload)
   assert.deepEqual(new PacketCipher([keyOf(2), keyOf(1)]).decrypt(packet), payload)
   assert.equal(new PacketCipher([keyOf(2)]).decrypt(packet), null)
 })
 
-test('a packet with any byte changed or cut does not open', () => {
+test('rejects a packet that is truncated or has any byte changed', () => {
   const packet = new PacketCipher([keyOf(1)]).encrypt(payload)
   const receiver = new PacketCipher([keyOf(1)])
   for (let at = 0; at < packet.length; at++) {
@@ -47,7 +47,7 @@ test('a packet with any byte changed or cut does not open', () => {
   assert.deepEqual(receiver.decrypt(packet), payload, 'forgeries do not use up the counter')
 })
 
-test('a packet opens once, in any order', () => {
+test('accepts each packet once, in any order', () => {
   const sender = new PacketCipher([keyOf(1)])
   const receiver = new PacketCipher([keyOf(1)])
   const packets = Array.from({ length: 50 }, (_, at) => sender.encrypt(Uint8Array.of(at)))
@@ -55,12 +55,12 @@ test('a packet opens once, in any order', () => {
   for (const packet of packets) assert.equal(receiver.decrypt(packet), null)
 })
 
-test('two processes with one key never seal alike', () => {
+test('two processes with the same key produce different packets', () => {
   const [one, other] = [new PacketCipher([keyOf(1)]), new PacketCipher([keyOf(1)])]
   assert.notDeepEqual(one.encrypt(payload), other.encrypt(payload))
 })
 
-test('during a key change the new first key seals and the old one still opens', () => {
+test('during a key rotation the first key encrypts, and the old one still decrypts', () => {
   const [one, other] = [new PacketCipher([keyOf(1)]), new PacketCipher([keyOf(1)])]
   const before = one.encrypt(payload)
   one.useKeys([keyOf(2), keyOf(1)])
@@ -70,13 +70,13 @@ test('during a key change the new first key seals and the old one still opens', 
   assert.deepEqual(other.decrypt(before), payload)
 })
 
-test('the largest payload fills a packet, and one byte more is a bug', () => {
-  const sealer = new PacketCipher([keyOf(1)])
-  assert.equal(sealer.encrypt(new Uint8Array(maxPayloadBytes)).length, maxPacketBytes)
-  assert.throws(() => sealer.encrypt(new Uint8Array(maxPayloadBytes + 1)))
+test('the largest payload fills a packet, and a larger one throws', () => {
+  const cipher = new PacketCipher([keyOf(1)])
+  assert.equal(cipher.encrypt(new Uint8Array(maxPayloadBytes)).length, maxPacketBytes)
+  assert.throws(() => cipher.encrypt(new Uint8Array(maxPayloadBytes + 1)))
 })
 
-test('a replay window forgets packets that are too old, and senders heard least lately', () => {
+test('the replay window rejects old counters, and evicts the least recently used sender', () => {
   const windows = new ReplayWindows(2)
   windows.accept('a', 2000n)
   assert.equal(windows.isFresh('a', 2000n - 1023n), true)
@@ -89,10 +89,10 @@ test('a replay window forgets packets that are too old, and senders heard least 
   windows.accept('a', 10_001n)
   windows.accept('c', 1n)
   assert.equal(windows.isFresh('a', 10_001n), false)
-  assert.equal(windows.isFresh('b', 1n), true, 'b was heard least lately')
+  assert.equal(windows.isFresh('b', 1n), true, 'b was evicted')
 })
 
-test('packets travel over UDP, with the address they came from', async () => {
+test('delivers a packet over UDP with its source address', async () => {
   const [one, other] = [await datagrams(keyOf(1)), await datagrams(keyOf(1))]
   const received = new Promise<[string, Uint8Array]>((resolve) =>
     other.onPacket((from, packet) => resolve([from, packet])),
@@ -104,29 +104,29 @@ test('packets travel over UDP, with the address they came from', async () => {
   assert.equal(one.counters.sendErrors, 1)
 })
 
-test('foreign, damaged and repeated packets are counted and go no further', async () => {
+test('counts and drops foreign, damaged and replayed packets', async () => {
   const receiver = await datagrams(keyOf(1))
   const bound = parseHostPort(receiver.address)
   assert.ok(bound !== null)
   const packets: Uint8Array[] = []
-  const third = new Promise<void>((resolve) =>
+  const lastReceived = new Promise<void>((resolve) =>
     receiver.onPacket((_, packet) => {
       packets.push(packet)
       if (packets.length === 2) resolve()
     }),
   )
   const raw = createSocket('udp4')
-  const sealer = new PacketCipher([keyOf(1)])
-  const good = sealer.encrypt(Uint8Array.of(1))
+  const cipher = new PacketCipher([keyOf(1)])
+  const good = cipher.encrypt(Uint8Array.of(1))
   const sent = [
     good,
     good,
     new PacketCipher([keyOf(9)]).encrypt(payload),
     Uint8Array.of(1, 2, 3),
-    sealer.encrypt(Uint8Array.of(2)),
+    cipher.encrypt(Uint8Array.of(2)),
   ]
   for (const packet of sent) raw.send(packet, bound.port, bound.host)
-  await third
+  await lastReceived
   assert.deepEqual(packets, [Uint8Array.of(1), Uint8Array.of(2)])
   assert.equal(receiver.counters.refused, 3)
   const closed = once(raw, 'close')
@@ -134,7 +134,7 @@ test('foreign, damaged and repeated packets are counted and go no further', asyn
   await closed
 })
 
-test('a taken port is said, not retried', async () => {
+test('fails to open a port that is in use', async () => {
   const bound = parseHostPort((await datagrams(keyOf(1))).address)
   assert.ok(bound !== null)
   await assert.rejects(
@@ -143,7 +143,7 @@ test('a taken port is said, not retried', async () => {
   )
 })
 
-test('what does not fit into a packet is not sent, and ends nothing', async () => {
+test('counts an oversized payload as a send error', async () => {
   const sender = await datagrams(keyOf(1))
   sender.send('127.0.0.1:9', new Uint8Array(maxPayloadBytes + 1))
   assert.deepEqual([sender.counters.sent, sender.counters.sendErrors], [0, 1])

@@ -63,7 +63,7 @@ test('two members shake hands, know each other, and understand each other', { sk
   const [near, far] = [await cluster.member(), await cluster.member()]
   const pair = pairOf(contextOf(near), contextOf(far))
   assert.equal(shake(pair), true)
-  const authority = cluster.authority.caCertificatePem
+  const authority = cluster.ca.caCertificatePem
   assert.deepEqual(shown(pair.client), [far.certificatePem, authority].map(plain))
   assert.deepEqual(shown(pair.server), [near.certificatePem, authority].map(plain))
   assert.deepEqual([pair.client.hasProtocol, pair.server.hasProtocol], [true, true])

@@ -1,6 +1,7 @@
 /**
- * A program of its own, since what goes wrong here ends the process: connections that libp2p, its
- * listener, the TLS above them or Node end in every way, at every moment of the handshake and after.
+ * Closes TLS connections over libp2p's TCP transport in every way, at every stage of the handshake
+ * and after it. `cluster-tls.test.ts` runs it as a separate program, because a failure is a
+ * segmentation fault.
  */
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
@@ -15,21 +16,21 @@ import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 
 type Raw = MultiaddrConnection & { readonly socket: Socket }
 
-interface Ended {
+interface Target {
   readonly raw: Raw
   readonly handshake: AbortController
-  /** Once the handshake is done. */
+  /** Set when the handshake completes. */
   secured: MessageStream | null
 }
 
 const reason = new Error('ended')
-const quietly = (closing: Promise<void> | undefined): void => void closing?.catch(() => {})
+const ignoreFailure = (closing: Promise<void> | undefined): void => void closing?.catch(() => {})
 
-const endings: readonly ((ended: Ended) => void)[] = [
+const closers: readonly ((target: Target) => void)[] = [
   ({ raw }) => raw.abort(reason),
-  ({ raw }) => quietly(raw.close()),
+  ({ raw }) => ignoreFailure(raw.close()),
   ({ raw }) => {
-    quietly(raw.close())
+    ignoreFailure(raw.close())
     raw.abort(reason)
   },
   ({ handshake }) => handshake.abort(),
@@ -39,7 +40,7 @@ const endings: readonly ((ended: Ended) => void)[] = [
   ({ raw }) => raw.socket.end(),
   ({ raw }) => raw.socket.destroySoon(),
   ({ secured }) => secured?.abort(reason),
-  ({ secured }) => quietly(secured?.close()),
+  ({ secured }) => ignoreFailure(secured?.close()),
   ({ secured, raw }) => {
     secured?.abort(reason)
     raw.abort(reason)
@@ -47,12 +48,14 @@ const endings: readonly ((ended: Ended) => void)[] = [
   },
 ]
 
-/** A number of turns of the event loop; `secured` and `heard` come from inside a call of OpenSSL's. */
-const moments = ['before', ...Array(12).keys(), 'secured', 'heard'] as const
+/**
+ * A number counts event loop iterations. `secured` and `received` run inside an OpenSSL callback.
+ */
+const moments = ['before', ...Array(12).keys(), 'secured', 'received'] as const
 
 interface Plan {
   readonly moment: (typeof moments)[number]
-  readonly end: (ended: Ended) => void
+  readonly end: (target: Target) => void
 }
 
 const cluster = new TestCluster()
@@ -60,29 +63,29 @@ const sides = ['inbound', 'outbound'] as const
 const plans = new Map<(typeof sides)[number], Plan[]>()
 
 async function secure(raw: Raw, side: (typeof sides)[number]): Promise<void> {
-  const ended: Ended = { raw, handshake: new AbortController(), secured: null }
+  const target: Target = { raw, handshake: new AbortController(), secured: null }
   const plan = plans.get(side)?.pop()
-  const isNow = (moment: Plan['moment']): void => {
-    if (plan?.moment === moment) plan.end(ended)
+  const closeIfAt = (moment: Plan['moment']): void => {
+    if (plan?.moment === moment) plan.end(target)
   }
-  isNow('before')
-  const { signal } = ended.handshake
+  closeIfAt('before')
+  const { signal } = target.handshake
   const tls = encrypters[side]
   const securing =
     side === 'inbound' ? tls.secureInbound(raw, { signal }) : tls.secureOutbound(raw, { signal })
-  const talking = securing.then(({ connection }) => {
-    ended.secured = connection
-    connection.addEventListener('message', () => isNow('heard'), { once: true })
-    isNow('secured')
+  const sending = securing.then(({ connection }) => {
+    target.secured = connection
+    connection.addEventListener('message', () => closeIfAt('received'), { once: true })
+    closeIfAt('secured')
     connection.send(new Uint8Array(200_000))
   })
-  talking.catch(() => {})
+  sending.catch(() => {})
   for (let turn = 0; turn < moments.length; turn++) {
-    isNow(turn)
+    closeIfAt(turn)
     await nextTurn()
   }
   await sleep(50)
-  // What it did may have come too early or too late to end anything.
+  // The planned close may have had no effect at its stage.
   raw.abort(reason)
 }
 
@@ -102,9 +105,9 @@ const transport = tcp()({ logger: silentLogger })
 const listener = transport.createListener({ upgrader })
 await listener.listen(multiaddr('/ip4/127.0.0.1/tcp/0'))
 const [address] = listener.getAddrs()
-if (address === undefined) throw new Error('it does not listen')
+if (address === undefined) throw new Error('the listener has no address')
 
-/** False when it was reset before anybody could be told of it. */
+/** Returns false if the connection was reset before the dial returned. */
 async function dial(): Promise<boolean> {
   const options = { upgrader, signal: AbortSignal.timeout(10_000) }
   const raw = (await transport.dial(address as never, options).catch(() => null)) as Raw | null
@@ -116,11 +119,11 @@ async function dial(): Promise<boolean> {
 
 let count = 0
 for (const side of sides) {
-  const planned = moments.flatMap((moment) => endings.map((end) => ({ moment, end })))
+  const planned = moments.flatMap((moment) => closers.map((end) => ({ moment, end })))
   plans.set(side, planned)
   while (planned.length > 0) {
-    const dialled = await Promise.all(Array.from({ length: 13 }, dial))
-    count += dialled.filter(Boolean).length
+    const dialed = await Promise.all(Array.from({ length: 13 }, dial))
+    count += dialed.filter(Boolean).length
   }
 }
 await listener.close()

@@ -20,19 +20,19 @@ const dayMs = 24 * 3600 * 1000
 const nowMs = Date.UTC(2026, 5, 1)
 
 function trustIn(cluster: TestCluster, atMs = nowMs): PeerTrust {
-  const { authority, clusterId } = cluster
+  const { ca: authority, clusterId } = cluster
   return { caCertificatesPem: [authority.caCertificatePem], clusterId, nowMs: atMs }
 }
 
 const serialOf = (pem: string): string => new X509Certificate(pem).serialNumber
 const rawOf = (pem: string): Uint8Array => new X509Certificate(pem).raw
 
-function assertRefused(result: object, because: RegExp): void {
+function assertRefused(result: object, reason: RegExp): void {
   assert.ok('refused' in result, 'expected a refusal')
-  assert.match(String(result.refused), because)
+  assert.match(String(result.refused), reason)
 }
 
-test('a certificate of the cluster proves node, role and peer id', async () => {
+test('a leaf certificate proves node id, role and peer id', async () => {
   const cluster = new TestCluster(1, nowMs)
   const member = await cluster.member({ role: 'worker', nowMs })
   const peer = verifyPeer(rawOf(member.certificatePem), trustIn(cluster))
@@ -47,17 +47,17 @@ test('a certificate of the cluster proves node, role and peer id', async () => {
   assert.equal(peer.issuedAtMs, nowMs)
 })
 
-test('a certificate says what it is to any reader of X.509', async () => {
+test('issued certificates have the expected X.509 fields', async () => {
   const cluster = new TestCluster(1, nowMs)
   const member = await cluster.member({ nowMs })
   const leaf = new X509Certificate(member.certificatePem)
-  const authority = new X509Certificate(cluster.authority.caCertificatePem)
-  assert.equal(authority.ca, true)
+  const root = new X509Certificate(cluster.ca.caCertificatePem)
+  assert.equal(root.ca, true)
   assert.equal(leaf.ca, false)
   assert.equal(leaf.subject, `O=${cluster.clusterId}\nOU=manager\nCN=${member.nodeId}`)
   assert.deepEqual(leaf.keyUsage, ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2'])
   assert.equal(leaf.validFromDate.getTime(), nowMs - 3600 * 1000)
-  assert.ok(authority.verify(authority.publicKey))
+  assert.ok(root.verify(root.publicKey))
 })
 
 test('two certificates never share a serial', async () => {
@@ -66,7 +66,7 @@ test('two certificates never share a serial', async () => {
   assert.notEqual(serialOf(one.certificatePem), serialOf(other.certificatePem))
 })
 
-test('a changed byte anywhere in a certificate is refused', async () => {
+test('rejects a certificate with any byte changed', async () => {
   const cluster = new TestCluster(1, nowMs)
   const raw = rawOf((await cluster.member({ nowMs })).certificatePem)
   for (let at = 0; at < raw.length; at += 7) {
@@ -76,7 +76,7 @@ test('a changed byte anywhere in a certificate is refused', async () => {
   }
 })
 
-test('an authority with the same names but another key is a stranger', async () => {
+test('rejects a leaf from a CA with the same name but another key', async () => {
   const cluster = new TestCluster(1, nowMs)
   const impostor = new TestCluster(1, nowMs)
   assert.equal(impostor.clusterId, cluster.clusterId)
@@ -84,7 +84,7 @@ test('an authority with the same names but another key is a stranger', async () 
   assertRefused(verifyPeer(rawOf(member.certificatePem), trustIn(cluster)), /not issued by/)
 })
 
-test('a certificate is refused before and after its time', async () => {
+test('rejects a certificate outside its validity period', async () => {
   const cluster = new TestCluster(1, nowMs)
   const raw = rawOf((await cluster.member({ nowMs })).certificatePem)
   assertRefused(verifyPeer(raw, trustIn(cluster, nowMs - 2 * 3600 * 1000)), /not valid before/)
@@ -92,27 +92,27 @@ test('a certificate is refused before and after its time', async () => {
   assert.ok(!('refused' in verifyPeer(raw, trustIn(cluster, nowMs - 1800 * 1000))), 'backdated')
 })
 
-test('the same authority cannot vouch for another cluster', async () => {
+test('rejects a leaf of another cluster, even from a trusted CA', async () => {
   const cluster = new TestCluster(1, nowMs)
   const raw = rawOf((await cluster.member({ nowMs })).certificatePem)
   const trust = { ...trustIn(cluster), clusterId: new TestCluster(2, nowMs).clusterId }
   assertRefused(verifyPeer(raw, trust), /another cluster/)
 })
 
-test('the authority itself, nothing and garbage are not members', () => {
+test('rejects a CA certificate, a missing certificate and garbage', () => {
   const cluster = new TestCluster(1, nowMs)
   const trust = trustIn(cluster)
-  assertRefused(verifyPeer(rawOf(cluster.authority.caCertificatePem), trust), /a CA certificate/)
+  assertRefused(verifyPeer(rawOf(cluster.ca.caCertificatePem), trust), /a CA certificate/)
   assertRefused(verifyPeer(undefined, trust), /no certificate/)
   assertRefused(verifyPeer(Uint8Array.of(1, 2, 3), trust), /cannot be read/)
   assertRefused(verifyPeer(new Uint8Array(10_000), trust), /too large/)
 })
 
-test('while the authority is replaced, certificates of both are accepted', async () => {
+test('accepts leaves of both roots during a rotation', async () => {
   const [old, next] = [new TestCluster(1, nowMs), new TestCluster(1, nowMs)]
   const trust = {
     ...trustIn(old),
-    caCertificatesPem: [old.authority.caCertificatePem, next.authority.caCertificatePem],
+    caCertificatesPem: [old.ca.caCertificatePem, next.ca.caCertificatePem],
   }
   for (const cluster of [old, next]) {
     const { certificatePem } = await cluster.member({ nowMs })
@@ -120,12 +120,12 @@ test('while the authority is replaced, certificates of both are accepted', async
   }
 })
 
-test('a role or peer id with a separator in it cannot smuggle in a second name', async () => {
+test('a separator in the peer id cannot inject a second alternative name', async () => {
   const cluster = new TestCluster(1, nowMs)
   const member = await cluster.member({ nowMs })
   const publicKey = generateKeyPairSync('ec', { namedCurve: 'P-256' }).publicKey
   const pem = issueCertificate(
-    cluster.authority,
+    cluster.ca,
     {
       node: member.nodeId,
       clusterId: cluster.clusterId,
@@ -138,13 +138,13 @@ test('a role or peer id with a separator in it cannot smuggle in a second name',
   assertRefused(verifyPeer(rawOf(pem), trustIn(cluster)), /exactly one node/)
 })
 
-test('a request proves both keys, and only the keys that it names', async () => {
+test('a CSR is valid only with signatures by both keys that it names', async () => {
   const [keys, others] = [await generateNodeKeys(), await generateNodeKeys()]
   const request = createCertificateRequest(keys)
   const foreign = createCertificateRequest(others)
-  const proven = verifyCertificateRequest(request)
-  assert.ok(!('refused' in proven))
-  assert.equal(proven.peerId, keys.peerId)
+  const verified = verifyCertificateRequest(request)
+  assert.ok(!('refused' in verified))
+  assert.equal(verified.peerId, keys.peerId)
 
   const { peerId, peerProof, publicKey, tlsProof } = foreign
   assertRefused(verifyCertificateRequest({ ...request, peerId, peerProof }), /its TLS key/)
@@ -154,7 +154,7 @@ test('a request proves both keys, and only the keys that it names', async () => 
   assertRefused(verifyCertificateRequest({ ...request, publicKey: 'AAAA' }), /cannot be read/)
 })
 
-test('a request with a key of another kind is refused', async () => {
+test('rejects a CSR whose TLS key is not P-256', async () => {
   const keys = await generateNodeKeys()
   const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-384' })
   const tlsKeyPem = privateKey.export({ type: 'pkcs8', format: 'pem' })
@@ -162,7 +162,7 @@ test('a request with a key of another kind is refused', async () => {
   assertRefused(verifyCertificateRequest(request), /not P-256/)
 })
 
-test('an identity survives the disk, and a damaged one is refused', async () => {
+test('an identity round-trips through its file format, and a damaged file is rejected', async () => {
   const member = await new TestCluster().member()
   const stored = JSON.parse(JSON.stringify(encodeIdentity(member)))
   assert.deepEqual(identityFile.parse(stored), member)
@@ -172,12 +172,12 @@ test('an identity survives the disk, and a damaged one is refused', async () => 
   assert.equal(identityFile.safeParse(cut).success, false)
 })
 
-test('renewal falls between half and four fifths of the life', async () => {
+test('the renewal time is between 50 % and 80 % of the lifetime', async () => {
   const cluster = new TestCluster(1, nowMs)
   const { certificatePem } = await cluster.member({ nowMs })
   const random = new SeededRandom(7)
   for (let round = 0; round < 50; round++) {
-    const lived = (renewalTimeMs(certificatePem, random) - nowMs) / (90 * dayMs)
-    assert.ok(lived > 0.49 && lived < 0.81, `${lived}`)
+    const fraction = (renewalTimeMs(certificatePem, random) - nowMs) / (90 * dayMs)
+    assert.ok(fraction > 0.49 && fraction < 0.81, `${fraction}`)
   }
 })
