@@ -1,32 +1,49 @@
+import { backoffMs } from '../../mesh/base/backoff.ts'
+import { sleep, type Clock } from '../../mesh/base/clock.ts'
+import type { Log } from '../../mesh/base/log.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
-import type { LeaderView } from '../../mesh/node/mesh-node.ts'
+import type { Random } from '../../mesh/base/random.ts'
+import type { LeaderView, MeshNode } from '../../mesh/node/mesh-node.ts'
+import type { ClusterView } from '../model/observed.ts'
+import { withFencing } from '../orchestrator/change-set.ts'
+import { initialLeaderState, type LeaderState } from '../orchestrator/lost-nodes.ts'
+import { reconcile, type ReconcileResult } from '../orchestrator/reconcile.ts'
 import type { Explanation } from '../scheduler/explain.ts'
-import { emptyMemory, type LeaderState } from '../orchestrator/leader-state.ts'
-import { sealPass } from '../orchestrator/fencing.ts'
-import { reconcile, type Reconciled } from '../orchestrator/reconcile.ts'
-import type { LeaderDeps } from './leader.ts'
 
-/** At most one write in this time, however much happens; what happens meanwhile is taken together. */
+/** What the leader needs from the daemon. */
+export interface LeaderDeps {
+  readonly mesh: Pick<MeshNode, 'propose' | 'barrier' | 'watchLeader'>
+  /** Returns this node's current view. After `barrier`, its catalog has every committed write. */
+  readonly view: () => ClusterView
+  /** Calls the listener after each change of the view. Returns a function that unsubscribes. */
+  readonly watchView: (listener: () => void) => () => void
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Log
+}
+/** The minimum time between two writes. Events within it are batched into the next pass. */
 const passPeriodMs = 100
-const backOffLimitMs = 2_000
-/** Timers of the platform overflow at 25 days; a look too many costs nothing. */
-const longestSleepMs = 60_000
+const maxBackoffMs = 2_000
+/**
+ * Deadlines are wall-clock times and that clock can jump, so the loop wakes at least this often.
+ */
+const maxSleepMs = 60_000
 
-/** `stale` says that our picture of the catalog can no longer be trusted to be the latest. */
+/** `stale`: the local catalog may be behind, so a read barrier must precede the next pass. */
 type Outcome = 'done' | 'refused' | 'stale'
 
-/** One term in which this node leads: looks, proposes, and looks again. */
+/** The reconciliation loop for one Raft term in which this node is the leader. */
 export class LeaderLoop {
   readonly #view: LeaderView
   readonly #deps: LeaderDeps
-  #memory: LeaderState = emptyMemory
+  #state: LeaderState = initialLeaderState
   #explanations: ReadonlyMap<string, Explanation> = new Map()
-  /** The view must show our own last write before it is judged again, or that is made twice. */
+  /** The view must include the last write before the next pass, or that pass would repeat it. */
   #writtenIndex = 0
-  #hasNews = true
+  #hasChanges = true
   #wakeAtMs: number | null = null
   #resume: (() => void) | null = null
-  #isOver = false
+  #isStopped = false
 
   constructor(view: LeaderView, deps: LeaderDeps) {
     this.#view = view
@@ -41,90 +58,85 @@ export class LeaderLoop {
     return this.#explanations
   }
 
-  /** Something changed. */
-  look(): void {
-    this.#hasNews = true
+  /** Requests another pass, because the view has changed. */
+  notify(): void {
+    this.#hasChanges = true
     this.#resume?.()
   }
 
-  end(): void {
-    this.#isOver = true
+  stop(): void {
+    this.#isStopped = true
     this.#resume?.()
   }
 
+  /** Runs passes until `stop` is called. It rejects only on a bug. */
   async run(): Promise<void> {
-    this.#deps.log.info({ term: this.term }, 'this node leads')
+    this.#deps.log.info({ term: this.term }, 'this node is the leader')
     let isCurrent = false
     let failures = 0
-    while (!this.#isOver) {
+    while (!this.#isStopped) {
       if (!isCurrent) isCurrent = await this.#catchUp()
       const outcome: Outcome = isCurrent ? await this.#pass() : 'stale'
       isCurrent &&= outcome !== 'stale'
       failures = outcome === 'done' ? 0 : failures + 1
-      await this.#pause(outcome === 'done' ? passPeriodMs : backOffMs(failures))
-      if (outcome === 'done') await this.#untilNews()
+      await sleep(this.#deps.clock, backoffMs(failures - 1, passPeriodMs, maxBackoffMs))
+      if (outcome === 'done') await this.#waitForChange()
     }
   }
 
-  /** A new leader's catalog may lack writes that an earlier one acknowledged. */
+  /** A new leader may not have applied all writes that its predecessor acknowledged. */
   async #catchUp(): Promise<boolean> {
     try {
       await this.#deps.mesh.barrier()
       return true
     } catch (error) {
-      this.#explainFault(error, 'cannot read the latest catalog yet')
+      this.#logFault(error, 'cannot read the latest catalog yet')
       return false
     }
   }
 
   async #pass(): Promise<Outcome> {
     const { view, clock, random, mesh, log } = this.#deps
-    const now = view()
-    if (this.#isOver || now.catalog.index < this.#writtenIndex) return 'done'
-    this.#hasNews = false
-    const answer = reconcile({ view: now, nowMs: clock.nowMs(), random, memory: this.#memory })
-    this.#keep(answer)
-    if (answer.changes.length === 0) return 'done'
+    const current = view()
+    if (this.#isStopped || current.catalog.index < this.#writtenIndex) return 'done'
+    this.#hasChanges = false
+    const pass = reconcile({ view: current, nowMs: clock.nowMs(), random, state: this.#state })
+    this.#record(pass)
+    if (pass.changes.length === 0) return 'done'
     try {
-      const result = await mesh.propose(sealPass(answer.changes, now.catalog, this.#view))
+      const result = await mesh.propose(withFencing(pass.changes, current.catalog, this.#view))
       if (result.kind === 'refused') {
-        // Somebody was quicker; what they wrote decides what is needed now.
-        log.debug({ refusal: result.refusal.code }, 'a pass was refused')
+        // A concurrent write won. The next pass starts from its result.
+        log.debug({ refusal: result.refusal.code }, 'reconciliation conflicted with another write')
         return 'refused'
       }
       this.#writtenIndex = result.index
-      log.debug({ changes: answer.changes.length, index: result.index }, 'a pass was written')
+      log.debug({ changes: pass.changes.length, index: result.index }, 'reconciliation committed')
       return 'done'
     } catch (error) {
-      this.#explainFault(error, 'a pass could not be written')
+      this.#logFault(error, 'cannot commit the reconciliation')
       return 'stale'
     }
   }
 
-  #keep(answer: Reconciled): void {
-    for (const node of answer.memory.givenUp) {
-      if (this.#memory.givenUp.has(node)) continue
-      this.#deps.log.warn({ node }, 'a node is lost: its tasks run elsewhere')
+  #record(pass: ReconcileResult): void {
+    for (const node of pass.state.evicted) {
+      if (this.#state.evicted.has(node)) continue
+      this.#deps.log.warn({ node }, 'node lost; rescheduling its tasks')
     }
-    this.#memory = answer.memory
-    this.#explanations = answer.explanations
-    this.#wakeAtMs = answer.wakeAtMs
+    this.#state = pass.state
+    this.#explanations = pass.explanations
+    this.#wakeAtMs = pass.wakeAtMs
   }
 
-  #explainFault(error: unknown, message: string): void {
+  #logFault(error: unknown, message: string): void {
     if (!(error instanceof MeshError)) throw error
-    if (!this.#isOver) this.#deps.log.warn({ fault: error.fault }, message)
+    if (!this.#isStopped) this.#deps.log.warn({ fault: error.fault }, message)
   }
 
-  #pause(ms: number): Promise<void> {
-    return new Promise((resolve) => {
-      this.#deps.clock.after(ms, resolve)
-    })
-  }
-
-  /** Returns at once when something changed since the last look, and when the time has come. */
-  #untilNews(): Promise<void> {
-    if (this.#hasNews || this.#isOver) return Promise.resolve()
+  /** Resolves when the view has changed since the last pass, or when the next deadline is due. */
+  #waitForChange(): Promise<void> {
+    if (this.#hasChanges || this.#isStopped) return Promise.resolve()
     const { clock } = this.#deps
     return new Promise((resolve) => {
       let cancel: (() => void) | null = null
@@ -134,11 +146,8 @@ export class LeaderLoop {
         resolve()
       }
       if (this.#wakeAtMs === null) return
-      const sleepMs = Math.min(longestSleepMs, Math.max(0, this.#wakeAtMs - clock.nowMs()))
+      const sleepMs = Math.min(maxSleepMs, Math.max(0, this.#wakeAtMs - clock.nowMs()))
       cancel = clock.after(sleepMs, () => this.#resume?.())
     })
   }
 }
-
-const backOffMs = (failures: number): number =>
-  Math.min(backOffLimitMs, passPeriodMs * 2 ** (failures - 1))

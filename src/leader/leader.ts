@@ -1,27 +1,15 @@
-import type { Clock } from '../../mesh/base/clock.ts'
-import type { Log } from '../../mesh/base/log.ts'
-import type { Random } from '../../mesh/base/random.ts'
-import type { LeaderView, MeshNode } from '../../mesh/node/mesh-node.ts'
-import type { ClusterView } from '../model/observed.ts'
+import type { LeaderView } from '../../mesh/node/mesh-node.ts'
 import type { Explanation } from '../scheduler/explain.ts'
-import { LeaderLoop } from './leader-loop.ts'
+import { LeaderLoop, type LeaderDeps } from './leader-loop.ts'
 
-export interface LeaderDeps {
-  readonly mesh: Pick<MeshNode, 'propose' | 'barrier' | 'watchLeader'>
-  /** What this node knows now; the catalog in it follows every write that `barrier` waits for. */
-  readonly view: () => ClusterView
-  /** Calls the listener after the view changed; returns the function that ends it. */
-  readonly watchView: (listener: () => void) => () => void
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Log
-}
-
-/** Runs on every manager, and does something only while that one leads. */
+/**
+ * Runs on every manager, and runs a `LeaderLoop` for each term in which this node is the Raft
+ * leader.
+ */
 export class Leader {
   readonly #deps: LeaderDeps
-  readonly #endings: (() => void)[] = []
-  #reign: LeaderLoop | null = null
+  readonly #unsubscribers: (() => void)[] = []
+  #loop: LeaderLoop | null = null
 
   constructor(deps: LeaderDeps) {
     this.#deps = deps
@@ -29,32 +17,32 @@ export class Leader {
 
   start(): void {
     const { mesh, watchView } = this.#deps
-    this.#endings.push(mesh.watchLeader((view) => this.#follow(view)))
-    this.#endings.push(watchView(() => this.#reign?.look()))
+    this.#unsubscribers.push(mesh.watchLeader((view) => this.#onLeaderChange(view)))
+    this.#unsubscribers.push(watchView(() => this.#loop?.notify()))
   }
 
-  /** Why tasks wait for a node, by task id and by service id; empty where this node does not lead. */
+  /** Why tasks are pending, by task id and by service id. Empty unless this node is the leader. */
   explanations(): ReadonlyMap<string, Explanation> {
-    return this.#reign?.explanations ?? new Map()
+    return this.#loop?.explanations ?? new Map()
   }
 
-  /** A proposal on its way may still take effect; nothing new is proposed. */
+  /** Stops proposing. A proposal that is in flight may still be committed. */
   stop(): void {
-    for (const end of this.#endings.splice(0)) end()
-    this.#end()
+    for (const unsubscribe of this.#unsubscribers.splice(0)) unsubscribe()
+    this.#stopLoop()
   }
 
-  #follow(view: LeaderView): void {
-    if (view.isSelf && this.#reign?.term === view.term) return
-    this.#end()
+  #onLeaderChange(view: LeaderView): void {
+    if (view.isSelf && this.#loop?.term === view.term) return
+    this.#stopLoop()
     if (!view.isSelf) return
-    this.#reign = new LeaderLoop(view, this.#deps)
-    // Only a bug rejects it, and that may end the process.
-    void this.#reign.run()
+    this.#loop = new LeaderLoop(view, this.#deps)
+    // It rejects only on a bug, and the unhandled rejection then ends the process.
+    void this.#loop.run()
   }
 
-  #end(): void {
-    this.#reign?.end()
-    this.#reign = null
+  #stopLoop(): void {
+    this.#loop?.stop()
+    this.#loop = null
   }
 }

@@ -1,8 +1,10 @@
+// The output of a reconciliation pass: its edits, its fencing write, and the time of the next pass.
 import { assert } from '../../mesh/base/assert.ts'
 import { generateId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader, Change, StoredObject } from '../../mesh/catalog/types.ts'
+import { toJson } from '../model/catalog-object.ts'
 import type { Node, Service, Task } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import { nodeView, type NodeView } from '../model/node.ts'
@@ -14,8 +16,17 @@ import {
 } from '../model/observed.ts'
 import { serviceView, type ServiceView } from '../model/service.ts'
 import { taskView, type TaskView } from '../model/task.ts'
-import { changesPerPass, maxPassLength } from './limits.ts'
 
+/** Keeps each transaction small. The next pass does the rest. */
+export const maxChangesPerPass = 500
+
+/**
+ * Longest JSON text of one pass, in UTF-16 code units of at most 3 bytes each. Every task carries a
+ * copy of its spec, so a few large tasks could exceed the 2 MiB of a transaction.
+ */
+const maxPassLength = 640 * 1024
+
+/** The time of a pass on the leader's wall clock, and its source of task ids and tie-breaks. */
 export interface ChangeSetOptions {
   readonly nowMs: number
   readonly random: Random
@@ -24,8 +35,9 @@ export interface ChangeSetOptions {
 type Body = Node | Service | Task
 
 /**
- * The nodes, services and tasks of one pass, to be changed freely: later rules see what earlier ones did. In
- * the end only the differences to the catalog come out, each against the version it was made from.
+ * A mutable working copy of the nodes, services and tasks for one reconciliation pass. Later steps
+ * see the edits of earlier ones. `changes` returns the differences to the catalog, each conditional
+ * on the version that was read.
  */
 export class ChangeSet {
   readonly nowMs: number
@@ -34,11 +46,11 @@ export class ChangeSet {
   readonly #observed: Observed
   readonly #nodes = new Map<string, NodeView>()
   readonly #services = new Map<string, ServiceView>()
-  /** Of services that take or give up ports in this pass. */
+  /** The new claims of services whose ports change in this pass. */
   readonly #claims = new Map<string, readonly string[]>()
   readonly #tasks = new Map<string, TaskView>()
   readonly #byService = new Map<string, Set<string>>()
-  /** In the order of the first touch. */
+  /** The objects that were edited, in order of their first edit. */
   readonly #touched = new Map<string, 'node' | 'service' | 'task'>()
 
   constructor({ catalog, observed }: ClusterView, { nowMs, random }: ChangeSetOptions) {
@@ -50,7 +62,7 @@ export class ChangeSet {
     for (const object of catalog.list('service')) {
       this.#services.set(object.id, serviceView(object))
     }
-    for (const object of catalog.list('task')) this.#keep(taskView(object))
+    for (const object of catalog.list('task')) this.#index(taskView(object))
   }
 
   nodes(): NodeView[] {
@@ -77,7 +89,7 @@ export class ChangeSet {
     return this.#tasks.get(id)
   }
 
-  /** What the task's node reports about it now; undefined if there is no such record. */
+  /** Returns what the task's node reports about this assignment, if anything. */
   recordOf(task: TaskView): TaskRecord | undefined {
     const record = taskRecordOf(this.#observed, task)
     return record?.generation === task.generation ? record : undefined
@@ -88,27 +100,27 @@ export class ChangeSet {
     return [...ids].flatMap((id) => this.#tasks.get(id) ?? [])
   }
 
-  /** Services that have a task, whether they still exist or not. */
+  /** The ids of all services that have tasks, including services that were removed. */
   serviceIds(): string[] {
     return [...this.#byService.keys()]
   }
 
-  /** More would not be written in this pass; what is made beyond it is made in vain. */
+  /** Whether the pass has reached its limit, so that further tasks would not be written. */
   get isFull(): boolean {
-    return this.#touched.size >= changesPerPass
+    return this.#touched.size >= maxChangesPerPass
   }
 
   createTask(body: Task): TaskView {
     const id = generateId(this.random)
-    const made = taskView(this.#newObject('task', id, body))
-    this.#keep(made)
+    const created = taskView(this.#newObject('task', id, body))
+    this.#index(created)
     this.#touched.set(id, 'task')
-    return made
+    return created
   }
 
   patchTask(task: TaskView, patch: Partial<Task>): TaskView {
     const before = this.#tasks.get(task.id)
-    assert(before !== undefined, 'only a task on the sheet can be changed')
+    assert(before !== undefined, 'the task to patch is in the change set')
     const body = { ...before.body, ...patch }
     const after = taskView({ ...this.#newObject('task', task.id, body), ...timesOf(before) })
     this.#tasks.set(task.id, after)
@@ -128,7 +140,7 @@ export class ChangeSet {
     this.#touched.set(node.id, 'node')
   }
 
-  /** `claims` only where the change takes or gives up any. */
+  /** @param claims - Required only if the change adds or releases claims. */
   replaceService(service: ServiceView, body: Service, claims?: readonly string[]): ServiceView {
     const object = { ...this.#newObject('service', service.id, body), ...timesOf(service) }
     const after = serviceView(object)
@@ -138,12 +150,14 @@ export class ChangeSet {
     return after
   }
 
-  /** Within the limits of one pass, earliest first; the next pass finds the rest again. */
+  /**
+   * Returns the earliest changes that fit in one transaction. The next pass finds the rest again.
+   */
   changes(): Change[] {
     const changes: Change[] = []
     let length = 0
     for (const [id, kind] of this.#touched) {
-      if (changes.length === changesPerPass) break
+      if (changes.length === maxChangesPerPass) break
       const after = this.#bodyOf(kind, id)
       const claims = this.#claims.get(id)
       const change = changeBetween(this.catalog.get(kind, id), { kind, id, claims, after })
@@ -166,45 +180,80 @@ export class ChangeSet {
     }
   }
 
-  #keep(task: TaskView): void {
+  #index(task: TaskView): void {
     this.#tasks.set(task.id, task)
     const ids = this.#byService.get(task.serviceId) ?? new Set()
     this.#byService.set(task.serviceId, ids.add(task.id))
   }
 
   #newObject(kind: string, id: string, body: Body): StoredObject {
-    const json = body as unknown as Json
     const times = { version: 0, createdAtMs: this.nowMs, updatedAtMs: this.nowMs }
-    return { kind, id, claims: [], body: json, ...times }
+    return { kind, id, claims: [], body: toJson(body), ...times }
   }
 }
 
-interface Outcome {
+interface Edit {
   readonly kind: string
   readonly id: string
-  /** Undefined: they stay. */
+  /** Undefined keeps the current claims. */
   readonly claims: readonly string[] | undefined
   readonly after: Body | undefined
 }
 
-function changeBetween(before: StoredObject | undefined, outcome: Outcome): Change | null {
-  const { kind, id, after } = outcome
-  const body = after as unknown as Json | undefined
+function changeBetween(before: StoredObject | undefined, edit: Edit): Change | null {
+  const { kind, id, after } = edit
+  const body = after && toJson(after)
   if (before === undefined) {
     return body === undefined ? null : { kind: 'create', object: { kind, id, claims: [], body } }
   }
   const ifVersion = before.version
   if (body === undefined) return { kind: 'delete', ref: { kind, id }, ifVersion }
   if (jsonEqual(before.body, body)) return null
-  const claims = outcome.claims ?? before.claims
+  const claims = edit.claims ?? before.claims
   return { kind: 'update', object: { kind, id, claims, body }, ifVersion }
 }
 
-function timesOf(view: TaskView | NodeView | ServiceView): {
-  readonly version: number
-  readonly createdAtMs: number
-  readonly updatedAtMs: number
-} {
+function timesOf(
+  view: TaskView | NodeView | ServiceView,
+): Pick<StoredObject, 'version' | 'createdAtMs' | 'updatedAtMs'> {
   const { version, createdAtMs, updatedAtMs } = view
   return { version, createdAtMs, updatedAtMs }
+}
+
+/**
+ * Prepends a fencing write to the changes of a pass. Every pass updates the same `leadership`
+ * object, conditional on the version that it read. If another leader, or an earlier pass with an
+ * unknown outcome, has written since, the whole transaction is rejected. Otherwise both would fill
+ * the same slots.
+ */
+export function withFencing(
+  changes: readonly Change[],
+  catalog: CatalogReader,
+  { leader, term }: { readonly leader: NodeId | null; readonly term: number },
+): Change[] {
+  const [kind, id] = ['leadership', 'leadership']
+  const body: Json = { Leader: leader, Term: term }
+  const object = { kind, id, claims: [], body }
+  const current = catalog.get(kind, id)
+  const fence: Change =
+    current === undefined
+      ? { kind: 'create', object }
+      : { kind: 'update', object, ifVersion: current.version }
+  return [fence, ...changes]
+}
+
+/**
+ * Collects the times at which something becomes due, and keeps the earliest. The next pass runs
+ * then.
+ */
+export class NextDeadline {
+  #atMs: number | null = null
+
+  get atMs(): number | null {
+    return this.#atMs
+  }
+
+  add(atMs: number): void {
+    this.#atMs = this.#atMs === null ? atMs : Math.min(this.#atMs, atMs)
+  }
 }

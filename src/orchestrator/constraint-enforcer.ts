@@ -2,49 +2,53 @@ import { jsonEqual } from '../model/json-equal.ts'
 import type { NodeView } from '../model/node.ts'
 import type { ServiceView } from '../model/service.ts'
 import type { TaskView } from '../model/task.ts'
-import { isOutdated } from './task-dirty.ts'
-import { lastingRefusal } from '../scheduler/scheduler.ts'
-import { stopTask } from './stop-task.ts'
+import { isTaskDirty } from './task-dirty.ts'
+import { checkStaticFilters } from '../scheduler/scheduler.ts'
+import { stopTask } from './task-lifecycle.ts'
 import type { ChangeSet } from './change-set.ts'
 
 /**
- * Stops tasks whose node is no longer what they were placed for, or has too little by now for all
- * that it was given. A task that needs no replacement when its service changes takes over where it
- * may run, so that it is judged by that from then on. As in Swarm, a paused node keeps what it has,
- * and a drained one is emptied in its own way.
+ * Stops tasks whose node no longer satisfies their placement or no longer has the resources that
+ * they reserved, like SwarmKit's constraint enforcer. A task that is not dirty first adopts its
+ * service's current placement, and is checked against that. As in Swarm, a paused node keeps its
+ * tasks. Drained nodes are emptied slot by slot elsewhere.
  */
-export function enforcePlacement(sheet: ChangeSet): void {
-  for (const service of sheet.services()) {
-    for (const task of sheet.tasksOf(service.id)) {
-      if (task.isRunnable) followPlacement(sheet, service, task)
+export function enforcePlacement(changeSet: ChangeSet): void {
+  for (const service of changeSet.services()) {
+    for (const task of changeSet.tasksOf(service.id)) {
+      if (task.isRunnable) syncPlacement(changeSet, service, task)
     }
   }
   const onNodes = Map.groupBy(
-    sheet.tasks().filter((task) => task.isRunnable && sheet.service(task.serviceId) !== undefined),
+    changeSet
+      .tasks()
+      .filter((task) => task.isRunnable && changeSet.service(task.serviceId) !== undefined),
     (task) => task.node,
   )
-  for (const node of sheet.nodes()) {
+  for (const node of changeSet.nodes()) {
     if (node.availability !== 'active') continue
-    for (const task of misplaced(node, onNodes.get(node.id) ?? [])) {
-      stopTask(sheet, task, 'not-eligible')
+    for (const task of findViolators(node, onNodes.get(node.id) ?? [])) {
+      stopTask(changeSet, task, 'not-eligible')
     }
   }
 }
 
-function followPlacement(sheet: ChangeSet, service: ServiceView, task: TaskView): void {
-  const node = task.node === null ? undefined : sheet.node(task.node)
-  const { Placement: wanted } = service.body.Spec.TaskTemplate
-  const { Placement: own, ...rest } = task.body.Spec
-  if (jsonEqual(own, wanted) || isOutdated(task, service, node)) return
-  sheet.patchTask(task, { Spec: { ...rest, ...(wanted !== undefined && { Placement: wanted }) } })
+function syncPlacement(changeSet: ChangeSet, service: ServiceView, task: TaskView): void {
+  const node = task.node === null ? undefined : changeSet.node(task.node)
+  const { Placement: desired } = service.body.Spec.TaskTemplate
+  const { Placement: current, ...rest } = task.body.Spec
+  if (jsonEqual(current, desired) || isTaskDirty(task, service, node)) return
+  changeSet.patchTask(task, {
+    Spec: { ...rest, ...(desired !== undefined && { Placement: desired }) },
+  })
 }
 
-/** Whoever came first keeps its room; the oldest tasks are the first of the list. */
-function misplaced(node: NodeView, tasks: readonly TaskView[]): TaskView[] {
+/** `tasks` is ordered oldest first, so older tasks keep their reservations. */
+function findViolators(node: NodeView, tasks: readonly TaskView[]): TaskView[] {
   let { nanoCpus, memoryBytes } = node.resources
   const replaced = new Set(tasks.map((task) => task.body.StartsAfter))
   return tasks.filter((task) => {
-    if (lastingRefusal(node, task) !== null) return true
+    if (checkStaticFilters(node, task) !== null) return true
     // It never runs together with its stop-first successor, which is counted instead.
     if (replaced.has(task.id)) return false
     const { reservations } = task.spec

@@ -2,113 +2,127 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { NodeView } from '../model/node.ts'
 import type { ServiceView } from '../model/service.ts'
 import type { TaskView } from '../model/task.ts'
-import { explain, type Explanation, type NodeRefusal } from '../scheduler/explain.ts'
-import type { Needs } from '../scheduler/filters.ts'
-import { createTask } from './new-task.ts'
+import { explain, type Explanation, type NodeRejection } from '../scheduler/explain.ts'
+import type { TaskRequirements } from '../scheduler/filters.ts'
+import { checkStaticFilters, type Scheduler } from '../scheduler/scheduler.ts'
+import type { ChangeSet, NextDeadline } from './change-set.ts'
+import { buildSlot, reconcileSlot, type CreateTask, type Slot } from './slot.ts'
 import { satisfiesAll } from './task-dirty.ts'
-import { type Create, lookAtPlace, type Slot, reconcilePlace } from './slot.ts'
-import { lastingRefusal, type Placement } from '../scheduler/scheduler.ts'
-import { stopTask } from './stop-task.ts'
-import { type SlotInProgress, takeTurns } from './update-parallelism.ts'
+import { createTask, stopTask } from './task-lifecycle.ts'
+import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
+import { slotProgress } from './update-progress.ts'
 import { advanceUpdate } from './update.ts'
-import { progressIn } from './update-progress.ts'
-import type { NextDeadline } from './next-deadline.ts'
-import type { ChangeSet } from './change-set.ts'
 
 /**
- * Brings a service to one task on every node that fits. Such a task is made for its node and given
- * to it at once; a node that cannot take it now gets it when it can. The explanation says why fitting
- * nodes have none, or why no node fits; null when all is well.
+ * Reconciles a global service to one task on every eligible node. Each task is assigned to its node
+ * when it is created. A node that cannot take a task now gets one in a later pass.
+ *
+ * @returns Why eligible nodes lack a task, or why no node is eligible. Null if nothing is
+ *   missing.
  */
 export function reconcileGlobal(
-  sheet: ChangeSet,
+  changeSet: ChangeSet,
   service: ServiceView,
-  given: { readonly placement: Placement; readonly wake: NextDeadline },
+  context: { readonly scheduler: Scheduler; readonly nextDeadline: NextDeadline },
 ): Explanation | null {
-  const { placement, wake } = given
-  const places = placesOf(sheet, service, placement)
-  const after = advanceUpdate(sheet, service, { places: places.map(progressOf), wake })
-  if (after.specVersion !== service.specVersion) return reconcileGlobal(sheet, after, given)
-  const turns = takeTurns(after, places, { nowMs: sheet.nowMs, wake })
-  const missing: NodeRefusal[] = []
-  for (const { place, node } of places) {
-    const [old] = place.outdated
-    const refusal = placement.refusalOn(node, { ...needsOf(after), replaces: old })
-    const create: Create = (order) => {
-      if (refusal !== null) missing.push(refusal)
-      if (refusal !== null || sheet.isFull) return null
-      // Start-first falls back to stop-first if the node has no room for both tasks.
-      const fitsBeside = old === undefined || placement.refusalOn(node, needsOf(after)) === null
+  const { scheduler, nextDeadline } = context
+  const slots = slotsOf(changeSet, service, scheduler)
+  const after = advanceUpdate(changeSet, service, { slots: slots.map(progressOf), nextDeadline })
+  if (after.specVersion !== service.specVersion) return reconcileGlobal(changeSet, after, context)
+  const selected = selectSlotsToReplace(after, slots, { nowMs: changeSet.nowMs, nextDeadline })
+  const missing: NodeRejection[] = []
+  for (const { slot, node } of slots) {
+    const [old] = slot.dirty
+    const rejection = scheduler.checkNode(node, { ...requirementsOf(after), replaces: old })
+    const create: CreateTask = (order) => {
+      if (rejection !== null) missing.push(rejection)
+      if (rejection !== null || changeSet.isFull) return null
+      // Start-first falls back to stop-first if the node has no capacity for both tasks.
+      const fitsBeside =
+        old === undefined || scheduler.checkNode(node, requirementsOf(after)) === null
       const startsAfter = fitsBeside ? order.startsAfter : old
-      return placement.assign(createTask(sheet, after, { ...order, slot: 0, startsAfter }), node)
+      return scheduler.assign(
+        createTask(changeSet, after, { ...order, slot: 0, startsAfter }),
+        node,
+      )
     }
-    if (place.isBlocked === true && refusal !== null) missing.push(refusal)
-    reconcilePlace(sheet, after, place, { mayMove: turns.mayMove.has(place), create, wake })
+    if (slot.isBlocked === true && rejection !== null) missing.push(rejection)
+    reconcileSlot(changeSet, after, slot, {
+      mayReplace: selected.mayReplace.has(slot),
+      create,
+      nextDeadline,
+    })
   }
-  return missing.length > 0 ? explain(missing) : whyNowhere(sheet.nodes(), after)
+  return missing.length > 0 ? explain(missing) : explainNoEligibleNode(changeSet.nodes(), after)
 }
 
-interface NodePlace extends SlotInProgress {
+interface NodeSlot extends SlotInProgress {
   readonly node: NodeId
 }
 
-const progressOf = ({ progress }: NodePlace): NodePlace['progress'] => progress
+const progressOf = ({ progress }: NodeSlot): NodeSlot['progress'] => progress
 
-/** Nodes that should have a task; what others have is stopped. */
-function placesOf(sheet: ChangeSet, service: ServiceView, placement: Placement): NodePlace[] {
-  const onNode = groupByNode(sheet.tasksOf(service.id))
-  return sheet.nodes().flatMap((node) => {
+/**
+ * Returns one slot for each node that should have a task, and stops the tasks of excluded nodes.
+ */
+function slotsOf(changeSet: ChangeSet, service: ServiceView, scheduler: Scheduler): NodeSlot[] {
+  const onNode = groupByNode(changeSet.tasksOf(service.id))
+  return changeSet.nodes().flatMap((node) => {
     const tasks = onNode.get(node.id) ?? []
     if (mustBeEmpty(node, service)) {
-      for (const task of tasks.filter((one) => one.isRunnable)) stopTask(sheet, task, causeOf(node))
+      for (const task of tasks.filter((one) => one.isRunnable))
+        stopTask(changeSet, task, causeOf(node))
       return []
     }
-    const place = placeOn(sheet, service, { node, tasks, placement })
-    return place.tasks.length === 0 && unfitness(node, service) !== null
+    const slot = slotOnNode(changeSet, service, { node, tasks, scheduler })
+    return slot.tasks.length === 0 && checkEligibility(node, service) !== null
       ? []
-      : [{ node: node.id, place, progress: progressIn(place, service, sheet.nowMs) }]
+      : [{ node: node.id, slot, progress: slotProgress(slot, service, changeSet.nowMs) }]
   })
 }
 
-/** A paused node keeps what it has, outdated or not, as in Swarm. */
-function placeOn(
-  sheet: ChangeSet,
+/** As in Swarm, a paused node keeps its task even if that task is dirty. */
+function slotOnNode(
+  changeSet: ChangeSet,
   service: ServiceView,
-  at: {
+  context: {
     readonly node: NodeView
     readonly tasks: readonly TaskView[]
-    readonly placement: Placement
+    readonly scheduler: Scheduler
   },
 ): Slot {
-  const { node, tasks, placement } = at
-  const place = lookAtPlace(sheet, service, { slot: 0, tasks })
-  const [kept] = place.outdated
-  if (kept === undefined || place.successor !== null) return place
-  if (node.availability === 'pause') return { ...place, outdated: [], successor: kept }
-  const refusal = placement.refusalOn(node.id, { ...needsOf(service), replaces: kept })
-  return { ...place, isBlocked: refusal !== null }
+  const { node, tasks, scheduler } = context
+  const slot = buildSlot(changeSet, service, { slot: 0, tasks })
+  const [kept] = slot.dirty
+  if (kept === undefined || slot.successor !== null) return slot
+  if (node.availability === 'pause') return { ...slot, dirty: [], successor: kept }
+  const rejection = scheduler.checkNode(node.id, { ...requirementsOf(service), replaces: kept })
+  return { ...slot, isBlocked: rejection !== null }
 }
 
 function mustBeEmpty(node: NodeView, service: ServiceView): boolean {
   return node.availability === 'drain' || !satisfiesAll(node, service.template.constraints)
 }
 
-/** Why no node at all fits; null when one does. */
-function whyNowhere(nodes: readonly NodeView[], service: ServiceView): Explanation | null {
-  const refusals = nodes.flatMap((node) => unfitness(node, service) ?? [])
-  return refusals.length === nodes.length ? explain(refusals) : null
+/** Explains why no node is eligible, or returns null if at least one is. */
+function explainNoEligibleNode(
+  nodes: readonly NodeView[],
+  service: ServiceView,
+): Explanation | null {
+  const rejections = nodes.flatMap((node) => checkEligibility(node, service) ?? [])
+  return rejections.length === nodes.length ? explain(rejections) : null
 }
 
-/** Why a node must not have a task of this service; null when it should have one. */
-function unfitness(node: NodeView, service: ServiceView): NodeRefusal | null {
+/** Returns why a node must not run this service, or null if it should. */
+function checkEligibility(node: NodeView, service: ServiceView): NodeRejection | null {
   if (node.availability === 'drain') return { filter: 'availability', reason: 'drained' }
-  return lastingRefusal(node, needsOf(service))
+  return checkStaticFilters(node, requirementsOf(service))
 }
 
 const causeOf = (node: NodeView): 'node-drained' | 'not-eligible' =>
   node.availability === 'drain' ? 'node-drained' : 'not-eligible'
 
-const needsOf = (service: ServiceView): Needs => ({
+const requirementsOf = (service: ServiceView): TaskRequirements => ({
   serviceId: service.id,
   spec: service.template,
   slot: 0,

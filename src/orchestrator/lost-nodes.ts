@@ -1,91 +1,124 @@
+// Decides when the tasks of a failed node are rescheduled.
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { NodeView } from '../model/node.ts'
 import { isPresent, presenceOf, type Observed } from '../model/observed.ts'
-import type { ChangeSet } from './change-set.ts'
-import type { LeaderState } from './leader-state.ts'
-import type { NextDeadline } from './next-deadline.ts'
-import { findNodeFaults, unhealthyTimeoutMs } from './node-health.ts'
+import type { ChangeSet, NextDeadline } from './change-set.ts'
+import { unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
 
-/** A dead node's tasks move this long after its death was seen: two more probes of it failed. */
-const deadPatienceMs = 2_000
-/** Its daemon is gone, but its tasks serve on; or it said goodbye and means to come back. */
-const orderlyPatienceMs = 30_000
-/** No rumour of it since we lead: the whole cluster may just be starting. */
-export const unseenPatienceMs = 10_000
+/** The wait after SWIM declares a node dead. By then, two more probes have failed. */
+const deadTimeoutMs = 2_000
+/**
+ * The wait if only the daemon is down and its tasks still serve, or if the node left gracefully.
+ */
+const gracefulTimeoutMs = 30_000
+/** The wait for a node that this leader has never seen. The whole cluster may be starting. */
+export const unseenTimeoutMs = 10_000
 const budgetPeriodMs = 60_000
 
+/** The lost nodes, and the timers for the next pass. */
 export interface LostNodes {
   readonly lost: ReadonlySet<NodeId>
-  readonly memory: LeaderState
+  readonly state: LeaderState
 }
 
 /**
- * Finds the nodes whose tasks have to run elsewhere: absent ones, and live ones that stay unhealthy.
- * At most a quarter of the nodes a minute: when many seem to fail at once, the leader's view is the
- * likelier fault, and restarting everything would make it worse.
+ * Finds the nodes whose tasks must run elsewhere: absent ones, and live ones that stay unhealthy.
+ * At most a quarter of the nodes are evicted per minute. When many seem to fail at once, the
+ * leader's view is more likely to be wrong, and restarting everything would make it worse.
  */
 export function findLostNodes(
-  sheet: ChangeSet,
+  changeSet: ChangeSet,
   observed: Observed,
-  { memory, wake }: { readonly memory: LeaderState; readonly wake: NextDeadline },
+  {
+    state,
+    faults,
+    nextDeadline,
+  }: {
+    readonly state: LeaderState
+    readonly faults: NodeFaults
+    readonly nextDeadline: NextDeadline
+  },
 ): LostNodes {
-  const { nowMs } = sheet
-  const nodes = sheet.nodes()
-  const absent = absentSince(nodes, observed, { memory, nowMs })
-  const faults = findNodeFaults(observed)
+  const { nowMs } = changeSet
+  const nodes = changeSet.nodes()
+  const absent = absentSince(nodes, observed, { state, nowMs })
   // A fault outlasts a restart of the daemon: only a live node without one resets its timer.
   const unhealthy = new Map(
     nodes.flatMap(({ id }) => {
-      const sinceMs = memory.unhealthySinceMs.get(id)
+      const sinceMs = state.unhealthySinceMs.get(id)
       const isUnhealthy = faults.has(id) || (absent.has(id) && sinceMs !== undefined)
       return isUnhealthy ? [[id, sinceMs ?? nowMs] as const] : []
     }),
   )
   const failing = new Map([...unhealthy, ...absent])
-  const givenUp = new Set([...memory.givenUp].filter((node) => failing.has(node)))
-  const recent = memory.givenUpAtMs.filter((atMs) => nowMs - atMs < budgetPeriodMs)
-  const busy = busyNodes(sheet)
-  const lost = new Set(givenUp)
+  const evicted = new Set([...state.evicted].filter((node) => failing.has(node)))
+  const recent = state.evictedAtMs.filter((atMs) => nowMs - atMs < budgetPeriodMs)
+  const busy = busyNodes(changeSet)
+  const lost = new Set(evicted)
   const budget = Math.max(1, Math.floor(nodes.length / 4))
-  for (const [node, sinceMs] of inOrderOfDeath(failing)) {
-    if (givenUp.has(node)) continue
-    const dueAtMs = sinceMs + (absent.has(node) ? patienceMs(observed, node) : unhealthyTimeoutMs)
+  for (const [node, sinceMs] of oldestFirst(failing)) {
+    if (evicted.has(node)) continue
+    const dueAtMs =
+      sinceMs + (absent.has(node) ? absenceTimeoutMs(observed, node) : unhealthyTimeoutMs)
     if (nowMs < dueAtMs) {
-      wake.noLaterThan(dueAtMs)
+      nextDeadline.add(dueAtMs)
     } else if (!busy.has(node)) {
       lost.add(node)
     } else if (recent.length < budget) {
       lost.add(node)
-      givenUp.add(node)
+      evicted.add(node)
       recent.push(nowMs)
     } else {
-      wake.noLaterThan((recent[0] ?? nowMs) + budgetPeriodMs)
+      nextDeadline.add((recent[0] ?? nowMs) + budgetPeriodMs)
     }
   }
   const since = { absentSinceMs: absent, unhealthySinceMs: unhealthy }
-  return { lost, memory: { ...memory, ...since, givenUp, givenUpAtMs: recent } }
+  return { lost, state: { ...state, ...since, evicted, evictedAtMs: recent } }
 }
 
 function absentSince(
   nodes: readonly NodeView[],
   observed: Observed,
-  { memory, nowMs }: { readonly memory: LeaderState; readonly nowMs: number },
+  { state, nowMs }: { readonly state: LeaderState; readonly nowMs: number },
 ): Map<NodeId, number> {
   const absent = nodes.filter((node) => !isPresent(presenceOf(observed, node.id)))
-  return new Map(absent.map((node) => [node.id, memory.absentSinceMs.get(node.id) ?? nowMs]))
+  return new Map(absent.map((node) => [node.id, state.absentSinceMs.get(node.id) ?? nowMs]))
 }
 
-function patienceMs(observed: Observed, node: NodeId): number {
+function absenceTimeoutMs(observed: Observed, node: NodeId): number {
   const presence = presenceOf(observed, node)
-  if (presence === 'left' || observed.dataPath.get(node) === true) return orderlyPatienceMs
-  return presence === 'unseen' ? unseenPatienceMs : deadPatienceMs
+  if (presence === 'left' || observed.dataPath.get(node) === true) return gracefulTimeoutMs
+  return presence === 'unseen' ? unseenTimeoutMs : deadTimeoutMs
 }
 
-/** Nodes that are meant to run something. */
-function busyNodes(sheet: ChangeSet): Set<NodeId> {
-  const wanted = sheet.tasks().filter((task) => task.isRunnable)
-  return new Set(wanted.flatMap((task) => task.node ?? []))
+/** Nodes with a runnable task. Only these count against the eviction rate limit. */
+function busyNodes(changeSet: ChangeSet): Set<NodeId> {
+  const runnable = changeSet.tasks().filter((task) => task.isRunnable)
+  return new Set(runnable.flatMap((task) => task.node ?? []))
 }
 
-const inOrderOfDeath = (absent: ReadonlyMap<NodeId, number>): [NodeId, number][] =>
+const oldestFirst = (absent: ReadonlyMap<NodeId, number>): [NodeId, number][] =>
   [...absent].sort(([, left], [, right]) => left - right)
+
+/**
+ * The timers that a leader carries from one pass to the next. They are not replicated: a new leader
+ * starts without them, and at worst waits for a timeout again.
+ */
+export interface LeaderState {
+  /** When each absent node was first seen absent. */
+  readonly absentSinceMs: ReadonlyMap<NodeId, number>
+  /** When the engine or the data path of each unhealthy node was first seen unusable. */
+  readonly unhealthySinceMs: ReadonlyMap<NodeId, number>
+  /** Lost nodes whose tasks were rescheduled. A node stays here until it is alive and healthy. */
+  readonly evicted: ReadonlySet<NodeId>
+  /** The times of the evictions in the last minute, for the rate limit. */
+  readonly evictedAtMs: readonly number[]
+}
+
+/** The state with which a leader starts its term. */
+export const initialLeaderState: LeaderState = {
+  absentSinceMs: new Map(),
+  unhealthySinceMs: new Map(),
+  evicted: new Set(),
+  evictedAtMs: [],
+}

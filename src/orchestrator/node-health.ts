@@ -1,3 +1,4 @@
+// Finds nodes that are alive but cannot run tasks or receive traffic, from what the nodes report.
 import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import {
@@ -14,24 +15,28 @@ export const unhealthyTimeoutMs = 30_000
 /** Names listed in one message; further nodes are counted. */
 const maxNames = 3
 
-/**
- * Finds the live nodes that cannot do their job at this moment.
- *
- * @returns The reason for each such node, worded for `Status.Message`.
- */
-export function findNodeFaults(observed: Observed): Map<NodeId, string> {
+/** The reason for each faulty node, worded for `Status.Message`. */
+export type NodeFaults = ReadonlyMap<NodeId, string>
+
+/** Finds the live nodes whose engine, ingress or data path is unusable at this moment. */
+export function findNodeFaults(observed: Observed): NodeFaults {
   const unreachable = findUnreachable(observed)
   const faults = new Map<NodeId, string>()
   for (const [node, record] of observed.nodes) {
     if (!isPresent(presenceOf(observed, node)) || record.message === nodeStoppingMessage) continue
-    if (!record.engineReady) faults.set(node, record.message || 'the container engine is gone')
-    else if (!record.ingressReady) faults.set(node, 'its ingress process does not run; see its log')
+    if (!record.engineReady)
+      faults.set(node, record.message || 'the container engine is unavailable')
+    else if (!record.ingressReady)
+      faults.set(node, 'its ingress process is not running; see its log')
     else if (unreachable.has(node)) faults.set(node, describeUnreachable(observed, node, []))
   }
   return faults
 }
 
-/** Says which nodes cannot reach this node's data path now, except those at fault themselves. */
+/**
+ * Names the nodes that cannot reach this node's data path, except those that are unreachable
+ * themselves.
+ */
 export function dataPathWarning(observed: Observed, node: NodeId): string | null {
   const reporters = [...reportsOf(observed)].filter(([, peers]) => peers.has(node))
   if (reporters.length === 0) return null
@@ -62,8 +67,11 @@ function reportsOf(observed: Observed): Map<NodeId, ReadonlySet<string>> {
  */
 function findUnreachable(observed: Observed): Set<NodeId> {
   const reports = [...reportsOf(observed)]
-  const voters = reports.filter(([node, own]) =>
-    reports.some(([other, theirs]) => other !== node && !(own.has(other) && theirs.has(node))),
+  const voters = reports.filter(([node, peersOfNode]) =>
+    reports.some(
+      ([other, peersOfOther]) =>
+        other !== node && !(peersOfNode.has(other) && peersOfOther.has(node)),
+    ),
   )
   const reported = new Set(voters.flatMap(([, peers]) => [...peers]))
   const unreachable = [...observed.nodes.keys()].filter((node) => {
@@ -75,7 +83,9 @@ function findUnreachable(observed: Observed): Set<NodeId> {
   return new Set(unreachable)
 }
 
-/** Without `from`, the text does not change while reporters come and go, so it may go into Raft. */
+/**
+ * With an empty `from`, the text is stable while the reporters change, so it can be stored in Raft.
+ */
 function describeUnreachable(observed: Observed, node: NodeId, from: readonly string[]): string {
   const address = observed.members.get(node)?.meta.dataPathAddress ?? ''
   const more = from.length > maxNames ? ` and ${from.length - maxNames} more` : ''

@@ -11,18 +11,24 @@ import {
   type Presence,
 } from '../model/observed.ts'
 import type { ChangeSet } from './change-set.ts'
-import type { LeaderState } from './leader-state.ts'
-import { unseenPatienceMs } from './lost-nodes.ts'
-import { findNodeFaults, unhealthyTimeoutMs } from './node-health.ts'
+import { unseenTimeoutMs, type LeaderState } from './lost-nodes.ts'
+import { unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
 
-/** Writes down what members and nodes say: state, description, addresses. */
-export function updateNodes(sheet: ChangeSet, observed: Observed, memory: LeaderState): void {
-  const faults = findNodeFaults(observed)
-  for (const node of sheet.nodes()) {
+/**
+ * Copies the observed state of each node into its catalog object: status, description and
+ * addresses.
+ */
+export function updateNodes(
+  changeSet: ChangeSet,
+  observed: Observed,
+  { state, faults }: { readonly state: LeaderState; readonly faults: NodeFaults },
+): void {
+  for (const node of changeSet.nodes()) {
     const presence = presenceOf(observed, node.id)
-    const unseenMs = sheet.nowMs - (memory.absentSinceMs.get(node.id) ?? sheet.nowMs)
-    const unhealthyMs = sheet.nowMs - (memory.unhealthySinceMs.get(node.id) ?? sheet.nowMs)
-    // A node that is Down stays so until it works, also under a new leader, whose timers start anew.
+    const unseenMs = changeSet.nowMs - (state.absentSinceMs.get(node.id) ?? changeSet.nowMs)
+    const unhealthyMs = changeSet.nowMs - (state.unhealthySinceMs.get(node.id) ?? changeSet.nowMs)
+    // A node that is Down stays Down until it recovers, even though a new leader restarts the
+    // timers.
     const isOverdue = unhealthyMs >= unhealthyTimeoutMs || node.state === 'down'
     const record = observed.nodes.get(node.id)
     const isFollowing = observed.contacts.get(node.id)?.isFollowing !== false
@@ -43,24 +49,26 @@ export function updateNodes(sheet: ChangeSet, observed: Observed, memory: Leader
       ...(node.role === 'manager' && { ManagerStatus: { Addr: mesh.ControlAddress } }),
       Mesh: mesh,
     }
-    if (!jsonEqual(body, node.body)) sheet.replaceNode(node, body)
+    if (!jsonEqual(body, node.body)) changeSet.replaceNode(node, body)
   }
 }
 
-/** A daemon whose engine has not answered yet knows little of its node; what was known stays true. */
+/**
+ * Until its engine responds, a daemon knows little about its node, so the stored values are kept.
+ */
 function descriptionOf(
   { body }: NodeView,
   { engineReady, description }: NodeRecord,
 ): NodeDescription {
   if (engineReady) return description
-  const { Platform: _, Resources: _unread, Engine: _unknown, ...own } = description
-  return { ...body.Description, ...own }
+  const { Platform: _, Resources: _unread, Engine: _unknown, ...reported } = description
+  return { ...body.Description, ...reported }
 }
 
-const takesNoOrders =
-  'is alive, but the managers cannot talk to it: is 7946/tcp open, and is its clock right?'
+const disconnectedMessage =
+  'is alive, but the managers cannot connect to it: is 7946/tcp open, and is its clock right?'
 
-interface Sighting {
+interface NodeObservation {
   readonly presence: Presence
   readonly unseenMs: number
   readonly record: NodeRecord | undefined
@@ -70,26 +78,30 @@ interface Sighting {
   readonly address: string
 }
 
-function statusOf(node: NodeView, sighting: Sighting): Node['Status'] {
-  const { presence, unseenMs, record, isFollowing, lastingFault, address: Addr } = sighting
+function statusOf(node: NodeView, observation: NodeObservation): Node['Status'] {
+  const { presence, unseenMs, record, isFollowing, lastingFault, address: Addr } = observation
   switch (presence) {
     case 'alive':
     case 'suspect':
       if (lastingFault !== undefined) return { State: 'down', Message: lastingFault, Addr }
-      if (!isFollowing) return { State: 'ready', Message: takesNoOrders, Addr }
+      if (!isFollowing) return { State: 'ready', Message: disconnectedMessage, Addr }
       if (record?.engineReady !== false) return { State: 'ready', Addr }
-      return { State: 'ready', Message: record.message || 'the container engine is gone', Addr }
+      return {
+        State: 'ready',
+        Message: record.message || 'the container engine is unavailable',
+        Addr,
+      }
     case 'dead':
       return { State: 'down', Message: 'does not answer', Addr }
     case 'left':
       return { State: 'down', Message: 'was stopped', Addr }
     case 'unseen':
-      if (unseenMs < unseenPatienceMs) return node.body.Status
+      if (unseenMs < unseenTimeoutMs) return node.body.Status
       return { State: 'down', Message: 'was not seen', Addr }
   }
 }
 
-/** A node that came back under another address said so to the members first. */
+/** A node that restarts with a new address announces it through SWIM first. */
 function addressesOf(node: NodeView, member: Member | undefined): Node['Mesh'] {
   if (member?.state !== 'alive') return node.mesh
   return {

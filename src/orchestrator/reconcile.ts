@@ -2,107 +2,112 @@ import { unreachable } from '../../mesh/base/assert.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { Change } from '../../mesh/catalog/types.ts'
-import { clusterOf } from '../model/cluster/cluster.ts'
+import { clusterOf, defaultTaskHistoryLimit } from '../model/cluster/cluster.ts'
 import { isPresent, presenceOf, type ClusterView, type Observed } from '../model/observed.ts'
 import type { ServiceView } from '../model/service.ts'
 import type { TaskView } from '../model/task.ts'
 import type { Explanation } from '../scheduler/explain.ts'
-import { Placement, placeTasks } from '../scheduler/scheduler.ts'
-import { ChangeSet } from './change-set.ts'
+import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
+import { ChangeSet, NextDeadline } from './change-set.ts'
 import { enforcePlacement } from './constraint-enforcer.ts'
-import { releaseTasks } from './delayed-start.ts'
 import { reconcileGlobal } from './global.ts'
-import type { LeaderState } from './leader-state.ts'
-import { findLostNodes } from './lost-nodes.ts'
-import { NextDeadline } from './next-deadline.ts'
+import { findLostNodes, type LeaderState } from './lost-nodes.ts'
+import { findNodeFaults } from './node-health.ts'
 import { updateNodes } from './node-status.ts'
-import { adoptObservedStatus } from './observed-status.ts'
 import { reconcileReplicated } from './replicated.ts'
-import { removeTask, stopTask } from './stop-task.ts'
-import { followPorts } from './task-dirty.ts'
+import { startDelayedTasks } from './restart.ts'
+import { syncIngressPorts } from './task-dirty.ts'
+import { removeTask, stopTask } from './task-lifecycle.ts'
 import { reapTasks } from './task-reaper.ts'
+import { adoptObservedStatus } from './task-status.ts'
 
+/** Everything that a pass depends on. */
 export interface ReconcileInput {
   readonly view: ClusterView
   /** The leader's wall clock. */
   readonly nowMs: number
   readonly random: Random
-  readonly memory: LeaderState
+  readonly state: LeaderState
 }
 
-export interface Reconciled {
-  /** One transaction; empty when the cluster is as it should be. */
+/** The outcome of one pass. */
+export interface ReconcileResult {
+  /** One transaction. Empty if the cluster has converged. */
   readonly changes: readonly Change[]
-  /** When to look again although nothing changed; null when nothing is waited for. */
+  /** When to run the next pass even if nothing changes. Null if no timer is pending. */
   readonly wakeAtMs: number | null
-  readonly memory: LeaderState
-  /** Why tasks wait for a node, by task id and by service id. */
+  readonly state: LeaderState
+  /** Why tasks are pending, by task id and by service id. */
   readonly explanations: ReadonlyMap<string, Explanation>
 }
 
-const defaultHistoryLimit = 5
-
 /**
- * What has to change so that what is becomes what is wanted. Looks at states, never at events: asked
- * again about the same view it answers the same, and about the view after its own changes nothing.
+ * Runs one reconciliation pass: computes the changes that move the cluster towards its desired
+ * state. It is pure and level-triggered. The same input gives the same result, and once its changes
+ * are applied, another pass changes nothing.
  */
-export function reconcile({ view, nowMs, random, memory }: ReconcileInput): Reconciled {
-  const sheet = new ChangeSet(view, { nowMs, random })
-  const wake = new NextDeadline()
-  adoptObservedStatus(sheet, view.observed)
-  const found = findLostNodes(sheet, view.observed, { memory, wake })
-  updateNodes(sheet, view.observed, found.memory)
-  retireTasks(sheet, view.observed, found.lost)
-  removeTasksWithoutService(sheet)
-  enforcePlacement(sheet)
-  followPorts(sheet)
-  const explanations = reconcileServices(sheet, view, wake)
-  // A silent node on which this pass left nothing to run is not waited for either.
-  const { lost, memory: next } = findLostNodes(sheet, view.observed, { memory: found.memory, wake })
-  releaseTasks(sheet, { lost, wake })
-  const historyLimit = clusterOf(view.catalog)?.taskHistoryLimit ?? defaultHistoryLimit
-  reapTasks(sheet, { lost, historyLimit })
-  const changes = sheet.changes()
-  return { changes, wakeAtMs: wake.atMs, memory: next, explanations }
+export function reconcile({ view, nowMs, random, state }: ReconcileInput): ReconcileResult {
+  const changeSet = new ChangeSet(view, { nowMs, random })
+  const nextDeadline = new NextDeadline()
+  adoptObservedStatus(changeSet, view.observed)
+  const faults = findNodeFaults(view.observed)
+  const found = findLostNodes(changeSet, view.observed, { state, faults, nextDeadline })
+  updateNodes(changeSet, view.observed, { state: found.state, faults })
+  retireTasks(changeSet, view.observed, found.lost)
+  removeTasksWithoutService(changeSet)
+  enforcePlacement(changeSet)
+  syncIngressPorts(changeSet)
+  const explanations = reconcileServices(changeSet, view, nextDeadline)
+  // An absent node that this pass left without runnable tasks now counts as lost too.
+  const { lost, state: next } = findLostNodes(changeSet, view.observed, {
+    state: found.state,
+    faults,
+    nextDeadline,
+  })
+  startDelayedTasks(changeSet, { lost, nextDeadline })
+  const historyLimit = clusterOf(view.catalog)?.taskHistoryLimit ?? defaultTaskHistoryLimit
+  reapTasks(changeSet, { lost, historyLimit })
+  const changes = changeSet.changes()
+  return { changes, wakeAtMs: nextDeadline.atMs, state: next, explanations }
 }
 
 /**
- * Stops tasks that ended, and those of lost nodes. On a lost node that is still alive, a task that no
- * other node could take is kept: it may still serve, and stopping it would gain nothing.
+ * Stops terminated tasks and those of lost nodes. On a lost node that is still alive, a task that
+ * no other node could take is kept: it may still serve, and stopping it would gain nothing.
  */
-function retireTasks(sheet: ChangeSet, observed: Observed, lost: ReadonlySet<NodeId>): void {
-  let placement: Placement | undefined
+function retireTasks(changeSet: ChangeSet, observed: Observed, lost: ReadonlySet<NodeId>): void {
+  let scheduler: Scheduler | undefined
   const mustMove = (task: TaskView): boolean => {
     if (task.node === null || !lost.has(task.node)) return false
     if (!isPresent(presenceOf(observed, task.node))) return true
-    placement ??= new Placement(sheet, observed)
-    return task.slot > 0 && placement.choose(task).kind === 'node'
+    scheduler ??= new Scheduler(changeSet, observed)
+    return task.slot > 0 && scheduler.selectNode(task).kind === 'node'
   }
-  for (const task of sheet.tasks()) {
+  for (const task of changeSet.tasks()) {
     if (!task.isRunnable) continue
-    if (task.state === 'orphaned' || mustMove(task)) stopTask(sheet, task, 'node-lost')
-    else if (task.hasEnded) sheet.patchTask(task, { DesiredState: 'shutdown' })
+    if (task.state === 'orphaned' || mustMove(task)) stopTask(changeSet, task, 'node-lost')
+    else if (task.hasEnded) changeSet.patchTask(task, { DesiredState: 'shutdown' })
   }
 }
 
-function removeTasksWithoutService(sheet: ChangeSet): void {
-  for (const id of sheet.serviceIds()) {
-    if (sheet.service(id) !== undefined) continue
-    for (const task of sheet.tasksOf(id)) removeTask(sheet, task)
+function removeTasksWithoutService(changeSet: ChangeSet): void {
+  for (const id of changeSet.serviceIds()) {
+    if (changeSet.service(id) !== undefined) continue
+    for (const task of changeSet.tasksOf(id)) removeTask(changeSet, task)
   }
 }
 
 function reconcileServices(
-  sheet: ChangeSet,
+  changeSet: ChangeSet,
   view: ClusterView,
-  wake: NextDeadline,
+  nextDeadline: NextDeadline,
 ): Map<string, Explanation> {
   const explanations = new Map<string, Explanation>()
   const globals: ServiceView[] = []
-  for (const service of sheet.services()) {
+  for (const service of changeSet.services()) {
     switch (service.mode.kind) {
       case 'replicated':
-        reconcileReplicated(sheet, service, wake)
+        reconcileReplicated(changeSet, service, nextDeadline)
         break
       case 'global':
         globals.push(service)
@@ -111,12 +116,14 @@ function reconcileServices(
         unreachable(service.mode)
     }
   }
-  // Counted after the places were decided, so that what was given up no longer weighs.
-  const placement = new Placement(sheet, view.observed)
+  // The scheduler is built after the slots are reconciled, so that stopped tasks no longer add
+  // load.
+  const scheduler = new Scheduler(changeSet, view.observed)
   for (const service of globals) {
-    const explanation = reconcileGlobal(sheet, service, { placement, wake })
+    const explanation = reconcileGlobal(changeSet, service, { scheduler, nextDeadline })
     if (explanation !== null) explanations.set(service.id, explanation)
   }
-  for (const [id, explanation] of placeTasks(sheet, placement)) explanations.set(id, explanation)
+  for (const [id, explanation] of scheduleTasks(changeSet, scheduler))
+    explanations.set(id, explanation)
   return explanations
 }

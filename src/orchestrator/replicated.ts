@@ -1,61 +1,61 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { ServiceView } from '../model/service.ts'
 import type { TaskView } from '../model/task.ts'
-import { changesPerPass } from './limits.ts'
-import { createTask } from './new-task.ts'
-import { bestOf, lookAtPlace, reconcilePlace } from './slot.ts'
-import { removeTask } from './stop-task.ts'
-import { type SlotInProgress, takeTurns } from './update-parallelism.ts'
+import { maxChangesPerPass, type ChangeSet, type NextDeadline } from './change-set.ts'
+import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
+import { createTask, removeTask } from './task-lifecycle.ts'
+import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
+import { slotProgress } from './update-progress.ts'
 import { advanceUpdate } from './update.ts'
-import { progressIn } from './update-progress.ts'
-import type { NextDeadline } from './next-deadline.ts'
-import type { ChangeSet } from './change-set.ts'
 
-/** Brings a service to its number of places ("slots"), and every place to one task. */
+/** Scales a replicated service to its number of slots, and reconciles each slot to one task. */
 export function reconcileReplicated(
-  sheet: ChangeSet,
+  changeSet: ChangeSet,
   service: ServiceView,
-  wake: NextDeadline,
+  nextDeadline: NextDeadline,
 ): void {
   const replicas = service.mode.kind === 'replicated' ? service.mode.replicas : 0
-  const held = heldSlots(sheet.tasksOf(service.id))
-  for (const slot of victims(held, held.size - replicas)) {
-    for (const task of held.get(slot) ?? []) removeTask(sheet, task)
-    held.delete(slot)
+  const occupied = groupBySlot(changeSet.tasksOf(service.id))
+  for (const slot of pickSlotsToRemove(occupied, occupied.size - replicas)) {
+    for (const task of occupied.get(slot) ?? []) removeTask(changeSet, task)
+    occupied.delete(slot)
   }
-  const places = placesOf(sheet, service, held)
-  const after = advanceUpdate(sheet, service, { places: places.map(progressOf), wake })
-  // It was rolled back: what is wanted, and what is outdated, is another matter now.
-  if (after.specVersion !== service.specVersion) return reconcileReplicated(sheet, after, wake)
-  reconcilePlaces(sheet, after, { places, wake })
-  for (const slot of lowestFree(held, replicas - held.size)) {
-    if (sheet.isFull) break
-    createTask(sheet, after, { slot, start: { kind: 'now' } })
+  const slots = slotsOf(changeSet, service, occupied)
+  const after = advanceUpdate(changeSet, service, { slots: slots.map(progressOf), nextDeadline })
+  // A rollback changed the spec, so the replica count and the dirty tasks must be determined again.
+  if (after.specVersion !== service.specVersion)
+    return reconcileReplicated(changeSet, after, nextDeadline)
+  reconcileSlots(changeSet, after, { slots, nextDeadline })
+  for (const slot of lowestFreeSlots(occupied, replicas - occupied.size)) {
+    if (changeSet.isFull) break
+    createTask(changeSet, after, { slot, start: { kind: 'now' } })
   }
 }
 
-function placesOf(sheet: ChangeSet, service: ServiceView, held: Slots): SlotInProgress[] {
-  const draining = sheet.nodes().filter((node) => node.availability === 'drain')
+function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): SlotInProgress[] {
+  const draining = changeSet.nodes().filter((node) => node.availability === 'drain')
   const drained = new Set(draining.map((node) => node.id))
-  return [...held].map(([slot, tasks]) => {
-    const place = lookAtPlace(sheet, service, { slot, tasks, drained })
-    return { place, progress: progressIn(place, service, sheet.nowMs) }
+  return [...occupied].map(([number, tasks]) => {
+    const slot = buildSlot(changeSet, service, { slot: number, tasks, drained })
+    return { slot, progress: slotProgress(slot, service, changeSet.nowMs) }
   })
 }
 
-function reconcilePlaces(
-  sheet: ChangeSet,
+function reconcileSlots(
+  changeSet: ChangeSet,
   service: ServiceView,
-  { places, wake }: { readonly places: readonly SlotInProgress[]; readonly wake: NextDeadline },
+  {
+    slots,
+    nextDeadline,
+  }: { readonly slots: readonly SlotInProgress[]; readonly nextDeadline: NextDeadline },
 ): void {
-  const turns = takeTurns(service, places, { nowMs: sheet.nowMs, wake })
-  for (const { place } of places) {
-    const { slot } = place
-    reconcilePlace(sheet, service, place, {
-      mayMove: turns.mayMove.has(place),
-      mustLeave: turns.mustLeave.has(place),
-      wake,
-      create: (order) => createTask(sheet, service, { ...order, slot }),
+  const selected = selectSlotsToReplace(service, slots, { nowMs: changeSet.nowMs, nextDeadline })
+  for (const { slot } of slots) {
+    reconcileSlot(changeSet, service, slot, {
+      mayReplace: selected.mayReplace.has(slot),
+      mustStop: selected.mustStop.has(slot),
+      nextDeadline,
+      create: (order) => createTask(changeSet, service, { ...order, slot: slot.number }),
     })
   }
 }
@@ -64,8 +64,10 @@ const progressOf = ({ progress }: SlotInProgress): SlotInProgress['progress'] =>
 
 type Slots = Map<number, TaskView[]>
 
-/** A place is held by its tasks, ended ones too, until they are to be removed. */
-function heldSlots(tasks: readonly TaskView[]): Slots {
+/**
+ * Groups tasks by slot. Terminated tasks hold their slot too, until they are marked for removal.
+ */
+function groupBySlot(tasks: readonly TaskView[]): Slots {
   const slots: Slots = new Map()
   for (const task of tasks) {
     if (task.desired === 'remove') continue
@@ -74,42 +76,50 @@ function heldSlots(tasks: readonly TaskView[]): Slots {
   return slots
 }
 
-function lowestFree(held: Slots, count: number): number[] {
+function lowestFreeSlots(occupied: Slots, count: number): number[] {
   const free: number[] = []
-  for (let slot = 1; free.length < Math.min(count, changesPerPass); slot++)
-    if (!held.has(slot)) free.push(slot)
+  for (let slot = 1; free.length < Math.min(count, maxChangesPerPass); slot++)
+    if (!occupied.has(slot)) free.push(slot)
   return free
 }
 
-/** Places to give up: those that serve nobody, then those on the fullest node, the highest first. */
-function victims(held: Slots, count: number): number[] {
+/**
+ * Picks slots to scale down: those not running, then those on the fullest node, then the highest.
+ */
+function pickSlotsToRemove(occupied: Slots, count: number): number[] {
   const onNode = new Map<NodeId, number>()
-  const left = new Map([...held].map(([slot, tasks]) => [slot, bestOf(tasks)]))
-  for (const task of left.values()) if (task?.node) add(onNode, task.node, 1)
+  const remaining = new Map([...occupied].map(([slot, tasks]) => [slot, mostAdvancedTask(tasks)]))
+  for (const task of remaining.values()) if (task?.node) add(onNode, task.node, 1)
   const chosen: number[] = []
-  while (chosen.length < Math.min(count, changesPerPass)) {
-    const slot = worstOf(left, onNode)
+  while (chosen.length < Math.min(count, maxChangesPerPass)) {
+    const slot = leastValuableSlot(remaining, onNode)
     if (slot === null) break
-    const task = left.get(slot)
+    const task = remaining.get(slot)
     if (task?.node) add(onNode, task.node, -1)
-    left.delete(slot)
+    remaining.delete(slot)
     chosen.push(slot)
   }
   return chosen
 }
 
-function worstOf(
+function leastValuableSlot(
   slots: ReadonlyMap<number, TaskView | null>,
   onNode: ReadonlyMap<NodeId, number>,
 ): number | null {
-  let worst: { readonly slot: number; readonly runs: boolean; readonly crowd: number } | null = null
+  let worst: {
+    readonly slot: number
+    readonly isRunning: boolean
+    readonly nodeLoad: number
+  } | null = null
   for (const [slot, task] of slots) {
-    const crowd = task?.node ? (onNode.get(task.node) ?? 0) : 0
-    const one = { slot, runs: isRunning(task), crowd }
-    if (worst === null) worst = one
-    else if (one.runs !== worst.runs) worst = one.runs ? worst : one
-    else if (one.crowd !== worst.crowd) worst = one.crowd < worst.crowd ? worst : one
-    else if (one.slot > worst.slot) worst = one
+    const nodeLoad = task?.node ? (onNode.get(task.node) ?? 0) : 0
+    const candidate = { slot, isRunning: isRunning(task), nodeLoad }
+    if (worst === null) worst = candidate
+    else if (candidate.isRunning !== worst.isRunning)
+      worst = candidate.isRunning ? worst : candidate
+    else if (candidate.nodeLoad !== worst.nodeLoad)
+      worst = candidate.nodeLoad < worst.nodeLoad ? worst : candidate
+    else if (candidate.slot > worst.slot) worst = candidate
   }
   return worst?.slot ?? null
 }

@@ -1,3 +1,6 @@
+// Restart policy, back-off and delayed starts, like SwarmKit's restart supervisor.
+import { backoffMs } from '../../mesh/base/backoff.ts'
+import type { NodeId } from '../../mesh/base/ids.ts'
 import type { ServiceView } from '../model/service.ts'
 import { isSameContainer } from '../model/task-spec.ts'
 import {
@@ -5,32 +8,40 @@ import {
   hasEndedByItself,
   newestFirst,
   notBeforeMs,
+  runTimeMs,
   type TaskView,
 } from '../model/task.ts'
-import { extraDelayMs, quickFailures } from './back-off.ts'
+import type { ChangeSet, NextDeadline } from './change-set.ts'
 
-/** How a task comes to its place. */
+/** When a new task may start. */
 export type TaskStart =
   | { readonly kind: 'now' }
-  /** Made and placed at once, so that the image is pulled meanwhile; started after the delay. */
+  /** The task is created and assigned now, so that its image is pulled during the delay. */
   | {
       readonly kind: 'after'
       readonly delayMs: number
       readonly failures: number
-      /** The error of the task before it. */
+      /** The error of the previous task. */
       readonly err?: string
     }
 
+/** Whether and when a slot gets a new task. */
 export type RestartDecision =
   | TaskStart
-  /** Not even made before that. */
+  /** No task is created before `atMs`. */
   | { readonly kind: 'later'; readonly atMs: number }
   | { readonly kind: 'never' }
 
-/** Retained history bounds what can be counted; more attempts than this are no limit. */
-export const countableAttempts = 1000
+/**
+ * Attempts are counted from the retained history. A higher `MaxAttempts` is treated as unlimited.
+ */
+export const maxCountedAttempts = 1000
 
-/** Whether a place gets another task, given all tasks that it had; the youngest decides. */
+/**
+ * Applies the restart policy to a slot.
+ *
+ * @param history - All tasks of the slot. The newest one decides.
+ */
 export function decideRestart(
   history: readonly TaskView[],
   service: ServiceView,
@@ -38,32 +49,32 @@ export function decideRestart(
 ): RestartDecision {
   const [last, ...earlier] = newestFirst(history)
   if (last === undefined || !hasEndedByItself(last)) return { kind: 'now' }
-  // A settled place starts again when its service asks for something else.
+  // A changed spec gets a new task, whatever the policy says about the old one.
   if (!isSameContainer(last.body.Spec, service.body.Spec.TaskTemplate)) return { kind: 'now' }
   const { condition, delayMs } = service.template.restart
   if (condition === 'none') return { kind: 'never' }
   if (condition === 'on-failure' && last.state === 'complete') return { kind: 'never' }
-  if (attemptsAreUsedUp(last, earlier, service)) return { kind: 'never' }
-  // It was rejected before it was due: who follows would be, too, as fast as tasks can be made.
+  if (hasExhaustedAttempts(last, earlier, service)) return { kind: 'never' }
+  // The task was rejected before its delay ended. Replacing it at once would create a tight loop.
   if (nowMs < notBeforeMs(last)) return { kind: 'later', atMs: notBeforeMs(last) }
-  const failures = quickFailures(last)
+  const failures = countQuickFailures(last)
   const { Err: err } = last.body.Status
   return {
     kind: 'after',
-    delayMs: delayMs + extraDelayMs(failures),
+    delayMs: delayMs + restartBackoffMs(failures),
     failures,
     ...(err !== undefined && { err }),
   }
 }
 
-/** The window looks back from the last end, so the answer does not change while time passes. */
-function attemptsAreUsedUp(
+/** The window ends at the last termination and not at the current time, so the result is stable. */
+function hasExhaustedAttempts(
   last: TaskView,
   earlier: readonly TaskView[],
   service: ServiceView,
 ): boolean {
   const { maxAttempts, windowMs } = service.template.restart
-  if (maxAttempts === 0 || maxAttempts > countableAttempts) return false
+  if (maxAttempts === 0 || maxAttempts > maxCountedAttempts) return false
   const sinceMs = windowMs === 0 ? Number.NEGATIVE_INFINITY : endedAtMs(last) - windowMs
   const attempts = earlier.filter(
     (task) =>
@@ -73,3 +84,64 @@ function attemptsAreUsedUp(
   )
   return attempts.length >= maxAttempts
 }
+
+/** A task that ran at least this long did not fail quickly, and so resets the back-off. */
+const minStableRunMs = 60_000
+/** This many consecutive quick failures wait only for the restart delay, as in Swarm. */
+const failuresWithoutBackoff = 3
+const initialBackoffMs = 1_000
+/** Kept short, because the cause of a failure is often fixed outside the service. */
+const maxBackoffMs = 60_000
+
+/** Counts the consecutive quick failures in a slot, up to and including `last`. */
+function countQuickFailures(last: TaskView): number {
+  const isFailure = last.state === 'failed' || last.state === 'rejected'
+  return isFailure && runTimeMs(last) < minStableRunMs ? (last.body.Restarts ?? 0) + 1 : 0
+}
+
+/**
+ * The delay on top of the restart delay: none for three failures, then 1 s, 2 s, 4 s … up to 1 min.
+ */
+function restartBackoffMs(failures: number): number {
+  if (failures <= failuresWithoutBackoff) return 0
+  return backoffMs(failures - failuresWithoutBackoff - 1, initialBackoffMs, maxBackoffMs)
+}
+
+/**
+ * Moves tasks from desired state `ready` to `running` once their restart delay has passed and the
+ * previous task of their slot has terminated. A task on a lost node is not waited for, because its
+ * termination may never be reported.
+ */
+export function startDelayedTasks(
+  changeSet: ChangeSet,
+  {
+    lost,
+    nextDeadline,
+  }: { readonly lost: ReadonlySet<NodeId>; readonly nextDeadline: NextDeadline },
+): void {
+  for (const task of changeSet.tasks()) {
+    if (task.desired !== 'ready') continue
+    const dueAtMs = notBeforeMs(task)
+    if (changeSet.nowMs < dueAtMs) nextDeadline.add(dueAtMs)
+    else if (!mustWait(changeSet, task, lost))
+      changeSet.patchTask(task, { DesiredState: 'running' })
+  }
+}
+
+/** Two tasks of a slot may run at the same time only if the service is start-first. */
+function mustWait(changeSet: ChangeSet, task: TaskView, lost: ReadonlySet<NodeId>): boolean {
+  const predecessor = changeSet.task(task.body.StartsAfter ?? '')
+  if (predecessor !== undefined && (predecessor.isRunnable || isStopping(predecessor, lost)))
+    return true
+  if (changeSet.service(task.serviceId)?.rollout.order === 'start-first') return false
+  return changeSet
+    .tasksOf(task.serviceId)
+    .some((other) => isStopping(other, lost) && sharesSlot(other, task))
+}
+
+/** Whether a task was told to stop and is still running on a node that is not lost. */
+const isStopping = (task: TaskView, lost: ReadonlySet<NodeId>): boolean =>
+  !task.isRunnable && !task.hasEnded && task.node !== null && !lost.has(task.node)
+
+const sharesSlot = (one: TaskView, other: TaskView): boolean =>
+  one.slot === other.slot && (one.slot > 0 || one.node === other.node)

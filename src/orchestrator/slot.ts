@@ -1,93 +1,96 @@
+// Reconciles one slot to one up-to-date task. Replicated and global services share this logic.
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { StopCause } from '../model/docker.ts'
 import type { ServiceView } from '../model/service.ts'
 import { compareTaskStates, newestFirst, notBeforeMs, type TaskView } from '../model/task.ts'
-import type { ChangeSet } from './change-set.ts'
-import type { TaskOrder } from './new-task.ts'
-import type { NextDeadline } from './next-deadline.ts'
+import type { ChangeSet, NextDeadline } from './change-set.ts'
 import { decideRestart, type RestartDecision } from './restart.ts'
-import { stopTask } from './stop-task.ts'
-import { isOutdated } from './task-dirty.ts'
-import { awaitsFirst, isUpdating, type PlaceOfUpdate } from './update-progress.ts'
+import { isTaskDirty } from './task-dirty.ts'
+import { stopTask, type NewTaskOptions } from './task-lifecycle.ts'
+import { awaitsFirstAttempt, isUpdating, type SlotTasks } from './update-progress.ts'
 
-/** A slot of a replicated service, or a node of a global one, with all tasks that it has or had. */
-export interface Slot extends PlaceOfUpdate {
-  readonly slot: number
-  /** Up to date, but on a node that is being drained. */
-  readonly leaving: readonly TaskView[]
-  /** Wanted beside these: one too many. */
+/** A slot of a replicated service, or a node of a global one, with its current and past tasks. */
+export interface Slot extends SlotTasks {
+  /** 0 for a global service. */
+  readonly number: number
+  /** The task that is not dirty but runs on a node that is being drained, if any. */
+  readonly draining: readonly TaskView[]
+  /** Any further runnable tasks. They are stopped. */
   readonly surplus: readonly TaskView[]
 }
 
-export function lookAtPlace(
-  sheet: ChangeSet,
+/** Classifies the tasks of a slot by their role in it. */
+export function buildSlot(
+  changeSet: ChangeSet,
   service: ServiceView,
-  given: {
+  input: {
     readonly slot: number
     readonly tasks: readonly TaskView[]
     readonly drained?: ReadonlySet<NodeId>
   },
 ): Slot {
-  const { slot, tasks, drained } = given
-  const wanted = tasks.filter((task) => task.isRunnable)
-  const isOld = (task: TaskView): boolean =>
-    isOutdated(task, service, task.node === null ? undefined : sheet.node(task.node))
-  const isLeaving = (task: TaskView): boolean =>
+  const { slot, tasks, drained } = input
+  const runnable = tasks.filter((task) => task.isRunnable)
+  const isDirty = (task: TaskView): boolean =>
+    isTaskDirty(task, service, task.node === null ? undefined : changeSet.node(task.node))
+  const isDraining = (task: TaskView): boolean =>
     task.node !== null && drained?.has(task.node) === true
-  const current = wanted.filter((task) => !isOld(task))
-  const successor = bestOf(current.filter((task) => !isLeaving(task)))
-  // Of those that are to go, one serves until it is replaced.
-  const outgoing = bestOf(wanted.filter((task) => isOld(task) || isLeaving(task)))
-  const goesBecause = (isSo: (task: TaskView) => boolean): TaskView[] =>
-    outgoing !== null && isSo(outgoing) ? [outgoing] : []
-  const outdated = goesBecause(isOld)
-  const leaving = goesBecause((task) => !isOld(task))
-  const surplus = wanted.filter((task) => task !== successor && task !== outgoing)
-  return { slot, tasks, outdated, leaving, successor, surplus }
+  const current = runnable.filter((task) => !isDirty(task))
+  const successor = mostAdvancedTask(current.filter((task) => !isDraining(task)))
+  // Of the tasks that must be replaced, one keeps serving until then.
+  const outgoing = mostAdvancedTask(runnable.filter((task) => isDirty(task) || isDraining(task)))
+  const outgoingIf = (predicate: (task: TaskView) => boolean): TaskView[] =>
+    outgoing !== null && predicate(outgoing) ? [outgoing] : []
+  const dirty = outgoingIf(isDirty)
+  const draining = outgoingIf((task) => !isDirty(task))
+  const surplus = runnable.filter((task) => task !== successor && task !== outgoing)
+  return { number: slot, tasks, dirty, draining, successor, surplus }
 }
 
-/** How a place gets another task; null where none can be made now. */
-export type Create = (order: Omit<TaskOrder, 'slot'>) => TaskView | null
+/** Creates a task for a slot. Returns null if none can be created now. */
+export type CreateTask = (order: Omit<NewTaskOptions, 'slot'>) => TaskView | null
 
+/** What the caller allows or requires for a slot in this pass. */
 export interface SlotPlan {
-  /** A task that is to go may be replaced now: its turn has come. */
-  readonly mayMove: boolean
-  /** It goes now, whether replaced or not. */
-  readonly mustLeave?: boolean
-  readonly create: Create
-  readonly wake: NextDeadline
+  /** The update parallelism allows the outgoing task to be replaced now. */
+  readonly mayReplace: boolean
+  /** The outgoing task must stop now, even without a running successor. */
+  readonly mustStop?: boolean
+  readonly create: CreateTask
+  readonly nextDeadline: NextDeadline
 }
 
-/** Brings a place to one task that is as its service asks for, or one step nearer to that. */
-export function reconcilePlace(
-  sheet: ChangeSet,
+/** Moves a slot one step towards having exactly one task that matches its service. */
+export function reconcileSlot(
+  changeSet: ChangeSet,
   service: ServiceView,
-  place: Slot,
-  orders: SlotPlan,
+  slot: Slot,
+  plan: SlotPlan,
 ): void {
-  const { mayMove, mustLeave = false } = orders
-  for (const task of place.surplus) stopTask(sheet, task, 'superseded')
-  const outgoing = outgoingOf(place)
-  if (place.successor !== null) {
+  const { mayReplace, mustStop = false } = plan
+  for (const task of slot.surplus) stopTask(changeSet, task, 'superseded')
+  const outgoing = outgoingOf(slot)
+  if (slot.successor !== null) {
     for (const task of outgoing) {
-      if (mustLeave || mayStop(task, place.successor, { service, place, nowMs: sheet.nowMs }))
-        stop(sheet, service, place, task)
+      if (mustStop || mayStop(task, slot.successor, { service, slot, nowMs: changeSet.nowMs }))
+        stopOutgoing(changeSet, service, slot, task)
     }
   } else if (outgoing.length === 0) {
-    const isUpdate = isUpdating(service) && awaitsFirst(place.tasks, service)
-    begin(
-      decideRestart(place.tasks, service, sheet.nowMs),
-      { isUpdate, history: place.tasks },
-      orders,
+    const isUpdate = isUpdating(service) && awaitsFirstAttempt(slot.tasks, service)
+    startTask(
+      decideRestart(slot.tasks, service, changeSet.nowMs),
+      { isUpdate, history: slot.tasks },
+      plan,
     )
-  } else if (mayMove || mustLeave) {
-    move(sheet, service, place, orders)
+  } else if (mayReplace || mustStop) {
+    replaceOutgoing(changeSet, service, slot, plan)
   }
 }
 
-export const outgoingOf = ({ outdated, leaving }: Slot): readonly TaskView[] => [
-  ...outdated,
-  ...leaving,
+/** The task that must be replaced, because it is dirty or on a drained node. At most one. */
+export const outgoingOf = ({ dirty, draining }: Slot): readonly TaskView[] => [
+  ...dirty,
+  ...draining,
 ]
 
 /**
@@ -97,67 +100,77 @@ export const outgoingOf = ({ outdated, leaving }: Slot): readonly TaskView[] => 
 function mayStop(
   task: TaskView,
   successor: TaskView,
-  { service, place, nowMs }: { service: ServiceView; place: Slot; nowMs: number },
+  { service, slot, nowMs }: { service: ServiceView; slot: Slot; nowMs: number },
 ): boolean {
   if (successor.state === 'running' || task.state !== 'running') return true
-  if (successor.body.StartsAfter !== task.id) return !overlaps(service, place)
+  if (successor.body.StartsAfter !== task.id) return !mayOverlap(service, slot)
   return compareTaskStates(successor.state, 'ready') >= 0 && nowMs >= notBeforeMs(successor)
 }
 
-function move(sheet: ChangeSet, service: ServiceView, place: Slot, orders: SlotPlan): void {
-  const outgoing = outgoingOf(place)
-  const start = startOf(place, service, sheet.nowMs)
-  const isUpdate = isUpdating(service) && place.outdated.length > 0
+function replaceOutgoing(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  slot: Slot,
+  plan: SlotPlan,
+): void {
+  const outgoing = outgoingOf(slot)
+  const start = decideStart(slot, service, changeSet.nowMs)
+  const isUpdate = isUpdating(service) && slot.dirty.length > 0
   const isServing = outgoing.some((task) => task.state === 'running')
-  const mayStay = isServing && orders.mustLeave !== true
-  const [startsAfter] = mayStay && !overlaps(service, place) ? place.outdated : []
-  const staysMeanwhile = mayStay && (overlaps(service, place) || startsAfter !== undefined)
+  const mayStay = isServing && plan.mustStop !== true
+  const [startsAfter] = mayStay && !mayOverlap(service, slot) ? slot.dirty : []
+  const keepsServing = mayStay && (mayOverlap(service, slot) || startsAfter !== undefined)
   if (start.kind === 'never') {
-    for (const task of place.leaving) stop(sheet, service, place, task)
+    for (const task of slot.draining) stopOutgoing(changeSet, service, slot, task)
     return
   }
-  if (!staysMeanwhile) for (const task of outgoing) stop(sheet, service, place, task)
-  begin(start, { isUpdate, history: place.tasks, startsAfter }, orders)
+  if (!keepsServing) for (const task of outgoing) stopOutgoing(changeSet, service, slot, task)
+  startTask(start, { isUpdate, history: slot.tasks, startsAfter }, plan)
 }
 
-function begin(
+function startTask(
   start: RestartDecision,
-  order: Omit<TaskOrder, 'slot' | 'start'>,
-  { create, wake }: Pick<SlotPlan, 'create' | 'wake'>,
+  order: Omit<NewTaskOptions, 'slot' | 'start'>,
+  { create, nextDeadline }: Pick<SlotPlan, 'create' | 'nextDeadline'>,
 ): void {
   if (start.kind === 'never') return
-  if (start.kind === 'later') wake.noLaterThan(start.atMs)
+  if (start.kind === 'later') nextDeadline.add(start.atMs)
   else create({ ...order, start })
 }
 
-function stop(sheet: ChangeSet, service: ServiceView, place: Slot, task: TaskView): void {
-  const isReplaced = place.outdated.includes(task) && isUpdating(service)
-  const cause: StopCause = isReplaced || !place.leaving.includes(task) ? 'updated' : 'node-drained'
-  stopTask(sheet, task, cause)
+function stopOutgoing(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  slot: Slot,
+  task: TaskView,
+): void {
+  const isReplaced = slot.dirty.includes(task) && isUpdating(service)
+  const cause: StopCause = isReplaced || !slot.draining.includes(task) ? 'updated' : 'node-drained'
+  stopTask(changeSet, task, cause)
 }
 
-/** A task on its way out is no reason to wait, but a successor of it that failed is. */
-function startOf(
-  { tasks, outdated, leaving }: Slot,
+/** The first successor starts at once. After a successor has failed, the restart policy applies. */
+function decideStart(
+  { tasks, dirty, draining }: Slot,
   service: ServiceView,
   nowMs: number,
 ): RestartDecision {
-  const [youngest] = newestFirst(tasks)
-  const isOutgoing = youngest !== undefined && [...outdated, ...leaving].includes(youngest)
+  const [newest] = newestFirst(tasks)
+  const isOutgoing = newest !== undefined && [...dirty, ...draining].includes(newest)
   return isOutgoing ? { kind: 'now' } : decideRestart(tasks, service, nowMs)
 }
 
 /**
- * Whether old and new may run side by side. An update is stop-first unless it says otherwise; a node
- * is drained start-first unless that is ruled out, for nobody asked for a gap.
+ * Whether the old and the new task may run at the same time. An update is stop-first by default. A
+ * drain is start-first unless the service explicitly says stop-first, to avoid a gap.
  */
-function overlaps({ rollout, body }: ServiceView, { outdated }: Slot): boolean {
-  if (outdated.length > 0) return rollout.order === 'start-first'
+function mayOverlap({ rollout, body }: ServiceView, { dirty }: Slot): boolean {
+  if (dirty.length > 0) return rollout.order === 'start-first'
   return body.Spec.UpdateConfig?.Order !== 'stop-first'
 }
 
-/** The one that got furthest; of equals the oldest. */
-export function bestOf(tasks: readonly TaskView[]): TaskView | null {
+/** Returns the runnable task in the most advanced state, and the oldest of a tie. */
+export function mostAdvancedTask(tasks: readonly TaskView[]): TaskView | null {
   const [best] = tasks
     .filter((task) => task.isRunnable)
     .sort((one, other) => {

@@ -9,11 +9,13 @@ import { parseConstraint, satisfies } from '../scheduler/constraint.ts'
 import type { ChangeSet } from './change-set.ts'
 
 /**
- * Whether a task has to be replaced to be what its service asks for. Replicas, labels, update
- * settings, restart policy, constraints that its node satisfies and ports that its container opens
- * anyway need no other container.
+ * Whether a task must be replaced to match its service, like SwarmKit's `IsTaskDirty`. These
+ * changes need no new container: replicas, service labels, update settings, restart policy,
+ * constraints that the node satisfies, and published ports whose target port the task already has.
+ *
+ * @param node - The task's node. If undefined, constraints are not checked.
  */
-export function isOutdated(
+export function isTaskDirty(
   task: TaskView,
   service: ServiceView,
   node: NodeView | undefined,
@@ -24,6 +26,7 @@ export function isOutdated(
   return node !== undefined && !satisfiesAll(node, service.template.constraints)
 }
 
+/** Whether a node satisfies every constraint. A malformed constraint is never satisfied. */
 export function satisfiesAll(node: NodeView, constraints: readonly string[]): boolean {
   return constraints.every((text) => {
     const constraint = parseConstraint(text)
@@ -41,24 +44,25 @@ function lacksPorts({ body }: TaskView, service: ServiceView): boolean {
   if (body.IngressPorts === undefined || jsonEqual(body.IngressPorts, ranges)) return false
   const { mappings, targetPorts } = portsOfTask(body)
   return [...mappingsOf(ranges)].some(([key, { targetPort }]) => {
-    const own = mappings.get(key)
-    return own === undefined ? !targetPorts.has(targetPort) : own.targetPort !== targetPort
+    const current = mappings.get(key)
+    return current === undefined ? !targetPorts.has(targetPort) : current.targetPort !== targetPort
   })
 }
 
 /**
- * Copies port changes that need no new container to the running tasks. An outdated task keeps its
+ * Copies port changes that need no new container to the runnable tasks. A dirty task keeps its
  * ports, so it is dialled as before until it is replaced.
  */
-export function followPorts(sheet: ChangeSet): void {
-  for (const service of sheet.services()) {
+export function syncIngressPorts(changeSet: ChangeSet): void {
+  for (const service of changeSet.services()) {
     const IngressPorts = portRangesOf(service)
-    for (const task of sheet.tasksOf(service.id)) {
+    for (const task of changeSet.tasksOf(service.id)) {
       if (!task.isRunnable || jsonEqual(task.body.IngressPorts, IngressPorts)) continue
-      if (!isOutdated(task, service, undefined)) sheet.patchTask(task, { IngressPorts })
+      if (!isTaskDirty(task, service, undefined)) changeSet.patchTask(task, { IngressPorts })
     }
   }
 }
 
+/** The ports that a service publishes in host mode. */
 export const hostPortsOf = ({ body }: ServiceView): readonly PortConfig[] =>
   (body.Endpoint.Ports ?? []).filter(({ PublishMode }) => PublishMode === 'host')

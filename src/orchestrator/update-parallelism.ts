@@ -1,107 +1,116 @@
+// Decides which slots may replace their task now, during a rolling update or a node drain.
 import type { ServiceView } from '../model/service.ts'
 import { newestFirst, runningAtMs, type TaskView } from '../model/task.ts'
-import type { NextDeadline } from './next-deadline.ts'
+import type { NextDeadline } from './change-set.ts'
 import { decideRestart } from './restart.ts'
 import { outgoingOf, type Slot } from './slot.ts'
-import { isOutdated } from './task-dirty.ts'
+import { isTaskDirty } from './task-dirty.ts'
 import { deadlineMs, isUpdating, type UpdateProgress } from './update-progress.ts'
 
 /**
- * How long a task of a drained node may wait for its successor to run. The operator wants the node
- * empty: a successor that cannot be placed or has failed holds that up no longer than this.
+ * How long a task on a drained node waits for its successor to run. The operator wants the node
+ * empty, so a successor that is unschedulable or has failed must not block the drain for longer.
  */
-const successorPatienceMs = 60_000
+const successorTimeoutMs = 60_000
 
-/** A first successor that has a node is only slow, and gets as long as it would in an update. */
+/** A first successor that has a node is merely slow, and gets as much time as in an update. */
 function waitLimitMs({ successor }: Slot, sinceMs: number | null, service: ServiceView): number {
   const isStarting = successor?.createdAtMs === sinceMs && successor.node !== null
-  return isStarting ? Math.max(successorPatienceMs, deadlineMs(service)) : successorPatienceMs
+  return isStarting ? Math.max(successorTimeoutMs, deadlineMs(service)) : successorTimeoutMs
 }
 
+/** A slot with the progress of the current update in it. */
 export interface SlotInProgress {
-  readonly place: Slot
+  readonly slot: Slot
   readonly progress: UpdateProgress
 }
 
+/** The slots that may or must replace their task in this pass. */
 export interface UpdateParallelism {
-  /** Places whose task may be replaced now. */
-  readonly mayMove: ReadonlySet<Slot>
-  /** Places of drained nodes that were given long enough. */
-  readonly mustLeave: ReadonlySet<Slot>
+  /** Slots whose task may be replaced now. */
+  readonly mayReplace: ReadonlySet<Slot>
+  /** Slots on drained nodes that have waited too long for a successor. */
+  readonly mustStop: ReadonlySet<Slot>
 }
 
-/** Updates and drains together change at most `parallelism` places of a service at a time. */
-export function takeTurns(
+/**
+ * Selects slots so that updates and drains together change at most `parallelism` of them at a time.
+ */
+export function selectSlotsToReplace(
   service: ServiceView,
   all: readonly SlotInProgress[],
-  { nowMs, wake }: { readonly nowMs: number; readonly wake: NextDeadline },
+  { nowMs, nextDeadline }: { readonly nowMs: number; readonly nextDeadline: NextDeadline },
 ): UpdateParallelism {
-  const waits = new Map(all.map(({ place }) => [place, successorSince(place, service)]))
-  const dueAtMs = (place: Slot): number => {
-    const sinceMs = waits.get(place) ?? null
-    return (sinceMs ?? nowMs) + waitLimitMs(place, sinceMs, service)
+  const waits = new Map(all.map(({ slot }) => [slot, successorSince(slot, service)]))
+  const dueAtMs = (slot: Slot): number => {
+    const sinceMs = waits.get(slot) ?? null
+    return (sinceMs ?? nowMs) + waitLimitMs(slot, sinceMs, service)
   }
-  const isOverdue = (place: Slot): boolean => nowMs >= dueAtMs(place)
-  for (const [place, sinceMs] of waits) {
-    if (sinceMs !== null && !isOverdue(place)) wake.noLaterThan(dueAtMs(place))
+  const isOverdue = (slot: Slot): boolean => nowMs >= dueAtMs(slot)
+  for (const [slot, sinceMs] of waits) {
+    if (sinceMs !== null && !isOverdue(slot)) nextDeadline.add(dueAtMs(slot))
   }
-  // Where one finds no node, the others would wait for none.
-  const isHopeless = all.some(
-    ({ place: { successor } }) =>
-      successor?.node === null && nowMs >= successor.createdAtMs + successorPatienceMs,
+  // If one successor finds no node, the others would not either, so they do not wait in turn.
+  const isUnschedulable = all.some(
+    ({ slot: { successor } }) =>
+      successor?.node === null && nowMs >= successor.createdAtMs + successorTimeoutMs,
   )
-  const leaving = all.flatMap(({ place }) => (place.leaving.length > 0 ? [place] : []))
-  const mustLeave = new Set(leaving.filter((place) => isHopeless || isOverdue(place)))
-  const isMoving = (place: Slot): boolean =>
-    place.successor !== null && waits.get(place) !== null && !isOverdue(place)
-  const busy = all.filter(({ place, progress }) => progress.isBusy || isMoving(place))
+  const draining = all.flatMap(({ slot }) => (slot.draining.length > 0 ? [slot] : []))
+  const mustStop = new Set(draining.filter((slot) => isUnschedulable || isOverdue(slot)))
+  const isReplacing = (slot: Slot): boolean =>
+    slot.successor !== null && waits.get(slot) !== null && !isOverdue(slot)
+  const busy = all.filter(({ slot, progress }) => progress.isBusy || isReplacing(slot))
   const free = Math.max(0, service.rollout.parallelism - busy.length)
   const waiting = all
-    .filter(({ place }) => awaitsItsTurn(place, service, nowMs) && !mustLeave.has(place))
-    .sort(byNeed)
-  return { mayMove: new Set(waiting.slice(0, free).map(({ place }) => place)), mustLeave }
+    .filter(({ slot }) => needsReplacement(slot, service, nowMs) && !mustStop.has(slot))
+    .sort(byPriority)
+  return { mayReplace: new Set(waiting.slice(0, free).map(({ slot }) => slot)), mustStop }
 }
 
-function awaitsItsTurn(place: Slot, service: ServiceView, nowMs: number): boolean {
-  if (place.successor !== null || place.isBlocked === true) return false
-  if (place.leaving.length > 0) return true
-  if (place.outdated.length === 0 || !isUpdating(service)) return false
-  const [youngest] = newestFirst(place.tasks)
-  const isFirstTry = youngest === undefined || outgoingOf(place).includes(youngest)
-  return isFirstTry || decideRestart(place.tasks, service, nowMs).kind !== 'never'
+function needsReplacement(slot: Slot, service: ServiceView, nowMs: number): boolean {
+  if (slot.successor !== null || slot.isBlocked === true) return false
+  if (slot.draining.length > 0) return true
+  if (slot.dirty.length === 0 || !isUpdating(service)) return false
+  const [newest] = newestFirst(slot.tasks)
+  const isFirstTry = newest === undefined || outgoingOf(slot).includes(newest)
+  return isFirstTry || decideRestart(slot.tasks, service, nowMs).kind !== 'never'
 }
 
-/** Places that serve nobody lose nothing; where it failed already it may well fail again. */
-function byNeed(left: SlotInProgress, right: SlotInProgress): number {
+/**
+ * Slots that have not failed go first. Among those, the ones that serve no traffic lose nothing.
+ */
+function byPriority(left: SlotInProgress, right: SlotInProgress): number {
   return (
     Number(hasFailed(left)) - Number(hasFailed(right)) ||
     Number(isServing(left)) - Number(isServing(right)) ||
-    left.place.slot - right.place.slot
+    left.slot.number - right.slot.number
   )
 }
 
 const hasFailed = ({ progress }: SlotInProgress): boolean => progress.failure !== null
 
-const isServing = ({ place }: SlotInProgress): boolean =>
-  outgoingOf(place).some((task) => task.state === 'running')
+const isServing = ({ slot }: SlotInProgress): boolean =>
+  outgoingOf(slot).some((task) => task.state === 'running')
 
 /**
- * Since when a drained task's successor was to run, the first one where several failed; null where
- * nobody waits for one.
+ * Returns when the first successor of a drained task was created, or null if the slot is not
+ * waiting for such a successor.
  */
-function successorSince({ tasks, leaving, successor }: Slot, service: ServiceView): number | null {
+function successorSince({ tasks, draining, successor }: Slot, service: ServiceView): number | null {
   if (successor?.state === 'running') return null
-  const left = leaving.length > 0 ? leaving : justDrained(tasks, successor)
+  const left = draining.length > 0 ? draining : justDrained(tasks, successor)
   if (left.length === 0) return null
   const leftAtMs = Math.max(...left.map((task) => task.createdAtMs))
   const later = tasks.filter(
     (task) =>
-      task.createdAtMs >= leftAtMs && !left.includes(task) && !isOutdated(task, service, undefined),
+      task.createdAtMs >= leftAtMs &&
+      !left.includes(task) &&
+      !isTaskDirty(task, service, undefined),
   )
   return later.length === 0 ? null : Math.min(...later.map((task) => task.createdAtMs))
 }
 
-/** The task that had to stop before its successor could start. */
+/** Returns the drained task that had to stop before its successor could start, if any. */
 function justDrained(tasks: readonly TaskView[], successor: TaskView | null): TaskView[] {
   if (successor === null) return []
   // An abandoned successor that never ran can be younger than the drained task.

@@ -1,3 +1,5 @@
+// Derives the progress of an update in one slot from its tasks, so that a new leader can continue
+// it.
 import { parseRfc3339 } from '../formats/rfc3339.ts'
 import { defaultUpdateDeadlineMs } from '../model/labels/mesh-labels.ts'
 import type { ServiceView } from '../model/service.ts'
@@ -10,99 +12,99 @@ import {
   runTimeMs,
   type TaskView,
 } from '../model/task.ts'
-import { isOutdated } from './task-dirty.ts'
+import { isTaskDirty } from './task-dirty.ts'
 
-/** How far an update is in one place: a slot, or a node of a global service. */
+/** The progress of an update in one slot. For a global service, a node is a slot. */
 export interface UpdateProgress {
-  /** Its task is still to be replaced, or the one that ended there. */
+  /** The slot's dirty task, running or terminated, has yet to be replaced. */
   readonly isWaiting: boolean
-  /** It is, or was, a part of this update. */
-  readonly isTouched: boolean
-  /** It counts against the parallelism; until then, or for as long as it takes when null. */
+  /** The slot is or was part of this update. */
+  readonly isIncluded: boolean
+  /** The slot counts against the parallelism. */
   readonly isBusy: boolean
+  /** When the slot stops counting against the parallelism. Null if that is not known yet. */
   readonly freeAtMs: number | null
-  /** From when on the update need not wait for it; null: nobody knows yet. */
+  /** When the update no longer waits for this slot. Null if that is not known yet. */
   readonly doneAtMs: number | null
   readonly failure: UpdateFailure | null
-  /** When it will have failed for want of progress. */
+  /** When the slot fails for lack of progress. */
   readonly deadlineAtMs: number | null
 }
 
+/** A new task terminated within the monitor period, or did not run before the deadline. */
 export interface UpdateFailure {
   readonly kind: 'ended-early' | 'no-progress'
   readonly task: TaskView
 }
 
-export interface PlaceOfUpdate {
+/** The tasks of a slot, classified for an update. */
+export interface SlotTasks {
   readonly tasks: readonly TaskView[]
-  /** Wanted tasks that have to be replaced. */
-  readonly outdated: readonly TaskView[]
-  /** The task that takes, or has taken, their place. */
+  /** Runnable tasks that must be replaced. */
+  readonly dirty: readonly TaskView[]
+  /** The task that replaces or has replaced them. */
   readonly successor: TaskView | null
-  /** No successor can be made for it now. */
+  /** No successor can be created now. */
   readonly isBlocked?: boolean
 }
 
-/** Places are being changed over, forwards or back. */
+/** Whether an update or a rollback is in progress and not paused. */
 export function isUpdating({ updateStatus }: ServiceView): boolean {
   return updateStatus?.State === 'updating' || updateStatus?.State === 'rollback_started'
 }
 
-/** Told from tasks alone, so that any leader sees the same. */
-export function progressIn(
-  place: PlaceOfUpdate,
-  service: ServiceView,
-  nowMs: number,
-): UpdateProgress {
-  const { tasks, outdated, successor } = place
-  const made = tasks.filter((task) => isMadeBy(task, service))
+/** Computes the progress of the service's update in one slot. */
+export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: number): UpdateProgress {
+  const { tasks, dirty, successor } = slot
+  const created = tasks.filter((task) => isCreatedByUpdate(task, service))
   const isEmpty = tasks.every((task) => !task.isRunnable)
-  const isVacant = isEmpty && awaitsFirst(tasks, service)
-  // What stands beside a successor that runs is stopped in the same pass.
-  const isWaiting = isVacant || (outdated.length > 0 && successor?.state !== 'running')
+  const isVacant = isEmpty && awaitsFirstAttempt(tasks, service)
+  // A dirty task beside a running successor is stopped in this same pass.
+  const isWaiting = isVacant || (dirty.length > 0 && successor?.state !== 'running')
   const isChanging = isWaiting && successor !== null
-  // Also after a later change of the spec, such as a scale, that did not outdate the successor.
+  // This also holds after a later spec change, such as a scale, that left the successor clean.
   const isStarting = successor?.body.IsUpdate === true && successor.state !== 'running'
-  const isBegun = made.length > 0 || isVacant || isChanging || isStarting
-  const pending = pendingSince(place, service, { isBegun, isVacant })
+  const hasStarted = created.length > 0 || isVacant || isChanging || isStarting
+  const pending = pendingSince(slot, service, { hasStarted, isVacant })
   const deadlineAtMs = pending === null ? null : pending.sinceMs + deadlineMs(service)
-  const failure = failureOf(made, service) ?? overdue(pending, deadlineAtMs, nowMs)
-  const isTryingAgain = isChanging && failure?.kind === 'ended-early'
-  const standing = { failure, service, isVacant }
-  const freeAtMs = isBegun ? freeAt(successor, standing) : 0
+  const failure = failureOf(created, service) ?? missedDeadline(pending, deadlineAtMs, nowMs)
+  const isRetrying = isChanging && failure?.kind === 'ended-early'
+  const status = { failure, service, isVacant }
+  const freeAtMs = hasStarted ? freeAt(successor, status) : 0
   return {
     isWaiting,
-    isTouched: isBegun || isWaiting,
-    isBusy: freeAtMs === null || nowMs < freeAtMs || isTryingAgain,
+    isIncluded: hasStarted || isWaiting,
+    isBusy: freeAtMs === null || nowMs < freeAtMs || isRetrying,
     freeAtMs,
-    doneAtMs: isWaiting ? null : isBegun ? doneAt(successor, standing) : 0,
+    doneAtMs: isWaiting ? null : hasStarted ? doneAt(successor, status) : 0,
     failure,
     deadlineAtMs: failure === null ? deadlineAtMs : null,
   }
 }
 
-export const isMadeBy = (task: TaskView, service: ServiceView): boolean =>
+const isCreatedByUpdate = (task: TaskView, service: ServiceView): boolean =>
   task.body.IsUpdate === true && task.specVersion === service.specVersion
 
 /** An engine restart or a reboot ended it, which says nothing about its spec. */
 const wasInterrupted = (task: TaskView): boolean => task.body.Status.Err === interruptedErr
 
-/** Whether a task shows that the update failed in its place; such a one is not forgotten meanwhile. */
-export const isEvidence = (task: TaskView, service: ServiceView): boolean =>
-  isMadeBy(task, service) &&
+/** Whether a task shows that the update failed in its slot. The reaper keeps one such task. */
+export const isFailedAttempt = (task: TaskView, service: ServiceView): boolean =>
+  isCreatedByUpdate(task, service) &&
   hasEndedByItself(task) &&
   !wasInterrupted(task) &&
   (runningAtMs(task) === null || runTimeMs(task) < service.rollout.monitorMs)
 
 /**
- * The last task here was replaced, or ended and was not what the service asks for now: the next one
- * is the first that shows whether this works.
+ * Whether the slot's next task is the first real attempt with the current spec: the last task was
+ * replaced by the update, was interrupted, or is dirty.
  */
-export function awaitsFirst(tasks: readonly TaskView[], service: ServiceView): boolean {
-  const [youngest] = newestFirst(tasks)
-  if (youngest === undefined) return false
-  if (isUpdating(service) && isMadeBy(youngest, service) && wasInterrupted(youngest)) return true
-  return youngest.stopCause === 'updated' || isOutdated(youngest, service, undefined)
+export function awaitsFirstAttempt(tasks: readonly TaskView[], service: ServiceView): boolean {
+  const [newest] = newestFirst(tasks)
+  if (newest === undefined) return false
+  if (isUpdating(service) && isCreatedByUpdate(newest, service) && wasInterrupted(newest))
+    return true
+  return newest.stopCause === 'updated' || isTaskDirty(newest, service, undefined)
 }
 
 interface Pending {
@@ -110,20 +112,20 @@ interface Pending {
   readonly sinceMs: number
 }
 
-/** What the place waits for, and since when; null when it waits for nothing. */
+/** Returns the task on which the slot is waiting, and since when. Null if it is not waiting. */
 function pendingSince(
-  { tasks, outdated, successor, isBlocked = false }: PlaceOfUpdate,
+  { tasks, dirty, successor, isBlocked = false }: SlotTasks,
   service: ServiceView,
-  { isBegun, isVacant }: { readonly isBegun: boolean; readonly isVacant: boolean },
+  { hasStarted, isVacant }: { readonly hasStarted: boolean; readonly isVacant: boolean },
 ): Pending | null {
-  const [youngest] = newestFirst(tasks)
-  if (isVacant && youngest !== undefined) {
-    return { task: youngest, sinceMs: Math.max(youngest.updatedAtMs, startedAtMs(service)) }
+  const [newest] = newestFirst(tasks)
+  if (isVacant && newest !== undefined) {
+    return { task: newest, sinceMs: Math.max(newest.updatedAtMs, startedAtMs(service)) }
   }
-  if (isBegun && successor !== null && successor.state !== 'running') {
+  if (hasStarted && successor !== null && successor.state !== 'running') {
     return { task: successor, sinceMs: successor.createdAtMs }
   }
-  const [first] = outdated
+  const [first] = dirty
   if (!isBlocked || first === undefined || successor !== null) return null
   return { task: first, sinceMs: startedAtMs(service) }
 }
@@ -132,12 +134,12 @@ function pendingSince(
 export const deadlineMs = (service: ServiceView): number =>
   service.mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs
 
-function failureOf(made: readonly TaskView[], service: ServiceView): UpdateFailure | null {
-  const task = made.find((one) => isEvidence(one, service))
+function failureOf(created: readonly TaskView[], service: ServiceView): UpdateFailure | null {
+  const task = created.find((one) => isFailedAttempt(one, service))
   return task === undefined ? null : { kind: 'ended-early', task }
 }
 
-function overdue(
+function missedDeadline(
   pending: Pending | null,
   deadlineAtMs: number | null,
   nowMs: number,
@@ -146,7 +148,7 @@ function overdue(
   return { kind: 'no-progress', task: pending.task }
 }
 
-interface Standing {
+interface SlotStatus {
   readonly failure: UpdateFailure | null
   readonly service: ServiceView
   readonly isVacant: boolean
@@ -154,7 +156,7 @@ interface Standing {
 
 function freeAt(
   successor: TaskView | null,
-  { failure, service, isVacant }: Standing,
+  { failure, service, isVacant }: SlotStatus,
 ): number | null {
   const { delayMs } = service.rollout
   if (failure !== null) return failedAtMs(failure) + delayMs
@@ -164,7 +166,7 @@ function freeAt(
 
 function doneAt(
   successor: TaskView | null,
-  { failure, service, isVacant }: Standing,
+  { failure, service, isVacant }: SlotStatus,
 ): number | null {
   const { delayMs, monitorMs } = service.rollout
   if (failure !== null) return failedAtMs(failure) + monitorMs
@@ -172,7 +174,7 @@ function doneAt(
   return successor.state === 'running' ? sinceMs(successor) + Math.max(delayMs, monitorMs) : null
 }
 
-/** One that only takes too long holds nothing up any more. */
+/** A task that missed its deadline delays the update no further. */
 const failedAtMs = ({ kind, task }: UpdateFailure): number =>
   kind === 'ended-early' ? endedAtMs(task) : Number.NEGATIVE_INFINITY
 

@@ -1,7 +1,11 @@
+// Placement constraints, such as `node.labels.zone==a`.
 import { isInRanges, parseIpRange } from '../../mesh/base/ip-address.ts'
 import type { NodeView } from '../model/node.ts'
 
-/** Swarm's grammar: `key==value` or `key!=value`; the key is matched whatever its case. */
+/**
+ * A constraint in Swarm's grammar, `key==value` or `key!=value`. Only label names are
+ * case-sensitive.
+ */
 export interface Constraint {
   readonly key: string
   readonly isNegated: boolean
@@ -13,6 +17,7 @@ const valuePattern = /^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i
 const nodeLabel = 'node.labels.'
 const engineLabel = 'engine.labels.'
 
+/** Returns null if the text is malformed. */
 export function parseConstraint(text: string): Constraint | null {
   const match = /^(.+?)(==|!=)(.+)$/s.exec(text)
   const key = match?.[1]?.trim() ?? ''
@@ -21,19 +26,24 @@ export function parseConstraint(text: string): Constraint | null {
   return { key, isNegated: match?.[2] === '!=', value }
 }
 
-/** Why this text is no constraint; null when it is one, also of a key that no node has. */
-export function constraintProblem(text: string): string | null {
+/**
+ * Returns an error message if the text is malformed, or else null. An unknown key is not an error.
+ */
+export function validateConstraint(text: string): string | null {
   if (parseConstraint(text) !== null) return null
   return `constraint ${JSON.stringify(text)} must be key==value or key!=value, such as node.labels.zone==a`
 }
 
-/** A missing label equals nothing: `==` fails, `!=` holds. A key that nobody knows never matches. */
+/**
+ * Evaluates a constraint. For a missing label, `==` fails and `!=` holds. An unknown key always
+ * fails.
+ */
 export function satisfies(node: NodeView, { key, isNegated, value }: Constraint): boolean {
-  if (isSame(key, 'node.ip')) return isInRange(node.address, value) !== isNegated
+  if (equalsIgnoreCase(key, 'node.ip')) return isInRange(node.address, value) !== isNegated
   const actual = valueOf(node, key)
   if (actual === undefined) return false
-  const wanted = isSame(key, 'node.platform.arch') ? normalArchitecture(value) : value
-  return (actual !== null && isSame(actual, wanted)) !== isNegated
+  const wanted = equalsIgnoreCase(key, 'node.platform.arch') ? normalizeArchitecture(value) : value
+  return (actual !== null && equalsIgnoreCase(actual, wanted)) !== isNegated
 }
 
 function isInRange(address: string, text: string): boolean {
@@ -41,14 +51,14 @@ function isInRange(address: string, text: string): boolean {
   return range !== null && isInRanges(address, [range])
 }
 
-/** `x86_64` and `amd64` are one, as are `aarch64` and `arm64`. */
-export function normalArchitecture(name: string): string {
+/** Maps the kernel's names to Go's: `x86_64` to `amd64`, and `aarch64` to `arm64`. */
+export function normalizeArchitecture(name: string): string {
   const lower = name.toLowerCase()
   if (lower === 'x86_64') return 'amd64'
   return lower === 'aarch64' ? 'arm64' : lower
 }
 
-/** Null for a label that the node has not, undefined for a key that does not exist. */
+/** Returns null for a label that the node lacks, and undefined for an unknown key. */
 function valueOf(node: NodeView, key: string): string | null | undefined {
   switch (key.toLowerCase()) {
     case 'node.id':
@@ -60,21 +70,23 @@ function valueOf(node: NodeView, key: string): string | null | undefined {
     case 'node.platform.os':
       return node.platform.os
     case 'node.platform.arch':
-      return normalArchitecture(node.platform.architecture)
+      return normalizeArchitecture(node.platform.architecture)
     default:
       return labelOf(node, key)
   }
 }
 
-/** Null for a label that the node has not, undefined for what names no label. */
+/** Returns null for a label that the node lacks, and undefined if `key` does not name a label. */
 export function labelOf(node: NodeView, key: string): string | null | undefined {
   const lower = key.toLowerCase()
-  if (lower.startsWith(nodeLabel)) return own(node.labels, key.slice(nodeLabel.length))
-  if (lower.startsWith(engineLabel)) return own(node.engineLabels, key.slice(engineLabel.length))
+  if (lower.startsWith(nodeLabel)) return labelValue(node.labels, key.slice(nodeLabel.length))
+  if (lower.startsWith(engineLabel))
+    return labelValue(node.engineLabels, key.slice(engineLabel.length))
   return undefined
 }
 
-const own = (labels: Readonly<Record<string, string>>, name: string): string | null =>
+const labelValue = (labels: Readonly<Record<string, string>>, name: string): string | null =>
   Object.hasOwn(labels, name) ? (labels[name] ?? null) : null
 
-const isSame = (left: string, right: string): boolean => left.toLowerCase() === right.toLowerCase()
+const equalsIgnoreCase = (left: string, right: string): boolean =>
+  left.toLowerCase() === right.toLowerCase()

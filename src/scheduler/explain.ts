@@ -1,15 +1,17 @@
+// Turns the filters' rejections into an explanation for the operator. The API returns it as JSON.
 import { type FilterName, filters } from './filters.ts'
 
-/** Why a task has no node. */
+/** Why a task cannot be scheduled. */
 export interface Explanation {
-  /** How many nodes were looked at. */
+  /** The number of nodes that were considered. */
   readonly nodes: number
   /** One per reason, in the order of the filters. */
   readonly lines: readonly ExplanationLine[]
-  /** What to try; for people. */
+  /** What the operator can try. */
   readonly hint: string
 }
 
+/** One reason, with the number of nodes that it excludes. */
 export interface ExplanationLine {
   readonly filter: FilterName
   readonly nodes: number
@@ -18,35 +20,37 @@ export interface ExplanationLine {
   readonly text: string
 }
 
-export interface NodeRefusal {
+/** The first filter that rejected a node, and its reason. */
+export interface NodeRejection {
   readonly filter: FilterName
   readonly reason: string
 }
 
-export function explain(refusals: readonly NodeRefusal[]): Explanation {
-  const counts = new Map<string, { readonly refusal: NodeRefusal; nodes: number }>()
-  for (const refusal of refusals) {
-    const key = `${refusal.filter} ${refusal.reason}`
-    const known = counts.get(key)
-    if (known === undefined) counts.set(key, { refusal, nodes: 1 })
-    else known.nodes++
+/** Groups the rejections, one for each node, by reason. */
+export function explain(rejections: readonly NodeRejection[]): Explanation {
+  const counts = new Map<string, { readonly rejection: NodeRejection; nodes: number }>()
+  for (const rejection of rejections) {
+    const key = `${rejection.filter} ${rejection.reason}`
+    const group = counts.get(key)
+    if (group === undefined) counts.set(key, { rejection, nodes: 1 })
+    else group.nodes++
   }
-  const lines = [...counts.values()].sort(byFilter).map(({ refusal, nodes }) => ({
-    ...refusal,
+  const lines = [...counts.values()].sort(byFilter).map(({ rejection, nodes }) => ({
+    ...rejection,
     nodes,
-    text: `${counted(nodes)}: ${refusal.reason}`,
+    text: `${formatNodeCount(nodes)}: ${rejection.reason}`,
   }))
-  return { nodes: refusals.length, lines, hint: hintFor(lines) }
+  return { nodes: rejections.length, lines, hint: hintFor(lines) }
 }
 
-/** In Swarm's style, for the status of a pending task. */
-export function errorText({ lines }: Explanation): string {
+/** Formats an explanation in Swarm's style, for `Status.Err` of a pending task. */
+export function formatPendingError({ lines }: Explanation): string {
   if (lines.length === 0) return 'no suitable node (there are no nodes)'
-  const reasons = lines.map(({ reason, nodes }) => `${reason} on ${counted(nodes)}`)
+  const reasons = lines.map(({ reason, nodes }) => `${reason} on ${formatNodeCount(nodes)}`)
   return `no suitable node (${reasons.join('; ')})`
 }
 
-/** For what keeps most nodes out; of equals the one that came closest. */
+/** Addresses the reason that excludes the most nodes. In a tie, the later filter wins. */
 function hintFor(lines: readonly ExplanationLine[]): string {
   let main: ExplanationLine | undefined
   for (const line of lines) if (main === undefined || line.nodes >= main.nodes) main = line
@@ -72,7 +76,7 @@ function hintOf({ filter, reason }: ExplanationLine): string {
     case 'resources':
       return `reserve less, or ${joinHint}`
     case 'host-port':
-      return 'publish another port, or in mode ingress, which needs no port of one node'
+      return 'publish another port, or use ingress mode, in which tasks on one node can share a port'
     case 'max-replicas':
       return `raise --replicas-max-per-node, or ${joinHint}`
   }
@@ -81,18 +85,18 @@ function hintOf({ filter, reason }: ExplanationLine): string {
 function constraintHint(reason: string): string {
   const label = /node\.labels\.([^\s=!]+)\s*==\s*(.+?) not satisfied$/.exec(reason)
   if (label === null)
-    return 'meshctl node inspect --pretty NODE shows what a constraint can ask for'
+    return 'meshctl node inspect --pretty NODE shows the values that a constraint can match'
   return `meshctl node update --label-add ${label[1]}=${label[2]} NODE makes a node fit`
 }
 
-const counted = (nodes: number): string => (nodes === 1 ? '1 node' : `${nodes} nodes`)
+const formatNodeCount = (nodes: number): string => (nodes === 1 ? '1 node' : `${nodes} nodes`)
 
 const rank = new Map(filters.map((filter, at) => [filter.name, at]))
 
 function byFilter(
-  left: { readonly refusal: NodeRefusal },
-  right: { readonly refusal: NodeRefusal },
+  left: { readonly rejection: NodeRejection },
+  right: { readonly rejection: NodeRejection },
 ): number {
-  const order = (rank.get(left.refusal.filter) ?? 0) - (rank.get(right.refusal.filter) ?? 0)
-  return order || (left.refusal.reason < right.refusal.reason ? -1 : 1)
+  const order = (rank.get(left.rejection.filter) ?? 0) - (rank.get(right.rejection.filter) ?? 0)
+  return order || (left.rejection.reason < right.rejection.reason ? -1 : 1)
 }

@@ -1,11 +1,13 @@
+// The filter pipeline that decides whether a node can take a task, modelled on SwarmKit's.
 import type { NodeView } from '../model/node.ts'
 import { nodeStoppingMessage, type NodeRecord, type Presence } from '../model/observed.ts'
 import { findUnsupportedSetting } from '../model/process-runtime.ts'
 import type { Platform, TaskSpecView } from '../model/task-spec.ts'
 import type { TaskView } from '../model/task.ts'
-import { normalArchitecture, parseConstraint, satisfies } from './constraint.ts'
+import { normalizeArchitecture, parseConstraint, satisfies } from './constraint.ts'
 import type { NodeInfo } from './node-info.ts'
 
+/** These names appear in API responses. */
 export type FilterName =
   | 'readiness'
   | 'availability'
@@ -16,41 +18,50 @@ export type FilterName =
   | 'host-port'
   | 'max-replicas'
 
+/** A node with its observed state and its current load. */
 export interface Candidate {
   readonly node: NodeView
   readonly presence: Presence
   readonly record: NodeRecord | undefined
   readonly isFollowing: boolean
-  readonly load: NodeInfo
+  readonly info: NodeInfo
 }
 
-export interface Needs {
+/** What the filters need to know about the task to schedule. */
+export interface TaskRequirements {
   readonly serviceId: string
   readonly spec: TaskSpecView
-  /** 0: that of a global service, or a new one. */
+  /** 0 for a global service, or for a slot that does not exist yet. */
   readonly slot: number
-  /** A task that ends before this one starts: its reservations and host ports count as free. */
+  /**
+   * A task that terminates before this one starts. Its reservations and host ports count as free.
+   */
   readonly replaces?: TaskView | undefined
 }
 
+/** One check of the pipeline. */
 export interface Filter {
   readonly name: FilterName
-  /** About what the node is, not about how it is doing: a running task must keep passing it. */
-  readonly isLasting: boolean
-  /** Why not, in words that fit many nodes; null when it passes. */
-  readonly refuses: (candidate: Candidate, needs: Needs) => string | null
+  /**
+   * The result does not depend on the node's health or load, and running tasks must keep passing.
+   */
+  readonly isStatic: boolean
+  /**
+   * Returns null if the node passes. A reason names no node, so that equal reasons can be grouped.
+   */
+  readonly check: (candidate: Candidate, requirements: TaskRequirements) => string | null
 }
 
-/** Cheapest and most telling first: nobody counts the memory of a node that is down. */
+/** The most basic checks come first, because only the first rejection of a node is reported. */
 export const filters: readonly Filter[] = [
-  { name: 'readiness', isLasting: false, refuses: notReady },
-  { name: 'availability', isLasting: false, refuses: notAvailable },
-  { name: 'constraint', isLasting: true, refuses: constraintNotSatisfied },
-  { name: 'platform', isLasting: true, refuses: wrongPlatform },
-  { name: 'runtime', isLasting: true, refuses: runtimeCannotRun },
-  { name: 'resources', isLasting: false, refuses: insufficientResources },
-  { name: 'host-port', isLasting: false, refuses: hostPortInUse },
-  { name: 'max-replicas', isLasting: false, refuses: maxReplicasReached },
+  { name: 'readiness', isStatic: false, check: notReady },
+  { name: 'availability', isStatic: false, check: notAvailable },
+  { name: 'constraint', isStatic: true, check: constraintNotSatisfied },
+  { name: 'platform', isStatic: true, check: wrongPlatform },
+  { name: 'runtime', isStatic: true, check: runtimeCannotRun },
+  { name: 'resources', isStatic: false, check: insufficientResources },
+  { name: 'host-port', isStatic: false, check: hostPortInUse },
+  { name: 'max-replicas', isStatic: false, check: maxReplicasReached },
 ]
 
 function notReady({ node, presence, record, isFollowing }: Candidate): string | null {
@@ -63,7 +74,7 @@ function notReady({ node, presence, record, isFollowing }: Candidate): string | 
     case 'suspect':
       return 'not answering at the moment'
     case 'alive':
-      if (!isFollowing) return 'takes no orders'
+      if (!isFollowing) return 'not connected to the managers'
       if (record === undefined) return 'still starting'
       if (record.engineReady) return node.state === 'down' ? 'data path does not work' : null
       return record.message === nodeStoppingMessage
@@ -77,7 +88,7 @@ function notAvailable({ node }: Candidate): string | null {
   return node.availability === 'drain' ? 'drained' : 'paused'
 }
 
-function constraintNotSatisfied({ node }: Candidate, { spec }: Needs): string | null {
+function constraintNotSatisfied({ node }: Candidate, { spec }: TaskRequirements): string | null {
   const failed = spec.constraints.find((text) => {
     const constraint = parseConstraint(text)
     return constraint === null || !satisfies(node, constraint)
@@ -85,24 +96,24 @@ function constraintNotSatisfied({ node }: Candidate, { spec }: Needs): string | 
   return failed === undefined ? null : `constraint ${failed} not satisfied`
 }
 
-/** A process is of the node's own platform, whatever its image says. */
-function wrongPlatform({ node }: Candidate, { spec }: Needs): string | null {
+/** The `process` runtime runs programs of the host, so the image's platform does not matter. */
+function wrongPlatform({ node }: Candidate, { spec }: TaskRequirements): string | null {
   if (node.runtime === 'process' || spec.platforms.length === 0) return null
-  if (spec.platforms.some((platform) => isOn(node, platform))) return null
+  if (spec.platforms.some((platform) => matchesPlatform(node, platform))) return null
   const names = spec.platforms.map(({ os, architecture }) => `${os}/${architecture}`)
   return `image is for ${names.join(', ')}`
 }
 
-function isOn(node: NodeView, { os, architecture }: Platform): boolean {
+function matchesPlatform(node: NodeView, { os, architecture }: Platform): boolean {
   const isOs = os === '' || os.toLowerCase() === node.platform.os.toLowerCase()
-  const own = normalArchitecture(node.platform.architecture)
-  return isOs && (architecture === '' || normalArchitecture(architecture) === own)
+  const nodeArchitecture = normalizeArchitecture(node.platform.architecture)
+  return isOs && (architecture === '' || normalizeArchitecture(architecture) === nodeArchitecture)
 }
 
 const builtInImage = /^(?:docker\.io\/)?meshd\/whoami(?::[\w.-]+)?(?:@\S+)?$/
 
-/** The `process` runtime knows no images but the built-in one. */
-function runtimeCannotRun({ node }: Candidate, { spec }: Needs): string | null {
+/** The `process` runtime cannot run any image except the built-in one. */
+function runtimeCannotRun({ node }: Candidate, { spec }: TaskRequirements): string | null {
   if (node.runtime !== 'process') return null
   const hasCommand = spec.command.length > 0 || spec.args.length > 0
   if (!hasCommand && !builtInImage.test(spec.image)) return 'runtime process needs a command'
@@ -111,12 +122,12 @@ function runtimeCannotRun({ node }: Candidate, { spec }: Needs): string | null {
 }
 
 function insufficientResources(
-  { node, load }: Candidate,
-  { spec, replaces }: Needs,
+  { node, info }: Candidate,
+  { spec, replaces }: TaskRequirements,
 ): string | null {
   const { nanoCpus, memoryBytes } = spec.reservations
   const { resources } = node
-  const reserved = load.reservedWithout(replaces)
+  const reserved = info.reservedWithout(replaces)
   if (nanoCpus > 0 && reserved.nanoCpus + nanoCpus > resources.nanoCpus) {
     return 'insufficient CPU'
   }
@@ -126,15 +137,18 @@ function insufficientResources(
   return null
 }
 
-/** Tasks on their way out still hold theirs. */
-function hostPortInUse({ load }: Candidate, { spec, replaces }: Needs): string | null {
-  const taken = spec.hostPorts.find((port) => load.holdsPort(port, replaces))
+/** A task that is shutting down still holds its ports. */
+function hostPortInUse({ info }: Candidate, { spec, replaces }: TaskRequirements): string | null {
+  const taken = spec.hostPorts.find((port) => info.holdsPort(port, replaces))
   if (taken === undefined) return null
   return `host-mode port ${taken.publishedPort}/${taken.protocol} already in use`
 }
 
-function maxReplicasReached({ load }: Candidate, { serviceId, spec, slot }: Needs): string | null {
+function maxReplicasReached(
+  { info }: Candidate,
+  { serviceId, spec, slot }: TaskRequirements,
+): string | null {
   const limit = spec.maxReplicasPerNode
-  if (limit === 0 || load.slotsOf(serviceId, slot) < limit) return null
+  if (limit === 0 || info.slotCount(serviceId, slot) < limit) return null
   return `max replicas per node (${limit}) reached`
 }

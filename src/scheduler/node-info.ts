@@ -1,23 +1,24 @@
 import type { HostModePort } from '../model/docker.ts'
+import { portKey } from '../model/task-ports.ts'
 import type { ResourceAmounts } from '../model/task-spec.ts'
-import { parseRfc3339 } from '../formats/rfc3339.ts'
-import type { TaskView } from '../model/task.ts'
+import { endedAtMs, type TaskView } from '../model/task.ts'
 
-const failureMemoryMs = 5 * 60_000
+/** How long a failure counts against a node, as in SwarmKit's scheduler. */
+const failureWindowMs = 5 * 60_000
 
-/** What a node carries, kept up to date while a pass places more on it. */
+/** The load of one node. It is updated as a pass assigns more tasks to the node. */
 export class NodeInfo {
   #nanoCpus = 0
   #memoryBytes = 0
-  #wanted = 0
-  /** Ids of the tasks that have not ended. */
+  #runnable = 0
+  /** Ids of the tasks that have not terminated. */
   readonly #live = new Set<string>()
   /** Ids of the tasks that hold each port. */
   readonly #hostPorts = new Map<string, readonly string[]>()
-  readonly #slotsOf = new Map<string, Set<number>>()
-  readonly #failuresOf = new Map<string, number>()
+  readonly #slotCount = new Map<string, Set<number>>()
+  readonly #failureCount = new Map<string, number>()
 
-  /** Reserved by tasks that still may use it, those on their way out too. */
+  /** The reservations of all tasks but `except`, including tasks that are shutting down. */
   reservedWithout(except: TaskView | undefined): ResourceAmounts {
     const freed = this.#holds(except) ? except.spec.reservations : { nanoCpus: 0, memoryBytes: 0 }
     return {
@@ -26,14 +27,18 @@ export class NodeInfo {
     }
   }
 
-  /** Tasks that are meant to run here. */
-  wantedWithout(except: TaskView | undefined): number {
-    return this.#wanted - Number(this.#holds(except) && except.isRunnable)
+  /** The number of runnable tasks other than `except`. */
+  runnableWithout(except: TaskView | undefined): number {
+    return this.#runnable - Number(this.#holds(except) && except.isRunnable)
   }
 
-  /** A task here, other than `except`, publishes this port on the node itself. */
+  /** Whether a task other than `except` publishes this port in host mode. */
   holdsPort(port: HostModePort, except: TaskView | undefined): boolean {
-    return this.#hostPorts.get(portKey(port))?.some((id) => id !== except?.id) === true
+    return (
+      this.#hostPorts
+        .get(portKey(port.protocol, port.publishedPort))
+        ?.some((id) => id !== except?.id) === true
+    )
   }
 
   #holds(task: TaskView | undefined): task is TaskView {
@@ -41,23 +46,26 @@ export class NodeInfo {
   }
 
   /**
-   * Slots of this service that are filled here, but for one: a task is not in the way of the one that
-   * takes its place.
+   * Counts the service's slots on this node. The slot `except` is left out, because a task does not
+   * compete with its own replacement.
    */
-  slotsOf(serviceId: string, except: number): number {
-    const slots = this.#slotsOf.get(serviceId)
+  slotCount(serviceId: string, except: number): number {
+    const slots = this.#slotCount.get(serviceId)
     if (slots === undefined) return 0
     return slots.size - Number(slots.has(except))
   }
 
-  /** Tasks of this service that failed here within five minutes, as far as history is kept. */
-  failuresOf(serviceId: string): number {
-    return this.#failuresOf.get(serviceId) ?? 0
+  /**
+   * Counts the service's tasks that failed here within five minutes and are still in the history.
+   */
+  failureCount(serviceId: string): number {
+    return this.#failureCount.get(serviceId) ?? 0
   }
 
+  /** Accounts for a task that is assigned to this node. */
   add(task: TaskView, nowMs: number): void {
     if (task.hasEnded) {
-      if (isRecentFailure(task, nowMs)) increment(this.#failuresOf, task.serviceId)
+      if (isRecentFailure(task, nowMs)) increment(this.#failureCount, task.serviceId)
       return
     }
     this.#live.add(task.id)
@@ -65,23 +73,19 @@ export class NodeInfo {
     this.#memoryBytes += task.spec.reservations.memoryBytes
     for (const port of task.spec.hostPorts) {
       if (port.publishedPort === 0) continue
-      const key = portKey(port)
+      const key = portKey(port.protocol, port.publishedPort)
       this.#hostPorts.set(key, [...(this.#hostPorts.get(key) ?? []), task.id])
     }
     if (!task.isRunnable) return
-    this.#wanted++
-    const slots = this.#slotsOf.get(task.serviceId) ?? new Set()
-    this.#slotsOf.set(task.serviceId, slots.add(task.slot))
+    this.#runnable++
+    const slots = this.#slotCount.get(task.serviceId) ?? new Set()
+    this.#slotCount.set(task.serviceId, slots.add(task.slot))
   }
 }
 
-const portKey = ({ protocol, publishedPort }: HostModePort): string =>
-  `${publishedPort}/${protocol}`
-
 function isRecentFailure(task: TaskView, nowMs: number): boolean {
   if (task.state !== 'failed' && task.state !== 'rejected') return false
-  const endedAtMs = parseRfc3339(task.body.Status.Timestamp) ?? task.updatedAtMs
-  return task.stopCause === null && nowMs - endedAtMs < failureMemoryMs
+  return task.stopCause === null && nowMs - endedAtMs(task) < failureWindowMs
 }
 
 function increment(counts: Map<string, number>, key: string): void {

@@ -1,187 +1,221 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
+import type { Task } from '../model/docker.ts'
 import type { NodeView } from '../model/node.ts'
 import { presenceOf, type Observed } from '../model/observed.ts'
 import type { TaskView } from '../model/task.ts'
-import type { ChangeSet } from '../orchestrator/change-set.ts'
-import { errorText, explain, type Explanation, type NodeRefusal } from './explain.ts'
-import { filters, type Candidate, type Filter, type Needs } from './filters.ts'
+import { explain, formatPendingError, type Explanation, type NodeRejection } from './explain.ts'
+import { filters, type Candidate, type Filter, type TaskRequirements } from './filters.ts'
 import { NodeInfo } from './node-info.ts'
-import { bySpread } from './spread.ts'
+import { applySpreadPreferences } from './spread.ts'
 
-/** So many failures of a service on a node within five minutes, and it is the last one to try. */
-const failuresToAvoid = 5
+/**
+ * A node on which a service failed this often within five minutes is chosen last for that service.
+ */
+const maxRecentFailures = 5
 
-export type Choice =
-  /** `startsAfter`: it fits only once that task has ended. */
+/** The state that the scheduler reads and edits. The orchestrator's `ChangeSet` implements it. */
+export interface SchedulerStore {
+  readonly nowMs: number
+  readonly random: Random
+  readonly catalog: { readonly index: number }
+  nodes(): NodeView[]
+  tasks(): TaskView[]
+  task(id: string): TaskView | undefined
+  tasksOf(serviceId: string): TaskView[]
+  patchTask(task: TaskView, patch: Partial<Task>): TaskView
+}
+
+/** The node for a task, or why there is none. */
+export type NodeSelection =
+  /** With `startsAfter`, the task fits only once that task has terminated. */
   | { readonly kind: 'node'; readonly node: NodeId; readonly startsAfter?: TaskView }
   | { readonly kind: 'none'; readonly explanation: Explanation }
 
-/** Where tasks can run, counted once for a pass and kept true while it places them. */
-export class Placement {
-  readonly #sheet: ChangeSet
+/**
+ * Assigns tasks to nodes: filters the nodes, applies spread preferences, and picks the least
+ * loaded. One instance serves one pass. It computes each node's load once and updates it on each
+ * assignment.
+ */
+export class Scheduler {
+  readonly #store: SchedulerStore
   readonly #candidates: ReadonlyMap<NodeId, Candidate>
 
-  constructor(sheet: ChangeSet, observed: Observed) {
-    this.#sheet = sheet
+  constructor(store: SchedulerStore, observed: Observed) {
+    this.#store = store
     this.#candidates = new Map(
-      sheet.nodes().map((node) => {
+      store.nodes().map((node) => {
         const presence = presenceOf(observed, node.id)
         const record = observed.nodes.get(node.id)
         const isFollowing = observed.contacts.get(node.id)?.isFollowing !== false
-        return [node.id, { node, presence, record, isFollowing, load: new NodeInfo() }]
+        return [node.id, { node, presence, record, isFollowing, info: new NodeInfo() }]
       }),
     )
-    for (const task of sheet.tasks()) this.#count(task)
+    for (const task of store.tasks()) this.#addLoad(task)
   }
 
-  choose(needs: Needs): Choice {
-    const refusals: NodeRefusal[] = []
-    const fitting: Candidate[] = []
+  /** Selects the best node without assigning anything. */
+  selectNode(requirements: TaskRequirements): NodeSelection {
+    const rejections: NodeRejection[] = []
+    const eligible: Candidate[] = []
     for (const candidate of this.#candidates.values()) {
-      const refusal = firstRefusal(candidate, needs, filters)
-      if (refusal === null) fitting.push(candidate)
-      else refusals.push(refusal)
+      const rejection = runFilters(candidate, requirements, filters)
+      if (rejection === null) eligible.push(candidate)
+      else rejections.push(rejection)
     }
-    const spread = bySpread(fitting, needs, [...this.#candidates.values()])
-    const best = leastLoaded(spread, needs, this.#sheet.random)
+    const spread = applySpreadPreferences(eligible, requirements, [...this.#candidates.values()])
+    const best = leastLoaded(spread, requirements, this.#store.random)
     if (best !== null) return { kind: 'node', node: best.node.id }
-    return { kind: 'none', explanation: explain(refusals) }
+    return { kind: 'none', explanation: explain(rejections) }
   }
 
   /**
-   * Chooses a node for a task of a replicated service. A start-first successor that fits nowhere
-   * beside its predecessor falls back to stop-first, unless another slot is about to free room.
+   * Selects a node for a task of a replicated service. A start-first successor that fits nowhere
+   * beside its predecessor falls back to stop-first, unless another slot is about to free capacity.
    */
-  chooseFor(task: TaskView): Choice {
+  selectNodeFor(task: TaskView): NodeSelection {
     const { serviceId, spec, slot } = task
     // Once released, it no longer waits for its predecessor, which may come back with a lost node.
-    const waits = task.desired === 'ready'
-    const replaces = waits ? this.#sheet.task(task.body.StartsAfter ?? '') : undefined
-    const choice = this.choose({ serviceId, spec, slot, replaces })
-    if (choice.kind === 'node' || replaces !== undefined || task.body.IsUpdate !== true)
-      return choice
-    const live = this.#sheet.tasksOf(serviceId).filter((other) => this.#isLive(other))
+    const isWaiting = task.desired === 'ready'
+    const replaces = isWaiting ? this.#store.task(task.body.StartsAfter ?? '') : undefined
+    const selection = this.selectNode({ serviceId, spec, slot, replaces })
+    if (selection.kind === 'node' || replaces !== undefined || task.body.IsUpdate !== true)
+      return selection
+    const live = this.#store.tasksOf(serviceId).filter((other) => this.#isLive(other))
     const old = live.find((other) => other.slot === slot && other.isRunnable)
-    if (old === undefined || willFreeRoom(live)) return choice
-    const instead = this.choose({ serviceId, spec, slot, replaces: old })
-    return instead.kind === 'node' ? { ...instead, startsAfter: old } : choice
+    if (old === undefined || willFreeCapacity(live)) return selection
+    const stopFirst = this.selectNode({ serviceId, spec, slot, replaces: old })
+    return stopFirst.kind === 'node' ? { ...stopFirst, startsAfter: old } : selection
   }
 
   #isLive({ node, hasEnded }: TaskView): boolean {
     return !hasEnded && node !== null && this.#candidates.get(node)?.presence === 'alive'
   }
 
-  /** Why not on this node; null when it fits. */
-  refusalOn(node: NodeId, needs: Needs): NodeRefusal | null {
+  /** Returns why a task does not fit on this node, or null if it does. */
+  checkNode(node: NodeId, requirements: TaskRequirements): NodeRejection | null {
     const candidate = this.#candidates.get(node)
     if (candidate === undefined) return { filter: 'readiness', reason: 'removed' }
-    return firstRefusal(candidate, needs, filters)
+    return runFilters(candidate, requirements, filters)
   }
 
+  /** Assigns a task to a node, and adds it to that node's load. */
   assign(task: TaskView, node: NodeId): TaskView {
-    const assigned = this.#sheet.patchTask(task, {
+    const assigned = this.#store.patchTask(task, {
       NodeID: node,
-      Generation: this.#sheet.catalog.index + 1,
+      Generation: this.#store.catalog.index + 1,
       Status: {
-        Timestamp: formatRfc3339(this.#sheet.nowMs),
+        Timestamp: formatRfc3339(this.#store.nowMs),
         State: 'assigned',
         Message: 'assigned to a node',
       },
     })
-    this.#count(assigned)
+    this.#addLoad(assigned)
     return assigned
   }
 
-  #count(task: TaskView): void {
-    if (task.node !== null) this.#candidates.get(task.node)?.load.add(task, this.#sheet.nowMs)
+  #addLoad(task: TaskView): void {
+    if (task.node !== null) this.#candidates.get(task.node)?.info.add(task, this.#store.nowMs)
   }
 }
 
 /** Whether a task is stopping, or will be when its start-first successor runs. */
-function willFreeRoom(live: readonly TaskView[]): boolean {
+function willFreeCapacity(live: readonly TaskView[]): boolean {
   const replaced = new Set(live.map((task) => task.body.StartsAfter))
-  const own = live.filter((task) => !replaced.has(task.id))
+  const remaining = live.filter((task) => !replaced.has(task.id))
   return (
-    own.some((task) => !task.isRunnable) || new Set(own.map(({ slot }) => slot)).size < own.length
+    remaining.some((task) => !task.isRunnable) ||
+    new Set(remaining.map(({ slot }) => slot)).size < remaining.length
   )
 }
 
-/** Gives a node to every task that has none; those that fit nowhere say why. */
-export function placeTasks(sheet: ChangeSet, placement: Placement): Map<string, Explanation> {
+/**
+ * Assigns every unassigned runnable task, and marks those that fit nowhere as pending.
+ *
+ * @returns The explanations for pending tasks, by task id and by service id.
+ */
+export function scheduleTasks(
+  store: SchedulerStore,
+  scheduler: Scheduler,
+): Map<string, Explanation> {
   const explanations = new Map<string, Explanation>()
-  for (const task of sheet.tasks()) {
+  for (const task of store.tasks()) {
     if (task.node !== null || !task.isRunnable) continue
-    const choice = placement.chooseFor(task)
-    if (choice.kind === 'node') {
-      const StartsAfter = choice.startsAfter?.id
-      if (StartsAfter !== undefined) sheet.patchTask(task, { StartsAfter, DesiredState: 'ready' })
-      placement.assign(task, choice.node)
+    const selection = scheduler.selectNodeFor(task)
+    if (selection.kind === 'node') {
+      const StartsAfter = selection.startsAfter?.id
+      if (StartsAfter !== undefined) store.patchTask(task, { StartsAfter, DesiredState: 'ready' })
+      scheduler.assign(task, selection.node)
       continue
     }
-    markPending(sheet, task, errorText(choice.explanation))
-    explanations.set(task.id, choice.explanation)
-    explanations.set(task.serviceId, choice.explanation)
+    markPending(store, task, formatPendingError(selection.explanation))
+    explanations.set(task.id, selection.explanation)
+    explanations.set(task.serviceId, selection.explanation)
   }
   return explanations
 }
 
-function markPending(sheet: ChangeSet, task: TaskView, err: string): void {
+function markPending(store: SchedulerStore, task: TaskView, err: string): void {
   const { State, Timestamp, Err } = task.body.Status
   if (State === 'pending' && Err === err) return
-  const since = State === 'pending' ? Timestamp : formatRfc3339(sheet.nowMs)
+  const since = State === 'pending' ? Timestamp : formatRfc3339(store.nowMs)
   const status = {
     Timestamp: since,
     State: 'pending',
-    Message: 'waits for a node',
+    Message: 'waiting for a node',
     Err: err,
   } as const
-  sheet.patchTask(task, { Status: status })
+  store.patchTask(task, { Status: status })
 }
 
-/** Why a task must not be on this node, whether that is up or full or not; null when it may. */
-export function lastingRefusal(node: NodeView, needs: Needs): NodeRefusal | null {
-  const well = { presence: 'alive', record: undefined, isFollowing: true } as const
-  return firstRefusal({ node, ...well, load: new NodeInfo() }, needs, lastingFilters)
+/** Runs only the filters that ignore a node's health and load. Returns null if the node passes. */
+export function checkStaticFilters(
+  node: NodeView,
+  requirements: TaskRequirements,
+): NodeRejection | null {
+  const healthy = { presence: 'alive', record: undefined, isFollowing: true } as const
+  return runFilters({ node, ...healthy, info: new NodeInfo() }, requirements, staticFilters)
 }
 
-const lastingFilters = filters.filter((filter) => filter.isLasting)
+const staticFilters = filters.filter((filter) => filter.isStatic)
 
-function firstRefusal(
+function runFilters(
   candidate: Candidate,
-  needs: Needs,
-  asked: readonly Filter[],
-): NodeRefusal | null {
-  for (const filter of asked) {
-    const reason = filter.refuses(candidate, needs)
+  requirements: TaskRequirements,
+  pipeline: readonly Filter[],
+): NodeRejection | null {
+  for (const filter of pipeline) {
+    const reason = filter.check(candidate, requirements)
     if (reason !== null) return { filter: filter.name, reason }
   }
   return null
 }
 
-/** Swarm's spread: fewest tasks of the service, then fewest at all; equals are drawn among. */
+/**
+ * Swarm's spread strategy: fewest tasks of the service, then fewest overall. Ties break at random.
+ */
 function leastLoaded(
   candidates: readonly Candidate[],
-  needs: Needs,
+  requirements: TaskRequirements,
   random: Random,
 ): Candidate | null {
   let best: Candidate[] = []
   for (const candidate of candidates) {
-    const order = best[0] === undefined ? -1 : compareLoad(candidate, best[0], needs)
+    const order = best[0] === undefined ? -1 : compareLoad(candidate, best[0], requirements)
     if (order < 0) best = [candidate]
     else if (order === 0) best.push(candidate)
   }
   return best.length === 0 ? null : (best[random.below(best.length)] ?? null)
 }
 
-function compareLoad(left: Candidate, right: Candidate, needs: Needs): number {
-  const { serviceId, slot, replaces } = needs
-  const isBad = ({ load }: Candidate): number =>
-    Number(load.failuresOf(serviceId) >= failuresToAvoid)
+function compareLoad(left: Candidate, right: Candidate, requirements: TaskRequirements): number {
+  const { serviceId, slot, replaces } = requirements
+  const failingRank = ({ info }: Candidate): number =>
+    Number(info.failureCount(serviceId) >= maxRecentFailures)
   return (
-    isBad(left) - isBad(right) ||
-    left.load.slotsOf(serviceId, slot) - right.load.slotsOf(serviceId, slot) ||
-    left.load.wantedWithout(replaces) - right.load.wantedWithout(replaces)
+    failingRank(left) - failingRank(right) ||
+    left.info.slotCount(serviceId, slot) - right.info.slotCount(serviceId, slot) ||
+    left.info.runnableWithout(replaces) - right.info.runnableWithout(replaces)
   )
 }

@@ -1,30 +1,31 @@
 import type { NodeView } from '../model/node.ts'
 import { labelOf } from './constraint.ts'
-import type { Candidate, Needs } from './filters.ts'
+import type { Candidate, TaskRequirements } from './filters.ts'
 
 /**
- * Of the nodes that fit, those in the branches that have the fewest tasks of the service: the first
- * preference divides the nodes by the value of a label, the next divides every branch again. Nodes
- * without the label are one branch of their own. Tasks on nodes that do not fit count for theirs.
+ * Applies spread preferences: keeps the eligible nodes in the branches with the fewest tasks of the
+ * service. The first preference partitions the nodes by the value of a label, and each further one
+ * partitions every branch again. Nodes without the label form one branch. Tasks on ineligible nodes
+ * count for their branch too.
  */
-export function bySpread(
-  fitting: readonly Candidate[],
-  needs: Needs,
+export function applySpreadPreferences(
+  eligible: readonly Candidate[],
+  requirements: TaskRequirements,
   all: readonly Candidate[],
 ): readonly Candidate[] {
-  let chosen = fitting
+  let chosen = eligible
   const path: string[] = []
-  for (const descriptor of needs.spec.spreadDescriptors) {
+  for (const descriptor of requirements.spec.spreadDescriptors) {
     path.push(descriptor)
     const branchOf = ({ node }: Candidate): string => JSON.stringify(path.map(valueOn(node)))
-    const filled = new Map<string, number>()
-    for (const one of all) {
-      const count = one.load.slotsOf(needs.serviceId, needs.slot)
-      filled.set(branchOf(one), (filled.get(branchOf(one)) ?? 0) + count)
+    const counts = new Map<string, number>()
+    for (const candidate of all) {
+      const count = candidate.info.slotCount(requirements.serviceId, requirements.slot)
+      counts.set(branchOf(candidate), (counts.get(branchOf(candidate)) ?? 0) + count)
     }
-    const countOf = (one: Candidate): number => filled.get(branchOf(one)) ?? 0
+    const countOf = (candidate: Candidate): number => counts.get(branchOf(candidate)) ?? 0
     const fewest = Math.min(...chosen.map(countOf))
-    chosen = chosen.filter((one) => countOf(one) === fewest)
+    chosen = chosen.filter((candidate) => countOf(candidate) === fewest)
   }
   return chosen
 }
@@ -34,8 +35,8 @@ const valueOn =
   (descriptor: string): string =>
     labelOf(node, descriptor) ?? ''
 
-/** Why a preference cannot be followed; null when it can. */
-export function preferenceProblem(descriptor: string): string | null {
+/** Returns an error message if a spread descriptor does not name a label, or else null. */
+export function validatePreference(descriptor: string): string | null {
   if (/^(?:node|engine)\.labels\..+$/i.test(descriptor)) return null
   return `placement preference spread=${descriptor} must name node.labels.KEY or engine.labels.KEY`
 }

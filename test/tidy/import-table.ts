@@ -112,7 +112,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   ],
   'src/routing': ['mesh/base', 'src/model'],
   'src/runtime': ['mesh/base'],
-  'src/scheduler': ['mesh/base', 'src/formats', 'src/model', 'src/orchestrator'],
+  'src/scheduler': ['mesh/base', 'src/formats', 'src/model'],
   'src/state': [
     'mesh/base',
     'mesh/catalog',

@@ -17,8 +17,8 @@ import { publishPorts } from '../../model/published-ports.ts'
 import { rollBack } from '../../model/rollback.ts'
 import { serviceClaims, validateServiceName } from '../../model/service.ts'
 import { withTaskDefaults } from '../../model/task-spec.ts'
-import { constraintProblem } from '../../scheduler/constraint.ts'
-import { preferenceProblem } from '../../scheduler/spread.ts'
+import { validateConstraint } from '../../scheduler/constraint.ts'
+import { validatePreference } from '../../scheduler/spread.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { asJson, type Stored } from '../server/lookup.ts'
@@ -147,8 +147,8 @@ function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortC
 function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec): void {
   const spreads = (placement?.Preferences ?? []).map(({ Spread: spread }) => spread)
   const problems = [
-    ...(placement?.Constraints ?? []).map(constraintProblem),
-    ...spreads.map((spread) => preferenceProblem(spread?.SpreadDescriptor ?? '')),
+    ...(placement?.Constraints ?? []).map(validateConstraint),
+    ...spreads.map((spread) => validatePreference(spread?.SpreadDescriptor ?? '')),
   ]
   const problem = problems.find((candidate) => candidate !== null)
   if (problem !== undefined) throw badRequest(`invalid service spec: ${problem}`)

@@ -3,8 +3,7 @@ import { generateId } from '../../../mesh/base/ids.ts'
 import type { Service, ServiceSpec } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById, serviceView } from '../../model/service.ts'
-import { startFirstWarning } from '../../orchestrator/start-first-warning.ts'
-import { whyPending } from '../../scheduler/why-pending.ts'
+import { explainPending, startFirstWarning } from '../../orchestrator/dry-run.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, hasStatus } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
@@ -179,7 +178,7 @@ export async function explainService(
   const { id } = findService(view, reference)
   if (context.forwardToLeader(request)) return
   const service = serviceById(view.catalog, id)
-  const explanation = service === undefined ? null : whyPending(view, service)
+  const explanation = service === undefined ? null : explainPending(view, service)
   sendJson(request, 200, {
     Lines: explanation?.lines.map((line) => line.text) ?? [],
     Hint: explanation?.hint ?? '',

@@ -4,7 +4,7 @@ import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById } from '../../model/service.ts'
 import { taskById } from '../../model/task.ts'
-import { isOutdated } from '../../orchestrator/task-dirty.ts'
+import { isTaskDirty } from '../../orchestrator/task-dirty.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { hasStatus } from '../server/api-error.ts'
@@ -110,7 +110,7 @@ function isUpToDate({ id, body }: Stored<Task>, view: ClusterView): boolean {
   const task = taskById(view.catalog, id)
   const service = serviceById(view.catalog, body.ServiceID)
   if (task === undefined || service === undefined) return false
-  return !isOutdated(task, service, nodeById(view.catalog, body.NodeID ?? ''))
+  return !isTaskDirty(task, service, nodeById(view.catalog, body.NodeID ?? ''))
 }
 
 function labelsOf(task: Task, view: ClusterView): Readonly<Record<string, string>> {

@@ -11,7 +11,7 @@ import type { ControlMachine } from './machine.ts'
 import type { ControlWorld } from './world.ts'
 
 /** What one pass of the leader writes at most; beyond that a rule may be kept by the next one only. */
-const changesPerPass = 500
+const maxChangesPerPass = 500
 const historyLimit = 5
 
 /** Watches every word of a leader, every entry of the table and every container. */
@@ -37,7 +37,7 @@ export class ControlChecker {
     if (result.kind === 'refused') {
       return this.#report('passes', `contradicts what its leader knows: ${result.refusal.code}`)
     }
-    if (changes.length >= changesPerPass) return
+    if (changes.length >= maxChangesPerPass) return
     this.#judgeAssignments(seen, catalog)
     this.#judgeNodes(catalog)
     for (const service of servicesOf(catalog)) {
@@ -59,7 +59,7 @@ export class ControlChecker {
     if (!transaction.request.startsWith('pass')) return
     const seen = this.#world.agreement.at(Number(transaction.request.split(' ').at(-1)))
     const leader = managers.leader
-    if (leader === null || transaction.changes.length >= changesPerPass) return
+    if (leader === null || transaction.changes.length >= maxChangesPerPass) return
     for (const service of servicesOf(after)) {
       // Somebody changed what is wanted while the pass was on its way: the next one follows.
       if (seen.get('service', service.id)?.version !== before.get('service', service.id)?.version)

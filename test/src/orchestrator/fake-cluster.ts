@@ -16,8 +16,8 @@ import type {
 } from '../../../src/model/observed.ts'
 import { serviceByName, serviceClaims, type ServiceView } from '../../../src/model/service.ts'
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '../../../src/model/task.ts'
-import { emptyMemory, type LeaderState } from '../../../src/orchestrator/leader-state.ts'
-import { reconcile, type Reconciled } from '../../../src/orchestrator/reconcile.ts'
+import { initialLeaderState, type LeaderState } from '../../../src/orchestrator/lost-nodes.ts'
+import { reconcile, type ReconcileResult } from '../../../src/orchestrator/reconcile.ts'
 
 export interface NodeOptions {
   readonly labels?: Readonly<Record<string, string>>
@@ -37,8 +37,8 @@ export const idOf = (name: string): NodeId => nodeId(name.toLowerCase().padEnd(2
 export class FakeCluster {
   catalog: Catalog = Catalog.empty
   nowMs = 1_700_000_000_000
-  memory: LeaderState = emptyMemory
-  last: Reconciled | null = null
+  leaderState: LeaderState = initialLeaderState
+  last: ReconcileResult | null = null
   readonly members = new Map<NodeId, Member>()
   readonly records = new Map<string, { readonly node: NodeId; readonly record: TaskRecord }>()
   readonly nodeRecords = new Map<NodeId, NodeRecord>()
@@ -195,10 +195,10 @@ export class FakeCluster {
   }
 
   /** One pass of the leader, written. */
-  pass(): Reconciled {
-    const { view, nowMs, memory } = this
-    const answer = reconcile({ view, nowMs, random: this.#random, memory })
-    this.memory = answer.memory
+  pass(): ReconcileResult {
+    const { view, nowMs, leaderState } = this
+    const answer = reconcile({ view, nowMs, random: this.#random, state: leaderState })
+    this.leaderState = answer.state
     this.last = answer
     if (answer.changes.length > 0) this.apply(answer.changes)
     return answer

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TaskSpec } from '../../../src/model/docker.ts'
-import { whyPending } from '../../../src/scheduler/why-pending.ts'
+import { explainPending } from '../../../src/orchestrator/dry-run.ts'
 import { FakeCluster, idOf } from './fake-cluster.ts'
 
 const global = (
@@ -110,5 +110,5 @@ test('it says which nodes fit but cannot take it, and when none fits', () => {
   const { explanations } = twin.pass()
   assert.equal(explanations.get(big)?.lines[0]?.text, '2 nodes: insufficient memory')
   assert.match(explanations.get(nowhere)?.lines[0]?.text ?? '', /2 nodes: constraint/)
-  assert.deepEqual(whyPending(twin.view, twin.service('big')), explanations.get(big))
+  assert.deepEqual(explainPending(twin.view, twin.service('big')), explanations.get(big))
 })

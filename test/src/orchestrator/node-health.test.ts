@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeById, nodesOf } from '../../../src/model/node.ts'
 import { nodeStoppingMessage, type NodeRecord } from '../../../src/model/observed.ts'
-import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
+import { initialLeaderState } from '../../../src/orchestrator/lost-nodes.ts'
 import { dataPathWarning } from '../../../src/orchestrator/node-health.ts'
 import { FakeCluster, idOf } from './fake-cluster.ts'
 
@@ -114,7 +114,7 @@ test('a new leader keeps an unhealthy node Down', () => {
   const twin = cluster(2)
   report(twin, 'n2', engineDown)
   run(twin, 30_000)
-  twin.memory = emptyMemory
+  twin.leaderState = initialLeaderState
   assert.deepEqual(twin.pass().changes, [])
   assert.deepEqual(down(twin), ['n2'])
 })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom, type Random } from '../../../mesh/base/random.ts'
 import { isPresent, presenceOf } from '../../../src/model/observed.ts'
-import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
+import { initialLeaderState } from '../../../src/orchestrator/lost-nodes.ts'
 import { FakeCluster, idOf } from './fake-cluster.ts'
 
 const names = ['n1', 'n2', 'n3', 'n4', 'n5']
@@ -112,6 +112,6 @@ test('after a pass, the next one about the same facts has nothing to do', () => 
 
 test('a new leader, who remembers nothing, changes nothing in a cluster at rest', () => {
   const twin = startCluster(1)
-  twin.memory = emptyMemory
+  twin.leaderState = initialLeaderState
   assert.deepEqual(twin.pass().changes, [])
 })

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TaskSpec, TaskState } from '../../../src/model/docker.ts'
 import type { TaskView } from '../../../src/model/task.ts'
-import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
+import { initialLeaderState } from '../../../src/orchestrator/lost-nodes.ts'
 import { FakeCluster } from './fake-cluster.ts'
 
 function oneTask(policy: TaskSpec['RestartPolicy'] = {}): FakeCluster {
@@ -162,7 +162,7 @@ test('quick failures in a row wait longer and longer, to a minute; a long run fo
     endTask(twin)
     const dueAtMs = twin.last?.wakeAtMs ?? 0
     waits.push(dueAtMs - twin.nowMs)
-    twin.memory = emptyMemory
+    twin.leaderState = initialLeaderState
     twin.wait(dueAtMs - twin.nowMs)
     twin.settle()
   }

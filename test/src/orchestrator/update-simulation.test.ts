@@ -5,7 +5,7 @@ import type { ServiceSpec } from '../../../src/model/docker.ts'
 import { nodeById } from '../../../src/model/node.ts'
 import { isPresent, presenceOf } from '../../../src/model/observed.ts'
 import type { TaskView } from '../../../src/model/task.ts'
-import { emptyMemory } from '../../../src/orchestrator/leader-state.ts'
+import { initialLeaderState } from '../../../src/orchestrator/lost-nodes.ts'
 import { FakeCluster, idOf } from './fake-cluster.ts'
 
 const names = ['n1', 'n2', 'n3', 'n4']
@@ -79,7 +79,7 @@ function disturb(twin: FakeCluster, random: Random): void {
     case 6:
       return failOne(twin, random)
     case 7:
-      twin.memory = emptyMemory
+      twin.leaderState = initialLeaderState
       return
     default:
       return twin.wait(random.below(30_000))

@@ -1,7 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeView, type NodeView } from '../../../src/model/node.ts'
-import { constraintProblem, parseConstraint, satisfies } from '../../../src/scheduler/constraint.ts'
+import {
+  validateConstraint,
+  parseConstraint,
+  satisfies,
+} from '../../../src/scheduler/constraint.ts'
 import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
 
 function theNode(): NodeView {
@@ -72,6 +76,6 @@ for (const text of [
 ]) {
   test(`${JSON.stringify(text)} is no constraint, and says what one looks like`, () => {
     assert.equal(parseConstraint(text), null)
-    assert.match(constraintProblem(text) ?? '', /key==value or key!=value/)
+    assert.match(validateConstraint(text) ?? '', /key==value or key!=value/)
   })
 }

@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import type { ServiceSpec, TaskSpec } from '../../../src/model/docker.ts'
 import { nodeById } from '../../../src/model/node.ts'
 import { nodeStoppingMessage } from '../../../src/model/observed.ts'
-import { errorText } from '../../../src/scheduler/explain.ts'
-import { whyPending } from '../../../src/scheduler/why-pending.ts'
+import { formatPendingError } from '../../../src/scheduler/explain.ts'
+import { explainPending } from '../../../src/orchestrator/dry-run.ts'
 import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
 
 function spec(template: Partial<TaskSpec>, replicas = 1): Partial<ServiceSpec> {
@@ -47,12 +47,12 @@ test('what keeps a task waiting is told per reason, with a hint, and placed when
     ['2 nodes: constraint node.labels.zone==a not satisfied', '1 node: insufficient memory'],
   )
   assert.match(explanation?.hint ?? '', /--label-add zone=a NODE/)
-  assert.deepEqual(whyPending(twin.view, twin.service('web')), explanation)
+  assert.deepEqual(explainPending(twin.view, twin.service('web')), explanation)
   assert.deepEqual(twin.pass().changes, [], 'an unchanged reason is not written again')
   twin.patchNode('n1', (node) => ({ ...node, Spec: { ...node.Spec, Labels: { zone: 'a' } } }))
   twin.settle()
   assert.equal(twin.running[0]?.node, idOf('n1'))
-  assert.equal(whyPending(twin.view, twin.service('web')), null)
+  assert.equal(explainPending(twin.view, twin.service('web')), null)
 })
 
 test('reservations add up on a node until it is full', () => {
@@ -163,8 +163,8 @@ test('a node that is alive and takes no orders gets no task, and its state says 
   twin.addNode('n1')
   twin.contacts.set(idOf('n1'), { isFollowing: false, clockAheadMs: 0 })
   twin.addService('web', spec({}))
-  assert.equal(pendingErr(twin), 'no suitable node (takes no orders on 1 node)')
-  assert.match(nodeById(twin.catalog, idOf('n1'))?.message ?? '', /managers cannot talk to it/)
+  assert.equal(pendingErr(twin), 'no suitable node (not connected to the managers on 1 node)')
+  assert.match(nodeById(twin.catalog, idOf('n1'))?.message ?? '', /managers cannot connect to it/)
   twin.contacts.clear()
   twin.settle()
   assert.equal(twin.running.length, 1)
@@ -209,7 +209,7 @@ test('equals are drawn among by chance', () => {
 
 test('an explanation without lines is about a cluster without nodes', () => {
   assert.equal(
-    errorText({ nodes: 0, lines: [], hint: '' }),
+    formatPendingError({ nodes: 0, lines: [], hint: '' }),
     'no suitable node (there are no nodes)',
   )
 })
@@ -285,7 +285,7 @@ test('a successor that finds no node while its predecessor serves is explained t
   twin.settle()
   twin.patchSpec('web', spec({ Resources: { Reservations: { MemoryBytes: 2 ** 50 } } }))
   twin.pass()
-  const lines = whyPending(twin.view, twin.service('web'))?.lines.map((line) => line.text)
+  const lines = explainPending(twin.view, twin.service('web'))?.lines.map((line) => line.text)
   assert.deepEqual(lines, ['3 nodes: insufficient memory'])
 })
 
@@ -298,6 +298,6 @@ test('a global service that has no room for its updated task says so', () => {
   const more = { Reservations: { MemoryBytes: 2 ** 20 + 1 } }
   twin.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'v2' }, Resources: more } })
   twin.settle()
-  const lines = whyPending(twin.view, twin.service('web'))?.lines.map((line) => line.text)
+  const lines = explainPending(twin.view, twin.service('web'))?.lines.map((line) => line.text)
   assert.deepEqual(lines, ['1 node: insufficient memory'])
 })

@@ -6,21 +6,22 @@ import { compareTaskStates, hasEnded, type TaskView } from '../model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 
 /**
- * Takes over what nodes report about their tasks. Only forward, and only from the node that the task
- * was given to, about that assignment: a record may be old, or of a node that nobody asked.
+ * Copies task states from the gossiped records into the catalog, and marks the tasks of removed
+ * nodes as orphaned. A record may be stale or come from the wrong node, so it counts only if it is
+ * from the assigned node, is about this assignment, and moves the state forward.
  */
-export function adoptObservedStatus(sheet: ChangeSet, observed: Observed): void {
-  for (const task of sheet.tasks()) {
+export function adoptObservedStatus(changeSet: ChangeSet, observed: Observed): void {
+  for (const task of changeSet.tasks()) {
     const record = task.hasEnded ? undefined : taskRecordOf(observed, task)
     if (record === undefined || task.generation !== record.generation) continue
     if (compareTaskStates(record.state, task.state) <= 0) continue
-    sheet.patchTask(task, {
+    changeSet.patchTask(task, {
       Status: statusFrom(record, task),
       ...(record.state === 'running' && { RunningAt: record.at }),
     })
   }
-  for (const task of sheet.tasks()) {
-    if (!task.hasEnded && isOrphaned(sheet, task)) orphan(sheet, task)
+  for (const task of changeSet.tasks()) {
+    if (!task.hasEnded && isOrphaned(changeSet, task)) orphan(changeSet, task)
   }
 }
 
@@ -28,7 +29,7 @@ function statusFrom(record: TaskRecord, task: TaskView): TaskStatus {
   const isRejected = task.stopCause === 'not-eligible' && hasEnded(record.state)
   return {
     Timestamp: record.at,
-    ...(isRejected ? rejection : saidIn(record)),
+    ...(isRejected ? rejection : reportedStatus(record)),
     ContainerStatus: {
       ContainerID: record.containerId,
       PID: record.pid,
@@ -49,40 +50,43 @@ function hostPortStatus(reported: readonly HostModePort[], task: TaskView): Port
   const rest = task.spec.hostPorts.filter(
     (port) => port.publishedPort > 0 && !known.has(keyOf(port)),
   )
-  return [...reported, ...rest].map(inDocker)
+  return [...reported, ...rest].map(toPortConfig)
 }
 
-/** A warning of a live task can pass, so only the final error is stored. The API adds the rest. */
-const saidIn = ({ state, message, err }: TaskRecord): Omit<TaskStatus, 'Timestamp'> => ({
+/**
+ * The error of a live task may be transient, so only a final one is stored. The API adds the
+ * others.
+ */
+const reportedStatus = ({ state, message, err }: TaskRecord): Omit<TaskStatus, 'Timestamp'> => ({
   State: state,
   Message: message,
   ...(err !== '' && hasEnded(state) && { Err: err }),
 })
 
-/** In Swarm's words, although it only counts as over once its container is. */
+/** Swarm's wording. Unlike in Swarm, it is set only after the container has stopped. */
 const rejection: Omit<TaskStatus, 'Timestamp'> = {
   State: 'rejected',
   Message: 'task rejected by constraint enforcer',
   Err: 'assigned node no longer meets constraints',
 }
 
-const inDocker = ({ protocol, targetPort, publishedPort }: HostModePort): PortConfig => ({
+const toPortConfig = ({ protocol, targetPort, publishedPort }: HostModePort): PortConfig => ({
   Protocol: protocol,
   TargetPort: targetPort,
   PublishedPort: publishedPort,
   PublishMode: 'host',
 })
 
-/** Its node was removed from the cluster: nobody will ever say how it ended. */
-const isOrphaned = (sheet: ChangeSet, task: TaskView): boolean =>
-  task.node !== null && sheet.node(task.node) === undefined
+/** The task's node was removed from the cluster, so its final state will never be reported. */
+const isOrphaned = (changeSet: ChangeSet, task: TaskView): boolean =>
+  task.node !== null && changeSet.node(task.node) === undefined
 
-function orphan(sheet: ChangeSet, task: TaskView): void {
+function orphan(changeSet: ChangeSet, task: TaskView): void {
   const Status: TaskStatus = {
     ...task.body.Status,
-    Timestamp: formatRfc3339(sheet.nowMs),
+    Timestamp: formatRfc3339(changeSet.nowMs),
     State: 'orphaned',
     Message: 'its node was removed',
   }
-  sheet.patchTask(task, { Status })
+  changeSet.patchTask(task, { Status })
 }

@@ -1,0 +1,74 @@
+// Questions that the API answers by running the scheduler on a change set that is then discarded.
+import { SeededRandom } from '../../mesh/base/random.ts'
+import type { ClusterView } from '../model/observed.ts'
+import type { ServiceView } from '../model/service.ts'
+import type { Explanation } from '../scheduler/explain.ts'
+import type { TaskRequirements } from '../scheduler/filters.ts'
+import { Scheduler } from '../scheduler/scheduler.ts'
+import { ChangeSet, NextDeadline } from './change-set.ts'
+import { reconcileGlobal } from './global.ts'
+import { isTaskDirty } from './task-dirty.ts'
+
+/**
+ * Warns the operator if `start-first` is not possible for this spec and falls back to stop-first.
+ *
+ * @param service - The service as it will be stored; `view` still holds its previous state.
+ * @returns The warning, or null if old and new tasks can run side by side.
+ */
+export function startFirstWarning(view: ClusterView, service: ServiceView): string | null {
+  if (service.rollout.order !== 'start-first') return null
+  const port = service.template.hostPorts.find(({ publishedPort }) => publishedPort > 0)
+  if (port !== undefined) {
+    const where = service.mode.kind === 'global' ? '' : ' unless another node is free'
+    const name = `${port.publishedPort}/${port.protocol}`
+    return `start-first falls back to stop-first${where}: two tasks on one node cannot share host-mode port ${name}. Publish it in ingress mode to update without a gap`
+  }
+  if (!lacksCapacity(view, service)) return null
+  return 'start-first falls back to stop-first: the reservations leave no room for a new task beside the old one. Lower them or add a node to update without a gap'
+}
+
+function lacksCapacity(view: ClusterView, service: ServiceView): boolean {
+  const changeSet = scratchChangeSet(view)
+  const scheduler = new Scheduler(changeSet, view.observed)
+  return changeSet.tasksOf(service.id).some((old) => {
+    if (!old.isRunnable || old.node === null) return false
+    if (!isTaskDirty(old, service, changeSet.node(old.node))) return false
+    const requirements = { serviceId: service.id, spec: service.template, slot: old.slot }
+    if (scheduler.checkNode(old.node, requirements) === null) return false
+    if (scheduler.checkNode(old.node, { ...requirements, replaces: old }) !== null) return false
+    return service.mode.kind === 'global' || scheduler.selectNode(requirements).kind === 'none'
+  })
+}
+
+/** The result of a dry run depends neither on the time nor on the random choice between nodes. */
+const scratchChangeSet = (view: ClusterView): ChangeSet =>
+  new ChangeSet(view, { nowMs: 0, random: new SeededRandom(0) })
+
+/**
+ * Explains why a service has fewer assigned tasks than it should. It works on any manager, from
+ * that
+ * manager's view.
+ *
+ * @returns Null if no task is missing, or if the leader is about to assign the missing ones.
+ */
+export function explainPending(view: ClusterView, service: ServiceView): Explanation | null {
+  const changeSet = scratchChangeSet(view)
+  const scheduler = new Scheduler(changeSet, view.observed)
+  if (service.mode.kind === 'global')
+    return reconcileGlobal(changeSet, service, { scheduler, nextDeadline: new NextDeadline() })
+  const runnable = changeSet.tasksOf(service.id).filter((task) => task.isRunnable)
+  const waiting = runnable.find((task) => task.node === null)
+  const slots = new Set(runnable.map((task) => task.slot))
+  if (waiting === undefined && slots.size >= service.mode.replicas) return null
+  const selection =
+    waiting === undefined
+      ? scheduler.selectNode(newTaskRequirements(service))
+      : scheduler.selectNodeFor(waiting)
+  return selection.kind === 'none' ? selection.explanation : null
+}
+
+const newTaskRequirements = (service: ServiceView): TaskRequirements => ({
+  serviceId: service.id,
+  spec: service.template,
+  slot: 0,
+})

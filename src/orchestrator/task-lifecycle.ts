@@ -1,0 +1,123 @@
+// Creates, stops and removes tasks in a change set.
+import { formatRfc3339 } from '../formats/rfc3339.ts'
+import type { StopCause, Task } from '../model/docker.ts'
+import { formatPortList, type PortList } from '../model/port-list.ts'
+import type { ServiceView } from '../model/service.ts'
+import { portRangesOf, portsOfRecord, portsOfTask } from '../model/task-ports.ts'
+import { newestFirst, runningAtMs, type TaskView } from '../model/task.ts'
+import type { ChangeSet } from './change-set.ts'
+import type { TaskStart } from './restart.ts'
+import { hostPortsOf } from './task-dirty.ts'
+
+/** Where and when a new task starts, and which task it replaces. */
+export interface NewTaskOptions {
+  /** 0 for a global service. */
+  readonly slot: number
+  readonly start: TaskStart
+  readonly isUpdate?: boolean
+  /** All current and past tasks of its slot or node. */
+  readonly history?: readonly TaskView[]
+  /** The running task that it replaces stop-first. */
+  readonly startsAfter?: TaskView | undefined
+}
+
+/**
+ * Creates a task from the service's current spec. It is unassigned and in desired state `ready`.
+ */
+export function createTask(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  { slot, start, isUpdate = false, history = [], startsAfter }: NewTaskOptions,
+): TaskView {
+  const AwaitedPorts = awaitedPorts(changeSet, history, isUpdate)
+  const body: Task = {
+    ServiceID: service.id,
+    ...(slot > 0 && { Slot: slot }),
+    Labels: meshLabels(service),
+    Spec: service.body.Spec.TaskTemplate,
+    Status: { Timestamp: formatRfc3339(changeSet.nowMs), State: 'new', Message: 'created' },
+    DesiredState: 'ready',
+    ServiceName: service.name,
+    ...portsOf(service),
+    ...(AwaitedPorts !== '' && { AwaitedPorts }),
+    ...(startsAfter !== undefined && { StartsAfter: startsAfter.id }),
+    ...(start.kind === 'after' && afterFailure(start, changeSet.nowMs)),
+    ...(isUpdate && { IsUpdate: true }),
+    ...labelsForTemplates(service),
+    SpecVersion: service.body.SpecVersion,
+    Generation: 0,
+  }
+  return changeSet.createTask(body)
+}
+
+function afterFailure(
+  { delayMs, failures, err }: Extract<TaskStart, { readonly kind: 'after' }>,
+  nowMs: number,
+): Pick<Task, 'NotBefore' | 'Restarts' | 'PreviousErr'> {
+  return {
+    ...(delayMs > 0 && { NotBefore: formatRfc3339(nowMs + delayMs) }),
+    ...(failures > 0 && { Restarts: failures }),
+    ...(err !== undefined && { PreviousErr: err }),
+  }
+}
+
+function portsOf(service: ServiceView): Pick<Task, 'HostPorts' | 'IngressPorts'> {
+  const host = hostPortsOf(service)
+  return { ...(host.length > 0 && { HostPorts: host }), IngressPorts: portRangesOf(service) }
+}
+
+/** The labels are copied only if a template uses them, which is rare. */
+function labelsForTemplates({ body, labels }: ServiceView): Pick<Task, 'ServiceLabels'> {
+  const isUsed = JSON.stringify(body.Spec.TaskTemplate).includes('.Service.Labels')
+  return isUsed ? { ServiceLabels: labels } : {}
+}
+
+/**
+ * A task needs its own copy of the `mesh.*` labels, because it outlives its service while it
+ * drains.
+ */
+function meshLabels(service: ServiceView): Record<string, string> {
+  const entries = Object.entries(service.labels).filter(([label]) => label.startsWith('mesh.'))
+  return Object.fromEntries(entries)
+}
+
+/**
+ * Returns the published TCP ports on which a new task must accept connections before it counts as
+ * running: those that its predecessor serves. A predecessor that never ran passes on the ports that
+ * it awaited. A plain restart awaits none, because no old task is kept running for it.
+ *
+ * @param history - All tasks of the slot, or of the node for a global service.
+ */
+function awaitedPorts(
+  changeSet: ChangeSet,
+  history: readonly TaskView[],
+  isUpdate: boolean,
+): PortList {
+  const running = history.find((task) => task.isRunnable && task.state === 'running')
+  const predecessor = running ?? newestFirst(history)[0]
+  if (predecessor === undefined) return ''
+  if (runningAtMs(predecessor) === null) return predecessor.body.AwaitedPorts ?? ''
+  const record = changeSet.recordOf(predecessor)
+  if (running === undefined && (!isUpdate || record === undefined)) return ''
+  // Without a record every port counts as served: waiting too long is safer than dropping traffic.
+  const closed = record === undefined ? new Set() : portsOfRecord(record).closed
+  const served = [...portsOfTask(predecessor.body).mappings.values()].filter(
+    ({ protocol, targetPort }) => protocol === 'tcp' && !closed.has(targetPort),
+  )
+  return formatPortList(served.map(({ publishedPort }) => publishedPort))
+}
+
+/** Shuts a task down, so that another can take its slot. An unassigned task is deleted at once. */
+export function stopTask(changeSet: ChangeSet, task: TaskView, cause: StopCause): void {
+  if (task.node === null) changeSet.deleteTask(task)
+  else changeSet.patchTask(task, { DesiredState: 'shutdown', StopCause: cause })
+}
+
+/**
+ * Marks a task for removal together with its slot, after a scale-down or the removal of its
+ * service.
+ */
+export function removeTask(changeSet: ChangeSet, task: TaskView): void {
+  if (task.node === null) changeSet.deleteTask(task)
+  else if (task.desired !== 'remove') changeSet.patchTask(task, { DesiredState: 'remove' })
+}
