@@ -8,7 +8,7 @@ import type {
   NewObject,
   ObjectKind,
   ObjectRef,
-  Refusal,
+  TransactionRefusal,
   StoredObject,
   Transaction,
 } from './types.ts'
@@ -82,7 +82,7 @@ class Draft {
     this.#claims = catalog.parts.claims
   }
 
-  applyChanges(changes: readonly Change[]): Refusal | null {
+  applyChanges(changes: readonly Change[]): TransactionRefusal | null {
     for (const change of changes) {
       const refusal = this.#applyChange(change)
       if (refusal !== null) return refusal
@@ -90,7 +90,7 @@ class Draft {
     return null
   }
 
-  applyClaims(): Refusal | null {
+  applyClaims(): TransactionRefusal | null {
     for (const { before } of this.#touched.values()) {
       for (const claim of before?.claims ?? []) this.#claims = this.#claims.delete(claim)
     }
@@ -127,7 +127,7 @@ class Draft {
     return { index: this.#stamp.index, reset: false, upserts, removals }
   }
 
-  #applyChange(change: Change): Refusal | null {
+  #applyChange(change: Change): TransactionRefusal | null {
     switch (change.kind) {
       case 'create':
         return this.#create(change.object)
@@ -140,7 +140,7 @@ class Draft {
     }
   }
 
-  #create(object: NewObject): Refusal | null {
+  #create(object: NewObject): TransactionRefusal | null {
     const ref = { kind: object.kind, id: object.id }
     const touched = this.#touch(ref)
     if (touched.after !== undefined) return { code: 'catalog/exists', ref }
@@ -148,7 +148,7 @@ class Draft {
     return null
   }
 
-  #update(object: NewObject, ifVersion: number | null): Refusal | null {
+  #update(object: NewObject, ifVersion: number | null): TransactionRefusal | null {
     const ref = { kind: object.kind, id: object.id }
     const touched = this.#touch(ref)
     const refusal = checkVersion(ref, touched.after, ifVersion)
@@ -157,7 +157,7 @@ class Draft {
     return null
   }
 
-  #delete({ kind, id }: ObjectRef, ifVersion: number | null): Refusal | null {
+  #delete({ kind, id }: ObjectRef, ifVersion: number | null): TransactionRefusal | null {
     const ref = { kind, id }
     const touched = this.#touch(ref)
     const refusal = checkVersion(ref, touched.after, ifVersion)
@@ -185,7 +185,7 @@ function checkVersion(
   ref: ObjectRef,
   object: StoredObject | undefined,
   expected: number | null,
-): Refusal | null {
+): TransactionRefusal | null {
   if (object === undefined) return { code: 'catalog/not-found', ref }
   if (expected === null || expected === object.version) return null
   return { code: 'catalog/version-conflict', ref, expected, actual: object.version }

@@ -47,7 +47,7 @@ export interface Transaction {
 }
 
 /** Why a transaction was not applied. */
-export type Refusal =
+export type TransactionRefusal =
   | { readonly code: 'catalog/claim-taken'; readonly claim: string; readonly holder: ObjectRef }
   | {
       readonly code: 'catalog/version-conflict'
@@ -61,7 +61,7 @@ export type Refusal =
 /** The result of a transaction, with the index of its Raft entry. */
 export type ApplyResult =
   | { readonly kind: 'applied'; readonly index: number }
-  | { readonly kind: 'refused'; readonly index: number; readonly refusal: Refusal }
+  | { readonly kind: 'refused'; readonly index: number; readonly refusal: TransactionRefusal }
 
 /** The changes up to `index`, as plain data. With `reset`, `upserts` replaces all objects. */
 export interface CatalogDelta {

@@ -226,11 +226,11 @@ export class AutolockDisk implements Disk {
  */
 async function checkPendingMarker(
   disk: Disk,
-  { anchor, pendingMarker: unsettled }: ProtectedFiles,
+  { anchor, pendingMarker }: ProtectedFiles,
 ): Promise<boolean> {
-  if ((await disk.read(unsettled)) === null) return false
+  if ((await disk.read(pendingMarker)) === null) return false
   if ((await disk.read(anchor)) === null) return true
-  await disk.remove(unsettled)
+  await disk.remove(pendingMarker)
   return false
 }
 

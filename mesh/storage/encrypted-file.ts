@@ -3,10 +3,11 @@ import { setImmediate } from 'node:timers/promises'
 import type { Disk } from '../base/disk.ts'
 import { MeshError } from '../base/mesh-error.ts'
 import { crc32c } from './crc32c.ts'
-import { openStorageKey } from './storage-key.ts'
+import { openStorageKey, type StorageKey } from './storage-key.ts'
 
 const magic = Buffer.from('MESHFIL1')
-const saltBytes = 16
+/** The length of the random salt from which a file's key is derived. */
+export const saltBytes = 16
 const headerBytes = 32
 
 /** The location and size limit of an `EncryptedFile`. */
@@ -46,12 +47,10 @@ export class EncryptedFile {
       // Yield, so that encrypting a large file does not delay elections and probes.
       await setImmediate()
     }
-    const header = Buffer.alloc(headerBytes)
-    magic.copy(header)
-    header.writeUInt32BE(key.id, 8)
-    header.writeUInt32BE(crc, 12)
-    salt.copy(header, 16)
-    await disk.replace(path, Buffer.concat([header, ...encrypted]))
+    await disk.replace(
+      path,
+      Buffer.concat([encodeFileHeader({ key, magic, purpose }, salt, crc), ...encrypted]),
+    )
     return true
   }
 
@@ -64,16 +63,11 @@ export class EncryptedFile {
     const { disk, path, purpose } = this.#options
     const file = await disk.read(path)
     if (file === null) return null
-    const bytes = Buffer.from(file.buffer, file.byteOffset, file.byteLength)
-    const hasHeader = bytes.length >= headerBytes && bytes.subarray(0, 8).equals(magic)
-    if (!hasHeader)
+    if (!hasHeader(file, magic)) {
       throw new MeshError({ code: 'storage/corrupt', path, what: 'not an encrypted file' })
+    }
     const key = await openStorageKey(disk, false)
-    const salt = bytes.subarray(16, headerBytes)
-    const encrypted = bytes.subarray(headerBytes)
-    const isIntact =
-      bytes.readUInt32BE(8) === key.id && bytes.readUInt32BE(12) === crc32c(encrypted, crc32c(salt))
-    const decrypted = isIntact ? key.deriveCipher(salt, purpose).decrypt(encrypted, magic) : null
+    const decrypted = decryptFile({ key, magic, purpose }, file)
     if (decrypted !== null) return decrypted
     throw new MeshError({
       code: 'storage/corrupt',
@@ -86,3 +80,37 @@ export class EncryptedFile {
     await this.#options.disk.remove(this.#options.path)
   }
 }
+
+/** One kind of file with the layout of `EncryptedFile`. Snapshots use the same layout. */
+export interface FileFormat {
+  readonly key: StorageKey
+  readonly magic: Buffer
+  readonly purpose: string
+}
+
+/** Builds the header. `crc` is the checksum of the salt and the encrypted payload. */
+export function encodeFileHeader({ key, magic }: FileFormat, salt: Buffer, crc: number): Buffer {
+  const header = Buffer.alloc(headerBytes)
+  magic.copy(header)
+  header.writeUInt32BE(key.id, 8)
+  header.writeUInt32BE(crc, 12)
+  salt.copy(header, 16)
+  return header
+}
+
+/** Returns the payload, or null if the file is damaged or has another key or format. */
+export function decryptFile(
+  { key, magic, purpose }: FileFormat,
+  file: Uint8Array,
+): Uint8Array | null {
+  if (!hasHeader(file, magic)) return null
+  const bytes = Buffer.from(file.buffer, file.byteOffset, file.byteLength)
+  const salt = bytes.subarray(16, headerBytes)
+  const encrypted = bytes.subarray(headerBytes)
+  const isIntact =
+    bytes.readUInt32BE(8) === key.id && bytes.readUInt32BE(12) === crc32c(encrypted, crc32c(salt))
+  return isIntact ? key.deriveCipher(salt, purpose).decrypt(encrypted, magic) : null
+}
+
+const hasHeader = (file: Uint8Array, magic: Buffer): boolean =>
+  file.length >= headerBytes && magic.equals(file.subarray(0, magic.length))

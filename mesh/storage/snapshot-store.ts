@@ -5,13 +5,12 @@ import type { Disk } from '../base/disk.ts'
 import type { Log } from '../base/log.ts'
 import type { Snapshot, SnapshotMeta } from '../raft/types.ts'
 import { crc32c } from './crc32c.ts'
+import { decryptFile, encodeFileHeader, saltBytes } from './encrypted-file.ts'
 import type { StorageKey } from './storage-key.ts'
 import type { SnapshotMarker } from './wal-recovery.ts'
 
 const maxSnapshots = 2
 const magic = Buffer.from('MESHSNP1')
-const saltBytes = 16
-const headerBytes = 32
 const purpose = 'snapshot'
 const partBytes = 128 * 1024
 
@@ -76,20 +75,14 @@ export class SnapshotStore {
     const cipher = key.deriveCipher(salt, purpose)
     const encrypted: Uint8Array[] = []
     let crc = crc32c(salt)
-    for (const part of cipher.encryptParts(
-      [metaLength, meta, ...splitIntoParts(snapshot.data)],
-      magic,
-    )) {
+    const parts = [metaLength, meta, ...splitIntoParts(snapshot.data)]
+    for (const part of cipher.encryptParts(parts, magic)) {
       encrypted.push(part)
       crc = crc32c(part, crc)
       // Yield, so that encrypting a large snapshot does not delay elections and probes.
       if (part.length === partBytes) await setImmediate()
     }
-    const header = Buffer.alloc(headerBytes)
-    magic.copy(header)
-    header.writeUInt32BE(key.id, 8)
-    header.writeUInt32BE(crc, 12)
-    salt.copy(header, 16)
+    const header = encodeFileHeader({ key, magic, purpose }, salt, crc)
     await disk.replace(path, Buffer.concat([header, ...encrypted]))
   }
 
@@ -141,13 +134,7 @@ export class SnapshotStore {
   }
 
   #parse(file: Uint8Array): Snapshot | null {
-    const bytes = Buffer.from(file.buffer, file.byteOffset, file.byteLength)
-    if (bytes.length < headerBytes || !bytes.subarray(0, 8).equals(magic)) return null
-    if (bytes.readUInt32BE(8) !== this.#options.key.id) return null
-    const salt = bytes.subarray(16, headerBytes)
-    const encrypted = bytes.subarray(headerBytes)
-    if (bytes.readUInt32BE(12) !== crc32c(encrypted, crc32c(salt))) return null
-    const decrypted = this.#options.key.deriveCipher(salt, purpose).decrypt(encrypted, magic)
+    const decrypted = decryptFile({ key: this.#options.key, magic, purpose }, file)
     if (decrypted === null || decrypted.length < 4) return null
     const payload = Buffer.from(decrypted)
     const metaEnd = 4 + payload.readUInt32BE(0)

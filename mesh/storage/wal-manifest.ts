@@ -24,13 +24,13 @@ const emptyHardState: HardState = { term: 0, vote: 0, commit: 0 }
 /**
  * A small file beside the WAL that records its newest segment, the term and the vote.
  *
- * From the WAL alone, recovery cannot tell a torn write, which was never acknowledged, from the
- * loss of acknowledged data. A node that forgets its vote could vote twice in one term. The
- * manifest is written after the WAL is synced and before any message is sent, so an intact WAL is
- * never behind it.
+ * From the WAL alone, recovery cannot distinguish a torn write, which was never acknowledged, from
+ * the loss of acknowledged data. A node that loses its vote could vote twice in one term. The
+ * manifest is written after the WAL is synced and before the write is acknowledged, so an intact
+ * WAL is never behind it.
  *
  * Ordinary commits do not write it, because that would double the syncs. It is written for a new
- * segment, term or vote, and when the log becomes idle. Until then, each frame of the WAL records
+ * segment, term or vote, and when the log becomes idle. In between, each frame of the WAL records
  * how much was synced before it.
  *
  * The file is named `witness`. Its format is that of a segment with one hard state record.

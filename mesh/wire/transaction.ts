@@ -9,7 +9,7 @@ import type {
   Change,
   NewObject,
   ObjectRef,
-  Refusal,
+  TransactionRefusal,
   StoredObject,
   Transaction,
 } from '../catalog/types.ts'
@@ -67,7 +67,7 @@ const transaction: z.ZodType<Transaction> = z.object({
   changes: z.array(change).max(maxChanges),
 })
 
-const refusal: z.ZodType<Refusal> = z.discriminatedUnion('code', [
+const refusal: z.ZodType<TransactionRefusal> = z.discriminatedUnion('code', [
   z.object({ code: z.literal('catalog/claim-taken'), claim: shortText, holder: objectRef }),
   z.object({
     code: z.literal('catalog/version-conflict'),

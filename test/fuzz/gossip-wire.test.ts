@@ -140,14 +140,14 @@ function assertRelayFits(received: SwimMessage): void {
   const metas = [received.sender.meta, ...relayed]
   const addresses = metas.map(({ gossipAddress }) => gossipAddress)
   if (received.kind === 'ping-request') addresses.push(received.targetAddress)
-  const targetAddress = longest(addresses)
-  const sender = { ...received.sender, meta: longest(metas) }
+  const targetAddress = pickLargest(addresses)
+  const sender = { ...received.sender, meta: pickLargest(metas) }
   const request = { kind: 'ping-request', seq: 2 ** 32 - 1, target: n2, targetAddress } as const
   const { length } = encodeSwimMessage({ ...request, sender, updates: [] })
   assert.ok(length <= lanDefaults.maxPayloadBytes, `${length} bytes do not fit into a packet`)
 }
 
-const longest = <T>(items: readonly T[]): T =>
+const pickLargest = <T>(items: readonly T[]): T =>
   items.reduce((one, other) => (encodeJson(other).length > encodeJson(one).length ? other : one))
 
 const targets: readonly FuzzTarget[] = [

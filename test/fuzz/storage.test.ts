@@ -140,11 +140,11 @@ async function damageFolder(
   for (const { disk } of await scenarios()) {
     const original = await filesOf(disk)
     const paths = [...original.keys()].filter((path) => path.startsWith(folder))
-    if (paths.length > 0) disks.push({ disk, whole: original, paths })
+    if (paths.length > 0) disks.push({ disk, original, paths })
   }
   const counts = { refused: 0, cut: 0, same: 0 }
   let slowestMs = 0
-  for (const { disk, whole: original, paths } of disks) {
+  for (const { disk, original, paths } of disks) {
     const key = (await disk.read('storage.key')) ?? new Uint8Array()
     const expected = new Map<string, string | null>()
     const intact = await recoverState(original, key)

@@ -31,8 +31,8 @@ const inSeconds = (ms: number): string => `${Math.round(ms / 1000)} s`
 
 function print(summary: string, violations: readonly Violation[]): void {
   console.log(summary)
-  for (const { rule, detail: what, atMs } of violations) {
-    console.log(`  VIOLATED ${rule} after ${atMs} ms: ${what}`)
+  for (const { rule, detail, atMs } of violations) {
+    console.log(`  VIOLATED ${rule} after ${atMs} ms: ${detail}`)
   }
 }
 

@@ -25,8 +25,8 @@ export interface DiskQuotaDeps {
 }
 
 /**
- * Protects the Raft log from a full disk. New proposals are refused while a reserve is still free.
- * A write that fails with `ENOSPC` is retried until it fits, and Raft makes no progress meanwhile.
+ * Protects the Raft log from a full disk. New proposals are refused once the free space drops below
+ * a reserve. A write that still fails with `ENOSPC` is retried, which stalls Raft until it fits.
  */
 export class DiskQuota {
   readonly #deps: DiskQuotaDeps

@@ -68,9 +68,9 @@ interface PendingProposal {
 }
 
 /**
- * Tracks transactions until they are applied. It appends them locally on the leader and forwards
- * them elsewhere. After a lost message or leader it retries until the timeout, which is safe
- * because a request id is applied only once.
+ * Tracks transactions until they are applied. A leader appends them to its log, and a follower
+ * forwards them to the leader. After a lost message or leader it retries until the timeout, which
+ * is safe because a request id is applied only once.
  */
 export class Proposals {
   readonly #deps: ProposalsDeps
@@ -90,9 +90,9 @@ export class Proposals {
   /**
    * Proposes a transaction, and resolves with its result once it is applied on this node.
    *
-   * @throws MeshError `raft/outcome-unknown` if it may still be applied. It was not applied after
-   *   `raft/no-leader`, `raft/not-leader`, `raft/overloaded`, `raft/too-large`,
-   *   `raft/invalid-transaction`, `raft/stopped` or `storage/full`.
+   * @throws MeshError `raft/outcome-unknown` if it may have been or may still be applied. The
+   *   other codes mean that it was not: `raft/no-leader`, `raft/not-leader`, `raft/overloaded`,
+   *   `raft/too-large`, `raft/invalid-transaction`, `raft/stopped` and `storage/full`.
    */
   async submit(transaction: Transaction, isForwarded = false): Promise<ApplyResult> {
     // Await this first, so that nothing runs between the duplicate check and the registration.

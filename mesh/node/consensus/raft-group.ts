@@ -83,6 +83,7 @@ export class RaftPeers {
     if (isId(text)) this.learn(nodeId(text))
   }
 
+  /** Returns the context for a conf change of this Raft id: its node id. */
   contextOf(id: RaftId): Uint8Array {
     return new TextEncoder().encode(this.#nodes.get(id) ?? '')
   }
@@ -113,6 +114,7 @@ export class RaftPeers {
     return [...ids].filter((id) => this.isIdOf(node, id))
   }
 
+  /** Returns all learned nodes, sorted. Snapshots store them. */
   known(): readonly NodeId[] {
     return [...this.#known].sort()
   }

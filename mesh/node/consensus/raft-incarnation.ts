@@ -1,14 +1,13 @@
 /**
  * A node's Raft ids and Raft files. An incarnation is one period as a manager, with its own id and
  * log. A demoted manager deletes its log, and with it its votes and acknowledgements. Under the
- * same
- * id it could later contradict them, so each promotion takes a new id.
+ * same id it could later contradict them, so each promotion takes a new id.
  */
-import type { NodeId } from '../../base/ids.ts'
-import type { RaftId } from '../../raft/types.ts'
 import * as z from 'zod'
 import type { Disk } from '../../base/disk.ts'
+import type { NodeId } from '../../base/ids.ts'
 import { MeshError } from '../../base/mesh-error.ts'
+import type { RaftId } from '../../raft/types.ts'
 import { RaftStorage, type RaftStorageOptions } from '../../storage/raft-storage.ts'
 import { decodeJson, encodeJson, isRefused } from '../../wire/frames.ts'
 

@@ -20,7 +20,7 @@ const retryIntervalMs = 3000
  * daemon, which refuses connections until it is ready.
  */
 const maxCampaignDelayMs = 4000
-/** A shorter absence of a leader is taken for a restart: too short for a forced recovery. */
+/** A forced recovery takes longer than this. A shorter isolation is treated as a restart. */
 const minIsolationMs = 15_000
 
 /** What `RemovedCheck` needs from `Consensus`. */
@@ -115,7 +115,7 @@ export class RemovedCheck {
     )
   }
 
-  /** Only a recovery skips this many indexes. A demoted manager learns of it from the log. */
+  /** Only a recovery puts the peer this far ahead. A demoted manager is informed by the log. */
   #handleNotManager(by: NodeId, index: number): void {
     const { lastIndex, log, onRemoved } = this.#deps
     const isAhead = lastIndex() > 0 && index - lastIndex() > recoveryIndexGap / 2

@@ -104,7 +104,7 @@ export class Snapshotter {
     const { storage, quota } = this.#deps
     const last = storage.snapshot()?.meta.index ?? 0
     if (index <= last) return false
-    // Compaction frees at least one segment or nothing, so a smaller interval would not help.
+    // Compaction removes only entire segments, so a smaller interval would not help.
     const intervalBytes = quota.isScarce ? this.#segmentBytes : this.#intervalBytes
     if (this.#isFull || storage.bytesSinceSnapshot >= intervalBytes) return true
     return this.#intervalOf(index) > this.#intervalOf(last)

@@ -1,7 +1,7 @@
 import { generateId } from '../../../mesh/base/ids.ts'
 import { withTimeout } from '../../../mesh/base/clock.ts'
 import { isFault, MeshError, type Fault } from '../../../mesh/base/mesh-error.ts'
-import type { ApplyResult, Change, Refusal } from '../../../mesh/catalog/types.ts'
+import type { ApplyResult, Change, TransactionRefusal } from '../../../mesh/catalog/types.ts'
 import type { Node } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { LocalEngine } from '../engine/local-engine.ts'
@@ -115,7 +115,7 @@ export class ApiContext {
       .map(({ body }) => apiAddress(body))
   }
 
-  #toApiError(refusal: Refusal): ApiError {
+  #toApiError(refusal: TransactionRefusal): ApiError {
     switch (refusal.code) {
       case 'catalog/claim-taken':
         return claimConflict(refusal.claim, refusal.holder.id, this.deps.view())

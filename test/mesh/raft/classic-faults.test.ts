@@ -51,7 +51,7 @@ test('replaces a leader that reaches only a minority', () => {
   const network = new RaftNetwork({ voters: [1, 2, 3, 4, 5] })
   const leader = network.leader()
   const ally = network.up.find(({ id }) => id !== leader.id)
-  // The follower that still hears from the old leader must not block the election for long.
+  // The follower that still reaches the old leader must not block the election for long.
   network.filter = ({ from, to }) =>
     (from !== leader.id || to === ally?.id) && (to !== leader.id || from === ally?.id)
   network.tick(60)

@@ -18,8 +18,8 @@ export const plantedBugs: readonly PlantedBug[] = [
   {
     name: 'a vote is granted to a shorter log',
     file: 'mesh/raft/raft-log.ts',
-    find: 'return candidate.term > last.term || (candidate.term === last.term && candidate.index >= last.index)',
-    replace: 'return candidate.term >= last.term',
+    find: 'candidate.term > last.term || (candidate.term === last.term && candidate.index >= last.index)',
+    replace: 'candidate.term >= last.term',
   },
   {
     name: 'a leader does not step down for a later term',

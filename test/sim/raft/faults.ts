@@ -52,7 +52,7 @@ export class RaftFaults {
     for (const machine of this.#world.machines) {
       machine.disk.isFull = false
       machine.disk.failSyncs(0)
-      machine.syncMs = { least: 1, spread: 3 }
+      machine.syncMs = { min: 1, spread: 3 }
       machine.setClockRate(1)
       machine.resume()
       if (!machine.isLost) machine.start()
@@ -84,7 +84,7 @@ export class RaftFaults {
   ]
 
   #injectFault(): void {
-    const { random, faultCounts: tally, trace } = this.#world
+    const { random, faultCounts, trace } = this.#world
     const weights = this.#weightedFaults.reduce((sum, [weight]) => sum + weight, 0)
     let roll = random.below(weights)
     for (const [weight, action] of this.#weightedFaults) {
@@ -92,7 +92,7 @@ export class RaftFaults {
       if (roll >= 0) continue
       const kind = action()
       if (kind === null) return
-      tally.count(kind)
+      faultCounts.count(kind)
       trace.record(kind)
       return
     }
@@ -137,9 +137,9 @@ export class RaftFaults {
 
   #crash(machine: RaftMachine): string | null {
     if (!machine.isUp) return null
-    const { random, faultCounts: tally } = this.#world
+    const { random, faultCounts } = this.#world
     const torn = this.#tornTail(machine)
-    if (torn.bytes > 0) tally.count('torn write')
+    if (torn.bytes > 0) faultCounts.count('torn write')
     if (torn.flippedAt !== undefined) machine.hasDiskFault = true
     machine.crash(random.below(3) === 0 ? 'silent' : 'refused', torn)
     this.#restartLater(machine, random.below(3) === 0 ? 6000 : 600)
@@ -152,11 +152,11 @@ export class RaftFaults {
   }
 
   #maybeCrashAfter(machine: RaftMachine, kind: string): void {
-    const { random, clock, faultCounts: tally } = this.#world
+    const { random, clock, faultCounts } = this.#world
     const chance = crashAfter.get(kind) ?? 0
     if (chance === 0 || random.below(perMille) >= chance) return
     clock.after(random.below(4), () => {
-      if (!this.#isHealed && this.#crash(machine) !== null) tally.count(`crash after ${kind}`)
+      if (!this.#isHealed && this.#crash(machine) !== null) faultCounts.count(`crash after ${kind}`)
     })
   }
 
@@ -170,8 +170,8 @@ export class RaftFaults {
   }
 
   #partition(kind: string, links: readonly Link[]): string {
-    const { random, faultyNetwork: weather, network } = this.#world
-    const unblock = weather.block(links)
+    const { random, faultyNetwork, network } = this.#world
+    const unblock = faultyNetwork.block(links)
     // Half of the partitions break the connections. The others drop frames silently.
     if (random.below(2) === 0) {
       for (const [from, to] of links) network.transport(from)?.breakLinks((peer) => peer === to)
@@ -220,26 +220,26 @@ export class RaftFaults {
   }
 
   #slowNetwork(): string {
-    const { random, faultyNetwork: weather } = this.#world
+    const { random, faultyNetwork } = this.#world
     const nodes = random.below(2) === 0 ? this.#ids() : [this.#pickVictim().id]
     this.#later(
       500,
       6000,
-      weather.slowDown(nodes, 5 + random.below(random.below(2) === 0 ? 50 : 700)),
+      faultyNetwork.slowDown(nodes, 5 + random.below(random.below(2) === 0 ? 50 : 700)),
     )
     return 'slow network'
   }
 
   #packetStorm(): string {
-    const { random, faultyNetwork: weather } = this.#world
+    const { random, faultyNetwork } = this.#world
     const chance = (): number => random.below(2000)
-    weather.faultRates = {
+    faultyNetwork.faultRates = {
       lossChance: chance(),
       duplicateChance: chance(),
       reorderChance: chance(),
     }
     this.#later(500, 4000, () => {
-      weather.faultRates = normalFaultRates
+      faultyNetwork.faultRates = normalFaultRates
     })
     return 'packet storm'
   }
@@ -252,9 +252,9 @@ export class RaftFaults {
 
   #slowDisk(): string {
     const machine = this.#pickVictim()
-    machine.syncMs = { least: 5, spread: 20 + this.#world.random.below(800) }
+    machine.syncMs = { min: 5, spread: 20 + this.#world.random.below(800) }
     this.#later(500, 5000, () => {
-      machine.syncMs = { least: 1, spread: 3 }
+      machine.syncMs = { min: 1, spread: 3 }
     })
     return 'slow disk'
   }

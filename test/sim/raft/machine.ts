@@ -40,7 +40,7 @@ export class RaftMachine {
   #process: { readonly clock: MachineClock; readonly consensus: Consensus | null } | null = null
   disk = new MemoryDisk()
   /** The current sync latency. */
-  syncMs = { least: 1, spread: 3 }
+  syncMs = { min: 1, spread: 3 }
   clockRate = 1
   /** A disk fault was injected, so a storage error may legitimately end the process. */
   hasDiskFault = false
@@ -198,7 +198,7 @@ export class RaftMachine {
   }
 
   #pace(clock: MachineClock, factor: number): Promise<void> {
-    const { least: min, spread } = this.syncMs
+    const { min, spread } = this.syncMs
     const { random } = this.#deps
     // Add an occasional latency spike.
     const hiccupMs = random.below(25) === 0 ? random.below(80) : 0

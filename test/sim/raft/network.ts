@@ -10,7 +10,7 @@ import type { EventCounts } from '../seed-search.ts'
 /** What a `FaultyNetwork` needs from the simulated world. */
 export interface FaultyNetworkDeps {
   readonly random: Random
-  readonly tally: EventCounts
+  readonly faultCounts: EventCounts
   readonly deliver: (to: NodeId, action: () => void) => void
   readonly onMessage: (from: NodeId, to: NodeId, message: Message) => void
 }
@@ -52,22 +52,22 @@ export class FaultyNetwork implements NetworkFaults {
   travel(from: NodeId, to: NodeId, sending: SentFrame | null): readonly number[] {
     const message = sending?.protocol === raftProtocol ? readMessage(sending.frame) : null
     if (message !== null) this.#deps.onMessage(from, to, message)
-    const { random, tally } = this.#deps
+    const { random, faultCounts } = this.#deps
     const { lossChance, reorderChance } = this.faultRates
     const duplicateChance = this.#duplicateChance(message)
     const slowMs = Math.max(this.#slow.get(from) ?? 0, this.#slow.get(to) ?? 0)
     const delayMs = baseDelayMs + (slowMs === 0 ? 0 : random.below(slowMs))
     const roll = random.below(10_000)
     if (roll < lossChance) {
-      tally.count('frame lost')
+      faultCounts.count('frame lost')
       return []
     }
     if (roll < lossChance + duplicateChance) {
-      tally.count('frame duplicated')
+      faultCounts.count('frame duplicated')
       return [delayMs, delayMs + random.below(maxDuplicateDelayMs)]
     }
     if (roll < lossChance + duplicateChance + reorderChance) {
-      tally.count('frame out of order')
+      faultCounts.count('frame out of order')
       return [delayMs + 1 + random.below(maxReorderMs)]
     }
     return [delayMs]

@@ -59,7 +59,7 @@ export class RaftWorld {
       this.machines.find(({ id }) => id === node)
     this.faultyNetwork = new FaultyNetwork({
       random: this.random,
-      tally: this.faultCounts,
+      faultCounts: this.faultCounts,
       deliver: (to, action) => machineOf(to)?.whenRunning(action),
       onMessage: (from, to, message) => {
         const [sender, receiver] = [machineOf(from), machineOf(to)]

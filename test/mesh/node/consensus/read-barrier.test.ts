@@ -17,7 +17,7 @@ function setUp(bootId = 1) {
     stallError: () => null,
     unreachable: () => ['bob'],
   })
-  return { clock, asked: contexts, world: state, reads }
+  return { clock, contexts, state, reads }
 }
 
 async function isPending(promise: Promise<void>): Promise<boolean> {
@@ -28,7 +28,7 @@ async function isPending(promise: Promise<void>): Promise<boolean> {
 }
 
 test('a barrier resolves only when the read index is applied', async () => {
-  const { asked: contexts, world: state, reads } = setUp()
+  const { contexts, state, reads } = setUp()
   const barrier = reads.barrier()
   reads.sendIfNeeded()
   const [context] = contexts
@@ -43,7 +43,7 @@ test('a barrier resolves only when the read index is applied', async () => {
 })
 
 test('concurrent barriers share a request, and later ones need a new one', async () => {
-  const { asked: contexts, world: state, reads } = setUp()
+  const { contexts, state, reads } = setUp()
   const early = [reads.barrier(), reads.barrier()]
   reads.sendIfNeeded()
   reads.sendIfNeeded()
@@ -59,7 +59,7 @@ test('concurrent barriers share a request, and later ones need a new one', async
 })
 
 test('retries a lost request with a new context', async () => {
-  const { clock, asked: contexts, world: state, reads } = setUp()
+  const { clock, contexts, state, reads } = setUp()
   const barrier = reads.barrier()
   reads.sendIfNeeded()
   clock.advance(250)
@@ -78,11 +78,11 @@ test('ignores responses to the requests of an earlier process', async () => {
   const before = setUp(1)
   void before.reads.barrier()
   before.reads.sendIfNeeded()
-  const { reads, world: state } = setUp(2)
+  const { reads, state } = setUp(2)
   const barrier = reads.barrier()
   reads.sendIfNeeded()
   state.applied = 9
-  reads.onReadStates(before.asked.map((context) => ({ index: 1, context })))
+  reads.onReadStates(before.contexts.map((context) => ({ index: 1, context })))
   reads.release()
   assert.ok(await isPending(barrier))
 })
