@@ -12,7 +12,7 @@ import {
   frameType,
   type FrameType,
 } from '../../src/wire/tunnel-frame.ts'
-import { openFrame, RawPeer } from '../src/ingress/raw-peer.ts'
+import { openFrame, RawPeer } from '../support/io/raw-peer.ts'
 import { endpointOf, tableOf, taskAt } from '../src/ingress/test-routes.ts'
 import { ask, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
 import { eventually } from '../support/eventually.ts'
@@ -150,7 +150,7 @@ for (const credit of [0, 12_000]) {
     const peer = await RawPeer.dial(pair.nodes[0], { address: taskHost, dataPathPort })
     const count = 2000
     const countFrames = (type: FrameType): number =>
-      peer.heard.filter((frameKind) => frameKind === type).length
+      peer.frameTypes.filter((frameKind) => frameKind === type).length
     for (let stream = 1; stream <= count; stream++) peer.send(openFrame(stream, 'b'))
     await eventually(() => assert.equal(countFrames(frameType.ready), count))
     for (let stream = 1; stream <= count; stream++) {
@@ -166,6 +166,6 @@ for (const credit of [0, 12_000]) {
     assert.ok(dataBytes >= (count * credit) / 2, 'less than half of the credit was used')
     assert.ok(grownMegabytes < 120, `${Math.round(grownMegabytes)} MB more`)
     await eventually(async () => assert.equal(await ask(client(), 'and others'), 'and others'))
-    peer.hangUp()
+    peer.close()
   })
 }

@@ -15,8 +15,8 @@ test('an idle loop echoes a byte without waiting for a kernel clock tick', async
     socket.destroy()
     loop.stop()
   })
-  const end = await accepted
-  end.onReceive = (conn, slab, offset, length) => void loop.send(conn, slab, offset, length)
+  const recorder = await accepted
+  recorder.onReceive = (conn, slab, offset, length) => void loop.send(conn, slab, offset, length)
   let fastestMs = Number.POSITIVE_INFINITY
   for (let round = 0; round < 20; round++) {
     await sleep(20)

@@ -8,15 +8,15 @@ import { namespacesUnavailable } from '../support/namespaces.ts'
 const lossySeconds = Number(process.env['MESH_LOSSY_SECONDS'] ?? '45')
 
 test(
-  `in ${lossySeconds} s on a wire that loses 5 % and delays up to 100 ms no task moves`,
+  `no task is rescheduled in ${lossySeconds} s on a link with 5 % loss and up to 100 ms delay`,
   { skip: namespacesUnavailable('vde_switch', 'wirefilter') ?? false },
   async () => {
     await using scope = new AsyncDisposableStack()
-    const own = '198.18.53'
-    const addresses = [1, 2, 3].map((number) => `${own}.${number}`)
-    const trouble = { lossPercent: 5, jitterMs: 100 }
-    const lan = scope.use(await LossyLan.make('lossy', addresses, trouble))
-    const cluster = scope.use(new Cluster(own))
+    const block = '198.18.53'
+    const addresses = [1, 2, 3].map((number) => `${block}.${number}`)
+    const fault = { lossPercent: 5, jitterMs: 100 }
+    const lan = scope.use(await LossyLan.make('lossy', addresses, fault))
+    const cluster = scope.use(new Cluster(block))
     for (const { prefix } of lan.hosts) await cluster.startNode('manager', { prefix })
     const [manager] = cluster.daemons
     assert.ok(manager !== undefined)

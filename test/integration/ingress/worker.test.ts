@@ -12,7 +12,7 @@ import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 import { ThreadResources } from '../../../src/kernel/thread-resources.ts'
 import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
-import { RawPeer } from '../../src/ingress/raw-peer.ts'
+import { RawPeer } from '../../support/io/raw-peer.ts'
 import { tableOf } from '../../src/ingress/test-routes.ts'
 import { freePort } from '../../src/ingress/test-tasks.ts'
 import { countTls } from '../../src/kernel/count-tls.ts'
@@ -95,13 +95,13 @@ test('frees every TLS session and context of a worker, however it dies', { skip 
     worker.postMessage({ kind: 'ports', closed: [], opened: [dataPath] }, [])
     const shortLived = await RawPeer.dial({ identity: peer }, at)
     const longLived = await RawPeer.dial({ identity: peer }, at)
-    t.after(() => longLived.hangUp())
+    t.after(() => longLived.close())
     // This client never completes the TLS handshake.
     const unauthenticated = connect({ host, port: at.dataPathPort }).on('error', () => {})
     t.after(() => unauthenticated.destroy())
     await eventually(() => assert.deepEqual([...held], [3, 1]))
     // A session that the worker has freed must not be freed again by `reclaim`.
-    shortLived.hangUp()
+    shortLived.close()
     await eventually(() => assert.deepEqual([...held], [2, 1]))
     await kill(worker)
     new ThreadResources(resourceMemory, 0).reclaim(calls, new Sockets(calls))

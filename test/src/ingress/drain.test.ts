@@ -5,7 +5,7 @@ import { frameType } from '../../../src/wire/tunnel-frame.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
-import { RawPeer } from './raw-peer.ts'
+import { RawPeer } from '../../support/io/raw-peer.ts'
 import { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
 import { ask, TestTasks } from './test-tasks.ts'
@@ -65,10 +65,10 @@ test('nothing is said of a draining task before every peer has dropped it', asyn
   second.route({ port, peers: [first.peer], localTasks: [taskAt('b', await tasks.echo())] })
   const peer = await RawPeer.dial(first, second)
   second.plane.receive({ kind: 'drain', task: 'b' })
-  await eventually(() => assert.deepEqual(peer.heard, [frameType.drain]))
+  await eventually(() => assert.deepEqual(peer.frameTypes, [frameType.drain]))
   await new Promise((resolve) => setTimeout(resolve, 100))
   assert.equal(second.openConnections('b'), undefined)
-  peer.say(frameType.dropped, 'b')
+  peer.sendTaskFrame(frameType.dropped, 'b')
   await eventually(() => assert.equal(second.openConnections('b'), 0))
 })
 
@@ -76,9 +76,9 @@ test('a peer that is gone is not waited for', async () => {
   second.route({ port, peers: [first.peer], localTasks: [taskAt('b', await tasks.echo())] })
   const peer = await RawPeer.dial(first, second)
   second.plane.receive({ kind: 'drain', task: 'b' })
-  await eventually(() => assert.deepEqual(peer.heard, [frameType.drain]))
+  await eventually(() => assert.deepEqual(peer.frameTypes, [frameType.drain]))
   assert.equal(second.openConnections('b'), undefined)
-  peer.hangUp()
+  peer.close()
   await eventually(() => assert.equal(second.openConnections('b'), 0))
 })
 

@@ -5,52 +5,52 @@ import { getSyscalls } from '../../../src/kernel/syscalls.ts'
 
 const calls = process.platform === 'linux' ? getSyscalls() : null
 
-function made(): Arena {
+function createArena(): Arena {
   assert.ok(calls !== null)
   return new Arena(calls, { small: 4, large: 2 })
 }
 
 describe('Arena', { skip: calls === null }, () => {
-  test('hands out each slab once, and says when there is none', () => {
-    const arena = made()
-    const taken = [arena.acquire(), arena.acquire(), arena.acquire(), arena.acquire()]
-    assert.equal(new Set(taken).size, 4)
+  test('hands out each slab once and returns null when exhausted', () => {
+    const arena = createArena()
+    const slabs = [arena.acquire(), arena.acquire(), arena.acquire(), arena.acquire()]
+    assert.equal(new Set(slabs).size, 4)
     assert.equal(arena.acquire(), null)
     assert.equal(arena.freeCount, 0)
   })
 
-  test('a slab given back twice is a bug', () => {
-    const arena = made()
+  test('rejects a released slab', () => {
+    const arena = createArena()
     const slab = arena.acquire() ?? -1
     arena.release(slab)
-    assert.throws(() => arena.release(slab), /given back once/)
-    assert.throws(() => arena.view(slab), /while it is held/)
-    assert.throws(() => arena.address(slab, 0, 1), /while it is held/)
+    assert.throws(() => arena.release(slab), /released only once/)
+    assert.throws(() => arena.view(slab), /the slab is in use/)
+    assert.throws(() => arena.address(slab, 0, 1), /the slab is in use/)
   })
 
-  test("so it is once the slab is another one's, who keeps it", () => {
-    const arena = made()
+  test('rejects a stale id after its slot is reused, and leaves the new slab intact', () => {
+    const arena = createArena()
     const first = arena.acquire() ?? -1
     const memory = arena.view(first)
     arena.release(first)
     const second = arena.acquire() ?? -1
     assert.equal(arena.view(second), memory)
-    assert.throws(() => arena.release(first), /given back once/)
-    assert.throws(() => arena.view(first), /while it is held/)
+    assert.throws(() => arena.release(first), /released only once/)
+    assert.throws(() => arena.view(first), /the slab is in use/)
     arena.release(second)
     assert.equal(arena.usedCount, 0)
   })
 
-  test('no part reaches beyond its slab', () => {
-    const arena = made()
+  test('rejects a slice that exceeds its slab', () => {
+    const arena = createArena()
     const slab = arena.acquire() ?? -1
     assert.doesNotThrow(() => arena.address(slab, 0, slabBytes))
-    assert.throws(() => arena.address(slab, 1, slabBytes), /lies in its slab/)
-    assert.throws(() => arena.address(slab, -1, 1), /lies in its slab/)
+    assert.throws(() => arena.address(slab, 1, slabBytes), /within its slab/)
+    assert.throws(() => arena.address(slab, -1, 1), /within its slab/)
   })
 
-  test('large slabs are slabs of their own, behind the small ones', () => {
-    const arena = made()
+  test('places large slabs after the small ones without overlap', () => {
+    const arena = createArena()
     const small = [arena.acquire(), arena.acquire(), arena.acquire(), arena.acquire()].map(
       (slab) => slab ?? -1,
     )
@@ -72,8 +72,8 @@ describe('Arena', { skip: calls === null }, () => {
     assert.equal(arena.usedCount, 0)
   })
 
-  test('bytes of an emptied arena can still be looked at', () => {
-    const arena = made()
+  test('views stay readable after discardPages', () => {
+    const arena = createArena()
     const view = arena.view(arena.acquire() ?? -1)
     view[0] = 7
     arena.discardPages()

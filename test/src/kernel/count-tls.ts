@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict'
 import { getOpenSsl } from '../../../src/kernel/tls/openssl-calls.ts'
 
-/** Counts what this thread makes and frees of OpenSSL's from now on: sessions, then contexts. */
-export function countTls(held: Int32Array): void {
+/** Counts this thread's live OpenSSL objects from now on: sessions at index 0, contexts at 1. */
+export function countTls(counts: Int32Array): void {
   const calls = getOpenSsl()
   assert.ok(calls !== null)
   const counted =
-    <Given extends unknown[], Made>(at: number, by: 1 | -1, call: (...given: Given) => Made) =>
-    (...given: Given): Made => {
-      Atomics.add(held, at, by)
-      return call(...given)
+    <Args extends unknown[], Result>(at: number, delta: 1 | -1, call: (...args: Args) => Result) =>
+    (...args: Args): Result => {
+      Atomics.add(counts, at, delta)
+      return call(...args)
     }
   Object.assign(calls, {
     SSL_new: counted(0, 1, calls.SSL_new),

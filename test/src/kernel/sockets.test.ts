@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { readAddress, writeAddress } from '../../../src/kernel/sockets.ts'
 
-test('addresses survive the way into the kernel and back', () => {
+test('IPv4 and IPv6 addresses round-trip through a sockaddr', () => {
   const memory = new Uint8Array(28)
   for (const [host, length] of [
     ['127.0.0.1', 16],

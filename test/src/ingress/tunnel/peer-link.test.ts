@@ -38,24 +38,24 @@ const request: DialRequest = {
   destination: { host: '192.0.2.1', port: 80 },
 }
 
-const deaf = { onOpen: () => {}, onFailed: () => {} }
+const noopDialHandler = { onOpen: () => {}, onFailed: () => {} }
 
-/** A channel whose peer answers PING for as long as it is well. */
+/** A channel whose peer answers each PING while `isResponsive` returns true. */
 class FakeChannel implements SecureChannel {
   readonly handler: ChannelHandler
   readonly #decoder = copyingDecoder((frame) => {
     if (frame.type === frameType.open) this.opens += 1
-    if (frame.type !== frameType.ping || !this.#isWell()) return
+    if (frame.type !== frameType.ping || !this.#isResponsive()) return
     const pong = encodeTunnelFrame(0, frameType.pong, frame.payload)
     setImmediate(() => this.handler.onBytes(pong))
   })
-  readonly #isWell: () => boolean
+  readonly #isResponsive: () => boolean
   opens = 0
   isDestroyed = false
 
-  constructor(handler: ChannelHandler, isWell: () => boolean) {
+  constructor(handler: ChannelHandler, isResponsive: () => boolean) {
     this.handler = handler
-    this.#isWell = isWell
+    this.#isResponsive = isResponsive
   }
 
   write(bytes: Uint8Array, length: number): void {
@@ -74,7 +74,7 @@ class FakeChannel implements SecureChannel {
 
 class FakeChannels implements SecureChannels {
   readonly channels: FakeChannel[] = []
-  isWell = true
+  isResponsive = true
 
   setIdentity(): void {}
 
@@ -83,7 +83,7 @@ class FakeChannels implements SecureChannels {
   unlisten(): void {}
 
   connect(_to: unknown, _expected: unknown, handler: ChannelHandler): SecureChannel {
-    const channel = new FakeChannel(handler, () => this.isWell)
+    const channel = new FakeChannel(handler, () => this.isResponsive)
     this.channels.push(channel)
     return channel
   }
@@ -92,9 +92,9 @@ class FakeChannels implements SecureChannels {
 let clock: FakeClock
 let loop: Loop
 let channels: FakeChannels
-let said: boolean[]
+let statuses: boolean[]
 let failures: string[]
-let wakes: number
+let reachableEvents: number
 let link: PeerLink
 let peers: PeerStatsMap
 
@@ -102,9 +102,9 @@ beforeEach(() => {
   clock = new FakeClock()
   loop = testLoop(clock)
   channels = new FakeChannels()
-  said = []
+  statuses = []
   failures = []
-  wakes = 0
+  reachableEvents = 0
   peers = new PeerStatsMap()
   link = new PeerLink(
     { node: peer.nodeId, address: { host: '127.0.0.1', port: 1 } },
@@ -115,8 +115,8 @@ beforeEach(() => {
       peers,
       windows: WindowPool.forWorker(),
       random: new SeededRandom(1),
-      onStatus: (_, answers) => said.push(answers),
-      onReachable: () => (wakes += 1),
+      onStatus: (_, isReachable) => statuses.push(isReachable),
+      onReachable: () => (reachableEvents += 1),
       onDrain: () => {},
       onRefused: (_, reason) => failures.push(reason),
     },
@@ -128,15 +128,15 @@ afterEach(() => {
   loop.stop()
 })
 
-/** Lets every frame that is under way arrive. */
-async function settle(): Promise<void> {
+/** Lets all frames in flight arrive. */
+async function flushFrames(): Promise<void> {
   for (let at = 0; at < 10; at++) await new Promise((resolve) => setImmediate(resolve))
 }
 
-async function pass(ms: number): Promise<void> {
-  for (let passed = 0; passed < ms; passed += 100) {
+async function advance(ms: number): Promise<void> {
+  for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 100) {
     clock.advance(100)
-    await settle()
+    await flushFrames()
   }
 }
 
@@ -148,125 +148,125 @@ function channel(at: number): FakeChannel {
 
 async function open(at: number): Promise<void> {
   channel(at).handler.onOpen(peer)
-  await settle()
+  await flushFrames()
 }
 
 test('a peer is reachable once it has answered the first PING, not before', async () => {
-  channels.isWell = false
+  channels.isResponsive = false
   await open(0)
   assert.equal(link.isReachable, false)
-  assert.equal(link.dial(request, deaf), null)
+  assert.equal(link.dial(request, noopDialHandler), null)
   channel(0).handler.onBytes(encodeTunnelFrame(0, frameType.pong, Uint8Array.of(0, 0, 0, 1)))
   assert.equal(link.isReachable, true)
-  assert.deepEqual(said, [true])
-  assert.equal(wakes, 1)
+  assert.deepEqual(statuses, [true])
+  assert.equal(reachableEvents, 1)
 })
 
-test('a peer that is silent gets no new streams within two seconds, and keeps its old ones', async () => {
+test('stops opening streams to a silent peer within two seconds, and keeps the open ones', async () => {
   await open(0)
-  link.dial(request, deaf)
-  await settle()
-  channels.isWell = false
-  await pass(2100)
-  assert.deepEqual(said, [true, false])
-  assert.equal(link.dial(request, deaf), null)
+  link.dial(request, noopDialHandler)
+  await flushFrames()
+  channels.isResponsive = false
+  await advance(2100)
+  assert.deepEqual(statuses, [true, false])
+  assert.equal(link.dial(request, noopDialHandler), null)
   assert.equal(channel(0).isDestroyed, false)
   channel(0).handler.onBytes(encodeTunnelFrame(0, frameType.pong, Uint8Array.of(0, 0, 0, 2)))
   channel(0).handler.onBytes(encodeTunnelFrame(0, frameType.pong, Uint8Array.of(0, 0, 0, 3)))
-  assert.deepEqual(said, [true, false, true])
+  assert.deepEqual(statuses, [true, false, true])
 })
 
-/** After a stream was opened, two answered PINGs, and seconds of silence. */
-async function counted(): Promise<PeerStats> {
+/** Returns the counters after one stream, two answered PINGs, and five seconds of silence. */
+async function statsAfterSilence(): Promise<PeerStats> {
   await open(0)
-  link.dial(request, deaf)
-  await pass(1100)
-  channels.isWell = false
-  await pass(5000)
+  link.dial(request, noopDialHandler)
+  await advance(1100)
+  channels.isResponsive = false
+  await advance(5000)
   return peers.of(peer.nodeId)
 }
 
-test('what a peer was sent is counted, and each silence once', async () => {
-  const { pings, latePings, opened, open: openNow, bytesOut } = await counted()
+test('counts streams, bytes and PINGs, and one late PING per silence', async () => {
+  const { pings, latePings, opened, open: openNow, bytesOut } = await statsAfterSilence()
   assert.deepEqual([opened, openNow, latePings], [1, 1, 1])
   assert.ok(pings >= 3 && bytesOut > 0)
 })
 
-test('a peer that stays silent for ten seconds is given up, with its open streams', async () => {
+test('closes a tunnel and fails its streams after ten seconds of silence', async () => {
   await open(0)
-  const ends: string[] = []
-  link.dial(request, { onOpen: () => {}, onFailed: ({ kind }) => ends.push(kind) })
-  channels.isWell = false
-  await pass(10_000)
+  const dialFailures: string[] = []
+  link.dial(request, { onOpen: () => {}, onFailed: ({ kind }) => dialFailures.push(kind) })
+  channels.isResponsive = false
+  await advance(10_000)
   assert.equal(channel(0).isDestroyed, false)
-  await pass(1100)
+  await advance(1100)
   assert.equal(channel(0).isDestroyed, true)
-  assert.deepEqual(ends, ['failed'])
+  assert.deepEqual(dialFailures, ['failed'])
   assert.ok(channels.channels.length > 1)
 })
 
-test('one whose PONG waits behind what it has to say gets no new streams, and keeps its old ones', async () => {
+test('keeps a tunnel whose PONG is queued behind data, but opens no new streams on it', async () => {
   await open(0)
-  link.dial(request, deaf)
+  link.dial(request, noopDialHandler)
   channel(0).handler.onBytes(encodeTunnelFrame(1, frameType.ready))
   link.setDead(true)
-  channels.isWell = false
+  channels.isResponsive = false
   for (let second = 0; second < 20; second++) {
-    await pass(1000)
+    await advance(1000)
     channel(0).handler.onBytes(encodeTunnelFrame(1, frameType.credit, encodeCount(1)))
   }
-  assert.equal(link.dial(request, deaf), null)
+  assert.equal(link.dial(request, noopDialHandler), null)
   assert.equal(channel(0).isDestroyed, false)
-  await pass(2100)
+  await advance(2100)
   assert.equal(channel(0).isDestroyed, true)
 })
 
-test('a silent peer that membership calls dead, too, is given up at once', async () => {
+test('closes a silent tunnel at once when membership reports the peer dead', async () => {
   await open(0)
-  channels.isWell = false
-  await pass(2100)
+  channels.isResponsive = false
+  await advance(2100)
   assert.equal(channel(0).isDestroyed, false)
   link.setDead(true)
   assert.equal(channel(0).isDestroyed, true)
 })
 
-test('membership first, silence second: the order does not matter', async () => {
+test('closes the tunnel of a peer that was reported dead once it falls silent', async () => {
   await open(0)
   link.setDead(true)
-  await pass(3000)
-  assert.equal(channel(0).isDestroyed, false, 'it answers, whatever others say')
-  channels.isWell = false
-  await pass(2100)
+  await advance(3000)
+  assert.equal(channel(0).isDestroyed, false, 'the peer still answers PINGs')
+  channels.isResponsive = false
+  await advance(2100)
   assert.equal(channel(0).isDestroyed, true)
 })
 
-test('one broken connection is redialled at once; only a refused redial says that nobody answers', async () => {
+test('redials a lost tunnel at once, and reports the peer only if that fails', async () => {
   await open(0)
   channel(0).handler.onClosed('ECONNRESET')
-  await pass(100)
+  await advance(100)
   assert.equal(channels.channels.length, 2)
-  assert.deepEqual(said, [true])
+  assert.deepEqual(statuses, [true])
   channel(1).handler.onClosed('ECONNREFUSED')
-  assert.deepEqual(said, [true, false])
+  assert.deepEqual(statuses, [true, false])
 })
 
-async function refuse(times: number): Promise<void> {
+async function failDials(times: number): Promise<void> {
   for (let at = 0; at < times; at++) {
     channels.channels.at(-1)?.handler.onClosed('ECONNREFUSED')
-    await pass(1100)
+    await advance(1100)
   }
 }
 
-test('redials become rarer, to about one a second, and never end', async () => {
-  await refuse(12)
+test('backs off to about one redial a second and never stops', async () => {
+  await failDials(12)
   assert.equal(channels.channels.length, 13)
-  assert.deepEqual(said, [false])
+  assert.deepEqual(statuses, [false])
 })
 
 test('failed dials of a new peer are reported only after it has had time to start', async () => {
-  await refuse(12)
+  await failDials(12)
   assert.deepEqual(failures, [])
-  await refuse(9)
+  await failDials(9)
   assert.equal(failures[0], 'ECONNREFUSED')
 })
 
@@ -276,106 +276,105 @@ test('the loss of a tunnel that worked is reported at once', async () => {
   assert.deepEqual(failures, ['ECONNRESET'])
 })
 
-test('a peer that comes to us is dialled at once, and often until it listens', async () => {
-  await refuse(8)
+test('resets the back-off when the peer connects to this node', async () => {
+  await failDials(8)
   channel(8).handler.onClosed('ECONNREFUSED')
-  await pass(100)
+  await advance(100)
   assert.equal(channels.channels.length, 9)
   link.notifyInbound()
   clock.advance(0)
   assert.equal(channels.channels.length, 10)
   channel(9).handler.onClosed('ECONNREFUSED')
-  await pass(200)
+  await advance(200)
   assert.equal(channels.channels.length, 11)
   await open(10)
   link.notifyInbound()
-  await pass(100)
-  assert.equal(channels.channels.length, 11, 'whoever is reached is left in peace')
+  await advance(100)
+  assert.equal(channels.channels.length, 11, 'a connected peer is not redialled')
 })
 
-test('a busy connection gets a second one beside it, and the least queued takes the next stream', async () => {
+test('opens a second tunnel under load and picks the less loaded one', async () => {
   await open(0)
-  for (let at = 0; at < 256; at++) link.dial(request, deaf)
+  for (let at = 0; at < 256; at++) link.dial(request, noopDialHandler)
   assert.equal(channels.channels.length, 1)
-  link.dial(request, deaf)
+  link.dial(request, noopDialHandler)
   assert.equal(channels.channels.length, 2)
   await open(1)
   for (let at = 0; at < 10; at++) {
-    link.dial(request, deaf)
-    await settle()
+    link.dial(request, noopDialHandler)
+    await flushFrames()
   }
   assert.equal(channels.channels.length, 2)
   assert.equal(channel(1).opens, 10)
 })
 
-test('renewed connections take over, and the old one ends with its last stream', async () => {
+test('switches to a renewed tunnel and closes the old one after its last stream', async () => {
   await open(0)
-  const cancels = [link.dial(request, deaf)]
+  const cancels = [link.dial(request, noopDialHandler)]
   link.renew()
-  // The old one serves until the new one does.
-  cancels.push(link.dial(request, deaf))
-  await settle()
+  // The old tunnel is used until the new one responds.
+  cancels.push(link.dial(request, noopDialHandler))
+  await flushFrames()
   assert.equal(channel(0).opens, 2)
   await open(1)
-  link.dial(request, deaf)
-  await pass(1100)
+  link.dial(request, noopDialHandler)
+  await advance(1100)
   assert.equal(channel(0).isDestroyed, false)
   assert.equal(channel(1).opens, 1)
   for (const cancel of cancels) cancel?.()
-  await pass(1100)
+  await advance(1100)
   assert.equal(channel(0).isDestroyed, true)
 })
 
-test('a renewal that fails is tried again, and the old connection serves meanwhile', async () => {
+test('retries a failed renewal and uses the old tunnel meanwhile', async () => {
   await open(0)
   link.renew()
   channel(1).handler.onClosed('refused')
-  await pass(100)
+  await advance(100)
   assert.equal(channels.channels.length, 3)
   assert.equal(link.isReachable, true)
   await open(2)
   assert.equal(channel(0).isDestroyed, true)
-  assert.deepEqual(said, [true])
+  assert.deepEqual(statuses, [true])
 })
 
-/** A peer whose certificate ends in so many milliseconds. */
-const peerFor = (leftMs: number): PeerIdentity => ({
+const peerExpiringIn = (remainingMs: number): PeerIdentity => ({
   ...peer,
-  notAfterMs: clock.nowMs() + leftMs,
+  notAfterMs: clock.nowMs() + remainingMs,
 })
 
-test("a connection is replaced before its peer's certificate ends, and serves until then", async () => {
-  channel(0).handler.onOpen(peerFor(100_000))
-  await settle()
-  await pass(79_000)
+test("replaces a tunnel before the peer's certificate expires", async () => {
+  channel(0).handler.onOpen(peerExpiringIn(100_000))
+  await flushFrames()
+  await advance(79_000)
   assert.equal(channels.channels.length, 1)
-  await pass(3000)
+  await advance(3000)
   assert.equal(channels.channels.length, 2)
-  link.dial(request, deaf)
-  await settle()
+  link.dial(request, noopDialHandler)
+  await flushFrames()
   assert.equal(channel(0).opens, 1)
-  channel(1).handler.onOpen(peerFor(90 * 86_400_000))
-  await settle()
-  link.dial(request, deaf)
-  await settle()
+  channel(1).handler.onOpen(peerExpiringIn(90 * 86_400_000))
+  await flushFrames()
+  link.dial(request, noopDialHandler)
+  await flushFrames()
   assert.deepEqual([channel(0).opens, channel(1).opens], [1, 1])
-  assert.deepEqual(said, [true])
+  assert.deepEqual(statuses, [true])
 })
 
-test('a certificate that has ended takes nothing new, and keeps what is open', async () => {
-  channel(0).handler.onOpen(peerFor(20_000))
-  await settle()
-  link.dial(request, deaf)
-  // Its successors never open.
-  await pass(25_000)
-  assert.equal(link.dial(request, deaf), null)
+test('opens no new streams after the certificate expires, and keeps the open ones', async () => {
+  channel(0).handler.onOpen(peerExpiringIn(20_000))
+  await flushFrames()
+  link.dial(request, noopDialHandler)
+  // The replacement connections never open.
+  await advance(25_000)
+  assert.equal(link.dial(request, noopDialHandler), null)
   assert.equal(channel(0).isDestroyed, false)
 })
 
-test('flows take the least queued connection, and none while nobody answers', async () => {
-  assert.equal(link.dialFlow({ ...request, protocol: 'udp' }, deaf), null)
+test('opens a flow only once a tunnel responds', async () => {
+  assert.equal(link.dialFlow({ ...request, protocol: 'udp' }, noopDialHandler), null)
   await open(0)
-  assert.notEqual(link.dialFlow({ ...request, protocol: 'udp' }, deaf), null)
-  await settle()
+  assert.notEqual(link.dialFlow({ ...request, protocol: 'udp' }, noopDialHandler), null)
+  await flushFrames()
   assert.equal(channel(0).opens, 1)
 })

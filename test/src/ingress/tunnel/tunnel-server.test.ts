@@ -26,8 +26,8 @@ const self = nodeId('0'.repeat(25))
 const peerNode = nodeId('1'.repeat(25))
 
 class FakeChannel implements SecureChannel {
-  readonly #decoder = new FrameDecoder((frame) => this.heard.push(frame.type))
-  readonly heard: FrameType[] = []
+  readonly #decoder = new FrameDecoder((frame) => this.frameTypes.push(frame.type))
+  readonly frameTypes: FrameType[] = []
   isDestroyed = false
   handler: ChannelHandler | null = null
 
@@ -49,7 +49,7 @@ let clock: FakeClock
 let loop: Loop
 let routes: RouteIndex
 let refused: string[]
-let met: string[]
+let connectedPeers: string[]
 let server: TunnelServer
 
 beforeEach(() => {
@@ -57,7 +57,7 @@ beforeEach(() => {
   loop = testLoop(clock)
   routes = new RouteIndex()
   refused = []
-  met = []
+  connectedPeers = []
   const traffic = new TrafficStatsMap()
   const onExhausted = assert.fail
   server = new TunnelServer({
@@ -73,10 +73,10 @@ beforeEach(() => {
     }),
     onListening: () => {},
     onListenFailed: () => {},
-    onRefused: (_, because) => refused.push(because),
-    onPeerConnected: (node) => met.push(node),
+    onRefused: (_, reason) => refused.push(reason),
+    onPeerConnected: (node) => connectedPeers.push(node),
   })
-  member({})
+  setPeer({})
 })
 
 afterEach(() => {
@@ -84,10 +84,12 @@ afterEach(() => {
   loop.stop()
 })
 
-const member = (more: { readonly isDead?: boolean }): void =>
-  routes.replace(tableOf(self, { port: 80, peers: [{ node: peerNode, address: 'x:1', ...more }] }))
+const setPeer = (status: { readonly isDead?: boolean }): void =>
+  routes.replace(
+    tableOf(self, { port: 80, peers: [{ node: peerNode, address: 'x:1', ...status }] }),
+  )
 
-function accepted(notAfterMs = Number.MAX_SAFE_INTEGER): FakeChannel {
+function acceptTunnel(notAfterMs = Number.MAX_SAFE_INTEGER): FakeChannel {
   const channel = new FakeChannel()
   const peer: PeerIdentity = {
     nodeId: peerNode,
@@ -105,23 +107,23 @@ function accepted(notAfterMs = Number.MAX_SAFE_INTEGER): FakeChannel {
 }
 
 const ping = encodeTunnelFrame(0, frameType.ping, encodeCount(1))
-/** Of a stream that has ended here: nobody minds it. */
+/** DATA for a stream that this side has closed, which is ignored. */
 const data = encodeTunnelFrame(1, frameType.data, Buffer.from('x'))
 
-/** Time passes; with `talking`, the peer says something every second. */
-async function pass(ms: number, talking?: FakeChannel, says = ping): Promise<void> {
-  for (let passed = 0; passed < ms; passed += 500) {
+/** Advances the clock. If `active` is given, it receives `frame` once a second. */
+async function advance(ms: number, active?: FakeChannel, frame = ping): Promise<void> {
+  for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 500) {
     clock.advance(500)
-    if (passed % 1000 === 0) talking?.handler?.onBytes(says)
-    await settle()
+    if (elapsedMs % 1000 === 0) active?.handler?.onBytes(frame)
+    await flushFrames()
   }
 }
 
-async function settle(): Promise<void> {
+async function flushFrames(): Promise<void> {
   for (let at = 0; at < 10; at++) await new Promise((resolve) => setImmediate(resolve))
 }
 
-/** For a task that nobody runs. */
+/** An OPEN for a task that does not exist. */
 function openFrame(stream: number): Uint8Array {
   const address = { host: '192.0.2.7', port: 1 }
   const request = { task: 'a', generation: 1, targetPort: 80, proxyProtocol: 'none' } as const
@@ -129,50 +131,50 @@ function openFrame(stream: number): Uint8Array {
   return encodeTunnelFrame(stream, frameType.open, payload)
 }
 
-test('whoever comes and is welcome is there to be dialled, too', () => {
-  accepted()
-  assert.deepEqual(met, [peerNode])
+test('reports a peer whose tunnel it accepted', () => {
+  acceptTunnel()
+  assert.deepEqual(connectedPeers, [peerNode])
 })
 
-test('a peer that has been silent for ten seconds is gone, and the log says so', async () => {
-  const channel = accepted()
-  await pass(9500)
+test('closes a tunnel after ten seconds of silence and reports why', async () => {
+  const channel = acceptTunnel()
+  await advance(9500)
   assert.equal(channel.isDestroyed, false)
-  await pass(1500)
+  await advance(1500)
   assert.equal(channel.isDestroyed, true)
   assert.deepEqual(refused, ['idle timeout'])
 })
 
-test('one whose PING waits behind what it has to say is not silent', async () => {
-  const channel = accepted()
+test('counts any frame as activity, not only PING', async () => {
+  const channel = acceptTunnel()
   channel.handler?.onBytes(openFrame(1))
-  await pass(20_000, channel, data)
-  member({ isDead: true })
-  await pass(20_000, channel, data)
+  await advance(20_000, channel, data)
+  setPeer({ isDead: true })
+  await advance(20_000, channel, data)
   assert.deepEqual([channel.isDestroyed, refused], [false, []])
 })
 
-test('nor is one that was not listened to: what it has said meanwhile is heard first', async () => {
-  const channel = accepted()
+test('reads pending data before it checks for silence after a stall', async () => {
+  const channel = acceptTunnel()
   clock.advance(60_000)
   channel.handler?.onBytes(ping)
-  await settle()
+  await flushFrames()
   assert.equal(channel.isDestroyed, false)
 })
 
-test('one that membership calls dead, too, is gone after a few pings; one that pings stays', async () => {
-  const silent = accepted()
-  const talking = accepted()
-  member({ isDead: true })
-  await pass(4000, talking)
-  assert.deepEqual([silent.isDestroyed, talking.isDestroyed], [true, false])
+test('closes a silent tunnel of a dead peer early, and keeps one that pings', async () => {
+  const silent = acceptTunnel()
+  const active = acceptTunnel()
+  setPeer({ isDead: true })
+  await advance(4000, active)
+  assert.deepEqual([silent.isDestroyed, active.isDestroyed], [true, false])
 })
 
-test('a peer whose certificate has ended meanwhile gets nothing new', async () => {
-  const channel = accepted(clock.nowMs() + 60_000)
-  await pass(61_000, channel)
+test('refuses new streams after the certificate of the peer expires', async () => {
+  const channel = acceptTunnel(clock.nowMs() + 60_000)
+  await advance(61_000, channel)
   channel.handler?.onBytes(openFrame(1))
-  await settle()
-  assert.ok(channel.heard.includes(frameType.gone))
+  await flushFrames()
+  assert.ok(channel.frameTypes.includes(frameType.gone))
   assert.equal(channel.isDestroyed, false)
 })

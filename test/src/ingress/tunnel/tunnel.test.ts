@@ -54,85 +54,85 @@ beforeEach(() => {
 
 afterEach(() => loop.stop())
 
-test('what is dialled is offered, accepted, and carries bytes both ways to both ends', async () => {
-  const { dialler, offers } = pair()
+test('opens a stream and carries data and FIN in both directions', async () => {
+  const { dialler, opened } = connectPair()
   const dialled = new Recorder()
   dialler.tunnel.dial(request, dialled)
-  await turns()
-  const [offer] = offers
-  assert.ok(offer !== undefined)
-  assert.deepEqual(offer.request, request)
-  const served = new Recorder(offer.stream)
-  offer.stream.accept()
-  await turns()
+  await runIterations()
+  const [inbound] = opened
+  assert.ok(inbound !== undefined)
+  assert.deepEqual(inbound.request, request)
+  const served = new Recorder(inbound.stream)
+  inbound.stream.accept()
+  await runIterations()
   assert.equal(dialled.hasOpened, true)
-  sendText(dialled.end, 'question')
-  dialled.end.shutdown()
-  await turns()
-  assert.equal(served.text, 'question')
+  sendText(dialled.stream, 'request')
+  dialled.stream.shutdown()
+  await runIterations()
+  assert.equal(served.text, 'request')
   assert.equal(served.hasEnded, true)
-  sendText(offer.stream, 'answer')
-  offer.stream.shutdown()
-  await turns()
-  assert.equal(dialled.text, 'answer')
+  sendText(inbound.stream, 'response')
+  inbound.stream.shutdown()
+  await runIterations()
+  assert.equal(dialled.text, 'response')
   assert.deepEqual([dialled.cause, served.cause], ['ended', 'ended'])
-  assert.deepEqual([dialler.tunnel.openStreams, offers.length], [0, 1])
+  assert.deepEqual([dialler.tunnel.openStreams, opened.length], [0, 1])
 })
 
-test('GONE and RESET before READY are told apart', async () => {
-  const { dialler, offers } = pair()
+test('distinguishes GONE from RESET before READY', async () => {
+  const { dialler, opened } = connectPair()
   const first = new Recorder()
   const second = new Recorder()
   dialler.tunnel.dial(request, first)
   dialler.tunnel.dial(request, second)
-  await turns()
-  offers[0]?.stream.refuse()
-  offers[1]?.stream.reset()
-  await turns()
+  await runIterations()
+  opened[0]?.stream.refuse()
+  opened[1]?.stream.reset()
+  await runIterations()
   assert.equal(first.failure?.kind, 'gone')
   assert.equal(second.failure?.kind, 'failed')
   assert.equal(dialler.tunnel.openStreams, 0)
 })
 
-test('a reader that stops holds up its own stream only, within its credit', async () => {
-  const { dialler, offers } = pair()
-  const [slow, quick] = await openTwo(dialler.tunnel, offers)
+test('a paused reader blocks only its own stream', async () => {
+  const { dialler, opened } = connectPair()
+  const [slow, quick] = await openTwo(dialler.tunnel, opened)
   slow.server.pause()
-  const piece = new Uint8Array(64 * 1024)
-  let hasRoom = true
-  for (let at = 0; at < 30 && hasRoom; at++) {
-    hasRoom = slow.client.send(loop.wrap(piece), 0, piece.length)
-    await turns(1)
+  const chunk = new Uint8Array(64 * 1024)
+  let canSend = true
+  for (let at = 0; at < 30 && canSend; at++) {
+    canSend = slow.client.send(loop.wrap(chunk), 0, chunk.length)
+    await runIterations(1)
   }
-  assert.equal(hasRoom, false)
-  await turns()
+  assert.equal(canSend, false)
+  await runIterations()
   const before = slow.received.bytes
   assert.equal(before, 0)
   sendText(quick.client, 'still here')
-  await turns()
+  await runIterations()
   assert.equal(quick.received.text, 'still here')
   slow.server.resume()
-  await turns()
+  await runIterations()
   assert.equal(slow.sent.hasDrained, true)
   assert.ok(slow.received.bytes > maxWindowBytes)
 })
 
-test('all frames of a turn leave in one write, and none while a write is on its way', async () => {
-  const wire = new HeldChannel()
+test('batches the frames of an iteration into one write, with one write in flight', async () => {
+  const channel = new ManualChannel()
   const tunnel = new Tunnel(
-    { loop, clock, channel: wire, isDialler: true, traffic: new PeerStats(), windows },
-    silent,
+    { loop, clock, channel, isDialler: true, traffic: new PeerStats(), windows },
+    noopTunnelHandler,
   )
   for (let at = 0; at < 5; at++) tunnel.dial(request, new Recorder())
-  await turns()
-  assert.deepEqual([wire.writes.length, tunnel.isWaiting], [1, false])
+  await runIterations()
+  assert.deepEqual([channel.writes.length, tunnel.isWaiting], [1, false])
   tunnel.dial(request, new Recorder())
   tunnel.dial(request, new Recorder())
-  await turns()
-  assert.deepEqual([wire.writes.length, tunnel.isWaiting], [1, true])
+  await runIterations()
+  assert.deepEqual([channel.writes.length, tunnel.isWaiting], [1, true])
   tunnel.onWritten()
-  assert.equal(wire.writes.length, 2)
-  const opens = wire.frames().filter((frame) => frame.type === frameType.open)
+  assert.equal(channel.writes.length, 2)
+  const opens = channel.frames().filter((frame) => frame.type === frameType.open)
   assert.deepEqual(
     opens.map((frame) => frame.stream),
     [1, 2, 3, 4, 5, 6, 7],
@@ -140,41 +140,41 @@ test('all frames of a turn leave in one write, and none while a write is on its 
 })
 
 test('no stream takes more than its share of a write', async () => {
-  const wire = new HeldChannel()
-  const { tunnel, streams } = offered(wire, 2)
+  const channel = new ManualChannel()
+  const { tunnel, streams } = acceptingTunnel(channel, 2)
   for (const stream of streams) {
     stream.accept()
     tunnel.receive(creditFrame(stream.id, maxWindowBytes))
   }
   const [greedy, modest] = streams
   assert.ok(greedy !== undefined && modest !== undefined)
-  const piece = new Uint8Array(500 * 1024)
-  greedy.send(loop.wrap(piece), 0, piece.length)
+  const chunk = new Uint8Array(500 * 1024)
+  greedy.send(loop.wrap(chunk), 0, chunk.length)
   sendText(modest, 'mine')
-  await turns()
-  const data = wire.frames().filter((frame) => frame.type === frameType.data)
-  const sent = (of: TunnelStream): number =>
-    data.reduce((sum, { stream, payload }) => sum + (stream === of.id ? payload.length : 0), 0)
+  await runIterations()
+  const data = channel.frames().filter((frame) => frame.type === frameType.data)
+  const sent = (target: TunnelStream): number =>
+    data.reduce((sum, { stream, payload }) => sum + (stream === target.id ? payload.length : 0), 0)
   assert.equal(sent(modest), 4)
   assert.ok(sent(greedy) > 0 && sent(greedy) <= tunnelLimits.maxWriteBytes / 2)
   assert.equal(tunnel.isWaiting, true)
   tunnel.onWritten()
-  assert.equal(wire.writes.length, 2)
+  assert.equal(channel.writes.length, 2)
 })
 
 const violations: Readonly<Record<string, readonly Uint8Array[]>> = {
   noise: [Buffer.from('GET / HTTP/1.1\r\n\r\n')],
-  'an OPEN of a number used before': [openFrame(2), openFrame(2)],
-  'an OPEN that goes back': [openFrame(2), openFrame(1)],
-  'an OPEN that cannot be read': [encodeTunnelFrame(1, frameType.open, new Uint8Array(40))],
+  'an OPEN with a reused id': [openFrame(2), openFrame(2)],
+  'an OPEN with a lower id': [openFrame(2), openFrame(1)],
+  'a malformed OPEN': [encodeTunnelFrame(1, frameType.open, new Uint8Array(40))],
   'DATA for a stream never opened': [data(9, 1)],
   'DATA before the task has accepted': [openFrame(1), data(1, 1)],
-  'READY from the side that asked': [openFrame(1), encodeTunnelFrame(1, frameType.ready)],
-  'GONE from the side that asked': [openFrame(1), encodeTunnelFrame(1, frameType.gone)],
-  'DRAIN from the side that asks': [taskFrame(frameType.drain, 'task-a')],
-  'DROPPED of something that is no task': [taskFrame(frameType.dropped, 'task a')],
-  'a frame that says it is huge': [Uint8Array.of(0, 0, 0, 1, frameType.data, 0xff, 0xff, 0xff)],
-  'a type that nobody knows': [encodeTunnelFrame(1, 99 as FrameType)],
+  'READY from the dialling side': [openFrame(1), encodeTunnelFrame(1, frameType.ready)],
+  'GONE from the dialling side': [openFrame(1), encodeTunnelFrame(1, frameType.gone)],
+  'DRAIN from the dialling side': [taskFrame(frameType.drain, 'task-a')],
+  'DROPPED with an invalid task id': [taskFrame(frameType.dropped, 'task a')],
+  'a frame with an excessive length': [Uint8Array.of(0, 0, 0, 1, frameType.data, 0xff, 0xff, 0xff)],
+  'an unknown frame type': [encodeTunnelFrame(1, 99 as FrameType)],
   'a PING on a stream': [encodeTunnelFrame(1, frameType.ping, encodeCount(1))],
   'DATA for the connection itself': [data(0, 1)],
   'DATA on a flow of datagrams': [openFlowFrame(1), data(1, 1)],
@@ -188,29 +188,29 @@ const violations: Readonly<Record<string, readonly Uint8Array[]>> = {
 }
 
 for (const [name, frames] of Object.entries(violations)) {
-  test(`${name} ends the tunnel`, () => {
-    const wire = new HeldChannel()
-    const { tunnel, gone, violations } = offered(wire, 0)
+  test(`${name} closes the tunnel`, () => {
+    const channel = new ManualChannel()
+    const { tunnel, gone: closeReasons, violations } = acceptingTunnel(channel, 0)
     for (const frame of frames) tunnel.receive(frame)
-    assert.equal(gone.length, 1)
+    assert.equal(closeReasons.length, 1)
     assert.deepEqual(violations, [true])
-    assert.equal(wire.isDestroyed, true)
+    assert.equal(channel.isDestroyed, true)
     assert.equal(tunnel.openStreams, 0)
   })
 }
 
-test('more DATA than there was credit for ends the tunnel', () => {
-  const wire = new HeldChannel()
-  const { tunnel, streams, gone } = offered(wire, 1)
+test('DATA beyond the credit closes the tunnel', () => {
+  const channel = new ManualChannel()
+  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(channel, 1)
   streams[0]?.accept()
   for (let at = 0; at < 16; at++) tunnel.receive(data(1, 64 * 1024))
-  assert.deepEqual(gone, [])
+  assert.deepEqual(closeReasons, [])
   tunnel.receive(data(1, 1))
-  assert.deepEqual(gone, ['DATA exceeds the credit'])
+  assert.deepEqual(closeReasons, ['DATA exceeds the credit'])
 })
 
-test('a stream waits for its bytes to leave once the peer is short of credit, and has more', () => {
-  const { tunnel, streams } = offered(new HeldChannel(), 1)
+test('a stream is waiting while the peer is low on credit and has not sent FIN', () => {
+  const { tunnel, streams } = acceptingTunnel(new ManualChannel(), 1)
   const [stream] = streams
   assert.ok(stream !== undefined)
   stream.accept()
@@ -222,69 +222,78 @@ test('a stream waits for its bytes to leave once the peer is short of credit, an
   assert.equal(stream.isWaiting, false)
 })
 
-test('DATA after FIN, and FIN twice, end the tunnel', () => {
+test('DATA after FIN, and FIN twice, close the tunnel', () => {
   for (const last of [data(1, 1), encodeTunnelFrame(1, frameType.fin)]) {
-    const { tunnel, streams, gone } = offered(new HeldChannel(), 1)
+    const { tunnel, streams, gone: closeReasons } = acceptingTunnel(new ManualChannel(), 1)
     streams[0]?.accept()
     tunnel.receive(encodeTunnelFrame(1, frameType.fin))
     tunnel.receive(last)
-    assert.equal(gone.length, 1)
+    assert.equal(closeReasons.length, 1)
   }
 })
 
-test('a flood of OPEN is refused beyond the limit, and given up when nobody reads', async () => {
-  const wire = new HeldChannel()
-  const limits = { ...tunnelLimits, streams: 10, controlBytes: 400, controlBytesLimit: 4000 }
-  const { tunnel, streams, gone } = offered(wire, 0, limits)
+test('resets OPENs beyond the limit, and closes the tunnel if the peer does not read', async () => {
+  const channel = new ManualChannel()
+  const limits = {
+    ...tunnelLimits,
+    maxStreams: 10,
+    pauseAtControlBytes: 400,
+    maxControlBytes: 4000,
+  }
+  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(channel, 0, limits)
   for (let id = 1; id <= 30; id++) tunnel.receive(openFrame(id))
   assert.equal(streams.length, 10)
-  await turns()
-  const resets = wire.frames().filter((frame) => frame.type === frameType.reset)
+  await runIterations()
+  const resets = channel.frames().filter((frame) => frame.type === frameType.reset)
   assert.equal(resets.length, 20)
-  // The write stays on its way: what is answered from here on waits in memory.
+  // The write never completes, so all further responses queue up in memory.
   for (let id = 31; id <= 130; id++) tunnel.receive(openFrame(id))
-  assert.equal(wire.isPaused, true)
-  assert.deepEqual(gone, [])
-  for (let id = 131; id <= 1000 && gone.length === 0; id++) tunnel.receive(openFrame(id))
-  assert.deepEqual(gone, ['the peer sends but does not read'])
+  assert.equal(channel.isPaused, true)
+  assert.deepEqual(closeReasons, [])
+  for (let id = 131; id <= 1000 && closeReasons.length === 0; id++) tunnel.receive(openFrame(id))
+  assert.deepEqual(closeReasons, ['the peer sends but does not read'])
 })
 
-test('a peer that goes on opening what there is no room for is given up, though it reads', async () => {
-  const wire = new HeldChannel()
-  const { tunnel, gone, violations } = offered(wire, 0, {
+test('closes the tunnel of a peer that keeps exceeding the stream limit', async () => {
+  const channel = new ManualChannel()
+  const {
+    tunnel,
+    gone: closeReasons,
+    violations,
+  } = acceptingTunnel(channel, 0, {
     ...tunnelLimits,
     maxStreams: 10,
     maxRefusals: 100,
   })
   for (let id = 1; id <= 110; id++) {
     tunnel.receive(openFrame(id))
-    await turns(1)
+    await runIterations(1)
     tunnel.onWritten()
   }
-  assert.deepEqual(gone, [])
+  assert.deepEqual(closeReasons, [])
   tunnel.receive(openFrame(111))
-  assert.deepEqual([gone, violations], [['too many refused OPENs'], [true]])
+  assert.deepEqual([closeReasons, violations], [['too many refused OPENs'], [true]])
 })
 
-test('a peer that goes on opening what is not here is given up, one that is late is not', () => {
-  const limits = { ...tunnelLimits, refusals: 100 }
-  const { tunnel, streams, gone } = offered(new HeldChannel(), 0, limits)
+test('tolerates occasional OPENs for missing tasks, but not a flood', () => {
+  const limits = { ...tunnelLimits, maxRefusals: 100 }
+  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(new ManualChannel(), 0, limits)
   for (let id = 1; id <= 250; id++) {
     tunnel.receive(openFrame(id))
     if (id % 100 === 0) streams.at(-1)?.accept()
     else streams.at(-1)?.refuse()
   }
-  assert.deepEqual(gone, [])
+  assert.deepEqual(closeReasons, [])
   for (let id = 251; id <= 301; id++) {
     tunnel.receive(openFrame(id))
     streams.at(-1)?.refuse()
   }
-  assert.deepEqual(gone, ['too many refused OPENs'])
+  assert.deepEqual(closeReasons, ['too many refused OPENs'])
 })
 
-test('flows have a room of their own: inventing senders crowds out no stream', () => {
-  const limits = { ...tunnelLimits, streams: 2, flows: 3 }
-  const { tunnel, streams, flows } = offered(new HeldChannel(), 0, limits)
+test('limits flows separately, so that they cannot displace streams', () => {
+  const limits = { ...tunnelLimits, maxStreams: 2, maxFlows: 3 }
+  const { tunnel, streams, flows } = acceptingTunnel(new ManualChannel(), 0, limits)
   for (let id = 1; id <= 5; id++) tunnel.receive(openFlowFrame(id))
   tunnel.receive(openFrame(6))
   assert.deepEqual([flows.length, streams.length], [3, 1])
@@ -293,21 +302,21 @@ test('flows have a room of their own: inventing senders crowds out no stream', (
   assert.deepEqual([flows.length, tunnel.openStreams, tunnel.openFlows], [4, 1, 3])
 })
 
-test('datagrams keep their borders and their order, and what has no room is dropped', async () => {
-  const wire = new HeldChannel()
-  const { tunnel, flows } = offered(wire, 0)
+test('keeps datagram boundaries and order, and drops datagrams when the queue is full', async () => {
+  const channel = new ManualChannel()
+  const { tunnel, flows } = acceptingTunnel(channel, 0)
   tunnel.receive(openFlowFrame(1))
   const [flow] = flows
   assert.ok(flow !== undefined)
   flow.accept()
-  await turns()
-  // A write is on its way: from here on everything waits.
+  await runIterations()
+  // A write is in flight, so everything from here on is queued.
   const sent = Array.from({ length: 1000 }, (_, at) => flow.send(Buffer.from(`${at}`)))
   const kept = sent.filter((isSent) => isSent).length
   assert.ok(kept > 10 && kept < 1000, String(kept))
   assert.equal(sent.lastIndexOf(true), kept - 1)
   for (let at = 0; at < 50; at++) tunnel.onWritten()
-  const texts = wire
+  const texts = channel
     .frames()
     .filter((frame) => frame.type === frameType.datagram)
     .map((frame) => Buffer.from(frame.payload).toString())
@@ -318,32 +327,32 @@ test('datagrams keep their borders and their order, and what has no room is drop
   assert.equal(flow.send(Buffer.from('again')), true)
 })
 
-test('frames may come in any pieces, down to single bytes', async () => {
-  const { tunnel, streams, gone } = offered(new HeldChannel(), 1)
+test('decodes frames that arrive one byte at a time', async () => {
+  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(new ManualChannel(), 1)
   const [stream] = streams
   assert.ok(stream !== undefined)
-  const heard = new Recorder(stream)
+  const recorder = new Recorder(stream)
   stream.accept()
   const bytes = Buffer.concat([textFrame(1, 'hello '), textFrame(1, 'world'), data(1, 4000)])
   for (let at = 0; at < bytes.length; at++) tunnel.receive(bytes.subarray(at, at + 1))
-  await turns()
-  assert.equal(heard.text, 'hello world')
-  assert.equal(heard.bytes, 4011)
-  assert.deepEqual(gone, [])
+  await runIterations()
+  assert.equal(recorder.text, 'hello world')
+  assert.equal(recorder.bytes, 4011)
+  assert.deepEqual(closeReasons, [])
 })
 
-test('a stream that waits holds its own bytes, not those of its neighbours', () => {
-  const { tunnel, streams } = offered(new HeldChannel(), 2)
+test('a paused stream retains only its own bytes, not the whole read', () => {
+  const { tunnel, streams } = acceptingTunnel(new ManualChannel(), 2)
   for (const stream of streams) stream.accept()
   const [waiting, reading] = streams
   assert.ok(waiting !== undefined && reading !== undefined)
   reading.resume()
   const chunk = Buffer.concat([textFrame(1, 'small'), data(2, 60_000)])
   tunnel.receive(new Uint8Array(chunk).subarray())
-  let held = 0
+  let bufferBytes = 0
   waiting.setHandler({
-    onReceive: (_end, slab) => {
-      held = loop.bytesOf(slab).buffer.byteLength
+    onReceive: (_stream, slab) => {
+      bufferBytes = loop.bytesOf(slab).buffer.byteLength
       loop.release(slab)
     },
     onEnd: () => {},
@@ -351,61 +360,61 @@ test('a stream that waits holds its own bytes, not those of its neighbours', () 
     onClosed: () => {},
   })
   waiting.resume()
-  assert.equal(held, 5)
+  assert.equal(bufferBytes, 5)
 })
 
-/** The credit that was given to each stream, and is not used up yet. */
-function creditIn(wire: HeldChannel): Map<number, number> {
+/** Sums the CREDIT frames for each stream, and clears the recorded writes. */
+function takeCredit(channel: ManualChannel): Map<number, number> {
   const credit = new Map<number, number>()
-  for (const { stream, type, payload } of wire.frames()) {
+  for (const { stream, type, payload } of channel.frames()) {
     if (type !== frameType.credit) continue
     credit.set(stream, (credit.get(stream) ?? 0) + decodeCount(payload))
   }
-  wire.writes.length = 0
+  channel.writes.length = 0
   return credit
 }
 
-test('a peer that sends all it may to 4096 tasks that take nothing makes us hold 47 MB', async () => {
-  const wire = new HeldChannel()
-  const { tunnel, streams, gone } = offered(wire, 0)
+test('buffers about 47 MB if a peer fills the windows of 4096 stalled streams', async () => {
+  const channel = new ManualChannel()
+  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(channel, 0)
   let heldBytes = 0
   const hoarder: StreamHandler = {
-    onReceive: (_end, _slab, _offset, length) => (heldBytes += length),
+    onReceive: (_stream, _slab, _offset, length) => (heldBytes += length),
     onEnd: () => {},
     onDrained: () => {},
     onClosed: () => {},
   }
-  const piece = new Uint8Array(maxFramePayloadBytes)
+  const chunk = new Uint8Array(maxFramePayloadBytes)
   for (let id = 1; id <= tunnelLimits.maxStreams; id++) {
     tunnel.receive(openFrame(id))
     const stream = streams.at(-1)
     stream?.setHandler(hoarder)
     stream?.resume()
     stream?.accept()
-    await turns(1)
+    await runIterations(1)
     tunnel.onWritten()
-    for (const [to, bytes] of creditIn(wire)) {
+    for (const [to, bytes] of takeCredit(channel)) {
       assert.ok(bytes > 0)
-      for (let left = bytes; left > 0; left -= piece.length) {
-        const payload = piece.subarray(0, Math.min(left, piece.length))
+      for (let left = bytes; left > 0; left -= chunk.length) {
+        const payload = chunk.subarray(0, Math.min(left, chunk.length))
         tunnel.receive(encodeTunnelFrame(to, frameType.data, payload))
       }
     }
   }
-  assert.deepEqual([gone, tunnel.openStreams], [[], tunnelLimits.maxStreams])
+  assert.deepEqual([closeReasons, tunnel.openStreams], [[], tunnelLimits.maxStreams])
   assert.ok(heldBytes > 40_000_000 && heldBytes < 50_000_000, String(heldBytes))
   tunnel.receive(data(1, 1))
-  assert.deepEqual(gone, ['DATA exceeds the credit'])
+  assert.deepEqual(closeReasons, ['DATA exceeds the credit'])
 })
 
-test('single bytes for a task that takes nothing wait joined, not one by one', async () => {
-  const { tunnel, streams } = offered(new HeldChannel(), 1)
+test('merges one-byte frames that wait for a stalled task', async () => {
+  const { tunnel, streams } = acceptingTunnel(new ManualChannel(), 1)
   const [stream] = streams
   assert.ok(stream !== undefined)
   const slabs: Slab[] = []
   let text = ''
   const slow: StreamHandler = {
-    onReceive: (_end, slab, offset, length) => {
+    onReceive: (_stream, slab, offset, length) => {
       text += Buffer.from(loop.bytesOf(slab).subarray(offset, offset + length)).toString()
       slabs.push(slab)
     },
@@ -417,82 +426,82 @@ test('single bytes for a task that takes nothing wait joined, not one by one', a
   stream.resume()
   stream.accept()
   const sent = Array.from({ length: 5000 }, (_, at) => String(at % 10))
-  for (const each of sent) tunnel.receive(textFrame(1, each))
-  assert.ok(slabs.length < 20, `${slabs.length} pieces`)
-  let pieces = 0
+  for (const digit of sent) tunnel.receive(textFrame(1, digit))
+  assert.ok(slabs.length < 20, `${slabs.length} slabs`)
+  let deliveries = 0
   while (slabs.length > 0) {
-    pieces += slabs.length
+    deliveries += slabs.length
     for (const slab of slabs.splice(0)) loop.release(slab)
-    await turns(2)
+    await runIterations(2)
   }
   assert.equal(text, sent.join(''))
-  assert.ok(pieces < 200, `${pieces} pieces`)
+  assert.ok(deliveries < 200, `${deliveries} slabs`)
 })
 
-test('a task is read less far ahead of its peer when there are many streams', () => {
-  const piece = new Uint8Array(64 * 1024)
+test('reads less far ahead when there are many streams', () => {
+  const chunk = new Uint8Array(64 * 1024)
   const readAheadAmong = (count: number): number => {
-    const { streams } = offered(new HeldChannel(), count)
+    const { streams } = acceptingTunnel(new ManualChannel(), count)
     const [first] = streams
     first?.accept()
-    let sent = piece.length
-    while (first?.send(loop.wrap(piece), 0, piece.length)) sent += piece.length
+    let sent = chunk.length
+    while (first?.send(loop.wrap(chunk), 0, chunk.length)) sent += chunk.length
     return sent
   }
-  assert.deepEqual([readAheadAmong(2), readAheadAmong(2000)], [5 * piece.length, piece.length])
+  assert.deepEqual([readAheadAmong(2), readAheadAmong(2000)], [5 * chunk.length, chunk.length])
 })
 
-test('crumbs for a peer that takes nothing wait joined, and leave as they came', async (t) => {
-  const wire = new HeldChannel()
-  const { tunnel, streams } = offered(wire, 1)
+test('merges small sends that wait for credit, and keeps their order', async (t) => {
+  const channel = new ManualChannel()
+  const { tunnel, streams } = acceptingTunnel(channel, 1)
   const [stream] = streams
   assert.ok(stream !== undefined)
   stream.accept()
-  await turns()
+  await runIterations()
   const released = t.mock.method(loop, 'release')
-  const said = Array.from({ length: 1200 }, (_, at) => `crumb ${at} `)
-  for (const text of said) sendText(stream, text)
-  assert.ok(released.mock.callCount() > 1100, `${released.mock.callCount()} came back`)
+  const texts = Array.from({ length: 1200 }, (_, at) => `slice ${at} `)
+  for (const text of texts) sendText(stream, text)
+  assert.ok(released.mock.callCount() > 1100, `${released.mock.callCount()} slabs were released`)
   tunnel.receive(creditFrame(stream.id, 100_000))
   tunnel.onWritten()
-  await turns()
-  const left = wire.frames().filter(({ type }) => type === frameType.data)
-  assert.equal(Buffer.concat(left.map(({ payload }) => payload)).toString(), said.join(''))
+  await runIterations()
+  const dataFrames = channel.frames().filter(({ type }) => type === frameType.data)
+  assert.equal(Buffer.concat(dataFrames.map(({ payload }) => payload)).toString(), texts.join(''))
 })
 
 test('frames for a stream that was reset here are ignored', () => {
-  const { tunnel, streams, gone } = offered(new HeldChannel(), 1)
+  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(new ManualChannel(), 1)
   streams[0]?.accept()
   streams[0]?.reset()
   tunnel.receive(data(1, 100))
   tunnel.receive(encodeTunnelFrame(1, frameType.fin))
-  assert.deepEqual(gone, [])
+  assert.deepEqual(closeReasons, [])
 })
 
-test('a reset that may wait comes behind what was sent, also to whoever has paused', async () => {
-  const { dialler, offers } = pair()
-  const [{ client, server, sent }, other] = await openTwo(dialler.tunnel, offers)
+test('resetAfterFlush delivers all data first, even to a paused reader', async () => {
+  const { dialler, opened } = connectPair()
+  const [{ client, server, sent }, other] = await openTwo(dialler.tunnel, opened)
   client.pause()
   const long = new Uint8Array(300 * 1024)
   server.send(loop.wrap(long), 0, long.length)
   sendText(server, 'that was all')
   server.resetAfterFlush()
-  await turns(40)
+  await runIterations(40)
   assert.deepEqual([sent.bytes, sent.hasEnded, sent.cause], [long.length + 12, false, 'reset'])
   assert.equal(dialler.tunnel.openStreams, 1)
   sendText(other.server, 'over')
   other.server.shutdown()
   other.server.resetAfterFlush()
-  await turns()
+  await runIterations()
   assert.deepEqual(
     [other.sent.text, other.sent.hasEnded, other.sent.cause],
     ['over', true, 'reset'],
   )
 })
 
-test('a reset waits no longer than a close for a peer that gives no credit', async () => {
-  const wire = new HeldChannel()
-  const { tunnel, streams } = offered(wire, 1)
+test('resetAfterFlush times out after 30 s if the peer grants no credit', async () => {
+  const channel = new ManualChannel()
+  const { tunnel, streams } = acceptingTunnel(channel, 1)
   streams[0]?.accept()
   if (streams[0] !== undefined) sendText(streams[0], 'never taken')
   streams[0]?.resetAfterFlush()
@@ -500,56 +509,56 @@ test('a reset waits no longer than a close for a peer that gives no credit', asy
   assert.equal(tunnel.openStreams, 1)
   clock.advance(2000)
   assert.equal(tunnel.openStreams, 0)
-  await turns()
+  await runIterations()
   tunnel.onWritten()
-  assert.equal(wire.frames().at(-1)?.type, frameType.reset)
+  assert.equal(channel.frames().at(-1)?.type, frameType.reset)
 })
 
 test('a lost channel resets every stream, once', async () => {
-  const { dialler, offers } = pair()
-  const [first, second] = await openTwo(dialler.tunnel, offers)
+  const { dialler, opened } = connectPair()
+  const [first, second] = await openTwo(dialler.tunnel, opened)
   dialler.tunnel.onChannelClosed('cable')
   dialler.tunnel.onChannelClosed('cable')
   assert.deepEqual([first.sent.cause, second.sent.cause], ['reset', 'reset'])
-  assert.deepEqual(dialler.gone, ['cable'])
+  assert.deepEqual(dialler.closeReasons, ['cable'])
 })
 
 test('PING is answered with PONG', async () => {
-  const { dialler } = pair()
+  const { dialler } = connectPair()
   dialler.tunnel.ping(42)
-  await turns()
+  await runIterations()
   assert.deepEqual(dialler.pongs, [42])
 })
 
 test('DRAIN is answered with DROPPED, after everything that was dialled before it', async () => {
-  const { dialler, acceptor, offers } = pair()
+  const { dialler, acceptor, opened } = connectPair()
   dialler.tunnel.dial(request, new Recorder())
   acceptor.tunnel.drain('task-a')
-  await turns()
+  await runIterations()
   assert.deepEqual(dialler.drains, ['task-a'])
   assert.deepEqual(acceptor.drops, ['task-a'])
-  assert.equal(offers.length, 1)
+  assert.equal(opened.length, 1)
 })
 
 interface Side {
   readonly tunnel: Tunnel
-  readonly gone: string[]
+  readonly closeReasons: string[]
   readonly pongs: number[]
   readonly drains: string[]
   readonly drops: string[]
 }
 
-interface Offer {
+interface InboundOpen {
   readonly request: DialRequest
   readonly stream: TunnelStream
 }
 
-/** Two tunnels whose channels are each other. */
-function pair(): { dialler: Side; acceptor: Side; offers: Offer[] } {
-  const offers: Offer[] = []
+/** Two tunnels that are connected to each other in memory. */
+function connectPair(): { dialler: Side; acceptor: Side; opened: InboundOpen[] } {
+  const opened: InboundOpen[] = []
   const side = (isDialler: boolean, other: () => Side): Side => {
-    const made: Side = {
-      gone: [],
+    const created: Side = {
+      closeReasons: [],
       pongs: [],
       drains: [],
       drops: [],
@@ -561,47 +570,51 @@ function pair(): { dialler: Side; acceptor: Side; offers: Offer[] } {
           traffic: new PeerStats(),
           windows,
           channel: new PairedChannel(
-            () => made.tunnel,
+            () => created.tunnel,
             () => other().tunnel,
           ),
         },
         {
-          ...silent,
-          onStream: (request, stream) => offers.push({ request, stream }),
-          onPong: (count) => made.pongs.push(count),
-          onDrain: (task) => made.drains.push(task),
-          onDropped: (task) => made.drops.push(task),
-          onClosed: (because) => made.gone.push(because),
+          ...noopTunnelHandler,
+          onStream: (request, stream) => opened.push({ request, stream }),
+          onPong: (sequence) => created.pongs.push(sequence),
+          onDrain: (task) => created.drains.push(task),
+          onDropped: (task) => created.drops.push(task),
+          onClosed: (reason) => created.closeReasons.push(reason),
         },
       ),
     }
-    return made
+    return created
   }
   const dialler: Side = side(true, () => acceptor)
   const acceptor: Side = side(false, () => dialler)
-  return { dialler, acceptor, offers }
+  return { dialler, acceptor, opened }
 }
 
-/** The accepting side of a tunnel to which `count` streams were opened by hand. */
-function offered(wire: HeldChannel, count: number, limits: TunnelLimits = tunnelLimits) {
+/** The accepting side of a tunnel, which has received OPEN for `count` streams. */
+function acceptingTunnel(
+  channel: ManualChannel,
+  count: number,
+  limits: TunnelLimits = tunnelLimits,
+) {
   const streams: TunnelStream[] = []
   const flows: TunnelFlow[] = []
-  const gone: string[] = []
+  const closeReasons: string[] = []
   const violations: boolean[] = []
   const tunnel = new Tunnel(
-    { loop, clock, channel: wire, isDialler: false, traffic: new PeerStats(), windows, limits },
+    { loop, clock, channel, isDialler: false, traffic: new PeerStats(), windows, limits },
     {
-      ...silent,
+      ...noopTunnelHandler,
       onStream: (_, stream) => streams.push(stream),
       onFlow: (_, flow) => flows.push(flow),
-      onClosed: (because, isViolation) => {
-        gone.push(because)
+      onClosed: (reason, isViolation) => {
+        closeReasons.push(reason)
         violations.push(isViolation)
       },
     },
   )
   for (let id = 1; id <= count; id++) tunnel.receive(openFrame(id))
-  return { tunnel, streams, flows, gone, violations }
+  return { tunnel, streams, flows, gone: closeReasons, violations }
 }
 
 interface OpenPair {
@@ -611,18 +624,18 @@ interface OpenPair {
   readonly received: Recorder
 }
 
-async function openTwo(tunnel: Tunnel, offers: Offer[]): Promise<[OpenPair, OpenPair]> {
+async function openTwo(tunnel: Tunnel, opened: InboundOpen[]): Promise<[OpenPair, OpenPair]> {
   const pairs: OpenPair[] = []
   for (let at = 0; at < 2; at++) {
     const sent = new Recorder()
     tunnel.dial(request, sent)
-    await turns()
-    const server = offers[at]?.stream
+    await runIterations()
+    const server = opened[at]?.stream
     assert.ok(server !== undefined)
     const received = new Recorder(server)
     server.accept()
-    await turns()
-    pairs.push({ client: sent.end, server, sent, received })
+    await runIterations()
+    pairs.push({ client: sent.stream, server, sent, received })
   }
   return pairs as [OpenPair, OpenPair]
 }
@@ -655,16 +668,16 @@ function data(id: number, bytes: number): Uint8Array {
   return encodeTunnelFrame(id, frameType.data, new Uint8Array(bytes))
 }
 
-function sendText(end: ByteStream, text: string): void {
+function sendText(stream: ByteStream, text: string): void {
   const bytes = Buffer.from(text)
-  end.send(loop.wrap(bytes), 0, bytes.length)
+  stream.send(loop.wrap(bytes), 0, bytes.length)
 }
 
-async function turns(count = 12): Promise<void> {
+async function runIterations(count = 12): Promise<void> {
   for (let at = 0; at < count; at++) await new Promise((resolve) => setImmediate(resolve))
 }
 
-const silent: TunnelHandler = {
+const noopTunnelHandler: TunnelHandler = {
   onStream: () => {},
   onFlow: () => {},
   onPong: () => {},
@@ -673,19 +686,20 @@ const silent: TunnelHandler = {
   onClosed: () => {},
 }
 
+/** Delivers each write to the other tunnel of a pair. */
 class PairedChannel implements SecureChannel {
-  readonly #own: () => Tunnel
-  readonly #other: () => Tunnel
+  readonly #local: () => Tunnel
+  readonly #remote: () => Tunnel
 
-  constructor(own: () => Tunnel, other: () => Tunnel) {
-    this.#own = own
-    this.#other = other
+  constructor(local: () => Tunnel, remote: () => Tunnel) {
+    this.#local = local
+    this.#remote = remote
   }
 
   write(bytes: Uint8Array, length: number): void {
     setImmediate(() => {
-      this.#other().receive(bytes.slice(0, length))
-      this.#own().onWritten()
+      this.#remote().receive(bytes.slice(0, length))
+      this.#local().onWritten()
     })
   }
 
@@ -696,8 +710,8 @@ class PairedChannel implements SecureChannel {
   destroy(): void {}
 }
 
-/** Keeps what is written, and never finishes a write by itself. */
-class HeldChannel implements SecureChannel {
+/** Records writes and never completes them. The test calls `Tunnel.onWritten`. */
+class ManualChannel implements SecureChannel {
   readonly writes: Uint8Array[] = []
   isDestroyed = false
   isPaused = false
@@ -723,9 +737,9 @@ class HeldChannel implements SecureChannel {
   }
 }
 
-/** One end's events; reads from the start. */
+/** Records the events of one stream, which it resumes at once. */
 class Recorder implements StreamHandler, DialHandler {
-  #end: ByteStream | null = null
+  #stream: ByteStream | null = null
   hasOpened = false
   hasEnded = false
   hasDrained = false
@@ -734,25 +748,25 @@ class Recorder implements StreamHandler, DialHandler {
   text = ''
   bytes = 0
 
-  constructor(end: ByteStream | null = null) {
-    if (end !== null) this.#hear(end)
+  constructor(stream: ByteStream | null = null) {
+    if (stream !== null) this.#attach(stream)
   }
 
-  get end(): ByteStream {
-    assert.ok(this.#end !== null)
-    return this.#end
+  get stream(): ByteStream {
+    assert.ok(this.#stream !== null)
+    return this.#stream
   }
 
-  onOpen(end: ByteStream): void {
+  onOpen(stream: ByteStream): void {
     this.hasOpened = true
-    this.#hear(end)
+    this.#attach(stream)
   }
 
   onFailed(failure: DialFailure): void {
     this.failure = failure
   }
 
-  onReceive(_end: ByteStream, slab: Slab, offset: number, length: number): void {
+  onReceive(_stream: ByteStream, slab: Slab, offset: number, length: number): void {
     const bytes = loop.bytesOf(slab).subarray(offset, offset + length)
     if (length < 1000) this.text += Buffer.from(bytes).toString()
     this.bytes += length
@@ -767,13 +781,13 @@ class Recorder implements StreamHandler, DialHandler {
     this.hasDrained = true
   }
 
-  onClosed(_end: ByteStream, cause: CloseCause): void {
+  onClosed(_stream: ByteStream, cause: CloseCause): void {
     this.cause = cause
   }
 
-  #hear(end: ByteStream): void {
-    this.#end = end
-    end.setHandler(this)
-    end.resume()
+  #attach(stream: ByteStream): void {
+    this.#stream = stream
+    stream.setHandler(this)
+    stream.resume()
   }
 }

@@ -22,29 +22,29 @@ interface Pair {
   readonly server: TlsSession
 }
 
-function pairOf(client: TlsContext, server: TlsContext): Pair {
+function createPair(client: TlsContext, server: TlsContext): Pair {
   const pair = { client: new TlsSession(client, false), server: new TlsSession(server, true) }
   client.free()
   server.free()
   return pair
 }
 
-/** Everything that the one has sealed reaches the other, in the same memory again and again. */
-function carry(from: TlsSession, to: TlsSession, pieceBytes: number, onFed: () => void): void {
-  const room = Buffer.alloc(7 + pieceBytes)
+/** Moves all ciphertext from one session to the other, in chunks that reuse one buffer. */
+function transfer(from: TlsSession, to: TlsSession, chunkBytes: number, onFed: () => void): void {
+  const buffer = Buffer.alloc(7 + chunkBytes)
   for (;;) {
-    const length = from.readCiphertext(room, 7, pieceBytes)
+    const length = from.readCiphertext(buffer, 7, chunkBytes)
     if (length === 0) return
-    to.feed(room, 7, length)
+    to.feed(buffer, 7, length)
     onFed()
   }
 }
 
-function shake({ client, server }: Pair): boolean {
+function handshake({ client, server }: Pair): boolean {
   for (let round = 0; round < 4; round++) {
     if ([client.handshake(), server.handshake()].every(Boolean)) return true
-    carry(client, server, 65_536, () => server.handshake())
-    carry(server, client, 65_536, () => client.handshake())
+    transfer(client, server, 65_536, () => server.handshake())
+    transfer(server, client, 65_536, () => client.handshake())
   }
   return false
 }
@@ -54,98 +54,95 @@ function freeAll({ client, server }: Pair): void {
   server.free()
 }
 
-const plain = (certificate: string | Uint8Array): string =>
+const normalize = (certificate: string | Uint8Array): string =>
   new X509Certificate(certificate).toString()
-const shown = ({ peerCertificates: shownCertificates }: TlsSession): string[] =>
-  shownCertificates.map(plain)
+const peerChain = (session: TlsSession): string[] => session.peerCertificates.map(normalize)
 
-test('two members shake hands, know each other, and understand each other', { skip }, async () => {
-  const [near, far] = [await cluster.member(), await cluster.member()]
-  const pair = pairOf(contextOf(near), contextOf(far))
-  assert.equal(shake(pair), true)
-  const authority = cluster.ca.caCertificatePem
-  assert.deepEqual(shown(pair.client), [far.certificatePem, authority].map(plain))
-  assert.deepEqual(shown(pair.server), [near.certificatePem, authority].map(plain))
+test('two members exchange certificates and data', { skip }, async () => {
+  const [clientNode, serverNode] = [await cluster.member(), await cluster.member()]
+  const pair = createPair(contextOf(clientNode), contextOf(serverNode))
+  assert.equal(handshake(pair), true)
+  const ca = cluster.ca.caCertificatePem
+  assert.deepEqual(peerChain(pair.client), [serverNode.certificatePem, ca].map(normalize))
+  assert.deepEqual(peerChain(pair.server), [clientNode.certificatePem, ca].map(normalize))
   assert.deepEqual([pair.client.hasProtocol, pair.server.hasProtocol], [true, true])
-  const said = Buffer.alloc(300_000, 'many records of something; ')
-  pair.client.write(said, 0, said.length)
-  const heard = Buffer.alloc(400_000)
+  const sent = Buffer.alloc(300_000, 'many records of something; ')
+  pair.client.write(sent, 0, sent.length)
+  const received = Buffer.alloc(400_000)
   let length = 0
-  // In pieces that are no records.
-  carry(pair.client, pair.server, 1000, () => {
-    length += pair.server.read(heard.subarray(length))
+  // The chunks do not align with TLS records.
+  transfer(pair.client, pair.server, 1000, () => {
+    length += pair.server.read(received.subarray(length))
   })
-  assert.equal(heard.subarray(0, length).equals(said), true)
+  assert.equal(received.subarray(0, length).equals(sent), true)
   assert.equal(pair.server.error, null)
   freeAll(pair)
 })
 
-test('who speaks another protocol is refused, and both are told why', { skip }, async () => {
+test('fails the handshake on both sides if ALPN does not match', { skip }, async () => {
   const member = await cluster.member()
-  const pair = pairOf(contextOf(member, 'http/1.1'), contextOf(member))
-  assert.equal(shake(pair), false)
+  const pair = createPair(contextOf(member, 'http/1.1'), contextOf(member))
+  assert.equal(handshake(pair), false)
   assert.match(pair.server.error ?? '', /no application protocol/)
   assert.match(pair.client.error ?? '', /no application protocol/)
   freeAll(pair)
 })
 
-test('noise is a fault, and so is a byte that was changed on its way', { skip }, async () => {
+test('rejects plain HTTP and a tampered record', { skip }, async () => {
   const member = await cluster.member()
-  const deaf = new TlsSession(contextOf(member), true)
-  deaf.feed(Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n'), 0, 27)
-  assert.equal(deaf.handshake(), false)
-  assert.match(deaf.error ?? '', /http request/)
-  deaf.free()
-  const pair = pairOf(contextOf(member), contextOf(member))
-  assert.equal(shake(pair), true)
-  pair.client.write(Buffer.from('question'), 0, 8)
-  const room = Buffer.alloc(1000)
-  const length = pair.client.readCiphertext(room, 0, room.length)
-  room[length - 1] = (room[length - 1] ?? 0) ^ 1
-  pair.server.feed(room, 0, length)
+  const server = new TlsSession(contextOf(member), true)
+  server.feed(Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n'), 0, 27)
+  assert.equal(server.handshake(), false)
+  assert.match(server.error ?? '', /http request/)
+  server.free()
+  const pair = createPair(contextOf(member), contextOf(member))
+  assert.equal(handshake(pair), true)
+  pair.client.write(Buffer.from('request'), 0, 7)
+  const buffer = Buffer.alloc(1000)
+  const length = pair.client.readCiphertext(buffer, 0, buffer.length)
+  buffer[length - 1] = (buffer[length - 1] ?? 0) ^ 1
+  pair.server.feed(buffer, 0, length)
   assert.equal(pair.server.read(Buffer.alloc(100)), 0)
   assert.match(pair.server.error ?? '', /bad record mac/)
   freeAll(pair)
 })
 
-test(
-  'OpenSSL is given no address outside of its bytes, and none once it is freed',
-  { skip },
-  async () => {
-    const member = await cluster.member()
-    const pair = pairOf(contextOf(member), contextOf(member))
-    const { client } = pair
-    const room = new Uint8Array(100)
-    assert.throws(() => client.feed(room, 1, 100), /lies within/)
-    assert.throws(() => client.write(room, -1, 10), /lies within/)
-    assert.throws(() => client.readCiphertext(room, 0, 101), /lies within/)
-    client.feed(room, 0, 100)
-    assert.throws(() => client.feed(room, 0, 100), /was read/)
-    freeAll(pair)
-    assert.throws(() => client.feed(room, 0, 100), /until it is freed/)
-  },
-)
+test('rejects out-of-bounds slices and use after free', { skip }, async () => {
+  const member = await cluster.member()
+  const pair = createPair(contextOf(member), contextOf(member))
+  const { client } = pair
+  const buffer = new Uint8Array(100)
+  assert.throws(() => client.feed(buffer, 1, 100), /within its buffer/)
+  assert.throws(() => client.write(buffer, -1, 10), /within its buffer/)
+  assert.throws(() => client.readCiphertext(buffer, 0, 101), /within its buffer/)
+  client.feed(buffer, 0, 100)
+  assert.throws(() => client.feed(buffer, 0, 100), /was consumed/)
+  freeAll(pair)
+  assert.throws(() => client.feed(buffer, 0, 100), /is not freed/)
+})
 
-test(
-  'an error that somebody else left in this thread is no fault of a session',
-  { skip },
-  async () => {
-    const member = await cluster.member()
-    const context = contextOf(member)
-    const { calls } = context
-    const pair = pairOf(context, contextOf(member))
-    assert.equal(shake(pair), true)
-    const empty = calls.BIO_new(calls.BIO_s_mem())
-    calls.PEM_read_bio_X509(empty, 0n, 0n, 0n)
-    calls.BIO_free(empty)
-    assert.notEqual(calls.ERR_peek_error(), 0)
-    assert.deepEqual([pair.server.read(Buffer.alloc(100)), pair.server.error], [0, null])
-    freeAll(pair)
-  },
-)
+test('ignores an unrelated error in the OpenSSL error queue', { skip }, async () => {
+  const member = await cluster.member()
+  const context = contextOf(member)
+  const { calls } = context
+  const pair = createPair(context, contextOf(member))
+  assert.equal(handshake(pair), true)
+  const empty = calls.BIO_new(calls.BIO_s_mem())
+  calls.PEM_read_bio_X509(empty, 0n, 0n, 0n)
+  calls.BIO_free(empty)
+  assert.notEqual(calls.ERR_peek_error(), 0)
+  assert.deepEqual([pair.server.read(Buffer.alloc(100)), pair.server.error], [0, null])
+  freeAll(pair)
+})
 
-test('a key that is none, or of another certificate, is refused at once', { skip }, async () => {
+test('rejects a malformed key and the key of another certificate', { skip }, async () => {
   const [member, other] = [await cluster.member(), await cluster.member()]
-  assert.throws(() => contextOf({ ...member, tlsKeyPem: 'no key' }), /does not serve/)
-  assert.throws(() => contextOf({ ...member, tlsKeyPem: other.tlsKeyPem }), /does not serve/)
+  assert.throws(
+    () => contextOf({ ...member, tlsKeyPem: 'no key' }),
+    /cannot use this node's TLS key/,
+  )
+  assert.throws(
+    () => contextOf({ ...member, tlsKeyPem: other.tlsKeyPem }),
+    /cannot use this node's TLS key/,
+  )
 })

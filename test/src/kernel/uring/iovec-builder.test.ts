@@ -7,24 +7,20 @@ import { IovecBuilder } from '../../../../src/kernel/uring/iovec-builder.ts'
 const calls = process.platform === 'linux' ? getSyscalls() : null
 const skip = calls === null
 
-test(
-  'when there is no room for lists, parts leave alone until the kernel has read them',
-  { skip },
-  () => {
-    assert.ok(calls !== null)
-    const arena = new Arena(calls, { small: 1, large: 0 })
-    const gathering = new IovecBuilder(calls, arena)
-    const slab = arena.acquire() ?? -1
-    const fill = (): number => {
-      while (gathering.hasCapacity) gathering.add(slab, 0, 1)
-      const { count } = gathering
-      gathering.finish(new Int32Array(2), 0)
-      return count
-    }
-    const counts = Array.from({ length: 200 }, fill)
-    assert.deepEqual([counts[0], counts.at(-1)], [32, 1])
-    gathering.rewind()
-    assert.equal(fill(), 32)
-    assert.throws(() => gathering.add(slab, 1, slabBytes), /lies in its slab/)
-  },
-)
+test('sends single slices while its iovec memory is full, until it is rewound', { skip }, () => {
+  assert.ok(calls !== null)
+  const arena = new Arena(calls, { small: 1, large: 0 })
+  const iovecs = new IovecBuilder(calls, arena)
+  const slab = arena.acquire() ?? -1
+  const fill = (): number => {
+    while (iovecs.hasCapacity) iovecs.add(slab, 0, 1)
+    const { count } = iovecs
+    iovecs.finish(new Int32Array(2), 0)
+    return count
+  }
+  const counts = Array.from({ length: 200 }, fill)
+  assert.deepEqual([counts[0], counts.at(-1)], [32, 1])
+  iovecs.rewind()
+  assert.equal(fill(), 32)
+  assert.throws(() => iovecs.add(slab, 1, slabBytes), /within its slab/)
+})

@@ -4,10 +4,10 @@ import { getSyscalls } from '../../../../src/kernel/syscalls.ts'
 import { WaitPolicy } from '../../../../src/kernel/uring/wait-policy.ts'
 
 const skip = process.platform !== 'linux'
-const [usual, realTime, batch] = [0, 1, 3]
+const [normal, realTime, batch] = [0, 1, 3]
 
-/** Of a thread whose policy is a number here. */
-function paced(policy: number) {
+/** Creates a `WaitPolicy` for a fake thread that starts with the given scheduling policy. */
+function createPolicy(policy: number) {
   const calls = getSyscalls()
   assert.ok(calls !== null)
   const thread = { policy }
@@ -18,33 +18,34 @@ function paced(policy: number) {
       return 0
     },
   }
-  const pace = new WaitPolicy(Object.assign({ ...calls }, scheduler), 'Seccomp:\t0\n')
-  const policyAfter = (turns: number, completionsEach: number): number => {
-    for (let turn = 0; turn < turns; turn++) pace.countIteration(completionsEach)
-    pace.startTick()
+  const waitPolicy = new WaitPolicy(Object.assign({ ...calls }, scheduler), 'Seccomp:\t0\n')
+  const policyAfter = (iterations: number, completionsEach: number): number => {
+    for (let iteration = 0; iteration < iterations; iteration++)
+      waitPolicy.countIteration(completionsEach)
+    waitPolicy.startTick()
     return thread.policy
   }
-  return { thread, pace, policyAfter }
+  return { thread, pace: waitPolicy, policyAfter }
 }
 
-test('a thread gives way in a crowd, not to one quick client or a short burst', { skip }, () => {
-  const { policyAfter } = paced(usual)
+test('uses SCHED_BATCH under high load, but not for one client or a burst', { skip }, () => {
+  const { policyAfter } = createPolicy(normal)
   assert.equal(policyAfter(50, 8), batch)
-  assert.equal(policyAfter(1000, 2), usual)
-  assert.equal(policyAfter(2, 20), usual)
+  assert.equal(policyAfter(1000, 2), normal)
+  assert.equal(policyAfter(2, 20), normal)
 })
 
-test('it falls asleep as a prompt one', { skip }, () => {
-  const { thread, pace, policyAfter } = paced(usual)
+test('restores the normal policy when the ring goes idle', { skip }, () => {
+  const { thread, pace: waitPolicy, policyAfter } = createPolicy(normal)
   assert.equal(policyAfter(50, 8), batch)
-  pace.goIdle()
-  assert.equal(thread.policy, usual)
+  waitPolicy.goIdle()
+  assert.equal(thread.policy, normal)
 })
 
-test("the operator's policy stays, whenever it was chosen", { skip }, () => {
-  assert.equal(paced(realTime).policyAfter(50, 8), realTime)
-  assert.equal(paced(batch).policyAfter(1, 1), batch)
-  const { thread, policyAfter } = paced(usual)
+test('keeps a policy that the operator set, before or after the start', { skip }, () => {
+  assert.equal(createPolicy(realTime).policyAfter(50, 8), realTime)
+  assert.equal(createPolicy(batch).policyAfter(1, 1), batch)
+  const { thread, policyAfter } = createPolicy(normal)
   thread.policy = realTime
   assert.equal(policyAfter(50, 8), realTime)
 })

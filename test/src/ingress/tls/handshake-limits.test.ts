@@ -3,16 +3,16 @@ import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
-import { handshakeLimits } from '../../../mesh/base/admission-limits.ts'
-import { clientTlsOptions } from '../../../mesh/identity/tls-options.ts'
-import { tunnelProtocol } from '../../../src/ingress/tls/secure-channel.ts'
-import { TestCluster } from '../../mesh/identity/test-cluster.ts'
-import { eventually } from '../../support/eventually.ts'
-import { dialled } from './test-tasks.ts'
-import { openTwoNodes, reachEachOther, type TwoNodes } from './two-nodes.ts'
+import { handshakeLimits } from '../../../../mesh/base/admission-limits.ts'
+import { clientTlsOptions } from '../../../../mesh/identity/tls-options.ts'
+import { tunnelProtocol } from '../../../../src/ingress/tls/secure-channel.ts'
+import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
+import { eventually } from '../../../support/eventually.ts'
+import { dialled } from '../test-tasks.ts'
+import { openTwoNodes, reachEachOther, type TwoNodes } from '../two-nodes.ts'
 
 const cluster = new TestCluster()
-const { total: whole, perAddress } = handshakeLimits
+const { total, perAddress } = handshakeLimits
 let nodes: TwoNodes
 let sockets: Socket[]
 
@@ -65,7 +65,7 @@ test('limits the unauthenticated connections of one address, and frees closed on
 
 test('lets a member in while unauthenticated peers hold every handshake slot', async () => {
   const { first, second, port } = nodes
-  for (let at = 0; at < whole / perAddress; at++) await flood(`127.0.50.${150 + at}`, perAddress)
+  for (let at = 0; at < total / perAddress; at++) await flood(`127.0.50.${150 + at}`, perAddress)
   first.route({ port, peers: [second.peer] })
   second.route({ port, peers: [first.peer] })
   await reachEachOther(nodes)

@@ -1,22 +1,22 @@
-/** A thread that ends before the kernel has taken all that it was asked for. */
+/** A worker that exits with a close and a hand-off that were queued but not submitted. */
 import { openSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
 import { getSyscalls, trackResources } from '../../../src/kernel/syscalls.ts'
 import { ThreadResources } from '../../../src/kernel/thread-resources.ts'
 import { noopRingEvents, Ring } from '../../../src/kernel/uring/ring.ts'
 
-const estate = new ThreadResources(workerData as SharedArrayBuffer, 0)
-trackResources(estate)
+const resources = new ThreadResources(workerData as SharedArrayBuffer, 0)
+trackResources(resources)
 const ring = new Ring({ small: 512, large: 16 }, noopRingEvents)
 const open = (): number => {
   const fd = openSync('/dev/null', 'r')
-  estate.trackFd(fd)
+  resources.trackFd(fd)
   return fd
 }
 const [closed, closing, client] = [open(), open(), open()]
 ring.closeFd(closed)
 ring.runOnce()
-// Somebody else has that number now.
+// Reuse the closed number, so that a second close of it would be noticed.
 getSyscalls()?.dup3(closing, closed, 0)
 ring.closeFd(closing)
 ring.handOff(client, ring.fd)

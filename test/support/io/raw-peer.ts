@@ -9,18 +9,18 @@ import {
   frameType,
   type FrameType,
 } from '../../../src/wire/tunnel-frame.ts'
-import { eventually } from '../../support/eventually.ts'
-import type { TestNode } from './test-node.ts'
-import { targetPort } from './test-routes.ts'
-import { copyingDecoder, type CopiedFrame } from '../../support/io/tunnel-frames.ts'
+import { eventually } from '../eventually.ts'
+import type { TestNode } from '../../src/ingress/test-node.ts'
+import { targetPort } from '../../src/ingress/test-routes.ts'
+import { copyingDecoder, type CopiedFrame } from './tunnel-frames.ts'
 
-/** A peer's tunnel, in the hands of the test. */
+/** The dialling side of a tunnel, on which a test sends raw frames. It responds to nothing. */
 export class RawPeer {
   readonly #socket: TLSSocket
   readonly #decoder = copyingDecoder((frame) => {
     if (frame.type !== frameType.pong) this.frames.push(frame)
   })
-  /** The frames that came, in order, but for PONG; answers to nothing. */
+  /** The received frames in order, except PONG. */
   readonly frames: CopiedFrame[] = []
   isClosed = false
 
@@ -33,12 +33,12 @@ export class RawPeer {
     })
   }
 
-  /** As the one node, to the other. */
+  /** Connects to the data path of `to` with the identity of `from`. */
   static async dial(
-    as: Pick<TestNode, 'identity'>,
+    from: Pick<TestNode, 'identity'>,
     to: Pick<TestNode, 'address' | 'dataPathPort'>,
   ): Promise<RawPeer> {
-    const socket = await eventuallyConnected(as, to)
+    const socket = await connectWithRetry(from, to)
     const peer = new RawPeer(socket)
     // Its PONG shows that the tunnel is up on the other side too.
     socket.write(encodeTunnelFrame(0, frameType.ping, Uint8Array.of(0, 0, 0, 1)))
@@ -46,7 +46,7 @@ export class RawPeer {
     return peer
   }
 
-  get heard(): FrameType[] {
+  get frameTypes(): FrameType[] {
     return this.frames.map((frame) => frame.type)
   }
 
@@ -54,16 +54,16 @@ export class RawPeer {
     for (const frame of frames) this.#socket.write(frame)
   }
 
-  say(type: FrameType, task: string): void {
+  sendTaskFrame(type: FrameType, task: string): void {
     this.#socket.write(encodeTunnelFrame(0, type, encodeTask(task)))
   }
 
-  hangUp(): void {
+  close(): void {
     this.#socket.destroy()
   }
 }
 
-/** An OPEN for a task; who the client is does not matter. */
+/** Encodes an OPEN for a task, with an arbitrary client address. */
 export function openFrame(stream: number, task: string): Uint8Array {
   const client = { host: '192.0.2.7', port: 5000 }
   const request = { task, generation: 1, targetPort, proxyProtocol: 'none' } as const
@@ -71,11 +71,11 @@ export function openFrame(stream: number, task: string): Uint8Array {
   return encodeTunnelFrame(stream, frameType.open, payload)
 }
 
-async function eventuallyConnected(
-  as: Pick<TestNode, 'identity'>,
+async function connectWithRetry(
+  from: Pick<TestNode, 'identity'>,
   to: Pick<TestNode, 'address' | 'dataPathPort'>,
 ): Promise<TLSSocket> {
-  const options = clientTlsOptions(as.identity, { alpn: ['mesh-tunnel/3'] })
+  const options = clientTlsOptions(from.identity, { alpn: ['mesh-tunnel/3'] })
   let socket: TLSSocket | null = null
   await eventually(async () => {
     socket = connect({ ...options, host: to.address, port: to.dataPathPort })

@@ -1,4 +1,7 @@
-/** A thread that ends with more done than its ring has room for, and clients at both ends of that. */
+/**
+ * A worker that exits with an overflowed completion queue. One client is in the queue, one beyond
+ * it.
+ */
 import { openSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
 import { trackResources } from '../../../src/kernel/syscalls.ts'
