@@ -93,7 +93,7 @@ const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>
   }),
   'join/other-cluster': () => ({
     error: 'the token is for another cluster than the one at this address',
-    why: "the digest in the token does not match that cluster's CA certificate",
+    why: "the token's digest does not match that cluster's CA; a CA rotation also invalidates tokens",
     remedy: `${printToken}, and compare both the token and the address`,
   }),
   'join/refused': (field) => ({
