@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { DataPathMonitor } from '../../../src/ingress-control/ingress-status.ts'
-import { FakeCluster } from '../orchestrator/fake-cluster.ts'
+import { FakeCluster } from '../../support/fakes/fake-cluster.ts'
 
 test('reports a live peer after three failed checks in a row, and no dead one', () => {
   const cluster = new FakeCluster()

@@ -8,68 +8,68 @@ import type { ApplyResult, Change } from '../../../mesh/catalog/types.ts'
 import type { LeaderView } from '../../../mesh/node/mesh-node.ts'
 import { Leader } from '../../../src/leader/leader.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
-import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
+import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
 
-/** Two leaders never draw the same ids. */
-let seeds = 1
+/** Each leader gets its own seed, so that two leaders never generate the same ids. */
+let nextSeed = 1
 
-/** A mesh of one, which does what it is told, as slowly or as badly as a test wants. */
-class MeshTwin {
+/** A `Leader` on a fake mesh whose writes can be delayed, rejected or lost. */
+class FakeManager {
   readonly cluster: FakeCluster
   readonly clock: FakeClock
   readonly writtenAtMs: number[] = []
   barriers = 0
   outstanding = 0
-  mostOutstanding = 0
+  maxOutstanding = 0
   writeDelayMs = 1
   /** How long after a write is acknowledged the view shows it. */
   viewLagMs = 0
-  /** When a write whose answer was a fault takes effect after all; 0: never. */
+  /** The delay after which a write that reported a fault is applied anyway. 0 means never. */
   lateByMs = 0
   lateWrites = 0
   barrierFault: MeshError | null = null
   /** Faults for the next proposals, in order; null lets one through. */
   faults: (MeshError | 'refuse' | null)[] = []
   readonly leader: Leader
-  #seen: FakeCluster['catalog']
-  #followLeader: (view: LeaderView) => void = () => {}
-  #changed: () => void = () => {}
+  #localCatalog: FakeCluster['catalog']
+  #onLeaderChange: (view: LeaderView) => void = () => {}
+  #onViewChange: () => void = () => {}
 
-  /** Given both, it is another manager of the same cluster. */
+  /** Pass both arguments to add another manager to an existing cluster. */
   constructor(cluster = new FakeCluster(), clock = new FakeClock()) {
     this.cluster = cluster
     this.clock = clock
-    this.#seen = cluster.catalog
+    this.#localCatalog = cluster.catalog
     this.leader = new Leader({
       mesh: {
         propose: (changes) => this.#propose(changes),
         barrier: () => this.#barrier(),
         watchLeader: (listener) => {
-          this.#followLeader = listener
-          return () => (this.#followLeader = () => {})
+          this.#onLeaderChange = listener
+          return () => (this.#onLeaderChange = () => {})
         },
       },
-      view: () => ({ ...this.cluster.view, catalog: this.#seen }),
+      view: () => ({ ...this.cluster.view, catalog: this.#localCatalog }),
       watchView: (listener) => {
-        this.#changed = listener
-        return () => (this.#changed = () => {})
+        this.#onViewChange = listener
+        return () => (this.#onViewChange = () => {})
       },
       clock: this.clock,
-      random: new SeededRandom(seeds++),
+      random: new SeededRandom(nextSeed++),
       log: silentLog,
     })
     this.leader.start()
   }
 
   elect(term: number, isSelf = true): void {
-    this.#followLeader({ leader: isSelf ? idOf('n1') : idOf('n2'), isSelf, term })
+    this.#onLeaderChange({ leader: isSelf ? idOf('n1') : idOf('n2'), isSelf, term })
   }
 
-  /** Something happened, and the node noticed. */
-  change(happen: () => void): void {
+  /** Changes the cluster, and makes the change visible to this manager. */
+  change(mutate: () => void): void {
     this.cluster.nowMs = this.clock.nowMs()
-    happen()
-    this.#show()
+    mutate()
+    this.#publishCatalog()
   }
 
   async #barrier(): Promise<void> {
@@ -78,12 +78,12 @@ class MeshTwin {
   }
 
   async #propose(changes: readonly Change[]): Promise<ApplyResult> {
-    this.mostOutstanding = Math.max(this.mostOutstanding, ++this.outstanding)
+    this.maxOutstanding = Math.max(this.maxOutstanding, ++this.outstanding)
     await new Promise<void>((resolve) => this.clock.after(this.writeDelayMs, resolve))
     this.outstanding--
     this.writtenAtMs.push(this.clock.nowMs())
     const fault = this.faults.shift() ?? null
-    if (fault === 'refuse') return this.#refused()
+    if (fault === 'refuse') return this.#conflict()
     if (fault !== null && this.lateByMs > 0) {
       this.clock.after(this.lateByMs, () => void this.#write(changes, this.lateWrites++))
     }
@@ -97,33 +97,34 @@ class MeshTwin {
     const transaction = { request, atMs: this.clock.nowMs(), changes }
     const applied = applyTransaction(cluster.catalog, transaction, cluster.catalog.index + 1)
     cluster.catalog = applied.catalog
-    if (this.viewLagMs === 0) this.#show()
-    else this.clock.after(this.viewLagMs, () => this.#show())
+    if (this.viewLagMs === 0) this.#publishCatalog()
+    else this.clock.after(this.viewLagMs, () => this.#publishCatalog())
     return applied.result
   }
 
-  /** Other news than that of the catalog. */
-  notice(): void {
-    this.#changed()
+  /** Signals a change of the observed state, without a change of the catalog. */
+  notify(): void {
+    this.#onViewChange()
   }
 
-  #show(): void {
-    this.#seen = this.cluster.catalog
-    this.#changed()
+  #publishCatalog(): void {
+    this.#localCatalog = this.cluster.catalog
+    this.#onViewChange()
   }
 
-  #refused(): ApplyResult {
+  #conflict(): ApplyResult {
     const ref = { kind: 'task', id: 'x' }
     const refusal = { code: 'catalog/version-conflict', ref, expected: 1, actual: 2 } as const
     return { kind: 'refused', index: this.cluster.catalog.index, refusal }
   }
 }
 
-function meshWithService(): MeshTwin {
-  const mesh = new MeshTwin()
+/** One node and a service whose two tasks are not created yet. */
+function meshWithService(): FakeManager {
+  const mesh = new FakeManager()
   mesh.change(() => {
     mesh.cluster.addNode('n1')
-    // The node is known as ready: what is left to write is nothing but the tasks.
+    // This pass marks the node ready, so that only the tasks remain to be written.
     mesh.cluster.pass()
     mesh.cluster.addService('web', { Mode: { Replicated: { Replicas: 2 } } })
   })
@@ -138,7 +139,7 @@ test('a node that does not lead proposes nothing', async () => {
   assert.deepEqual([mesh.writtenAtMs, mesh.barriers], [[], 0])
 })
 
-test('a new leader first reads the latest, then does what is needed, then rests', async () => {
+test('a new leader runs a barrier, writes one pass, and then stays idle', async () => {
   const mesh = meshWithService()
   mesh.elect(1)
   await mesh.clock.run(1000)
@@ -147,7 +148,7 @@ test('a new leader first reads the latest, then does what is needed, then rests'
   assert.equal(mesh.writtenAtMs.length, 1)
 })
 
-test('a change while it rests is answered at once, many changes in one write per 100 ms', async () => {
+test('reacts to a change at once, and batches further changes into one write per 100 ms', async () => {
   const mesh = meshWithService()
   mesh.elect(1)
   await mesh.clock.run(1000)
@@ -163,7 +164,7 @@ test('a change while it rests is answered at once, many changes in one write per
   assert.equal(mesh.cluster.tasks.length, 42)
 })
 
-test('one proposal is on its way at a time, however slow', async () => {
+test('has at most one proposal in flight', async () => {
   const mesh = meshWithService()
   mesh.writeDelayMs = 700
   mesh.elect(1)
@@ -172,34 +173,34 @@ test('one proposal is on its way at a time, however slow', async () => {
     mesh.change(() => mesh.cluster.scale('web', replicas))
   }
   await mesh.clock.run(5000)
-  assert.equal(mesh.mostOutstanding, 1)
+  assert.equal(mesh.maxOutstanding, 1)
   assert.equal(mesh.cluster.tasks.length, 19)
 })
 
-test('a write that the view does not show yet is not made twice', async () => {
+test('does not repeat a write that the view does not show yet', async () => {
   const mesh = meshWithService()
   mesh.viewLagMs = 700
   mesh.elect(1)
   for (let at = 0; at < 20; at++) {
     await mesh.clock.run(100)
-    mesh.notice()
+    mesh.notify()
   }
   assert.equal(mesh.cluster.tasks.length, 2)
   assert.equal(mesh.writtenAtMs.length, 1)
 })
 
-test('it looks again when something falls due, without being told', async () => {
+test('runs a pass when a deadline is due, without a change of the view', async () => {
   const mesh = meshWithService()
   mesh.elect(1)
   await mesh.clock.run(1000)
   mesh.change(() => mesh.cluster.setMember('n1', 'dead'))
   await mesh.clock.run(1900)
-  assert.ok(mesh.cluster.wanted.every((task) => task.node === idOf('n1')))
+  assert.ok(mesh.cluster.runnable.every((task) => task.node === idOf('n1')))
   await mesh.clock.run(300)
-  assert.ok(mesh.cluster.wanted.every((task) => task.node === null))
+  assert.ok(mesh.cluster.runnable.every((task) => task.node === null))
 })
 
-test('after a refusal it looks again, and what is needed is done once', async () => {
+test('retries after a version conflict, without duplicates or a new barrier', async () => {
   const mesh = meshWithService()
   mesh.faults = ['refuse', 'refuse']
   mesh.elect(1)
@@ -208,7 +209,7 @@ test('after a refusal it looks again, and what is needed is done once', async ()
   assert.equal(mesh.barriers, 1)
 })
 
-test('after a proposal of unknown fate it reads the latest before it goes on', async () => {
+test('runs a barrier after a proposal with an unknown outcome', async () => {
   const mesh = meshWithService()
   mesh.faults = [new MeshError({ code: 'raft/outcome-unknown', request: 'r' })]
   mesh.elect(1)
@@ -217,7 +218,7 @@ test('after a proposal of unknown fate it reads the latest before it goes on', a
   assert.equal(mesh.cluster.tasks.length, 2)
 })
 
-test('without a quorum it tries again ever more slowly, and goes on when there is one', async () => {
+test('backs off without a quorum, and continues when there is one', async () => {
   const mesh = meshWithService()
   mesh.barrierFault = new MeshError({ code: 'raft/no-leader', unreachable: [] })
   mesh.elect(1)
@@ -229,9 +230,9 @@ test('without a quorum it tries again ever more slowly, and goes on when there i
   assert.equal(mesh.cluster.tasks.length, 2)
 })
 
-test('of two that believe they lead, only the one that knows the last write is heard', async () => {
+test('fencing rejects the pass of a deposed leader', async () => {
   const former = meshWithService()
-  const next = new MeshTwin(former.cluster, former.clock)
+  const next = new FakeManager(former.cluster, former.clock)
   former.writeDelayMs = 700
   former.elect(1)
   await former.clock.run(50)
@@ -244,7 +245,7 @@ test('of two that believe they lead, only the one that knows the last write is h
   assert.equal(former.cluster.tasks.length, 2)
 })
 
-test('an own write that comes late after all is no second one', async () => {
+test('fencing rejects a write of the same leader that is applied late', async () => {
   const mesh = meshWithService()
   const unknown = new MeshError({ code: 'raft/outcome-unknown', request: 'r' })
   mesh.faults = [unknown]
@@ -255,10 +256,10 @@ test('an own write that comes late after all is no second one', async () => {
   assert.equal(mesh.cluster.tasks.length, 2)
 })
 
-test('a leader that lost its office or was stopped does nothing more', async () => {
+test('proposes nothing after it is deposed or stopped', async () => {
   for (const end of [
-    (mesh: MeshTwin): void => mesh.elect(2, false),
-    (mesh: MeshTwin): void => mesh.leader.stop(),
+    (mesh: FakeManager): void => mesh.elect(2, false),
+    (mesh: FakeManager): void => mesh.leader.stop(),
   ]) {
     const mesh = meshWithService()
     mesh.elect(1)
@@ -271,7 +272,7 @@ test('a leader that lost its office or was stopped does nothing more', async () 
   }
 })
 
-test('leading again in a later term starts over', async () => {
+test('starts with a new barrier when it is elected again', async () => {
   const mesh = meshWithService()
   mesh.elect(1)
   await mesh.clock.run(1000)
@@ -283,8 +284,8 @@ test('leading again in a later term starts over', async () => {
   assert.equal(mesh.cluster.tasks.length, 4)
 })
 
-test('it can say why a service waits', async () => {
-  const mesh = new MeshTwin()
+test('explains why a service is pending', async () => {
+  const mesh = new FakeManager()
   mesh.change(() => mesh.cluster.addService('web'))
   mesh.elect(1)
   await mesh.clock.run(1000)

@@ -3,13 +3,13 @@ import { test } from 'node:test'
 import * as fc from 'fast-check'
 import { jsonEqual } from '../../../src/model/json-equal.ts'
 
-test('a value is the same as what JSON makes of it', () => {
+test('a value equals its JSON round trip', () => {
   fc.assert(
     fc.property(fc.jsonValue(), (value) => jsonEqual(value, JSON.parse(JSON.stringify(value)))),
   )
 })
 
-test('order of members and undefined ones do not matter, everything else does', () => {
+test('ignores only the order of members and undefined members', () => {
   assert.ok(jsonEqual({ a: 1, b: { c: [1, 2] } }, { b: { c: [1, 2] }, a: 1, d: undefined }))
   const different: readonly (readonly [unknown, unknown])[] = [
     [{ a: 1 }, { a: 2 }],

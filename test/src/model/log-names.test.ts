@@ -2,15 +2,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LogNames } from '../../../src/model/log-names.ts'
 import { project } from '../../../src/model/cluster/projection.ts'
-import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
+import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
 
 test('a worker knows the names of nodes, services and tasks, also after their removal', () => {
-  const twin = new FakeCluster()
-  for (const name of ['n1', 'n2']) twin.addNode(name)
-  twin.addService('web', { Mode: { Replicated: { Replicas: 2 } } })
-  twin.addService('agent', { Mode: { Global: {} } })
-  twin.settle()
-  const upserts = project(twin.view.catalog, idOf('n2'))
+  const cluster = new FakeCluster()
+  for (const name of ['n1', 'n2']) cluster.addNode(name)
+  cluster.addService('web', { Mode: { Replicated: { Replicas: 2 } } })
+  cluster.addService('agent', { Mode: { Global: {} } })
+  cluster.converge()
+  const upserts = project(cluster.view.catalog, idOf('n2'))
   const names = new LogNames()
   const all = (): string[] => upserts.flatMap(({ id }) => names.nameOf(id) ?? []).sort()
   const expected = ['agent', 'agent.n1', 'agent.n2', 'n1', 'n2', 'web', 'web.1', 'web.2']

@@ -4,27 +4,28 @@ import { SeededRandom } from '../../../mesh/base/random.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import type { PortConfig } from '../../../src/model/docker.ts'
 import { validatePublishedPort, publishPorts } from '../../../src/model/published-ports.ts'
-import { FakeCluster } from '../orchestrator/fake-cluster.ts'
+import { FakeCluster } from '../../support/fakes/fake-cluster.ts'
 
+/** Returns the published ports, or the error message. */
 function publish(
   catalog: CatalogReader,
   wanted: readonly PortConfig[],
   { current = [], seed = 1 }: { current?: readonly PortConfig[]; seed?: number } = {},
 ): readonly PortConfig[] | string {
   const random = new SeededRandom(seed)
-  const answer = publishPorts({ catalog, wanted, current, random })
-  return answer.kind === 'published' ? answer.ports : answer.problem
+  const result = publishPorts({ catalog, wanted, current, random })
+  return result.kind === 'published' ? result.ports : result.problem
 }
 
-function cluster(): FakeCluster {
-  const twin = new FakeCluster()
-  twin.addNode('n1')
-  return twin
+function createCluster(): FakeCluster {
+  const cluster = new FakeCluster()
+  cluster.addNode('n1')
+  return cluster
 }
 
-test('defaults are filled in, and a port from the range where none was asked for', () => {
+test('fills in defaults, and allocates a dynamic port if none is requested', () => {
   for (let seed = 1; seed <= 50; seed++) {
-    const ports = publish(cluster().catalog, [{ TargetPort: 80 }], { seed })
+    const ports = publish(createCluster().catalog, [{ TargetPort: 80 }], { seed })
     assert.ok(typeof ports !== 'string')
     const published = ports[0]?.PublishedPort ?? 0
     assert.deepEqual(ports, [
@@ -34,44 +35,48 @@ test('defaults are filled in, and a port from the range where none was asked for
   }
 })
 
-test('a taken port is never chosen, nor one that a later entry asks for', () => {
-  const twin = cluster()
+test('never allocates a port that is claimed or that a later entry requests', () => {
+  const cluster = createCluster()
   const all = Array.from({ length: 2768 }, (_, at) => 30_000 + at)
   const taken = all.filter((port) => port !== 30_007 && port !== 31_000)
   const Ports = taken.map((port) => ({ TargetPort: port, PublishedPort: port }))
-  twin.addService('other', { EndpointSpec: { Ports } })
+  cluster.addService('other', { EndpointSpec: { Ports } })
   const wanted = [{ TargetPort: 80 }, { TargetPort: 81, PublishedPort: 31_000 }]
-  const ports = publish(twin.catalog, wanted)
+  const ports = publish(cluster.catalog, wanted)
   assert.ok(typeof ports !== 'string')
   assert.deepEqual(
     ports.map((port) => port.PublishedPort),
     [30_007, 31_000],
   )
-  const udp = publish(twin.catalog, [{ TargetPort: 80, Protocol: 'udp' }])
+  const udp = publish(cluster.catalog, [{ TargetPort: 80, Protocol: 'udp' }])
   assert.ok(typeof udp !== 'string', 'another protocol has ports of its own')
-  const tooMany = publish(twin.catalog, [{ TargetPort: 1 }, { TargetPort: 2 }, { TargetPort: 3 }])
+  const tooMany = publish(cluster.catalog, [
+    { TargetPort: 1 },
+    { TargetPort: 2 },
+    { TargetPort: 3 },
+  ])
   assert.equal(tooMany, 'every port from 30000 to 32767 is taken')
 })
 
-test('an update keeps the port that the service was given', () => {
-  const { catalog } = cluster()
+test('an update keeps the dynamic port of the service', () => {
+  const { catalog } = createCluster()
   const current = [{ TargetPort: 80, PublishedPort: 30_123, Protocol: 'tcp' as const }]
   const ports = publish(catalog, [{ TargetPort: 81 }, { TargetPort: 80 }], { current })
   assert.ok(typeof ports !== 'string')
   assert.equal(ports[1]?.PublishedPort, 30_123)
 })
 
-test('a port is published once per protocol', () => {
+test('rejects a port that is published twice', () => {
   const twice = [
     { TargetPort: 80, PublishedPort: 8080 },
     { TargetPort: 81, PublishedPort: 8080 },
   ]
-  assert.equal(publish(cluster().catalog, twice), 'port 8080/tcp is published twice')
+  assert.equal(publish(createCluster().catalog, twice), 'port 8080/tcp is published twice')
 })
 
-test('ports in host mode are left to the nodes', () => {
+test('does not allocate dynamic host-mode ports', () => {
   const host: PortConfig = { TargetPort: 80, PublishMode: 'host' }
-  assert.deepEqual(publish(cluster().catalog, [host, { ...host, TargetPort: 81 }]), [
+  assert.deepEqual(publish(createCluster().catalog, [host, { ...host, TargetPort: 81 }]), [
     { ...host, Protocol: 'tcp' },
     { ...host, TargetPort: 81, Protocol: 'tcp' },
   ])
@@ -79,34 +84,34 @@ test('ports in host mode are left to the nodes', () => {
 
 for (const port of [2377, 7946, 4789, 0, -1, 65_536, 1.5]) {
   test(`port ${port} cannot be published`, () => {
-    assert.notEqual(validatePublishedPort(cluster().catalog, port), null)
+    assert.notEqual(validatePublishedPort(createCluster().catalog, port), null)
   })
 }
 
-test('the ports that count are those that the nodes have, as they are configured', () => {
-  const twin = cluster()
-  twin.patchNode('n1', (node) => ({
+test('reserves the ports that the nodes are configured with, not the default ones', () => {
+  const cluster = createCluster()
+  cluster.patchNode('n1', (node) => ({
     ...node,
     Mesh: { ...node.Mesh, DataPathAddress: '10.0.0.1:5000' },
   }))
-  assert.equal(validatePublishedPort(twin.catalog, 4789), null)
-  assert.match(validatePublishedPort(twin.catalog, 5000) ?? '', /data path port of node n1/)
+  assert.equal(validatePublishedPort(cluster.catalog, 4789), null)
+  assert.match(validatePublishedPort(cluster.catalog, 5000) ?? '', /data path port of node n1/)
 })
 
-test('with UDP a node itself uses its gossip port alone', () => {
-  const { catalog } = cluster()
+test('reserves only the gossip port for UDP', () => {
+  const { catalog } = createCluster()
   assert.match(validatePublishedPort(catalog, 7946, 'udp') ?? '', /gossip port/)
   for (const port of [2377, 4789, 53])
     assert.equal(validatePublishedPort(catalog, port, 'udp'), null)
 })
 
-test('a port is of the ingress on every node, or of single nodes, never both', () => {
-  const twin = cluster()
+test('rejects a port in both ingress and host mode', () => {
+  const cluster = createCluster()
   const host = { TargetPort: 80, PublishedPort: 8080, PublishMode: 'host' } as const
   const ingress = { TargetPort: 80, PublishedPort: 9090 }
-  twin.addService('one', { EndpointSpec: { Ports: [host] } })
-  twin.addService('two', { EndpointSpec: { Ports: [ingress] } })
-  const { catalog } = twin
+  cluster.addService('one', { EndpointSpec: { Ports: [host] } })
+  cluster.addService('two', { EndpointSpec: { Ports: [ingress] } })
+  const { catalog } = cluster
   assert.ok(typeof publish(catalog, [host]) !== 'string', 'two services may share it')
   assert.equal(
     publish(catalog, [{ ...ingress, PublishedPort: 8080 }]),
@@ -126,13 +131,13 @@ test('a port is of the ingress on every node, or of single nodes, never both', (
 })
 
 test('an update may move a port between the modes', () => {
-  const twin = cluster()
+  const cluster = createCluster()
   const host = { TargetPort: 80, PublishedPort: 8080, PublishMode: 'host' } as const
   const ingress = { ...host, PublishMode: 'ingress' } as const
-  twin.addService('one', { EndpointSpec: { Ports: [host] } })
-  twin.addService('two', { EndpointSpec: { Ports: [{ ...ingress, PublishedPort: 9090 }] } })
-  assert.ok(typeof publish(twin.catalog, [ingress], { current: [host] }) !== 'string')
+  cluster.addService('one', { EndpointSpec: { Ports: [host] } })
+  cluster.addService('two', { EndpointSpec: { Ports: [{ ...ingress, PublishedPort: 9090 }] } })
+  assert.ok(typeof publish(cluster.catalog, [ingress], { current: [host] }) !== 'string')
   const back = { ...host, PublishedPort: 9090 }
   const current = [{ ...back, PublishMode: 'ingress' }] as const
-  assert.ok(typeof publish(twin.catalog, [back], { current }) !== 'string')
+  assert.ok(typeof publish(cluster.catalog, [back], { current }) !== 'string')
 })

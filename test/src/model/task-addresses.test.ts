@@ -37,6 +37,7 @@ test('keeps the previous subnet unless it is taken', () => {
 
 const subnet = '10.0.0.0/26'
 
+/** Allocates addresses until none is free. */
 function allocateAll(allocator: AddressAllocator): string[] {
   const addresses: string[] = []
   for (let next = allocator.allocate(subnet); next !== null; next = allocator.allocate(subnet)) {
@@ -71,7 +72,7 @@ test('holds the address of a container that is still being created', () => {
   assert.ok(!allocateAll(allocator).includes(slow))
 })
 
-test('after a restart, goes on in rotation and quarantines what was held', () => {
+test('continues the rotation after a restart, and quarantines the saved addresses', () => {
   const former = new AddressAllocator()
   former.markCreated(former.allocate(subnet) ?? assert.fail())
   former.observe([], 0)

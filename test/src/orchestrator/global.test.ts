@@ -2,8 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TaskSpec } from '../../../src/model/docker.ts'
 import { explainPending } from '../../../src/orchestrator/dry-run.ts'
-import { FakeCluster, idOf } from './fake-cluster.ts'
+import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
 
+/** The spec of a global service. */
 const global = (
   template: Partial<TaskSpec> = {},
 ): { Mode: { Global: {} }; TaskTemplate: TaskSpec } => ({
@@ -11,104 +12,106 @@ const global = (
   TaskTemplate: { ContainerSpec: { Image: 'agent' }, ...template },
 })
 
-function cluster(): FakeCluster {
-  const twin = new FakeCluster()
-  twin.addNode('n1', { labels: { zone: 'a' } })
-  twin.addNode('n2', { labels: { zone: 'b' } })
-  return twin
+/** Two nodes, in zones `a` and `b`. */
+function createCluster(): FakeCluster {
+  const cluster = new FakeCluster()
+  cluster.addNode('n1', { labels: { zone: 'a' } })
+  cluster.addNode('n2', { labels: { zone: 'b' } })
+  return cluster
 }
 
-const nodesOf = (twin: FakeCluster): string[] =>
-  twin.running.map((task) => String(task.node)).sort()
+/** The nodes that have a running task, sorted. */
+const nodesOf = (cluster: FakeCluster): string[] =>
+  cluster.running.map((task) => String(task.node)).sort()
 
-test('every node that fits has one task, a new node too', () => {
-  const twin = cluster()
-  twin.addService('agent', global())
-  twin.settle()
-  assert.deepEqual(nodesOf(twin), [idOf('n1'), idOf('n2')])
-  twin.addNode('n3')
-  twin.settle()
-  assert.deepEqual(nodesOf(twin), [idOf('n1'), idOf('n2'), idOf('n3')])
-  assert.deepEqual(twin.pass().changes, [])
+test('runs one task on every eligible node, including a node that joins later', () => {
+  const cluster = createCluster()
+  cluster.addService('agent', global())
+  cluster.converge()
+  assert.deepEqual(nodesOf(cluster), [idOf('n1'), idOf('n2')])
+  cluster.addNode('n3')
+  cluster.converge()
+  assert.deepEqual(nodesOf(cluster), [idOf('n1'), idOf('n2'), idOf('n3')])
+  assert.deepEqual(cluster.pass().changes, [])
 })
 
-test('a node that fits no more loses its task, and gets another when it fits again', () => {
-  const twin = cluster()
-  twin.addService('agent', global({ Placement: { Constraints: ['node.labels.zone==a'] } }))
-  twin.settle()
-  assert.deepEqual(nodesOf(twin), [idOf('n1')])
+test('stops the task of a node that becomes ineligible, and starts one when it is eligible again', () => {
+  const cluster = createCluster()
+  cluster.addService('agent', global({ Placement: { Constraints: ['node.labels.zone==a'] } }))
+  cluster.converge()
+  assert.deepEqual(nodesOf(cluster), [idOf('n1')])
   const relabel = (zone: string): void =>
-    twin.patchNode('n1', (node) => ({ ...node, Spec: { ...node.Spec, Labels: { zone } } }))
+    cluster.patchNode('n1', (node) => ({ ...node, Spec: { ...node.Spec, Labels: { zone } } }))
   relabel('c')
-  twin.settle()
-  assert.deepEqual(nodesOf(twin), [])
-  assert.equal(twin.tasks[0]?.stopCause, 'not-eligible')
+  cluster.converge()
+  assert.deepEqual(nodesOf(cluster), [])
+  assert.equal(cluster.tasks[0]?.stopCause, 'not-eligible')
   relabel('a')
-  twin.settle()
-  assert.deepEqual(nodesOf(twin), [idOf('n1')])
+  cluster.converge()
+  assert.deepEqual(nodesOf(cluster), [idOf('n1')])
 })
 
-test('a drained node has none, a paused one keeps what it has', () => {
-  const twin = cluster()
-  twin.addService('agent', global())
-  twin.settle()
-  twin.setAvailability('n1', 'drain')
-  twin.setAvailability('n2', 'pause')
-  twin.settle()
-  assert.deepEqual(nodesOf(twin), [idOf('n2')])
+test('stops the task on a drained node and keeps the one on a paused node', () => {
+  const cluster = createCluster()
+  cluster.addService('agent', global())
+  cluster.converge()
+  cluster.setAvailability('n1', 'drain')
+  cluster.setAvailability('n2', 'pause')
+  cluster.converge()
+  assert.deepEqual(nodesOf(cluster), [idOf('n2')])
 })
 
-test('a lost node has none, and one again when it is back', () => {
-  const twin = cluster()
-  twin.addService('agent', global())
-  twin.settle()
-  twin.setMember('n1', 'dead')
-  twin.pass()
-  twin.wait(2000)
-  twin.settle()
-  assert.deepEqual(nodesOf(twin), [idOf('n2')])
-  twin.setMember('n1', 'alive')
-  twin.settle()
-  assert.deepEqual(nodesOf(twin), [idOf('n1'), idOf('n2')])
+test('stops the task of a lost node, and starts a new one when the node returns', () => {
+  const cluster = createCluster()
+  cluster.addService('agent', global())
+  cluster.converge()
+  cluster.setMember('n1', 'dead')
+  cluster.pass()
+  cluster.advance(2000)
+  cluster.converge()
+  assert.deepEqual(nodesOf(cluster), [idOf('n2')])
+  cluster.setMember('n1', 'alive')
+  cluster.converge()
+  assert.deepEqual(nodesOf(cluster), [idOf('n1'), idOf('n2')])
 })
 
-test('nothing is kept of tasks on a node that was removed', () => {
-  const twin = cluster()
-  twin.addService('agent', global())
-  twin.settle()
-  twin.remove('node', idOf('n1'))
-  twin.settle()
+test('deletes the tasks of a removed node', () => {
+  const cluster = createCluster()
+  cluster.addService('agent', global())
+  cluster.converge()
+  cluster.remove('node', idOf('n1'))
+  cluster.converge()
   assert.deepEqual(
-    twin.tasks.map((task) => task.node),
+    cluster.tasks.map((task) => task.node),
     [idOf('n2')],
   )
 })
 
-test('an ended task is replaced on its node with the delay, by the policy', () => {
-  const twin = cluster()
-  twin.addService('agent', global({ RestartPolicy: { Condition: 'on-failure' } }))
-  twin.settle()
-  const [first, second] = twin.running
+test('restarts a terminated task on the same node according to the restart policy', () => {
+  const cluster = createCluster()
+  cluster.addService('agent', global({ RestartPolicy: { Condition: 'on-failure' } }))
+  cluster.converge()
+  const [first, second] = cluster.running
   assert.ok(first !== undefined && second !== undefined)
-  twin.report(first, 'complete')
-  twin.report(second, 'failed')
-  twin.pass()
+  cluster.report(first, 'complete')
+  cluster.report(second, 'failed')
+  cluster.pass()
   assert.deepEqual(
-    twin.wanted.map((task) => [task.node, task.desired]),
+    cluster.runnable.map((task) => [task.node, task.desired]),
     [[second.node, 'ready']],
   )
 })
 
-test('it says which nodes fit but cannot take it, and when none fits', () => {
-  const twin = cluster()
-  const needs = { Reservations: { MemoryBytes: 9 * 2 ** 30 } }
-  const big = twin.addService('big', global({ Resources: needs }))
-  const nowhere = twin.addService(
+test('explains why eligible nodes lack a task, and why no node is eligible', () => {
+  const cluster = createCluster()
+  const resources = { Reservations: { MemoryBytes: 9 * 2 ** 30 } }
+  const big = cluster.addService('big', global({ Resources: resources }))
+  const nowhere = cluster.addService(
     'nowhere',
     global({ Placement: { Constraints: ['node.labels.zone==x'] } }),
   )
-  const { explanations } = twin.pass()
+  const { explanations } = cluster.pass()
   assert.equal(explanations.get(big)?.lines[0]?.text, '2 nodes: insufficient memory')
   assert.match(explanations.get(nowhere)?.lines[0]?.text ?? '', /2 nodes: constraint/)
-  assert.deepEqual(explainPending(twin.view, twin.service('big')), explanations.get(big))
+  assert.deepEqual(explainPending(cluster.view, cluster.service('big')), explanations.get(big))
 })

@@ -1,169 +1,177 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeById } from '../../../src/model/node.ts'
-import { FakeCluster, idOf } from './fake-cluster.ts'
+import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
 
-function cluster(nodes: number, replicas: number): FakeCluster {
-  const twin = new FakeCluster()
-  for (let at = 1; at <= nodes; at++) twin.addNode(`n${at}`)
-  twin.addService('web', { Mode: { Replicated: { Replicas: replicas } } })
-  twin.settle()
-  assert.equal(twin.running.length, replicas)
-  return twin
+/** A converged cluster of the nodes `n1`, `n2` … that runs the service `web`. */
+function createCluster(nodes: number, replicas: number): FakeCluster {
+  const cluster = new FakeCluster()
+  for (let at = 1; at <= nodes; at++) cluster.addNode(`n${at}`)
+  cluster.addService('web', { Mode: { Replicated: { Replicas: replicas } } })
+  cluster.converge()
+  assert.equal(cluster.running.length, replicas)
+  return cluster
 }
 
-const stateOf = (twin: FakeCluster, name: string): string | undefined =>
-  nodeById(twin.catalog, idOf(name))?.state
+const stateOf = (cluster: FakeCluster, name: string): string | undefined =>
+  nodeById(cluster.catalog, idOf(name))?.state
 
-test('a dead node is down at once; after two seconds its tasks run elsewhere without delay', () => {
-  const twin = cluster(3, 3)
-  twin.setMember('n1', 'dead')
-  const { wakeAtMs } = twin.pass()
-  assert.equal(stateOf(twin, 'n1'), 'down')
-  assert.equal(wakeAtMs, twin.nowMs + 2000)
-  twin.wait(1999)
-  twin.pass()
-  assert.ok(twin.wanted.some((task) => task.node === idOf('n1')))
-  twin.wait(1)
-  twin.pass()
-  assert.equal(twin.wanted.length, 3)
-  assert.ok(twin.wanted.every((task) => task.node !== idOf('n1') && task.desired === 'running'))
-  assert.equal(twin.tasks.find((task) => task.node === idOf('n1'))?.stopCause, 'node-lost')
+test('marks a dead node down at once, and reschedules its tasks after two seconds', () => {
+  const cluster = createCluster(3, 3)
+  cluster.setMember('n1', 'dead')
+  const { wakeAtMs } = cluster.pass()
+  assert.equal(stateOf(cluster, 'n1'), 'down')
+  assert.equal(wakeAtMs, cluster.nowMs + 2000)
+  cluster.advance(1999)
+  cluster.pass()
+  assert.ok(cluster.runnable.some((task) => task.node === idOf('n1')))
+  cluster.advance(1)
+  cluster.pass()
+  assert.equal(cluster.runnable.length, 3)
+  assert.ok(
+    cluster.runnable.every((task) => task.node !== idOf('n1') && task.desired === 'running'),
+  )
+  assert.equal(cluster.tasks.find((task) => task.node === idOf('n1'))?.stopCause, 'node-lost')
 })
 
-test('a suspect keeps its tasks and gets no new ones', () => {
-  const twin = cluster(2, 2)
-  twin.setMember('n1', 'suspect')
-  twin.wait(60_000)
-  twin.scale('web', 4)
-  twin.settle()
-  assert.equal(stateOf(twin, 'n1'), 'ready')
-  assert.equal(twin.wanted.filter((task) => task.node === idOf('n1')).length, 1)
+test('a suspect node keeps its tasks and gets no new ones', () => {
+  const cluster = createCluster(2, 2)
+  cluster.setMember('n1', 'suspect')
+  cluster.advance(60_000)
+  cluster.scale('web', 4)
+  cluster.converge()
+  assert.equal(stateOf(cluster, 'n1'), 'ready')
+  assert.equal(cluster.runnable.filter((task) => task.node === idOf('n1')).length, 1)
 })
 
-for (const orderly of ['data path', 'left'] as const) {
-  test(`it is waited for thirty seconds: ${orderly}`, () => {
-    const twin = cluster(3, 3)
-    twin.setMember('n1', orderly === 'left' ? 'left' : 'dead')
-    twin.dataPath.set(idOf('n1'), orderly === 'data path')
-    twin.pass()
-    twin.wait(29_999)
-    assert.deepEqual(twin.pass().changes, [])
-    twin.wait(1)
-    twin.settle()
-    assert.ok(twin.wanted.every((task) => task.node !== idOf('n1')))
-    assert.equal(twin.running.length, 3)
+for (const cause of ['data path', 'left'] as const) {
+  test(`waits thirty seconds for a node that left or still serves: ${cause}`, () => {
+    const cluster = createCluster(3, 3)
+    cluster.setMember('n1', cause === 'left' ? 'left' : 'dead')
+    cluster.dataPath.set(idOf('n1'), cause === 'data path')
+    cluster.pass()
+    cluster.advance(29_999)
+    assert.deepEqual(cluster.pass().changes, [])
+    cluster.advance(1)
+    cluster.converge()
+    assert.ok(cluster.runnable.every((task) => task.node !== idOf('n1')))
+    assert.equal(cluster.running.length, 3)
   })
 }
 
-test('a data path that falls silent later ends the wait', () => {
-  const twin = cluster(3, 3)
-  twin.setMember('n1', 'dead')
-  twin.dataPath.set(idOf('n1'), true)
-  twin.pass()
-  twin.wait(10_000)
-  twin.dataPath.set(idOf('n1'), false)
-  twin.settle()
-  assert.ok(twin.wanted.every((task) => task.node !== idOf('n1')))
+test('stops waiting for a dead daemon when its data path fails too', () => {
+  const cluster = createCluster(3, 3)
+  cluster.setMember('n1', 'dead')
+  cluster.dataPath.set(idOf('n1'), true)
+  cluster.pass()
+  cluster.advance(10_000)
+  cluster.dataPath.set(idOf('n1'), false)
+  cluster.converge()
+  assert.ok(cluster.runnable.every((task) => task.node !== idOf('n1')))
 })
 
-test('a node that comes back stops what moved away, and keeps nothing twice', () => {
-  const twin = cluster(3, 3)
-  twin.setMember('n1', 'dead')
-  twin.pass()
-  twin.wait(2000)
-  twin.settle()
-  const moved = twin.tasks.find((task) => task.node === idOf('n1'))
-  assert.equal(moved?.state, 'running', 'nobody heard how it ended')
-  twin.setMember('n1', 'alive')
-  twin.settle()
-  assert.equal(stateOf(twin, 'n1'), 'ready')
-  assert.equal(twin.tasks.find((task) => task.id === moved?.id)?.state, 'shutdown')
-  assert.equal(twin.running.length, 3)
+test('a lost node that returns stops the tasks that were rescheduled', () => {
+  const cluster = createCluster(3, 3)
+  cluster.setMember('n1', 'dead')
+  cluster.pass()
+  cluster.advance(2000)
+  cluster.converge()
+  const moved = cluster.tasks.find((task) => task.node === idOf('n1'))
+  assert.equal(moved?.state, 'running', 'its termination has not been reported')
+  cluster.setMember('n1', 'alive')
+  cluster.converge()
+  assert.equal(stateOf(cluster, 'n1'), 'ready')
+  assert.equal(cluster.tasks.find((task) => task.id === moved?.id)?.state, 'shutdown')
+  assert.equal(cluster.running.length, 3)
 })
 
 test('a node that comes back in time keeps its tasks', () => {
-  const twin = cluster(3, 3)
-  const before = twin.tasks.map(({ id }) => id)
-  twin.setMember('n1', 'dead')
-  twin.pass()
-  twin.wait(1000)
-  twin.setMember('n1', 'alive')
-  twin.settle()
-  twin.wait(60_000)
-  twin.settle()
+  const cluster = createCluster(3, 3)
+  const before = cluster.tasks.map(({ id }) => id)
+  cluster.setMember('n1', 'dead')
+  cluster.pass()
+  cluster.advance(1000)
+  cluster.setMember('n1', 'alive')
+  cluster.converge()
+  cluster.advance(60_000)
+  cluster.converge()
   assert.deepEqual(
-    twin.tasks.map(({ id }) => id),
+    cluster.tasks.map(({ id }) => id),
     before,
   )
 })
 
-test('a quarter of the nodes is given up in a minute, and the next one in the next', () => {
-  const twin = cluster(8, 8)
-  for (const name of ['n1', 'n2', 'n3']) twin.setMember(name, 'dead')
-  twin.pass()
-  twin.wait(2000)
-  const { wakeAtMs } = twin.pass()
-  twin.settle()
+test('evicts at most a quarter of the nodes per minute', () => {
+  const cluster = createCluster(8, 8)
+  for (const name of ['n1', 'n2', 'n3']) cluster.setMember(name, 'dead')
+  cluster.pass()
+  cluster.advance(2000)
+  const { wakeAtMs } = cluster.pass()
+  cluster.converge()
   const lostOf = (): number =>
-    ['n1', 'n2', 'n3'].filter((name) => !twin.wanted.some((task) => task.node === idOf(name)))
+    ['n1', 'n2', 'n3'].filter((name) => !cluster.runnable.some((task) => task.node === idOf(name)))
       .length
   assert.equal(lostOf(), 2)
-  assert.equal(wakeAtMs, twin.nowMs + 60_000)
-  twin.wait(60_000)
-  twin.settle()
+  assert.equal(wakeAtMs, cluster.nowMs + 60_000)
+  cluster.advance(60_000)
+  cluster.converge()
   assert.equal(lostOf(), 3)
-  assert.equal(twin.running.length, 8)
+  assert.equal(cluster.running.length, 8)
 })
 
-test('a removed node loses its tasks at once, and they are over', () => {
-  const twin = cluster(2, 2)
-  twin.remove('node', idOf('n1'))
-  twin.members.delete(idOf('n1'))
-  twin.settle()
-  assert.equal(twin.running.length, 2)
-  assert.ok(twin.wanted.every((task) => task.node === idOf('n2')))
-  assert.equal(twin.tasks.find((task) => task.node === idOf('n1'))?.state, 'orphaned')
+test('orphans and replaces the tasks of a removed node at once', () => {
+  const cluster = createCluster(2, 2)
+  cluster.remove('node', idOf('n1'))
+  cluster.members.delete(idOf('n1'))
+  cluster.converge()
+  assert.equal(cluster.running.length, 2)
+  assert.ok(cluster.runnable.every((task) => task.node === idOf('n2')))
+  assert.equal(cluster.tasks.find((task) => task.node === idOf('n1'))?.state, 'orphaned')
 })
 
-test('a node that nobody has seen is given time: the whole cluster may be starting', () => {
-  const twin = cluster(3, 3)
-  twin.members.delete(idOf('n1'))
-  assert.equal(twin.pass().wakeAtMs, twin.nowMs + 10_000)
-  assert.equal(stateOf(twin, 'n1'), 'ready')
-  twin.wait(10_000)
-  twin.settle()
-  assert.equal(stateOf(twin, 'n1'), 'down')
-  assert.equal(twin.running.filter((task) => task.node !== idOf('n1')).length, 3)
+test('waits ten seconds for an unseen node, because the cluster may be starting', () => {
+  const cluster = createCluster(3, 3)
+  cluster.members.delete(idOf('n1'))
+  assert.equal(cluster.pass().wakeAtMs, cluster.nowMs + 10_000)
+  assert.equal(stateOf(cluster, 'n1'), 'ready')
+  cluster.advance(10_000)
+  cluster.converge()
+  assert.equal(stateOf(cluster, 'n1'), 'down')
+  assert.equal(cluster.running.filter((task) => task.node !== idOf('n1')).length, 3)
 })
 
-test('tasks of a removed service on a dead node are forgotten once it counts as lost', () => {
-  const twin = cluster(2, 2)
-  twin.setMember('n1', 'dead')
-  twin.remove('service', 'serviceweb'.padEnd(25, '0'))
-  twin.settle()
-  assert.equal(twin.tasks.length, 1)
-  twin.wait(2000)
-  twin.settle()
-  assert.deepEqual(twin.tasks, [])
+test('deletes the tasks of a removed service on a dead node once the node is lost', () => {
+  const cluster = createCluster(2, 2)
+  cluster.setMember('n1', 'dead')
+  cluster.remove('service', 'serviceweb'.padEnd(25, '0'))
+  cluster.converge()
+  assert.equal(cluster.tasks.length, 1)
+  cluster.advance(2000)
+  cluster.converge()
+  assert.deepEqual(cluster.tasks, [])
 })
 
-test('what a node says of its machine and its engine is written down', () => {
-  const twin = cluster(1, 1)
-  const record = twin.nodeRecords.get(idOf('n1'))
+test('stores the description and the engine message that a node reports', () => {
+  const cluster = createCluster(1, 1)
+  const record = cluster.nodeRecords.get(idOf('n1'))
   assert.ok(record !== undefined)
   const description = { ...record.description, Hostname: 'renamed' }
-  twin.nodeRecords.set(idOf('n1'), { ...record, description, engineReady: false, message: 'gone' })
-  twin.pass()
-  const node = nodeById(twin.catalog, idOf('n1'))
+  cluster.nodeRecords.set(idOf('n1'), {
+    ...record,
+    description,
+    engineReady: false,
+    message: 'gone',
+  })
+  cluster.pass()
+  const node = nodeById(cluster.catalog, idOf('n1'))
   assert.equal(node?.hostname, 'renamed')
   assert.equal(node?.message, 'gone')
-  assert.deepEqual(twin.pass().changes, [])
+  assert.deepEqual(cluster.pass().changes, [])
 })
 
-test('a node that comes back under another address is found there', () => {
-  const twin = cluster(1, 1)
-  const member = twin.members.get(idOf('n1'))
+test('stores the new addresses of a node that moved', () => {
+  const cluster = createCluster(1, 1)
+  const member = cluster.members.get(idOf('n1'))
   assert.ok(member !== undefined)
   const meta = {
     ...member.meta,
@@ -171,9 +179,9 @@ test('a node that comes back under another address is found there', () => {
     gossipAddress: '10.9.9.9:7946',
     dataPathAddress: '10.9.9.9:4789',
   }
-  twin.members.set(idOf('n1'), { ...member, meta })
-  twin.settle()
-  const node = nodeById(twin.catalog, idOf('n1'))
+  cluster.members.set(idOf('n1'), { ...member, meta })
+  cluster.converge()
+  const node = nodeById(cluster.catalog, idOf('n1'))
   assert.deepEqual([node?.address, node?.apiAddress], ['10.9.9.9', '10.9.9.9:2377'])
   assert.equal(node?.mesh.DataPathAddress, '10.9.9.9:4789')
 })

@@ -1,40 +1,41 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { FakeCluster, idOf } from './fake-cluster.ts'
+import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
 
 function threeNodes(seed = 1): FakeCluster {
-  const twin = new FakeCluster(seed)
-  for (const name of ['n1', 'n2', 'n3']) twin.addNode(name)
-  return twin
+  const cluster = new FakeCluster(seed)
+  for (const name of ['n1', 'n2', 'n3']) cluster.addNode(name)
+  return cluster
 }
 
 const replicas = (count: number): { Mode: { Replicated: { Replicas: number } } } => ({
   Mode: { Replicated: { Replicas: count } },
 })
 
-const slotsOf = (twin: FakeCluster): number[] =>
-  twin.wanted.map((task) => task.slot).sort((left, right) => left - right)
+/** The slots of the runnable tasks, sorted. */
+const slotsOf = (cluster: FakeCluster): number[] =>
+  cluster.runnable.map((task) => task.slot).sort((left, right) => left - right)
 
-test('a new service gets slots 1 to N, placed in the same pass', () => {
-  const twin = threeNodes()
-  twin.addService('web', replicas(5))
-  twin.pass()
-  assert.deepEqual(slotsOf(twin), [1, 2, 3, 4, 5])
-  for (const task of twin.tasks) {
+test('creates slots 1 to N for a new service, and assigns them in the same pass', () => {
+  const cluster = threeNodes()
+  cluster.addService('web', replicas(5))
+  cluster.pass()
+  assert.deepEqual(slotsOf(cluster), [1, 2, 3, 4, 5])
+  for (const task of cluster.tasks) {
     assert.equal(task.state, 'assigned')
     assert.equal(task.desired, 'running')
     assert.ok(task.node !== null)
-    assert.ok(task.generation > 0 && task.generation <= twin.catalog.index)
+    assert.ok(task.generation > 0 && task.generation <= cluster.catalog.index)
   }
 })
 
-test('tasks spread: five on three nodes never stand three to one', () => {
+test('spreads five tasks evenly over three nodes', () => {
   for (let seed = 1; seed <= 20; seed++) {
-    const twin = threeNodes(seed)
-    twin.addService('web', replicas(5))
-    twin.settle()
+    const cluster = threeNodes(seed)
+    cluster.addService('web', replicas(5))
+    cluster.converge()
     const counts = ['n1', 'n2', 'n3'].map(
-      (name) => twin.wanted.filter((task) => task.node === idOf(name)).length,
+      (name) => cluster.runnable.filter((task) => task.node === idOf(name)).length,
     )
     assert.deepEqual(
       counts.sort((left, right) => left - right),
@@ -44,143 +45,143 @@ test('tasks spread: five on three nodes never stand three to one', () => {
   }
 })
 
-test('what runs is taken over from the node it runs on, and nothing more is changed', () => {
-  const twin = threeNodes()
-  twin.addService('web', replicas(2))
-  twin.settle()
-  assert.equal(twin.running.length, 2)
-  assert.equal(twin.running[0]?.body.Status.ContainerStatus?.PID, 42)
-  assert.deepEqual(twin.pass().changes, [])
+test('copies the task status that nodes report, and then changes nothing', () => {
+  const cluster = threeNodes()
+  cluster.addService('web', replicas(2))
+  cluster.converge()
+  assert.equal(cluster.running.length, 2)
+  assert.equal(cluster.running[0]?.body.Status.ContainerStatus?.PID, 42)
+  assert.deepEqual(cluster.pass().changes, [])
 })
 
-test('a record of another node, of another assignment or of an earlier state is not believed', () => {
-  const twin = threeNodes()
-  twin.addService('web', replicas(1))
-  twin.settle()
-  const [task] = twin.tasks
+test('ignores a record from another node, of another generation, or with an earlier state', () => {
+  const cluster = threeNodes()
+  cluster.addService('web', replicas(1))
+  cluster.converge()
+  const [task] = cluster.tasks
   assert.ok(task?.node)
-  const known = twin.records.get(task.id)
+  const known = cluster.records.get(task.id)
   assert.ok(known !== undefined)
-  const stranger = ['n1', 'n2', 'n3'].map(idOf).find((id) => id !== task.node) ?? task.node
+  const otherNode = ['n1', 'n2', 'n3'].map(idOf).find((id) => id !== task.node) ?? task.node
   const failed = { ...known.record, state: 'failed' } as const
-  twin.records.set(task.id, { node: stranger, record: failed })
-  assert.deepEqual(twin.pass().changes, [])
+  cluster.records.set(task.id, { node: otherNode, record: failed })
+  assert.deepEqual(cluster.pass().changes, [])
   const other = { ...failed, generation: task.generation + 1 }
-  twin.records.set(task.id, { node: task.node, record: other })
-  assert.deepEqual(twin.pass().changes, [])
-  twin.records.set(task.id, { node: task.node, record: { ...known.record, state: 'starting' } })
-  assert.deepEqual(twin.pass().changes, [])
+  cluster.records.set(task.id, { node: task.node, record: other })
+  assert.deepEqual(cluster.pass().changes, [])
+  cluster.records.set(task.id, { node: task.node, record: { ...known.record, state: 'starting' } })
+  assert.deepEqual(cluster.pass().changes, [])
 })
 
-test('scaling down gives up the fullest node first and frees its slots for later', () => {
+test('scales down evenly across nodes, and reuses the freed slots', () => {
   for (let seed = 1; seed <= 20; seed++) {
-    const twin = threeNodes(seed)
-    twin.addService('web', replicas(7))
-    twin.settle()
-    twin.scale('web', 3)
-    twin.settle()
-    const nodes = new Set(twin.wanted.map((task) => task.node))
+    const cluster = threeNodes(seed)
+    cluster.addService('web', replicas(7))
+    cluster.converge()
+    cluster.scale('web', 3)
+    cluster.converge()
+    const nodes = new Set(cluster.runnable.map((task) => task.node))
     assert.equal(nodes.size, 3, `one stays on every node, seed ${seed}`)
-    assert.equal(twin.tasks.length, 3, 'what was given up is forgotten once it stopped')
-    twin.scale('web', 5)
-    twin.settle()
-    assert.deepEqual(slotsOf(twin), [1, 2, 3, 4, 5])
+    assert.equal(cluster.tasks.length, 3, 'removed tasks are deleted once they have stopped')
+    cluster.scale('web', 5)
+    cluster.converge()
+    assert.deepEqual(slotsOf(cluster), [1, 2, 3, 4, 5])
   }
 })
 
-test('the fullest node gives up a place, not the place that came last', () => {
-  const twin = new FakeCluster()
-  twin.addNode('n1')
-  twin.addService('web', replicas(3))
-  twin.settle()
-  twin.addNode('n2')
-  twin.scale('web', 4)
-  twin.settle()
-  twin.scale('web', 3)
-  twin.settle()
-  assert.deepEqual(slotsOf(twin), [1, 2, 4])
+test('removes a slot of the fullest node rather than the newest slot', () => {
+  const cluster = new FakeCluster()
+  cluster.addNode('n1')
+  cluster.addService('web', replicas(3))
+  cluster.converge()
+  cluster.addNode('n2')
+  cluster.scale('web', 4)
+  cluster.converge()
+  cluster.scale('web', 3)
+  cluster.converge()
+  assert.deepEqual(slotsOf(cluster), [1, 2, 4])
 })
 
-test('of equal places the highest is given up', () => {
-  const twin = new FakeCluster()
-  twin.addNode('n1')
-  twin.addService('web', replicas(4))
-  twin.settle()
-  twin.scale('web', 2)
-  twin.settle()
-  assert.deepEqual(slotsOf(twin), [1, 2])
+test('removes the highest of otherwise equal slots', () => {
+  const cluster = new FakeCluster()
+  cluster.addNode('n1')
+  cluster.addService('web', replicas(4))
+  cluster.converge()
+  cluster.scale('web', 2)
+  cluster.converge()
+  assert.deepEqual(slotsOf(cluster), [1, 2])
 })
 
-test('scaling down gives up tasks that do not run before tasks that do', () => {
-  const twin = threeNodes()
-  twin.addService('web', replicas(3))
-  twin.pass()
-  const [first, ...others] = twin.tasks
-  for (const task of others) twin.report(task, 'running')
-  twin.pass()
-  twin.scale('web', 2)
-  twin.pass()
+test('removes tasks that are not running before running ones', () => {
+  const cluster = threeNodes()
+  cluster.addService('web', replicas(3))
+  cluster.pass()
+  const [first, ...others] = cluster.tasks
+  for (const task of others) cluster.report(task, 'running')
+  cluster.pass()
+  cluster.scale('web', 2)
+  cluster.pass()
   assert.ok(first !== undefined)
-  assert.equal(twin.task(first.id)?.desired, 'remove')
-  assert.equal(twin.running.length, 2)
+  assert.equal(cluster.task(first.id)?.desired, 'remove')
+  assert.equal(cluster.running.length, 2)
 })
 
-test('scaling to nothing and removing the service leave no task', () => {
-  const twin = threeNodes()
-  const id = twin.addService('web', replicas(3))
-  twin.settle()
-  twin.scale('web', 0)
-  twin.settle()
-  assert.equal(twin.tasks.length, 0)
-  twin.scale('web', 3)
-  twin.settle()
-  twin.remove('service', id)
-  twin.pass()
-  assert.ok(twin.tasks.every((task) => task.desired === 'remove'))
-  twin.settle()
-  assert.equal(twin.tasks.length, 0)
+test('scaling to zero and removing the service each leave no task', () => {
+  const cluster = threeNodes()
+  const id = cluster.addService('web', replicas(3))
+  cluster.converge()
+  cluster.scale('web', 0)
+  cluster.converge()
+  assert.equal(cluster.tasks.length, 0)
+  cluster.scale('web', 3)
+  cluster.converge()
+  cluster.remove('service', id)
+  cluster.pass()
+  assert.ok(cluster.tasks.every((task) => task.desired === 'remove'))
+  cluster.converge()
+  assert.equal(cluster.tasks.length, 0)
 })
 
-test('a task that was never placed goes at once with its service', () => {
-  const twin = new FakeCluster()
-  const id = twin.addService('web')
-  twin.pass()
-  assert.equal(twin.tasks[0]?.state, 'pending')
-  twin.remove('service', id)
-  twin.pass()
-  assert.equal(twin.tasks.length, 0)
+test('deletes an unassigned task at once when its service is removed', () => {
+  const cluster = new FakeCluster()
+  const id = cluster.addService('web')
+  cluster.pass()
+  assert.equal(cluster.tasks[0]?.state, 'pending')
+  cluster.remove('service', id)
+  cluster.pass()
+  assert.equal(cluster.tasks.length, 0)
 })
 
 test('a pass proposes a bounded number of changes, and the next ones do the rest', () => {
-  const twin = threeNodes()
-  twin.addService('web', replicas(1200))
-  assert.equal(twin.pass().changes.length, 500)
-  twin.settle()
-  assert.equal(twin.running.length, 1200)
-  assert.equal(new Set(twin.wanted.map((task) => task.slot)).size, 1200)
-  twin.scale('web', 1)
-  twin.settle()
-  assert.equal(twin.tasks.length, 1)
+  const cluster = threeNodes()
+  cluster.addService('web', replicas(1200))
+  assert.equal(cluster.pass().changes.length, 500)
+  cluster.converge()
+  assert.equal(cluster.running.length, 1200)
+  assert.equal(new Set(cluster.runnable.map((task) => task.slot)).size, 1200)
+  cluster.scale('web', 1)
+  cluster.converge()
+  assert.equal(cluster.tasks.length, 1)
 })
 
-test('two tasks in one place end as one, the one that runs', () => {
-  const twin = threeNodes()
-  twin.addService('web', replicas(1))
-  twin.settle()
-  const [task] = twin.tasks
+test('keeps the running task of two in one slot, and stops the other', () => {
+  const cluster = threeNodes()
+  cluster.addService('web', replicas(1))
+  cluster.converge()
+  const [task] = cluster.tasks
   assert.ok(task !== undefined)
   const body = { ...task.body, Status: { ...task.body.Status, State: 'assigned' as const } }
   const object = {
     kind: 'task',
-    id: idOf('twin'),
+    id: idOf('duplicate'),
     claims: [],
     body: JSON.parse(JSON.stringify(body)),
   }
-  twin.apply([{ kind: 'create', object }])
-  twin.settle()
+  cluster.apply([{ kind: 'create', object }])
+  cluster.converge()
   assert.deepEqual(
-    twin.wanted.map(({ id }) => id),
+    cluster.runnable.map(({ id }) => id),
     [task.id],
   )
-  assert.equal(twin.tasks.find(({ id }) => id === idOf('twin'))?.stopCause, 'superseded')
+  assert.equal(cluster.tasks.find(({ id }) => id === idOf('duplicate'))?.stopCause, 'superseded')
 })

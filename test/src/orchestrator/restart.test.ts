@@ -3,74 +3,76 @@ import { test } from 'node:test'
 import type { TaskSpec, TaskState } from '../../../src/model/docker.ts'
 import type { TaskView } from '../../../src/model/task.ts'
 import { initialLeaderState } from '../../../src/orchestrator/lost-nodes.ts'
-import { FakeCluster } from './fake-cluster.ts'
+import { FakeCluster } from '../../support/fakes/fake-cluster.ts'
 
+/** A converged cluster with one task that has this restart policy. */
 function oneTask(policy: TaskSpec['RestartPolicy'] = {}): FakeCluster {
-  const twin = new FakeCluster()
-  twin.addNode('n1')
-  twin.addService('web', {
+  const cluster = new FakeCluster()
+  cluster.addNode('n1')
+  cluster.addService('web', {
     TaskTemplate: { ContainerSpec: { Image: 'nginx' }, RestartPolicy: policy },
   })
-  twin.settle()
-  return twin
+  cluster.converge()
+  return cluster
 }
 
-function endTask(twin: FakeCluster, state: TaskState = 'failed'): void {
-  const [task] = twin.running
+/** Terminates the running task and runs a pass. */
+function endTask(cluster: FakeCluster, state: TaskState = 'failed'): void {
+  const [task] = cluster.running
   assert.ok(task !== undefined, 'a task runs')
-  twin.report(task, state)
-  twin.pass()
+  cluster.report(task, state)
+  cluster.pass()
 }
 
-const wantedOne = (twin: FakeCluster): TaskView | undefined => twin.wanted[0]
+const runnableTask = (cluster: FakeCluster): TaskView | undefined => cluster.runnable[0]
 
-test('a failed task is replaced in its slot, placed at once and started after five seconds', () => {
-  const twin = oneTask()
-  endTask(twin)
-  const [old] = twin.tasks.filter((task) => task.hasEnded)
+test('replaces a failed task in its slot: assigned at once, started after five seconds', () => {
+  const cluster = oneTask()
+  endTask(cluster)
+  const [old] = cluster.tasks.filter((task) => task.hasEnded)
   assert.equal(old?.desired, 'shutdown')
   assert.equal(old?.body.Status.Err, 'task: non-zero exit (1)')
-  assert.equal(wantedOne(twin)?.slot, 1)
-  assert.equal(wantedOne(twin)?.desired, 'ready')
-  assert.equal(wantedOne(twin)?.state, 'assigned')
-  assert.equal(twin.last?.wakeAtMs, twin.nowMs + 5000)
-  twin.wait(4999)
-  twin.pass()
-  assert.equal(wantedOne(twin)?.desired, 'ready')
-  twin.wait(1)
-  twin.pass()
-  assert.equal(wantedOne(twin)?.desired, 'running')
+  assert.equal(runnableTask(cluster)?.slot, 1)
+  assert.equal(runnableTask(cluster)?.desired, 'ready')
+  assert.equal(runnableTask(cluster)?.state, 'assigned')
+  assert.equal(cluster.lastPass?.wakeAtMs, cluster.nowMs + 5000)
+  cluster.advance(4999)
+  cluster.pass()
+  assert.equal(runnableTask(cluster)?.desired, 'ready')
+  cluster.advance(1)
+  cluster.pass()
+  assert.equal(runnableTask(cluster)?.desired, 'running')
 })
 
 test('without a delay the replacement may start at once', () => {
-  const twin = oneTask({ Delay: 0 })
-  endTask(twin)
-  assert.equal(wantedOne(twin)?.desired, 'running')
+  const cluster = oneTask({ Delay: 0 })
+  endTask(cluster)
+  assert.equal(runnableTask(cluster)?.desired, 'running')
 })
 
-/** Rejected while it is prepared, as for a missing image: long before its delay is over. */
-function rejectWhatIsPlaced(twin: FakeCluster): void {
-  for (const task of twin.wanted) if (task.node !== null) twin.report(task, 'rejected')
-  twin.pass()
+/** Rejects tasks during preparation, as a missing image does, long before their delay has ended. */
+function rejectAssignedTasks(cluster: FakeCluster): void {
+  for (const task of cluster.runnable) if (task.node !== null) cluster.report(task, 'rejected')
+  cluster.pass()
 }
 
 for (const mode of [{ Replicated: { Replicas: 1 } }, { Global: {} }]) {
-  test(`who is rejected before it may start is followed once a delay, ${JSON.stringify(mode)}`, () => {
-    const twin = new FakeCluster()
-    twin.addNode('n1')
-    twin.addService('web', {
+  test(`creates at most one task per delay if tasks are rejected early, ${JSON.stringify(mode)}`, () => {
+    const cluster = new FakeCluster()
+    cluster.addNode('n1')
+    cluster.addService('web', {
       Mode: mode,
       TaskTemplate: { ContainerSpec: { Image: 'nginx' }, RestartPolicy: {} },
     })
-    twin.pass()
-    const made = new Set<string>()
+    cluster.pass()
+    const created = new Set<string>()
     for (let atMs = 0; atMs < 60_000; atMs += 100) {
-      for (const task of twin.tasks) made.add(task.id)
-      rejectWhatIsPlaced(twin)
-      twin.wait(100)
+      for (const task of cluster.tasks) created.add(task.id)
+      rejectAssignedTasks(cluster)
+      cluster.advance(100)
     }
     // Two at once, then 5 s, 5 s, 6 s, 7 s, 9 s, 13 s …
-    assert.ok(made.size >= 6 && made.size <= 10, `${made.size} tasks in a minute`)
+    assert.ok(created.size >= 6 && created.size <= 10, `${created.size} tasks in a minute`)
   })
 }
 
@@ -87,88 +89,88 @@ const conditions = [
 
 for (const { condition, state, restarts } of conditions) {
   test(`condition ${condition}: a task that ended as ${state} is ${restarts ? '' : 'not '}replaced`, () => {
-    const twin = oneTask({ Condition: condition })
-    endTask(twin, state)
-    assert.equal(twin.wanted.length, restarts ? 1 : 0)
-    twin.wait(3_600_000)
-    twin.settle()
-    assert.equal(twin.wanted.length, restarts ? 1 : 0, 'also later')
+    const cluster = oneTask({ Condition: condition })
+    endTask(cluster, state)
+    assert.equal(cluster.runnable.length, restarts ? 1 : 0)
+    cluster.advance(3_600_000)
+    cluster.converge()
+    assert.equal(cluster.runnable.length, restarts ? 1 : 0, 'also later')
   })
 }
 
-test('after its attempts a place stays empty', () => {
-  const twin = oneTask({ Delay: 0, MaxAttempts: 7 })
+test('leaves a slot empty after its maximum number of attempts', () => {
+  const cluster = oneTask({ Delay: 0, MaxAttempts: 7 })
   let restarts = 0
-  for (; twin.running.length > 0 && restarts < 20; restarts++) {
-    twin.wait(61_000)
-    endTask(twin)
-    twin.settle()
+  for (; cluster.running.length > 0 && restarts < 20; restarts++) {
+    cluster.advance(61_000)
+    endTask(cluster)
+    cluster.converge()
   }
   assert.equal(restarts, 8, 'the first run and seven attempts')
-  assert.equal(twin.tasks.length, 8, 'what is counted is kept beyond the history limit')
-  assert.deepEqual(twin.pass().changes, [])
+  assert.equal(cluster.tasks.length, 8, 'counted attempts are kept beyond the history limit')
+  assert.deepEqual(cluster.pass().changes, [])
 })
 
 test('attempts before the window do not count', () => {
-  const twin = oneTask({ Delay: 0, MaxAttempts: 1, Window: 60e9 })
+  const cluster = oneTask({ Delay: 0, MaxAttempts: 1, Window: 60e9 })
   for (let run = 0; run < 4; run++) {
-    twin.wait(61_000)
-    endTask(twin)
-    twin.settle()
-    assert.equal(twin.running.length, 1)
+    cluster.advance(61_000)
+    endTask(cluster)
+    cluster.converge()
+    assert.equal(cluster.running.length, 1)
   }
-  twin.wait(5000)
-  endTask(twin)
-  twin.wait(60_000)
-  twin.settle()
-  assert.equal(twin.running.length, 0)
+  cluster.advance(5000)
+  endTask(cluster)
+  cluster.advance(60_000)
+  cluster.converge()
+  assert.equal(cluster.running.length, 0)
 })
 
-test('a place that gave up starts again when its service asks for something else', () => {
-  const twin = oneTask({ Condition: 'none' })
-  endTask(twin)
-  assert.equal(twin.wanted.length, 0)
-  twin.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'nginx:2' } } })
-  twin.settle()
-  assert.equal(twin.running[0]?.spec.image, 'nginx:2')
+test('restarts an abandoned slot when the spec changes', () => {
+  const cluster = oneTask({ Condition: 'none' })
+  endTask(cluster)
+  assert.equal(cluster.runnable.length, 0)
+  cluster.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'nginx:2' } } })
+  cluster.converge()
+  assert.equal(cluster.running[0]?.spec.image, 'nginx:2')
 })
 
-test('a settled place counts as one of the replicas', () => {
-  const twin = oneTask({ Condition: 'none' })
-  endTask(twin, 'complete')
-  twin.scale('web', 2)
-  twin.settle()
+test('counts a slot whose task completed as one of the replicas', () => {
+  const cluster = oneTask({ Condition: 'none' })
+  endTask(cluster, 'complete')
+  cluster.scale('web', 2)
+  cluster.converge()
   assert.deepEqual(
-    twin.wanted.map((task) => task.slot),
+    cluster.runnable.map((task) => task.slot),
     [2],
   )
 })
 
 test('history keeps five tasks of a slot, the running one included', () => {
-  const twin = oneTask({ Delay: 0 })
+  const cluster = oneTask({ Delay: 0 })
   for (let run = 0; run < 9; run++) {
-    twin.wait(61_000)
-    endTask(twin)
-    twin.settle()
+    cluster.advance(61_000)
+    endTask(cluster)
+    cluster.converge()
   }
-  assert.equal(twin.tasks.length, 5)
-  assert.equal(twin.running.length, 1)
+  assert.equal(cluster.tasks.length, 5)
+  assert.equal(cluster.running.length, 1)
 })
 
-test('quick failures in a row wait longer and longer, to a minute; a long run forgives them', () => {
-  const twin = oneTask({ Delay: 2e9 })
+test('backs off up to a minute after quick failures, and resets after a long run', () => {
+  const cluster = oneTask({ Delay: 2e9 })
   const waits: number[] = []
   for (let run = 0; run < 12; run++) {
-    endTask(twin)
-    const dueAtMs = twin.last?.wakeAtMs ?? 0
-    waits.push(dueAtMs - twin.nowMs)
-    twin.leaderState = initialLeaderState
-    twin.wait(dueAtMs - twin.nowMs)
-    twin.settle()
+    endTask(cluster)
+    const dueAtMs = cluster.lastPass?.wakeAtMs ?? 0
+    waits.push(dueAtMs - cluster.nowMs)
+    cluster.leaderState = initialLeaderState
+    cluster.advance(dueAtMs - cluster.nowMs)
+    cluster.converge()
   }
   const seconds = waits.map((ms) => ms / 1000)
   assert.deepEqual(seconds, [2, 2, 2, 3, 4, 6, 10, 18, 34, 62, 62, 62])
-  twin.wait(61_000)
-  endTask(twin)
-  assert.equal(twin.last?.wakeAtMs, twin.nowMs + 2000)
+  cluster.advance(61_000)
+  endTask(cluster)
+  assert.equal(cluster.lastPass?.wakeAtMs, cluster.nowMs + 2000)
 })

@@ -2,91 +2,92 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ServiceSpec, UpdateConfig, UpdateState } from '../../../src/model/docker.ts'
 import { interruptedErr, type TaskView } from '../../../src/model/task.ts'
-import { FakeCluster, idOf } from './fake-cluster.ts'
+import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
 
 const second = 1e9
 
+/** Three nodes that run the service `web` with the image `v1`. */
 function running(
   replicas: number,
   update: UpdateConfig = {},
   more: Partial<ServiceSpec> = {},
 ): FakeCluster {
-  const twin = new FakeCluster()
-  for (const name of ['n1', 'n2', 'n3']) twin.addNode(name)
-  twin.addService('web', {
+  const cluster = new FakeCluster()
+  for (const name of ['n1', 'n2', 'n3']) cluster.addNode(name)
+  cluster.addService('web', {
     Mode: { Replicated: { Replicas: replicas } },
     UpdateConfig: update,
     TaskTemplate: { ContainerSpec: { Image: 'v1' }, RestartPolicy: { Delay: second } },
     ...more,
   })
-  twin.settle()
-  return twin
+  cluster.converge()
+  return cluster
 }
 
-const state = (twin: FakeCluster): UpdateState | undefined =>
-  twin.service('web').updateStatus?.State
+const state = (cluster: FakeCluster): UpdateState | undefined =>
+  cluster.service('web').updateStatus?.State
 
-const message = (twin: FakeCluster): string => twin.service('web').updateStatus?.Message ?? ''
+const message = (cluster: FakeCluster): string => cluster.service('web').updateStatus?.Message ?? ''
 
-const wantedOf = (twin: FakeCluster, image: string): TaskView[] =>
-  twin.wanted.filter((task) => task.spec.image === image)
+const runnableOf = (cluster: FakeCluster, image: string): TaskView[] =>
+  cluster.runnable.filter((task) => task.spec.image === image)
 
-const runningOf = (twin: FakeCluster, image: string): number =>
-  twin.running.filter((task) => task.spec.image === image).length
+const runningOf = (cluster: FakeCluster, image: string): number =>
+  cluster.running.filter((task) => task.spec.image === image).length
 
-/** Passes, agents and time, until the update is over. */
-function finish(twin: FakeCluster, limitMs = 120_000): void {
-  const endMs = twin.nowMs + limitMs
-  while (twin.nowMs < endMs) {
-    twin.settle(60)
-    const now = state(twin)
+/** Runs passes, agents and the clock until the update has completed or paused. */
+function finish(cluster: FakeCluster, limitMs = 120_000): void {
+  const endMs = cluster.nowMs + limitMs
+  while (cluster.nowMs < endMs) {
+    cluster.converge(60)
+    const now = state(cluster)
     if (now !== 'updating' && now !== 'rollback_started') return
-    twin.wait(500)
+    cluster.advance(500)
   }
-  throw new Error(`still ${state(twin)}: ${message(twin)}`)
+  throw new Error(`still ${state(cluster)}: ${message(cluster)}`)
 }
 
-test('stop-first: one place after the other, and the new task waits until the old one is over', () => {
-  const twin = running(3)
-  twin.setImage('web', 'v2')
-  twin.pass()
-  assert.equal(state(twin), 'updating')
-  const [fresh, ...others] = wantedOf(twin, 'v2')
+test('stop-first: updates one slot at a time, and starts the new task after the old one ended', () => {
+  const cluster = running(3)
+  cluster.setImage('web', 'v2')
+  cluster.pass()
+  assert.equal(state(cluster), 'updating')
+  const [fresh, ...others] = runnableOf(cluster, 'v2')
   assert.equal(others.length, 0)
-  assert.equal(fresh?.desired, 'ready', 'it is placed and pulled, but does not start')
-  assert.equal(runningOf(twin, 'v1'), 3, 'the old task runs during the pull')
-  twin.report(fresh, 'ready')
-  twin.pass()
-  assert.equal(twin.task(fresh.id)?.desired, 'ready')
-  const old = twin.tasks.find((task) => task.stopCause === 'updated')
+  assert.equal(fresh?.desired, 'ready', 'it is assigned and pulled, but does not start')
+  assert.equal(runningOf(cluster, 'v1'), 3, 'the old task runs during the pull')
+  cluster.report(fresh, 'ready')
+  cluster.pass()
+  assert.equal(cluster.task(fresh.id)?.desired, 'ready')
+  const old = cluster.tasks.find((task) => task.stopCause === 'updated')
   assert.equal(old?.slot, fresh?.slot)
   assert.ok(old !== undefined)
-  twin.report(old, 'shutdown')
-  twin.pass()
-  assert.equal(twin.task(fresh?.id ?? '')?.desired, 'running')
-  assert.equal(wantedOf(twin, 'v1').length, 2)
-  finish(twin)
-  assert.equal(state(twin), 'completed')
-  assert.equal(message(twin), 'update completed')
-  assert.equal(runningOf(twin, 'v2'), 3)
+  cluster.report(old, 'shutdown')
+  cluster.pass()
+  assert.equal(cluster.task(fresh?.id ?? '')?.desired, 'running')
+  assert.equal(runnableOf(cluster, 'v1').length, 2)
+  finish(cluster)
+  assert.equal(state(cluster), 'completed')
+  assert.equal(message(cluster), 'update completed')
+  assert.equal(runningOf(cluster, 'v2'), 3)
 })
 
 test('start-first: the old task serves until the new one runs', () => {
-  const twin = running(2, { Order: 'start-first' })
-  twin.setImage('web', 'v2')
-  twin.pass()
-  assert.equal(wantedOf(twin, 'v1').length, 2)
-  const [fresh] = wantedOf(twin, 'v2')
+  const cluster = running(2, { Order: 'start-first' })
+  cluster.setImage('web', 'v2')
+  cluster.pass()
+  assert.equal(runnableOf(cluster, 'v1').length, 2)
+  const [fresh] = runnableOf(cluster, 'v2')
   assert.equal(fresh?.desired, 'running')
   assert.ok(fresh !== undefined)
-  twin.report(fresh, 'running')
-  twin.pass()
+  cluster.report(fresh, 'running')
+  cluster.pass()
   assert.deepEqual(
-    wantedOf(twin, 'v1').map((task) => task.slot),
+    runnableOf(cluster, 'v1').map((task) => task.slot),
     [1, 2].filter((slot) => slot !== fresh.slot),
   )
-  finish(twin)
-  assert.equal(runningOf(twin, 'v2'), 2)
+  finish(cluster)
+  assert.equal(runningOf(cluster, 'v2'), 2)
 })
 
 for (const { parallelism, atOnce } of [
@@ -94,102 +95,108 @@ for (const { parallelism, atOnce } of [
   { parallelism: 0, atOnce: 5 },
 ]) {
   test(`parallelism ${parallelism} replaces ${atOnce} of five at once`, () => {
-    const twin = running(5, { Parallelism: parallelism })
-    twin.setImage('web', 'v2')
-    twin.pass()
-    assert.equal(wantedOf(twin, 'v2').length, atOnce)
+    const cluster = running(5, { Parallelism: parallelism })
+    cluster.setImage('web', 'v2')
+    cluster.pass()
+    assert.equal(runnableOf(cluster, 'v2').length, atOnce)
   })
 }
 
-test('the delay lies between one place and the next, the monitor at the end', () => {
-  const twin = running(2, { Delay: 10 * second, Monitor: 3 * second })
-  twin.setImage('web', 'v2')
-  twin.settle()
-  assert.equal(runningOf(twin, 'v2'), 1)
-  assert.equal(wantedOf(twin, 'v1').length, 1)
-  assert.equal(twin.last?.wakeAtMs, twin.nowMs + 10_000)
-  twin.wait(9_999)
-  twin.settle()
-  assert.equal(wantedOf(twin, 'v1').length, 1)
-  twin.wait(1)
-  twin.settle()
-  assert.equal(runningOf(twin, 'v2'), 2)
-  twin.wait(9_999)
-  twin.settle()
-  assert.equal(state(twin), 'updating')
-  twin.wait(1)
-  twin.settle()
-  assert.equal(state(twin), 'completed')
-  assert.ok(twin.service('web').updateStatus?.CompletedAt !== undefined)
+test('waits for the delay between slots, and for the monitor period at the end', () => {
+  const cluster = running(2, { Delay: 10 * second, Monitor: 3 * second })
+  cluster.setImage('web', 'v2')
+  cluster.converge()
+  assert.equal(runningOf(cluster, 'v2'), 1)
+  assert.equal(runnableOf(cluster, 'v1').length, 1)
+  assert.equal(cluster.lastPass?.wakeAtMs, cluster.nowMs + 10_000)
+  cluster.advance(9_999)
+  cluster.converge()
+  assert.equal(runnableOf(cluster, 'v1').length, 1)
+  cluster.advance(1)
+  cluster.converge()
+  assert.equal(runningOf(cluster, 'v2'), 2)
+  cluster.advance(9_999)
+  cluster.converge()
+  assert.equal(state(cluster), 'updating')
+  cluster.advance(1)
+  cluster.converge()
+  assert.equal(state(cluster), 'completed')
+  assert.ok(cluster.service('web').updateStatus?.CompletedAt !== undefined)
 })
 
-test('a task that ends within the monitor pauses the update, in the words of Swarm', () => {
-  const twin = running(3)
-  twin.broken.add('v2')
-  twin.setImage('web', 'v2')
-  finish(twin)
-  assert.equal(state(twin), 'paused')
-  assert.match(message(twin), /^update paused due to failure or early termination of task \w{25}$/)
-  assert.equal(runningOf(twin, 'v1'), 2, 'the others were left alone')
-  twin.wait(600_000)
-  twin.settle()
-  assert.equal(runningOf(twin, 'v1'), 2)
+test("pauses with Swarm's message if a task ends within the monitor period", () => {
+  const cluster = running(3)
+  cluster.failingImages.add('v2')
+  cluster.setImage('web', 'v2')
+  finish(cluster)
+  assert.equal(state(cluster), 'paused')
+  assert.match(
+    message(cluster),
+    /^update paused due to failure or early termination of task \w{25}$/,
+  )
+  assert.equal(runningOf(cluster, 'v1'), 2, 'the others were left alone')
+  cluster.advance(600_000)
+  cluster.converge()
+  assert.equal(runningOf(cluster, 'v1'), 2)
 })
 
-test('a task that ran longer than the monitor before it failed is no failure of the update', () => {
-  const twin = running(2, { Delay: 20 * second, Monitor: second })
-  twin.setImage('web', 'v2')
-  twin.settle()
-  const [fresh] = wantedOf(twin, 'v2')
+test('a task that fails after the monitor period does not fail the update', () => {
+  const cluster = running(2, { Delay: 20 * second, Monitor: second })
+  cluster.setImage('web', 'v2')
+  cluster.converge()
+  const [fresh] = runnableOf(cluster, 'v2')
   assert.ok(fresh !== undefined)
-  twin.wait(1500)
-  twin.report(fresh, 'failed')
-  finish(twin)
-  assert.equal(state(twin), 'completed')
+  cluster.advance(1500)
+  cluster.report(fresh, 'failed')
+  finish(cluster)
+  assert.equal(state(cluster), 'completed')
 })
 
-test('what fails is rolled back to the previous spec, which is gone then', () => {
-  const twin = running(3, { FailureAction: 'rollback' })
-  twin.broken.add('v2')
-  twin.setImage('web', 'v2')
-  finish(twin)
-  assert.equal(state(twin), 'rollback_completed')
-  assert.match(message(twin), /^rollback completed: update rolled back due to failure or early t/)
-  assert.equal(runningOf(twin, 'v1'), 3)
-  assert.equal(twin.wanted.length, 3)
-  assert.equal(twin.service('web').body.PreviousSpec, undefined)
+test('rolls a failed update back, and drops the previous spec', () => {
+  const cluster = running(3, { FailureAction: 'rollback' })
+  cluster.failingImages.add('v2')
+  cluster.setImage('web', 'v2')
+  finish(cluster)
+  assert.equal(state(cluster), 'rollback_completed')
+  assert.match(
+    message(cluster),
+    /^rollback completed: update rolled back due to failure or early t/,
+  )
+  assert.equal(runningOf(cluster, 'v1'), 3)
+  assert.equal(cluster.runnable.length, 3)
+  assert.equal(cluster.service('web').body.PreviousSpec, undefined)
 })
 
 test('an engine restart that stops a new task delays the update and does not fail it', () => {
-  const twin = running(3, { FailureAction: 'rollback', Delay: 4 * second })
-  twin.setImage('web', 'v2')
-  twin.settle()
-  const [fresh] = wantedOf(twin, 'v2')
+  const cluster = running(3, { FailureAction: 'rollback', Delay: 4 * second })
+  cluster.setImage('web', 'v2')
+  cluster.converge()
+  const [fresh] = runnableOf(cluster, 'v2')
   assert.ok(fresh !== undefined)
-  twin.report(fresh, 'failed', interruptedErr)
-  twin.settle()
-  assert.equal(runningOf(twin, 'v1'), 2)
-  finish(twin)
-  assert.equal(state(twin), 'completed')
-  assert.equal(runningOf(twin, 'v2'), 3)
+  cluster.report(fresh, 'failed', interruptedErr)
+  cluster.converge()
+  assert.equal(runningOf(cluster, 'v1'), 2)
+  finish(cluster)
+  assert.equal(state(cluster), 'completed')
+  assert.equal(runningOf(cluster, 'v2'), 3)
 })
 
 test('a rollback that fails pauses and is never rolled back', () => {
-  const twin = running(3, { FailureAction: 'rollback' })
-  twin.broken.add('v1').add('v2')
-  twin.setImage('web', 'v2')
-  finish(twin)
-  assert.equal(state(twin), 'rollback_paused')
-  assert.match(message(twin), /^rollback paused due to failure or early termination of task/)
+  const cluster = running(3, { FailureAction: 'rollback' })
+  cluster.failingImages.add('v1').add('v2')
+  cluster.setImage('web', 'v2')
+  finish(cluster)
+  assert.equal(state(cluster), 'rollback_paused')
+  assert.match(message(cluster), /^rollback paused due to failure or early termination of task/)
 })
 
-test('continue goes on whatever fails', () => {
-  const twin = running(3, { FailureAction: 'continue' })
-  twin.broken.add('v2')
-  twin.setImage('web', 'v2')
-  finish(twin)
-  assert.equal(state(twin), 'completed')
-  assert.equal(wantedOf(twin, 'v1').length, 0)
+test('the failure action continue completes the update despite failures', () => {
+  const cluster = running(3, { FailureAction: 'continue' })
+  cluster.failingImages.add('v2')
+  cluster.setImage('web', 'v2')
+  finish(cluster)
+  assert.equal(state(cluster), 'completed')
+  assert.equal(runnableOf(cluster, 'v1').length, 0)
 })
 
 test('a tolerated share of failures does not stop an update', () => {
@@ -197,28 +204,28 @@ test('a tolerated share of failures does not stop an update', () => {
     { ratio: 0.25, ends: 'completed' },
     { ratio: 0.2, ends: 'paused' },
   ] as const) {
-    const twin = running(4, { MaxFailureRatio: ratio, Monitor: second })
-    twin.setImage('web', 'v2')
-    twin.settle()
-    const [fresh] = wantedOf(twin, 'v2')
+    const cluster = running(4, { MaxFailureRatio: ratio, Monitor: second })
+    cluster.setImage('web', 'v2')
+    cluster.converge()
+    const [fresh] = runnableOf(cluster, 'v2')
     assert.ok(fresh !== undefined)
-    twin.report(fresh, 'failed')
-    finish(twin)
-    assert.equal(state(twin), ends, `ratio ${ratio}`)
+    cluster.report(fresh, 'failed')
+    finish(cluster)
+    assert.equal(state(cluster), ends, `ratio ${ratio}`)
   }
 })
 
-test('failures are counted although history is not kept, and by a new leader too', () => {
-  const twin = running(4, { MaxFailureRatio: 0.3, Parallelism: 1 })
-  twin.broken.add('v2')
-  twin.setImage('web', 'v2')
-  finish(twin)
-  assert.equal(state(twin), 'paused')
-  const evidence = twin.tasks.filter((task) => task.body.IsUpdate === true && task.hasEnded)
-  assert.equal(evidence.length, 2)
+test('pauses once the failed slots exceed the maximum failure ratio', () => {
+  const cluster = running(4, { MaxFailureRatio: 0.3, Parallelism: 1 })
+  cluster.failingImages.add('v2')
+  cluster.setImage('web', 'v2')
+  finish(cluster)
+  assert.equal(state(cluster), 'paused')
+  const failed = cluster.tasks.filter((task) => task.body.IsUpdate === true && task.hasEnded)
+  assert.equal(failed.length, 2)
 })
 
-const unplaceable: Partial<ServiceSpec> = {
+const unschedulable: Partial<ServiceSpec> = {
   TaskTemplate: {
     ContainerSpec: { Image: 'v2' },
     Resources: { Reservations: { MemoryBytes: 2 ** 50 } },
@@ -227,56 +234,56 @@ const unplaceable: Partial<ServiceSpec> = {
 
 for (const order of ['stop-first', 'start-first'] as const) {
   test(`an update that makes no progress is rolled back after its deadline, ${order}`, () => {
-    const twin = running(2, { FailureAction: 'rollback', Order: order })
-    twin.patchSpec('web', { ...unplaceable, Labels: { 'mesh.update.deadline': '30s' } })
-    twin.settle()
-    assert.equal(twin.last?.wakeAtMs, twin.nowMs + 30_000)
-    twin.wait(29_999)
-    twin.settle()
-    assert.equal(state(twin), 'updating')
-    twin.wait(1)
-    twin.pass()
-    assert.match(state(twin) ?? '', /^rollback_/)
-    assert.match(message(twin), /did not run in time: no suitable node \(insufficient memory/)
-    finish(twin)
-    assert.equal(state(twin), 'rollback_completed')
-    assert.equal(runningOf(twin, 'v1'), 2)
+    const cluster = running(2, { FailureAction: 'rollback', Order: order })
+    cluster.patchSpec('web', { ...unschedulable, Labels: { 'mesh.update.deadline': '30s' } })
+    cluster.converge()
+    assert.equal(cluster.lastPass?.wakeAtMs, cluster.nowMs + 30_000)
+    cluster.advance(29_999)
+    cluster.converge()
+    assert.equal(state(cluster), 'updating')
+    cluster.advance(1)
+    cluster.pass()
+    assert.match(state(cluster) ?? '', /^rollback_/)
+    assert.match(message(cluster), /did not run in time: no suitable node \(insufficient memory/)
+    finish(cluster)
+    assert.equal(state(cluster), 'rollback_completed')
+    assert.equal(runningOf(cluster, 'v1'), 2)
   })
 }
 
 test('without a label the deadline is ten minutes', () => {
-  const twin = running(1)
-  twin.patchSpec('web', unplaceable)
-  twin.settle()
-  twin.wait(599_999)
-  twin.settle()
-  assert.equal(state(twin), 'updating')
-  twin.wait(1)
-  twin.settle()
-  assert.equal(state(twin), 'paused')
+  const cluster = running(1)
+  cluster.patchSpec('web', unschedulable)
+  cluster.converge()
+  cluster.advance(599_999)
+  cluster.converge()
+  assert.equal(state(cluster), 'updating')
+  cluster.advance(1)
+  cluster.converge()
+  assert.equal(state(cluster), 'paused')
 })
 
-test('a new update goes on from the mixed state, and a paused one resumes with it', () => {
-  const twin = running(3)
-  twin.broken.add('v2')
-  twin.setImage('web', 'v2')
-  finish(twin)
-  assert.equal(state(twin), 'paused')
-  twin.setImage('web', 'v3')
-  finish(twin)
-  assert.equal(state(twin), 'completed')
-  assert.equal(runningOf(twin, 'v3'), 3)
-  assert.equal(twin.wanted.length, 3)
+test('a new update replaces a paused one and continues from the mixed state', () => {
+  const cluster = running(3)
+  cluster.failingImages.add('v2')
+  cluster.setImage('web', 'v2')
+  finish(cluster)
+  assert.equal(state(cluster), 'paused')
+  cluster.setImage('web', 'v3')
+  finish(cluster)
+  assert.equal(state(cluster), 'completed')
+  assert.equal(runningOf(cluster, 'v3'), 3)
+  assert.equal(cluster.runnable.length, 3)
 })
 
-test('back to what some tasks still are: those stay as they are', () => {
-  const twin = running(3, { Delay: second })
-  const kept = new Set(twin.running.map((task) => task.id))
-  twin.setImage('web', 'v2')
-  twin.settle()
-  twin.setImage('web', 'v1')
-  finish(twin)
-  assert.equal(twin.running.filter((task) => kept.has(task.id)).length, 2)
+test('reverting the spec keeps the tasks that were not replaced yet', () => {
+  const cluster = running(3, { Delay: second })
+  const kept = new Set(cluster.running.map((task) => task.id))
+  cluster.setImage('web', 'v2')
+  cluster.converge()
+  cluster.setImage('web', 'v1')
+  finish(cluster)
+  assert.equal(cluster.running.filter((task) => kept.has(task.id)).length, 2)
 })
 
 const harmless: readonly (readonly [string, Partial<ServiceSpec>])[] = [
@@ -291,7 +298,7 @@ const harmless: readonly (readonly [string, Partial<ServiceSpec>])[] = [
   ['a constraint that holds', template({ Placement: { Constraints: ['node.role==worker'] } })],
   ['the restart policy', template({ RestartPolicy: { Condition: 'none' } })],
   ['the tag that docker adds', { TaskTemplate: { ContainerSpec: { Image: 'v1:latest' } } }],
-  ['defaults written out', template({ Resources: { Limits: {} }, ForceUpdate: 0 })],
+  ['explicit defaults', template({ Resources: { Limits: {} }, ForceUpdate: 0 })],
 ]
 
 function port(published: number, target: number): { PublishedPort: number; TargetPort: number } {
@@ -304,13 +311,13 @@ function template(more: Partial<ServiceSpec['TaskTemplate']>): Partial<ServiceSp
 
 for (const [what, change] of harmless) {
   test(`changing ${what} restarts nothing`, () => {
-    const twin = running(3, {}, { EndpointSpec: { Ports: [port(8080, 80)] } })
-    const before = twin.running.map((task) => task.id)
-    twin.patchSpec('web', change)
-    twin.settle()
-    for (const id of before) assert.equal(twin.task(id)?.desired, 'running')
-    assert.equal(state(twin), undefined)
-    assert.deepEqual(twin.pass().changes, [])
+    const cluster = running(3, {}, { EndpointSpec: { Ports: [port(8080, 80)] } })
+    const before = cluster.running.map((task) => task.id)
+    cluster.patchSpec('web', change)
+    cluster.converge()
+    for (const id of before) assert.equal(cluster.task(id)?.desired, 'running')
+    assert.equal(state(cluster), undefined)
+    assert.deepEqual(cluster.pass().changes, [])
   })
 }
 
@@ -324,100 +331,141 @@ const replacing: readonly (readonly [string, Partial<ServiceSpec>])[] = [
 
 for (const [what, change] of replacing) {
   test(`changing ${what} replaces every task`, () => {
-    const twin = running(2, {}, { EndpointSpec: { Ports: [port(8080, 80)] } })
-    const before = twin.running.map((task) => task.id)
-    twin.patchSpec('web', change)
-    finish(twin)
-    assert.equal(state(twin), 'completed')
-    for (const id of before) assert.notEqual(twin.task(id)?.desired, 'running')
+    const cluster = running(2, {}, { EndpointSpec: { Ports: [port(8080, 80)] } })
+    const before = cluster.running.map((task) => task.id)
+    cluster.patchSpec('web', change)
+    finish(cluster)
+    assert.equal(state(cluster), 'completed')
+    for (const id of before) assert.notEqual(cluster.task(id)?.desired, 'running')
   })
 }
 
 test('a constraint that some nodes do not satisfy moves their tasks one by one', () => {
-  const twin = running(3)
-  twin.setLabels('n1', { zone: 'a' })
-  twin.settle()
-  twin.patchSpec('web', template({ Placement: { Constraints: ['node.labels.zone==a'] } }))
-  twin.pass()
-  twin.runAgents()
-  twin.pass()
-  assert.equal(twin.tasks.filter((task) => task.stopCause === 'updated').length, 1)
-  finish(twin)
-  assert.ok(twin.running.every((task) => task.node === idOf('n1')))
+  const cluster = running(3)
+  cluster.setLabels('n1', { zone: 'a' })
+  cluster.converge()
+  cluster.patchSpec('web', template({ Placement: { Constraints: ['node.labels.zone==a'] } }))
+  cluster.pass()
+  cluster.runAgents()
+  cluster.pass()
+  assert.equal(cluster.tasks.filter((task) => task.stopCause === 'updated').length, 1)
+  finish(cluster)
+  assert.ok(cluster.running.every((task) => task.node === idOf('n1')))
 })
 
-test('a surge does not count against the most that one node may have', () => {
-  const twin = running(3, { Order: 'start-first' }, template({ Placement: { MaxReplicas: 1 } }))
-  twin.patchSpec('web', {
+test('a start-first successor does not count against the maximum replicas per node', () => {
+  const cluster = running(3, { Order: 'start-first' }, template({ Placement: { MaxReplicas: 1 } }))
+  cluster.patchSpec('web', {
     TaskTemplate: { ContainerSpec: { Image: 'v2' }, Placement: { MaxReplicas: 1 } },
   })
-  finish(twin)
-  assert.equal(runningOf(twin, 'v2'), 3)
-  assert.equal(new Set(twin.running.map((task) => task.node)).size, 3)
+  finish(cluster)
+  assert.equal(runningOf(cluster, 'v2'), 3)
+  assert.equal(new Set(cluster.running.map((task) => task.node)).size, 3)
 })
 
 for (const order of ['stop-first', 'start-first'] as const) {
   test(`a global service is updated node by node, ${order}`, () => {
-    const twin = running(0, { Order: order }, { Mode: { Global: {} } })
-    assert.equal(twin.running.length, 3)
-    twin.setImage('web', 'v2')
-    twin.pass()
-    assert.equal(wantedOf(twin, 'v2').length, 1)
-    twin.report(wantedOf(twin, 'v2')[0] ?? assert.fail(), 'ready')
-    twin.pass()
-    assert.equal(wantedOf(twin, 'v1').length, order === 'stop-first' ? 2 : 3)
-    finish(twin)
-    assert.equal(state(twin), 'completed')
-    assert.equal(runningOf(twin, 'v2'), 3)
-    assert.equal(new Set(twin.running.map((task) => task.node)).size, 3)
+    const cluster = running(0, { Order: order }, { Mode: { Global: {} } })
+    assert.equal(cluster.running.length, 3)
+    cluster.setImage('web', 'v2')
+    cluster.pass()
+    assert.equal(runnableOf(cluster, 'v2').length, 1)
+    cluster.report(runnableOf(cluster, 'v2')[0] ?? assert.fail(), 'ready')
+    cluster.pass()
+    assert.equal(runnableOf(cluster, 'v1').length, order === 'stop-first' ? 2 : 3)
+    finish(cluster)
+    assert.equal(state(cluster), 'completed')
+    assert.equal(runningOf(cluster, 'v2'), 3)
+    assert.equal(new Set(cluster.running.map((task) => task.node)).size, 3)
   })
 }
 
-test('a global service whose tasks leave no room for another is updated all the same', () => {
+test('updates a global service whose nodes have no capacity for a second task', () => {
   const Resources = { Reservations: { MemoryBytes: 5 * 2 ** 30 } }
-  const twin = running(0, {}, { Mode: { Global: {} }, ...template({ Resources }) })
-  twin.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'v2' }, Resources } })
-  finish(twin)
-  assert.equal(runningOf(twin, 'v2'), 3)
+  const cluster = running(0, {}, { Mode: { Global: {} }, ...template({ Resources }) })
+  cluster.patchSpec('web', { TaskTemplate: { ContainerSpec: { Image: 'v2' }, Resources } })
+  finish(cluster)
+  assert.equal(runningOf(cluster, 'v2'), 3)
 })
 
 test('a paused node keeps its task of a global service until it is active again', () => {
-  const twin = running(0, {}, { Mode: { Global: {} } })
-  twin.setAvailability('n2', 'pause')
-  twin.setImage('web', 'v2')
-  finish(twin)
-  assert.equal(state(twin), 'completed')
+  const cluster = running(0, {}, { Mode: { Global: {} } })
+  cluster.setAvailability('n2', 'pause')
+  cluster.setImage('web', 'v2')
+  finish(cluster)
+  assert.equal(state(cluster), 'completed')
   assert.deepEqual(
-    wantedOf(twin, 'v1').map((task) => task.node),
+    runnableOf(cluster, 'v1').map((task) => task.node),
     [idOf('n2')],
   )
-  twin.setAvailability('n2', 'active')
-  finish(twin)
-  assert.equal(runningOf(twin, 'v2'), 3)
+  cluster.setAvailability('n2', 'active')
+  finish(cluster)
+  assert.equal(runningOf(cluster, 'v2'), 3)
 })
 
-test('a drain moves as many at a time as an update would', () => {
-  const twin = running(6, { Parallelism: 2, Order: 'start-first' })
-  twin.setAvailability('n1', 'drain')
-  twin.pass()
-  assert.equal(twin.wanted.length, 8)
-  twin.settle()
-  assert.equal(twin.wanted.length, 6)
-  assert.ok(twin.running.every((task) => task.node !== idOf('n1')))
+test('a drain moves as many tasks at a time as the update parallelism allows', () => {
+  const cluster = running(6, { Parallelism: 2, Order: 'start-first' })
+  cluster.setAvailability('n1', 'drain')
+  cluster.pass()
+  assert.equal(cluster.runnable.length, 8)
+  cluster.converge()
+  assert.equal(cluster.runnable.length, 6)
+  assert.ok(cluster.running.every((task) => task.node !== idOf('n1')))
 })
 
 test('a task whose node lost the label is rejected and replaced where it fits', () => {
-  const twin = running(1, {}, template({ Placement: { Constraints: ['node.labels.zone==a'] } }))
-  const [waiting] = twin.wanted
+  const cluster = running(1, {}, template({ Placement: { Constraints: ['node.labels.zone==a'] } }))
+  const [waiting] = cluster.runnable
   assert.equal(waiting?.state, 'pending')
-  twin.setLabels('n1', { zone: 'a' })
-  twin.settle()
-  assert.equal(twin.running[0]?.node, idOf('n1'), 'placed as soon as it fits')
-  twin.setLabels('n1', {})
-  twin.setLabels('n2', { zone: 'a' })
-  twin.settle()
-  assert.equal(twin.running[0]?.node, idOf('n2'))
-  const rejected = twin.tasks.find((task) => task.node === idOf('n1'))
+  cluster.setLabels('n1', { zone: 'a' })
+  cluster.converge()
+  assert.equal(cluster.running[0]?.node, idOf('n1'), 'placed as soon as it fits')
+  cluster.setLabels('n1', {})
+  cluster.setLabels('n2', { zone: 'a' })
+  cluster.converge()
+  assert.equal(cluster.running[0]?.node, idOf('n2'))
+  const rejected = cluster.tasks.find((task) => task.node === idOf('n1'))
   assert.equal(rejected?.state, 'rejected')
   assert.equal(rejected?.body.Status.Err, 'assigned node no longer meets constraints')
 })
+
+/** A service whose tasks have failed and are not restarted. */
+function createFailedService(
+  update: UpdateConfig = {},
+  mode: 'replicated' | 'global' = 'replicated',
+) {
+  const cluster = new FakeCluster()
+  for (const name of ['n1', 'n2']) cluster.addNode(name)
+  cluster.failingImages.add('v1')
+  cluster.addService('web', {
+    Mode: mode === 'global' ? { Global: {} } : { Replicated: { Replicas: 2 } },
+    UpdateConfig: { Parallelism: 0, Monitor: second, ...update },
+    TaskTemplate: { ContainerSpec: { Image: 'v1' }, RestartPolicy: { Condition: 'none' } },
+  })
+  cluster.converge()
+  assert.equal(cluster.runnable.length, 0)
+  return cluster
+}
+
+for (const mode of ['replicated', 'global'] as const) {
+  test(`a fix for a permanently failed ${mode} service runs as a normal update`, () => {
+    const cluster = createFailedService({}, mode)
+    cluster.setImage('web', 'v2')
+    // The monitor period starts with the new tasks, however long ago the old ones failed.
+    cluster.advance(3_600_000)
+    cluster.converge()
+    assert.equal(state(cluster), 'updating')
+    assert.equal(cluster.running.length, 2)
+    cluster.advance(1_000)
+    cluster.converge()
+    assert.equal(state(cluster), 'completed')
+  })
+
+  test(`a broken fix for a permanently failed ${mode} service pauses the update`, () => {
+    const cluster = createFailedService({}, mode)
+    cluster.failingImages.add('v2')
+    cluster.setImage('web', 'v2')
+    cluster.converge()
+    assert.equal(state(cluster), 'paused')
+  })
+}

@@ -6,7 +6,7 @@ import { defaultIngressOptions } from '../../../src/model/labels/ingress-options
 import type { TaskRecord } from '../../../src/model/observed.ts'
 import { deriveRoutes } from '../../../src/routing/derive-routes.ts'
 import { displayNames, type Endpoint, type RouteTable } from '../../../src/routing/route-table.ts'
-import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
+import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
 
 /** Creates three nodes with one task of `web` on each. */
 function createCluster(): FakeCluster {
@@ -23,7 +23,7 @@ function createCluster(): FakeCluster {
       ],
     },
   })
-  fake.settle()
+  fake.converge()
   return fake
 }
 
@@ -205,7 +205,7 @@ test('does not depend on the order of the task records', () => {
 test('maps the ids of nodes, services and tasks to names', () => {
   const fake = createCluster()
   fake.addService('api', { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 9090 }] } })
-  fake.settle()
+  fake.converge()
   const names = [...displayNames(routes(fake), 'n1').values()].sort()
   assert.deepEqual(names, ['api', 'api.1', 'n1', 'n2', 'n3', 'web', 'web.n1', 'web.n2', 'web.n3'])
 })

@@ -6,12 +6,13 @@ import {
   parseConstraint,
   satisfies,
 } from '../../../src/scheduler/constraint.ts'
-import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
+import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
 
-function theNode(): NodeView {
-  const twin = new FakeCluster()
-  twin.addNode('n1', { role: 'manager', labels: { zone: 'A1', Rack: 'r' } })
-  twin.patchNode('n1', (node) => ({
+/** A manager with node labels, an engine label and the address 10.1.2.3. */
+function createNode(): NodeView {
+  const cluster = new FakeCluster()
+  cluster.addNode('n1', { role: 'manager', labels: { zone: 'A1', Rack: 'r' } })
+  cluster.patchNode('n1', (node) => ({
     ...node,
     Description: {
       ...node.Description,
@@ -19,7 +20,7 @@ function theNode(): NodeView {
     },
     Status: { ...node.Status, Addr: '10.1.2.3' },
   }))
-  const object = twin.catalog.get('node', idOf('n1'))
+  const object = cluster.catalog.get('node', idOf('n1'))
   assert.ok(object !== undefined)
   return nodeView(object)
 }
@@ -60,7 +61,7 @@ for (const [text, holds] of table) {
   test(`${text} ${holds ? 'holds' : 'does not hold'}`, () => {
     const constraint = parseConstraint(text)
     assert.ok(constraint !== null)
-    assert.equal(satisfies(theNode(), constraint), holds)
+    assert.equal(satisfies(createNode(), constraint), holds)
   })
 }
 
@@ -74,7 +75,7 @@ for (const text of [
   'node.id==a,b',
   '-a!=b',
 ]) {
-  test(`${JSON.stringify(text)} is no constraint, and says what one looks like`, () => {
+  test(`rejects ${JSON.stringify(text)} and shows the expected form`, () => {
     assert.equal(parseConstraint(text), null)
     assert.match(validateConstraint(text) ?? '', /key==value or key!=value/)
   })

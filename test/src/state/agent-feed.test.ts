@@ -5,7 +5,7 @@ import type { Agent } from '../../../src/agent/agent.ts'
 import { feedAgent } from '../../../src/state/agent-feed.ts'
 import { ClusterStore } from '../../../src/state/cluster-store.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
-import { idOf } from '../orchestrator/fake-cluster.ts'
+import { idOf } from '../../support/fakes/fake-cluster.ts'
 
 const watch = () => () => {}
 const barrier = () => Promise.reject(new MeshError({ code: 'raft/no-leader' }))

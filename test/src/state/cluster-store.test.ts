@@ -6,7 +6,7 @@ import type { DiscoveryRecord } from '../../../mesh/discovery/types.ts'
 import { ClusterStore } from '../../../src/state/cluster-store.ts'
 import { taskRecordOf, type ClusterView } from '../../../src/model/observed.ts'
 import { deriveRoutes } from '../../../src/routing/derive-routes.ts'
-import { FakeCluster, idOf } from '../orchestrator/fake-cluster.ts'
+import { FakeCluster, idOf } from '../../support/fakes/fake-cluster.ts'
 
 for (const order of ['before', 'after'] as const) {
   test(`a task record that another node publishes ${order} the owner's has no effect`, () => {
@@ -15,7 +15,7 @@ for (const order of ['before', 'after'] as const) {
     cluster.addService('web', {
       EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] },
     })
-    cluster.settle()
+    cluster.converge()
     cluster.addNode('other')
     const [task] = cluster.tasks
     const real = cluster.records.get(task?.id ?? '')?.record

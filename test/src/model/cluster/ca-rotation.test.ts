@@ -16,8 +16,10 @@ import { project } from '../../../../src/model/cluster/projection.ts'
 
 const nodes = ['a', 'b', 'c'].map((name) => nodeId(name))
 
-/** A cluster whose leader may change at any moment: all that is known of a rotation is in the table. */
-class Rotating {
+/**
+ * A catalog with three nodes and a CA. All rotation state is in the catalog, as for a new leader.
+ */
+class RotationFixture {
   readonly catalog = new CatalogView()
   readonly marks = new Map<NodeId, RotationMark>()
   readonly down = new Set<NodeId>()
@@ -50,8 +52,8 @@ class Rotating {
     })
   }
 
-  /** What the leader does when it looks; false when nothing was due. */
-  look(): boolean {
+  /** Applies the next step as the leader would. Returns false if none is due. */
+  advance(): boolean {
     const [change] = this.due()
     if (change === undefined) return false
     assert.ok(change.kind === 'update')
@@ -60,6 +62,7 @@ class Rotating {
     return true
   }
 
+  /** Reports that a node has completed the current step. */
   mark(node: NodeId): void {
     const { rotation } = caTrust(this.catalog) ?? { rotation: null }
     if (rotation !== null) this.marks.set(node, rotation)
@@ -73,122 +76,122 @@ class Rotating {
   }
 }
 
-test('all trust the next root before it issues, and the old one goes when all have its certificates', () => {
-  const it = new Rotating()
-  assert.equal(it.look(), false)
-  it.begin(1)
-  assert.equal(currentCa(it.catalog)?.signerPem, 'root 0')
-  assert.deepEqual(caTrust(it.catalog)?.trustedPem, ['root 0', 'root 1'])
+test('trusts the new root before it issues, and drops the old one after all nodes renewed', () => {
+  const fixture = new RotationFixture()
+  assert.equal(fixture.advance(), false)
+  fixture.begin(1)
+  assert.equal(currentCa(fixture.catalog)?.signerPem, 'root 0')
+  assert.deepEqual(caTrust(fixture.catalog)?.trustedPem, ['root 0', 'root 1'])
   for (const step of ['trust', 'issue']) {
-    it.nowMs += 10_000
+    fixture.nowMs += 10_000
     for (const node of nodes) {
-      assert.equal(it.look(), false, `${step}: ${node} has not taken it`)
-      it.mark(node)
+      assert.equal(fixture.advance(), false, `${step}: ${node} has not completed the step`)
+      fixture.mark(node)
     }
-    assert.equal(it.look(), true)
+    assert.equal(fixture.advance(), true)
     if (step === 'issue') break
-    const present = currentCa(it.catalog)
-    assert.deepEqual([present?.signerPem, present?.caKeyPem], ['root 1', 'key 1'])
-    assert.deepEqual([present?.caCertificatePem, present?.chainPem], ['root 0', ['cross 1']])
+    const ca = currentCa(fixture.catalog)
+    assert.deepEqual([ca?.signerPem, ca?.caKeyPem], ['root 1', 'key 1'])
+    assert.deepEqual([ca?.caCertificatePem, ca?.chainPem], ['root 0', ['cross 1']])
   }
-  const { trustedPem, chainPem, caKeyPem, joinSecrets } = currentCa(it.catalog) ?? {}
+  const { trustedPem, chainPem, caKeyPem, joinSecrets } = currentCa(fixture.catalog) ?? {}
   assert.deepEqual([trustedPem, chainPem, caKeyPem], [['root 1'], ['cross 1'], 'key 1'])
   assert.deepEqual(joinSecrets, { manager: 'm1', worker: 'w1' })
-  assert.equal(JSON.stringify(it.cluster).includes('key 0'), false, 'the old key is gone')
-  assert.equal(it.look(), false)
+  assert.equal(JSON.stringify(fixture.cluster).includes('key 0'), false, 'the old key is gone')
+  assert.equal(fixture.advance(), false)
 })
 
-test('what was said of another rotation, or of an earlier step, does not count', () => {
-  const it = new Rotating()
-  it.begin(1)
-  for (const node of nodes) it.marks.set(node, { id: 'r0', step: 'issue' })
-  it.nowMs += 10_000
-  assert.equal(it.look(), false)
-  for (const node of nodes) it.mark(node)
-  assert.equal(it.look(), true)
-  it.nowMs += 10_000
-  assert.equal(it.look(), false, 'they trust, but have no new certificate')
+test('ignores progress reports about another rotation or an earlier step', () => {
+  const fixture = new RotationFixture()
+  fixture.begin(1)
+  for (const node of nodes) fixture.marks.set(node, { id: 'r0', step: 'issue' })
+  fixture.nowMs += 10_000
+  assert.equal(fixture.advance(), false)
+  for (const node of nodes) fixture.mark(node)
+  assert.equal(fixture.advance(), true)
+  fixture.nowMs += 10_000
+  assert.equal(fixture.advance(), false, 'they trust, but have no new certificate')
 })
 
-test('who is down is waited for as long as a restart takes, who hangs for minutes, nobody for ever', () => {
+test('waits 15 s for a node that is down, and 5 min for one that makes no progress', () => {
   for (const [isDown, waitMs] of [
     [true, 15_000],
     [false, 300_000],
   ] as const) {
-    const it = new Rotating()
-    it.begin(1)
+    const fixture = new RotationFixture()
+    fixture.begin(1)
     const [late = nodeId(''), ...others] = nodes
-    if (isDown) it.down.add(late)
-    for (const node of others) it.mark(node)
-    it.nowMs += waitMs - 1
-    assert.equal(it.look(), false)
-    it.nowMs += 1
-    assert.equal(it.look(), true)
+    if (isDown) fixture.down.add(late)
+    for (const node of others) fixture.mark(node)
+    fixture.nowMs += waitMs - 1
+    assert.equal(fixture.advance(), false)
+    fixture.nowMs += 1
+    assert.equal(fixture.advance(), true)
   }
 })
 
-test('an intermediate signs in place of its root, and words for successors are kept, not for ever', () => {
-  const it = new Rotating()
+test('signs with the intermediate, and bounds the chain of cross-signed certificates', () => {
+  const fixture = new RotationFixture()
   for (let number = 1; number <= 8; number++) {
-    it.begin(number, `signer ${number}`)
+    fixture.begin(number, `signer ${number}`)
     for (const _ of ['trust', 'issue']) {
-      it.nowMs += 400_000
-      assert.equal(it.look(), true)
-      assert.equal(currentCa(it.catalog)?.signerPem, `signer ${number}`)
+      fixture.nowMs += 400_000
+      assert.equal(fixture.advance(), true)
+      assert.equal(currentCa(fixture.catalog)?.signerPem, `signer ${number}`)
     }
   }
-  const chain = currentCa(it.catalog)?.chainPem
+  const chain = currentCa(fixture.catalog)?.chainPem
   assert.deepEqual(chain, ['signer 8', 'cross 8', 'signer 7', 'cross 7', 'signer 6'])
 })
 
-test('a worker sees whom to trust at every step, and never a key', () => {
-  const it = new Rotating()
-  it.begin(1, 'signer 1')
+test('a worker sees the trusted roots at every step, and never a key', () => {
+  const fixture = new RotationFixture()
+  fixture.begin(1, 'signer 1')
   for (const step of ['trust', 'issue', 'done']) {
     const worker = new CatalogView()
-    const upserts = project(it.catalog, nodeId('a'))
+    const upserts = project(fixture.catalog, nodeId('a'))
     worker.apply({ index: 1, reset: true, upserts, removals: [] })
-    assert.deepEqual(caTrust(worker), caTrust(it.catalog), step)
+    assert.deepEqual(caTrust(worker), caTrust(fixture.catalog), step)
     assert.equal(currentCa(worker), null)
     assert.doesNotMatch(JSON.stringify(upserts), /key \d/)
-    it.nowMs += 400_000
-    it.look()
+    fixture.nowMs += 400_000
+    fixture.advance()
   }
 })
 
-test('over 300 seeds, whoever is told things in whatever order: nobody is left without a way in', () => {
+test('nodes that follow the rotation always trust each other, in 300 random orders', () => {
   for (let seed = 1; seed <= 300; seed++) {
     const random = new SeededRandom(seed)
-    const it = new Rotating()
-    /** Root that a node trusts, and the one that its certificate leads to. */
+    const fixture = new RotationFixture()
+    /** For each node, the roots that it trusts and the issuer of its certificate. */
     const held = new Map(nodes.map((id) => [id, { trusts: ['root 0'], issuer: 'root 0' }]))
-    it.begin(1)
-    for (let turn = 0; turn < 400 && it.cluster.CaRotation !== undefined; turn++) {
-      it.nowMs += random.below(3000)
+    fixture.begin(1)
+    for (let round = 0; round < 400 && fixture.cluster.CaRotation !== undefined; round++) {
+      fixture.nowMs += random.below(3000)
       const node = nodes[random.below(nodes.length)] ?? nodeId('')
-      if (random.below(20) === 0 && it.down.size === 0) it.down.add(node)
-      else if (random.below(10) === 0) it.down.clear()
-      const trust = caTrust(it.catalog)
+      if (random.below(20) === 0 && fixture.down.size === 0) fixture.down.add(node)
+      else if (random.below(10) === 0) fixture.down.clear()
+      const trust = caTrust(fixture.catalog)
       assert.ok(trust !== null)
-      if (!it.down.has(node)) {
+      if (!fixture.down.has(node)) {
         const before = held.get(node)
         const isLate = random.below(2) === 0 && before !== undefined
         const issuer = isLate ? before.issuer : trust.signerPem
         held.set(node, { trusts: [...trust.trustedPem], issuer })
-        if (trust.rotation?.step === 'trust' || issuer === trust.signerPem) it.mark(node)
+        if (trust.rotation?.step === 'trust' || issuer === trust.signerPem) fixture.mark(node)
       }
-      it.look()
-      const up = nodes.filter((id) => !it.down.has(id) && it.marks.has(id))
-      const present = currentCa(it.catalog)
-      const isEnding = it.cluster.CaRotation === undefined
+      fixture.advance()
+      const up = nodes.filter((id) => !fixture.down.has(id) && fixture.marks.has(id))
+      const ca = currentCa(fixture.catalog)
+      const isEnding = fixture.cluster.CaRotation === undefined
       for (const id of isEnding ? [] : up) {
         const roots = held.get(id)?.trusts ?? []
         const isReached = up.every((other) => roots.includes(held.get(other)?.issuer ?? ''))
-        assert.ok(isReached, `seed ${seed}: ${id} refuses a node that has followed`)
+        assert.ok(isReached, `seed ${seed}: ${id} rejects an up-to-date node`)
       }
-      assert.ok(present !== null)
+      assert.ok(ca !== null)
     }
-    assert.equal(it.cluster.CaRotation, undefined, `seed ${seed}: it ends`)
-    assert.deepEqual(currentCa(it.catalog)?.chainPem, ['cross 1'])
+    assert.equal(fixture.cluster.CaRotation, undefined, `seed ${seed}: the rotation completes`)
+    assert.deepEqual(currentCa(fixture.catalog)?.chainPem, ['cross 1'])
   }
 })

@@ -9,7 +9,8 @@ import {
   keyChangeDue,
 } from '../../../../src/model/cluster/keyring.ts'
 
-class OneCluster {
+/** A catalog that holds only a cluster object, with the gossip key `old`. */
+class KeyringFixture {
   readonly catalog = new CatalogView()
   #index = 0
 
@@ -19,7 +20,7 @@ class OneCluster {
 
   apply([change]: readonly Change[]): readonly string[] | null {
     assert.ok(change?.kind === 'update')
-    assert.equal(change.ifVersion, this.#index, 'it changes what it has seen')
+    assert.equal(change.ifVersion, this.#index, 'the change is conditional on the current version')
     this.#put(change.object.body as object)
     return gossipKeys(this.catalog)
   }
@@ -32,8 +33,8 @@ class OneCluster {
   }
 }
 
-test('all open with the new key before anybody seals with it, and the old one goes last', () => {
-  const cluster = new OneCluster()
+test('installs the new key, then makes it the primary, then removes the old one', () => {
+  const cluster = new KeyringFixture()
   assert.deepEqual(keyChangeDue(cluster.catalog, 0), [])
   assert.deepEqual(cluster.apply(beginKeyChange(cluster.catalog, 'new', 1000)), ['old', 'new'])
   assert.deepEqual(keyChangeDue(cluster.catalog, 10_000), [])
@@ -43,20 +44,20 @@ test('all open with the new key before anybody seals with it, and the old one go
   assert.deepEqual(keyChangeDue(cluster.catalog, 90_000), [])
 })
 
-test('when somebody was removed, the key that it knows is gone within five seconds', () => {
-  const cluster = new OneCluster()
+test('an urgent rotation removes the old key within five seconds', () => {
+  const cluster = new KeyringFixture()
   cluster.apply(beginKeyChange(cluster.catalog, 'new', 1000, true))
   let nowMs = 1000
-  // The leader looks once a second.
-  for (let ring: unknown = []; String(ring) !== 'new'; nowMs += 1000) {
+  // The leader checks once a second.
+  for (let keys: unknown = []; String(keys) !== 'new'; nowMs += 1000) {
     const due = keyChangeDue(cluster.catalog, nowMs)
-    if (due.length > 0) ring = cluster.apply(due)
+    if (due.length > 0) keys = cluster.apply(due)
     assert.ok(nowMs <= 6000, 'too late')
   }
 })
 
-test('a second change takes the place of one under way, and a clock that went back holds nothing up', () => {
-  const cluster = new OneCluster()
+test('a new rotation replaces one in progress, and a clock set back does not stall it', () => {
+  const cluster = new KeyringFixture()
   cluster.apply(beginKeyChange(cluster.catalog, 'new', 100_000))
   cluster.apply(keyChangeDue(cluster.catalog, 120_000))
   assert.deepEqual(cluster.apply(beginKeyChange(cluster.catalog, 'newer', 121_000)), [
@@ -67,23 +68,23 @@ test('a second change takes the place of one under way, and a clock that went ba
   assert.deepEqual(cluster.apply(keyChangeDue(cluster.catalog, 5000)), ['newer', 'new'])
 })
 
-test('changes in a row never take away a key that somebody still seals with, and do not pile up', () => {
-  const cluster = new OneCluster()
+test('consecutive rotations keep every key that may be in use, and at most three', () => {
+  const cluster = new KeyringFixture()
   cluster.apply(beginKeyChange(cluster.catalog, 'one', 0))
   assert.deepEqual(cluster.apply(beginKeyChange(cluster.catalog, 'two', 100)), ['old', 'two'])
   cluster.apply(keyChangeDue(cluster.catalog, 20_000))
   for (const key of ['three', 'four', 'five']) {
-    const ring = cluster.apply(beginKeyChange(cluster.catalog, key, 20_100))
-    assert.deepEqual(ring, ['two', key, 'old'])
+    const keys = cluster.apply(beginKeyChange(cluster.catalog, key, 20_100))
+    assert.deepEqual(keys, ['two', key, 'old'])
   }
   assert.deepEqual(cluster.apply(keyChangeDue(cluster.catalog, 40_000)), ['five', 'two'])
   assert.deepEqual(cluster.apply(keyChangeDue(cluster.catalog, 60_000)), ['five'])
 })
 
-test('a key is worn after twelve hours, which any leader counts from the last change', () => {
+test('a key is due for rotation twelve hours after the last change', () => {
   const hourMs = 3600_000
-  const cluster = new OneCluster()
-  assert.equal(isKeyExpiring(cluster.catalog, 1e12), true, 'nobody knows how old it is')
+  const cluster = new KeyringFixture()
+  assert.equal(isKeyExpiring(cluster.catalog, 1e12), true, 'its age is unknown')
   cluster.apply(beginKeyChange(cluster.catalog, 'new', 1e12))
   assert.equal(isKeyExpiring(cluster.catalog, 1e12 + 13 * hourMs), false, 'a change is under way')
   cluster.apply(keyChangeDue(cluster.catalog, 1e12 + 20_000))

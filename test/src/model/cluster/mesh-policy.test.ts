@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import { nodeId } from '../../../../mesh/base/ids.ts'
 import { silentLog } from '../../../../mesh/base/log.ts'
 import { applyTransaction } from '../../../../mesh/catalog/apply-transaction.ts'
-import { Catalog } from '../../../../mesh/catalog/catalog.ts'
 import { CatalogView } from '../../../../mesh/catalog/catalog-view.ts'
+import { Catalog } from '../../../../mesh/catalog/catalog.ts'
 import type { ClusterSecrets, JoiningNode } from '../../../../mesh/catalog/policy.ts'
 import type { CatalogDelta, CatalogReader, Change } from '../../../../mesh/catalog/types.ts'
 import { CatalogFeed } from '../../../../mesh/node/replica/catalog-feed.ts'
@@ -15,7 +15,7 @@ import { nodesOf } from '../../../../src/model/node.ts'
 import { serviceByName } from '../../../../src/model/service.ts'
 import { tasksOf } from '../../../../src/model/task.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { FakeCluster, idOf } from '../../orchestrator/fake-cluster.ts'
+import { FakeCluster, idOf } from '../../../support/fakes/fake-cluster.ts'
 
 const atMs = 1_700_000_000_000
 const authority: ClusterSecrets = {
@@ -26,7 +26,8 @@ const authority: ClusterSecrets = {
   gossipKeys: ['planted-gossip-key'],
 }
 
-function newcomer(name: string, patch: Partial<JoiningNode> = {}): JoiningNode {
+/** A join request with valid defaults. */
+function joiningNode(name: string, patch: Partial<JoiningNode> = {}): JoiningNode {
   return {
     node: nodeId(name.padEnd(25, '0')),
     role: 'manager',
@@ -49,6 +50,7 @@ function newcomer(name: string, patch: Partial<JoiningNode> = {}): JoiningNode {
   }
 }
 
+/** Applies a transaction that must succeed. */
 function write(catalog: Catalog, changes: readonly Change[]): Catalog {
   const transaction = { request: `at ${catalog.index}`, atMs, changes }
   const applied = applyTransaction(catalog, transaction, catalog.index + 1)
@@ -56,26 +58,26 @@ function write(catalog: Catalog, changes: readonly Change[]): Catalog {
   return applied.catalog
 }
 
-const founded = (): Catalog =>
-  write(Catalog.empty, meshPolicy.bootstrap(authority, newcomer('founder'), atMs))
+const bootstrapped = (): Catalog =>
+  write(Catalog.empty, meshPolicy.bootstrap(authority, joiningNode('initial'), atMs))
 
-test('a founded cluster has its authority, its first manager and the settings of Docker', () => {
-  const catalog = founded()
+test("bootstrap creates the CA, the first manager and Docker's default settings", () => {
+  const catalog = bootstrapped()
   const pem = authority.caCertificatePem
   const present = { signerPem: pem, trustedPem: [pem], chainPem: [] }
   assert.deepEqual(meshPolicy.clusterCa(catalog), { ...authority, ...present })
-  assert.equal(meshPolicy.roleOf(catalog, newcomer('founder').node), 'manager')
+  assert.equal(meshPolicy.roleOf(catalog, joiningNode('initial').node), 'manager')
   assert.deepEqual(meshPolicy.members(catalog), [
     {
-      node: newcomer('founder').node,
-      name: 'founder',
+      node: joiningNode('initial').node,
+      name: 'initial',
       role: 'manager',
-      peerId: 'peer of founder',
+      peerId: 'peer of initial',
       gossipAddress: '10.0.0.1:7946',
       controlAddress: '10.0.0.1:2377',
       dataPathAddress: '10.0.0.1:4789',
-      raftId: newcomer('founder').raftId,
-      keyDigest: newcomer('founder').keyDigest,
+      raftId: joiningNode('initial').raftId,
+      keyDigest: joiningNode('initial').keyDigest,
     },
   ])
   assert.equal(clusterOf(catalog)?.taskHistoryLimit, 5)
@@ -86,10 +88,17 @@ test('a founded cluster has its authority, its first manager and the settings of
   assert.equal(node?.state, 'unknown')
 })
 
-test('there is one cluster, and a Raft id belongs to one node', () => {
-  const catalog = founded()
-  const again = meshPolicy.bootstrap({ ...authority, clusterId: 'other' }, newcomer('second'), atMs)
-  const twice = meshPolicy.admit(newcomer('third', { raftId: newcomer('founder').raftId }), atMs)
+test('rejects a second cluster object and a duplicate Raft id', () => {
+  const catalog = bootstrapped()
+  const again = meshPolicy.bootstrap(
+    { ...authority, clusterId: 'other' },
+    joiningNode('second'),
+    atMs,
+  )
+  const twice = meshPolicy.admit(
+    joiningNode('third', { raftId: joiningNode('initial').raftId }),
+    atMs,
+  )
   for (const changes of [again, twice]) {
     const { result } = applyTransaction(catalog, { request: 'r', atMs, changes }, 2)
     assert.equal(result.kind === 'refused' && result.refusal.code, 'catalog/claim-taken')
@@ -97,39 +106,39 @@ test('there is one cluster, and a Raft id belongs to one node', () => {
 })
 
 test('two nodes may have the same name, and each has the role it was admitted with', () => {
-  const worker = newcomer('worker-one', { name: 'host', role: 'worker', availability: 'drain' })
-  const other = newcomer('worker-number-two', { name: 'host', role: 'worker' })
-  const one = write(founded(), meshPolicy.admit(worker, atMs))
+  const worker = joiningNode('worker-one', { name: 'host', role: 'worker', availability: 'drain' })
+  const other = joiningNode('worker-number-two', { name: 'host', role: 'worker' })
+  const one = write(bootstrapped(), meshPolicy.admit(worker, atMs))
   const catalog = write(one, meshPolicy.admit(other, atMs))
   assert.equal(meshPolicy.roleOf(catalog, worker.node), 'worker')
   assert.equal(nodesOf(catalog).filter((node) => node.name === 'host').length, 2)
   assert.ok(nodesOf(catalog).some((node) => node.availability === 'drain'))
-  assert.equal(meshPolicy.roleOf(catalog, idOf('stranger')), null)
+  assert.equal(meshPolicy.roleOf(catalog, idOf('unknown')), null)
 })
 
-/** A cluster with something to hide in every corner. */
-function cluster(): { readonly twin: FakeCluster; readonly catalog: CatalogReader } {
-  const twin = new FakeCluster()
-  twin.apply(meshPolicy.bootstrap(authority, newcomer('founder'), atMs))
-  twin.addNode('n1', { labels: { note: 'planted-node-label' } })
-  twin.addNode('n2', { labels: { note: 'planted-own-label' } })
-  twin.addService('web', {
+/** A cluster with a marker string in every place that a worker must not see. */
+function createCluster(): { readonly cluster: FakeCluster; readonly catalog: CatalogReader } {
+  const cluster = new FakeCluster()
+  cluster.apply(meshPolicy.bootstrap(authority, joiningNode('initial'), atMs))
+  cluster.addNode('n1', { labels: { note: 'planted-node-label' } })
+  cluster.addNode('n2', { labels: { note: 'planted-own-label' } })
+  cluster.addService('web', {
     Labels: { 'mesh.drain': '3s', owner: 'planted-service-label' },
     Mode: { Global: {} },
     TaskTemplate: { ContainerSpec: { Image: 'planted-image', Env: ['KEY=planted-env'] } },
     EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] },
   })
   const hidden = { kind: 'secret', id: 's1', claims: [], body: { Data: 'planted-secret-data' } }
-  twin.apply([{ kind: 'create', object: hidden }])
-  twin.settle()
-  twin.addService('waiting', {
+  cluster.apply([{ kind: 'create', object: hidden }])
+  cluster.converge()
+  cluster.addService('waiting', {
     TaskTemplate: {
       ContainerSpec: { Image: 'planted-image' },
       Placement: { Constraints: ['node.labels.x==y'] },
     },
   })
-  twin.pass()
-  return { twin, catalog: twin.catalog }
+  cluster.pass()
+  return { cluster, catalog: cluster.catalog }
 }
 
 const planted = [
@@ -142,19 +151,19 @@ const planted = [
 ]
 
 test('a worker never sees keys, tokens, secrets, or labels that are not for it', () => {
-  const { catalog } = cluster()
-  const whole = JSON.stringify(
+  const { catalog } = createCluster()
+  const full = JSON.stringify(
     ['cluster', 'node', 'service', 'secret'].map((kind) => catalog.list(kind)),
   )
-  for (const word of planted) assert.ok(whole.includes(word), `${word} is there to be hidden`)
+  for (const marker of planted) assert.ok(full.includes(marker), `${marker} is in the full catalog`)
   const seen = JSON.stringify(meshPolicy.project(catalog, idOf('n2')))
-  for (const word of planted) assert.ok(!seen.includes(word), `${word} leaked`)
-  // Every member gossips, and must hear of a new key.
+  for (const marker of planted) assert.ok(!seen.includes(marker), `${marker} leaked`)
+  // Workers gossip too, so they need the keyring.
   assert.ok(seen.includes('planted-gossip-key'))
 })
 
-test('none of that crosses the wire to a worker, at first or with what changes', () => {
-  const { twin } = cluster()
+test('the catalog feed sends no secret to a worker, in the snapshot or in deltas', () => {
+  const { cluster } = createCluster()
   const clock = new FakeClock()
   const frames: Uint8Array[] = []
   const openers: ((stream: FrameStream) => void)[] = []
@@ -166,7 +175,7 @@ test('none of that crosses the wire to a worker, at first or with what changes',
     policy: meshPolicy,
     clock,
     log: silentLog,
-    catalog: () => twin.catalog,
+    catalog: () => cluster.catalog,
     watchCatalog(listener) {
       watchers.push(listener)
       return () => {}
@@ -176,41 +185,41 @@ test('none of that crosses the wire to a worker, at first or with what changes',
   const send = (frame: Uint8Array): boolean => frames.push(frame) > 0
   openers[0]?.({ peer: idOf('n2'), send, onFrame() {}, onClose() {}, close() {} })
   const first = frames.length
-  assert.ok(Buffer.concat(frames).includes('planted-own-label'), 'what it needs is there')
+  assert.ok(Buffer.concat(frames).includes('planted-own-label'), 'the node of the worker is sent')
 
-  const { index } = twin.catalog
+  const { index } = cluster.catalog
   const hidden = { kind: 'secret', id: 's2', claims: [], body: { Data: 'planted-secret-data' } }
-  twin.apply([{ kind: 'create', object: hidden }])
-  twin.addNode('n3', { labels: { note: 'planted-node-label' } })
+  cluster.apply([{ kind: 'create', object: hidden }])
+  cluster.addNode('n3', { labels: { note: 'planted-node-label' } })
   watchers[0]?.({
     index: index + 1,
     reset: false,
-    upserts: twin.catalog.list('node'),
+    upserts: cluster.catalog.list('node'),
     removals: [],
   })
   clock.advance(1000)
-  assert.ok(frames.length > first, 'a change is told')
+  assert.ok(frames.length > first, 'the change is sent')
   const sent = Buffer.concat(frames)
-  for (const word of planted) assert.ok(!sent.includes(word), `${word} was sent`)
+  for (const marker of planted) assert.ok(!sent.includes(marker), `${marker} was sent`)
   feed.stop()
 })
 
-test('a worker sees its own tasks whole, and of others only where they are', () => {
-  const { catalog } = cluster()
+test('a worker sees its own tasks in full, and only the placement of other tasks', () => {
+  const { catalog } = createCluster()
   const tasks = meshPolicy.project(catalog, idOf('n2')).filter((object) => object.kind === 'task')
-  assert.equal(tasks.length, 2, 'and none that has no node')
+  assert.equal(tasks.length, 2, 'unassigned tasks are omitted')
   for (const task of tasks) {
     const text = JSON.stringify(task)
     const isOwn = text.includes(idOf('n2'))
     assert.equal(text.includes('planted-env'), isOwn)
     assert.equal(text.includes('planted-image'), isOwn)
   }
-  const idle = JSON.stringify(meshPolicy.project(catalog, idOf('nobody')))
+  const idle = JSON.stringify(meshPolicy.project(catalog, idOf('unknown')))
   assert.ok(!idle.includes('planted-env') && !idle.includes('planted-image'))
 })
 
-test('rules read a projection as they read the whole', () => {
-  const { catalog } = cluster()
+test('views and the policy work on a projection as on the full catalog', () => {
+  const { catalog } = createCluster()
   const projection = new CatalogView()
   const upserts = meshPolicy.project(catalog, idOf('n2'))
   projection.apply({ index: catalog.index, reset: true, upserts, removals: [] })
@@ -236,10 +245,10 @@ test('rules read a projection as they read the whole', () => {
   }
 })
 
-test('a survivor is the only manager, and nothing else of anybody changes', () => {
-  const change = meshPolicy.admit(newcomer('other'), atMs)
-  const worker = meshPolicy.admit(newcomer('worker', { role: 'worker', raftId: 99 }), atMs)
-  const before = write(founded(), [...change, ...worker])
+test('forcing a new cluster demotes the other managers and leaves the cluster object alone', () => {
+  const change = meshPolicy.admit(joiningNode('other'), atMs)
+  const worker = meshPolicy.admit(joiningNode('worker', { role: 'worker', raftId: 99 }), atMs)
+  const before = write(bootstrapped(), [...change, ...worker])
   const [first, ...others] = nodesOf(before)
   assert.ok(first !== undefined)
   const survivor = { node: nodeId(first.id), raftId: 1234 }
@@ -252,21 +261,21 @@ test('a survivor is the only manager, and nothing else of anybody changes', () =
   assert.deepEqual(clusterOf(after), clusterOf(before))
 })
 
-test('who was a worker after a certificate was issued leads with it no more', () => {
-  const [boss, helper] = [newcomer('boss'), newcomer('helper', { role: 'worker' })]
-  const catalog = write(write(Catalog.empty, meshPolicy.bootstrap(authority, boss, atMs)), [
-    ...meshPolicy.admit(helper, atMs),
+test('detects a node that became a worker after its certificate was issued', () => {
+  const [manager, worker] = [joiningNode('boss'), joiningNode('helper', { role: 'worker' })]
+  const catalog = write(write(Catalog.empty, meshPolicy.bootstrap(authority, manager, atMs)), [
+    ...meshPolicy.admit(worker, atMs),
   ])
-  assert.ok(meshPolicy.wasWorkerSince(catalog, helper.node, atMs - 1))
-  assert.ok(!meshPolicy.wasWorkerSince(catalog, helper.node, atMs))
-  assert.ok(!meshPolicy.wasWorkerSince(catalog, boss.node, atMs - 1))
-  assert.ok(!meshPolicy.wasWorkerSince(catalog, newcomer('nobody').node, atMs - 1))
+  assert.ok(meshPolicy.wasWorkerSince(catalog, worker.node, atMs - 1))
+  assert.ok(!meshPolicy.wasWorkerSince(catalog, worker.node, atMs))
+  assert.ok(!meshPolicy.wasWorkerSince(catalog, manager.node, atMs - 1))
+  assert.ok(!meshPolicy.wasWorkerSince(catalog, joiningNode('unknown').node, atMs - 1))
 })
 
-test('a certificate that is older than a catalog without its owner is that of a removed node', () => {
-  const catalog = founded()
-  const [boss, gone] = [newcomer('founder').node, newcomer('gone').node]
+test('treats a node as removed if the catalog lacks it and is newer than its certificate', () => {
+  const catalog = bootstrapped()
+  const [manager, gone] = [joiningNode('initial').node, joiningNode('gone').node]
   assert.ok(meshPolicy.wasRemovedSince(catalog, gone, atMs - 1))
   assert.ok(!meshPolicy.wasRemovedSince(catalog, gone, atMs), 'it may have joined since')
-  assert.ok(!meshPolicy.wasRemovedSince(catalog, boss, atMs - 1))
+  assert.ok(!meshPolicy.wasRemovedSince(catalog, manager, atMs - 1))
 })

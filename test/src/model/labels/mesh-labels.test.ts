@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseMeshLabels, findIneffectiveLabel } from '../../../../src/model/labels/mesh-labels.ts'
 import { defaultIngressOptions } from '../../../../src/model/labels/ingress-options.ts'
+import { findIneffectiveLabel, parseMeshLabels } from '../../../../src/model/labels/mesh-labels.ts'
+import { deriveRoutes } from '../../../../src/routing/derive-routes.ts'
+import { FakeCluster } from '../../../support/fakes/fake-cluster.ts'
 
-test('options are read per published port, and the drain time', () => {
-  const read = parseMeshLabels({
+test('parses options per published port, and the drain time', () => {
+  const parsed = parseMeshLabels({
     'com.example.team': 'a',
     'mesh.drain': '1m30s',
     'mesh.ingress.8080.prefer': 'local',
@@ -12,17 +14,17 @@ test('options are read per published port, and the drain time', () => {
     'mesh.ingress.8080.protocol': 'tcp',
     'mesh.ingress.9090.proxy-protocol': 'v1',
   })
-  assert.deepEqual(read.problems, [])
-  assert.equal(read.drainMs, 90_000)
-  assert.deepEqual(read.ingress.get(8080), {
+  assert.deepEqual(parsed.problems, [])
+  assert.equal(parsed.drainMs, 90_000)
+  assert.deepEqual(parsed.ingress.get(8080), {
     ...defaultIngressOptions,
     prefer: 'local',
     proxyProtocol: 'v2',
   })
-  assert.deepEqual(read.ingress.get(9090), { ...defaultIngressOptions, proxyProtocol: 'v1' })
+  assert.deepEqual(parsed.ingress.get(9090), { ...defaultIngressOptions, proxyProtocol: 'v1' })
 })
 
-test('addresses, networks, time-outs and limits are read', () => {
+test('parses addresses, networks, timeouts and limits', () => {
   const { ingress, problems } = parseMeshLabels({
     'mesh.ingress.80.listen': '10.0.0.1, ::1,10.0.0.1,0:0::1,::ffff:10.0.0.1',
     'mesh.ingress.80.trust': '10.0.0.0/8,fd00::/8,192.0.2.7',
@@ -43,21 +45,21 @@ test('addresses, networks, time-outs and limits are read', () => {
   })
 })
 
-test('a label that would do nothing for the ports of its service is named', () => {
+test('reports a label that has no effect on the published ports', () => {
   const web = { TargetPort: 80, PublishedPort: 8080, Protocol: 'tcp' } as const
   const dns = { TargetPort: 53, PublishedPort: 53, Protocol: 'udp' } as const
-  const useless = (option: string, ports = [web, dns]): string | null =>
+  const check = (option: string, ports = [web, dns]): string | null =>
     findIneffectiveLabel({ [`mesh.ingress.${option}`]: 'x' }, ports)
-  assert.equal(useless('8080.trust'), null)
-  assert.equal(useless('53.idle-timeout'), null)
-  assert.equal(useless('53.trust'), 'mesh.ingress.53.trust has no effect on port 53/udp')
-  assert.match(useless('81.listen') ?? '', /the service publishes port 8080, 53$/)
-  assert.match(useless('81.listen', []) ?? '', /the service publishes no port$/)
+  assert.equal(check('8080.trust'), null)
+  assert.equal(check('53.idle-timeout'), null)
+  assert.equal(check('53.trust'), 'mesh.ingress.53.trust has no effect on port 53/udp')
+  assert.match(check('81.listen') ?? '', /the service publishes port 8080, 53$/)
+  assert.match(check('81.listen', []) ?? '', /the service publishes no port$/)
 })
 
-test('labels of others are none of ours', () => {
-  const read = parseMeshLabels({ meshy: 'x', 'com.mesh.ingress': 'y', 'traefik.enable': 'true' })
-  assert.deepEqual(read, {
+test('ignores labels without the mesh prefix', () => {
+  const parsed = parseMeshLabels({ meshy: 'x', 'com.mesh.ingress': 'y', 'traefik.enable': 'true' })
+  assert.deepEqual(parsed, {
     ingress: new Map(),
     drainMs: null,
     updateDeadlineMs: null,
@@ -65,7 +67,7 @@ test('labels of others are none of ours', () => {
   })
 })
 
-const wrong = [
+const invalid = [
   ['mesh.ingress.80.prefr', 'local', 'unknown', 'mesh.ingress.80.prefer?'],
   ['mesh.ingres.80.prefer', 'local', 'unknown', 'mesh.ingress.80.prefer?'],
   ['mesh.ingress.80.proxyprotocol', 'v2', 'unknown', 'mesh.ingress.80.proxy-protocol?'],
@@ -106,19 +108,19 @@ const wrong = [
   ['mesh.ingress.80.max-connection', '5', 'unknown', 'mesh.ingress.80.max-connections?'],
 ] as const
 
-for (const [label, value, kind, words] of wrong) {
-  test(`${label}=${value} is ${kind}, and the nearest valid one is named`, () => {
-    const read = parseMeshLabels({ [label]: value })
-    assert.equal(read.problems.length, 1)
-    assert.equal(read.problems[0]?.kind, kind)
-    assert.equal(read.problems[0]?.label, label)
-    assert.ok(read.problems[0]?.text.includes(words), read.problems[0]?.text)
-    assert.equal(read.drainMs, null)
-    assert.equal(read.ingress.size, 0)
+for (const [label, value, kind, fragment] of invalid) {
+  test(`${label}=${value} is ${kind}, and the error suggests a fix`, () => {
+    const parsed = parseMeshLabels({ [label]: value })
+    assert.equal(parsed.problems.length, 1)
+    assert.equal(parsed.problems[0]?.kind, kind)
+    assert.equal(parsed.problems[0]?.label, label)
+    assert.ok(parsed.problems[0]?.text.includes(fragment), parsed.problems[0]?.text)
+    assert.equal(parsed.drainMs, null)
+    assert.equal(parsed.ingress.size, 0)
   })
 }
 
-test('a label as long as a spec is answered at once, and not repeated in the advice', () => {
+test('rejects a huge label quickly, and does not repeat it in the suggestion', () => {
   const label = `mesh.ingress.${'1'.repeat(500_000)}`
   const before = process.cpuUsage()
   const text = parseMeshLabels({ [label]: '' }).problems[0]?.text ?? ''
@@ -129,8 +131,8 @@ test('a label as long as a spec is answered at once, and not repeated in the adv
   assert.ok(process.cpuUsage(before).user < 1_000_000)
 })
 
-test('the options of HTTP are read, with units', () => {
-  const read = parseMeshLabels({
+test('parses the HTTP options with their units', () => {
+  const parsed = parseMeshLabels({
     'mesh.ingress.80.protocol': 'http',
     'mesh.ingress.80.balance': 'least',
     'mesh.ingress.80.trust': '10.0.0.0/8,fd00::/8',
@@ -142,8 +144,8 @@ test('the options of HTTP are read, with units', () => {
     'mesh.ingress.80.max-body-size': '10MB',
     'mesh.ingress.80.access-log': '1/100',
   })
-  assert.deepEqual(read.problems, [])
-  assert.deepEqual(read.ingress.get(80), {
+  assert.deepEqual(parsed.problems, [])
+  assert.deepEqual(parsed.ingress.get(80), {
     ...defaultIngressOptions,
     protocol: 'http',
     balance: 'least',
@@ -158,34 +160,35 @@ test('the options of HTTP are read, with units', () => {
   })
 })
 
-function toldEvery(value: string): number | null | undefined {
+/** Returns the parsed sample rate, or null if the value is rejected. */
+function accessLogEveryOf(value: string): number | null | undefined {
   const labels = { 'mesh.ingress.80.protocol': 'http', 'mesh.ingress.80.access-log': value }
   const { ingress, problems } = parseMeshLabels(labels)
   return problems.length > 0 ? null : ingress.get(80)?.accessLogEvery
 }
 
-test('the access log is for all requests, or for a share of them', () => {
-  assert.deepEqual(['all', '1/1', '1/1000'].map(toldEvery), [1, 1, 1000])
+test('parses the access log sample rate', () => {
+  assert.deepEqual(['all', '1/1', '1/1000'].map(accessLogEveryOf), [1, 1, 1000])
   for (const value of ['', 'some', '0', '1/0', '2/3', '1/10000000', '1/1e3']) {
-    assert.equal(toldEvery(value), null, value)
+    assert.equal(accessLogEveryOf(value), null, value)
   }
 })
 
-test('an option of HTTP on a port that is none is refused, and why', () => {
-  const read = parseMeshLabels({ 'mesh.ingress.80.max-body-size': '1m' })
-  assert.equal(read.problems[0]?.kind, 'no-effect')
-  assert.match(read.problems[0]?.text ?? '', /without mesh\.ingress\.80\.protocol=http/)
+test('rejects an HTTP option on a TCP port, and names the missing label', () => {
+  const parsed = parseMeshLabels({ 'mesh.ingress.80.max-body-size': '1m' })
+  assert.equal(parsed.problems[0]?.kind, 'no-effect')
+  assert.match(parsed.problems[0]?.text ?? '', /without mesh\.ingress\.80\.protocol=http/)
 })
 
-test('slips of the finger are not looked into before somebody wants to know', () => {
-  const others = leastCpuMs('com.example.label')
-  const slips = leastCpuMs('mesh.ingres.label')
-  assert.ok(slips < 50 * Math.max(1, others), `${slips} ms, and ${others} ms without any`)
+test('does not compute suggestions until an error text is read', () => {
+  const others = minCpuMs('com.example.label')
+  const typos = minCpuMs('mesh.ingres.label')
+  assert.ok(typos < 50 * Math.max(1, others), `${typos} ms, and ${others} ms without any`)
 })
 
-/** Of reading 5,000 labels that begin so. */
-function leastCpuMs(start: string): number {
-  const labels = Object.fromEntries(Array.from({ length: 5000 }, (_, at) => [start + at, 'x']))
+/** The best CPU time of four runs for parsing 5,000 labels with this prefix. */
+function minCpuMs(prefix: string): number {
+  const labels = Object.fromEntries(Array.from({ length: 5000 }, (_, at) => [prefix + at, 'x']))
   const times = Array.from({ length: 4 }, () => {
     const before = process.cpuUsage()
     parseMeshLabels(labels)
@@ -233,4 +236,41 @@ test('reads 0 as no timeout, and durations beyond a day', () => {
     assert.equal(ingress.get(80)?.idleTimeoutMs, ms)
     assert.equal(ingress.get(80)?.answerTimeoutMs, ms === 0 ? null : ms)
   }
+})
+
+for (const [oldName, newName, value] of [
+  ['answer-timeout', 'response-timeout', '30s'],
+  ['head-timeout', 'header-timeout', '3s'],
+  ['max-head', 'max-header-size', '32k'],
+  ['max-body', 'max-body-size', '1m'],
+] as const) {
+  test(`reports ${oldName} as renamed to ${newName}, and still applies it`, () => {
+    const http = { 'mesh.ingress.80.protocol': 'http' }
+    const former = parseMeshLabels({ ...http, [`mesh.ingress.80.${oldName}`]: value })
+    const current = parseMeshLabels({ ...http, [`mesh.ingress.80.${newName}`]: value })
+    assert.deepEqual(former.ingress, current.ingress)
+    assert.deepEqual(
+      former.problems.map(({ kind }) => kind),
+      ['renamed'],
+    )
+    assert.ok(former.problems[0]?.text.includes(`renamed to mesh.ingress.80.${newName};`))
+  })
+}
+
+test('prefers the current name of an option to its former one', () => {
+  const labels = { 'mesh.ingress.80.max-body-size': '2', 'mesh.ingress.80.max-body': '1' }
+  assert.equal(parseMeshLabels(labels).ingress.get(80)?.maxBodyBytes, 2)
+})
+
+test('routes a service that was stored with a former option name', () => {
+  const cluster = new FakeCluster()
+  const self = cluster.addNode('n1')
+  cluster.addService('web', {
+    Labels: { 'mesh.ingress.80.protocol': 'http', 'mesh.ingress.80.answer-timeout': '30s' },
+    EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 80 }] },
+  })
+  cluster.converge()
+  const [listener] = deriveRoutes({ view: cluster.view, self, version: 1 }).listeners
+  assert.equal(listener?.options.answerTimeoutMs, 30_000)
+  assert.equal(listener.endpoints.length, 1)
 })

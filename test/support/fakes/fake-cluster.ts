@@ -1,11 +1,11 @@
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
-import type { Json } from '../../../mesh/base/json.ts'
 import { SeededRandom } from '../../../mesh/base/random.ts'
 import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
 import { Catalog } from '../../../mesh/catalog/catalog.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import type { Member, MemberState } from '../../../mesh/membership/types.ts'
 import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
+import { toJson, typedBody } from '../../../src/model/catalog-object.ts'
 import type { Node, Service, ServiceSpec, TaskState } from '../../../src/model/docker.ts'
 import { nodeById } from '../../../src/model/node.ts'
 import type {
@@ -19,7 +19,8 @@ import { compareTaskStates, taskById, tasksOf, type TaskView } from '../../../sr
 import { initialLeaderState, type LeaderState } from '../../../src/orchestrator/lost-nodes.ts'
 import { reconcile, type ReconcileResult } from '../../../src/orchestrator/reconcile.ts'
 
-export interface NodeOptions {
+/** The properties of a node that tests vary. */
+export interface FakeNodeOptions {
   readonly labels?: Readonly<Record<string, string>>
   readonly role?: 'manager' | 'worker'
   readonly runtime?: 'docker' | 'process'
@@ -27,25 +28,25 @@ export interface NodeOptions {
   readonly nanoCpus?: number
 }
 
-/** Ids of 25 characters that tests can read. */
+/** Pads a readable name to an id of 25 characters. */
 export const idOf = (name: string): NodeId => nodeId(name.toLowerCase().padEnd(25, '0'))
 
 /**
- * A cluster without machines: a catalog, what its nodes say, and a clock that moves by hand. Agents
- * are one function: an assigned task runs, a task that is not wanted stops.
+ * An in-memory cluster for testing pure logic: a real catalog, the observed state, and a manual
+ * clock. `runAgents` stands in for the agents, and moves every task to its desired state at once.
  */
 export class FakeCluster {
   catalog: Catalog = Catalog.empty
   nowMs = 1_700_000_000_000
   leaderState: LeaderState = initialLeaderState
-  last: ReconcileResult | null = null
+  lastPass: ReconcileResult | null = null
   readonly members = new Map<NodeId, Member>()
   readonly records = new Map<string, { readonly node: NodeId; readonly record: TaskRecord }>()
   readonly nodeRecords = new Map<NodeId, NodeRecord>()
   readonly dataPath = new Map<NodeId, boolean>()
   readonly contacts = new Map<NodeId, NodeContact>()
-  /** Images whose tasks fail instead of running. */
-  readonly broken = new Set<string>()
+  /** Tasks with one of these images fail instead of running. */
+  readonly failingImages = new Set<string>()
   readonly #random: SeededRandom
   #requests = 0
 
@@ -70,15 +71,15 @@ export class FakeCluster {
     return taskById(this.catalog, id)
   }
 
-  get wanted(): TaskView[] {
+  get runnable(): TaskView[] {
     return this.tasks.filter((task) => task.isRunnable)
   }
 
   get running(): TaskView[] {
-    return this.wanted.filter((task) => task.desired === 'running' && task.state === 'running')
+    return this.runnable.filter((task) => task.desired === 'running' && task.state === 'running')
   }
 
-  addNode(name: string, options: NodeOptions = {}): NodeId {
+  addNode(name: string, options: FakeNodeOptions = {}): NodeId {
     const id = idOf(name)
     const node = nodeBody(name, options)
     this.apply([create('node', id, node)])
@@ -111,7 +112,7 @@ export class FakeCluster {
   patchNode(name: string, patch: (node: Node) => Node): void {
     const object = this.catalog.get('node', idOf(name))
     if (object === undefined) throw new Error(`no node ${name}`)
-    const body = patch(object.body as unknown as Node) as unknown as Json
+    const body = toJson(patch(typedBody('node', object)))
     this.apply([{ kind: 'update', object: { ...object, body }, ifVersion: null }])
   }
 
@@ -132,7 +133,7 @@ export class FakeCluster {
     this.apply([
       {
         kind: 'create',
-        object: { kind: 'service', id, claims: serviceClaims(body), body: body as unknown as Json },
+        object: { kind: 'service', id, claims: serviceClaims(body), body: toJson(body) },
       },
     ])
     return id
@@ -144,7 +145,7 @@ export class FakeCluster {
     return service
   }
 
-  /** As the API does it: the former spec is kept, and a former update is over. */
+  /** Updates a service as the API does: keeps the previous spec and clears the update status. */
   patchSpec(name: string, patch: Partial<ServiceSpec>): void {
     const { id, body } = this.service(name)
     const { UpdateStatus: _former, ...rest } = body
@@ -163,7 +164,7 @@ export class FakeCluster {
   #replaceService(id: string, body: Service): void {
     const object = this.catalog.get('service', id)
     if (object === undefined) throw new Error(`no service ${id}`)
-    const changed = { ...object, claims: serviceClaims(body), body: body as unknown as Json }
+    const changed = { ...object, claims: serviceClaims(body), body: toJson(body) }
     this.apply([{ kind: 'update', object: changed, ifVersion: null }])
   }
 
@@ -194,55 +195,57 @@ export class FakeCluster {
     this.catalog = applied.catalog
   }
 
-  /** One pass of the leader, written. */
+  /** Runs one reconciliation pass and applies its changes. */
   pass(): ReconcileResult {
     const { view, nowMs, leaderState } = this
-    const answer = reconcile({ view, nowMs, random: this.#random, state: leaderState })
-    this.leaderState = answer.state
-    this.last = answer
-    if (answer.changes.length > 0) this.apply(answer.changes)
-    return answer
+    const result = reconcile({ view, nowMs, random: this.#random, state: leaderState })
+    this.leaderState = result.state
+    this.lastPass = result
+    if (result.changes.length > 0) this.apply(result.changes)
+    return result
   }
 
-  /** Passes and agents in turn until nothing changes; fails when that takes too long. */
-  settle(limit = 30): void {
-    for (let round = 0; round < limit; round++) {
+  /** Alternates passes and agents until nothing changes. The clock does not move. */
+  converge(maxRounds = 30): void {
+    for (let round = 0; round < maxRounds; round++) {
       const { changes } = this.pass()
       const before = this.records.size
-      const moved = this.runAgents()
-      if (changes.length === 0 && !moved && before === this.records.size) return
+      const hasProgressed = this.runAgents()
+      if (changes.length === 0 && !hasProgressed && before === this.records.size) return
     }
-    throw new Error('does not come to rest')
+    throw new Error('the cluster does not converge')
   }
 
-  wait(ms: number): void {
+  advance(ms: number): void {
     this.nowMs += ms
   }
 
-  /** Every agent that lives does what is asked of it; true when any had to. */
+  /** Lets the agent of every live node act. Returns true if any task changed its state. */
   runAgents(): boolean {
-    let moved = false
+    let hasProgressed = false
     for (const task of this.tasks) {
       if (task.node === null || this.members.get(task.node)?.state !== 'alive') continue
-      const asked = askedFor(task)
-      if (asked === null) continue
+      const nextState = nextStateOf(task)
+      if (nextState === null) continue
       const isRunning = this.records.get(task.id)?.record.state === 'running'
-      const fails = asked === 'running' && !isRunning && this.broken.has(task.spec.image)
-      const state = fails ? 'failed' : asked
-      moved = this.report(task, state) || moved
+      const fails = nextState === 'running' && !isRunning && this.failingImages.has(task.spec.image)
+      const state = fails ? 'failed' : nextState
+      hasProgressed = this.report(task, state) || hasProgressed
     }
     for (const id of this.records.keys()) {
       if (this.catalog.get('task', id) === undefined) this.records.delete(id)
     }
-    return moved
+    return hasProgressed
   }
 
-  /** Its node says this of the task; false when that was said before, or it ended. */
+  /**
+   * Publishes a task record. Returns false if the state would not advance or the task has ended.
+   */
   report(task: TaskView, state: TaskState, err = 'task: non-zero exit (1)'): boolean {
-    if (task.node === null) throw new Error('a task without a node has no reporter')
-    const said = this.records.get(task.id)?.record.state
-    if (said !== undefined && compareTaskStates(state, said) <= 0) return false
-    if (said !== undefined && compareTaskStates(said, 'running') > 0) return false
+    if (task.node === null) throw new Error('an unassigned task cannot have a record')
+    const reported = this.records.get(task.id)?.record.state
+    if (reported !== undefined && compareTaskStates(state, reported) <= 0) return false
+    if (reported !== undefined && compareTaskStates(reported, 'running') > 0) return false
     const record: TaskRecord = {
       service: task.serviceId,
       generation: task.generation,
@@ -262,13 +265,13 @@ export class FakeCluster {
   }
 }
 
-function askedFor(task: TaskView): TaskState | null {
+function nextStateOf(task: TaskView): TaskState | null {
   if (task.hasEnded) return null
   if (task.desired === 'running') return 'running'
   return task.desired === 'ready' ? 'ready' : 'shutdown'
 }
 
-function nodeBody(name: string, options: NodeOptions): Node {
+function nodeBody(name: string, options: FakeNodeOptions): Node {
   const address = `10.0.0.${name.length}`
   return {
     Spec: {
@@ -300,5 +303,5 @@ function nodeBody(name: string, options: NodeOptions): Node {
 
 const create = (kind: string, id: string, body: Node): Change => ({
   kind: 'create',
-  object: { kind, id, claims: [], body: body as unknown as Json },
+  object: { kind, id, claims: [], body: toJson(body) },
 })
