@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { findProgram } from '../../src/containers/process/find-program.ts'
+import which from 'which'
 
 export const streamModule = '/usr/lib/nginx/modules/ngx_stream_module.so'
 
@@ -28,7 +28,7 @@ const required: Readonly<Record<string, readonly Program[]>> = {
 
 /** Also searches /usr/sbin, which is not on the PATH of an ordinary Debian user. */
 export const pathOf = (command: string): string | null =>
-  findProgram(command, `${process.env['PATH'] ?? ''}:/usr/sbin`)
+  which.sync(command, { path: `${process.env['PATH'] ?? ''}:/usr/sbin`, nothrow: true })
 
 export const isInstalled = (program: Program): boolean =>
   program === 'nginx stream module' ? existsSync(streamModule) : pathOf(program) !== null

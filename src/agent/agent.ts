@@ -9,90 +9,100 @@ import { taskView } from '../model/task.ts'
 import { containerRequest } from './container-request.ts'
 import { EngineMonitor } from './engine-monitor.ts'
 import type { TlsInfo } from '../model/docker.ts'
-import { NodeStatus, type IngressStatus } from './node-status.ts'
-import { type Publish, TaskRunner } from './task-runner.ts'
+import { NodeStatusReporter, type IngressStatus } from './node-status.ts'
+import { type Publish, TaskController } from './task-controller.ts'
 
+/** Identifies the node that an `Agent` runs on. */
 export interface AgentOptions {
   readonly cluster: string
   readonly node: NodeId
   readonly hostname: string
-  /** Where this node answers the API and joins, `host:port`. */
+  /** The `host:port` at which this node serves the API and joins. */
   readonly apiAddress: string
-  /** The operator's own engine labels. */
+  /** Engine labels from `--label`. */
   readonly labels: Readonly<Record<string, string>>
 }
 
+/** The agent's connections to the engine, gossip and the ingress. */
 export interface AgentDeps {
   readonly engine: ContainerEngine
   readonly clock: Clock
   readonly log: Log
   readonly publish: Publish
-  /** Resolves when no node sends it new connections and the open ones have ended, or in time. */
-  readonly drained: (taskId: string, deadlineMs: number) => Promise<void>
-  /** Whether something accepts a connection at `host:port`. */
+  /**
+   * Resolves when no node routes to the task and its connections have ended, or after `deadlineMs`.
+   */
+  readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
+  /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
 }
 
-/** How long a container may take to stop of which nobody knows any more how long it may. */
+/** Stop grace period of an orphan, whose spec is no longer known. */
 const orphanGraceMs = 10_000
 
 /**
- * Runs the tasks that the catalog gave to this node, and says what they do. Level-triggered: it
- * compares what should be with what is, whenever either changes, and adopts what it finds.
+ * Runs the tasks that are assigned to this node and publishes their status, like SwarmKit's agent.
+ *
+ * It is level-triggered: whenever the assignments or the containers change, it compares the two. It
+ * keeps one `TaskController` per task, adopts existing containers, and removes orphans: containers
+ * of this node whose task no longer exists.
  */
 export class Agent {
   readonly #options: AgentOptions
   readonly #deps: AgentDeps
-  readonly #link: EngineMonitor
-  readonly #status: NodeStatus
-  readonly #runners = new Map<string, TaskRunner>()
-  /** Listed containers without a runner, by task id: adopted later, or orphans. Null until listed. */
+  readonly #monitor: EngineMonitor
+  readonly #status: NodeStatusReporter
+  readonly #controllers = new Map<string, TaskController>()
+  /** Listed containers without a controller, by task id. Null until the first listing. */
   #unclaimed: Map<string, ContainerSummary> | null = null
   /** Ids of the orphans that are being removed. */
   readonly #removing = new Set<string>()
-  /** Null until the catalog has spoken: before, every container would look like an orphan. */
+  /**
+   * Null until the catalog has been read. Until then, every container would look like an orphan.
+   */
   #tasks: readonly StoredObject[] | null = null
   #unwatch = (): void => {}
   #isStopping = false
   #isRetiring = false
-  #awaited: { readonly isSo: () => boolean; readonly resolve: () => void } | null = null
+  #waiter: { readonly condition: () => boolean; readonly resolve: () => void } | null = null
 
   constructor(options: AgentOptions, deps: AgentDeps) {
     this.#options = options
     this.#deps = deps
-    this.#status = new NodeStatus({ ...options, runtime: deps.engine.kind }, deps.publish)
-    this.#link = new EngineMonitor(deps, {
-      described: (description) => this.#status.engineAnswers(description),
-      lost: (because) => this.#status.engineLost(because),
-      listed: (containers) => this.#engineListed(containers),
+    this.#status = new NodeStatusReporter({ ...options, runtime: deps.engine.kind }, deps.publish)
+    this.#monitor = new EngineMonitor(deps, {
+      onHealthy: (description) => this.#status.setEngineReady(description),
+      onUnhealthy: (reason) => this.#status.setEngineDown(reason),
+      onListed: (containers) => this.#onListed(containers),
     })
   }
 
   /** Resolves after the first attempt to reach the engine, even if that failed. */
   async start(): Promise<void> {
     this.#unwatch = this.#deps.engine.watch(
-      (id) => this.#happened(id),
-      () => this.#link.resync(),
+      (id) => this.#onEngineEvent(id),
+      () => this.#monitor.resync(),
     )
-    await this.#link.open()
+    await this.#monitor.start()
   }
 
   /**
-   * All tasks assigned to this node, whole, whatever their state; to be called whenever they change,
-   * but not before the catalog was read: containers of tasks that are not here are removed.
+   * Sets the complete list of this node's tasks, in any state. Containers of other tasks are
+   * removed, so the list must come from a current catalog.
    */
   update(tasks: readonly StoredObject[]): void {
     if (this.#isStopping) return
     this.#tasks = tasks
-    const known = new Set(tasks.map((task) => task.id))
+    const assigned = new Set(tasks.map((task) => task.id))
     for (const task of tasks) this.#updateTask(task)
-    for (const runner of this.#runners.values()) if (!known.has(runner.id)) runner.forget()
-    if (this.#link.isReady) this.#removeOrphans()
+    for (const controller of this.#controllers.values())
+      if (!assigned.has(controller.id)) controller.unassign()
+    if (this.#monitor.isReady) this.#removeOrphans()
   }
 
   /**
-   * What was known before a restart, while nobody can tell what became of it since: these tasks go
-   * on. Nothing is removed: there may be newer ones.
+   * Runs the tasks of a saved catalog after a restart, until `update` is first called. Nothing is
+   * removed, because newer tasks may be missing from the list.
    */
   resume(tasks: readonly StoredObject[]): void {
     if (this.#isStopping || this.#tasks !== null) return
@@ -100,72 +110,77 @@ export class Agent {
   }
 
   setIngress(ingress: IngressStatus): void {
-    this.#status.ingress(ingress)
+    this.#status.setIngress(ingress)
   }
 
   setCertificate(info: TlsInfo): void {
-    this.#status.certificate(info)
+    this.#status.setCertificate(info)
   }
 
-  /** The longest time that open connections of its tasks may last once these are to stop. */
+  /** The longest drain timeout of any task on this node. */
   get drainMs(): number {
-    return Math.max(0, ...Array.from(this.#runners.values(), ({ drainMs }) => drainMs))
+    return Math.max(0, ...Array.from(this.#controllers.values(), ({ drainMs }) => drainMs))
   }
 
-  /** Docker's containers live on, for the next daemon to adopt; processes are drained and stopped. */
+  /**
+   * Stops the agent. Docker containers keep running for the next daemon to adopt. Processes are
+   * drained and stopped.
+   */
   async stop(): Promise<void> {
     this.#isStopping = true
-    this.#status.stops()
+    this.#status.setStopping()
     if (this.#deps.engine.kind === 'process') {
-      for (const runner of this.#runners.values()) runner.daemonStops()
-      await this.#when(() => this.#isIdle)
+      for (const controller of this.#controllers.values()) controller.stopWithDaemon()
+      await this.#waitUntil(() => this.#isIdle)
     }
     this.#unwatch()
-    this.#link.close()
-    for (const runner of this.#runners.values()) runner.close()
+    this.#monitor.close()
+    for (const controller of this.#controllers.values()) controller.close()
   }
 
-  /** The node leaves its cluster: every task is drained and stopped, and nothing of it stays. */
+  /**
+   * Drains, stops and removes every task and the task network, because the node leaves its cluster.
+   */
   async retire(): Promise<void> {
     this.#isRetiring = true
-    this.#status.stops()
+    this.#status.setStopping()
     this.update([])
     this.#isStopping = true
-    await this.#when(() => this.#runners.size === 0 && this.#removing.size === 0)
-    const result = await this.#link.call(async (engine) => engine.leave?.())
+    await this.#waitUntil(() => this.#controllers.size === 0 && this.#removing.size === 0)
+    const result = await this.#monitor.call(async (engine) => engine.leave?.())
     if (result.kind !== 'done') {
-      this.#deps.log.warn({ reason: result.because }, 'cannot remove the task network')
+      this.#deps.log.warn({ reason: result.reason }, 'cannot remove the task network')
     }
   }
 
   #updateTask(object: StoredObject): void {
     const task = taskView(object)
-    const existing = this.#runners.get(task.id)
+    const existing = this.#controllers.get(task.id)
     if (existing !== undefined) return existing.update(task)
     const { cluster, node, hostname } = this.#options
     const targetPorts = [...portsOfTask(task.body).targetPorts]
-    const { clock, log, drained, probe } = this.#deps
-    const runner = new TaskRunner(task, {
+    const { clock, log, drain, probe } = this.#deps
+    const controller = new TaskController(task, {
       request: () => {
         const { platform } = this.#status
         return containerRequest(task, { cluster, node, hostname, platform, targetPorts })
       },
       nodeName: hostname,
-      link: this.#link,
+      monitor: this.#monitor,
       clock,
       log,
       publish: (key, value) => this.#publish(key, value),
-      drained,
+      drain,
       probe,
-      moved: (moved) => this.#moved(moved),
+      onStep: (controller) => this.#onTaskStep(controller),
     })
-    this.#runners.set(task.id, runner)
-    if (this.#unclaimed === null || !this.#link.isReady) return
-    runner.listed(this.#unclaimed.get(task.id) ?? null)
+    this.#controllers.set(task.id, controller)
+    if (this.#unclaimed === null || !this.#monitor.isReady) return
+    controller.onListed(this.#unclaimed.get(task.id) ?? null)
     this.#unclaimed.delete(task.id)
   }
 
-  /** Of a node that leaves, its last words stay: who replaces its tasks has to know that they ended. */
+  /** A node that leaves keeps its task records, so that the leader learns that the tasks ended. */
   #publish(key: string, value: Json | null): ReturnType<Publish> {
     const { publish } = this.#deps
     if (value === null && this.#isRetiring) return null
@@ -182,12 +197,14 @@ export class Agent {
    * Corrects every task from a listing. This also finds containers that the engine created after
    * the request for them had timed out, or after the requesting daemon had ended.
    */
-  #engineListed(containers: readonly ContainerSummary[]): void {
+  #onListed(containers: readonly ContainerSummary[]): void {
     const byId = new Map(containers.map((container) => [container.id, container]))
     const byTask = new Map(containers.map((container) => [container.taskId, container]))
-    for (const runner of this.#runners.values()) {
-      runner.listed(byId.get(runner.containerId ?? '') ?? byTask.get(runner.id) ?? null)
-      byTask.delete(runner.id)
+    for (const controller of this.#controllers.values()) {
+      controller.onListed(
+        byId.get(controller.containerId ?? '') ?? byTask.get(controller.id) ?? null,
+      )
+      byTask.delete(controller.id)
     }
     this.#unclaimed = byTask
     if (this.#tasks !== null && (this.#isRetiring || !this.#isStopping)) this.#removeOrphans()
@@ -200,41 +217,47 @@ export class Agent {
 
   async #removeOrphan({ id, taskId }: ContainerSummary): Promise<void> {
     if (this.#removing.has(id)) return
-    this.#deps.log.info({ task: taskId, container: id }, 'removing what no task owns any more')
+    this.#deps.log.info({ task: taskId, container: id }, 'removing orphaned container')
     this.#removing.add(id)
-    const answer = await this.#link.call(async (engine) => {
+    const result = await this.#monitor.call(async (engine) => {
       await engine.stop(id, { signal: null, graceMs: orphanGraceMs })
       await engine.remove(id)
     })
     this.#removing.delete(id)
-    this.#tellAwaited()
-    // The next listing finds it again.
-    if (answer.kind === 'failed') this.#deps.log.warn({ task: taskId, ...answer }, 'cannot remove')
-  }
-
-  #happened(containerId: string): void {
-    for (const runner of this.#runners.values()) {
-      if (runner.containerId === containerId) void runner.look()
+    this.#checkWaiter()
+    // The next listing causes another attempt.
+    if (result.kind === 'failed') {
+      this.#deps.log.warn(
+        { task: taskId, reason: result.reason },
+        'cannot remove orphaned container',
+      )
     }
   }
 
-  #moved(runner: TaskRunner): void {
-    if (runner.isGone && this.#runners.get(runner.id) === runner) this.#runners.delete(runner.id)
-    this.#tellAwaited()
+  #onEngineEvent(containerId: string): void {
+    for (const controller of this.#controllers.values()) {
+      if (controller.containerId === containerId) void controller.refresh()
+    }
   }
 
-  #tellAwaited(): void {
-    if (this.#awaited?.isSo() === true) this.#awaited.resolve()
+  #onTaskStep(controller: TaskController): void {
+    if (controller.isRemoved && this.#controllers.get(controller.id) === controller)
+      this.#controllers.delete(controller.id)
+    this.#checkWaiter()
+  }
+
+  #checkWaiter(): void {
+    if (this.#waiter?.condition() === true) this.#waiter.resolve()
   }
 
   get #isIdle(): boolean {
-    return [...this.#runners.values()].every((runner) => !runner.isActive)
+    return [...this.#controllers.values()].every((controller) => !controller.isActive)
   }
 
-  #when(isSo: () => boolean): Promise<void> {
-    if (isSo()) return Promise.resolve()
+  #waitUntil(condition: () => boolean): Promise<void> {
+    if (condition()) return Promise.resolve()
     return new Promise((resolve) => {
-      this.#awaited = { isSo, resolve }
+      this.#waiter = { condition, resolve }
     })
   }
 }

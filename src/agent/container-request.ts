@@ -1,10 +1,11 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { ContainerRequest } from '../containers/container-engine.ts'
-import type { NodeDescription } from '../model/docker.ts'
-import { type TaskView, taskName } from '../model/task.ts'
 import { expandContainer, type TemplateContext } from '../model/container-template.ts'
+import type { NodeDescription } from '../model/docker.ts'
+import { taskName, type TaskView } from '../model/task.ts'
 
-export interface RequestPlace {
+/** What a container request needs besides the task. */
+export interface RequestContext {
   readonly cluster: string
   readonly node: NodeId
   readonly hostname: string
@@ -12,16 +13,21 @@ export interface RequestPlace {
   readonly targetPorts: readonly number[]
 }
 
-export type RequestOrProblem =
+/** A container request, or the reason why a template in the spec cannot be expanded. */
+export type RequestResult =
   | { readonly kind: 'request'; readonly request: ContainerRequest }
   | { readonly kind: 'malformed'; readonly problem: string }
 
-/** Swarm's name: it tells service, slot and task, and no two tasks share it. */
+/** Swarm's container name, `service.slot.taskid`, which is unique. */
 const containerName = (task: TaskView): string => `${taskName(task)}.${task.id}`
 
-export function containerRequest(task: TaskView, place: RequestPlace): RequestOrProblem {
+/** Translates a task into the request for its container, and expands the spec's templates. */
+export function containerRequest(task: TaskView, context: RequestContext): RequestResult {
   const { spec } = task
-  const expanded = expandContainer({ ...spec.settings, Env: spec.env }, templateFacts(task, place))
+  const expanded = expandContainer(
+    { ...spec.settings, Env: spec.env },
+    templateContext(task, context),
+  )
   if (expanded.kind === 'malformed') return expanded
   const { Env, ...settings } = expanded.spec
   const { nanoCpus, memoryBytes, pids, swapBytes, swappiness } = spec.limits
@@ -32,7 +38,7 @@ export function containerRequest(task: TaskView, place: RequestPlace): RequestOr
     command: spec.command,
     args: spec.args,
     env: Env,
-    labels: { ...spec.containerLabels, ...ownLabels(task, place) },
+    labels: { ...spec.containerLabels, ...systemLabels(task, context) },
     nanoCpus,
     memoryBytes,
     pidsLimit: pids,
@@ -43,20 +49,20 @@ export function containerRequest(task: TaskView, place: RequestPlace): RequestOr
     logDriver: spec.logDriver,
     registryAuth: spec.registryAuth,
     hostPorts: spec.hostPorts,
-    targetPorts: place.targetPorts,
-    facts: {
+    targetPorts: context.targetPorts,
+    identity: {
       task: task.id,
       slot: String(task.slot),
-      node: place.node,
+      node: context.node,
       service: task.serviceName,
     },
   }
   return { kind: 'request', request }
 }
 
-function templateFacts(
+function templateContext(
   task: TaskView,
-  { node, hostname, platform }: RequestPlace,
+  { node, hostname, platform }: RequestContext,
 ): TemplateContext {
   const { serviceId: ID, serviceName: Name, body } = task
   return {
@@ -66,8 +72,8 @@ function templateFacts(
   }
 }
 
-/** Ours, by which a container is known to be ours, and Swarm's, by which people's tools find it. */
-function ownLabels(task: TaskView, { cluster, node }: RequestPlace): Record<string, string> {
+/** The `mesh.*` labels mark ownership. Swarm's labels are set too, because tools filter by them. */
+function systemLabels(task: TaskView, { cluster, node }: RequestContext): Record<string, string> {
   return {
     'mesh.cluster': cluster,
     'mesh.node': node,

@@ -1,3 +1,4 @@
+import { backoffMs } from '../../mesh/base/backoff.ts'
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type {
@@ -5,28 +6,30 @@ import type {
   ContainerSummary,
   EngineDescription,
 } from '../containers/container-engine.ts'
-import { becauseOf, isUnreachable, mayPass } from '../containers/engine-fault.ts'
+import { failureReason, isUnreachable, isRetryable } from '../containers/engine-fault.ts'
 
+/** The engine to monitor, with a clock and a log. */
 export interface EngineMonitorDeps {
   readonly engine: ContainerEngine
   readonly clock: Clock
   readonly log: Log
 }
 
+/** What an `EngineMonitor` reports to the agent. */
 export interface EngineMonitorEvents {
   /** A health check succeeded. */
-  described(description: EngineDescription): void
+  onHealthy(description: EngineDescription): void
   /** A health check failed. */
-  lost(because: string): void
+  onUnhealthy(reason: string): void
   /** The node's containers: periodically, after an outage, and after `resync`. */
-  listed(containers: readonly ContainerSummary[]): void
+  onListed(containers: readonly ContainerSummary[]): void
 }
 
 type CallResult<T> =
   | { readonly kind: 'done'; readonly value: T }
-  | { readonly kind: 'failed'; readonly because: string; readonly mayPass: boolean }
+  | { readonly kind: 'failed'; readonly reason: string; readonly isRetryable: boolean }
   /** A timeout or a connection error: the engine may or may not have acted on the request. */
-  | { readonly kind: 'no-response'; readonly because: string }
+  | { readonly kind: 'no-response'; readonly reason: string }
 
 const initialRetryMs = 250
 const maxRetryMs = 5_000
@@ -43,12 +46,12 @@ const listPeriodMs = 10_000
 export class EngineMonitor {
   readonly #deps: EngineMonitorDeps
   readonly #events: EngineMonitorEvents
-  #health: 'unknown' | 'ready' | 'lost' = 'unknown'
+  #health: 'unknown' | 'ready' | 'down' = 'unknown'
   #isClosed = false
   #isChecking = false
   #isListing = false
-  #mustListAgain = false
-  #retryMs = initialRetryMs
+  #shouldListAgain = false
+  #failures = 0
   #cancelCheck = (): void => {}
   #cancelList = (): void => {}
 
@@ -62,7 +65,7 @@ export class EngineMonitor {
   }
 
   /** Resolves after the first health check and, if that succeeded, the first listing. */
-  open(): Promise<void> {
+  start(): Promise<void> {
     return this.#check()
   }
 
@@ -77,15 +80,15 @@ export class EngineMonitor {
     try {
       return { kind: 'done', value: await action(this.#deps.engine) }
     } catch (error) {
-      const because = becauseOf(error)
-      if (!isUnreachable(error)) return { kind: 'failed', because, mayPass: mayPass(error) }
-      this.suspect()
-      return { kind: 'no-response', because }
+      const reason = failureReason(error)
+      if (!isUnreachable(error)) return { kind: 'failed', reason, isRetryable: isRetryable(error) }
+      this.checkNow()
+      return { kind: 'no-response', reason }
     }
   }
 
-  /** Checks the engine's health now, because there are signs of trouble. */
-  suspect(): void {
+  /** Checks the engine's health now instead of at the next period. */
+  checkNow(): void {
     if (this.isReady) void this.#check()
   }
 
@@ -101,40 +104,40 @@ export class EngineMonitor {
     const result = await this.call((engine) => engine.describe())
     this.#isChecking = false
     if (this.#isClosed) return
-    if (result.kind !== 'done') return this.#lose(result.because)
+    if (result.kind !== 'done') return this.#markUnhealthy(result.reason)
     const wasReady = this.isReady
     this.#health = 'ready'
-    this.#retryMs = initialRetryMs
+    this.#failures = 0
     this.#cancelCheck = this.#deps.clock.after(checkPeriodMs, () => void this.#check())
-    this.#events.described(result.value)
+    this.#events.onHealthy(result.value)
     if (wasReady) return
-    this.#deps.log.info({ version: result.value.version }, 'container engine answers')
+    this.#deps.log.info({ version: result.value.version }, 'container engine is ready')
     await this.#list()
   }
 
-  #lose(because: string): void {
-    if (this.#health !== 'lost') {
-      this.#deps.log.warn({ because }, 'container engine does not answer')
+  #markUnhealthy(reason: string): void {
+    if (this.#health !== 'down') {
+      this.#deps.log.warn({ because: reason }, 'container engine is unreachable')
     }
-    this.#health = 'lost'
-    this.#cancelCheck = this.#deps.clock.after(this.#retryMs, () => void this.#check())
-    this.#retryMs = Math.min(2 * this.#retryMs, maxRetryMs)
-    this.#events.lost(because)
+    this.#health = 'down'
+    const delayMs = backoffMs(this.#failures++, initialRetryMs, maxRetryMs)
+    this.#cancelCheck = this.#deps.clock.after(delayMs, () => void this.#check())
+    this.#events.onUnhealthy(reason)
   }
 
-  /** One listing at a time. The cycle ends while the engine is lost; `#check` restarts it. */
+  /** Runs one listing at a time. The cycle ends while the engine is down; `#check` restarts it. */
   async #list(): Promise<void> {
     if (this.#isClosed || !this.isReady) return
-    this.#mustListAgain = this.#isListing
+    this.#shouldListAgain = this.#isListing
     if (this.#isListing) return
     this.#cancelList()
     this.#isListing = true
     const result = await this.call((engine) => engine.list())
     this.#isListing = false
     if (this.#isClosed) return
-    const delayMs = this.#mustListAgain ? 0 : listPeriodMs
+    const delayMs = this.#shouldListAgain ? 0 : listPeriodMs
     this.#cancelList = this.#deps.clock.after(delayMs, () => void this.#list())
-    if (result.kind === 'done') this.#events.listed(result.value)
-    else this.#deps.log.warn({ reason: result.because }, 'cannot list containers')
+    if (result.kind === 'done') this.#events.onListed(result.value)
+    else this.#deps.log.warn({ reason: result.reason }, 'cannot list containers')
   }
 }

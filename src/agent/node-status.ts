@@ -4,17 +4,19 @@ import type { NodeDescription, TlsInfo } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import { nodeStoppingMessage, type NodeRecord } from '../model/observed.ts'
 
+/** The parts of a node's description that do not come from its engine. */
 export interface NodeStatusOptions {
   readonly hostname: string
   readonly apiAddress: string
   readonly runtime: 'docker' | 'process'
-  /** The operator's own (`--label`), beside those of the engine. */
+  /** Labels from `--label`. They are added to the engine's labels and override them. */
   readonly labels: Readonly<Record<string, string>>
 }
 
+/** The part of a node's record that describes its ingress. */
 export interface IngressStatus {
   readonly ingressReady: boolean
-  /** What the ingress speaks to the kernel through, and why. */
+  /** The I/O engine that the ingress uses, and why it was chosen. */
   readonly ingressEngine: string
   /** The address of published ports; absent if they listen on all addresses. */
   readonly publishAddr?: string
@@ -24,10 +26,11 @@ export interface IngressStatus {
   readonly unreachablePeers?: readonly string[]
 }
 
-const key = 'node/status'
+const recordKey = 'node/status'
+const maxMessageLength = 500
 
-/** What this node says of itself; said again only when something of it changed. */
-export class NodeStatus {
+/** Maintains this node's `node/status` record, and publishes it whenever it changes. */
+export class NodeStatusReporter {
   readonly #publish: (key: string, value: Json) => void
   readonly #labels: Readonly<Record<string, string>>
   #record: NodeRecord
@@ -38,62 +41,64 @@ export class NodeStatus {
     this.#publish = publish
     this.#labels = options.labels
     this.#record = {
-      description: unknownEngine(options),
+      description: initialDescription(options),
       engineReady: false,
-      message: 'the container engine has not answered yet',
+      message: 'the container engine has not responded yet',
       ingressReady: false,
       portConflicts: {},
     }
   }
 
-  /** As the engine told it; empty words before it did. */
+  /** The engine's platform. Its strings are empty until the engine has responded. */
   get platform(): NodeDescription['Platform'] {
     return this.#record.description.Platform
   }
 
-  engineAnswers(engine: EngineDescription): void {
+  setEngineReady(engine: EngineDescription): void {
     const description: NodeDescription = {
       ...this.#record.description,
       Platform: { Architecture: engine.architecture, OS: engine.os },
       Resources: { NanoCPUs: engine.nanoCpus, MemoryBytes: engine.memoryBytes },
       Engine: { EngineVersion: engine.version, Labels: { ...engine.labels, ...this.#labels } },
     }
-    this.#change({ description, engineReady: true, message: '' })
+    this.#update({ description, engineReady: true, message: '' })
   }
 
-  /** What its certificate rests on, now. */
-  certificate(TLSInfo: TlsInfo): void {
-    this.#change({ description: { ...this.#record.description, TLSInfo } })
+  /** Sets the trust root and the issuer of the node's current certificate. */
+  setCertificate(TLSInfo: TlsInfo): void {
+    this.#update({ description: { ...this.#record.description, TLSInfo } })
   }
 
-  /** What is known of it stays: its tasks run on, and so may it. */
-  engineLost(because: string): void {
-    const message = `the container engine does not answer: ${because}`.slice(0, maxMessageLength)
-    this.#change({ engineReady: false, message })
+  /** Keeps the last known description, because the node's tasks may still be running. */
+  setEngineDown(reason: string): void {
+    const message = `the container engine does not answer: ${reason}`.slice(0, maxMessageLength)
+    this.#update({ engineReady: false, message })
   }
 
-  ingress(status: IngressStatus): void {
-    this.#change(status)
+  setIngress(status: IngressStatus): void {
+    this.#update(status)
   }
 
-  /** From here on it takes no new tasks, whatever becomes of its engine. */
-  stops(): void {
+  /** Reports the node as not ready for new tasks from now on, whatever the state of its engine. */
+  setStopping(): void {
     this.#isStopping = true
-    this.#change({})
+    this.#update({})
   }
 
-  #change(fields: Partial<NodeRecord>): void {
+  #update(fields: Partial<NodeRecord>): void {
     const stopping = { engineReady: false, message: nodeStoppingMessage }
     this.#record = { ...this.#record, ...fields, ...(this.#isStopping && stopping) }
     if (this.#published !== null && jsonEqual(this.#published, this.#record)) return
     this.#published = this.#record
-    this.#publish(key, this.#record as unknown as Json)
+    this.#publish(recordKey, this.#record as unknown as Json)
   }
 }
 
-const maxMessageLength = 500
-
-const unknownEngine = ({ hostname, apiAddress, runtime }: NodeStatusOptions): NodeDescription => ({
+const initialDescription = ({
+  hostname,
+  apiAddress,
+  runtime,
+}: NodeStatusOptions): NodeDescription => ({
   Hostname: hostname,
   Platform: { Architecture: '', OS: '' },
   Resources: { NanoCPUs: 0, MemoryBytes: 0 },

@@ -2,26 +2,34 @@ import type { ContainerSettings, Driver } from '../model/container-spec.ts'
 import type { ContainerStatus, LogLine, LogQuery } from '../model/container-status.ts'
 import type { HostModePort } from '../model/docker.ts'
 
-/** A container engine as a few verbs; `docker` and `process` implement it, one contract suite runs on both. */
+/**
+ * Runs a node's containers; SwarmKit calls this the executor. `DockerEngine` and `ProcessEngine`
+ * implement it, and one contract test runs on both.
+ *
+ * Every method fails with a `MeshError` that carries an `EngineFault`.
+ */
 export interface ContainerEngine {
   readonly kind: 'docker' | 'process'
-  /** Facts for `node inspect`; rejects when the engine does not answer. */
+  /** Returns the engine's version and resources. The agent also uses it as a health check. */
   describe(): Promise<EngineDescription>
   /**
-   * Makes the container (not started); idempotent per task id. Pulls a tag every time, and a
-   * digest when it is missing.
-   * Rejects, as all of these do, with an `EngineFault` that says why.
+   * Creates a task's container without starting it. Idempotent per task id. An image tag is pulled
+   * every time, and a digest only if it is missing.
    */
-  create(request: ContainerRequest, watch?: CreateWatch): Promise<ContainerHandle>
+  create(request: ContainerRequest, observer?: CreateObserver): Promise<ContainerHandle>
+  /** Starts a container. Does nothing if it was started before, because a task runs only once. */
   start(id: string): Promise<void>
-  /** Stop signal, then SIGKILL after the grace period; resolves when it has ended. */
+  /**
+   * Sends the stop signal (null for the default), then SIGKILL after `graceMs`. Resolves when the
+   * container has exited.
+   */
   stop(
     id: string,
     options: { readonly signal: string | null; readonly graceMs: number },
   ): Promise<void>
-  /** Removes the (stopped) container; fine when it is gone. */
+  /** Removes a container. Succeeds if it does not exist. */
   remove(id: string): Promise<void>
-  /** Null when there is no such container. */
+  /** Returns null if there is no such container. */
   inspect(id: string): Promise<ContainerState | null>
   /**
    * Lists the containers of this node's tasks, running or not. It is one request, and a container
@@ -29,30 +37,33 @@ export interface ContainerEngine {
    */
   list(): Promise<readonly ContainerSummary[]>
   /**
-   * What the container of a task printed, oldest first; nothing when there is none, or when it never
-   * ran. Followed, it ends with the container. Faults as all the others do.
+   * Reads the log of a task's container, oldest line first. The log is empty if the container does
+   * not exist or never ran. A followed log ends when the container exits.
    */
   logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncIterable<LogLine>
   /**
    * Subscribes to the engine's events, which are hints and can be lost.
    *
-   * @param listener - Called with the id of a container that may have changed.
-   * @param resumed - Called when the event stream (re)connects: any container may have changed.
+   * @param onEvent - Called with the id of a container that may have changed.
+   * @param onReconnect - Called when the event stream (re)connects: any container may have changed.
    * @returns A function that ends the subscription.
    */
-  watch(listener: (id: string) => void, resumed?: () => void): () => void
+  watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void
   /** Removes what the engine keeps for this node besides containers, when it leaves its cluster. */
   leave?(): Promise<void>
+  /** Releases the engine client. Docker containers keep running; processes are killed. */
   close(): Promise<void>
 }
 
-export interface CreateWatch {
-  /** How a transfer of the image comes on, for people; as often as the engine says something. */
-  readonly progress: (text: string) => void
-  /** Nobody wants the container any more: a transfer for it alone is given up. */
+/** Follows and cancels the image pull of a `create` call. */
+export interface CreateObserver {
+  /** Receives a line of text for the operator whenever the pull advances. */
+  readonly onProgress: (text: string) => void
+  /** Cancels the call. The pull is aborted unless another task also waits for it. */
   readonly signal: AbortSignal
 }
 
+/** What an engine reports about itself and its machine, for `node inspect` and the scheduler. */
 export interface EngineDescription {
   readonly version: string
   readonly architecture: string
@@ -62,6 +73,7 @@ export interface EngineDescription {
   readonly labels: Readonly<Record<string, string>>
 }
 
+/** Everything that an engine needs to create the container of one task. */
 export interface ContainerRequest {
   readonly taskId: string
   /** `service.slot.taskid`, Swarm's naming. */
@@ -70,29 +82,30 @@ export interface ContainerRequest {
   readonly command: readonly string[]
   readonly args: readonly string[]
   readonly env: readonly string[]
-  /** Service's container labels and ours (cluster, node, task, service, slot). */
+  /** The spec's container labels, plus the `mesh.*` and `com.docker.swarm.*` labels. */
   readonly labels: Readonly<Record<string, string>>
+  /** CPU limit in billionths of a CPU. For this and the next two limits, 0 means unlimited. */
   readonly nanoCpus: number
   readonly memoryBytes: number
-  /** 0: no limit. */
   readonly pidsLimit: number
-  /** Beyond the memory limit; null: as the engine has it, -1: no limit. */
+  /** Swap in addition to `memoryBytes`. Null selects the engine's default, and -1 is unlimited. */
   readonly swapBytes: number | null
   readonly swappiness: number | null
-  /** Templates in it are expanded. */
+  /** The rest of the container spec, with its templates expanded. */
   readonly settings: ContainerSettings
   readonly stopSignal: string | null
   readonly logDriver: Driver | null
-  /** As a client's `X-Registry-Auth` brought it: not for logs. */
+  /** The client's `X-Registry-Auth` header. It holds credentials and must not be logged. */
   readonly registryAuth: string | null
-  /** Ports on the node's own address; `process` puts the first into PORT. */
+  /** Host-mode ports. The process engine passes the first one to the task as `PORT`. */
   readonly hostPorts: readonly HostModePort[]
-  /** Ports that the ingress will dial; `process` puts the first into PORT. */
+  /** Container ports that the ingress dials. The process engine maps all of them to `PORT`. */
   readonly targetPorts: readonly number[]
-  /** Facts that the built-in `meshd/whoami` prints; also put into the environment as MESH_*. */
-  readonly facts: Readonly<Record<'task' | 'slot' | 'node' | 'service', string>>
+  /** Passed to the task as environment variables; see `identityEnv`. */
+  readonly identity: Readonly<Record<'task' | 'slot' | 'node' | 'service', string>>
 }
 
+/** The result of `create`. */
 export interface ContainerHandle {
   readonly id: string
 }
@@ -108,4 +121,23 @@ export interface ContainerSummary {
   readonly revision: string
 }
 
+/** A container as an inspection shows it. */
 export interface ContainerState extends ContainerStatus, ContainerSummary {}
+
+/** Returns the `MESH_*` variables that tell a task its id, slot, node and service. */
+export function identityEnv({ identity }: ContainerRequest): Readonly<Record<string, string>> {
+  return {
+    MESH_TASK: identity.task,
+    MESH_SLOT: identity.slot,
+    MESH_NODE: identity.node,
+    MESH_SERVICE: identity.service,
+  }
+}
+
+const maxLastLineLength = 200
+
+/** Returns the last non-blank line of a container's output, shortened to fit a table, or null. */
+export function lastLineOf(text: string): string | null {
+  const line = text.trimEnd().split('\n').at(-1)?.trim() ?? ''
+  return line === '' ? null : line.slice(0, maxLastLineLength)
+}

@@ -1,5 +1,6 @@
 import { type Fault, MeshError } from '../../mesh/base/mesh-error.ts'
 
+/** Why a `ContainerEngine` call failed. The code decides whether the agent retries the call. */
 export interface EngineFault extends Fault {
   readonly code:
     /** The request got no response: the engine is down, or blocked on this one container. */
@@ -7,37 +8,40 @@ export interface EngineFault extends Fault {
     | 'engine/no-such-container'
     | 'engine/no-such-command'
     | 'engine/no-free-port'
-    /** Missing, and no registry gave it to us. */
+    /** The image is not on the node, and the registry refused the pull. */
     | 'engine/image-missing'
-    /** Missing, and no registry answered: a later try may go better. */
+    /** The image is not on the node, and the registry did not respond. A retry may succeed. */
     | 'engine/registry-silent'
     | 'engine/start-failed'
-    /** It answered, and said no. */
+    /** The engine responded with an error. */
     | 'engine/refused'
-  /** For people: it becomes the task's error. */
-  readonly because: string
+  /** Text for the operator. It becomes the error in the task status. */
+  readonly reason: string
 }
 
+/** Creates the error that an engine throws. */
 export function engineFault(
   code: EngineFault['code'],
-  because: string,
+  reason: string,
   cause?: unknown,
 ): MeshError<EngineFault> {
-  return new MeshError({ code, because }, cause === undefined ? undefined : { cause })
+  return new MeshError({ code, because: reason }, cause === undefined ? undefined : { cause })
 }
 
+/** Whether `error` carries an `EngineFault`. */
 export const isEngineFault = (error: unknown): error is MeshError<EngineFault> =>
   error instanceof MeshError && error.fault.code.startsWith('engine/')
 
+/** Whether a request got no response, so that the engine may or may not have acted on it. */
 export const isUnreachable = (error: unknown): boolean =>
   isEngineFault(error) && error.fault.code === 'engine/unreachable'
 
-/** The same call may succeed a little later, though nothing is changed. */
-export const mayPass = (error: unknown): boolean =>
+/** Whether the same call may succeed later without any change by the operator. */
+export const isRetryable = (error: unknown): boolean =>
   isEngineFault(error) && error.fault.code === 'engine/registry-silent'
 
-/** What to tell people about a failed call. */
-export function becauseOf(error: unknown): string {
-  if (isEngineFault(error)) return error.fault.because
+/** Returns the text that the operator sees for a failed call. */
+export function failureReason(error: unknown): string {
+  if (isEngineFault(error)) return error.fault.reason
   return error instanceof Error ? error.message : String(error)
 }

@@ -61,7 +61,7 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
       log: deps.log.child('agent'),
       engine,
       publish: (key, value) => node.publish(key, value),
-      drained: (task, deadlineMs) => {
+      drain: (task, deadlineMs) => {
         const serviceId = taskById(store.view.catalog, task)?.serviceId ?? ''
         return ingress.drain({ task, serviceId }, deadlineMs)
       },

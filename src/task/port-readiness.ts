@@ -29,6 +29,10 @@ export class PortReadiness {
   #hasOpenPort = false
   #probedInSweep = 0
 
+  /**
+   * @param probed - All TCP target ports.
+   * @param awaited - The ports that must accept before the task is `running`.
+   */
   constructor(probed: readonly number[], awaited: readonly number[]) {
     this.#closed = new Set(probed)
     this.#awaited = awaited
@@ -46,7 +50,7 @@ export class PortReadiness {
     return this.#hasOpenPort
   }
 
-  /** A port that the task's predecessor served is still closed. */
+  /** Whether a port that the task's predecessor served is still closed. */
   get isAwaiting(): boolean {
     return this.#awaited.some((port) => this.#closed.has(port))
   }
@@ -68,8 +72,8 @@ export class PortReadiness {
       return `target port ${list} is closed: nothing in the task listens on 0.0.0.0:${list}`
     }
     const cut = list.lastIndexOf(',', maxListedLength)
-    const shown = list.length <= maxListedLength ? list : `${list.slice(0, cut)},…`
-    return `target ports ${shown} are closed: nothing in the task listens on them`
+    const listed = list.length <= maxListedLength ? list : `${list.slice(0, cut)},…`
+    return `target ports ${listed} are closed: nothing in the task listens on them`
   }
 
   /** Follows a change of the spec: ports that are no longer published are not probed or awaited. */
@@ -81,9 +85,9 @@ export class PortReadiness {
     this.#awaited = awaited
   }
 
-  /** Takes the result of one batch. Ports that refused move to the end of the queue. */
+  /** Records the result of one batch. Ports that refused move to the end of the queue. */
   record(accepted: readonly number[], refused: readonly number[]): void {
-    if (this.#isSweepOver) this.#probedInSweep = 0
+    if (this.#isSweepComplete) this.#probedInSweep = 0
     const open = accepted.filter(
       (port) => refused.length === 0 || this.#acceptedOnce.has(port) || !this.#mayBeOnDemand(port),
     )
@@ -95,22 +99,22 @@ export class PortReadiness {
     this.#probedInSweep += refused.length
   }
 
-  /** Leaves closed ranges alone from now on: a probe would take a listener meant for a client. */
+  /** Stops probing closed ranges, because a probe would consume a listener meant for a client. */
   stopProbingRanges(): void {
-    // Not in the middle of a sweep, or ports that listen would never be tried.
-    if (!this.#isSweepOver) return
+    // Wait for the end of the sweep, or some ports that listen would never be probed.
+    if (!this.#isSweepComplete) return
     for (const port of this.#closed) if (this.#mayBeOnDemand(port)) this.#onDemand.add(port)
   }
 
   /** How long to wait before the next batch, `ageMs` after the container started. */
   pauseMs(ageMs: number): number {
-    if (!this.#isSweepOver) return minPauseMs
+    if (!this.#isSweepComplete) return minPauseMs
     const batches = Math.ceil(this.#closed.size / maxBatchSize)
     const limitMs = Math.min(maxPauseMs, batches * maxPausePerBatchMs)
     return Math.max(minPauseMs, Math.min(limitMs, Math.round(ageMs * pausePerAge)))
   }
 
-  get #isSweepOver(): boolean {
+  get #isSweepComplete(): boolean {
     return this.#probedInSweep >= this.#closed.size - this.#onDemand.size
   }
 

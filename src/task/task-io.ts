@@ -1,62 +1,67 @@
+// The interface of `TaskMachine`: the events that it takes and the effects that it requests.
 import type { ContainerStatus } from '../model/container-status.ts'
 import type { DesiredState } from '../model/docker.ts'
 import type { TaskRecord } from '../model/observed.ts'
 
+/** An event for one task: a change in the catalog, in its container, or the result of an effect. */
 export type TaskInput =
   | { readonly kind: 'desired'; readonly desired: DesiredState }
-  /** The catalog no longer has it: nothing of it may stay. */
-  | { readonly kind: 'forgotten' }
-  /** The daemon stops, and its tasks with it. */
-  | { readonly kind: 'daemon-stops' }
+  /** The task was deleted from the catalog, so its container and its record must be removed. */
+  | { readonly kind: 'unassigned' }
+  /** The daemon is stopping, and the task cannot outlive it (process engine only). */
+  | { readonly kind: 'daemon-stopping' }
   /** The first inspection, or one after a failed request. An unfinished effect is repeated. */
-  | { readonly kind: 'engine-read'; readonly container: ContainerStatus | null }
-  /** Something happened to the container; null when there is none. */
-  | { readonly kind: 'container-seen'; readonly container: ContainerStatus | null }
+  | { readonly kind: 'resync'; readonly container: ContainerStatus | null }
+  /** An inspection after an engine event or a listing. Null means that there is no container. */
+  | { readonly kind: 'inspected'; readonly container: ContainerStatus | null }
   | { readonly kind: 'created'; readonly container: ContainerStatus | null }
-  /** How the transfer of its image comes on. */
+  /** Progress of the image pull. */
   | { readonly kind: 'progress'; readonly text: string }
-  /** `mayPass`: the same may go better a little later. */
-  | { readonly kind: 'create-failed'; readonly because: string; readonly mayPass: boolean }
+  | { readonly kind: 'create-failed'; readonly reason: string; readonly isRetryable: boolean }
   | { readonly kind: 'retry-due' }
   | { readonly kind: 'started'; readonly container: ContainerStatus | null }
   /** The engine has been starting the container for unusually long. */
   | { readonly kind: 'start-slow' }
-  | { readonly kind: 'start-failed'; readonly because: string }
+  | { readonly kind: 'start-failed'; readonly reason: string }
   /** The result of connecting to a batch of target ports. */
   | {
       readonly kind: 'probed'
       readonly accepted: readonly number[]
       readonly refused: readonly number[]
     }
-  /** Its published ports changed in a way that needs no new container. */
+  /** The published ports changed in a way that needs no new container. */
   | {
       readonly kind: 'ports-changed'
       readonly probedPorts: readonly number[]
       readonly awaitedPorts: readonly number[]
     }
-  /** Its record is too large to be published, so no node could route to it. */
+  /** The task's record is too large to be published, so no node could route to the task. */
   | { readonly kind: 'record-too-large' }
-  /** Nobody sends it new connections, and the open ones are gone or were given up. */
+  /** No node routes to the task any more, and its connections have ended or timed out. */
   | { readonly kind: 'drained' }
   | { readonly kind: 'stopped'; readonly container: ContainerStatus | null }
   | { readonly kind: 'removed' }
 
-/** Performed in order. Of `create`, `start`, `drain`, `stop` and `remove` one at most is under way. */
+/**
+ * An action for the controller, which performs effects in order. At most one of `create`, `start`,
+ * `drain`, `stop` and `remove` is in progress at a time.
+ */
 export type TaskEffect =
   | { readonly kind: 'create' }
-  /** Nobody wants it any more: what it waits for is given up, and `create-failed` follows. */
-  | { readonly kind: 'abandon-create' }
-  /** Answered by `retry-due`. */
+  /** Abort the image pull. `create-failed` follows, or `created` if it was too late. */
+  | { readonly kind: 'cancel-create' }
+  /** Send `retry-due` after `delayMs`. */
   | { readonly kind: 'retry-create'; readonly delayMs: number }
   | { readonly kind: 'start'; readonly containerId: string }
-  /** Probe `probeTargets` and answer with `probed`, for as long as `isProbed` holds. */
+  /** Probe `probeTargets` and send `probed`, for as long as `shouldProbe` is true. */
   | { readonly kind: 'probe-ports' }
   | { readonly kind: 'drain' }
   | { readonly kind: 'stop'; readonly containerId: string }
   | { readonly kind: 'remove'; readonly containerId: string }
+  /** Publish the task's status. */
   | { readonly kind: 'report'; readonly report: TaskReport }
-  /** Nothing is left of it: no container, and no record should be. */
-  | { readonly kind: 'forget' }
+  /** The container is removed: withdraw the task's record. */
+  | { readonly kind: 'withdraw' }
 
-/** What the machine knows of a record; its driver adds whose it is and when it was. */
+/** A task's status. The controller adds the service, generation and time to make it a record. */
 export type TaskReport = Omit<TaskRecord, 'service' | 'generation' | 'at'>

@@ -1,51 +1,80 @@
 import { unreachable } from '../../mesh/base/assert.ts'
+import { backoffMs } from '../../mesh/base/backoff.ts'
+import type { ContainerStatus } from '../model/container-status.ts'
 import type { DesiredState, TaskState } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import { packTargets } from '../model/task-ports.ts'
 import { compareTaskStates, hasEnded, isRunnable } from '../model/task.ts'
-import { createRetryDelayMs } from './create-retries.ts'
-import {
-  disconnected,
-  type TaskResult,
-  endingOf,
-  failed,
-  rejected,
-  shutdown,
-  unhealthy,
-  vanished,
-} from './exit-status.ts'
-import type { Phase } from './phase.ts'
 import { PortReadiness } from './port-readiness.ts'
 import type { TaskEffect, TaskInput, TaskReport } from './task-io.ts'
-import type { ContainerStatus } from '../model/container-status.ts'
+import {
+  containerRemoved,
+  disconnected,
+  failed,
+  rejected,
+  resultOfExit,
+  shutdown,
+  unhealthy,
+  type TaskResult,
+} from './task-result.ts'
 
+/**
+ * The machine's internal state, which is finer than the published `TaskState`. `creating`,
+ * `starting`, `draining`, `stopping` and `removing` wait for the result of an effect. A change of
+ * the desired state during that wait is acted on when the result arrives.
+ */
+type Phase =
+  /** The container has not been inspected yet. */
+  | 'unknown'
+  | 'creating'
+  /** The image could not be pulled, and a retry is scheduled. */
+  | 'backing-off'
+  | 'created'
+  | 'starting'
+  /** The container runs, but its health check or its ports are not ready. */
+  | 'awaiting-ready'
+  | 'running'
+  | 'draining'
+  | 'stopping'
+  /** The task is in a terminal state. Its container is kept until the task is deleted. */
+  | 'terminated'
+  | 'removing'
+  | 'removed'
+
+/** What a `TaskMachine` needs to know of its task. */
 export interface TaskMachineOptions {
   readonly desired: DesiredState
-  /** What the catalog says of it: what happened before this daemon started. */
+  /** The task's state in the catalog, which may have been reported by an earlier daemon. */
   readonly lastState: TaskState
-  /** The ingress dials it, so it is drained before it stops. */
+  /** Whether the ingress dials the task, which must then be drained before it stops. */
   readonly hasPorts: boolean
-  /** Its TCP target ports. Each gets traffic once it has accepted a connection. */
+  /** The TCP target ports. Each gets traffic once it has accepted a connection. */
   readonly probedPorts: readonly number[]
-  /** Those that its predecessor served: it is not `running` before all of them accept. */
+  /** The ports that the predecessor served. The task is not `running` until all of them accept. */
   readonly awaitedPorts: readonly number[]
-  /** After this time it is `running` although `awaitedPorts` are closed; may be infinite. */
+  /** After this time the task is `running` although `awaitedPorts` are closed. May be infinite. */
   readonly maxAwaitMs: number
 }
 
-const pausedMessage = 'paused by hand'
+const pausedMessage = 'container is paused'
 const slowStartMessage = 'the engine is still starting the container; a volume may be slow to mount'
 
+/** After these retries the task is rejected, because another node may reach the registry. */
+const maxCreateRetries = 4
+const initialCreateRetryMs = 1_000
 /** After this time a task is `running` although its ports are closed, unless it awaits some. */
-const settlingLimitMs = 30_000
+const maxPortWaitMs = 30_000
 /** A starting task reports its closed ports after this time; a running one does so at once. */
 const portWarningAfterMs = 5_000
 /** Bounds the size of a record. The leader takes the remaining ones from the task's spec. */
 const maxReportedHostPorts = 64
 
 /**
- * One task's life on its node. It is created once, started once and never starts again; what it was
- * before is found in its container, which a new daemon adopts.
+ * The life cycle of one task on its node, as a pure state machine: `step` takes an event and
+ * returns effects.
+ *
+ * As in SwarmKit, a task is created once, started once and never restarted. The machine saves
+ * nothing: a new daemon recovers the state from the catalog and the container, which it adopts.
  */
 export class TaskMachine {
   readonly #options: TaskMachineOptions
@@ -55,17 +84,19 @@ export class TaskMachine {
   #isSlowToListen = false
   #isRecordTooLarge = false
   #desired: DesiredState
-  #isForgotten = false
-  #isLeaving = false
-  #phase: Phase = { kind: 'unknown' }
+  #isUnassigned = false
+  #isDaemonStopping = false
+  #phase: Phase = 'unknown'
   #container: ContainerStatus | null = null
   #createFailures = 0
   #state: TaskState
   #message = ''
   #err = ''
-  /** Why it is being stopped; null when nothing but its own end is to be told. */
-  #ending: TaskResult | null = null
-  #told: TaskReport | null = null
+  /**
+   * The result to report once the container has stopped; null unless the machine is stopping it.
+   */
+  #pendingResult: TaskResult | null = null
+  #lastReport: TaskReport | null = null
 
   constructor(options: TaskMachineOptions) {
     this.#options = options
@@ -74,14 +105,15 @@ export class TaskMachine {
     this.#state = options.lastState
   }
 
-  /** A container of it runs or may run. */
+  /** Whether a container of the task runs, or a request for one is in progress. */
   get isActive(): boolean {
-    const { kind } = this.#phase
-    return !['unknown', 'backing-off', 'created', 'over', 'gone'].includes(kind)
+    return !['unknown', 'backing-off', 'created', 'terminated', 'removed'].includes(this.#phase)
   }
 
-  /** It has closed ports to probe. With a health check, probing begins when it is healthy. */
-  get isProbed(): boolean {
+  /**
+   * Whether there are closed ports to probe. With a health check, probing begins once it passes.
+   */
+  get shouldProbe(): boolean {
     return this.#isUp && this.#isHealthy && this.#ports.hasPortToProbe
   }
 
@@ -95,57 +127,61 @@ export class TaskMachine {
     return this.#ports.pauseMs(nowMs - this.#startedAtMs)
   }
 
+  /**
+   * Applies one event at the monotonic time `nowMs`. A result that arrives after its phase has
+   * ended is ignored.
+   */
   step(input: TaskInput, nowMs: number): TaskEffect[] {
     switch (input.kind) {
       case 'desired':
         this.#desired = input.desired
-        return this.#pursue()
-      case 'forgotten':
-        this.#isForgotten = true
-        return this.#pursue()
-      case 'daemon-stops':
-        this.#isLeaving = true
-        return this.#pursue()
-      case 'engine-read':
-        return this.#read(input.container, nowMs)
-      case 'container-seen':
-        return this.#see(input.container, nowMs)
+        return this.#reconcile()
+      case 'unassigned':
+        this.#isUnassigned = true
+        return this.#reconcile()
+      case 'daemon-stopping':
+        this.#isDaemonStopping = true
+        return this.#reconcile()
+      case 'resync':
+        return this.#resync(input.container, nowMs)
+      case 'inspected':
+        return this.#onInspection(input.container, nowMs)
       case 'created':
-        return this.#phase.kind === 'creating' ? this.#created(input.container) : []
+        return this.#phase === 'creating' ? this.#onCreated(input.container) : []
       case 'progress':
-        return this.#phase.kind === 'creating' ? this.#tell('preparing', input.text) : []
+        return this.#phase === 'creating' ? this.#report('preparing', input.text) : []
       case 'create-failed':
-        return this.#phase.kind === 'creating' ? this.#createFailed(input) : []
+        return this.#phase === 'creating' ? this.#onCreateFailed(input) : []
       case 'retry-due':
-        return this.#phase.kind === 'backing-off' ? this.#create() : []
+        return this.#phase === 'backing-off' ? this.#create() : []
       case 'started':
-        return this.#phase.kind === 'starting' ? this.#started(input.container, nowMs) : []
+        return this.#phase === 'starting' ? this.#onStarted(input.container, nowMs) : []
       case 'start-slow':
-        return this.#phase.kind === 'starting' ? this.#tell('starting', slowStartMessage) : []
+        return this.#phase === 'starting' ? this.#report('starting', slowStartMessage) : []
       case 'start-failed':
-        return this.#phase.kind === 'starting' ? this.#over(failed(input.because)) : []
+        return this.#phase === 'starting' ? this.#terminate(failed(input.reason)) : []
       case 'probed':
-        if (!this.isProbed) return []
+        if (!this.shouldProbe) return []
         this.#ports.record(input.accepted, input.refused)
-        return this.#judgePorts(nowMs)
+        return this.#checkPorts(nowMs)
       case 'ports-changed':
         this.#ports.retain(input.probedPorts, input.awaitedPorts)
-        return this.#isUp && this.#isHealthy ? this.#judgePorts(nowMs) : []
+        return this.#isUp && this.#isHealthy ? this.#checkPorts(nowMs) : []
       case 'record-too-large':
-        return this.#recordTooLarge()
+        return this.#onRecordTooLarge()
       case 'drained':
-        return this.#phase.kind === 'draining' ? this.#stop() : []
+        return this.#phase === 'draining' ? this.#stop() : []
       case 'stopped':
-        return this.#phase.kind === 'stopping' ? this.#stopped(input.container) : []
+        return this.#phase === 'stopping' ? this.#onStopped(input.container) : []
       case 'removed':
-        return this.#phase.kind === 'removing' ? this.#gone() : []
+        return this.#phase === 'removing' ? this.#withdraw() : []
       default:
         return unreachable(input)
     }
   }
 
   get #isUp(): boolean {
-    return this.#phase.kind === 'settling' || this.#phase.kind === 'running'
+    return this.#phase === 'awaiting-ready' || this.#phase === 'running'
   }
 
   /** Also true without a health check. */
@@ -155,293 +191,303 @@ export class TaskMachine {
 
   /** A starting task already serves the ports that are open. */
   get #isServing(): boolean {
-    const { kind } = this.#phase
-    return kind === 'running' || (kind === 'settling' && this.#ports.hasOpenPort)
+    return (
+      this.#phase === 'running' || (this.#phase === 'awaiting-ready' && this.#ports.hasOpenPort)
+    )
   }
 
-  /** Somebody wants it to be over. */
-  get #mustEnd(): boolean {
-    return this.#isForgotten || this.#isLeaving || !isRunnable(this.#desired)
+  get #shouldStop(): boolean {
+    return this.#isUnassigned || this.#isDaemonStopping || !isRunnable(this.#desired)
   }
 
-  /** Takes the next step towards what is wanted, where no answer is awaited. */
-  #pursue(): TaskEffect[] {
-    switch (this.#phase.kind) {
+  /** Takes the next step towards the desired state, unless an effect is in progress. */
+  #reconcile(): TaskEffect[] {
+    switch (this.#phase) {
       case 'created':
-        if (this.#mustEnd) return this.#isLeaving ? [] : this.#over(shutdown)
+        if (this.#shouldStop) return this.#isDaemonStopping ? [] : this.#terminate(shutdown)
         return this.#desired === 'running' ? this.#start() : []
-      case 'settling':
+      case 'awaiting-ready':
       case 'running':
-        return this.#mustEnd ? this.#end(this.#wantedEnding()) : []
-      case 'over':
-        return this.#isForgotten ? this.#cleanUp() : []
+        return this.#shouldStop ? this.#drainAndStop(this.#requestedResult()) : []
+      case 'terminated':
+        return this.#isUnassigned ? this.#remove() : []
       case 'creating':
-        return this.#mustEnd ? [{ kind: 'abandon-create' }] : []
+        return this.#shouldStop ? [{ kind: 'cancel-create' }] : []
       case 'backing-off':
-        return this.#mustEnd ? this.#over(this.#wantedEnding()) : []
+        return this.#shouldStop ? this.#terminate(this.#requestedResult()) : []
       case 'unknown':
       case 'starting':
       case 'draining':
       case 'stopping':
       case 'removing':
-      case 'gone':
+      case 'removed':
         return []
       default:
         return unreachable(this.#phase)
     }
   }
 
-  /** A daemon that leaves does so although the task is wanted: it must be replaced elsewhere. */
-  #wantedEnding(): TaskResult {
-    const isWantedElsewhere = this.#isLeaving && !this.#isForgotten && isRunnable(this.#desired)
-    return isWantedElsewhere ? failed('the daemon of its node was stopped') : shutdown
+  /** A task that stops with its daemon is reported as failed, so that the leader replaces it. */
+  #requestedResult(): TaskResult {
+    const needsReplacement =
+      this.#isDaemonStopping && !this.#isUnassigned && isRunnable(this.#desired)
+    return needsReplacement ? failed('the daemon of its node was stopped') : shutdown
   }
 
-  /** What was under way when the engine was lost is done again, unless it turns out to be done. */
-  #read(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
-    switch (this.#phase.kind) {
+  /** Repeats the effect that got no response, unless the container shows that it succeeded. */
+  #resync(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
+    switch (this.#phase) {
       case 'unknown':
         return this.#adopt(container, nowMs)
       case 'creating':
-        return container === null ? [{ kind: 'create' }] : this.#created(container)
+        return container === null ? [{ kind: 'create' }] : this.#onCreated(container)
       case 'starting':
-        if (container === null || container.started) return this.#started(container, nowMs)
+        if (container === null || container.started) return this.#onStarted(container, nowMs)
         return [{ kind: 'start', containerId: container.id }]
       case 'stopping':
-        if (container?.running !== true) return this.#stopped(container)
+        if (container?.running !== true) return this.#onStopped(container)
         return [{ kind: 'stop', containerId: container.id }]
       case 'removing':
         this.#container = container
-        return this.#cleanUp()
+        return this.#remove()
       case 'backing-off':
-        return container === null ? [] : this.#created(container)
-      case 'settling':
+        return container === null ? [] : this.#onCreated(container)
+      case 'awaiting-ready':
       case 'created':
       case 'running':
       case 'draining':
-      case 'over':
-      case 'gone':
-        return this.#see(container, nowMs)
+      case 'terminated':
+      case 'removed':
+        return this.#onInspection(container, nowMs)
       default:
         return unreachable(this.#phase)
     }
   }
 
-  #see(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
-    switch (this.#phase.kind) {
+  #onInspection(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
+    switch (this.#phase) {
       case 'created':
         // `docker container prune` removes containers that wait to start. The task has not failed.
         if (container === null) return this.#recreate()
-        return container.started ? this.#started(container, nowMs) : []
-      case 'settling':
+        return container.started ? this.#onStarted(container, nowMs) : []
+      case 'awaiting-ready':
       case 'running':
       case 'draining':
-        return this.#watch(container)
-      case 'over':
-        return this.#seeEnded(container)
+        return this.#checkContainer(container)
+      case 'terminated':
+        return this.#checkTerminated(container)
       case 'unknown':
       case 'creating':
       case 'backing-off':
       case 'starting':
       case 'stopping':
       case 'removing':
-      case 'gone':
+      case 'removed':
         return []
       default:
         return unreachable(this.#phase)
     }
   }
 
+  /** Handles the first inspection, which may find a container from an earlier daemon. */
   #adopt(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
     const { lastState } = this.#options
     this.#container = container
-    if (hasEnded(lastState)) return this.#adoptEnded(container)
-    if (container === null) return this.#beginOrMiss()
-    if (!container.started) return this.#created(container)
-    // It served before we came: nobody may see it leave the routes because its daemon was replaced.
+    if (hasEnded(lastState)) return this.#adoptTerminated(container)
+    if (container === null) return this.#adoptMissing()
+    if (!container.started) return this.#onCreated(container)
+    // A task that was running must stay in the routes while its daemon is replaced.
     const isIntact = container.health !== 'unhealthy' && container.isDisconnected !== true
     if (container.running && isIntact && lastState === 'running') {
       return this.#adoptRunning(nowMs)
     }
-    return this.#started(container, nowMs)
+    return this.#onStarted(container, nowMs)
   }
 
   /** The former daemon's record stays in force until the first probes show which ports are open. */
   #adoptRunning(nowMs: number): TaskEffect[] {
     this.#startedAtMs = nowMs
-    this.#phase = { kind: 'running' }
+    this.#phase = 'running'
     this.#message = 'started'
-    if (this.#mustEnd) return this.#pursue()
-    return this.isProbed ? [{ kind: 'probe-ports' }] : this.#runs()
+    if (this.#shouldStop) return this.#reconcile()
+    return this.shouldProbe ? [{ kind: 'probe-ports' }] : this.#enterRunning()
   }
 
-  #adoptEnded(container: ContainerStatus | null): TaskEffect[] {
-    this.#phase = { kind: 'over' }
-    return this.#seeEnded(container)
+  #adoptTerminated(container: ContainerStatus | null): TaskEffect[] {
+    this.#phase = 'terminated'
+    return this.#checkTerminated(container)
   }
 
-  /** What has ended stays so, whoever starts its container once more. */
-  #seeEnded(container: ContainerStatus | null): TaskEffect[] {
+  /**
+   * A terminal state is final, so a container that was started again by `docker start` is stopped.
+   */
+  #checkTerminated(container: ContainerStatus | null): TaskEffect[] {
     this.#container = container
-    if (container?.running !== true) return this.#pursue()
-    this.#phase = { kind: 'stopping' }
+    if (container?.running !== true) return this.#reconcile()
+    this.#phase = 'stopping'
     return [{ kind: 'stop', containerId: container.id }]
   }
 
-  /** There is no container: the task is new, or its container went away while nobody looked. */
-  #beginOrMiss(): TaskEffect[] {
-    if (this.#mustEnd) return this.#over(this.#wantedEnding())
-    if (compareTaskStates(this.#options.lastState, 'starting') >= 0) return this.#vanished()
-    return [...this.#tell('accepted', 'accepted'), ...this.#create()]
+  /** There is no container: the task is new, or its container was removed while no daemon ran. */
+  #adoptMissing(): TaskEffect[] {
+    if (this.#shouldStop) return this.#terminate(this.#requestedResult())
+    if (compareTaskStates(this.#options.lastState, 'starting') >= 0) return this.#onMissing()
+    return [...this.#report('accepted', 'accepted'), ...this.#create()]
   }
 
   #create(): TaskEffect[] {
-    this.#phase = { kind: 'creating' }
-    return [...this.#tell('preparing', 'preparing'), { kind: 'create' }]
+    this.#phase = 'creating'
+    return [...this.#report('preparing', 'preparing'), { kind: 'create' }]
   }
 
   #recreate(): TaskEffect[] {
     this.#container = null
-    if (this.#mustEnd) return this.#over(this.#wantedEnding())
-    this.#phase = { kind: 'creating' }
+    if (this.#shouldStop) return this.#terminate(this.#requestedResult())
+    this.#phase = 'creating'
     return [{ kind: 'create' }]
   }
 
-  #createFailed({ because, mayPass }: { because: string; mayPass: boolean }): TaskEffect[] {
-    const delayMs = mayPass && !this.#mustEnd ? createRetryDelayMs(++this.#createFailures) : null
-    if (delayMs === null) return this.#over(rejected(because))
-    this.#phase = { kind: 'backing-off' }
-    this.#err = rejected(because).err
-    const told = this.#tell('preparing', `tries again in ${delayMs / 1000} s`)
-    return [...told, { kind: 'retry-create', delayMs }]
+  #onCreateFailed({ reason, isRetryable }: { reason: string; isRetryable: boolean }): TaskEffect[] {
+    if (!isRetryable || this.#shouldStop || this.#createFailures >= maxCreateRetries) {
+      return this.#terminate(rejected(reason))
+    }
+    const delayMs = backoffMs(this.#createFailures++, initialCreateRetryMs, Infinity)
+    this.#phase = 'backing-off'
+    this.#err = rejected(reason).err
+    const reports = this.#report('preparing', `retrying in ${delayMs / 1000} s`)
+    return [...reports, { kind: 'retry-create', delayMs }]
   }
 
-  #created(container: ContainerStatus | null): TaskEffect[] {
-    if (container === null) return this.#vanished()
+  #onCreated(container: ContainerStatus | null): TaskEffect[] {
+    if (container === null) return this.#onMissing()
     this.#container = container
     this.#err = ''
-    this.#phase = { kind: 'created' }
-    return [...this.#tell('ready', 'prepared'), ...this.#pursue()]
+    this.#phase = 'created'
+    return [...this.#report('ready', 'prepared'), ...this.#reconcile()]
   }
 
   #start(): TaskEffect[] {
-    if (this.#container === null) return this.#vanished()
-    this.#phase = { kind: 'starting' }
+    if (this.#container === null) return this.#onMissing()
+    this.#phase = 'starting'
     const { id } = this.#container
-    return [...this.#tell('starting', 'starting'), { kind: 'start', containerId: id }]
+    return [...this.#report('starting', 'starting'), { kind: 'start', containerId: id }]
   }
 
-  #started(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
-    if (container === null) return this.#vanished()
-    this.#phase = { kind: 'settling' }
+  #onStarted(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
+    if (container === null) return this.#onMissing()
+    this.#phase = 'awaiting-ready'
     this.#startedAtMs = nowMs
-    const starts = container.running ? this.#tell('starting', 'starting') : []
-    return [...starts, ...this.#watch(container)]
+    const reports = container.running ? this.#report('starting', 'starting') : []
+    return [...reports, ...this.#checkContainer(container)]
   }
 
-  /** It runs, as far as the engine can tell; does it work? */
-  #settle(): TaskEffect[] {
-    if (this.#mustEnd) return this.#pursue()
+  /** The container runs. The task is ready once it is healthy and its ports have been probed. */
+  #checkReadiness(): TaskEffect[] {
+    if (this.#shouldStop) return this.#reconcile()
     if (!this.#isHealthy) return []
-    return this.isProbed ? [{ kind: 'probe-ports' }] : this.#runs()
+    return this.shouldProbe ? [{ kind: 'probe-ports' }] : this.#enterRunning()
   }
 
-  /** Of a container that was started. */
-  #watch(container: ContainerStatus | null): TaskEffect[] {
-    if (container === null) return this.#vanished()
-    const isOtherRun = isAnotherStart(this.#container, container)
+  /** Handles an inspection of a container that has been started. */
+  #checkContainer(container: ContainerStatus | null): TaskEffect[] {
+    if (container === null) return this.#onMissing()
+    const isRestarted = wasRestarted(this.#container, container)
     this.#container = container
-    if (!container.running) return this.#over(this.#ending ?? this.#ownEnding(container))
-    if (this.#phase.kind === 'draining') return []
-    if (isOtherRun) return this.#end(failed('its container was restarted by hand'))
-    if (container.isDisconnected === true) return this.#end(disconnected)
-    if (container.health === 'unhealthy') return this.#end(unhealthy(container))
-    return this.#phase.kind === 'settling' ? this.#settle() : this.#runs()
+    if (!container.running)
+      return this.#terminate(this.#pendingResult ?? this.#exitResult(container))
+    if (this.#phase === 'draining') return []
+    if (isRestarted)
+      return this.#drainAndStop(failed('its container was restarted outside of meshd'))
+    if (container.isDisconnected === true) return this.#drainAndStop(disconnected)
+    if (container.health === 'unhealthy') return this.#drainAndStop(unhealthy(container))
+    return this.#phase === 'awaiting-ready' ? this.#checkReadiness() : this.#enterRunning()
   }
 
-  #ownEnding(container: ContainerStatus): TaskResult {
-    return this.#mustEnd ? this.#wantedEnding() : endingOf(container)
+  #exitResult(container: ContainerStatus): TaskResult {
+    return this.#shouldStop ? this.#requestedResult() : resultOfExit(container)
   }
 
   /** Reports the state of the ports, and moves a starting task to `running` if they allow it. */
-  #judgePorts(nowMs: number): TaskEffect[] {
+  #checkPorts(nowMs: number): TaskEffect[] {
     const ageMs = nowMs - this.#startedAtMs
-    if (this.#phase.kind === 'running' && ageMs >= settlingLimitMs) this.#ports.stopProbingRanges()
-    if (this.#phase.kind === 'running' || this.#isReady(ageMs)) return this.#runs()
+    if (this.#phase === 'running' && ageMs >= maxPortWaitMs) this.#ports.stopProbingRanges()
+    if (this.#phase === 'running' || this.#isReady(ageMs)) return this.#enterRunning()
     this.#isSlowToListen = ageMs >= portWarningAfterMs
-    return this.#tell('starting', 'starting')
+    return this.#report('starting', 'starting')
   }
 
   #isReady(ageMs: number): boolean {
     const ports = this.#ports
     if (ports.isAwaiting) return ageMs >= this.#options.maxAwaitMs
     if (ports.hasOpenPort || !ports.hasClosedPort) return true
-    return this.#container?.health === 'healthy' || ageMs >= settlingLimitMs
+    return this.#container?.health === 'healthy' || ageMs >= maxPortWaitMs
   }
 
-  #runs(): TaskEffect[] {
-    this.#phase = { kind: 'running' }
-    return this.#tell('running', this.#container?.paused === true ? pausedMessage : 'started')
+  #enterRunning(): TaskEffect[] {
+    this.#phase = 'running'
+    return this.#report('running', this.#container?.paused === true ? pausedMessage : 'started')
   }
 
-  /** From here on its reports leave out the ports, so that the failure itself can be published. */
-  #recordTooLarge(): TaskEffect[] {
+  /** Fails the task. Later reports omit the ports, so that the failure itself can be published. */
+  #onRecordTooLarge(): TaskEffect[] {
     if (this.#isRecordTooLarge) return []
     this.#isRecordTooLarge = true
     const reason = 'its ports do not fit into a task record: publish ranges of consecutive ports'
-    return this.#isUp ? this.#end(failed(reason)) : this.#tell(this.#state, this.#message)
+    return this.#isUp
+      ? this.#drainAndStop(failed(reason))
+      : this.#report(this.#state, this.#message)
   }
 
-  /** Gives up a container that runs: it leaves the routes first, if it was ever in them. */
-  #end(ending: TaskResult): TaskEffect[] {
-    this.#ending = ending
+  /** Stops a running container. If the task gets traffic, it is drained first. */
+  #drainAndStop(result: TaskResult): TaskEffect[] {
+    this.#pendingResult = result
     if (!this.#isServing || !this.#options.hasPorts) return this.#stop()
-    this.#phase = { kind: 'draining' }
-    return [...this.#tell(this.#state, this.#message), { kind: 'drain' }]
+    this.#phase = 'draining'
+    return [...this.#report(this.#state, this.#message), { kind: 'drain' }]
   }
 
   #stop(): TaskEffect[] {
-    if (this.#container === null) return this.#vanished()
-    this.#phase = { kind: 'stopping' }
+    if (this.#container === null) return this.#onMissing()
+    this.#phase = 'stopping'
     const { id } = this.#container
-    return [...this.#tell(this.#state, this.#message), { kind: 'stop', containerId: id }]
+    return [...this.#report(this.#state, this.#message), { kind: 'stop', containerId: id }]
   }
 
-  #stopped(container: ContainerStatus | null): TaskEffect[] {
+  #onStopped(container: ContainerStatus | null): TaskEffect[] {
     this.#container = container
-    return this.#over(this.#ending)
+    return this.#terminate(this.#pendingResult)
   }
 
-  #vanished(): TaskEffect[] {
-    const ending = this.#mustEnd ? this.#wantedEnding() : vanished
+  #onMissing(): TaskEffect[] {
+    const result = this.#shouldStop ? this.#requestedResult() : containerRemoved
     this.#container = null
-    return this.#over(this.#ending ?? ending)
+    return this.#terminate(this.#pendingResult ?? result)
   }
 
-  /** With null it had ended before, and what was told of that stands. */
-  #over(ending: TaskResult | null): TaskEffect[] {
-    this.#phase = { kind: 'over' }
-    const isRefusedAnyway = ending?.state === 'rejected' && this.#mustEnd
-    const told = isRefusedAnyway ? shutdown : ending
-    this.#err = told?.err ?? ''
-    const effects = told === null ? [] : this.#tell(told.state, told.message)
-    return [...effects, ...this.#pursue()]
+  /** Enters a terminal state. With null, the task was terminal before and keeps its status. */
+  #terminate(result: TaskResult | null): TaskEffect[] {
+    this.#phase = 'terminated'
+    const wasCancelled = result?.state === 'rejected' && this.#shouldStop
+    const reported = wasCancelled ? shutdown : result
+    this.#err = reported?.err ?? ''
+    const effects = reported === null ? [] : this.#report(reported.state, reported.message)
+    return [...effects, ...this.#reconcile()]
   }
 
-  #cleanUp(): TaskEffect[] {
-    if (this.#container === null) return this.#gone()
-    this.#phase = { kind: 'removing' }
+  #remove(): TaskEffect[] {
+    if (this.#container === null) return this.#withdraw()
+    this.#phase = 'removing'
     return [{ kind: 'remove', containerId: this.#container.id }]
   }
 
-  #gone(): TaskEffect[] {
-    this.#phase = { kind: 'gone' }
-    return [{ kind: 'forget' }]
+  #withdraw(): TaskEffect[] {
+    this.#phase = 'removed'
+    return [{ kind: 'withdraw' }]
   }
 
   get #portWarning(): string {
-    const { kind } = this.#phase
-    const isDue = kind === 'running' || (kind === 'settling' && this.#isSlowToListen)
+    const isDue =
+      this.#phase === 'running' || (this.#phase === 'awaiting-ready' && this.#isSlowToListen)
     return isDue ? this.#ports.warning : ''
   }
 
@@ -455,7 +501,8 @@ export class TaskMachine {
     }
   }
 
-  #tell(state: TaskState, message: string): TaskEffect[] {
+  /** Sets the status, and returns a `report` effect unless the status is unchanged. */
+  #report(state: TaskState, message: string): TaskEffect[] {
     this.#state = state
     if (message !== pausedMessage) this.#message = message
     const container = this.#container
@@ -463,21 +510,21 @@ export class TaskMachine {
       state,
       message,
       err: this.#err || this.#portWarning,
-      containerId: container?.id ?? this.#told?.containerId ?? '',
+      containerId: container?.id ?? this.#lastReport?.containerId ?? '',
       exitCode: container?.exitCode ?? null,
       pid: container?.pid ?? 0,
       serving: this.#isServing && container?.paused !== true,
-      draining: this.#phase.kind === 'draining' || this.#phase.kind === 'stopping',
+      draining: this.#phase === 'draining' || this.#phase === 'stopping',
       ...this.#reportedPorts,
     }
-    if (this.#told !== null && jsonEqual(this.#told, report)) return []
-    this.#told = report
+    if (this.#lastReport !== null && jsonEqual(this.#lastReport, report)) return []
+    this.#lastReport = report
     return [{ kind: 'report', report }]
   }
 }
 
-/** Somebody stopped and started it so quickly that nobody saw its end. */
-function isAnotherStart(before: ContainerStatus | null, now: ContainerStatus): boolean {
-  if (before?.startedAt === undefined || now.startedAt === undefined) return false
-  return before.startedAt !== now.startedAt
+/** Detects a restart that was so quick that no inspection saw the container stopped. */
+function wasRestarted(previous: ContainerStatus | null, current: ContainerStatus): boolean {
+  if (previous?.startedAt === undefined || current.startedAt === undefined) return false
+  return previous.startedAt !== current.startedAt
 }

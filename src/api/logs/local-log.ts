@@ -74,7 +74,7 @@ export class LocalLog {
 }
 
 function reasonOf(error: unknown): string {
-  if (error instanceof MeshError) return String(error.fault['because'] ?? error.fault.code)
+  if (error instanceof MeshError) return String(error.fault['reason'] ?? error.fault.code)
   return error instanceof Error ? error.message : String(error)
 }
 

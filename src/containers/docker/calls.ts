@@ -1,10 +1,13 @@
+import { pipeline, type Readable } from 'node:stream'
+import split from 'split2'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { engineFault, isEngineFault } from '../engine-fault.ts'
 
-/** How long Docker may take to answer anything that does not wait for a container. */
+/** Timeout of a request that does not wait for a container. */
 const callTimeoutMs = 15_000
+const maxJsonLineLength = 1024 * 1024
 
-/** Every call to Docker goes through here: it ends in time, and its failures are typed. */
+/** Gives each Docker API call a timeout, and converts dockerode's errors to `EngineFault`s. */
 export class DockerCalls {
   readonly #clock: Clock
 
@@ -12,33 +15,41 @@ export class DockerCalls {
     this.#clock = clock
   }
 
+  /**
+   * Runs a call with a timeout.
+   *
+   * @throws MeshError `engine/unreachable` on a timeout; otherwise as `toEngineFault`.
+   */
   async run<T>(
     action: (signal: AbortSignal) => Promise<T>,
     timeoutMs: number = callTimeoutMs,
   ): Promise<T> {
-    const late = new AbortController()
+    const deadline = new AbortController()
     const cancel = this.#clock.after(timeoutMs, () =>
-      late.abort(engineFault('engine/unreachable', `no answer within ${timeoutMs / 1000} s`)),
+      deadline.abort(engineFault('engine/unreachable', `no response within ${timeoutMs / 1000} s`)),
     )
     try {
-      return await this.until(late.signal, action)
+      return await this.runUntil(deadline.signal, action)
     } finally {
       cancel()
     }
   }
 
-  /** Ends with the reason of `late` when that comes first: for whoever has limits of its own. */
-  async until<T>(late: AbortSignal, action: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    const { promise: ended, reject } = Promise.withResolvers<never>()
-    late.addEventListener('abort', () => reject(late.reason), { once: true })
+  /** Runs a call without a timeout. Rejects with the reason of `deadline` if that aborts first. */
+  async runUntil<T>(
+    deadline: AbortSignal,
+    action: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const { promise: aborted, reject } = Promise.withResolvers<never>()
+    deadline.addEventListener('abort', () => reject(deadline.reason), { once: true })
     try {
-      return await Promise.race([action(late), ended])
+      return await Promise.race([action(deadline), aborted])
     } catch (error) {
-      throw faultOf(error)
+      throw toEngineFault(error)
     }
   }
 
-  /** Null, instead of a fault, when Docker does not know what was asked for. */
+  /** Like `run`, but returns null for status 404. */
   async find<T>(
     action: (signal: AbortSignal) => Promise<T>,
     timeoutMs?: number,
@@ -55,19 +66,22 @@ export class DockerCalls {
 /** For a streaming request, dockerode keeps the engine's message only behind this prefix. */
 const modemPrefix = /^\(HTTP code \d+\) .*? - /
 
-/** What dockerode throws: with a status when Docker said no, without one when nobody answered. */
-export function faultOf(error: unknown): Error {
+/**
+ * Converts an error of dockerode: status 404 to `engine/no-such-container`, any other status to
+ * `engine/refused`, and no status to `engine/unreachable`.
+ */
+export function toEngineFault(error: unknown): Error {
   if (isEngineFault(error)) return error
   if (!(error instanceof Error)) return engineFault('engine/refused', String(error))
   const { statusCode, json } = error as Error & { statusCode?: number; json?: unknown }
   if (statusCode === undefined) return engineFault('engine/unreachable', error.message, error)
-  const because = messageIn(json) ?? error.message.replace(modemPrefix, '').trim()
-  if (statusCode === 404) return engineFault('engine/no-such-container', because, error)
-  return engineFault('engine/refused', because, error)
+  const reason = messageIn(json) ?? error.message.replace(modemPrefix, '').trim()
+  if (statusCode === 404) return engineFault('engine/no-such-container', reason, error)
+  return engineFault('engine/refused', reason, error)
 }
 
 /** Returns the HTTP status behind a fault of `DockerCalls`, if the engine responded. */
-export const statusOf = (error: unknown): number | undefined =>
+export const httpStatusOf = (error: unknown): number | undefined =>
   isEngineFault(error)
     ? (error.cause as { statusCode?: number } | undefined)?.statusCode
     : undefined
@@ -75,4 +89,33 @@ export const statusOf = (error: unknown): number | undefined =>
 function messageIn(json: unknown): string | null {
   if (typeof json !== 'object' || json === null || !('message' in json)) return null
   return String(json.message)
+}
+
+/**
+ * Parses a response of newline-delimited JSON objects, such as Docker's events and pull progress.
+ *
+ * @throws MeshError `engine/refused` if a line is not JSON or exceeds 1 MiB; errors of the stream.
+ */
+export async function* readJsonLines(
+  stream: NodeJS.ReadableStream,
+): AsyncGenerator<Readonly<Record<string, unknown>>> {
+  const lines = split({ maxLength: maxJsonLineLength }) as Readable &
+    NodeJS.WritableStream & { overflow: boolean }
+  try {
+    // `pipeline` passes an error on to `lines`, and closes the response if the reader leaves early.
+    for await (const line of pipeline(stream, lines, () => {}) as AsyncIterable<string>) {
+      if (line.trim() !== '') yield parseObject(line)
+    }
+  } catch (error) {
+    throw lines.overflow ? engineFault('engine/refused', 'the engine sent an overlong line') : error
+  }
+}
+
+function parseObject(line: string): Readonly<Record<string, unknown>> {
+  try {
+    const value: unknown = JSON.parse(line)
+    return typeof value === 'object' && value !== null ? { ...value } : {}
+  } catch (cause) {
+    throw engineFault('engine/refused', 'the engine sent a line that is not JSON', cause)
+  }
 }

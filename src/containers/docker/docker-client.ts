@@ -19,7 +19,7 @@ export interface ModemRequest {
   readonly method: string
   readonly statusCodes: Readonly<Record<number, true | string>>
   readonly abortSignal?: AbortSignal | undefined
-  /** An upload; it can be sent only once. */
+  /** The body of an upload. It is a stream, so the request cannot be repeated. */
   readonly file?: unknown
 }
 
@@ -39,7 +39,7 @@ interface VersionResponse {
  * responds in its newest format, which changes between releases.
  *
  * The engine can be upgraded or downgraded while meshd runs, so the version is negotiated again
- * after a connection error, after the engine rejects it, and after `forgetVersion`.
+ * after a connection error, after the engine rejects it, and after `resetVersion`.
  */
 export class DockerClient {
   readonly docker: Docker
@@ -56,7 +56,7 @@ export class DockerClient {
   }
 
   /**
-   * Asks the engine for its range of API versions and pins the newest tested one in it. An engine
+   * Requests the engine's range of API versions and pins the newest tested one in it. An engine
    * that has dropped all tested versions is used at its oldest.
    *
    * @throws MeshError `engine/unreachable` if the response names no API version; dockerode's errors.
@@ -75,7 +75,7 @@ export class DockerClient {
   }
 
   /** Makes the next request negotiate again. Call it when the engine may have restarted. */
-  forgetVersion(): void {
+  resetVersion(): void {
     this.#api = null
   }
 
@@ -87,7 +87,7 @@ export class DockerClient {
       const { statusCode, message } = error as Error & { readonly statusCode?: number }
       const isVersionRejected = statusCode === 400 && /client version \S+ is too/.test(message)
       const isDisconnected = statusCode === undefined && request.abortSignal?.aborted !== true
-      if (isVersionRejected || isDisconnected) this.forgetVersion()
+      if (isVersionRejected || isDisconnected) this.resetVersion()
       // The engine checks the version before it acts, so any request is safe to repeat.
       if (!isVersionRejected || isRetry || request.file !== undefined) throw error
       return this.#send(request, true)

@@ -2,63 +2,65 @@ import type Docker from 'dockerode'
 import type { ContainerInspectInfo } from 'dockerode'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log } from '../../../mesh/base/log.ts'
+import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import type {
   ContainerEngine,
   ContainerHandle,
   ContainerRequest,
   ContainerState,
   ContainerSummary,
-  CreateWatch,
+  CreateObserver,
   EngineDescription,
 } from '../container-engine.ts'
-import type { LogLine, LogQuery } from '../../model/container-status.ts'
-import { DockerCalls, statusOf } from './calls.ts'
-import { DockerClient } from './docker-client.ts'
-import { DockerEvents } from './events.ts'
-import { DockerImages } from './images.ts'
-import {
-  type InterruptionDeps,
-  isShuttingDown,
-  liveRestoreLabel,
-  wasInterrupted,
-} from './interruption.ts'
-import { openDockerLog, readDockerLogOnce } from './log.ts'
+import { engineFault, isUnreachable } from '../engine-fault.ts'
+import { DockerCalls, httpStatusOf } from './calls.ts'
 import {
   allocatedAddress,
   hasTaskName,
-  isOwn,
+  isOwnedBy,
   lastLineOfLog,
-  type Owner,
   ownerFilter,
   ownerLabels,
   stateOf,
   summaryOf,
-} from './state.ts'
-import { apiNeeds } from './min-api-version.ts'
-import { createOptions } from './create.ts'
-import { engineFault, isUnreachable } from '../engine-fault.ts'
-import { type Attachment, TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
+  type ContainerOwner,
+} from './container-state.ts'
+import { createOptions } from './create-options.ts'
+import { DockerClient } from './docker-client.ts'
+import { DockerEvents } from './events.ts'
+import { DockerImages } from './images.ts'
+import {
+  isShuttingDown,
+  liveRestoreLabel,
+  wasInterrupted,
+  type InterruptionDeps,
+} from './interruption.ts'
+import { openDockerLog, readDockerLogOnce } from './log.ts'
+import { apiRequirements } from './min-api-version.ts'
+import { TaskBridge, type NetworkAttachment, type TaskBridgeDeps } from './task-bridge.ts'
 
-export interface DockerEngineOptions extends Owner {
+/** Selects the engine, and the node whose containers are managed on it. */
+export interface DockerEngineOptions extends ContainerOwner {
   readonly socketPath: string
   /** Where host-mode ports are bound; empty for all addresses. */
   readonly hostAddress?: string
 }
 
+/** What a `DockerEngine` needs from the daemon. */
 export interface DockerEngineDeps extends Pick<TaskBridgeDeps, 'disk' | 'nodeAddresses'> {
   readonly clock: Clock
   readonly log: Log
 }
 
-/** What Docker may take to end a container, beyond the grace that it was given. */
+/** Time that Docker gets to stop a container, in addition to the grace period. */
 const stopMarginMs = 15_000
 /** Create and start mount volumes, which can take minutes. Aborting a start can make it fail. */
 const mountTimeoutMs = 600_000
 /** The last log line is only a diagnosis: a blocked log driver must not hold back the exit. */
 const lastLineTimeoutMs = 3_000
-/** It is asked for this all the time: how soon everybody knows that it hangs. */
+/** Short, because `describe` is the health check: this bounds the time to detect a hung engine. */
 const describeTimeoutMs = 5_000
-/** Docker may write down what both streams said in another order than it was said. */
+/** More than one line is read, because Docker may interleave stdout and stderr out of order. */
 const lastLinesQuery: LogQuery = {
   stdout: true,
   stderr: true,
@@ -68,15 +70,16 @@ const lastLinesQuery: LogQuery = {
   until: null,
 }
 
-const unwatched: CreateWatch = { progress: () => {}, signal: new AbortController().signal }
+const noObserver: CreateObserver = { onProgress: () => {}, signal: new AbortController().signal }
 
 /**
- * Docker Engine from 20.10 (API 1.41) on. It sees and touches only containers that carry the labels
- * of its cluster and node; they outlive the daemon, Docker itself never restarts them.
+ * The `ContainerEngine` for Docker Engine 20.10 (API 1.41) and later. It sees and changes only
+ * containers that carry the labels of its cluster and node. They outlive the daemon, and Docker
+ * never restarts them.
  */
 export class DockerEngine implements ContainerEngine {
   readonly kind = 'docker'
-  readonly #owner: Owner
+  readonly #owner: ContainerOwner
   readonly #hostAddress: string
   readonly #nowMs: () => number
   readonly #client: DockerClient
@@ -110,10 +113,10 @@ export class DockerEngine implements ContainerEngine {
         filters,
         clock,
         log,
-        happened: (id) => this.#watchers.forEach(({ listener }) => listener(id)),
-        resumed: () => this.#watchers.forEach(({ resumed }) => resumed?.()),
+        onEvent: (id) => this.#watchers.forEach(({ onEvent }) => onEvent(id)),
+        onConnect: () => this.#watchers.forEach(({ onReconnect: resumed }) => resumed?.()),
       })
-    // Network events carry no labels, so they need a stream of their own.
+    // Network events carry no labels, so they need a separate stream.
     this.#events = [
       follow({ type: ['container'], label: ownerFilter(this.#owner) }),
       follow({ type: ['network'], event: ['disconnect'] }),
@@ -123,7 +126,7 @@ export class DockerEngine implements ContainerEngine {
   async describe(): Promise<EngineDescription> {
     const info = await this.#calls.run(async (signal) => {
       const response = (await this.#docker.info()) as EngineInfo
-      await this.#mustAccept(signal)
+      await this.#requireAccepting(signal)
       return response
     }, describeTimeoutMs)
     this.#hasLiveRestore = info.LiveRestoreEnabled === true
@@ -139,21 +142,21 @@ export class DockerEngine implements ContainerEngine {
 
   async create(
     request: ContainerRequest,
-    watch: CreateWatch = unwatched,
+    observer: CreateObserver = noObserver,
   ): Promise<ContainerHandle> {
-    const existing = await this.#ofTask(request)
+    const existing = await this.#findByTask(request)
     if (existing !== null) return existing
-    await this.#mustKnow(request)
-    await this.#images.ensure(request, watch)
+    await this.#requireApiSupport(request)
+    await this.#images.ensure(request, observer)
     // The listing shows which addresses are in use.
     if (!this.#hasListed) await this.list()
     try {
       return await this.#bridge.withAddress((attachment) => this.#createOn(attachment, request))
     } catch (error) {
-      // An earlier call, which we had given up, got through after all.
-      const made = isUnreachable(error) ? null : await this.#ofTask(request)
-      if (made !== null) return made
-      // The engine reserves the name first: without a container of that name, it is still at work.
+      // An earlier request that timed out may have succeeded since.
+      const created = isUnreachable(error) ? null : await this.#findByTask(request)
+      if (created !== null) return created
+      // The engine reserves the name first. If no container has it, a create is still in progress.
       if (isNameConflict(error) && (await this.#inspectAny(request.name)) === null) {
         throw engineFault('engine/unreachable', 'an earlier request is still creating it', error)
       }
@@ -163,9 +166,9 @@ export class DockerEngine implements ContainerEngine {
 
   async start(id: string): Promise<void> {
     // A task runs once, also if a start that timed out has succeeded since.
-    const info = await this.#own(id)
+    const info = await this.#getOwned(id)
     if (stateOf(info, null).started) return
-    await this.#calls.run((signal) => this.#mustAccept(signal))
+    await this.#calls.run((signal) => this.#requireAccepting(signal))
     // A network is pruned even if containers wait to start on it.
     if (allocatedAddress(info.Config.Labels) !== undefined) await this.#bridge.ensure()
     await this.#calls.run(
@@ -178,19 +181,19 @@ export class DockerEngine implements ContainerEngine {
     id: string,
     { signal, graceMs }: { readonly signal: string | null; readonly graceMs: number },
   ): Promise<void> {
-    const info = await this.#find(id)
+    const info = await this.#findOwned(id)
     if (info === null || !info.State.Running) return
     if (signal === null) return this.#stopByDefault(id, graceMs)
-    // Before API 1.42 Docker's own stop takes no signal.
+    // Docker's stop endpoint takes no signal before API 1.42.
     await this.#kill(id, signal)
-    if (await this.#hasEndedWithin(id, graceMs)) return
+    if (await this.#waitForExit(id, graceMs)) return
     await this.#kill(id, 'SIGKILL')
-    if (await this.#hasEndedWithin(id, stopMarginMs)) return
+    if (await this.#waitForExit(id, stopMarginMs)) return
     throw engineFault('engine/refused', 'the container survived SIGKILL')
   }
 
   async remove(id: string): Promise<void> {
-    if ((await this.#find(id)) !== null) {
+    if ((await this.#findOwned(id)) !== null) {
       await this.#calls.find((abortSignal) =>
         this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
       )
@@ -198,11 +201,11 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async inspect(id: string): Promise<ContainerState | null> {
-    const info = await this.#find(id)
+    const info = await this.#findOwned(id)
     if (info === null) return null
     const state = stateOf(info, null)
     if (state.exitCode === null) return state
-    if (state.exitCode !== 0) return stateOf(info, await this.#lastLine(id, info.Config.Tty))
+    if (state.exitCode !== 0) return stateOf(info, await this.#readLastLine(id, info.Config.Tty))
     return { ...state, isInterrupted: await wasInterrupted(info, this.#interruptionDeps) }
   }
 
@@ -224,15 +227,15 @@ export class DockerEngine implements ContainerEngine {
       this.#docker.listContainers({ all: true, filters, abortSignal }),
     )
     const found = labelled.find(({ Labels, Names }) => hasTaskName(Labels, Names))
-    const info = found === undefined ? null : await this.#find(found.Id)
+    const info = found === undefined ? null : await this.#findOwned(found.Id)
     if (info === null || info.State.Status === 'created') return
     const container = this.#docker.getContainer(info.Id)
     const source = { container, isTerminal: info.Config.Tty, calls: this.#calls, signal, openedAt }
     yield* openDockerLog(source, query)
   }
 
-  watch(listener: (id: string) => void, resumed?: () => void): () => void {
-    const watcher = { listener, resumed }
+  watch(onEvent: (id: string) => void, resumed?: () => void): () => void {
+    const watcher = { listener: onEvent, resumed }
     this.#watchers.add(watcher)
     return () => void this.#watchers.delete(watcher)
   }
@@ -241,14 +244,17 @@ export class DockerEngine implements ContainerEngine {
     return this.#bridge.remove()
   }
 
-  /** Containers live on. */
+  /** Ends the event streams. The containers keep running. */
   close(): Promise<void> {
     this.#watchers.clear()
     for (const events of this.#events) events.close()
     return Promise.resolve()
   }
 
-  async #createOn(attachment: Attachment, request: ContainerRequest): Promise<ContainerHandle> {
+  async #createOn(
+    attachment: NetworkAttachment,
+    request: ContainerRequest,
+  ): Promise<ContainerHandle> {
     const labels = {
       ...ownerLabels(this.#owner, request, attachment.address),
       [liveRestoreLabel]: String(this.#hasLiveRestore),
@@ -261,7 +267,7 @@ export class DockerEngine implements ContainerEngine {
     return { id }
   }
 
-  async #mustAccept(signal: AbortSignal): Promise<void> {
+  async #requireAccepting(signal: AbortSignal): Promise<void> {
     if (await isShuttingDown(this.#interruptionDeps.socketPath, signal)) {
       throw engineFault('engine/unreachable', 'the engine is shutting down')
     }
@@ -273,32 +279,34 @@ export class DockerEngine implements ContainerEngine {
     )
   }
 
-  /** Null when there is none, or when it is not ours: what is not ours does not exist for us. */
-  async #find(idOrName: string): Promise<ContainerInspectInfo | null> {
+  /**
+   * Inspects a container. One that belongs to another node or to the operator counts as missing.
+   */
+  async #findOwned(idOrName: string): Promise<ContainerInspectInfo | null> {
     const info = await this.#inspectAny(idOrName)
-    return info !== null && isOwn(info, this.#owner) ? info : null
+    return info !== null && isOwnedBy(info, this.#owner) ? info : null
   }
 
-  async #own(id: string): Promise<ContainerInspectInfo> {
-    const info = await this.#find(id)
+  async #getOwned(id: string): Promise<ContainerInspectInfo> {
+    const info = await this.#findOwned(id)
     if (info === null) throw engineFault('engine/no-such-container', `no such container: ${id}`)
     return info
   }
 
-  /** What it would ignore, we refuse by name. */
-  async #mustKnow({ settings }: ContainerRequest): Promise<void> {
-    const needs = apiNeeds(settings)
-    if (needs.length === 0) return
+  /** Rejects a request with a field that this engine's API version would silently ignore. */
+  async #requireApiSupport({ settings }: ContainerRequest): Promise<void> {
+    const requirements = apiRequirements(settings)
+    if (requirements.length === 0) return
     const api = await this.#calls.run((signal) => this.#client.negotiate(signal))
-    const missing = needs.find(({ minor }) => minor > api.minor)
+    const missing = requirements.find(({ minor }) => minor > api.minor)
     if (missing === undefined) return
-    const because = `Docker ${api.engineVersion} with its API 1.${api.minor} would ignore it`
+    const reason = `Docker ${api.engineVersion} with its API 1.${api.minor} would ignore it`
     const { field, minor } = missing
-    throw engineFault('engine/refused', `${field} needs Docker's API 1.${minor}: ${because}`)
+    throw engineFault('engine/refused', `${field} needs Docker's API 1.${minor}: ${reason}`)
   }
 
-  async #ofTask({ name, taskId }: ContainerRequest): Promise<ContainerHandle | null> {
-    const info = await this.#find(name)
+  async #findByTask({ name, taskId }: ContainerRequest): Promise<ContainerHandle | null> {
+    const info = await this.#findOwned(name)
     if (info === null || info.Config.Labels['mesh.task'] !== taskId) return null
     return { id: info.Id }
   }
@@ -311,32 +319,33 @@ export class DockerEngine implements ContainerEngine {
     )
   }
 
-  /** Fine when it has ended meanwhile. */
+  /** Sends a signal. Succeeds if the container has exited in the meantime. */
   async #kill(id: string, signal: string): Promise<void> {
     try {
       await this.#calls.find((abortSignal) =>
         this.#docker.getContainer(id).kill({ signal, abortSignal }),
       )
     } catch (error) {
-      if (isUnreachable(error) || (await this.#find(id))?.State.Running === true) throw error
+      if (isUnreachable(error) || (await this.#findOwned(id))?.State.Running === true) throw error
     }
   }
 
-  async #hasEndedWithin(id: string, withinMs: number): Promise<boolean> {
+  /** Returns whether the container has exited within `timeoutMs`. */
+  async #waitForExit(id: string, timeoutMs: number): Promise<boolean> {
     try {
       await this.#calls.find((abortSignal) => {
         return this.#docker.getContainer(id).wait({ condition: 'not-running', abortSignal })
-      }, withinMs)
+      }, timeoutMs)
       return true
     } catch (error) {
       if (!isUnreachable(error)) throw error
-      // Docker did not answer in time because it waits, or because it is gone: this call will tell.
-      return (await this.#find(id))?.State.Running !== true
+      // Either the container still runs or the engine is down. An inspection shows which.
+      return (await this.#findOwned(id))?.State.Running !== true
     }
   }
 
-  /** Not every log driver can be read; then there is nothing to tell. */
-  async #lastLine(id: string, hasTty: boolean): Promise<string | null> {
+  /** Returns the last line of the log, or null if there is none or the log driver is write-only. */
+  async #readLastLine(id: string, hasTty: boolean): Promise<string | null> {
     try {
       // Not dockerode's `logs`: it returns a parsed value if a terminal's output is valid JSON.
       const container = this.#docker.getContainer(id)
@@ -353,11 +362,11 @@ export class DockerEngine implements ContainerEngine {
 }
 
 interface Watcher {
-  readonly listener: (id: string) => void
-  readonly resumed: (() => void) | undefined
+  readonly onEvent: (id: string) => void
+  readonly onReconnect: (() => void) | undefined
 }
 
-const isNameConflict = (error: unknown): boolean => statusOf(error) === 409
+const isNameConflict = (error: unknown): boolean => httpStatusOf(error) === 409
 
 interface EngineInfo {
   readonly ServerVersion: string

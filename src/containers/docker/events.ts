@@ -1,19 +1,21 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
+import { backoffMs } from '../../../mesh/base/backoff.ts'
+import { type Clock, sleep } from '../../../mesh/base/clock.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import type { DockerClient } from './docker-client.ts'
-import { becauseOf } from '../engine-fault.ts'
-import { readJsonLines } from './json-lines.ts'
+import { failureReason } from '../engine-fault.ts'
+import { readJsonLines } from './calls.ts'
 
+/** Selects the events of a `DockerEvents` stream, and receives them. */
 export interface DockerEventsOptions {
   readonly client: DockerClient
   /** Docker's event filters, for events of type `container` or `network`. */
   readonly filters: Readonly<Record<string, string[]>>
   readonly clock: Clock
   readonly log: Log
-  /** Something happened to a container. */
-  readonly happened: (id: string) => void
-  /** Events may have been missed: whatever is known may have changed. */
-  readonly resumed: () => void
+  /** Called with the id of the container that an event concerns. */
+  readonly onEvent: (id: string) => void
+  /** Called whenever the stream opens. Events before that may have been missed. */
+  readonly onConnect: () => void
 }
 
 interface EngineEvent {
@@ -22,14 +24,14 @@ interface EngineEvent {
   readonly Actor?: { readonly ID?: unknown; readonly Attributes?: { readonly container?: unknown } }
 }
 
-const firstRetryMs = 250
+const initialRetryMs = 250
 const maxRetryMs = 5_000
 
-/** Docker's events of our containers; a stream that breaks is opened again, for as long as it lives. */
+/** Follows Docker's `GET /events`, and reconnects with back-off until it is closed. */
 export class DockerEvents {
   readonly #options: DockerEventsOptions
   readonly #controller = new AbortController()
-  #wake = (): void => {}
+  #failures = 0
 
   constructor(options: DockerEventsOptions) {
     this.#options = options
@@ -38,7 +40,6 @@ export class DockerEvents {
 
   close(): void {
     this.#controller.abort()
-    this.#wake()
   }
 
   get #isClosed(): boolean {
@@ -46,49 +47,37 @@ export class DockerEvents {
   }
 
   async #run(): Promise<void> {
-    let retryMs = firstRetryMs
     while (!this.#isClosed) {
       try {
-        await this.#follow(() => {
-          retryMs = firstRetryMs
-        })
+        await this.#follow()
       } catch (error) {
-        const because = becauseOf(error)
-        if (!this.#isClosed) this.#options.log.debug({ because }, 'docker events broke off')
+        const reason = failureReason(error)
+        if (!this.#isClosed)
+          this.#options.log.debug({ because: reason }, 'docker event stream failed')
       }
       if (this.#isClosed) return
       // With socket activation, the end of this stream is the only sign of an engine restart.
-      this.#options.client.forgetVersion()
-      await this.#pause(retryMs)
-      retryMs = Math.min(2 * retryMs, maxRetryMs)
+      this.#options.client.resetVersion()
+      const delayMs = backoffMs(this.#failures++, initialRetryMs, maxRetryMs)
+      await sleep(this.#options.clock, delayMs, this.#controller.signal)
     }
   }
 
-  async #follow(opened: () => void): Promise<void> {
-    const { client, filters, happened, resumed } = this.#options
+  async #follow(): Promise<void> {
+    const { client, filters, onEvent, onConnect } = this.#options
     const stream = await client.docker.getEvents({
       filters,
       abortSignal: this.#controller.signal,
     })
-    opened()
-    resumed()
-    for await (const event of readJsonLines(stream as AsyncIterable<Buffer>)) {
+    this.#failures = 0
+    onConnect()
+    for await (const event of readJsonLines(stream)) {
       // The top-level `id` is gone from API 1.52; every supported version has `Actor.ID`.
       const { Type, Actor, Action } = event as EngineEvent
       const id = Type === 'network' ? Actor?.Attributes?.container : Actor?.ID
-      // Health checks are executions, three events each; what comes of them is an event of its own.
-      const isExecution = typeof Action === 'string' && Action.startsWith('exec_')
-      if (typeof id === 'string' && !isExecution) happened(id)
+      // Each health check emits three `exec_*` events. A change of health is a separate event.
+      const isExec = typeof Action === 'string' && Action.startsWith('exec_')
+      if (typeof id === 'string' && !isExec) onEvent(id)
     }
-  }
-
-  #pause(ms: number): Promise<void> {
-    return new Promise((resolve) => {
-      const cancel = this.#options.clock.after(ms, resolve)
-      this.#wake = () => {
-        cancel()
-        resolve()
-      }
-    })
   }
 }

@@ -1,18 +1,17 @@
 import type Docker from 'dockerode'
-import type { Clock } from '../../../mesh/base/clock.ts'
+import { type Clock, Watchdog } from '../../../mesh/base/clock.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import { isWhoami, whoamiImage } from '../../model/process-runtime.ts'
 import { isImmutableImage } from '../../formats/image-reference.ts'
-import type { CreateWatch } from '../container-engine.ts'
-import type { DockerCalls } from './calls.ts'
-import { becauseOf, engineFault, isUnreachable } from '../engine-fault.ts'
-import { readJsonLines } from './json-lines.ts'
+import type { CreateObserver } from '../container-engine.ts'
+import { type DockerCalls, readJsonLines } from './calls.ts'
+import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
 import { PullProgress } from './pull-progress.ts'
-import { Silence } from './stall-timer.ts'
 import { buildWhoamiImage, isWhoamiCurrent } from '../whoami/whoami-image.ts'
 
-/** However well it goes. */
+/** Upper bound of a pull, even if it keeps making progress. */
 const transferTimeoutMs = 30 * 60_000
+const stallCheckMs = 5_000
 
 /** How long a transfer may go without progress. */
 interface StallTimeouts {
@@ -29,30 +28,32 @@ const withoutLocalImage: StallTimeouts = { responseMs: 3 * 60_000, progressMs: 3
  */
 const withLocalImage: StallTimeouts = { responseMs: 10_000, progressMs: 60_000 }
 
+/** An image reference, and the `X-Registry-Auth` value to pull it with. */
 export interface ImagePullOptions {
   readonly image: string
   readonly registryAuth: string | null
 }
 
+/** A pull or a build in progress, shared by all tasks that wait for it. */
 interface Transfer {
   readonly done: Promise<void>
   readonly controller: AbortController
-  readonly watchers: Set<CreateWatch>
+  readonly observers: Set<CreateObserver>
   /** True once the engine has resolved the reference to a manifest. */
   isResolved: boolean
 }
 
-interface TransferWatch extends CreateWatch {
-  readonly resolved: () => void
+interface TransferObserver extends CreateObserver {
+  readonly onResolved: () => void
 }
 
-/** Sees to it that an image is there before a container is made from it. */
+/** Makes images available on the engine: pulls them, or builds the built-in image. */
 export class DockerImages {
   readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #clock: Clock
   readonly #log: Log
-  /** Two tasks that want the same image with the same rights wait for one transfer. */
+  /** Keyed by image and credentials: tasks share a transfer only if both are equal. */
   readonly #transfers = new Map<string, Transfer>()
 
   constructor(docker: Docker, calls: DockerCalls, { clock, log }: { clock: Clock; log: Log }) {
@@ -67,68 +68,73 @@ export class DockerImages {
    * A tag is pulled every time, and the local image is used if that pull fails.
    *
    * @throws MeshError `engine/image-missing` or `engine/registry-silent` if there is no local image
-   *   and the pull fails; `engine/unreachable`; `engine/refused` if `watch.signal` aborts.
+   *   and the pull fails; `engine/unreachable`; `engine/refused` if `observer.signal` aborts.
    */
-  async ensure(wish: ImagePullOptions, watch: CreateWatch): Promise<void> {
-    const transfer = this.#join(wish)
+  async ensure(options: ImagePullOptions, observer: CreateObserver): Promise<void> {
+    const transfer = this.#join(options)
     // The tag may have been pushed again since a running pull resolved it.
-    const mayBeStale = transfer.isResolved && !isImmutableImage(wish.image)
-    await this.#await(transfer, watch)
-    if (mayBeStale) await this.#await(this.#join(wish), watch)
+    const mayBeStale = transfer.isResolved && !isImmutableImage(options.image)
+    await this.#waitFor(transfer, observer)
+    if (mayBeStale) await this.#waitFor(this.#join(options), observer)
   }
 
-  async #await(transfer: Transfer, watch: CreateWatch): Promise<void> {
-    transfer.watchers.add(watch)
-    const leave = (): void => {
-      transfer.watchers.delete(watch)
-      if (transfer.watchers.size === 0) transfer.controller.abort()
+  async #waitFor(transfer: Transfer, observer: CreateObserver): Promise<void> {
+    transfer.observers.add(observer)
+    const detach = (): void => {
+      transfer.observers.delete(observer)
+      if (transfer.observers.size === 0) transfer.controller.abort()
     }
-    const { promise: unwanted, reject } = Promise.withResolvers<never>()
-    const giveUp = (): void => reject(engineFault('engine/refused', 'not wanted any more'))
-    watch.signal.addEventListener('abort', giveUp, { once: true })
+    const { promise: cancelled, reject } = Promise.withResolvers<never>()
+    const cancel = (): void => reject(engineFault('engine/refused', 'the image pull was cancelled'))
+    observer.signal.addEventListener('abort', cancel, { once: true })
     try {
-      if (watch.signal.aborted) giveUp()
-      await Promise.race([transfer.done, unwanted])
+      if (observer.signal.aborted) cancel()
+      await Promise.race([transfer.done, cancelled])
     } finally {
-      watch.signal.removeEventListener('abort', giveUp)
-      leave()
+      observer.signal.removeEventListener('abort', cancel)
+      detach()
     }
   }
 
-  #join(wish: ImagePullOptions): Transfer {
-    const key = `${wish.image} ${wish.registryAuth ?? ''}`
+  /** Returns the transfer in progress for these options, or starts one. */
+  #join(options: ImagePullOptions): Transfer {
+    const key = `${options.image} ${options.registryAuth ?? ''}`
     const running = this.#transfers.get(key)
     if (running !== undefined && !running.controller.signal.aborted) return running
     const controller = new AbortController()
-    const watchers = new Set<CreateWatch>()
-    const tell = (text: string): void => {
-      for (const { progress } of watchers) progress(text)
+    const observers = new Set<CreateObserver>()
+    const broadcast = (text: string): void => {
+      for (const { onProgress: progress } of observers) progress(text)
     }
-    const resolved = (): void => void (transfer.isResolved = true)
-    const done = this.#fetch(wish, { signal: controller.signal, progress: tell, resolved })
-    const transfer: Transfer = { done, controller, watchers, isResolved: false }
+    const onResolved = (): void => void (transfer.isResolved = true)
+    const done = this.#fetch(options, {
+      signal: controller.signal,
+      onProgress: broadcast,
+      onResolved,
+    })
+    const transfer: Transfer = { done, controller, observers, isResolved: false }
     this.#transfers.set(key, transfer)
-    const forget = (): void => {
+    const unregister = (): void => {
       if (this.#transfers.get(key) === transfer) this.#transfers.delete(key)
     }
-    // Whoever waits hears of the failure; when nobody does any more, nobody needs to.
-    done.then(forget, forget)
+    // This also handles the rejection, in case no task waits any more.
+    done.then(unregister, unregister)
     return transfer
   }
 
-  async #fetch(wish: ImagePullOptions, watch: TransferWatch): Promise<void> {
-    const { image } = wish
+  async #fetch(options: ImagePullOptions, observer: TransferObserver): Promise<void> {
+    const { image } = options
     const found = await this.#calls.find(() => this.#docker.getImage(encodeURI(image)).inspect())
     if (isWhoami(image)) {
-      if (found === null || !isWhoamiCurrent(found.Config.Labels ?? {})) await this.#build(watch)
+      if (found === null || !isWhoamiCurrent(found.Config.Labels ?? {})) await this.#build(observer)
       return
     }
     if (found !== null && isImmutableImage(image)) return
     try {
-      await this.#pull(wish, watch, found === null ? withoutLocalImage : withLocalImage)
+      await this.#pull(options, observer, found === null ? withoutLocalImage : withLocalImage)
     } catch (error) {
       if (isUnreachable(error)) throw error
-      const reason = becauseOf(error)
+      const reason = failureReason(error)
       if (found === null) {
         const code = isPermanent(reason) ? 'engine/image-missing' : 'engine/registry-silent'
         throw engineFault(
@@ -141,68 +147,76 @@ export class DockerImages {
     }
   }
 
-  #build(watch: TransferWatch): Promise<void> {
+  #build(observer: TransferObserver): Promise<void> {
     this.#log.info({ image: whoamiImage }, 'building the built-in image')
-    const progress = (): void => watch.progress('building the built-in image')
+    const progress = (): void => observer.onProgress('building the built-in image')
     return this.#transfer(
       (signal) => buildWhoamiImage(this.#docker, signal),
-      { ...watch, progress, image: whoamiImage },
+      { ...observer, onProgress: progress, image: whoamiImage },
       withoutLocalImage,
     )
   }
 
-  #pull(wish: ImagePullOptions, watch: TransferWatch, timeouts: StallTimeouts): Promise<void> {
-    const { image, registryAuth } = wish
-    this.#log.info({ image }, 'pulling')
+  #pull(
+    options: ImagePullOptions,
+    observer: TransferObserver,
+    timeouts: StallTimeouts,
+  ): Promise<void> {
+    const { image, registryAuth } = options
+    this.#log.info({ image }, 'pulling image')
     const auth = registryAuth === null ? {} : { authconfig: { base64: registryAuth } }
     return this.#transfer(
       (abortSignal) =>
         this.#docker.createImage({ fromImage: withTag(image), ...auth, abortSignal }),
-      { ...watch, image },
+      { ...observer, image },
       timeouts,
     )
   }
 
   /**
-   * Follows the progress to its end: Docker says 200 first, and in it what went wrong. Whoever is
-   * late here is the registry: the engine is not to blame.
+   * Reads a progress stream to its end. Docker responds with 200 first and reports errors in the
+   * stream. A timeout is attributed to the registry, so that the engine stays healthy.
    */
   async #transfer(
-    begin: (signal: AbortSignal) => Promise<NodeJS.ReadableStream>,
-    { signal: unwanted, progress, resolved, image }: TransferWatch & { readonly image: string },
+    request: (signal: AbortSignal) => Promise<NodeJS.ReadableStream>,
+    {
+      signal: cancelled,
+      onProgress: progress,
+      onResolved,
+      image,
+    }: TransferObserver & { readonly image: string },
     { responseMs, progressMs }: StallTimeouts,
   ): Promise<void> {
-    const sums = new PullProgress(image)
-    const late = new AbortController()
-    const isLate = (because: string): void =>
-      late.abort(engineFault('engine/registry-silent', because))
-    using silence = new Silence({
-      clock: this.#clock,
-      limitMs: progressMs,
-      goesOn: (seconds) => progress(`${sums.text}: no word for ${seconds} s`),
-      tooLong: (seconds) => isLate(`no word for ${seconds} s`),
+    const summary = new PullProgress(image)
+    const deadline = new AbortController()
+    const timeOut = (reason: string): void =>
+      deadline.abort(engineFault('engine/registry-silent', reason))
+    using watchdog = new Watchdog(this.#clock, stallCheckMs, (silentMs) => {
+      const stalled = `no progress for ${silentMs / 1000} s`
+      if (silentMs >= progressMs) timeOut(stalled)
+      else if (silentMs > 0) progress(`${summary.text}: ${stalled}`)
     })
-    const endResponseLimit = this.#clock.after(responseMs, () =>
-      isLate(`no response from the registry within ${responseMs / 1000} s`),
+    const cancelResponseTimer = this.#clock.after(responseMs, () =>
+      timeOut(`no response from the registry within ${responseMs / 1000} s`),
     )
-    const endLimit = this.#clock.after(transferTimeoutMs, () =>
-      isLate(`not done after ${transferTimeoutMs / 60_000} minutes`),
+    const cancelTransferTimer = this.#clock.after(transferTimeoutMs, () =>
+      timeOut(`not done after ${transferTimeoutMs / 60_000} minutes`),
     )
     try {
-      await this.#calls.until(late.signal, async (signal) => {
-        const stream = await begin(AbortSignal.any([signal, unwanted]))
-        for await (const line of readJsonLines(stream as AsyncIterable<Buffer>)) {
-          endResponseLimit()
-          resolved()
+      await this.#calls.runUntil(deadline.signal, async (signal) => {
+        const stream = await request(AbortSignal.any([signal, cancelled]))
+        for await (const line of readJsonLines(stream)) {
+          cancelResponseTimer()
+          onResolved()
           if (typeof line['error'] === 'string') throw engineFault('engine/refused', line['error'])
-          if (!sums.add(line)) continue
-          silence.heard()
-          progress(sums.text)
+          if (!summary.add(line)) continue
+          watchdog.feed()
+          progress(summary.text)
         }
       })
     } finally {
-      endResponseLimit()
-      endLimit()
+      cancelResponseTimer()
+      cancelTransferTimer()
     }
   }
 }
@@ -219,7 +233,7 @@ const permanentErrors = [
 
 const isPermanent = (reason: string): boolean => permanentErrors.some((each) => each.test(reason))
 
-/** Without a tag Docker would pull all of them. */
+/** Adds `:latest` to a reference without a tag or digest. Docker would otherwise pull every tag. */
 export function withTag(image: string): string {
   const name = image.slice(image.lastIndexOf('/') + 1)
   return name.includes(':') || name.includes('@') ? image : `${image}:latest`

@@ -1,5 +1,5 @@
 /**
- * Tells a program that completed from one that its engine or machine stopped.
+ * Distinguishes a program that completed from one that its engine or machine stopped.
  *
  * A stopping engine sends SIGTERM, and a well-behaved server then exits with 0. The engine records
  * nothing that sets this apart from a completion, so the time of the exit decides: it is an
@@ -16,6 +16,7 @@ import type { DockerCalls } from './calls.ts'
 /** Marks a container that was created while the engine had `live-restore` enabled. */
 export const liveRestoreLabel = 'mesh.live-restore'
 
+/** Access to the engine, both through the API client and through its socket. */
 export interface InterruptionDeps {
   readonly socketPath: string
   readonly docker: Docker
@@ -66,8 +67,9 @@ export function isShuttingDown(socketPath: string, signal: AbortSignal): Promise
 }
 
 /**
- * The API has no start time. But an engine creates its default network anew at each start, after it
- * has stopped the containers that survived a crash. With `--bridge=none`, the socket's age must do.
+ * Estimates when the engine started, which the API does not report. An engine recreates its default
+ * network at each start, after it has stopped the containers that survived a crash. With
+ * `--bridge=none`, the modification time of the socket is used.
  */
 async function engineStartMs({ socketPath, docker, calls }: InterruptionDeps): Promise<number> {
   const bridge = await calls.find(() => docker.getNetwork('bridge').inspect())

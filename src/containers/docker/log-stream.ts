@@ -2,17 +2,19 @@ import type { LogLine } from '../../model/container-status.ts'
 import { engineFault } from '../engine-fault.ts'
 
 const headerBytes = 8
-/** Docker's own messages have at most 16 KiB; details of a log driver come on top. */
+/** Docker's messages have at most 16 KiB of text, plus the log driver's attributes. */
 const maxFrameBytes = 1024 * 1024
 const timestampAfterCr = /(?<=^|\r)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z/g
 const space = 0x20
 const newline = 0x0a
 
 /**
- * Docker's stream of a container's log, asked for with timestamps and details: frames, or bare lines
- * where the container has a terminal.
+ * Parses the response of `GET /containers/{id}/logs` with `timestamps` and `details`. It consists
+ * of multiplexed frames, or of bare lines if the container has a terminal.
+ *
+ * @throws MeshError `engine/refused` if a message exceeds 1 MiB.
  */
-export async function* readDockerLog(
+export async function* parseDockerLog(
   stream: AsyncIterable<Buffer>,
   isTerminal: boolean,
 ): AsyncGenerator<LogLine> {
@@ -20,29 +22,31 @@ export async function* readDockerLog(
   let rest: Buffer = Buffer.alloc(0)
   for await (const chunk of stream) {
     rest = rest.length === 0 ? chunk : Buffer.concat([rest, chunk])
-    for (let part = next(rest); part !== null; part = next(rest)) {
-      rest = rest.subarray(part.length)
-      const line = parseMessage(part)
+    for (let raw = next(rest); raw !== null; raw = next(rest)) {
+      rest = rest.subarray(raw.length)
+      const line = parseMessage(raw)
       if (line !== null) yield line
     }
-    if (rest.length > maxFrameBytes) throw engineFault('engine/refused', 'an endless log message')
+    if (rest.length > maxFrameBytes) throw engineFault('engine/refused', 'log message is too long')
   }
   const last = isTerminal ? parseMessage({ stream: 'stdout', message: rest }) : null
   if (last !== null) yield last
 }
 
-interface Part {
-  /** What it takes of the stream. */
+interface RawMessage {
+  /** Bytes consumed from the stream, including any header. */
   readonly length: number
   readonly stream: LogLine['stream']
   readonly message: Buffer
 }
 
-/** stream(1) 0(3) length(4), then the message. */
-function nextFrame(bytes: Buffer): Part | null {
+/**
+ * A frame is `stream(1) zero(3) length(4, big-endian) message`. Returns null if it is incomplete.
+ */
+function nextFrame(bytes: Buffer): RawMessage | null {
   if (bytes.length < headerBytes) return null
   const length = headerBytes + bytes.readUInt32BE(4)
-  if (length > maxFrameBytes) throw engineFault('engine/refused', 'an endless log message')
+  if (length > maxFrameBytes) throw engineFault('engine/refused', 'log message is too long')
   if (bytes.length < length) return null
   const stream = bytes[0] === 1 ? 'stdout' : 'stderr'
   return { length, stream, message: bytes.subarray(headerBytes, length) }
@@ -55,7 +59,7 @@ function nextFrame(bytes: Buffer): Part | null {
  * first. A message therefore ends at a newline or where its prefix repeats. Counting bytes would not
  * do: the json-file driver replaces each byte that is not UTF-8 with three.
  */
-function terminalSplitter(): (bytes: Buffer) => Part | null {
+function terminalSplitter(): (bytes: Buffer) => RawMessage | null {
   let previousPrefix: Buffer = Buffer.alloc(0)
   return (bytes) => {
     const lineEnd = bytes.indexOf(newline) + 1
@@ -87,7 +91,7 @@ function unterminatedEnd(line: Buffer, prefix: Buffer, textLength: number): numb
 }
 
 /** Parses `time attributes text`; null if the prefix is incomplete. */
-function parseMessage({ message, stream }: Omit<Part, 'length'>): LogLine | null {
+function parseMessage({ message, stream }: Omit<RawMessage, 'length'>): LogLine | null {
   const first = message.indexOf(space)
   const second = message.indexOf(space, first + 1)
   if (first < 0 || second < 0) return null

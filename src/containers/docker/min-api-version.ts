@@ -1,32 +1,39 @@
 import type { ContainerSettings, Mount } from '../../model/container-spec.ts'
 
-/** A field that an older Docker drops without a word. */
-export interface ApiNeed {
+/** A container setting that an engine with an older API version silently ignores. */
+export interface ApiRequirement {
   readonly field: string
-  /** The API's minor version that brought it. */
+  /** The field was introduced in API version `1.<minor>`. */
   readonly minor: number
 }
 
-/** What of these settings not every Docker that we can talk to (API 1.41) knows. */
-export function apiNeeds({ Healthcheck, Mounts = [] }: ContainerSettings): readonly ApiNeed[] {
-  const health: ApiNeed[] =
+/** Returns the settings in use that need a newer API than 1.41, the oldest that meshd supports. */
+export function apiRequirements({
+  Healthcheck,
+  Mounts = [],
+}: ContainerSettings): readonly ApiRequirement[] {
+  const health: ApiRequirement[] =
     (Healthcheck?.StartInterval ?? 0) > 0 ? [{ field: 'Healthcheck.StartInterval', minor: 44 }] : []
-  return [...health, ...Mounts.flatMap(mountNeeds)]
+  return [...health, ...Mounts.flatMap(mountRequirements)]
 }
 
-function mountNeeds({ BindOptions: bind, VolumeOptions, TmpfsOptions }: Mount): ApiNeed[] {
-  const needs: (ApiNeed & { readonly isUsed: boolean })[] = [
+function mountRequirements({
+  BindOptions: bind,
+  VolumeOptions,
+  TmpfsOptions,
+}: Mount): ApiRequirement[] {
+  const requirements: (ApiRequirement & { readonly isUsed: boolean })[] = [
     { field: 'CreateMountpoint', minor: 42, isUsed: bind?.CreateMountpoint === true },
     { field: 'ReadOnlyNonRecursive', minor: 44, isUsed: bind?.ReadOnlyNonRecursive === true },
     { field: 'ReadOnlyForceRecursive', minor: 44, isUsed: bind?.ReadOnlyForceRecursive === true },
     { field: 'Subpath', minor: 45, isUsed: (VolumeOptions?.Subpath ?? '') !== '' },
     { field: 'Options', minor: 46, isUsed: (TmpfsOptions?.Options ?? []).length > 0 },
   ]
-  return needs
+  return requirements
     .filter(({ isUsed }) => isUsed)
     .map(({ field, minor }) => ({ field: `Mounts.${field}`, minor }))
 }
 
-/** The API's version as Docker says it, `1.41`; 0 for what is not understood. */
+/** Returns the minor number of an API version such as `1.41`, or 0 if it is malformed. */
 export const minorOf = (apiVersion: string): number =>
   Number(/^1\.(\d+)$/.exec(apiVersion)?.[1] ?? 0)

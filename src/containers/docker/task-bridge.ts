@@ -1,3 +1,6 @@
+import { getServers } from 'node:dns'
+import { readFile } from 'node:fs/promises'
+import { endianness, networkInterfaces } from 'node:os'
 import type Docker from 'dockerode'
 import type { NetworkInspectInfo } from 'dockerode'
 import { z } from 'zod'
@@ -5,11 +8,11 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Disk } from '../../../mesh/base/disk.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import { AddressAllocator, chooseSubnet, engineRange } from '../../model/task-addresses.ts'
-import { type DockerCalls, statusOf } from './calls.ts'
-import { bridgeNameOf, type Owner } from './state.ts'
-import { becauseOf, engineFault, isUnreachable } from '../engine-fault.ts'
-import { hostNetworks } from './host-networks.ts'
+import { type DockerCalls, httpStatusOf } from './calls.ts'
+import { bridgeNameOf, type ContainerOwner } from './container-state.ts'
+import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
 
+/** What a `TaskBridge` needs: the engine, and a disk for the allocated addresses. */
 export interface TaskBridgeDeps {
   readonly docker: Docker
   readonly calls: DockerCalls
@@ -20,8 +23,8 @@ export interface TaskBridgeDeps {
   readonly nodeAddresses: () => readonly string[]
 }
 
-/** Where a container is attached. */
-export interface Attachment {
+/** A container's network, by name, and its IPv4 address on it. */
+export interface NetworkAttachment {
   readonly network: string
   readonly address: string
 }
@@ -48,7 +51,7 @@ const inheritedOptions = new Set([
  * container runs on it (`docker network prune`), so it is looked up before every use.
  */
 export class TaskBridge {
-  readonly #owner: Owner
+  readonly #owner: ContainerOwner
   readonly #name: string
   readonly #deps: TaskBridgeDeps
   readonly #loaded: Promise<void>
@@ -58,7 +61,7 @@ export class TaskBridge {
   #lastSave: Promise<void> = Promise.resolve()
   #isSaveQueued = false
 
-  constructor(owner: Owner, deps: TaskBridgeDeps) {
+  constructor(owner: ContainerOwner, deps: TaskBridgeDeps) {
     this.#owner = owner
     this.#name = bridgeNameOf(owner)
     this.#deps = deps
@@ -76,12 +79,15 @@ export class TaskBridge {
    *
    * @throws MeshError `engine/refused` if there is no network or no free address.
    */
-  async withAddress<T>(create: (attachment: Attachment) => Promise<T>): Promise<T> {
+  async withAddress<T>(create: (attachment: NetworkAttachment) => Promise<T>): Promise<T> {
     const subnet = await this.ensure()
     const address = this.#allocator.allocate(subnet)
     if (address === null) {
       const reason = `network ${this.#name} (${subnet}) has no free address`
-      throw engineFault('engine/refused', `${reason}: those of ended tasks are free in 2 minutes`)
+      throw engineFault(
+        'engine/refused',
+        `${reason}: addresses of ended tasks are released after 2 minutes`,
+      )
     }
     try {
       await this.#save()
@@ -123,8 +129,8 @@ export class TaskBridge {
         return (this.#subnet = subnet)
       } catch (error) {
         if (isUnreachable(error)) throw error
-        const reason = becauseOf(error)
-        const isRace = statusOf(error) === 409 || /overlap/i.test(reason)
+        const reason = failureReason(error)
+        const isRace = httpStatusOf(error) === 409 || /overlap/i.test(reason)
         if (isRace && refused.push(subnet) < maxCreateAttempts) continue
         throw engineFault('engine/refused', `cannot create network ${this.#name}: ${reason}`, error)
       }
@@ -139,6 +145,7 @@ export class TaskBridge {
     throw engineFault('engine/refused', `${reason}: remove it with docker network rm`)
   }
 
+  /** Chooses a free subnet, and the options to inherit from the default bridge. */
   async #plan(refused: readonly string[]): Promise<{ subnet: string; options: object }> {
     const { docker, calls, nodeAddresses } = this.#deps
     const networks = await calls.run(() => docker.listNetworks())
@@ -205,4 +212,22 @@ export class TaskBridge {
     })
     return this.#lastSave
   }
+}
+
+/** Returns what a new bridge must not cover: the host's networks, routes and name servers. */
+async function hostNetworks(): Promise<string[]> {
+  const interfaces = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? [])
+  const routes = parseRoutes(await readFile('/proc/net/route', 'latin1'))
+  return [...interfaces.flatMap(({ cidr }) => cidr ?? []), ...routes, ...getServers()]
+}
+
+/** Returns the destinations in `/proc/net/route` as CIDR. The file has them in host byte order. */
+function parseRoutes(table: string): string[] {
+  const rows = table.trim().split('\n').slice(1)
+  return rows.map((row) => {
+    const [, destination = '', , , , , , mask = ''] = row.split(/\s+/)
+    const bytes = Buffer.from(destination, 'hex')
+    const prefixLength = Number.parseInt(mask, 16).toString(2).replaceAll('0', '').length
+    return `${(endianness() === 'LE' ? bytes.reverse() : bytes).join('.')}/${prefixLength}`
+  })
 }

@@ -1,25 +1,26 @@
+// Turns a container request into the command line and environment of a host process.
 import { findUnsupportedSetting, hostCommandOf, isWhoami } from '../../model/process-runtime.ts'
 import { whoamiSourcePath } from '../../runtime/paths.ts'
-import type { ContainerRequest } from '../container-engine.ts'
+import { identityEnv, type ContainerRequest } from '../container-engine.ts'
 import { engineFault } from '../engine-fault.ts'
-import { findProgram } from './find-program.ts'
 
-/** Why such a task cannot run without an image; null when it can. */
-export function processRefusal(request: ContainerRequest): string | null {
+/** Returns why a task cannot run as a host process, or null if it can. */
+export function unsupportedReason(request: ContainerRequest): string | null {
   if (request.command.length + request.args.length === 0 && !isWhoami(request.image)) {
     return `the process runtime cannot run image ${request.image} without a command`
   }
   const setting = findUnsupportedSetting(request.settings, request.logDriver)
-  return setting === null ? null : `the process runtime has no ${setting}`
+  return setting === null ? null : `the process runtime does not support ${setting}`
 }
 
 /**
- * The request as it may run where host commands are denied. It loses its environment: the built-in
- * image reads none of it, and NODE_OPTIONS or LD_PRELOAD would run other code.
+ * Restricts a request for a node that denies host commands. The environment is dropped: the
+ * built-in
+ * image needs none of it, and NODE_OPTIONS or LD_PRELOAD would run other code.
  *
  * @throws MeshError `engine/refused` if the task is more than the built-in image.
  */
-export function builtinOnly(request: ContainerRequest): ContainerRequest {
+export function restrictToBuiltin(request: ContainerRequest): ContainerRequest {
   const denied = hostCommandOf({
     image: request.image,
     argv: [...request.command, ...request.args],
@@ -29,39 +30,43 @@ export function builtinOnly(request: ContainerRequest): ContainerRequest {
   throw engineFault('engine/refused', `this node runs only the built-in image, not ${denied}`)
 }
 
-/** The program and its arguments; the program as a path, so that a wrong name is told by name. */
-export function commandLine(request: ContainerRequest, path: string): readonly string[] {
+/**
+ * Returns a task's argv. The program is resolved in `path` first, so that a missing one is reported
+ * by name and not as the shell's exit code 127.
+ *
+ * @throws MeshError `engine/no-such-command`.
+ */
+export async function commandLine(
+  request: ContainerRequest,
+  path: string,
+): Promise<readonly string[]> {
   const [command, ...rest] = [...request.command, ...request.args]
   if (command === undefined) return [process.execPath, whoamiSourcePath('whoami.ts')]
-  const program = findProgram(command, path)
+  // Loaded on demand: most daemons use Docker and never need it.
+  const { default: which } = await import('which')
+  // `which` would replace an empty PATH by the daemon's; execvp(3) searches the current directory.
+  const program = which.sync(command, { path: path || '.', nothrow: true })
   if (program === null) {
     throw engineFault('engine/no-such-command', `no such program in PATH: ${command}`)
   }
   return [program, ...rest]
 }
 
-/** `place` wins for PORT and HOST, which the ingress relies on; the spec wins for the rest. */
+/**
+ * Merges the spec's environment over `defaults`. The spec cannot change PORT and HOST, which the
+ * ingress relies on, or the `MESH_*` variables.
+ */
 export function taskEnvironment(
   request: ContainerRequest,
-  place: Readonly<Record<string, string>>,
+  defaults: Readonly<Record<string, string>>,
 ): Readonly<Record<string, string>> {
-  const environment: Record<string, string> = { ...place }
+  const environment: Record<string, string> = { ...defaults }
   for (const entry of request.env) {
     const at = entry.indexOf('=')
-    // A name alone takes the variable away, as in docker.
+    // As in Docker, a name without a value unsets the variable.
     if (at < 0) delete environment[entry]
     else environment[entry.slice(0, at)] = entry.slice(at + 1)
   }
-  const { PORT = '', HOST = '' } = place
-  return { ...environment, ...factEnvironment(request), PORT, HOST }
-}
-
-/** What a task is told of itself, whatever runs it. */
-export function factEnvironment({ facts }: ContainerRequest): Readonly<Record<string, string>> {
-  return {
-    MESH_TASK: facts.task,
-    MESH_SLOT: facts.slot,
-    MESH_NODE: facts.node,
-    MESH_SERVICE: facts.service,
-  }
+  const { PORT = '', HOST = '' } = defaults
+  return { ...environment, ...identityEnv(request), PORT, HOST }
 }

@@ -2,18 +2,23 @@ import { createSocket } from 'node:dgram'
 import { createServer, isIPv6, type AddressInfo } from 'node:net'
 import { engineFault } from '../engine-fault.ts'
 
-const maxTries = 20
+const maxAttempts = 20
 
-/** A port of `host` that nobody listens on now, with TCP or UDP, and that is none of `taken`. */
+/**
+ * Finds a port on `host` that is free for both TCP and UDP and is not in `taken`. The port is not
+ * reserved.
+ *
+ * @throws MeshError `engine/no-free-port`.
+ */
 export async function findFreePort(host: string, taken: ReadonlySet<number>): Promise<number> {
-  for (let attempt = 0; attempt < maxTries; attempt++) {
-    const port = await drawPort(host)
+  for (let attempt = 0; attempt < maxAttempts; attempt++) {
+    const port = await ephemeralTcpPort(host)
     if (!taken.has(port) && (await isFreeForUdp(host, port))) return port
   }
   throw engineFault('engine/no-free-port', `no free port on ${host}`)
 }
 
-function drawPort(host: string): Promise<number> {
+function ephemeralTcpPort(host: string): Promise<number> {
   return new Promise((resolve, reject) => {
     const server = createServer()
     server.once('error', (cause) =>

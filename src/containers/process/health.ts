@@ -1,15 +1,15 @@
 import { execFile, type ChildProcess } from 'node:child_process'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Healthcheck } from '../../model/container-spec.ts'
-import type { ContainerState } from '../container-engine.ts'
-import { lastLineOf } from '../last-line.ts'
+import { type ContainerState, lastLineOf } from '../container-engine.ts'
 
+/** A health check, and the environment and directory of the task that it checks. */
 export interface ProcessHealthOptions {
   readonly check: Healthcheck
   readonly env: Readonly<Record<string, string>>
   readonly cwd: string | undefined
   readonly clock: Clock
-  readonly changed: () => void
+  readonly onChange: () => void
 }
 
 const nsPerMs = 1e6
@@ -18,7 +18,11 @@ const defaultStartIntervalNs = 5e9
 const defaultRetries = 3
 const maxOutputBytes = 4096
 
-/** A health check as Docker runs it: first after one interval, unhealthy after so many failures. */
+/**
+ * Runs the health check of a process task by Docker's rules: the first check comes after one
+ * interval, failures in the start period do not count, and `Retries` failures in a row make the
+ * task unhealthy.
+ */
 export class ProcessHealth {
   readonly #options: ProcessHealthOptions
   readonly #startedAtMs: number
@@ -39,7 +43,7 @@ export class ProcessHealth {
     return this.#status
   }
 
-  /** What the last check printed. */
+  /** The last line that the latest check printed. */
   get output(): string | null {
     return this.#output
   }
@@ -52,8 +56,8 @@ export class ProcessHealth {
 
   get #isInStartPeriod(): boolean {
     const { check, clock } = this.#options
-    const sinceMs = clock.monotonicMs() - this.#startedAtMs
-    return this.#status === 'starting' && sinceMs < (check.StartPeriod ?? 0) / nsPerMs
+    const ageMs = clock.monotonicMs() - this.#startedAtMs
+    return this.#status === 'starting' && ageMs < (check.StartPeriod ?? 0) / nsPerMs
   }
 
   #schedule(): void {
@@ -78,7 +82,7 @@ export class ProcessHealth {
         this.#child = null
         if (this.#isClosed) return
         this.#output = lastLineOf(`${out}${err}`)
-        this.#judge(error === null)
+        this.#recordResult(error === null)
         this.#schedule()
       },
     )
@@ -93,29 +97,31 @@ export class ProcessHealth {
     this.#child?.kill('SIGKILL')
   }
 
-  #judge(isGood: boolean): void {
-    if (isGood) {
+  #recordResult(isSuccess: boolean): void {
+    if (isSuccess) {
       this.#failures = 0
-      return this.#become('healthy')
+      return this.#setStatus('healthy')
     }
     if (this.#isInStartPeriod) return
     this.#failures++
     const retries = this.#options.check.Retries || defaultRetries
-    if (this.#failures >= retries) this.#become('unhealthy')
+    if (this.#failures >= retries) this.#setStatus('unhealthy')
   }
 
-  #become(status: ContainerState['health']): void {
+  #setStatus(status: ContainerState['health']): void {
     if (this.#status === status) return
     this.#status = status
-    this.#options.changed()
+    this.#options.onChange()
   }
 }
 
-/** There is no image whose check would count: an empty test is none. */
-export const hasCheck = (check: Healthcheck | undefined): check is Healthcheck =>
+/**
+ * Whether the spec defines a test. An empty one means none, as there is no image to inherit from.
+ */
+export const hasHealthCheck = (check: Healthcheck | undefined): check is Healthcheck =>
   ['CMD', 'CMD-SHELL'].includes(check?.Test?.[0] ?? '')
 
 function commandOf({ Test = [] }: Healthcheck): readonly string[] {
-  const [kind, ...words] = Test
-  return kind === 'CMD-SHELL' ? ['/bin/sh', '-c', words.join(' ')] : words
+  const [kind, ...args] = Test
+  return kind === 'CMD-SHELL' ? ['/bin/sh', '-c', args.join(' ')] : args
 }

@@ -1,93 +1,97 @@
-import { lastLineOf } from '../last-line.ts'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
+import { lastLineOf } from '../container-engine.ts'
 
-/** Docker's limit too: what is longer comes as several messages, the first ones without an end. */
+/** As in Docker, a longer line is split into several messages. Only the last has the newline. */
 const maxMessageBytes = 16 * 1024
 const defaultCapacityBytes = 256 * 1024
-/** What a message costs beside its text. */
+/** Estimated memory per message, in addition to its text. */
 const overheadBytes = 128
 const newline = 0x0a
 
 type Stream = LogLine['stream']
 
 /**
- * The last messages of what a program printed, each with its time. Readers hold a place in it, not
- * messages: who reads slower than the program prints misses some, and costs nothing.
+ * A bounded in-memory log of a process task's stdout and stderr. A reader holds only a position, so
+ * a slow reader skips messages and uses no extra memory.
  */
 export class ProcessLog {
   readonly #nowMs: () => number
   readonly #capacityBytes: number
   #messages: LogLine[] = []
-  /** Number of the first message that is kept; numbers go up for ever. */
+  /** Index of the oldest retained message, counted from the start of the log. */
   #first = 0
   #bytes = 0
   #lastMs = 0
-  #sameMs = 0
+  #sequence = 0
   #hasEnded = false
-  readonly #open: Record<Stream, Buffer> = { stdout: Buffer.alloc(0), stderr: Buffer.alloc(0) }
-  readonly #waiting = new Set<() => void>()
+  readonly #partial: Record<Stream, Buffer> = { stdout: Buffer.alloc(0), stderr: Buffer.alloc(0) }
+  readonly #waiters = new Set<() => void>()
 
   constructor(nowMs: () => number, capacityBytes: number = defaultCapacityBytes) {
     this.#nowMs = nowMs
     this.#capacityBytes = capacityBytes
   }
 
+  /** Appends output. An incomplete line is held back until its end arrives. */
   push(stream: Stream, chunk: Buffer): void {
-    let rest = Buffer.concat([this.#open[stream], chunk])
+    let rest = Buffer.concat([this.#partial[stream], chunk])
     for (let end = messageEnd(rest); end > 0; end = messageEnd(rest)) {
       this.#append(stream, rest.subarray(0, end))
       rest = rest.subarray(end)
     }
-    this.#open[stream] = Buffer.from(rest)
+    this.#partial[stream] = Buffer.from(rest)
     this.#wake()
   }
 
-  /** Nothing will be printed any more: what has no line end never gets one, as in docker. */
+  /** Ends the log. As in Docker, an incomplete last line is stored without a newline. */
   end(): void {
     for (const stream of ['stdout', 'stderr'] as const) {
-      const rest = this.#open[stream]
-      this.#open[stream] = Buffer.alloc(0)
+      const rest = this.#partial[stream]
+      this.#partial[stream] = Buffer.alloc(0)
       if (rest.length > 0) this.#append(stream, rest)
     }
     this.#hasEnded = true
     this.#wake()
   }
 
-  /** The last line that says something, cut to a length that a table can show. */
+  /** Returns the last non-blank line, shortened to fit a table, or null. */
   lastLine(): string | null {
-    const said = this.#messages.findLast(({ text }) => decode(text).trim() !== '')
-    return said === undefined ? null : lastLineOf(decode(said.text))
+    const last = this.#messages.findLast(({ text }) => decode(text).trim() !== '')
+    return last === undefined ? null : lastLineOf(decode(last.text))
   }
 
+  /**
+   * Yields the messages that match `query`. When following, it ends with the log or with `signal`.
+   */
   async *read(query: LogQuery, signal: AbortSignal): AsyncGenerator<LogLine> {
-    let next = this.#startOf(query)
+    let next = this.#startIndex(query)
     while (!signal.aborted) {
       next = Math.max(next, this.#first)
       const message = this.#messages[next - this.#first]
       if (message !== undefined) {
         if (query.until !== null && message.at > query.until) return
         next++
-        if (isWanted(message, query)) yield message
+        if (matchesQuery(message, query)) yield message
       } else if (!query.follow || this.#hasEnded) return
-      else await this.#more(signal)
+      else await this.#waitForOutput(signal)
     }
   }
 
-  #startOf(query: LogQuery): number {
+  #startIndex(query: LogQuery): number {
     if (query.tail === null) return this.#first
-    let wanted = query.tail
+    let remaining = query.tail
     for (let at = this.#messages.length; at > 0; at--) {
-      if (wanted === 0) return this.#first + at
+      if (remaining === 0) return this.#first + at
       const message = this.#messages[at - 1]
-      if (message !== undefined && isWanted(message, query)) wanted--
+      if (message !== undefined && matchesQuery(message, query)) remaining--
     }
     return this.#first
   }
 
   #append(stream: Stream, bytes: Buffer): void {
-    // A copy: a slice would keep the whole chunk alive.
+    // Copy the bytes, because a slice would keep the entire chunk alive.
     const text = Buffer.from(bytes)
-    this.#messages.push({ at: this.#time(), stream, attributes: '', text })
+    this.#messages.push({ at: this.#nextTimestamp(), stream, attributes: '', text })
     this.#bytes += text.length + overheadBytes
     let surplus = 0
     while (this.#bytes > this.#capacityBytes) {
@@ -99,37 +103,37 @@ export class ProcessLog {
     this.#first += surplus
   }
 
-  /** Never the same twice, so that a reader can say where it stopped. */
-  #time(): string {
+  /** Timestamps are unique, so that a reader can resume: the nanoseconds hold a sequence number. */
+  #nextTimestamp(): string {
     const nowMs = Math.max(Math.floor(this.#nowMs()), this.#lastMs)
-    this.#sameMs = nowMs === this.#lastMs ? Math.min(this.#sameMs + 1, 999_999) : 0
+    this.#sequence = nowMs === this.#lastMs ? Math.min(this.#sequence + 1, 999_999) : 0
     this.#lastMs = nowMs
-    return `${new Date(nowMs).toISOString().slice(0, -1)}${String(this.#sameMs).padStart(6, '0')}Z`
+    return `${new Date(nowMs).toISOString().slice(0, -1)}${String(this.#sequence).padStart(6, '0')}Z`
   }
 
   #wake(): void {
-    const waiting = [...this.#waiting]
-    this.#waiting.clear()
+    const waiting = [...this.#waiters]
+    this.#waiters.clear()
     for (const resolve of waiting) resolve()
   }
 
-  #more(signal: AbortSignal): Promise<void> {
+  #waitForOutput(signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
-      const settle = (): void => {
-        this.#waiting.delete(settle)
-        signal.removeEventListener('abort', settle)
+      const finish = (): void => {
+        this.#waiters.delete(finish)
+        signal.removeEventListener('abort', finish)
         resolve()
       }
-      this.#waiting.add(settle)
-      signal.addEventListener('abort', settle)
+      this.#waiters.add(finish)
+      signal.addEventListener('abort', finish)
     })
   }
 }
 
-const isWanted = ({ stream, at }: LogLine, query: LogQuery): boolean =>
+const matchesQuery = ({ stream, at }: LogLine, query: LogQuery): boolean =>
   query[stream] && (query.since === null || at >= query.since)
 
-/** Length of the first whole message; 0 when there is none yet. */
+/** Returns the length of the first complete message, or 0 if there is none yet. */
 function messageEnd(bytes: Buffer): number {
   const at = bytes.indexOf(newline)
   if (at >= 0 && at < maxMessageBytes) return at + 1

@@ -2,7 +2,9 @@ import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { arch, availableParallelism, homedir, totalmem } from 'node:os'
 import type { Clock } from '../../../mesh/base/clock.ts'
+import { formatHostPort } from '../../../mesh/base/host-port.ts'
 import type { Log } from '../../../mesh/base/log.ts'
+import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import type { HostModePort } from '../../model/docker.ts'
 import type {
   ContainerEngine,
@@ -11,33 +13,31 @@ import type {
   ContainerState,
   EngineDescription,
 } from '../container-engine.ts'
-import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import { engineFault } from '../engine-fault.ts'
-import { builtinOnly, commandLine, processRefusal, taskEnvironment } from './command.ts'
+import { commandLine, restrictToBuiltin, taskEnvironment, unsupportedReason } from './command.ts'
 import { findFreePort } from './free-port.ts'
-import { hasCheck, ProcessHealth } from './health.ts'
-import { OneATurn } from './spawn-throttle.ts'
+import { hasHealthCheck, ProcessHealth } from './health.ts'
 import { ProcessLog } from './log.ts'
-import { stopSignalNumber } from './stop-signal.ts'
-import { SupervisedChild } from './supervised-child.ts'
+import { SpawnThrottle, stopSignalNumber, SupervisedChild } from './supervised-child.ts'
 
+/** The settings and dependencies of a `ProcessEngine`. */
 export interface ProcessEngineDeps {
   readonly clock: Clock
   readonly log: Log
   /** PATH and HOME of the daemon, which tasks inherit. */
   readonly environment: Readonly<Record<string, string | undefined>>
-  /** The node's own address, for tasks with host-mode ports; all addresses when it is absent. */
+  /** Where tasks with host-mode ports listen. The default is all addresses. */
   readonly hostAddress?: string
   /** `deny`: only the built-in image runs. */
   readonly hostCommands?: 'allow' | 'deny'
 }
 
-interface Entry {
+interface ProcessContainer {
   readonly id: string
   readonly request: ContainerRequest
   readonly output: ProcessLog
-  readonly waiting: (() => void)[]
-  /** 0 until it starts. */
+  readonly exitWaiters: (() => void)[]
+  /** The task's `PORT`; 0 until it starts. */
   port: number
   startedAt: string
   health: ProcessHealth | null
@@ -46,31 +46,30 @@ interface Entry {
   exitCode: number | null
 }
 
-/** Tasks listen here, whatever address the node itself has: only its own ingress dials them. */
+/** Tasks without host-mode ports listen on loopback, because only the local ingress dials them. */
 const taskHost = '127.0.0.1'
 const anyAddress = '0.0.0.0'
 
-/** Where something that listens on `host` is dialled from here. */
-function dialled(host: string, port: number): string {
-  if (host === anyAddress) return `${taskHost}:${port}`
-  if (!host.includes(':')) return `${host}:${port}`
-  return host === '::' ? `[::1]:${port}` : `[${host}]:${port}`
+/** Returns the `host:port` at which this machine reaches a task that listens on `host`. */
+function dialAddress(host: string, port: number): string {
+  const loopback = host === anyAddress ? taskHost : host === '::' ? '::1' : null
+  return formatHostPort({ host: loopback ?? host, port })
 }
 
-/** A process is told one port to listen on: of several the first one counts. */
+/** A process gets only one `PORT`, so only its first host-mode port is used. */
 const hostPortOf = ({ hostPorts }: ContainerRequest): HostModePort | undefined => hostPorts[0]
 
 /**
- * Runs a task's command as the daemon's own user, without images or isolation: to try meshd out and
- * for tests. Its containers end with the daemon, so a fresh engine has none.
+ * The `ContainerEngine` for trials and tests. It runs a task's command as a host process of the
+ * daemon's user, without images or isolation. Tasks end with the daemon, so a new engine has none
+ * to adopt.
  */
 export class ProcessEngine implements ContainerEngine {
   readonly kind = 'process'
   readonly #deps: ProcessEngineDeps
-  readonly #entries = new Map<string, Entry>()
+  readonly #containers = new Map<string, ProcessContainer>()
   readonly #listeners = new Set<(id: string) => void>()
-  /** To start a process takes the whole daemon milliseconds. */
-  readonly #spawns = new OneATurn()
+  readonly #spawnThrottle = new SpawnThrottle()
 
   constructor(deps: ProcessEngineDeps) {
     this.#deps = deps
@@ -87,17 +86,17 @@ export class ProcessEngine implements ContainerEngine {
     })
   }
 
-  async create(given: ContainerRequest): Promise<ContainerHandle> {
-    const request = this.#deps.hostCommands === 'deny' ? builtinOnly(given) : given
-    const because = processRefusal(request)
-    if (because !== null) throw engineFault('engine/refused', because)
+  async create(original: ContainerRequest): Promise<ContainerHandle> {
+    const request = this.#deps.hostCommands === 'deny' ? restrictToBuiltin(original) : original
+    const reason = unsupportedReason(request)
+    if (reason !== null) throw engineFault('engine/refused', reason)
     const id = containerId(request.taskId)
-    if (!this.#entries.has(id)) {
-      this.#entries.set(id, {
+    if (!this.#containers.has(id)) {
+      this.#containers.set(id, {
         id,
         request,
         output: new ProcessLog(() => this.#deps.clock.nowMs()),
-        waiting: [],
+        exitWaiters: [],
         port: 0,
         startedAt: '',
         health: null,
@@ -110,40 +109,43 @@ export class ProcessEngine implements ContainerEngine {
   }
 
   async start(id: string): Promise<void> {
-    const entry = this.#find(id)
-    if (entry.isStarting || entry.child !== null || entry.exitCode !== null) return
-    entry.isStarting = true
+    const container = this.#get(id)
+    if (container.isStarting || container.child !== null || container.exitCode !== null) return
+    container.isStarting = true
     try {
-      const { request } = entry
-      const argv = commandLine(request, this.#deps.environment['PATH'] ?? '')
-      entry.port = hostPortOf(request)?.publishedPort || (await this.#freePort(request))
-      const env = taskEnvironment(request, this.#place(entry))
+      const { request } = container
+      const argv = await commandLine(request, this.#deps.environment['PATH'] ?? '')
+      container.port = hostPortOf(request)?.publishedPort || (await this.#freePort(request))
+      const env = taskEnvironment(request, this.#baseEnv(container))
       const cwd = request.settings.Dir || undefined
       if (cwd !== undefined && !existsSync(cwd)) {
-        throw engineFault('engine/start-failed', `no such folder: ${cwd}`)
+        throw engineFault('engine/start-failed', `no such directory: ${cwd}`)
       }
-      await this.#spawns.pass()
-      // Nobody wants it any more: what would run now, nobody would stop.
-      this.#find(id)
-      entry.child = await SupervisedChild.spawn({
+      await this.#spawnThrottle.wait()
+      // Throws if the container was removed during the wait: nothing would stop the process.
+      this.#get(id)
+      container.child = await SupervisedChild.spawn({
         argv,
         env,
         cwd,
-        output: entry.output,
+        output: container.output,
         clock: this.#deps.clock,
-        ended: (exitCode) => this.#ended(entry, exitCode),
+        onExit: (exitCode) => this.#onExit(container, exitCode),
       })
       const { clock } = this.#deps
-      entry.startedAt = String(clock.nowMs())
+      container.startedAt = String(clock.nowMs())
       const check = request.settings.Healthcheck
-      if (hasCheck(check)) {
-        const changed = (): void => this.#notify(id)
-        entry.health = new ProcessHealth({ check, env, cwd, clock, changed })
+      if (hasHealthCheck(check)) {
+        const onChange = (): void => this.#notify(id)
+        container.health = new ProcessHealth({ check, env, cwd, clock, onChange })
       }
-      this.#deps.log.debug({ container: entry.request.name, pid: entry.child.pid }, 'started')
+      this.#deps.log.debug(
+        { container: container.request.name, pid: container.child.pid },
+        'process started',
+      )
       this.#notify(id)
     } finally {
-      entry.isStarting = false
+      container.isStarting = false
     }
   }
 
@@ -151,34 +153,36 @@ export class ProcessEngine implements ContainerEngine {
     id: string,
     { signal, graceMs }: { readonly signal: string | null; readonly graceMs: number },
   ): Promise<void> {
-    const entry = this.#entries.get(id)
-    const child = entry?.child ?? null
-    if (entry === undefined || child === null) return
-    const ended = new Promise<void>((resolve) => entry.waiting.push(resolve))
+    const container = this.#containers.get(id)
+    const child = container?.child ?? null
+    if (container === undefined || child === null) return
+    const exited = new Promise<void>((resolve) => container.exitWaiters.push(resolve))
     const cancel = this.#deps.clock.after(graceMs, () => child.killGroup())
     child.signal(stopSignalNumber(signal))
-    await ended
+    await exited
     cancel()
   }
 
   async remove(id: string): Promise<void> {
     await this.stop(id, { signal: 'SIGKILL', graceMs: 0 })
-    if (this.#entries.delete(id)) this.#notify(id)
+    if (this.#containers.delete(id)) this.#notify(id)
   }
 
   inspect(id: string): Promise<ContainerState | null> {
-    const entry = this.#entries.get(id)
-    return Promise.resolve(entry === undefined ? null : this.#stateOf(entry))
+    const container = this.#containers.get(id)
+    return Promise.resolve(container === undefined ? null : this.#stateOf(container))
   }
 
   list(): Promise<readonly ContainerState[]> {
-    return Promise.resolve([...this.#entries.values()].map((entry) => this.#stateOf(entry)))
+    return Promise.resolve(
+      [...this.#containers.values()].map((container) => this.#stateOf(container)),
+    )
   }
 
   async *logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncGenerator<LogLine> {
-    const entry = this.#entries.get(containerId(taskId))
-    if (entry === undefined || (entry.child === null && entry.exitCode === null)) return
-    yield* entry.output.read(query, signal)
+    const container = this.#containers.get(containerId(taskId))
+    if (container === undefined || (container.child === null && container.exitCode === null)) return
+    yield* container.output.read(query, signal)
   }
 
   watch(listener: (id: string) => void): () => void {
@@ -186,31 +190,31 @@ export class ProcessEngine implements ContainerEngine {
     return () => void this.#listeners.delete(listener)
   }
 
-  /** Kills what still runs: tasks of this engine never outlive the daemon. */
+  /** Kills all tasks, because they must not outlive the daemon. */
   async close(): Promise<void> {
     this.#listeners.clear()
-    await Promise.all([...this.#entries.keys()].map((id) => this.remove(id)))
+    await Promise.all([...this.#containers.keys()].map((id) => this.remove(id)))
   }
 
-  #find(id: string): Entry {
-    const entry = this.#entries.get(id)
-    if (entry === undefined)
+  #get(id: string): ProcessContainer {
+    const container = this.#containers.get(id)
+    if (container === undefined)
       throw engineFault('engine/no-such-container', `no such container: ${id}`)
-    return entry
+    return container
   }
 
-  /** Where a task with host-mode ports listens, others see it too. */
+  /** Returns the address that a task listens on. */
   #hostOf(request: ContainerRequest): string {
     const { hostAddress = anyAddress } = this.#deps
     return hostPortOf(request) === undefined ? taskHost : hostAddress
   }
 
   #freePort(request: ContainerRequest): Promise<number> {
-    const taken = new Set([...this.#entries.values()].map((other) => other.port))
+    const taken = new Set([...this.#containers.values()].map((other) => other.port))
     return findFreePort(this.#hostOf(request), taken)
   }
 
-  #place({ request, port }: Entry): Readonly<Record<string, string>> {
+  #baseEnv({ request, port }: ProcessContainer): Readonly<Record<string, string>> {
     const { environment } = this.#deps
     const { Hostname } = request.settings
     return {
@@ -222,21 +226,21 @@ export class ProcessEngine implements ContainerEngine {
     }
   }
 
-  #ended(entry: Entry, exitCode: number): void {
-    entry.child = null
-    entry.health?.close()
-    entry.exitCode = exitCode
-    for (const resolve of entry.waiting.splice(0)) resolve()
-    this.#notify(entry.id)
+  #onExit(container: ProcessContainer, exitCode: number): void {
+    container.child = null
+    container.health?.close()
+    container.exitCode = exitCode
+    for (const resolve of container.exitWaiters.splice(0)) resolve()
+    this.#notify(container.id)
   }
 
-  #stateOf(entry: Entry): ContainerState {
-    const { id, request, child, exitCode, port, health, startedAt } = entry
+  #stateOf(container: ProcessContainer): ContainerState {
+    const { id, request, child, exitCode, port, health, startedAt } = container
     const targets = child === null ? [] : request.targetPorts
-    const lastLine = exitCode === null ? null : entry.output.lastLine()
-    const address = dialled(this.#hostOf(request), port)
+    const lastLine = exitCode === null ? null : container.output.lastLine()
+    const address = dialAddress(this.#hostOf(request), port)
     const hostPort = child === null ? undefined : hostPortOf(request)
-    const said = health?.status === 'unhealthy' ? health.output : null
+    const healthOutput = health?.status === 'unhealthy' ? health.output : null
     return {
       id,
       taskId: request.taskId,
@@ -248,7 +252,7 @@ export class ProcessEngine implements ContainerEngine {
       exitCode,
       isOutOfMemory: false,
       health: health?.status ?? 'none',
-      ...(said !== null && { healthOutput: said }),
+      ...(healthOutput !== null && { healthOutput: healthOutput }),
       targets: Object.fromEntries(targets.map((target) => [target, address])),
       ...(hostPort !== undefined && { hostPorts: [{ ...hostPort, publishedPort: port }] }),
       ...(lastLine !== null && { lastLine }),
@@ -262,5 +266,5 @@ export class ProcessEngine implements ContainerEngine {
 
 const containerId = (taskId: string): string => createHash('sha256').update(taskId).digest('hex')
 
-/** Docker's names, which constraints compare. */
+/** Maps Node's architecture names to Docker's, which placement constraints compare against. */
 const architectureNames: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 'aarch64' }

@@ -1,24 +1,28 @@
 import { spawn, type ChildProcess } from 'node:child_process'
+import { constants } from 'node:os'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { engineFault } from '../engine-fault.ts'
 import type { ProcessLog } from './log.ts'
-import { exitCodeOf } from './stop-signal.ts'
 
-export interface ChildOptions {
+/** How to run one task as a child process. */
+export interface SpawnOptions {
   readonly argv: readonly string[]
   readonly env: Readonly<Record<string, string>>
-  /** The daemon's own when it is undefined. */
+  /** Defaults to the daemon's working directory. */
   readonly cwd: string | undefined
   readonly output: ProcessLog
   readonly clock: Clock
-  /** Called once, when the main process has ended; what it left behind is dead too. */
-  readonly ended: (exitCode: number) => void
+  /** Called once, after the main process has exited and the rest of its group has been killed. */
+  readonly onExit: (exitCode: number) => void
 }
 
 /**
- * Leads a session and a process group of its own. A watcher, reparented away so that the task never
- * waits for it, sleeps on fd 3; when the daemon's end closes, however the daemon ended, it kills
- * the whole group. The shell then becomes the task itself: same pid, same exit code, same signals.
+ * Shell script that ties a task to the daemon. It runs as the leader of a new session and process
+ * group.
+ *
+ * It forks a watcher, which is reparented so that the task never waits for it. The watcher blocks
+ * on fd 3. When the daemon's end of that pipe closes, even through SIGKILL, the watcher kills the
+ * group. The shell then execs the task, which keeps its pid and so gets its signals directly.
  */
 const wrapper = `
 ( ( trap '' HUP INT QUIT TERM USR1 USR2; read -r _ <&3; kill -KILL 0 ) >/dev/null 2>&1 & )
@@ -38,7 +42,8 @@ export class SupervisedChild {
     this.pid = pid
   }
 
-  static spawn({ argv, env, cwd, output, clock, ended }: ChildOptions): Promise<SupervisedChild> {
+  /** @throws MeshError `engine/start-failed` if the process cannot be spawned. */
+  static spawn({ argv, env, cwd, output, clock, onExit }: SpawnOptions): Promise<SupervisedChild> {
     const child = spawn('/bin/sh', ['-c', wrapper, 'sh', ...argv], {
       env: { ...env },
       cwd,
@@ -60,13 +65,13 @@ export class SupervisedChild {
         killGroup(child.pid ?? 0)
         afterOutput(child, clock, () => {
           output.end()
-          ended(exitCodeOf(code, signal))
+          onExit(exitCodeOf(code, signal))
         })
       })
     })
   }
 
-  /** To the main process alone, as Docker does. */
+  /** Signals only the main process, as Docker does. */
   signal(signal: number): void {
     if (this.#child.exitCode === null && this.#child.signalCode === null) this.#child.kill(signal)
   }
@@ -76,25 +81,60 @@ export class SupervisedChild {
   }
 }
 
-/** What is still in the pipes is read first; a stranger who holds them open is not waited for. */
+/**
+ * Calls `done` once the pipes are drained, or after a timeout if another process holds them open.
+ */
 function afterOutput(child: ChildProcess, clock: Clock, done: () => void): void {
-  const cancel = clock.after(outputTimeoutMs, settle)
-  child.once('close', settle)
+  const cancel = clock.after(outputTimeoutMs, finish)
+  child.once('close', finish)
 
-  function settle(): void {
+  function finish(): void {
     cancel()
-    child.off('close', settle)
+    child.off('close', finish)
     for (const stream of child.stdio) stream?.destroy()
     done()
   }
 }
 
-/** With its main process a task's whole group ends, as a container does. */
+/** Kills a process group. As in a container, no process of a task outlives its main process. */
 function killGroup(pid: number): void {
   if (pid === 0) return
   try {
     process.kill(-pid, 'SIGKILL')
   } catch {
-    // Nobody is left in it.
+    // The group is already empty.
+  }
+}
+
+/** Parses a stop signal in Docker's forms (`SIGQUIT`, `quit`, `3`). The default is SIGTERM. */
+export function stopSignalNumber(text: string | null): number {
+  const signals: Readonly<Record<string, number>> = constants.signals
+  const upper = (text ?? 'SIGTERM').toUpperCase()
+  if (/^\d+$/.test(upper)) {
+    const number = Number(upper)
+    return Object.values(signals).includes(number) ? number : constants.signals.SIGTERM
+  }
+  const name = upper.startsWith('SIG') ? upper : `SIG${upper}`
+  return signals[name] ?? constants.signals.SIGTERM
+}
+
+/**
+ * Returns the exit code as Docker reports it: 128 plus the signal number for a killed process.
+ */
+export function exitCodeOf(code: number | null, signal: NodeJS.Signals | null): number {
+  if (code !== null) return code
+  return 128 + (signal === null ? 0 : constants.signals[signal])
+}
+
+/**
+ * Admits one caller per event loop iteration, in FIFO order. A spawn blocks the daemon for
+ * milliseconds, so a hundred in one iteration would starve its other work.
+ */
+export class SpawnThrottle {
+  #last: Promise<void> = Promise.resolve()
+
+  wait(): Promise<void> {
+    this.#last = this.#last.then(() => new Promise((resolve) => void setImmediate(resolve)))
+    return this.#last
   }
 }

@@ -1,22 +1,32 @@
+// Builds the built-in image `meshd/whoami` on the local engine, so that it needs no registry.
 import { createHash } from 'node:crypto'
-import { existsSync, readFileSync } from 'node:fs'
+import { createReadStream, existsSync, readFileSync, statSync } from 'node:fs'
 import { basename } from 'node:path'
 import { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
 import { whoamiImage } from '../../model/process-runtime.ts'
 import { whoamiSourcePath } from '../../runtime/paths.ts'
-import { ustar, type ArchiveFile } from './ustar.ts'
 import type Docker from 'dockerode'
 
+/** A regular file in a tar archive. */
+export interface ArchiveFile {
+  /** The path inside the archive, without a leading slash. */
+  readonly path: string
+  readonly content: { readonly file: string } | { readonly bytes: Buffer }
+  readonly isExecutable: boolean
+}
 const sources = ['whoami.ts', 'proxy-protocol.ts']
 const digestLabel = 'mesh.whoami'
 
-/** Whether an image was made from these sources and this Node. */
+/** Whether an image's labels show that it was built from the current sources and Node version. */
 export const isWhoamiCurrent = (labels: Readonly<Record<string, string>>): boolean =>
   labels[digestLabel] === sourceDigest()
 
 /**
- * Makes `meshd/whoami` without a registry: the Node that runs us, the libraries that it needs, and
- * two source files. Resolves with Docker's progress.
+ * Imports the image from a tar stream of the running Node binary, its shared libraries and whoami's
+ * sources.
+ *
+ * @returns Docker's progress stream.
  */
 export async function buildWhoamiImage(
   docker: Docker,
@@ -30,7 +40,27 @@ export async function buildWhoamiImage(
     `LABEL ${digestLabel}=${sourceDigest()}`,
   ]
   const options = { repo, tag, changes, abortSignal }
-  return docker.importImage(Readable.from(ustar(imageFiles()), { objectMode: false }), options)
+  return docker.importImage(await tarStream(imageFiles()), options)
+}
+
+/**
+ * Streams a tar archive of files that root owns. A symbolic link is stored as its target's
+ * content.
+ */
+export async function tarStream(files: readonly ArchiveFile[]): Promise<Readable> {
+  // Loaded on demand: the image is built at most once per release.
+  const archive = (await import('tar-stream')).pack()
+  const addFiles = async (): Promise<void> => {
+    for (const { path, content, isExecutable } of files) {
+      const size = 'file' in content ? statSync(content.file).size : content.bytes.length
+      const header = { name: path, size, mode: isExecutable ? 0o755 : 0o644, mtime: new Date(0) }
+      const source = 'file' in content ? createReadStream(content.file) : [content.bytes]
+      await pipeline(source, archive.entry(header))
+    }
+    archive.finalize()
+  }
+  addFiles().catch((error: Error) => archive.destroy(error))
+  return Readable.from(archive, { objectMode: false })
 }
 
 function imageFiles(): ArchiveFile[] {
@@ -51,9 +81,11 @@ function imageFiles(): ArchiveFile[] {
   ]
 }
 
-/** What the dynamic linker loaded for this process, itself included; not what packages loaded. */
+/**
+ * Returns the shared libraries of this process, including the dynamic linker but no native addons.
+ */
 function sharedLibraries(): string[] {
-  // Else it would look up the name of every peer, and wait for that.
+  // Otherwise the report blocks on a reverse DNS lookup for every open socket.
   const reporter: { excludeNetwork?: boolean; getReport(): object } = process.report
   reporter.excludeNetwork = true
   const { sharedObjects = [] } = reporter.getReport() as { sharedObjects?: readonly string[] }

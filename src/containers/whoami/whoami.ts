@@ -1,41 +1,46 @@
 /**
- * The built-in image `meshd/whoami`: an HTTP server that says who answers and who asked, one
- * `name: value` a line. It runs as a program of its own and imports only Node and its neighbour.
+ * The program of the built-in image `meshd/whoami`: an HTTP server that responds with its task, the
+ * client's address and the request headers, one `name: value` per line. It is copied into the
+ * image,
+ * so it imports only Node's modules and `proxy-protocol.ts`.
  */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createTcpServer, type Server, type Socket } from 'node:net'
-import { formatEndpoint, maxPrefaceBytes, parsePreface } from './proxy-protocol.ts'
+import { formatEndpoint, maxProxyHeaderBytes, parseProxyHeader } from './proxy-protocol.ts'
 
+/** Where the server listens, and the task that it reports. */
 export interface WhoamiOptions {
   readonly port: number
-  /** All addresses when it is null. */
+  /** Null for all addresses. */
   readonly host: string | null
-  readonly facts: Readonly<Record<'task' | 'slot' | 'node', string>>
+  readonly identity: Readonly<Record<'task' | 'slot' | 'node', string>>
 }
 
+/** A running whoami server. */
 export interface Whoami {
   readonly server: Server
-  /** No new connections; open ones get `Connection: close` with their next answer. */
+  /** Stops accepting. Open connections get `Connection: close` with their next response. */
   end(): void
 }
 
-const prefaceTimeoutMs = 5_000
-// Longer than proxies keep theirs (nginx 60 s), so that they, who know, are the ones who hang up.
+const proxyHeaderTimeoutMs = 5_000
+// Longer than the idle timeout of proxies (nginx: 60 s), so that the proxy closes first and never
+// sends a request on a closing connection.
 const keepAliveTimeoutMs = 75_000
 
-/** Listens at once; the server's `close` event comes when it was ended and the last one hung up. */
-export function serveWhoami({ port, host, facts }: WhoamiOptions): Whoami {
+/** Starts listening. The server emits `close` after `end`, once the last connection has closed. */
+export function serveWhoami({ port, host, identity }: WhoamiOptions): Whoami {
   const clients = new WeakMap<Socket, string>()
   let isEnding = false
   const http = createServer((request, response) => {
     if (isEnding) response.setHeader('Connection', 'close')
     const client = clients.get(request.socket) ?? ''
     request.resume()
-    request.once('end', () => answer(request, response, { ...facts, client }))
+    request.once('end', () => respond(request, response, { ...identity, client }))
   })
   http.keepAliveTimeout = keepAliveTimeoutMs
   const server = createTcpServer({ allowHalfOpen: true }, (socket) => {
-    readPreface(socket, (client) => {
+    readProxyHeader(socket, (client) => {
       clients.set(socket, client)
       http.emit('connection', socket)
     })
@@ -48,12 +53,12 @@ export function serveWhoami({ port, host, facts }: WhoamiOptions): Whoami {
   return { server, end }
 }
 
-function answer(
+function respond(
   request: IncomingMessage,
   response: ServerResponse,
-  facts: WhoamiOptions['facts'] & { readonly client: string },
+  identity: WhoamiOptions['identity'] & { readonly client: string },
 ): void {
-  const { task, slot, node, client } = facts
+  const { task, slot, node, client } = identity
   const lines = [`task: ${task}`, `slot: ${slot}`, `node: ${node}`, `client: ${client}`]
   for (let at = 0; at + 1 < request.rawHeaders.length; at += 2) {
     lines.push(`${request.rawHeaders[at]?.toLowerCase()}: ${request.rawHeaders[at + 1]}`)
@@ -63,34 +68,34 @@ function answer(
   response.end(body)
 }
 
-/** Takes the preface, if there is one, off a fresh connection; what follows goes back into it. */
-function readPreface(socket: Socket, ready: (client: string) => void): void {
+/** Consumes the PROXY header of a new connection, if any, and pushes the following bytes back. */
+function readProxyHeader(socket: Socket, onClient: (client: string) => void): void {
   const peer = formatEndpoint(socket.remoteAddress ?? '', socket.remotePort ?? 0)
-  let read: Buffer = Buffer.alloc(0)
-  const timer = setTimeout(() => socket.destroy(), prefaceTimeoutMs)
-  const settle = (): void => {
+  let buffered: Buffer = Buffer.alloc(0)
+  const timer = setTimeout(() => socket.destroy(), proxyHeaderTimeoutMs)
+  const removeListeners = (): void => {
     clearTimeout(timer)
-    socket.off('readable', look)
-    socket.off('end', hangUp)
-    socket.off('error', hangUp)
+    socket.off('readable', onReadable)
+    socket.off('end', destroy)
+    socket.off('error', destroy)
   }
-  const hangUp = (): void => void socket.destroy()
-  const look = (): void => {
+  const destroy = (): void => void socket.destroy()
+  const onReadable = (): void => {
     const chunk = socket.read() as Buffer | null
     if (chunk === null) return
-    read = Buffer.concat([read, chunk])
-    const preface = parsePreface(read)
-    if (preface.kind === 'incomplete' && read.length < maxPrefaceBytes) return
-    settle()
-    if (preface.kind === 'malformed' || preface.kind === 'incomplete') return hangUp()
-    const length = preface.kind === 'present' ? preface.length : 0
-    const source = preface.kind === 'present' ? preface.source : null
-    if (read.length > length) socket.unshift(read.subarray(length))
-    ready(source ?? peer)
+    buffered = Buffer.concat([buffered, chunk])
+    const header = parseProxyHeader(buffered)
+    if (header.kind === 'incomplete' && buffered.length < maxProxyHeaderBytes) return
+    removeListeners()
+    if (header.kind === 'malformed' || header.kind === 'incomplete') return destroy()
+    const length = header.kind === 'present' ? header.length : 0
+    const source = header.kind === 'present' ? header.source : null
+    if (buffered.length > length) socket.unshift(buffered.subarray(length))
+    onClient(source ?? peer)
   }
-  socket.on('error', hangUp)
-  socket.on('readable', look)
-  socket.on('end', hangUp)
+  socket.on('error', destroy)
+  socket.on('readable', onReadable)
+  socket.on('end', destroy)
   socket.once('close', () => clearTimeout(timer))
 }
 
@@ -98,7 +103,7 @@ function main(environment: NodeJS.ProcessEnv): void {
   const whoami = serveWhoami({
     port: Number(environment['PORT'] ?? 80),
     host: environment['HOST'] ?? null,
-    facts: {
+    identity: {
       task: environment['MESH_TASK'] ?? '',
       slot: environment['MESH_SLOT'] ?? '',
       node: environment['MESH_NODE'] ?? '',

@@ -84,7 +84,7 @@ export const storiesOfFailingEngines: readonly Scenario[] = [
             assert.match(stdout, /@n1 .*tick/)
             assert.match(
               stderr,
-              /meshd: the log of task \w+ on node n2 cannot be read: no answer within 15 s$/m,
+              /meshd: the log of task \w+ on node n2 cannot be read: no response within 15 s$/m,
             )
             engine.goOn()
           }),

@@ -167,8 +167,7 @@ export const storiesOfImages: readonly Scenario[] = [
       await fragile.stop()
       // Not on n1, which has the image locally while it pushes it.
       await create(stage, 'late', ['--constraint', 'node.hostname!=n1'], [image, ...sleeping])
-      const says =
-        /^preparing \| tries again in \d s \| No such image: 198\S+\/late:1.*on node n[123]/
+      const says = /^preparing \| retrying in \d s \| No such image: 198\S+\/late:1.*on node n[123]/
       await taskSays(stage, 'late', says)
       await fragile.start()
       await publish(stage, image)
@@ -216,7 +215,7 @@ export const storiesOfImages: readonly Scenario[] = [
     async tell(stage) {
       const image = `${stage.registries.silent.host}/mute:1`
       await create(stage, 'mute', [], [image, ...sleeping])
-      await taskSays(stage, 'mute', /^preparing \| pulling \S+mute:1: no word for \d+ s/)
+      await taskSays(stage, 'mute', /^preparing \| pulling \S+mute:1: no progress for \d+ s/)
       await gone(stage, 'mute')
       await waitUntil('no task of it is left', patienceMs, async () => {
         const tasks = await stage.ask(stage.machines[0], (client) => client.tasks())

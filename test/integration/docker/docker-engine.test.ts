@@ -101,7 +101,7 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     await assert.rejects(engine.create(containerRequest('m1', { image: missing })), (error) => {
       assert.ok(isEngineFault(error))
       assert.equal(error.fault.code, 'engine/registry-silent')
-      return error.fault.because.includes(missing)
+      return error.fault.reason.includes(missing)
     })
   })
 
@@ -116,7 +116,7 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     if (Number(minor) >= 45) return engine.remove((await made).id)
     await assert.rejects(made, (error) => {
       assert.ok(isEngineFault(error))
-      return error.fault.because.startsWith("Mounts.Subpath needs Docker's API 1.45: Docker")
+      return error.fault.reason.startsWith("Mounts.Subpath needs Docker's API 1.45: Docker")
     })
   })
 

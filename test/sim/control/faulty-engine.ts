@@ -5,7 +5,7 @@ import type {
   ContainerHandle,
   ContainerRequest,
   ContainerState,
-  CreateWatch,
+  CreateObserver,
   EngineDescription,
 } from '../../../src/containers/container-engine.ts'
 import type { LogLine } from '../../../src/model/container-status.ts'
@@ -78,7 +78,7 @@ export class FaultyEngine {
   }
 
   removeByHand(id: string): void {
-    this.#fake.removeByHand(id)
+    this.#fake.removeExternally(id)
   }
 
   /** The machine lost its power. */
@@ -86,7 +86,7 @@ export class FaultyEngine {
     for (const { id } of this.running) this.exit(id, 137)
   }
 
-  async create(request: ContainerRequest, watch?: CreateWatch): Promise<ContainerHandle> {
+  async create(request: ContainerRequest, watch?: CreateObserver): Promise<ContainerHandle> {
     await this.#pull(request.image, watch)
     return this.#fake.create(request)
   }
@@ -126,7 +126,7 @@ export class FaultyEngine {
     }
   }
 
-  async #pull(image: string, watch?: CreateWatch): Promise<void> {
+  async #pull(image: string, watch?: CreateObserver): Promise<void> {
     if (this.#images.has(image)) return
     const [behaviour] = image.split('-')
     const pullMs = behaviour === 'slow' ? 5000 + this.#deps.random.below(25_000) : 400
@@ -134,7 +134,7 @@ export class FaultyEngine {
       await this.#pause(200)
       if (watch?.signal.aborted === true) throw engineFault('engine/refused', 'given up')
       if (this.isRegistrySilent) throw engineFault('engine/registry-silent', 'no registry')
-      watch?.progress(`${pulledMs} of ${pullMs}`)
+      watch?.onProgress(`${pulledMs} of ${pullMs}`)
     }
     if (behaviour === 'missing') throw engineFault('engine/image-missing', `no ${image}`)
     this.#images.add(image)
@@ -165,7 +165,7 @@ export class EngineSession implements ContainerEngine {
     return this.#ask(async () => ({ ...(await this.#fake.describe()), ...resources }))
   }
 
-  create(request: ContainerRequest, watch?: CreateWatch): Promise<ContainerHandle> {
+  create(request: ContainerRequest, watch?: CreateObserver): Promise<ContainerHandle> {
     return this.#ask(() => this.#engine.create(request, watch))
   }
 

@@ -129,7 +129,7 @@ export class ControlMachine {
           if (this.#life?.session === session) records.publish(id, key, value)
           return null
         },
-        drained: (_task, deadlineMs) =>
+        drain: (_task, deadlineMs) =>
           new Promise((resolve) => void clock.after(random.below(deadlineMs), resolve)),
         probe: () => Promise.resolve(random.below(4) > 0),
       },

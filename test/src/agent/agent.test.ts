@@ -7,7 +7,7 @@ import type { StoredObject } from '../../../mesh/catalog/types.ts'
 import { discoveryDefaults } from '../../../mesh/discovery/limits.ts'
 import type { PublishRefusal } from '../../../mesh/discovery/types.ts'
 import { Agent } from '../../../src/agent/agent.ts'
-import type { ContainerEngine, CreateWatch } from '../../../src/containers/container-engine.ts'
+import type { ContainerEngine, CreateObserver } from '../../../src/containers/container-engine.ts'
 import { engineFault } from '../../../src/containers/engine-fault.ts'
 import type { Task } from '../../../src/model/docker.ts'
 import type { NodeRecord, TaskRecord } from '../../../src/model/observed.ts'
@@ -15,13 +15,14 @@ import { decodeNodeRecord, decodeTaskRecord } from '../../../src/wire/records.ts
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { FakeEngine } from '../../support/fakes/fake-engine.ts'
 
-class World {
+/** An `Agent` on a fake engine and a fake clock. It records what the agent publishes and drains. */
+class AgentFixture {
   readonly clock = new FakeClock()
   readonly engine: FakeEngine
   readonly agent: Agent
   readonly states: string[] = []
   readonly records = new Map<string, Json>()
-  accepting = true
+  isAccepting = true
   readonly probes: string[] = []
   maxRecords = Infinity
   readonly drains: { taskId: string; deadlineMs: number; resolve: () => void }[] = []
@@ -42,11 +43,11 @@ class World {
         clock: this.clock,
         log: silentLog,
         publish: (key, value) => this.#publish(key, value),
-        drained: (taskId, deadlineMs) =>
+        drain: (taskId, deadlineMs) =>
           new Promise((resolve) => this.drains.push({ taskId, deadlineMs, resolve })),
         probe: (address) => {
           this.probes.push(address)
-          return Promise.resolve(this.accepting)
+          return Promise.resolve(this.isAccepting)
         },
       },
     )
@@ -54,10 +55,10 @@ class World {
 
   async start(): Promise<void> {
     await this.agent.start()
-    await this.settle()
+    await this.flush()
   }
 
-  settle(): Promise<void> {
+  flush(): Promise<void> {
     return this.clock.run(1)
   }
 
@@ -88,7 +89,7 @@ class World {
 
   async update(): Promise<void> {
     this.agent.update([...this.#tasks.values()])
-    await this.settle()
+    await this.flush()
   }
 
   task(id: string): TaskRecord | null {
@@ -109,27 +110,27 @@ class World {
     else this.records.set(key, value)
     if (!key.startsWith('task/')) return null
     const record = value === null ? null : decodeTaskRecord(value)
-    assert.ok(value === null || record !== null, 'a record that others would not take')
+    assert.ok(value === null || record !== null, 'peers would reject this record')
     this.states.push(record === null ? 'none' : record.state)
     return null
   }
 }
 
-async function started(engine?: FakeEngine): Promise<World> {
-  const world = new World(engine)
-  await world.start()
-  return world
+async function startAgent(engine?: FakeEngine): Promise<AgentFixture> {
+  const fixture = new AgentFixture(engine)
+  await fixture.start()
+  return fixture
 }
 
-test('an assigned task becomes a running container, and every step is told', async () => {
-  const world = await started()
-  await world.assign('t1')
-  assert.deepEqual(world.states, ['accepted', 'preparing', 'ready', 'starting', 'running'])
-  assert.deepEqual(world.task('t1'), {
+test('an assigned task becomes a running container, and each state is reported', async () => {
+  const fixture = await startAgent()
+  await fixture.assign('t1')
+  assert.deepEqual(fixture.states, ['accepted', 'preparing', 'ready', 'starting', 'running'])
+  assert.deepEqual(fixture.task('t1'), {
     service: 's1',
     generation: 5,
     state: 'running',
-    at: world.task('t1')?.at,
+    at: fixture.task('t1')?.at,
     message: 'started',
     err: '',
     containerId: 'c1',
@@ -139,204 +140,210 @@ test('an assigned task becomes a running container, and every step is told', asy
     draining: false,
     targets: { '80': '10.0.0.1:80' },
   })
-  const { request } = world.engine.containers.get('c1') ?? assert.fail()
+  const { request } = fixture.engine.containers.get('c1') ?? assert.fail()
   assert.equal(request.name, 'web.1.t1')
   assert.equal(request.labels['mesh.cluster'], 'k1')
   assert.equal(request.labels['mesh.node'], 'n1')
   assert.equal(request.labels['com.docker.swarm.service.name'], 'web')
 })
 
-test('it serves once its port accepts, and counts after 30 s all the same', async () => {
-  const world = await started()
-  world.accepting = false
-  await world.assign('t1')
-  await world.clock.run(1_000)
-  assert.equal(world.task('t1')?.state, 'starting')
-  assert.equal(world.task('t1')?.serving, false)
-  world.accepting = true
-  await world.clock.run(200)
-  assert.equal(world.task('t1')?.serving, true)
+test('a task serves once its port accepts, and is running after 30 s regardless', async () => {
+  const fixture = await startAgent()
+  fixture.isAccepting = false
+  await fixture.assign('t1')
+  await fixture.clock.run(1_000)
+  assert.equal(fixture.task('t1')?.state, 'starting')
+  assert.equal(fixture.task('t1')?.serving, false)
+  fixture.isAccepting = true
+  await fixture.clock.run(200)
+  assert.equal(fixture.task('t1')?.serving, true)
 
-  world.accepting = false
-  await world.assign('t2', { Slot: 2 })
-  await world.clock.run(29_000)
-  assert.equal(world.task('t2')?.state, 'starting')
-  await world.clock.run(2_000)
-  assert.equal(world.task('t2')?.state, 'running')
-  assert.match(world.task('t2')?.err ?? '', /^target port 80 is closed/)
-  assert.equal(world.task('t2')?.closedPorts, '80')
-  await world.clock.run(300_000)
-  world.accepting = true
-  await world.clock.run(5_000)
-  assert.deepEqual([world.task('t2')?.err, world.task('t2')?.closedPorts], ['', undefined])
+  fixture.isAccepting = false
+  await fixture.assign('t2', { Slot: 2 })
+  await fixture.clock.run(29_000)
+  assert.equal(fixture.task('t2')?.state, 'starting')
+  await fixture.clock.run(2_000)
+  assert.equal(fixture.task('t2')?.state, 'running')
+  assert.match(fixture.task('t2')?.err ?? '', /^target port 80 is closed/)
+  assert.equal(fixture.task('t2')?.closedPorts, '80')
+  await fixture.clock.run(300_000)
+  fixture.isAccepting = true
+  await fixture.clock.run(5_000)
+  assert.deepEqual([fixture.task('t2')?.err, fixture.task('t2')?.closedPorts], ['', undefined])
 })
 
 test('the warning about a closed port ends when the port is unpublished', async () => {
-  const world = await started()
-  world.accepting = false
-  await world.assign('t1')
-  await world.clock.run(6_000)
-  assert.match(world.task('t1')?.err ?? '', /is closed/)
-  await world.assign('t1', { IngressPorts: [] })
-  assert.deepEqual([world.task('t1')?.state, world.task('t1')?.err], ['running', ''])
+  const fixture = await startAgent()
+  fixture.isAccepting = false
+  await fixture.assign('t1')
+  await fixture.clock.run(6_000)
+  assert.match(fixture.task('t1')?.err ?? '', /is closed/)
+  await fixture.assign('t1', { IngressPorts: [] })
+  assert.deepEqual([fixture.task('t1')?.state, fixture.task('t1')?.err], ['running', ''])
 })
 
 test('a range of 4,000 ports has a small record and is probed in batches', async () => {
-  const world = await started()
-  world.accepting = false
+  const fixture = await startAgent()
+  fixture.isAccepting = false
   const range = { Protocol: 'tcp', PublishedPort: 10_000, TargetPort: 10_000, Count: 4000 } as const
-  await world.assign('t1', { IngressPorts: [range] })
-  assert.equal(world.probes.length, 64)
-  assert.deepEqual(Object.keys(world.task('t1')?.targets ?? {}), ['10000-13999'])
-  assert.equal(world.task('t1')?.closedPorts, '10000-13999')
-  world.accepting = true
-  await world.clock.run(10_000)
-  assert.deepEqual([world.task('t1')?.state, world.task('t1')?.closedPorts], ['running', undefined])
-  assert.equal(world.probes.length, 4064)
+  await fixture.assign('t1', { IngressPorts: [range] })
+  assert.equal(fixture.probes.length, 64)
+  assert.deepEqual(Object.keys(fixture.task('t1')?.targets ?? {}), ['10000-13999'])
+  assert.equal(fixture.task('t1')?.closedPorts, '10000-13999')
+  fixture.isAccepting = true
+  await fixture.clock.run(10_000)
+  assert.deepEqual(
+    [fixture.task('t1')?.state, fixture.task('t1')?.closedPorts],
+    ['running', undefined],
+  )
+  assert.equal(fixture.probes.length, 4064)
 })
 
 test('a task whose record is too large fails with that reason', async () => {
-  const world = await started()
-  world.accepting = false
+  const fixture = await startAgent()
+  fixture.isAccepting = false
   const IngressPorts = Array.from({ length: 2000 }, (_, at) => {
     const port = 10_000 + 2 * at
     return { Protocol: 'tcp', PublishedPort: port, TargetPort: port, Count: 1 } as const
   })
-  await world.assign('t1', { IngressPorts })
-  await world.clock.run(1_000)
-  assert.equal(world.task('t1')?.state, 'failed')
-  assert.match(world.task('t1')?.err ?? '', /do not fit into a task record/)
+  await fixture.assign('t1', { IngressPorts })
+  await fixture.clock.run(1_000)
+  assert.equal(fixture.task('t1')?.state, 'failed')
+  assert.match(fixture.task('t1')?.err ?? '', /do not fit into a task record/)
 })
 
 test('records of ended tasks make room, and a refused record is published later', async () => {
-  const world = await started()
-  world.maxRecords = 2
-  await world.assign('t1')
-  await world.assign('t2', { Slot: 2 })
-  assert.equal(world.task('t2'), null)
-  await world.assign('t1', { Status: { Timestamp: '2026-11-24T00:00:00Z', State: 'failed' } })
-  await world.clock.run(3_000)
-  assert.deepEqual([world.task('t1'), world.task('t2')?.state], [null, 'running'])
+  const fixture = await startAgent()
+  fixture.maxRecords = 2
+  await fixture.assign('t1')
+  await fixture.assign('t2', { Slot: 2 })
+  assert.equal(fixture.task('t2'), null)
+  await fixture.assign('t1', { Status: { Timestamp: '2026-11-24T00:00:00Z', State: 'failed' } })
+  await fixture.clock.run(3_000)
+  assert.deepEqual([fixture.task('t1'), fixture.task('t2')?.state], [null, 'running'])
 })
 
-test('shutdown drains by the label, then stops with the signal and grace of the spec', async () => {
-  const world = await started()
+test('a shutdown drains for mesh.drain, then uses the stop signal and grace period', async () => {
+  const fixture = await startAgent()
   const Spec = { ContainerSpec: { Image: 'x', StopSignal: 'SIGQUIT', StopGracePeriod: 3e9 } }
-  await world.assign('t1', { Spec, Labels: { 'mesh.drain': '2s' } })
-  await world.assign('t1', { Spec, DesiredState: 'shutdown' })
-  const drain = world.drains[0] ?? assert.fail('it was not drained')
+  await fixture.assign('t1', { Spec, Labels: { 'mesh.drain': '2s' } })
+  await fixture.assign('t1', { Spec, DesiredState: 'shutdown' })
+  const drain = fixture.drains[0] ?? assert.fail('the task was not drained')
   assert.equal(drain.deadlineMs, 2_000)
-  assert.equal(world.task('t1')?.draining, true)
-  assert.equal(world.task('t1')?.serving, false)
-  assert.ok(!world.engine.calls.some((call) => call.startsWith('stop')))
+  assert.equal(fixture.task('t1')?.draining, true)
+  assert.equal(fixture.task('t1')?.serving, false)
+  assert.ok(!fixture.engine.calls.some((call) => call.startsWith('stop')))
   drain.resolve()
-  await world.settle()
-  assert.ok(world.engine.calls.includes('stop c1 SIGQUIT 3000'))
-  assert.equal(world.task('t1')?.state, 'shutdown')
+  await fixture.flush()
+  assert.ok(fixture.engine.calls.includes('stop c1 SIGQUIT 3000'))
+  assert.equal(fixture.task('t1')?.state, 'shutdown')
 })
 
-test('a data plane that never answers holds no task up', async () => {
-  const world = await started()
-  await world.assign('t1')
-  await world.assign('t1', { DesiredState: 'shutdown' })
-  await world.clock.run(14_900)
-  assert.equal(world.task('t1')?.state, 'running')
-  await world.clock.run(200)
-  assert.equal(world.task('t1')?.state, 'shutdown')
+test('stops a task although the ingress never confirms the drain', async () => {
+  const fixture = await startAgent()
+  await fixture.assign('t1')
+  await fixture.assign('t1', { DesiredState: 'shutdown' })
+  await fixture.clock.run(14_900)
+  assert.equal(fixture.task('t1')?.state, 'running')
+  await fixture.clock.run(200)
+  assert.equal(fixture.task('t1')?.state, 'shutdown')
 })
 
 test('a task that is no longer in the catalog leaves no container and no record', async () => {
-  const world = await started()
-  await world.assign('t1')
-  world.engine.exit('c1', 1, 'no disk')
-  await world.settle()
-  assert.equal(world.task('t1')?.err, 'task: non-zero exit (1): no disk')
-  await world.withdraw('t1')
-  assert.equal(world.engine.containers.size, 0)
-  assert.equal(world.task('t1'), null)
+  const fixture = await startAgent()
+  await fixture.assign('t1')
+  fixture.engine.exit('c1', 1, 'no disk')
+  await fixture.flush()
+  assert.equal(fixture.task('t1')?.err, 'task: non-zero exit (1): no disk')
+  await fixture.withdraw('t1')
+  assert.equal(fixture.engine.containers.size, 0)
+  assert.equal(fixture.task('t1'), null)
 })
 
-test('a container that somebody removed is a failed task', async () => {
-  const world = await started()
-  await world.assign('t1')
-  world.engine.removeByHand('c1')
-  await world.settle()
-  assert.equal(world.task('t1')?.state, 'failed')
-  assert.equal(world.task('t1')?.err, 'its container is gone: somebody else removed it')
+test('a task fails if its container is removed externally', async () => {
+  const fixture = await startAgent()
+  await fixture.assign('t1')
+  fixture.engine.removeExternally('c1')
+  await fixture.flush()
+  assert.equal(fixture.task('t1')?.state, 'failed')
+  assert.equal(fixture.task('t1')?.err, 'its container was removed outside of meshd')
 })
 
-test('what cannot be created is rejected, with the reason', async () => {
-  const world = await started()
-  world.engine.createFault = 'no such image: nginx'
-  await world.assign('t1')
-  assert.equal(world.task('t1')?.state, 'rejected')
-  assert.equal(world.task('t1')?.err, 'no such image: nginx (on node host)')
+test('rejects a task whose container cannot be created, with the reason', async () => {
+  const fixture = await startAgent()
+  fixture.engine.createFault = 'no such image: nginx'
+  await fixture.assign('t1')
+  assert.equal(fixture.task('t1')?.state, 'rejected')
+  assert.equal(fixture.task('t1')?.err, 'no such image: nginx (on node host)')
 })
 
-test('a new daemon adopts what runs, and removes what no task owns', async () => {
-  const before = await started()
+test('a new daemon adopts running containers and removes orphans', async () => {
+  const before = await startAgent()
   await before.assign('t1')
   await before.assign('t2', { Slot: 2 })
   await before.agent.stop()
   const { engine } = before
   engine.calls.length = 0
 
-  const world = new World(engine)
-  world.accepting = false
-  await world.start()
-  assert.deepEqual(engine.calls, [], 'before the catalog has spoken nothing is touched')
+  const fixture = new AgentFixture(engine)
+  fixture.isAccepting = false
+  await fixture.start()
+  assert.deepEqual(engine.calls, [], 'nothing changes before the catalog is read')
   const Status = { Timestamp: '2026-11-24T00:00:00Z', State: 'running' } as const
-  await world.assign('t1', { Status })
-  assert.deepEqual(world.states, ['running'])
-  assert.equal(world.task('t1')?.serving, true)
+  await fixture.assign('t1', { Status })
+  assert.deepEqual(fixture.states, ['running'])
+  assert.equal(fixture.task('t1')?.serving, true)
   assert.deepEqual(engine.calls, ['stop c2 default 10000', 'remove c2'])
 })
 
-test('a container that a dead daemon asked for, and that came late, is found and removed', async () => {
-  const world = await started()
-  await world.assign('t1')
-  const [made] = world.engine.containers.values()
-  assert.ok(made !== undefined)
-  const late = { ...made, state: { ...made.state, id: 'late', taskId: 't0', running: false } }
-  world.engine.containers.set('late', late)
-  await world.clock.run(61_000)
-  assert.deepEqual([...world.engine.containers.keys()], ['c1'])
-  assert.equal(world.task('t1')?.state, 'running')
+test('removes an orphan that the engine creates late for a previous daemon', async () => {
+  const fixture = await startAgent()
+  await fixture.assign('t1')
+  const [container] = fixture.engine.containers.values()
+  assert.ok(container !== undefined)
+  const late = {
+    ...container,
+    state: { ...container.state, id: 'late', taskId: 't0', running: false },
+  }
+  fixture.engine.containers.set('late', late)
+  await fixture.clock.run(61_000)
+  assert.deepEqual([...fixture.engine.containers.keys()], ['c1'])
+  assert.equal(fixture.task('t1')?.state, 'running')
 })
 
 test('a task that ended before is not run again by a new daemon', async () => {
-  const world = await started()
+  const fixture = await startAgent()
   const Status = { Timestamp: '2026-11-24T00:00:00Z', State: 'failed' } as const
-  await world.assign('t1', { Status })
-  assert.deepEqual(world.engine.calls, [])
-  assert.equal(world.task('t1'), null)
+  await fixture.assign('t1', { Status })
+  assert.deepEqual(fixture.engine.calls, [])
+  assert.equal(fixture.task('t1'), null)
 })
 
-test('an engine that does not answer is shown, and read again when it does', async () => {
-  const world = await started()
-  assert.equal(world.node()?.engineReady, true)
-  assert.equal(world.node()?.description.Resources.NanoCPUs, 2e9)
-  await world.assign('t1')
-  world.engine.isUp = false
-  await world.clock.run(6_000)
-  assert.equal(world.node()?.engineReady, false)
-  assert.match(world.node()?.message ?? '', /connection refused/)
-  assert.equal(world.node()?.description.Resources.NanoCPUs, 2e9, 'what is known stays')
-  assert.equal(world.task('t1')?.serving, true, 'what runs keeps its routes')
+test('reports an engine outage, and resyncs its tasks afterwards', async () => {
+  const fixture = await startAgent()
+  assert.equal(fixture.node()?.engineReady, true)
+  assert.equal(fixture.node()?.description.Resources.NanoCPUs, 2e9)
+  await fixture.assign('t1')
+  fixture.engine.isUp = false
+  await fixture.clock.run(6_000)
+  assert.equal(fixture.node()?.engineReady, false)
+  assert.match(fixture.node()?.message ?? '', /connection refused/)
+  assert.equal(fixture.node()?.description.Resources.NanoCPUs, 2e9, 'the description is kept')
+  assert.equal(fixture.task('t1')?.serving, true, 'a running task keeps its routes')
 
-  await world.assign('t2', { Slot: 2 })
-  assert.equal(world.task('t2'), null)
-  world.engine.exit('c1', 1)
-  world.engine.isUp = true
-  await world.clock.run(6_000)
-  assert.equal(world.node()?.engineReady, true)
-  assert.equal(world.task('t1')?.state, 'failed')
-  assert.equal(world.task('t2')?.state, 'running')
+  await fixture.assign('t2', { Slot: 2 })
+  assert.equal(fixture.task('t2'), null)
+  fixture.engine.exit('c1', 1)
+  fixture.engine.isUp = true
+  await fixture.clock.run(6_000)
+  assert.equal(fixture.node()?.engineReady, true)
+  assert.equal(fixture.task('t1')?.state, 'failed')
+  assert.equal(fixture.task('t2')?.state, 'running')
 })
 
 const unreportedChanges: Record<string, [(engine: FakeEngine) => void, Partial<TaskRecord>]> = {
   'an exit': [(engine) => engine.exit('c1', 3), { state: 'failed', exitCode: 3 }],
-  'a removal': [(engine) => engine.removeByHand('c1'), { state: 'failed' }],
+  'a removal': [(engine) => engine.removeExternally('c1'), { state: 'failed' }],
   'a failed health check': [(engine) => engine.setHealth('c1', 'unhealthy'), { draining: true }],
   'a disconnect': [(engine) => engine.change('c1', { isDisconnected: true }), { draining: true }],
   'a pause': [(engine) => engine.change('c1', { paused: true }), { serving: false }],
@@ -348,230 +355,230 @@ const unreportedChanges: Record<string, [(engine: FakeEngine) => void, Partial<T
 
 for (const [name, [change, expected]] of Object.entries(unreportedChanges)) {
   test(`the periodic listing finds ${name} whose event was lost`, async () => {
-    const world = await started()
-    await world.assign('t1')
-    world.engine.isDroppingEvents = true
-    change(world.engine)
-    await world.settle()
-    assert.equal(world.task('t1')?.serving, true)
-    await world.clock.run(10_000)
-    assert.partialDeepStrictEqual(world.task('t1'), expected)
+    const fixture = await startAgent()
+    await fixture.assign('t1')
+    fixture.engine.isDroppingEvents = true
+    change(fixture.engine)
+    await fixture.flush()
+    assert.equal(fixture.task('t1')?.serving, true)
+    await fixture.clock.run(10_000)
+    assert.partialDeepStrictEqual(fixture.task('t1'), expected)
   })
 }
 
 test('a reconnected event stream causes a listing, and only changed containers are inspected', async () => {
-  const world = await started()
-  for (const Slot of [1, 2, 3]) await world.assign(`t${Slot}`, { Slot })
-  world.engine.inspected.length = 0
-  await world.clock.run(61_000)
-  world.engine.isDroppingEvents = true
-  world.engine.exit('c2', 1)
-  world.engine.resumeEvents()
-  await world.settle()
-  assert.equal(world.task('t2')?.state, 'failed')
-  await world.clock.run(60_000)
-  assert.deepEqual(world.engine.inspected, ['c2'])
+  const fixture = await startAgent()
+  for (const Slot of [1, 2, 3]) await fixture.assign(`t${Slot}`, { Slot })
+  fixture.engine.inspected.length = 0
+  await fixture.clock.run(61_000)
+  fixture.engine.isDroppingEvents = true
+  fixture.engine.exit('c2', 1)
+  fixture.engine.resumeEvents()
+  await fixture.flush()
+  assert.equal(fixture.task('t2')?.state, 'failed')
+  await fixture.clock.run(60_000)
+  assert.deepEqual(fixture.engine.inspected, ['c2'])
 })
 
-test('timeouts of one container delay only its task, which goes on afterwards', async () => {
-  const world = await started()
+test('timeouts of one container delay only its task, which continues afterwards', async () => {
+  const fixture = await startAgent()
   const whileBlocked = async (other: string, act: () => Promise<void>): Promise<void> => {
-    world.engine.blocked.add('c1')
+    fixture.engine.blocked.add('c1')
     await act()
     for (let second = 0; second < 60; second++) {
-      assert.equal(world.node()?.engineReady, true)
-      await world.clock.run(1_000)
+      assert.equal(fixture.node()?.engineReady, true)
+      await fixture.clock.run(1_000)
     }
-    await world.assign(other)
-    assert.equal(world.task(other)?.state, 'running')
-    world.engine.blocked.clear()
-    await world.clock.run(2_000)
+    await fixture.assign(other)
+    assert.equal(fixture.task(other)?.state, 'running')
+    fixture.engine.blocked.clear()
+    await fixture.clock.run(2_000)
   }
-  await whileBlocked('t2', () => world.assign('t1', { DesiredState: 'ready' }))
-  assert.equal(world.task('t1')?.state, 'ready')
-  await whileBlocked('t3', () => world.assign('t1'))
-  assert.equal(world.task('t1')?.state, 'running')
-  await whileBlocked('t4', () => world.assign('t1', { DesiredState: 'shutdown' }))
-  assert.equal(world.task('t1')?.state, 'shutdown')
-  await whileBlocked('t5', () => world.withdraw('t1'))
-  const calls = world.engine.calls.filter((call) => call.includes('c1'))
+  await whileBlocked('t2', () => fixture.assign('t1', { DesiredState: 'ready' }))
+  assert.equal(fixture.task('t1')?.state, 'ready')
+  await whileBlocked('t3', () => fixture.assign('t1'))
+  assert.equal(fixture.task('t1')?.state, 'running')
+  await whileBlocked('t4', () => fixture.assign('t1', { DesiredState: 'shutdown' }))
+  assert.equal(fixture.task('t1')?.state, 'shutdown')
+  await whileBlocked('t5', () => fixture.withdraw('t1'))
+  const calls = fixture.engine.calls.filter((call) => call.includes('c1'))
   assert.deepEqual(calls, ['start c1', 'stop c1 default 3000', 'remove c1'])
 })
 
-test('a task whose start takes long says so, and is not started twice', async () => {
+test('reports a slow start, and does not start the container twice', async () => {
   const engine = new FakeEngine()
   const mounted = Promise.withResolvers<void>()
   const start = engine.start.bind(engine)
   engine.start = (id) => mounted.promise.then(() => start(id))
-  const world = await started(engine)
-  await world.assign('t1')
-  await world.clock.run(60_000)
-  assert.match(world.task('t1')?.message ?? '', /a volume may be slow to mount/)
+  const fixture = await startAgent(engine)
+  await fixture.assign('t1')
+  await fixture.clock.run(60_000)
+  assert.match(fixture.task('t1')?.message ?? '', /a volume may be slow to mount/)
   engine.isUp = false
-  await world.clock.run(6_000)
+  await fixture.clock.run(6_000)
   engine.isUp = true
-  await world.clock.run(6_000)
+  await fixture.clock.run(6_000)
   mounted.resolve()
-  await world.settle()
-  assert.equal(world.task('t1')?.state, 'running')
+  await fixture.flush()
+  assert.equal(fixture.task('t1')?.state, 'running')
   assert.deepEqual(engine.calls, ['create t1', 'start c1'])
 })
 
 test('an engine whose listing times out stays ready, and runs new tasks', async () => {
-  const world = await started()
-  world.engine.list = () => Promise.reject(engineFault('engine/unreachable', 'no answer'))
-  await world.clock.run(60_000)
-  await world.assign('t1')
-  assert.deepEqual([world.node()?.engineReady, world.task('t1')?.state], [true, 'running'])
+  const fixture = await startAgent()
+  fixture.engine.list = () => Promise.reject(engineFault('engine/unreachable', 'no response'))
+  await fixture.clock.run(60_000)
+  await fixture.assign('t1')
+  assert.deepEqual([fixture.node()?.engineReady, fixture.task('t1')?.state], [true, 'running'])
 })
 
 test('a container that appears after its task was rejected is removed with the task', async () => {
-  const world = await started()
-  await world.assign('t1')
-  world.engine.createFault = 'refused'
-  await world.assign('t2', { Slot: 2 })
-  const { request } = world.engine.containers.get('c1') ?? assert.fail()
-  world.engine.createFault = null
-  await world.engine.create({ ...request, taskId: 't2' })
-  await world.clock.run(10_000)
-  await world.withdraw('t2')
-  assert.deepEqual([...world.engine.containers.keys()], ['c1'])
+  const fixture = await startAgent()
+  await fixture.assign('t1')
+  fixture.engine.createFault = 'refused'
+  await fixture.assign('t2', { Slot: 2 })
+  const { request } = fixture.engine.containers.get('c1') ?? assert.fail()
+  fixture.engine.createFault = null
+  await fixture.engine.create({ ...request, taskId: 't2' })
+  await fixture.clock.run(10_000)
+  await fixture.withdraw('t2')
+  assert.deepEqual([...fixture.engine.containers.keys()], ['c1'])
 })
 
 test('an exit with 0 that the engine caused is a failure, and the engine is checked at once', async () => {
-  const world = await started()
-  await world.assign('t1')
-  world.engine.describe = () => Promise.reject(engineFault('engine/unreachable', 'shutting down'))
-  world.engine.change('c1', { running: false, exitCode: 0, isInterrupted: true })
-  await world.settle()
-  assert.equal(world.task('t1')?.state, 'failed')
-  assert.match(world.task('t1')?.err ?? '', /stopped by a shutdown of the engine/)
-  assert.equal(world.node()?.engineReady, false)
+  const fixture = await startAgent()
+  await fixture.assign('t1')
+  fixture.engine.describe = () => Promise.reject(engineFault('engine/unreachable', 'shutting down'))
+  fixture.engine.change('c1', { running: false, exitCode: 0, isInterrupted: true })
+  await fixture.flush()
+  assert.equal(fixture.task('t1')?.state, 'failed')
+  assert.match(fixture.task('t1')?.err ?? '', /stopped by a shutdown of the engine/)
+  assert.equal(fixture.node()?.engineReady, false)
 })
 
 test('a container that was disconnected while no daemon ran is not adopted', async () => {
-  const former = await started()
+  const former = await startAgent()
   await former.assign('t1')
   await former.agent.stop()
   former.engine.change('c1', { isDisconnected: true, targets: {} })
-  const world = await started(former.engine)
-  await world.assign('t1', { Status: { Timestamp: '2026-11-24T00:00:00Z', State: 'running' } })
-  assert.equal(world.task('t1')?.err, 'its container was disconnected from the task network')
-  assert.equal(world.task('t1')?.state, 'failed')
+  const fixture = await startAgent(former.engine)
+  await fixture.assign('t1', { Status: { Timestamp: '2026-11-24T00:00:00Z', State: 'running' } })
+  assert.equal(fixture.task('t1')?.err, 'its container was disconnected from the task network')
+  assert.equal(fixture.task('t1')?.state, 'failed')
 })
 
-test('an engine that is not there at the start is waited for', async () => {
-  const world = new World()
-  world.engine.isUp = false
-  await world.start()
-  await world.assign('t1')
-  assert.equal(world.node()?.engineReady, false)
-  world.engine.isUp = true
-  await world.clock.run(10_000)
-  assert.equal(world.task('t1')?.state, 'running')
+test('waits for an engine that is down at startup', async () => {
+  const fixture = new AgentFixture()
+  fixture.engine.isUp = false
+  await fixture.start()
+  await fixture.assign('t1')
+  assert.equal(fixture.node()?.engineReady, false)
+  fixture.engine.isUp = true
+  await fixture.clock.run(10_000)
+  assert.equal(fixture.task('t1')?.state, 'running')
 })
 
-test('an unhealthy container is drained, stopped and has failed', async () => {
-  const world = await started()
-  await world.assign('t1')
-  world.engine.setHealth('c1', 'unhealthy')
-  await world.settle()
-  world.drains[0]?.resolve()
-  await world.settle()
-  assert.equal(world.task('t1')?.state, 'failed')
-  assert.equal(world.task('t1')?.err, 'unhealthy container')
+test('an unhealthy container is drained and stopped, and its task fails', async () => {
+  const fixture = await startAgent()
+  await fixture.assign('t1')
+  fixture.engine.setHealth('c1', 'unhealthy')
+  await fixture.flush()
+  fixture.drains[0]?.resolve()
+  await fixture.flush()
+  assert.equal(fixture.task('t1')?.state, 'failed')
+  assert.equal(fixture.task('t1')?.err, 'unhealthy container')
 })
 
-test('processes end with their daemon, drained and told; containers live on', async () => {
-  const process = await started(new FakeEngine('process'))
+test('stop() drains and fails process tasks, and leaves Docker containers running', async () => {
+  const process = await startAgent(new FakeEngine('process'))
   await process.assign('t1')
   const stopping = process.agent.stop()
-  await process.settle()
+  await process.flush()
   process.drains[0]?.resolve()
-  await process.settle()
+  await process.flush()
   await stopping
   assert.equal(process.task('t1')?.state, 'failed')
   assert.deepEqual(process.engine.calls.at(-1), 'stop c1 default 3000')
 
-  const docker = await started()
+  const docker = await startAgent()
   await docker.assign('t1')
   await docker.agent.stop()
   assert.equal(docker.task('t1')?.serving, true)
   assert.ok(docker.engine.containers.get('c1')?.state.running)
 })
 
-test('a node that stops says so at once, and takes nothing more', async () => {
-  const world = await started(new FakeEngine('process'))
-  await world.assign('t1')
-  const stopping = world.agent.stop()
-  await world.settle()
-  const said = world.node()
+test('a stopping node reports that at once, and accepts no new tasks', async () => {
+  const fixture = await startAgent(new FakeEngine('process'))
+  await fixture.assign('t1')
+  const stopping = fixture.agent.stop()
+  await fixture.flush()
+  const status = fixture.node()
   assert.deepEqual(
-    [said?.engineReady, said?.message, world.task('t1')?.draining],
+    [status?.engineReady, status?.message, fixture.task('t1')?.draining],
     [false, 'this node is being stopped', true],
   )
-  await world.assign('t2')
-  assert.equal(world.task('t2'), null)
-  // News of its engine or ingress does not take that back.
-  world.agent.setIngress({ ingressReady: false, ingressEngine: 'node', portConflicts: {} })
-  await world.clock.run(60_000)
-  assert.equal(world.node()?.engineReady, false)
-  world.drains[0]?.resolve()
+  await fixture.assign('t2')
+  assert.equal(fixture.task('t2'), null)
+  // A later change of the engine or the ingress does not make the node ready again.
+  fixture.agent.setIngress({ ingressReady: false, ingressEngine: 'node', portConflicts: {} })
+  await fixture.clock.run(60_000)
+  assert.equal(fixture.node()?.engineReady, false)
+  fixture.drains[0]?.resolve()
   await stopping
 })
 
-test('a node that leaves removes all that it ran, and its last words are that it ended', async () => {
-  const world = await started()
-  await world.assign('t1')
-  const retiring = world.agent.retire()
-  await world.settle()
-  assert.equal(world.node()?.engineReady, false)
-  assert.equal(world.task('t1')?.draining, true)
-  world.drains[0]?.resolve()
-  await world.settle()
+test('a leaving node removes its containers, and keeps their final records', async () => {
+  const fixture = await startAgent()
+  await fixture.assign('t1')
+  const retiring = fixture.agent.retire()
+  await fixture.flush()
+  assert.equal(fixture.node()?.engineReady, false)
+  assert.equal(fixture.task('t1')?.draining, true)
+  fixture.drains[0]?.resolve()
+  await fixture.flush()
   await retiring
-  assert.equal(world.engine.containers.size, 0)
-  assert.deepEqual([world.task('t1')?.state, world.task('t1')?.serving], ['shutdown', false])
+  assert.equal(fixture.engine.containers.size, 0)
+  assert.deepEqual([fixture.task('t1')?.state, fixture.task('t1')?.serving], ['shutdown', false])
 })
 
-test('the node says what its ingress cannot bind, and how it speaks to the kernel', async () => {
-  const world = await started()
-  world.agent.setIngress({
+test("the node's record has the port conflicts and the I/O engine of its ingress", async () => {
+  const fixture = await startAgent()
+  fixture.agent.setIngress({
     ingressReady: true,
     ingressEngine: 'node',
     portConflicts: { '80': 'in use' },
   })
-  assert.equal(world.node()?.ingressReady, true)
-  assert.equal(world.node()?.ingressEngine, 'node')
-  assert.deepEqual(world.node()?.portConflicts, { '80': 'in use' })
+  assert.equal(fixture.node()?.ingressReady, true)
+  assert.equal(fixture.node()?.ingressEngine, 'node')
+  assert.deepEqual(fixture.node()?.portConflicts, { '80': 'in use' })
 })
 
-test('how a pull comes on is told once a second, and it is given up when nobody wants it', async () => {
+test('reports pull progress once a second, and cancels the pull on shutdown', async () => {
   const engine = new FakeEngine()
   const asContract: ContainerEngine = engine
-  let watch: CreateWatch | undefined
-  asContract.create = (_request, given) => {
-    watch = given
+  let captured: CreateObserver | undefined
+  asContract.create = (_request, observer) => {
+    captured = observer
     return new Promise((_resolve, reject) => {
-      given?.signal.addEventListener('abort', () => {
-        reject(engineFault('engine/refused', 'not wanted any more'))
+      observer?.signal.addEventListener('abort', () => {
+        reject(engineFault('engine/refused', 'cancelled'))
       })
     })
   }
-  const world = await started(engine)
-  await world.assign('t1')
-  watch?.progress('pulling nginx: 1 of 3 layers')
-  watch?.progress('pulling nginx: 2 of 3 layers')
-  assert.equal(world.task('t1')?.message, 'pulling nginx: 1 of 3 layers')
-  await world.clock.run(1_000)
-  watch?.progress('pulling nginx: 3 of 3 layers')
-  assert.equal(world.task('t1')?.message, 'pulling nginx: 3 of 3 layers')
-  await world.assign('t1', { DesiredState: 'shutdown' })
-  assert.equal(watch?.signal.aborted, true)
-  assert.equal(world.task('t1')?.state, 'shutdown')
+  const fixture = await startAgent(engine)
+  await fixture.assign('t1')
+  captured?.onProgress('pulling nginx: 1 of 3 layers')
+  captured?.onProgress('pulling nginx: 2 of 3 layers')
+  assert.equal(fixture.task('t1')?.message, 'pulling nginx: 1 of 3 layers')
+  await fixture.clock.run(1_000)
+  captured?.onProgress('pulling nginx: 3 of 3 layers')
+  assert.equal(fixture.task('t1')?.message, 'pulling nginx: 3 of 3 layers')
+  await fixture.assign('t1', { DesiredState: 'shutdown' })
+  assert.equal(captured?.signal.aborted, true)
+  assert.equal(fixture.task('t1')?.state, 'shutdown')
 })
 
-test('a registry that does not answer is asked again, and the task says so meanwhile', async () => {
+test('retries a pull from an unreachable registry, and reports the wait', async () => {
   const engine = new FakeEngine()
   let isSilent = true
   const create = engine.create.bind(engine)
@@ -579,15 +586,15 @@ test('a registry that does not answer is asked again, and the task says so meanw
     isSilent
       ? Promise.reject(engineFault('engine/registry-silent', 'connection refused'))
       : create(request)
-  const world = await started(engine)
-  await world.assign('t1')
-  const waiting = world.task('t1')
+  const fixture = await startAgent(engine)
+  await fixture.assign('t1')
+  const waiting = fixture.task('t1')
   assert.deepEqual(
     [waiting?.state, waiting?.message, waiting?.err],
-    ['preparing', 'tries again in 1 s', 'connection refused (on node host)'],
+    ['preparing', 'retrying in 1 s', 'connection refused (on node host)'],
   )
   isSilent = false
-  await world.clock.run(1_000)
-  await world.settle()
-  assert.deepEqual([world.task('t1')?.state, world.task('t1')?.err], ['running', ''])
+  await fixture.clock.run(1_000)
+  await fixture.flush()
+  assert.deepEqual([fixture.task('t1')?.state, fixture.task('t1')?.err], ['running', ''])
 })

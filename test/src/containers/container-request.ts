@@ -1,9 +1,9 @@
 import type { ContainerRequest } from '../../../src/containers/container-engine.ts'
 
-/** A request with every field filled in; `taskId` alone must differ between containers. */
+/** Builds a complete request for the built-in image. Each container needs a different `taskId`. */
 export function containerRequest(
   taskId: string,
-  given: Partial<ContainerRequest> = {},
+  overrides: Partial<ContainerRequest> = {},
 ): ContainerRequest {
   return {
     taskId,
@@ -24,7 +24,7 @@ export function containerRequest(
     registryAuth: null,
     hostPorts: [],
     targetPorts: [],
-    facts: { task: taskId, slot: '1', node: 'node-1', service: 'web' },
-    ...given,
+    identity: { task: taskId, slot: '1', node: 'node-1', service: 'web' },
+    ...overrides,
   }
 }

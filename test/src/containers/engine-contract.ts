@@ -12,6 +12,7 @@ import type { LogLine, LogQuery } from '../../../src/model/container-status.ts'
 import { containerRequest } from './container-request.ts'
 import { eventually } from '../../support/eventually.ts'
 
+/** An engine for the contract test, and how to clean it up. */
 export interface EngineUnderTest {
   readonly engine: ContainerEngine
   /** An image with a POSIX shell. */
@@ -19,7 +20,7 @@ export interface EngineUnderTest {
   close(): Promise<void>
 }
 
-const wholeLog: LogQuery = {
+const fullLog: LogQuery = {
   stdout: true,
   stderr: true,
   follow: false,
@@ -27,30 +28,30 @@ const wholeLog: LogQuery = {
   since: null,
   until: null,
 }
-const stopSoon = { signal: null, graceMs: 5_000 }
+const defaultStop = { signal: null, graceMs: 5_000 }
 
 const textOf = (lines: readonly LogLine[]): string =>
   lines.map(({ stream, text }) => `${stream} ${text.toString()}`).join('')
 
-/** Without keep-alive: the built-in server waits for its connections when it ends. */
+/** Fetches without keep-alive, because whoami waits for open connections before it exits. */
 function getOnce(url: string): Promise<string> {
   return new Promise((resolve, reject) => {
     get(url, { agent: false }, (response) => resolve(text(response))).once('error', reject)
   })
 }
 
-/** What `ContainerEngine` promises, whoever implements it. */
+/** Registers the tests that every `ContainerEngine` must pass. */
 export function engineContract(name: string, open: () => Promise<EngineUnderTest>): void {
-  describe(`${name} keeps the engine's contract`, () => {
+  describe(`${name} meets the ContainerEngine contract`, () => {
     let subject: EngineUnderTest
-    let drawn = 0
+    let taskCount = 0
 
-    const shell = (script: string, given: Partial<ContainerRequest> = {}): ContainerRequest =>
-      containerRequest(`task${++drawn}`, {
+    const shell = (script: string, overrides: Partial<ContainerRequest> = {}): ContainerRequest =>
+      containerRequest(`task${++taskCount}`, {
         image: subject.image,
         command: ['sh', '-c'],
         args: [script],
-        ...given,
+        ...overrides,
       })
 
     const run = async (request: ContainerRequest): Promise<string> => {
@@ -59,23 +60,25 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       return id
     }
 
-    const read = async (taskId: string, query: Partial<LogQuery> = {}): Promise<LogLine[]> => {
+    const readLog = async (taskId: string, query: Partial<LogQuery> = {}): Promise<LogLine[]> => {
       const signal = AbortSignal.timeout(20_000)
-      const found: LogLine[] = []
-      const lines = subject.engine.logs(taskId, { ...wholeLog, ...query }, signal)
-      for await (const line of lines) found.push(line)
-      return found
+      const collected: LogLine[] = []
+      const lines = subject.engine.logs(taskId, { ...fullLog, ...query }, signal)
+      for await (const line of lines) collected.push(line)
+      return collected
     }
 
-    /** With a trap for its signals: a container runs before its shell has set one. */
+    /** Runs a shell with a signal trap, and waits until the trap is installed. */
     const runTrapped = async (trap: string): Promise<string> => {
       const request = shell(`trap ${trap}; echo up; while :; do sleep 0.1; done`)
       const id = await run(request)
-      await eventually(async () => assert.equal(textOf(await read(request.taskId)), 'stdout up\n'))
+      await eventually(async () =>
+        assert.equal(textOf(await readLog(request.taskId)), 'stdout up\n'),
+      )
       return id
     }
 
-    const ended = (id: string): Promise<ContainerState> =>
+    const waitForExit = (id: string): Promise<ContainerState> =>
       eventually(async () => {
         const state = await subject.engine.inspect(id)
         assert.ok(state !== null && !state.running && state.exitCode !== null)
@@ -87,15 +90,15 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
     })
     after(() => subject.close())
 
-    test('it describes the machine', async () => {
-      const facts = await subject.engine.describe()
-      assert.ok(facts.memoryBytes > 0)
-      assert.ok(facts.nanoCpus >= 1e9)
-      assert.match(facts.architecture, /^(x86_64|aarch64)$/)
-      assert.equal(facts.os, 'linux')
+    test('describes the machine', async () => {
+      const description = await subject.engine.describe()
+      assert.ok(description.memoryBytes > 0)
+      assert.ok(description.nanoCpus >= 1e9)
+      assert.match(description.architecture, /^(x86_64|aarch64)$/)
+      assert.equal(description.os, 'linux')
     })
 
-    test('a created container waits, and is the same when created twice', async () => {
+    test('create is idempotent and does not start the container', async () => {
       const request = shell('true')
       const { id } = await subject.engine.create(request)
       assert.equal((await subject.engine.create(request)).id, id)
@@ -140,50 +143,50 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       assert.equal(revisions.size, 3)
     })
 
-    test('arguments and environment arrive as they are', async () => {
+    test('passes arguments and environment unchanged', async () => {
       const script = `[ "$1|$2|$COLOUR|$MESH_SLOT|$MESH_SERVICE" = 'a  b|$c|dark red|1|web' ] || exit 9`
       const id = await run(
         shell(script, { args: [script, 'sh', 'a  b', '$c'], env: ['COLOUR=dark red'] }),
       )
-      const { exitCode, isInterrupted = false } = await ended(id)
+      const { exitCode, isInterrupted = false } = await waitForExit(id)
       assert.deepEqual([exitCode, isInterrupted], [0, false])
     })
 
-    test('its end, exit code and last line are told', async () => {
-      const heard = new Set<string>()
-      const unwatch = subject.engine.watch((id) => heard.add(id))
+    test('reports an exit with an event, the exit code and the last line', async () => {
+      const notified = new Set<string>()
+      const unwatch = subject.engine.watch((id) => notified.add(id))
       const id = await run(shell('echo one; echo "two is bad" >&2; exit 3'))
-      const state = await ended(id)
+      const state = await waitForExit(id)
       assert.equal(state.exitCode, 3)
       assert.equal(state.lastLine, 'two is bad')
       assert.deepEqual(state.targets, {})
-      await eventually(() => assert.ok(heard.has(id)))
+      await eventually(() => assert.ok(notified.has(id)))
       unwatch()
     })
 
-    test('stop sends the signal that was asked for, to the main process', async () => {
+    test('stop sends the requested signal to the main process', async () => {
       const id = await runTrapped(`'exit 7' USR1`)
       await subject.engine.stop(id, { signal: 'USR1', graceMs: 5_000 })
-      assert.equal((await ended(id)).exitCode, 7)
+      assert.equal((await waitForExit(id)).exitCode, 7)
     })
 
-    test('what ignores the signal is killed when its grace is over', async () => {
+    test('kills a container that ignores the stop signal after the grace period', async () => {
       const id = await runTrapped(`'' TERM`)
       await subject.engine.stop(id, { signal: 'SIGTERM', graceMs: 200 })
-      assert.equal((await ended(id)).exitCode, 137)
+      assert.equal((await waitForExit(id)).exitCode, 137)
     })
 
-    test('stop and remove are fine with what has ended or is gone', async () => {
+    test('stop and remove succeed for an exited or missing container', async () => {
       const id = await run(shell('exit 0'))
-      await ended(id)
-      await subject.engine.stop(id, stopSoon)
+      await waitForExit(id)
+      await subject.engine.stop(id, defaultStop)
       await subject.engine.remove(id)
       await subject.engine.remove(id)
       assert.equal(await subject.engine.inspect(id), null)
       assert.ok((await subject.engine.list()).every((listed) => listed.id !== id))
     })
 
-    test('a command that does not exist is a fault that names it', async () => {
+    test('start fails with the name of a missing command', async () => {
       const { id } = await subject.engine.create(
         shell('', { command: ['no-such-program'], args: ['x'] }),
       )
@@ -193,42 +196,42 @@ export function engineContract(name: string, open: () => Promise<EngineUnderTest
       })
     })
 
-    test('the built-in image answers on its target', async () => {
-      const request = containerRequest(`task${++drawn}`, { targetPorts: [80] })
+    test('the built-in image responds at its target address', async () => {
+      const request = containerRequest(`task${++taskCount}`, { targetPorts: [80] })
       const id = await run(request)
       const state = await subject.engine.inspect(id)
-      const answer = await eventually(() => getOnce(`http://${state?.targets['80']}/`))
-      assert.match(answer, new RegExp(`^task: ${request.taskId}\nslot: 1\nnode: node-1\nclient: `))
-      await subject.engine.stop(id, stopSoon)
-      assert.equal((await ended(id)).exitCode, 0)
+      const body = await eventually(() => getOnce(`http://${state?.targets['80']}/`))
+      assert.match(body, new RegExp(`^task: ${request.taskId}\nslot: 1\nnode: node-1\nclient: `))
+      await subject.engine.stop(id, defaultStop)
+      assert.equal((await waitForExit(id)).exitCode, 0)
     })
 
-    test('what it printed can be read, followed to its end, and read from the middle', async () => {
+    test('a log can be followed to its end, and filtered by time, tail and stream', async () => {
       const request = shell('echo one; echo two >&2; sleep 0.5; echo three; printf four')
       const id = await run(request)
       const { taskId } = request
-      const followed = await read(taskId, { follow: true })
-      assert.equal((await ended(id)).exitCode, 0)
+      const followed = await readLog(taskId, { follow: true })
+      assert.equal((await waitForExit(id)).exitCode, 0)
       const followedLines = textOf(followed).split('\n').toSorted()
       assert.deepEqual(followedLines, ['stderr two', 'stdout four', 'stdout one', 'stdout three'])
       for (const { at } of followed) assert.match(at, /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z$/)
-      assert.equal(textOf(await read(taskId)), textOf(followed))
+      assert.equal(textOf(await readLog(taskId)), textOf(followed))
       const three = followed.find(({ text }) => text.toString() === 'three\n')
       assert.equal(
-        textOf(await read(taskId, { since: three?.at ?? '' })),
+        textOf(await readLog(taskId, { since: three?.at ?? '' })),
         'stdout three\nstdout four',
       )
-      assert.equal(textOf(await read(taskId, { tail: 1 })), 'stdout four')
-      assert.equal(textOf(await read(taskId, { stdout: false })), 'stderr two\n')
-      assert.deepEqual(await read(taskId, { until: '2001-01-01T00:00:00.000000000Z' }), [])
+      assert.equal(textOf(await readLog(taskId, { tail: 1 })), 'stdout four')
+      assert.equal(textOf(await readLog(taskId, { stdout: false })), 'stderr two\n')
+      assert.deepEqual(await readLog(taskId, { until: '2001-01-01T00:00:00.000000000Z' }), [])
     })
 
     test('a task without a container has no log', async () => {
-      const lines = subject.engine.logs('nobody', wholeLog, AbortSignal.timeout(20_000))
+      const lines = subject.engine.logs('missing', fullLog, AbortSignal.timeout(20_000))
       for await (const line of lines) assert.fail(line.text.toString())
     })
 
-    test('there is no container that nobody made', async () => {
+    test('inspect returns null for an unknown id', async () => {
       assert.equal(await subject.engine.inspect('0'.repeat(64)), null)
     })
   })

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { TaskEffect, TaskInput } from '../../../src/task/task-io.ts'
 import type { ContainerStatus } from '../../../src/model/container-status.ts'
+import type { TaskEffect, TaskInput } from '../../../src/task/task-io.ts'
 import { TaskMachine, type TaskMachineOptions } from '../../../src/task/task-machine.ts'
 
 const created: ContainerStatus = {
@@ -21,14 +21,14 @@ const up: ContainerStatus = {
   pid: 7,
   targets: { '80': '127.0.0.1:4711' },
 }
-const ended = (exitCode: number, lastLine?: string): ContainerStatus => ({
+const exited = (exitCode: number, lastLine?: string): ContainerStatus => ({
   ...created,
   started: true,
   exitCode,
   ...(lastLine !== undefined && { lastLine }),
 })
 
-const fresh: TaskMachineOptions = {
+const defaults: TaskMachineOptions = {
   desired: 'running',
   lastState: 'assigned',
   hasPorts: true,
@@ -38,32 +38,37 @@ const fresh: TaskMachineOptions = {
 }
 const portless = { hasPorts: false, probedPorts: [] }
 
-/** One word an effect; of a report its state, with `+` when it serves, `~` when it drains. */
-function word(effect: TaskEffect): string {
+/**
+ * Returns an effect's kind. For a report, returns its state, with `+` if serving and `~` if
+ * draining.
+ */
+function summarize(effect: TaskEffect): string {
   if (effect.kind !== 'report') return effect.kind
   const { state, serving, draining, err } = effect.report
   return `${state}${serving ? '+' : ''}${draining ? '~' : ''}${err === '' ? '' : ` (${err})`}`
 }
 
-/** Steps through the inputs and checks what each one brings about. */
-function walk(
+/**
+ * Applies each `[input, expected effects, time]` step to a new machine, and asserts the effects.
+ */
+function runSteps(
   options: Partial<TaskMachineOptions>,
   ...steps: readonly (readonly [TaskInput, string, number?])[]
 ): TaskMachine {
-  const machine = new TaskMachine({ ...fresh, ...options })
+  const machine = new TaskMachine({ ...defaults, ...options })
   for (const [input, expected, nowMs = 0] of steps) {
-    const words = machine.step(input, nowMs).map(word).join(', ')
-    assert.equal(words, expected, JSON.stringify(input))
+    const summary = machine.step(input, nowMs).map(summarize).join(', ')
+    assert.equal(summary, expected, JSON.stringify(input))
   }
   return machine
 }
 
-const read = (container: ContainerStatus | null): TaskInput => ({ kind: 'engine-read', container })
-const seen = (container: ContainerStatus | null): TaskInput => ({
-  kind: 'container-seen',
+const resync = (container: ContainerStatus | null): TaskInput => ({ kind: 'resync', container })
+const inspected = (container: ContainerStatus | null): TaskInput => ({
+  kind: 'inspected',
   container,
 })
-const want = (desired: 'ready' | 'running' | 'shutdown' | 'remove'): TaskInput => ({
+const desire = (desired: 'ready' | 'running' | 'shutdown' | 'remove'): TaskInput => ({
   kind: 'desired',
   desired,
 })
@@ -74,43 +79,43 @@ const probed = (accepted: readonly number[], refused: readonly number[] = []): T
   refused,
 })
 
-const begins = [read(null), 'accepted, preparing, create'] as const
-const isCreated = [{ kind: 'created', container: created }, 'ready, starting, start'] as const
-const isStarted = [{ kind: 'started', container: up }, 'probe-ports'] as const
-const accepts = [probed([80]), 'running+'] as const
-const runs = [begins, isCreated, isStarted, accepts] as const
+const toCreating = [resync(null), 'accepted, preparing, create'] as const
+const toStarting = [{ kind: 'created', container: created }, 'ready, starting, start'] as const
+const toProbing = [{ kind: 'started', container: up }, 'probe-ports'] as const
+const portAccepts = [probed([80]), 'running+'] as const
+const toRunning = [toCreating, toStarting, toProbing, portAccepts] as const
 
 test('a task is created, started, and runs once its port accepts', () => {
-  walk({}, ...runs)
+  runSteps({}, ...toRunning)
 })
 
-test('without ports it runs at once', () => {
-  walk(portless, begins, isCreated, [{ kind: 'started', container: up }, 'running+'])
+test('a task without ports is running as soon as it has started', () => {
+  runSteps(portless, toCreating, toStarting, [{ kind: 'started', container: up }, 'running+'])
 })
 
-test('ports that accept no connections are not waited for, but drained all the same', () => {
-  walk(
+test('a task with only UDP ports is not probed, but is drained', () => {
+  runSteps(
     { probedPorts: [] },
-    begins,
-    isCreated,
+    toCreating,
+    toStarting,
     [{ kind: 'started', container: up }, 'running+'],
-    [want('shutdown'), 'running~, drain'],
+    [desire('shutdown'), 'running~, drain'],
   )
 })
 
-test('of several ports those are tried that can accept', () => {
+test('probes only the TCP ports', () => {
   const both = { ...up, targets: { '80': '127.0.0.1:4711', '53': '127.0.0.1:4712' } }
   const started = [{ kind: 'started', container: both }, 'probe-ports'] as const
-  const machine = walk({ probedPorts: [80] }, begins, isCreated, started)
+  const machine = runSteps({ probedPorts: [80] }, toCreating, toStarting, started)
   assert.deepEqual(machine.probeTargets, [[80, '127.0.0.1:4711']])
 })
 
-test('while it should only be ready it waits, created', () => {
-  walk(
+test('creates but does not start a task whose desired state is ready', () => {
+  runSteps(
     { desired: 'ready' },
-    begins,
+    toCreating,
     [{ kind: 'created', container: created }, 'ready'],
-    [want('running'), 'starting, start'],
+    [desire('running'), 'starting, start'],
   )
 })
 
@@ -118,10 +123,10 @@ const closed = (port: number): string =>
   `(target port ${port} is closed: nothing in the task listens on 0.0.0.0:${port})`
 
 test('a port that never opens is a warning, and the task runs after 30 s', () => {
-  walk(
+  runSteps(
     {},
-    begins,
-    isCreated,
+    toCreating,
+    toStarting,
     [{ kind: 'started', container: up }, 'probe-ports', 1_000],
     [probed([], [80]), 'starting', 5_999],
     [probed([], [80]), `starting ${closed(80)}`, 6_000],
@@ -136,12 +141,12 @@ const twoPorts = { probedPorts: [80, 9090], awaitedPorts: [80, 9090], maxAwaitMs
 test('a successor serves its open ports, and runs only when all awaited ones accept', () => {
   const partly = [probed([9090], [80]), 'starting+'] as const
   const late = [probed([], [80]), `starting+ ${closed(80)}`, 3_600_000] as const
-  const started = [begins, isCreated, isStarted, partly] as const
-  walk(twoPorts, ...started, late, [probed([80]), 'running+'])
-  walk(twoPorts, ...started, [want('shutdown'), 'starting~, drain'])
+  const started = [toCreating, toStarting, toProbing, partly] as const
+  runSteps(twoPorts, ...started, late, [probed([80]), 'running+'])
+  runSteps(twoPorts, ...started, [desire('shutdown'), 'starting~, drain'])
   const unpublished = { kind: 'ports-changed', probedPorts: [9090], awaitedPorts: [9090] } as const
-  walk(twoPorts, ...started, late, [unpublished, 'running+'])
-  walk({ ...twoPorts, maxAwaitMs: 60_000 }, ...started, [
+  runSteps(twoPorts, ...started, late, [unpublished, 'running+'])
+  runSteps({ ...twoPorts, maxAwaitMs: 60_000 }, ...started, [
     probed([], [80]),
     `running+ ${closed(80)}`,
     60_000,
@@ -153,299 +158,323 @@ test('a healthy task runs with a closed port, unless that port is awaited', () =
     { kind: 'started', container: { ...up, health: 'healthy' } },
     'probe-ports',
   ] as const
-  walk({}, begins, isCreated, healthy, [probed([], [80]), `running+ ${closed(80)}`])
-  walk(twoPorts, begins, isCreated, healthy, [probed([], [80, 9090]), 'starting'])
+  runSteps({}, toCreating, toStarting, healthy, [probed([], [80]), `running+ ${closed(80)}`])
+  runSteps(twoPorts, toCreating, toStarting, healthy, [probed([], [80, 9090]), 'starting'])
 })
 
-test('with a health check it runs once it is healthy, however early its ports accept', () => {
+test('a task with a health check is not running until it is healthy', () => {
   const starting: ContainerStatus = { ...up, health: 'starting' }
-  walk(
+  runSteps(
     {},
-    begins,
-    isCreated,
+    toCreating,
+    toStarting,
     [{ kind: 'started', container: starting }, ''],
     [probed([80]), '', 60_000],
-    [seen({ ...up, health: 'healthy' }), 'probe-ports'],
-    accepts,
-    [seen({ ...up, health: 'unhealthy' }), 'running~, drain'],
+    [inspected({ ...up, health: 'healthy' }), 'probe-ports'],
+    portAccepts,
+    [inspected({ ...up, health: 'unhealthy' }), 'running~, drain'],
     [{ kind: 'drained' }, 'stop'],
-    [{ kind: 'stopped', container: ended(143) }, 'failed (unhealthy container)'],
+    [{ kind: 'stopped', container: exited(143) }, 'failed (unhealthy container)'],
   )
 })
 
-test('its own end is told with exit code and last line', () => {
-  walk({}, ...runs, [seen(ended(0)), 'complete'])
-  walk({}, ...runs, [seen(ended(1)), 'failed (task: non-zero exit (1))'])
-  walk({}, ...runs, [seen(ended(2, 'no disk')), 'failed (task: non-zero exit (2): no disk)'])
-  const killed: ContainerStatus = { ...ended(137, 'x'), isOutOfMemory: true }
-  walk({}, ...runs, [seen(killed), 'failed (task: non-zero exit (137): out of memory)'])
-  const perhaps = { ...ended(137, 'x'), memoryLimitBytes: 8 * 2 ** 20 }
+test('reports an exit with its code and its last line or an OOM kill', () => {
+  runSteps({}, ...toRunning, [inspected(exited(0)), 'complete'])
+  runSteps({}, ...toRunning, [inspected(exited(1)), 'failed (task: non-zero exit (1))'])
+  runSteps({}, ...toRunning, [
+    inspected(exited(2, 'no disk')),
+    'failed (task: non-zero exit (2): no disk)',
+  ])
+  const killed: ContainerStatus = { ...exited(137, 'x'), isOutOfMemory: true }
+  runSteps({}, ...toRunning, [
+    inspected(killed),
+    'failed (task: non-zero exit (137): out of memory)',
+  ])
+  const maybeOom = { ...exited(137, 'x'), memoryLimitBytes: 8 * 2 ** 20 }
   const hint = 'killed, perhaps out of memory: its limit is 8 MiB'
-  walk({}, ...runs, [seen(perhaps), `failed (task: non-zero exit (137): ${hint})`])
+  runSteps({}, ...toRunning, [inspected(maybeOom), `failed (task: non-zero exit (137): ${hint})`])
 })
 
-test('one that ends before it is seen to run was started and failed', () => {
-  walk({}, begins, isCreated, [
-    { kind: 'started', container: ended(1) },
+test('a task fails if its container exits before the first inspection', () => {
+  runSteps({}, toCreating, toStarting, [
+    { kind: 'started', container: exited(1) },
     'failed (task: non-zero exit (1))',
   ])
 })
 
-test('shutdown: out of the routes first, then the signal', () => {
-  const machine = walk(
+test('drains a task before it sends the stop signal', () => {
+  const machine = runSteps(
     {},
-    ...runs,
-    [want('shutdown'), 'running~, drain'],
-    [want('remove'), ''],
+    ...toRunning,
+    [desire('shutdown'), 'running~, drain'],
+    [desire('remove'), ''],
     [{ kind: 'drained' }, 'stop'],
     [{ kind: 'drained' }, ''],
-    [{ kind: 'stopped', container: ended(0) }, 'shutdown'],
+    [{ kind: 'stopped', container: exited(0) }, 'shutdown'],
   )
   assert.equal(machine.isActive, false)
 })
 
-test('what never served is stopped without draining', () => {
-  walk(
+test('stops a task that never served without draining it', () => {
+  runSteps(
     {},
-    begins,
-    isCreated,
-    isStarted,
-    [want('shutdown'), 'starting~, stop'],
+    toCreating,
+    toStarting,
+    toProbing,
+    [desire('shutdown'), 'starting~, stop'],
     [probed([80]), ''],
-    [{ kind: 'stopped', container: ended(0) }, 'shutdown'],
+    [{ kind: 'stopped', container: exited(0) }, 'shutdown'],
   )
 })
 
-test('one that ends while it drains is shut down, not failed', () => {
-  walk(
+test('a task that exits while draining is shut down, not failed', () => {
+  runSteps(
     {},
-    ...runs,
-    [want('shutdown'), 'running~, drain'],
-    [seen(ended(1)), 'shutdown'],
+    ...toRunning,
+    [desire('shutdown'), 'running~, drain'],
+    [inspected(exited(1)), 'shutdown'],
     [{ kind: 'drained' }, ''],
   )
 })
 
-test('shutdown while it is being created or started waits for the answer', () => {
-  walk(
+test('a shutdown during create or start waits for the result', () => {
+  runSteps(
     {},
-    begins,
-    [want('shutdown'), 'abandon-create'],
+    toCreating,
+    [desire('shutdown'), 'cancel-create'],
     [{ kind: 'created', container: created }, 'ready, shutdown'],
   )
-  walk(
+  runSteps(
     {},
-    begins,
-    [want('shutdown'), 'abandon-create'],
-    [{ kind: 'create-failed', because: 'x', mayPass: false }, 'shutdown'],
+    toCreating,
+    [desire('shutdown'), 'cancel-create'],
+    [{ kind: 'create-failed', reason: 'x', isRetryable: false }, 'shutdown'],
   )
-  walk(
+  runSteps(
     {},
-    begins,
-    isCreated,
-    [want('shutdown'), ''],
+    toCreating,
+    toStarting,
+    [desire('shutdown'), ''],
     [{ kind: 'started', container: up }, 'starting~, stop'],
   )
 })
 
-test('what cannot be created is rejected, what cannot be started has failed', () => {
-  walk({}, begins, [
-    { kind: 'create-failed', because: 'no such image', mayPass: false },
+test('a failed create rejects the task, and a failed start fails it', () => {
+  runSteps({}, toCreating, [
+    { kind: 'create-failed', reason: 'no such image', isRetryable: false },
     'rejected (no such image)',
   ])
-  walk({}, begins, isCreated, [
-    { kind: 'start-failed', because: 'no program' },
+  runSteps({}, toCreating, toStarting, [
+    { kind: 'start-failed', reason: 'no program' },
     'failed (no program)',
   ])
 })
 
-test('a container that somebody removed is a failure', () => {
-  walk({}, ...runs, [seen(null), 'failed (its container is gone: somebody else removed it)'])
+test('a task fails if its container is removed externally', () => {
+  runSteps({}, ...toRunning, [
+    inspected(null),
+    'failed (its container was removed outside of meshd)',
+  ])
 })
 
 test('a container that is pruned before its start is created again', () => {
-  walk(
+  runSteps(
     { desired: 'ready' },
-    begins,
+    toCreating,
     [{ kind: 'created', container: created }, 'ready'],
-    [seen(null), 'create'],
+    [inspected(null), 'create'],
     [{ kind: 'created', container: created }, ''],
-    [want('running'), 'starting, start'],
+    [desire('running'), 'starting, start'],
   )
 })
 
-test('a forgotten task drains, stops, and leaves nothing', () => {
-  walk(
+test('an unassigned task is drained, stopped, removed and withdrawn', () => {
+  runSteps(
     {},
-    ...runs,
-    [{ kind: 'forgotten' }, 'running~, drain'],
+    ...toRunning,
+    [{ kind: 'unassigned' }, 'running~, drain'],
     [{ kind: 'drained' }, 'stop'],
-    [{ kind: 'stopped', container: ended(0) }, 'shutdown, remove'],
-    [{ kind: 'removed' }, 'forget'],
-    [seen(null), ''],
+    [{ kind: 'stopped', container: exited(0) }, 'shutdown, remove'],
+    [{ kind: 'removed' }, 'withdraw'],
+    [inspected(null), ''],
   )
-  walk(
+  runSteps(
     {},
-    ...runs,
-    [seen(ended(1)), 'failed (task: non-zero exit (1))'],
-    [{ kind: 'forgotten' }, 'remove'],
+    ...toRunning,
+    [inspected(exited(1)), 'failed (task: non-zero exit (1))'],
+    [{ kind: 'unassigned' }, 'remove'],
   )
 })
 
 test('a running container is adopted, and serves without a gap', () => {
-  walk({ lastState: 'running' }, [read(up), 'probe-ports'], accepts)
-  walk({ lastState: 'running', ...portless }, [read(up), 'running+'])
-  walk({ lastState: 'running', desired: 'shutdown' }, [read(up), 'running~, drain'])
+  runSteps({ lastState: 'running' }, [resync(up), 'probe-ports'], portAccepts)
+  runSteps({ lastState: 'running', ...portless }, [resync(up), 'running+'])
+  runSteps({ lastState: 'running', desired: 'shutdown' }, [resync(up), 'running~, drain'])
 })
 
-test('one of which nobody knew that it runs is probed first', () => {
-  walk({ lastState: 'ready' }, [read(up), 'starting, probe-ports'], accepts)
+test('an adopted container that was never reported running is probed first', () => {
+  runSteps({ lastState: 'ready' }, [resync(up), 'starting, probe-ports'], portAccepts)
 })
 
-test('what ended while no daemon looked is told as it ended', () => {
-  walk({ lastState: 'running' }, [read(ended(3)), 'failed (task: non-zero exit (3))'])
-  walk({ lastState: 'running' }, [
-    read(null),
-    'failed (its container is gone: somebody else removed it)',
+test('reports an exit or removal that happened while no daemon ran', () => {
+  runSteps({ lastState: 'running' }, [resync(exited(3)), 'failed (task: non-zero exit (3))'])
+  runSteps({ lastState: 'running' }, [
+    resync(null),
+    'failed (its container was removed outside of meshd)',
   ])
-  walk({ lastState: 'running', desired: 'shutdown' }, [read(null), 'shutdown'])
+  runSteps({ lastState: 'running', desired: 'shutdown' }, [resync(null), 'shutdown'])
 })
 
 test('a task that has ended never starts again', () => {
-  walk(
+  runSteps(
     { lastState: 'failed' },
-    [read(null), ''],
-    [want('running'), ''],
-    [{ kind: 'forgotten' }, 'forget'],
+    [resync(null), ''],
+    [desire('running'), ''],
+    [{ kind: 'unassigned' }, 'withdraw'],
   )
-  walk(
+  runSteps(
     { lastState: 'orphaned' },
-    [read(up), 'stop'],
-    [{ kind: 'stopped', container: ended(0) }, ''],
-    [{ kind: 'forgotten' }, 'remove'],
+    [resync(up), 'stop'],
+    [{ kind: 'stopped', container: exited(0) }, ''],
+    [{ kind: 'unassigned' }, 'remove'],
   )
 })
 
-test('an engine that returns is asked again for what it did not answer', () => {
-  walk({}, begins, [read(null), 'create'], [read(created), 'ready, starting, start'])
-  walk({}, begins, isCreated, [read(created), 'start'], [read(up), 'probe-ports'])
-  walk({}, begins, isCreated, isStarted, [read(up), 'probe-ports'])
-  walk({}, ...runs, [read(up), ''], [read(ended(1)), 'failed (task: non-zero exit (1))'])
-  walk(
+test('a resync repeats the effect that got no response, unless it succeeded', () => {
+  runSteps({}, toCreating, [resync(null), 'create'], [resync(created), 'ready, starting, start'])
+  runSteps({}, toCreating, toStarting, [resync(created), 'start'], [resync(up), 'probe-ports'])
+  runSteps({}, toCreating, toStarting, toProbing, [resync(up), 'probe-ports'])
+  runSteps(
     {},
-    ...runs,
-    [{ kind: 'forgotten' }, 'running~, drain'],
-    [read(up), ''],
-    [{ kind: 'drained' }, 'stop'],
-    [read(up), 'stop'],
-    [read(ended(0)), 'shutdown, remove'],
-    [read(ended(0)), 'remove'],
-    [read(null), 'forget'],
+    ...toRunning,
+    [resync(up), ''],
+    [resync(exited(1)), 'failed (task: non-zero exit (1))'],
   )
-})
-
-test('a daemon that stops gives its tasks up as failed, so that they are replaced', () => {
-  walk(
+  runSteps(
     {},
-    ...runs,
-    [{ kind: 'daemon-stops' }, 'running~, drain'],
+    ...toRunning,
+    [{ kind: 'unassigned' }, 'running~, drain'],
+    [resync(up), ''],
     [{ kind: 'drained' }, 'stop'],
-    [{ kind: 'stopped', container: ended(0) }, 'failed (the daemon of its node was stopped)'],
+    [resync(up), 'stop'],
+    [resync(exited(0)), 'shutdown, remove'],
+    [resync(exited(0)), 'remove'],
+    [resync(null), 'withdraw'],
   )
 })
 
-const noRegistry = (mayPass = true): TaskInput => ({
+test('a task that stops with its daemon fails, so that it is replaced', () => {
+  runSteps(
+    {},
+    ...toRunning,
+    [{ kind: 'daemon-stopping' }, 'running~, drain'],
+    [{ kind: 'drained' }, 'stop'],
+    [{ kind: 'stopped', container: exited(0) }, 'failed (the daemon of its node was stopped)'],
+  )
+})
+
+const pullFailed = (isRetryable = true): TaskInput => ({
   kind: 'create-failed',
-  because: 'no answer',
-  mayPass,
+  reason: 'no response',
+  isRetryable: isRetryable,
 })
 
-test('an image that cannot be had now is tried again, ever later, and then somewhere else', () => {
-  const machine = new TaskMachine(fresh)
-  machine.step(read(null), 0)
+test('retries a failed pull with back-off, and then rejects the task', () => {
+  const machine = new TaskMachine(defaults)
+  machine.step(resync(null), 0)
   const delays: (number | string)[] = []
   for (let attempt = 0; attempt < 5; attempt++) {
-    for (const effect of machine.step(noRegistry(), 0)) {
+    for (const effect of machine.step(pullFailed(), 0)) {
       if (effect.kind === 'retry-create') delays.push(effect.delayMs)
       if (effect.kind === 'report') delays.push(`${effect.report.state} ${effect.report.err}`)
     }
     machine.step({ kind: 'retry-due' }, 0)
   }
-  const waits = 'preparing no answer'
-  const expected = [waits, 1000, waits, 2000, waits, 4000, waits, 8000, 'rejected no answer']
+  const retrying = 'preparing no response'
+  const expected = [
+    retrying,
+    1000,
+    retrying,
+    2000,
+    retrying,
+    4000,
+    retrying,
+    8000,
+    'rejected no response',
+  ]
   assert.deepEqual(delays, expected)
 })
 
-test('what went wrong is forgotten once the container is made', () => {
-  walk(
+test('clears the pull error once the container is created', () => {
+  runSteps(
     {},
-    begins,
-    [noRegistry(), 'preparing (no answer), retry-create'],
-    [{ kind: 'retry-due' }, 'preparing (no answer), create'],
+    toCreating,
+    [pullFailed(), 'preparing (no response), retry-create'],
+    [{ kind: 'retry-due' }, 'preparing (no response), create'],
     [{ kind: 'created', container: created }, 'ready, starting, start'],
   )
 })
 
-test('nobody waits to try again for a task that must end', () => {
-  walk(
+test('a shutdown ends the back-off', () => {
+  runSteps(
     {},
-    begins,
-    [noRegistry(), 'preparing (no answer), retry-create'],
-    [want('shutdown'), 'shutdown'],
+    toCreating,
+    [pullFailed(), 'preparing (no response), retry-create'],
+    [desire('shutdown'), 'shutdown'],
     [{ kind: 'retry-due' }, ''],
   )
 })
 
-test('how a transfer comes on is told while it lasts', () => {
-  const machine = walk({}, begins)
+test('reports pull progress only while the container is being created', () => {
+  const machine = runSteps({}, toCreating)
   const [effect] = machine.step({ kind: 'progress', text: 'pulling x: 1 of 3 layers' }, 0)
   assert.ok(effect?.kind === 'report')
   assert.equal(effect.report.message, 'pulling x: 1 of 3 layers')
-  walk({}, begins, isCreated, [{ kind: 'progress', text: 'late' }, ''])
+  runSteps({}, toCreating, toStarting, [{ kind: 'progress', text: 'late' }, ''])
 })
 
-test('a paused container leaves the routes until it goes on', () => {
-  const machine = walk({}, ...runs)
-  const [paused] = machine.step(seen({ ...up, paused: true }), 0)
+test('a paused container leaves the routes until it is unpaused', () => {
+  const machine = runSteps({}, ...toRunning)
+  const [paused] = machine.step(inspected({ ...up, paused: true }), 0)
   assert.ok(paused?.kind === 'report')
-  assert.deepEqual([paused.report.serving, paused.report.message], [false, 'paused by hand'])
-  const [resumed] = machine.step(seen(up), 0)
+  assert.deepEqual([paused.report.serving, paused.report.message], [false, 'container is paused'])
+  const [resumed] = machine.step(inspected(up), 0)
   assert.ok(resumed?.kind === 'report')
   assert.deepEqual([resumed.report.serving, resumed.report.message], [true, 'started'])
 })
 
-test('a container that somebody restarted is not the task any more', () => {
+test('stops a container that was restarted externally', () => {
   const first = { ...up, startedAt: '1' }
   const again = { ...up, startedAt: '2', pid: 8 }
-  walk(
+  runSteps(
     portless,
-    begins,
-    isCreated,
+    toCreating,
+    toStarting,
     [{ kind: 'started', container: first }, 'running+'],
-    [seen(again), 'running~, stop'],
+    [inspected(again), 'running~, stop'],
   )
 })
 
-test('the container of an ended task that somebody starts is stopped again', () => {
-  walk(
+test('stops the container of a terminated task if it is started again', () => {
+  runSteps(
     portless,
-    begins,
-    isCreated,
+    toCreating,
+    toStarting,
     [{ kind: 'started', container: up }, 'running+'],
-    [seen(ended(1)), 'failed (task: non-zero exit (1))'],
-    [seen(up), 'stop'],
-    [{ kind: 'stopped', container: ended(137) }, ''],
+    [inspected(exited(1)), 'failed (task: non-zero exit (1))'],
+    [inspected(up), 'stop'],
+    [{ kind: 'stopped', container: exited(137) }, ''],
   )
 })
 
-test('an unhealthy container says what its check said', () => {
-  const sick = { ...up, health: 'unhealthy', healthOutput: 'no answer' } as const
-  walk(
+test('the error of an unhealthy task includes the output of its check', () => {
+  const unhealthy = { ...up, health: 'unhealthy', healthOutput: 'no response' } as const
+  runSteps(
     portless,
-    begins,
-    isCreated,
+    toCreating,
+    toStarting,
     [{ kind: 'started', container: { ...up, health: 'starting' } }, ''],
-    [seen(sick), 'starting~, stop'],
-    [{ kind: 'stopped', container: ended(143) }, 'failed (unhealthy container: no answer)'],
+    [inspected(unhealthy), 'starting~, stop'],
+    [{ kind: 'stopped', container: exited(143) }, 'failed (unhealthy container: no response)'],
   )
 })

@@ -13,14 +13,16 @@ interface FakeContainer {
   state: ContainerState
 }
 
-/** A container engine in memory: tests play the world, and read what was asked of it. */
+/**
+ * An in-memory `ContainerEngine`. Tests change its containers, inject faults and read its calls.
+ */
 export class FakeEngine implements ContainerEngine {
   readonly kind: 'docker' | 'process'
   readonly containers = new Map<string, FakeContainer>()
   /** Calls that change something, such as `start c1`, in order. */
   readonly calls: string[] = []
-  /** What tasks printed, by id. */
-  readonly printed = new Map<string, readonly LogLine[]>()
+  /** The log of each task, by task id. */
+  readonly logLines = new Map<string, readonly LogLine[]>()
   isUp = true
   /** While true, no events are emitted. */
   isDroppingEvents = false
@@ -28,18 +30,18 @@ export class FakeEngine implements ContainerEngine {
   readonly blocked = new Set<string>()
   /** Ids passed to `inspect`, in order. */
   readonly inspected: string[] = []
-  /** Why the next creations fail. */
+  /** If set, `create` fails with `engine/image-missing` and this reason. */
   createFault: string | null = null
   readonly #listeners = new Set<(id: string) => void>()
-  readonly #resumeListeners = new Set<() => void>()
-  #drawn = 0
+  readonly #reconnectListeners = new Set<() => void>()
+  #nextId = 0
 
   constructor(kind: 'docker' | 'process' = 'docker') {
     this.kind = kind
   }
 
   async describe(): Promise<EngineDescription> {
-    await this.#answer()
+    await this.#respond()
     return {
       version: '1',
       architecture: 'x86_64',
@@ -51,18 +53,18 @@ export class FakeEngine implements ContainerEngine {
   }
 
   async create(request: ContainerRequest): Promise<ContainerHandle> {
-    await this.#answer()
+    await this.#respond()
     if (this.createFault !== null) throw engineFault('engine/image-missing', this.createFault)
-    const existing = this.ofTask(request.taskId)
+    const existing = this.containerIdOf(request.taskId)
     if (existing !== null) return { id: existing }
-    const id = `c${++this.#drawn}`
+    const id = `c${++this.#nextId}`
     this.calls.push(`create ${request.taskId}`)
-    this.containers.set(id, { request, state: { ...fresh, id, taskId: request.taskId } })
+    this.containers.set(id, { request, state: { ...initialState, id, taskId: request.taskId } })
     return { id }
   }
 
   async start(id: string): Promise<void> {
-    await this.#answer(id)
+    await this.#respond(id)
     const { request } = this.#find(id)
     this.calls.push(`start ${id}`)
     const targets = request.targetPorts.map((port) => [port, `10.0.0.1:${port}`])
@@ -75,61 +77,61 @@ export class FakeEngine implements ContainerEngine {
   }
 
   async stop(id: string, options: { signal: string | null; graceMs: number }): Promise<void> {
-    await this.#answer(id)
+    await this.#respond(id)
     if (this.containers.get(id)?.state.running !== true) return
     this.calls.push(`stop ${id} ${options.signal ?? 'default'} ${options.graceMs}`)
     this.exit(id, 0)
   }
 
   async remove(id: string): Promise<void> {
-    await this.#answer(id)
+    await this.#respond(id)
     if (this.containers.delete(id)) this.calls.push(`remove ${id}`)
     this.#notify(id)
   }
 
   async inspect(id: string): Promise<ContainerState | null> {
     this.inspected.push(id)
-    await this.#answer(id)
+    await this.#respond(id)
     return this.containers.get(id)?.state ?? null
   }
 
   async list(): Promise<readonly ContainerState[]> {
-    await this.#answer()
+    await this.#respond()
     return [...this.containers.values()].map(({ state }) => state)
   }
 
   async *logs(taskId: string): AsyncGenerator<LogLine> {
-    await this.#answer()
-    yield* this.printed.get(taskId) ?? []
+    await this.#respond()
+    yield* this.logLines.get(taskId) ?? []
   }
 
-  watch(listener: (id: string) => void, resumed = (): void => {}): () => void {
-    this.#listeners.add(listener)
-    this.#resumeListeners.add(resumed)
+  watch(onEvent: (id: string) => void, onReconnect = (): void => {}): () => void {
+    this.#listeners.add(onEvent)
+    this.#reconnectListeners.add(onReconnect)
     return () => {
-      this.#listeners.delete(listener)
-      this.#resumeListeners.delete(resumed)
+      this.#listeners.delete(onEvent)
+      this.#reconnectListeners.delete(onReconnect)
     }
   }
 
   /** Simulates an event stream that has reconnected. */
   resumeEvents(): void {
     this.isDroppingEvents = false
-    for (const resumed of this.#resumeListeners) resumed()
+    for (const onReconnect of this.#reconnectListeners) onReconnect()
   }
 
   close(): Promise<void> {
     return Promise.resolve()
   }
 
-  /** Its program ends by itself. */
+  /** Simulates the exit of a container's program. */
   exit(id: string, exitCode: number, lastLine?: string): void {
     const end = { running: false, pid: 0, exitCode, targets: {} }
     this.change(id, { ...end, ...(lastLine !== undefined && { lastLine }) })
   }
 
-  /** Somebody says `docker rm -f`. */
-  removeByHand(id: string): void {
+  /** Simulates `docker rm -f`. */
+  removeExternally(id: string): void {
     this.containers.delete(id)
     this.#notify(id)
   }
@@ -138,7 +140,7 @@ export class FakeEngine implements ContainerEngine {
     this.change(id, { health })
   }
 
-  ofTask(taskId: string): string | null {
+  containerIdOf(taskId: string): string | null {
     const found = [...this.containers.values()].find(({ state }) => state.taskId === taskId)
     return found?.state.id ?? null
   }
@@ -159,17 +161,17 @@ export class FakeEngine implements ContainerEngine {
 
   #notify(id: string): void {
     if (!this.isUp || this.isDroppingEvents) return
-    for (const listener of this.#listeners) listener(id)
+    for (const onEvent of this.#listeners) onEvent(id)
   }
 
-  async #answer(id = ''): Promise<void> {
+  async #respond(id = ''): Promise<void> {
     await Promise.resolve()
     if (!this.isUp) throw engineFault('engine/unreachable', 'connection refused')
-    if (this.blocked.has(id)) throw engineFault('engine/unreachable', 'no answer within 15 s')
+    if (this.blocked.has(id)) throw engineFault('engine/unreachable', 'no response within 15 s')
   }
 }
 
-const fresh: Omit<ContainerState, 'id' | 'taskId'> = {
+const initialState: Omit<ContainerState, 'id' | 'taskId'> = {
   revision: '0',
   running: false,
   started: false,

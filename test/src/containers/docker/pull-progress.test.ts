@@ -6,7 +6,7 @@ const detail = (current: number, total: number): object => ({
   progressDetail: { current, total },
 })
 
-test("docker's lines become one text that counts layers and megabytes", () => {
+test("summarises Docker's progress messages as layers and megabytes", () => {
   const progress = new PullProgress('app:1')
   const steps: readonly (readonly [object, string])[] = [
     [{ status: 'Pulling from app', id: '1' }, 'pulling app:1'],

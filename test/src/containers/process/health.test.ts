@@ -23,7 +23,7 @@ function open(t: TestContext): { engine: ProcessEngine; dir: string } {
   return { engine, dir }
 }
 
-test('a process is healthy when its check says so, and unhealthy with what that said', async (t) => {
+test('follows the health check, and reports its output when unhealthy', async (t) => {
   const { engine, dir } = open(t)
   const Test = ['CMD-SHELL', 'test -e good || { echo not good; false; }']
   const Healthcheck = {
@@ -38,16 +38,16 @@ test('a process is healthy when its check says so, and unhealthy with what that 
   const { id } = await engine.create(containerRequest('h1', { args, settings }))
   await engine.start(id)
   assert.equal((await engine.inspect(id))?.health, 'starting')
-  const becomes = (health: string): Promise<unknown> =>
+  const waitForHealth = (health: string): Promise<unknown> =>
     eventually(async () => assert.equal((await engine.inspect(id))?.health, health))
   writeFileSync(join(dir, 'good'), '')
-  await becomes('healthy')
+  await waitForHealth('healthy')
   rmSync(join(dir, 'good'))
-  await becomes('unhealthy')
+  await waitForHealth('unhealthy')
   assert.equal((await engine.inspect(id))?.healthOutput, 'not good')
 })
 
-test('a task with a port of the node listens on that port', async (t) => {
+test('passes a host-mode port to the task as PORT', async (t) => {
   const { engine } = open(t)
   const hostPorts = [{ protocol: 'tcp', targetPort: 80, publishedPort: 18_099 }] as const
   const request = containerRequest('p1', {
@@ -65,27 +65,30 @@ test('a task with a port of the node listens on that port', async (t) => {
   assert.equal(state?.lastLine, '0.0.0.0:18099')
 })
 
-const refusedBecause =
-  (because: string) =>
+const refusedWith =
+  (reason: string) =>
   (error: unknown): boolean => {
     assert.ok(isEngineFault(error))
-    assert.deepEqual(error.fault, { code: 'engine/refused', because })
+    assert.deepEqual(error.fault, { code: 'engine/refused', reason })
     return true
   }
 
-test('what only a container can be given is refused by name', async (t) => {
+test('rejects container-only settings by name', async (t) => {
   const { engine } = open(t)
   const mount = { Mounts: [{ Type: 'tmpfs', Target: '/x' }] } as const
   const request = containerRequest('m1', { args: ['true'], settings: mount })
-  await assert.rejects(engine.create(request), refusedBecause('the process runtime has no Mounts'))
+  await assert.rejects(
+    engine.create(request),
+    refusedWith('the process runtime does not support Mounts'),
+  )
   const logged = containerRequest('m2', { args: ['true'], logDriver: { Name: 'syslog' } })
   await assert.rejects(
     engine.create(logged),
-    refusedBecause('the process runtime has no LogDriver'),
+    refusedWith('the process runtime does not support LogDriver'),
   )
 })
 
-test('a folder that does not exist is a fault that names it', async (t) => {
+test('start fails with the name of a missing working directory', async (t) => {
   const { engine } = open(t)
   const settings = { Dir: '/no/such/folder' }
   const { id } = await engine.create(containerRequest('d1', { args: ['true'], settings }))

@@ -22,7 +22,7 @@ function openEngine(t: TestContext): ProcessEngine {
   return engine
 }
 
-/** Zombies, which nobody may have reaped yet, are dead. */
+/** A zombie counts as dead, because it may not have been reaped yet. */
 function isAlive(pid: number): boolean {
   if (!existsSync(`/proc/${pid}/stat`)) return false
   const stat = readFileSync(`/proc/${pid}/stat`, 'latin1')
@@ -40,14 +40,14 @@ test('a task with neither command nor arguments is refused, with the reason', as
   await assert.rejects(engine.create(request), (error) => {
     assert.ok(isEngineFault(error))
     assert.equal(error.fault.code, 'engine/refused')
-    assert.match(error.fault.because, /image nginx:alpine without a command/)
+    assert.match(error.fault.reason, /image nginx:alpine without a command/)
     return true
   })
   await engine.create({ ...request, taskId: 't2', args: ['true'] })
   await engine.create({ ...request, taskId: 't3', image: 'meshd/whoami:latest' })
 })
 
-test('tasks get ports of their own, and the spec cannot change PORT and HOST', async (t) => {
+test('each task gets a different port, and the spec cannot change PORT and HOST', async (t) => {
   const engine = openEngine(t)
   const folder = mkdtempSync(join(tmpdir(), 'meshd-process-'))
   t.after(() => rmSync(folder, { recursive: true }))
@@ -70,7 +70,7 @@ test('tasks get ports of their own, and the spec cannot change PORT and HOST', a
   assert.equal(ports.size, 2)
 })
 
-test('children that a task leaves behind end with it', async (t) => {
+test('kills the remaining children when the main process exits', async (t) => {
   const engine = openEngine(t)
   const { id } = await engine.create(
     containerRequest('t1', { command: ['sh', '-c', 'sleep 61 & echo $!; exit 0'] }),
@@ -81,19 +81,15 @@ test('children that a task leaves behind end with it', async (t) => {
     assert.equal(found?.exitCode, 0)
     return found
   })
-  const left = Number(state?.lastLine)
-  assert.ok(left > 0)
-  await eventually(() => assert.ok(!isAlive(left)))
+  const childPid = Number(state?.lastLine)
+  assert.ok(childPid > 0)
+  await eventually(() => assert.ok(!isAlive(childPid)))
 })
 
 test('tasks end with the daemon, even when it is killed with SIGKILL', async (t) => {
-  const daemon = spawn(
-    process.execPath,
-    [join(import.meta.dirname, '../process-engine-daemon.ts')],
-    {
-      stdio: ['ignore', 'pipe', 'inherit'],
-    },
-  )
+  const daemon = spawn(process.execPath, [join(import.meta.dirname, 'process-engine-daemon.ts')], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
   t.after(() => daemon.kill('SIGKILL'))
   const [line] = (await once(daemon.stdout, 'data')) as [Buffer]
   const pids = line.toString().trim().split(' ').map(Number)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { parsePreface } from '../../../../src/containers/whoami/proxy-protocol.ts'
+import { parseProxyHeader } from '../../../../src/containers/whoami/proxy-protocol.ts'
 
 const v2 = (command: string, family: string, payload: Buffer): Buffer => {
   const head = Buffer.from(`0d0a0d0a000d0a515549540a${command}${family}0000`, 'hex')
@@ -9,7 +9,7 @@ const v2 = (command: string, family: string, payload: Buffer): Buffer => {
   return Buffer.concat([head, payload])
 }
 
-const kinds: readonly [string | Buffer, string][] = [
+const cases: readonly [string | Buffer, string][] = [
   ['', 'incomplete'],
   ['P', 'incomplete'],
   ['PROXY TCP4 1.2.3.4', 'incomplete'],
@@ -34,28 +34,28 @@ const kinds: readonly [string | Buffer, string][] = [
   [v2('20', '11', Buffer.alloc(0)), 'present'],
 ]
 
-test('every beginning is what it is', () => {
-  for (const [bytes, kind] of kinds) {
-    const shown = JSON.stringify(bytes.toString('latin1'))
-    assert.equal(parsePreface(Buffer.from(bytes)).kind, kind, shown)
+test('classifies headers as absent, incomplete, present or malformed', () => {
+  for (const [bytes, kind] of cases) {
+    const label = JSON.stringify(bytes.toString('latin1'))
+    assert.equal(parseProxyHeader(Buffer.from(bytes)).kind, kind, label)
   }
 })
 
-test('extensions of version 2 are skipped, addresses of IPv6 are written short', () => {
+test('skips the TLVs of version 2, and compresses IPv6 addresses', () => {
   const payload = Buffer.alloc(36 + 7)
   payload.set(Buffer.from('20010db8000000000000000000000001', 'hex'))
   payload.writeUInt16BE(4711, 32)
-  const preface = parsePreface(Buffer.concat([v2('21', '21', payload), Buffer.from('GET /')]))
-  assert.deepEqual(preface, { kind: 'present', length: 16 + 43, source: '[2001:db8::1]:4711' })
+  const header = parseProxyHeader(Buffer.concat([v2('21', '21', payload), Buffer.from('GET /')]))
+  assert.deepEqual(header, { kind: 'present', length: 16 + 43, source: '[2001:db8::1]:4711' })
 })
 
-test('whatever the bytes, it answers and never reads past them', () => {
+test('never throws or reports a length beyond its input', () => {
   const start = fc.constantFrom('', 'PROXY ', 'PROXY TCP4 ', '\r\n\r\n\0\r\nQUIT\n!\x11')
   fc.assert(
     fc.property(start, fc.uint8Array({ maxLength: 64 }), (head, tail) => {
       const bytes = Buffer.concat([Buffer.from(head, 'latin1'), tail])
-      const preface = parsePreface(bytes)
-      if (preface.kind === 'present') assert.ok(preface.length <= bytes.length)
+      const header = parseProxyHeader(bytes)
+      if (header.kind === 'present') assert.ok(header.length <= bytes.length)
     }),
   )
 })

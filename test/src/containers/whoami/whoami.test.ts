@@ -8,7 +8,7 @@ async function start(t: TestContext): Promise<{ whoami: Whoami; port: number }> 
   const whoami = serveWhoami({
     port: 0,
     host: '127.0.0.1',
-    facts: { task: 't1', slot: '2', node: 'n1' },
+    identity: { task: 't1', slot: '2', node: 'n1' },
   })
   await once(whoami.server, 'listening')
   t.after(() => whoami.end())
@@ -22,7 +22,7 @@ async function dial(t: TestContext, port: number): Promise<Socket> {
   return socket
 }
 
-async function ask(socket: Socket, bytes: string | Buffer): Promise<string> {
+async function roundTrip(socket: Socket, bytes: string | Buffer): Promise<string> {
   socket.write(bytes)
   let text = ''
   while (!/\r\n\r\n.*(host: .*\n)/s.test(text)) {
@@ -35,10 +35,10 @@ async function ask(socket: Socket, bytes: string | Buffer): Promise<string> {
 const get = 'GET /path HTTP/1.1\r\nHost: a.example\r\nX-Two: b\r\n\r\n'
 const signature = Buffer.from('0d0a0d0a000d0a515549540a', 'hex')
 
-test('it says who it is, who asked and what was asked', async (t) => {
+test('responds with its task, the client address and the request headers', async (t) => {
   const { port } = await start(t)
   const socket = await dial(t, port)
-  const text = await ask(socket, get)
+  const text = await roundTrip(socket, get)
   const { localPort } = socket
   assert.match(text, /^HTTP\/1\.1 200 OK\r\n/)
   assert.match(text, /content-type: text\/plain/i)
@@ -50,7 +50,7 @@ test('it says who it is, who asked and what was asked', async (t) => {
   )
 })
 
-test('it takes the client from a preface of version 1, even byte by byte', async (t) => {
+test('takes the client address from a PROXY v1 header that arrives byte by byte', async (t) => {
   const { port } = await start(t)
   const socket = await dial(t, port)
   socket.setNoDelay(true)
@@ -58,38 +58,38 @@ test('it takes the client from a preface of version 1, even byte by byte', async
     socket.write(byte)
     await new Promise((resolve) => setImmediate(resolve))
   }
-  assert.match(await ask(socket, get), /\nclient: 203\.0\.113\.9:4711\n/)
-  assert.match(await ask(socket, get), /\nclient: 203\.0\.113\.9:4711\n/)
+  assert.match(await roundTrip(socket, get), /\nclient: 203\.0\.113\.9:4711\n/)
+  assert.match(await roundTrip(socket, get), /\nclient: 203\.0\.113\.9:4711\n/)
 })
 
-test('it takes the client from a preface of version 2', async (t) => {
+test('takes the client address from a PROXY v2 header', async (t) => {
   const { port } = await start(t)
   const head = Buffer.concat([signature, Buffer.from('2111000c', 'hex')])
   const addresses = Buffer.from('cb007109c633640112670050', 'hex')
   const socket = await dial(t, port)
-  const text = await ask(socket, Buffer.concat([head, addresses, Buffer.from(get)]))
+  const text = await roundTrip(socket, Buffer.concat([head, addresses, Buffer.from(get)]))
   assert.match(text, /\nclient: 203\.0\.113\.9:4711\n/)
 })
 
-test('a proxy that speaks for itself is the client', async (t) => {
+test('uses the peer address for LOCAL and UNKNOWN headers', async (t) => {
   const { port } = await start(t)
   const local = Buffer.concat([signature, Buffer.from('20000000', 'hex'), Buffer.from(get)])
   for (const bytes of [local, `PROXY UNKNOWN\r\n${get}`]) {
     const socket = await dial(t, port)
-    const text = await ask(socket, bytes)
+    const text = await roundTrip(socket, bytes)
     assert.match(text, new RegExp(`client: 127.0.0.1:${socket.localPort}\n`))
   }
 })
 
-test('a malformed preface closes the connection without an answer', async (t) => {
+test('closes the connection without a response after a malformed header', async (t) => {
   const { port } = await start(t)
   const socket = await dial(t, port)
-  socket.on('data', () => assert.fail('it answered'))
+  socket.on('data', () => assert.fail('unexpected response'))
   socket.write(`PROXY TCP4 300.0.0.1 198.51.100.1 1 80\r\n${get}`)
   await once(socket, 'end')
 })
 
-test('a client that half-closes still gets its answer', async (t) => {
+test('a client that half-closes still gets its response', async (t) => {
   const { port } = await start(t)
   const socket = await dial(t, port)
   socket.end(get)
@@ -97,12 +97,12 @@ test('a client that half-closes still gets its answer', async (t) => {
   assert.match(chunk.toString(), /^HTTP\/1\.1 200/)
 })
 
-test('at its end it asks clients to go, and closes when the last one has', async (t) => {
+test('sends Connection: close after end(), and closes with its last connection', async (t) => {
   const { whoami, port } = await start(t)
   const socket = await dial(t, port)
-  assert.match(await ask(socket, get), /connection: keep-alive/i)
+  assert.match(await roundTrip(socket, get), /connection: keep-alive/i)
   const closed = once(whoami.server, 'close')
   whoami.end()
-  assert.match(await ask(socket, get), /connection: close/i)
+  assert.match(await roundTrip(socket, get), /connection: close/i)
   await closed
 })

@@ -6,32 +6,32 @@ import type {
   Privileges,
 } from '../../model/container-spec.ts'
 import type { HostModePort } from '../../model/docker.ts'
-import type { ContainerRequest } from '../container-engine.ts'
-import { factEnvironment } from '../process/command.ts'
-import type { Attachment } from './task-bridge.ts'
+import { identityEnv, type ContainerRequest } from '../container-engine.ts'
+import type { NetworkAttachment } from './task-bridge.ts'
 
+/** What `DockerEngine` adds to a container request. */
 export interface CreateContext {
-  /** What marks the container as ours. */
+  /** The ownership labels. They override labels of the request. */
   readonly labels: Readonly<Record<string, string>>
   /** Where host-mode ports are bound; empty or `0.0.0.0` for all addresses, IPv6 included. */
   readonly hostAddress: string
-  readonly attachment: Attachment
+  readonly attachment: NetworkAttachment
 }
 
-/** A task's container as Docker's `POST /containers/create` wants it. */
+/** Translates a container request into the body of Docker's `POST /containers/create`. */
 export function createOptions(
   request: ContainerRequest,
   { labels, hostAddress, attachment }: CreateContext,
 ): ContainerCreateOptions {
   const { settings } = request
-  const facts = Object.entries(factEnvironment(request)).map(([name, value]) => `${name}=${value}`)
+  const identity = Object.entries(identityEnv(request)).map(([name, value]) => `${name}=${value}`)
   const ports = request.hostPorts.map(portKey)
   return {
     name: request.name,
     Image: request.image,
     ...(request.command.length > 0 && { Entrypoint: [...request.command] }),
     ...(request.args.length > 0 && { Cmd: [...request.args] }),
-    Env: [...request.env, ...facts],
+    Env: [...request.env, ...identity],
     Labels: { ...request.labels, ...labels },
     ...(request.stopSignal !== null && { StopSignal: request.stopSignal }),
     ...(settings.Hostname && { Hostname: settings.Hostname }),
@@ -39,7 +39,7 @@ export function createOptions(
     ...(settings.User && { User: settings.User }),
     Tty: settings.TTY ?? false,
     OpenStdin: settings.OpenStdin ?? false,
-    ...(settings.Healthcheck !== undefined && { Healthcheck: healthcheck(settings.Healthcheck) }),
+    ...(settings.Healthcheck !== undefined && { Healthcheck: toHealthcheck(settings.Healthcheck) }),
     ...(ports.length > 0 && { ExposedPorts: Object.fromEntries(ports.map((port) => [port, {}])) }),
     HostConfig: { ...hostConfig(request, hostAddress), NetworkMode: attachment.network },
     NetworkingConfig: {
@@ -53,7 +53,7 @@ export function createOptions(
 function hostConfig(request: ContainerRequest, hostAddress: string): HostConfig {
   const { settings, swapBytes, swappiness, memoryBytes, pidsLimit, logDriver, hostPorts } = request
   const config = {
-    ...resourcesOf(settings),
+    ...hostSettings(settings),
     NanoCpus: request.nanoCpus,
     Memory: memoryBytes,
     ...(swapBytes !== null && { MemorySwap: swapBytes < 0 ? -1 : memoryBytes + swapBytes }),
@@ -62,18 +62,18 @@ function hostConfig(request: ContainerRequest, hostAddress: string): HostConfig 
     ...(logDriver !== null && {
       LogConfig: { Type: logDriver.Name ?? '', Config: { ...logDriver.Options } },
     }),
-    ...(hostPorts.length > 0 && { PortBindings: bindings(hostPorts, hostAddress) }),
-    // A task is started once: its replacement is another task.
+    ...(hostPorts.length > 0 && { PortBindings: portBindings(hostPorts, hostAddress) }),
+    // The engine must not restart a task: the orchestrator replaces it with a new one.
     RestartPolicy: { Name: 'no' },
   }
   return config
 }
 
-function resourcesOf(settings: ContainerSettings): object {
+function hostSettings(settings: ContainerSettings): object {
   const { DNSConfig: dns, Privileges: privileges } = settings
   return {
     ...(settings.Groups !== undefined && { GroupAdd: settings.Groups }),
-    ...(settings.Mounts !== undefined && { Mounts: settings.Mounts.map(mount) }),
+    ...(settings.Mounts !== undefined && { Mounts: settings.Mounts.map(toMount) }),
     ...(settings.ReadOnly === true && { ReadonlyRootfs: true }),
     ...(settings.Init !== undefined && { Init: settings.Init }),
     ...(settings.Sysctls !== undefined && { Sysctls: settings.Sysctls }),
@@ -89,8 +89,8 @@ function resourcesOf(settings: ContainerSettings): object {
   }
 }
 
-/** Docker's containers take the same shape as its services, but for what other types would need. */
-function mount({ Type, Source, VolumeOptions, ...rest }: Mount): object {
+/** A container's mount has the shape of a service's mount, but an empty `Source` is omitted. */
+function toMount({ Type, Source, VolumeOptions, ...rest }: Mount): object {
   return {
     ...rest,
     Type,
@@ -99,13 +99,13 @@ function mount({ Type, Source, VolumeOptions, ...rest }: Mount): object {
   }
 }
 
-/** What is absent or zero, Docker takes from the image; an empty Test too. */
-const healthcheck = ({ Test, ...times }: Healthcheck): object => ({
-  ...times,
+/** Docker takes absent or zero values from the image, and also the test if it is omitted. */
+const toHealthcheck = ({ Test, ...timings }: Healthcheck): object => ({
+  ...timings,
   ...(Test !== undefined && Test.length > 0 && { Test: [...Test] }),
 })
 
-/** A line of /etc/hosts as Docker's `name:address`, one a name. */
+/** Converts a line in the format of /etc/hosts to one `name:address` entry per name. */
 function extraHosts(line: string): string[] {
   const [address = '', ...names] = line.trim().split(/\s+/)
   return names.map((name) => `${name}:${address}`)
@@ -129,8 +129,8 @@ function securityOptions(privileges: Privileges): string[] {
 
 const portKey = ({ targetPort, protocol }: HostModePort): string => `${targetPort}/${protocol}`
 
-/** One target may be published more than once; without a number Docker takes any free port. */
-function bindings(ports: readonly HostModePort[], address: string): Record<string, object[]> {
+/** A target port may be published more than once. For published port 0, Docker picks a free one. */
+function portBindings(ports: readonly HostModePort[], address: string): Record<string, object[]> {
   // Docker binds IPv4 only for `0.0.0.0`, and both families for an empty address.
   const HostIp = address === '0.0.0.0' ? '' : address
   const bound: Record<string, object[]> = {}

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { readDockerLog } from '../../../src/containers/docker/log-stream.ts'
+import { parseDockerLog } from '../../../../src/containers/docker/log-stream.ts'
 
 const first = '2026-01-01T00:00:00.000000001Z'
 const second = '2026-01-01T00:00:00.000000002Z'
@@ -17,7 +17,7 @@ async function assertParsed(messages: readonly Message[], attributes = ''): Prom
       bytes.subarray(index * size, (index + 1) * size),
     )
     const parsed: Message[] = []
-    for await (const line of readDockerLog(Readable.from(chunks), true)) {
+    for await (const line of parseDockerLog(Readable.from(chunks), true)) {
       assert.equal(line.attributes, attributes)
       parsed.push([line.at, Buffer.from(line.text).toString()])
     }
@@ -25,7 +25,41 @@ async function assertParsed(messages: readonly Message[], attributes = ''): Prom
   }
 }
 
-test('the prefixes within a long line are removed', async () => {
+function frame(stream: number, text: string): Buffer {
+  const head = Buffer.from([stream, 0, 0, 0, 0, 0, 0, 0])
+  head.writeUInt32BE(text.length, 4)
+  return Buffer.concat([head, Buffer.from(text)])
+}
+
+test('parses framed and terminal logs that arrive byte by byte', async () => {
+  const at = first
+  const framed = Buffer.concat([
+    frame(1, `${at}  one word\n`),
+    frame(2, `${at} color=red,size=1 two\n`),
+    frame(1, `${at}  no end`),
+  ])
+  const read = async (bytes: Buffer, isTerminal: boolean): Promise<string[]> => {
+    const chunks = Readable.from([...bytes].map((byte) => Buffer.from([byte])))
+    const found: string[] = []
+    for await (const line of parseDockerLog(chunks, isTerminal)) {
+      found.push(`${line.at === at} ${line.stream} <${line.attributes}> ${line.text.toString()}`)
+    }
+    return found
+  }
+  assert.deepEqual(await read(framed, false), [
+    'true stdout <> one word\n',
+    'true stderr <color=red,size=1> two\n',
+    'true stdout <> no end',
+  ])
+  assert.deepEqual(await read(Buffer.from(`${at}  one\r\n${at}  two\r\n${at}  no end`), true), [
+    'true stdout <> one\r\n',
+    'true stdout <> two\r\n',
+    'true stdout <> no end',
+  ])
+  await assert.rejects(read(Buffer.from([1, 0, 0, 0, 255, 255, 255, 255]), false), /too long/)
+})
+
+test('removes the repeated prefixes within a long terminal line', async () => {
   for (const attributes of ['', 'a=b']) {
     await assertParsed(
       [
@@ -73,10 +107,10 @@ test('a long line may lack its LF, as with the local driver of Engine 20.10', as
 })
 
 test("timestamps in the program's output are kept", async () => {
-  const own = '2025-05-05T05:05:05.000000005Z  '
+  const printed = '2025-05-05T05:05:05.000000005Z  '
   await assertParsed([
-    [first, `${own}a\r${own}b\r\n`],
+    [first, `${printed}a\r${printed}b\r\n`],
     [second, full],
-    [second, `x ${own}c\r\n`],
+    [second, `x ${printed}c\r\n`],
   ])
 })

@@ -1,10 +1,10 @@
-/** A daemon for a test to kill: runs one task that has a child, and prints the pids of both. */
+/** A daemon for a test to kill. It runs one task that has a child, and prints both pids. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { readFileSync } from 'node:fs'
-import { silentLog } from '../../../mesh/base/log.ts'
-import { ProcessEngine } from '../../../src/containers/process/process-engine.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
-import { containerRequest } from './container-request.ts'
+import { silentLog } from '../../../../mesh/base/log.ts'
+import { ProcessEngine } from '../../../../src/containers/process/process-engine.ts'
+import { systemClock } from '../../../../src/runtime/system-clock.ts'
+import { containerRequest } from '../container-request.ts'
 
 const engine = new ProcessEngine({
   clock: systemClock,
@@ -16,8 +16,8 @@ const { id } = await engine.create(
 )
 await engine.start(id)
 const pid = (await engine.inspect(id))?.pid ?? 0
-/** Not a shell that has forked and is about to become something else. */
-const sleeper = (): string =>
+/** Matches by name, to skip a forked shell that has not called exec yet. */
+const findSleepPid = (): string =>
   readFileSync(`/proc/${pid}/task/${pid}/children`, 'latin1')
     .trim()
     .split(' ')
@@ -27,7 +27,7 @@ const sleeper = (): string =>
 let child = ''
 for (let tries = 0; child === '' && tries < 200; tries++) {
   await sleep(20)
-  child = sleeper()
+  child = findSleepPid()
 }
 process.stdout.write(`${pid} ${child}\n`)
 await sleep(60_000)

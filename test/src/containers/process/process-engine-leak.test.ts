@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { test } from 'node:test'
-import { silentLog } from '../../../mesh/base/log.ts'
-import { ProcessEngine } from '../../../src/containers/process/process-engine.ts'
-import { systemClock } from '../../../src/runtime/system-clock.ts'
-import { containerRequest } from './container-request.ts'
+import { silentLog } from '../../../../mesh/base/log.ts'
+import { ProcessEngine } from '../../../../src/containers/process/process-engine.ts'
+import { systemClock } from '../../../../src/runtime/system-clock.ts'
+import { containerRequest } from '../container-request.ts'
 
 const openFiles = (): number => readdirSync('/proc/self/fd').length
 
-/** All of them: MESH_LEAK_ROUNDS=1000. */
+/** Set MESH_LEAK_ROUNDS=1000 for a thorough run. */
 const rounds = Number(process.env['MESH_LEAK_ROUNDS'] ?? 50)
 
-test('nothing is left of processes that come and go', async (t) => {
+test('leaks no containers or file descriptors over many task life cycles', async (t) => {
   const environment = { PATH: process.env['PATH'] }
   const engine = new ProcessEngine({ clock: systemClock, log: silentLog, environment })
   t.after(() => engine.close())

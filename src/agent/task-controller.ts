@@ -10,7 +10,7 @@ import { portsOfTask, type TaskPorts } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
-import type { RequestOrProblem } from './container-request.ts'
+import type { RequestResult } from './container-request.ts'
 import type { EngineMonitor } from './engine-monitor.ts'
 
 /** Publishes a record of this node, or withdraws it (null). Returns why it was refused, or null. */
@@ -19,20 +19,23 @@ export type Publish = (
   value: Json | null,
 ) => 'key-too-long' | 'value-too-long' | 'full' | null
 
-export interface TaskRunnerDeps {
-  /** Asked when the container is made: the engine has answered by then. */
-  readonly request: () => RequestOrProblem
+/** What the agent gives each `TaskController`. */
+export interface TaskControllerDeps {
+  /** Builds the container request. Called late, because templates need the engine's platform. */
+  readonly request: () => RequestResult
   readonly nodeName: string
-  readonly link: EngineMonitor
+  readonly monitor: EngineMonitor
   readonly clock: Clock
   readonly log: Log
   readonly publish: Publish
-  /** Resolves when no node sends it new connections and the open ones have ended, or in time. */
-  readonly drained: (taskId: string, deadlineMs: number) => Promise<void>
-  /** Whether something accepts a connection there. */
+  /**
+   * Resolves when no node routes to the task and its connections have ended, or after `deadlineMs`.
+   */
+  readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
+  /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
-  /** It did something: others may have waited for that. */
-  readonly moved: (runner: TaskRunner) => void
+  /** Called after every step of the task's state machine. */
+  readonly onStep: (controller: TaskController) => void
 }
 
 const defaultDrainMs = 10_000
@@ -41,14 +44,17 @@ const drainMarginMs = 5_000
 const retryMs = 2_000
 /** After this time in `start`, the task's message says what it waits for. */
 const slowStartMs = 15_000
-/** Every word of progress is a record that all nodes get. */
+/** Minimum time between reports of pull progress, because each one is gossiped to all nodes. */
 const progressPeriodMs = 1_000
 
-/** Drives one task's machine: performs its effects, tells it what came of them. */
-export class TaskRunner {
+/**
+ * Drives one `TaskMachine`, like SwarmKit's controller: performs its effects on the engine and the
+ * ingress, feeds their results back, and publishes the task's status.
+ */
+export class TaskController {
   readonly id: string
   readonly #task: TaskView
-  readonly #deps: TaskRunnerDeps
+  readonly #deps: TaskControllerDeps
   readonly #machine: TaskMachine
   #ports: TaskPorts
   #isRepublishing = false
@@ -57,17 +63,17 @@ export class TaskRunner {
   #revision: string | null = null
   #isListed = false
   #lastRetryReason = ''
-  #last: TaskRecord | null = null
-  #isGone = false
+  #record: TaskRecord | null = null
+  #isRemoved = false
   #isClosed = false
   #isProbing = false
-  #isLooking = false
-  #mustLookAgain = false
+  #isRefreshing = false
+  #shouldRefreshAgain = false
   #creation = new AbortController()
   #progressAtMs = Number.NEGATIVE_INFINITY
   readonly #timers = new Set<() => void>()
 
-  constructor(task: TaskView, deps: TaskRunnerDeps) {
+  constructor(task: TaskView, deps: TaskControllerDeps) {
     this.id = task.id
     this.#task = task
     this.#deps = deps
@@ -91,14 +97,14 @@ export class TaskRunner {
     return this.#machine.isActive
   }
 
-  /** How long its open connections may last once it is to stop. */
+  /** How long the task's connections may stay open once it is to stop. */
   get drainMs(): number {
     return this.#task.drainMs ?? defaultDrainMs
   }
 
-  /** Nothing is left of it. */
-  get isGone(): boolean {
-    return this.#isGone
+  /** Whether the container is removed and the record withdrawn. */
+  get isRemoved(): boolean {
+    return this.#isRemoved
   }
 
   /** Follows the task's object in the catalog. */
@@ -114,12 +120,13 @@ export class TaskRunner {
     if (!isSame) this.#step({ kind: 'ports-changed', probedPorts, awaitedPorts })
   }
 
-  forget(): void {
-    this.#step({ kind: 'forgotten' })
+  /** Stops and removes the task, because it was deleted from the catalog. */
+  unassign(): void {
+    this.#step({ kind: 'unassigned' })
   }
 
-  daemonStops(): void {
-    this.#step({ kind: 'daemon-stops' })
+  stopWithDaemon(): void {
+    this.#step({ kind: 'daemon-stopping' })
   }
 
   /**
@@ -127,29 +134,29 @@ export class TaskRunner {
    * starts the task's machine. A listing can be older than the last inspection, so a difference
    * only causes a new inspection.
    */
-  listed(container: ContainerSummary | null): void {
+  onListed(container: ContainerSummary | null): void {
     this.#containerId ??= container?.id ?? null
     if (!this.#isListed) {
       this.#isListed = true
-      void this.#inspect('engine-read')
-    } else if ((container?.revision ?? null) !== this.#revision) void this.look()
+      void this.#inspect('resync')
+    } else if ((container?.revision ?? null) !== this.#revision) void this.refresh()
   }
 
-  /** Something happened to its container. Events that come while it looks are one more look. */
-  async look(): Promise<void> {
-    if (this.#isLooking) {
-      this.#mustLookAgain = true
+  /** Inspects the container again. Calls during an inspection are merged into one more. */
+  async refresh(): Promise<void> {
+    if (this.#isRefreshing) {
+      this.#shouldRefreshAgain = true
       return
     }
-    this.#isLooking = true
+    this.#isRefreshing = true
     do {
-      this.#mustLookAgain = false
-      await this.#inspect('container-seen')
-    } while (this.#mustLookAgain && !this.#isClosed)
-    this.#isLooking = false
+      this.#shouldRefreshAgain = false
+      await this.#inspect('inspected')
+    } while (this.#shouldRefreshAgain && !this.#isClosed)
+    this.#isRefreshing = false
   }
 
-  /** Leaves everything as it is, and does nothing more. */
+  /** Stops controlling the task, and leaves its container as it is. */
   close(): void {
     this.#isClosed = true
     this.#creation.abort()
@@ -161,19 +168,19 @@ export class TaskRunner {
     if (this.#isClosed) return
     const effects = this.#machine.step(input, this.#deps.clock.monotonicMs())
     for (const effect of effects) this.#perform(effect)
-    this.#deps.moved(this)
+    this.#deps.onStep(this)
   }
 
   #perform(effect: TaskEffect): void {
     switch (effect.kind) {
       case 'report':
         return this.#report(effect.report)
-      case 'forget':
-        this.#isGone = true
+      case 'withdraw':
+        this.#isRemoved = true
         return void this.#deps.publish(this.#key, null)
       case 'create':
         return void this.#create()
-      case 'abandon-create':
+      case 'cancel-create':
         return this.#creation.abort()
       case 'retry-create':
         return void this.#retryCreate(effect.delayMs)
@@ -197,50 +204,53 @@ export class TaskRunner {
   }
 
   #report(report: TaskReport): void {
-    const isNewState = report.state !== this.#last?.state
-    const at = isNewState ? formatRfc3339(this.#deps.clock.nowMs()) : (this.#last?.at ?? '')
+    const isNewState = report.state !== this.#record?.state
+    const at = isNewState ? formatRfc3339(this.#deps.clock.nowMs()) : (this.#record?.at ?? '')
     const { serviceId, generation } = this.#task
-    this.#last = { service: serviceId, generation, at, ...report }
+    this.#record = { service: serviceId, generation, at, ...report }
     void this.#publish()
     const { state, err } = report
-    if (isNewState) this.#deps.log.info({ task: this.id, state, ...(err && { err }) }, 'task moved')
+    if (isNewState)
+      this.#deps.log.info({ task: this.id, state, ...(err && { err }) }, 'task state changed')
   }
 
-  /** A record that is too large fails the task. One that finds no room is published later. */
+  /**
+   * A record that is too large fails the task. If the record store is full, publishing is retried.
+   */
   async #publish(): Promise<void> {
-    const refusal = this.#deps.publish(this.#key, this.#last as unknown as Json)
+    const refusal = this.#deps.publish(this.#key, this.#record as unknown as Json)
     if (refusal === null || this.#isRepublishing) return
     this.#isRepublishing = true
-    await this.#pause(refusal === 'full' ? retryMs : 0)
+    await this.#sleep(refusal === 'full' ? retryMs : 0)
     this.#isRepublishing = false
     if (refusal !== 'full') this.#step({ kind: 'record-too-large' })
-    else if (!this.#isGone) void this.#publish()
+    else if (!this.#isRemoved) void this.#publish()
   }
 
   async #create(): Promise<void> {
-    const made = this.#deps.request()
-    if (made.kind === 'malformed') return this.#createFailed(made.problem, false)
+    const built = this.#deps.request()
+    if (built.kind === 'malformed') return this.#onCreateFailed(built.problem, false)
     this.#creation = new AbortController()
     const { signal } = this.#creation
-    const watch = { signal, progress: (text: string) => this.#progress(text) }
-    const answer = await this.#deps.link.call((engine) => engine.create(made.request, watch))
-    if (answer.kind === 'no-response') return this.#again(answer.because)
-    if (answer.kind === 'failed') return this.#createFailed(answer.because, answer.mayPass)
-    this.#containerId = answer.value.id
+    const observer = { signal, progress: (text: string) => this.#onProgress(text) }
+    const result = await this.#deps.monitor.call((engine) => engine.create(built.request, observer))
+    if (result.kind === 'no-response') return this.#retry(result.reason)
+    if (result.kind === 'failed') return this.#onCreateFailed(result.reason, result.isRetryable)
+    this.#containerId = result.value.id
     await this.#inspect('created')
   }
 
-  #createFailed(said: string, mayPass: boolean): void {
-    const because = `${said} (on node ${this.#deps.nodeName})`
-    this.#step({ kind: 'create-failed', because, mayPass })
+  #onCreateFailed(cause: string, isRetryable: boolean): void {
+    const reason = `${cause} (on node ${this.#deps.nodeName})`
+    this.#step({ kind: 'create-failed', reason, isRetryable })
   }
 
   async #retryCreate(delayMs: number): Promise<void> {
-    await this.#pause(delayMs)
+    await this.#sleep(delayMs)
     this.#step({ kind: 'retry-due' })
   }
 
-  #progress(text: string): void {
+  #onProgress(text: string): void {
     const nowMs = this.#deps.clock.monotonicMs()
     if (nowMs - this.#progressAtMs < progressPeriodMs) return
     this.#progressAtMs = nowMs
@@ -249,21 +259,21 @@ export class TaskRunner {
 
   async #start(containerId: string): Promise<void> {
     const slow = this.#timer(slowStartMs)
-    void slow.passed.then(() => this.#step({ kind: 'start-slow' }))
-    const answer = await this.#deps.link.call((engine) => engine.start(containerId))
+    void slow.expired.then(() => this.#step({ kind: 'start-slow' }))
+    const result = await this.#deps.monitor.call((engine) => engine.start(containerId))
     slow.cancel()
-    if (answer.kind === 'no-response') return this.#again(answer.because)
-    if (answer.kind === 'failed') {
-      return this.#step({ kind: 'start-failed', because: answer.because })
+    if (result.kind === 'no-response') return this.#retry(result.reason)
+    if (result.kind === 'failed') {
+      return this.#step({ kind: 'start-failed', reason: result.reason })
     }
     await this.#inspect('started')
   }
 
-  /** One loop at a time, however often it is asked for; it ends when no port is left to probe. */
+  /** Runs at most one probe loop, which ends when no port is left to probe. */
   async #probe(): Promise<void> {
     if (this.#isProbing) return
     this.#isProbing = true
-    while (this.#machine.isProbed && !this.#isClosed) {
+    while (this.#machine.shouldProbe && !this.#isClosed) {
       const accepted: number[] = []
       const refused: number[] = []
       const probes = this.#machine.probeTargets.map(async ([port, address]) => {
@@ -273,86 +283,89 @@ export class TaskRunner {
       await Promise.all(probes)
       this.#step({ kind: 'probed', accepted, refused })
       const pauseMs = this.#machine.probePauseMs(this.#deps.clock.monotonicMs())
-      if (this.#machine.isProbed) await this.#pause(pauseMs)
+      if (this.#machine.shouldProbe) await this.#sleep(pauseMs)
     }
     this.#isProbing = false
   }
 
-  /** The data plane keeps the deadline; should it not answer at all, the task stops undrained. */
+  /** The ingress enforces the drain deadline. If it does not respond, the task stops undrained. */
   async #drain(): Promise<void> {
     const deadlineMs = this.drainMs
-    const limit = this.#timer(deadlineMs + drainMarginMs)
+    const timeout = this.#timer(deadlineMs + drainMarginMs)
     try {
-      await Promise.race([this.#deps.drained(this.id, deadlineMs), limit.passed])
+      await Promise.race([this.#deps.drain(this.id, deadlineMs), timeout.expired])
     } catch (error) {
-      this.#deps.log.warn({ task: this.id, error }, 'cannot drain a task, it stops undrained')
+      this.#deps.log.warn({ task: this.id, error }, 'drain failed, stopping the task anyway')
     }
-    limit.cancel()
+    timeout.cancel()
     this.#step({ kind: 'drained' })
   }
 
   async #stop(containerId: string): Promise<void> {
     const { stopSignal: signal, stopGraceMs: graceMs } = this.#task.spec
-    const answer = await this.#deps.link.call((engine) =>
+    const result = await this.#deps.monitor.call((engine) =>
       engine.stop(containerId, { signal, graceMs }),
     )
-    if (answer.kind !== 'done') return this.#again(answer.because)
+    if (result.kind !== 'done') return this.#retry(result.reason)
     await this.#inspect('stopped')
   }
 
   async #remove(containerId: string): Promise<void> {
-    const answer = await this.#deps.link.call((engine) => engine.remove(containerId))
-    if (answer.kind === 'done') this.#step({ kind: 'removed' })
-    else await this.#again(answer.because)
+    const result = await this.#deps.monitor.call((engine) => engine.remove(containerId))
+    if (result.kind === 'done') this.#step({ kind: 'removed' })
+    else await this.#retry(result.reason)
   }
 
-  /** The machine repeats what was under way, unless it finds it done. */
-  async #again(because: string): Promise<void> {
-    await this.#backOff(because)
-    await this.#inspect('engine-read')
+  /**
+   * Inspects the container after a delay. The machine then repeats the effect if it is still due.
+   */
+  async #retry(reason: string): Promise<void> {
+    await this.#backOff(reason)
+    await this.#inspect('resync')
   }
 
   /** Inspects the container until the engine responds, and passes the result to the machine. */
-  async #inspect(
-    kind: 'engine-read' | 'container-seen' | 'created' | 'started' | 'stopped',
-  ): Promise<void> {
+  async #inspect(kind: 'resync' | 'inspected' | 'created' | 'started' | 'stopped'): Promise<void> {
     const id = this.#containerId
     let container: ContainerState | null = null
     if (id !== null) {
-      const request = () => this.#deps.link.call((engine) => engine.inspect(id))
+      const request = () => this.#deps.monitor.call((engine) => engine.inspect(id))
       let result = await request()
       while (result.kind !== 'done') {
-        await this.#backOff(result.because)
+        await this.#backOff(result.reason)
         result = await request()
       }
       container = result.value
     }
     // The replacement should not be scheduled on an engine that is shutting down.
-    if (container?.isInterrupted === true) this.#deps.link.suspect()
+    if (container?.isInterrupted === true) this.#deps.monitor.checkNow()
     this.#revision = container?.revision ?? null
     this.#step({ kind, container })
   }
 
   /** Waits before a request is repeated, and then for as long as the whole engine is down. */
   async #backOff(reason: string): Promise<void> {
-    const { link, log } = this.#deps
-    await this.#pause(retryMs)
-    if (link.isReady && reason !== this.#lastRetryReason) {
+    const { monitor, log } = this.#deps
+    await this.#sleep(retryMs)
+    if (monitor.isReady && reason !== this.#lastRetryReason) {
       log.warn({ task: this.id, reason }, 'engine request for a task failed, retrying')
       this.#lastRetryReason = reason
     }
-    while (!link.isReady) await this.#pause(retryMs)
+    while (!monitor.isReady) await this.#sleep(retryMs)
   }
 
-  #pause(ms: number): Promise<void> {
-    return this.#timer(ms).passed
+  #sleep(delayMs: number): Promise<void> {
+    return this.#timer(delayMs).expired
   }
 
-  /** Never passes once the runner is closed. */
-  #timer(ms: number): { readonly passed: Promise<void>; readonly cancel: () => void } {
-    const { promise: passed, resolve } = Promise.withResolvers<void>()
-    if (this.#isClosed) return { passed, cancel: () => {} }
-    const stop = this.#deps.clock.after(ms, () => {
+  /**
+   * A timer that never expires once the controller is closed, which halts the effect that awaits
+   * it.
+   */
+  #timer(delayMs: number): { readonly expired: Promise<void>; readonly cancel: () => void } {
+    const { promise: expired, resolve } = Promise.withResolvers<void>()
+    if (this.#isClosed) return { expired, cancel: () => {} }
+    const stop = this.#deps.clock.after(delayMs, () => {
       this.#timers.delete(cancel)
       resolve()
     })
@@ -361,6 +374,6 @@ export class TaskRunner {
       stop()
     }
     this.#timers.add(cancel)
-    return { passed, cancel }
+    return { expired, cancel }
   }
 }

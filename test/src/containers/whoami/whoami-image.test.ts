@@ -3,16 +3,14 @@ import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { type ArchiveFile, ustar } from '../../../../src/containers/whoami/ustar.ts'
+import { tarStream, type ArchiveFile } from '../../../../src/containers/whoami/whoami-image.ts'
 
-async function archive(files: readonly ArchiveFile[]): Promise<Buffer> {
-  const chunks: Buffer[] = []
-  for await (const chunk of ustar(files)) chunks.push(chunk)
-  return Buffer.concat(chunks)
-}
+const archive = async (files: readonly ArchiveFile[]): Promise<Buffer> =>
+  buffer(await tarStream(files))
 
-test('tar unpacks what we packed: bytes, modes, long names, and what links point to', async (t) => {
+test('tar(1) extracts contents, modes, long names and the targets of links', async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-tar-'))
   t.after(() => rmSync(dir, { recursive: true }))
   const content = Buffer.alloc(1_000, 'x')
@@ -32,8 +30,13 @@ test('tar unpacks what we packed: bytes, modes, long names, and what links point
   assert.equal(statSync(join(dir, 'empty')).size, 0)
 })
 
-test('a path that no header can hold is refused', async () => {
-  const path = 'x'.repeat(101)
-  const file: ArchiveFile = { path, content: { bytes: Buffer.alloc(0) }, isExecutable: false }
-  await assert.rejects(archive([file]), /path-too-long/)
+test('the archive stream fails if a file is missing', async () => {
+  const file: ArchiveFile = { path: 'a', content: { file: '/no/such/file' }, isExecutable: false }
+  await assert.rejects(archive([file]), /ENOENT/)
+})
+
+test('recognises the built-in image by its exact name', () => {
+  for (const image of ['meshd/whoami', 'meshd/whoami:latest']) assert.ok(isWhoami(image))
+  assert.ok(isWhoami(`meshd/whoami:latest@sha256:${'0'.repeat(64)}`))
+  for (const image of ['whoami', 'meshd/whoami:2', 'x/meshd/whoami']) assert.ok(!isWhoami(image))
 })

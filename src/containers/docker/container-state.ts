@@ -1,11 +1,16 @@
+// The labels that mark a node's containers, and the translation of Docker's responses about them.
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
-import type { HostModePort } from '../../model/docker.ts'
 import type { LogLine } from '../../model/container-status.ts'
-import type { ContainerRequest, ContainerState, ContainerSummary } from '../container-engine.ts'
-import { lastLineOf } from '../last-line.ts'
+import type { HostModePort } from '../../model/docker.ts'
+import {
+  lastLineOf,
+  type ContainerRequest,
+  type ContainerState,
+  type ContainerSummary,
+} from '../container-engine.ts'
 
-/** Whose containers an engine may touch. */
-export interface Owner {
+/** The cluster and node that a container belongs to. Several daemons may share one engine. */
+export interface ContainerOwner {
   readonly cluster: string
   readonly node: string
 }
@@ -14,9 +19,9 @@ const portsLabel = 'mesh.ports'
 const addressLabel = 'mesh.address'
 const neverStarted = '0001-01-01T00:00:00Z'
 
-/** What every container of ours carries, whatever the caller put into its request. */
+/** Returns the labels that mark ownership, and that record the address and the target ports. */
 export function ownerLabels(
-  owner: Owner,
+  owner: ContainerOwner,
   request: ContainerRequest,
   address: string,
 ): Record<string, string> {
@@ -30,18 +35,21 @@ export function ownerLabels(
 }
 
 /** Name of the node's task network. Daemons that share an engine have one each. */
-export const bridgeNameOf = ({ node }: Pick<Owner, 'node'>): string => `meshd-${node.slice(0, 12)}`
+export const bridgeNameOf = ({ node }: Pick<ContainerOwner, 'node'>): string =>
+  `meshd-${node.slice(0, 12)}`
 
 /** Returns a container's address on the task network. Those of older releases have none. */
 export const allocatedAddress = (labels: Readonly<Record<string, string>>): string | undefined =>
   labels[addressLabel]
 
-export const ownerFilter = ({ cluster, node }: Owner): string[] => [
+/** Returns the values of a Docker `label` filter that selects the owner's containers. */
+export const ownerFilter = ({ cluster, node }: ContainerOwner): string[] => [
   `mesh.cluster=${cluster}`,
   `mesh.node=${node}`,
 ]
 
-export function isOwn(info: ContainerInspectInfo, { cluster, node }: Owner): boolean {
+/** Whether an inspected container is a task of this owner. */
+export function isOwnedBy(info: ContainerInspectInfo, { cluster, node }: ContainerOwner): boolean {
   const labels = info.Config.Labels ?? {}
   return (
     labels['mesh.cluster'] === cluster &&
@@ -51,8 +59,9 @@ export function isOwn(info: ContainerInspectInfo, { cluster, node }: Owner): boo
 }
 
 /**
- * `docker commit` copies a task's labels into the image, and from there into the operator's own
- * containers. Only the container that also has the task's name is the task's.
+ * Whether a container has the name of the task in its labels. `docker commit` copies a task's
+ * labels
+ * into the image, and from there into the operator's containers, which must be left alone.
  */
 export function hasTaskName(
   labels: Readonly<Record<string, string>>,
@@ -62,6 +71,7 @@ export function hasTaskName(
   return name === undefined || names.includes(`/${name}`)
 }
 
+/** Converts the response of `GET /containers/{id}/json`. */
 export function stateOf(info: ContainerInspectInfo, lastLine: string | null): ContainerState {
   const { State } = info
   const hasExited = State.Status === 'exited' || State.Status === 'dead'
@@ -118,7 +128,7 @@ function lastHealthOutput(
   return line === null ? {} : { healthOutput: line }
 }
 
-/** Docker names a binding twice where it has both kinds of address. */
+/** Docker lists a binding once for IPv4 and once for IPv6, so duplicates are merged. */
 function hostPortsOf(info: ContainerInspectInfo): Pick<ContainerState, 'hostPorts'> {
   const found = new Map<string, HostModePort>()
   for (const [key, bindings] of Object.entries(info.NetworkSettings.Ports ?? {})) {
@@ -156,5 +166,5 @@ export function lastLineOfLog(lines: readonly LogLine[]): string | null {
   return lastOf(lines.filter(({ stream }) => stream === 'stderr')) ?? lastOf(lines)
 }
 
-const lastOf = (some: readonly LogLine[]): string | null =>
-  lastLineOf(Buffer.concat(some.map(({ text }) => text)).toString('utf8'))
+const lastOf = (lines: readonly LogLine[]): string | null =>
+  lastLineOf(Buffer.concat(lines.map(({ text }) => text)).toString('utf8'))

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createOptions } from '../../../src/containers/docker/create.ts'
-import { containerRequest } from './container-request.ts'
+import { createOptions } from '../../../../src/containers/docker/create-options.ts'
+import { containerRequest } from '../container-request.ts'
 
 function bindingsAt(hostAddress: string): unknown {
   const hostPorts = [{ protocol: 'udp', targetPort: 53, publishedPort: 5353 }] as const
