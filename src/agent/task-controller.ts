@@ -232,7 +232,7 @@ export class TaskController {
     if (built.kind === 'malformed') return this.#onCreateFailed(built.problem, false)
     this.#creation = new AbortController()
     const { signal } = this.#creation
-    const observer = { signal, progress: (text: string) => this.#onProgress(text) }
+    const observer = { signal, onProgress: (text: string) => this.#onProgress(text) }
     const result = await this.#deps.monitor.call((engine) => engine.create(built.request, observer))
     if (result.kind === 'no-response') return this.#retry(result.reason)
     if (result.kind === 'failed') return this.#onCreateFailed(result.reason, result.isRetryable)

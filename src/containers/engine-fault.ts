@@ -25,7 +25,7 @@ export function engineFault(
   reason: string,
   cause?: unknown,
 ): MeshError<EngineFault> {
-  return new MeshError({ code, because: reason }, cause === undefined ? undefined : { cause })
+  return new MeshError({ code, reason }, cause === undefined ? undefined : { cause })
 }
 
 /** Whether `error` carries an `EngineFault`. */

@@ -1,4 +1,4 @@
-import { pipeline, type Readable } from 'node:stream'
+import { pipeline } from 'node:stream'
 import split from 'split2'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { engineFault, isEngineFault } from '../engine-fault.ts'
@@ -99,15 +99,16 @@ function messageIn(json: unknown): string | null {
 export async function* readJsonLines(
   stream: NodeJS.ReadableStream,
 ): AsyncGenerator<Readonly<Record<string, unknown>>> {
-  const lines = split({ maxLength: maxJsonLineLength }) as Readable &
-    NodeJS.WritableStream & { overflow: boolean }
+  const lines = split({ maxLength: maxJsonLineLength })
   try {
     // `pipeline` passes an error on to `lines`, and closes the response if the reader leaves early.
     for await (const line of pipeline(stream, lines, () => {}) as AsyncIterable<string>) {
       if (line.trim() !== '') yield parseObject(line)
     }
   } catch (error) {
-    throw lines.overflow ? engineFault('engine/refused', 'the engine sent an overlong line') : error
+    // split2 sets `overflow` when a line exceeds `maxLength`.
+    const isOverlong = 'overflow' in lines && lines.overflow === true
+    throw isOverlong ? engineFault('engine/refused', 'the engine sent an overlong line') : error
   }
 }
 

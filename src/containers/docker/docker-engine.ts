@@ -234,8 +234,8 @@ export class DockerEngine implements ContainerEngine {
     yield* openDockerLog(source, query)
   }
 
-  watch(onEvent: (id: string) => void, resumed?: () => void): () => void {
-    const watcher = { listener: onEvent, resumed }
+  watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void {
+    const watcher = { onEvent, onReconnect }
     this.#watchers.add(watcher)
     return () => void this.#watchers.delete(watcher)
   }

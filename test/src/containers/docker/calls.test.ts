@@ -8,7 +8,7 @@ const byteByByte = (text: string): Readable =>
   Readable.from([...Buffer.from(text)].map((byte) => Buffer.from([byte])))
 
 test('parses JSON lines that arrive byte by byte', async () => {
-  const objects = await Array.fromAsync(readJsonLines(byteByByte('{"a":"é"}\n\n{"b":2}')))
+  const objects = await Readable.from(readJsonLines(byteByByte('{"a":"é"}\n\n{"b":2}'))).toArray()
   assert.deepEqual(objects, [{ a: 'é' }, { b: 2 }])
   await assert.rejects(readJsonLines(byteByByte('{"a":\n')).next(), /not JSON/)
 })

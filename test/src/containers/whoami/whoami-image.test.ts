@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { tarStream, type ArchiveFile } from '../../../../src/containers/whoami/whoami-image.ts'
+import { isWhoami } from '../../../../src/model/process-runtime.ts'
 
 const archive = async (files: readonly ArchiveFile[]): Promise<Buffer> =>
   buffer(await tarStream(files))
