@@ -21,7 +21,7 @@ export interface MeshNodeOptions {
   /**
    * The disk limit for a manager's Raft log, not counting its two snapshots. The default is 64 MiB.
    */
-  readonly logBytesMax?: number
+  readonly maxLogBytes?: number
   /**
    * Makes this manager the only voter, after the others are permanently lost. Use it for one start
    * only.

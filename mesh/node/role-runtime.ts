@@ -32,7 +32,7 @@ export interface RoleRuntime {
 
 export interface RoleRuntimeDeps extends MeshNodeDeps {
   readonly self: NodeId
-  readonly logBytesMax?: number
+  readonly maxLogBytes?: number
   readonly transport: RoleTransport
   readonly registry: MemberRegistry
 }
@@ -61,7 +61,7 @@ export async function openManagerRuntime(
   const storage = await openRaftLog(incarnation, {
     disk: deps.disk,
     log,
-    segmentBytes: segmentBytesOf(deps.logBytesMax),
+    segmentBytes: segmentBytesOf(deps.maxLogBytes),
   })
   const source = new Consensus({ ...deps, raftId, storage, log })
   const feed = new CatalogFeed({

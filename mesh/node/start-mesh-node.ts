@@ -86,11 +86,11 @@ async function start(
   await duplicates.checkAtStart(membership)
   membership.onDuplicateIdentity((at) => duplicates.onDuplicate(at))
   resources.defer(duplicates.watch())
-  const { logBytesMax } = options
+  const { maxLogBytes } = options
   const roleDeps = {
     transport: new RoleTransport(transport),
     registry,
-    ...(logBytesMax !== undefined && { logBytesMax }),
+    ...(maxLogBytes !== undefined && { maxLogBytes }),
   }
   await persistBootstrap(started, deps)
   if (options.forceNewCluster === true && mode === 'resumed') await forceNewCluster(identity, deps)

@@ -108,7 +108,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
       join: config.join === null ? null : { ...config.join, timeoutMs: 15_000 },
       forceNewCluster: config.forceNewCluster,
       autolock: config.autolock,
-      logBytesMax: config.maxLogBytes,
+      maxLogBytes: config.maxLogBytes,
     },
     {
       disk,

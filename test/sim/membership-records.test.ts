@@ -24,7 +24,7 @@ class RecordCluster {
   readonly network: MemoryNetwork
   readonly ids: readonly NodeId[]
   /** The longest anti-entropy request or response, in bytes. */
-  longestFrame = 0
+  maxFrameBytes = 0
   syncBytes = 0
   readonly #drivers = new Map<NodeId, DiscoveryDriver>()
   readonly #random: SeededRandom
@@ -50,7 +50,7 @@ class RecordCluster {
     this.#drivers.get(id)?.stop()
     const { transport } = this.network.attach(id, `${id}:1`)
     const count = (frame: Uint8Array): Uint8Array => {
-      this.longestFrame = Math.max(this.longestFrame, frame.length)
+      this.maxFrameBytes = Math.max(this.maxFrameBytes, frame.length)
       this.syncBytes += frame.length
       return frame
     }
@@ -121,13 +121,13 @@ test('10,000 records of 100 nodes converge within 3 s of the last change', async
   assert.equal(cluster.countDiverged(), 0)
 
   // A restarted node receives all records, in responses of limited size.
-  cluster.longestFrame = 0
+  cluster.maxFrameBytes = 0
   const returned = cluster.ids[42] as NodeId
   cluster.start(returned)
   await cluster.clock.run(3000)
   assert.equal(cluster.count(returned), 9900)
-  assert.ok(cluster.longestFrame < 1_200_000, `${cluster.longestFrame} bytes`)
-  t.diagnostic(`longest anti-entropy frame: ${cluster.longestFrame} bytes`)
+  assert.ok(cluster.maxFrameBytes < 1_200_000, `${cluster.maxFrameBytes} bytes`)
+  t.diagnostic(`longest anti-entropy frame: ${cluster.maxFrameBytes} bytes`)
 
   // When all nodes agree, anti-entropy costs only a summary.
   await cluster.clock.run(10_000)

@@ -101,12 +101,12 @@ test('the sides of a partition declare each other dead, and recover when it heal
 
 test('a member that receives nothing is declared dead, and causes no lasting false deaths', () => {
   const cluster = startCluster({ nodes: 5, seed: 3, connections: false })
-  const deaf = cluster.id(2)
-  cluster.member(deaf).host.datagrams.onPacket(() => {})
+  const isolated = cluster.id(2)
+  cluster.member(isolated).host.datagrams.onPacket(() => {})
   cluster.clock.advance(20_000)
-  assert.deepEqual(cluster.statesOf(deaf), ['dead'])
-  for (const id of cluster.ids.filter((id) => id !== deaf)) {
-    const others = cluster.running.filter((member) => member.id !== id && member.id !== deaf)
+  assert.deepEqual(cluster.statesOf(isolated), ['dead'])
+  for (const id of cluster.ids.filter((id) => id !== isolated)) {
+    const others = cluster.running.filter((member) => member.id !== id && member.id !== isolated)
     for (const { driver } of others) {
       assert.notEqual(driver.members().find((member) => member.id === id)?.state, 'dead')
     }

@@ -5,7 +5,7 @@
  */
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
-import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
+import { setImmediate as nextIteration, setTimeout as sleep } from 'node:timers/promises'
 import type { MessageStream, MultiaddrConnection, Upgrader } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
@@ -80,9 +80,9 @@ async function secure(raw: Raw, side: (typeof sides)[number]): Promise<void> {
     connection.send(new Uint8Array(200_000))
   })
   sending.catch(() => {})
-  for (let turn = 0; turn < moments.length; turn++) {
-    closeIfAt(turn)
-    await nextTurn()
+  for (let iteration = 0; iteration < moments.length; iteration++) {
+    closeIfAt(iteration)
+    await nextIteration()
   }
   await sleep(50)
   // The planned close may have had no effect at its stage.

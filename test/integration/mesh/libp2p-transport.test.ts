@@ -425,7 +425,7 @@ test('replaces connections after a CA rotation without a disconnect or a lost fr
       await two.transport.request(one.identity.nodeId, requests, message, 5000)
     }
   })()
-  const both = [cluster, next].map(({ ca: authority }) => authority.caCertificatePem)
+  const both = [cluster, next].map(({ ca }) => ca.caCertificatePem)
   for (const caCertificatesPem of [both, both.slice(1)]) {
     for (const { identity, transport } of nodes) {
       const certificatePem = next.renew(identity)

@@ -106,15 +106,15 @@ test('a deletion replicates, even after its tombstone has been purged', () => {
 
 test('records of an earlier epoch expire after the grace period, unless they are republished', () => {
   const [before, two] = [setOf(a, 1000), setOf(b)]
-  for (const key of ['kept', 'gone']) before.publish(key, 'old', 0)
+  for (const key of ['kept', 'dropped']) before.publish(key, 'old', 0)
   pull(two, before)
   const after = setOf(a, 2000)
   after.publish('kept', 'new', 0)
   pull(two, after, 5000)
-  assert.deepEqual(valuesOf(two, a), { kept: 'new', gone: 'old' })
+  assert.deepEqual(valuesOf(two, a), { kept: 'new', dropped: 'old' })
   assert.deepEqual(two.tick(5000 + discoveryDefaults.restartGraceMs - 1), [])
   const deleted = two.tick(5000 + discoveryDefaults.restartGraceMs)
-  assert.deepEqual(deleted, [{ node: a, epoch: 1000, version: 2, key: 'gone', value: null }])
+  assert.deepEqual(deleted, [{ node: a, epoch: 1000, version: 2, key: 'dropped', value: null }])
   assert.deepEqual(valuesOf(two, a), { kept: 'new' })
 })
 

@@ -20,8 +20,8 @@ const dayMs = 24 * 3600 * 1000
 const nowMs = Date.UTC(2026, 5, 1)
 
 function trustIn(cluster: TestCluster, atMs = nowMs): PeerTrust {
-  const { ca: authority, clusterId } = cluster
-  return { caCertificatesPem: [authority.caCertificatePem], clusterId, nowMs: atMs }
+  const { ca, clusterId } = cluster
+  return { caCertificatesPem: [ca.caCertificatePem], clusterId, nowMs: atMs }
 }
 
 const serialOf = (pem: string): string => new X509Certificate(pem).serialNumber

@@ -53,15 +53,15 @@ function admit(
     const keys = verifyCertificateRequest(request.certificateRequest)
     if ('refused' in keys) return { kind: 'refused', reason: keys.refused }
     const node = cluster.generateNodeId()
-    const { clusterId, ca: authority } = cluster
+    const { clusterId, ca } = cluster
     const subject = { node, clusterId, role: 'worker' as const, ...keys }
     return {
       kind: 'accepted',
       nodeId: node,
       clusterId,
       role: 'worker',
-      certificatePem: issueCertificate(authority, subject, Date.now()),
-      caCertificatesPem: [authority.caCertificatePem],
+      certificatePem: issueCertificate(ca, subject, Date.now()),
+      caCertificatesPem: [ca.caCertificatePem],
       gossipKeys: [Buffer.alloc(32, 7).toString('base64')],
       members: [
         {

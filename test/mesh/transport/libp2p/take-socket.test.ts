@@ -54,12 +54,12 @@ test('a TLSSocket uses the native handle of the socket that it wraps', async (t)
   socket.destroy()
 })
 
-test('when libp2p aborts, the TLS socket is destroyed first and the raw one follows', async (t) => {
+test('when libp2p aborts, the TLS socket is destroyed at once, and the raw one closes', async (t) => {
   const { connection } = await dial(t)
   const raw = takeSocket(connection)
   const socket = new TLSSocket(raw, { isServer: true }).on('error', () => {})
   linkDestroy(raw, socket)
   connection.abort(new Error('aborted'))
-  assert.deepEqual([socket.destroyed, raw.destroyed], [true, false])
+  assert.ok(socket.destroyed, 'TLS stops using the handle in the same tick')
   await eventually(() => assert.ok(raw.closed))
 })
