@@ -148,8 +148,8 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       })
       const idle = await startCopy(loop)
       const busy = await startCopy(loop)
-      idleTimeout.add(Object.assign(idle.junction, { setIndex: 0 }))
-      idleTimeout.add(Object.assign(busy.junction, { setIndex: 0 }))
+      idleTimeout.add(Object.assign(idle.copy, { setIndex: 0 }))
+      idleTimeout.add(Object.assign(busy.copy, { setIndex: 0 }))
       const failures = [once(idle.left, 'error'), once(idle.right, 'error')]
       const writer = setInterval(() => busy.left.write('x'), 20)
       await reset.promise
@@ -291,7 +291,7 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       const [left, right] = recorders as [DownstreamSocket, DownstreamSocket]
       const copy = new BidirectionalCopy({ left, right }, { onFinished: () => {} })
       copy.start()
-      return { junction: copy, left: sockets[0] as Socket, right: sockets[1] as Socket }
+      return { copy, left: sockets[0] as Socket, right: sockets[1] as Socket }
     }
   })
 }

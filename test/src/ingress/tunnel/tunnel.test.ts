@@ -190,7 +190,7 @@ const violations: Readonly<Record<string, readonly Uint8Array[]>> = {
 for (const [name, frames] of Object.entries(violations)) {
   test(`${name} closes the tunnel`, () => {
     const channel = new ManualChannel()
-    const { tunnel, gone: closeReasons, violations } = acceptingTunnel(channel, 0)
+    const { tunnel, closeReasons, violations } = acceptingTunnel(channel, 0)
     for (const frame of frames) tunnel.receive(frame)
     assert.equal(closeReasons.length, 1)
     assert.deepEqual(violations, [true])
@@ -201,7 +201,7 @@ for (const [name, frames] of Object.entries(violations)) {
 
 test('DATA beyond the credit closes the tunnel', () => {
   const channel = new ManualChannel()
-  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(channel, 1)
+  const { tunnel, streams, closeReasons } = acceptingTunnel(channel, 1)
   streams[0]?.accept()
   for (let at = 0; at < 16; at++) tunnel.receive(data(1, 64 * 1024))
   assert.deepEqual(closeReasons, [])
@@ -224,7 +224,7 @@ test('a stream is waiting while the peer is low on credit and has not sent FIN',
 
 test('DATA after FIN, and FIN twice, close the tunnel', () => {
   for (const last of [data(1, 1), encodeTunnelFrame(1, frameType.fin)]) {
-    const { tunnel, streams, gone: closeReasons } = acceptingTunnel(new ManualChannel(), 1)
+    const { tunnel, streams, closeReasons } = acceptingTunnel(new ManualChannel(), 1)
     streams[0]?.accept()
     tunnel.receive(encodeTunnelFrame(1, frameType.fin))
     tunnel.receive(last)
@@ -240,7 +240,7 @@ test('resets OPENs beyond the limit, and closes the tunnel if the peer does not 
     pauseAtControlBytes: 400,
     maxControlBytes: 4000,
   }
-  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(channel, 0, limits)
+  const { tunnel, streams, closeReasons } = acceptingTunnel(channel, 0, limits)
   for (let id = 1; id <= 30; id++) tunnel.receive(openFrame(id))
   assert.equal(streams.length, 10)
   await runIterations()
@@ -256,11 +256,7 @@ test('resets OPENs beyond the limit, and closes the tunnel if the peer does not 
 
 test('closes the tunnel of a peer that keeps exceeding the stream limit', async () => {
   const channel = new ManualChannel()
-  const {
-    tunnel,
-    gone: closeReasons,
-    violations,
-  } = acceptingTunnel(channel, 0, {
+  const { tunnel, closeReasons, violations } = acceptingTunnel(channel, 0, {
     ...tunnelLimits,
     maxStreams: 10,
     maxRefusals: 100,
@@ -277,7 +273,7 @@ test('closes the tunnel of a peer that keeps exceeding the stream limit', async 
 
 test('tolerates occasional OPENs for missing tasks, but not a flood', () => {
   const limits = { ...tunnelLimits, maxRefusals: 100 }
-  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(new ManualChannel(), 0, limits)
+  const { tunnel, streams, closeReasons } = acceptingTunnel(new ManualChannel(), 0, limits)
   for (let id = 1; id <= 250; id++) {
     tunnel.receive(openFrame(id))
     if (id % 100 === 0) streams.at(-1)?.accept()
@@ -328,7 +324,7 @@ test('keeps datagram boundaries and order, and drops datagrams when the queue is
 })
 
 test('decodes frames that arrive one byte at a time', async () => {
-  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(new ManualChannel(), 1)
+  const { tunnel, streams, closeReasons } = acceptingTunnel(new ManualChannel(), 1)
   const [stream] = streams
   assert.ok(stream !== undefined)
   const recorder = new Recorder(stream)
@@ -376,7 +372,7 @@ function takeCredit(channel: ManualChannel): Map<number, number> {
 
 test('buffers about 47 MB if a peer fills the windows of 4096 stalled streams', async () => {
   const channel = new ManualChannel()
-  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(channel, 0)
+  const { tunnel, streams, closeReasons } = acceptingTunnel(channel, 0)
   let heldBytes = 0
   const hoarder: StreamHandler = {
     onReceive: (_stream, _slab, _offset, length) => (heldBytes += length),
@@ -470,7 +466,7 @@ test('merges small sends that wait for credit, and keeps their order', async (t)
 })
 
 test('frames for a stream that was reset here are ignored', () => {
-  const { tunnel, streams, gone: closeReasons } = acceptingTunnel(new ManualChannel(), 1)
+  const { tunnel, streams, closeReasons } = acceptingTunnel(new ManualChannel(), 1)
   streams[0]?.accept()
   streams[0]?.reset()
   tunnel.receive(data(1, 100))
@@ -614,7 +610,7 @@ function acceptingTunnel(
     },
   )
   for (let id = 1; id <= count; id++) tunnel.receive(openFrame(id))
-  return { tunnel, streams, flows, gone: closeReasons, violations }
+  return { tunnel, streams, flows, closeReasons, violations }
 }
 
 interface OpenPair {

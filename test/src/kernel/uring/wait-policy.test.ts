@@ -25,7 +25,7 @@ function createPolicy(policy: number) {
     waitPolicy.startTick()
     return thread.policy
   }
-  return { thread, pace: waitPolicy, policyAfter }
+  return { thread, waitPolicy, policyAfter }
 }
 
 test('uses SCHED_BATCH under high load, but not for one client or a burst', { skip }, () => {
@@ -36,7 +36,7 @@ test('uses SCHED_BATCH under high load, but not for one client or a burst', { sk
 })
 
 test('restores the normal policy when the ring goes idle', { skip }, () => {
-  const { thread, pace: waitPolicy, policyAfter } = createPolicy(normal)
+  const { thread, waitPolicy, policyAfter } = createPolicy(normal)
   assert.equal(policyAfter(50, 8), batch)
   waitPolicy.goIdle()
   assert.equal(thread.policy, normal)
