@@ -134,11 +134,7 @@ function authorize(context: ApiContext, caller: Caller, path: string): void {
   if (caller.kind === 'local') return
   if (caller.kind === 'scraper') {
     if (path === '/metrics') return
-    throw new ApiError({
-      status: 404,
-      code: 'api/not-found',
-      what: 'this port serves only /metrics',
-    })
+    throw new ApiError({ status: 404, code: 'api/not-found', what: 'only /metrics is served here' })
   }
   const node = context.localView().catalog.get('node', caller.node)?.body as Node | undefined
   if (node?.Spec.Role === 'manager') return

@@ -42,6 +42,10 @@ export const usageError = (what: string, hint?: string): CommandError =>
 export const invalidValue = (flag: string, text: string, hint?: string): CommandError =>
   usageError(`invalid ${flag} ${JSON.stringify(text)}`, hint)
 
+/** Creates the usage error for a file that cannot be read or written. */
+export const fileError = (what: string, cause: unknown): CommandError =>
+  new CommandError(exitCodes.usage, { what, why: toCommandError(cause).message })
+
 /** Converts any thrown value. API errors get the exit code that matches their status. */
 export function toCommandError(error: unknown): CommandError {
   if (error instanceof CommandError) return error

@@ -1,10 +1,9 @@
+// The entry point of meshctl: it connects `runMeshctl` to the real process.
 import { createInterface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CliIo } from './session.ts'
 import { runMeshctl } from './program.ts'
-
-// The entry point of meshctl: it connects `runMeshctl` to the real process.
 
 const interrupt = new AbortController()
 

@@ -2,7 +2,7 @@ import { isOutOfSequence } from '../client/client-error.ts'
 import { parseDaemonAddress } from '../client/http-client.ts'
 import { MeshClient } from '../client/mesh-client.ts'
 import type { ApiNode, ListFilters, WriteResult } from '../client/types.ts'
-import { formatError, toCommandError, usageError, type CommandError } from './command-error.ts'
+import { formatError, toCommandError, invalidValue, type CommandError } from './command-error.ts'
 
 /** The daemon to use without `-H` or `MESH_HOST`. */
 export const defaultHost = 'unix:///run/meshd.sock'
@@ -21,10 +21,7 @@ export interface Session {
 export function openClient(host: string): MeshClient {
   const address = parseDaemonAddress(host)
   if (address !== null) return new MeshClient(address)
-  throw usageError(
-    `invalid host ${JSON.stringify(host)}`,
-    `write it as ${defaultHost} or tcp://host:port`,
-  )
+  throw invalidValue('host', host, `write it as ${defaultHost} or tcp://host:port`)
 }
 
 /** Parses repeated `--filter key=value` flags. Values of the same key are alternatives. */
@@ -32,8 +29,7 @@ export function parseFilterFlags(flags: readonly string[] = []): ListFilters {
   const filters: Record<string, string[]> = {}
   for (const flag of flags) {
     const separator = flag.indexOf('=')
-    if (separator < 1)
-      throw usageError(`invalid --filter ${JSON.stringify(flag)}`, 'write it as key=value')
+    if (separator < 1) throw invalidValue('--filter', flag, 'write it as key=value')
     const key = flag.slice(0, separator).trim()
     filters[key] = [...(filters[key] ?? []), flag.slice(separator + 1).trim()]
   }
@@ -84,7 +80,7 @@ export function printWarnings({ io }: Session, { Warnings }: WriteResult): void 
   for (const warning of Warnings ?? []) io.err(`warning: ${warning}\n`)
 }
 
-/** The terminal, the environment and the clock. Commands use nothing else, so tests can fake it. */
+/** The terminal, the environment and the clock, which tests replace with fakes. */
 export interface CliIo {
   out(text: string): void
   err(text: string): void

@@ -158,7 +158,7 @@ interface TlsProbe {
 async function sendProbe(host: string, probe: TlsProbe, credentials: Credentials): Promise<string> {
   const socket = connect({ host, port: probe.port })
   await probe.prepare?.(socket)
-  const { response: response } = await dialTls(socket, {
+  const { response } = await dialTls(socket, {
     ...probe,
     alpn: [probe.alpn],
     credentials,
@@ -307,7 +307,7 @@ export async function buildAuthzMatrix(daemon: Daemon, callers: Principals): Pro
     const cell = [...new Set(outcomes)].join(', ')
     rows.set(row, [...(rows.get(row) ?? []), cell])
   }
-  for (const [caller, { credentials: credentials, member }] of Object.entries(callers)) {
+  for (const [caller, { credentials, member }] of Object.entries(callers)) {
     const api: string[] = []
     for (const call of requestsFor(caller)) api.push(await callApi(host, call, credentials))
     put('every call of the API (2377)', api)

@@ -110,7 +110,7 @@ class LogReader {
     this.#selection = selection
     this.#state = state
     const windowMs = selection.query.follow ? reorderWindowMs : Infinity
-    this.#merge = new LogMerge({ clock: context.deps.clock, windowMs: windowMs })
+    this.#merge = new LogMerge({ clock: context.deps.clock, windowMs })
   }
 
   async *lines(): ReturnType<LogMerge['lines']> {

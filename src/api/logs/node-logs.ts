@@ -41,7 +41,7 @@ export async function nodeLogs(
   try {
     sendHeartbeat(res)
     const windowMs = logQuery.follow ? reorderWindowMs : Infinity
-    const merge = new LogMerge({ clock, windowMs: windowMs })
+    const merge = new LogMerge({ clock, windowMs })
     for (const log of tasks) merge.add(new LocalLog(log, logQuery, context.deps).read(signal))
     merge.complete()
     for await (const line of merge.lines()) {
@@ -92,8 +92,8 @@ function decodeLine(text: string): TaskLine {
 }
 
 /** Formats a `task` parameter: `<task id>`, or `<task id>@<time>@<count>` to resume. */
-export const formatTaskLog = ({ task, position: place }: TaskLog): string =>
-  place === null ? task : `${task}@${place.at}@${place.count}`
+export const formatTaskLog = ({ task, position }: TaskLog): string =>
+  position === null ? task : `${task}@${position.at}@${position.count}`
 
 function parseTaskLog(text: string): TaskLog {
   const [task = '', at, count = ''] = text.split('@')

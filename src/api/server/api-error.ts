@@ -62,12 +62,10 @@ export const internalError: ErrorBody = {
 export function toErrorBody(error: unknown): ErrorBody | null {
   if (error instanceof ApiError) return error.body
   if (!(error instanceof MeshError)) return null
-  return (
-    describeConsensusFault(error) ?? { status: 500, code: error.fault.code, what: error.message }
-  )
+  return describeFault(error) ?? { status: 500, code: error.fault.code, what: error.message }
 }
 
-function describeConsensusFault(error: MeshError): ErrorBody | null {
+function describeFault(error: MeshError): ErrorBody | null {
   const { code } = error.fault
   switch (code) {
     case 'raft/no-leader':

@@ -1,7 +1,7 @@
 // The `cluster snapshot` commands.
 import { createHash } from 'node:crypto'
 import { open, readFile, rename, rm } from 'node:fs/promises'
-import { CommandError, exitCodes, usageError } from '../command-error.ts'
+import { CommandError, exitCodes, fileError } from '../command-error.ts'
 import type { Session } from '../session.ts'
 
 /** Appended to the help of `cluster snapshot restore`. */
@@ -26,7 +26,7 @@ export async function saveSnapshot({ client, io }: Session, path: string): Promi
   try {
     await writePrivateFile(path, file)
   } catch (error) {
-    throw usageError(`cannot write ${path}`, messageOf(error))
+    throw fileError(`cannot write ${path}`, error)
   }
   io.out(`Saved ${file.length} bytes to ${path}\n`)
   io.err(
@@ -42,7 +42,7 @@ export async function restoreSnapshot(
   flags: { readonly force?: boolean },
 ): Promise<void> {
   const file = await readFile(path).catch((error: unknown) => {
-    throw usageError(`cannot read ${path}`, messageOf(error))
+    throw fileError(`cannot read ${path}`, error)
   })
   const { Created, Updated, Removed, MissingNodes } = await client.restoreSnapshot(
     file,
@@ -72,5 +72,3 @@ async function writePrivateFile(path: string, file: Buffer): Promise<void> {
   }
   await rename(temporary, path)
 }
-
-const messageOf = (error: unknown): string => (error instanceof Error ? error.message : '')

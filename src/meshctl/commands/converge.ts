@@ -2,7 +2,7 @@ import { ClientError } from '../../client/client-error.ts'
 import type { ApiService, ApiTask, ApiExplanation } from '../../client/types.ts'
 import { CommandError, exitCodes } from '../command-error.ts'
 import { createProgressView, type ProgressView } from '../output/progress-view.ts'
-import { progressOf, type Progress } from '../output/progress.ts'
+import { progressOf, type ServiceProgress } from '../output/progress.ts'
 import { nodeName, type Session } from '../session.ts'
 import { printUrls } from '../output/service-urls.ts'
 
@@ -86,7 +86,7 @@ class ConvergenceWatcher {
   }
 
   /** Returns null while the cluster is unavailable, for example during a leader election. */
-  async #poll(): Promise<Progress | null> {
+  async #poll(): Promise<ServiceProgress | null> {
     const { client } = this.#session
     try {
       const [service, tasks, current] = await Promise.all([
@@ -108,7 +108,7 @@ class ConvergenceWatcher {
     }
   }
 
-  #isStable(progress: Progress | null): boolean {
+  #isStable(progress: ServiceProgress | null): boolean {
     const nowMs = this.#session.io.nowMs()
     if (progress?.isDone !== true || this.#isUpdating) {
       this.#doneSinceMs = null
@@ -149,7 +149,7 @@ class ConvergenceWatcher {
   }
 
   /** Prints why tasks are pending, whenever the explanation changes. */
-  async #explain(tasks: readonly ApiTask[], progress: Progress): Promise<void> {
+  async #explain(tasks: readonly ApiTask[], progress: ServiceProgress): Promise<void> {
     if (progress.isDone || this.#session.io.nowMs() - this.#startedMs < explainAfterMs) return
     const isWaiting = progress.tasks.some(({ NodeID }) => NodeID === undefined)
     if (!isWaiting && progress.tasks.length >= progress.desired && progress.desired > 0) return
@@ -178,7 +178,7 @@ class ConvergenceWatcher {
     })
   }
 
-  #failed({ tasks }: Progress): CommandError {
+  #failed({ tasks }: ServiceProgress): CommandError {
     const errors = tasks.flatMap(({ Status }) => (Status.Err ? [Status.Err] : []))
     return new CommandError(exitCodes.notConverged, {
       what: `tasks of service ${this.#name} failed and will not be restarted`,
@@ -187,7 +187,7 @@ class ConvergenceWatcher {
     })
   }
 
-  #timedOut(deadlineMs: number, progress: Progress | null): CommandError {
+  #timedOut(deadlineMs: number, progress: ServiceProgress | null): CommandError {
     const state =
       progress === null
         ? 'the cluster is not responding'
@@ -219,12 +219,12 @@ function withTaskError(message: string, tasks: readonly ApiTask[]): string {
   return err ? `${message}: ${err}` : message
 }
 
-function warningsOf({ tasks }: Progress): string[] {
+function warningsOf({ tasks }: ServiceProgress): string[] {
   const running = tasks.filter(({ Status }) => Status.State === 'running')
   return [...new Set(running.flatMap(({ Status }) => Status.Err || []))]
 }
 
-const defaultTimeoutFor = (progress: Progress | null): number =>
+const defaultTimeoutFor = (progress: ServiceProgress | null): number =>
   progress?.isUnplaced === true ? unplacedTimeoutMs : defaultTimeoutMs
 
 /** Falls back to the errors of the pending tasks if the leader has no explanation. */

@@ -37,7 +37,7 @@ export async function listIngress(session: Session, flags: ListingOptions): Prom
 
 function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): ListingRow {
   const name = `${port.Port}/${port.Protocol}`
-  const plain = {
+  const fields = {
     ID: `${NodeID}/${name}`,
     Node: NodeName,
     NodeID,
@@ -50,7 +50,7 @@ function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): ListingR
     Listening: port.Listening.join(','),
     Warnings: port.Warnings.join('; '),
   }
-  return { fields: plain, tableOverrides: { Listening: plain.Listening || '-' } }
+  return { fields, tableOverrides: { Listening: fields.Listening || '-' } }
 }
 
 const formatBound = ({ Bound, Listening }: ApiIngressPort): string => {
@@ -59,12 +59,12 @@ const formatBound = ({ Bound, Listening }: ApiIngressPort): string => {
 }
 
 function failedRow({ NodeID, NodeName, Error: reason = '' }: ApiIngress): ListingRow {
-  const plain = {
+  const fields = {
     ...{ ID: NodeID, Node: NodeName, NodeID, Port: '', Mode: '', Service: '', ServiceID: '' },
     ...{ Tasks: '', Bound: 'unknown', Listening: '', Warnings: reason },
   }
   return {
-    fields: plain,
+    fields,
     tableOverrides: { Port: '-', Mode: '-', Service: '-', Tasks: '-', Listening: '-' },
   }
 }

@@ -3,8 +3,14 @@ import type { ApiNode } from '../../client/types.ts'
 import type { NodeSpec } from '../../model/docker.ts'
 import { oneOf, parsePairs } from '../flags/value-parsers.ts'
 import { capitalize, humanBytes, labelLines } from '../output/format.ts'
-import { printListing, printObjects, type Listing, type ListingRow } from '../output/listing.ts'
-import { printTasks } from '../output/task-listing.ts'
+import {
+  printListing,
+  printObjects,
+  type Listing,
+  type ListingOptions,
+  type ListingRow,
+} from '../output/listing.ts'
+import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
 import {
   forEachItem,
   nodeName,
@@ -23,14 +29,8 @@ const columns: Listing['columns'] = [
   ['EngineVersion', 'ENGINE VERSION'],
 ]
 
-interface ListFlags {
-  readonly quiet?: boolean
-  readonly format?: string
-  readonly filter?: readonly string[]
-}
-
 /** `node ls`. The MESSAGE column appears only if a node has a status message. */
-export async function listNodes(session: Session, flags: ListFlags): Promise<void> {
+export async function listNodes(session: Session, flags: ListingOptions): Promise<void> {
   const { client, io } = session
   const [nodes, info] = await Promise.all([
     client.nodes(parseFilterFlags(flags.filter)),
@@ -45,7 +45,7 @@ export async function listNodes(session: Session, flags: ListFlags): Promise<voi
 
 function rowOf(node: ApiNode, isSelf: boolean): ListingRow {
   const { ManagerStatus: manager } = node
-  const plain = {
+  const fields = {
     ID: node.ID,
     Self: String(isSelf),
     Hostname: nodeName(node),
@@ -58,7 +58,7 @@ function rowOf(node: ApiNode, isSelf: boolean): ListingRow {
     Message: node.Status.Message ?? '',
   }
   return {
-    fields: plain,
+    fields,
     tableOverrides: { ID: isSelf ? `${node.ID} *` : node.ID, Runtime: formatRuntime(node) },
   }
 }
@@ -138,16 +138,11 @@ function conflictLines({ Mesh }: ApiNode): string[] {
   return ['Closed Ports:', ...conflicts.map(([port, reason]) => ` ${port}: ${reason}`)]
 }
 
-interface PsFlags extends ListFlags {
-  readonly trunc: boolean
-  readonly resolve: boolean
-}
-
 /** `node ps`. */
 export async function listNodeTasks(
   session: Session,
   names: readonly string[],
-  flags: PsFlags,
+  flags: TaskListingOptions,
 ): Promise<void> {
   const ids: string[] = []
   const references = names.length === 0 ? ['self'] : names

@@ -1,16 +1,23 @@
+// The `service` commands, except for `logs`.
 import type { Option } from 'commander'
 import { isNotFound } from '../../client/client-error.ts'
-import type { ApiService, ApiTask } from '../../client/types.ts'
-import type { PortConfig, ServiceSpec } from '../../model/docker.ts'
-import { CommandError, exitCodes, usageError } from '../command-error.ts'
+import type { ApiService, ApiTask, WriteResult } from '../../client/types.ts'
+import type { PortConfig } from '../../model/docker.ts'
+import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
 import { booleanOptions, FlagValues, valueOption } from '../flags/flag-values.ts'
-import { parseCount, parseDurationNs } from '../flags/value-parsers.ts'
 import { applyFlags, buildSpec } from '../flags/service-spec.ts'
+import { parseCount, parseDurationNs } from '../flags/value-parsers.ts'
 import { shortId, shortImage } from '../output/format.ts'
-import { printListing, printObjects, type Listing, type ListingRow } from '../output/listing.ts'
+import {
+  printListing,
+  printObjects,
+  type Listing,
+  type ListingOptions,
+  type ListingRow,
+} from '../output/listing.ts'
 import { prettyService, waitingLines } from '../output/service-pretty.ts'
 import { unboundPortLines } from '../output/service-urls.ts'
-import { printTasks } from '../output/task-listing.ts'
+import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
 import {
   forEachItem,
   parseFilterFlags,
@@ -20,8 +27,6 @@ import {
 } from '../session.ts'
 import { converge, type WaitOptions } from './converge.ts'
 import { pinImage } from './image-pin.ts'
-
-// The `service` commands, except for `logs`.
 
 interface WaitFlags {
   readonly detach?: boolean
@@ -69,14 +74,8 @@ const columns: Listing['columns'] = [
   ['Ports', 'PORTS'],
 ]
 
-interface ListFlags {
-  readonly quiet?: boolean
-  readonly format?: string
-  readonly filter?: readonly string[]
-}
-
 /** `service ls`. */
-export async function listServices(session: Session, flags: ListFlags): Promise<void> {
+export async function listServices(session: Session, flags: ListingOptions): Promise<void> {
   const services = await session.client.services(parseFilterFlags(flags.filter))
   const rows = [...services].sort(byName).map((service) => rowOf(service, flags.quiet === true))
   printListing(session.io, { columns, rows }, flags)
@@ -86,7 +85,7 @@ function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
   const { Spec, ServiceStatus: status } = service
   const maxReplicas = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
   const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}`
-  const plain = {
+  const fields = {
     ID: hasFullId ? service.ID : shortId(service.ID),
     Name: Spec.Name,
     Mode: Spec.Mode?.Global === undefined ? 'replicated' : 'global',
@@ -94,7 +93,7 @@ function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
     Image: shortImage(Spec.TaskTemplate.ContainerSpec.Image),
     Ports: (service.Endpoint?.Ports ?? []).map(portText).join(', '),
   }
-  return { fields: plain }
+  return { fields }
 }
 
 const portText = ({ PublishedPort, TargetPort, Protocol }: PortConfig): string =>
@@ -103,16 +102,11 @@ const portText = ({ PublishedPort, TargetPort, Protocol }: PortConfig): string =
 const byName = (left: ApiService, right: ApiService): number =>
   left.Spec.Name < right.Spec.Name ? -1 : 1
 
-interface PsFlags extends ListFlags {
-  readonly trunc: boolean
-  readonly resolve: boolean
-}
-
 /** `service ps`. It also explains why tasks are pending. */
 export async function listServiceTasks(
   session: Session,
   names: readonly string[],
-  flags: PsFlags,
+  flags: TaskListingOptions,
 ): Promise<void> {
   const tasks: ApiTask[] = []
   const waiting: string[] = []
@@ -203,29 +197,23 @@ export async function scaleServices(
 
 function parseScale(arg: string): { name: string; replicas: number } {
   const match = /^([^=]+)=(\d+)$/.exec(arg)
-  if (match?.[1] === undefined)
-    throw usageError(
-      `invalid scale ${JSON.stringify(arg)}`,
-      'write it as SERVICE=REPLICAS, such as web=3',
-    )
+  if (match?.[1] === undefined) throw invalidValue('scale', arg, 'write it as SERVICE=REPLICAS')
   return { name: match[1], replicas: parseCount('scale', match[2] ?? '') }
 }
 
 async function scaleOne(session: Session, name: string, replicas: number): Promise<string> {
-  let id = ''
-  await retryOutOfSequence(async () => {
-    const service = await findService(session, name)
-    if (service.Spec.Mode?.Global !== undefined) {
+  return retryOutOfSequence(async () => {
+    const { ID, Version, Spec } = await findService(session, name)
+    if (Spec.Mode?.Global !== undefined) {
       throw new CommandError(exitCodes.error, {
         what: `service ${name} cannot be scaled`,
         why: 'it is a global service, which runs one task on each node',
       })
     }
-    const spec = { ...service.Spec, Mode: { Replicated: { Replicas: replicas } } }
-    id = service.ID
-    await session.client.updateService(id, service.Version.Index, { spec })
+    const spec = { ...Spec, Mode: { Replicated: { Replicas: replicas } } }
+    await session.client.updateService(ID, Version.Index, { spec })
+    return ID
   })
-  return id
 }
 
 /** `service rm`. */
@@ -265,28 +253,13 @@ export async function updateService(
       throw usageError('other flags may not be combined with --rollback')
     return rollBackService(session, name, flags)
   }
-  const options = waitOptions(flags)
-  let id = ''
-  await retryOutOfSequence(async () => {
-    const service = await findService(session, name)
-    id = service.ID
-    const requested = applyFlags(service.Spec, flagValues)
-    const { spec, registryAuth } = await pinImageIfChanged(session, requested, flagValues)
-    const change = { spec, registryAuth }
-    printWarnings(session, await session.client.updateService(id, service.Version.Index, change))
+  await submitAndWait(session, name, flags, async ({ ID, Version, Spec }) => {
+    const spec = applyFlags(Spec, flagValues)
+    // Without --image, the service keeps the digest that it runs.
+    const shouldPin = flagValues.has('image') || flagValues.isOn('with-registry-auth') === true
+    const change = shouldPin ? await pinImage(session, spec, flagValues) : { spec }
+    return session.client.updateService(ID, Version.Index, change)
   })
-  session.io.out(`${name}\n`)
-  if (flags.detach !== true) await converge(session, id, options)
-}
-
-async function pinImageIfChanged(
-  session: Session,
-  spec: ServiceSpec,
-  flagValues: FlagValues,
-): Promise<{ readonly spec: ServiceSpec; readonly registryAuth: string | null }> {
-  // Without --image, the service keeps the digest that it runs.
-  const shouldPin = flagValues.has('image') || flagValues.isOn('with-registry-auth') === true
-  return shouldPin ? pinImage(session, spec, flagValues) : { spec, registryAuth: null }
 }
 
 /** `service rollback`. */
@@ -295,13 +268,25 @@ export async function rollBackService(
   name: string,
   flags: WaitFlags,
 ): Promise<void> {
-  const options = { ...waitOptions(flags), isRollback: true }
-  let id = ''
-  await retryOutOfSequence(async () => {
+  await submitAndWait(session, name, { ...flags, isRollback: true }, ({ ID, Version, Spec }) =>
+    session.client.rollBackService(ID, Version.Index, Spec),
+  )
+}
+
+/**
+ * Reads a service, submits a change to it, and waits for it to converge unless `--detach` is set.
+ */
+async function submitAndWait(
+  session: Session,
+  name: string,
+  flags: WaitFlags & { readonly isRollback?: boolean },
+  submit: (service: ApiService) => Promise<WriteResult>,
+): Promise<void> {
+  const options = { ...waitOptions(flags), isRollback: flags.isRollback === true }
+  const id = await retryOutOfSequence(async () => {
     const service = await findService(session, name)
-    id = service.ID
-    const { Version, Spec } = service
-    printWarnings(session, await session.client.rollBackService(id, Version.Index, Spec))
+    printWarnings(session, await submit(service))
+    return service.ID
   })
   session.io.out(`${name}\n`)
   if (flags.detach !== true) await converge(session, id, options)

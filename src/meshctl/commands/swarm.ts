@@ -1,11 +1,10 @@
+// The `swarm` commands and `info`.
 import { readFile } from 'node:fs/promises'
 import type { ApiInfo } from '../../client/types.ts'
-import { CommandError, exitCodes, usageError } from '../command-error.ts'
+import { CommandError, exitCodes, fileError, invalidValue, usageError } from '../command-error.ts'
 import { humanBytes } from '../output/format.ts'
 import { printObjects } from '../output/listing.ts'
 import { retryOutOfSequence, type Session } from '../session.ts'
-
-// The `swarm` commands and `info`.
 
 /** `swarm join-token`: prints the join command, after rotating the token if `--rotate` is set. */
 export async function showJoinToken(
@@ -14,7 +13,7 @@ export async function showJoinToken(
   flags: { readonly quiet?: boolean; readonly rotate?: boolean },
 ): Promise<void> {
   if (role !== 'manager' && role !== 'worker') {
-    throw usageError(`invalid role ${JSON.stringify(role)}`, 'use manager or worker')
+    throw invalidValue('role', role, 'use manager or worker')
   }
   const { client, io } = session
   if (flags.rotate === true) {
@@ -101,7 +100,7 @@ export async function updateSwarm(
   if (autolock === undefined)
     throw usageError('nothing to change', 'add --autolock=true or --autolock=false')
   if (autolock !== 'true' && autolock !== 'false') {
-    throw usageError(`invalid --autolock ${JSON.stringify(autolock)}`, 'use true or false')
+    throw invalidValue('--autolock', autolock, 'use true or false')
   }
   const AutoLockManagers = autolock === 'true'
   const before = await client.unlockKey()
@@ -139,11 +138,7 @@ export async function unlock({ client, io }: Session): Promise<void> {
     throw new CommandError(exitCodes.conflict, { what: 'swarm is not locked' })
   }
   const key = await io.readSecret('Enter unlock key: ')
-  if (key === '')
-    throw usageError(
-      'no unlock key was entered',
-      'type it at the prompt, or pipe it to standard input',
-    )
+  if (key === '') throw usageError('the unlock key is empty', 'type it, or pipe it to stdin')
   await client.unlock(key)
 }
 
@@ -170,7 +165,7 @@ const pollMs = 500
 export async function showOrRotateCa(session: Session, flags: CaFlags): Promise<void> {
   const { client, io } = session
   if (flags.rotate === true) {
-    await beginRotation(session, flags)
+    await startRotation(session, flags)
     if (flags.detach === true) return
     if (!(await waitForRotation(session, flags.quiet === true))) return
   } else if (flags.caCert !== undefined || flags.caKey !== undefined || flags.detach === true) {
@@ -183,7 +178,7 @@ export async function showOrRotateCa(session: Session, flags: CaFlags): Promise<
 /**
  * The certificate and key are read from files, so that the key never appears in the process list.
  */
-async function beginRotation({ client }: Session, { caCert, caKey }: CaFlags): Promise<void> {
+async function startRotation({ client }: Session, { caCert, caKey }: CaFlags): Promise<void> {
   if ((caCert === undefined) !== (caKey === undefined)) {
     throw usageError(
       '--ca-cert and --ca-key must be used together',
@@ -202,14 +197,10 @@ async function beginRotation({ client }: Session, { caCert, caKey }: CaFlags): P
   })
 }
 
-async function readPem(path: string): Promise<string> {
-  try {
-    return await readFile(path, 'utf8')
-  } catch (error) {
-    const why = error instanceof Error ? error.message : String(error)
-    throw new CommandError(exitCodes.usage, { what: `cannot read ${path}`, why })
-  }
-}
+const readPem = (path: string): Promise<string> =>
+  readFile(path, 'utf8').catch((error: unknown) => {
+    throw fileError(`cannot read ${path}`, error)
+  })
 
 /** Returns false if the user interrupts the wait. */
 async function waitForRotation({ client, io }: Session, isQuiet: boolean): Promise<boolean> {

@@ -1,3 +1,4 @@
+// The flags that describe a service's container.
 import { isIP } from 'node:net'
 import type { Ulimit } from '../../model/container-spec.ts'
 import type { ServiceSpec } from '../../model/docker.ts'
@@ -10,7 +11,9 @@ import {
   listFlag,
   mapFlag,
   valueAt,
-  valueFlag,
+  valueFlags,
+  onlyFor,
+  type FlagParser,
   withValue,
   type FlagSpec,
   type ListChange,
@@ -41,11 +44,8 @@ const capabilityFlags: FlagSpec = {
     for (const name of toDrop) if (!toAdd.has(name) && !adds.delete(name)) drops.add(name)
     for (const name of toAdd) if (!drops.delete(name)) adds.add(name)
     for (const name of adds) drops.delete(name)
-    return withValue(
-      withValue(spec, addPath, sortCapabilities(adds)),
-      dropPath,
-      sortCapabilities(drops),
-    )
+    const withAdds = withValue(spec, addPath, sortCapabilities(adds))
+    return withValue(withAdds, dropPath, sortCapabilities(drops))
   },
 }
 
@@ -67,7 +67,8 @@ function normalizeCapability(text: string): string {
 
 /** The spec stores lines of /etc/hosts, in which one address can have several names. */
 const hostFlag: FlagSpec = listFlag<string>('--host <name:ip>', 'an /etc/hosts entry', {
-  ...{ path: containerPath('Hosts'), removeArgument: '<name[:ip]>' },
+  path: containerPath('Hosts'),
+  removeArgument: '<name[:ip]>',
   parse: (flag, text) => {
     const { name, address } = parseHost(text)
     if (name !== '' && isIP(address) !== 0) return [`${address} ${name}`]
@@ -105,105 +106,66 @@ const parseCommand = (flag: string, text: string): readonly string[] | undefined
 
 /** The flags that set fields of a service's `ContainerSpec`. */
 export const containerFlags: readonly FlagSpec[] = [
-  valueFlag('--image <image>', 'New image for the tasks', {
-    path: containerPath('Image'),
-    parse: (_flag, text) => withDefaultTag(text),
-    onlyFor: 'update',
-  }),
-  valueFlag('--args <words>', 'New arguments for the container command', {
-    path: containerPath('Args'),
-    parse: parseCommand,
-    onlyFor: 'update',
-  }),
-  valueFlag('--entrypoint <command>', "Command to run in place of the image's ENTRYPOINT", {
-    path: containerPath('Command'),
-    parse: parseCommand,
+  ...onlyFor(
+    'update',
+    valueFlags(containerPath(), {
+      Image: ['--image <image>', 'New image for the tasks', (_flag, text) => withDefaultTag(text)],
+      Args: ['--args <words>', 'New arguments for the container command', parseCommand],
+    }),
+  ),
+  ...valueFlags(containerPath(), {
+    Command: ['--entrypoint <command>', "Replacement for the image's ENTRYPOINT", parseCommand],
+    User: ['-u, --user <user>', 'User to run as, by name or ID: user[:group]'],
+    Dir: ['-w, --workdir <path>', 'Working directory of the container command'],
+    Hostname: ['--hostname <name>', 'Hostname inside the container'],
+    OomScoreAdj: ['--oom-score-adj <score>', 'OOM killer bias, from -1000 to 1000', parseOomScore],
+    StopSignal: ['--stop-signal <signal>', 'Signal that asks the container to stop'],
+    StopGracePeriod: [
+      '--stop-grace-period <duration>',
+      'Time from the stop signal until the container is killed (default 10s)',
+      parseDurationNs,
+    ],
+    Isolation: ['--isolation <mode>', 'Isolation technology (only "default" is supported)'],
   }),
   envFlags,
   mapFlag('--container-label <key=value>', 'a container label', containerPath('Labels')),
-  valueFlag('-u, --user <user>', 'User to run as, by name or ID: user[:group]', {
-    path: containerPath('User'),
-    parse: asText,
-  }),
   listFlag('--group <group>', 'a supplementary group of the container user', {
-    ...{ path: containerPath('Groups'), removeArgument: '<group>' },
+    path: containerPath('Groups'),
+    removeArgument: '<group>',
     parse: (_flag, text) => [text],
     merge: ({ before, added, removed }) => without([...before, ...added], removed).toSorted(),
   }),
-  valueFlag('-w, --workdir <path>', 'Working directory of the container command', {
-    path: containerPath('Dir'),
-    parse: asText,
-  }),
-  valueFlag('--hostname <name>', 'Hostname inside the container', {
-    path: containerPath('Hostname'),
-    parse: asText,
-  }),
   listFlag('--mount <mount>', 'a mount: type=bind|volume|tmpfs,source=…,target=…', {
-    ...{ path: containerPath('Mounts'), removeArgument: '<target>' },
+    path: containerPath('Mounts'),
+    removeArgument: '<target>',
     parse: (flag, text) => [parseMount(flag, text)],
     merge: mergeMounts,
   }),
-  booleanFlag(
-    '--read-only',
-    'Make the root filesystem of the container read-only',
-    containerPath('ReadOnly'),
-  ),
+  booleanFlag('--read-only', 'Make the root filesystem read-only', containerPath('ReadOnly')),
   booleanFlag('-t, --tty', 'Attach a pseudo-terminal to the container', containerPath('TTY')),
-  booleanFlag(
-    '--init',
-    'Run an init process that forwards signals and reaps zombies',
-    containerPath('Init'),
-  ),
+  booleanFlag('--init', 'Run an init that relays signals and reaps zombies', containerPath('Init')),
   capabilityFlags,
   mapFlag('--sysctl <name=value>', 'a kernel parameter', containerPath('Sysctls')),
   listFlag('--ulimit <name=soft:hard>', 'a process resource limit', {
-    ...{ path: containerPath('Ulimits'), removeArgument: '<name>' },
+    path: containerPath('Ulimits'),
+    removeArgument: '<name>',
     parse: (flag, text) => [parseUlimit(flag, text)],
     normalize: (limits) => uniqueByName(limits),
     merge: ({ before, added, removed }) =>
       uniqueByName([...before.filter(({ Name }) => !removed.includes(Name)), ...added]),
   }),
-  valueFlag(
-    '--oom-score-adj <score>',
-    'Bias of the OOM killer towards the container, from -1000 to 1000',
-    {
-      path: containerPath('OomScoreAdj'),
-      parse: parseOomScore,
-    },
-  ),
-  dnsFlag('--dns <ip>', 'a DNS server', { key: 'Nameservers', parse: parseIp }),
-  dnsFlag('--dns-search <domain>', 'a DNS search domain', { key: 'Search', parse: parseDomain }),
-  dnsFlag('--dns-option <option>', 'a DNS resolver option', { key: 'Options', parse: asText }),
+  dnsFlag('--dns <ip>', 'a DNS server', 'Nameservers', parseIp),
+  dnsFlag('--dns-search <domain>', 'a DNS search domain', 'Search', parseDomain),
+  dnsFlag('--dns-option <option>', 'a DNS resolver option', 'Options', asText),
   hostFlag,
   ...healthFlags,
-  valueFlag(
-    '--stop-grace-period <duration>',
-    'Time from the stop signal until the container is killed (default 10s)',
-    {
-      path: containerPath('StopGracePeriod'),
-      parse: parseDurationNs,
-    },
-  ),
-  valueFlag('--stop-signal <signal>', 'Signal that asks the container to stop', {
-    path: containerPath('StopSignal'),
-    parse: asText,
-  }),
-  valueFlag('--isolation <mode>', 'Isolation technology (only "default" is supported)', {
-    path: containerPath('Isolation'),
-    parse: asText,
-  }),
 ]
 
 /** Appends `:latest` to an image without a tag or digest, as Docker does. */
 export const withDefaultTag = (image: string): string =>
   /[:@]/.test(image.slice(image.lastIndexOf('/') + 1)) ? image : `${image}:latest`
 
-interface DnsFlagOptions {
-  readonly key: string
-  readonly parse: (flag: string, text: string) => string
-}
-
-function dnsFlag(flags: string, noun: string, { key, parse }: DnsFlagOptions): FlagSpec {
+function dnsFlag(flags: string, noun: string, key: string, parse: FlagParser<string>): FlagSpec {
   return listFlag(flags, noun, {
     path: containerPath('DNSConfig', key),
     removeArgument: flags.slice(flags.indexOf('<')),

@@ -1,12 +1,13 @@
 import { readFileSync } from 'node:fs'
-import { invalidValue, usageError } from '../command-error.ts'
+import { invalidValue, fileError } from '../command-error.ts'
 import { containerPath, listFlag, valueAt, withValue, type FlagSpec } from './flag-specs.ts'
 import { repeatedOption, type FlagValues } from './flag-values.ts'
 
 const envPath = containerPath('Env')
 
 const variables = listFlag<string>('-e, --env <name=value>', 'an environment variable', {
-  ...{ path: envPath, removeArgument: '<name>' },
+  path: envPath,
+  removeArgument: '<name>',
   parse: (flag, text, { env }) => [resolveEntry(flag, text, env)],
   normalize: uniqueByName,
   merge: ({ before, added, removed }) =>
@@ -72,6 +73,6 @@ function readText(path: string): string {
   try {
     return readFileSync(path, 'utf8')
   } catch (error) {
-    throw usageError(`cannot read --env-file ${path}`, error instanceof Error ? error.message : '')
+    throw fileError(`cannot read --env-file ${path}`, error)
   }
 }

@@ -23,33 +23,39 @@ export type FlagParser<T> = (flag: string, text: string) => T
 /** The parser for a value that needs no conversion. */
 export const asText: FlagParser<string> = (_flag, text) => text
 
-interface ValueFlagOptions {
-  readonly path: SpecPath
-  readonly parse: FlagParser<unknown>
-  readonly onlyFor?: ServiceVerb
-  /** An enclosing object that gets these defaults if the spec does not have it yet. */
-  readonly parent?: { readonly path: SpecPath; readonly defaults: object }
-}
+/** A flag with one value: its syntax, its help, and its parser, which defaults to `asText`. */
+type ValueFlag = readonly [flags: string, help: string, parse?: FlagParser<unknown>]
 
-/** Defines a flag whose value sets one field of the spec, such as `--hostname NAME`. */
-export function valueFlag(flags: string, help: string, options: ValueFlagOptions): FlagSpec {
-  const { path, parse, onlyFor, parent } = options
-  const name = nameOf(flags)
-  return {
-    options(verb) {
-      if (onlyFor !== undefined && onlyFor !== verb) return []
-      // An update keeps the current value of an absent flag, so its help shows no default.
-      return [valueOption(flags, verb === 'create' ? help : help.replace(/ \(default .*\)$/, ''))]
-    },
+/**
+ * Defines flags that each set one field of the object at `path`, such as `--hostname NAME`.
+ *
+ * @param fields - The flags, by the name of the field that they set.
+ * @param defaults - The initial content of the object, if the spec does not have it yet.
+ */
+export function valueFlags(
+  path: SpecPath,
+  fields: Readonly<Record<string, ValueFlag>>,
+  defaults?: object,
+): FlagSpec[] {
+  return Object.entries(fields).map(([field, [flags, help, parse = asText]]) => ({
+    // An update keeps the current value of an absent flag, so its help shows no default.
+    options: (verb) => [
+      valueOption(flags, verb === 'create' ? help : help.replace(/ \(default .*\)$/, '')),
+    ],
     apply(spec, values) {
+      const name = nameOf(flags)
       const text = values.text(name)
       if (text === undefined) return spec
-      const hasParent = parent === undefined || valueAt(spec, parent.path) !== undefined
-      const base = hasParent ? spec : withValue(spec, parent.path, parent.defaults)
-      return withValue(base, path, parse(`--${name}`, text))
+      const hasObject = defaults === undefined || valueAt(spec, path) !== undefined
+      const base = hasObject ? spec : withValue(spec, path, defaults)
+      return withValue(base, [...path, field], parse(`--${name}`, text))
     },
-  }
+  }))
 }
+
+/** Offers flags in only one of the two commands. */
+export const onlyFor = (verb: ServiceVerb, specs: readonly FlagSpec[]): FlagSpec[] =>
+  specs.map((spec) => ({ ...spec, options: (other) => (other === verb ? spec.options(verb) : []) }))
 
 /** Defines a boolean flag, such as `--tty` or `--tty=false`. */
 export function booleanFlag(flags: string, help: string, path: SpecPath): FlagSpec {
@@ -93,17 +99,14 @@ export function listFlag<Item>(
   const itemsOf = (flag: string, values: FlagValues): readonly Item[] =>
     (values.texts(flag) ?? []).flatMap((text) => parse(`--${flag}`, text, values))
   return {
-    options: (verb) => listOptions({ flags, noun, removeArgument, verb }),
+    options: (verb) => listOptions(verb, flags, noun, removeArgument),
     apply(spec, values) {
       if (values.has(name)) return withValue(spec, path, normalize(itemsOf(name, values)))
       if (!values.has(`${name}-add`, `${name}-rm`)) return spec
       const before = (valueAt(spec, path) ?? []) as readonly Item[]
       const added = itemsOf(`${name}-add`, values)
-      return withValue(
-        spec,
-        path,
-        merge({ before, added, removed: values.texts(`${name}-rm`) ?? [] }),
-      )
+      const removed = values.texts(`${name}-rm`) ?? []
+      return withValue(spec, path, merge({ before, added, removed }))
     },
   }
 }
@@ -112,7 +115,7 @@ export function listFlag<Item>(
 export function mapFlag(flags: string, noun: string, path: SpecPath): FlagSpec {
   const name = nameOf(flags)
   return {
-    options: (verb) => listOptions({ flags, noun, removeArgument: '<key>', verb }),
+    options: (verb) => listOptions(verb, flags, noun, '<key>'),
     apply(spec, values) {
       if (!values.has(name, `${name}-add`, `${name}-rm`)) return spec
       const before = (valueAt(spec, path) ?? {}) as Readonly<Record<string, string>>
@@ -145,23 +148,13 @@ export function unsupportedFlags(...names: readonly string[]): FlagSpec {
 export const unsupportedError = (what: string): CommandError =>
   new CommandError(exitCodes.error, { what: `${what} is not supported yet` })
 
-interface ListHelp {
-  readonly flags: string
-  readonly noun: string
-  readonly removeArgument: string
-  readonly verb: ServiceVerb
-}
-
-function listOptions({ flags, noun, removeArgument, verb }: ListHelp): readonly Option[] {
+function listOptions(verb: ServiceVerb, flags: string, noun: string, rmArgument: string): Option[] {
   if (verb === 'create') return [repeatedOption(flags, `Add ${noun}`)]
   const [, argument = ''] = / (<.*)$/.exec(flags) ?? []
   const name = nameOf(flags)
   return [
-    repeatedOption(`--${name}-add ${argument}`, `Add or replace ${noun}`),
-    repeatedOption(
-      `--${name}-rm ${removeArgument}`,
-      `Remove ${noun.replace(/(:|, such as) .*/, '')}`,
-    ),
+    repeatedOption(`--${name}-add ${argument}`, `Add or update ${noun}`),
+    repeatedOption(`--${name}-rm ${rmArgument}`, `Remove ${noun.replace(/(:|, such as) .*/, '')}`),
   ]
 }
 
@@ -171,11 +164,9 @@ const nameOf = (flags: string): string => /--([a-z-]+)/.exec(flags)?.[1] ?? ''
 export type SpecPath = readonly string[]
 
 /** Returns the path of a field of the `ContainerSpec`. */
-export const containerPath = (...path: SpecPath): SpecPath => [
-  'TaskTemplate',
-  'ContainerSpec',
-  ...path,
-]
+export function containerPath(...path: SpecPath): SpecPath {
+  return ['TaskTemplate', 'ContainerSpec', ...path]
+}
 
 type Fields = Readonly<Record<string, unknown>>
 

@@ -1,63 +1,30 @@
 import { usageError } from '../command-error.ts'
-import {
-  containerPath,
-  valueAt,
-  valueFlag,
-  withValue,
-  type FlagParser,
-  type FlagSpec,
-} from './flag-specs.ts'
+import { containerPath, valueAt, valueFlags, withValue, type FlagSpec } from './flag-specs.ts'
 import { booleanOptions } from './flag-values.ts'
 import { parseCount, parseDurationNs } from './value-parsers.ts'
 
 const disableFlag = 'no-healthcheck'
 const testPath = containerPath('Healthcheck', 'Test')
 
-const healthFlag = (
-  flags: string,
-  help: string,
-  key: string,
-  parse: FlagParser<unknown>,
-): FlagSpec => valueFlag(flags, help, { path: containerPath('Healthcheck', key), parse })
+const parseShellTest = (_flag: string, text: string): readonly string[] | undefined =>
+  text === '' ? undefined : ['CMD-SHELL', text]
 
-const settings: readonly FlagSpec[] = [
-  healthFlag(
-    '--health-cmd <command>',
-    'Shell command that checks whether the container is healthy',
-    'Test',
-    (_flag, text) => (text === '' ? undefined : ['CMD-SHELL', text]),
-  ),
-  healthFlag(
-    '--health-interval <duration>',
-    'Time between health checks',
-    'Interval',
-    parseDurationNs,
-  ),
-  healthFlag(
-    '--health-timeout <duration>',
-    'Maximum time for one health check',
-    'Timeout',
-    parseDurationNs,
-  ),
-  healthFlag(
-    '--health-retries <count>',
-    'Failed checks in a row that make the container unhealthy',
-    'Retries',
-    parseCount,
-  ),
-  healthFlag(
+const settings = valueFlags(containerPath('Healthcheck'), {
+  Test: ['--health-cmd <command>', "Shell command that checks the task's health", parseShellTest],
+  Interval: ['--health-interval <duration>', 'Time between health checks', parseDurationNs],
+  Timeout: ['--health-timeout <duration>', 'Maximum time for one health check', parseDurationNs],
+  Retries: ['--health-retries <count>', 'Failures in a row that make a task unhealthy', parseCount],
+  StartPeriod: [
     '--health-start-period <duration>',
     'Startup time during which failed checks do not count',
-    'StartPeriod',
     parseDurationNs,
-  ),
-  healthFlag(
+  ],
+  StartInterval: [
     '--health-start-interval <duration>',
     'Time between health checks during the start period',
-    'StartInterval',
     parseDurationNs,
-  ),
-]
+  ],
+})
 
 const settingNames = settings
   .flatMap(({ options }) => options('create'))
@@ -67,11 +34,7 @@ const settingNames = settings
  * Any `--health-*` flag re-enables a disabled check, with the image's command unless it sets one.
  */
 const noHealthcheckFlag: FlagSpec = {
-  options: () =>
-    booleanOptions(
-      `--${disableFlag}`,
-      "Disable the health check, including the image's HEALTHCHECK",
-    ),
+  options: () => booleanOptions(`--${disableFlag}`, "Disable all health checks, also the image's"),
   apply(spec, flags) {
     const hasSettings = flags.has(...settingNames)
     if (flags.isOn(disableFlag) === true) {

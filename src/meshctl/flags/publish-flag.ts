@@ -51,13 +51,8 @@ function parseLong(flag: string, text: string): PortConfig {
     const key = part.slice(0, Math.max(separator, 0)).trim().toLowerCase()
     if (!longKeys.includes(key))
       throw invalidValue(flag, text, `use only these fields: ${longKeys.join(', ')}`)
-    fields.set(
-      key,
-      part
-        .slice(separator + 1)
-        .trim()
-        .toLowerCase(),
-    )
+    const value = part.slice(separator + 1)
+    fields.set(key, value.trim().toLowerCase())
   }
   const published = fields.get('published') ?? '0'
   const target = fields.get('target')
@@ -103,15 +98,14 @@ export function mergePorts({
   removed,
 }: ListChange<PortConfig>): readonly PortConfig[] {
   const removals = removed.flatMap((text) => parsePublish('--publish-rm', text))
-  const kept = before.filter(
-    (left) => !removals.some((right) => targetKey(left) === targetKey(right)),
-  )
+  const removedTargets = new Set(removals.map(targetKey))
+  const kept = before.filter((port) => !removedTargets.has(targetKey(port)))
   const existing = new Set(before.map(portKey))
-  const after = [...kept, ...added.filter((left) => !existing.has(portKey(left)))]
+  const after = [...kept, ...added.filter((port) => !existing.has(portKey(port)))]
   return after.toSorted((left, right) => (portKey(left) < portKey(right) ? -1 : 1))
 }
 
 const targetKey = ({ TargetPort, Protocol, PublishMode }: PortConfig): string =>
   `${TargetPort}/${Protocol || 'tcp'}/${PublishMode || 'ingress'}`
 
-const portKey = (left: PortConfig): string => `${left.PublishedPort ?? 0}:${targetKey(left)}`
+const portKey = (port: PortConfig): string => `${port.PublishedPort ?? 0}:${targetKey(port)}`

@@ -1,6 +1,6 @@
 import type { UpdateConfig } from '../../model/docker.ts'
 import { invalidValue } from '../command-error.ts'
-import { valueFlag, type FlagParser, type FlagSpec } from './flag-specs.ts'
+import { valueFlags, type FlagParser, type FlagSpec } from './flag-specs.ts'
 import { oneOf, parseCount, parseDurationNs } from './value-parsers.ts'
 
 /** Docker's defaults, which its CLI fills in as soon as one of these flags is given. */
@@ -12,72 +12,50 @@ const rolloutDefaults: UpdateConfig = {
   Order: 'stop-first',
 }
 
-interface RolloutKind {
-  readonly name: 'update' | 'rollback'
-  readonly key: string
-  readonly participle: string
-  readonly actions: readonly string[]
-}
+const parseOrder: FlagParser<string> = (flag, text) =>
+  oneOf(flag, text, ['stop-first', 'start-first'])
 
-/** Defines the `--update-*` or the `--rollback-*` flags. */
-function rolloutFlagsFor({ name, key, participle, actions }: RolloutKind): readonly FlagSpec[] {
-  const parent = { path: [key], defaults: rolloutDefaults }
-  const flag = (flags: string, help: string, field: string, parse: FlagParser<unknown>): FlagSpec =>
-    valueFlag(`--${name}-${flags}`, help, { path: [key, field], parse, parent })
-  return [
-    flag(
-      'parallelism <count>',
-      `Number of tasks ${participle} at a time, or 0 for all (default 1)`,
-      'Parallelism',
+/** Defines the `--update-*` or the `--rollback-*` flags, which set the spec's field `key`. */
+function rolloutFlagsFor(name: string, key: string, actions: readonly string[]): FlagSpec[] {
+  const fields = {
+    Parallelism: [
+      `--${name}-parallelism <count>`,
+      `Tasks replaced at a time during the ${name}, or 0 for all (default 1)`,
       parseCount,
-    ),
-    flag(
-      'delay <duration>',
-      `Pause between the steps of the ${name} (default 0s)`,
-      'Delay',
+    ],
+    Delay: [
+      `--${name}-delay <duration>`,
+      `Pause between ${name} steps (default 0s)`,
       parseDurationNs,
-    ),
-    flag(
-      'monitor <duration>',
-      `Time to watch each ${participle} task for failure (default 5s)`,
-      'Monitor',
+    ],
+    Monitor: [
+      `--${name}-monitor <duration>`,
+      `Time to watch each new task for failure during the ${name} (default 5s)`,
       parseDurationNs,
-    ),
-    flag(
-      'failure-action <action>',
-      `What to do if the ${name} fails: ${actions.join(', ')} (default pause)`,
-      'FailureAction',
-      (flag, text) => oneOf(flag, text, actions),
-    ),
-    flag(
-      'max-failure-ratio <ratio>',
+    ],
+    FailureAction: [
+      `--${name}-failure-action <action>`,
+      `What to do if the ${name} fails: ${actions.join(' or ')} (default pause)`,
+      (flag: string, text: string) => oneOf(flag, text, actions),
+    ],
+    MaxFailureRatio: [
+      `--${name}-max-failure-ratio <ratio>`,
       `Fraction of tasks that may fail during the ${name}, from 0 to 1 (default 0)`,
-      'MaxFailureRatio',
       parseRatio,
-    ),
-    flag(
-      'order <order>',
+    ],
+    Order: [
+      `--${name}-order <order>`,
       `Order within each ${name} step: stop-first or start-first (default stop-first)`,
-      'Order',
-      (flag, text) => oneOf(flag, text, ['stop-first', 'start-first']),
-    ),
-  ]
+      parseOrder,
+    ],
+  } as const
+  return valueFlags([key], fields, rolloutDefaults)
 }
 
 /** The flags that control how tasks are replaced in an update and in a rollback. */
 export const rolloutFlags: readonly FlagSpec[] = [
-  ...rolloutFlagsFor({
-    name: 'update',
-    key: 'UpdateConfig',
-    participle: 'updated',
-    actions: ['pause', 'continue', 'rollback'],
-  }),
-  ...rolloutFlagsFor({
-    name: 'rollback',
-    key: 'RollbackConfig',
-    participle: 'rolled back',
-    actions: ['pause', 'continue'],
-  }),
+  ...rolloutFlagsFor('update', 'UpdateConfig', ['pause', 'continue', 'rollback']),
+  ...rolloutFlagsFor('rollback', 'RollbackConfig', ['pause', 'continue']),
 ]
 
 function parseRatio(flag: string, text: string): number {

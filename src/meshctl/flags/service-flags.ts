@@ -1,14 +1,14 @@
-import type { ServiceMode, TaskSpec } from '../../model/docker.ts'
-import { usageError } from '../command-error.ts'
+// The flags that describe a service as a whole, as opposed to its container.
+import type { ServiceMode } from '../../model/docker.ts'
+import { invalidValue, usageError } from '../command-error.ts'
 import {
-  asText,
   listFlag,
   mapFlag,
+  onlyFor,
   unsupportedError,
   valueAt,
-  valueFlag,
+  valueFlags,
   withValue,
-  type FlagParser,
   type FlagSpec,
 } from './flag-specs.ts'
 import { booleanOptions, repeatedOption, valueOption } from './flag-values.ts'
@@ -23,29 +23,39 @@ import {
   without,
 } from './value-parsers.ts'
 
-const restartPolicyPath = ['TaskTemplate', 'RestartPolicy']
 /** Docker's defaults, which its CLI fills in as soon as a `--restart-*` flag is given. */
 const defaultPolicy = { Condition: 'any', Delay: 5e9, MaxAttempts: 0 }
 
-const resourceFlag = (
-  flags: string,
-  help: string,
-  key: string,
-  parse: FlagParser<number>,
-): FlagSpec => {
-  const section = flags.startsWith('--limit') ? 'Limits' : 'Reservations'
-  return valueFlag(flags, help, { path: ['TaskTemplate', 'Resources', section, key], parse })
-}
+const restartFlags = valueFlags(
+  ['TaskTemplate', 'RestartPolicy'],
+  {
+    Condition: [
+      '--restart-condition <condition>',
+      'When to restart a task: none, on-failure or any (default any)',
+      (flag, text) => oneOf(flag, text, ['none', 'on-failure', 'any']),
+    ],
+    Delay: ['--restart-delay <duration>', 'Wait before each restart (default 5s)', parseDurationNs],
+    MaxAttempts: ['--restart-max-attempts <count>', 'Maximum number of restarts', parseCount],
+    Window: [
+      '--restart-window <duration>',
+      'Period in which restarts are counted',
+      parseDurationNs,
+    ],
+  },
+  defaultPolicy,
+)
 
-const restartFlag = (
-  flags: string,
-  help: string,
-  key: string,
-  parse: FlagParser<unknown>,
-): FlagSpec => {
-  const parent = { path: restartPolicyPath, defaults: defaultPolicy }
-  return valueFlag(flags, help, { path: [...restartPolicyPath, key], parse, parent })
-}
+const resourceFlags = [
+  ...valueFlags(['TaskTemplate', 'Resources', 'Limits'], {
+    NanoCPUs: ['--limit-cpu <cpus>', 'CPU limit of each task, such as 0.5', parseNanoCpus],
+    MemoryBytes: ['--limit-memory <bytes>', 'Memory limit per task, such as 512m', parseSizeBytes],
+    Pids: ['--limit-pids <count>', 'Maximum processes per task, or 0 for no limit', parseCount],
+  }),
+  ...valueFlags(['TaskTemplate', 'Resources', 'Reservations'], {
+    NanoCPUs: ['--reserve-cpu <cpus>', 'CPUs to reserve for each task', parseNanoCpus],
+    MemoryBytes: ['--reserve-memory <bytes>', 'Memory to reserve for each task', parseSizeBytes],
+  }),
+]
 
 const modeFlags: FlagSpec = {
   options: (verb) => [
@@ -61,11 +71,8 @@ const modeFlags: FlagSpec = {
     if (replicas === undefined) return withMode
     if (withMode.Mode?.Global !== undefined)
       throw usageError('--replicas cannot be used with a global service')
-    return withValue(
-      withMode,
-      ['Mode', 'Replicated', 'Replicas'],
-      parseCount('--replicas', replicas),
-    )
+    const count = parseCount('--replicas', replicas)
+    return withValue(withMode, ['Mode', 'Replicated', 'Replicas'], count)
   },
 }
 
@@ -93,10 +100,7 @@ const logFlags: FlagSpec = {
 }
 
 const forceFlag: FlagSpec = {
-  options: (verb) =>
-    verb === 'update'
-      ? booleanOptions('--force', 'Replace all tasks even if nothing has changed')
-      : [],
+  options: () => booleanOptions('--force', 'Replace all tasks even if nothing has changed'),
   apply(spec, values) {
     if (values.isOn('force') !== true) return spec
     const path = ['TaskTemplate', 'ForceUpdate']
@@ -106,122 +110,64 @@ const forceFlag: FlagSpec = {
 
 /** The flags for a service's mode, ports, placement, resources, restarts and logging. */
 export const serviceFlags: readonly FlagSpec[] = [
-  valueFlag('--name <name>', 'Name of the service', {
-    path: ['Name'],
-    parse: asText,
-    onlyFor: 'create',
-  }),
+  ...onlyFor('create', valueFlags([], { Name: ['--name <name>', 'Name of the service'] })),
   modeFlags,
   mapFlag('-l, --label <key=value>', 'a service label', ['Labels']),
   listFlag('-p, --publish <port>', 'a published port: 8080:80, or published=8080,target=80', {
-    ...{ path: ['EndpointSpec', 'Ports'], removeArgument: '<target>' },
+    path: ['EndpointSpec', 'Ports'],
+    removeArgument: '<target>',
     parse: parsePublish,
     merge: mergePorts,
   }),
-  valueFlag('--endpoint-mode <mode>', 'Service discovery mode (only "vip" is supported)', {
-    path: ['EndpointSpec', 'Mode'],
-    parse: (_flag, text) => text.toLowerCase(),
+  ...valueFlags(['EndpointSpec'], {
+    Mode: [
+      '--endpoint-mode <mode>',
+      'Service discovery mode (only "vip" is supported)',
+      (_flag, text) => text.toLowerCase(),
+    ],
   }),
   listFlag<string>(
     '--constraint <expression>',
-    'a placement constraint, such as node.labels.zone==a',
+    'a placement constraint, such as node.role==worker',
     {
-      ...{ path: ['TaskTemplate', 'Placement', 'Constraints'], removeArgument: '<expression>' },
+      path: ['TaskTemplate', 'Placement', 'Constraints'],
+      removeArgument: '<expression>',
       parse: (_flag, text) => [text],
       merge: ({ before, added, removed }) => without([...before, ...added], removed).toSorted(),
     },
   ),
-  listFlag(
+  listFlag<{ Spread?: { SpreadDescriptor: string } }>(
     '--placement-pref <preference>',
-    'a placement preference, such as spread=node.labels.zone',
+    'a placement preference: spread=LABEL',
     {
-      ...{ path: ['TaskTemplate', 'Placement', 'Preferences'], removeArgument: '<preference>' },
-      parse: (_flag, text) => [parsePreference(text)],
+      path: ['TaskTemplate', 'Placement', 'Preferences'],
+      removeArgument: '<preference>',
+      parse: (_flag, text) => [{ Spread: { SpreadDescriptor: parseSpread(text) } }],
       merge: ({ before, added, removed }) => {
-        const removals = removed.map(parsePreference)
-        const isRemoved = (preference: (typeof removals)[number]) =>
-          removals.some((other) => isSamePreference(preference, other))
-        return [...before.filter((preference) => !isRemoved(preference)), ...added]
+        const removals = removed.map(parseSpread)
+        return [
+          ...before.filter(({ Spread }) => !removals.includes(Spread?.SpreadDescriptor ?? '')),
+          ...added,
+        ]
       },
     },
   ),
-  valueFlag(
-    '--replicas-max-per-node <count>',
-    'Maximum number of tasks on one node, or 0 for no limit',
-    {
-      path: ['TaskTemplate', 'Placement', 'MaxReplicas'],
-      parse: parseCount,
-    },
-  ),
-  resourceFlag(
-    '--limit-cpu <cpus>',
-    'CPU limit of each task, such as 0.5',
-    'NanoCPUs',
-    parseNanoCpus,
-  ),
-  resourceFlag(
-    '--limit-memory <bytes>',
-    'Memory limit of each task, such as 512m',
-    'MemoryBytes',
-    parseSizeBytes,
-  ),
-  resourceFlag(
-    '--limit-pids <count>',
-    'Maximum number of processes in each task, or 0 for no limit',
-    'Pids',
-    parseCount,
-  ),
-  resourceFlag(
-    '--reserve-cpu <cpus>',
-    'CPUs to reserve on the node for each task',
-    'NanoCPUs',
-    parseNanoCpus,
-  ),
-  resourceFlag(
-    '--reserve-memory <bytes>',
-    'Memory to reserve on the node for each task',
-    'MemoryBytes',
-    parseSizeBytes,
-  ),
-  restartFlag(
-    '--restart-condition <condition>',
-    'When to restart a task: none, on-failure or any (default any)',
-    'Condition',
-    (flag, text) => oneOf(flag, text, ['none', 'on-failure', 'any']),
-  ),
-  restartFlag(
-    '--restart-delay <duration>',
-    'Time to wait before each restart (default 5s)',
-    'Delay',
-    parseDurationNs,
-  ),
-  restartFlag(
-    '--restart-max-attempts <count>',
-    'Number of restarts after which a task stays down',
-    'MaxAttempts',
-    parseCount,
-  ),
-  restartFlag(
-    '--restart-window <duration>',
-    'Period over which restarts are counted',
-    'Window',
-    parseDurationNs,
-  ),
+  ...valueFlags(['TaskTemplate', 'Placement'], {
+    MaxReplicas: [
+      '--replicas-max-per-node <count>',
+      'Maximum number of tasks on one node, or 0 for no limit',
+      parseCount,
+    ],
+  }),
+  ...resourceFlags,
+  ...restartFlags,
   logFlags,
-  forceFlag,
+  ...onlyFor('update', [forceFlag]),
 ]
 
-type PlacementPreference = NonNullable<NonNullable<TaskSpec['Placement']>['Preferences']>[number]
-
-/** Parses `spread=<label>`, such as `spread=node.labels.zone`. */
-function parsePreference(text: string): PlacementPreference {
-  const [, SpreadDescriptor] = /^spread=(\S+)$/.exec(text) ?? []
-  if (SpreadDescriptor !== undefined) return { Spread: { SpreadDescriptor } }
-  throw usageError(
-    `invalid placement preference ${JSON.stringify(text)}`,
-    'write it as spread=node.labels.zone',
-  )
+/** Returns the label of a preference such as `spread=node.labels.zone`. */
+function parseSpread(text: string): string {
+  const [, label] = /^spread=(\S+)$/.exec(text) ?? []
+  if (label !== undefined) return label
+  throw invalidValue('placement preference', text, 'write it as spread=node.labels.zone')
 }
-
-const isSamePreference = (left: PlacementPreference, right: PlacementPreference): boolean =>
-  left.Spread?.SpreadDescriptor === right.Spread?.SpreadDescriptor

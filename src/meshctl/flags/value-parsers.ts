@@ -1,9 +1,8 @@
+// Parsers for flag values. Each takes the flag's name, and throws a usage error that names the flag
+// if the value is malformed.
 import { parseByteSize, parseGoDuration } from '../../formats/units.ts'
 import { invalidValue, usageError } from '../command-error.ts'
 import type { CliIo } from '../session.ts'
-
-// Parsers for flag values. Each takes the flag's name, and throws a usage error that names the flag
-// if the value is malformed.
 
 /** Parses a Go duration without a sign, such as `1m30s`, to nanoseconds. */
 export function parseDurationNs(flag: string, text: string): number {
@@ -98,9 +97,10 @@ export function parseTimestamp(
   if (agoMs !== null) return ((io.nowMs() - agoMs) / 1000).toFixed(3)
   const ms = datePattern.test(text) ? Date.parse(completeDate(text)) : NaN
   if (!Number.isNaN(ms)) return (ms / 1000).toFixed(3)
-  throw usageError(
-    `invalid --${flag} ${JSON.stringify(text)}`,
-    'write a duration such as 10m, or a date such as 2026-01-02T15:04:05',
+  throw invalidValue(
+    `--${flag}`,
+    text,
+    'use a duration such as 10m, or a date such as 2026-01-02T15:04:05',
   )
 }
 

@@ -19,10 +19,11 @@ export interface Listing {
   readonly rows: readonly ListingRow[]
 }
 
-/** The `--format` and `--quiet` flags. */
+/** The flags of the `ls` commands. */
 export interface ListingOptions {
   readonly format?: string
   readonly quiet?: boolean
+  readonly filter?: readonly string[]
 }
 
 /** Prints a listing as ids, a table, JSON lines or through a template. */

@@ -1,12 +1,12 @@
 import type { ApiTask } from '../../client/types.ts'
 import { truncate } from './format.ts'
 import type { CliIo } from '../session.ts'
-import type { Progress } from './progress.ts'
+import type { ServiceProgress } from './progress.ts'
 import { taskName } from './task-listing.ts'
 
 /** Displays the progress of a service while it converges. */
 export interface ProgressView {
-  show(progress: Progress, nodes: ReadonlyMap<string, string>): void
+  show(progress: ServiceProgress, nodes: ReadonlyMap<string, string>): void
   /** Prints a permanent line, such as why tasks are pending. */
   printLine(line: string): void
   end(): void
@@ -26,7 +26,7 @@ class LinesView implements ProgressView {
     this.#io = io
   }
 
-  show({ tasks }: Progress, nodes: ReadonlyMap<string, string>): void {
+  show({ tasks }: ServiceProgress, nodes: ReadonlyMap<string, string>): void {
     for (const task of tasks) {
       const line = stateLine(task, nodes)
       if (this.#seen.get(task.ID) === line) continue
@@ -50,14 +50,14 @@ const barWidth = 30
 /** For a terminal: one bar per task, redrawn in place. */
 class BarsView implements ProgressView {
   readonly #io: CliIo
-  #drawnLines = 0
+  #lineCount = 0
   #lastText = ''
 
   constructor(io: CliIo) {
     this.#io = io
   }
 
-  show(progress: Progress, nodes: ReadonlyMap<string, string>): void {
+  show(progress: ServiceProgress, nodes: ReadonlyMap<string, string>): void {
     const { running, desired: wanted, tasks } = progress
     const visible = tasks.slice(0, maxBars)
     const width = Math.max(0, ...visible.map((task) => taskName(task).length))
@@ -68,7 +68,7 @@ class BarsView implements ProgressView {
     const text = lines.map((line) => `${line}\x1b[K\n`).join('')
     if (text === this.#lastText) return
     this.#io.out(`${this.#cursorToTop()}\x1b[J${text}`)
-    this.#drawnLines = lines.length
+    this.#lineCount = lines.length
     this.#lastText = text
   }
 
@@ -77,12 +77,12 @@ class BarsView implements ProgressView {
   }
 
   end(): void {
-    this.#drawnLines = 0
+    this.#lineCount = 0
     this.#lastText = ''
   }
 
   #cursorToTop(): string {
-    return this.#drawnLines === 0 ? '' : `\x1b[${this.#drawnLines}A\r`
+    return this.#lineCount === 0 ? '' : `\x1b[${this.#lineCount}A\r`
   }
 }
 

@@ -2,7 +2,7 @@ import type { ApiService, ApiTask } from '../../client/types.ts'
 import { slotOf } from './task-listing.ts'
 
 /** A service's progress towards its desired state, at one poll. */
-export interface Progress {
+export interface ServiceProgress {
   readonly desired: number
   readonly running: number
   /** The current task of each slot or node, in order. */
@@ -24,7 +24,7 @@ export function progressOf(
   service: ApiService,
   tasks: readonly ApiTask[],
   upToDate: ReadonlySet<string>,
-): Progress {
+): ServiceProgress {
   const current = newestPerSlot(tasks)
   const live = current.filter(isLive)
   const finished = current.filter((task) => !isLive(task) && task.Status.State === 'complete')

@@ -3,7 +3,8 @@ import { capitalize, humanDuration, shortId, shortImage, truncate } from './form
 import { printListing, type Listing, type ListingOptions, type ListingRow } from './listing.ts'
 import { nodeName, type Session } from '../session.ts'
 
-interface TaskListingOptions extends ListingOptions {
+/** The flags of `service ps` and `node ps`. */
+export interface TaskListingOptions extends ListingOptions {
   readonly trunc: boolean
   readonly resolve: boolean
 }
@@ -52,7 +53,7 @@ function rowOf(task: ApiTask, { names, isOlder, options, nowMs }: RowContext): L
   const name = taskName(task)
   const error = Status.Err ?? ''
   const errorText = options.trunc ? truncate(error, 30) : error
-  const plain = {
+  const fields = {
     ID: options.trunc ? shortId(task.ID) : task.ID,
     Name: name,
     Image: options.trunc
@@ -64,7 +65,7 @@ function rowOf(task: ApiTask, { names, isOlder, options, nowMs }: RowContext): L
     Error: error === '' ? '' : JSON.stringify(errorText),
     Ports: '',
   }
-  return { fields: plain, tableOverrides: isOlder ? { Name: ` \\_ ${name}` } : {} }
+  return { fields, tableOverrides: isOlder ? { Name: ` \\_ ${name}` } : {} }
 }
 
 /** Returns `service.slot`, or `service.node` for a global service. */

@@ -162,7 +162,7 @@ export const storiesOfContainers: readonly Scenario[] = [
         return stderr
       }
       const mount = await refusal('--mount', 'type=cluster,source=x,target=/x')
-      assert.match(mount, /Mounts\.0\.Type .*no effect yet/)
+      assert.match(mount, /Mounts\.0\.Type .*not supported yet/)
       const nobody = await refusal('--env', 'A={{.Nobody.ID}}')
       assert.match(await refusal('app:${TAG}'), /Image.* is not a valid repository\/tag/)
       assert.match(nobody, /Env\.0.*\{\{\.Nobody\.ID\}\} uses an unknown field or function/)

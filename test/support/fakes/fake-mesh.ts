@@ -54,7 +54,7 @@ export class FakeMesh {
     if (bootstrapNode === undefined) throw new Error('a cluster needs a node')
     this.self = bootstrapNode.node
     this.leaderId = bootstrapNode.node
-    this.apply(meshPolicy.bootstrap(this.#authority(), bootstrapNode, clock.nowMs()))
+    this.apply(meshPolicy.bootstrap(this.#bootstrapSecrets(), bootstrapNode, clock.nowMs()))
     for (const joiner of joiners) this.apply(meshPolicy.admit(joiner, clock.nowMs()))
     for (const joining of nodes) this.setMember(joining.node, 'alive')
     this.apply(this.#catalog.list('node').map(markReady))
@@ -161,7 +161,7 @@ export class FakeMesh {
     }
   }
 
-  #authority(): Parameters<typeof meshPolicy.bootstrap>[0] {
+  #bootstrapSecrets(): Parameters<typeof meshPolicy.bootstrap>[0] {
     return {
       clusterId: this.clusterId,
       ...createRootCa(this.clusterId, this.#clock.nowMs()),

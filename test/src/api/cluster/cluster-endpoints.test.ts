@@ -62,18 +62,18 @@ test('the node list shows the leader and unreachable managers', async () => {
   const { json } = await server.call('GET', '/nodes')
   const rendered = (json as RenderedNode[]).map(({ ID, Status, ManagerStatus }) => ({
     state: Status.State,
-    leads: ManagerStatus.Leader ?? false,
+    isLeader: ManagerStatus.Leader ?? false,
     reachability: ManagerStatus.Reachability,
     isLost: ID === lost,
   }))
   const up = { state: 'ready', reachability: 'reachable', isLost: false }
-  assert.equal(rendered.filter(({ leads: isLeader }) => isLeader).length, 1)
+  assert.equal(rendered.filter(({ isLeader }) => isLeader).length, 1)
   assert.deepEqual(
     rendered.filter(({ isLost }) => isLost),
-    [{ state: 'down', leads: false, reachability: 'unreachable', isLost: true }],
+    [{ state: 'down', isLeader: false, reachability: 'unreachable', isLost: true }],
   )
   assert.deepEqual(
-    rendered.filter(({ isLost }) => !isLost).map(({ leads: _leads, ...rest }) => rest),
+    rendered.filter(({ isLost }) => !isLost).map(({ isLeader: _isLeader, ...rest }) => rest),
     [up, up],
   )
 })

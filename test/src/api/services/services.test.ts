@@ -135,24 +135,29 @@ test('rejects an impossible rollback, a rename, a mode change and invalid update
   const { Version, Spec } = await inspect(server, 'web')
   const path = `/services/web/update?version=${Version.Index}`
   const cases = [
-    { query: '&rollback=previous', change: {}, status: 400, says: /does not have a previous spec/ },
-    { query: '&rollback=all', change: {}, status: 400, says: /rollback=previous/ },
-    { query: '', change: { Name: 'www' }, status: 501, says: /renaming services/ },
-    { query: '', change: { Mode: { Global: {} } }, status: 501, says: /mode change/ },
+    {
+      query: '&rollback=previous',
+      change: {},
+      status: 400,
+      message: /does not have a previous spec/,
+    },
+    { query: '&rollback=all', change: {}, status: 400, message: /rollback=previous/ },
+    { query: '', change: { Name: 'www' }, status: 501, message: /renaming services/ },
+    { query: '', change: { Mode: { Global: {} } }, status: 501, message: /mode change/ },
     {
       query: '',
       change: { UpdateConfig: { Order: 'no' } },
       status: 400,
-      says: /UpdateConfig.Order/,
+      message: /UpdateConfig.Order/,
     },
     {
       query: '',
       change: { RollbackConfig: { FailureAction: 'rollback' } },
       status: 400,
-      says: /FailureAction/,
+      message: /FailureAction/,
     },
   ]
-  for (const { query, change, status, says: message } of cases) {
+  for (const { query, change, status, message } of cases) {
     const response = await server.call('POST', path + query, { ...Spec, ...change })
     assert.equal(response.status, status, response.text)
     assert.match(messageOf(response.json), message)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ApiService, ApiTask } from '../../../../src/client/types.ts'
-import { progressOf, type Progress } from '../../../../src/meshctl/output/progress.ts'
+import { progressOf, type ServiceProgress } from '../../../../src/meshctl/output/progress.ts'
 
 const meta = { Version: { Index: 1 }, UpdatedAt: '' }
 
@@ -32,7 +32,7 @@ function taskOf(
 }
 
 /** Computes the progress as if all tasks were up to date. */
-const progressWith = (service: ApiService, tasks: readonly ApiTask[]): Progress =>
+const progressWith = (service: ApiService, tasks: readonly ApiTask[]): ServiceProgress =>
   progressOf(service, tasks, new Set(tasks.map(({ ID }) => ID)))
 
 test('counts one task per slot, preferring the one that is meant to run', () => {
