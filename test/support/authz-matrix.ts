@@ -310,25 +310,25 @@ export async function buildAuthzMatrix(daemon: Daemon, callers: Principals): Pro
   for (const [caller, { credentials, member }] of Object.entries(callers)) {
     const api: string[] = []
     for (const call of requestsFor(caller)) api.push(await callApi(host, call, credentials))
-    put('every call of the API (2377)', api)
+    put('API requests (2377)', api)
     const controlOutcomes: string[] = []
     for (const probe of [joining, renewing]) {
       const response = probe === undefined ? '' : await sendProbe(host, probe, credentials)
       controlOutcomes.push(
-        /"kind":"(refused|removed|wait)"/.test(response) ? 'asks' : `got ${response}`,
+        /"kind":"(refused|removed|wait)"/.test(response) ? 'may try' : `got ${response}`,
       )
     }
-    put('join with a token, renewal by its own keys (2377)', controlOutcomes)
+    put('join and certificate renewal requests (2377)', controlOutcomes)
     const [responses, pinged] =
       member === undefined
         ? [[], 'cut off']
         : await Promise.all([sendMeshRequests(daemon, member), pingBySwim(daemon, member)])
-    put('questions of the mesh (7946/tcp)', [
+    put('libp2p requests (7946/tcp)', [
       outcomeOf(await sendProbe(host, libp2pProbe, credentials)),
       ...responses.map((response) => (response === null ? 'cut off' : 'yes')),
     ])
-    put('pings of the gossip, by its key (7946/udp)', [pinged])
-    put('every frame of a tunnel (4789)', await tryTunnel(host, credentials))
+    put('SWIM pings (7946/udp)', [pinged])
+    put('tunnel frames (4789)', await tryTunnel(host, credentials))
   }
   const head = ['', ...Object.keys(callers)]
   const body = [...rows].map(([row, outcomes]) => [row, ...outcomes])
