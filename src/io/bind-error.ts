@@ -57,9 +57,9 @@ export function explainBindError(
 }
 
 function explainOther(code: string, host: string): BindExplanation {
-  const shortage = exhaustionByErrno[code]
-  if (shortage === undefined) {
+  const resource = exhaustionByErrno[code]
+  if (resource === undefined) {
     return { reason: `cannot bind ${host} (${code})`, remedy: 'see `man 2 bind` for this error' }
   }
-  return { reason: exhaustionAdvice[shortage].reason, remedy: exhaustionAdvice[shortage].try }
+  return { reason: exhaustionAdvice[resource].reason, remedy: exhaustionAdvice[resource].try }
 }

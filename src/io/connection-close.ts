@@ -1,6 +1,9 @@
 import { backoffMs } from '../../mesh/base/backoff.ts'
 import type { Clock } from '../../mesh/base/clock.ts'
 
+// What both loops and the tunnel streams need to end a connection without losing data: timeouts for
+// a close that makes no progress, and the delivery of data that is unread after a peer reset.
+
 /** How long a closing connection may make no progress. */
 const closeTimeoutMs = 30_000
 /** Bounds of the interval between checks for the last ACK, which usually comes at once. */
@@ -65,10 +68,12 @@ export function abortWhenFlushed(
   }
 }
 
-/** With what is queued at a pause and one more read, this still stays below the overflow limit. */
+/** Added to a queue at its high-water mark and one more read, this stays below `maxQueuedBytes`. */
 const maxBytesPastPause = 128 * 1024
 /**
- * More than the kernel buffers on a path, so a source that reads only after it has sent gets there.
+ * How much a source may still send to a reset peer before it is paused. This exceeds the kernel's
+ * buffers on a path, so a source that reads only after it has finished sending still sees the
+ * reset.
  */
 const maxDiscardedBytes = 32 * 1024 * 1024
 

@@ -9,8 +9,7 @@ import { exhaustionByErrno, type ResourceExhaustion } from './resource-exhaustio
  * - A connection is a number that includes a generation, so a late event of a closed connection
  *   cannot reach the next connection in the same slot.
  * - Received bytes are in slabs that the loop owns. Each slab is returned exactly once, by `send`
- * or
- *   by `release`.
+ *   or by `release`.
  * - No method calls a handler before it returns. Events are delivered from loop iterations.
  */
 export interface Loop {
@@ -186,6 +185,7 @@ export const loopLimits = {
  * speed.
  */
 export const highLoadConnections = 256
+/** The size of a read under high load. */
 export const highLoadReadBytes = 8 * 1024
 
 /** The `listen` backlog. Clients beyond it would wait a second to retransmit their SYN. */

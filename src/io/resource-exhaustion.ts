@@ -21,7 +21,7 @@ interface ExhaustionAdvice {
 export const exhaustionAdvice: Readonly<Record<ResourceExhaustion, ExhaustionAdvice>> = {
   'no-descriptors': {
     reason: 'too many files are open',
-    try: 'raise `ulimit -n` for meshd (`LimitNOFILE=` of a systemd unit)',
+    try: 'raise `ulimit -n` for meshd (`LimitNOFILE=` in a systemd unit)',
   },
   'no-local-ports': {
     reason: 'all local ports for connections to a task are in use',

@@ -1,4 +1,5 @@
 import { isIPv4, isIPv6 } from 'node:net'
+import type { HostPort } from '../../mesh/base/host-port.ts'
 import { errorName, O_NONBLOCK_CLOEXEC, type Syscalls } from './syscalls.ts'
 import { mapAnonymous, type Mapping } from './mapping.ts'
 import { Pipe } from './pipe.ts'
@@ -41,14 +42,8 @@ const maxCachedHosts = 1024
 const keepAliveIntervalSeconds = 1
 const keepAliveCount = 10
 
-/** The decoded form of a `struct sockaddr_in` or `sockaddr_in6`. */
-export interface Sockaddr {
-  readonly host: string
-  readonly port: number
-}
-
 /** The address and socket options of a TCP listener. */
-export interface ListenOptions extends Sockaddr {
+export interface ListenOptions extends HostPort {
   readonly reusePort: boolean
   readonly isV6Only: boolean
   readonly backlog: number
@@ -108,7 +103,7 @@ export class Sockets {
   }
 
   /** Binds a UDP socket. Datagrams queue in it until a thread reads from a duplicate. */
-  bindUdp(address: Sockaddr): OpenResult {
+  bindUdp(address: HostPort): OpenResult {
     const length = this.#writeSockaddr(address)
     const opened = this.#open(length, SOCK_DGRAM)
     if ('code' in opened) return opened
@@ -154,7 +149,7 @@ export class Sockets {
   }
 
   /** Starts to connect. When the socket becomes writable, `pendingError` gives the result. */
-  connect(to: Sockaddr): OpenResult {
+  connect(to: HostPort): OpenResult {
     const length = this.#writeSockaddr(to)
     const opened = this.#open(length)
     if ('code' in opened) return opened
@@ -203,11 +198,11 @@ export class Sockets {
     return (first & 0xffn) === BigInt(TCP_CLOSE) || (unacked === 0n && notSent === 0n)
   }
 
-  localAddress(fd: number): Sockaddr | null {
+  localAddress(fd: number): HostPort | null {
     return this.#readName(this.#calls.getsockname, fd)
   }
 
-  remoteAddress(fd: number): Sockaddr | null {
+  remoteAddress(fd: number): HostPort | null {
     return this.#readName(this.#calls.getpeername, fd)
   }
 
@@ -296,13 +291,13 @@ export class Sockets {
     return result < 0 ? null : (this.#words[0] ?? null)
   }
 
-  #readName(getName: Syscalls['getsockname'], fd: number): Sockaddr | null {
+  #readName(getName: Syscalls['getsockname'], fd: number): HostPort | null {
     this.#words[0] = 28
     return getName(fd, this.#scratch.address, this.#value) < 0 ? null : readAddress(this.#address)
   }
 
   /** Writes the sockaddr to the scratch memory. Returns its length, or 0 if `host` is not an IP. */
-  #writeSockaddr({ host, port }: Sockaddr): number {
+  #writeSockaddr({ host, port }: HostPort): number {
     let sockaddr = this.#sockaddrByHost.get(host)
     if (sockaddr === undefined) {
       if (!isIPv4(host) && !isIPv6(host)) return 0
@@ -319,7 +314,7 @@ export class Sockets {
 }
 
 /** Encodes a `struct sockaddr_in` or `sockaddr_in6` and returns its length. */
-export function writeAddress(into: Uint8Array, { host, port }: Sockaddr): number {
+export function writeAddress(into: Uint8Array, { host, port }: HostPort): number {
   into.fill(0)
   into[2] = port >> 8
   into[3] = port & 0xff
@@ -337,7 +332,7 @@ export function writeAddress(into: Uint8Array, { host, port }: Sockaddr): number
 }
 
 /** Decodes a `struct sockaddr_in` or `sockaddr_in6`. */
-export function readAddress(from: Uint8Array): Sockaddr {
+export function readAddress(from: Uint8Array): HostPort {
   const port = ((from[2] ?? 0) << 8) | (from[3] ?? 0)
   if (from[0] === AF_INET) return { host: `${from[4]}.${from[5]}.${from[6]}.${from[7]}`, port }
   const groups = Array.from({ length: 8 }, (_, at) =>

@@ -44,9 +44,8 @@ export interface OrphanedClient {
 /**
  * Records a worker thread's descriptors, mappings and OpenSSL objects in shared memory, so that the
  * main thread can free them if the worker dies, for example when it runs out of heap. They belong
- * to
- * the process and would outlive the thread: its clients would hang, its listeners would still get
- * connections, and its private key would stay in memory.
+ * to the process and would outlive the thread: its clients would hang, its listeners would still
+ * get connections, and its private key would stay in memory.
  */
 export class ThreadResources implements ResourceTracker {
   /** The owner id (thread index + 1) of each descriptor, or 0. Shared by all threads. */
@@ -184,10 +183,8 @@ export class ThreadResources implements ResourceTracker {
 
   /**
    * Handles the SQEs that the kernel had not consumed: performs the closes, and returns the clients
-   * of
-   * the hand-offs. The kernel advances the head before `io_uring_enter` returns, so none is missed
-   * or
-   * handled twice.
+   * of the hand-offs. The kernel advances the head before `io_uring_enter` returns, so none is
+   * missed or handled twice.
    */
   #finishUnsubmitted(calls: Syscalls): OrphanedClient[] {
     const [, , queuesMapping = 0, sqesMapping = 0, sqHead = 0, sqTail = 0] = this.#ring

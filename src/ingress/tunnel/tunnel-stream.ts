@@ -63,7 +63,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   #isPaused = true
   #isFinReceived = false
   #isEofDelivered = false
-  #isPeerGone = false
+  #isAbandoned = false
 
   private constructor(id: number, host: StreamHost, dial: DialHandler | null) {
     this.id = id
@@ -127,7 +127,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   }
 
   pause(): void {
-    this.#isPaused = !this.#isPeerGone
+    this.#isPaused = !this.#isAbandoned
   }
 
   resume(): void {
@@ -264,7 +264,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
 
   /** Returns the handler if it can take more data now, or else null. */
   #readyHandler(): StreamHandler | null {
-    const mayDeliver = this.#outstandingSlabs < maxOutstandingSlabs || this.#isPeerGone
+    const mayDeliver = this.#outstandingSlabs < maxOutstandingSlabs || this.#isAbandoned
     return mayDeliver && !this.#isPaused && this.#state.isOpen ? this.#handler : null
   }
 
@@ -324,7 +324,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   /** Delivers the buffered data even to a paused handler, because the stream is about to close. */
   #deliverRemaining(): void {
     if (this.#isDelivering) return
-    this.#isPeerGone = true
+    this.#isAbandoned = true
     this.#isPaused = false
     this.#deliver()
   }

@@ -47,6 +47,7 @@ const noTimeout = (): void => {}
 export class NodeConnection implements HandleReader {
   readonly conn: Conn
   handler: ConnectionHandler
+  /** The port of the listener that accepted it. 0 for an outbound connection. */
   listenPort = 0
   /** Negative before the connection is established and after it is closed. */
   fd = -1
@@ -135,7 +136,7 @@ export class NodeConnection implements HandleReader {
     const abort = (): void => {
       if (this.isDialling) this.fail('timed-out')
     }
-    // The timer may fire first after a long iteration, so pending I/O events are handled before.
+    // After a long iteration the connect's result may still be unread, so the check is deferred.
     this.#replaceTimeout(this.#host.clock.after(timeoutMs, () => this.#host.defer(abort)))
   }
 
@@ -276,8 +277,8 @@ export class NodeConnection implements HandleReader {
    */
   #onSendFailed(code: string): void {
     if (this.#cause !== null) return
-    const isPeerGone = code === 'EPIPE' || code === 'ECONNRESET'
-    if (!isPeerGone || this.#hasEof || this.isDetached) return this.fail(closeCauseOf(code, true))
+    const isPeerReset = code === 'EPIPE' || code === 'ECONNRESET'
+    if (!isPeerReset || this.#hasEof || this.isDetached) return this.fail(closeCauseOf(code, true))
     const readAfterReset = new ReadAfterReset()
     this.readAfterReset = readAfterReset
     this.#isTruncated = code === 'ECONNRESET'

@@ -74,8 +74,8 @@ export class NodeListeners {
   }
 
   /**
-   * libuv accepts one client per iteration, and with thousands of busy connections one takes 100
-   * ms.
+   * Accepts the clients that are waiting. libuv accepts only one per loop iteration, and with
+   * thousands of busy connections an iteration takes 100 ms.
    */
   #acceptBacklog(listener: Listener): void {
     for (let count = 0; count < maxAcceptsPerIteration; count++) {

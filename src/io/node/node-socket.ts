@@ -5,10 +5,12 @@ import { getSyscalls } from '../../kernel/syscalls.ts'
 import { acceptBacklog, type Address, type ListenSpec } from '../loop.ts'
 import { handleOf, type TcpHandle } from './tcp-handle.ts'
 
+// Helpers for listening with `node:net`, and for the socket calls that it lacks.
+
 /** Undefined until the first call of `nativeSockets`. */
 let cachedSockets: Sockets | null | undefined
 
-/** Makes `server` listen as `spec` says, on a duplicate of `spec.boundFd` if there is one. */
+/** Makes `server` listen at the address of `spec`, on a duplicate of `spec.boundFd` if there is one. */
 export function listenOn(server: Server, spec: ListenSpec): Server {
   const { host, port, reusePort, isV6Only = false, boundFd } = spec
   const fd =

@@ -80,8 +80,7 @@ let cachedBindings: ReturnType<typeof loadBindings> | null = null
 
 /**
  * `process.binding` is deprecated (DEP0111) and throws under `--permission`. So it is called only
- * when
- * the first connection needs it, and never in a process that uses io_uring or only listens.
+ * when the first connection needs it, and never in a process that uses io_uring or only listens.
  */
 const bindings = () => (cachedBindings ??= loadBindings())
 

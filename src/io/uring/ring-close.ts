@@ -39,7 +39,7 @@ export class RingCloser {
     if (connection.isConnected || connection.isDetached) return
     const { clock, scheduler } = this.#deps
     connection.cancelTimeout = clock.after(timeoutMs, () => {
-      // The timer may fire first after a long iteration, so pending CQEs are handled before.
+      // After a long iteration the connect's CQE may still be unread, so the check is deferred.
       scheduler.defer(() => {
         if (!connection.isConnected) this.fail(connection, 'timed-out')
       })
@@ -119,7 +119,7 @@ export class RingCloser {
     this.teardown(connection)
   }
 
-  /** Closes the connection if both directions have ended, or if it was reset and is now drained. */
+  /** Closes the descriptor and releases the slabs. Pending operations keep the slot in use. */
   teardown(connection: RingConnection): void {
     const { release, stopSplice, scheduler } = this.#deps
     connection.isClosed = true
@@ -127,7 +127,7 @@ export class RingCloser {
     stopSplice(connection)
     for (const { slab } of connection.pending) release(slab)
     connection.pending = []
-    // Else the kernel is still to read it.
+    // During a send the kernel may still read these slabs.
     if (!connection.isSending) connection.sendQueue.releaseAll(this.#deps)
     if (connection.fd >= 0) this.closeFd(connection.fd)
     if (!connection.hasPendingOps) scheduler.nextIteration(() => this.freeIfIdle(connection))

@@ -31,6 +31,7 @@ export class RingConnection implements OpTarget {
   readonly slot: number
   readonly generation: number
   handler: ConnectionHandler
+  /** The port of the listener that accepted it. 0 for an outbound connection. */
   listenPort = 0
   isConnected = false
   /** No more events are delivered: the connection is closed, reset, or only flushing. */
@@ -105,14 +106,8 @@ export class RingConnection implements OpTarget {
 
   /** Whether something waits for the current send to complete. */
   get hasWorkAfterSend(): boolean {
-    if (
-      this.isDrainAwaited ||
-      this.isFinRequested ||
-      this.isCloseRequested ||
-      this.waitingSource !== null
-    )
-      return true
-    return this.sendQueue.bytes > this.sendingBytes
+    if (this.isDrainAwaited || this.isFinRequested || this.isCloseRequested) return true
+    return this.waitingSource !== null || this.sendQueue.bytes > this.sendingBytes
   }
 
   get isFinPending(): boolean {

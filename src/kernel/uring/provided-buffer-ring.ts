@@ -2,11 +2,13 @@ import { headroom, slabSlot, type Arena } from '../arena.ts'
 import { mapAnonymous, writePointer } from '../mapping.ts'
 import type { Syscalls } from '../syscalls.ts'
 
-/** The maximum number of slabs of each size that the kernel holds for receiving. */
+/** The maximum number of small slabs that the kernel holds for receiving. */
 export const providedSmallSlabs = 256
+/** The same limit for large slabs. */
 export const providedLargeSlabs = 8
-/** Buffer group ids (`bgid`). */
+/** The buffer group id (`bgid`) of the small slabs. */
 export const smallGroup = 0
+/** The buffer group id of the large slabs. */
 export const largeGroup = 1
 
 /**

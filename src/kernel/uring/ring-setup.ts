@@ -10,8 +10,9 @@ import {
 
 import { SYS_io_uring_setup } from './opcodes.ts'
 
-/** The sizes of the submission queue and the completion queue. */
+/** The size of the submission queue. */
 export const sqEntries = 4096
+/** The size of the completion queue. */
 export const cqEntries = 16_384
 /**
  * `IORING_SETUP_` CQSIZE, SUBMIT_ALL, COOP_TASKRUN and SINGLE_ISSUER. DEFER_TASKRUN is not used:
