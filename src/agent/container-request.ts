@@ -5,7 +5,7 @@ import type { NodeDescription } from '../model/docker.ts'
 import { taskName, type TaskView } from '../model/task.ts'
 
 /** What a container request needs besides the task. */
-export interface RequestContext {
+export interface NodeContext {
   readonly cluster: string
   readonly node: NodeId
   readonly hostname: string
@@ -22,7 +22,7 @@ export type RequestResult =
 const containerName = (task: TaskView): string => `${taskName(task)}.${task.id}`
 
 /** Translates a task into the request for its container, and expands the spec's templates. */
-export function containerRequest(task: TaskView, context: RequestContext): RequestResult {
+export function containerRequest(task: TaskView, context: NodeContext): RequestResult {
   const { spec } = task
   const expanded = expandContainer(
     { ...spec.settings, Env: spec.env },
@@ -62,7 +62,7 @@ export function containerRequest(task: TaskView, context: RequestContext): Reque
 
 function templateContext(
   task: TaskView,
-  { node, hostname, platform }: RequestContext,
+  { node, hostname, platform }: NodeContext,
 ): TemplateContext {
   const { serviceId: ID, serviceName: Name, body } = task
   return {
@@ -73,7 +73,7 @@ function templateContext(
 }
 
 /** The `mesh.*` labels mark ownership. Swarm's labels are set too, because tools filter by them. */
-function systemLabels(task: TaskView, { cluster, node }: RequestContext): Record<string, string> {
+function systemLabels(task: TaskView, { cluster, node }: NodeContext): Record<string, string> {
   return {
     'mesh.cluster': cluster,
     'mesh.node': node,

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { execFile, spawnSync } from 'node:child_process'
 import { test } from 'node:test'
+import { findCluster } from '../../../src/api/cluster/swarm.ts'
 import { startApi, type ApiServer } from '../../support/api-server.ts'
 
 const isMissing = spawnSync('docker', ['--version']).error !== undefined
@@ -41,7 +42,7 @@ test("docker's own CLI sees the cluster", { skip }, async () => {
   )
   assert.equal(nodes, 'n1 true Leader\nn2 false Reachable\nn3 false Reachable\n')
   assert.match(await ok(server, 'node', 'inspect', '--pretty', 'self'), /Hostname:\s+n1\n/)
-  assert.match(await ok(server, 'swarm', 'join-token', 'worker'), /SWMTKN-1-digest-/)
+  assert.match(await ok(server, 'swarm', 'join-token', 'worker'), /SWMTKN-1-[0-9a-z]{50}-/)
   for (const kind of ['network', 'secret', 'config', 'stack']) await ok(server, kind, 'ls')
 })
 
@@ -99,7 +100,10 @@ test("an update through docker's own CLI changes labels and ports", { skip }, as
 
 test("docker's own CLI replaces the CA of the swarm", { skip }, async () => {
   await using server = await startApi()
-  assert.equal(await ok(server, 'swarm', 'ca'), 'CERTIFICATE OF THE TEST\n')
+  assert.equal(
+    await ok(server, 'swarm', 'ca'),
+    `${findCluster(server.mesh.view())?.body.CaCertificatePem.trim()}\n`,
+  )
   await ok(server, 'swarm', 'ca', '--rotate', '--detach')
   const { text } = await server.call('GET', '/swarm')
   assert.match(text, /"RootRotationInProgress":true/)
