@@ -1,7 +1,9 @@
+import { readFileSync } from 'node:fs'
 import { getSystemErrorName } from 'node:util'
 import type { RingMappings, RingOffsets } from './uring/completion-queue.ts'
 import { lazyNative, type NativeBinder } from './native.ts'
-import { readFileSync } from 'node:fs'
+
+// The system calls of the current thread, their errors, and the thread's status in `/proc`.
 
 /** `O_NONBLOCK | O_CLOEXEC`, for every new descriptor. */
 export const O_NONBLOCK_CLOEXEC = 0x80800

@@ -10,7 +10,7 @@ import {
   SYS_io_uring_enter,
 } from './uring/opcodes.ts'
 
-/** The kernel assigns the lowest free descriptor, so numbers stay below the count of open ones. */
+/** The kernel assigns the lowest free descriptor, and the process never has this many open. */
 const maxDescriptors = 2 ** 20
 const maxMappings = 32
 const mappingBytes = 16
@@ -20,7 +20,7 @@ const mappingBytes = 16
  */
 const ringWords = 10
 const cqOffsetsIndex = 6
-/** More than one thread holds at a time. */
+/** These exceed what a thread ever holds at once. */
 const maxSessions = 2 ** 14
 const maxContexts = 16
 const transferWords = 2

@@ -8,6 +8,9 @@ import {
   type FrameType,
 } from '../../wire/tunnel-frame.ts'
 
+// What tunnel streams and datagram flows have in common: their interfaces towards the tunnel, and
+// the opening handshake.
+
 /** What a stream needs from the tunnel that carries it. */
 export interface StreamHost {
   readonly loop: Loop

@@ -115,9 +115,7 @@ export class PeerLink {
   /** Sets whether the membership protocol considers the peer dead. */
   setDead(isDead: boolean): void {
     this.#isDead = isDead
-    if (isDead)
-      for (const connection of [...this.#connections, ...this.#retiring])
-        this.#closeIfSilent(connection)
+    if (isDead) for (const connection of this.#allConnections()) this.#closeIfSilent(connection)
   }
 
   /** Opens a stream on the least loaded tunnel. Returns null if no tunnel can take one. */
@@ -156,7 +154,7 @@ export class PeerLink {
     this.#isStopped = true
     this.#cancelPings()
     this.#cancelRedial()
-    for (const connection of [...this.#connections, ...this.#retiring]) {
+    for (const connection of this.#allConnections()) {
       if (connection.tunnel === null) connection.channel?.destroy()
       else connection.tunnel.destroy('the peer is no longer a member')
     }
@@ -239,7 +237,7 @@ export class PeerLink {
   #tick(): void {
     if (this.#isStopped) return
     const nowMs = this.#deps.clock.monotonicMs()
-    for (const connection of [...this.#connections, ...this.#retiring]) {
+    for (const connection of this.#allConnections()) {
       if (connection.tunnel === null) continue
       connection.tunnel.sampleActivity()
       if (waitedMs(connection.pingedAtMs, nowMs) >= pingPeriodMs) this.#onPingMissed(connection)
@@ -249,10 +247,8 @@ export class PeerLink {
     }
     for (const connection of this.#retiring) this.#closeIfIdle(connection)
     const wallClockMs = this.#deps.clock.nowMs()
-    if (this.#currentConnections().some((connection) => wallClockMs >= connection.renewAtMs))
-      this.renew()
-    if ([...this.#connections].some((connection) => connection.tunnel !== null))
-      this.#reportStatus()
+    if (this.#currentConnections().some(({ renewAtMs }) => wallClockMs >= renewAtMs)) this.renew()
+    if ([...this.#connections].some(({ tunnel }) => tunnel !== null)) this.#reportStatus()
   }
 
   #onPingMissed(connection: PeerConnection): void {
@@ -264,11 +260,8 @@ export class PeerLink {
    * For a peer that membership reports dead: if it is also silent here, its streams fail at once.
    */
   #closeIfSilent(connection: PeerConnection): void {
-    if (
-      connection.isResponsive ||
-      silentMs(connection, this.#deps.clock.monotonicMs()) < pingPeriodMs
-    )
-      return
+    const nowMs = this.#deps.clock.monotonicMs()
+    if (connection.isResponsive || silentMs(connection, nowMs) < pingPeriodMs) return
     connection.tunnel?.destroy('PING timed out, and the node is dead')
   }
 
@@ -314,19 +307,20 @@ export class PeerLink {
     }
   }
 
+  #allConnections(): PeerConnection[] {
+    return [...this.#connections, ...this.#retiring]
+  }
+
   #currentConnections(): PeerConnection[] {
     return [...this.#connections].filter((connection) => !connection.isSuperseded)
   }
 
   #closeIfIdle(connection: PeerConnection): void {
-    if (
-      connection.tunnel !== null &&
-      connection.tunnel.openStreams + connection.tunnel.openFlows > 0
-    )
-      return
+    const { tunnel, channel } = connection
+    if (tunnel !== null && tunnel.openStreams + tunnel.openFlows > 0) return
     this.#retiring.delete(connection)
-    if (connection.tunnel === null) connection.channel?.destroy()
-    else connection.tunnel.destroy('replaced')
+    if (tunnel === null) channel?.destroy()
+    else tunnel.destroy('replaced')
   }
 
   #reportStatus(): void {

@@ -10,7 +10,7 @@ import { acceptInboundFlow, type TunnelFlow } from '../udp/tunnel-flow.ts'
 import type { CancelDial, DialRequest, LocalDialer } from '../upstream/local-dialer.ts'
 import type { RouteIndex } from '../upstream/route-index.ts'
 import type { TunnelStream } from './tunnel-stream.ts'
-import { Tunnel, type TunnelLimits } from './tunnel.ts'
+import { Tunnel } from './tunnel.ts'
 import type { WindowPool } from './flow-control.ts'
 
 /** The services and callbacks of a `TunnelServer`. */
@@ -23,7 +23,6 @@ export interface TunnelServerDeps {
   readonly traffic: TrafficStatsMap
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
-  readonly limits?: TunnelLimits
   onListening(): void
   onListenFailed(code: string): void
   onRefused(remote: string, reason: string): void
@@ -94,18 +93,10 @@ export class TunnelServer implements ChannelAcceptor {
       return null
     }
     this.#deps.onPeerConnected(peer.nodeId)
-    const { loop, clock, limits, peers, windows } = this.#deps
+    const { loop, clock, peers, windows } = this.#deps
     const traffic = peers.of(peer.nodeId)
     const tunnel = new Tunnel(
-      {
-        loop,
-        clock,
-        channel,
-        isDialler: false,
-        traffic,
-        windows,
-        ...(limits !== undefined && { limits }),
-      },
+      { loop, clock, channel, isDialler: false, traffic, windows },
       {
         onStream: (request, stream) => this.#onStream(inbound, request, stream),
         onFlow: (request, flow) => this.#onFlow(inbound, request, flow),
@@ -198,9 +189,9 @@ export class TunnelServer implements ChannelAcceptor {
   }
 
   #onFlow(inbound: InboundTunnel, request: DialRequest, flow: TunnelFlow): void {
+    const { dialer, traffic } = this.#deps
     if (this.#rejectionOf(inbound) === 'refuse') flow.refuse()
-    else
-      acceptInboundFlow(flow, request, { dialer: this.#deps.dialer, traffic: this.#deps.traffic })
+    else acceptInboundFlow(flow, request, { dialer, traffic })
   }
 
   #sweep(): void {

@@ -163,6 +163,7 @@ export class Tunnel implements StreamHost {
     if (this.hasNewActivity) this.lastActiveAtMs = this.clock.monotonicMs()
     this.hasNewActivity = false
   }
+
   ping(sequence: number): void {
     this.sendControl(encodeTunnelFrame(0, frameType.ping, encodeCount(sequence)))
   }

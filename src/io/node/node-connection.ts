@@ -283,12 +283,8 @@ export class NodeConnection implements HandleReader {
     this.readAfterReset = readAfterReset
     this.#isTruncated = code === 'ECONNRESET'
     const abort = (): void => this.fail('reset')
-    this.#replaceTimeout(
-      abortIfStalled(this.#host.clock, {
-        progressBytes: () => readAfterReset.deliveredBytes,
-        abort,
-      }),
-    )
+    const progressBytes = (): number => readAfterReset.deliveredBytes
+    this.#replaceTimeout(abortIfStalled(this.#host.clock, { progressBytes, abort }))
     this.#updateReading()
     this.#sender.drop()
   }

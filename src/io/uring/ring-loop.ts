@@ -188,10 +188,7 @@ export class RingLoop implements Loop, RingEvents {
   }
 
   send(conn: Conn, slab: Slab, offset: number, length: number): boolean {
-    assert(
-      offset >= 0 && offset + length <= this.bytesOf(slab).length,
-      'the slice is within its slab',
-    )
+    assert(offset >= 0 && offset + length <= this.bytesOf(slab).length, 'the slice fits its slab')
     const connection = this.#connections.find(conn)
     if (connection === null || connection.errno !== 0 || length === 0) {
       this.release(slab)

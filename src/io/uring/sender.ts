@@ -130,10 +130,8 @@ export class Sender {
     if (!this.#deps.batcher.prepare(connection)) return this.#deps.bufferWaiters.add(connection)
     connection.isSending = true
     // Nagle's algorithm never delays a short first send, so most connections skip the `setsockopt`.
-    if (
-      connection.isNagleOn &&
-      (connection.hasSent || connection.sendingBytes > singleSegmentBytes)
-    ) {
+    const mayBeDelayed = connection.hasSent || connection.sendingBytes > singleSegmentBytes
+    if (connection.isNagleOn && mayBeDelayed) {
       connection.isNagleOn = false
       this.#deps.sockets.setNoDelay(connection.fd)
     }

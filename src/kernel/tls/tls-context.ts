@@ -19,8 +19,7 @@ export interface TlsOptions {
 
 /**
  * An `SSL_CTX` for mutual TLS 1.3 between cluster members. Session resumption is off. The peer's
- * certificate is requested but not verified here; the caller does that after the handshake. The
- * private key is never written to disk.
+ * certificate is requested but not verified here; the caller does that after the handshake.
  */
 export class TlsContext {
   readonly calls: OpenSsl

@@ -67,11 +67,8 @@ export class TlsSession {
     let length = 0
     while (length < into.length) {
       const capacity = into.length - length
-      const count = this.#calls.SSL_read(
-        session,
-        this.#calls.address(into, length, capacity),
-        capacity,
-      )
+      const address = this.#calls.address(into, length, capacity)
+      const count = this.#calls.SSL_read(session, address, capacity)
       if (count <= 0) {
         this.#recordError(session, count)
         break

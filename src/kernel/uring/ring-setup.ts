@@ -7,7 +7,6 @@ import {
   MAP_SHARED_POPULATE,
   type Mapping,
 } from '../mapping.ts'
-
 import { SYS_io_uring_setup } from './opcodes.ts'
 
 /** The size of the submission queue. */

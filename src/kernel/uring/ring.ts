@@ -152,11 +152,9 @@ export class Ring {
   /** Passes a client socket to another ring, which reports it through `onHandoff`. */
   handOff(fd: number, ringFd: number): void {
     const target = { fd: ringFd, slot: 0, generation: fd }
-    const sqe = this.#pushSqe(
-      IORING_OP_MSG_RING | IOSQE_CQE_SKIP_SUCCESS,
-      target,
-      opKind.handoffFailed,
-    )
+    const word = IORING_OP_MSG_RING | IOSQE_CQE_SKIP_SUCCESS
+    const sqe = this.#pushSqe(word, target, opKind.handoffFailed)
+    // The target's CQE gets `off` as its `user_data`, and `len` as its result.
     this.#sqes[sqe + 2] = opKind.handoff << 20
     this.#sqes[sqe + 6] = fd
     this.calls.tracker?.untrackFd(fd)
@@ -164,11 +162,8 @@ export class Ring {
 
   /** Starts a multishot receive. It ends at EOF, on an error, or when no slab is left. */
   recvMultishot(target: OpTarget): void {
-    this.#pushSqe(
-      IORING_OP_RECV | IOSQE_BUFFER_SELECT | IORING_RECV_MULTISHOT,
-      target,
-      opKind.receive,
-    )
+    const word = IORING_OP_RECV | IOSQE_BUFFER_SELECT | IORING_RECV_MULTISHOT
+    this.#pushSqe(word, target, opKind.receive)
   }
 
   /** Receives once. `maxBytes` does not apply to a large slab, and 0 means the size of the slab. */
@@ -224,11 +219,8 @@ export class Ring {
 
   /** Closes `fd` after the operations that were queued before. */
   closeFd(fd: number): void {
-    this.#pushSqe(
-      IORING_OP_CLOSE | IOSQE_CQE_SKIP_SUCCESS,
-      { fd, slot: 0, generation: 0 },
-      opKind.ignored,
-    )
+    const target = { fd, slot: 0, generation: 0 }
+    this.#pushSqe(IORING_OP_CLOSE | IOSQE_CQE_SKIP_SUCCESS, target, opKind.ignored)
     this.calls.tracker?.untrackFd(fd)
   }
 
@@ -265,8 +257,7 @@ export class Ring {
     this.#waitPolicy.goIdle()
     this.#waker.destroy()
     this.arena.discardPages()
-    // A tracked ring is closed by `ThreadResources.reclaim`, which first rescues the clients in its
-    // CQ.
+    // `ThreadResources.reclaim` closes a tracked ring, after it has recovered the clients in its CQ.
     if (this.calls.tracker !== null) return
     const { cq, fd } = this.#memory
     for (const client of cq.drainClients(() => this.#enter(0))) this.calls.close(client)
@@ -317,15 +308,9 @@ export class Ring {
     this.#smallBuffers.refill()
     this.#largeBuffers.refill()
     const count = this.#queued
-    const submitted = this.calls.enter(
-      SYS_io_uring_enter,
-      this.#memory.fd,
-      count,
-      minComplete,
-      IORING_ENTER_GETEVENTS,
-      0n,
-      0n,
-    )
+    const { fd } = this.#memory
+    const flags = IORING_ENTER_GETEVENTS
+    const submitted = this.calls.enter(SYS_io_uring_enter, fd, count, minComplete, flags, 0n, 0n)
     if (submitted >= 0) {
       this.#queued = count - submitted
       if (this.#queued === 0) this.iovecs.rewind()
@@ -455,7 +440,7 @@ export interface Completion {
   hasPendingData: boolean
 }
 
-/** Receives a ring's completions. `slot` and `generation` are those of the operation's `Target`. */
+/** Receives a ring's completions. `slot` and `generation` come from the operation's `OpTarget`. */
 export interface RingEvents {
   /** `generation` identifies the listener. */
   onAccepted(generation: number, completion: Completion): void
