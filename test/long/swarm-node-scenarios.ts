@@ -1,98 +1,101 @@
 import type { Precision } from '../support/docker/swarm-snapshot.ts'
-import type { Scene } from '../support/docker/node-scenario.ts'
+import type { NodeScenario } from '../support/docker/node-scenario.ts'
 
 const onThird = ['node.hostname==n3']
 const onFast = ['node.labels.disk==fast']
 const notOnFast = ['node.labels.disk!=fast']
-/** Nothing is left to chance: there is one place for each task. */
+/** For services in which each task has only one possible node. */
 const exact: Precision = { placed: 'by name' }
-/** Slots are. */
+/** For services whose task count per node is fixed, but whose slot numbers are random. */
 const byNode: Precision = { placed: 'by name', slots: false }
 
-/** What happens to nodes; told one after the other, when nothing else goes on. */
-export const scenes: readonly Scene[] = [
+/** Scenarios that change nodes. They run one at a time, while no other scenario runs. */
+export const nodeScenarios: readonly NodeScenario[] = [
   {
-    name: 'a node is drained and taken back',
+    name: 'a node is drained and reactivated',
     services: {
-      'six replicas': { wish: { replicas: 6 }, precision: byNode },
-      'one that has to be there': { wish: { constraints: onThird }, precision: exact },
-      'a global one': { wish: { isGlobal: true }, precision: exact },
-      'start-first': { wish: { replicas: 3, update: { order: 'start-first' } } },
-      'never restarted': { wish: { replicas: 3, restart: { on: 'none' } } },
-      'one a node': { wish: { replicas: 3, maxPerNode: 1 }, precision: byNode },
+      'six replicas': { options: { replicas: 6 }, precision: byNode },
+      'pinned to it': { options: { constraints: onThird }, precision: exact },
+      global: { options: { isGlobal: true }, precision: exact },
+      'start-first': { options: { replicas: 3, update: { order: 'start-first' } } },
+      'never restarted': { options: { replicas: 3, restart: { on: 'none' } } },
+      'one per node': { options: { replicas: 3, maxPerNode: 1 }, precision: byNode },
     },
-    acts: [
-      { name: 'drained', play: (nodes) => nodes.update('n3', { availability: 'drain' }) },
-      { name: 'active', play: (nodes) => nodes.update('n3', { availability: 'active' }) },
+    steps: [
+      { name: 'drained', run: (nodes) => nodes.update('n3', { availability: 'drain' }) },
+      { name: 'active', run: (nodes) => nodes.update('n3', { availability: 'active' }) },
     ],
   },
   {
     name: 'a node is paused',
     services: {
-      'scaled up meanwhile': { wish: { replicas: 3 }, precision: byNode },
-      'updated meanwhile': { wish: { replicas: 3 } },
-      'global and updated meanwhile': { wish: { isGlobal: true }, precision: exact },
-      'one that has to be there': {
-        wish: { replicas: 0, constraints: onThird },
+      'scaled up meanwhile': { options: { replicas: 3 }, precision: byNode },
+      'updated meanwhile': { options: { replicas: 3 } },
+      'global and updated meanwhile': { options: { isGlobal: true }, precision: exact },
+      'pinned to it': {
+        options: { replicas: 0, constraints: onThird },
         precision: exact,
       },
     },
-    acts: [
-      { name: 'paused', play: (nodes) => nodes.update('n3', { availability: 'pause' }) },
+    steps: [
+      { name: 'paused', run: (nodes) => nodes.update('n3', { availability: 'pause' }) },
       {
         name: 'changed meanwhile',
         changes: {
           'scaled up meanwhile': { replicas: 7 },
           'updated meanwhile': { version: 2 },
           'global and updated meanwhile': { version: 2 },
-          'one that has to be there': { replicas: 1 },
+          'pinned to it': { replicas: 1 },
         },
         orAfterMs: 15_000,
       },
       {
         name: 'active',
-        play: (nodes) => nodes.update('n3', { availability: 'active' }),
+        run: (nodes) => nodes.update('n3', { availability: 'active' }),
         orAfterMs: 15_000,
       },
     ],
   },
   {
-    name: 'a label comes and goes',
+    name: 'a node label changes',
     services: {
-      'where it is': { wish: { replicas: 2, constraints: onFast }, precision: byNode },
-      'where it is not': {
-        wish: { replicas: 2, constraints: [...notOnFast, 'node.hostname!=n1'] },
+      'with the label': { options: { replicas: 2, constraints: onFast }, precision: byNode },
+      'without the label': {
+        options: { replicas: 2, constraints: [...notOnFast, 'node.hostname!=n1'] },
         precision: byNode,
       },
-      'global where it is': { wish: { isGlobal: true, constraints: onFast }, precision: exact },
-      'global where it is not': {
-        wish: { isGlobal: true, constraints: notOnFast },
+      'global with the label': {
+        options: { isGlobal: true, constraints: onFast },
+        precision: exact,
+      },
+      'global without the label': {
+        options: { isGlobal: true, constraints: notOnFast },
         precision: exact,
       },
       'never restarted': {
-        wish: { restart: { on: 'none' }, constraints: onFast },
+        options: { restart: { on: 'none' }, constraints: onFast },
         precision: exact,
       },
     },
-    acts: [
-      { name: 'on n2', play: (nodes) => nodes.update('n2', { labels: { disk: 'fast' } }) },
-      { name: 'on n3 too', play: (nodes) => nodes.update('n3', { labels: { disk: 'fast' } }) },
-      { name: 'on n3 only', play: (nodes) => nodes.update('n2', { labels: {} }) },
-      { name: 'on none', play: (nodes) => nodes.update('n3', { labels: {} }) },
+    steps: [
+      { name: 'on n2', run: (nodes) => nodes.update('n2', { labels: { disk: 'fast' } }) },
+      { name: 'on n3 too', run: (nodes) => nodes.update('n3', { labels: { disk: 'fast' } }) },
+      { name: 'on n3 only', run: (nodes) => nodes.update('n2', { labels: {} }) },
+      { name: 'on none', run: (nodes) => nodes.update('n3', { labels: {} }) },
     ],
   },
   {
     name: 'a node is lost and comes back',
     services: {
-      'six replicas': { wish: { replicas: 6 }, precision: byNode },
-      'one that has to be there': { wish: { constraints: onThird }, precision: exact },
-      'a global one': { wish: { isGlobal: true }, precision: exact },
-      'never restarted': { wish: { replicas: 3, restart: { on: 'none' } } },
-      'one a node': { wish: { replicas: 3, maxPerNode: 1 }, precision: byNode },
+      'six replicas': { options: { replicas: 6 }, precision: byNode },
+      'pinned to it': { options: { constraints: onThird }, precision: exact },
+      global: { options: { isGlobal: true }, precision: exact },
+      'never restarted': { options: { replicas: 3, restart: { on: 'none' } } },
+      'one per node': { options: { replicas: 3, maxPerNode: 1 }, precision: byNode },
     },
-    acts: [
-      { name: 'lost', play: (nodes) => nodes.kill('n3') },
-      { name: 'back', play: (nodes) => nodes.restart('n3') },
+    steps: [
+      { name: 'lost', run: (nodes) => nodes.kill('n3') },
+      { name: 'back', run: (nodes) => nodes.restart('n3') },
     ],
   },
 ]

@@ -1,19 +1,21 @@
-import type { ServiceWish } from '../support/docker/swarm-spec.ts'
-import type { Story } from '../support/docker/swarm-fixture.ts'
+import type { ServiceOptions } from '../support/docker/swarm-spec.ts'
+import type { ServiceScenario } from '../support/docker/swarm-fixture.ts'
 
+/** A command that fails at once. */
 export const fails = ['sh', '-c', 'exit 3']
-/** Only once it has been seen to run. */
+/** A command that fails only after its task has been seen running. */
 export const failsLater = ['sh', '-c', 'sleep 1.5; exit 3']
+/** A command that succeeds at once. */
 export const finishes = ['true']
 
-/** How services come about, grow, shrink and end. They leave the nodes as they are. */
-export const serviceStories: readonly Story[] = [
+/** Scenarios that create, scale and restart services. They do not change nodes. */
+export const serviceScenarios: readonly ServiceScenario[] = [
   created('three replicas are spread', { replicas: 3 }),
   created('no replicas at all', { replicas: 0 }),
   scaled('scaled up', 1, 6),
   scaled('scaled down', 5, 2),
-  scaled('scaled to nothing', 3, 0),
-  scaled('scaled from nothing', 0, 2),
+  scaled('scaled to zero', 3, 0),
+  scaled('scaled from zero', 0, 2),
 
   created('global on every node', { isGlobal: true }),
   created('global on the workers', { isGlobal: true, constraints: ['node.role==worker'] }),
@@ -27,14 +29,14 @@ export const serviceStories: readonly Story[] = [
   }),
   created('a constraint that no node meets', { replicas: 2, constraints: ['node.labels.x==y'] }),
   created('a label that must be absent', { replicas: 3, constraints: ['node.labels.x!=y'] }),
-  created('one replica a node', { replicas: 3, maxPerNode: 1 }),
+  created('one replica per node', { replicas: 3, maxPerNode: 1 }),
   {
-    ...created('more replicas than one a node', { replicas: 5, maxPerNode: 1 }),
+    ...created('more replicas than one per node', { replicas: 5, maxPerNode: 1 }),
     precision: { slots: false },
   },
   created('more memory than any node has', { replicas: 2, reserveBytes: 2 ** 50 }),
   created('spread over zones', { replicas: 4, spread: ['node.labels.zone'] }),
-  created('spread over a label that nobody has', { replicas: 3, spread: ['node.labels.x'] }),
+  created('spread over a label that no node has', { replicas: 3, spread: ['node.labels.x'] }),
 
   created('failing and never restarted', {
     replicas: 2,
@@ -76,34 +78,34 @@ export const serviceStories: readonly Story[] = [
   }),
   {
     name: 'scaled up after all attempts are used up',
-    play: async (stage) => {
-      await stage.create({ command: fails, restart: { on: 'any', attempts: 1 } })
-      await stage.look('created')
-      await stage.update({ replicas: 2 })
-      await stage.look('scaled')
+    run: async (fixture) => {
+      await fixture.create({ command: fails, restart: { on: 'any', attempts: 1 } })
+      await fixture.snapshot('created')
+      await fixture.update({ replicas: 2 })
+      await fixture.snapshot('scaled')
     },
   },
 ]
 
-function created(name: string, wish: ServiceWish): Story {
-  const play: Story['play'] = async (stage) => {
-    await stage.create(wish)
-    await stage.look('created')
+function created(name: string, options: ServiceOptions): ServiceScenario {
+  const run: ServiceScenario['run'] = async (fixture) => {
+    await fixture.create(options)
+    await fixture.snapshot('created')
   }
-  const isPlaced = wish.constraints !== undefined || wish.spread !== undefined
-  return { name, play, precision: { placed: isPlaced ? 'by name' : 'unnamed' } }
+  const isPlaced = options.constraints !== undefined || options.spread !== undefined
+  return { name, run, precision: { placed: isPlaced ? 'by name' : 'unnamed' } }
 }
 
-function scaled(name: string, from: number, to: number): Story {
+function scaled(name: string, from: number, to: number): ServiceScenario {
   return {
     name,
-    // Which slots go depends on where they were.
+    // Which slots a scale-down removes depends on their random placement.
     precision: { slots: from <= to },
-    play: async (stage) => {
-      await stage.create({ replicas: from })
-      await stage.look('created')
-      await stage.update({ replicas: to })
-      await stage.look('scaled')
+    run: async (fixture) => {
+      await fixture.create({ replicas: from })
+      await fixture.snapshot('created')
+      await fixture.update({ replicas: to })
+      await fixture.snapshot('scaled')
     },
   }
 }

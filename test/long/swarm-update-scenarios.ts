@@ -1,17 +1,17 @@
 import type { Precision } from '../support/docker/swarm-snapshot.ts'
-import type { ServiceWish } from '../support/docker/swarm-spec.ts'
-import type { Story } from '../support/docker/swarm-fixture.ts'
+import type { ServiceOptions } from '../support/docker/swarm-spec.ts'
+import type { ServiceScenario } from '../support/docker/swarm-fixture.ts'
 import { fails, failsLater, finishes } from './swarm-scenarios.ts'
 
 /**
- * So long that the failure of one task is known before the next one is replaced, and before the
- * update is over, also where a container takes seconds to end.
+ * Long enough that a task's failure is known before the next task is replaced and before the update
+ * completes, even if a container takes seconds to exit.
  */
-const slowly = { monitorMs: 4_000, delayMs: 5_000 }
+const slowUpdate = { monitorMs: 4_000, delayMs: 5_000 }
 const runs = ['sleep', '3600']
 
-/** How services change. They leave the nodes as they are. */
-export const updateStories: readonly Story[] = [
+/** Scenarios that update and roll back services. They do not change nodes. */
+export const updateScenarios: readonly ServiceScenario[] = [
   changed('updated stop-first', { replicas: 3 }, { version: 2 }),
   changed('updated start-first', { replicas: 3, update: { order: 'start-first' } }, { version: 2 }),
   changed('updated two at a time', { replicas: 4, update: { parallelism: 2 } }, { version: 2 }),
@@ -36,178 +36,185 @@ export const updateStories: readonly Story[] = [
   ),
   changed('another restart policy', { replicas: 2 }, { restart: { on: 'on-failure' } }),
   changed(
-    'mended after it failed for good',
+    'fixed after a permanent failure',
     { replicas: 2, command: fails, restart: { on: 'none' } },
     { version: 2, command: runs },
   ),
   changed(
     'updated after it finished',
-    // All at once: an end is a failure, and one after the other it races with the next replacement.
+    // All at once, because an early exit counts as a failure and would race with the next slot.
     {
       replicas: 2,
       command: finishes,
       restart: { on: 'none' },
-      update: { parallelism: 0, monitorMs: slowly.monitorMs },
+      update: { parallelism: 0, monitorMs: slowUpdate.monitorMs },
     },
     { version: 2 },
   ),
 
-  failing('failing update pauses', { replicas: 3, update: { onFailure: 'pause', ...slowly } }),
-  failing('failing update goes on', { replicas: 2, update: { onFailure: 'continue', ...slowly } }),
+  failing('failing update pauses', { replicas: 3, update: { onFailure: 'pause', ...slowUpdate } }),
+  failing('failing update continues', {
+    replicas: 2,
+    update: { onFailure: 'continue', ...slowUpdate },
+  }),
   failing('failing update rolls back', {
     replicas: 3,
-    update: { onFailure: 'rollback', ...slowly },
+    update: { onFailure: 'rollback', ...slowUpdate },
   }),
   failing(
     'failing update start-first pauses',
-    { replicas: 3, update: { onFailure: 'pause', order: 'start-first', ...slowly } },
+    { replicas: 3, update: { onFailure: 'pause', order: 'start-first', ...slowUpdate } },
     failsLater,
   ),
   failing(
     'failing update start-first rolls back',
-    { replicas: 3, update: { onFailure: 'rollback', order: 'start-first', ...slowly } },
+    { replicas: 3, update: { onFailure: 'rollback', order: 'start-first', ...slowUpdate } },
     failsLater,
   ),
   failing('failing update within its ratio', {
     replicas: 2,
-    update: { onFailure: 'pause', ratio: 1, ...slowly },
+    update: { onFailure: 'pause', ratio: 1, ...slowUpdate },
   }),
   failing('failing update beyond its ratio', {
     replicas: 4,
-    update: { onFailure: 'pause', ratio: 0.4, ...slowly },
+    update: { onFailure: 'pause', ratio: 0.4, ...slowUpdate },
   }),
   failing('failing update of a global service pauses', {
     isGlobal: true,
-    update: { onFailure: 'pause', ...slowly },
+    update: { onFailure: 'pause', ...slowUpdate },
   }),
   failing('failing update of a global service rolls back', {
     isGlobal: true,
-    update: { onFailure: 'rollback', ...slowly },
+    update: { onFailure: 'rollback', ...slowUpdate },
   }),
   {
-    name: 'mended after an update paused',
+    name: 'fixed after an update paused',
     precision: { slots: false },
-    play: async (stage) => {
-      await stage.create({ replicas: 3, restart: { on: 'none' }, update: slowly })
-      await stage.look('created')
-      await stage.update({ version: 2, command: fails })
-      await stage.look('failed')
-      await stage.update({ version: 3, command: runs })
-      await stage.look('mended')
+    run: async (fixture) => {
+      await fixture.create({ replicas: 3, restart: { on: 'none' }, update: slowUpdate })
+      await fixture.snapshot('created')
+      await fixture.update({ version: 2, command: fails })
+      await fixture.snapshot('failed')
+      await fixture.update({ version: 3, command: runs })
+      await fixture.snapshot('fixed')
     },
   },
   {
-    name: 'rolled back by hand, and forward again',
-    play: async (stage) => {
-      await stage.create({ replicas: 2 })
-      await stage.look('created')
-      await stage.update({ version: 2 })
-      await stage.look('updated')
-      await stage.rollBack()
-      await stage.look('rolled back')
-      await stage.rollBack()
-      await stage.look('forward again')
+    name: 'rolled back manually, and forward again',
+    run: async (fixture) => {
+      await fixture.create({ replicas: 2 })
+      await fixture.snapshot('created')
+      await fixture.update({ version: 2 })
+      await fixture.snapshot('updated')
+      await fixture.rollBack()
+      await fixture.snapshot('rolled back')
+      await fixture.rollBack()
+      await fixture.snapshot('forward again')
     },
   },
   {
-    name: 'rolled back by hand from a pause',
+    name: 'rolled back manually from a pause',
     precision: { slots: false },
-    play: async (stage) => {
-      await stage.create({ replicas: 3, restart: { on: 'none' }, update: slowly })
-      await stage.look('created')
-      await stage.update({ version: 2, command: fails })
-      await stage.look('failed')
-      await stage.rollBack()
-      await stage.look('rolled back')
+    run: async (fixture) => {
+      await fixture.create({ replicas: 3, restart: { on: 'none' }, update: slowUpdate })
+      await fixture.snapshot('created')
+      await fixture.update({ version: 2, command: fails })
+      await fixture.snapshot('failed')
+      await fixture.rollBack()
+      await fixture.snapshot('rolled back')
     },
   },
   {
-    name: 'rolled back by hand to what fails',
+    name: 'rolled back manually to a failing spec',
     precision: { slots: false },
-    play: async (stage) => {
-      const wish = { replicas: 2, command: fails, restart: { on: 'none' } } as const
-      await stage.create({ ...wish, rollback: slowly })
-      await stage.look('created')
-      await stage.update({ version: 2, command: runs })
-      await stage.look('updated')
-      await stage.rollBack()
-      await stage.look('rolled back')
+    run: async (fixture) => {
+      const options = { replicas: 2, command: fails, restart: { on: 'none' } } as const
+      await fixture.create({ ...options, rollback: slowUpdate })
+      await fixture.snapshot('created')
+      await fixture.update({ version: 2, command: runs })
+      await fixture.snapshot('updated')
+      await fixture.rollBack()
+      await fixture.snapshot('rolled back')
     },
   },
   {
-    name: 'rolled back by hand to another number of replicas',
-    play: async (stage) => {
-      await stage.create({ replicas: 1 })
-      await stage.look('created')
-      await stage.update({ replicas: 3 })
-      await stage.look('scaled')
-      await stage.rollBack()
-      await stage.look('rolled back')
+    name: 'rolled back manually to another number of replicas',
+    run: async (fixture) => {
+      await fixture.create({ replicas: 1 })
+      await fixture.snapshot('created')
+      await fixture.update({ replicas: 3 })
+      await fixture.snapshot('scaled')
+      await fixture.rollBack()
+      await fixture.snapshot('rolled back')
     },
   },
   {
     name: 'another update while one runs',
     precision: { slots: false },
-    play: async (stage) => {
-      await stage.create({ replicas: 3, update: { delayMs: 10_000 } })
-      await stage.look('created')
-      await stage.update({ version: 2 })
-      await stage.until('one task is replaced', ({ versions }) => versions === 'V=1 x2, V=2')
-      await stage.update({ version: 3, update: {} })
-      await stage.look('updated')
+    run: async (fixture) => {
+      await fixture.create({ replicas: 3, update: { delayMs: 10_000 } })
+      await fixture.snapshot('created')
+      await fixture.update({ version: 2 })
+      await fixture.until('one task is replaced', ({ versions }) => versions === 'V=1 x2, V=2')
+      await fixture.update({ version: 3, update: {} })
+      await fixture.snapshot('updated')
     },
   },
   {
     name: 'start-first where every node is full',
     precision: { slots: false },
-    play: async (stage) => {
-      await stage.create({ replicas: 3, maxPerNode: 1, update: { order: 'start-first' } })
-      await stage.look('created')
-      await stage.update({ version: 2 })
-      await stage.look('updated', { orAfterMs: 15_000 })
+    run: async (fixture) => {
+      await fixture.create({ replicas: 3, maxPerNode: 1, update: { order: 'start-first' } })
+      await fixture.snapshot('created')
+      await fixture.update({ version: 2 })
+      await fixture.snapshot('updated', { orAfterMs: 15_000 })
     },
   },
   {
     name: 'an update that fits no node, with a deadline',
     precision: { slots: false },
-    play: async (stage) => {
+    run: async (fixture) => {
       const labels = { 'mesh.update.deadline': '3s' }
-      await stage.create({ replicas: 2, labels })
-      await stage.look('created')
-      await stage.update({ version: 2, constraints: ['node.labels.x==y'] })
-      await stage.look('stuck', { orAfterMs: 15_000 })
+      await fixture.create({ replicas: 2, labels })
+      await fixture.snapshot('created')
+      await fixture.update({ version: 2, constraints: ['node.labels.x==y'] })
+      await fixture.snapshot('stuck', { orAfterMs: 15_000 })
     },
   },
 ]
 
-function changed(name: string, wish: ServiceWish, change: ServiceWish): Story {
+function changed(name: string, options: ServiceOptions, change: ServiceOptions): ServiceScenario {
   return {
     name,
-    precision: { placed: placedAs(wish), slots: change.replicas === undefined },
-    play: async (stage) => {
-      await stage.create(wish)
-      await stage.look('created')
-      await stage.update(change)
-      await stage.look('updated')
+    precision: { placed: placedAs(options), slots: change.replicas === undefined },
+    run: async (fixture) => {
+      await fixture.create(options)
+      await fixture.snapshot('created')
+      await fixture.update(change)
+      await fixture.snapshot('updated')
     },
   }
 }
 
-/** Beside what is still there to be replaced, a task is placed as chance has it. */
-function placedAs({ constraints, update }: ServiceWish): NonNullable<Precision['placed']> {
+/** With start-first, a new task's node depends on the old tasks that remain, and so on chance. */
+function placedAs({ constraints, update }: ServiceOptions): NonNullable<Precision['placed']> {
   if (constraints !== undefined) return 'by name'
   return update?.order === 'start-first' ? 'in total' : 'unnamed'
 }
 
-function failing(name: string, wish: ServiceWish, command: readonly string[] = fails): Story {
+function failing(
+  name: string,
+  options: ServiceOptions,
+  command: readonly string[] = fails,
+): ServiceScenario {
   return {
     name,
     precision: { placed: 'in total', slots: false },
-    play: async (stage) => {
-      await stage.create({ ...wish, restart: { on: 'none' } })
-      await stage.look('created')
-      await stage.update({ version: 2, command })
-      await stage.look('failed')
+    run: async (fixture) => {
+      await fixture.create({ ...options, restart: { on: 'none' } })
+      await fixture.snapshot('created')
+      await fixture.update({ version: 2, command })
+      await fixture.snapshot('failed')
     },
   }
 }

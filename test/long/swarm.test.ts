@@ -7,55 +7,55 @@ import {
   SwarmEngines,
   type SwarmEngine,
 } from '../support/docker/swarm-engines.ts'
-import { playScene, serviceName } from '../support/docker/node-scenario.ts'
+import { runNodeScenario, serviceName } from '../support/docker/node-scenario.ts'
 import {
   SwarmFixture,
-  StageNodes,
-  type Looks,
-  type Side,
-  type Story,
+  NodeController,
+  type ServiceSnapshots,
+  type ComparedCluster,
+  type ServiceScenario,
 } from '../support/docker/swarm-fixture.ts'
-import { allowed, type Difference } from './swarm-differences.ts'
-import { scenes } from './swarm-node-scenarios.ts'
-import { serviceStories } from './swarm-scenarios.ts'
-import { updateStories } from './swarm-update-scenarios.ts'
+import { allowedDifferences, type Difference } from './swarm-differences.ts'
+import { nodeScenarios } from './swarm-node-scenarios.ts'
+import { serviceScenarios } from './swarm-scenarios.ts'
+import { updateScenarios } from './swarm-update-scenarios.ts'
 
 /**
- * The same stories on Docker's own swarm and on ours, at the same time; what an operator sees in
- * the end has to be the same, but for the differences that are meant. A machine that stalls can
- * change a story once (a node that does not answer for a second gets no task), so one that differs
- * is told twice more, and both times it has to be the same.
+ * Runs the same scenarios on Docker Swarm and on meshd at the same time. What an operator sees must
+ * be the same, except for the intended differences. A stalled machine can change an outcome once (a
+ * node that is silent for a second gets no task), so a scenario that differs is run twice more and
+ * must match both times.
  */
-describe('beside a Docker Swarm', { skip: swarmUnavailable() ?? false }, () => {
+describe('comparison with Docker Swarm', { skip: swarmUnavailable() ?? false }, () => {
   const scope = new AsyncDisposableStack()
   const occurred = new Set<Difference>()
-  let sides: readonly [swarm: Side, mesh: Side]
+  let sides: readonly [swarm: ComparedCluster, mesh: ComparedCluster]
 
   before(async () => {
     sides = [await startSwarm(scope), await startMesh(scope)]
-    await both((side) => putUpSigns(new StageNodes(side)))
+    await both((side) => labelNodes(new NodeController(side)))
   })
 
   after(() => scope.disposeAsync())
 
   describe('services', { concurrency: 8 }, () => {
-    for (const story of [...serviceStories, ...updateStories]) {
-      test(story.name, (context) =>
-        agreesWhenToldAgain(context, async (telling) => {
-          const [swarm, mesh] = await both((side) => playOn(side, story, telling))
-          return unexpected(story.name, swarm, mesh)
+    for (const scenario of [...serviceScenarios, ...updateScenarios]) {
+      test(scenario.name, (context) =>
+        assertMatchesWithRetry(context, async (attempt) => {
+          const [swarm, mesh] = await both((side) => runServiceScenario(side, scenario, attempt))
+          return unexpected(scenario.name, swarm, mesh)
         }),
       )
     }
   })
 
   describe('services and nodes', () => {
-    for (const scene of scenes) {
-      test(scene.name, (context) =>
-        agreesWhenToldAgain(context, async (telling) => {
-          const [swarm, mesh] = await both((side) => playScene(side, scene, telling))
-          return [...swarm].flatMap(([role, looks]) =>
-            unexpected(`${scene.name}: ${role}`, looks, mesh.get(role) ?? {}),
+    for (const scenario of nodeScenarios) {
+      test(scenario.name, (context) =>
+        assertMatchesWithRetry(context, async (attempt) => {
+          const [swarm, mesh] = await both((side) => runNodeScenario(side, scenario, attempt))
+          return [...swarm].flatMap(([role, snapshots]) =>
+            unexpected(`${scenario.name}: ${role}`, snapshots, mesh.get(role) ?? {}),
           )
         }),
       )
@@ -63,80 +63,93 @@ describe('beside a Docker Swarm', { skip: swarmUnavailable() ?? false }, () => {
   })
 
   test('every allowed difference still occurs', () => {
-    const past = allowed.filter((difference) => !occurred.has(difference))
-    assert.deepEqual(past, [])
+    const obsolete = allowedDifferences.filter((difference) => !occurred.has(difference))
+    assert.deepEqual(obsolete, [])
   })
 
-  const both = async <T>(play: (side: Side) => Promise<T>): Promise<readonly [T, T]> => {
+  const both = async <T>(run: (side: ComparedCluster) => Promise<T>): Promise<readonly [T, T]> => {
     const [swarm, mesh] = sides
-    return await Promise.all([play(swarm), play(mesh)])
+    return await Promise.all([run(swarm), run(mesh)])
   }
 
-  function unexpected(story: string, swarm: Looks, mesh: Looks): Found[] {
-    return differences(story, swarm, mesh).filter((found) => {
-      const entry = allowed.find((one) => isSame(one, found))
+  function unexpected(
+    scenario: string,
+    swarm: ServiceSnapshots,
+    mesh: ServiceSnapshots,
+  ): FoundDifference[] {
+    return differences(scenario, swarm, mesh).filter((found) => {
+      const entry = allowedDifferences.find((one) => isSame(one, found))
       if (entry !== undefined) occurred.add(entry)
       return entry === undefined
     })
   }
 })
 
-async function agreesWhenToldAgain(
+async function assertMatchesWithRetry(
   context: TestContext,
-  tell: (telling: number) => Promise<readonly Found[]>,
+  runAttempt: (attempt: number) => Promise<readonly FoundDifference[]>,
 ): Promise<void> {
-  const first = await tell(1)
+  const first = await runAttempt(1)
   if (first.length === 0) return
-  context.diagnostic(`told again, for at first it differed: ${JSON.stringify(first)}`)
-  for (const telling of [2, 3]) assert.deepEqual(await tell(telling), [], `telling ${telling}`)
+  context.diagnostic(`retrying, because the first attempt differed: ${JSON.stringify(first)}`)
+  for (const attempt of [2, 3])
+    assert.deepEqual(await runAttempt(attempt), [], `attempt ${attempt}`)
 }
 
-/** What the stories' constraints and preferences look for. */
-async function putUpSigns(nodes: StageNodes): Promise<void> {
+/** Sets the labels that the constraints and preferences of the scenarios use. */
+async function labelNodes(nodes: NodeController): Promise<void> {
   await nodes.update('n1', { labels: { zone: 'a' } })
   await nodes.update('n2', { labels: { zone: 'a' } })
   await nodes.update('n3', { labels: { zone: 'b' } })
 }
 
-async function playOn(side: Side, story: Story, telling: number): Promise<Looks> {
-  const { name, precision, play } = story
-  const stage = new SwarmFixture(side, serviceName(name, telling), precision)
-  await play(stage)
-  await stage.remove()
-  return stage.looks
+async function runServiceScenario(
+  side: ComparedCluster,
+  scenario: ServiceScenario,
+  attempt: number,
+): Promise<ServiceSnapshots> {
+  const { name, precision, run } = scenario
+  const fixture = new SwarmFixture(side, serviceName(name, attempt), precision)
+  await run(fixture)
+  await fixture.remove()
+  return fixture.snapshots
 }
 
-type Found = Omit<Difference, 'because'>
+type FoundDifference = Omit<Difference, 'reason'>
 
-function differences(story: string, swarm: Looks, mesh: Looks): Found[] {
+function differences(
+  scenario: string,
+  swarm: ServiceSnapshots,
+  mesh: ServiceSnapshots,
+): FoundDifference[] {
   assert.deepEqual(Object.keys(swarm), Object.keys(mesh))
-  return Object.entries(swarm).flatMap(([when, look]) => {
-    const ours = mesh[when] ?? look
-    const fields = Object.keys(look) as (keyof typeof look)[]
-    const different = fields.filter((field) => look[field] !== ours[field])
+  return Object.entries(swarm).flatMap(([when, snapshot]) => {
+    const ours = mesh[when] ?? snapshot
+    const fields = Object.keys(snapshot) as (keyof typeof snapshot)[]
+    const different = fields.filter((field) => snapshot[field] !== ours[field])
     return different.map((what) => ({
-      story,
+      scenario,
       field: `${when}: ${what}`,
-      swarm: look[what],
+      swarm: snapshot[what],
       mesh: ours[what],
     }))
   })
 }
 
-const isSame = (one: Found, other: Found): boolean =>
-  one.story === other.story &&
+const isSame = (one: FoundDifference, other: FoundDifference): boolean =>
+  one.scenario === other.scenario &&
   one.field === other.field &&
   one.swarm === other.swarm &&
   one.mesh === other.mesh
 
-async function startSwarm(scope: AsyncDisposableStack): Promise<Side> {
+async function startSwarm(scope: AsyncDisposableStack): Promise<ComparedCluster> {
   const { engines } = scope.use(await SwarmEngines.start('198.18.40', 3))
   const [manager] = engines as [SwarmEngine]
   const machines = Object.fromEntries(engines.map((engine) => [engine.name, engine]))
   return { name: 'swarm', api: manager.api, machines }
 }
 
-async function startMesh(scope: AsyncDisposableStack): Promise<Side> {
+async function startMesh(scope: AsyncDisposableStack): Promise<ComparedCluster> {
   const cluster = scope.use(new Cluster())
   for (const role of ['manager', 'worker', 'worker'] as const) await cluster.startNode(role)
   const [manager] = cluster.daemons as [Daemon]
@@ -146,7 +159,7 @@ async function startMesh(scope: AsyncDisposableStack): Promise<Side> {
   return { name: 'mesh', api: new SwarmApi(manager.socketPath), machines }
 }
 
-const machineOf = (daemon: Daemon): Side['machines'][string] => ({
+const machineOf = (daemon: Daemon): ComparedCluster['machines'][string] => ({
   kill: () => daemon.killNode(),
   restart: () => {
     daemon.start()

@@ -6,7 +6,7 @@ import { simulateControl } from './control/simulation.ts'
 
 const seeds = Number(process.env['MESH_SIM_CONTROL_SEEDS'] ?? 3)
 
-test('leaders, agents and engines keep every promise under every fault, and come to rest', async () => {
+test('leaders, agents and engines keep the invariants under faults, and converge', async () => {
   const search = new ControlSearch({ firstSeed, seeds, cpuSeconds: Infinity, failuresWanted: 1 })
   await search.run()
   const [failed] = search.failed
@@ -29,7 +29,7 @@ for (const seed of failedSeeds('control')) {
   })
 }
 
-test('a seed plays the same each time, and another one differently', async () => {
+test('a run is determined by its seed', async () => {
   const shortMs = 40_000
   const once = await simulateControl(7, shortMs)
   const again = await simulateControl(7, shortMs)

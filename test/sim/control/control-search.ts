@@ -1,7 +1,7 @@
 import { SeedSearch } from '../seed-search.ts'
 import { type ControlOutcome, simulateControl } from './simulation.ts'
 
-/** What leaders, agents and engines make of what was agreed on. */
+/** Runs the control-plane simulation (leaders, agents and engines) over many seeds, and sums up. */
 export class ControlSearch extends SeedSearch<ControlOutcome> {
   passes = 0
   starts = 0
@@ -20,8 +20,8 @@ export class ControlSearch extends SeedSearch<ControlOutcome> {
   protected summaryLines(): readonly string[] {
     return [
       `${this.passes} passes of ${this.elections} leaders, ${this.starts} containers started`,
-      `at rest ${Math.round(this.slowestMs / 1000)} s after the last fault at the latest`,
-      `${this.faults.total} faults and orders:`,
+      `converged at most ${Math.round(this.slowestMs / 1000)} s after the last fault`,
+      `${this.faults.total} faults and operator actions:`,
     ]
   }
 }

@@ -1,4 +1,4 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
+import { sleep, type Clock } from '../../../mesh/base/clock.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type {
   ContainerEngine,
@@ -8,32 +8,33 @@ import type {
   CreateObserver,
   EngineDescription,
 } from '../../../src/containers/container-engine.ts'
-import type { LogLine } from '../../../src/model/container-status.ts'
 import { engineFault } from '../../../src/containers/engine-fault.ts'
+import type { LogLine } from '../../../src/model/container-status.ts'
 import { FakeEngine } from '../../support/fakes/fake-engine.ts'
 
+/** `onStart` is called whenever a container starts. */
 export interface FaultyEngineDeps {
   readonly clock: Clock
   readonly random: Random
-  readonly started: (taskId: string) => void
+  readonly onStart: (taskId: string) => void
 }
 
-export interface Resources {
+interface EngineResources {
   nanoCpus: number
   memoryBytes: number
 }
 
 const unreachableMs = 15_000
-/** Longer than it is left alone by a daemon that has nothing to ask. */
+/** Longer than the daemon's longest pause between two requests, so that it notices the restart. */
 const restartMs = 6_000
 
 /**
- * A container engine as the world has it: it takes its time, goes away, hangs, and does what it was
- * asked although its answer is lost. What its images do is in their names: `crash-1`, `slow-2` …
+ * A container engine that is slow, goes down, hangs, and may carry out a request whose response is
+ * lost. The prefix of an image name selects its behaviour: `crash`, `once`, `slow` or `missing`.
  */
 export class FaultyEngine {
-  readonly resources: Resources = { nanoCpus: 4e9, memoryBytes: 4e9 }
-  trouble: 'none' | 'down' | 'hanging' = 'none'
+  readonly resources: EngineResources = { nanoCpus: 4e9, memoryBytes: 4e9 }
+  fault: 'none' | 'down' | 'hanging' = 'none'
   isRegistrySilent = false
   readonly #fake = new FakeEngine('docker')
   readonly #images = new Set<string>()
@@ -51,25 +52,25 @@ export class FaultyEngine {
     return this.containers.filter((container) => container.running)
   }
 
-  /** For one life of a daemon: nothing more comes of it once that is over. */
+  /** Opens the connection of one daemon incarnation. */
   open(): EngineSession {
     return new EngineSession(this, this.#fake)
   }
 
-  setTrouble(trouble: 'none' | 'down' | 'hanging'): void {
-    this.trouble = trouble
-    this.#fake.isUp = trouble !== 'down'
+  setFault(fault: 'none' | 'down' | 'hanging'): void {
+    this.fault = fault
+    this.#fake.isUp = fault !== 'down'
   }
 
   /** One event in twenty is lost even while the engine works. */
   deliversEvent(): boolean {
-    return this.trouble === 'none' && this.#deps.random.below(20) > 0
+    return this.fault === 'none' && this.#deps.random.below(20) > 0
   }
 
-  /** Its containers run on meanwhile. */
+  /** Restarts the engine. Its containers keep running. */
   restart(): void {
-    this.setTrouble('down')
-    this.#deps.clock.after(restartMs, () => this.setTrouble('none'))
+    this.setFault('down')
+    this.#deps.clock.after(restartMs, () => this.setFault('none'))
   }
 
   exit(id: string, exitCode: number): void {
@@ -81,7 +82,7 @@ export class FaultyEngine {
     this.#fake.removeExternally(id)
   }
 
-  /** The machine lost its power. */
+  /** Kills all containers, as a power loss does. */
   exitAll(): void {
     for (const { id } of this.running) this.exit(id, 137)
   }
@@ -95,7 +96,7 @@ export class FaultyEngine {
     await this.#fake.start(id)
     const request = this.#fake.containers.get(id)?.request
     if (request === undefined) return
-    this.#deps.started(request.taskId)
+    this.#deps.onStart(request.taskId)
     const { clock, random } = this.#deps
     const [behaviour] = request.image.split('-')
     if (behaviour === 'crash') clock.after(300 + random.below(3000), () => this.exit(id, 1))
@@ -103,26 +104,26 @@ export class FaultyEngine {
   }
 
   async stop(id: string): Promise<void> {
-    await this.#pause(100 + this.#deps.random.below(2500))
+    await sleep(this.#deps.clock, 100 + this.#deps.random.below(2500))
     await this.#fake.stop(id, { signal: null, graceMs: 0 })
   }
 
   async run<T>(act: () => Promise<T>): Promise<T> {
-    await this.#pause(1 + this.#deps.random.below(20))
-    await this.#reach()
-    const answer = await act()
-    await this.#pause(this.#deps.random.below(20))
-    // If it is gone by now, what was asked for has happened all the same.
-    await this.#reach()
-    return answer
+    await sleep(this.#deps.clock, 1 + this.#deps.random.below(20))
+    await this.#awaitAvailable()
+    const result = await act()
+    await sleep(this.#deps.clock, this.#deps.random.below(20))
+    // If the engine has gone down by now, the request took effect but its response is lost.
+    await this.#awaitAvailable()
+    return result
   }
 
-  /** Waits while it hangs; rejects when it is gone, or hangs for too long. */
-  async #reach(): Promise<void> {
-    if (this.trouble === 'down') throw engineFault('engine/unreachable', 'connection refused')
-    for (let waitedMs = 0; this.trouble === 'hanging'; waitedMs += 250) {
-      if (waitedMs >= unreachableMs) throw engineFault('engine/unreachable', 'no answer')
-      await this.#pause(250)
+  /** Waits while the engine hangs. Rejects if it is down or hangs for too long. */
+  async #awaitAvailable(): Promise<void> {
+    if (this.fault === 'down') throw engineFault('engine/unreachable', 'connection refused')
+    for (let waitedMs = 0; this.fault === 'hanging'; waitedMs += 250) {
+      if (waitedMs >= unreachableMs) throw engineFault('engine/unreachable', 'timed out')
+      await sleep(this.#deps.clock, 250)
     }
   }
 
@@ -131,25 +132,24 @@ export class FaultyEngine {
     const [behaviour] = image.split('-')
     const pullMs = behaviour === 'slow' ? 5000 + this.#deps.random.below(25_000) : 400
     for (let pulledMs = 0; pulledMs < pullMs; pulledMs += 200) {
-      await this.#pause(200)
-      if (watch?.signal.aborted === true) throw engineFault('engine/refused', 'given up')
+      await sleep(this.#deps.clock, 200)
+      if (watch?.signal.aborted === true) throw engineFault('engine/refused', 'aborted')
       if (this.isRegistrySilent) throw engineFault('engine/registry-silent', 'no registry')
       watch?.onProgress(`${pulledMs} of ${pullMs}`)
     }
     if (behaviour === 'missing') throw engineFault('engine/image-missing', `no ${image}`)
     this.#images.add(image)
   }
-
-  #pause(ms: number): Promise<void> {
-    return new Promise((resolve) => void this.#deps.clock.after(ms, resolve))
-  }
 }
 
+/**
+ * One daemon's connection to a `FaultyEngine`. After `end`, no call settles and no event arrives.
+ */
 export class EngineSession implements ContainerEngine {
   readonly kind = 'docker'
   readonly #engine: FaultyEngine
   readonly #fake: FakeEngine
-  #isOver = false
+  #isStopped = false
 
   constructor(engine: FaultyEngine, fake: FakeEngine) {
     this.#engine = engine
@@ -157,36 +157,36 @@ export class EngineSession implements ContainerEngine {
   }
 
   end(): void {
-    this.#isOver = true
+    this.#isStopped = true
   }
 
   describe(): Promise<EngineDescription> {
     const { resources } = this.#engine
-    return this.#ask(async () => ({ ...(await this.#fake.describe()), ...resources }))
+    return this.#call(async () => ({ ...(await this.#fake.describe()), ...resources }))
   }
 
   create(request: ContainerRequest, watch?: CreateObserver): Promise<ContainerHandle> {
-    return this.#ask(() => this.#engine.create(request, watch))
+    return this.#call(() => this.#engine.create(request, watch))
   }
 
   start(id: string): Promise<void> {
-    return this.#ask(() => this.#engine.start(id))
+    return this.#call(() => this.#engine.start(id))
   }
 
   stop(id: string): Promise<void> {
-    return this.#ask(() => this.#engine.stop(id))
+    return this.#call(() => this.#engine.stop(id))
   }
 
   remove(id: string): Promise<void> {
-    return this.#ask(() => this.#fake.remove(id))
+    return this.#call(() => this.#fake.remove(id))
   }
 
   inspect(id: string): Promise<ContainerState | null> {
-    return this.#ask(() => this.#fake.inspect(id))
+    return this.#call(() => this.#fake.inspect(id))
   }
 
   list(): Promise<readonly ContainerState[]> {
-    return this.#ask(() => this.#fake.list())
+    return this.#call(() => this.#fake.list())
   }
 
   logs(taskId: string): AsyncGenerator<LogLine> {
@@ -195,7 +195,7 @@ export class EngineSession implements ContainerEngine {
 
   watch(listener: (id: string) => void): () => void {
     return this.#fake.watch((id) => {
-      if (!this.#isOver && this.#engine.deliversEvent()) listener(id)
+      if (!this.#isStopped && this.#engine.deliversEvent()) listener(id)
     })
   }
 
@@ -203,13 +203,13 @@ export class EngineSession implements ContainerEngine {
     return Promise.resolve()
   }
 
-  #ask<T>(act: () => Promise<T>): Promise<T> {
-    if (this.#isOver) return new Promise(() => {})
+  #call<T>(act: () => Promise<T>): Promise<T> {
+    if (this.#isStopped) return new Promise(() => {})
     return new Promise((resolve, reject) => {
       this.#engine.run(act).then(
-        (answer) => void (this.#isOver || resolve(answer)),
+        (result) => void (this.#isStopped || resolve(result)),
         (error: unknown) => {
-          if (!this.#isOver) reject(error)
+          if (!this.#isStopped) reject(error)
         },
       )
     })

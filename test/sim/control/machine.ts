@@ -1,16 +1,17 @@
 import type { NodeId, NodeRole } from '../../../mesh/base/ids.ts'
 import { silentLog } from '../../../mesh/base/log.ts'
-import type { Change } from '../../../mesh/catalog/types.ts'
+import type { ApplyResult, Change } from '../../../mesh/catalog/types.ts'
 import { Agent } from '../../../src/agent/agent.ts'
 import { Leader } from '../../../src/leader/leader.ts'
 import { feedAgent } from '../../../src/state/agent-feed.ts'
 import { ClusterStore } from '../../../src/state/cluster-store.ts'
+import { sleep } from '../../../mesh/base/clock.ts'
 import { MachineClock } from '../raft/machine-clock.ts'
 import { FaultyEngine, type EngineSession } from './faulty-engine.ts'
 import type { ControlWorld } from './world.ts'
 
-/** One life of the daemon: the product's own drivers, between the twins of mesh and engine. */
-interface Life {
+/** One run of the daemon: the real store, leader and agent on a simulated mesh and engine. */
+interface Incarnation {
   readonly clock: MachineClock
   readonly session: EngineSession
   readonly store: ClusterStore
@@ -19,7 +20,7 @@ interface Life {
 
 const dataPathPeriodMs = 1000
 
-/** A machine with an engine, on which a daemon runs, ends and starts again. */
+/** A simulated machine with a container engine, and a daemon that can crash and restart. */
 export class ControlMachine {
   readonly id: NodeId
   readonly role: NodeRole
@@ -27,7 +28,7 @@ export class ControlMachine {
   readonly #world: ControlWorld
   readonly #skewMs: number
   isPowered = true
-  #life: Life | null = null
+  #incarnation: Incarnation | null = null
   #proposals = 0
 
   constructor(id: NodeId, role: NodeRole, world: ControlWorld) {
@@ -36,62 +37,62 @@ export class ControlMachine {
     this.#world = world
     this.#skewMs = world.random.below(1600) - 800
     const { clock, random } = world
-    const started = (taskId: string): void => world.checker.started(taskId, this)
-    this.engine = new FaultyEngine({ clock, random, started })
+    const started = (taskId: string): void => world.checker.onContainerStart(taskId, this)
+    this.engine = new FaultyEngine({ clock, random, onStart: started })
   }
 
   get isUp(): boolean {
-    return this.#life !== null
+    return this.#incarnation !== null
   }
 
   start(): void {
-    if (this.#life !== null) return
+    if (this.#incarnation !== null) return
     const { world, id } = { world: this.#world, id: this.id }
     const clock = new MachineClock(world.clock, (act) => act(), this.#skewMs)
     this.isPowered = true
-    world.records.begin(id)
+    world.gossip.begin(id)
     const store = new ClusterStore({
       watchCatalog: (listener) => world.feeds.watch(id, listener),
-      watchMembers: (listener) => world.sightings.watch(id, listener),
-      watchRecords: (listener) => world.records.watch(id, listener),
+      watchMembers: (listener) => world.membership.watch(id, listener),
+      watchRecords: (listener) => world.gossip.watch(id, listener),
     })
     const session = this.engine.open()
-    const leader = this.role === 'manager' ? this.#lead(store, clock) : null
-    this.#life = { clock, session, store, leader }
-    clock.every(dataPathPeriodMs, () => this.#tryDataPaths(store))
-    world.reach.setUp(id, true)
-    void this.#runAgent(this.#life)
+    const leader = this.role === 'manager' ? this.#startLeader(store, clock) : null
+    this.#incarnation = { clock, session, store, leader }
+    clock.every(dataPathPeriodMs, () => this.#probeDataPaths(store))
+    world.connectivity.setUp(id, true)
+    void this.#runAgent(this.#incarnation)
   }
 
-  /** kill -9: containers run on, and what the engine was asked for is done. */
+  /** Like `kill -9`: containers keep running, and pending engine requests still take effect. */
   crash(): void {
-    const life = this.#life
-    if (life === null) return
-    this.#life = null
-    life.clock.end()
-    life.session.end()
-    life.leader?.stop()
-    life.store[Symbol.dispose]()
-    const { feeds, records, sightings, managers, reach } = this.#world
-    for (const part of [feeds, records, sightings, managers]) part.forget(this.id)
-    reach.setUp(this.id, false)
+    const incarnation = this.#incarnation
+    if (incarnation === null) return
+    this.#incarnation = null
+    incarnation.clock.end()
+    incarnation.session.end()
+    incarnation.leader?.stop()
+    incarnation.store[Symbol.dispose]()
+    const { feeds, gossip, membership, raft, connectivity } = this.#world
+    for (const part of [feeds, gossip, membership, raft]) part.forget(this.id)
+    connectivity.setUp(this.id, false)
   }
 
-  /** The whole machine: no container runs on, no data path answers. */
+  /** Stops the daemon, all containers and the data path. */
   losePower(): void {
     this.crash()
     this.isPowered = false
     this.engine.exitAll()
   }
 
-  #lead(store: ClusterStore, clock: MachineClock): Leader {
+  #startLeader(store: ClusterStore, clock: MachineClock): Leader {
     const world = this.#world
-    const { managers, random } = world
+    const { raft, random } = world
     const leader = new Leader({
       mesh: {
         propose: (changes) => this.#propose(store, clock, changes),
-        barrier: () => managers.barrier(this.id),
-        watchLeader: (listener) => managers.watch(this.id, listener),
+        barrier: () => raft.barrier(this.id),
+        watchLeader: (listener) => raft.watch(this.id, listener),
       },
       view: () => store.view,
       watchView: (listener) => store.onChange(listener),
@@ -103,21 +104,21 @@ export class ControlMachine {
     return leader
   }
 
-  /** What it looked at is what its store holds: it proposes in the same turn. */
+  /** The leader proposes synchronously after its pass, so the store still holds what it read. */
   #propose(
     store: ClusterStore,
     clock: MachineClock,
     changes: readonly Change[],
-  ): ReturnType<Leader['stop'] extends () => void ? ControlWorld['managers']['propose'] : never> {
-    const { checker, managers, agreement } = this.#world
-    const seen = agreement.at(store.view.catalog.index)
-    checker.judgePass(seen, changes, this.id)
-    const request = `pass ${this.id} ${this.#world.nowMs} ${this.#proposals++} ${seen.index}`
-    return managers.propose(this.id, { request, atMs: clock.nowMs(), changes })
+  ): Promise<ApplyResult> {
+    const { checker, raft, log } = this.#world
+    const readCatalog = log.at(store.view.catalog.index)
+    checker.checkPass(readCatalog, changes, this.id)
+    const request = `pass ${this.id} ${this.#world.nowMs} ${this.#proposals++} ${readCatalog.index}`
+    return raft.propose(this.id, { request, atMs: clock.nowMs(), changes })
   }
 
-  async #runAgent({ clock, session, store }: Life): Promise<void> {
-    const { records, random, managers, clusterId } = this.#world
+  async #runAgent({ clock, session, store }: Incarnation): Promise<void> {
+    const { gossip, random, raft, clusterId } = this.#world
     const { id, role } = this
     const agent = new Agent(
       { cluster: clusterId, node: id, hostname: id, apiAddress: '10.0.0.1:2377', labels: {} },
@@ -126,24 +127,23 @@ export class ControlMachine {
         clock,
         log: silentLog,
         publish: (key, value) => {
-          if (this.#life?.session === session) records.publish(id, key, value)
+          if (this.#incarnation?.session === session) gossip.publish(id, key, value)
           return null
         },
-        drain: (_task, deadlineMs) =>
-          new Promise((resolve) => void clock.after(random.below(deadlineMs), resolve)),
+        drain: (_task, deadlineMs) => sleep(clock, random.below(deadlineMs)),
         probe: () => Promise.resolve(random.below(4) > 0),
       },
     )
     await agent.start()
     agent.setIngress({ ingressReady: true, ingressEngine: 'node', portConflicts: {} })
-    const barrier = (): Promise<void> => managers.barrier(id)
+    const barrier = (): Promise<void> => raft.barrier(id)
     await feedAgent(agent, { node: { self: id, role, barrier, isCurrent: true }, store, clock })
   }
 
-  #tryDataPaths(store: ClusterStore): void {
+  #probeDataPaths(store: ClusterStore): void {
     for (const other of this.#world.machines) {
-      const answers = other.isPowered && this.#world.reach.isWired(this.id, other.id)
-      store.setDataPath(other.id, answers)
+      const isReachable = other.isPowered && this.#world.connectivity.isLinked(this.id, other.id)
+      store.setDataPath(other.id, isReachable)
     }
   }
 }

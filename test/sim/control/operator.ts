@@ -1,12 +1,13 @@
 import { unreachable } from '../../../mesh/base/assert.ts'
 import { generateId } from '../../../mesh/base/ids.ts'
 import type { Change, StoredObject } from '../../../mesh/catalog/types.ts'
-import type { Service, ServiceSpec } from '../../../src/model/docker.ts'
-import { creationOf, nodeChange, respec, specs } from './services.ts'
+import { typedBody } from '../../../src/model/catalog-object.ts'
+import type { ServiceSpec } from '../../../src/model/docker.ts'
+import { createService, specs, updateNode, updateService } from './services.ts'
 import type { ControlWorld } from './world.ts'
 
 const images = ['good-1', 'good-2', 'good-3', 'slow-1', 'crash-1', 'missing-1']
-const orders = [
+const actions = [
   'image',
   'image',
   'image',
@@ -19,7 +20,7 @@ const orders = [
 ] as const
 const zones = ['a', 'b', 'c']
 
-/** Changes what is wanted, every few seconds, on any manager that takes it. */
+/** Makes a random change to a service or a node every few seconds. */
 export class Operator {
   readonly #world: ControlWorld
   #isStopped = false
@@ -31,14 +32,14 @@ export class Operator {
 
   start(): void {
     for (const spec of specs) this.#create(spec)
-    this.#later()
+    this.#scheduleNext()
   }
 
-  /** Says a last time what it wants, and that all nodes may be used. */
+  /** Sets the final desired state: working images, and all nodes active and eligible. */
   stop(): void {
     this.#isStopped = true
     for (const node of this.#objects('node')) {
-      this.#write(nodeChange(node, { Availability: 'active', Labels: { zone: 'a' } }))
+      this.#write(updateNode(node, { Availability: 'active', Labels: { zone: 'a' } }))
     }
     for (const spec of specs) {
       const last = withImage(spec, spec.Name === 'batch' ? 'once-9' : 'good-9')
@@ -48,23 +49,23 @@ export class Operator {
     }
   }
 
-  #later(): void {
+  #scheduleNext(): void {
     const { clock, random } = this.#world
     clock.after(1000 + random.below(6000), () => {
       if (this.#isStopped) return
       this.#act()
-      this.#later()
+      this.#scheduleNext()
     })
   }
 
   #act(): void {
-    const { tally } = this.#world
+    const { eventCounts } = this.#world
     const node = this.#world.pick(this.#objects('node'))
     const spec = this.#world.pick(specs)
     const object = this.#service(spec.Name)
     if (object === undefined) return this.#create(spec)
-    const kind = this.#world.pick(orders)
-    tally.count(`operator: ${kind}`)
+    const kind = this.#world.pick(actions)
+    eventCounts.count(`operator: ${kind}`)
     switch (kind) {
       case 'image':
         return this.#update(object, withImage(specOf(object), this.#world.pick(images)))
@@ -72,10 +73,10 @@ export class Operator {
         return this.#scale(object)
       case 'drain': {
         const Availability = this.#world.pick(['active', 'active', 'drain', 'pause'] as const)
-        return this.#write(nodeChange(node, { Availability }))
+        return this.#write(updateNode(node, { Availability }))
       }
       case 'label':
-        return this.#write(nodeChange(node, { Labels: { zone: this.#world.pick(zones) } }))
+        return this.#write(updateNode(node, { Labels: { zone: this.#world.pick(zones) } }))
       case 'constraint':
         return this.#constrain(object)
       case 'remove':
@@ -108,23 +109,23 @@ export class Operator {
   }
 
   #create(spec: ServiceSpec): void {
-    const { random, agreement } = this.#world
-    this.#write(creationOf(generateId(random), spec, agreement.index + 1))
+    const { random, log } = this.#world
+    this.#write(createService(generateId(random), spec, log.index + 1))
   }
 
   #update(object: StoredObject, spec: ServiceSpec): void {
-    this.#write(respec(this.#world.agreement.catalog, object, spec))
+    this.#write(updateService(this.#world.log.catalog, object, spec))
   }
 
-  /** Straight into the table: how a client finds its manager is another simulation's affair. */
+  /** Commits directly. How a client reaches a manager is outside this simulation. */
   #write(change: Change): void {
-    const { agreement, clock } = this.#world
+    const { log, clock } = this.#world
     const request = `operator ${this.#requests++}`
-    agreement.append({ request, atMs: clock.nowMs(), changes: [change] })
+    log.append({ request, atMs: clock.nowMs(), changes: [change] })
   }
 
   #objects(kind: string): readonly StoredObject[] {
-    return this.#world.agreement.catalog.list(kind)
+    return this.#world.log.catalog.list(kind)
   }
 
   #service(name: string): StoredObject | undefined {
@@ -132,7 +133,7 @@ export class Operator {
   }
 }
 
-const specOf = ({ body }: StoredObject): ServiceSpec => (body as unknown as Service).Spec
+const specOf = (object: StoredObject): ServiceSpec => typedBody('service', object).Spec
 
 function withImage(spec: ServiceSpec, Image: string): ServiceSpec {
   const { TaskTemplate } = spec

@@ -1,11 +1,11 @@
-import type { Json } from '../../../mesh/base/json.ts'
 import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
-import { serviceClaims } from '../../../src/model/service.ts'
+import { toJson, typedBody } from '../../../src/model/catalog-object.ts'
 import type { Node, Service, ServiceSpec } from '../../../src/model/docker.ts'
+import { serviceClaims } from '../../../src/model/service.ts'
 
 const second = 1e9
 
-/** Of every kind that the rules treat differently. */
+/** One service of each kind that the orchestrator treats differently. */
 export const specs: readonly ServiceSpec[] = [
   {
     Name: 'web',
@@ -59,26 +59,33 @@ export const specs: readonly ServiceSpec[] = [
       RestartPolicy: { Delay: second, Condition: 'on-failure', MaxAttempts: 2 },
     },
     Mode: { Replicated: { Replicas: 2 } },
-    // Tasks that are done soon look like failures to an update, as in Swarm.
+    // As in Swarm, an update counts a task that completes early as a failure.
     UpdateConfig: { Order: 'stop-first', FailureAction: 'continue' },
     RollbackConfig: { Order: 'stop-first' },
   },
 ]
 
-/** A service's object as the API makes it. */
-export function creationOf(id: string, spec: ServiceSpec, index: number): Change {
+/** The change with which the API creates a service. */
+export function createService(id: string, spec: ServiceSpec, index: number): Change {
   const body: Service = {
     Spec: spec,
     Endpoint: { Ports: spec.EndpointSpec?.Ports ?? [] },
     SpecVersion: { Index: index },
   }
-  const object = { kind: 'service', id, claims: serviceClaims(body), body: asJson(body) }
+  const object = { kind: 'service', id, claims: serviceClaims(body), body: toJson(body) }
   return { kind: 'create', object }
 }
 
-/** As the API does it: the former spec is kept, and a former update is over. */
-export function respec(catalog: CatalogReader, object: StoredObject, Spec: ServiceSpec): Change {
-  const { UpdateStatus: _former, ...before } = object.body as unknown as Service
+/**
+ * The change with which the API updates a service: it keeps the previous spec and clears the
+ * status.
+ */
+export function updateService(
+  catalog: CatalogReader,
+  object: StoredObject,
+  Spec: ServiceSpec,
+): Change {
+  const { UpdateStatus: _former, ...before } = typedBody('service', object)
   const body: Service = {
     ...before,
     Spec,
@@ -87,23 +94,14 @@ export function respec(catalog: CatalogReader, object: StoredObject, Spec: Servi
     SpecVersion: { Index: catalog.index + 1 },
   }
   const { kind, id, version } = object
-  const changed = { kind, id, claims: serviceClaims(body), body: asJson(body) }
+  const changed = { kind, id, claims: serviceClaims(body), body: toJson(body) }
   return { kind: 'update', object: changed, ifVersion: version }
 }
 
-export function nodeChange(object: StoredObject, spec: Partial<Node['Spec']>): Change {
-  const node = object.body as unknown as Node
-  const body = asJson({ ...node, Spec: { ...node.Spec, ...spec } })
-  return { kind: 'update', object: { ...withoutTimes(object), body }, ifVersion: object.version }
+/** The change that patches the spec of a node. */
+export function updateNode(object: StoredObject, spec: Partial<Node['Spec']>): Change {
+  const { kind, id, claims, version } = object
+  const node = typedBody('node', object)
+  const body = toJson({ ...node, Spec: { ...node.Spec, ...spec } })
+  return { kind: 'update', object: { kind, id, claims, body }, ifVersion: version }
 }
-
-function withoutTimes({ kind, id, claims, body }: StoredObject): {
-  kind: string
-  id: string
-  claims: readonly string[]
-  body: Json
-} {
-  return { kind, id, claims, body }
-}
-
-const asJson = (value: object): Json => value as Json

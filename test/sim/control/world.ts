@@ -4,55 +4,57 @@ import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import { FakeClock, settleMicrotasks } from '../../support/fakes/fake-clock.ts'
 import { Trace } from '../digest.ts'
 import { EventCounts, type ReportViolation, type Violation } from '../seed-search.ts'
-import { Agreement } from './agreement.ts'
+import { CommittedLog } from './committed-log.ts'
 import { ControlChecker } from './checker.ts'
-import { Feeds } from './feeds.ts'
+import { CatalogFeeds } from './catalog-feeds.ts'
 import { ControlMachine } from './machine.ts'
-import { Managers } from './managers.ts'
-import { addressOf, Observations } from './observations.ts'
-import { Reach } from './reach.ts'
-import { Records } from './records.ts'
+import { SimulatedRaft } from './simulated-raft.ts'
+import { addressOf, SimulatedMembership } from './simulated-membership.ts'
+import { Connectivity } from './connectivity.ts'
+import { SimulatedGossip } from './simulated-gossip.ts'
 
 const letters = ['a', 'b', 'c', 'd', 'e', 'f']
 const managerCount = 3
 
-/** Three managers and three workers, everything between them, and who watches it all. */
+/**
+ * Wires up the simulation: three managers, three workers, the models between them, and the checker.
+ */
 export class ControlWorld {
   readonly seed: number
   readonly clusterId = 'cluster'.padEnd(25, '0')
   readonly clock = new FakeClock(settleMicrotasks)
   readonly random: SeededRandom
   readonly trace = new Trace()
-  readonly tally = new EventCounts()
+  readonly eventCounts = new EventCounts()
   readonly violations: Violation[] = []
-  readonly agreement = new Agreement()
+  readonly log = new CommittedLog()
   readonly checker: ControlChecker
-  readonly reach: Reach
-  readonly feeds: Feeds
-  readonly records: Records
-  readonly sightings: Observations
-  readonly managers: Managers
+  readonly connectivity: Connectivity
+  readonly feeds: CatalogFeeds
+  readonly gossip: SimulatedGossip
+  readonly membership: SimulatedMembership
+  readonly raft: SimulatedRaft
   readonly machines: readonly ControlMachine[]
 
   constructor(seed: number) {
     this.seed = seed
     this.random = new SeededRandom(seed)
-    const { clock, random, agreement } = this
+    const { clock, random, log } = this
     const nodes = letters.map((letter) => nodeId(`n${letter}`.padEnd(25, '0')))
     const managers = nodes.slice(0, managerCount)
-    const reach = new Reach(nodes, clock)
-    this.reach = reach
+    const connectivity = new Connectivity(nodes, clock)
+    this.connectivity = connectivity
     this.checker = new ControlChecker(this)
-    agreement.onAgreed((agreed) => this.checker.agreed(agreed))
-    this.feeds = new Feeds({ clock, random, reach, agreement, managers })
-    this.records = new Records({ clock, random, reach })
-    this.sightings = new Observations({ clock, random, reach })
+    log.onCommit((commit) => this.checker.onCommit(commit))
+    this.feeds = new CatalogFeeds({ clock, random, connectivity, log, managers })
+    this.gossip = new SimulatedGossip({ clock, random, connectivity })
+    this.membership = new SimulatedMembership({ clock, random, connectivity })
     const { feeds } = this
-    this.managers = new Managers({ clock, random, reach, agreement, feeds, managers })
+    this.raft = new SimulatedRaft({ clock, random, connectivity, log, feeds, managers })
     this.machines = nodes.map(
       (node) => new ControlMachine(node, managers.includes(node) ? 'manager' : 'worker', this),
     )
-    this.#found(nodes, managers)
+    this.#bootstrap(nodes, managers)
     for (const machine of this.machines) machine.start()
   }
 
@@ -60,17 +62,17 @@ export class ControlWorld {
     return this.clock.monotonicMs()
   }
 
-  readonly report: ReportViolation = (rule, what) => {
+  readonly report: ReportViolation = (rule, detail) => {
     this.trace.record(rule)
-    this.violations.push({ rule, detail: what, atMs: Math.round(this.nowMs) })
+    this.violations.push({ rule, detail: detail, atMs: Math.round(this.nowMs) })
   }
 
   pick<T>(items: readonly T[]): T {
     return items[this.random.below(items.length)] as T
   }
 
-  #found(nodes: readonly NodeId[], managers: readonly NodeId[]): void {
-    const [founder, ...joiners] = nodes.map((node, at) => ({
+  #bootstrap(nodes: readonly NodeId[], managers: readonly NodeId[]): void {
+    const [first, ...joiners] = nodes.map((node, at) => ({
       node,
       role: managers.includes(node) ? ('manager' as const) : ('worker' as const),
       name: node.slice(0, 2),
@@ -89,9 +91,9 @@ export class ControlWorld {
         Runtime: 'docker',
       },
     }))
-    if (founder === undefined) return
+    if (first === undefined) return
     const atMs = this.clock.nowMs()
-    const authority = {
+    const ca = {
       clusterId: this.clusterId,
       caCertificatePem: '',
       caKeyPem: '',
@@ -99,9 +101,9 @@ export class ControlWorld {
       gossipKeys: [],
     }
     const changes = [
-      ...meshPolicy.bootstrap(authority, founder, atMs),
+      ...meshPolicy.bootstrap(ca, first, atMs),
       ...joiners.flatMap((joiner) => meshPolicy.admit(joiner, atMs)),
     ]
-    this.agreement.append({ request: 'founding', atMs, changes })
+    this.log.append({ request: 'bootstrap', atMs, changes })
   }
 }

@@ -1,63 +1,74 @@
-import { SwarmFixture, StageNodes, type Looks, type Side } from './swarm-fixture.ts'
+import {
+  SwarmFixture,
+  NodeController,
+  type ServiceSnapshots,
+  type ComparedCluster,
+} from './swarm-fixture.ts'
 import type { Precision } from './swarm-snapshot.ts'
-import type { ServiceWish } from './swarm-spec.ts'
+import type { ServiceOptions } from './swarm-spec.ts'
 
-/** Something happens to nodes. Several services live through it; what each of them meets is a story. */
-export interface Scene {
+/** A sequence of changes to nodes, observed through several services that run meanwhile. */
+export interface NodeScenario {
   readonly name: string
-  readonly services: Readonly<Record<string, Role>>
-  readonly acts: readonly Act[]
+  readonly services: Readonly<Record<string, ObservedService>>
+  readonly steps: readonly NodeStep[]
 }
 
-export interface Role {
-  readonly wish: ServiceWish
-  /** Who gets which slot is left to chance, unless the role says more. */
+interface ObservedService {
+  readonly options: ServiceOptions
+  /** By default, slot numbers are not compared. */
   readonly precision?: Precision
 }
 
-export interface Act {
+interface NodeStep {
   readonly name: string
-  readonly play?: (nodes: StageNodes) => Promise<void>
-  /** What is asked of the services then. */
-  readonly changes?: Readonly<Record<string, ServiceWish>>
-  /** One side may never be done. */
+  readonly run?: (nodes: NodeController) => Promise<void>
+  /** Service updates to apply after `run`. */
+  readonly changes?: Readonly<Record<string, ServiceOptions>>
+  /** Takes the snapshots after this time even if a cluster is not stable. */
   readonly orAfterMs?: number
 }
 
-/** What each service looked like after each act. */
-export async function playScene(
-  side: Side,
-  scene: Scene,
-  telling: number,
-): Promise<Map<string, Looks>> {
-  const stages = new Map<string, SwarmFixture>()
-  for (const [name, { wish, precision = { slots: false } }] of Object.entries(scene.services)) {
-    const stage = new SwarmFixture(side, serviceName(`${scene.name} ${name}`, telling), precision)
-    stages.set(name, stage)
-    await stage.create(wish)
+/** Runs a scenario on one cluster. Returns each service's snapshots, one for each step. */
+export async function runNodeScenario(
+  side: ComparedCluster,
+  scenario: NodeScenario,
+  attempt: number,
+): Promise<Map<string, ServiceSnapshots>> {
+  const fixtures = new Map<string, SwarmFixture>()
+  for (const [name, { options, precision = { slots: false } }] of Object.entries(
+    scenario.services,
+  )) {
+    const fixture = new SwarmFixture(
+      side,
+      serviceName(`${scenario.name} ${name}`, attempt),
+      precision,
+    )
+    fixtures.set(name, fixture)
+    await fixture.create(options)
   }
-  await lookAtAll(stages, 'created')
-  for (const { name, play, changes = {}, orAfterMs } of scene.acts) {
-    await play?.(new StageNodes(side))
+  await snapshotAll(fixtures, 'created')
+  for (const { name, run, changes = {}, orAfterMs } of scenario.steps) {
+    await run?.(new NodeController(side))
     for (const [service, change] of Object.entries(changes)) {
-      await stages.get(service)?.update(change)
+      await fixtures.get(service)?.update(change)
     }
-    await lookAtAll(stages, name, orAfterMs)
+    await snapshotAll(fixtures, name, orAfterMs)
   }
-  for (const stage of stages.values()) await stage.remove()
-  return new Map([...stages].map(([name, { looks }]) => [name, looks]))
+  for (const fixture of fixtures.values()) await fixture.remove()
+  return new Map([...fixtures].map(([name, { snapshots }]) => [name, snapshots]))
 }
 
-async function lookAtAll(
-  stages: ReadonlyMap<string, SwarmFixture>,
+async function snapshotAll(
+  fixtures: ReadonlyMap<string, SwarmFixture>,
   name: string,
   orAfterMs = Infinity,
 ): Promise<void> {
-  await Promise.all([...stages.values()].map((stage) => stage.look(name, { orAfterMs })))
+  await Promise.all([...fixtures.values()].map((fixture) => fixture.snapshot(name, { orAfterMs })))
 }
 
-/** In the alphabet of host names, and not longer than one. */
-export function serviceName(title: string, telling: number): string {
+/** Derives a service name that is a valid host name from the title of a scenario. */
+export function serviceName(title: string, attempt: number): string {
   const words = title.replaceAll(/[^a-z0-9]+/g, '-').slice(0, 60)
-  return `${words}-${telling}`.replaceAll('--', '-')
+  return `${words}-${attempt}`.replaceAll('--', '-')
 }

@@ -3,10 +3,10 @@ import { text } from 'node:stream/consumers'
 import type { ApiNode, ApiService, ApiTask } from '../../../src/client/types.ts'
 import type { NodeSpec, ServiceSpec } from '../../../src/model/docker.ts'
 
-/** What Docker 20.10 speaks, and so do we. */
+/** The API version of Docker 20.10, which meshd also serves. */
 const prefix = '/v1.41'
 
-/** Docker's API of either side, on its socket: the very same calls go to both. */
+/** A minimal Engine API client on a unix socket, so that Swarm and meshd get identical requests. */
 export class SwarmApi {
   readonly #socketPath: string
 
@@ -48,19 +48,19 @@ export class SwarmApi {
     await this.call('POST', `/nodes/${ID}/update?version=${Version.Index}`, spec)
   }
 
-  /** The answer's body; rejects with what a refusal says. */
+  /** Resolves to the response body. Rejects with that body if the status is 300 or higher. */
   call(method: string, path: string, body?: object): Promise<string> {
     const sent = Buffer.from(body === undefined ? '' : JSON.stringify(body))
     const headers = { 'Content-Type': 'application/json', 'Content-Length': sent.length }
     const options = { socketPath: this.#socketPath, path: prefix + path, method, headers }
     return new Promise((resolve, reject) => {
       const call = request({ ...options, agent: false, timeout: 30_000 }, (response) => {
-        text(response).then((said) => {
-          if ((response.statusCode ?? 0) < 300) resolve(said)
-          else reject(new Error(`${method} ${path}: ${said}`))
+        text(response).then((body) => {
+          if ((response.statusCode ?? 0) < 300) resolve(body)
+          else reject(new Error(`${method} ${path}: ${body}`))
         }, reject)
       })
-      call.once('timeout', () => call.destroy(new Error(`${method} ${path}: no answer`)))
+      call.once('timeout', () => call.destroy(new Error(`${method} ${path}: timed out`)))
       call.once('error', reject)
       call.end(sent)
     })
@@ -71,6 +71,7 @@ export class SwarmApi {
   }
 }
 
+/** A service as `GET /services/{id}` returns it. */
 export interface InspectedService extends ApiService {
   readonly PreviousSpec?: ServiceSpec | null
 }

@@ -7,12 +7,12 @@ import { LanEngine } from './lan-engine.ts'
 import { Lan, namespacesUnavailable, type LanHost } from '../namespaces.ts'
 import { SwarmApi } from './swarm-api.ts'
 
-/** Why no swarm can be made here; null when it can. */
+/** Returns why a Docker Swarm cannot be started on this machine, or null if it can. */
 export const swarmUnavailable = (): string | null => dockerUnavailable() ?? namespacesUnavailable()
 
 /**
- * A swarm of Docker's own: one manager and its workers, each engine a machine of its own as far as
- * it can tell (network, host name, mounts). Nothing of the machine's network is touched.
+ * A real Docker Swarm of one manager and its workers. Each engine has its own network, UTS and
+ * mount namespaces, so the host's network is not changed.
  */
 export class SwarmEngines implements AsyncDisposable {
   readonly engines: readonly SwarmEngine[]
@@ -28,7 +28,9 @@ export class SwarmEngines implements AsyncDisposable {
     })
   }
 
-  /** `block` such as `198.18.40`: engines get .1, .2 and so on. */
+  /**
+   * @param block - The first three octets, such as `198.18.40`. The engines get .1, .2 and so on.
+   */
   static async start(block: string, count: number): Promise<SwarmEngines> {
     const addresses = Array.from({ length: count }, (_, at) => [`${block}.${at + 1}`])
     const dir = mkdtempSync(join(tmpdir(), 'swm-'))
@@ -46,7 +48,7 @@ export class SwarmEngines implements AsyncDisposable {
   async #join(): Promise<void> {
     const [manager, ...workers] = this.engines
     assert.ok(manager)
-    // A lost node is noticed after three beats.
+    // Swarm marks a node down after three missed heartbeats.
     const Spec = { Dispatcher: { HeartbeatPeriod: 1e9 } }
     await manager.api.call('POST', '/swarm/init', { ...addressesOf(manager), Spec })
     const { JoinTokens } = JSON.parse(await manager.api.call('GET', '/swarm')) as {
@@ -55,8 +57,8 @@ export class SwarmEngines implements AsyncDisposable {
     const RemoteAddrs = [`${manager.address}:2377`]
     const JoinToken = JoinTokens.Worker
     for (const worker of workers) {
-      const wanted = { ...addressesOf(worker), RemoteAddrs, JoinToken }
-      await worker.api.call('POST', '/swarm/join', wanted)
+      const request = { ...addressesOf(worker), RemoteAddrs, JoinToken }
+      await worker.api.call('POST', '/swarm/join', request)
     }
   }
 
@@ -79,6 +81,7 @@ interface EngineOptions {
   readonly dir: string
 }
 
+/** One Docker engine of the swarm, with an API client. */
 export class SwarmEngine extends LanEngine {
   readonly address: string
   readonly api: SwarmApi

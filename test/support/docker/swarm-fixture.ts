@@ -1,63 +1,66 @@
 import type { ApiNode } from '../../../src/client/types.ts'
 import { sleep } from '../daemon.ts'
 import type { InspectedService, SwarmApi } from './swarm-api.ts'
-import { isUnderWay, lookAt, type Look, type Precision } from './swarm-snapshot.ts'
-import { specOf, type ServiceWish } from './swarm-spec.ts'
+import { isChanging, takeSnapshot, type ServiceSnapshot, type Precision } from './swarm-snapshot.ts'
+import { specOf, type ServiceOptions } from './swarm-spec.ts'
 
 /** One of the two clusters that are compared. */
-export interface Side {
+export interface ComparedCluster {
   readonly name: 'swarm' | 'mesh'
-  /** Of its manager, which no story ends. */
+  /** The API of its manager, which no scenario stops. */
   readonly api: SwarmApi
-  readonly machines: Readonly<Record<string, Machine>>
+  readonly machines: Readonly<Record<string, SwarmMachine>>
 }
 
-export interface Machine {
-  /** Ends the node, its tasks too, without a word. */
+/** Controls the machine of one node. */
+export interface SwarmMachine {
+  /** Kills the node and its tasks without a graceful shutdown. */
   kill(): Promise<void>
   restart(): Promise<void>
 }
 
-export interface Story {
+/** A sequence of operations on one service, with snapshots to compare. */
+export interface ServiceScenario {
   readonly name: string
   readonly precision?: Precision
-  readonly play: (stage: SwarmFixture) => Promise<void>
+  readonly run: (fixture: SwarmFixture) => Promise<void>
 }
 
-export type Looks = Readonly<Record<string, Look>>
+/** Snapshots by name. */
+export type ServiceSnapshots = Readonly<Record<string, ServiceSnapshot>>
 
 const pollMs = 400
 const settleWithinMs = 120_000
-/** What happens by itself, such as the next attempt to place a task, shows within this time. */
+/** Background activity, such as the next attempt to schedule a task, shows within this time. */
 const quietMs = 2_400
 
-/** Where a story of one service is played on one side. */
+/** Operates one service on one of the two clusters, and records snapshots of it. */
 export class SwarmFixture {
-  readonly #side: Side
+  readonly #side: ComparedCluster
   readonly #service: string
   readonly #precision: Precision
-  readonly #looks: Record<string, Look> = {}
-  #wish: ServiceWish = {}
+  readonly #snapshots: Record<string, ServiceSnapshot> = {}
+  #options: ServiceOptions = {}
 
-  constructor(side: Side, service: string, precision: Precision = {}) {
+  constructor(side: ComparedCluster, service: string, precision: Precision = {}) {
     this.#side = side
     this.#service = service
     this.#precision = precision
   }
 
-  get looks(): Looks {
-    return this.#looks
+  get snapshots(): ServiceSnapshots {
+    return this.#snapshots
   }
 
-  async create(wish: ServiceWish): Promise<void> {
-    this.#wish = wish
-    await this.#side.api.createService(specOf(this.#service, wish))
+  async create(options: ServiceOptions): Promise<void> {
+    this.#options = options
+    await this.#side.api.createService(specOf(this.#service, options))
   }
 
-  /** What is not named stays. */
-  async update(change: ServiceWish): Promise<void> {
-    this.#wish = { ...this.#wish, ...change }
-    const spec = specOf(this.#service, this.#wish)
+  /** Updates the service. Options that `change` omits keep their values. */
+  async update(change: ServiceOptions): Promise<void> {
+    this.#options = { ...this.#options, ...change }
+    const spec = specOf(this.#service, this.#options)
     await this.#side.api.updateService(await this.#inspect(), spec)
   }
 
@@ -66,34 +69,36 @@ export class SwarmFixture {
   }
 
   /**
-   * Waits until all is quiet, and remembers what it looks like. Where one side may never be done,
-   * the story says how long to wait for it.
+   * Waits until the service is stable, and records a snapshot under `name`.
+   *
+   * @param options - `orAfterMs` takes the snapshot anyway after this time, for a cluster that
+   *   may never become stable.
    */
-  async look(name: string, { orAfterMs = Infinity } = {}): Promise<void> {
+  async snapshot(name: string, { orAfterMs = Infinity } = {}): Promise<void> {
     const startedMs = performance.now()
     let quietSinceMs = startedMs
     let last = ''
     for (;;) {
-      const { look, isQuiet } = await this.#see()
+      const { snapshot, isQuiet } = await this.#poll()
       const nowMs = performance.now()
-      const said = JSON.stringify(look)
-      if (said !== last || !isQuiet) quietSinceMs = nowMs
-      last = said
+      const json = JSON.stringify(snapshot)
+      if (json !== last || !isQuiet) quietSinceMs = nowMs
+      last = json
       if (nowMs - quietSinceMs > quietMs || nowMs - startedMs > orAfterMs) {
-        this.#looks[name] = look
+        this.#snapshots[name] = snapshot
         return
       }
-      if (nowMs - startedMs > settleWithinMs) throw this.#late(`quiet (${name})`, said)
+      if (nowMs - startedMs > settleWithinMs) throw this.#timeoutError(`quiet (${name})`, json)
       await sleep(pollMs)
     }
   }
 
-  async until(what: string, isSo: (look: Look) => boolean): Promise<void> {
+  async until(what: string, predicate: (snapshot: ServiceSnapshot) => boolean): Promise<void> {
     const deadline = performance.now() + settleWithinMs
     for (;;) {
-      const { look } = await this.#see()
-      if (isSo(look)) return
-      if (performance.now() > deadline) throw this.#late(what, JSON.stringify(look))
+      const { snapshot } = await this.#poll()
+      if (predicate(snapshot)) return
+      if (performance.now() > deadline) throw this.#timeoutError(what, JSON.stringify(snapshot))
       await sleep(pollMs)
     }
   }
@@ -106,32 +111,33 @@ export class SwarmFixture {
     return this.#side.api.service(this.#service)
   }
 
-  async #see(): Promise<{ readonly look: Look; readonly isQuiet: boolean }> {
+  async #poll(): Promise<{ readonly snapshot: ServiceSnapshot; readonly isQuiet: boolean }> {
     const { api } = this.#side
     const service = await this.#inspect()
-    const seen = { service, tasks: await api.tasksOf(service.ID), nodes: await api.nodes() }
-    return { look: lookAt(seen, this.#precision), isQuiet: !isUnderWay(seen) }
+    const responses = { service, tasks: await api.tasksOf(service.ID), nodes: await api.nodes() }
+    return { snapshot: takeSnapshot(responses, this.#precision), isQuiet: !isChanging(responses) }
   }
 
-  #late(what: string, said: string): Error {
-    return new Error(`${this.#side.name}: ${this.#service} is not ${what}: ${said}`)
+  #timeoutError(what: string, json: string): Error {
+    return new Error(`${this.#side.name}: ${this.#service} is not ${what}: ${json}`)
   }
 }
 
-export interface NodeChange {
+/** The fields of a node's spec that scenarios change. */
+export interface NodeSpecChange {
   readonly labels?: Readonly<Record<string, string>>
   readonly availability?: 'active' | 'pause' | 'drain'
 }
 
-/** The nodes of one side, by name. */
-export class StageNodes {
-  readonly #side: Side
+/** Updates, kills and restarts the nodes of one cluster by hostname. */
+export class NodeController {
+  readonly #side: ComparedCluster
 
-  constructor(side: Side) {
+  constructor(side: ComparedCluster) {
     this.#side = side
   }
 
-  async update(name: string, { labels, availability }: NodeChange): Promise<void> {
+  async update(name: string, { labels, availability }: NodeSpecChange): Promise<void> {
     const node = await this.#node(name)
     const Labels = labels ?? node.Spec.Labels ?? {}
     const Availability = availability ?? node.Spec.Availability

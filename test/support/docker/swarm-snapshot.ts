@@ -2,15 +2,15 @@ import type { ApiNode, ApiTask } from '../../../src/client/types.ts'
 import type { ServiceSpec } from '../../../src/model/docker.ts'
 import type { InspectedService } from './swarm-api.ts'
 
-/** What an operator sees of one service, free of ids, times and choices that are left to chance. */
-export interface Look {
+/** What an operator sees of one service, without ids, times and random choices. */
+export interface ServiceSnapshot {
   /** Running tasks per node. */
   readonly placed: string
-  /** Tasks that are wanted: slot and state, and why they have no node. */
+  /** Runnable tasks: slot, state, and the reason if they are pending. */
   readonly live: string
-  /** Tasks that are over: slot, state, desired state, how they ended. */
-  readonly over: string
-  /** Which version of the container the wanted tasks are. */
+  /** Other tasks: slot, state, desired state, and how they ended. */
+  readonly ended: string
+  /** The container versions of the runnable tasks. */
   readonly versions: string
   readonly update: string
   readonly updateMessage: string
@@ -18,61 +18,66 @@ export interface Look {
   readonly previous: string
 }
 
-/** What is left to chance is not compared. */
+/** How exactly to compare. A scenario lowers it to hide the scheduler's random choices. */
 export interface Precision {
-  /** How many tasks each node runs; without names when nothing is said. */
+  /** How to compare the number of tasks per node. The default is `unnamed`. */
   readonly placed?: 'by name' | 'unnamed' | 'in total'
-  /** Slot or node of each task; told when nothing is said. */
+  /** Whether to include the slot or node of each task. The default is true. */
   readonly slots?: boolean
 }
 
-export interface Seen {
+/** The API responses from which a snapshot is built. */
+export interface ServiceResponses {
   readonly service: InspectedService
   readonly tasks: readonly ApiTask[]
   readonly nodes: readonly ApiNode[]
 }
 
-export function lookAt({ service, tasks, nodes }: Seen, precision: Precision): Look {
+/** Reduces API responses to strings that are comparable between Swarm and meshd. */
+export function takeSnapshot(
+  { service, tasks, nodes }: ServiceResponses,
+  precision: Precision,
+): ServiceSnapshot {
   const names = new Map(nodes.map((node) => [node.ID, node.Description.Hostname]))
-  const placeOf = (task: ApiTask): string => {
+  const slotLabelOf = (task: ApiTask): string => {
     if (precision.slots === false) return ''
     return `${task.Slot ?? names.get(task.NodeID ?? '') ?? '?'} `
   }
   const live = tasks.filter(isLive)
-  const over = tasks.filter((task) => !isLive(task))
+  const ended = tasks.filter((task) => !isLive(task))
   const { UpdateStatus: status, Spec, PreviousSpec } = service
   return {
     placed: placement(live.filter(isRunning), names, precision),
-    live: counted(live.map((task) => placeOf(task) + stateOf(task))),
-    over: counted(over.map((task) => placeOf(task) + endOf(task))),
-    versions: counted(live.map((task) => versionOf(task.Spec))),
+    live: formatCounts(live.map((task) => slotLabelOf(task) + stateOf(task))),
+    ended: formatCounts(ended.map((task) => slotLabelOf(task) + endOf(task))),
+    versions: formatCounts(live.map((task) => versionOf(task.Spec))),
     update: status?.State ?? 'none',
-    updateMessage: meaningOfUpdate(status?.Message ?? ''),
+    updateMessage: normalizeUpdateMessage(status?.Message ?? ''),
     spec: describe(Spec),
     previous: PreviousSpec == null ? 'none' : describe(PreviousSpec),
   }
 }
 
 /**
- * Something is still to happen by itself. What waits for a node may wait for ever; what is over as
- * far as anybody wants stays as it was on a node that is down, but what is wanted leaves it.
+ * Whether the service will still change by itself. A pending task may stay pending forever, and a
+ * task that is stopping on a down node keeps its state. A runnable task on a down node will move.
  */
-export function isUnderWay({ service, tasks, nodes }: Seen): boolean {
+export function isChanging({ service, tasks, nodes }: ServiceResponses): boolean {
   if (/^(updating|rollback_started)$/.test(service.UpdateStatus?.State ?? '')) return true
   const down = new Set(nodes.filter((node) => node.Status.State === 'down').map(({ ID }) => ID))
   const isDown = ({ NodeID = '' }: ApiTask): boolean => down.has(NodeID)
   return tasks.some((task) =>
-    isLive(task) ? isBetween(task) || isDown(task) : isStopping(task) && !isDown(task),
+    isLive(task) ? isInTransition(task) || isDown(task) : isStopping(task) && !isDown(task),
   )
 }
 
-const ended = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
-const hasEnded = ({ Status }: ApiTask): boolean => ended.has(Status.State)
+const terminalStates = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
+const hasEnded = ({ Status }: ApiTask): boolean => terminalStates.has(Status.State)
 const isLive = (task: ApiTask): boolean =>
   !hasEnded(task) && (task.DesiredState === 'running' || task.DesiredState === 'ready')
 const isRunning = ({ Status }: ApiTask): boolean => Status.State === 'running'
 const isStopping = (task: ApiTask): boolean => task.NodeID !== undefined && !hasEnded(task)
-const isBetween = (task: ApiTask): boolean =>
+const isInTransition = (task: ApiTask): boolean =>
   task.DesiredState === 'ready' || !(isRunning(task) || task.Status.State === 'pending')
 
 function placement(
@@ -84,34 +89,37 @@ function placement(
   const counts = new Map<string, number>()
   for (const { NodeID = '' } of running) counts.set(NodeID, (counts.get(NodeID) ?? 0) + 1)
   if (placed === 'by name')
-    return listed([...counts].map(([id, count]) => `${names.get(id)}=${count}`))
+    return formatList([...counts].map(([id, count]) => `${names.get(id)}=${count}`))
   return [...counts.values()].sort((left, right) => right - left).join(' ')
 }
 
 function stateOf({ Status, DesiredState }: ApiTask): string {
   const desired = DesiredState === 'running' ? '' : `/${DesiredState}`
-  const why = Status.Err ?? ''
-  return `${Status.State}${desired}${why === '' ? '' : ` (${meaningOfPending(why)})`}`
+  const error = Status.Err ?? ''
+  return `${Status.State}${desired}${error === '' ? '' : ` (${normalizePending(error)})`}`
 }
 
 const endOf = ({ Status, DesiredState }: ApiTask): string =>
-  `${Status.State}/${DesiredState} (${meaningOfEnd(Status.Err ?? '', Status.Message ?? '')})`
+  `${Status.State}/${DesiredState} (${normalizeEnd(Status.Err ?? '', Status.Message ?? '')})`
 
-function meaningOfEnd(error: string, message: string): string {
+function normalizeEnd(error: string, message: string): string {
   const exit = /non-zero exit \((\d+)\)/.exec(error)
   if (exit !== null) return `exit ${exit[1]}`
   return error === '' ? message : error
 }
 
-/** What keeps how many nodes out, in any order; Swarm does not count those that are full. */
-function meaningOfPending(text: string): string {
+/**
+ * Normalises a scheduling error to sorted reasons with node counts. Swarm gives no count for max
+ * replicas.
+ */
+function normalizePending(text: string): string {
   const nodesOf = new Map<string, number>()
   for (const reason of (/\((.*)\)$/s.exec(text)?.[1] ?? text).split('; ')) {
     const [meaning = reason] = reasons.find(([, pattern]) => pattern.test(reason)) ?? []
     const nodes = Number(/(\d+) nodes?/.exec(reason)?.[1] ?? 0)
     nodesOf.set(meaning, (nodesOf.get(meaning) ?? 0) + nodes)
   }
-  return listed(
+  return formatList(
     [...nodesOf].map(([meaning, nodes]) =>
       meaning === 'max replicas' ? meaning : `${meaning}: ${nodes}`,
     ),
@@ -125,8 +133,8 @@ const reasons: readonly (readonly [string, RegExp])[] = [
   ['unavailable', /not available|drained|paused|down/],
 ]
 
-/** Without the id of the task that it names. */
-function meaningOfUpdate(message: string): string {
+/** Replaces the task id in an update message. */
+function normalizeUpdateMessage(message: string): string {
   return message.replaceAll(/task [a-z0-9]{20,}( \([^)]*\))?/g, 'task X')
 }
 
@@ -140,10 +148,10 @@ function describe({ TaskTemplate, Mode }: ServiceSpec): string {
   return `${versionOf(TaskTemplate)} ${size}`
 }
 
-const listed = (lines: readonly string[]): string => lines.toSorted().join(', ')
+const formatList = (lines: readonly string[]): string => lines.toSorted().join(', ')
 
-function counted(lines: readonly string[]): string {
+function formatCounts(lines: readonly string[]): string {
   const counts = new Map<string, number>()
   for (const line of lines) counts.set(line, (counts.get(line) ?? 0) + 1)
-  return listed([...counts].map(([line, count]) => (count === 1 ? line : `${line} x${count}`)))
+  return formatList([...counts].map(([line, count]) => (count === 1 ? line : `${line} x${count}`)))
 }

@@ -1,8 +1,8 @@
 import type { ServiceSpec, UpdateConfig } from '../../../src/model/docker.ts'
 
-/** What a story may say of its service; the rest is short delays and a `sleep` that lasts. */
-export interface ServiceWish {
-  /** Tells one version of the container from another. */
+/** What a scenario can set for its service. The defaults are short delays and a long `sleep`. */
+export interface ServiceOptions {
+  /** Distinguishes versions of the container. It is passed as the variable `V`. */
   readonly version?: number
   readonly replicas?: number
   readonly isGlobal?: boolean
@@ -31,15 +31,16 @@ interface Rollout {
   readonly delayMs?: number
 }
 
-export function specOf(name: string, wish: ServiceWish): ServiceSpec {
-  const { version = 1, command = ['sleep', '3600'], restart = {}, labels = {} } = wish
-  const { constraints, spread, maxPerNode, reserveBytes, force } = wish
+/** Builds the service spec that both clusters receive. */
+export function specOf(name: string, options: ServiceOptions): ServiceSpec {
+  const { version = 1, command = ['sleep', '3600'], restart = {}, labels = {} } = options
+  const { constraints, spread, maxPerNode, reserveBytes, force } = options
   const { on = 'any', attempts = 0, delayMs = 500 } = restart
   const ContainerSpec = {
     Image: 'busybox:latest',
     Command: command,
     Env: [`V=${version}`],
-    // Process 1 of a container ignores others, and nobody wants to wait here.
+    // PID 1 ignores signals for which it has no handler, and the tests should not wait.
     StopSignal: 'SIGKILL',
     StopGracePeriod: nanoseconds(1_000),
   }
@@ -60,22 +61,22 @@ export function specOf(name: string, wish: ServiceWish): ServiceSpec {
       }),
       ...(force !== undefined && { ForceUpdate: force }),
     },
-    Mode: wish.isGlobal ? { Global: {} } : { Replicated: { Replicas: wish.replicas ?? 1 } },
-    UpdateConfig: rollout(wish.update),
-    RollbackConfig: rollout(wish.rollback),
+    Mode: options.isGlobal ? { Global: {} } : { Replicated: { Replicas: options.replicas ?? 1 } },
+    UpdateConfig: rollout(options.update),
+    RollbackConfig: rollout(options.rollback),
   }
 }
 
 const preference = (SpreadDescriptor: string) => ({ Spread: { SpreadDescriptor } })
 
-function rollout(wish: Rollout = {}): UpdateConfig {
+function rollout(options: Rollout = {}): UpdateConfig {
   return {
-    Parallelism: wish.parallelism ?? 1,
-    Delay: nanoseconds(wish.delayMs ?? 0),
-    FailureAction: wish.onFailure ?? 'pause',
-    Monitor: nanoseconds(wish.monitorMs ?? 1_000),
-    MaxFailureRatio: wish.ratio ?? 0,
-    Order: wish.order ?? 'stop-first',
+    Parallelism: options.parallelism ?? 1,
+    Delay: nanoseconds(options.delayMs ?? 0),
+    FailureAction: options.onFailure ?? 'pause',
+    Monitor: nanoseconds(options.monitorMs ?? 1_000),
+    MaxFailureRatio: options.ratio ?? 0,
+    Order: options.order ?? 'stop-first',
   }
 }
 

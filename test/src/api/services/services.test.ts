@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MeshError } from '../../../../mesh/base/mesh-error.ts'
+import { toJson, typedBody } from '../../../../src/model/catalog-object.ts'
 import { startApi, type ApiServer } from '../../../support/api-server.ts'
 import { fullSpec, webSpec, type RenderedService } from '../service-spec.ts'
 
@@ -304,4 +305,22 @@ test('where host commands are denied, create and update accept only the built-in
       assert.match(text, /--allow-host-commands/)
     }
   }
+})
+
+test('rejects scaling a service that has a former label name, and names the new one', async () => {
+  await using server = await startApi()
+  const id = await create(server, webSpec)
+  // Stores the label as an earlier version did.
+  const stored = server.mesh.view().catalog.get('service', id) ?? assert.fail()
+  const body = typedBody('service', stored)
+  const Spec = { ...body.Spec, Labels: { 'mesh.ingress.8080.max-body': '1m' } }
+  const object = { ...stored, body: toJson({ ...body, Spec }) }
+  server.mesh.apply([{ kind: 'update', object, ifVersion: null }])
+
+  const { Version } = await inspect(server, id)
+  const scaled = { ...Spec, Mode: { Replicated: { Replicas: 2 } } }
+  const path = `/v1.50/services/${id}/update?version=${Version.Index}`
+  const { status, json } = await server.call('POST', path, scaled)
+  assert.equal(status, 501)
+  assert.match(messageOf(json), /max-body was renamed to mesh\.ingress\.8080\.max-body-size/)
 })

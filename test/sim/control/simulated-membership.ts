@@ -2,29 +2,31 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { Member, MemberState } from '../../../mesh/membership/types.ts'
-import type { Reach } from './reach.ts'
+import type { Connectivity } from './connectivity.ts'
 
-export interface ObservationsDeps {
+/** The parts of the simulation that the membership model uses. */
+export interface SimulatedMembershipDeps {
   readonly clock: Clock
   readonly random: Random
-  readonly reach: Reach
+  readonly connectivity: Connectivity
 }
 
-const reviewMs = 200
+const tickMs = 200
 const suspectMs = 600
 const deadMs = 2000
 
-/** Who sees whom alive, as SWIM finds out: a while after it happens, each for itself. */
-export class Observations {
-  readonly #deps: ObservationsDeps
+/** Models SWIM: each node marks an unreachable peer suspect and then dead, after its own delay. */
+export class SimulatedMembership {
+  readonly #deps: SimulatedMembershipDeps
   readonly #members = new Map<NodeId, Map<NodeId, Member>>()
   readonly #silentSinceMs = new Map<string, number>()
   readonly #listeners = new Map<NodeId, (members: readonly Member[]) => void>()
 
-  constructor(deps: ObservationsDeps) {
+  constructor(deps: SimulatedMembershipDeps) {
     this.#deps = deps
-    deps.clock.every(reviewMs, () => {
-      for (const node of deps.reach.nodes) if (deps.reach.isUp(node)) this.#look(node)
+    deps.clock.every(tickMs, () => {
+      for (const node of deps.connectivity.nodes)
+        if (deps.connectivity.isUp(node)) this.#updateMembers(node)
     })
   }
 
@@ -34,11 +36,12 @@ export class Observations {
     return () => this.#listeners.delete(node)
   }
 
-  /** Its process ended: the next one has seen nobody. */
+  /** Drops the member list of a node whose daemon has stopped. */
   forget(node: NodeId): void {
     this.#listeners.delete(node)
     this.#members.delete(node)
-    for (const other of this.#deps.reach.nodes) this.#silentSinceMs.delete(`${node} ${other}`)
+    for (const other of this.#deps.connectivity.nodes)
+      this.#silentSinceMs.delete(`${node} ${other}`)
   }
 
   #membersOf(node: NodeId): Map<NodeId, Member> {
@@ -47,10 +50,10 @@ export class Observations {
     return known
   }
 
-  #look(node: NodeId): void {
+  #updateMembers(node: NodeId): void {
     const members = this.#membersOf(node)
     const changed: Member[] = []
-    for (const other of this.#deps.reach.nodes) {
+    for (const other of this.#deps.connectivity.nodes) {
       const state = this.#stateOf(node, other)
       if (state === null || members.get(other)?.state === state) continue
       const member = memberOf(other, state)
@@ -60,11 +63,11 @@ export class Observations {
     if (changed.length > 0) this.#listeners.get(node)?.(changed)
   }
 
-  /** Null: who was never seen is not missed either. */
+  /** Returns null for a peer that the node has never seen. */
   #stateOf(node: NodeId, other: NodeId): MemberState | null {
-    const { clock, reach, random } = this.#deps
+    const { clock, connectivity, random } = this.#deps
     const pair = `${node} ${other}`
-    if (reach.reaches(node, other)) {
+    if (connectivity.reaches(node, other)) {
       this.#silentSinceMs.delete(pair)
       return 'alive'
     }
@@ -87,5 +90,5 @@ function memberOf(id: NodeId, state: MemberState): Member {
   return { id, state, incarnation: 1, sinceMs: 0, meta }
 }
 
-/** One for all ports: nobody dials it. */
+/** The same address serves for all ports, because nothing dials it. */
 export const addressOf = (node: NodeId): string => `10.0.0.${node.charCodeAt(1)}:1`

@@ -2,17 +2,21 @@ import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
 import { Catalog } from '../../../mesh/catalog/catalog.ts'
 import type { ApplyResult, CatalogDelta, Transaction } from '../../../mesh/catalog/types.ts'
 
-export interface Agreed {
+/** A transaction that was applied, with the catalog before and after it. */
+export interface Commit {
   readonly before: Catalog
   readonly after: Catalog
   readonly transaction: Transaction
 }
 
-/** What the managers agreed on, entry by entry: the real table, without the votes. */
-export class Agreement {
+/**
+ * The committed Raft log without the consensus: applies transactions and keeps every catalog
+ * version.
+ */
+export class CommittedLog {
   readonly #catalogs: Catalog[] = [Catalog.empty]
   readonly #deltas: CatalogDelta[] = []
-  readonly #listeners: ((agreed: Agreed) => void)[] = []
+  readonly #listeners: ((commit: Commit) => void)[] = []
 
   get index(): number {
     return this.#deltas.length
@@ -26,12 +30,12 @@ export class Agreement {
     return this.#catalogs[index] ?? Catalog.empty
   }
 
-  /** What the entry at this index changed. */
+  /** The changes of the entry at `index`. */
   delta(index: number): CatalogDelta | undefined {
     return this.#deltas[index - 1]
   }
 
-  onAgreed(listener: (agreed: Agreed) => void): void {
+  onCommit(listener: (commit: Commit) => void): void {
     this.#listeners.push(listener)
   }
 

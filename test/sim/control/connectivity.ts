@@ -1,13 +1,13 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 
-/** Who can talk to whom: machines of one side of a partition, with a daemon that runs. */
-export class Reach {
+/** Tracks which daemons can communicate: both must be up and on the same side of a partition. */
+export class Connectivity {
   readonly #side = new Map<NodeId, number>()
   readonly #up = new Set<NodeId>()
   readonly #listeners: (() => void)[] = []
   readonly #clock: Clock
-  readonly #apartMs = new Map<NodeId, number>()
+  readonly #disconnectedAtMs = new Map<NodeId, number>()
 
   constructor(nodes: readonly NodeId[], clock: Clock) {
     this.#clock = clock
@@ -26,33 +26,33 @@ export class Reach {
     return this.#up.has(node)
   }
 
-  /** Packets pass between the machines, whether daemons run there or not. */
-  isWired(one: NodeId, other: NodeId): boolean {
+  /** Whether packets pass between two machines, even if no daemon runs on them. */
+  isLinked(one: NodeId, other: NodeId): boolean {
     return this.#side.get(one) === this.#side.get(other)
   }
 
   reaches(one: NodeId, other: NodeId): boolean {
-    return this.isUp(one) && this.isUp(other) && this.isWired(one, other)
+    return this.isUp(one) && this.isUp(other) && this.isLinked(one, other)
   }
 
-  /** When this node was last without a daemon, or out of reach of others. */
-  lastApartMs(node: NodeId): number {
-    if (!this.isUp(node) || !this.isWhole) return this.#clock.monotonicMs()
-    return this.#apartMs.get(node) ?? Number.NEGATIVE_INFINITY
+  /** The last time at which this node's daemon was down or the network was partitioned. */
+  lastDisconnectedMs(node: NodeId): number {
+    if (!this.isUp(node) || !this.isFullyConnected) return this.#clock.monotonicMs()
+    return this.#disconnectedAtMs.get(node) ?? Number.NEGATIVE_INFINITY
   }
 
-  get isWhole(): boolean {
+  get isFullyConnected(): boolean {
     return new Set(this.#side.values()).size === 1
   }
 
   setUp(node: NodeId, isUp: boolean): void {
-    this.#apartMs.set(node, this.#clock.monotonicMs())
+    this.#disconnectedAtMs.set(node, this.#clock.monotonicMs())
     if (isUp) this.#up.add(node)
     else this.#up.delete(node)
     this.#changed()
   }
 
-  cutOff(nodes: readonly NodeId[]): void {
+  partition(nodes: readonly NodeId[]): void {
     for (const node of nodes) this.#side.set(node, 1)
     this.#changed()
   }
@@ -60,7 +60,7 @@ export class Reach {
   heal(): void {
     for (const node of this.nodes) {
       this.#side.set(node, 0)
-      this.#apartMs.set(node, this.#clock.monotonicMs())
+      this.#disconnectedAtMs.set(node, this.#clock.monotonicMs())
     }
     this.#changed()
   }
