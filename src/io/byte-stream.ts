@@ -1,4 +1,4 @@
-import type { CloseCause, Slab } from './loop.ts'
+import type { Address, CloseCause, Slab } from './loop.ts'
 
 /**
  * A full-duplex byte stream with back-pressure and half-close: a TCP socket or a tunnel stream. It
@@ -50,3 +50,16 @@ export type DialFailure =
   | { readonly kind: 'gone' }
   | { readonly kind: 'exhausted' }
   | { readonly kind: 'failed'; readonly cause: CloseCause }
+
+/** The URI scheme of HTTP requests on a connection: `https` if the ingress terminates TLS on it. */
+export type Scheme = 'http' | 'https'
+
+/** A client's connection as the proxy sees it: a plain socket, or a layer such as TLS above one. */
+export interface ClientStream extends ByteStream {
+  readonly remoteAddress: Address
+  /** The address that the client connected to. The first read may cost a system call. */
+  readonly localAddress: Address
+  readonly scheme: Scheme
+  /** Closes after everything that was sent, and discards further input. No event follows. */
+  close(): void
+}

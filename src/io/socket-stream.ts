@@ -1,4 +1,4 @@
-import type { DialHandler, ByteStream, StreamHandler } from './byte-stream.ts'
+import type { DialHandler, ByteStream, ClientStream, StreamHandler } from './byte-stream.ts'
 import type { Address, CloseCause, Conn, ConnectionHandler, Loop, Slab } from './loop.ts'
 import { isExhaustion, type ResourceExhaustion } from './resource-exhaustion.ts'
 
@@ -114,7 +114,8 @@ export interface ProxyHeaderResult {
 }
 
 /** A connection that a client opened to a listener. */
-export class DownstreamSocket extends SocketStream {
+export class DownstreamSocket extends SocketStream implements ClientStream {
+  readonly scheme = 'http'
   protected readonly conn: Conn
   #header: ProxyHeaderResult['header'] = null
   #rest: Uint8Array | null = null

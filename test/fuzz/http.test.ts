@@ -1,14 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Random } from '../../mesh/base/random.ts'
-import { BodyReader, type BodyForm } from '../../src/ingress/http/h1/body-reader.ts'
+import { describePeer, type ForwardingInfo } from '../../src/ingress/http/forwarding.ts'
+import { BodyReader } from '../../src/ingress/http/h1/body-reader.ts'
 import { HeadBuffer } from '../../src/ingress/http/h1/head-buffer.ts'
-import { HeadWriter } from '../../src/ingress/http/h1/head-writer.ts'
-import { RequestHead } from '../../src/ingress/http/h1/request-parser.ts'
-import { ResponseHead } from '../../src/ingress/http/h1/response-parser.ts'
-import { TrustedProxies } from '../../src/ingress/listener/trusted-proxies.ts'
-import { rewriteRequest, type Hop } from '../../src/ingress/http/h1/request-encoder.ts'
-import { rewriteResponse } from '../../src/ingress/http/h1/response-encoder.ts'
+import { encodeRequest } from '../../src/ingress/http/h1/request-encoder.ts'
+import { RequestParser } from '../../src/ingress/http/h1/request-parser.ts'
+import { encodeResponse } from '../../src/ingress/http/h1/response-encoder.ts'
+import { ResponseParser } from '../../src/ingress/http/h1/response-parser.ts'
+import type { BodyFormat } from '../../src/ingress/http/message.ts'
+import type { ByteBuffer } from '../../src/io/byte-buffer.ts'
 import { pick } from '../support/fuzz-mutations.ts'
 import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 import { Llhttp, type Reading, type ReadMessage } from './llhttp.ts'
@@ -18,21 +19,19 @@ import { Llhttp, type Reading, type ReadMessage } from './llhttp.ts'
  * it, and what we send on is exactly one message to Node's, with the same body.
  */
 const limitBytes = 16 * 1024
-const writer = new HeadWriter()
 const ascii = (text: string): Buffer => Buffer.from(text, 'latin1')
-const hop: Hop = {
-  host: '192.0.2.1',
-  trust: new TrustedProxies([]),
-  client: ascii('192.0.2.1'),
-  forwardedFor: ascii('for=192.0.2.1'),
-  ownHost: ascii('192.0.2.9'),
-  isTrusted: false,
+const forwarding: ForwardingInfo = {
+  peer: describePeer(
+    {
+      remoteAddress: { host: '192.0.2.1', port: 40_000 },
+      localAddress: { host: '192.0.2.9', port: 80 },
+      scheme: 'http',
+    },
+    new Set(),
+  ),
   via: ascii('mesh-svc-80'),
-}
-const toClient = {
-  knowsChunks: true,
-  staysOpen: true,
-  keepAlive: ascii('Connection: keep-alive\r\n'),
+  requestIdPrefix: ascii('id-'),
+  requestNumber: 1,
 }
 
 interface Sent extends ReadMessage {
@@ -45,7 +44,7 @@ interface Ours {
   readonly isRefused: boolean
 }
 
-type Head = RequestHead | ResponseHead
+type Head = RequestParser | ResponseParser
 
 /** What our parser makes of the same bytes, cut as a network would. */
 function readOurs(head: Head, pieces: readonly Uint8Array[]): Ours {
@@ -57,7 +56,7 @@ function readOurs(head: Head, pieces: readonly Uint8Array[]): Ours {
   const next = (): void => {
     message = null
     intake.begin(head, limitBytes)
-    if (head instanceof RequestHead) head.begin(limitBytes)
+    if (head instanceof RequestParser) head.begin(limitBytes, 'http')
     else head.begin(limitBytes, false)
   }
   next()
@@ -69,8 +68,8 @@ function readOurs(head: Head, pieces: readonly Uint8Array[]): Ours {
       }
       if (message === null) {
         const progress = intake.feed(bytes, at, bytes.length)
-        if (progress === 'more') break
-        if (progress !== 'whole') return { messages, isRefused: true }
+        if (progress === 'incomplete') break
+        if (progress !== 'complete') return { messages, isRefused: true }
         at = intake.endsAt
         message = begin(head)
         messages.push(message)
@@ -80,9 +79,10 @@ function readOurs(head: Head, pieces: readonly Uint8Array[]): Ours {
         const end = passing.read(bytes, at, bytes.length)
         assert.equal(data.read(bytes, at, bytes.length), end)
         if (end === null) return { messages, isRefused: true }
-        message.body += textOf(bytes, data.passing)
-        message.sent += textOf(bytes, passing.passing)
-        message.sent += passing.tail === null ? '' : Buffer.from(passing.tail).toString('latin1')
+        message.body += textOf(bytes, data.ranges)
+        message.sent += textOf(bytes, passing.ranges)
+        message.sent +=
+          passing.trailer === null ? '' : Buffer.from(passing.trailer).toString('latin1')
         at = end
       }
       message.isWhole = passing.isDone
@@ -92,28 +92,27 @@ function readOurs(head: Head, pieces: readonly Uint8Array[]): Ours {
   return { messages, isRefused: false }
 }
 
-const whole: BodyForm = { keepsChunks: true, keepsTrailers: true }
+const whole: BodyFormat = { keepsChunks: true, keepsTrailers: true }
 
 function begin(head: Head): Sent {
   const fields = head.fields
-  const line =
-    ascii('').toString() +
-    Buffer.from(fields.bytes).toString(
-      'latin1',
-      fields.base + fields.startFrom,
-      fields.base + fields.startTo,
-    )
+  const line = Buffer.from(fields.bytes).toString(
+    'latin1',
+    fields.base + fields.startFrom,
+    fields.base + fields.startTo,
+  )
   const common = { body: '', isWhole: false }
-  if (head instanceof RequestHead) {
+  if (head instanceof RequestParser) {
     const start = line.slice(0, line.lastIndexOf(' '))
-    const given = { writer, idPrefix: ascii('id-'), request: 1 }
-    const sent = textOf(rewriteRequest(head, hop, given).bytes, [0, writer.length])
+    const sent = latin1(encodeRequest(head, forwarding))
     return { ...common, start, sent, isLast: !head.wantsKeepAlive || head.connection.hasUpgrade }
   }
-  const sent = textOf(rewriteResponse(head, toClient, writer).bytes, [0, writer.length])
-  const isLast = head.status === 101 || (head.status >= 200 && !head.keepsAlive)
+  const sent = latin1(encodeResponse(head, true, 60_000))
+  const isLast = head.status === 101 || (head.status >= 200 && !head.isKeepAlive)
   return { ...common, start: String(head.status), sent, isLast }
 }
+
+const latin1 = ({ bytes, length }: ByteBuffer): string => textOf(bytes, [0, length])
 
 function textOf(bytes: Uint8Array, ranges: readonly number[]): string {
   let text = ''
@@ -158,7 +157,7 @@ function target(
   lines: readonly string[],
 ): FuzzTarget {
   const llhttp = new Llhttp(kind)
-  const head = kind === 'request' ? new RequestHead() : new ResponseHead()
+  const head = kind === 'request' ? new RequestParser() : new ResponseParser()
   const starts = messages.map((message) => message.slice(0, message.indexOf('\r\n')))
   const bodies = [
     '',

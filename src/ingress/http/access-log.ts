@@ -1,4 +1,5 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
+import type { RequestHead } from './message.ts'
 
 /**
  * The access log record of one request. It omits the query and all headers, because they may hold
@@ -81,3 +82,22 @@ export class AccessLog {
     this.#send(batch)
   }
 }
+
+const maxPathBytes = 512
+const questionMark = 0x3f
+
+/** Copies the method and the path for an `AccessLine`. The query is dropped, and a long path is cut. */
+export function describeRequest(head: RequestHead | null): Pick<AccessLine, 'method' | 'path'> {
+  if (head === null) return { method: '', path: '' }
+  const { bytes } = head.fields
+  const target = bytes.subarray(head.targetFrom, head.targetTo)
+  const queryAt = target.indexOf(questionMark)
+  const pathLength = queryAt < 0 ? target.length : queryAt
+  const path = latin1(target.subarray(0, Math.min(pathLength, maxPathBytes)))
+  return {
+    method: latin1(bytes.subarray(head.methodFrom, head.methodTo)),
+    path: pathLength > maxPathBytes ? `${path}…` : path || '/',
+  }
+}
+
+const latin1 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1')

@@ -1,6 +1,6 @@
 import { canonicalIp } from '../../../mesh/base/ip-address.ts'
 import { copyBytes } from '../../io/byte-buffer.ts'
-import { colon, hexValue, isRegNameByte, skip } from './char-classes.ts'
+import { colon, hexValue, isRegNameByte, skipWhile } from './char-classes.ts'
 
 const openBracket = 0x5b
 const closeBracket = 0x5d
@@ -25,9 +25,9 @@ export function isAuthority(bytes: Uint8Array, from: number, to: number): boolea
 }
 
 function endOfName(bytes: Uint8Array, from: number, to: number): number {
-  let at = skip(isRegNameByte, bytes, from, to)
+  let at = skipWhile(isRegNameByte, bytes, from, to)
   while (at + 2 < to && bytes[at] === percent && isHex(bytes[at + 1]) && isHex(bytes[at + 2])) {
-    at = skip(isRegNameByte, bytes, at + 3, to)
+    at = skipWhile(isRegNameByte, bytes, at + 3, to)
   }
   return at
 }
@@ -40,9 +40,9 @@ function endOfLiteral(bytes: Uint8Array, from: number, to: number): number {
 }
 
 function isIpv6(bytes: Uint8Array, from: number, to: number): boolean {
-  let isLast = to - from === lastLiteralLength
-  for (let at = from; isLast && at < to; at++) isLast = bytes[at] === lastLiteral[at - from]
-  if (isLast) return true
+  let isCached = to - from === lastLiteralLength
+  for (let at = from; isCached && at < to; at++) isCached = bytes[at] === lastLiteral[at - from]
+  if (isCached) return true
   const text = Buffer.from(bytes.subarray(from, to)).toString('latin1')
   if (!text.includes(':') || canonicalIp(text) === null) return false
   copyBytes(bytes, from, to, lastLiteral, 0)

@@ -1,4 +1,6 @@
-/** Bytes that the grammar of HTTP/1.1 names, and which of them may stand where. */
+// Byte constants and lookup tables for the HTTP grammar (RFC 9110 §5). A table holds 1 for each
+// byte
+// of its class, so that parsers can scan raw bytes without creating strings.
 export const cr = 0x0d
 export const lf = 0x0a
 export const space = 0x20
@@ -8,19 +10,22 @@ export const slash = 0x2f
 export const colon = 0x3a
 export const semicolon = 0x3b
 
-/** RFC 9110 `tchar`: names of methods, fields and codings. */
+/** RFC 9110 §5.6.2 `tchar`: the bytes of method names, field names and codings. */
 export const isTokenByte: Uint8Array = tableOf(/[!#$%&'*+.^_`|~0-9A-Za-z-]/)
 
-/** What may stand within a line: tab, printable ASCII and obs-text; other controls never. */
+/** The bytes allowed within a line: tab, printable ASCII and `obs-text`, but no other controls. */
 export const isTextByte: Uint8Array = tableOf(/[\t\x20-\x7e\x80-\xff]/)
 
-/** A request target: printable ASCII without a fragment. */
+/** The bytes of a request target: printable ASCII except space and `#`. */
 export const isTargetByte: Uint8Array = tableOf(/[!-"$-~]/)
 
 /** RFC 3986 `reg-name` without percent-encoding, and without the comma that separates list items. */
 export const isRegNameByte: Uint8Array = tableOf(/[A-Za-z0-9._~!$&'()*+;=-]/)
 
-/** For names of fields: lower case, and `_` is taken for `-`, as CGI and its heirs do. */
+/**
+ * Normalises a byte of a field name: lower case, and `_` becomes `-`, because CGI treats them
+ * alike.
+ */
 export const foldedByte: Uint8Array = Uint8Array.from({ length: 256 }, (_, byte) => {
   if (byte >= 0x41 && byte <= 0x5a) return byte + 0x20
   return byte === 0x5f ? 0x2d : byte
@@ -32,19 +37,25 @@ export const hexValue: Uint8Array = Uint8Array.from({ length: 256 }, (_, byte) =
   return digit < 0 || byte >= 0x80 ? 255 : digit
 })
 
+/** Whether a byte is optional whitespace (RFC 9110 §5.6.3). */
 export const isBlank = (byte: number | undefined): boolean => byte === space || byte === tab
 
-/** Where the first byte stands that a table does not allow; `to` when there is none. */
-export function skip(allowed: Uint8Array, bytes: Uint8Array, from: number, to: number): number {
+/** Returns the position of the first byte that is not in the table `allowed`, or `to`. */
+export function skipWhile(
+  allowed: Uint8Array,
+  bytes: Uint8Array,
+  from: number,
+  to: number,
+): number {
   let at = from
   while (at < to && allowed[bytes[at] ?? 0] === 1) at++
   return at
 }
 
-/** The same few slabs come again and again. */
+/** A cache, because the same few slabs are parsed repeatedly. */
 const wordViews = new WeakMap<Uint8Array, DataView>()
 
-/** The same bytes, to be read four at a time. */
+/** Returns a view for reading `bytes` four at a time. */
 export function wordsOf(bytes: Uint8Array): DataView {
   const known = wordViews.get(bytes)
   if (known !== undefined) return known
@@ -54,8 +65,8 @@ export function wordsOf(bytes: Uint8Array): DataView {
 }
 
 /**
- * Passes over printable ASCII, four bytes at a time, and may stop short of its end. The high bit of
- * a byte below 0x20 is set by the subtraction, that of 0x7f by the addition.
+ * Skips printable ASCII four bytes at a time, and may stop up to three bytes early. The subtraction
+ * sets the high bit of a byte below 0x20, and the addition sets that of 0x7f.
  */
 export function skipPrintable(words: DataView, from: number, to: number): number {
   let at = from
@@ -66,6 +77,7 @@ export function skipPrintable(words: DataView, from: number, to: number): number
   return at
 }
 
+/** Encodes `text` with one byte for each character. */
 export const ascii = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text, 'latin1'))
 
 function tableOf(pattern: RegExp): Uint8Array {

@@ -5,20 +5,21 @@ import {
   type HttpCount,
 } from '../../wire/ingress-counts.ts'
 
-/** What has happened at a port, or at one task behind it. Numbers only: counting makes no objects. */
+/** The request statistics of an upstream or of one of its hosts. Recording does not allocate. */
 export class HttpCounters {
   requests = 0
   inFlight = 0
   retries = 0
   ejections = 0
   latencySumMs = 0
-  /** By the first digit of the status: 1xx at 1, … 5xx at 5. */
+  /** Responses by the first digit of the status: 1xx at index 1, 5xx at index 5. */
   readonly statusClasses = new Float64Array(6)
-  /** As many as bounds, and one: not cumulative. */
+  /** One bucket for each of `latencyBoundsMs`, and one for the rest. They are not cumulative. */
   readonly latencies = new Float64Array(latencyBoundsMs.length + 1)
+  /** In the order of `failureKinds`. */
   readonly failures = new Float64Array(failureKinds.length)
 
-  answered(status: number, latencyMs: number): void {
+  recordResponse(status: number, latencyMs: number): void {
     const at = Math.floor(status / 100)
     this.statusClasses[at] = (this.statusClasses[at] ?? 0) + 1
     this.latencySumMs += latencyMs
@@ -27,13 +28,13 @@ export class HttpCounters {
     this.latencies[bucket] = (this.latencies[bucket] ?? 0) + 1
   }
 
-  failed(kind: FailureKind): void {
+  recordFailure(kind: FailureKind): void {
     const at = failureKinds.indexOf(kind)
     this.failures[at] = (this.failures[at] ?? 0) + 1
   }
 
-  /** A copy that can be sent to another thread. */
-  count(): HttpCount {
+  /** Returns a copy that can be sent to another thread. */
+  snapshot(): HttpCount {
     const { requests, inFlight, retries, ejections, latencySumMs } = this
     return {
       requests,

@@ -1,385 +1,525 @@
-import { isServerError, type HostFailure } from '../../routing/outlier-detector.ts'
-import type { ByteStream } from '../../io/byte-stream.ts'
-import type { ByteBuffer } from '../../io/byte-buffer.ts'
+import { assert } from '../../../mesh/base/assert.ts'
+import type { ByteStream, DialFailure } from '../../io/byte-stream.ts'
 import type { Slab } from '../../io/loop.ts'
-import type { DownstreamSocket } from '../../io/socket-stream.ts'
-import type { UpstreamHost } from './upstream-host.ts'
-import { BodyReader, type BodyForm } from './h1/body-reader.ts'
+import type { Endpoint } from '../../routing/route-table.ts'
 import type { FailureKind } from '../../wire/ingress-counts.ts'
-import type { HttpPort } from './http-port.ts'
-import type { SavedHead } from './h1/saved-head.ts'
-import type { MessageWriter } from './h1/message-writer.ts'
-import type { LocalReply } from './local-reply.ts'
-import { RetryBuffer } from './retry-buffer.ts'
-import type { RequestHead } from './h1/request-parser.ts'
-import type { ResponseHead } from './h1/response-parser.ts'
-import { rewriteInterim, rewriteResponse, type ClientSide } from './h1/response-encoder.ts'
 import {
-  UpstreamConnector,
+  Connector,
+  type ConnectFailure,
   type ConnectorHandler,
-  type NoUpstreamReason,
-} from './upstream-connector.ts'
+  type StreamDialHandler,
+} from '../upstream/connector.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import { resolveRoute, type Listener, type Route } from '../upstream/route-index.ts'
+import { describeRequest, type AccessLine } from './access-log.ts'
+import { isForwardingLoop, resolveClientAddress, type ForwardingInfo } from './forwarding.ts'
+import type { HttpContext } from './http-context.ts'
+import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
+import { localReplies, type LocalReply } from './local-reply.ts'
+import type { BodyData, BodyFormat, BufferSlice, RequestHead, ResponseHead } from './message.ts'
+import { RetryBuffer } from './retry-buffer.ts'
 import type {
+  DownstreamStream,
+  EncodedHead,
   ResponseHandler,
-  LossCause,
-  BufferSlice,
-  UpstreamConnection,
-} from './h1/upstream-connection.ts'
-import type { WaitingFor } from './timeouts.ts'
+  StreamResetReason,
+  UpstreamStream,
+} from './streams.ts'
+import { requestTimeoutMs, ticksPerTimeout, type WaitState } from './timeouts.ts'
 
-/** Why a request got no answer from a task. */
-export interface Refusal extends LocalReply {
-  readonly kind: FailureKind
+type Mutable<T> = { -readonly [Key in keyof T]: T[Key] }
+
+/** The part of an access log line that is known before the request ends. */
+type PendingAccessLine = Mutable<Pick<AccessLine, 'method' | 'path' | 'status' | 'answeredAfterMs'>>
+
+/** How often a request may be sent, including the first time. */
+const maxAttempts = 3
+
+const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>> = {
+  'no-service': localReplies.noService,
+  'no-task': localReplies.noTask,
+  connect: localReplies.connectFailed,
+  exhausted: localReplies.exhausted,
+  reset: localReplies.upstreamReset,
 }
 
-/** The client's connection, as one exchange sees it. */
-export interface ExchangeHost {
-  readonly client: DownstreamSocket
-  readonly out: MessageWriter
-  /** Whose request it is, as far as proxies are believed. */
-  readonly asker: string
-  /** Its FIN has come. */
-  readonly isClientEnded: boolean
-  /** What the head of this answer has to say about the client's connection. */
-  clientSide(head: ResponseHead): ClientSide
-  /** The request's body may come, or come on. */
-  onReady(): void
-  /** Something was passed on. */
-  onProgress(): void
-  /** No answer has begun. */
-  onRefused(refusal: Refusal): void
-  /** The answer has begun, and will not be whole: the client gets what there is of it, then a reset. */
-  cutShort(): void
-  /** The answer is whole; the request perhaps not. */
-  onDone(): void
-  /** The two connections are one from here on. */
-  onJoined(upstream: ByteStream, rest: BufferSlice | null): void
-}
-
-const attemptsMax = 3
-
-/**
- * One request and its answer: passes both bodies on as they come, and asks another task when that is
- * safe. Reused from request to request of a client's connection.
- */
-export class Exchange implements ResponseHandler, ConnectorHandler {
-  readonly body = new BodyReader()
-  isRunning = false
-  /** The final answer's head is on its way to the client. */
-  isAnswered = false
-  isClientFull = false
-  isUpstreamFull = false
-  /** Looks since the last sign of life, or since one found that bytes had been taken. */
-  quietLooks = 0
-  /** Of the answer's body, so far. */
-  answerBytes = 0
-  /** Whom it was last sent to; stays when it is over. */
-  backend: UpstreamHost | null = null
-  readonly #host: ExchangeHost
-  readonly #port: HttpPort
-  readonly #seeker: UpstreamConnector
-  #upstream: UpstreamConnection | null = null
-  #backend: UpstreamHost | null = null
-  /** As the task gets it. */
-  #head: SavedHead | null = null
-  readonly #question = { isHead: false, wantsUpgrade: false, maxHeadBytes: 0 }
-  readonly #form = { keepsChunks: true, keepsTrailers: false }
-  #knowsInterim = false
-  /** The client holds its body back until the task has said something. */
-  #awaitsContinue = false
-  readonly #replay = new RetryBuffer()
-  #attempts = 0
-  #startedAtMs = 0
-  #takenBytes = 0
-  /** How the last upstream connection was lost, for the log. */
-  #lossDetail = ''
-
-  constructor(host: ExchangeHost, port: HttpPort) {
-    this.#host = host
-    this.#port = port
-    this.#seeker = new UpstreamConnector(host.client, port, this)
-  }
-
-  begin(head: RequestHead, rewritten: ByteBuffer, maxHeadBytes: number): void {
-    this.isRunning = true
-    this.isAnswered = false
-    this.isUpstreamFull = false
-    this.answerBytes = 0
-    this.backend = null
-    this.body.begin(head.framing)
-    this.#head = this.#port.heads.keep(rewritten)
-    this.#question.isHead = head.isHead
-    this.#question.wantsUpgrade = head.wantsUpgrade
-    this.#question.maxHeadBytes = maxHeadBytes
-    this.#form.keepsTrailers = head.acceptsTrailers
-    this.#knowsInterim = head.minor === 1
-    this.#replay.begin(head.isIdempotent)
-    this.#awaitsContinue = head.expectsContinue
-    this.#attempts = 1
-    this.#startedAtMs = this.#port.nowMs()
-    this.#port.counters.requests += 1
-    this.#port.counters.inFlight += 1
-    this.#port.budget.recordRequest()
-    this.#seeker.begin(head.isIdempotent, this.#host.asker)
-  }
-
-  /** A task waits for more of the body. */
-  get takesBody(): boolean {
-    return this.#upstream !== null && !this.body.isDone && !this.isUpstreamFull
-  }
-
-  /** What the request waits for, for whoever looks at the clock. */
-  get waitsFor(): WaitingFor {
-    if (this.#upstream === null) return 'task'
-    if (this.isClientFull) return 'client'
-    if (this.isUpstreamFull) return 'room'
-    if (!this.body.isDone && !this.#isBodyHeldBack()) return 'body'
-    if (!this.body.isDone && !this.isAnswered) return 'continue'
-    if (!this.isAnswered) return this.#host.isClientEnded ? 'answer-in-doubt' : 'answer'
-    return this.#host.isClientEnded ? 'answer-body-in-doubt' : 'answer-body'
-  }
-
-  /** Whoever takes what waits for it is there, however slowly it does. */
-  countIdleTicks(): number {
-    const before = this.#takenBytes
-    this.#takenBytes = this.#host.client.ackedBytes + (this.#upstream?.takenBytes ?? 0)
-    const hasMoved = this.quietLooks > 0 && this.#takenBytes !== before
-    this.quietLooks = hasMoved ? 1 : this.quietLooks + 1
-    return this.quietLooks
-  }
-
-  /** Sends on what comes of the request's body; what does not belong to it comes back. */
-  feed({ slab, offset, length }: BufferSlice): BufferSlice | 'malformed' | null {
-    const { loop } = this.#port.deps
-    const memory = loop.bytesOf(slab)
-    const end = this.body.read(memory, offset, offset + length)
-    if (end === null) {
-      loop.release(slab)
-      return 'malformed'
-    }
-    this.#replay.keep(memory, this.body)
-    const restLength = offset + length - end
-    // A copy: the slab goes with the body.
-    const rest = restLength === 0 ? null : loop.wrap(memory.slice(end, offset + length))
-    const hasRoom = this.#upstream?.out.forward(slab, this.body) ?? true
-    if (!hasRoom) this.isUpstreamFull = true
-    return rest === null ? null : { slab: rest, offset: 0, length: restLength }
-  }
-
-  /** Nothing more will come of it. */
-  abort(kind: FailureKind): void {
-    if (!this.isRunning) return
-    this.#seeker.cancel()
-    this.#upstream?.reset()
-    this.#backend?.ejection.recordCancel()
-    if (kind === 'answer-timeout') this.#blame('loss')
-    this.#port.counters.failed(kind)
-    this.#backend?.counters.failed(kind)
-    this.#end()
-  }
-
-  /** The client has taken what it was sent. */
-  clientDrained(): void {
-    if (!this.isClientFull) return
-    this.isClientFull = false
-    this.#upstream?.resume()
-  }
-
-  onFound(upstream: UpstreamConnection, backend: UpstreamHost): void {
-    this.#upstream = upstream
-    this.#backend = backend
-    this.backend = backend
-    backend.counters.requests += 1
-    upstream.ask(this.#question, this)
-    if (this.#head !== null) upstream.out.head(this.#head)
-    for (const piece of this.#replay.pieces) upstream.out.bytes(piece)
-    this.#host.onReady()
-    // Whatever of the body was there already went along with the head.
-    if (this.#upstream === upstream && !upstream.out.flush()) this.isUpstreamFull = true
-    if (this.#upstream === upstream) upstream.resume()
-  }
-
-  onNothing(because: NoUpstreamReason): void {
-    const failure = this.#seeker.lastFailure
-    if (failure !== null) this.report(refusals[because], `connect: ${failure.cause}`, failure.task)
-    else this.report(refusals[because], because === 'lost' ? this.#lossDetail : 'no reachable task')
-    this.#refuse(refusals[because])
-  }
-
-  onInterim(head: ResponseHead): void {
-    if (head.status === 100 && this.#awaitsContinue) {
-      this.#awaitsContinue = false
-      this.#host.onProgress()
-    }
-    if (!this.#knowsInterim) return
-    this.#host.out.head(rewriteInterim(head, this.#port.writer))
-    this.#host.out.flush()
-  }
-
-  onAnswer(head: ResponseHead): BodyForm {
-    this.#count(head.status)
-    this.isAnswered = true
-    const side = this.#host.clientSide(head)
-    this.#host.out.head(rewriteResponse(head, side, this.#port.writer))
-    this.#host.onProgress()
-    this.#form.keepsChunks = side.knowsChunks
-    return this.#form
-  }
-
-  onAnswerBody(slab: Slab, body: BodyReader): void {
-    this.answerBytes = body.dataBytes
-    if (!this.#host.out.forward(slab, body)) {
-      this.isClientFull = true
-      this.#upstream?.pause()
-    }
-    this.#host.onProgress()
-  }
-
-  onAnswered(): void {
-    this.#host.out.flush()
-    const upstream = this.#upstream
-    const backend = this.#backend
-    if (upstream !== null && backend !== null) this.#giveBack(upstream, backend)
-    this.#end()
-    this.#host.onDone()
-  }
-
-  onUpgraded(head: ResponseHead, end: ByteStream, rest: BufferSlice | null): void {
-    this.#count(101)
-    this.isAnswered = true
-    this.#host.out.head(rewriteResponse(head, this.#host.clientSide(head), this.#port.writer))
-    this.#host.out.flush()
-    // Counts as in flight for as long as the two are joined.
-    this.#upstream = null
-    this.#host.onJoined(end, rest)
-  }
-
-  /** After `onJoined`, once both ends are closed. */
-  left(): void {
-    this.#end()
-  }
-
-  onRoom(): void {
-    if (!this.isUpstreamFull) return
-    this.isUpstreamFull = false
-    this.#host.onReady()
-  }
-
-  onLost(cause: LossCause): void {
-    const upstream = this.#upstream
-    const backend = this.#backend
-    if (upstream === null || backend === null) return
-    // To close what was idle is a server's good right, and no sign that it does badly.
-    const isFine = upstream.isReused && !upstream.hasAnswerBegun && cause !== 'malformed'
-    if (!isFine) this.#blame('loss')
-    const isUnanswered = !upstream.hasAnswerBegun && cause !== 'malformed'
-    this.#lossDetail = cause === 'malformed' ? upstream.problem : lossDetails[cause]
-    if (isUnanswered && this.#mayRepeat()) {
-      this.#repeat(backend, isFine)
-      return
-    }
-    if (this.isAnswered) {
-      this.abort('broken-answer')
-      this.#host.cutShort()
-      return
-    }
-    const refusal = cause === 'malformed' ? refusals.malformed : refusals.lost
-    this.report(refusal, this.#lossDetail)
-    this.#refuse(refusal)
-  }
-
-  /** Reports a response of the ingress's own to the log, which throttles it. */
-  report({ status, because }: LocalReply, detail: string, task = this.backend?.task): void {
-    const { listener, deps } = this.#port
-    if (listener !== undefined)
-      deps.onGatewayError(listener, { status, reason: because, detail, task })
-  }
-
-  #isBodyHeldBack(): boolean {
-    return this.#awaitsContinue && this.body.dataBytes === 0
-  }
-
-  #count(status: number): void {
-    const nowMs = this.#port.nowMs()
-    const latencyMs = nowMs - this.#startedAtMs
-    this.#port.counters.answered(status, latencyMs)
-    this.#backend?.counters.answered(status, latencyMs)
-    if (isServerError(status)) {
-      this.#backend?.latency.observeError(latencyMs, nowMs)
-      this.#blame('error')
-    } else {
-      this.#backend?.latency.observe(latencyMs, nowMs)
-      this.#backend?.ejection.recordSuccess()
-    }
-  }
-
-  #mayRepeat(): boolean {
-    if (!this.#replay.isPossible || this.#attempts >= attemptsMax) return false
-    return this.#port.budget.tryRetry(this.#port.nowMs())
-  }
-
-  #repeat(backend: UpstreamHost, isBackendFine: boolean): void {
-    this.#attempts += 1
-    this.#port.counters.retries += 1
-    backend.counters.retries += 1
-    this.#letGo()
-    this.isUpstreamFull = false
-    this.#seeker.again(backend, isBackendFine)
-  }
-
-  #blame(failure: HostFailure): void {
-    const backend = this.#backend
-    if (!backend?.ejection.recordFailure(this.#port.nowMs(), failure)) return
-    backend.counters.ejections += 1
-    this.#port.counters.ejections += 1
-  }
-
-  #giveBack(upstream: UpstreamConnection, backend: UpstreamHost): void {
-    const nowMs = this.#port.nowMs()
-    const isKept = upstream.isReusable && this.body.isDone && this.#port.isWanted(backend)
-    if (isKept && backend.isShared) backend.give(upstream, nowMs)
-    else backend.close(upstream, nowMs)
-  }
-
-  #refuse(refusal: Refusal): void {
-    this.#port.counters.failed(refusal.kind)
-    this.#backend?.counters.failed(refusal.kind)
-    this.#end()
-    this.#host.onRefused(refusal)
-  }
-
-  #end(): void {
-    if (!this.isRunning) return
-    this.isRunning = false
-    this.isUpstreamFull = false
-    this.#port.counters.inFlight -= 1
-    this.#letGo()
-    this.#replay.forget()
-    if (this.#head !== null) this.#port.heads.giveKept(this.#head)
-    this.#head = null
-  }
-
-  #letGo(): void {
-    if (this.#backend !== null) this.#backend.counters.inFlight -= 1
-    this.#backend = null
-    this.#upstream = null
-  }
-}
-
-const lossDetails = {
+const resetDetails = {
   closed: 'the task closed the connection before the response head was complete',
   reset: 'the connection to the task was reset or lost',
 } as const
 
-const refusals = {
-  'no-service': { status: 404, because: 'no service here any more', kind: 'no-task' },
-  'no-task': { status: 503, because: 'no task of this service is ready', kind: 'no-task' },
-  connect: { status: 502, because: 'no task accepts a connection', kind: 'connect' },
-  exhausted: {
-    status: 503,
-    because: 'this node is out of descriptors, local ports or memory',
-    kind: 'exhausted',
-  },
-  lost: { status: 502, because: 'the task went away unanswered', kind: 'broken-answer' },
-  malformed: { status: 502, because: 'the task sent no valid answer', kind: 'broken-answer' },
-} as const satisfies Record<string, Refusal>
+/**
+ * Proxies one HTTP request and its response, like Envoy's router filter. It resolves the route,
+ * obtains an upstream stream, forwards both bodies with back-pressure, retries where that is safe,
+ * and otherwise sends a local reply. It does not parse or write any HTTP version.
+ *
+ * A downstream stream reuses its exchange for each request, so that a request does not allocate.
+ */
+export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStream> {
+  readonly #downstream: DownstreamStream
+  readonly #context: HttpContext
+  readonly #connector: Connector<UpstreamStream>
+  readonly #retryBuffer = new RetryBuffer()
+  readonly #forwarding: Mutable<ForwardingInfo>
+  #listener: Listener
+  #route: Route
+  #upstream: HttpUpstream
+  /** The host that is being dialled or has the request. It counts the request as in flight. */
+  #host: UpstreamHost | null = null
+  /** The last host that received the request, for logs. */
+  #lastHost: UpstreamHost | null = null
+  #stream: UpstreamStream | null = null
+  /** Null unless a request is in flight. */
+  #head: EncodedHead | null = null
+  #clientAddress = ''
+  #isIdempotent = false
+  /** The client expects 100 Continue, and the task has not sent it yet. */
+  #awaitsContinue = false
+  #isUpstreamBlocked = false
+  /** The head of the final response was sent, so a local reply is no longer possible. */
+  #hasResponded = false
+  #attempts = 0
+  #startedAtMs = 0
+  #responseBytes = 0
+  /** Timeout checks since the last progress, and the acknowledged bytes at the last check. */
+  #idleTicks = 0
+  #ackedBytes = 0
+  /** Null if the request is not sampled for the access log. */
+  #accessLine: PendingAccessLine | null = null
+  /** The last failed dial and the cause of the last upstream reset, for the log. */
+  #dialFailure: { readonly task: string; readonly cause: string } | null = null
+  #resetDetail = ''
+
+  constructor(downstream: DownstreamStream, listener: Listener, context: HttpContext) {
+    this.#downstream = downstream
+    this.#context = context
+    this.#connector = new Connector(downstream.connection, context.deps, this)
+    this.#listener = listener
+    this.#route = resolveRoute(listener)
+    this.#upstream = context.upstreamOf(this.#route.upstream)
+    this.#forwarding = {
+      peer: downstream.peer,
+      via: this.#upstream.via,
+      requestIdPrefix: context.requestIdPrefix,
+      requestNumber: 0,
+    }
+  }
+
+  // Called by the downstream codec.
+
+  /** Whether an upstream stream is ready for the request body. */
+  get isConnected(): boolean {
+    return this.#stream !== null
+  }
+
+  /** Starts a request. `head` is not used after the call returns. */
+  onRequestHead(head: RequestHead, listener: Listener): void {
+    this.#begin(head, listener)
+    const rejection = this.#checkRequest(head)
+    if (rejection !== null) return this.#reject(rejection)
+    const upstream = this.#upstream
+    this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
+    this.#isIdempotent = head.isIdempotent
+    this.#awaitsContinue = head.expectsContinue
+    this.#retryBuffer.begin(head.isIdempotent)
+    this.#attempts = 1
+    this.#dialFailure = null
+    upstream.counters.requests += 1
+    upstream.counters.inFlight += 1
+    upstream.retryBudget.recordRequest()
+    this.#connector.connect(this.#route, upstream.balancer, this.#clientAddress)
+  }
+
+  /** Responds to a request whose head was invalid or did not arrive in time. */
+  onInvalidRequest(reply: LocalReply, listener: Listener): void {
+    this.#begin(null, listener)
+    this.#reject(reply)
+  }
+
+  /** Forwards a part of the request body, and takes ownership of the slab. Requires `isConnected`. */
+  onRequestData(slab: Slab, body: BodyData): void {
+    assert(this.#stream !== null, 'request data is read only while an upstream stream is connected')
+    this.#retryBuffer.append(this.#context.deps.loop.bytesOf(slab), body)
+    if (!this.#stream.sendData(slab, body)) this.#pauseRequest()
+    const { maxBodyBytes } = this.#route.options
+    if (maxBodyBytes !== null && body.dataBytes > maxBodyBytes) this.fail(localReplies.bodyTooLarge)
+  }
+
+  onDownstreamDrained(): void {
+    this.#stream?.resume()
+  }
+
+  /** Call this once when the downstream stream has ended, after `abort` if that was a failure. */
+  onDownstreamClosed(isResponseComplete: boolean): void {
+    this.#finish()
+    this.#writeAccessLog(isResponseComplete)
+  }
+
+  /** Aborts the request and sends `reply`. If the response has begun, it resets the client instead. */
+  fail(reply: LocalReply): void {
+    this.abort(reply.kind)
+    if (this.#hasResponded) this.#downstream.reset()
+    else this.#sendLocalReply(reply)
+  }
+
+  /** Cancels the upstream side of a request in flight, and counts the failure. */
+  abort(kind: FailureKind): void {
+    if (this.#head === null) return
+    this.#stream?.reset()
+    this.#host?.outlierDetector.recordCancel()
+    if (kind === 'answer-timeout' && this.#host !== null) {
+      this.#upstream.recordHostFailure(this.#host, 'loss')
+    }
+    this.#recordFailure(kind)
+    this.#finish()
+  }
+
+  // Timeouts. The downstream codec owns the timer.
+
+  /** The delay until the next `checkTimeout`, which is infinite if no timeout applies. */
+  get timeoutTickMs(): number {
+    const timeoutMs = requestTimeoutMs(this.#waitState, this.#listener.options, this.#route.options)
+    return timeoutMs / ticksPerTimeout
+  }
+
+  markActive(): void {
+    this.#idleTicks = 0
+  }
+
+  /** Fails the request if it has made no progress for its timeout. Returns whether it did. */
+  checkTimeout(): boolean {
+    // A peer that reads slowly causes no event for a long time, but its acknowledged bytes grow.
+    const previous = this.#ackedBytes
+    this.#ackedBytes = this.#downstream.connection.ackedBytes + (this.#stream?.ackedBytes ?? 0)
+    const hasProgressed = this.#idleTicks > 0 && this.#ackedBytes !== previous
+    this.#idleTicks = hasProgressed ? 1 : this.#idleTicks + 1
+    if (this.#idleTicks < ticksPerTimeout) return false
+    this.#onTimeout()
+    return true
+  }
+
+  // Called by the connector.
+
+  acquireHost(endpoint: Endpoint, hasProxyHeader: boolean): UpstreamStream | null {
+    const host = this.#upstream.hostOf(endpoint)
+    this.#host = host
+    host.counters.inFlight += 1
+    host.outlierDetector.recordAttempt()
+    // A PROXY header describes one client, so such a connection cannot be shared.
+    host.isPoolable = !hasProxyHeader
+    // A retry dials: if the task has closed one idle connection, it may have closed the others too.
+    if (hasProxyHeader || this.#attempts > 1) return null
+    return host.pool.acquire(this.#context.nowMs(), this.#isIdempotent)
+  }
+
+  releaseHost(): void {
+    if (this.#host !== null) this.#host.counters.inFlight -= 1
+    this.#host = null
+    this.#stream = null
+  }
+
+  dial(
+    endpoint: Endpoint,
+    request: DialRequest,
+    handler: StreamDialHandler<UpstreamStream>,
+  ): CancelDial {
+    const { deps, upstreamCodec } = this.#context
+    const host = this.#requireHost()
+    return deps.dialer.dial(endpoint, request, {
+      onOpen: (stream) => handler.onOpen(upstreamCodec.createStream(stream, deps.loop, host.pool)),
+      onFailed: (failure) => {
+        this.#recordDialFailure(host, failure)
+        handler.onFailed(failure)
+      },
+    })
+  }
+
+  onConnected(stream: UpstreamStream): void {
+    assert(this.#head !== null, 'the connector is closed when the request ends')
+    this.#stream = stream
+    this.#lastHost = this.#requireHost()
+    this.#lastHost.counters.requests += 1
+    stream.sendHead(this.#head, this.#listener.options.maxHeadBytes, this)
+    for (const chunk of this.#retryBuffer.chunks) stream.sendSaved(chunk)
+    // This forwards buffered body data together with the head. It may also end the request.
+    this.#downstream.resume()
+    if (this.#stream === stream && !stream.flush()) this.#pauseRequest()
+    if (this.#stream === stream) stream.resume()
+  }
+
+  onConnectFailed(failure: ConnectFailure): void {
+    const reply = connectFailureReplies[failure]
+    const dial = this.#dialFailure
+    if (dial !== null) this.#logGatewayError(reply, `connect: ${dial.cause}`, dial.task)
+    else this.#logGatewayError(reply, failure === 'reset' ? this.#resetDetail : 'no reachable task')
+    this.#reject(reply)
+  }
+
+  // Called by the upstream codec.
+
+  onInterim(head: ResponseHead): void {
+    if (head.status === 100 && this.#awaitsContinue) {
+      this.#awaitsContinue = false
+      this.#downstream.restartTimeout()
+    }
+    this.#downstream.sendInterim(head)
+  }
+
+  onResponseHead(head: ResponseHead): BodyFormat {
+    this.#recordResponse(head.status)
+    const format = this.#downstream.sendHead(head)
+    this.#downstream.restartTimeout()
+    return format
+  }
+
+  onResponseData(slab: Slab, body: BodyData): void {
+    this.#responseBytes = body.dataBytes
+    if (!this.#downstream.sendData(slab, body)) this.#stream?.pause()
+    this.#downstream.restartTimeout()
+  }
+
+  onResponseEnd(): void {
+    if (this.#stream !== null) this.#releaseStream(this.#stream, this.#requireHost())
+    this.#finish()
+    this.#writeAccessLog(true)
+    this.#downstream.end()
+  }
+
+  /** The request counts as in flight until `onDownstreamClosed`. */
+  onUpgrade(head: ResponseHead, connection: ByteStream, rest: BufferSlice | null): void {
+    this.#recordResponse(head.status)
+    this.#stream = null
+    this.#downstream.upgrade(head, connection, rest)
+  }
+
+  onUpstreamDrained(): void {
+    if (!this.#isUpstreamBlocked) return
+    this.#isUpstreamBlocked = false
+    this.#downstream.resume()
+  }
+
+  onUpstreamReset(reason: StreamResetReason): void {
+    const stream = this.#stream
+    if (stream === null) return
+    const host = this.#requireHost()
+    const hasNoResponse = !stream.hasResponseBegun && reason !== 'malformed'
+    // A server may close an idle connection at any time, so that does not count against it.
+    const wasIdleClose = hasNoResponse && stream.isReused
+    if (!wasIdleClose) this.#upstream.recordHostFailure(host, 'loss')
+    this.#resetDetail = reason === 'malformed' ? stream.protocolError : resetDetails[reason]
+    if (hasNoResponse && this.#acquireRetry()) {
+      this.#retry(host, wasIdleClose)
+    } else if (this.#hasResponded) {
+      this.abort('broken-answer')
+      this.#downstream.resetAfterFlush()
+    } else {
+      const reply =
+        reason === 'malformed' ? localReplies.malformedResponse : localReplies.upstreamReset
+      this.#logGatewayError(reply, this.#resetDetail)
+      this.#reject(reply)
+    }
+  }
+
+  /** Resolves the route and resets the state. `head` is null if the request has no valid head. */
+  #begin(head: RequestHead | null, listener: Listener): void {
+    const context = this.#context
+    const { peer } = this.#downstream
+    this.#listener = listener
+    this.#route = resolveRoute(listener)
+    this.#upstream = context.upstreamOf(this.#route.upstream)
+    this.#forwarding.via = this.#upstream.via
+    this.#forwarding.requestNumber = context.nextRequestNumber()
+    this.#clientAddress = head === null ? peer.address : resolveClientAddress(head.fields, peer)
+    this.#startedAtMs = context.nowMs()
+    this.#lastHost = null
+    this.#hasResponded = false
+    this.#responseBytes = 0
+    const every = listener.options.accessLogEvery
+    if (every !== null && context.deps.random.below(every) === 0) {
+      this.#accessLine = { ...describeRequest(head), status: 0, answeredAfterMs: null }
+    }
+  }
+
+  /** Returns the reply for a valid request that must not be forwarded, or null. */
+  #checkRequest({ fields, maxForwards, framing }: RequestHead): LocalReply | null {
+    if (isForwardingLoop(fields, this.#upstream.via)) return localReplies.loopDetected
+    if (maxForwards === 0) return localReplies.maxForwardsReached
+    const { maxBodyBytes } = this.#route.options
+    const isTooLarge =
+      maxBodyBytes !== null && typeof framing === 'number' && framing > maxBodyBytes
+    return isTooLarge ? localReplies.bodyTooLarge : null
+  }
+
+  #requireHost(): UpstreamHost {
+    assert(this.#host !== null, 'a host is acquired before it is dialled or used')
+    return this.#host
+  }
+
+  #pauseRequest(): void {
+    this.#isUpstreamBlocked = true
+    this.#downstream.pause()
+  }
+
+  get #waitState(): WaitState {
+    const { isSendBlocked, isHalfClosed, requestBody } = this.#downstream
+    if (this.#stream === null) return 'connect'
+    if (isSendBlocked) return 'downstream-drain'
+    if (this.#isUpstreamBlocked) return 'upstream-drain'
+    if (!requestBody.isDone) {
+      if (!this.#awaitsContinue || requestBody.dataBytes > 0) return 'request-body'
+      if (!this.#hasResponded) return 'continue'
+    }
+    if (!this.#hasResponded) return isHalfClosed ? 'half-closed-head' : 'response-head'
+    return isHalfClosed ? 'half-closed-body' : 'response-body'
+  }
+
+  #onTimeout(): void {
+    switch (this.#waitState) {
+      case 'request-body':
+        return this.fail(localReplies.bodyTimeout)
+      case 'continue':
+        if (this.#route.options.answerTimeoutMs !== null) return this.#onResponseTimeout()
+        return this.fail(localReplies.bodyTimeout)
+      case 'downstream-drain':
+      case 'half-closed-body':
+        this.abort('client-timeout')
+        return this.#downstream.reset()
+      case 'upstream-drain':
+      case 'response-head':
+      case 'half-closed-head':
+      case 'response-body':
+        return this.#onResponseTimeout()
+      case 'connect':
+    }
+  }
+
+  #onResponseTimeout(): void {
+    if (this.#hasResponded) return this.fail(localReplies.responseTimeout)
+    const timeoutMs = this.#route.options.answerTimeoutMs
+    // Without a timeout label, only a client that has sent FIN gets here. The task is not at fault.
+    const [reply, detail] =
+      timeoutMs === null
+        ? [localReplies.halfCloseTimeout, 'no response yet, and the client has closed its side']
+        : [localReplies.responseTimeout, `no response within response-timeout (${timeoutMs} ms)`]
+    this.#logGatewayError(reply, detail)
+    this.fail(reply)
+  }
+
+  /** Returns whether the request may be sent again. If so, it has been charged to the retry budget. */
+  #acquireRetry(): boolean {
+    if (!this.#retryBuffer.isRetryable || this.#attempts >= maxAttempts) return false
+    return this.#upstream.retryBudget.tryRetry(this.#context.nowMs())
+  }
+
+  #retry(host: UpstreamHost, allowsSameHost: boolean): void {
+    this.#attempts += 1
+    this.#upstream.counters.retries += 1
+    host.counters.retries += 1
+    this.#isUpstreamBlocked = false
+    this.#connector.reconnect(allowsSameHost)
+  }
+
+  #releaseStream(stream: UpstreamStream, host: UpstreamHost): void {
+    const isClean = stream.isReusable && this.#downstream.requestBody.isDone
+    const isPooled = isClean && host.isPoolable && !host.isDraining && !this.#context.isDraining
+    if (isPooled) host.pool.release(stream, this.#context.nowMs())
+    else host.pool.close(stream, this.#context.nowMs())
+  }
+
+  /** Ends a request that has no open upstream stream and no response with a local reply. */
+  #reject(reply: LocalReply): void {
+    this.#recordFailure(reply.kind)
+    this.#finish()
+    this.#sendLocalReply(reply)
+  }
+
+  #sendLocalReply(reply: LocalReply): void {
+    this.#logStatus(reply.status)
+    this.#writeAccessLog(true)
+    this.#downstream.sendLocalReply(reply, this.#requestId)
+  }
+
+  /** Releases what a request in flight holds. It does nothing if there is none. */
+  #finish(): void {
+    if (this.#head === null) return
+    this.#head.release()
+    this.#head = null
+    this.#isUpstreamBlocked = false
+    this.#upstream.counters.inFlight -= 1
+    this.#connector.close()
+    this.#retryBuffer.clear()
+  }
+
+  // Statistics and logs.
+
+  get #requestId(): string {
+    return this.#context.formatRequestId(this.#forwarding.requestNumber)
+  }
+
+  /** Rounded to a tenth of a millisecond. */
+  get #elapsedMs(): number {
+    return Math.round((this.#context.nowMs() - this.#startedAtMs) * 10) / 10
+  }
+
+  #recordResponse(status: number): void {
+    this.#hasResponded = true
+    const latencyMs = this.#context.nowMs() - this.#startedAtMs
+    this.#upstream.recordResponse(this.#requireHost(), status, latencyMs)
+    this.#logStatus(status)
+  }
+
+  #recordFailure(kind: FailureKind): void {
+    this.#upstream.counters.recordFailure(kind)
+    if (!this.#connector.isConnecting) this.#host?.counters.recordFailure(kind)
+  }
+
+  #recordDialFailure(host: UpstreamHost, failure: DialFailure): void {
+    const cause = failure.kind === 'failed' ? failure.cause : failure.kind
+    this.#dialFailure = { task: host.task, cause }
+    if (failure.kind !== 'failed') return host.outlierDetector.recordCancel()
+    host.counters.recordFailure('connect')
+    this.#upstream.recordHostFailure(host, 'refusal')
+  }
+
+  #logGatewayError(
+    { status, reason }: LocalReply,
+    detail: string,
+    task = this.#lastHost?.task,
+  ): void {
+    const { serviceName: service, port, isRemoved } = this.#route.upstream
+    if (isRemoved) return
+    const error = { service, port, status, reason, detail, ...(task !== undefined && { task }) }
+    this.#context.deps.onGatewayError(error)
+  }
+
+  #logStatus(status: number): void {
+    if (this.#accessLine === null) return
+    this.#accessLine.status = status
+    this.#accessLine.answeredAfterMs = this.#elapsedMs
+  }
+
+  #writeAccessLog(isResponseComplete: boolean): void {
+    const line = this.#accessLine
+    if (line === null) return
+    this.#accessLine = null
+    const { accessLog, clock } = this.#context.deps
+    const durationMs = this.#elapsedMs
+    accessLog.add({
+      startedAtMs: clock.nowMs() - durationMs,
+      requestId: this.#requestId,
+      service: this.#route.upstream.serviceName,
+      port: this.#listener.port,
+      client: this.#clientAddress,
+      method: line.method,
+      path: line.path,
+      status: line.status,
+      bytesIn: this.#downstream.requestBody.dataBytes,
+      bytesOut: this.#responseBytes,
+      answeredAfterMs: line.answeredAfterMs,
+      durationMs,
+      task: this.#lastHost?.task ?? null,
+      taskNode: this.#lastHost?.node ?? null,
+      isWhole: isResponseComplete,
+    })
+  }
+}

@@ -1,98 +1,110 @@
-import type { ListenerConfig } from '../../routing/route-table.ts'
-import type { Address } from '../../io/loop.ts'
-import type { DownstreamSocket } from '../../io/socket-stream.ts'
+import type { ClientStream } from '../../io/byte-stream.ts'
 import { IndexedSet } from '../../io/indexed-set.ts'
-import type { TrustedProxies } from '../listener/trusted-proxies.ts'
-import { ClientConnection } from './h1/client-connection.ts'
-import { HttpPort, type HttpDeps } from './http-port.ts'
-import { ascii } from './char-classes.ts'
-import type { Hop } from './h1/request-encoder.ts'
+import { listenerTaskKey, type KeyedHttpCount } from '../../wire/ingress-counts.ts'
+import type { Listener } from '../upstream/route-index.ts'
+import { describePeer, type TrustedAddresses } from './forwarding.ts'
+import { DownstreamConnection } from './h1/downstream-connection.ts'
+import { h1UpstreamCodec } from './h1/upstream-connection.ts'
+import { HttpContext, type HttpDeps } from './http-context.ts'
 
-/** Time-outs are as exact as this: one look at all connections instead of a timer for each. */
-const sweepMs = 100
+/** The resolution of all HTTP timeouts. One periodic sweep is cheaper than a timer per connection. */
+const sweepIntervalMs = 100
 
-export interface Guest {
-  readonly client: DownstreamSocket
-  readonly listener: ListenerConfig
-  readonly trust: TrustedProxies
+/** An accepted connection of an HTTP listener. */
+export interface HttpClient {
+  readonly stream: ClientStream
+  readonly listener: Listener
+  readonly trustedProxies: TrustedAddresses
 }
 
-/** One published port that speaks HTTP/1.1, and everyone who came in through it. */
+/**
+ * The entry point of one worker's HTTP proxy. It gives each client connection a codec, drives the
+ * timeouts of connections and pools, and applies route changes to the upstreams.
+ */
 export class HttpConnectionManager {
-  readonly #port: HttpPort
-  readonly #connections = new IndexedSet<ClientConnection>()
-  #endSweep: (() => void) | null = null
+  readonly context: HttpContext
+  readonly #connections = new IndexedSet<DownstreamConnection>()
+  #cancelSweep: (() => void) | null = null
 
-  constructor(port: number, deps: HttpDeps) {
-    this.#port = new HttpPort(port, deps)
+  constructor(deps: HttpDeps) {
+    this.context = new HttpContext(deps, h1UpstreamCodec)
   }
 
   get openConnections(): number {
     return this.#connections.size
   }
 
-  /** What has happened here, and at each task. */
-  get port(): HttpPort {
-    return this.#port
-  }
-
-  begin({ client, listener, trust }: Guest, onFinished: () => void): void {
-    const hop = hopOf(client, trust, this.#port.via(listener.serviceId))
-    const connection = new ClientConnection({ client, listener, hop }, this.#port, (finished) => {
-      this.#connections.delete(finished)
-      onFinished()
+  /** Serves requests on a connection, and calls `onClosed` once when it has ended. */
+  serve({ stream, listener, trustedProxies }: HttpClient, onClosed: () => void): void {
+    const client = { stream, listener, peer: describePeer(stream, trustedProxies) }
+    const connection = new DownstreamConnection(client, this.context, () => {
+      this.#connections.delete(connection)
+      onClosed()
     })
     this.#connections.add(connection)
-    this.#endSweep ??= this.#port.deps.clock.every(sweepMs, () => this.#sweep())
+    this.#cancelSweep ??= this.context.deps.clock.every(sweepIntervalMs, () => this.#sweep())
     connection.start()
   }
 
-  /** The table has changed, or a task drains. */
-  routesChanged(): void {
-    this.#port.closeStray()
+  /** Returns the counters of the upstreams in the current table, and those of their hosts. */
+  counts(): { readonly http: KeyedHttpCount[]; readonly httpTasks: KeyedHttpCount[] } {
+    const http: KeyedHttpCount[] = []
+    const httpTasks: KeyedHttpCount[] = []
+    for (const { key, counters, hosts } of this.context.upstreams.values()) {
+      const upstream = this.context.deps.routes.upstream(key)
+      if (upstream === undefined) continue
+      http.push({ id: key, ...counters.snapshot() })
+      for (const host of hosts) {
+        httpTasks.push({ id: listenerTaskKey(upstream, host.task), ...host.counters.snapshot() })
+      }
+    }
+    return { http, httpTasks }
   }
 
-  /** The ingress ends: every answer says so, and whoever is idle is let go. */
-  finish(): void {
-    this.#port.isEnding = true
-    for (const connection of this.#connections) connection.finish()
-    this.#port.closeStray()
+  /** Call this when the route table changes or a task starts draining. */
+  onRoutesChanged(): void {
+    const { upstreams, deps } = this.context
+    for (const [key, upstream] of upstreams) {
+      upstream.updateHosts()
+      if (deps.routes.upstream(key) === undefined && upstream.isUnused) upstreams.delete(key)
+    }
   }
 
-  /** Resets everybody. */
+  /** Starts a graceful shutdown: responses carry `Connection: close`, and idle connections end soon. */
+  drain(): void {
+    this.context.isDraining = true
+    for (const connection of this.#connections) connection.restartTimeout()
+    for (const { hosts } of this.context.upstreams.values()) {
+      for (const { pool } of hosts) pool.closeIdle(this.context.nowMs())
+    }
+  }
+
+  /** Resets all downstream and upstream connections. */
   stop(): void {
-    this.#endSweep?.()
-    this.#endSweep = null
+    this.#stopSweep()
     for (const connection of this.#connections) connection.reset()
-    this.#port.resetAll()
+    for (const { hosts } of this.context.upstreams.values()) {
+      for (const { pool } of hosts) pool.resetAll()
+    }
   }
 
   #sweep(): void {
-    const nowMs = this.#port.nowMs()
+    const nowMs = this.context.nowMs()
     for (const connection of this.#connections) {
-      if (nowMs >= connection.deadlineMs) connection.expire()
+      if (nowMs >= connection.deadlineMs) connection.onDeadline()
     }
-    const isIdle = this.#port.sweep(nowMs)
-    if (!isIdle || this.#connections.size > 0) return
-    this.#endSweep?.()
-    this.#endSweep = null
+    let isIdle = this.#connections.size === 0
+    for (const { hosts } of this.context.upstreams.values()) {
+      for (const host of hosts) {
+        host.pool.sweep(nowMs)
+        isIdle &&= host.isUnused
+      }
+    }
+    if (isIdle) this.#stopSweep()
   }
-}
 
-function hopOf(client: DownstreamSocket, trust: TrustedProxies, via: Uint8Array): Hop {
-  const { host } = client.remoteAddress
-  const node = host.includes(':') ? `"[${host}]"` : host
-  return {
-    client: ascii(host),
-    forwardedFor: ascii(`for=${node}`),
-    ownHost: ascii(authorityOf(client.localAddress)),
-    host,
-    trust,
-    isTrusted: trust.has(host),
-    via,
+  #stopSweep(): void {
+    this.#cancelSweep?.()
+    this.#cancelSweep = null
   }
-}
-
-function authorityOf({ host, port }: Address): string {
-  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }

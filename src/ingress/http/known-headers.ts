@@ -1,6 +1,6 @@
 import { ascii, foldedByte } from './char-classes.ts'
 
-/** Fields that mean something to a proxy. All others pass as they are. */
+/** Codes for the header fields that the proxy interprets. All others are forwarded unchanged. */
 export const field = {
   other: 0,
   host: 1,
@@ -17,7 +17,7 @@ export const field = {
   proxyAuthorization: 12,
   proxyAuthenticationInfo: 13,
   http2Settings: 14,
-  /** Becomes HTTP_PROXY in the environment of a CGI. */
+  /** Never forwarded: a CGI program would see it as `HTTP_PROXY` ("httpoxy", CVE-2016-5385). */
   proxy: 15,
   forwarded: 16,
   xForwardedFor: 17,
@@ -35,12 +35,13 @@ export const field = {
   xForwardedOther: 28,
 } as const
 
+/** A value of `field`. */
 export type FieldCode = (typeof field)[keyof typeof field]
 
-/** Set beside a code when the name was spelt with `_`: some readers take it for the real one. */
-export const confusable = 0x80
+/** Set in a code if the name has `_` for `-`. Some servers treat such a name as the real one. */
+export const confusableFlag = 0x80
 
-interface Known {
+interface KnownHeader {
   readonly code: FieldCode
   readonly name: Uint8Array
 }
@@ -76,14 +77,16 @@ const names: Readonly<Record<Exclude<keyof typeof field, 'other' | 'xForwardedOt
 }
 const forwardedPrefix = ascii('x-forwarded-')
 
-const longest = Math.max(...Object.values(names).map((name) => name.length))
-const knownByLength: readonly (readonly Known[])[] = Array.from({ length: longest + 1 }, (_, at) =>
-  Object.entries(names)
-    .filter(([, name]) => name.length === at)
-    .map(([key, name]) => ({ code: field[key as keyof typeof names], name: ascii(name) })),
+const maxNameLength = Math.max(...Object.values(names).map((name) => name.length))
+const knownByLength: readonly (readonly KnownHeader[])[] = Array.from(
+  { length: maxNameLength + 1 },
+  (_, at) =>
+    Object.entries(names)
+      .filter(([, name]) => name.length === at)
+      .map(([key, name]) => ({ code: field[key as keyof typeof names], name: ascii(name) })),
 )
 
-/** What the name between `from` and `to` means, perhaps with `confusable`. */
+/** Returns the code of the field name between `from` and `to`, possibly with `confusableFlag`. */
 export function fieldCode(bytes: Uint8Array, from: number, to: number): number {
   for (const { code, name } of knownByLength[to - from] ?? []) {
     const match = matchFolded(bytes, from, name)
@@ -94,14 +97,14 @@ export function fieldCode(bytes: Uint8Array, from: number, to: number): number {
   return match === null ? field.other : field.xForwardedOther | match
 }
 
-/** Null when it is another name; 0 or `confusable` when it is this one. */
+/** Returns 0 or `confusableFlag` if the bytes match `name`, and null otherwise. */
 function matchFolded(bytes: Uint8Array, from: number, name: Uint8Array): number | null {
   let flag = 0
-  // From the end: names of one length often begin alike.
+  // Compare from the end, because names of equal length often share a prefix.
   for (let at = name.length - 1; at >= 0; at--) {
     const byte = bytes[from + at] ?? 0
     if (foldedByte[byte] !== name[at]) return null
-    if (byte === 0x5f) flag = confusable
+    if (byte === 0x5f) flag = confusableFlag
   }
   return flag
 }

@@ -1,56 +1,64 @@
+// The responses that the proxy generates itself, which Envoy calls local replies.
 import { STATUS_CODES } from 'node:http'
-import { ascii } from './char-classes.ts'
-import type { HeadProblem } from './h1/request-parser.ts'
+import type { FailureKind } from '../../wire/ingress-counts.ts'
 
-type OwnStatus = 200 | 400 | 404 | 408 | 413 | 414 | 417 | 431 | 501 | 502 | 503 | 504 | 505 | 508
-
+/** A response that the proxy generates instead of forwarding one from a task. */
 export interface LocalReply {
-  readonly status: OwnStatus
-  /** For people; of our words only. */
-  readonly because: string
+  readonly status: number
+  /** Shown to the client. It is a constant, and never contains bytes of the request. */
+  readonly reason: string
+  /** The failure counter that the reply increments. */
+  readonly kind: FailureKind
 }
 
-export const closeField = ascii('Connection: close\r\n')
+const reply = (status: number, kind: FailureKind, reason: string): LocalReply => ({
+  status,
+  reason,
+  kind,
+})
 
-export const verdicts = {
-  slowHead: { status: 408, because: 'the head took too long' },
-  slowBody: { status: 408, because: 'the body took too long' },
-  badBody: { status: 400, because: 'the body is malformed' },
-  shortBody: { status: 400, because: 'the body was cut short' },
-  tooLarge: { status: 413, because: 'the body is larger than this service takes' },
-  slowTask: { status: 504, because: 'the task took too long' },
-  loop: { status: 508, because: 'this request has been here before' },
-  lastHop: { status: 200, because: 'this is as far as it goes' },
-} as const satisfies Record<string, LocalReply>
-
-interface OwnAnswer extends LocalReply {
-  readonly requestId: string
-  readonly isHead: boolean
-  /** `Connection: …`, with its CRLF. */
-  readonly connection: Uint8Array
+/** The replies to an invalid request head, by status. */
+export const invalidHeadReplies = {
+  400: reply(400, 'bad-request', 'the request head is malformed'),
+  414: reply(414, 'bad-request', 'the request target is too long'),
+  417: reply(417, 'bad-request', 'only the expectation 100-continue is supported'),
+  431: reply(431, 'bad-request', 'the request head is too large'),
+  501: reply(501, 'bad-request', 'the method or transfer coding is not supported'),
+  505: reply(505, 'bad-request', 'only HTTP/1.1 and HTTP/1.0 are supported'),
 }
 
-export const headProblems: Readonly<Record<Exclude<HeadProblem, 0>, string>> = {
-  400: 'the head is malformed',
-  414: 'the target is too long',
-  417: 'only 100-continue can be expected',
-  431: 'the head is too large',
-  501: 'this method or coding is not implemented',
-  505: 'only HTTP/1.1 and HTTP/1.0 are spoken here',
+const responseTimeoutReason = 'the task did not respond in time'
+
+/** All other replies, by cause. */
+export const localReplies = {
+  headTimeout: reply(408, 'client-timeout', 'the request head did not arrive in time'),
+  bodyTimeout: reply(408, 'client-timeout', 'the request body did not arrive in time'),
+  malformedBody: reply(400, 'bad-request', 'the request body is malformed'),
+  truncatedBody: reply(400, 'client-gone', 'the request body is incomplete'),
+  bodyTooLarge: reply(413, 'bad-request', 'the request body exceeds the limit of this service'),
+  loopDetected: reply(508, 'bad-request', 'the request has already passed through this port'),
+  maxForwardsReached: reply(200, 'bad-request', 'Max-Forwards is 0'),
+  responseTimeout: reply(504, 'answer-timeout', responseTimeoutReason),
+  halfCloseTimeout: reply(504, 'client-timeout', responseTimeoutReason),
+  noService: reply(404, 'no-task', 'the service no longer publishes this port'),
+  noTask: reply(503, 'no-task', 'no task of this service is ready'),
+  connectFailed: reply(502, 'connect', 'no task accepts a connection'),
+  exhausted: reply(503, 'exhausted', 'this node is out of descriptors, local ports or memory'),
+  upstreamReset: reply(502, 'broken-answer', 'the task closed the connection without a response'),
+  malformedResponse: reply(502, 'broken-answer', 'the task sent an invalid response'),
 }
 
-/** An answer that comes from the entry itself. */
-export function encodeOwnAnswer(answer: OwnAnswer): Uint8Array {
-  const { status, because, requestId, isHead, connection } = answer
-  const title = `${status} ${STATUS_CODES[status]}`
-  const body = `${title}: ${because} (request ${requestId})\n`
-  const head = [
-    `HTTP/1.1 ${title}`,
-    'Content-Type: text/plain; charset=utf-8',
-    'Cache-Control: no-store',
-    `Content-Length: ${body.length}`,
-    `X-Request-Id: ${requestId}`,
-  ]
-  const lines = ascii(`${head.join('\r\n')}\r\n`)
-  return Buffer.concat([lines, connection, ascii(isHead ? '\r\n' : `\r\n${body}`)])
+/** Returns the header fields and the plain-text body of a reply, for a codec to encode. */
+export function renderLocalReply(
+  { status, reason }: LocalReply,
+  requestId: string,
+): { readonly fields: Readonly<Record<string, string>>; readonly body: string } {
+  const body = `${status} ${STATUS_CODES[status]}: ${reason} (request ${requestId})\n`
+  const fields = {
+    'Content-Type': 'text/plain; charset=utf-8',
+    'Cache-Control': 'no-store',
+    'Content-Length': String(body.length),
+    'X-Request-Id': requestId,
+  }
+  return { fields, body }
 }

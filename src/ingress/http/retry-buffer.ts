@@ -1,34 +1,37 @@
-import type { BodyReader } from './h1/body-reader.ts'
-import { empty } from './h1/empty.ts'
+import { clearList, type BodyData } from './message.ts'
 
-/** More of a body than this is not kept. */
-const bytesMax = 64 * 1024
+/** A request with a larger body is not retried once the task has received more than this. */
+const maxBodyBytes = 64 * 1024
 
-/** What a task was sent of a request's body, as long as another one may be sent the same. */
+/** Keeps a copy of a request body, so that the request can be sent to another task. */
 export class RetryBuffer {
-  readonly pieces: Uint8Array[] = []
-  isPossible = false
+  /** The body as it was sent so far. */
+  readonly chunks: Uint8Array[] = []
+  isRetryable = false
 
-  /** RFC 9110 §9.2.2: what was perhaps done may be done again only if that makes no difference. */
+  /**
+   * Starts a request. Only an idempotent one is retried, because the first task may already have
+   * processed it (RFC 9110 §9.2.2).
+   */
   begin(isIdempotent: boolean): void {
-    this.isPossible = isIdempotent
+    this.isRetryable = isIdempotent
   }
 
-  /** What the body has just read of this memory. */
-  keep(memory: Uint8Array, { dataBytes, passing, tail }: BodyReader): void {
-    if (!this.isPossible) return
-    if (dataBytes > bytesMax) {
-      this.isPossible = false
-      this.forget()
+  /** Copies the part of the body that was just read from `bytes`. */
+  append(bytes: Uint8Array, { dataBytes, ranges, trailer }: BodyData): void {
+    if (!this.isRetryable) return
+    if (dataBytes > maxBodyBytes) {
+      this.isRetryable = false
+      this.clear()
       return
     }
-    for (let at = 0; at < passing.length; at += 2) {
-      this.pieces.push(memory.slice(passing[at] ?? 0, passing[at + 1] ?? 0))
+    for (let at = 0; at < ranges.length; at += 2) {
+      this.chunks.push(bytes.slice(ranges[at] ?? 0, ranges[at + 1] ?? 0))
     }
-    if (tail !== null) this.pieces.push(tail)
+    if (trailer !== null) this.chunks.push(trailer)
   }
 
-  forget(): void {
-    empty(this.pieces)
+  clear(): void {
+    clearList(this.chunks)
   }
 }

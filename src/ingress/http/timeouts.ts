@@ -1,76 +1,64 @@
-type AllOptions = import('../../routing/route-table.ts').ListenerConfig['options']
+// Selects the timeout of a request from what the request is waiting for.
+import type { ListenerOptions, RouteOptions } from '../../routing/route-table.ts'
 
 /**
- * What a request in progress waits for. `room`: the task to read more of the request body.
- * `continue`: the task's 100 Continue, or else the body. The two `in-doubt` states apply after the
- * client's FIN: it may have half-closed or be gone, and only sending it data would tell.
+ * What a request in progress is waiting for.
+ *
+ * - `continue`: the task's 100 Continue, or the body if the client sends it anyway.
+ * - `upstream-drain`, `downstream-drain`: the task or the client to read what was sent to it.
+ * - `half-closed-…`: as `response-…`, but after the client's FIN. The client may have half-closed or
+ *   may be gone, and only sending it data would show which.
  */
-export type WaitingFor =
-  | 'task'
-  | 'body'
+export type WaitState =
+  | 'connect'
+  | 'request-body'
   | 'continue'
-  | 'room'
-  | 'answer'
-  | 'answer-in-doubt'
-  | 'client'
-  | 'answer-body'
-  | 'answer-body-in-doubt'
+  | 'upstream-drain'
+  | 'downstream-drain'
+  | 'response-head'
+  | 'response-body'
+  | 'half-closed-head'
+  | 'half-closed-body'
 
-/** Beyond what `Keep-Alive` promises: a request that is on its way meets an open connection. */
-const keepAliveGraceMs = 2000
+/** A timeout is checked in this many steps, so that a peer that reads slowly counts as active. */
+export const ticksPerTimeout = 4
+
 /**
- * Limits after the client's FIN if no `response-timeout` is set. Without them, every abandoned long poll
- * or event stream would hold two sockets for as long as its task stays silent.
+ * Limits after the client's FIN if no `response-timeout` is set. Without them, every abandoned long
+ * poll or event stream would hold two sockets for as long as its task stays silent.
  */
 const halfClosedHeadMs = 60_000
 const halfClosedBodyMs = 15_000
 
-const endingIdleMs = 1000
-/** A connection on which something waits to be taken is looked at this often in its time. */
-export const looks = 4
-
-/** Whoever still sends has not read our last word yet: a reset would take it away. */
-const lingerQuietMs = 5000
-const lingerMs = 30_000
-
-/** How long a connection may be without a request. */
-export function idleWaitMs(
-  options: AllOptions,
-  given: { readonly isNew: boolean; readonly isEnding: boolean },
-): number {
-  if (given.isEnding) return endingIdleMs
-  return given.isNew ? options.headTimeoutMs : options.keepAliveTimeoutMs + keepAliveGraceMs
-}
-
-/** Until when what still comes is read and dropped, if nothing more does. */
-export function lingerDeadlineMs(sinceMs: number, nowMs: number): number {
-  return Math.min(nowMs + lingerQuietMs, sinceMs + lingerMs)
-}
-
-/** How long a WebSocket or a response body may be idle: without limit, unless a label sets one. */
-export function joinedWaitMs({ idleTimeoutMs }: AllOptions): number {
+/** Returns how long a WebSocket or a response body may be idle. Without a label there is no limit. */
+export function streamIdleTimeoutMs({ idleTimeoutMs }: ListenerOptions): number {
   return idleTimeoutMs || Number.POSITIVE_INFINITY
 }
 
-export function exchangeWaitMs(options: AllOptions, waitsFor: WaitingFor): number {
-  switch (waitsFor) {
-    case 'task':
-      // The search has limits of its own.
+/** Returns how long a request may stay in `state` without progress. The result may be infinite. */
+export function requestTimeoutMs(
+  state: WaitState,
+  listener: ListenerOptions,
+  route: RouteOptions,
+): number {
+  switch (state) {
+    case 'connect':
+      // The connector has its own timeouts.
       return Number.POSITIVE_INFINITY
-    case 'body':
-    case 'client':
-      return options.bodyTimeoutMs
+    case 'request-body':
+    case 'downstream-drain':
+      return listener.bodyTimeoutMs
     case 'continue':
       // Never unlimited: any client could evade the body timeout with `Expect: 100-continue`.
-      return options.answerTimeoutMs ?? options.bodyTimeoutMs
-    case 'room':
-    case 'answer':
-      return options.answerTimeoutMs ?? Number.POSITIVE_INFINITY
-    case 'answer-in-doubt':
-      return options.answerTimeoutMs ?? halfClosedHeadMs
-    case 'answer-body':
-      return joinedWaitMs(options)
-    case 'answer-body-in-doubt':
-      return Math.min(options.answerTimeoutMs ?? halfClosedBodyMs, joinedWaitMs(options))
+      return route.answerTimeoutMs ?? listener.bodyTimeoutMs
+    case 'upstream-drain':
+    case 'response-head':
+      return route.answerTimeoutMs ?? Number.POSITIVE_INFINITY
+    case 'half-closed-head':
+      return route.answerTimeoutMs ?? halfClosedHeadMs
+    case 'response-body':
+      return streamIdleTimeoutMs(listener)
+    case 'half-closed-body':
+      return Math.min(route.answerTimeoutMs ?? halfClosedBodyMs, streamIdleTimeoutMs(listener))
   }
 }

@@ -2,14 +2,15 @@ import { InvariantError, unreachable } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
-import type { DialHandler } from '../../io/byte-stream.ts'
 import type { Loop } from '../../io/loop.ts'
 import { exhaustionAdvice, type ResourceExhaustion } from '../../io/resource-exhaustion.ts'
 import { applyRouteDelta } from '../../routing/route-delta.ts'
-import type { Endpoint, ListenerConfig, RouteTable } from '../../routing/route-table.ts'
+import type { RouteTable } from '../../routing/route-table.ts'
+import { listenerKey } from '../../wire/ingress-counts.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import { AccessLog } from '../http/access-log.ts'
-import type { GatewayError } from '../http/http-port.ts'
+import { HttpConnectionManager } from '../http/http-connection-manager.ts'
+import type { GatewayError } from '../http/http-context.ts'
 import {
   bindKey,
   dataPathAddress,
@@ -18,30 +19,23 @@ import {
   type PortKey,
 } from '../listener/bind-address.ts'
 import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
-import { TcpListenerManager } from '../listener/tcp-listener-manager.ts'
-import { cachedListenerKey, PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
-import type { Dialer } from '../tcp/relay.ts'
+import { ListenerManager } from '../listener/listener-manager.ts'
+import { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
+import { TcpListener } from '../tcp/tcp-listener.ts'
 import type { SecureChannels } from '../tls/secure-channel.ts'
 import { WindowPool } from '../tunnel/flow-control.ts'
 import { TunnelPool } from '../tunnel/tunnel-pool.ts'
 import { TunnelServer } from '../tunnel/tunnel-server.ts'
 import type { DatagramLoop } from '../udp/datagram-loop.ts'
-import type { FlowDialHandler } from '../udp/datagram-stream.ts'
-import type { FlowDialer } from '../udp/flow.ts'
-import { UdpListenerManager } from '../udp/udp-listener-manager.ts'
-import { ActiveConnections } from '../upstream/active-connections.ts'
-import { ConnectTimeout } from '../upstream/connect-timeout.ts'
-import { LoadBalancer } from '../upstream/load-balancer.ts'
-import {
-  defaultConnectTimeoutMs,
-  LocalDialer,
-  type CancelDial,
-  type DialRequest,
-} from '../upstream/local-dialer.ts'
+import { UdpListener } from '../udp/udp-listener.ts'
+import { ClusterDialer, type Dialer } from '../upstream/dialer.ts'
+import { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
+import { LocalDialer } from '../upstream/local-dialer.ts'
 import { RouteIndex } from '../upstream/route-index.ts'
 import { DrainTracker } from './drain-tracker.ts'
 import type { FromWorker, IngressWorkerOptions, ToWorker } from './worker-message.ts'
 
+/** Dependencies of `IngressWorker`. */
 export interface IngressWorkerDeps {
   readonly loop: Loop
   readonly datagrams: DatagramLoop
@@ -49,36 +43,37 @@ export interface IngressWorkerDeps {
   readonly clock: Clock
   readonly random: Random
   readonly limiter: ConnectionLimiter
+  /** Sends a message to the main thread. */
   readonly send: (message: FromWorker) => void
 }
 
-const countersPeriodMs = 1000
-const finishLookMs = 20
-/** For a peer to say that its own dial of a task has failed. */
-const answerMarginMs = 500
-const nothing: CancelDial = () => {}
+const countersIntervalMs = 1000
+/** During a graceful shutdown, how often the worker checks whether all connections have ended. */
+const finishPollMs = 20
 
-/** What one worker does: the published ports, the tunnels both ways, and the tasks of this node. */
-export class IngressWorker implements Dialer, FlowDialer {
+/**
+ * The data plane of one worker thread. It wires the listeners, the HTTP proxy, the dialers and both
+ * directions of the tunnels together, and applies the messages of the main thread to them.
+ */
+export class IngressWorker {
   readonly #options: IngressWorkerOptions
   readonly #deps: IngressWorkerDeps
   readonly #routes = new RouteIndex()
-  readonly #ports = new TrafficStatsMap()
-  readonly #tasks = new TrafficStatsMap()
-  readonly #peers = new PeerStatsMap()
-  readonly #taskDialer: LocalDialer
-  readonly #entrances: TcpListenerManager
-  readonly #udpEntrances: UdpListenerManager
-  readonly #server: TunnelServer
-  readonly #pool: TunnelPool
+  readonly #listenerStats = new TrafficStatsMap()
+  readonly #taskStats = new TrafficStatsMap()
+  readonly #peerStats = new PeerStatsMap()
+  readonly #listeners: ListenerManager
+  readonly #http: HttpConnectionManager
+  readonly #tunnelServer: TunnelServer
+  readonly #tunnelPool: TunnelPool
   readonly #drains: DrainTracker
-  readonly #reminder: LogThrottle
-  /** Separate from `#reminder`, whose entries remote addresses can push out. */
-  readonly #gatewayErrors: LogThrottle
   readonly #accessLog: AccessLog
-  readonly #endCounters: () => void
+  readonly #warningThrottle: LogThrottle
+  /** Separate from `#warningThrottle`, whose entries remote addresses can evict. */
+  readonly #gatewayErrorThrottle: LogThrottle
+  readonly #cancelCounters: () => void
   #identity: TunnelIdentity | null = null
-  /** Where it is ours to listen. */
+  /** Null until the main thread has found the data path address free. */
   #dataPath: BindAddress | null = null
   #isListeningForPeers = false
   #isFinishing = false
@@ -86,85 +81,69 @@ export class IngressWorker implements Dialer, FlowDialer {
   constructor(options: IngressWorkerOptions, deps: IngressWorkerDeps) {
     this.#options = options
     this.#deps = deps
-    const { loop, datagrams, clock, random, channels, limiter, send } = deps
-    const { maxFlows: flowsMost } = options
+    const { loop, datagrams, clock, random, channels, send } = deps
     const routes = this.#routes
-    const windows = WindowPool.forWorker()
-    this.#reminder = new LogThrottle(clock)
-    this.#gatewayErrors = new LogThrottle(clock)
-    const onExhausted = (of: ResourceExhaustion): void => this.#lacks(of)
-    const taskDeps = {
+    const tunnelDeps = { loop, clock, peers: this.#peerStats, windows: WindowPool.forWorker() }
+    this.#warningThrottle = new LogThrottle(clock)
+    this.#gatewayErrorThrottle = new LogThrottle(clock)
+    const localDialer = new LocalDialer({
       loop,
       datagrams,
       routes,
-      maxFlows: flowsMost,
-      traffic: this.#tasks,
-      onExhausted,
-    }
-    this.#taskDialer = new LocalDialer(taskDeps)
-    this.#pool = new TunnelPool({
-      loop,
-      clock,
+      maxFlows: options.maxFlows,
+      traffic: this.#taskStats,
+      onExhausted: (resource) => this.#warnExhausted(resource),
+    })
+    this.#tunnelPool = new TunnelPool({
+      ...tunnelDeps,
       random,
       channels,
-      peers: this.#peers,
-      windows,
       onReachable: () => routes.notifyWaiters(),
       onDrain: (node, task) => {
         routes.markRemoteDraining(node, task)
-        this.#tasksChanged()
+        this.#onRoutesChanged()
       },
-      onStatus: (node, answers) => send({ kind: 'peer-status', node, isReachable: answers }),
-      onRefused: (node, because) => this.#warn('no tunnel to a peer', node, because),
+      onStatus: (node, isReachable) => send({ kind: 'peer-status', node, isReachable }),
+      onRefused: (node, reason) => this.#warn('no tunnel to a peer', node, reason),
     })
-    this.#server = new TunnelServer({
+    this.#tunnelServer = new TunnelServer({
+      ...tunnelDeps,
+      routes,
+      dialer: localDialer,
+      traffic: this.#taskStats,
+      onListening: () => {},
+      onListenFailed: (code) => this.#onListenFailed(dataPathAddress(options), code),
+      onRefused: (remote, reason) => this.#warn('refused on the data path', remote, reason),
+      onPeerConnected: (peer) => this.#tunnelPool.notifyInbound(peer),
+    })
+    const dialer = new ClusterDialer({
       loop,
       clock,
       routes,
-      dialer: this.#taskDialer,
-      traffic: this.#tasks,
-      peers: this.#peers,
-      windows,
-      onListening: () => {},
-      onListenFailed: (code) => this.#listenFailed(dataPathAddress(this.#options), code),
-      onRefused: (remote, because) => this.#warn('refused on the data path', remote, because),
-      onPeerConnected: (peer) => this.#pool.notifyInbound(peer),
+      localDialer,
+      tunnels: this.#tunnelPool,
     })
     this.#accessLog = new AccessLog(clock, (batch) => send({ kind: 'access', batch }))
-    const load = new ActiveConnections()
-    const picker = new LoadBalancer({ routes, dialer: this, random }, load)
-    const shared = { routes, dialer: this, picker, load, clock, random, census: limiter }
-    const ports = this.#ports
-    const listening = {
-      isShared: options.isShared,
-      onExhausted,
-      onListenFailed: (place: BindAddress, code: string) => this.#listenFailed(place, code),
-      isolate: (port: PortKey, setUp: () => void) => this.#isolate(port, setUp),
-    }
-    this.#entrances = new TcpListenerManager(
-      {
-        ...shared,
-        ports,
-        loop,
-        accessLog: this.#accessLog,
-        onGatewayError: (listener, error) => this.#logGatewayError(listener, error),
-        onRefused: (remote, because) => this.#warn('refused at a published port', remote, because),
-      },
-      listening,
-    )
-    this.#udpEntrances = new UdpListenerManager(
-      { ...shared, ports, flowsMost },
-      { ...listening, datagrams },
-    )
+    this.#http = new HttpConnectionManager({
+      loop,
+      routes,
+      dialer,
+      clock,
+      random,
+      accessLog: this.#accessLog,
+      onGatewayError: (error) => this.#warnGatewayError(error),
+    })
+    this.#listeners = this.#createListenerManager(dialer)
     this.#drains = new DrainTracker({
       clock,
-      isDropped: (task) => this.#server.isDrainAcknowledged(task),
-      countOpen: (task) => this.#tasks.openOf(task),
+      isDropped: (task) => this.#tunnelServer.isDrainAcknowledged(task),
+      countOpen: (task) => this.#taskStats.openOf(task),
       report: (task, open) => send({ kind: 'open-connections', task, open }),
     })
-    this.#endCounters = clock.every(countersPeriodMs, () => this.reportCounters())
+    this.#cancelCounters = clock.every(countersIntervalMs, () => this.reportCounters())
   }
 
+  /** Applies a message from the main thread. */
   receive(message: ToWorker): void {
     switch (message.kind) {
       case 'identity':
@@ -174,11 +153,11 @@ export class IngressWorker implements Dialer, FlowDialer {
       case 'routes-changed':
         return this.#setRoutes(applyRouteDelta(this.#routes.table, message.change))
       case 'ports':
-        return this.#changePlaces(message)
+        return this.#applyBindChange(message)
       case 'drain':
         this.#routes.markDraining(message.task)
-        this.#tasksChanged()
-        this.#server.drain(message.task)
+        this.#onRoutesChanged()
+        this.#tunnelServer.drain(message.task)
         return this.#drains.watch(message.task)
       case 'finish':
         return this.#finish()
@@ -189,49 +168,53 @@ export class IngressWorker implements Dialer, FlowDialer {
     }
   }
 
-  dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler): CancelDial {
-    if (endpoint.node === this.#routes.table?.self) return this.#taskDialer.dial(request, handler)
-    const limitMs = (request.connectTimeoutMs ?? defaultConnectTimeoutMs) + answerMarginMs
-    const guard = new ConnectTimeout(handler, this.#deps, limitMs)
-    const cancel = this.#pool.dial(endpoint.node, request, guard)
-    if (cancel === null) guard.onFailed({ kind: 'gone' })
-    return guard.attach(cancel ?? nothing)
-  }
-
-  dialFlow(endpoint: Endpoint, request: DialRequest, handler: FlowDialHandler): CancelDial {
-    const isLocal = endpoint.node === this.#routes.table?.self
-    if (isLocal) return this.#taskDialer.dialFlow(request, handler)
-    const cancel = this.#pool.dialFlow(endpoint.node, request, handler)
-    if (cancel === null) handler.onFailed({ kind: 'gone' })
-    return cancel ?? nothing
-  }
-
-  isReachable(endpoint: Endpoint): boolean {
-    return endpoint.node === this.#routes.table?.self || this.#pool.isReachable(endpoint.node)
-  }
-
-  /** Now and then, and before a death that can be foreseen: what is not told dies with the thread. */
+  /** Sends all counters to the main thread. Call it before an exit too, or the latest counts are lost. */
   reportCounters(): void {
     const counts = {
-      ports: this.#ports.counts(),
-      tasks: this.#tasks.counts(),
-      ...this.#entrances.httpCounts(),
-      peers: this.#peers.counts(),
+      ports: this.#listenerStats.counts(),
+      tasks: this.#taskStats.counts(),
+      ...this.#http.counts(),
+      peers: this.#peerStats.counts(),
     }
     this.#deps.send({ kind: 'counters', counts })
   }
 
-  /** Resets everything that is open. */
+  /** Resets all connections, and closes all sockets. */
   stop(): void {
-    this.#endCounters()
+    this.#cancelCounters()
     this.#drains.stop()
-    this.#entrances.resetAll()
-    this.#udpEntrances.closeAll()
-    this.#pool.stop()
-    this.#server.destroyAll()
+    this.#http.stop()
+    this.#listeners.stop()
+    this.#tunnelPool.stop()
+    this.#tunnelServer.destroyAll()
     this.#deps.channels.unlisten()
     this.#deps.loop.stop()
     this.#deps.datagrams.stop()
+  }
+
+  #createListenerManager(dialer: Dialer): ListenerManager {
+    const { loop, datagrams, clock, random, limiter } = this.#deps
+    const routes = this.#routes
+    const activeConnections = new ActiveConnections()
+    const balancer = new LoadBalancer({ routes, dialer, random }, activeConnections)
+    const listenerStats = this.#listenerStats
+    const common = { routes, dialer, balancer, activeConnections, clock, limiter, listenerStats }
+    const tcpDeps = {
+      ...common,
+      loop,
+      http: this.#http,
+      onRejected: (remoteHost: string, reason: string) =>
+        this.#warn('refused at a published port', remoteHost, reason),
+      onExhausted: (resource: ResourceExhaustion) => this.#warnExhausted(resource),
+    }
+    const udpDeps = { ...common, datagrams, maxFlows: this.#options.maxFlows }
+    return new ListenerManager({
+      reusePort: this.#options.isShared,
+      createListener: ({ protocol, port }) =>
+        protocol === 'tcp' ? new TcpListener(port, tcpDeps) : new UdpListener(port, udpDeps),
+      onListenFailed: (address, code) => this.#onListenFailed(address, code),
+      isolate: (port, setUp) => this.#isolate(port, setUp),
+    })
   }
 
   #setIdentity(identity: TunnelIdentity): void {
@@ -239,45 +222,45 @@ export class IngressWorker implements Dialer, FlowDialer {
     this.#identity = identity
     this.#deps.channels.setIdentity(identity)
     this.#listenForPeers()
-    if (isNew) this.#pool.renew()
+    if (isNew) this.#tunnelPool.renew()
     this.#dialPeers()
   }
 
   #setRoutes(table: RouteTable): void {
     this.#routes.replace(table)
-    this.#ports.keepOnly(new Set(table.listeners.map(cachedListenerKey)))
-    this.#tasks.keepOnly(new Set(table.localTasks.map((task) => task.task)))
-    this.#peers.keepOnly(new Set(table.peers.map((peer) => peer.node)))
-    this.#tasksChanged()
-    this.#server.recheckPeers()
+    this.#listenerStats.keepOnly(new Set(table.listeners.map(listenerKey)))
+    this.#taskStats.keepOnly(new Set(table.localTasks.map((task) => task.task)))
+    this.#peerStats.keepOnly(new Set(table.peers.map((peer) => peer.node)))
+    this.#onRoutesChanged()
+    this.#tunnelServer.recheckPeers()
     this.#dialPeers()
     this.#deps.send({ kind: 'applied', version: table.version })
   }
 
-  #tasksChanged(): void {
-    this.#entrances.routesChanged()
-    this.#udpEntrances.routesChanged()
+  #onRoutesChanged(): void {
+    this.#http.onRoutesChanged()
+    this.#listeners.onRoutesChanged()
   }
 
-  #changePlaces({ closed, opened }: BindChange): void {
+  #applyBindChange({ closed, opened }: BindChange): void {
     if (this.#isFinishing) return
-    for (const place of closed) {
-      if (this.#isDataPath(place)) this.#setDataPath(null)
-      else this.#entrancesOf(place).close(place)
+    for (const address of closed) {
+      if (this.#isDataPath(address)) this.#setDataPath(null)
+      else this.#listeners.close(address)
     }
-    for (const place of opened) {
-      if (this.#isDataPath(place)) this.#setDataPath(place)
-      else this.#isolate(place, () => this.#entrancesOf(place).open(place))
+    for (const address of opened) {
+      if (this.#isDataPath(address)) this.#setDataPath(address)
+      else this.#listeners.open(address)
     }
   }
 
-  /** Runs the set-up of one port. If it throws, that port is closed and the worker goes on. */
+  /** Runs the set-up of one port. If it throws, the main thread closes that port only. */
   #isolate({ protocol, port }: PortKey, setUp: () => void): void {
     try {
       setUp()
     } catch (cause) {
       if (cause instanceof InvariantError) throw cause
-      const listener = this.#routes.listener(port, protocol)
+      const listener = this.#routes.listener(port, protocol)?.config
       if (listener === undefined) return
       const message = cause instanceof Error ? cause.message : String(cause)
       const error = `cannot be set up: ${message} (try: check the port's mesh.ingress labels)`
@@ -285,13 +268,9 @@ export class IngressWorker implements Dialer, FlowDialer {
     }
   }
 
-  #entrancesOf({ protocol }: BindAddress): TcpListenerManager | UdpListenerManager {
-    return protocol === 'tcp' ? this.#entrances : this.#udpEntrances
-  }
-
-  #setDataPath(place: BindAddress | null): void {
-    this.#dataPath = place
-    if (place !== null) this.#listenForPeers()
+  #setDataPath(address: BindAddress | null): void {
+    this.#dataPath = address
+    if (address !== null) this.#listenForPeers()
     else this.#stopListeningForPeers()
   }
 
@@ -299,7 +278,7 @@ export class IngressWorker implements Dialer, FlowDialer {
     if (this.#identity === null || this.#dataPath === null || this.#isListeningForPeers) return
     this.#isListeningForPeers = true
     const spec = { ...this.#dataPath, reusePort: this.#options.isShared }
-    this.#deps.channels.listen(spec, this.#server)
+    this.#deps.channels.listen(spec, this.#tunnelServer)
   }
 
   #stopListeningForPeers(): void {
@@ -309,48 +288,48 @@ export class IngressWorker implements Dialer, FlowDialer {
 
   #dialPeers(): void {
     const { table } = this.#routes
-    if (this.#identity !== null && table !== null) this.#pool.setPeers(table.peers)
+    if (this.#identity !== null && table !== null) this.#tunnelPool.setPeers(table.peers)
   }
 
-  #isDataPath(place: BindAddress): boolean {
-    return bindKey(place) === bindKey(dataPathAddress(this.#options))
+  #isDataPath(address: BindAddress): boolean {
+    return bindKey(address) === bindKey(dataPathAddress(this.#options))
   }
 
-  #listenFailed(place: BindAddress, code: string): void {
-    if (this.#isDataPath(place)) this.#isListeningForPeers = false
-    this.#deps.send({ kind: 'listen-failed', address: place, code })
+  #onListenFailed(address: BindAddress, code: string): void {
+    if (this.#isDataPath(address)) this.#isListeningForPeers = false
+    this.#deps.send({ kind: 'listen-failed', address, code })
   }
 
-  #warn(message: string, peer: string, because: string): void {
-    if (!this.#reminder.shouldLog(`${peer} ${because}`)) return
-    this.#deps.send({ kind: 'warning', message, fields: { peer, because } })
+  #warn(message: string, peer: string, reason: string): void {
+    if (!this.#warningThrottle.shouldLog(`${peer} ${reason}`)) return
+    this.#deps.send({ kind: 'warning', message, fields: { peer, reason } })
   }
 
   /** Logs each distinct cause of a port at most once a minute. */
-  #logGatewayError({ serviceName: service, port }: ListenerConfig, error: GatewayError): void {
-    const { status, reason, detail, task } = error
-    if (!this.#gatewayErrors.shouldLog(`${service} ${port} ${reason} ${detail}`)) return
-    const facts = { service, port, status, reason, detail, ...(task !== undefined && { task }) }
-    this.#deps.send({ kind: 'warning', message: 'HTTP request failed', fields: facts })
+  #warnGatewayError(error: GatewayError): void {
+    const { service, port, reason, detail } = error
+    if (!this.#gatewayErrorThrottle.shouldLog(`${service} ${port} ${reason} ${detail}`)) return
+    this.#deps.send({ kind: 'warning', message: 'HTTP request failed', fields: { ...error } })
   }
 
-  #lacks(what: ResourceExhaustion): void {
-    if (!this.#reminder.shouldLog(what)) return
+  #warnExhausted(resource: ResourceExhaustion): void {
+    if (!this.#warningThrottle.shouldLog(resource)) return
     const message = 'this node cannot open more connections'
-    this.#deps.send({ kind: 'warning', message, fields: { ...exhaustionAdvice[what] } })
+    this.#deps.send({ kind: 'warning', message, fields: { ...exhaustionAdvice[resource] } })
   }
 
+  /** Stops accepting, and reports `finished` once all connections have ended. */
   #finish(): void {
     this.#isFinishing = true
-    this.#entrances.finish()
-    this.#udpEntrances.closeAll()
-    this.#server.stopAccepting()
+    this.#listeners.closeAll()
+    this.#http.drain()
+    this.#tunnelServer.stopAccepting()
     this.#stopListeningForPeers()
-    const endLooking = this.#deps.clock.every(finishLookMs, () => {
-      if (this.#entrances.openConnections + this.#server.openStreams > 0) return
-      // An answer counts as given once the loop has it.
+    const cancelPoll = this.#deps.clock.every(finishPollMs, () => {
+      if (this.#listeners.openConnections + this.#tunnelServer.openStreams > 0) return
+      // A connection counts as ended while the loop may still be sending its last bytes.
       if (this.#deps.loop.hasUnsent()) return
-      endLooking()
+      cancelPoll()
       this.#accessLog.flush()
       this.#deps.send({ kind: 'finished' })
     })

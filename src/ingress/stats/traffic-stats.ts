@@ -1,16 +1,6 @@
 // The mutable counters that one worker thread increments on the data path.
 
-import type { ListenerConfig } from '../../routing/route-table.ts'
-import { listenerKey, type PeerCount, type TrafficCount } from '../../wire/ingress-counts.ts'
-
-const listenerKeys = new WeakMap<ListenerConfig, string>()
-
-/**
- * Returns `listenerKey(listener)`, cached, because a newly built string is hashed again at each
- * lookup.
- */
-export const cachedListenerKey = (listener: ListenerConfig): string =>
-  listenerKeys.getOrInsertComputed(listener, listenerKey)
+import type { PeerCount, TrafficCount } from '../../wire/ingress-counts.ts'
 
 /** The traffic of one listener or one local task. See `TrafficCount` for the fields. */
 export class TrafficStats implements TrafficCount {

@@ -1,107 +1,107 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { Endpoint, ListenerConfig } from '../../routing/route-table.ts'
-import type { ClientKey } from '../listener/connection-limiter.ts'
-import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import type { DialFailure, DialHandler, ByteStream, StreamHandler } from '../../io/byte-stream.ts'
-import type { IdleTracked } from '../../io/idle-timeout.ts'
 import { BidirectionalCopy, type CopyObserver } from '../../io/bidirectional-copy.ts'
-import type { ActiveConnections } from '../upstream/active-connections.ts'
-import type { Address, CloseCause, Loop, Slab } from '../../io/loop.ts'
-import type { RouteIndex } from '../upstream/route-index.ts'
-import type { DownstreamSocket } from '../../io/socket-stream.ts'
-import type { LoadBalancer } from '../upstream/load-balancer.ts'
-import { ConnectRetry, type RetryHandler } from '../upstream/connect-retry.ts'
+import type { ByteStream, ClientStream, DialHandler, StreamHandler } from '../../io/byte-stream.ts'
+import type { IdleTracked } from '../../io/idle-timeout.ts'
+import type { Loop, Slab } from '../../io/loop.ts'
+import type { Endpoint } from '../../routing/route-table.ts'
+import type { ClientKey } from '../listener/connection-limiter.ts'
+import type { TrafficStats } from '../stats/traffic-stats.ts'
+import { Connector, type ConnectorDeps, type ConnectorHandler } from '../upstream/connector.ts'
+import type { Dialer } from '../upstream/dialer.ts'
+import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import type { Route } from '../upstream/route-index.ts'
 
-/** Reaches endpoints wherever they run. */
-export interface Dialer {
-  dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler): CancelDial
-  /** False while there is no way to its node. */
-  isReachable(endpoint: Endpoint): boolean
+/** Dependencies of `Relay`. */
+export interface RelayDeps extends ConnectorDeps {
+  readonly loop: Loop
+  readonly dialer: Pick<Dialer, 'dial'>
+  readonly balancer: LoadBalancer
+  readonly activeConnections: ActiveConnections
 }
 
-export interface RelayDeps {
-  readonly loop: Loop
-  readonly routes: RouteIndex
-  readonly dialer: Dialer
-  readonly picker: LoadBalancer
-  readonly load: ActiveConnections
-  readonly clock: Clock
+/** A connection that a listener has admitted. */
+export interface AdmittedClient {
+  readonly stream: ClientStream
+  /** What the connection limiter has counted it as. */
+  readonly key: ClientKey
+  /** The listener's counters. */
+  readonly traffic: TrafficStats
 }
 
 /**
- * One client's connection: finds it a task, then joins the two. Nothing of the client's is read
- * before a task has accepted, so that trying another one loses no byte.
+ * Proxies one TCP connection: it connects to a task, then copies bytes in both directions. Nothing is
+ * read from the client until a task has accepted, so trying another task loses no data.
  */
-export class Relay implements StreamHandler, DialHandler, RetryHandler, CopyObserver, IdleTracked {
+export class Relay
+  implements ConnectorHandler<ByteStream>, StreamHandler, CopyObserver, IdleTracked
+{
   setIndex = 0
-  readonly visitor: ClientKey
-  readonly #client: DownstreamSocket
+  readonly client: AdmittedClient
   readonly #deps: RelayDeps
   readonly #onFinished: (relay: Relay) => void
-  readonly #search: ConnectRetry
-  #dialled: Endpoint | null = null
-  #junction: BidirectionalCopy | null = null
+  readonly #connector: Connector<ByteStream>
+  #copy: BidirectionalCopy | null = null
   #isFinished = false
-  #cancelDial: CancelDial = nothing
 
-  constructor(
-    of: { readonly client: DownstreamSocket; readonly visitor: ClientKey },
-    deps: RelayDeps,
-    onFinished: (relay: Relay) => void,
-  ) {
-    this.#client = of.client
-    this.visitor = of.visitor
+  constructor(client: AdmittedClient, deps: RelayDeps, onFinished: (relay: Relay) => void) {
+    this.client = client
     this.#deps = deps
     this.#onFinished = onFinished
-    this.#search = new ConnectRetry(deps, this)
-    this.#client.setHandler(this)
+    this.#connector = new Connector(client.stream, deps, this)
+    client.stream.setHandler(this)
   }
 
-  start(): void {
-    this.#tryNext()
+  start(route: Route): void {
+    this.#connector.connect(route, this.#deps.balancer, this.client.stream.remoteAddress.host)
   }
 
-  /** How many calls in a row, this one included, found that nothing had passed since the last. */
   countIdleTicks(): number {
-    return this.#junction?.countIdleTicks() ?? 0
+    return this.#copy?.countIdleTicks() ?? 0
   }
 
+  /** Aborts both connections. */
   reset(): void {
-    this.#cancelDial()
-    if (this.#junction === null) this.#client.reset()
-    else this.#junction.reset('reset')
-    this.#finish()
-  }
-
-  onOpen(task: ByteStream): void {
-    this.#cancelDial = nothing
-    this.#search.end()
-    this.#junction = new BidirectionalCopy({ left: this.#client, right: task }, this)
-    this.#junction.start()
-  }
-
-  onFailed(failure: DialFailure): void {
-    this.#cancelDial = nothing
-    const task = this.#dialled?.task
-    this.#letGo()
-    if (task === undefined || this.#search.failed(task, failure)) this.#tryNext()
-    else this.#fail()
+    if (this.#copy === null) this.client.stream.reset()
+    else this.#copy.reset('reset')
+    this.onFinished()
   }
 
   onFinished(): void {
-    this.#finish()
+    if (this.#isFinished) return
+    this.#isFinished = true
+    this.#connector.close()
+    this.#onFinished(this)
   }
 
-  onAgain(): void {
-    if (this.#dialled === null) this.#tryNext()
+  // Called by the connector.
+
+  acquireHost({ task }: Endpoint): null {
+    this.#deps.activeConnections.add(task)
+    return null
   }
 
-  onWaited(): void {
-    if (this.#dialled === null) this.#fail()
+  releaseHost({ task }: Endpoint): void {
+    this.#deps.activeConnections.remove(task)
   }
 
-  /** The client's end is paused until a task has accepted: only its loss can be heard before. */
-  onReceive(_end: ByteStream, slab: Slab): void {
+  dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler): CancelDial {
+    return this.#deps.dialer.dial(endpoint, request, handler)
+  }
+
+  onConnected(upstream: ByteStream): void {
+    this.#copy = new BidirectionalCopy({ left: this.client.stream, right: upstream }, this)
+    this.#copy.start()
+  }
+
+  onConnectFailed(): void {
+    this.client.traffic.failed += 1
+    this.reset()
+  }
+
+  // Called by the client's stream until a task has accepted. The stream is paused, so it delivers
+  // data only just before it reports a reset.
+
+  onReceive(_stream: ByteStream, slab: Slab): void {
     this.#deps.loop.release(slab)
   }
 
@@ -109,68 +109,7 @@ export class Relay implements StreamHandler, DialHandler, RetryHandler, CopyObse
 
   onDrained(): void {}
 
-  onClosed(_end: ByteStream, _cause: CloseCause): void {
-    this.#cancelDial()
-    this.#finish()
-  }
-
-  #tryNext(): void {
-    if (this.#isFinished) return
-    const listener = this.#deps.routes.listener(this.visitor.port)
-    if (listener === undefined) {
-      this.#fail()
-      return
-    }
-    const source = this.#client.remoteAddress.host
-    const endpoint = this.#deps.picker.pick(listener, this.#search.tried, source)
-    if (endpoint === null) {
-      if (!this.#search.wait()) this.#fail()
-      return
-    }
-    this.#dialled = endpoint
-    this.#search.offer(endpoint.task)
-    this.#deps.load.add(endpoint.task)
-    const request = this.#requestFor(endpoint, listener)
-    // A dial may be answered before the call returns: then there is nothing left to cancel.
-    const cancel = this.#deps.dialer.dial(endpoint, request, this)
-    if (this.#dialled === endpoint && this.#junction === null) this.#cancelDial = cancel
-  }
-
-  #requestFor(endpoint: Endpoint, listener: ListenerConfig): DialRequest {
-    const { proxyProtocol = listener.options.proxyProtocol } = endpoint
-    const isHere = endpoint.node === this.#deps.routes.table?.self
-    return {
-      task: endpoint.task,
-      generation: endpoint.generation,
-      targetPort: endpoint.targetPort,
-      proxyProtocol,
-      connectTimeoutMs: listener.options.connectTimeoutMs,
-      client: this.#client.remoteAddress,
-      // Costs a call into the kernel, and nobody here would be told.
-      destination: isHere && proxyProtocol === 'none' ? untold : this.#client.localAddress,
-    }
-  }
-
-  #fail(): void {
-    if (this.#isFinished) return
-    this.#client.traffic.failed += 1
-    this.#client.reset()
-    this.#finish()
-  }
-
-  #finish(): void {
-    if (this.#isFinished) return
-    this.#isFinished = true
-    this.#letGo()
-    this.#search.end()
-    this.#onFinished(this)
-  }
-
-  #letGo(): void {
-    if (this.#dialled !== null) this.#deps.load.remove(this.#dialled.task)
-    this.#dialled = null
+  onClosed(): void {
+    this.onFinished()
   }
 }
-
-const nothing: CancelDial = () => {}
-const untold: Address = { host: '0.0.0.0', port: 0 }

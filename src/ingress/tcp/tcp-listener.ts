@@ -1,146 +1,180 @@
-type AllOptions = import('../../routing/route-table.ts').ListenerConfig['options']
-import type { ListenerConfig } from '../../routing/route-table.ts'
-import type { ConnectionLimiter, ClientKey } from '../listener/connection-limiter.ts'
-import { HttpConnectionManager } from '../http/http-connection-manager.ts'
-import type { HttpDeps, HttpPort } from '../http/http-port.ts'
+import { isInRanges, parseIpRange, type IpRange } from '../../../mesh/base/ip-address.ts'
+import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { IdleTimeout } from '../../io/idle-timeout.ts'
-import type { Conn, ConnectionHandler } from '../../io/loop.ts'
-import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
-import { Relay, type RelayDeps } from './relay.ts'
+import type { Conn, ConnectionHandler, ListenSpec } from '../../io/loop.ts'
+import type { ResourceExhaustion } from '../../io/resource-exhaustion.ts'
 import { DownstreamSocket } from '../../io/socket-stream.ts'
-import { cachedListenerKey, type TrafficStatsMap } from '../stats/traffic-stats.ts'
-import { TrustedProxies } from '../listener/trusted-proxies.ts'
+import type { ListenerOptions } from '../../routing/route-table.ts'
+import type { HttpConnectionManager } from '../http/http-connection-manager.ts'
+import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
+import type { PortListener } from '../listener/listener-manager.ts'
+import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
+import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
+import { resolveRoute, type Listener } from '../upstream/route-index.ts'
+import { Relay, type AdmittedClient, type RelayDeps } from './relay.ts'
 
-export interface TcpListenerDeps extends RelayDeps, HttpDeps {
-  readonly census: ConnectionLimiter
-  /** By entry. */
-  readonly ports: TrafficStatsMap
-  /** Somebody got nowhere for a reason that an operator should know. */
-  onRefused(remote: string, because: string): void
+/** Dependencies of `TcpListener`. */
+export interface TcpListenerDeps extends RelayDeps {
+  readonly http: HttpConnectionManager
+  readonly limiter: ConnectionLimiter
+  /** By listener key. */
+  readonly listenerStats: TrafficStatsMap
+  /** Called when a trusted proxy's connection is reset for lack of a valid PROXY header. */
+  onRejected(remoteHost: string, reason: string): void
+  /** Called when connections cannot be accepted for lack of descriptors or memory. */
+  readonly onExhausted: (resource: ResourceExhaustion) => void
 }
 
-/** One published TCP port, on whatever addresses it listens, and everyone who came in through it. */
-export class TcpListener {
+/**
+ * Accepts the connections of one published TCP port, on all its addresses. It reads the PROXY header
+ * of trusted proxies and applies the connection limits. It then passes the connection to the HTTP
+ * proxy or to a `Relay`.
+ */
+export class TcpListener implements PortListener {
   readonly #port: number
   readonly #deps: TcpListenerDeps
   readonly #relays: IdleTimeout<Relay>
-  readonly #greetings = new Set<ProxyProtocolReader>()
-  /** Made for the first client of a port that speaks HTTP. */
-  #http: HttpConnectionManager | null = null
-  #options: AllOptions | null = null
-  #trust = new TrustedProxies([])
-  readonly #onRelayed = (relay: Relay): void => {
+  readonly #headerReaders = new Set<ProxyProtocolReader>()
+  #httpConnections = 0
+  #options: ListenerOptions | null = null
+  #trustedProxies = new TrustedProxies([])
+  readonly #onRelayFinished = (relay: Relay): void => {
     this.#relays.delete(relay)
-    this.#deps.census.release(relay.visitor)
+    this.#deps.limiter.release(relay.client.key)
   }
 
+  /** @throws MeshError `ingress/invalid-trust`, as does `onRoutesChanged`. */
   constructor(port: number, deps: TcpListenerDeps) {
     this.#port = port
     this.#deps = deps
     this.#relays = new IdleTimeout(deps.clock, 0, (relay) => relay.reset())
-    this.routesChanged()
+    this.onRoutesChanged()
   }
 
   get openConnections(): number {
-    return this.#relays.size + this.#greetings.size + (this.#http?.openConnections ?? 0)
+    return this.#relays.size + this.#headerReaders.size + this.#httpConnections
   }
 
-  /** Null while nobody has asked anything over HTTP. */
-  get httpPort(): HttpPort | null {
-    return this.#http?.port ?? null
+  /** Accepted connections outlive the listening socket. */
+  bind(spec: ListenSpec, onFailed: (code: string) => void): () => void {
+    const { loop, onExhausted } = this.#deps
+    const id = loop.listen(spec, {
+      onListening: () => {},
+      onListenFailed: onFailed,
+      onAccept: (conn) => this.#accept(conn),
+      onExhausted,
+    })
+    return () => loop.unlisten(id)
   }
 
-  /** The table has changed, or a task drains. */
-  routesChanged(): void {
-    this.#http?.routesChanged()
+  onRoutesChanged(): void {
     const options = this.#deps.routes.listener(this.#port)?.options
     if (options === undefined || options === this.#options) return
-    this.#trust = new TrustedProxies(options.trust)
+    this.#trustedProxies = new TrustedProxies(options.trust)
     this.#options = options
-    // No idle timeout by default: TCP keep-alive on both sockets finds dead peers.
+    // There is no idle timeout by default, because TCP keep-alive on both sockets finds dead peers.
     this.#relays.setIdleMs(options.idleTimeoutMs ?? 0)
   }
 
-  accept(conn: Conn): ConnectionHandler | null {
-    const { loop, routes, ports } = this.#deps
+  /** HTTP connections are reset by their connection manager. */
+  stop(): void {
+    this.#relays.stop()
+    for (const relay of this.#relays) relay.reset()
+    for (const reader of this.#headerReaders) reader.reset()
+    this.#headerReaders.clear()
+  }
+
+  /** Returns null to reject the connection with a reset. */
+  #accept(conn: Conn): ConnectionHandler | null {
+    const { loop, routes, listenerStats } = this.#deps
     const listener = routes.listener(this.#port)
     if (listener === undefined) return null
     const { host } = loop.remoteAddress(conn)
-    // It has left before we came to it, and nobody knows any more who it was.
+    // The client has already reset the connection, so the kernel no longer has its address.
     if (host === '') return null
-    const isProxy = this.#trust.has(host)
-    const visitor = isProxy ? null : this.#admit(host, listener)
-    if (!isProxy && visitor === null) return null
-    const client = new DownstreamSocket(loop, conn, ports.of(cachedListenerKey(listener)))
-    // One turn later: the loop hears of the handler first.
-    if (visitor === null) this.#greet(client, listener)
-    else loop.defer(() => this.#begin(client, visitor, listener))
-    return client
+    const isProxy = this.#trustedProxies.has(host)
+    const key = isProxy ? null : this.#admit(host, listener)
+    if (!isProxy && key === null) return null
+    const traffic = listenerStats.of(listener.key)
+    const stream = new DownstreamSocket(loop, conn, traffic)
+    // Both paths start later, because the loop first has to register the returned handler.
+    if (key === null) this.#readProxyHeader(stream, listener)
+    else loop.defer(() => this.#serve({ stream, key, traffic }, listener))
+    return stream
   }
 
-  /** The ingress ends: whoever asks one thing after the other is told to ask elsewhere. */
-  finish(): void {
-    this.#http?.finish()
-  }
-
-  /** Resets everybody. */
-  stop(): void {
-    this.#http?.stop()
-    this.#relays.stop()
-    for (const relay of this.#relays) relay.reset()
-    for (const greeting of this.#greetings) greeting.reset()
-    this.#greetings.clear()
-  }
-
-  /** Null when there are too many already. */
-  #admit(source: string, listener: ListenerConfig): ClientKey | null {
-    const visitor = { protocol: 'tcp', port: this.#port, source } as const
-    const { maxConnections, maxConnectionsPerSource } = listener.options
-    // A proxy that speaks for many is not one of them.
-    const ofSource = this.#trust.has(source) ? null : maxConnectionsPerSource
-    const limits = { maxConnections, maxConnectionsPerSource: ofSource }
-    if (this.#deps.census.tryAcquire(visitor, limits)) return visitor
-    this.#deps.ports.of(cachedListenerKey(listener)).failed += 1
+  /** Counts a client. Returns null if it exceeds a connection limit. */
+  #admit(source: string, { options, key: listenerKey }: Listener): ClientKey | null {
+    const key = { protocol: 'tcp', port: this.#port, source } as const
+    // A trusted proxy stands for many clients, so the limit per source does not apply to it.
+    const isProxy = this.#trustedProxies.has(source)
+    const limits = {
+      maxConnections: options.maxConnections,
+      maxConnectionsPerSource: isProxy ? null : options.maxConnectionsPerSource,
+    }
+    if (this.#deps.limiter.tryAcquire(key, limits)) return key
+    this.#deps.listenerStats.of(listenerKey).failed += 1
     return null
   }
 
-  #greet(client: DownstreamSocket, listener: ListenerConfig): void {
+  #readProxyHeader(stream: DownstreamSocket, listener: Listener): void {
     const { loop, clock } = this.#deps
-    const greeting = new ProxyProtocolReader(client, {
-      // Over HTTP a proxy may also name its clients with each request.
+    const reader = new ProxyProtocolReader(stream, {
+      // An HTTP proxy may identify its clients with X-Forwarded-For instead.
       isOptional: listener.options.protocol === 'http',
       loop,
       clock,
       onAccepted: () => {
-        this.#greetings.delete(greeting)
-        this.#introduced(client)
+        this.#headerReaders.delete(reader)
+        this.#admitProxied(stream)
       },
-      onRejected: (because) => {
-        this.#greetings.delete(greeting)
-        this.#deps.onRefused(client.remoteAddress.host, because)
+      onRejected: (reason) => {
+        this.#headerReaders.delete(reader)
+        this.#deps.onRejected(stream.remoteAddress.host, reason)
       },
-      onClosed: () => this.#greetings.delete(greeting),
+      onClosed: () => this.#headerReaders.delete(reader),
     })
-    this.#greetings.add(greeting)
-    loop.defer(() => greeting.start())
+    this.#headerReaders.add(reader)
+    loop.defer(() => reader.start())
   }
 
-  #introduced(client: DownstreamSocket): void {
+  #admitProxied(stream: DownstreamSocket): void {
     const listener = this.#deps.routes.listener(this.#port)
-    const visitor = listener && this.#admit(client.remoteAddress.host, listener)
-    if (listener && visitor) this.#begin(client, visitor, listener)
-    else client.reset()
+    const key = listener && this.#admit(stream.remoteAddress.host, listener)
+    if (!listener || !key) return stream.reset()
+    this.#serve({ stream, key, traffic: this.#deps.listenerStats.of(listener.key) }, listener)
   }
 
-  #begin(client: DownstreamSocket, visitor: ClientKey, listener: ListenerConfig): void {
-    if (listener.options.protocol === 'http') {
-      this.#http ??= new HttpConnectionManager(this.#port, this.#deps)
-      const guest = { client, listener, trust: this.#trust }
-      this.#http.begin(guest, () => this.#deps.census.release(visitor))
-      return
-    }
-    const relay = new Relay({ client, visitor }, this.#deps, this.#onRelayed)
+  #serve(client: AdmittedClient, listener: Listener): void {
+    if (listener.options.protocol === 'http') return this.#serveHttp(client, listener)
+    const relay = new Relay(client, this.#deps, this.#onRelayFinished)
     this.#relays.add(relay)
-    relay.start()
+    relay.start(resolveRoute(listener))
+  }
+
+  #serveHttp({ stream, key }: AdmittedClient, listener: Listener): void {
+    this.#httpConnections += 1
+    this.#deps.http.serve({ stream, listener, trustedProxies: this.#trustedProxies }, () => {
+      this.#httpConnections -= 1
+      this.#deps.limiter.release(key)
+    })
+  }
+}
+
+/** The proxies of a `trust` label: addresses and networks (`10.0.0.7`, `10.0.0.0/8`, `fd00::/8`). */
+export class TrustedProxies {
+  readonly #ranges: readonly IpRange[]
+
+  /** @throws MeshError `ingress/invalid-trust` if an entry is neither an address nor a network. */
+  constructor(networks: readonly string[]) {
+    this.#ranges = networks.map((network) => {
+      const range = parseIpRange(network)
+      if (range === null) throw new MeshError({ code: 'ingress/invalid-trust', network })
+      return range
+    })
+  }
+
+  has(address: string): boolean {
+    return this.#ranges.length > 0 && isInRanges(address, this.#ranges)
   }
 }

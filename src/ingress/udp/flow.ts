@@ -1,237 +1,173 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { Endpoint, ListenerConfig } from '../../routing/route-table.ts'
-import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import type { DialFailure } from '../../io/byte-stream.ts'
-import type { ActiveConnections } from '../upstream/active-connections.ts'
 import type { Address } from '../../io/loop.ts'
-import type { RouteIndex } from '../upstream/route-index.ts'
-import type { LoadBalancer } from '../upstream/load-balancer.ts'
+import type { Endpoint } from '../../routing/route-table.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
-import type { FlowDialHandler, DatagramStream, FlowHandler } from './datagram-stream.ts'
+import { Connector, type ConnectorDeps, type ConnectorHandler } from '../upstream/connector.ts'
+import type { Dialer } from '../upstream/dialer.ts'
+import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import { resolveRoute, type Route } from '../upstream/route-index.ts'
+import type { DatagramSocket } from './datagram-loop.ts'
+import type { DatagramStream, FlowDialHandler, FlowHandler } from './datagram-stream.ts'
 
-/** Reaches endpoints wherever they run. */
-export interface FlowDialer {
-  dialFlow(endpoint: Endpoint, request: DialRequest, handler: FlowDialHandler): CancelDial
-  isReachable(endpoint: Endpoint): boolean
+/** Dependencies of `Flow`. */
+export interface FlowDeps extends ConnectorDeps {
+  readonly dialer: Pick<Dialer, 'dialFlow'>
+  readonly balancer: LoadBalancer
+  readonly activeConnections: ActiveConnections
 }
 
-export interface FlowDeps {
-  readonly routes: RouteIndex
-  readonly dialer: FlowDialer
-  readonly picker: LoadBalancer
-  readonly load: ActiveConnections
-  readonly clock: Clock
-}
-
-export interface FlowFacts {
-  readonly port: number
-  readonly client: Address
-  /** Where the client sends to. */
-  readonly destination: Address
+/** The client's side of a flow. */
+export interface FlowClient {
+  readonly remoteAddress: Address
+  /** The address and published port that the client sends to. */
+  readonly localAddress: Address
+  /** The listener's socket at `localAddress`, which sends the replies. */
+  readonly socket: DatagramSocket
+  /** The listener's counters. */
   readonly traffic: TrafficStats
-  /** To the client. */
-  readonly answer: (bytes: Uint8Array) => boolean
 }
 
-/** What waits for a task: the start of a conversation, not more. */
-const heldLimit = 32
-const heldBytesLimit = 64 * 1024
-const waitMs = 1000
-/** A task that starts anew takes a moment: until it is there, it is tried this often. */
-const askAgainMs = 200
-const failedDialsLimit = 2
+/** Bounds of the queue that holds a client's first datagrams while the flow connects. */
+const maxPendingDatagrams = 32
+const maxPendingBytes = 64 * 1024
 
 /**
- * One client's datagrams to one published port: they go to one task for as long as that is there,
- * and to another one from then on.
+ * Proxies one client's datagrams to a published UDP port. The flow stays with one task for as long as
+ * that task is available. After that, the next datagram connects it to another task.
  */
-export class Flow implements FlowDialHandler, FlowHandler {
-  readonly #facts: FlowFacts
+export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
+  readonly #client: FlowClient
   readonly #deps: FlowDeps
-  #endpoint: Endpoint | null = null
-  #end: DatagramStream | null = null
-  #held: Uint8Array[] = []
-  #heldBytes = 0
-  readonly #tried = new Set<string>()
-  #failedDials = 0
-  #cancelDial: CancelDial = () => {}
-  #cancelWait: (() => void) | null = null
-  #cancelAgain: (() => void) | null = null
-  #stopListening = (): void => {}
-  #hasMoved = true
-  #quietLooks = 0
+  readonly #connector: Connector<DatagramStream>
+  #upstream: DatagramStream | null = null
+  /** The task that closed the previous upstream, which the next connect avoids at first. */
+  #failedTask: string | undefined
+  #pending: Uint8Array[] = []
+  #pendingBytes = 0
+  #isActive = true
+  #idleTicks = 0
 
-  constructor(facts: FlowFacts, deps: FlowDeps) {
-    this.#facts = facts
+  constructor(client: FlowClient, deps: FlowDeps) {
+    this.#client = client
     this.#deps = deps
-    facts.traffic.opened += 1
-    facts.traffic.open += 1
+    this.#connector = new Connector(client, deps, this)
+    client.traffic.opened += 1
+    client.traffic.open += 1
   }
 
-  /** Of the client. */
-  push(bytes: Uint8Array): void {
-    this.#hasMoved = true
-    this.#facts.traffic.bytesIn += bytes.length
-    if (this.#end !== null) {
-      if (!this.#end.send(bytes)) this.#dropped(1)
-      return
-    }
-    this.#hold(bytes)
-    if (this.#endpoint === null && this.#cancelWait === null) this.#tryNext()
+  /** Forwards a datagram from the client, or queues it and connects. */
+  forward(bytes: Uint8Array): void {
+    this.#isActive = true
+    this.#client.traffic.bytesIn += bytes.length
+    if (this.#upstream !== null) return this.#send(this.#upstream, bytes)
+    this.#enqueue(bytes)
+    if (!this.#connector.isConnecting) this.#connect()
   }
 
+  /** Returns how many consecutive calls, including this one, have found no traffic. */
   countIdleTicks(): number {
-    this.#quietLooks = this.#hasMoved ? 0 : this.#quietLooks + 1
-    this.#hasMoved = false
-    return this.#quietLooks
+    this.#idleTicks = this.#isActive ? 0 : this.#idleTicks + 1
+    this.#isActive = false
+    return this.#idleTicks
   }
 
-  /** Leaves a task that is not in the routes any more. */
-  recheck(): void {
-    const endpoint = this.#endpoint
-    if (endpoint !== null && !this.#isRouted(endpoint)) this.#leave()
+  /** Disconnects from a task that is draining or has left the route. */
+  onRoutesChanged(): void {
+    const { endpoint } = this.#connector
+    if (endpoint !== null && !this.#isRouted(endpoint)) this.#disconnect()
   }
 
   close(): void {
-    this.#leave()
-    this.#dropHeld()
-    this.#facts.traffic.open -= 1
+    this.#disconnect()
+    this.#client.traffic.dropped += this.#takePending().length
+    this.#client.traffic.open -= 1
   }
 
-  onOpen(end: DatagramStream): void {
-    this.#cancelDial = () => {}
-    this.#failedDials = 0
-    this.#tried.clear()
-    this.#clearWait()
-    this.#end = end
-    end.setHandler(this)
-    for (const bytes of this.#takeHeld()) if (!end.send(bytes)) this.#dropped(1)
+  // Called by the connector.
+
+  acquireHost({ task }: Endpoint): null {
+    this.#deps.activeConnections.add(task)
+    return null
   }
 
-  onFailed(failure: DialFailure): void {
-    this.#cancelDial = () => {}
-    if (failure.kind === 'failed') this.#failedDials += 1
-    this.#letGo()
-    if (this.#failedDials > failedDialsLimit) this.#giveUp()
-    else this.#tryNext()
+  releaseHost({ task }: Endpoint): void {
+    this.#deps.activeConnections.remove(task)
   }
 
-  /** Of the task. */
+  dial(endpoint: Endpoint, request: DialRequest, handler: FlowDialHandler): CancelDial {
+    return this.#deps.dialer.dialFlow(endpoint, request, handler)
+  }
+
+  onConnected(upstream: DatagramStream): void {
+    this.#upstream = upstream
+    upstream.setHandler(this)
+    for (const bytes of this.#takePending()) this.#send(upstream, bytes)
+  }
+
+  /** Drops the queued datagrams. The next datagram tries again. */
+  onConnectFailed(): void {
+    this.#client.traffic.failed += 1
+    this.#client.traffic.dropped += this.#takePending().length
+  }
+
+  // Called by the upstream.
+
   onDatagram(bytes: Uint8Array): void {
-    this.#hasMoved = true
-    if (this.#facts.answer(bytes)) this.#facts.traffic.bytesOut += bytes.length
-    else this.#dropped(1)
+    const { socket, remoteAddress, traffic } = this.#client
+    this.#isActive = true
+    if (socket.send(bytes, remoteAddress)) traffic.bytesOut += bytes.length
+    else traffic.dropped += 1
   }
 
-  /** The next datagram finds another task; this one is avoided until that has been found. */
   onClosed(): void {
-    if (this.#endpoint !== null) this.#tried.add(this.#endpoint.task)
-    this.#end = null
-    this.#letGo()
+    this.#failedTask = this.#connector.endpoint?.task
+    this.#upstream = null
+    this.#connector.close()
   }
 
-  get #listener(): ListenerConfig | undefined {
-    return this.#deps.routes.listener(this.#facts.port, 'udp')
+  get #route(): Route | undefined {
+    const listener = this.#deps.routes.listener(this.#client.localAddress.port, 'udp')
+    return listener && resolveRoute(listener)
   }
 
   #isRouted({ task, generation }: Endpoint): boolean {
     if (this.#deps.routes.isDraining(task)) return false
-    const endpoints = this.#listener?.endpoints ?? []
+    const endpoints = this.#route?.upstream.endpoints ?? []
     return endpoints.some((each) => each.task === task && each.generation === generation)
   }
 
-  #tryNext(): void {
-    const { load, dialer, picker } = this.#deps
-    const listener = this.#listener
-    const source = this.#facts.client.host
-    const endpoint = listener ? picker.pick(listener, this.#tried, source) : null
-    if (endpoint === null) {
-      this.#wait()
+  #connect(): void {
+    const route = this.#route
+    if (route === undefined) return this.onConnectFailed()
+    const failedTask = this.#failedTask
+    this.#failedTask = undefined
+    this.#connector.connect(route, this.#deps.balancer, this.#client.remoteAddress.host, failedTask)
+  }
+
+  #disconnect(): void {
+    this.#connector.close()
+    this.#upstream?.close()
+    this.#upstream = null
+  }
+
+  #send(upstream: DatagramStream, bytes: Uint8Array): void {
+    if (!upstream.send(bytes)) this.#client.traffic.dropped += 1
+  }
+
+  #enqueue(bytes: Uint8Array): void {
+    const pendingBytes = this.#pendingBytes + bytes.length
+    if (this.#pending.length >= maxPendingDatagrams || pendingBytes > maxPendingBytes) {
+      this.#client.traffic.dropped += 1
       return
     }
-    this.#endpoint = endpoint
-    this.#tried.add(endpoint.task)
-    load.add(endpoint.task)
-    const request = this.#requestFor(endpoint)
-    // A dial may be answered before the call returns: then there is nothing left to cancel.
-    const cancel = dialer.dialFlow(endpoint, request, this)
-    if (this.#endpoint === endpoint && this.#end === null) this.#cancelDial = cancel
+    this.#pending.push(bytes)
+    this.#pendingBytes = pendingBytes
   }
 
-  #requestFor({ task, generation, targetPort }: Endpoint): DialRequest {
-    const { client, destination } = this.#facts
-    const proxyProtocol = 'none'
-    return { task, generation, targetPort, proxyProtocol, client, destination, protocol: 'udp' }
-  }
-
-  /** A task, or the way to one, may be about to appear. */
-  #wait(): void {
-    this.#stopListening()
-    this.#stopListening = this.#deps.routes.onceChanged(() => this.#startAnew())
-    this.#cancelWait ??= this.#deps.clock.after(waitMs, () => this.#giveUp())
-    this.#cancelAgain?.()
-    this.#cancelAgain = this.#deps.clock.after(askAgainMs, () => this.#startAnew())
-  }
-
-  #startAnew(): void {
-    this.#tried.clear()
-    this.#failedDials = 0
-    if (this.#endpoint === null) this.#tryNext()
-  }
-
-  /** What waits is lost; the next datagram starts anew. */
-  #giveUp(): void {
-    this.#facts.traffic.failed += 1
-    this.#leave()
-    this.#dropHeld()
-    this.#tried.clear()
-    this.#failedDials = 0
-  }
-
-  #leave(): void {
-    this.#clearWait()
-    this.#cancelDial()
-    this.#cancelDial = () => {}
-    this.#end?.close()
-    this.#end = null
-    this.#letGo()
-  }
-
-  #letGo(): void {
-    if (this.#endpoint !== null) this.#deps.load.remove(this.#endpoint.task)
-    this.#endpoint = null
-  }
-
-  #clearWait(): void {
-    this.#stopListening()
-    this.#stopListening = () => {}
-    this.#cancelWait?.()
-    this.#cancelWait = null
-    this.#cancelAgain?.()
-    this.#cancelAgain = null
-  }
-
-  #hold(bytes: Uint8Array): void {
-    if (this.#held.length >= heldLimit || this.#heldBytes + bytes.length > heldBytesLimit) {
-      this.#dropped(1)
-      return
-    }
-    this.#held.push(bytes)
-    this.#heldBytes += bytes.length
-  }
-
-  #takeHeld(): Uint8Array[] {
-    const held = this.#held
-    this.#held = []
-    this.#heldBytes = 0
-    return held
-  }
-
-  #dropHeld(): void {
-    this.#dropped(this.#takeHeld().length)
-  }
-
-  #dropped(count: number): void {
-    this.#facts.traffic.dropped += count
+  #takePending(): Uint8Array[] {
+    const pending = this.#pending
+    this.#pending = []
+    this.#pendingBytes = 0
+    return pending
   }
 }

@@ -1,107 +1,122 @@
-import { listenerKey } from '../../wire/ingress-counts.ts'
-import type { ConnectionLimiter, ClientKey } from '../listener/connection-limiter.ts'
 import { IdleTimeout, type IdleTracked } from '../../io/idle-timeout.ts'
-import type { Address } from '../../io/loop.ts'
-import type { BindAddress } from '../listener/bind-address.ts'
+import type { Address, ListenSpec } from '../../io/loop.ts'
+import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
+import type { PortListener } from '../listener/listener-manager.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
-import type { DatagramSocket } from './datagram-loop.ts'
+import type { DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 import { Flow, type FlowDeps } from './flow.ts'
 
+/** Dependencies of `UdpListener`. */
 export interface UdpListenerDeps extends FlowDeps {
-  readonly census: ConnectionLimiter
-  /** By entry. */
-  readonly ports: TrafficStatsMap
-  /** On all ports together, of which one takes half; see `flowLimit`. */
-  readonly flowsMost: number
+  readonly datagrams: Pick<DatagramLoop, 'bind'>
+  readonly limiter: ConnectionLimiter
+  /** By listener key. */
+  readonly listenerStats: TrafficStatsMap
+  /** The worker's limit from `flowLimit`. One port may use half of it. */
+  readonly maxFlows: number
 }
 
 const defaultIdleMs = 60_000
 
-interface Guest extends IdleTracked {
-  readonly key: string
-  readonly place: BindAddress
-  readonly flow: Flow
-  readonly visitor: ClientKey
-}
-
-/** Where a datagram came in, and answers go out. */
-export interface UdpBinding {
-  readonly place: BindAddress
+/** A bound socket, which receives the clients' datagrams and sends the replies. */
+interface UdpBinding {
+  readonly localAddress: Address
   readonly socket: DatagramSocket
 }
 
-/** One published UDP port, at whatever addresses it is bound, and the flows of its clients. */
-export class UdpListener {
+interface FlowEntry extends IdleTracked {
+  readonly key: string
+  readonly binding: UdpBinding
+  readonly flow: Flow
+  readonly clientKey: ClientKey
+}
+
+/** Receives the datagrams of one published UDP port, on all its addresses, and maps them to flows. */
+export class UdpListener implements PortListener {
   readonly #port: number
   readonly #deps: UdpListenerDeps
-  readonly #sweep: IdleTimeout<Guest>
-  /** By the client's address and the one that it sends to; who spoke last stands last. */
-  readonly #guests = new Map<string, Guest>()
+  readonly #idleTimeout: IdleTimeout<FlowEntry>
+  /** By source address and destination host. The flow with the latest client datagram is last. */
+  readonly #flows = new Map<string, FlowEntry>()
 
   constructor(port: number, deps: UdpListenerDeps) {
     this.#port = port
     this.#deps = deps
-    this.#sweep = new IdleTimeout(deps.clock, defaultIdleMs, (guest) => this.#close(guest))
-    this.routesChanged()
+    this.#idleTimeout = new IdleTimeout(deps.clock, defaultIdleMs, (entry) =>
+      this.#closeFlow(entry),
+    )
+    this.onRoutesChanged()
   }
 
-  routesChanged(): void {
+  get openConnections(): number {
+    return this.#flows.size
+  }
+
+  /** Unbinding ends the flows of that address, because their replies can no longer be sent. */
+  bind(spec: ListenSpec, onFailed: (code: string) => void): () => void {
+    const socket = this.#deps.datagrams.bind(spec, {
+      onBound: () => {},
+      onDatagram: (bytes, from) => this.#receive(bytes, from, binding),
+      onFailed,
+    })
+    const binding: UdpBinding = { localAddress: { host: spec.host, port: this.#port }, socket }
+    return () => {
+      for (const entry of this.#flows.values())
+        if (entry.binding === binding) this.#closeFlow(entry)
+      socket.close()
+    }
+  }
+
+  onRoutesChanged(): void {
     const options = this.#deps.routes.listener(this.#port, 'udp')?.options
-    if (options !== undefined) this.#sweep.setIdleMs(options.idleTimeoutMs ?? defaultIdleMs)
-    for (const { flow } of this.#guests.values()) flow.recheck()
-  }
-
-  receive(bytes: Uint8Array, from: Address, door: UdpBinding): void {
-    const key = `${from.host} ${from.port} ${door.place.host}`
-    const guest = this.#guests.get(key) ?? this.#admit(key, from, door)
-    if (guest === null) return
-    this.#guests.delete(key)
-    this.#guests.set(key, guest)
-    guest.flow.push(bytes)
-  }
-
-  /** Nobody can be answered from there any more. */
-  closeDoor(place: BindAddress): void {
-    for (const guest of this.#guests.values()) if (guest.place === place) this.#close(guest)
+    if (options !== undefined) this.#idleTimeout.setIdleMs(options.idleTimeoutMs ?? defaultIdleMs)
+    for (const { flow } of this.#flows.values()) flow.onRoutesChanged()
   }
 
   stop(): void {
-    this.#sweep.stop()
-    for (const guest of this.#guests.values()) this.#close(guest)
+    this.#idleTimeout.stop()
+    for (const entry of this.#flows.values()) this.#closeFlow(entry)
   }
 
-  /** Null when there are too many already. */
-  #admit(key: string, client: Address, { place, socket }: UdpBinding): Guest | null {
-    const { routes, census, ports } = this.#deps
+  #receive(bytes: Uint8Array, from: Address, binding: UdpBinding): void {
+    const key = `${from.host} ${from.port} ${binding.localAddress.host}`
+    const entry = this.#flows.get(key) ?? this.#openFlow(key, from, binding)
+    if (entry === null) return
+    this.#flows.delete(key)
+    this.#flows.set(key, entry)
+    entry.flow.forward(bytes)
+  }
+
+  /** Returns null if the port has no listener or the client exceeds a limit. */
+  #openFlow(key: string, remoteAddress: Address, binding: UdpBinding): FlowEntry | null {
+    const { routes, limiter, listenerStats, maxFlows } = this.#deps
     const listener = routes.listener(this.#port, 'udp')
     if (listener === undefined) return null
-    const traffic = ports.of(listenerKey(listener))
-    const visitor = { protocol: 'udp', port: this.#port, source: client.host } as const
-    if (!census.tryAcquire(visitor, listener.options)) {
+    const traffic = listenerStats.of(listener.key)
+    const clientKey = { protocol: 'udp', port: this.#port, source: remoteAddress.host } as const
+    if (!limiter.tryAcquire(clientKey, listener.options)) {
       traffic.failed += 1
       traffic.dropped += 1
       return null
     }
-    // A sender may invent addresses as it likes: beyond half of all, who was quiet longest makes room.
-    if (this.#guests.size >= this.#deps.flowsMost / 2) this.#closeQuietest()
-    const answer = (bytes: Uint8Array): boolean => socket.send(bytes, client)
-    const facts = { port: this.#port, client, destination: place, traffic, answer }
-    const flow = new Flow(facts, this.#deps)
+    // Source addresses can be forged, so a full table evicts a flow instead of rejecting new ones.
+    if (this.#flows.size >= maxFlows / 2) this.#evictLeastRecent()
+    const flow = new Flow({ ...binding, remoteAddress, traffic }, this.#deps)
     const countIdleTicks = (): number => flow.countIdleTicks()
-    const guest = { setIndex: 0, key, place, flow, visitor, countIdleTicks }
-    this.#sweep.add(guest)
-    return guest
+    const entry = { setIndex: 0, key, binding, flow, clientKey, countIdleTicks }
+    this.#idleTimeout.add(entry)
+    return entry
   }
 
-  #closeQuietest(): void {
-    const [quietest] = this.#guests.values()
-    if (quietest !== undefined) this.#close(quietest)
+  #evictLeastRecent(): void {
+    const [oldest] = this.#flows.values()
+    if (oldest !== undefined) this.#closeFlow(oldest)
   }
 
-  #close(guest: Guest): void {
-    this.#guests.delete(guest.key)
-    this.#sweep.delete(guest)
-    this.#deps.census.release(guest.visitor)
-    guest.flow.close()
+  #closeFlow(entry: FlowEntry): void {
+    this.#flows.delete(entry.key)
+    this.#idleTimeout.delete(entry)
+    this.#deps.limiter.release(entry.clientKey)
+    entry.flow.close()
   }
 }

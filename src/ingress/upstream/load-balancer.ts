@@ -1,55 +1,74 @@
 import type { Random } from '../../../mesh/base/random.ts'
 import { HostPicker, type HostCosts } from '../../routing/host-picker.ts'
-import type { Endpoint, ListenerConfig } from '../../routing/route-table.ts'
-import type { RouteIndex } from './route-index.ts'
+import type { Endpoint } from '../../routing/route-table.ts'
+import type { Dialer } from './dialer.ts'
+import type { Route, RouteIndex } from './route-index.ts'
 
+/** Dependencies of `LoadBalancer`. */
 export interface LoadBalancerDeps {
   readonly routes: RouteIndex
   readonly random: Random
-  readonly dialer: {
-    /** False while there is no way to its node. */
-    isReachable(endpoint: Endpoint): boolean
-  }
+  readonly dialer: Pick<Dialer, 'isReachable'>
 }
 
-/** What is known of tasks from how they did. */
+/** The load and the health of hosts, as this worker has observed them. */
 export interface HostStats extends HostCosts {
-  /** It is left alone for a while, unless there is nobody else. Absent: none ever is. */
+  /** An ejected host is picked only if there is no other. Without this method, none is ejected. */
   isEjected?(task: string): boolean
 }
 
-/** Picks tasks for clients, of those that can be asked now. */
+/** Picks a host of a route's upstream, from those that are reachable and not draining. */
 export class LoadBalancer {
   readonly #deps: LoadBalancerDeps
-  readonly #experience: HostStats
+  readonly #stats: HostStats
   readonly #picker: HostPicker
-  /** Picks by port, where tasks take turns. */
-  readonly #turns = new Map<number, number>()
 
-  constructor(deps: LoadBalancerDeps, experience: HostStats) {
+  constructor(deps: LoadBalancerDeps, stats: HostStats) {
     this.#deps = deps
-    this.#experience = experience
-    this.#picker = new HostPicker(experience, deps.random)
+    this.#stats = stats
+    this.#picker = new HostPicker(stats, deps.random)
   }
 
-  /** Null when there is none that was not tried. `source`: the client's address. */
-  pick(listener: ListenerConfig, tried: ReadonlySet<string>, source: string): Endpoint | null {
+  /**
+   * @param excluded - The ids of tasks that were already tried.
+   * @param source - The client's address, for `source-hash`.
+   * @returns Null if no host is eligible.
+   */
+  pick(
+    { upstream, options }: Route,
+    excluded: ReadonlySet<string>,
+    source: string,
+  ): Endpoint | null {
     const { routes, dialer } = this.#deps
     const self = routes.table?.self
     if (self === undefined) return null
-    this.#picker.begin(self, listener.options)
-    for (const endpoint of listener.endpoints) {
+    this.#picker.begin(self, options)
+    for (const endpoint of upstream.endpoints) {
       const { task } = endpoint
-      if (tried.has(task) || routes.isDraining(task) || !dialer.isReachable(endpoint)) continue
-      this.#picker.offer(endpoint, this.#experience.isEjected?.(task) ?? false)
+      if (excluded.has(task) || routes.isDraining(task) || !dialer.isReachable(endpoint)) continue
+      this.#picker.offer(endpoint, this.#stats.isEjected?.(task) ?? false)
     }
-    return this.#picker.pick(source, this.#turnOf(listener))
+    const sequence = upstream.pickSequence
+    if (options.balance === 'round-robin') upstream.pickSequence = (sequence + 1) % 2 ** 30
+    return this.#picker.pick(source, sequence)
+  }
+}
+
+/** Counts this worker's TCP connections and UDP flows to each task. They are balanced by this count. */
+export class ActiveConnections implements HostStats {
+  readonly #countByTask = new Map<string, number>()
+
+  costOf(task: string): number {
+    return this.#countByTask.get(task) ?? 0
   }
 
-  #turnOf({ port, options }: ListenerConfig): number {
-    if (options.balance !== 'round-robin') return 0
-    const turn = this.#turns.get(port) ?? 0
-    this.#turns.set(port, (turn + 1) % 2 ** 30)
-    return turn
+  add(task: string): void {
+    this.#countByTask.set(task, this.costOf(task) + 1)
+  }
+
+  remove(task: string): void {
+    const count = this.costOf(task) - 1
+    if (count > 0) this.#countByTask.set(task, count)
+    else this.#countByTask.delete(task)
   }
 }

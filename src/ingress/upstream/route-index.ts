@@ -1,51 +1,115 @@
+// A worker's model of the route table: listener → routes → upstream → endpoints.
 import { parseAddress, type Address } from '../../io/loop.ts'
-import type { ListenerConfig, LocalTask, Peer, RouteTable } from '../../routing/route-table.ts'
+import type {
+  Endpoint,
+  ListenerConfig,
+  ListenerOptions,
+  LocalTask,
+  Peer,
+  RouteOptions,
+  RouteTable,
+  UpstreamOptions,
+} from '../../routing/route-table.ts'
+import { listenerKey, type ListenerKey } from '../../wire/ingress-counts.ts'
 
-/** The route table of this moment, looked up by what a connection knows. */
+/** A published port and its routes. It is replaced when its entry in the route table changes. */
+export interface Listener {
+  /** The id of its traffic counters. */
+  readonly key: string
+  readonly port: number
+  readonly options: ListenerOptions
+  readonly routes: readonly [Route]
+  /** The table entry that it was derived from. */
+  readonly config: ListenerConfig
+}
+
+/** Sends the traffic that it matches to an upstream. */
+export interface Route {
+  readonly options: RouteOptions
+  readonly upstream: Upstream
+}
+
+/** Selects the route for a connection, flow or request. A listener has one route, which matches all. */
+export const resolveRoute = (listener: Listener): Route => listener.routes[0]
+
+/**
+ * The tasks that serve one port of a service, which Envoy calls a cluster. The object is updated in
+ * place, so that a client that waits or retries sees the current endpoints.
+ */
+export class Upstream implements ListenerKey {
+  /** Identifies it across tables, and is the id of its HTTP counters. */
+  readonly key: string
+  readonly serviceId: string
+  readonly protocol: 'tcp' | 'udp'
+  /** The published port. The target port is part of each endpoint, as it can differ between specs. */
+  readonly port: number
+  serviceName: string
+  options: UpstreamOptions
+  endpoints: readonly Endpoint[]
+  /** It has left the route table. This is final. */
+  isRemoved = false
+  /** The number of round-robin picks so far. */
+  pickSequence = 0
+
+  constructor(config: ListenerConfig) {
+    this.key = listenerKey(config)
+    this.serviceId = config.serviceId
+    this.protocol = config.protocol
+    this.port = config.port
+    this.serviceName = config.serviceName
+    this.options = config.options
+    this.endpoints = config.endpoints
+  }
+
+  update({ serviceName, options, endpoints }: ListenerConfig): this {
+    this.serviceName = serviceName
+    this.options = options
+    this.endpoints = endpoints
+    return this
+  }
+}
+
+/** Holds a worker's current route table, indexed for lookups on the data path. */
 export class RouteIndex {
   #table: RouteTable | null = null
-  /** By protocol and port. */
-  #listeners = { tcp: new Map<number, ListenerConfig>(), udp: new Map<number, ListenerConfig>() }
-  #tasks: ReadonlyMap<string, LocalTask> = new Map()
+  #listeners = { tcp: new Map<number, Listener>(), udp: new Map<number, Listener>() }
+  #upstreams: ReadonlyMap<string, Upstream> = new Map()
+  #localTasks: ReadonlyMap<string, LocalTask> = new Map()
   #peers: ReadonlyMap<string, Peer> = new Map()
-  /** Of the tasks here, as far as they were dialled. */
+  /** A cache of the parsed addresses of local tasks. */
   readonly #addresses = new Map<string, Address | null>()
-  /** Where the tasks run that clients may be sent to; null until somebody asks. */
-  #nodes: Map<string, string> | null = null
-  /** Tasks here and elsewhere of which an order said that they drain, before a table did. */
+  /** The node of each routed task. It is built on first use. */
+  #nodeByTask: Map<string, string> | null = null
+  /** Local and remote tasks that were reported as draining ahead of the table. */
   readonly #draining = new Set<string>()
-  readonly #waiting = new Set<() => void>()
+  readonly #waiters = new Set<() => void>()
 
+  /** Null until the first table arrives. */
   get table(): RouteTable | null {
     return this.#table
   }
 
-  /** Tables replace each other whole. */
+  /** Replaces the table, and notifies the clients that are waiting for a task. */
   replace(table: RouteTable): void {
     this.#table = table
+    this.#updateListeners(table.listeners)
     this.#addresses.clear()
-    this.#listeners = { tcp: new Map(), udp: new Map() }
-    for (const listener of table.listeners) {
-      this.#listeners[listener.protocol].set(listener.port, listener)
-    }
-    this.#tasks = new Map(table.localTasks.map((task) => [task.task, task]))
+    this.#localTasks = new Map(table.localTasks.map((task) => [task.task, task]))
     this.#peers = new Map(table.peers.map((peer) => [peer.node, peer]))
-    this.#nodes = null
+    this.#nodeByTask = null
     for (const task of this.#draining) {
-      if (!this.#tasks.has(task) && this.#nodeOf(task) === undefined) this.#draining.delete(task)
+      if (!this.#localTasks.has(task) && this.#nodeOf(task) === undefined)
+        this.#draining.delete(task)
     }
     this.notifyWaiters()
   }
 
-  /** Something else has changed that may open a way: everybody who waits looks again. */
-  notifyWaiters(): void {
-    const waiting = [...this.#waiting]
-    this.#waiting.clear()
-    for (const tell of waiting) tell()
+  listener(port: number, protocol: ListenerConfig['protocol'] = 'tcp'): Listener | undefined {
+    return this.#listeners[protocol].get(port)
   }
 
-  listener(port: number, protocol: ListenerConfig['protocol'] = 'tcp'): ListenerConfig | undefined {
-    return this.#listeners[protocol].get(port)
+  upstream(key: string): Upstream | undefined {
+    return this.#upstreams.get(key)
   }
 
   isPeer(node: string): boolean {
@@ -56,12 +120,12 @@ export class RouteIndex {
     return this.#peers.get(node)?.isDead === true
   }
 
-  /** Of a task of this node. */
+  /** Stops new connections to a task of this node. */
   markDraining(task: string): void {
     this.#draining.add(task)
   }
 
-  /** Another node says it of one of its own. */
+  /** Stops new connections to a remote task. It is ignored unless `node` runs that task. */
   markRemoteDraining(node: string, task: string): void {
     if (this.#nodeOf(task) === node) this.#draining.add(task)
   }
@@ -70,26 +134,56 @@ export class RouteIndex {
     return this.#draining.has(task)
   }
 
-  /** Where to dial a task; null when it is not run here, drains, or is another assignment. */
+  /** Returns the address to dial. Null if the task is not local, is draining, or has another generation. */
   localAddressOf(task: string, generation: number, targetPort: number): Address | null {
-    const local = this.#tasks.get(task)
+    const local = this.#localTasks.get(task)
     if (local === undefined || local.draining || this.isDraining(task)) return null
     if (local.generation !== generation) return null
     return this.#addresses.getOrInsertComputed(local.targets[targetPort] ?? '', parseAddress)
   }
 
-  /** Calls once, at the next change; the returned function takes it back. */
-  onceChanged(tell: () => void): () => void {
-    this.#waiting.add(tell)
-    return () => void this.#waiting.delete(tell)
+  /** Calls `waiter` once, at the next change. Returns a cancel function. */
+  onceChanged(waiter: () => void): () => void {
+    this.#waiters.add(waiter)
+    return () => void this.#waiters.delete(waiter)
+  }
+
+  /** Signals a change. Call this also when a task may have become reachable without a new table. */
+  notifyWaiters(): void {
+    const waiters = [...this.#waiters]
+    this.#waiters.clear()
+    for (const waiter of waiters) waiter()
+  }
+
+  #updateListeners(configs: readonly ListenerConfig[]): void {
+    const listeners = { tcp: new Map<number, Listener>(), udp: new Map<number, Listener>() }
+    const upstreams = new Map<string, Upstream>()
+    for (const config of configs) {
+      const previous = this.listener(config.port, config.protocol)
+      const listener = previous?.config === config ? previous : this.#buildListener(config)
+      listeners[config.protocol].set(config.port, listener)
+      for (const { upstream } of listener.routes) upstreams.set(upstream.key, upstream)
+    }
+    for (const [key, upstream] of this.#upstreams) upstream.isRemoved = !upstreams.has(key)
+    this.#listeners = listeners
+    this.#upstreams = upstreams
+  }
+
+  /** The table has one set of options for each port. Each level sees its part of them. */
+  #buildListener(config: ListenerConfig): Listener {
+    const { port, options } = config
+    const key = listenerKey(config)
+    const upstream = this.#upstreams.get(key)?.update(config) ?? new Upstream(config)
+    return { key, port, options, routes: [{ options, upstream }], config }
   }
 
   #nodeOf(task: string): string | undefined {
-    if (this.#nodes !== null) return this.#nodes.get(task)
-    this.#nodes = new Map()
-    for (const { endpoints } of this.#table?.listeners ?? []) {
-      for (const endpoint of endpoints) this.#nodes.set(endpoint.task, endpoint.node)
+    if (this.#nodeByTask === null) {
+      this.#nodeByTask = new Map()
+      for (const { endpoints } of this.#upstreams.values()) {
+        for (const endpoint of endpoints) this.#nodeByTask.set(endpoint.task, endpoint.node)
+      }
     }
-    return this.#nodes.get(task)
+    return this.#nodeByTask.get(task)
   }
 }

@@ -81,7 +81,7 @@ test('body-timeout: resets a client that stops reading', async () => {
   socket.write(get())
   await once(socket, 'readable')
   await eventually(() => assert.equal(proxy.entrance.openConnections, 0))
-  assert.equal(proxy.entrance.port.counters.inFlight, 0)
+  assert.equal(proxy.upstream.counters.inFlight, 0)
 })
 
 test('body-timeout: a client that reads slowly but steadily gets the whole body', async () => {
@@ -133,7 +133,7 @@ test('response-timeout: ends an idle stream to a half-closed client, as a client
   leaves.end()
   await eventually(() => assert.ok(task.sockets[1]?.closed))
   assert.equal(proxy.entrance.openConnections, 1)
-  const { failures } = proxy.entrance.port.counters.count()
+  const { failures } = proxy.upstream.counters.snapshot()
   assert.deepEqual(
     failureKinds.filter((_, at) => failures[at] !== 0),
     ['client-timeout'],
@@ -144,7 +144,10 @@ test('response-timeout: responds 504 if the task does not start its response', a
   const task = await routeWith({ answerTimeoutMs: 300 }, () => {})
   const received = await say(proxy, get())
   assert.equal(statusOf(received), 504)
-  assert.match(received, /504 Gateway Timeout: the task took too long \(request [0-9a-f-]+\)\n$/)
+  assert.match(
+    received,
+    /504 Gateway Timeout: the task did not respond in time \(request [0-9a-f-]+\)\n$/,
+  )
   await eventually(() => assert.ok(task.sockets[0]?.closed))
   assert.equal(task.requests, 1, 'a timed-out request is not retried')
 })
@@ -219,7 +222,7 @@ test('a draining task gets no further request, and its idle connections are clos
   assert.equal(proxy.traffic.openOf(`raw-${task.address}`), 1)
   await eventually(() => assert.ok(task.sockets.every((each) => each.closed)))
   proxy.routes.markDraining('old')
-  proxy.entrance.routesChanged()
+  proxy.entrance.onRoutesChanged()
   const sent = task.requests
   for (let at = 0; at < 5; at++) {
     socket.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
@@ -234,7 +237,7 @@ test('a request in flight to a draining task completes', async () => {
   const response = say(proxy, get())
   await eventually(() => assert.equal(task.requests, 1))
   proxy.routes.markDraining(`raw-${task.address}`)
-  proxy.entrance.routesChanged()
+  proxy.entrance.onRoutesChanged()
   task.sockets[0]?.write(ok)
   assert.equal(statusOf(await response), 200)
   await eventually(() => assert.ok(task.sockets[0]?.closed))
@@ -245,7 +248,7 @@ test('a request to a task that left the routes completes, and its connection is 
   const response = say(proxy, get())
   await eventually(() => assert.equal(task.requests, 1))
   proxy.routes.markDraining(`raw-${task.address}`)
-  proxy.entrance.routesChanged()
+  proxy.entrance.onRoutesChanged()
   await RawTask.serve(proxy)
   task.sockets[0]?.write(ok.replace('\r\n', '\r\nKeep-Alive: timeout=75\r\n'))
   assert.equal(statusOf(await response), 200)
@@ -259,7 +262,7 @@ test('a shutdown adds Connection: close to responses and closes idle connections
   const busy = proxy.client()
   busy.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
   await eventually(() => assert.equal(task.requests, 1))
-  proxy.entrance.finish()
+  proxy.entrance.drain()
   task.sockets[0]?.write(ok)
   assert.match(await until(busy, 'ok'), /Connection: close\r\n/)
   assert.equal(await allOf(idle), '')

@@ -92,7 +92,7 @@ export class TestNode {
   warnings(): string[] {
     return this.said
       .filter((message) => message.kind === 'warning')
-      .map((message) => `${message.message}: ${String(message.fields['because'])}`)
+      .map((message) => `${message.message}: ${String(message.fields['reason'])}`)
   }
 
   openConnections(task: string): number | undefined {

@@ -1,24 +1,17 @@
-import type { Framing } from './framing.ts'
-import { empty } from './empty.ts'
-import { field } from '../known-headers.ts'
-import { HeadParser } from './head-parser.ts'
 import { cr, hexValue, isTextByte, lf, semicolon } from '../char-classes.ts'
+import { field } from '../known-headers.ts'
+import { clearList, type BodyData, type BodyFormat, type Framing } from '../message.ts'
+import { HeadParser } from './head-parser.ts'
 
-/** What is kept of a chunked body on its way. */
-export interface BodyForm {
-  /** False: only the data, for a receiver that knows no chunks. */
-  readonly keepsChunks: boolean
-  /** Fields after the last chunk go along, those excepted that would change what it was. */
-  readonly keepsTrailers: boolean
-}
+/**
+ * Bounds on chunk metadata, which could otherwise consume resources without end (CVE-2024-22019).
+ */
+const maxSizeDigits = 12
+const maxExtensionBytes = 4096
+const maxTrailerBytes = 8192
 
-/** Beyond these a sender plays for time, or worse (CVE-2024-22019). */
-const sizeDigitsMax = 12
-const extensionBytesMax = 4096
-const trailerBytesMax = 8192
-
-type Phase =
-  | 'counted'
+type State =
+  | 'fixed-length'
   | 'until-close'
   | 'size'
   | 'extension'
@@ -32,50 +25,52 @@ type Phase =
   | 'done'
 
 /**
- * Follows a body to its end, and says which of the bytes pass: all of them, but for chunk
- * extensions and trailers. Chunks are checked strictly, since whoever passes them on vouches for
- * where they end. Reused from body to body.
+ * Finds the end of an HTTP/1.1 message body, and selects the bytes to forward: all but chunk
+ * extensions and unwanted trailers. It does not copy data. Chunked framing (RFC 9112 §7.1) is
+ * validated strictly, because the next hop must find the same end. It is reused for each body.
  */
-export class BodyReader {
-  /** What passes of the bytes last read: from, to, from, to … */
-  readonly passing: number[] = []
-  /** Is sent after `passing`, once the body has ended. */
-  tail: Uint8Array | null = null
-  /** Data bytes so far, without what is around chunks. */
+export class BodyReader implements BodyData {
+  readonly ranges: number[] = []
+  trailer: Uint8Array | null = null
   dataBytes = 0
-  #phase: Phase = 'done'
-  #form: BodyForm = plain
-  #left = 0
+  #state: State = 'done'
+  #format: BodyFormat = defaultFormat
+  #remainingBytes = 0
   #sizeDigits = 0
   #extensionBytes = 0
   #trailers: Uint8Array = noBytes
-  /** Made at the first trailers: hardly anybody sends any. */
+  /** Created on first use, because trailers are rare. */
   #parser: HeadParser | null = null
 
-  begin(framing: Framing, form: BodyForm = plain): void {
-    empty(this.passing)
-    this.tail = null
+  begin(framing: Framing, format: BodyFormat = defaultFormat): void {
+    clearList(this.ranges)
+    this.trailer = null
     this.dataBytes = 0
-    this.#form = form
+    this.#format = format
     this.#extensionBytes = 0
     if (framing === 'chunked') this.#beginSize()
-    else if (framing === 'until-close') this.#phase = 'until-close'
-    else this.#count(framing === 'none' ? 0 : framing)
+    else if (framing === 'until-close') this.#state = 'until-close'
+    else this.#beginFixedLength(framing === 'none' ? 0 : framing)
   }
 
   get isDone(): boolean {
-    return this.#phase === 'done'
+    return this.#state === 'done'
   }
 
-  get endsWithConnection(): boolean {
-    return this.#phase === 'until-close'
+  get isCloseDelimited(): boolean {
+    return this.#state === 'until-close'
   }
 
-  /** Where this body's bytes end among these; null when they are none that a body may have. */
+  /**
+   * Parses the next bytes and sets `ranges`.
+   *
+   * @returns The position after the last byte that belongs to the body, or null if it is
+   *   malformed.
+   */
   read(bytes: Uint8Array, from: number, to: number): number | null {
-    empty(this.passing)
+    clearList(this.ranges)
     let at = from
-    while (at < to && this.#phase !== 'done') {
+    while (at < to && this.#state !== 'done') {
       const next = this.#step(bytes, at, to)
       if (next === null) return null
       at = next
@@ -85,29 +80,29 @@ export class BodyReader {
 
   #step(bytes: Uint8Array, at: number, to: number): number | null {
     const byte = bytes[at] ?? 0
-    switch (this.#phase) {
-      case 'counted':
+    switch (this.#state) {
+      case 'fixed-length':
       case 'data':
-        return this.#data(at, to)
+        return this.#readData(at, to)
       case 'until-close':
         this.dataBytes += to - at
-        return this.#pass(at, to)
+        return this.#emit(at, to)
       case 'size':
-        return this.#size(byte, at)
+        return this.#readSize(byte, at)
       case 'extension':
-        return this.#extension(byte, at)
+        return this.#readExtension(byte, at)
       case 'size-lf':
-        return byte === lf ? this.#sized(at) : null
+        return byte === lf ? this.#endSizeLine(at) : null
       case 'data-cr':
-        return byte === cr ? this.#frame(at, 'data-lf') : null
+        return byte === cr ? this.#advance(at, 'data-lf') : null
       case 'data-lf':
         if (byte !== lf) return null
         this.#beginSize()
-        return this.#keepFrame(at)
+        return this.#emitFraming(at)
       case 'after-last':
-        return byte === cr ? this.#frame(at, 'last-lf') : this.#beginTrailers(at)
+        return byte === cr ? this.#advance(at, 'last-lf') : this.#beginTrailers(at)
       case 'last-lf':
-        return byte === lf ? this.#frame(at, 'done') : null
+        return byte === lf ? this.#advance(at, 'done') : null
       case 'trailers':
         return this.#readTrailers(bytes, at, to)
       case 'done':
@@ -115,76 +110,77 @@ export class BodyReader {
     }
   }
 
-  #count(bytes: number): void {
-    this.#phase = bytes === 0 ? 'done' : 'counted'
-    this.#left = bytes
+  #beginFixedLength(bytes: number): void {
+    this.#state = bytes === 0 ? 'done' : 'fixed-length'
+    this.#remainingBytes = bytes
   }
 
-  #data(at: number, to: number): number {
-    const take = Math.min(this.#left, to - at)
-    this.#left -= take
-    this.dataBytes += take
-    if (this.#left === 0) this.#phase = this.#phase === 'counted' ? 'done' : 'data-cr'
-    return this.#pass(at, at + take)
+  #readData(at: number, to: number): number {
+    const length = Math.min(this.#remainingBytes, to - at)
+    this.#remainingBytes -= length
+    this.dataBytes += length
+    if (this.#remainingBytes === 0)
+      this.#state = this.#state === 'fixed-length' ? 'done' : 'data-cr'
+    return this.#emit(at, at + length)
   }
 
   #beginSize(): void {
-    this.#phase = 'size'
-    this.#left = 0
+    this.#state = 'size'
+    this.#remainingBytes = 0
     this.#sizeDigits = 0
   }
 
-  #size(byte: number, at: number): number | null {
+  #readSize(byte: number, at: number): number | null {
     const digit = hexValue[byte] ?? 255
     if (digit < 16) {
-      this.#left = this.#left * 16 + digit
+      this.#remainingBytes = this.#remainingBytes * 16 + digit
       this.#sizeDigits += 1
-      return this.#sizeDigits > sizeDigitsMax ? null : this.#keepFrame(at)
+      return this.#sizeDigits > maxSizeDigits ? null : this.#emitFraming(at)
     }
     if (this.#sizeDigits === 0) return null
-    if (byte === cr) return this.#frame(at, 'size-lf')
+    if (byte === cr) return this.#advance(at, 'size-lf')
     if (byte !== semicolon) return null
-    this.#phase = 'extension'
+    this.#state = 'extension'
     return at + 1
   }
 
-  /** Nobody understands them: they end here. */
-  #extension(byte: number, at: number): number | null {
-    if (byte === cr) return this.#frame(at, 'size-lf')
+  /** Chunk extensions are validated and dropped. */
+  #readExtension(byte: number, at: number): number | null {
+    if (byte === cr) return this.#advance(at, 'size-lf')
     this.#extensionBytes += 1
-    const isFine = isTextByte[byte] === 1 && this.#extensionBytes <= extensionBytesMax
-    return isFine ? at + 1 : null
+    const isValid = isTextByte[byte] === 1 && this.#extensionBytes <= maxExtensionBytes
+    return isValid ? at + 1 : null
   }
 
-  #sized(at: number): number {
-    this.#phase = this.#left > 0 ? 'data' : 'after-last'
-    return this.#keepFrame(at)
+  #endSizeLine(at: number): number {
+    this.#state = this.#remainingBytes > 0 ? 'data' : 'after-last'
+    return this.#emitFraming(at)
   }
 
   #beginTrailers(at: number): number {
-    this.#phase = 'trailers'
+    this.#state = 'trailers'
     this.#trailers = noBytes
     this.#parser ??= new HeadParser()
-    this.#parser.beginTrailers(trailerBytesMax)
+    this.#parser.beginTrailers(maxTrailerBytes)
     return at
   }
 
   #readTrailers(bytes: Uint8Array, at: number, to: number): number | null {
-    const had = this.#trailers.length
-    const more = bytes.subarray(at, Math.min(to, at + trailerBytesMax - had + 1))
-    this.#trailers = Buffer.concat([this.#trailers, more])
+    const previousLength = this.#trailers.length
+    const added = bytes.subarray(at, Math.min(to, at + maxTrailerBytes - previousLength + 1))
+    this.#trailers = Buffer.concat([this.#trailers, added])
     const parser = this.#parser
     if (parser === null) return null
     const progress = parser.parse(this.#trailers, 0, this.#trailers.length)
-    if (progress === 'more') return to
-    if (progress !== 'whole' || hasForbidden(parser)) return null
-    this.#phase = 'done'
-    if (this.#form.keepsChunks) this.tail = this.#tailOf(parser)
-    return at + parser.length - had
+    if (progress === 'incomplete') return to
+    if (progress !== 'complete' || hasForbiddenField(parser)) return null
+    this.#state = 'done'
+    if (this.#format.keepsChunks) this.trailer = this.#encodeTrailer(parser)
+    return at + parser.length - previousLength
   }
 
-  #tailOf(parser: HeadParser): Uint8Array {
-    if (!this.#form.keepsTrailers) return emptyLine
+  #encodeTrailer(parser: HeadParser): Uint8Array {
+    if (!this.#format.keepsTrailers) return emptyLine
     const lines: Uint8Array[] = []
     for (let index = 0; index < parser.fieldCount; index++) {
       if (parser.code(index) !== field.other) continue
@@ -195,26 +191,26 @@ export class BodyReader {
     return Buffer.concat([...lines, emptyLine])
   }
 
-  #frame(at: number, next: Phase): number {
-    this.#phase = next
-    return this.#keepFrame(at)
+  #advance(at: number, next: State): number {
+    this.#state = next
+    return this.#emitFraming(at)
   }
 
-  #keepFrame(at: number): number {
-    return this.#form.keepsChunks ? this.#pass(at, at + 1) : at + 1
+  #emitFraming(at: number): number {
+    return this.#format.keepsChunks ? this.#emit(at, at + 1) : at + 1
   }
 
-  #pass(from: number, to: number): number {
-    const { passing } = this
-    if (passing.length > 0 && passing[passing.length - 1] === from) {
-      passing[passing.length - 1] = to
-    } else if (to > from) passing.push(from, to)
+  #emit(from: number, to: number): number {
+    const { ranges } = this
+    if (ranges.length > 0 && ranges[ranges.length - 1] === from) {
+      ranges[ranges.length - 1] = to
+    } else if (to > from) ranges.push(from, to)
     return to
   }
 }
 
-/** Framing and routing are decided by heads alone: a second opinion at the end is an attack. */
-function hasForbidden(parser: HeadParser): boolean {
+/** Only the head may determine framing and routing. A trailer that tries to is an attack. */
+function hasForbiddenField(parser: HeadParser): boolean {
   for (let index = 0; index < parser.fieldCount; index++) {
     const code = parser.code(index) & 0x7f
     if (code === field.contentLength || code === field.transferEncoding || code === field.host) {
@@ -224,7 +220,7 @@ function hasForbidden(parser: HeadParser): boolean {
   return false
 }
 
-const plain: BodyForm = { keepsChunks: true, keepsTrailers: false }
+const defaultFormat: BodyFormat = { keepsChunks: true, keepsTrailers: false }
 const noBytes = new Uint8Array(0)
 const emptyLine = Uint8Array.from([cr, lf])
 const colonSpace = Uint8Array.from([0x3a, 0x20])

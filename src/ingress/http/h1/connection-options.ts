@@ -1,42 +1,43 @@
-import { empty } from './empty.ts'
+import { ascii, comma, foldedByte, isBlank, isTokenByte, skipWhile } from '../char-classes.ts'
 import { field } from '../known-headers.ts'
+import { clearList } from '../message.ts'
 import type { HeadParser } from './head-parser.ts'
-import { ListCursor } from './list-cursor.ts'
-import { ascii, foldedByte } from '../char-classes.ts'
 
-const closeWord = ascii('close')
-const keepAliveWord = ascii('keep-alive')
-const upgradeWord = ascii('upgrade')
+const closeToken = ascii('close')
+const keepAliveToken = ascii('keep-alive')
+const upgradeToken = ascii('upgrade')
 
-/** What the `Connection` fields of one head say. Reused. */
+/**
+ * The options in the `Connection` fields of one head (RFC 9110 §7.6.1). It is reused for each head.
+ */
 export class ConnectionOptions {
   hasClose = false
   hasKeepAlive = false
   hasUpgrade = false
   readonly #cursor = new ListCursor()
-  /** Fields that are for this hop alone: from, to, from, to … */
-  readonly #named: number[] = []
+  /** Pairs of start and end positions of the field names that are listed as hop-by-hop. */
+  readonly #listedNames: number[] = []
 
-  /** False when a value is no list of names. */
+  /** Parses the fields. Returns false if a value is not a list of tokens. */
   read(head: HeadParser): boolean {
     this.hasClose = false
     this.hasKeepAlive = false
     this.hasUpgrade = false
-    empty(this.#named)
+    clearList(this.#listedNames)
     for (let index = 0; index < head.fieldCount; index++) {
       if (head.code(index) === field.connection && !this.#readField(head, index)) return false
     }
     return true
   }
 
-  /** Whether a field was named, and therefore ends here. */
-  names(head: HeadParser, index: number): boolean {
+  /** Whether `Connection` lists the field at `index`, which must then not be forwarded. */
+  listsField(head: HeadParser, index: number): boolean {
     const from = head.nameFrom(index)
     const length = head.nameTo(index) - from
-    for (let at = 0; at < this.#named.length; at += 2) {
-      const namedFrom = this.#named[at] ?? 0
-      const namedTo = this.#named[at + 1] ?? 0
-      if (namedTo - namedFrom === length && isSameName(head, namedFrom, index)) return true
+    for (let at = 0; at < this.#listedNames.length; at += 2) {
+      const listedFrom = this.#listedNames[at] ?? 0
+      const listedTo = this.#listedNames[at + 1] ?? 0
+      if (listedTo - listedFrom === length && isSameName(head, listedFrom, index)) return true
     }
     return false
   }
@@ -46,10 +47,10 @@ export class ConnectionOptions {
     cursor.start(head, index)
     while (cursor.next()) {
       const { from, to } = cursor
-      if (head.says(from, to, closeWord)) this.hasClose = true
-      else if (head.says(from, to, keepAliveWord)) this.hasKeepAlive = true
-      else if (head.says(from, to, upgradeWord)) this.hasUpgrade = true
-      else if (cursor.isToken) this.#named.push(from, to)
+      if (head.equalsIgnoreCase(from, to, closeToken)) this.hasClose = true
+      else if (head.equalsIgnoreCase(from, to, keepAliveToken)) this.hasKeepAlive = true
+      else if (head.equalsIgnoreCase(from, to, upgradeToken)) this.hasUpgrade = true
+      else if (cursor.isToken) this.#listedNames.push(from, to)
       else return false
     }
     return true
@@ -60,8 +61,43 @@ function isSameName(head: HeadParser, from: number, index: number): boolean {
   const nameFrom = head.nameFrom(index)
   const length = head.nameTo(index) - nameFrom
   for (let at = 0; at < length; at++) {
-    const named = foldedByte[head.bytes[from + at] ?? 0]
-    if (named !== foldedByte[head.bytes[nameFrom + at] ?? 0]) return false
+    const listed = foldedByte[head.bytes[from + at] ?? 0]
+    if (listed !== foldedByte[head.bytes[nameFrom + at] ?? 0]) return false
   }
   return true
+}
+
+/**
+ * Iterates over the elements of a comma-separated field value, skipping empty ones (RFC 9110
+ * §5.6.1).
+ */
+export class ListCursor {
+  from = 0
+  to = 0
+  #bytes: Uint8Array = new Uint8Array(0)
+  #at = 0
+  #end = 0
+
+  start(head: HeadParser, index: number): void {
+    this.#bytes = head.bytes
+    this.#at = head.valueFrom(index)
+    this.#end = head.valueTo(index)
+  }
+
+  next(): boolean {
+    const bytes = this.#bytes
+    while (this.#at < this.#end && (isBlank(bytes[this.#at]) || bytes[this.#at] === comma)) {
+      this.#at++
+    }
+    if (this.#at >= this.#end) return false
+    this.from = this.#at
+    while (this.#at < this.#end && bytes[this.#at] !== comma) this.#at++
+    this.to = this.#at
+    while (isBlank(bytes[this.to - 1])) this.to--
+    return true
+  }
+
+  get isToken(): boolean {
+    return skipWhile(isTokenByte, this.#bytes, this.from, this.to) === this.to
+  }
 }

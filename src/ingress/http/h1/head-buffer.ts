@@ -1,64 +1,67 @@
 import { assert } from '../../../../mesh/base/assert.ts'
 import type { HeadParser, HeadProgress } from './head-parser.ts'
 
-interface ParsedHead {
+interface MessageParser {
   readonly fields: HeadParser
   parse(bytes: Uint8Array, from: number, to: number): HeadProgress
 }
 
-const firstRoomBytes = 2048
+const initialCapacity = 2048
 
-/** Parses heads where they lie, and gathers those that come in pieces. Reused. */
+/**
+ * Feeds a head to a parser. A head that arrives in one read is parsed in place, and one that spans
+ * several reads is copied into a buffer first. It is reused for each head.
+ */
 export class HeadBuffer {
-  /** Where the head ended among the bytes last fed, once it was whole. */
+  /** Once the head is complete: the position after it in the bytes that were fed last. */
   endsAt = 0
-  #gathered: Buffer = nothing
+  #buffer: Buffer = emptyBuffer
   #length = 0
-  #limitBytes = 0
-  #head: ParsedHead | null = null
+  #maxBytes = 0
+  #parser: MessageParser | null = null
 
-  /** `head` gets what is fed. */
-  begin(head: ParsedHead, limitBytes: number): void {
-    this.#head = head
-    this.#limitBytes = limitBytes
+  /** Starts a new head of at most `maxBytes`. */
+  begin(parser: MessageParser, maxBytes: number): void {
+    this.#parser = parser
+    this.#maxBytes = maxBytes
     this.#length = 0
   }
 
   feed(bytes: Uint8Array, from: number, to: number): HeadProgress {
-    const head = this.#head
-    assert(head !== null, 'a head has begun')
+    const parser = this.#parser
+    assert(parser !== null, 'begin is called before feed')
     if (this.#length === 0) {
-      const progress = head.parse(bytes, from, to)
-      this.endsAt = from + head.fields.length
-      if (progress === 'more') this.#gather(bytes, from, to)
+      const progress = parser.parse(bytes, from, to)
+      this.endsAt = from + parser.fields.length
+      if (progress === 'incomplete') this.#append(bytes, from, to)
       return progress
     }
     const before = this.#length
-    this.#gather(bytes, from, Math.min(to, from + this.#limitBytes - before))
-    const progress = head.parse(this.#gathered, 0, this.#length)
-    this.endsAt = from + head.fields.length - before
-    if (progress !== 'more') this.#length = 0
+    this.#append(bytes, from, Math.min(to, from + this.#maxBytes - before))
+    const progress = parser.parse(this.#buffer, 0, this.#length)
+    this.endsAt = from + parser.fields.length - before
+    if (progress !== 'incomplete') this.#length = 0
     return progress
   }
 
-  #gather(bytes: Uint8Array, from: number, to: number): void {
+  #append(bytes: Uint8Array, from: number, to: number): void {
     const length = this.#length + to - from
-    if (length > this.#gathered.length) {
-      const room = Math.max(firstRoomBytes, 2 * this.#gathered.length, length)
-      const larger = Buffer.allocUnsafe(Math.min(room, Math.max(length, this.#limitBytes)))
-      this.#gathered.copy(larger, 0, 0, this.#length)
-      this.#gathered = larger
+    if (length > this.#buffer.length) {
+      const capacity = Math.max(initialCapacity, 2 * this.#buffer.length, length)
+      const larger = Buffer.allocUnsafe(Math.min(capacity, Math.max(length, this.#maxBytes)))
+      this.#buffer.copy(larger, 0, 0, this.#length)
+      this.#buffer = larger
     }
-    this.#gathered.set(bytes.subarray(from, to), this.#length)
+    this.#buffer.set(bytes.subarray(from, to), this.#length)
     this.#length = length
   }
 
-  /** Lets go of the room: thousands of idle connections need none. */
-  forget(): void {
-    this.#head = null
-    this.#gathered = nothing
+  /** Frees the buffer, so that idle connections hold no memory. */
+  clear(): void {
+    this.#parser = null
+    this.#buffer = emptyBuffer
     this.#length = 0
   }
 }
 
-const nothing = Buffer.alloc(0)
+const emptyBuffer = Buffer.alloc(0)

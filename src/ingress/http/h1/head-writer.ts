@@ -1,13 +1,13 @@
 import { assert } from '../../../../mesh/base/assert.ts'
 import { copyBytes, type ByteBuffer } from '../../../io/byte-buffer.ts'
 import { colon, comma, cr, lf, space } from '../char-classes.ts'
-import type { HeadParser } from './head-parser.ts'
+import type { HeaderFields } from '../message.ts'
 
-/** The largest head that is read, and all that is added to one. */
+/** Holds the largest head that is accepted, plus everything that the proxy adds to it. */
 const scratchBytes = 160 * 1024
 
-/** Puts a head together from parts of another one and our own words. One is enough for a thread. */
-export class HeadWriter implements ByteBuffer {
+/** Builds an HTTP/1.1 head in a scratch buffer, from constants and ranges of a parsed head. */
+class HeadWriter implements ByteBuffer {
   readonly bytes = new Uint8Array(scratchBytes)
   length = 0
 
@@ -17,16 +17,16 @@ export class HeadWriter implements ByteBuffer {
   }
 
   copy(bytes: Uint8Array, from: number, to: number): this {
-    copyBytes(bytes, from, to, this.bytes, this.#take(to - from))
+    copyBytes(bytes, from, to, this.bytes, this.#reserve(to - from))
     return this
   }
 
-  put(words: Uint8Array): this {
-    this.bytes.set(words, this.#take(words.length))
+  put(bytes: Uint8Array): this {
+    this.bytes.set(bytes, this.#reserve(bytes.length))
     return this
   }
 
-  /** A whole number that is not negative, in decimal or hexadecimal digits. */
+  /** Writes a non-negative integer. */
   number(value: number, base: 10 | 16 = 10): this {
     const higher = Math.floor(value / base)
     if (higher > 0) this.number(higher, base)
@@ -44,8 +44,8 @@ export class HeadWriter implements ByteBuffer {
     return this.byte(cr).byte(lf)
   }
 
-  /** The fields from one index up to another as they were, but for blanks around their values. */
-  fields(head: HeadParser, from: number, to: number): this {
+  /** Copies the fields with indexes in [from, to), normalising line ends and whitespace. */
+  fields(head: HeaderFields, from: number, to: number): this {
     if (from === to) return this
     const { bytes } = head
     if (head.isCanonical) return this.copy(bytes, head.nameFrom(from), head.valueTo(to - 1) + 2)
@@ -56,24 +56,27 @@ export class HeadWriter implements ByteBuffer {
     return this
   }
 
-  value(head: HeadParser, index: number): this {
+  value(head: HeaderFields, index: number): this {
     return this.copy(head.bytes, head.valueFrom(index), head.valueTo(index))
   }
 
-  separator(): this {
+  listSeparator(): this {
     return this.byte(comma).byte(space)
   }
 
-  /** Valid until the next head begins. */
+  /** Writes the empty line. The result is valid until the next call of `begin`. */
   end(): ByteBuffer {
     return this.endLine()
   }
 
-  /** Room for so many bytes; where it begins. */
-  #take(length: number): number {
+  /** Reserves `length` bytes and returns their position. */
+  #reserve(length: number): number {
     const at = this.length
-    assert(at + length <= scratchBytes, 'a head fits what heads are limited to')
+    assert(at + length <= scratchBytes, 'an encoded head fits the scratch buffer')
     this.length = at + length
     return at
   }
 }
+
+/** The thread's only writer. A head is sent or copied before the next one is encoded. */
+export const writer = new HeadWriter()

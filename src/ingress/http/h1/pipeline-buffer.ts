@@ -1,66 +1,71 @@
 import type { ByteStream } from '../../../io/byte-stream.ts'
 import type { Loop, Slab } from '../../../io/loop.ts'
 import { SliceQueue } from '../../../io/slice-queue.ts'
-import type { BufferSlice } from './upstream-connection.ts'
+import type { BufferSlice } from '../message.ts'
 
-const bytesMax = 1024 * 1024
+const maxBytes = 1024 * 1024
 
-/** What a client has sent ahead of its turn. Makes no objects: most of it is taken at once. */
+/**
+ * Bytes that a client has sent and that cannot be processed yet, such as pipelined requests. All
+ * input passes through it, so it does not allocate.
+ */
 export class PipelineBuffer {
-  #isResting = false
+  #isSuspended = false
   readonly #loop: Loop
-  readonly #pieces = new SliceQueue()
-  readonly #taken = { slab: 0 as Slab, offset: 0, length: 0 }
+  readonly #slices = new SliceQueue()
+  readonly #current = { slab: 0 as Slab, offset: 0, length: 0 }
 
   constructor(loop: Loop) {
     this.#loop = loop
   }
 
   get isEmpty(): boolean {
-    return this.#pieces.isEmpty
+    return this.#slices.isEmpty
   }
 
-  /** False when it is too much by now: a client that is paused stops soon, if not at once. */
+  /**
+   * Returns false if the buffer is over its limit. A paused socket may still deliver a few reads.
+   */
   push(slab: Slab, offset: number, length: number): boolean {
-    this.#pieces.push(slab, offset, length)
-    return this.#pieces.bytes <= bytesMax
+    this.#slices.push(slab, offset, length)
+    return this.#slices.bytes <= maxBytes
   }
 
-  /** What is left of the piece that was taken last. */
-  putBack({ slab, offset, length }: BufferSlice): void {
-    this.#pieces.putBack(slab, offset, length)
+  /** Returns the unread rest of the last slice to the front. */
+  putBack(slab: Slab, offset: number, length: number): void {
+    this.#slices.putBack(slab, offset, length)
   }
 
-  /** Nothing is taken before the next turn of the loop, which is told of. */
-  rest(onTurn: () => void): void {
-    this.#isResting = true
+  /** Makes `shift` return null until the end of this loop iteration, then calls `onResume`. */
+  suspend(onResume: () => void): void {
+    this.#isSuspended = true
     this.#loop.defer(() => {
-      this.#isResting = false
-      onTurn()
+      this.#isSuspended = false
+      onResume()
     })
   }
 
-  /** What came first, the same object each time; null when there is none, or while it rests. */
-  take(): BufferSlice | null {
-    return this.#isResting ? null : this.#next()
+  /** Removes the oldest slice. The returned object is reused. Null if empty or suspended. */
+  shift(): BufferSlice | null {
+    return this.#isSuspended ? null : this.#next()
   }
 
-  sendTo(end: ByteStream): void {
-    for (let piece = this.#next(); piece !== null; piece = this.#next()) {
-      end.send(piece.slab, piece.offset, piece.length)
+  sendTo(stream: ByteStream): void {
+    for (let slice = this.#next(); slice !== null; slice = this.#next()) {
+      stream.send(slice.slab, slice.offset, slice.length)
     }
   }
 
-  drop(): void {
-    this.#pieces.releaseAll(this.#loop)
+  clear(): void {
+    this.#slices.releaseAll(this.#loop)
   }
 
   #next(): BufferSlice | null {
     if (this.isEmpty) return null
-    const piece = this.#taken
-    piece.offset = this.#pieces.offset(0)
-    piece.length = this.#pieces.length(0)
-    piece.slab = this.#pieces.shift()
-    return piece
+    const slice = this.#current
+    slice.offset = this.#slices.offset(0)
+    slice.length = this.#slices.length(0)
+    slice.slab = this.#slices.shift()
+    return slice
   }
 }

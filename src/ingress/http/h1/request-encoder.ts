@@ -1,35 +1,28 @@
-import type { ByteBuffer } from '../../../io/byte-buffer.ts'
-import type { DownstreamPeer } from '../client-address.ts'
-import { field } from '../known-headers.ts'
-import type { Framing } from './framing.ts'
-import type { HeadWriter } from './head-writer.ts'
+// Encodes request heads for a task that speaks HTTP/1.1, and keeps them for retries.
+import { copyFilled, copyOf, type ByteBuffer } from '../../../io/byte-buffer.ts'
+import { ObjectPool } from '../../../io/object-pool.ts'
 import { ascii, slash, space } from '../char-classes.ts'
-import type { RequestHead } from './request-parser.ts'
+import type { DownstreamPeer, ForwardingInfo } from '../forwarding.ts'
+import { field } from '../known-headers.ts'
+import type { HeaderFields, RequestHead } from '../message.ts'
+import type { EncodedHead } from '../streams.ts'
+import { writer } from './head-writer.ts'
 
-/** What a request says on behalf of its client's connection, and of the entry that it came through. */
-export interface Hop extends DownstreamPeer {
-  /** The client as X-Forwarded-For and as Forwarded write it. */
-  readonly client: Uint8Array
-  readonly forwardedFor: Uint8Array
-  /** For clients of old that name no host. */
-  readonly ownHost: Uint8Array
-  /** The entry's name in `Via`. */
-  readonly via: Uint8Array
-}
+const asterisk = 0x2a
 
-const words = {
-  version: ascii(' HTTP/1.1\r\nHost: '),
+const literals = {
+  versionAndHost: ascii(' HTTP/1.1\r\nHost: '),
   contentLength: ascii('Content-Length: '),
   chunked: ascii('Transfer-Encoding: chunked\r\n'),
   expect: ascii('Expect: 100-continue\r\n'),
   upgrade: ascii('Connection: Upgrade\r\nUpgrade: websocket\r\n'),
   trailers: ascii('Connection: TE\r\nTE: trailers\r\n'),
-  forwardedFor: ascii('X-Forwarded-For: '),
-  proto: ascii('X-Forwarded-Proto: http\r\n'),
-  host: ascii('X-Forwarded-Host: '),
+  xForwardedFor: ascii('X-Forwarded-For: '),
+  xForwardedProto: ascii('X-Forwarded-Proto: '),
+  xForwardedHost: ascii('X-Forwarded-Host: '),
   forwarded: ascii('Forwarded: '),
   forwardedHost: ascii(';host="'),
-  forwardedProto: ascii('";proto=http'),
+  forwardedProto: ascii('";proto='),
   via: ascii('Via: '),
   via11: ascii('1.1 '),
   via10: ascii('1.0 '),
@@ -37,49 +30,40 @@ const words = {
   maxForwards: ascii('Max-Forwards: '),
 }
 
-export interface Rewriting {
-  readonly writer: HeadWriter
-  /** Together they are the request's id. */
-  readonly idPrefix: Uint8Array
-  readonly request: number
-}
-
 /**
- * The head as the task gets it: written anew from validated parts, so that what was checked is what
- * is sent. Whatever is for one hop alone is left out, and so is what a stranger says of others.
+ * Rebuilds a request head from its validated parts, so that the task receives exactly what was
+ * checked. Hop-by-hop fields are dropped, and so are the forwarding headers of an untrusted peer.
+ * The result is valid until the next head is encoded.
  */
-export function rewriteRequest(
-  head: RequestHead,
-  hop: Hop,
-  { writer, idPrefix, request }: Rewriting,
-): ByteBuffer {
+export function encodeRequest(head: RequestHead, forwarding: ForwardingInfo): ByteBuffer {
   const { fields } = head
+  const { peer } = forwarding
   writer.begin().copy(fields.bytes, head.methodFrom, head.methodTo).byte(space)
-  writeTarget(head, writer)
-  writer.put(words.version)
-  writeHost(head, hop, writer)
+  writeTarget(head)
+  writer.put(literals.versionAndHost)
+  writeHost(head, peer)
   writer.endLine()
   let from = 0
   for (let index = 0; index < fields.fieldCount; index++) {
-    if (passes(head, hop, index)) continue
+    if (isForwarded(head, peer, index)) continue
     writer.fields(fields, from, index)
     from = index + 1
   }
   writer.fields(fields, from, fields.fieldCount)
-  writeFraming(head.framing, writer)
-  writeForThisHop(head, writer)
-  writeForwarded(head, hop, writer)
-  writeVia(head, hop, writer)
-  const isOwnId = !hop.isTrusted || !hasField(head, field.xRequestId)
-  if (isOwnId) writer.put(words.requestId).put(idPrefix).number(request, 16).endLine()
+  writeHopByHop(head)
+  writeForwarded(head, peer)
+  writeVia(head, forwarding.via)
+  if (!hasTrustedField(fields, peer, field.xRequestId)) {
+    writer.put(literals.requestId).put(forwarding.requestIdPrefix)
+    writer.number(forwarding.requestNumber, 16).endLine()
+  }
   return writer.end()
 }
 
-function passes(head: RequestHead, hop: Hop, index: number): boolean {
-  const code = head.fields.code(index)
-  switch (code) {
+function isForwarded(head: RequestHead, peer: DownstreamPeer, index: number): boolean {
+  switch (head.fields.code(index)) {
     case field.other:
-      return !head.connection.names(head.fields, index)
+      return !head.isHopByHop(index)
     case field.xForwardedProto:
     case field.xForwardedHost:
     case field.xForwardedPort:
@@ -89,82 +73,112 @@ function passes(head: RequestHead, hop: Hop, index: number): boolean {
     case field.xOriginalForwardedFor:
     case field.xRealIp:
     case field.xRequestId:
-      return hop.isTrusted
+      return peer.isTrusted
     case field.maxForwards:
       return head.maxForwards === null
     default:
-      // Written anew, of this hop alone, or spelt to be taken for something that it is not.
+      // The field is regenerated, is hop-by-hop, or imitates a known name with underscores.
       return false
   }
 }
 
-function writeTarget(head: RequestHead, writer: HeadWriter): void {
-  const { bytes } = head.fields
-  const first = head.targetTo > head.targetFrom ? bytes[head.targetFrom] : 0
-  if (first !== slash && first !== 0x2a) writer.byte(slash)
-  writer.copy(bytes, head.targetFrom, head.targetTo)
+function writeTarget({ fields, targetFrom, targetTo }: RequestHead): void {
+  const first = targetTo > targetFrom ? fields.bytes[targetFrom] : 0
+  if (first !== slash && first !== asterisk) writer.byte(slash)
+  writer.copy(fields.bytes, targetFrom, targetTo)
 }
 
-function writeHost(head: RequestHead, hop: Hop, writer: HeadWriter): void {
-  if (head.hostTo === head.hostFrom) writer.put(hop.ownHost)
+function writeHost(head: RequestHead, peer: DownstreamPeer): void {
+  if (head.hostTo === head.hostFrom) writer.put(peer.localAuthority)
   else writer.copy(head.fields.bytes, head.hostFrom, head.hostTo)
 }
 
-function writeFraming(framing: Framing, writer: HeadWriter): void {
-  if (framing === 'chunked') writer.put(words.chunked)
-  if (typeof framing !== 'number') return
-  writer.put(words.contentLength).number(framing).endLine()
+/** Writes the framing and the other fields that each hop sets for itself. */
+function writeHopByHop(head: RequestHead): void {
+  const { framing, maxForwards } = head
+  if (framing === 'chunked') writer.put(literals.chunked)
+  if (typeof framing === 'number') writer.put(literals.contentLength).number(framing).endLine()
+  if (head.expectsContinue) writer.put(literals.expect)
+  if (head.wantsUpgrade) writer.put(literals.upgrade)
+  else if (head.acceptsTrailers) writer.put(literals.trailers)
+  if (maxForwards === null) return
+  writer.put(literals.maxForwards).number(maxForwards - 1)
+  writer.endLine()
 }
 
-function writeForThisHop(head: RequestHead, writer: HeadWriter): void {
-  if (head.expectsContinue) writer.put(words.expect)
-  if (head.wantsUpgrade) writer.put(words.upgrade)
-  else if (head.acceptsTrailers) writer.put(words.trailers)
-  if (head.maxForwards === null) return
-  writer
-    .put(words.maxForwards)
-    .number(head.maxForwards - 1)
-    .endLine()
-}
-
-function writeForwarded(head: RequestHead, hop: Hop, writer: HeadWriter): void {
-  writer.put(words.forwardedFor)
-  if (hop.isTrusted) writeEarlier(head, field.xForwardedFor, writer)
-  writer.put(hop.client).endLine()
-  if (!hop.isTrusted || !hasField(head, field.xForwardedProto)) writer.put(words.proto)
-  if (!hop.isTrusted || !hasField(head, field.xForwardedHost)) {
-    writer.put(words.host)
-    writeHost(head, hop, writer)
+/** Writes X-Forwarded-For, -Proto and -Host, and Forwarded (RFC 7239). */
+function writeForwarded(head: RequestHead, peer: DownstreamPeer): void {
+  const { fields } = head
+  writer.put(literals.xForwardedFor)
+  if (peer.isTrusted) writeReceivedValues(fields, field.xForwardedFor)
+  writer.put(peer.xForwardedFor).endLine()
+  if (!hasTrustedField(fields, peer, field.xForwardedProto)) {
+    writer.put(literals.xForwardedProto).put(peer.scheme).endLine()
+  }
+  if (!hasTrustedField(fields, peer, field.xForwardedHost)) {
+    writer.put(literals.xForwardedHost)
+    writeHost(head, peer)
     writer.endLine()
   }
-  writer.put(words.forwarded)
-  if (hop.isTrusted) writeEarlier(head, field.forwarded, writer)
-  writer.put(hop.forwardedFor).put(words.forwardedHost)
-  writeHost(head, hop, writer)
-  writer.put(words.forwardedProto).endLine()
+  writer.put(literals.forwarded)
+  if (peer.isTrusted) writeReceivedValues(fields, field.forwarded)
+  writer.put(peer.forwardedFor).put(literals.forwardedHost)
+  writeHost(head, peer)
+  writer.put(literals.forwardedProto).put(peer.scheme).endLine()
 }
 
-function writeVia(head: RequestHead, hop: Hop, writer: HeadWriter): void {
-  writer.put(words.via)
-  writeEarlier(head, field.via, writer)
-  writer
-    .put(head.minor === 1 ? words.via11 : words.via10)
-    .put(hop.via)
-    .endLine()
+function writeVia(head: RequestHead, pseudonym: Uint8Array): void {
+  writer.put(literals.via)
+  writeReceivedValues(head.fields, field.via)
+  writer.put(head.minorVersion === 1 ? literals.via11 : literals.via10)
+  writer.put(pseudonym).endLine()
 }
 
-/** What other hops said before, as one list. */
-function writeEarlier(head: RequestHead, code: number, writer: HeadWriter): void {
-  for (let index = 0; index < head.fields.fieldCount; index++) {
-    const isSaid = head.fields.valueTo(index) > head.fields.valueFrom(index)
-    if (head.fields.code(index) !== code || !isSaid) continue
-    writer.value(head.fields, index).separator()
+/** Writes the values of all fields with `code` as the start of a list. */
+function writeReceivedValues(fields: HeaderFields, code: number): void {
+  for (let index = 0; index < fields.fieldCount; index++) {
+    if (fields.code(index) !== code || fields.valueTo(index) === fields.valueFrom(index)) continue
+    writer.value(fields, index).listSeparator()
   }
 }
 
-function hasField(head: RequestHead, code: number): boolean {
-  for (let index = 0; index < head.fields.fieldCount; index++) {
-    if (head.fields.code(index) === code) return true
+function hasTrustedField(fields: HeaderFields, peer: DownstreamPeer, code: number): boolean {
+  if (!peer.isTrusted) return false
+  for (let index = 0; index < fields.fieldCount; index++) {
+    if (fields.code(index) === code) return true
   }
   return false
+}
+
+/** Most heads fit. A larger one gets a buffer that is dropped when the head is released. */
+const inlineHeadBytes = 1024
+
+class SavedHead implements EncodedHead {
+  readonly #inline = new Uint8Array(inlineHeadBytes)
+  bytes: Uint8Array = this.#inline
+  length = 0
+  isHead = false
+  wantsUpgrade = false
+
+  release(): void {
+    this.bytes = this.#inline
+    this.length = 0
+    savedHeads.release(this)
+  }
+}
+
+const savedHeads: ObjectPool<SavedHead> = new ObjectPool(() => new SavedHead(), 1024)
+
+/** Copies an encoded head into a pooled buffer, where it stays valid until it is released. */
+export function saveHead(
+  encoded: ByteBuffer,
+  request: Pick<RequestHead, 'isHead' | 'wantsUpgrade'>,
+): EncodedHead {
+  const saved = savedHeads.acquire()
+  if (encoded.length > inlineHeadBytes) saved.bytes = copyOf(encoded)
+  else copyFilled(encoded, saved.bytes, 0)
+  saved.length = encoded.length
+  saved.isHead = request.isHead
+  saved.wantsUpgrade = request.wantsUpgrade
+  return saved
 }

@@ -1,16 +1,17 @@
+import type { Scheme } from '../../../io/byte-stream.ts'
 import { isAuthority } from '../authority.ts'
-import { ConnectionOptions } from './connection-options.ts'
-import { field } from '../known-headers.ts'
-import { statedFraming, type Framing } from './framing.ts'
-import { HeadParser, type HeadProgress } from './head-parser.ts'
-import { ListCursor } from './list-cursor.ts'
 import { ascii, isTargetByte, isTokenByte, slash, space } from '../char-classes.ts'
+import { field } from '../known-headers.ts'
+import type { Framing, RequestHead } from '../message.ts'
+import { ConnectionOptions, ListCursor } from './connection-options.ts'
+import { parseFraming } from './framing.ts'
+import { HeadParser, type HeadProgress } from './head-parser.ts'
 
-/** 0 while nothing is wrong; else the status to answer with. */
-export type HeadProblem = 0 | 400 | 414 | 417 | 431 | 501 | 505
+/** The status with which to reject a request head, or 0 if it is valid. */
+export type HeadErrorStatus = 0 | 400 | 414 | 417 | 431 | 501 | 505
 
 const versionPrefix = ascii('http/1.')
-const otherVersion = ascii('http/')
+const protocolPrefix = ascii('http/')
 const methods = {
   connect: ascii('connect'),
   trace: ascii('trace'),
@@ -19,112 +20,113 @@ const methods = {
 }
 /** RFC 9110 §9.2.2. */
 const idempotentMethods = ['get', 'head', 'put', 'delete', 'options', 'trace'].map(ascii)
-const httpScheme = ascii('http://')
-const continueWord = ascii('100-continue')
-const websocketWord = ascii('websocket')
-const trailersWord = ascii('trailers')
-const targetBytesMax = 32 * 1024
+const schemePrefixes = { http: ascii('http://'), https: ascii('https://') }
+const continueToken = ascii('100-continue')
+const websocketToken = ascii('websocket')
+const trailersToken = ascii('trailers')
+const maxTargetBytes = 32 * 1024
 const versionLength = 8
 
-/** A request's head: what the parser found, and what it means. Reused from request to request. */
-export class RequestHead {
+/** Parses and validates an HTTP/1.x request head (RFC 9112 §3). It is reused for each request. */
+export class RequestParser implements RequestHead {
   readonly fields = new HeadParser()
   readonly connection = new ConnectionOptions()
-  problem: HeadProblem = 0
-  minor = 1
+  errorStatus: HeadErrorStatus = 0
+  minorVersion = 1
   isHead = false
   isIdempotent = false
   framing: Framing = 'none'
-  /** Absolute positions in `fields.bytes`; the target is that of origin form, perhaps without `/`. */
   methodFrom = 0
   methodTo = 0
   targetFrom = 0
   targetTo = 0
-  /** Empty when an HTTP/1.0 client named none. */
   hostFrom = 0
   hostTo = 0
   wantsKeepAlive = false
   wantsUpgrade = false
   expectsContinue = false
   acceptsTrailers = false
-  /** Null: not said, or of no consequence to this method. */
   maxForwards: number | null = null
   readonly #cursor = new ListCursor()
   #isStartRead = false
+  #scheme: Scheme = 'http'
 
-  begin(limitBytes: number): void {
-    this.fields.begin(limitBytes)
-    this.problem = 0
+  /** @param scheme - The connection's scheme. An absolute target with another one is invalid. */
+  begin(maxBytes: number, scheme: Scheme): void {
+    this.fields.begin(maxBytes)
+    this.#scheme = scheme
+    this.errorStatus = 0
     this.#isStartRead = false
   }
 
-  /** After `wrong` or `too-large`, `problem` says what to answer. */
+  /** After `invalid` or `too-large`, `errorStatus` holds the status to respond with. */
   parse(bytes: Uint8Array, from: number, to: number): HeadProgress {
     const progress = this.fields.parse(bytes, from, to)
-    if (progress === 'wrong') return this.#wrong(400)
-    if (progress === 'too-large') return this.#wrong(431)
-    // Judged as soon as it is there: whoever speaks something else waits for no second line.
-    const problem = this.#readStartOnce()
-    if (problem !== 0) return this.#wrong(problem)
-    if (progress === 'more') return progress
-    const meaning = this.#readFields()
-    return meaning === 0 ? progress : this.#wrong(meaning)
+    if (progress === 'invalid') return this.#fail(400)
+    if (progress === 'too-large') return this.#fail(431)
+    // Check the start line at once, because a client of another protocol may never send a second
+    // line.
+    const errorStatus = this.#readStartLineOnce()
+    if (errorStatus !== 0) return this.#fail(errorStatus)
+    if (progress === 'incomplete') return progress
+    const fieldsStatus = this.#readFields()
+    return fieldsStatus === 0 ? progress : this.#fail(fieldsStatus)
   }
 
-  get hasBody(): boolean {
-    return this.framing !== 'none' && this.framing !== 0
+  isHopByHop(index: number): boolean {
+    return this.connection.listsField(this.fields, index)
   }
 
-  #wrong(problem: HeadProblem): HeadProgress {
-    this.problem = problem
-    return problem === 431 ? 'too-large' : 'wrong'
+  #fail(errorStatus: HeadErrorStatus): HeadProgress {
+    this.errorStatus = errorStatus
+    return errorStatus === 431 ? 'too-large' : 'invalid'
   }
 
-  #readStartOnce(): HeadProblem {
+  #readStartLineOnce(): HeadErrorStatus {
     if (this.#isStartRead || this.fields.startTo === 0) return 0
     this.#isStartRead = true
     const { fields } = this
     const to = fields.base + fields.startTo
     let at = fields.base + fields.startFrom
-    // `head` is not HEAD, though some readers think so: no method has small letters.
-    while (isTokenByte[fields.bytes[at] ?? 0] === 1 && !isSmall(fields.bytes[at] ?? 0)) at++
+    // Lower case is rejected: `head` is not HEAD (RFC 9110 §9.1), but some servers treat it so.
+    while (isTokenByte[fields.bytes[at] ?? 0] === 1 && !isLowerCase(fields.bytes[at] ?? 0)) at++
     const methodLength = at - fields.base - fields.startFrom
     if (methodLength === 0 || fields.bytes[at] !== space) return 400
     const targetFrom = ++at
     while (isTargetByte[fields.bytes[at] ?? 0] === 1) at++
     if (at === targetFrom || fields.bytes[at] !== space) return 400
-    if (at - targetFrom > targetBytesMax) return 414
+    if (at - targetFrom > maxTargetBytes) return 414
     return this.#readVersion(at + 1, to)
   }
 
-  #readVersion(from: number, to: number): HeadProblem {
+  #readVersion(from: number, to: number): HeadErrorStatus {
     const { fields } = this
     const isUpperCase = fields.bytes[from] === 0x48
     if (!isUpperCase || to - from !== versionLength) return 400
-    if (!fields.says(from, from + otherVersion.length, otherVersion)) return 400
+    if (!fields.equalsIgnoreCase(from, from + protocolPrefix.length, protocolPrefix)) return 400
     const digit = (fields.bytes[to - 1] ?? 0) - 0x30
     if (digit < 0 || digit > 9) return 400
-    if (!fields.says(from, to - 1, versionPrefix)) return 505
+    if (!fields.equalsIgnoreCase(from, to - 1, versionPrefix)) return 505
     if (digit > 1) return 505
-    this.minor = digit
+    this.minorVersion = digit
     return 0
   }
 
-  #readFields(): HeadProblem {
+  #readFields(): HeadErrorStatus {
     const { fields } = this
-    this.#locateStart()
+    this.#locateStartLine()
     if (!this.connection.read(fields)) return 400
-    const framing = statedFraming(fields, this.minor)
-    if (framing === 'wrong') return 400
+    const framing = parseFraming(fields, this.minorVersion)
+    if (framing === 'invalid') return 400
     if (framing === 'unknown-coding') return 501
-    this.framing = framing === 'unstated' ? 'none' : framing
+    this.framing = framing === 'undeclared' ? 'none' : framing
     this.wantsKeepAlive =
-      !this.connection.hasClose && (this.minor === 1 || this.connection.hasKeepAlive)
-    return this.#readTarget() || this.#readOthers()
+      !this.connection.hasClose && (this.minorVersion === 1 || this.connection.hasKeepAlive)
+    return this.#readTarget() || this.#readOptions()
   }
 
-  /** Only now: a head that came in pieces has moved since its first line was read. */
-  #locateStart(): void {
+  /** Runs when the head is complete, because a partial head moves to another buffer. */
+  #locateStartLine(): void {
     const { fields } = this
     this.methodFrom = fields.base + fields.startFrom
     let at = this.methodFrom
@@ -136,20 +138,23 @@ export class RequestHead {
     this.isIdempotent = this.#isAnyOf(idempotentMethods)
   }
 
-  #isMethod(word: Uint8Array): boolean {
-    return this.fields.says(this.methodFrom, this.methodTo, word)
+  #isMethod(method: Uint8Array): boolean {
+    return this.fields.equalsIgnoreCase(this.methodFrom, this.methodTo, method)
   }
 
-  #isAnyOf(words: readonly Uint8Array[]): boolean {
-    for (const word of words) if (this.#isMethod(word)) return true
+  #isAnyOf(candidates: readonly Uint8Array[]): boolean {
+    for (const method of candidates) if (this.#isMethod(method)) return true
     return false
   }
 
-  /** Origin form; absolute form, whose authority then is the host; `*` with OPTIONS. No tunnels. */
-  #readTarget(): HeadProblem {
+  /**
+   * Accepts origin form, absolute form, and `*` with OPTIONS (RFC 9112 §3.2). CONNECT is not
+   * supported.
+   */
+  #readTarget(): HeadErrorStatus {
     const { fields } = this
-    const host = this.#readHost()
-    if (host !== 0) return host
+    const hostStatus = this.#readHost()
+    if (hostStatus !== 0) return hostStatus
     if (this.#isMethod(methods.connect)) return 501
     const first = fields.bytes[this.targetFrom]
     if (first === slash) return 0
@@ -158,10 +163,13 @@ export class RequestHead {
     return this.#readAbsolute()
   }
 
-  #readAbsolute(): HeadProblem {
+  /** The authority of an absolute target overrides the Host field. */
+  #readAbsolute(): HeadErrorStatus {
     const { fields } = this
-    const schemeTo = this.targetFrom + httpScheme.length
-    if (schemeTo >= this.targetTo || !fields.says(this.targetFrom, schemeTo, httpScheme)) return 400
+    const prefix = schemePrefixes[this.#scheme]
+    const schemeTo = this.targetFrom + prefix.length
+    if (schemeTo >= this.targetTo || !fields.equalsIgnoreCase(this.targetFrom, schemeTo, prefix))
+      return 400
     let at = schemeTo
     while (at < this.targetTo && fields.bytes[at] !== slash && fields.bytes[at] !== 0x3f) at++
     this.hostFrom = schemeTo
@@ -170,7 +178,7 @@ export class RequestHead {
     return isAuthority(fields.bytes, schemeTo, at) ? 0 : 400
   }
 
-  #readHost(): HeadProblem {
+  #readHost(): HeadErrorStatus {
     const { fields } = this
     this.hostFrom = 0
     this.hostTo = 0
@@ -181,44 +189,44 @@ export class RequestHead {
       this.hostFrom = fields.valueFrom(index)
       this.hostTo = fields.valueTo(index)
     }
-    if (count > 1 || (count === 0 && this.minor === 1)) return 400
+    if (count > 1 || (count === 0 && this.minorVersion === 1)) return 400
     return count === 0 || isAuthority(fields.bytes, this.hostFrom, this.hostTo) ? 0 : 400
   }
 
-  #readOthers(): HeadProblem {
+  #readOptions(): HeadErrorStatus {
     const { fields } = this
     this.wantsUpgrade = false
     this.expectsContinue = false
     this.acceptsTrailers = false
     this.maxForwards = null
     for (let index = 0; index < fields.fieldCount; index++) {
-      const problem = this.#readOther(index)
-      if (problem !== 0) return problem
+      const errorStatus = this.#readOption(index)
+      if (errorStatus !== 0) return errorStatus
     }
-    // A body would come between the request and the bytes of the new protocol.
-    const hasBody = this.hasBody
-    this.wantsUpgrade &&= this.connection.hasUpgrade && this.minor === 1 && !hasBody
-    this.expectsContinue &&= this.minor === 1 && hasBody
+    // A request with a body is not upgraded: the body would precede the bytes of the new protocol.
+    const hasBody = this.framing !== 'none' && this.framing !== 0
+    this.wantsUpgrade &&= this.connection.hasUpgrade && this.minorVersion === 1 && !hasBody
+    this.expectsContinue &&= this.minorVersion === 1 && hasBody
     return 0
   }
 
-  #readOther(index: number): HeadProblem {
+  #readOption(index: number): HeadErrorStatus {
     const { fields } = this
     switch (fields.code(index)) {
       case field.upgrade:
-        this.wantsUpgrade = fields.says(
+        this.wantsUpgrade = fields.equalsIgnoreCase(
           fields.valueFrom(index),
           fields.valueTo(index),
-          websocketWord,
+          websocketToken,
         )
         return 0
       case field.expect:
-        this.expectsContinue = fields.says(
+        this.expectsContinue = fields.equalsIgnoreCase(
           fields.valueFrom(index),
           fields.valueTo(index),
-          continueWord,
+          continueToken,
         )
-        return this.expectsContinue || this.minor === 0 ? 0 : 417
+        return this.expectsContinue || this.minorVersion === 0 ? 0 : 417
       case field.te:
         this.acceptsTrailers ||= this.#hasTrailers(index)
         return 0
@@ -232,12 +240,13 @@ export class RequestHead {
   #hasTrailers(index: number): boolean {
     this.#cursor.start(this.fields, index)
     while (this.#cursor.next()) {
-      if (this.fields.says(this.#cursor.from, this.#cursor.to, trailersWord)) return true
+      if (this.fields.equalsIgnoreCase(this.#cursor.from, this.#cursor.to, trailersToken))
+        return true
     }
     return false
   }
 
-  #readMaxForwards(index: number): HeadProblem {
+  #readMaxForwards(index: number): HeadErrorStatus {
     const isCounted = this.#isMethod(methods.options) || this.#isMethod(methods.trace)
     if (!isCounted) return 0
     const from = this.fields.valueFrom(index)
@@ -249,4 +258,4 @@ export class RequestHead {
   }
 }
 
-const isSmall = (byte: number): boolean => byte >= 0x61 && byte <= 0x7a
+const isLowerCase = (byte: number): boolean => byte >= 0x61 && byte <= 0x7a

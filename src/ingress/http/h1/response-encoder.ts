@@ -1,69 +1,89 @@
+// Encodes response heads for an HTTP/1.x client. A head is rebuilt from validated parts, without the
+// hop-by-hop fields of the upstream connection (RFC 9110 §7.6.1).
+import { STATUS_CODES } from 'node:http'
 import type { ByteBuffer } from '../../../io/byte-buffer.ts'
-import { field } from '../known-headers.ts'
-import type { HeadWriter } from './head-writer.ts'
 import { ascii, space } from '../char-classes.ts'
-import type { ResponseHead } from './response-parser.ts'
+import { field } from '../known-headers.ts'
+import { renderLocalReply, type LocalReply } from '../local-reply.ts'
+import type { ResponseHead } from '../message.ts'
+import { writer } from './head-writer.ts'
 
-/** What becomes of the client's connection after the answer. */
-export interface ClientSide {
-  /** False: HTTP/1.0, which knows no chunks and no interim answers. */
-  readonly knowsChunks: boolean
-  readonly staysOpen: boolean
-  /** `Keep-Alive: timeout=` and so on, for connections that stay. */
-  readonly keepAlive: Uint8Array
-}
-
-const words = {
+const literals = {
   version: ascii('HTTP/1.1 '),
   contentLength: ascii('Content-Length: '),
   chunked: ascii('Transfer-Encoding: chunked\r\n'),
+  keepAlive: ascii('Connection: keep-alive\r\nKeep-Alive: timeout='),
   close: ascii('Connection: close\r\n'),
   upgrade: ascii('Connection: Upgrade\r\nUpgrade: websocket\r\n'),
 }
 
-/** The head of a final answer as the client gets it, written anew from validated parts. */
-export function rewriteResponse(
+/**
+ * Encodes the head of a final response. The result is valid until the next head is encoded.
+ *
+ * @param supportsChunked - False for an HTTP/1.0 client.
+ * @param keepAliveTimeoutMs - The idle timeout to announce. Null announces that the connection closes.
+ */
+export function encodeResponse(
   head: ResponseHead,
-  client: ClientSide,
-  writer: HeadWriter,
+  supportsChunked: boolean,
+  keepAliveTimeoutMs: number | null,
 ): ByteBuffer {
-  writeStart(head, writer)
-  writeFields(head, writer)
+  writeStatusAndFields(head)
   const { framing } = head
-  if (typeof framing === 'number') writer.put(words.contentLength).number(framing).endLine()
-  if (framing === 'chunked' && client.knowsChunks) writer.put(words.chunked)
-  if (head.isUpgrade) writer.put(words.upgrade)
-  else writer.put(client.staysOpen ? client.keepAlive : words.close)
+  if (typeof framing === 'number') writer.put(literals.contentLength).number(framing).endLine()
+  if (framing === 'chunked' && supportsChunked) writer.put(literals.chunked)
+  if (head.isUpgrade) writer.put(literals.upgrade)
+  else writeConnection(keepAliveTimeoutMs)
   return writer.end()
 }
 
-/** A 1xx other than 101. */
-export function rewriteInterim(head: ResponseHead, writer: HeadWriter): ByteBuffer {
-  writeStart(head, writer)
-  writeFields(head, writer)
+/** Encodes a 1xx response other than 101. The result is valid until the next head is encoded. */
+export function encodeInterim(head: ResponseHead): ByteBuffer {
+  writeStatusAndFields(head)
   return writer.end()
 }
 
-function writeStart(head: ResponseHead, writer: HeadWriter): void {
-  writer.begin().put(words.version).number(head.status)
-  if (head.reasonTo > head.reasonFrom) {
-    writer.copy(head.fields.bytes, head.reasonFrom, head.reasonTo)
-  } else writer.byte(space)
+/** Encodes a complete local reply into a new buffer. See `encodeResponse` for the timeout. */
+export function encodeLocalReply(
+  reply: LocalReply,
+  request: { readonly requestId: string; readonly isHead: boolean },
+  keepAliveTimeoutMs: number | null,
+): Uint8Array {
+  const { fields, body } = renderLocalReply(reply, request.requestId)
+  const statusLine = `HTTP/1.1 ${reply.status} ${STATUS_CODES[reply.status]}\r\n`
+  const lines = Object.entries(fields).map(([name, value]) => `${name}: ${value}\r\n`)
+  writer.begin().put(ascii(statusLine + lines.join('')))
+  writeConnection(keepAliveTimeoutMs)
   writer.endLine()
+  if (!request.isHead) writer.put(ascii(body))
+  return writer.bytes.slice(0, writer.length)
 }
 
-function writeFields(head: ResponseHead, writer: HeadWriter): void {
-  const { fields } = head
+function writeConnection(keepAliveTimeoutMs: number | null): void {
+  if (keepAliveTimeoutMs === null) {
+    writer.put(literals.close)
+    return
+  }
+  const seconds = Math.max(1, Math.floor(keepAliveTimeoutMs / 1000))
+  writer.put(literals.keepAlive).number(seconds).endLine()
+}
+
+function writeStatusAndFields(head: ResponseHead): void {
+  const { fields, reasonFrom, reasonTo } = head
+  writer.begin().put(literals.version).number(head.status)
+  if (reasonTo > reasonFrom) writer.copy(fields.bytes, reasonFrom, reasonTo)
+  else writer.byte(space)
+  writer.endLine()
   let from = 0
   for (let index = 0; index < fields.fieldCount; index++) {
-    if (passes(head, index)) continue
+    if (isForwarded(head, index)) continue
     writer.fields(fields, from, index)
     from = index + 1
   }
   writer.fields(fields, from, fields.fieldCount)
 }
 
-function passes(head: ResponseHead, index: number): boolean {
+function isForwarded(head: ResponseHead, index: number): boolean {
   switch (head.fields.code(index)) {
     case field.connection:
     case field.transferEncoding:
@@ -76,9 +96,9 @@ function passes(head: ResponseHead, index: number): boolean {
     case field.te:
       return false
     case field.contentLength:
-      // Of a body that is not sent: with HEAD and 304 it is what a GET would have had.
+      // After HEAD and with 304, it gives the length that a GET would have had (RFC 9110 §8.6).
       return head.framing === 'none' && head.status >= 200 && head.status !== 204
     default:
-      return !head.connection.names(head.fields, index)
+      return !head.isHopByHop(index)
   }
 }

@@ -1,57 +1,60 @@
-import { ConnectionOptions } from './connection-options.ts'
-import { field } from '../known-headers.ts'
-import { statedFraming, type Framing } from './framing.ts'
-import { HeadParser, type HeadProgress } from './head-parser.ts'
-import { ListCursor } from './list-cursor.ts'
 import { ascii, isTokenByte, space } from '../char-classes.ts'
+import { field } from '../known-headers.ts'
+import type { Framing, ResponseHead } from '../message.ts'
+import { ConnectionOptions, ListCursor } from './connection-options.ts'
+import { parseFraming } from './framing.ts'
+import { HeadParser, type HeadProgress } from './head-parser.ts'
 
 const version11 = ascii('http/1.1 ')
 const version10 = ascii('http/1.0 ')
-const websocketWord = ascii('websocket')
-const timeoutWord = ascii('timeout=')
+const websocketToken = ascii('websocket')
+const timeoutPrefix = ascii('timeout=')
 
-/** The head of an answer, and what it means. Reused from answer to answer. */
-export class ResponseHead {
+/** Parses and validates an HTTP/1.x response head (RFC 9112 §4). It is reused for each response. */
+export class ResponseParser implements ResponseHead {
   readonly fields = new HeadParser('crlf-or-lf')
   readonly connection = new ConnectionOptions()
-  minor = 1
+  minorVersion = 1
   status = 0
   framing: Framing = 'none'
-  /** Absolute positions in `fields.bytes`, as far as the end of the start line. */
   reasonFrom = 0
   reasonTo = 0
-  /** It may be asked again on this connection. */
-  keepsAlive = false
+  /** Whether the server allows another request on this connection. */
+  isKeepAlive = false
   isUpgrade = false
-  /** From `Keep-Alive: timeout=`, in seconds; null when not said. */
+  /** From `Keep-Alive: timeout=`. Null if absent. */
   keepAliveSeconds: number | null = null
-  /** After `wrong` or `too-large`: what was wrong, for the log. */
-  problem = ''
+  /** After `invalid` or `too-large`: the reason, for the log. */
+  error = ''
   readonly #cursor = new ListCursor()
-  #answersHead = false
+  #isForHeadRequest = false
 
-  /** `answersHead`: there is no body, whatever the head says. */
-  begin(limitBytes: number, answersHead: boolean): void {
-    this.fields.begin(limitBytes)
-    this.#answersHead = answersHead
+  /** @param isForHeadRequest - If true, the response has no body, whatever its fields declare. */
+  begin(maxBytes: number, isForHeadRequest: boolean): void {
+    this.fields.begin(maxBytes)
+    this.#isForHeadRequest = isForHeadRequest
   }
 
   parse(bytes: Uint8Array, from: number, to: number): HeadProgress {
     const progress = this.fields.parse(bytes, from, to)
-    if (progress === 'more') return progress
-    this.problem = this.#problemOf(progress)
-    return progress === 'whole' && this.problem !== '' ? 'wrong' : progress
+    if (progress === 'incomplete') return progress
+    this.error = this.#validate(progress)
+    return progress === 'complete' && this.error !== '' ? 'invalid' : progress
+  }
+
+  isHopByHop(index: number): boolean {
+    return this.connection.listsField(this.fields, index)
   }
 
   get isInterim(): boolean {
     return this.status < 200 && this.status !== 101
   }
 
-  /** Empty if the head is valid. */
-  #problemOf(progress: HeadProgress): string {
+  /** Returns the reason why the head is invalid, or the empty string. */
+  #validate(progress: HeadProgress): string {
     if (progress === 'too-large')
       return 'the response head exceeds max-header-size or has too many fields'
-    if (progress === 'wrong') return 'the response is not HTTP/1.x, or a header line is malformed'
+    if (progress === 'invalid') return 'the response is not HTTP/1.x, or a header line is malformed'
     if (!this.#readStatus()) return 'the status line is not HTTP/1.0 or HTTP/1.1'
     return this.#readFields() ? '' : 'invalid Content-Length, Transfer-Encoding or Connection'
   }
@@ -61,11 +64,11 @@ export class ResponseHead {
     const from = fields.base + fields.startFrom
     const to = fields.base + fields.startTo
     const digitsFrom = from + version11.length
-    // `says` does not see case: only HTTP in capitals is HTTP.
+    // The protocol name is case-sensitive, but the comparison below is not.
     if (fields.bytes[from] !== 0x48 || digitsFrom + 3 > to) return false
-    const isNew = fields.says(from, digitsFrom, version11)
-    if (!isNew && !fields.says(from, digitsFrom, version10)) return false
-    this.minor = isNew ? 1 : 0
+    const isHttp11 = fields.equalsIgnoreCase(from, digitsFrom, version11)
+    if (!isHttp11 && !fields.equalsIgnoreCase(from, digitsFrom, version10)) return false
+    this.minorVersion = isHttp11 ? 1 : 0
     this.status = 0
     for (let at = digitsFrom; at < digitsFrom + 3; at++) {
       const digit = (fields.bytes[at] ?? 0) - 0x30
@@ -80,22 +83,22 @@ export class ResponseHead {
 
   #readFields(): boolean {
     if (!this.connection.read(this.fields)) return false
-    const stated = statedFraming(this.fields, this.minor)
-    // Not ours to guess: the next hop would guess otherwise.
-    if (stated === 'wrong' || stated === 'unknown-coding') return false
+    const declared = parseFraming(this.fields, this.minorVersion)
+    // Do not guess the framing, because the next hop might guess differently.
+    if (declared === 'invalid' || declared === 'unknown-coding') return false
     const { status } = this
-    const isBodiless = this.#answersHead || status < 200 || status === 204 || status === 304
+    const isBodiless = this.#isForHeadRequest || status < 200 || status === 204 || status === 304
     if (isBodiless) this.framing = 'none'
-    else this.framing = stated === 'unstated' ? 'until-close' : stated
-    this.#readOthers()
-    this.keepsAlive =
+    else this.framing = declared === 'undeclared' ? 'until-close' : declared
+    this.#readOptions()
+    this.isKeepAlive =
       this.framing !== 'until-close' &&
       !this.connection.hasClose &&
-      (this.minor === 1 || this.connection.hasKeepAlive)
+      (this.minorVersion === 1 || this.connection.hasKeepAlive)
     return true
   }
 
-  #readOthers(): void {
+  #readOptions(): void {
     this.isUpgrade = false
     this.keepAliveSeconds = null
     for (let index = 0; index < this.fields.fieldCount; index++) {
@@ -108,15 +111,16 @@ export class ResponseHead {
 
   #isWebsocket(index: number): boolean {
     const { fields } = this
-    return fields.says(fields.valueFrom(index), fields.valueTo(index), websocketWord)
+    return fields.equalsIgnoreCase(fields.valueFrom(index), fields.valueTo(index), websocketToken)
   }
 
   #readKeepAlive(index: number): void {
     this.#cursor.start(this.fields, index)
     while (this.#cursor.next()) {
       const { from, to } = this.#cursor
-      const digitsFrom = from + timeoutWord.length
-      if (digitsFrom >= to || !this.fields.says(from, digitsFrom, timeoutWord)) continue
+      const digitsFrom = from + timeoutPrefix.length
+      if (digitsFrom >= to || !this.fields.equalsIgnoreCase(from, digitsFrom, timeoutPrefix))
+        continue
       let seconds = 0
       for (let at = digitsFrom; at < to && isTokenByte[this.fields.bytes[at] ?? 0] === 1; at++) {
         seconds = seconds * 10 + (this.fields.bytes[at] ?? 0) - 0x30

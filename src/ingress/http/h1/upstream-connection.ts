@@ -1,281 +1,250 @@
 import type { ByteStream, StreamHandler } from '../../../io/byte-stream.ts'
 import type { CloseCause, Loop, Slab } from '../../../io/loop.ts'
-import { BodyReader, type BodyForm } from './body-reader.ts'
+import { ObjectPool } from '../../../io/object-pool.ts'
+import type { BodyData, BufferSlice } from '../message.ts'
+import type {
+  EncodedHead,
+  IdleStreamHandler,
+  ResponseHandler,
+  StreamResetReason,
+  UpstreamCodec,
+  UpstreamStream,
+} from '../streams.ts'
+import { BodyReader } from './body-reader.ts'
 import { HeadBuffer } from './head-buffer.ts'
 import { MessageWriter } from './message-writer.ts'
-import type { HeadPool } from './head-pool.ts'
-import type { ResponseHead } from './response-parser.ts'
+import { encodeRequest, saveHead } from './request-encoder.ts'
+import { ResponseParser } from './response-parser.ts'
 
-/** Bytes of a slab, which belong to whoever holds them. */
-export interface BufferSlice {
-  readonly slab: Slab
-  readonly offset: number
-  readonly length: number
+/** Speaks HTTP/1.1 to tasks. */
+export const h1UpstreamCodec: UpstreamCodec = {
+  encodeHead: (head, forwarding) => saveHead(encodeRequest(head, forwarding), head),
+  createStream: (connection, loop, idleHandler) =>
+    new UpstreamConnection(connection, loop, idleHandler),
 }
 
-/** `closed` in order, `reset`, or `malformed`: what came was no answer. */
-export type LossCause = 'closed' | 'reset' | 'malformed'
+/** Per request, so that a task cannot send 1xx responses without end. */
+const maxInterimResponses = 64
 
-/** Whoever waits for an answer. */
-export interface ResponseHandler {
-  /** A 1xx that is not the answer. */
-  onInterim(head: ResponseHead): void
-  /** How to pass the body on. */
-  onAnswer(head: ResponseHead): BodyForm
-  /** Takes the slab, of which `body` says what passes; the body may have ended. */
-  onAnswerBody(slab: Slab, body: BodyReader): void
-  /** No byte of the connection belongs to the answer any more. */
-  onAnswered(): void
-  /** 101: from here on the connection is somebody else's, and `rest` came after the head. */
-  onUpgraded(head: ResponseHead, end: ByteStream, rest: BufferSlice | null): void
-  onRoom(): void
-  /** The last event. */
-  onLost(cause: LossCause): void
-}
+/** A connection holds a parser only while it reads a head, so a few serve all connections. */
+const parsers = new ObjectPool(() => new ResponseParser(), 64)
 
-export interface RequestInfo {
-  readonly isHead: boolean
-  readonly wantsUpgrade: boolean
-  readonly maxHeadBytes: number
-}
-
-/** Interim answers are for progress, not for ever. */
-const interimMax = 64
-
-/** A connection to a task: asked one thing at a time, idle in between. */
-export class UpstreamConnection implements StreamHandler {
-  readonly out: MessageWriter
-  /** Answered something before: its other side may be about to close it. */
+/** The HTTP/1.1 client codec for one connection to a task. It carries one request at a time. */
+class UpstreamConnection implements UpstreamStream, StreamHandler {
   isReused = false
-  /** The answer said that it may be asked again, and nothing came since that spoils it. */
   isReusable = false
-  /** When the other side would close it for being idle; it says so itself, or it is guessed. */
+  hasResponseBegun = false
+  protocolError = ''
   keepAliveSeconds: number | null = null
   idleSinceMs = 0
-  /** After the loss cause `malformed`: what was wrong, for the log. */
-  problem = ''
-  readonly #end: ByteStream
+  readonly #connection: ByteStream
   readonly #loop: Loop
-  readonly #heads: HeadPool
-  readonly #onIdleLost: (upstream: UpstreamConnection) => void
-  readonly #intake = new HeadBuffer()
+  readonly #idleHandler: IdleStreamHandler
+  readonly #output: MessageWriter
+  readonly #headBuffer = new HeadBuffer()
   readonly #body = new BodyReader()
-  #head: ResponseHead | null = null
-  #asker: ResponseHandler | null = null
-  #question: RequestInfo = noQuestion
+  #parser: ResponseParser | null = null
+  /** Null while the connection has no request. */
+  #handler: ResponseHandler | null = null
+  #isHeadRequest = false
+  #wantsUpgrade = false
+  #maxHeadBytes = 0
+  #interimResponses = 0
   #isInBody = false
-  #hasAnswerBegun = false
-  #interims = 0
-  #isOver = false
+  #isClosed = false
 
-  constructor(
-    end: ByteStream,
-    deps: { readonly loop: Loop; readonly heads: HeadPool },
-    onIdleLost: (upstream: UpstreamConnection) => void,
-  ) {
-    this.#end = end
-    this.#loop = deps.loop
-    this.#heads = deps.heads
-    this.#onIdleLost = onIdleLost
-    this.out = new MessageWriter(end, deps.loop)
-    end.setHandler(this)
+  constructor(connection: ByteStream, loop: Loop, idleHandler: IdleStreamHandler) {
+    this.#connection = connection
+    this.#loop = loop
+    this.#idleHandler = idleHandler
+    this.#output = new MessageWriter(connection, loop)
+    connection.setHandler(this)
   }
 
-  /** A byte of an answer, even of an interim one, has come. */
-  get hasAnswerBegun(): boolean {
-    return this.#hasAnswerBegun
+  get ackedBytes(): number {
+    return this.#connection.ackedBytes
   }
 
-  get takenBytes(): number {
-    return this.#end.ackedBytes
-  }
-
-  ask(question: RequestInfo, asker: ResponseHandler): void {
-    this.#question = question
-    this.#asker = asker
+  sendHead(head: EncodedHead, maxResponseHeadBytes: number, handler: ResponseHandler): void {
+    this.#handler = handler
+    this.#isHeadRequest = head.isHead
+    this.#wantsUpgrade = head.wantsUpgrade
+    this.#maxHeadBytes = maxResponseHeadBytes
+    this.#interimResponses = 0
     this.#isInBody = false
-    this.#hasAnswerBegun = false
-    this.#interims = 0
+    this.hasResponseBegun = false
     this.isReusable = false
+    this.#output.queueHead(head)
+  }
+
+  sendData(slab: Slab, body: BodyData): boolean {
+    return this.#output.sendData(slab, body)
+  }
+
+  sendSaved(bytes: Uint8Array): void {
+    this.#output.sendBytes(bytes)
+  }
+
+  flush(): boolean {
+    return this.#output.flush()
   }
 
   pause(): void {
-    this.#end.pause()
+    this.#connection.pause()
   }
 
-  /** Events may come before it returns. */
   resume(): void {
-    this.#end.resume()
+    this.#connection.resume()
   }
 
-  /** Stays open, for another question. */
-  rest(nowMs: number): void {
-    this.#asker = null
+  setIdle(nowMs: number): void {
+    this.#handler = null
     this.isReused = true
     this.idleSinceMs = nowMs
-    this.#end.resume()
+    this.#connection.resume()
   }
 
-  /** In order, as far as the other side is willing: no event follows. */
   close(): void {
-    this.#asker = null
-    this.#end.shutdown()
-    this.#end.resume()
+    this.#handler = null
+    this.#connection.shutdown()
+    this.#connection.resume()
   }
 
-  /** At once; no event follows. */
   reset(): void {
-    this.#asker = null
-    this.#isOver = true
-    this.#giveBackHead()
-    this.#end.reset()
+    this.#detach()
+    this.#connection.reset()
   }
 
-  onReceive(_end: ByteStream, slab: Slab, offset: number, length: number): void {
-    if (this.#asker === null) {
+  onReceive(_stream: ByteStream, slab: Slab, offset: number, length: number): void {
+    if (this.#handler === null) {
       this.#loop.release(slab)
-      this.#loseIdle()
+      this.#onUnsolicitedData()
       return
     }
-    // Not with the question: thousands may wait for an answer, each with a head of its own.
-    if (!this.#hasAnswerBegun) this.#beginHead()
-    this.#hasAnswerBegun = true
-    this.#read(slab, offset, offset + length)
+    // The parser is acquired at the first byte, because thousands of requests may be waiting.
+    if (!this.hasResponseBegun) this.#beginHead()
+    this.hasResponseBegun = true
+    const to = offset + length
+    let from: number | null = offset
+    while (from !== null && !this.#isInBody) from = this.#readHead(slab, from, to)
+    if (from !== null) this.#readBody(slab, from, to)
   }
 
   onEnd(): void {
-    if (this.#asker === null) {
-      this.#end.shutdown()
-      this.#onIdleLost(this)
-    } else if (this.#isInBody && this.#body.endsWithConnection) this.#finish()
-    else this.#lose('closed')
+    if (this.#handler === null) {
+      this.#connection.shutdown()
+      this.#idleHandler.onIdleClosed(this)
+    } else if (this.#isInBody && this.#body.isCloseDelimited) this.#handler.onResponseEnd()
+    else this.#fail('closed')
   }
 
   onDrained(): void {
-    this.#asker?.onRoom()
+    this.#handler?.onUpstreamDrained()
   }
 
-  onClosed(_end: ByteStream, cause: CloseCause): void {
-    this.#isOver = true
-    this.#giveBackHead()
-    const asker = this.#asker
-    this.#asker = null
-    if (asker === null) this.#onIdleLost(this)
-    else asker.onLost(cause === 'ended' ? 'closed' : 'reset')
+  onClosed(_stream: ByteStream, cause: CloseCause): void {
+    const handler = this.#handler
+    this.#detach()
+    if (handler === null) this.#idleHandler.onIdleClosed(this)
+    else handler.onUpstreamReset(cause === 'ended' ? 'closed' : 'reset')
   }
 
   #beginHead(): void {
-    this.#head ??= this.#heads.responses.acquire()
-    this.#head.begin(this.#question.maxHeadBytes, this.#question.isHead)
-    this.#intake.begin(this.#head, this.#question.maxHeadBytes)
+    this.#parser ??= parsers.acquire()
+    this.#parser.begin(this.#maxHeadBytes, this.#isHeadRequest)
+    this.#headBuffer.begin(this.#parser, this.#maxHeadBytes)
   }
 
-  #read(slab: Slab, offset: number, to: number): void {
-    let from = offset
-    while (!this.#isInBody) {
-      const next = this.#readHead(slab, from, to)
-      if (next === null) return
-      from = next
-    }
-    this.#readBody(slab, from, to)
-  }
-
-  /** Where the head ended; null when the slab is used up, given on or back. */
+  /** Returns the position after the head, or null if the slab has been released or passed on. */
   #readHead(slab: Slab, from: number, to: number): number | null {
-    const head = this.#head
+    const head = this.#parser
     if (head === null) return null
-    const progress = this.#intake.feed(this.#loop.bytesOf(slab), from, to)
-    if (progress === 'more') {
+    const progress = this.#headBuffer.feed(this.#loop.bytesOf(slab), from, to)
+    if (progress === 'incomplete') {
       this.#loop.release(slab)
       return null
     }
-    const endsAt = this.#intake.endsAt
-    if (progress !== 'whole') return this.#refuse(slab, head.problem)
-    if (head.isInterim && this.#interims === interimMax) {
-      return this.#refuse(slab, 'too many 1xx responses')
-    }
+    if (progress !== 'complete') return this.#failMalformed(slab, head.error)
+    const { endsAt } = this.#headBuffer
     if (head.status === 101)
       return this.#upgrade(head, { slab, offset: endsAt, length: to - endsAt })
     if (head.isInterim) {
-      this.#interims += 1
-      this.#asker?.onInterim(head)
+      if (this.#interimResponses === maxInterimResponses) {
+        return this.#failMalformed(slab, 'too many 1xx responses')
+      }
+      this.#interimResponses += 1
+      this.#handler?.onInterim(head)
       this.#beginHead()
-      return this.#stillAsked(slab, endsAt)
-    }
-    this.#answer(head)
-    return this.#stillAsked(slab, endsAt)
+    } else this.#beginBody(head)
+    // The handler may have reset the stream.
+    if (this.#handler !== null) return endsAt
+    this.#loop.release(slab)
+    return null
   }
 
-  #answer(head: ResponseHead): void {
-    this.isReusable = head.keepsAlive
+  #beginBody(head: ResponseParser): void {
+    this.isReusable = head.isKeepAlive
     this.keepAliveSeconds = head.keepAliveSeconds ?? this.keepAliveSeconds
     this.#isInBody = true
-    const form = this.#asker?.onAnswer(head)
-    this.#body.begin(head.framing, form)
-    this.#giveBackHead()
+    const format = this.#handler?.onResponseHead(head)
+    this.#body.begin(head.framing, format)
+    this.#releaseParser()
   }
 
   #readBody(slab: Slab, from: number, to: number): void {
     const end = this.#body.read(this.#loop.bytesOf(slab), from, to)
     if (end === null) {
-      this.#refuse(slab, 'invalid chunked encoding')
+      this.#failMalformed(slab, 'invalid chunked encoding')
       return
     }
-    // Bytes beyond the answer belong to nothing that was asked: nothing after them can be trusted.
+    // Bytes after the response belong to no request, so the connection is out of step.
     if (end < to) this.isReusable = false
-    const isDone = this.#body.isDone
-    if (this.#asker === null) this.#loop.release(slab)
-    else this.#asker.onAnswerBody(slab, this.#body)
-    if (isDone && this.#asker !== null) this.#finish()
+    const { isDone } = this.#body
+    if (this.#handler === null) this.#loop.release(slab)
+    else this.#handler.onResponseData(slab, this.#body)
+    if (isDone) this.#handler?.onResponseEnd()
   }
 
-  #upgrade(head: ResponseHead, rest: BufferSlice): null {
-    if (!this.#question.wantsUpgrade || !head.isUpgrade) {
-      return this.#refuse(rest.slab, 'status 101 without an agreed WebSocket upgrade')
+  #upgrade(head: ResponseParser, rest: BufferSlice): null {
+    if (!this.#wantsUpgrade || !head.isUpgrade) {
+      return this.#failMalformed(rest.slab, 'status 101 without an agreed WebSocket upgrade')
     }
-    const asker = this.#asker
-    this.#asker = null
-    this.#isOver = true
-    asker?.onUpgraded(head, this.#end, rest.length === 0 ? null : rest)
+    const handler = this.#handler
+    this.#handler = null
+    handler?.onUpgrade(head, this.#connection, rest.length === 0 ? null : rest)
     if (rest.length === 0) this.#loop.release(rest.slab)
-    this.#giveBackHead()
+    this.#detach()
     return null
   }
 
-  #stillAsked(slab: Slab, from: number): number | null {
-    if (this.#asker !== null) return from
+  #failMalformed(slab: Slab, error: string): null {
+    this.protocolError = error
     this.#loop.release(slab)
+    this.#fail('malformed')
     return null
   }
 
-  #finish(): void {
-    this.#asker?.onAnswered()
-  }
-
-  #refuse(slab: Slab, problem: string): null {
-    this.problem = problem
-    this.#loop.release(slab)
-    this.#lose('malformed')
-    return null
-  }
-
-  #lose(cause: LossCause): void {
-    const asker = this.#asker
+  #fail(reason: StreamResetReason): void {
+    const handler = this.#handler
     this.reset()
-    asker?.onLost(cause)
+    handler?.onUpstreamReset(reason)
   }
 
-  #loseIdle(): void {
-    if (this.#isOver) return
+  #onUnsolicitedData(): void {
+    if (this.#isClosed) return
     this.reset()
-    this.#onIdleLost(this)
+    this.#idleHandler.onIdleClosed(this)
   }
 
-  #giveBackHead(): void {
-    if (this.#head !== null) this.#heads.responses.release(this.#head)
-    this.#head = null
-    this.#intake.forget()
+  #detach(): void {
+    this.#handler = null
+    this.#isClosed = true
+    this.#releaseParser()
+  }
+
+  #releaseParser(): void {
+    if (this.#parser !== null) parsers.release(this.#parser)
+    this.#parser = null
+    this.#headBuffer.clear()
   }
 }
-
-const noQuestion: RequestInfo = { isHead: false, wantsUpgrade: false, maxHeadBytes: 0 }

@@ -73,14 +73,14 @@ test('whatever clients and tasks do to each other, nothing breaks and nothing is
       }
     }
     await Promise.all(Array.from({ length: 16 }, client))
-    const { port } = entrance.entrance
+    const { upstream } = entrance
     await eventually(() => assert.equal(entrance.entrance.openConnections, 0))
-    assert.equal(port.counters.inFlight, 0)
-    for (const backend of port.backends) assert.equal(backend.counters.inFlight, 0)
-    assert.ok(port.counters.requests > 100)
+    assert.equal(upstream.counters.inFlight, 0)
+    for (const host of upstream.hosts) assert.equal(host.counters.inFlight, 0)
+    assert.ok(upstream.counters.requests > 100)
     entrance.routes.markDraining('a')
     entrance.routes.markDraining('b')
-    entrance.entrance.routesChanged()
+    entrance.entrance.onRoutesChanged()
     await eventually(() => {
       assert.equal(entrance.traffic.openOf('a') + entrance.traffic.openOf('b'), 0)
     })

@@ -173,7 +173,7 @@ test('a task that closed an idle connection costs an idempotent request nothing'
   assert.equal(statusOf(await say(entrance, get())), 200)
   assert.equal(statusOf(await say(entrance, get())), 200)
   assert.equal(task.got.length, 2)
-  assert.equal(entrance.entrance.port.counters.retries, 1)
+  assert.equal(entrance.upstream.counters.retries, 1)
 })
 
 test('what is asked a second time is the same, with its body', async () => {
@@ -185,7 +185,7 @@ test('what is asked a second time is the same, with its body', async () => {
   const chunks = '2\r\nhi\r\n0\r\n\r\n'
   const chunked = `${get('DELETE / HTTP/1.1', 'Transfer-Encoding: chunked')}${chunks}`
   assert.equal(statusOf(await say(entrance, chunked)), 200)
-  const { retries } = entrance.entrance.port.counters
+  const { retries } = entrance.upstream.counters
   assert.ok(retries >= 2, `${retries}`)
   assert.match(good.all, /^(?:PUT \/ HTTP\/1\.1\r\n(?:[A-Z].*\r\n)+\r\nhello){4}DELETE/)
   assert.ok(good.all.endsWith(`\r\n\r\n${chunks}`))
@@ -199,13 +199,13 @@ test('a task that refuses costs nobody anything, and is left alone after that', 
     const asked = `${get('POST / HTTP/1.1', 'Content-Length: 2')}hi`
     assert.equal(statusOf(await say(entrance, asked)), 200)
   }
-  const backends = [...entrance.entrance.port.backends]
-  const failures = backends.find(({ task }) => task === 'dead')?.counters.failures ?? []
+  const hosts = [...entrance.upstream.hosts]
+  const failures = hosts.find(({ task }) => task === 'dead')?.counters.failures ?? []
   assert.equal(
     [...failures].reduce((sum, each) => sum + each, 0),
     1,
   )
-  assert.equal(entrance.entrance.port.counters.ejections, 1)
+  assert.equal(entrance.upstream.counters.ejections, 1)
 })
 
 test('the last task is asked however often it failed', async () => {
@@ -222,7 +222,7 @@ test('the last task is asked however often it failed', async () => {
 
 /** Somebody has asked, and there is no task. */
 const someoneWaits = (): Promise<void> =>
-  eventually(() => assert.equal(entrance.entrance.port.counters.inFlight, 1))
+  eventually(() => assert.equal(entrance.upstream.counters.inFlight, 1))
 
 test('no task: a client waits a moment for one, then is told', async () => {
   entrance.route({})
@@ -265,9 +265,9 @@ test('WebSocket: after a checked 101 bytes pass both ways, also those that came 
   assert.match(task.all, /Connection: Upgrade\r\nUpgrade: websocket\r\n/)
   socket.write('ping')
   assert.ok((await until(socket, 'pong')).includes('pong'))
-  assert.equal(entrance.entrance.port.counters.inFlight, 1)
+  assert.equal(entrance.upstream.counters.inFlight, 1)
   socket.destroy()
-  await eventually(() => assert.equal(entrance.entrance.port.counters.inFlight, 0))
+  await eventually(() => assert.equal(entrance.upstream.counters.inFlight, 0))
 })
 
 test('events pass one by one as they come', async () => {
@@ -305,7 +305,7 @@ test('a client that goes away takes its request along', async () => {
     await eventually(() => assert.ok(task.sockets[length]?.closed))
   }
   await eventually(() => assert.equal(entrance.entrance.openConnections, 0))
-  assert.equal(entrance.entrance.port.counters.inFlight, 0)
+  assert.equal(entrance.upstream.counters.inFlight, 0)
 })
 
 /** What the kernel may hold of one connection over loopback, at its two ends. */
@@ -463,7 +463,8 @@ test('a slow task gets few requests, and everything is counted', async () => {
   }
   const share = told.filter((body) => body === 'slow').length
   assert.ok(share > 0 && share < clients.length, `${share} of 80 went to the slow one`)
-  const count = entrance.entrance.port.count()
+  const { http, httpTasks } = entrance.entrance.counts()
+  const [count] = http
   assert.equal(count?.requests, 80)
   assert.equal(count.statusClasses[2], 80)
   assert.equal(
@@ -471,8 +472,7 @@ test('a slow task gets few requests, and everything is counted', async () => {
     80,
   )
   assert.equal(count.inFlight, 0)
-  const ofTasks = entrance.entrance.port.taskCounts()
-  const ofSlow = ofTasks.find(({ id }) => id.endsWith('/slow'))
+  const ofSlow = httpTasks.find(({ id }) => id.endsWith('/slow'))
   assert.equal(ofSlow?.requests, share)
   assert.equal(ofSlow.latencySumMs, share * 60)
 })

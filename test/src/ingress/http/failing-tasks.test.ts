@@ -33,7 +33,7 @@ test('the only task starts anew: who came while nobody listened is served', asyn
   const port = await freePort()
   entrance.route({ a: `127.0.0.1:${port}` })
   const answer = say(entrance, get())
-  await eventually(() => assert.equal(entrance.entrance.port.counters.ejections, 1))
+  await eventually(() => assert.equal(entrance.upstream.counters.ejections, 1))
   await entrance.tasks.serve((socket) => socket.on('data', () => socket.write(ok)), port)
   assert.equal(statusOf(await answer), 200)
 })

@@ -1,24 +1,26 @@
+import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
 import type { Clock } from '../../../../mesh/base/clock.ts'
 import { nodeId } from '../../../../mesh/base/ids.ts'
-import { LocalDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
 import { AccessLog, type AccessLine } from '../../../../src/ingress/http/access-log.ts'
 import { HttpConnectionManager } from '../../../../src/ingress/http/http-connection-manager.ts'
+import { HttpUpstream } from '../../../../src/ingress/http/http-upstream.ts'
+import { TrafficStats, TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
+import { TrustedProxies } from '../../../../src/ingress/tcp/tcp-listener.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
+import { LocalDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
+import { resolveRoute, RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
 import { createLoop, type Engine } from '../../../../src/io/engine.ts'
 import type { Loop } from '../../../../src/io/loop.ts'
-import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
 import { DownstreamSocket } from '../../../../src/io/socket-stream.ts'
-import { TrustedProxies } from '../../../../src/ingress/listener/trusted-proxies.ts'
-import { TrafficStats, TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
 import {
   defaultIngressOptions,
   type IngressOptions,
 } from '../../../../src/model/labels/ingress-options.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../../src/runtime/system-random.ts'
-import { freePort, TestTasks } from '../test-tasks.ts'
 import { testEngine } from '../../../support/io/test-loop.ts'
+import { freePort, TestTasks } from '../test-tasks.ts'
 
 export const host = '127.0.49.1'
 const self = nodeId('here')
@@ -52,7 +54,7 @@ export class TestEntrance {
       traffic: this.traffic,
       onExhausted: () => {},
     })
-    this.entrance = new HttpConnectionManager(port, {
+    this.entrance = new HttpConnectionManager({
       loop,
       routes,
       clock,
@@ -95,7 +97,14 @@ export class TestEntrance {
         ...{ task, generation: 1, draining: false, targets: { 80: tasks[task] ?? '' } },
       })),
     })
-    this.entrance.routesChanged()
+    this.entrance.onRoutesChanged()
+  }
+
+  /** The HTTP state of the service's upstream. */
+  get upstream(): HttpUpstream {
+    const listener = this.routes.listener(this.port)
+    assert.ok(listener !== undefined)
+    return this.entrance.context.upstreamOf(resolveRoute(listener).upstream)
   }
 
   client(): Socket {
@@ -116,12 +125,14 @@ export class TestEntrance {
           onListening: () => resolve(),
           onListenFailed: (code) => reject(new Error(code)),
           onAccept: (conn) => {
-            const { listener } = this.entrance.port
+            const listener = this.routes.listener(this.port)
             if (listener === undefined) return null
-            const client = new DownstreamSocket(this.loop, conn, new TrafficStats())
-            const trust = new TrustedProxies(listener.options.trust)
-            this.loop.defer(() => this.entrance.begin({ client, listener, trust }, () => {}))
-            return client
+            const stream = new DownstreamSocket(this.loop, conn, new TrafficStats())
+            const trustedProxies = new TrustedProxies(listener.options.trust)
+            this.loop.defer(() =>
+              this.entrance.serve({ stream, listener, trustedProxies }, () => {}),
+            )
+            return stream
           },
         },
       )

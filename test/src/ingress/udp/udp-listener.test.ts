@@ -3,23 +3,22 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { nodeId } from '../../../../mesh/base/ids.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
 import { ConnectionLimiter } from '../../../../src/ingress/listener/connection-limiter.ts'
-import { ActiveConnections } from '../../../../src/ingress/upstream/active-connections.ts'
-import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
-import { LoadBalancer } from '../../../../src/ingress/upstream/load-balancer.ts'
 import { TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
+import type { DatagramHandler, DatagramLoop } from '../../../../src/ingress/udp/datagram-loop.ts'
 import type {
-  FlowDialHandler,
   DatagramStream,
+  FlowDialHandler,
   FlowHandler,
 } from '../../../../src/ingress/udp/datagram-stream.ts'
-import type { FlowDialer } from '../../../../src/ingress/udp/flow.ts'
 import { UdpListener } from '../../../../src/ingress/udp/udp-listener.ts'
+import type { Dialer } from '../../../../src/ingress/upstream/dialer.ts'
+import { ActiveConnections, LoadBalancer } from '../../../../src/ingress/upstream/load-balancer.ts'
+import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { endpointOf, tableOf } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
 const port = 53
-const place = { protocol: 'udp', host: '127.0.0.1', port } as const
 
 /** A task that takes what comes, for as long as it has room. */
 class FakeEnd implements DatagramStream {
@@ -55,6 +54,7 @@ let ends: FakeEnd[]
 let dials: FlowDialHandler[]
 let isAnswering: boolean
 let entrance: UdpListener
+let socketHandler: DatagramHandler
 let answers: string[]
 
 beforeEach(() => {
@@ -66,7 +66,7 @@ beforeEach(() => {
   answers = []
   isAnswering = true
   serve('a')
-  const dialer: FlowDialer = {
+  const dialer: Pick<Dialer, 'dialFlow' | 'isReachable'> = {
     isReachable: () => true,
     dialFlow: ({ task }, _request, handler) => {
       const end = new FakeEnd(task)
@@ -76,11 +76,26 @@ beforeEach(() => {
       return () => {}
     },
   }
-  const load = new ActiveConnections()
-  const picker = new LoadBalancer({ routes, dialer, random: new SeededRandom(1) }, load)
-  const census = new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1)
-  const deps = { routes, clock, ports, load, picker, census, dialer, flowsMost: 8192 }
-  entrance = new UdpListener(port, deps)
+  const activeConnections = new ActiveConnections()
+  const random = new SeededRandom(1)
+  const datagrams: Pick<DatagramLoop, 'bind'> = {
+    bind: (_spec, handler) => {
+      socketHandler = handler
+      return socket
+    },
+  }
+  entrance = new UdpListener(port, {
+    routes,
+    clock,
+    dialer,
+    datagrams,
+    activeConnections,
+    balancer: new LoadBalancer({ routes, dialer, random }, activeConnections),
+    limiter: new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1),
+    listenerStats: ports,
+    maxFlows: 8192,
+  })
+  entrance.bind({ host: '127.0.0.1', port, reusePort: false }, assert.fail)
 })
 
 afterEach(() => entrance.stop())
@@ -97,7 +112,7 @@ const socket = {
 
 function say(text: string, source = '192.0.2.1', sourcePort = 1): void {
   const from = { host: source, port: sourcePort }
-  entrance.receive(Buffer.from(text), from, { place, socket })
+  socketHandler.onDatagram(Buffer.from(text), from)
 }
 
 const traffic = () => ports.of(`service-web/udp/${port}`)
@@ -144,7 +159,7 @@ test('a dial that was refused is tried elsewhere, with what has come so far', ()
 test('a flow leaves a task that left the routes, and answers come from the new one', () => {
   say('one')
   serve('b')
-  entrance.routesChanged()
+  entrance.onRoutesChanged()
   assert.equal(ends[0]?.isClosed, true)
   say('two')
   assert.deepEqual([ends[1]?.task, ends[1]?.got], ['b', ['two']])

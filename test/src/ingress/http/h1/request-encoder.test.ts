@@ -1,29 +1,30 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { HeadPool } from '../../../../../src/ingress/http/h1/head-pool.ts'
+import { saveHead } from '../../../../../src/ingress/http/h1/request-encoder.ts'
+import type { ByteBuffer } from '../../../../../src/io/byte-buffer.ts'
 
-const textOf = ({ bytes, length }: { bytes: Uint8Array; length: number }): string =>
+const save = (encoded: ByteBuffer) => saveHead(encoded, { isHead: false, wantsUpgrade: false })
+
+const textOf = ({ bytes, length }: ByteBuffer): string =>
   Buffer.from(bytes).toString('latin1', 0, length)
 
-test('a head is kept as it was, however long, and its memory is used again', () => {
-  const pool = new HeadPool()
+test('saves a copy of a head of any size, and reuses a released head', () => {
   const scratch = Buffer.alloc(50_000, 'a')
-  const long = pool.keep({ bytes: scratch, length: 50_000 })
-  const short = pool.keep({ bytes: scratch, length: 300 })
+  const long = save({ bytes: scratch, length: 50_000 })
+  const short = save({ bytes: scratch, length: 300 })
   scratch.fill('b')
   assert.equal(textOf(long), 'a'.repeat(50_000))
   assert.equal(textOf(short), 'a'.repeat(300))
-  pool.giveKept(long)
-  const next = pool.keep({ bytes: scratch, length: 3 })
+  long.release()
+  const next = save({ bytes: scratch, length: 3 })
   assert.equal(next, long)
   assert.equal(textOf(next), 'bbb')
 })
 
-test('the memory of a long head goes with it', () => {
-  const pool = new HeadPool()
-  const kept = pool.keep({ bytes: Buffer.alloc(50_000), length: 50_000 })
-  pool.giveKept(kept)
-  assert.ok(kept.bytes.length < 5000, `${kept.bytes.length} bytes are kept for nobody`)
-  pool.keep({ bytes: Buffer.alloc(3), length: 3 })
-  assert.ok(kept.bytes.length < 5000)
+test('drops the buffer of a large head on release', () => {
+  const saved = save({ bytes: Buffer.alloc(50_000), length: 50_000 })
+  saved.release()
+  assert.ok(saved.bytes.length < 5000, `${saved.bytes.length} bytes are retained`)
+  save({ bytes: Buffer.alloc(3), length: 3 })
+  assert.ok(saved.bytes.length < 5000)
 })

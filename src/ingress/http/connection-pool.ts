@@ -1,0 +1,87 @@
+import type { IdleStreamHandler, UpstreamStream } from './streams.ts'
+
+/** For servers that announce no idle timeout. Common ones close after five seconds or more. */
+const defaultIdleMs = 4000
+/** The pool closes a connection this long before the server's announced timeout. */
+const idleMarginMs = 1000
+/** A request that cannot be retried uses only a connection with half of its idle time left. */
+const nonRetryableIdleShare = 0.5
+/** Generous, so that a burst can reuse its connections: a dial costs more than a request. */
+const maxIdleConnections = 1024
+/** How long a graceful close may take before the connection is reset. */
+const closeTimeoutMs = 2000
+
+/** The idle keep-alive connections to one upstream host. Times are monotonic milliseconds. */
+export class ConnectionPool implements IdleStreamHandler {
+  /** The most recently used connection is last. */
+  readonly #idle: UpstreamStream[] = []
+  /** Connections that are closing gracefully, with their deadlines. */
+  readonly #closing = new Map<UpstreamStream, number>()
+
+  get isEmpty(): boolean {
+    return this.#idle.length === 0 && this.#closing.size === 0
+  }
+
+  /** Takes the most recently used connection, which the server is least likely to have closed. */
+  acquire(nowMs: number, isRetryable: boolean): UpstreamStream | null {
+    for (;;) {
+      const stream = this.#idle.pop()
+      if (stream === undefined) return null
+      const idleMs = nowMs - stream.idleSinceMs
+      const limitMs = maxIdleMs(stream)
+      if (idleMs < (isRetryable ? limitMs : limitMs * nonRetryableIdleShare)) return stream
+      this.close(stream, nowMs)
+    }
+  }
+
+  /** Keeps a connection for reuse, or closes it if the pool is full or its idle timeout is too short. */
+  release(stream: UpstreamStream, nowMs: number): void {
+    if (this.#idle.length >= maxIdleConnections || maxIdleMs(stream) <= 0) {
+      this.close(stream, nowMs)
+      return
+    }
+    // Push first: `setIdle` may deliver unexpected bytes, and `onIdleClosed` must then find it.
+    this.#idle.push(stream)
+    stream.setIdle(nowMs)
+  }
+
+  /** Closes a connection gracefully. It must not be idle in the pool. */
+  close(stream: UpstreamStream, nowMs: number): void {
+    this.#closing.set(stream, nowMs + closeTimeoutMs)
+    stream.close()
+  }
+
+  onIdleClosed(stream: UpstreamStream): void {
+    const at = this.#idle.indexOf(stream)
+    if (at >= 0) this.#idle.splice(at, 1)
+    this.#closing.delete(stream)
+  }
+
+  closeIdle(nowMs: number): void {
+    for (const stream of this.#idle.splice(0)) this.close(stream, nowMs)
+  }
+
+  /** Closes connections that have been idle too long, and resets those that did not close in time. */
+  sweep(nowMs: number): void {
+    for (let oldest = this.#idle[0]; oldest !== undefined; oldest = this.#idle[0]) {
+      if (nowMs - oldest.idleSinceMs < maxIdleMs(oldest)) break
+      this.#idle.shift()
+      this.close(oldest, nowMs)
+    }
+    for (const [stream, deadlineMs] of this.#closing) {
+      if (nowMs < deadlineMs) continue
+      this.#closing.delete(stream)
+      stream.reset()
+    }
+  }
+
+  resetAll(): void {
+    for (const stream of this.#idle.splice(0)) stream.reset()
+    for (const stream of this.#closing.keys()) stream.reset()
+    this.#closing.clear()
+  }
+}
+
+function maxIdleMs({ keepAliveSeconds }: UpstreamStream): number {
+  return keepAliveSeconds === null ? defaultIdleMs : keepAliveSeconds * 1000 - idleMarginMs
+}

@@ -1,0 +1,89 @@
+// What the proxy knows about the origin of a request: the input for the Forwarded, X-Forwarded-*,
+// Via and X-Request-Id headers, and what it reads from those of earlier proxies.
+import { isIP } from 'node:net'
+import { formatHostPort } from '../../../mesh/base/host-port.ts'
+import type { ClientStream } from '../../io/byte-stream.ts'
+import { ascii, isTokenByte } from './char-classes.ts'
+import { field } from './known-headers.ts'
+import type { HeaderFields } from './message.ts'
+
+/** The addresses of the proxies whose forwarding headers are accepted. */
+export interface TrustedAddresses {
+  has(address: string): boolean
+}
+
+/** The other end of a downstream connection. Header values are encoded once per connection. */
+export interface DownstreamPeer {
+  readonly address: string
+  readonly trustedProxies: TrustedAddresses
+  /** The peer itself is a trusted proxy. */
+  readonly isTrusted: boolean
+  /** The peer's element of X-Forwarded-For. */
+  readonly xForwardedFor: Uint8Array
+  /** The `for=` parameter of Forwarded (RFC 7239 §5.2). */
+  readonly forwardedFor: Uint8Array
+  readonly scheme: Uint8Array
+  /** The address that the peer connected to. It is the host of an HTTP/1.0 request that has none. */
+  readonly localAuthority: Uint8Array
+}
+
+/** What a codec adds to the head of one request. */
+export interface ForwardingInfo {
+  readonly peer: DownstreamPeer
+  /** The proxy's pseudonym in Via (RFC 9110 §7.6.3), in lower case. */
+  readonly via: Uint8Array
+  /** The request id is this prefix, followed by `requestNumber` in hexadecimal. */
+  readonly requestIdPrefix: Uint8Array
+  readonly requestNumber: number
+}
+
+const encodedSchemes = { http: ascii('http'), https: ascii('https') }
+
+/** Describes the peer of a new connection. */
+export function describePeer(
+  client: Pick<ClientStream, 'remoteAddress' | 'localAddress' | 'scheme'>,
+  trustedProxies: TrustedAddresses,
+): DownstreamPeer {
+  const { host } = client.remoteAddress
+  return {
+    address: host,
+    trustedProxies,
+    isTrusted: trustedProxies.has(host),
+    xForwardedFor: ascii(host),
+    forwardedFor: ascii(host.includes(':') ? `for="[${host}]"` : `for=${host}`),
+    scheme: encodedSchemes[client.scheme],
+    localAuthority: ascii(formatHostPort(client.localAddress)),
+  }
+}
+
+/**
+ * Returns the address of the client that made a request. X-Forwarded-For lists the nearest hop last,
+ * so it is read from the right for as long as the hop that added the entry is a trusted proxy.
+ */
+export function resolveClientAddress(fields: HeaderFields, peer: DownstreamPeer): string {
+  let client = peer.address
+  if (!peer.isTrusted) return client
+  for (let index = fields.fieldCount - 1; index >= 0; index--) {
+    if (fields.code(index) !== field.xForwardedFor) continue
+    const value = fields.bytes.subarray(fields.valueFrom(index), fields.valueTo(index))
+    for (const element of Buffer.from(value).toString('latin1').split(',').toReversed()) {
+      const address = element.trim()
+      if (isIP(address) === 0 || !peer.trustedProxies.has(client)) return client
+      client = address
+    }
+  }
+  return client
+}
+
+/** Whether a Via field already contains the pseudonym `via`, which means that the request is looping. */
+export function isForwardingLoop(fields: HeaderFields, via: Uint8Array): boolean {
+  for (let index = 0; index < fields.fieldCount; index++) {
+    if (fields.code(index) !== field.via) continue
+    const last = fields.valueTo(index) - via.length
+    for (let at = fields.valueFrom(index); at <= last; at++) {
+      const isTokenEnd = isTokenByte[fields.bytes[at + via.length] ?? 0] !== 1
+      if (isTokenEnd && fields.equalsIgnoreCase(at, at + via.length, via)) return true
+    }
+  }
+  return false
+}

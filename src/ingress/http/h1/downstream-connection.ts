@@ -1,0 +1,433 @@
+import { BidirectionalCopy } from '../../../io/bidirectional-copy.ts'
+import type { ByteStream, ClientStream, StreamHandler } from '../../../io/byte-stream.ts'
+import type { Indexed } from '../../../io/indexed-set.ts'
+import type { Loop, Slab } from '../../../io/loop.ts'
+import { ObjectPool } from '../../../io/object-pool.ts'
+import type { Listener } from '../../upstream/route-index.ts'
+import { Exchange } from '../exchange.ts'
+import type { DownstreamPeer } from '../forwarding.ts'
+import type { HttpContext } from '../http-context.ts'
+import { invalidHeadReplies, localReplies, type LocalReply } from '../local-reply.ts'
+import type { BodyData, BodyFormat, BufferSlice, ResponseHead } from '../message.ts'
+import type { DownstreamStream } from '../streams.ts'
+import { streamIdleTimeoutMs, ticksPerTimeout } from '../timeouts.ts'
+import { BodyReader } from './body-reader.ts'
+import { HeadBuffer } from './head-buffer.ts'
+import { MessageWriter } from './message-writer.ts'
+import { PipelineBuffer } from './pipeline-buffer.ts'
+import { RequestParser } from './request-parser.ts'
+import { encodeInterim, encodeLocalReply, encodeResponse } from './response-encoder.ts'
+
+/**
+ * - `idle`: between requests.
+ * - `head`: a request head has begun to arrive.
+ * - `exchange`: a request is being proxied.
+ * - `discarding`: the response is complete, and the rest of the request body is read and dropped.
+ * - `lingering`: FIN was sent. Input is dropped until the client closes (RFC 9112 §9.6).
+ * - `upgraded`: bytes are copied in both directions after a 101 response.
+ */
+type State = 'idle' | 'head' | 'exchange' | 'discarding' | 'lingering' | 'upgraded' | 'closed'
+
+/** If more of a request body than this is left after the response, the connection is closed. */
+const maxDiscardedBytes = 1024 * 1024
+/** Added to the announced keep-alive timeout, so that a request in transit finds the connection open. */
+const keepAliveGraceMs = 2000
+/** The idle timeout while the worker shuts down. */
+const drainIdleMs = 1000
+/**
+ * Bounds of a lingering close: since the last input, and in total. A client that is still sending may
+ * not have read the response yet, and a reset would discard it.
+ */
+const lingerIdleMs = 5000
+const maxLingerMs = 30_000
+
+/** A connection holds a parser only while it reads a head, so a few serve all connections. */
+const parsers = new ObjectPool(() => new RequestParser(), 64)
+
+/**
+ * The HTTP/1.1 server codec for one client connection. It parses requests, passes them to its
+ * `Exchange` one at a time, and encodes the responses. It handles what is specific to HTTP/1.x:
+ * pipelining, keep-alive, upgrades and the lingering close.
+ */
+export class DownstreamConnection implements DownstreamStream, StreamHandler, Indexed {
+  setIndex = 0
+  readonly connection: ClientStream
+  readonly peer: DownstreamPeer
+  readonly requestBody = new BodyReader()
+  isHalfClosed = false
+  isSendBlocked = false
+  /** The monotonic time at which the connection manager calls `onDeadline`. */
+  deadlineMs = Number.POSITIVE_INFINITY
+  readonly #context: HttpContext
+  readonly #loop: Loop
+  readonly #onClosed: () => void
+  readonly #exchange: Exchange
+  readonly #input: PipelineBuffer
+  readonly #output: MessageWriter
+  readonly #headBuffer = new HeadBuffer()
+  readonly #responseFormat = { keepsChunks: true, keepsTrailers: false }
+  #parser: RequestParser | null = null
+  #upgradeCopy: BidirectionalCopy | null = null
+  /** As of the last request. It stays in use if the port leaves the route table. */
+  #listener: Listener
+  #state: State = 'idle'
+  #hasHadRequest = false
+  #isHttp11 = true
+  #isHeadRequest = false
+  #expectsContinue = false
+  /** The connection can carry another request after this one, as far as is known yet. */
+  #isKeepAlive = true
+  #isBodyPaused = false
+  #discardedBytes = 0
+  #isReading = false
+  #isProcessing = false
+  /** When the state `head` or `lingering` began. */
+  #stateSinceMs = 0
+
+  constructor(
+    client: {
+      readonly stream: ClientStream
+      readonly listener: Listener
+      readonly peer: DownstreamPeer
+    },
+    context: HttpContext,
+    onClosed: () => void,
+  ) {
+    this.connection = client.stream
+    this.peer = client.peer
+    this.#listener = client.listener
+    this.#context = context
+    this.#loop = context.deps.loop
+    this.#onClosed = onClosed
+    this.#input = new PipelineBuffer(this.#loop)
+    this.#output = new MessageWriter(client.stream, this.#loop)
+    this.#exchange = new Exchange(this, client.listener, context)
+    client.stream.setHandler(this)
+  }
+
+  start(): void {
+    this.#process()
+  }
+
+  /** Handles the timeout of the current state. */
+  onDeadline(): void {
+    switch (this.#state) {
+      case 'idle':
+      case 'discarding':
+        return this.#linger()
+      case 'head':
+        return this.#rejectHead(localReplies.headTimeout)
+      case 'exchange':
+        if (!this.#exchange.checkTimeout()) this.deadlineMs += this.#exchange.timeoutTickMs
+        return
+      case 'upgraded':
+        if ((this.#upgradeCopy?.countIdleTicks() ?? 0) > ticksPerTimeout) this.reset()
+        return this.restartTimeout()
+      case 'lingering':
+        this.connection.close()
+        return this.#finish()
+      case 'closed':
+    }
+  }
+
+  // Called by the client's byte stream.
+
+  onReceive(_stream: ByteStream, slab: Slab, offset: number, length: number): void {
+    if (this.#state === 'closed' || this.#state === 'lingering') {
+      this.#loop.release(slab)
+      return this.restartTimeout()
+    }
+    if (this.#input.push(slab, offset, length)) this.#process()
+    else this.reset()
+  }
+
+  onEnd(): void {
+    this.isHalfClosed = true
+    this.#process()
+  }
+
+  onDrained(): void {
+    if (this.isSendBlocked) {
+      this.isSendBlocked = false
+      this.#exchange.onDownstreamDrained()
+    }
+    this.#process()
+  }
+
+  onClosed(): void {
+    this.#exchange.abort('client-gone')
+    this.#finish()
+  }
+
+  // Called by the exchange.
+
+  sendInterim(head: ResponseHead): void {
+    if (!this.#isHttp11) return
+    this.#output.queueHead(encodeInterim(head))
+    this.#output.flush()
+  }
+
+  sendHead(head: ResponseHead): BodyFormat {
+    const { framing } = head
+    const { dataBytes, isDone } = this.requestBody
+    const isCloseDelimited = framing === 'until-close' || (framing === 'chunked' && !this.#isHttp11)
+    // A client that gets a final response instead of 100 Continue may or may not send its body, so
+    // the start of its next request is unknown.
+    const isBodyUncertain = this.#expectsContinue && dataBytes === 0 && !isDone
+    if (isCloseDelimited || isBodyUncertain || this.#context.isDraining) this.#isKeepAlive = false
+    this.#output.queueHead(encodeResponse(head, this.#isHttp11, this.#keepAliveTimeoutMs))
+    return this.#responseFormat
+  }
+
+  sendData(slab: Slab, body: BodyData): boolean {
+    if (this.#output.sendData(slab, body)) return true
+    this.isSendBlocked = true
+    return false
+  }
+
+  end(): void {
+    if (this.#isKeepAlive) this.#state = this.requestBody.isDone ? 'idle' : 'discarding'
+    else this.#linger()
+    this.#process()
+  }
+
+  sendLocalReply(reply: LocalReply, requestId: string): void {
+    if (!this.requestBody.isDone || this.isHalfClosed || this.#context.isDraining) {
+      this.#isKeepAlive = false
+    }
+    const request = { requestId, isHead: this.#isHeadRequest }
+    this.#output.sendBytes(encodeLocalReply(reply, request, this.#keepAliveTimeoutMs))
+    if (this.#isKeepAlive) {
+      this.#state = 'idle'
+      // Local replies wait for nothing, so pipelined requests could starve all other connections.
+      // Allow one such reply in each loop iteration.
+      this.#input.suspend(() => this.#process())
+    } else this.#linger()
+    this.#process()
+  }
+
+  upgrade(head: ResponseHead, upstream: ByteStream, rest: BufferSlice | null): void {
+    this.sendHead(head)
+    this.#output.flush()
+    this.#state = 'upgraded'
+    this.#upgradeCopy = new BidirectionalCopy(
+      { left: this.connection, right: upstream },
+      { onFinished: () => this.#finish() },
+    )
+    if (rest !== null) this.connection.send(rest.slab, rest.offset, rest.length)
+    this.#input.sendTo(upstream)
+    this.#upgradeCopy.start()
+    if (this.isHalfClosed) upstream.shutdown()
+    this.restartTimeout()
+  }
+
+  pause(): void {
+    this.#isBodyPaused = true
+  }
+
+  resume(): void {
+    this.#isBodyPaused = false
+    this.#process()
+  }
+
+  restartTimeout(): void {
+    if (this.#state === 'closed') return
+    this.#exchange.markActive()
+    const { options } = this.#listener
+    const nowMs = this.#context.nowMs()
+    switch (this.#state) {
+      case 'idle':
+        this.deadlineMs = nowMs + this.#idleTimeoutMs
+        return
+      case 'head':
+        // One deadline covers the entire head, so that sending it byte by byte gains no time.
+        this.deadlineMs = this.#stateSinceMs + options.headTimeoutMs
+        return
+      case 'exchange':
+        this.deadlineMs = nowMs + this.#exchange.timeoutTickMs
+        return
+      case 'discarding':
+        this.deadlineMs = nowMs + options.bodyTimeoutMs
+        return
+      case 'upgraded':
+        this.deadlineMs = nowMs + streamIdleTimeoutMs(options) / ticksPerTimeout
+        return
+      case 'lingering':
+        this.deadlineMs = Math.min(nowMs + lingerIdleMs, this.#stateSinceMs + maxLingerMs)
+    }
+  }
+
+  reset(): void {
+    if (this.#state === 'closed') return
+    this.#exchange.abort('client-gone')
+    if (this.#upgradeCopy === null) this.connection.reset()
+    else this.#upgradeCopy.reset('reset')
+    this.#finish()
+  }
+
+  resetAfterFlush(): void {
+    this.#output.flush()
+    this.connection.resetAfterFlush()
+    this.#finish()
+  }
+
+  /** The timeout to announce in a response. Null if the connection closes after the response. */
+  get #keepAliveTimeoutMs(): number | null {
+    return this.#isKeepAlive ? this.#listener.options.keepAliveTimeoutMs : null
+  }
+
+  get #idleTimeoutMs(): number {
+    if (this.#context.isDraining) return drainIdleMs
+    const { keepAliveTimeoutMs, headTimeoutMs } = this.#listener.options
+    return this.#hasHadRequest ? keepAliveTimeoutMs + keepAliveGraceMs : headTimeoutMs
+  }
+
+  /** Consumes as much buffered input as the state allows, then updates flow control and the timer. */
+  #process(): void {
+    if (this.#isProcessing) return
+    this.#isProcessing = true
+    while (this.#acceptsInput()) {
+      const slice = this.#input.shift()
+      if (slice === null) break
+      if (this.#state === 'exchange') this.#readBody(slice)
+      else if (this.#state === 'discarding') this.#discardBody(slice)
+      else this.#readHead(slice)
+    }
+    this.#isProcessing = false
+    if (this.isHalfClosed && this.#input.isEmpty) this.#onEndOfInput()
+    if (this.#state === 'closed' || this.#state === 'upgraded') return
+    this.#updateReading()
+    this.restartTimeout()
+  }
+
+  #acceptsInput(): boolean {
+    if (this.#state === 'exchange') {
+      return this.#exchange.isConnected && !this.requestBody.isDone && !this.#isBodyPaused
+    }
+    if (this.#state === 'discarding') return true
+    // The next request waits until the client has read the previous response.
+    return (this.#state === 'idle' || this.#state === 'head') && !this.isSendBlocked
+  }
+
+  /** Keeps reading while nothing is buffered, because only a read shows that the client has left. */
+  #updateReading(): void {
+    const shouldRead = this.#input.isEmpty && !(this.#state === 'exchange' && this.#isBodyPaused)
+    if (shouldRead === this.#isReading) return
+    this.#isReading = shouldRead
+    if (shouldRead) this.connection.resume()
+    else this.connection.pause()
+  }
+
+  #readHead({ slab, offset, length }: BufferSlice): void {
+    const parser = (this.#parser ??= parsers.acquire())
+    if (this.#state === 'idle') {
+      const { maxHeadBytes } = this.#listener.options
+      this.#state = 'head'
+      this.#stateSinceMs = this.#context.nowMs()
+      parser.begin(maxHeadBytes, this.connection.scheme)
+      this.#headBuffer.begin(parser, maxHeadBytes)
+    }
+    const to = offset + length
+    const progress = this.#headBuffer.feed(this.#loop.bytesOf(slab), offset, to)
+    if (progress !== 'complete') {
+      this.#loop.release(slab)
+      if (progress !== 'incomplete') this.#rejectHead(invalidHeadReplies[parser.errorStatus || 400])
+      return
+    }
+    const { endsAt } = this.#headBuffer
+    if (endsAt < to) this.#input.putBack(slab, endsAt, to - endsAt)
+    this.#beginRequest(parser)
+    // Only now, because the parsed head points into the slab.
+    if (endsAt === to) this.#loop.release(slab)
+    this.#releaseParser()
+  }
+
+  #beginRequest(head: RequestParser): void {
+    this.#state = 'exchange'
+    this.#listener = this.#context.deps.routes.listener(this.#listener.port) ?? this.#listener
+    this.#hasHadRequest = true
+    this.#isHttp11 = head.minorVersion === 1
+    this.#isHeadRequest = head.isHead
+    this.#expectsContinue = head.expectsContinue
+    this.#isKeepAlive = head.wantsKeepAlive
+    this.#isBodyPaused = false
+    this.#discardedBytes = 0
+    this.#responseFormat.keepsChunks = this.#isHttp11
+    this.#responseFormat.keepsTrailers = head.acceptsTrailers
+    this.requestBody.begin(head.framing)
+    this.#exchange.onRequestHead(head, this.#listener)
+  }
+
+  #rejectHead(reply: LocalReply): void {
+    this.#isHeadRequest = false
+    this.#isKeepAlive = false
+    this.requestBody.begin('none')
+    this.#exchange.onInvalidRequest(reply, this.#listener)
+  }
+
+  #readBody({ slab, offset, length }: BufferSlice): void {
+    const bytes = this.#loop.bytesOf(slab)
+    const to = offset + length
+    const end = this.requestBody.read(bytes, offset, to)
+    if (end === null) {
+      this.#loop.release(slab)
+      return this.#exchange.fail(localReplies.malformedBody)
+    }
+    // The start of the next request is copied, because the slab goes to the upstream.
+    if (end < to) this.#input.putBack(this.#loop.wrap(bytes.slice(end, to)), 0, to - end)
+    this.#exchange.onRequestData(slab, this.requestBody)
+  }
+
+  #discardBody({ slab, offset, length }: BufferSlice): void {
+    const to = offset + length
+    const end = this.requestBody.read(this.#loop.bytesOf(slab), offset, to)
+    if (end !== null && end < to) this.#input.putBack(slab, end, to - end)
+    else this.#loop.release(slab)
+    this.#discardedBytes += length
+    if (end === null || this.#discardedBytes > maxDiscardedBytes) this.#linger()
+    else if (this.requestBody.isDone) this.#state = 'idle'
+  }
+
+  /** The client has sent FIN, and all input before it has been consumed. */
+  #onEndOfInput(): void {
+    this.#isKeepAlive = false
+    switch (this.#state) {
+      case 'idle':
+      case 'head':
+      case 'discarding':
+        return this.#linger()
+      case 'exchange':
+        if (!this.requestBody.isDone) this.#exchange.fail(localReplies.truncatedBody)
+        return
+      case 'lingering':
+      case 'upgraded':
+      case 'closed':
+    }
+  }
+
+  #linger(): void {
+    if (this.#state === 'closed') return
+    this.#state = 'lingering'
+    this.#stateSinceMs = this.#context.nowMs()
+    this.#input.clear()
+    this.restartTimeout()
+    this.connection.shutdown()
+    this.connection.resume()
+  }
+
+  #releaseParser(): void {
+    if (this.#parser !== null) parsers.release(this.#parser)
+    this.#parser = null
+    this.#headBuffer.clear()
+  }
+
+  #finish(): void {
+    if (this.#state === 'closed') return
+    this.#exchange.onDownstreamClosed(this.#state === 'upgraded')
+    this.#state = 'closed'
+    this.deadlineMs = Number.POSITIVE_INFINITY
+    this.#input.clear()
+    this.#releaseParser()
+    this.#onClosed()
+  }
+}

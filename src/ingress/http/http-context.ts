@@ -1,0 +1,90 @@
+import type { Clock } from '../../../mesh/base/clock.ts'
+import type { Random } from '../../../mesh/base/random.ts'
+import type { Loop } from '../../io/loop.ts'
+import type { Dialer } from '../upstream/dialer.ts'
+import type { RouteIndex, Upstream } from '../upstream/route-index.ts'
+import type { AccessLog } from './access-log.ts'
+import { ascii } from './char-classes.ts'
+import { HttpUpstream } from './http-upstream.ts'
+import type { UpstreamCodec } from './streams.ts'
+
+/** What the HTTP proxy needs from its worker. */
+export interface HttpDeps {
+  readonly loop: Loop
+  readonly routes: RouteIndex
+  readonly dialer: Pick<Dialer, 'dial' | 'isReachable'>
+  readonly clock: Clock
+  readonly random: Random
+  readonly accessLog: AccessLog
+  /** Called for every 502, 503 and 504 that the ingress itself sends. */
+  onGatewayError(error: GatewayError): void
+}
+
+/** The log fields of a 502, 503 or 504. They contain no bytes of the request or response. */
+export interface GatewayError {
+  readonly service: string
+  readonly port: number
+  readonly status: number
+  /** As shown to the client. */
+  readonly reason: string
+  /** For the operator only. */
+  readonly detail: string
+  /** The id of the task that was tried last, if any. */
+  readonly task?: string
+}
+
+/** The state that all HTTP requests of one worker share: upstreams, request ids and the time. */
+export class HttpContext {
+  readonly deps: HttpDeps
+  readonly upstreamCodec: UpstreamCodec
+  /** By upstream key. */
+  readonly upstreams = new Map<string, HttpUpstream>()
+  /** Random, so that request ids differ between workers and nodes. */
+  readonly requestIdPrefix: Uint8Array
+  /** The worker is shutting down, so no connection is kept after its response. */
+  isDraining = false
+  #lastRequestNumber = 0
+  /** Null until the time is first read in this loop iteration. */
+  #nowMs: number | null = null
+  readonly #clearNow = (): void => {
+    this.#nowMs = null
+  }
+
+  constructor(deps: HttpDeps, upstreamCodec: UpstreamCodec) {
+    this.deps = deps
+    this.upstreamCodec = upstreamCodec
+    const randomHex = (): string =>
+      deps.random
+        .below(2 ** 32)
+        .toString(16)
+        .padStart(8, '0')
+    this.requestIdPrefix = ascii(`${randomHex()}${randomHex()}-`)
+  }
+
+  /** Returns the monotonic time. It is cached for one loop iteration, as each request reads it often. */
+  readonly nowMs = (): number => {
+    if (this.#nowMs !== null) return this.#nowMs
+    this.deps.loop.defer(this.#clearNow)
+    this.#nowMs = this.deps.clock.monotonicMs()
+    return this.#nowMs
+  }
+
+  /** Returns the HTTP state of an upstream, and creates it on first use. */
+  upstreamOf(upstream: Upstream): HttpUpstream {
+    const known = this.upstreams.get(upstream.key)
+    if (known !== undefined) return known
+    const created = new HttpUpstream(upstream, this.deps, this.nowMs)
+    this.upstreams.set(upstream.key, created)
+    return created
+  }
+
+  nextRequestNumber(): number {
+    this.#lastRequestNumber += 1
+    return this.#lastRequestNumber
+  }
+
+  /** Returns the value of a request's X-Request-Id. */
+  formatRequestId(requestNumber: number): string {
+    return `${Buffer.from(this.requestIdPrefix).toString('latin1')}${requestNumber.toString(16)}`
+  }
+}

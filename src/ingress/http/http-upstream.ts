@@ -1,0 +1,133 @@
+import type { NodeId } from '../../../mesh/base/ids.ts'
+import { isServerError, OutlierDetector, type HostFailure } from '../../routing/outlier-detector.ts'
+import { PeakEwma } from '../../routing/peak-ewma.ts'
+import { RetryBudget } from '../../routing/retry-budget.ts'
+import type { Endpoint, RouteOptions } from '../../routing/route-table.ts'
+import { LoadBalancer, type HostStats, type LoadBalancerDeps } from '../upstream/load-balancer.ts'
+import type { RouteIndex, Upstream } from '../upstream/route-index.ts'
+import { ascii } from './char-classes.ts'
+import { ConnectionPool } from './connection-pool.ts'
+import { HttpCounters } from './counters.ts'
+
+/** Lower latencies count as this one, because differences between them are noise. */
+const latencyFloorMs = 5
+
+/** One task of an upstream, with its idle connections, its health and its statistics. */
+export class UpstreamHost {
+  readonly task: string
+  readonly node: NodeId
+  readonly generation: number
+  readonly pool = new ConnectionPool()
+  readonly latency = new PeakEwma()
+  readonly outlierDetector = new OutlierDetector()
+  readonly counters = new HttpCounters()
+  /** The task is draining or has left the table. An idle connection would delay its shutdown. */
+  isDraining = false
+  /** Connections may be reused for other clients, because they carry no PROXY header. */
+  isPoolable = true
+
+  constructor({ task, node, generation }: Endpoint) {
+    this.task = task
+    this.node = node
+    this.generation = generation
+  }
+
+  get isUnused(): boolean {
+    return this.counters.inFlight === 0 && this.pool.isEmpty
+  }
+}
+
+/**
+ * One worker's HTTP state for an upstream: its hosts with their pools and outlier detection, the retry
+ * budget and the counters. All routes to the upstream share it.
+ */
+export class HttpUpstream implements HostStats {
+  readonly key: string
+  /** The pseudonym in Via. A request that already carries it is looping. */
+  readonly via: Uint8Array
+  readonly balancer: LoadBalancer
+  readonly retryBudget = new RetryBudget()
+  readonly counters = new HttpCounters()
+  /** By task id. A host is created when it is first picked. */
+  readonly #hosts = new Map<string, UpstreamHost>()
+  readonly #routes: RouteIndex
+  readonly #nowMs: () => number
+
+  /** @param nowMs - Returns the monotonic time. */
+  constructor({ key, serviceId, port }: Upstream, deps: LoadBalancerDeps, nowMs: () => number) {
+    this.key = key
+    this.via = ascii(`mesh-${serviceId.toLowerCase().replaceAll(/[^a-z0-9]/g, '-')}-${port}`)
+    this.balancer = new LoadBalancer(deps, this)
+    this.#routes = deps.routes
+    this.#nowMs = nowMs
+  }
+
+  get hosts(): Iterable<UpstreamHost> {
+    return this.#hosts.values()
+  }
+
+  /** It has no request in flight and no connection. */
+  get isUnused(): boolean {
+    return this.counters.inFlight === 0 && [...this.hosts].every((host) => host.isUnused)
+  }
+
+  /** Returns the host of an endpoint. A new generation of a task starts as a new host. */
+  hostOf(endpoint: Endpoint): UpstreamHost {
+    const known = this.#hosts.get(endpoint.task)
+    if (known?.generation === endpoint.generation) return known
+    if (known !== undefined) this.#drainHost(known)
+    const host = new UpstreamHost(endpoint)
+    this.#hosts.set(endpoint.task, host)
+    return host
+  }
+
+  isEjected(task: string): boolean {
+    return this.#hosts.get(task)?.outlierDetector.isAvailable(this.#nowMs()) === false
+  }
+
+  /** Power of two choices compares peak EWMA × requests in flight. `least` compares the requests. */
+  costOf(task: string, balance: RouteOptions['balance']): number {
+    const host = this.#hosts.get(task)
+    if (host === undefined) return 0
+    const { inFlight } = host.counters
+    if (balance === 'least') return inFlight
+    return Math.max(latencyFloorMs, host.latency.estimateMs(this.#nowMs())) * (inFlight + 1)
+  }
+
+  /** Updates the counters, the latency estimate and outlier detection for a response head. */
+  recordResponse(host: UpstreamHost, status: number, latencyMs: number): void {
+    this.counters.recordResponse(status, latencyMs)
+    host.counters.recordResponse(status, latencyMs)
+    if (isServerError(status)) {
+      host.latency.observeError(latencyMs, this.#nowMs())
+      this.recordHostFailure(host, 'error')
+    } else {
+      host.latency.observe(latencyMs, this.#nowMs())
+      host.outlierDetector.recordSuccess()
+    }
+  }
+
+  /** Reports a failure to outlier detection, and counts the ejection if it causes one. */
+  recordHostFailure(host: UpstreamHost, failure: HostFailure): void {
+    if (!host.outlierDetector.recordFailure(this.#nowMs(), failure)) return
+    host.counters.ejections += 1
+    this.counters.ejections += 1
+  }
+
+  /** Closes the idle connections of tasks that are draining, removed or replaced. */
+  updateHosts(): void {
+    const endpoints = this.#routes.upstream(this.key)?.endpoints ?? []
+    const generations = new Map(endpoints.map(({ task, generation }) => [task, generation]))
+    for (const [task, host] of this.#hosts) {
+      const isRouted = generations.get(task) === host.generation
+      if (isRouted && !this.#routes.isDraining(task)) host.isDraining = false
+      else this.#drainHost(host)
+      if (!isRouted && host.isUnused) this.#hosts.delete(task)
+    }
+  }
+
+  #drainHost(host: UpstreamHost): void {
+    host.isDraining = true
+    host.pool.closeIdle(this.#nowMs())
+  }
+}

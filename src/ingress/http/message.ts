@@ -1,0 +1,93 @@
+// HTTP messages as the proxy logic sees them, independent of the protocol version. Heads and bodies
+// are positions in received buffers, so that forwarding a request creates no strings or objects.
+import type { Slab } from '../../io/loop.ts'
+
+/** A range of a slab. The holder of the slice owns the slab. */
+export interface BufferSlice {
+  readonly slab: Slab
+  readonly offset: number
+  readonly length: number
+}
+
+/** How the end of a body is determined. A number is a declared length in bytes, and may be 0. */
+export type Framing = number | 'none' | 'chunked' | 'until-close'
+
+/** The validated header fields of a message. Positions refer to `bytes`, and ends are exclusive. */
+export interface HeaderFields {
+  readonly bytes: Uint8Array
+  readonly fieldCount: number
+  /** The fields lie in `bytes` as consecutive `name: value\r\n` lines, and can be copied as a block. */
+  readonly isCanonical: boolean
+  /** Returns the field's code from `known-headers.ts`. */
+  code(index: number): number
+  nameFrom(index: number): number
+  nameTo(index: number): number
+  valueFrom(index: number): number
+  valueTo(index: number): number
+  /** Compares a range of `bytes` with lower-case ASCII, ignoring case. */
+  equalsIgnoreCase(from: number, to: number, lowerCase: Uint8Array): boolean
+}
+
+/** A head is valid only during the call that receives it, because codecs reuse it and its buffer. */
+interface MessageHead {
+  readonly fields: HeaderFields
+  readonly framing: Framing
+  /** Whether the sender listed the field in `Connection`, so that it must not be forwarded. */
+  isHopByHop(index: number): boolean
+}
+
+/** A validated request head. Positions refer to `fields.bytes`. */
+export interface RequestHead extends MessageHead {
+  /** The x of HTTP/1.x, for `Via`. */
+  readonly minorVersion: number
+  readonly methodFrom: number
+  readonly methodTo: number
+  /** The path and query. The leading `/` is missing if an absolute target had an empty path. */
+  readonly targetFrom: number
+  readonly targetTo: number
+  /** The authority. It is empty if an HTTP/1.0 client sent none. */
+  readonly hostFrom: number
+  readonly hostTo: number
+  readonly isHead: boolean
+  readonly isIdempotent: boolean
+  /** The client asks for an upgrade to WebSocket, the only protocol that is upgraded. */
+  readonly wantsUpgrade: boolean
+  readonly expectsContinue: boolean
+  readonly acceptsTrailers: boolean
+  /** Null if absent, or if the method is neither OPTIONS nor TRACE (RFC 9110 §7.6.2). */
+  readonly maxForwards: number | null
+}
+
+/** A validated response head. Positions refer to `fields.bytes`. */
+export interface ResponseHead extends MessageHead {
+  readonly status: number
+  /** The reason phrase with its leading space. It may be empty. */
+  readonly reasonFrom: number
+  readonly reasonTo: number
+  /** The status is 101 and the new protocol is WebSocket. */
+  readonly isUpgrade: boolean
+}
+
+/** The form in which a receiver wants a chunked body. */
+export interface BodyFormat {
+  /** If true, the chunk framing is passed through without copying. If false, only the data is. */
+  readonly keepsChunks: boolean
+  /** If true, trailer fields are forwarded, except those that the proxy interprets. */
+  readonly keepsTrailers: boolean
+}
+
+/** The progress of a body, and the part of it that was read last. */
+export interface BodyData {
+  /** Pairs of start and end positions of the bytes to forward, in the slab that was read last. */
+  readonly ranges: readonly number[]
+  /** The encoded trailer section, to be sent after `ranges`. Null until then, or without trailers. */
+  readonly trailer: Uint8Array | null
+  /** The size of the body so far, without chunk framing. */
+  readonly dataBytes: number
+  readonly isDone: boolean
+}
+
+/** Empties a short list that is refilled for each message. Setting `length` would call V8's runtime. */
+export function clearList(list: unknown[]): void {
+  while (list.length > 0) list.pop()
+}

@@ -1,0 +1,117 @@
+// The boundary between the proxy logic and the HTTP codecs. `Exchange` uses only these interfaces,
+// and `h1/` implements them for HTTP/1.1.
+import type { ByteBuffer } from '../../io/byte-buffer.ts'
+import type { ByteStream, ClientStream } from '../../io/byte-stream.ts'
+import type { Loop, Slab } from '../../io/loop.ts'
+import type { DownstreamPeer, ForwardingInfo } from './forwarding.ts'
+import type { LocalReply } from './local-reply.ts'
+import type { BodyData, BodyFormat, BufferSlice, RequestHead, ResponseHead } from './message.ts'
+
+/** The client's side of a request. The codec passes the request head and body to the `Exchange`. */
+export interface DownstreamStream {
+  readonly connection: Pick<ClientStream, 'remoteAddress' | 'localAddress' | 'ackedBytes'>
+  readonly peer: DownstreamPeer
+  readonly requestBody: BodyData
+  /** The client has sent FIN. It may be waiting for the response, or it may be gone. */
+  readonly isHalfClosed: boolean
+  /** `sendData` has returned false, and the client has not caught up yet. */
+  readonly isSendBlocked: boolean
+  /** Sends a 1xx response, if the client's protocol version has them. */
+  sendInterim(head: ResponseHead): void
+  /** Sends the head of the final response. Returns the form in which `sendData` needs the body. */
+  sendHead(head: ResponseHead): BodyFormat
+  /** Takes ownership of the slab. False: pause the source until `Exchange.onDownstreamDrained`. */
+  sendData(slab: Slab, body: BodyData): boolean
+  /** Completes the response. The request body may still be incomplete. */
+  end(): void
+  /** Sends a complete response that the proxy generated. */
+  sendLocalReply(reply: LocalReply, requestId: string): void
+  /** Sends a 101 response and `rest`, then copies bytes in both directions until both sides close. */
+  upgrade(head: ResponseHead, upstream: ByteStream, rest: BufferSlice | null): void
+  /** Stops reading the request body. */
+  pause(): void
+  /** Reads the request body. Data may be delivered before the call returns. */
+  resume(): void
+  /** Restarts the timer that calls `Exchange.checkTimeout`. */
+  restartTimeout(): void
+  /** Aborts at once. */
+  reset(): void
+  /** Aborts once the client has what was sent, so that it can tell that the response is incomplete. */
+  resetAfterFlush(): void
+}
+
+/** A request head in the upstream's protocol. It is kept until the request can no longer be retried. */
+export interface EncodedHead extends ByteBuffer {
+  readonly isHead: boolean
+  readonly wantsUpgrade: boolean
+  /** Returns the head to its pool. */
+  release(): void
+}
+
+/** Why an upstream stream ended early: FIN, a reset or another error, or an invalid response. */
+export type StreamResetReason = 'closed' | 'reset' | 'malformed'
+
+/** Receives the response from an `UpstreamStream`. */
+export interface ResponseHandler {
+  /** A 1xx response other than 101. */
+  onInterim(head: ResponseHead): void
+  /** The head of the final response. Returns the form in which the handler needs the body. */
+  onResponseHead(head: ResponseHead): BodyFormat
+  /** The handler now owns the slab. `body` selects the bytes to forward, which may be none. */
+  onResponseData(slab: Slab, body: BodyData): void
+  /** The response is complete. The handler must now pool, close or reset the stream. */
+  onResponseEnd(): void
+  /** After a 101 response. The handler now owns the connection and `rest`, which followed the head. */
+  onUpgrade(head: ResponseHead, connection: ByteStream, rest: BufferSlice | null): void
+  /** The stream accepts request data again. */
+  onUpstreamDrained(): void
+  /** The last event of a stream that ended without a complete response. */
+  onUpstreamReset(reason: StreamResetReason): void
+}
+
+/** The task's side of a request. It carries one request at a time, and is pooled between requests. */
+export interface UpstreamStream {
+  /** It has carried an earlier request, so the task may have closed it as idle in the meantime. */
+  readonly isReused: boolean
+  /** The response allows another request, and no unexpected bytes followed it. */
+  readonly isReusable: boolean
+  /** At least one byte of a response has arrived. An interim response counts. */
+  readonly hasResponseBegun: boolean
+  /** After a reset with the reason `malformed`: what was invalid, for the log. */
+  readonly protocolError: string
+  /** The idle timeout that the task has announced. Null if it has announced none. */
+  readonly keepAliveSeconds: number | null
+  readonly idleSinceMs: number
+  /** See `ByteStream.ackedBytes`. */
+  readonly ackedBytes: number
+  /** Starts a request. The head is sent with the first data, or by `flush`. */
+  sendHead(head: EncodedHead, maxResponseHeadBytes: number, handler: ResponseHandler): void
+  /** Takes ownership of the slab. False: pause the source until `onUpstreamDrained`. */
+  sendData(slab: Slab, body: BodyData): boolean
+  /** Sends body bytes that were saved for a retry. They must not change afterwards. */
+  sendSaved(bytes: Uint8Array): void
+  /** Sends the head if no data has done so yet. The result means the same as for `sendData`. */
+  flush(): boolean
+  /** Stops reading the response. */
+  pause(): void
+  /** Reads the response. Events may be delivered before the call returns. */
+  resume(): void
+  /** Detaches the handler and keeps the stream open for another request. */
+  setIdle(nowMs: number): void
+  /** Detaches the handler and closes gracefully. */
+  close(): void
+  /** Aborts at once. No event follows. */
+  reset(): void
+}
+
+/** Is notified when a stream without a request ends, or can no longer be used. */
+export interface IdleStreamHandler {
+  onIdleClosed(stream: UpstreamStream): void
+}
+
+/** The HTTP version that is spoken to tasks. */
+export interface UpstreamCodec {
+  /** Encodes the head with the forwarding headers. The result is independent of `head`'s buffer. */
+  encodeHead(head: RequestHead, forwarding: ForwardingInfo): EncodedHead
+  createStream(connection: ByteStream, loop: Loop, idleHandler: IdleStreamHandler): UpstreamStream
+}

@@ -1,0 +1,244 @@
+import { assert } from '../../../mesh/base/assert.ts'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import type { ClientStream, DialFailure } from '../../io/byte-stream.ts'
+import type { Address } from '../../io/loop.ts'
+import type { Endpoint } from '../../routing/route-table.ts'
+import type { LoadBalancer } from './load-balancer.ts'
+import type { CancelDial, DialRequest } from './local-dialer.ts'
+import type { Route, RouteIndex, Upstream } from './route-index.ts'
+
+/**
+ * Why no connection was made.
+ *
+ * - `no-service`: the upstream has left the route table.
+ * - `no-task`: no task became eligible in time.
+ * - `connect`: the tasks that were tried did not accept.
+ * - `exhausted`: this node is out of descriptors, ports or memory.
+ * - `reset`: after `reconnect`, no other task was available.
+ */
+export type ConnectFailure = 'no-service' | 'no-task' | 'connect' | 'exhausted' | 'reset'
+
+/** Receives the result of a dial. Exactly one method is called, unless the dial is cancelled. */
+export interface StreamDialHandler<Stream> {
+  onOpen(stream: Stream): void
+  onFailed(failure: DialFailure): void
+}
+
+/** The protocol-specific part of connecting. `Stream` is the protocol's type of upstream connection. */
+export interface ConnectorHandler<Stream> {
+  /** Counts the client against a picked host. Returns a pooled connection, or null to dial. */
+  acquireHost(endpoint: Endpoint, hasProxyHeader: boolean): Stream | null
+  /** Follows each `acquireHost` once: after a failed dial, or on `reconnect` or `close`. */
+  releaseHost(endpoint: Endpoint): void
+  dial(endpoint: Endpoint, request: DialRequest, handler: StreamDialHandler<Stream>): CancelDial
+  onConnected(stream: Stream): void
+  onConnectFailed(failure: ConnectFailure): void
+}
+
+/** Dependencies of `Connector`. */
+export interface ConnectorDeps {
+  readonly clock: Clock
+  readonly routes: RouteIndex
+}
+
+type ClientAddresses = Pick<ClientStream, 'remoteAddress' | 'localAddress'>
+
+/** How many other tasks are dialled after one has failed. */
+const maxDialRetries = 2
+/** How long a client waits for an eligible task, which may be restarting or not yet in the table. */
+const maxWaitMs = 1000
+/** While a client waits, tasks that did not accept become eligible again at this interval. */
+const redialIntervalMs = 200
+
+const noTasks: ReadonlySet<string> = new Set()
+const unusedAddress: Address = { host: '0.0.0.0', port: 0 }
+
+/**
+ * Obtains an upstream connection for a TCP connection, a UDP flow or an HTTP request. It picks a host,
+ * dials it, tries other hosts after a failure, and waits briefly if none is eligible.
+ *
+ * The handler may be called before `connect` returns. A connector can be used again after `close`,
+ * and does not allocate if the first host has a pooled connection.
+ */
+export class Connector<Stream> implements StreamDialHandler<Stream> {
+  /** The host that is being dialled or is connected. */
+  endpoint: Endpoint | null = null
+  /** It is dialling, or waiting for a task. */
+  isConnecting = false
+  readonly #client: ClientAddresses
+  readonly #deps: ConnectorDeps
+  readonly #handler: ConnectorHandler<Stream>
+  #route: Route | null = null
+  #balancer: LoadBalancer | null = null
+  #source = ''
+  #isReconnect = false
+  /** Tasks that are not picked again. It is created on demand, as the first pick usually succeeds. */
+  #excluded: Set<string> | null = null
+  /** The excluded tasks that become eligible again after `redialIntervalMs`. */
+  #redialable: string[] | null = null
+  #failedDials = 0
+  /** The last dial failure other than `gone`. */
+  #lastFailure: 'failed' | 'exhausted' | null = null
+  #hasWaitExpired = false
+  #cancelDial: CancelDial | null = null
+  #cancelWait: (() => void) | null = null
+  #cancelRedial: (() => void) | null = null
+  #cancelRouteWatch: (() => void) | null = null
+
+  constructor(client: ClientAddresses, deps: ConnectorDeps, handler: ConnectorHandler<Stream>) {
+    this.#client = client
+    this.#deps = deps
+    this.#handler = handler
+  }
+
+  /**
+   * Starts connecting to the upstream of `route`.
+   *
+   * @param source - The client's address, for `source-hash`.
+   * @param failedTask - A task that has just failed. It is treated like one whose dial was refused.
+   */
+  connect(route: Route, balancer: LoadBalancer, source: string, failedTask?: string): void {
+    this.#route = route
+    this.#balancer = balancer
+    this.#source = source
+    this.#isReconnect = false
+    this.#excluded = null
+    this.#redialable = null
+    this.#failedDials = 0
+    this.#lastFailure = null
+    this.#hasWaitExpired = false
+    if (failedTask !== undefined) this.#exclude(failedTask, true)
+    this.#tryNextHost()
+  }
+
+  /** Replaces a connection that was lost. The exclusions and limits of `connect` continue to apply. */
+  reconnect(allowsSameHost: boolean): void {
+    if (this.endpoint !== null && !allowsSameHost) this.#exclude(this.endpoint.task, false)
+    this.#releaseHost()
+    this.#isReconnect = true
+    this.#tryNextHost()
+  }
+
+  /** Cancels any dial or wait, and releases the host. The owner closes a connected stream itself. */
+  close(): void {
+    this.#cancelDial?.()
+    this.#cancelDial = null
+    this.#stopConnecting()
+    this.#releaseHost()
+  }
+
+  onOpen(stream: Stream): void {
+    this.#cancelDial = null
+    this.#stopConnecting()
+    this.#handler.onConnected(stream)
+  }
+
+  onFailed(failure: DialFailure): void {
+    this.#cancelDial = null
+    if (this.endpoint === null) return
+    // A task that timed out has used up the client's time, so it is not dialled again.
+    const hasTimedOut = failure.kind === 'failed' && failure.cause === 'timed-out'
+    this.#exclude(this.endpoint.task, !hasTimedOut)
+    this.#releaseHost()
+    if (failure.kind !== 'gone') this.#lastFailure = failure.kind
+    if (failure.kind === 'failed') this.#failedDials += 1
+    if (this.#failedDials <= maxDialRetries) this.#tryNextHost()
+    else this.#fail('connect')
+  }
+
+  #tryNextHost(): void {
+    const route = this.#route
+    assert(route !== null && this.#balancer !== null, 'connect is called first')
+    const { upstream } = route
+    this.isConnecting = true
+    if (upstream.isRemoved) return this.#fail('no-service')
+    const endpoint = this.#balancer.pick(route, this.#excluded ?? noTasks, this.#source)
+    if (endpoint === null) return this.#waitForHost()
+    this.endpoint = endpoint
+    const { proxyProtocol = upstream.options.proxyProtocol } = endpoint
+    const pooled = this.#handler.acquireHost(endpoint, proxyProtocol !== 'none')
+    if (pooled !== null) return this.onOpen(pooled)
+    const cancel = this.#handler.dial(endpoint, this.#buildDialRequest(endpoint, upstream), this)
+    // The dial may already have a result, and then there is nothing to cancel.
+    if (this.isConnecting && this.endpoint === endpoint) this.#cancelDial ??= cancel
+  }
+
+  #buildDialRequest(endpoint: Endpoint, { protocol, options }: Upstream): DialRequest {
+    const { task, generation, targetPort, proxyProtocol = options.proxyProtocol } = endpoint
+    const client = this.#client.remoteAddress
+    if (protocol === 'udp') {
+      const destination = this.#client.localAddress
+      return { task, generation, targetPort, proxyProtocol: 'none', client, destination, protocol }
+    }
+    // Reading the local address costs a system call. Only a PROXY header or a peer needs it.
+    const isUnused = proxyProtocol === 'none' && endpoint.node === this.#deps.routes.table?.self
+    const destination = isUnused ? unusedAddress : this.#client.localAddress
+    const { connectTimeoutMs } = options
+    return { task, generation, targetPort, proxyProtocol, connectTimeoutMs, client, destination }
+  }
+
+  /** All waits of one attempt to connect share one deadline. A dial that has started may outlast it. */
+  #waitForHost(): void {
+    // A task that took the request and closed without a response would probably do so again.
+    const isHopeless = this.#isReconnect && this.#lastFailure === null
+    if (isHopeless || this.#hasWaitExpired) return this.#fail(this.#failure)
+    const { clock, routes } = this.#deps
+    this.#cancelRouteWatch?.()
+    this.#cancelRouteWatch = routes.onceChanged(() => this.#onHostsChanged())
+    this.#cancelWait ??= clock.after(maxWaitMs, () => {
+      this.#hasWaitExpired = true
+      if (this.#isWaiting) this.#fail(this.#failure)
+    })
+    this.#cancelRedial ??= clock.after(redialIntervalMs, () => this.#allowRedials())
+  }
+
+  #allowRedials(): void {
+    this.#cancelRedial = null
+    for (const task of this.#redialable ?? []) this.#excluded?.delete(task)
+    this.#redialable = null
+    this.#failedDials = 0
+    this.#lastFailure = null
+    this.#cancelRouteWatch?.()
+    this.#onHostsChanged()
+  }
+
+  #onHostsChanged(): void {
+    if (this.#isWaiting) this.#tryNextHost()
+  }
+
+  get #isWaiting(): boolean {
+    return this.isConnecting && this.endpoint === null
+  }
+
+  get #failure(): ConnectFailure {
+    if (this.#lastFailure === 'exhausted') return 'exhausted'
+    if (this.#isReconnect) return 'reset'
+    return this.#lastFailure === null ? 'no-task' : 'connect'
+  }
+
+  #exclude(task: string, isRedialable: boolean): void {
+    this.#excluded ??= new Set()
+    this.#excluded.add(task)
+    if (isRedialable) (this.#redialable ??= []).push(task)
+  }
+
+  #fail(failure: ConnectFailure): void {
+    this.#stopConnecting()
+    this.#handler.onConnectFailed(failure)
+  }
+
+  #releaseHost(): void {
+    if (this.endpoint !== null) this.#handler.releaseHost(this.endpoint)
+    this.endpoint = null
+  }
+
+  #stopConnecting(): void {
+    this.isConnecting = false
+    this.#cancelRouteWatch?.()
+    this.#cancelWait?.()
+    this.#cancelRedial?.()
+    this.#cancelRouteWatch = null
+    this.#cancelWait = null
+    this.#cancelRedial = null
+  }
+}
