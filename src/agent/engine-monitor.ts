@@ -117,7 +117,7 @@ export class EngineMonitor {
 
   #markUnhealthy(reason: string): void {
     if (this.#health !== 'down') {
-      this.#deps.log.warn({ because: reason }, 'container engine is unreachable')
+      this.#deps.log.warn({ reason }, 'container engine is unreachable')
     }
     this.#health = 'down'
     const delayMs = backoffMs(this.#failures++, initialRetryMs, maxRetryMs)

@@ -15,7 +15,7 @@ function post(node: Daemon, path: string, body: string | Buffer): Promise<Reply>
   return new Promise((resolve, reject) => {
     const headers = { 'content-type': 'application/json' }
     const options = { socketPath: node.socketPath, path, method: 'POST', headers }
-    const asked = request(options, (response) => {
+    const req = request(options, (response) => {
       let text = ''
       response.on('data', (part: Buffer) => (text += part.toString()))
       response.on('end', () => {
@@ -23,8 +23,8 @@ function post(node: Daemon, path: string, body: string | Buffer): Promise<Reply>
         resolve({ status: response.statusCode ?? 0, message })
       })
     })
-    asked.once('error', reject)
-    asked.end(body)
+    req.once('error', reject)
+    req.end(body)
   })
 }
 
@@ -65,7 +65,7 @@ describe('bad input', () => {
       /2377/,
     ],
     [
-      'a field without effect yet',
+      'an unsupported field',
       spec({
         TaskTemplate: {
           ContainerSpec: { Image: 'a', Secrets: [{ SecretID: 'a', SecretName: 'a' }] },
@@ -83,7 +83,7 @@ describe('bad input', () => {
     ['a body of more than 10 MB', Buffer.alloc(11 << 20, 0x20), 413, /10/],
   ]
   for (const [name, body, status, message] of cases) {
-    test(`${name} is answered with ${status} and a reason`, async () => {
+    test(`${name} is rejected with ${status} and a reason`, async () => {
       const reply = await post(node, '/v1.47/services/create', body)
       assert.equal(reply.status, status, reply.message)
       assert.match(reply.message, message)
@@ -100,7 +100,7 @@ describe('bad input', () => {
     assert.match(daemon.log(), /--gosip-port/)
   })
 
-  test('a torn tail of the log is cut at the next start, and nothing is lost', async () => {
+  test('a torn tail of the Raft log is truncated at the next start, and nothing is lost', async () => {
     await node.killNode()
     const folder = join(node.options.dir, 'data')
     const [last] = readdirSync(folder, { recursive: true, encoding: 'utf8' })
@@ -108,11 +108,11 @@ describe('bad input', () => {
       .filter((path) => /wal/.test(path) && statSync(path).isFile())
       .toSorted()
       .slice(-1)
-    assert.ok(last !== undefined, 'there is a log')
+    assert.ok(last !== undefined, 'no WAL segment was found')
     appendFileSync(last, Buffer.from([0, 0, 1, 0, 9, 9, 9]))
     node.start()
     await waitUntilUp(node)
-    await waitUntil('the service is there', 5000, async () => {
+    await waitUntil('the service is listed', 5000, async () => {
       return (await lines(node, 'service', 'ls', '--format', '{{.Name}}')).includes('taken')
     })
   })

@@ -1,3 +1,5 @@
+// Sends requests without retries while tasks, nodes and daemons start and stop. The first node runs
+// no task of `web`: its daemon is killed, and process tasks would be killed with it.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { request } from 'node:http'
@@ -13,19 +15,15 @@ import { get } from '../support/http.ts'
 import { WebSocketEchoClients, UploadClient } from '../support/load/long-lived-clients.ts'
 import { HeldConnections, OpenLoopLoad } from '../support/load/open-loop.ts'
 
-/**
- * Clients that never try twice, while tasks, nodes and daemons come and go. The first node runs no
- * task of `web`: its daemon is killed, and with this runtime its tasks would be killed with it.
- */
 const port = 18080
-/** The same tasks behind a port that speaks HTTP. */
+/** A second port of the same tasks, in HTTP mode. */
 const httpPort = 18082
 const ports = [port, httpPort]
 const drainMs = 1000
-/** What an idle service must not wait for. */
+/** A drain timeout that a service without connections must not wait for. */
 const longDrainMs = 60_000
-/** Of all stories. */
-const sum = { requests: 0, uploads: 0, echoes: 0, toldToGo: 0 }
+/** Counts over all scenarios. */
+const totals = { requests: 0, uploads: 0, echoes: 0, goingAwayCloses: 0 }
 let cluster: Cluster
 let nodes: [Daemon, Daemon, Daemon]
 
@@ -35,7 +33,7 @@ before(async () => {
   await ctl(
     ...['service', 'create', '--name', 'web', '--replicas', '8', '--publish', `${port}:80`],
     ...['--publish', `${httpPort}:80`, '--label', `mesh.ingress.${httpPort}.protocol=http`],
-    // A client that was told is given the time to end what it began.
+    // The long grace period lets a task finish its requests after the stop signal.
     ...['--label', `mesh.drain=${drainMs}ms`, '--stop-grace-period', '30s'],
     ...['--restart-delay', '100ms', '--update-parallelism', '2', '--update-monitor', '200ms'],
     ...['--constraint', 'node.hostname!=n1', 'any', ...loadTargetCommand],
@@ -44,7 +42,7 @@ before(async () => {
     ...['service', 'create', '--name', 'other', '--replicas', '3'],
     ...['--publish', `${port + 1}:80`, '--label', `mesh.drain=${longDrainMs}ms`, 'meshd/whoami'],
   )
-  await settled(8)
+  await waitForWeb(8)
 })
 
 after(() => cluster[Symbol.asyncDispose]())
@@ -59,7 +57,7 @@ export function plannedChangeScenarios(): void {
     await underLoad(nodes, async () => {
       scaledMs = performance.now() - openedMs
       await ctl('service', 'scale', 'web=2')
-      await settled(2)
+      await waitForWeb(2)
     })
     const cut = held.closedAfterMs
     assert.ok(cut.length > 0, 'no connection was open to a task that stopped')
@@ -74,25 +72,25 @@ export function plannedChangeScenarios(): void {
       const startedMs = performance.now()
       await ctl('service', 'scale', 'other=1')
       await waitUntil('two idle tasks have stopped', longDrainMs / 2, async () => {
-        return (await running('other')).length === 1
+        return (await runningTasksOf('other')).length === 1
       })
       t.diagnostic(`idle tasks stopped after ${sinceMs(startedMs)} ms`)
       await ctl('service', 'rm', 'other')
-      await settled(8)
+      await waitForWeb(8)
     })
   })
 
-  test('kill -9 or SIGUSR2 to a daemon, and the next one, break no connection', async () => {
+  test('restarting a daemon after SIGKILL or SIGUSR2 breaks no connection', async () => {
     const [first] = nodes
-    const told = sum.toldToGo
+    const closesBefore = totals.goingAwayCloses
     await underLoad(nodes, async () => {
       await first.killDaemon()
-      await restarted(first)
+      await restartDaemon(first)
       process.kill(first.pid, 'SIGUSR2')
       await first.exited()
-      await restarted(first)
+      await restartDaemon(first)
     })
-    assert.equal(sum.toldToGo, told, 'WebSockets did not stay open')
+    assert.equal(totals.goingAwayCloses, closesBefore, 'WebSockets did not stay open')
   })
 
   test('draining a node, and its return, fail no request', async () => {
@@ -100,95 +98,95 @@ export function plannedChangeScenarios(): void {
       await ctl('node', 'update', '--availability', 'drain', 'n3')
       const third = await idOf('n3')
       await waitUntil('no task of web is left on n3', 60_000, async () => {
-        return (await running('web')).every((task) => task.NodeID !== third)
+        return (await runningTasksOf('web')).every((task) => task.NodeID !== third)
       })
-      await settled(8)
+      await waitForWeb(8)
       await ctl('node', 'update', '--availability', 'active', 'n3')
-      // What comes anew goes to the node with less.
+      // New tasks go to the node with the fewest.
       await ctl('service', 'scale', 'web=2')
       await ctl('service', 'scale', 'web=8')
-      await settled(8)
+      await waitForWeb(8)
     })
   })
 }
 
 /** Killed processes and nodes that stop or leave. They start from eight running tasks. */
 export function processLossScenarios(): void {
-  test('kill -9 of a task fails at most what was in flight, and nothing that comes later', async (t) => {
+  test('SIGKILL to a task fails only the requests that were in flight', async (t) => {
     const pid = Number((await get(url(nodes[1]))).fields['pid'])
     const clients = 18
     const load = new OpenLoopLoad({ urls: urlsOf(nodes), periodMs: 5, keepAliveClients: clients })
     await sleep(500)
     assert.equal(load.failed.length, 0)
-    const answered = load.results.length
+    const completed = load.results.length
     process.kill(pid, 'SIGKILL')
-    while (!isGone(pid)) await sleep(1)
-    const goneMs = load.nowMs
+    while (!hasExited(pid)) await sleep(1)
+    const exitedMs = load.nowMs
     const last = load.sent
     await sleep(1500)
-    await settled(8)
+    await waitForWeb(8)
     await load.end()
-    const told = load.failed.map(({ kind, atMs }) => `${kind} at ${atMs - goneMs} ms`).join()
+    const summary = load.failed.map(({ kind, atMs }) => `${kind} at ${atMs - exitedMs} ms`).join()
     t.diagnostic(
-      `${load.failed.length} of ${load.results.length} failed: ${told}; ` +
-        `in flight: ${last - answered} when it was gone`,
+      `${load.failed.length} of ${load.results.length} failed: ${summary}; ` +
+        `in flight: ${last - completed} when it exited`,
     )
     const later = load.failed.filter(({ number }) => number > last)
-    // Once the process is gone, new connections go to other tasks.
+    // Once the process has exited, new connections go to other tasks.
     assert.deepEqual(
       later.filter(({ kind }) => kind === 'new'),
       [],
     )
-    // A client may not know yet that its connection has ended; then it connects anew.
-    assert.ok(later.length <= clients, `${later.length} failed on connections that were kept`)
+    // A keep-alive client may not have seen the close yet. It fails once and reconnects.
+    assert.ok(later.length <= clients, `${later.length} failed on keep-alive connections`)
   })
 
-  test('kill -9 of an ingress: a successor takes over, and the others do not notice', async (t) => {
+  test('a killed ingress is replaced, and requests through other nodes succeed', async (t) => {
     const [first, second, third] = nodes
-    await waitUntil('a spare stands by', 30_000, async () => {
+    await waitUntil('the standby ingress is ready', 30_000, async () => {
       const { text } = await callApi(first.socketPath, { method: 'GET', path: '/metrics' })
       return text.includes('\nmeshd_ingress_spare_ready 1\n')
     })
     await underLoad([second, third], async () => {
-      const warmMs = await backAfterKill(first)
+      const warmMs = await killIngress(first)
       // There is no standby process the second time, so a new one has to start.
-      const coldMs = await backAfterKill(first)
+      const coldMs = await killIngress(first)
       const { text } = await callApi(first.socketPath, { method: 'GET', path: '/metrics' })
-      t.diagnostic(`answers again after ${warmMs} ms, without a spare after ${coldMs} ms`)
+      t.diagnostic(`responds again after ${warmMs} ms, without a standby after ${coldMs} ms`)
       assert.match(text, /^meshd_ingress_take_overs_total 2$/m)
     })
   })
 
-  test('kill -9 of a daemon, tasks that stop meanwhile, and the next one fail no request', async () => {
+  test('tasks that stop while a daemon is down fail no request through its node', async () => {
     const [first] = nodes
     await underLoad(nodes, async () => {
       await first.killDaemon()
-      // Its ingress goes on with a table in which most tasks are soon gone.
+      // Its ingress keeps a route table in which most tasks are about to stop.
       await ctl('service', 'scale', 'web=2')
-      await settled(2)
-      await restarted(first)
+      await waitForWeb(2)
+      await restartDaemon(first)
       await ctl('service', 'scale', 'web=8')
-      await settled(8)
+      await waitForWeb(8)
     })
   })
 
-  test('a node that leaves fails no request, and its tasks are elsewhere before it is missed', async () => {
+  test('a node that leaves fails no request, and its tasks are rescheduled at once', async () => {
     const fourth = await cluster.startNode('worker')
     await ctl('service', 'scale', 'web=10')
-    await settled(10)
+    await waitForWeb(10)
     const id = await idOf('n4')
-    const onFourth = (await running('web')).filter((task) => task.NodeID === id)
+    const onFourth = (await runningTasksOf('web')).filter((task) => task.NodeID === id)
     assert.ok(onFourth.length > 0, 'n4 has no task to lose')
     await underLoad(nodes, async () => {
       const { code, stderr } = await fourth.meshctl('swarm', 'leave')
       assert.equal(code, 0, stderr)
       await fourth.exited()
       // A node that stopped gets 30 s to come back. One that left must not be waited for.
-      await settled(10, 20_000)
+      await waitForWeb(10, 20_000)
     })
-    assert.ok((await running('web')).every((task) => task.NodeID !== id))
+    assert.ok((await runningTasksOf('web')).every((task) => task.NodeID !== id))
     await ctl('service', 'scale', 'web=8')
-    await settled(8)
+    await waitForWeb(8)
   })
 
   test('SIGTERM to a node fails no request that comes in through another one', async () => {
@@ -198,43 +196,43 @@ export function processLossScenarios(): void {
       (await tasksOf('web')).filter((task) => task.NodeID === thirdId).map((task) => task.ID)
     const assigned = await onThird()
     assert.ok(
-      (await running('web')).some((task) => task.NodeID === thirdId),
+      (await runningTasksOf('web')).some((task) => task.NodeID === thirdId),
       'n3 has no task to lose',
     )
     const uploads = Array.from({ length: 6 }, () => upload(third))
     await underLoad([first, second], async () => {
       await third.stop()
-      // Those that came in through the node itself were open when it was told to end.
+      // These uploads came in through the stopping node, and were open at the SIGTERM.
       assert.deepEqual(await Promise.all(uploads), Array(6).fill(200))
-      // It said at once that it stops: what replaces its tasks was never meant to run there.
-      await settled(8)
+      // The node reports at once that it is stopping, so no replacement is scheduled on it.
+      await waitForWeb(8)
       const later = (await onThird()).filter((id) => !assigned.includes(id))
       assert.deepEqual(later, [], 'tasks were given to a node that stops')
-      await restarted(third)
+      await restartDaemon(third)
     })
   })
 }
 
 /** At least `updates` rolling updates, and more until all scenarios have sent `wantedRequests`. */
 export function updateScenario(updates: number, wantedRequests: number): void {
-  test(`${updates} rolling updates fail no request, and of all stories ${wantedRequests} were asked`, async (t) => {
+  test(`${updates} rolling updates fail no request, with ${wantedRequests} requests in total`, async (t) => {
     await underLoad(nodes, async (load) => {
       // So that both nodes replace tasks.
       await ctl('service', 'scale', 'web=2')
       await ctl('service', 'scale', 'web=4')
-      await settled(4)
-      const asked = (): number => sum.requests + load.results.length
-      for (let update = 0; update < updates || asked() < wantedRequests; update++) {
-        const before = new Set((await running('web')).map((task) => task.ID))
+      await waitForWeb(4)
+      const requestCount = (): number => totals.requests + load.results.length
+      for (let update = 0; update < updates || requestCount() < wantedRequests; update++) {
+        const before = new Set((await runningTasksOf('web')).map((task) => task.ID))
         const order = update % 2 === 0 ? 'start-first' : 'stop-first'
         await ctl('service', 'update', '--detach', '--force', '--update-order', order, 'web')
         await waitUntil('every task was replaced', 60_000, async () => {
-          return (await running('web')).every((task) => !before.has(task.ID))
+          return (await runningTasksOf('web')).every((task) => !before.has(task.ID))
         })
-        await settled(4)
+        await waitForWeb(4)
       }
     })
-    t.diagnostic(JSON.stringify(sum))
+    t.diagnostic(JSON.stringify(totals))
   })
 }
 
@@ -242,25 +240,25 @@ const url = (node: Daemon, at = port): string => `http://${node.address}:${at}/`
 
 const sinceMs = (startedMs: number): number => Math.round(performance.now() - startedMs)
 
-/** How long it takes until the node answers clients again when its ingress is killed. */
-async function backAfterKill(node: Daemon): Promise<number> {
+/** Kills a node's ingress, and returns the milliseconds until the node responds again. */
+async function killIngress(node: Daemon): Promise<number> {
   const pid = Number(readFileSync(join(node.options.dir, 'data/ingress.pid'), 'utf8'))
   const startedMs = performance.now()
   process.kill(pid, 'SIGKILL')
-  while (!isGone(pid)) await sleep(1)
+  while (!hasExited(pid)) await sleep(1)
   for (;;) {
     const isBack = await get(url(node)).then(
       () => true,
       () => false,
     )
     if (isBack) return sinceMs(startedMs)
-    assert.ok(sinceMs(startedMs) < 30_000, 'no ingress answers')
+    assert.ok(sinceMs(startedMs) < 30_000, 'the ingress did not come back')
     await sleep(5)
   }
 }
 
-/** Whether nothing of a process is left, but perhaps its exit code: its last thread keeps its ports. */
-function isGone(pid: number): boolean {
+/** Whether all threads of a process have exited. Until then its ports stay open. */
+function hasExited(pid: number): boolean {
   try {
     const threads = readdirSync(`/proc/${pid}/task`)
     return threads.length === 1 && /^State:\tZ/m.test(readFileSync(`/proc/${pid}/status`, 'utf8'))
@@ -297,33 +295,33 @@ async function underLoad(
   const seconds = sinceMs(startedMs) / 1000
   assert.ok(load.results.length > 10 * seconds, `only ${load.results.length} requests were made`)
   assert.deepEqual(load.failed.slice(0, 10), [], `${load.failed.length} requests failed`)
-  assert.deepEqual(load.closedConnections, [], 'kept connections were cut without a word')
+  assert.deepEqual(load.closedConnections, [], 'keep-alive connections were closed without notice')
   assert.deepEqual(uploads.failed, [], 'uploads failed')
   assert.deepEqual(echoes.failed, [], 'WebSockets failed')
   assert.ok(uploads.done > 0 && echoes.done > 0, 'no upload or no echo was tried')
-  sum.requests += load.results.length
-  sum.uploads += uploads.done
-  sum.echoes += echoes.done
-  sum.toldToGo += echoes.goingAwayCloses
+  totals.requests += load.results.length
+  totals.uploads += uploads.done
+  totals.echoes += echoes.done
+  totals.goingAwayCloses += echoes.goingAwayCloses
 }
 
 /** A request whose body takes two seconds; resolves with the status, or rejects. */
 async function upload(to: Daemon): Promise<number> {
   const options = { agent: false, method: 'POST', headers: { 'Content-Length': 20 } }
   const sending = request(url(to), options)
-  const answered = once(sending, 'response')
+  const responded = once(sending, 'response')
   for (let sent = 0; sent < 20; sent++) {
     sending.write('x')
     await sleep(100)
   }
   sending.end()
-  const [response] = (await answered) as [{ statusCode: number; resume(): void }]
+  const [response] = (await responded) as [{ statusCode: number; resume(): void }]
   response.resume()
   return response.statusCode
 }
 
-/** Its table was settled anew, whatever the ingress knew before. */
-async function restarted(node: Daemon): Promise<void> {
+/** Starts a daemon, and waits until it has replaced the route table of its ingress. */
+async function restartDaemon(node: Daemon): Promise<void> {
   node.start()
   await waitUntilUp(node)
   await sleep(3000)
@@ -334,9 +332,9 @@ async function ctl(...args: string[]): Promise<void> {
   assert.equal(code, 0, `meshctl ${args.join(' ')}: ${stderr}`)
 }
 
-async function withClient<T>(ask: (client: MeshClient) => Promise<T>): Promise<T> {
+async function withClient<T>(action: (client: MeshClient) => Promise<T>): Promise<T> {
   using client = new MeshClient({ kind: 'unix', path: nodes[1].socketPath })
-  return await ask(client)
+  return await action(client)
 }
 
 const idOf = (node: string): Promise<string> =>
@@ -345,13 +343,13 @@ const idOf = (node: string): Promise<string> =>
 const tasksOf = (service: string): Promise<readonly ApiTask[]> =>
   withClient((client) => client.tasks({ service: [service] }))
 
-/** What runs of it, those included that are to stop. */
-const running = async (service: string): Promise<readonly ApiTask[]> =>
+/** Returns the running tasks of a service, including those that are about to stop. */
+const runningTasksOf = async (service: string): Promise<readonly ApiTask[]> =>
   (await tasksOf(service)).filter((task) => task.Status.State === 'running')
 
-/** So many tasks of `web` run, and what was to stop has stopped. */
-const settled = (count: number, limitMs = 60_000): Promise<void> =>
-  waitUntil(`exactly ${count} tasks of web run`, limitMs, async () => {
-    const tasks = await running('web')
+/** Waits until exactly `count` tasks of `web` run, and none of them is about to stop. */
+const waitForWeb = (count: number, timeoutMs = 60_000): Promise<void> =>
+  waitUntil(`exactly ${count} tasks of web run`, timeoutMs, async () => {
+    const tasks = await runningTasksOf('web')
     return tasks.length === count && tasks.every((task) => task.DesiredState === 'running')
   })

@@ -3,7 +3,7 @@ import { dockerUnavailable } from '../support/docker/docker-engine.ts'
 import { EngineFixture } from '../support/docker/engine-fixture.ts'
 import { namespacesUnavailable } from '../support/namespaces.ts'
 import { registryUnavailable } from '../support/docker/registry.ts'
-import { tellOn } from './engines/run-scenarios.ts'
+import { runScenarios } from './engines/run-scenarios.ts'
 
 const skip = dockerUnavailable() ?? namespacesUnavailable() ?? registryUnavailable() ?? false
 
@@ -11,7 +11,7 @@ describe(
   'a cluster that mixes Engine 20.10, 28 and the API and image store of 29',
   { skip },
   () => {
-    tellOn(
+    runScenarios(
       'docker',
       () => EngineFixture.ofEngines(['current', 'system', 'current-containerd']),
       'ci',

@@ -8,7 +8,7 @@ import { lines, ok, runningTasks } from '../support/meshctl.ts'
 const port = 18080
 const url = (daemon: Daemon): string => `http://${daemon.address}:${port}/`
 
-// The tests share one cluster and leave it whole. `npm run bench` measures how long recovery takes.
+// The tests share one cluster, and each restores it. `npm run bench` measures recovery times.
 const cluster = new Cluster()
 const replicas = 4
 let nodes: [Daemon, Daemon, Daemon]
@@ -140,7 +140,7 @@ test('a killed leader is replaced, and no acknowledged write is lost', async () 
   }
 })
 
-test('a cluster whose nodes are all killed at once comes back as it was', async () => {
+test('a cluster whose nodes are all killed at once recovers its state and its tasks', async () => {
   const [first] = nodes
   const state = async (): Promise<unknown> => ({
     nodes: (await lines(first, 'node', 'ls', '-q')).toSorted(),
@@ -158,6 +158,6 @@ test('a cluster whose nodes are all killed at once comes back as it was', async 
   })
   assert.deepEqual(await state(), stateBefore)
   for (const node of nodes) {
-    await waitUntil('it answers', 30_000, async () => (await get(url(node))).status === 200)
+    await waitUntil('the port responds', 30_000, async () => (await get(url(node))).status === 200)
   }
 })

@@ -9,7 +9,7 @@ import { get } from '../support/http.ts'
 const isRoot = process.getuid?.() === 0
 const skip = isRoot ? false : 'mounting a small disk needs root'
 
-/** A file that takes all that is left. */
+/** Appends to a file until the disk is full. */
 function fill(path: string): void {
   const block = Buffer.alloc(1 << 20)
   const blocks = 256
@@ -28,7 +28,7 @@ const create = (daemon: Daemon, name: string) =>
   daemon.meshctl('service', 'create', '--detach', '--name', name, 'meshd/whoami')
 
 test(
-  'a full disk refuses changes, services go on, and room is all that it needs',
+  'a full disk rejects changes, keeps services running, and recovers when space is freed',
   { skip },
   async () => {
     await using cluster = new Cluster()
@@ -49,12 +49,12 @@ test(
         return code === 1 && stderr.includes(data) && /disk .* is full/.test(stderr)
       })
       const { status } = await get(`http://${daemon.address}:8080/`)
-      assert.equal(status, 200, 'the service goes on')
+      assert.equal(status, 200, 'the service still responds')
       const { code, stderr } = await daemon.meshctl('service', 'ls')
       assert.equal(code, 0, stderr)
 
       rmSync(filler)
-      await waitUntil('changes are taken again', 15_000, async () => {
+      await waitUntil('changes are accepted again', 15_000, async () => {
         return (await create(daemon, 'after')).code === 0
       })
       const { pid } = daemon

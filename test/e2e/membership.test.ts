@@ -12,16 +12,16 @@ import { Lan, namespacesUnavailable } from '../support/namespaces.ts'
 
 const port = 18052
 
-const answers = ({ address }: Daemon): Promise<TestResponse> => get(`http://${address}:${port}`)
-const isServed = async (daemon: Daemon): Promise<boolean> => (await answers(daemon)).status === 200
+const request = ({ address }: Daemon): Promise<TestResponse> => get(`http://${address}:${port}`)
+const isServed = async (daemon: Daemon): Promise<boolean> => (await request(daemon)).status === 200
 
 async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
-  const words = ['service', 'create', '--name', 'web', '--publish', `${port}:80`]
-  const { code, stderr } = await manager.meshctl(...words, ...flags, 'meshd/whoami')
+  const args = ['service', 'create', '--name', 'web', '--publish', `${port}:80`]
+  const { code, stderr } = await manager.meshctl(...args, ...flags, 'meshd/whoami')
   assert.equal(code, 0, stderr)
 }
 
-test('workers go on without a manager, through a restart and the loss of another worker', async () => {
+test('workers keep serving without a manager, through a restart and the loss of another worker', async () => {
   await using cluster = new Cluster()
   const [manager, second, , fourth] = await cluster.startNodes(
     'manager',
@@ -42,11 +42,13 @@ test('workers go on without a manager, through a restart and the loss of another
   await second.stop()
   second.start()
   await waitUntilUp(second)
-  await waitUntil('the restarted worker serves from what it knew', 30_000, () => isServed(second))
+  await waitUntil('the restarted worker serves from its saved catalog', 30_000, () =>
+    isServed(second),
+  )
   const tasks = new Set<string | undefined>()
-  // Its own task was a process and ended with its daemon: only a manager would replace it.
-  await waitUntil('through it, the tasks of the others are reached', 20_000, async () => {
-    tasks.add((await answers(second)).fields['task'])
+  // The worker's task was a process and ended with its daemon. Only a manager could replace it.
+  await waitUntil('it routes to the tasks of the other workers', 20_000, async () => {
+    tasks.add((await request(second)).fields['task'])
     return tasks.size === 2
   })
 
@@ -54,9 +56,9 @@ test('workers go on without a manager, through a restart and the loss of another
   await waitUntil('a lost worker leaves the routes', 20_000, async () => {
     const seen = new Set<string | undefined>()
     for (let time = 0; time < 10; time++) {
-      const { status, fields: facts } = await answers(second)
+      const { status, fields } = await request(second)
       assert.equal(status, 200)
-      seen.add(facts['task'])
+      seen.add(fields['task'])
     }
     return seen.size === 1
   })
@@ -66,7 +68,7 @@ const block = '198.18.52'
 const skip = namespacesUnavailable() ?? false
 
 test(
-  'a task that was replaced during a partition stops, and is never asked again',
+  'a task that was replaced during a partition stops, and gets no more requests',
   { skip },
   async () => {
     await using scope = new AsyncDisposableStack()
@@ -74,38 +76,46 @@ test(
     const cluster = scope.use(new Cluster(block))
     const [first] = lan.hosts
     assert.ok(first !== undefined)
-    const visitor = scope.use(new NamespaceSockets(first.prefix))
+    const client = scope.use(new NamespaceSockets(first.prefix))
     for (const [at, { prefix }] of lan.hosts.entries()) {
       await cluster.startNode(at === 0 ? 'manager' : 'worker', { prefix })
     }
     const [manager] = cluster.daemons
     assert.ok(manager !== undefined)
-    const ask = async (): Promise<string | undefined> => {
-      const socket = await visitor.connect({ from: `${block}.1`, host: `${block}.1`, port })
-      const { status, fields: facts } = await getOver(socket, {})
+    const respondingTask = async (): Promise<string | undefined> => {
+      const socket = await client.connect({ from: `${block}.1`, host: `${block}.1`, port })
+      const { status, fields } = await getOver(socket, {})
       assert.equal(status, 200)
-      return facts['task']
+      return fields['task']
     }
     await createWeb(manager, '--constraint', 'node.role==worker')
-    await waitUntil('it is served', 20_000, async () => (await ask()) !== undefined)
-    const before = await ask()
+    await waitUntil(
+      'the service responds',
+      20_000,
+      async () => (await respondingTask()) !== undefined,
+    )
+    const before = await respondingTask()
     const [node = ''] = await lines(manager, 'service', 'ps', 'web', '--format', '{{.Node}}')
     const number = Number(node.slice(1))
     assert.ok(number === 2 || number === 3, node)
 
     lan.setPlugged(number, false)
-    await waitUntil('another worker runs it', 40_000, async () => (await ask()) !== before)
-    const after = await ask()
+    await waitUntil(
+      'another worker runs the service',
+      40_000,
+      async () => (await respondingTask()) !== before,
+    )
+    const after = await respondingTask()
     lan.setPlugged(number, true)
-    const asked = new Set<string | undefined>()
-    await waitUntil('the old one is known to have stopped', 30_000, async () => {
-      asked.add(await ask())
+    const responders = new Set<string | undefined>()
+    await waitUntil('the old task is reported as shut down', 30_000, async () => {
+      responders.add(await respondingTask())
       const format = ['--no-trunc', '--format', '{{.ID}} {{.CurrentState}}']
       const states = await lines(manager, 'service', 'ps', 'web', ...format)
       const old = states.find((line) => before !== undefined && line.startsWith(before))
       return old === undefined || /shutdown/i.test(old)
     })
-    for (let time = 0; time < 20; time++) asked.add(await ask())
-    assert.deepEqual([...asked], [after])
+    for (let time = 0; time < 20; time++) responders.add(await respondingTask())
+    assert.deepEqual([...responders], [after])
   },
 )

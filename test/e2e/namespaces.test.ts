@@ -27,38 +27,39 @@ import {
 
 const block = '198.18.8'
 const nodeAddresses = [1, 2, 3].map((number) => `${block}.${number}`)
-/** Of what nodes say to each other; to the discard port comes what marks the end. */
+/** The capture covers node-to-node traffic, and an end marker that is sent to the discard port. */
 const discardPort = 9
 const wireFilter = `(src net ${block}.0/30 and dst net ${block}.0/30) or udp port ${discardPort}`
-const visitorAddress = `${block}.4`
-/** One address a kind of stranger, so that the log can be asked about each. */
+const clientAddress = `${block}.4`
+/** Each kind of client has a separate address, so that its log lines can be identified. */
 const foreignAddress = `${block}.11`
 const selfSignedAddress = `${block}.12`
-const namelessAddress = `${block}.13`
+const noCertificateAddress = `${block}.13`
 const plainAddress = `${block}.14`
 const joinerAddress = `${block}.15`
 const memberAddress = `${block}.16`
-const outside = [visitorAddress, foreignAddress, selfSignedAddress, namelessAddress].concat([
+const outside = [clientAddress, foreignAddress, selfSignedAddress, noCertificateAddress].concat([
   plainAddress,
   joinerAddress,
   memberAddress,
 ])
 
 const port = 18080
-const babble = `GET / HTTP/1.1\r\nHost: mesh\r\nX-Filler: ${'x'.repeat(200)}\r\n\r\n`
-const mark = (): string => randomBytes(12).toString('hex')
+const plaintextRequest = `GET / HTTP/1.1\r\nHost: mesh\r\nX-Filler: ${'x'.repeat(200)}\r\n\r\n`
+const randomMarker = (): string => randomBytes(12).toString('hex')
 
-/** Until one line of its log has all of it. */
-function hasSaid(daemon: Daemon, ...patterns: readonly RegExp[]): Promise<void> {
+/** Waits until one line of the daemon's log matches all patterns. */
+function waitForLogLine(daemon: Daemon, ...patterns: readonly RegExp[]): Promise<void> {
   return waitUntil(`a line of the log has ${patterns.join(' and ')}`, 3000, () => {
-    const said = daemon.log().split('\n')
-    return said.some((line) => patterns.every((pattern) => pattern.test(line)))
+    const logLines = daemon.log().split('\n')
+    return logLines.some((line) => patterns.every((pattern) => pattern.test(line)))
   })
 }
 
-const by = (address: string): RegExp => new RegExp(`"${address.replaceAll('.', String.raw`\.`)}"`)
+const quoted = (address: string): RegExp =>
+  new RegExp(`"${address.replaceAll('.', String.raw`\.`)}"`)
 
-describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?? false }, () => {
+describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?? false }, () => {
   const scope = new AsyncDisposableStack()
   let outsider: NamespaceSockets
   let wire: PacketCapture
@@ -84,94 +85,97 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
   })
   after(() => scope.disposeAsync())
 
-  const reach = (from: string, host: string, to: number): Promise<Socket> =>
+  const connectFrom = (from: string, host: string, to: number): Promise<Socket> =>
     outsider.connect({ from, host, port: to })
 
-  async function visit(host: string, headers: Record<string, string> = {}): Promise<TestResponse> {
-    return getOver(await reach(visitorAddress, host, port), headers)
+  async function request(
+    host: string,
+    headers: Record<string, string> = {},
+  ): Promise<TestResponse> {
+    return getOver(await connectFrom(clientAddress, host, port), headers)
   }
 
-  /** Visitors come to the nodes in turn while something else goes on; each must be answered. */
-  async function amongVisitors(action: () => Promise<void>): Promise<void> {
-    let isOver = false
-    const visits = async (): Promise<number> => {
+  /** Sends requests to the nodes in turn while `action` runs. All of them must succeed. */
+  async function underLoad(action: () => Promise<void>): Promise<void> {
+    let isDone = false
+    const sendRequests = async (): Promise<number> => {
       let count = 0
-      for (; !isOver || count < nodes.length; count++) {
-        const { status } = await visit(node((count % nodes.length) + 1).address)
+      for (; !isDone || count < nodes.length; count++) {
+        const { status } = await request(node((count % nodes.length) + 1).address)
         assert.equal(status, 200)
         await sleep(50)
       }
       return count
     }
-    const visiting = visits()
+    const load = sendRequests()
     try {
       await action()
     } finally {
-      isOver = true
+      isDone = true
     }
-    await visiting
+    await load
   }
 
-  test('a request from node to node is unreadable on the wire, and keeps its client', async () => {
-    const environment = mark()
+  test('a request from node to node is encrypted on the wire, and keeps its client address', async () => {
+    const environment = randomMarker()
     const created = await node(3).meshctl(
       ...['service', 'create', '--name', 'web', '--constraint', 'node.hostname==n2'],
       ...['--env', `MARK=${environment}`, '--publish', `${port}:80`],
       ...['--label', `mesh.ingress.${port}.proxy-protocol=v2`, 'meshd/whoami'],
     )
     assert.equal(created.code, 0, created.stderr)
-    await waitUntil('node 1 answers', 5000, async () => {
-      return (await visit(node(1).address)).status === 200
+    await waitUntil('node 1 responds', 5000, async () => {
+      return (await request(node(1).address)).status === 200
     })
-    const header = mark()
-    const { status, fields: facts } = await visit(node(1).address, { 'x-mark': header })
+    const header = randomMarker()
+    const { status, fields } = await request(node(1).address, { 'x-mark': header })
     assert.equal(status, 200)
-    assert.equal(facts['x-mark'], header)
+    assert.equal(fields['x-mark'], header)
     const [n2] = await lines(node(1), 'node', 'ls', '--filter', 'name=n2', '-q')
-    assert.equal(facts['node'], n2)
-    assert.match(facts['client'] ?? '', /^198\.18\.8\.4:\d+$/)
+    assert.equal(fields['node'], n2)
+    assert.match(fields['client'] ?? '', /^198\.18\.8\.4:\d+$/)
 
     const secrets = [header, environment, 'PRIVATE KEY']
     for (const role of ['manager', 'worker'] as const) {
       const [token = ''] = (await joinLine(node(1), role)).split('@')
       secrets.push(token.slice(-25))
     }
-    const last = mark()
-    const sender = await outsider.datagrams(visitorAddress)
+    const last = randomMarker()
+    const sender = await outsider.datagrams(clientAddress)
     sender.send(last, discardPort, node(2).address)
     await Promise.all([wire.waitForPacket(last), taskSide.waitForPacket(header)])
-    const [heard, control] = [await wire.stop(), await taskSide.stop()]
-    assert.ok(control.includes(header), 'the task has got the request in the clear')
-    for (const secret of secrets) assert.ok(!heard.includes(secret), `${secret} is on the wire`)
-    for (const road of ['tcp port 2377', 'tcp port 7946', 'udp port 7946', 'tcp port 4789']) {
-      assert.ok((await wire.count(road)) > 0, `${road} was not listened to`)
+    const [captured, control] = [await wire.stop(), await taskSide.stop()]
+    assert.ok(control.includes(header), 'the task received the request in plaintext')
+    for (const secret of secrets) assert.ok(!captured.includes(secret), `${secret} is on the wire`)
+    for (const filter of ['tcp port 2377', 'tcp port 7946', 'udp port 7946', 'tcp port 4789']) {
+      assert.ok((await wire.count(filter)) > 0, `${filter} was not captured`)
     }
   })
 
-  interface Door {
+  interface ClusterPort {
     readonly name: string
     readonly port: number
     readonly alpn: string
-    readonly words: Uint8Array | string
-    /** What the log calls a refusal here. */
+    readonly payload: Uint8Array | string
+    /** The log message for a rejected connection on this port. */
     readonly refusal: RegExp
     readonly prepare?: (socket: Socket) => Promise<void>
   }
 
-  const doors: readonly Door[] = [
+  const clusterPorts: readonly ClusterPort[] = [
     {
       name: 'the data path',
       port: 4789,
       alpn: 'mesh-tunnel/3',
       refusal: /refused on the data path/,
-      words: encodeTunnelFrame(0, frameType.ping, encodeCount(1)),
+      payload: encodeTunnelFrame(0, frameType.ping, encodeCount(1)),
     },
     {
       name: 'the mesh port',
       port: 7946,
       alpn: 'mesh-libp2p/1',
       refusal: /peer refused/,
-      words: encodeMultistream('/multistream/1.0.0'),
+      payload: encodeMultistream('/multistream/1.0.0'),
       prepare: agreeOnSecurity,
     },
     {
@@ -179,72 +183,74 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
       port: 2377,
       alpn: 'http/1.1',
       refusal: /control connection refused/,
-      words: 'GET /_ping HTTP/1.1\r\nHost: mesh\r\n\r\n',
+      payload: 'GET /_ping HTTP/1.1\r\nHost: mesh\r\n\r\n',
     },
   ]
 
-  async function knockAt(door: Door, from: string, credentials: Credentials) {
-    const socket = await reach(from, node(2).address, door.port)
-    await door.prepare?.(socket)
-    return dialTls(socket, { alpn: [door.alpn], credentials, payload: door.words })
+  async function handshake(target: ClusterPort, from: string, credentials: Credentials) {
+    const socket = await connectFrom(from, node(2).address, target.port)
+    await target.prepare?.(socket)
+    return dialTls(socket, { alpn: [target.alpn], credentials, payload: target.payload })
   }
 
-  /** What the third node itself shows: with it, the very same words are answered. */
+  /** The third node's credentials. With them, the same payload gets a response. */
   function memberCredentials(): Credentials {
     const file = readFileSync(join(node(3).options.dir, 'data/identity.json'), 'utf8')
     const { certificatePem, tlsKeyPem } = JSON.parse(file) as Record<string, string>
     return { cert: certificatePem as string, key: tlsKeyPem as string }
   }
 
-  for (const door of doors) {
-    test(`${door.name} answers members, and strangers not a byte`, async () => {
-      const member = await knockAt(door, memberAddress, memberCredentials())
-      assert.ok(member.response.length > 0, 'a member is answered')
-      const shown = await fetchServerCertificate(await reach(foreignAddress, node(3).address, 2377))
-      const { foreign, selfSigned } = forge(shown)
+  for (const target of clusterPorts) {
+    test(`${target.name} responds to members, and sends no data to unauthenticated peers`, async () => {
+      const member = await handshake(target, memberAddress, memberCredentials())
+      assert.ok(member.response.length > 0, 'a member gets a response')
+      const genuine = await fetchServerCertificate(
+        await connectFrom(foreignAddress, node(3).address, 2377),
+      )
+      const { foreign, selfSigned } = forge(genuine)
       const cases = [
         { from: foreignAddress, credentials: foreign, reason: /not issued by the CA/ },
         { from: selfSignedAddress, credentials: selfSigned, reason: /not issued by the CA/ },
-        { from: namelessAddress, credentials: {}, reason: /certificate/ },
+        { from: noCertificateAddress, credentials: {}, reason: /certificate/ },
       ]
-      await amongVisitors(async () => {
+      await underLoad(async () => {
         for (const { from, credentials, reason } of cases) {
-          const { response: answer, isClosed } = await knockAt(door, from, credentials)
-          assert.equal(answer.toString('latin1'), '')
-          assert.ok(isClosed, `${from} was hung up on`)
-          await hasSaid(node(2), door.refusal, by(from), reason)
+          const { response, isClosed } = await handshake(target, from, credentials)
+          assert.equal(response.toString('latin1'), '')
+          assert.ok(isClosed, `${from} was disconnected`)
+          await waitForLogLine(node(2), target.refusal, quoted(from), reason)
         }
       })
     })
 
-    test(`${door.name} hangs up on who speaks something else, and says why`, async () => {
-      const socket = await reach(plainAddress, node(2).address, door.port)
-      assert.ok(await isClosedAfterPlaintext(socket, babble), 'the connection ends')
-      await hasSaid(node(2), door.refusal, by(plainAddress), /no handshake: ./)
+    test(`${target.name} closes a plaintext connection, and logs the reason`, async () => {
+      const socket = await connectFrom(plainAddress, node(2).address, target.port)
+      assert.ok(await isClosedAfterPlaintext(socket, plaintextRequest), 'the connection ends')
+      await waitForLogLine(node(2), target.refusal, quoted(plainAddress), /no handshake: ./)
     })
   }
 
   test('junk packets to the mesh port are ignored', async () => {
     const socket = await outsider.datagrams(plainAddress)
-    let answers = 0
-    socket.on('message', () => answers++)
-    await amongVisitors(async () => {
+    let responses = 0
+    socket.on('message', () => responses++)
+    await underLoad(async () => {
       for (let length = 0; length < 1400; length += 7) {
         socket.send(randomBytes(length), 7946, node(2).address)
       }
       await sleep(500)
     })
-    assert.equal(answers, 0)
+    assert.equal(responses, 0)
     assert.ok(node(2).isRunning)
   })
 
-  test('the control port lets a stranger do nothing but join, with a token', async () => {
-    const shake = async (words: Uint8Array | string) => {
-      const socket = await reach(joinerAddress, node(2).address, 2377)
-      return dialTls(socket, { alpn: ['mesh-join/1'], credentials: {}, payload: words })
+  test('the control port accepts only a join with a valid token from an unauthenticated peer', async () => {
+    const sendJoin = async (payload: Uint8Array | string) => {
+      const socket = await connectFrom(joinerAddress, node(2).address, 2377)
+      return dialTls(socket, { alpn: ['mesh-join/1'], credentials: {}, payload })
     }
     const keys = await generateNodeKeys()
-    const asked = {
+    const joinRequest = {
       version: 1,
       secret: generateJoinSecret(),
       certificateRequest: createCertificateRequest(keys),
@@ -258,29 +264,29 @@ describe('three nodes on a wire of their own', { skip: namespacesUnavailable() ?
     }
     const cases = [
       { words: 'GET /info HTTP/1.1\r\nHost: mesh\r\n\r\n', reason: /longer than the limit/ },
-      { words: encodeControlMessage({ ...asked, secret: 7 }), reason: /secret/ },
+      { words: encodeControlMessage({ ...joinRequest, secret: 7 }), reason: /secret/ },
       { words: encodeControlMessage({ kind: 'status' }), reason: /version/ },
     ]
-    await amongVisitors(async () => {
-      for (const { words, reason } of cases) {
-        const { response: answer, isClosed } = await shake(words)
-        assert.ok(isClosed, `it was answered ${answer.toString('latin1')}`)
-        await hasSaid(node(2), /join request dropped/, by(joinerAddress), reason)
+    await underLoad(async () => {
+      for (const { words: payload, reason } of cases) {
+        const { response, isClosed } = await sendJoin(payload)
+        assert.ok(isClosed, `unexpected response: ${response.toString('latin1')}`)
+        await waitForLogLine(node(2), /join request dropped/, quoted(joinerAddress), reason)
       }
-      const { response: answer } = await shake(encodeControlMessage(asked))
-      const reply = JSON.parse(answer.subarray(4).toString()) as { kind: string; reason: string }
+      const { response } = await sendJoin(encodeControlMessage(joinRequest))
+      const reply = JSON.parse(response.subarray(4).toString()) as { kind: string; reason: string }
       assert.equal(reply.kind, 'refused')
       assert.match(reply.reason, /token is not valid/)
-      await hasSaid(node(2), /join refused/, by(joinerAddress), /token is not valid/)
+      await waitForLogLine(node(2), /join refused/, quoted(joinerAddress), /token is not valid/)
     })
-    assert.ok(!node(2).log().includes(asked.secret), 'a secret is in the log')
+    assert.ok(!node(2).log().includes(joinRequest.secret), 'a secret is in the log')
   })
 
-  test('after all that the cluster is whole and takes work', async () => {
+  test('the cluster is still healthy and accepts changes', async () => {
     for (const each of nodes) {
       const rows = await lines(each, 'node', 'ls', '--format', '{{.Status}}')
       assert.deepEqual(rows, ['Ready', 'Ready', 'Ready'])
-      assert.equal((await visit(each.address)).status, 200)
+      assert.equal((await request(each.address)).status, 200)
     }
     const scaled = await node(1).meshctl('service', 'scale', 'web=2')
     assert.equal(scaled.code, 0, scaled.stderr)

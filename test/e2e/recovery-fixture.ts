@@ -1,6 +1,7 @@
 import type { Daemon } from '../support/daemon.ts'
 import { ok } from '../support/meshctl.ts'
 
+/** Creates the service `web` from the built-in image, and waits for it. */
 export const createWeb = (daemon: Daemon, ...flags: string[]): Promise<string> =>
   ok(daemon, 'service', 'create', '--name', 'web', ...flags, 'meshd/whoami')
 

@@ -6,7 +6,7 @@ import { Cluster, waitUntil, waitUntilUp, joinLine, type Daemon } from '../suppo
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 
-/** Name → what `node ls` says of its part in Raft; empty for a worker. */
+/** Maps each hostname to its manager status in `node ls`, which is empty for a worker. */
 async function managers(daemon: Daemon): Promise<Record<string, string>> {
   const out = await ok(daemon, 'node', 'ls', '--format', '{{.Hostname}} {{.ManagerStatus}}')
   return Object.fromEntries(out.split('\n').map((line) => line.split(' ') as [string, string]))
@@ -18,30 +18,30 @@ const isManager = async (daemon: Daemon): Promise<boolean> =>
 const tasksOf = async (daemon: Daemon): Promise<string> =>
   ok(daemon, 'service', 'ps', 'web', '-f', 'desired-state=running', '--format', '{{.ID}} {{.Node}}')
 
-/** Asks every node's published port again and again; tells how many answers there were, and faults. */
+/** Sends requests to each node's published port until disposed, and counts the results. */
 class Traffic implements AsyncDisposable {
-  readonly faults: string[] = []
-  answers = 0
-  #isOver = false
+  readonly failures: string[] = []
+  successes = 0
+  #isDone = false
   readonly #loops: Promise<void>[]
 
   constructor(addresses: readonly string[]) {
-    this.#loops = addresses.map((address) => this.#ask(address))
+    this.#loops = addresses.map((address) => this.#runClient(address))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#isOver = true
+    this.#isDone = true
     await Promise.all(this.#loops)
   }
 
-  async #ask(address: string): Promise<void> {
-    while (!this.#isOver) {
+  async #runClient(address: string): Promise<void> {
+    while (!this.#isDone) {
       try {
         const { status } = await get(`http://${address}:8080/`)
-        if (status === 200) this.answers++
-        else this.faults.push(`${address}: ${status}`)
+        if (status === 200) this.successes++
+        else this.failures.push(`${address}: ${status}`)
       } catch (error) {
-        this.faults.push(`${address}: ${String(error)}`)
+        this.failures.push(`${address}: ${String(error)}`)
       }
       await new Promise((resolve) => setTimeout(resolve, 30))
     }
@@ -77,7 +77,7 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
 
   assert.match(await ok(n1, 'node', 'demote', 'n1'), /n1 demoted/)
   await waitUntil('the leader became a worker', 20_000, async () => !(await isManager(n1)))
-  await waitUntil('another leads', 10_000, async () => {
+  await waitUntil('another node is the leader', 10_000, async () => {
     const { n1: first, ...others } = await managers(n2)
     return first === '' && Object.values(others).includes('Leader')
   })
@@ -92,15 +92,15 @@ test('nodes change their roles under traffic, and keep their tasks', async () =>
   await ok(n2, 'node', 'promote', 'n1')
   await waitUntil('it is a manager again', 20_000, () => isManager(n1))
   await traffic[Symbol.asyncDispose]()
-  assert.deepEqual(traffic.faults, [])
-  assert.ok(traffic.answers > 100)
+  assert.deepEqual(traffic.failures, [])
+  assert.ok(traffic.successes > 100)
   assert.equal(await tasksOf(n1), tasks, 'no task was touched')
 })
 
-test('a manager leaves only by force, and then in order', async () => {
+test('a manager leaves only with --force, and the others keep their quorum', async () => {
   await ok(n1, 'node', 'promote', 'n3')
   await waitUntil('n3 is a manager', 20_000, () => isManager(n3))
-  await waitUntil('all are there', 10_000, async () =>
+  await waitUntil('all three are managers', 10_000, async () =>
     Object.values(await managers(n1)).every((status) => status !== ''),
   )
   const refused = await n1.meshctl('swarm', 'leave')
@@ -109,7 +109,7 @@ test('a manager leaves only by force, and then in order', async () => {
   await ok(n1, 'swarm', 'leave', '--force')
   await n1.exited()
   assert.equal(n1.exitCode, 0, n1.log().slice(-1000))
-  await waitUntil('the others lead on', 10_000, async () => {
+  await waitUntil('another node is the leader', 10_000, async () => {
     const { n1: former, ...others } = await managers(n2)
     return former === '' && Object.values(others).includes('Leader')
   })
@@ -118,13 +118,13 @@ test('a manager leaves only by force, and then in order', async () => {
     const { code } = await n2.meshctl('node', 'rm', 'n1')
     return code === 0
   })
-  // Two managers, none lost: one may still be demoted, as Raft counts on both until it is.
+  // One of two live managers can be demoted, because both vote on the change.
   await ok(n2, 'node', 'demote', 'n3')
-  await waitUntil('one is left', 20_000, async () => !(await isManager(n3)))
+  await waitUntil('one manager is left', 20_000, async () => !(await isManager(n3)))
   await ok(n2, 'node', 'update', '--availability', 'active', 'n2')
 })
 
-test('nodes leave and are removed; their tasks go elsewhere', async () => {
+test('nodes can leave, rejoin and be removed, and their tasks are rescheduled', async () => {
   const line = await joinLine(n2, 'worker')
   const isReady = async (): Promise<boolean> =>
     (await ok(n2, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')).includes('n1 Ready')
@@ -139,7 +139,7 @@ test('nodes leave and are removed; their tasks go elsewhere', async () => {
   await n1.exited()
   assert.equal(n1.exitCode, 0, n1.log().slice(-1000))
   const identity = join(n1.options.dir, 'data/identity.json')
-  assert.equal(existsSync(identity), false, 'nothing of the cluster stays')
+  assert.equal(existsSync(identity), false, 'the identity file is removed')
   const stateOf = (name: string) => ok(n2, 'node', 'inspect', name, '--format', '{{.Status.State}}')
   await waitUntil('it is down', 10_000, async () => (await stateOf('n1')) === 'down')
   await ok(n2, 'node', 'rm', 'n1')
@@ -148,7 +148,7 @@ test('nodes leave and are removed; their tasks go elsewhere', async () => {
 
   await waitUntil('n3 runs a task', 20_000, async () => (await tasksOf(n2)).includes(' n3'))
   await ok(n2, 'node', 'rm', '--force', 'n3')
-  await waitUntil('the removed one ended', 30_000, () => !n3.isRunning)
+  await waitUntil('the removed node has exited', 30_000, () => !n3.isRunning)
   assert.equal(n3.exitCode, 1)
   assert.match(n3.log(), /error: this node was removed from its cluster/)
   await waitUntil('its task runs elsewhere', 20_000, async () => {

@@ -7,7 +7,7 @@ import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 import { createWeb, identityOf } from './recovery-fixture.ts'
 
-test('a snapshot brings back what was removed and changed, and refuses what is not whole', async () => {
+test('a restore undoes removals and changes, and rejects a damaged or foreign snapshot', async () => {
   await using cluster = new Cluster()
   const n1 = await cluster.startNode('manager')
   await createWeb(n1, '--replicas', '2', '-p', '8080:80')
@@ -38,7 +38,7 @@ test('a snapshot brings back what was removed and changed, and refuses what is n
   )
   assert.deepEqual(await identityOf(n1), before)
   assert.equal(await ok(n1, 'node', 'inspect', 'n1', '--format', '{{.Spec.Labels.zone}}'), 'a')
-  await waitUntil('its tasks run and its port answers', 20_000, async () => {
+  await waitUntil('its tasks run and its port responds', 20_000, async () => {
     const states = await ok(n1, 'service', 'ps', 'web', '--format', '{{.CurrentState}}')
     const { status } = await get(`http://${n1.address}:8080/`)
     return status === 200 && states.match(/^Running/gm)?.length === 2
@@ -54,7 +54,7 @@ test('a snapshot brings back what was removed and changed, and refuses what is n
   await ok(other, 'cluster', 'snapshot', 'restore', '--force', file)
   assert.equal(await ok(other, 'service', 'inspect', 'web', '--format', '{{.ID}}'), before[1])
   const nodes = await ok(other, 'node', 'ls', '--format', '{{.Hostname}}')
-  assert.equal(nodes, 'other', 'no member is invented')
+  assert.equal(nodes, 'other', 'the nodes of the snapshot are not restored')
   const again = await other.meshctl('cluster', 'snapshot', 'restore', '--force', file)
-  assert.equal(again.code, 4, 'it is not empty any more')
+  assert.equal(again.code, 4, 'the cluster is no longer empty')
 })

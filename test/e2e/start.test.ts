@@ -10,11 +10,11 @@ import { get, isConnectionRefused } from '../support/http.ts'
 const root = join(import.meta.dirname, '../..')
 const urls = [1, 2, 3].map((number) => `http://127.0.0.${number}:8080/`)
 
-test('npm start answers on three addresses, says what to try, and leaves nothing behind', async () => {
+test('npm start serves on three addresses, prints example commands, and leaves nothing behind', async () => {
   const temporary = mkdtempSync(join(tmpdir(), 'meshd-start-'))
   const child = spawn('npm', ['start'], {
     cwd: root,
-    // npm's own Node would keep its compile cache there.
+    // Otherwise npm's Node would leave its compile cache in TMPDIR.
     env: { ...process.env, TMPDIR: temporary, NODE_DISABLE_COMPILE_CACHE: '1' },
     detached: true,
     stdio: ['ignore', 'pipe', 'pipe'],
@@ -24,36 +24,37 @@ test('npm start answers on three addresses, says what to try, and leaves nothing
   child.stderr.on('data', (part: Buffer) => (output += part.toString()))
   const exited = new Promise<void>((resolve) => child.once('exit', () => resolve()))
   try {
-    await waitUntil('it says what to try next', 60_000, () => {
+    await waitUntil('the instructions are printed', 60_000, () => {
       assert.equal(child.exitCode, null, output)
       return output.includes('Ctrl-C')
     })
-    await answersAreTrue(output)
+    await assertServesAsPrinted(output)
     await assertHostCommandsDenied(output)
   } finally {
     process.kill(-(child.pid as number), 'SIGINT')
     await exited
   }
-  for (const url of urls) assert.ok(await isConnectionRefused(url), `${url} still answers`)
+  for (const url of urls)
+    assert.ok(await isConnectionRefused(url), `${url} still accepts connections`)
   assert.deepEqual(processesUnder(temporary), [])
   assert.deepEqual(readdirSync(temporary), [], 'a temporary folder is left')
   rmSync(temporary, { recursive: true, force: true })
 })
 
-async function answersAreTrue(output: string): Promise<void> {
+async function assertServesAsPrinted(output: string): Promise<void> {
   const nodes = new Set<string>()
   const tasks = new Set<string>()
   for (const url of [...urls, ...urls, ...urls, ...urls]) {
-    const { status, fields: facts } = await get(url)
+    const { status, fields } = await get(url)
     assert.equal(status, 200)
-    assert.match(facts['client'] ?? '', /^127\.\d+\.\d+\.\d+:\d+$/)
-    nodes.add(facts['node'] ?? '')
-    tasks.add(facts['task'] ?? '')
+    assert.match(fields['client'] ?? '', /^127\.\d+\.\d+\.\d+:\d+$/)
+    nodes.add(fields['node'] ?? '')
+    tasks.add(fields['task'] ?? '')
   }
-  assert.ok(nodes.size >= 2 && tasks.size >= 2, `answers came from ${[...nodes].join(', ')} only`)
+  assert.ok(nodes.size >= 2 && tasks.size >= 2, `responses came from ${[...nodes].join(', ')} only`)
   for (const url of urls) assert.ok(output.includes(url.slice(0, -1)), `${url} is not named`)
   const commands = output.split('\n').filter((line) => /^\s+(?:\S*meshctl|curl|docker) /.test(line))
-  assert.ok(commands.length >= 3, `three commands worth trying:\n${output}`)
+  assert.ok(commands.length >= 3, `expected three example commands:\n${output}`)
 }
 
 async function assertHostCommandsDenied(output: string): Promise<void> {
@@ -65,7 +66,7 @@ async function assertHostCommandsDenied(output: string): Promise<void> {
   assert.match(stderr, /--allow-host-commands/)
 }
 
-/** Processes that have a file of that folder open as their standard output. */
+/** Returns the processes whose command line or standard output refers to `folder`. */
 function processesUnder(folder: string): string[] {
   const pids = readdirSync('/proc').filter((name) => /^\d+$/.test(name))
   return pids.filter((pid) => {

@@ -15,7 +15,7 @@ import { lines } from '../support/meshctl.ts'
 
 const port = 15353
 const targetPort = 5353
-/** Says which task it is and sends back what it got; ends when it is told to. */
+/** A UDP echo server that prefixes each reply with its task id. */
 const program = `
 const socket = require('node:dgram').createSocket('udp4')
 socket.on('message', (bytes, { address, port }) =>
@@ -24,26 +24,26 @@ socket.bind(Number(process.env.PORT ?? ${targetPort}), process.env.HOST ?? '0.0.
 process.once('SIGTERM', () => process.exit(0))
 `
 
-/** Asks until there is an answer, as every user of UDP must; the task that gave it. */
-class Asker implements Disposable {
+/** Resends a datagram until it is echoed. `request` returns the id of the task that replied. */
+class UdpClient implements Disposable {
   readonly #socket = createSocket('udp4')
   readonly #address: string
-  #asked = 0
+  #sent = 0
 
   constructor(node: Daemon) {
     this.#address = node.address
   }
 
-  async ask(): Promise<string> {
-    const text = `question ${++this.#asked}`
+  async request(): Promise<string> {
+    const text = `request ${++this.#sent}`
     for (let attempt = 0; attempt < 100; attempt++) {
       this.#socket.send(text, port, this.#address)
       const signal = AbortSignal.timeout(200)
-      const heard = (await once(this.#socket, 'message', { signal }).catch(() => [])) as Buffer[]
-      const [task, ...rest] = (heard[0]?.toString() ?? '').split(' ')
+      const received = (await once(this.#socket, 'message', { signal }).catch(() => [])) as Buffer[]
+      const [task, ...rest] = (received[0]?.toString() ?? '').split(' ')
       if (rest.join(' ') === text) return task ?? ''
     }
-    throw new Error(`nobody at ${this.#address}:${port} answers`)
+    throw new Error(`no reply from ${this.#address}:${port}`)
   }
 
   [Symbol.dispose](): void {
@@ -74,9 +74,9 @@ for (const runtime of ['process', 'docker'] as const) {
 
     const first = (): Daemon => nodes[0] as Daemon
 
-    async function meshctl(...words: string[]): Promise<string> {
-      const { code, stdout, stderr } = await first().meshctl(...words)
-      assert.equal(code, 0, `meshctl ${words.join(' ')}: ${stderr}`)
+    async function meshctl(...args: string[]): Promise<string> {
+      const { code, stdout, stderr } = await first().meshctl(...args)
+      assert.equal(code, 0, `meshctl ${args.join(' ')}: ${stderr}`)
       return stdout
     }
 
@@ -87,7 +87,7 @@ for (const runtime of ['process', 'docker'] as const) {
         ...['--format', '{{.ID}}'],
       )
 
-    test('is answered by every task, on every node', async () => {
+    test('reaches every task through every node', async () => {
       const node = runtime === 'docker' ? '/usr/bin/node' : 'node'
       await meshctl(
         ...['service', 'create', '--name', 'dns', '--replicas', '2'],
@@ -100,39 +100,39 @@ for (const runtime of ['process', 'docker'] as const) {
       for (const each of nodes) {
         const seen = new Set<string>()
         for (let at = 0; at < 20; at++) {
-          using asker = new Asker(each)
-          seen.add(await asker.ask())
+          using client = new UdpClient(each)
+          seen.add(await client.request())
         }
         assert.deepEqual([...seen].toSorted(), tasks)
       }
     })
 
-    test('keeps a client with its task, and moves it when that is replaced', async () => {
-      const askers = [...nodes, ...nodes].map((each) => new Asker(each))
-      const before = await Promise.all(askers.map((asker) => asker.ask()))
-      assert.deepEqual(await Promise.all(askers.map((asker) => asker.ask())), before)
+    test('keeps a client with its task, and moves it when the task is replaced', async () => {
+      const clients = [...nodes, ...nodes].map((each) => new UdpClient(each))
+      const before = await Promise.all(clients.map((client) => client.request()))
+      assert.deepEqual(await Promise.all(clients.map((client) => client.request())), before)
       await meshctl('service', 'update', '--force', 'dns')
       const tasks = await running()
-      for (const asker of askers) {
-        const task = await asker.ask()
+      for (const client of clients) {
+        const task = await client.request()
         assert.ok(tasks.includes(task) && !before.includes(task))
-        asker[Symbol.dispose]()
+        client[Symbol.dispose]()
       }
     })
 
-    test('is another port than the same number with TCP, and is given to one service', async () => {
+    test('is independent of the same TCP port, and belongs to one service', async () => {
       await meshctl(
         ...['service', 'create', '--name', 'web', '--publish', `${port}:80`, 'meshd/whoami'],
       )
-      const answer = await fetch(`http://${first().address}:${port}/`)
-      assert.match(await answer.text(), /^task: /)
+      const response = await fetch(`http://${first().address}:${port}/`)
+      assert.match(await response.text(), /^task: /)
       const taken = await first().meshctl(
         ...['service', 'create', '--publish', `${port}:1/udp`, 'meshd/whoami'],
       )
       assert.notEqual(taken.code, 0)
       assert.match(taken.stderr, new RegExp(`${port}/udp is taken[^]*dns`))
-      using asker = new Asker(first())
-      assert.ok((await running()).includes(await asker.ask()))
+      using client = new UdpClient(first())
+      assert.ok((await running()).includes(await client.request()))
     })
   })
 }

@@ -5,10 +5,10 @@ import { get } from '../support/http.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
 
 const port = 18041
-/** Tasks that say who they are for as long as they are asked; `exit 1` ends at once. */
+/** Short monitor periods and restart delays, to keep the tests fast. */
 const quick = ['--update-monitor', '3s', '--rollback-monitor', '3s', '--restart-delay', '500ms']
 
-describe('a service that changes', () => {
+describe('service updates', () => {
   const cluster = new Cluster()
   const nodes: Daemon[] = []
   const first = (): Daemon => nodes[0] as Daemon
@@ -36,12 +36,12 @@ describe('a service that changes', () => {
     const order = ['--update-order', 'start-first', '--update-parallelism', '1']
     await create('web', '--replicas', '3', ...order, '-p', `${port}:80`, 'meshd/whoami')
     const old = await idsOf('web')
-    let asked = 0
+    let sent = 0
     const failures: string[] = []
-    let isOver = false
+    let isDone = false
     const clients = (async () => {
-      for (; !isOver; asked++) {
-        const daemon = nodes[asked % nodes.length] as Daemon
+      for (; !isDone; sent++) {
+        const daemon = nodes[sent % nodes.length] as Daemon
         await get(`http://${daemon.address}:${port}/`).catch((error) =>
           failures.push(String(error)),
         )
@@ -55,7 +55,7 @@ describe('a service that changes', () => {
       `${port}:81`,
       'web',
     )
-    isOver = true
+    isDone = true
     await clients
     assert.equal(updated.code, 0, updated.stderr)
     assert.match(updated.stdout, /service web converged/)
@@ -63,11 +63,11 @@ describe('a service that changes', () => {
     const now = await idsOf('web')
     assert.equal(now.length, 3)
     assert.ok(now.every((id) => !old.includes(id)))
-    assert.ok(asked > 10, `only ${asked} requests`)
+    assert.ok(sent > 10, `only ${sent} requests`)
     assert.deepEqual(failures, [])
   })
 
-  test('what needs no other container restarts nothing', async () => {
+  test('an update that leaves the container spec unchanged restarts no task', async () => {
     const before = await idsOf('web')
     const updated = await service(
       ...['update', '--label-add', 'a=b', '--update-delay', '1s', '--constraint-add'],
@@ -78,12 +78,12 @@ describe('a service that changes', () => {
     const now = await idsOf('web')
     assert.equal(now.length, 4)
     assert.ok(before.every((id) => now.includes(id)))
-    await waitUntil('the new port answers', 5000, async () => {
+    await waitUntil('the new port responds', 5000, async () => {
       return (await get(`http://${first().address}:${port + 1}/`)).status === 200
     })
   })
 
-  test('a failing update is rolled back and ends with 7, saying why', async () => {
+  test('a failing update is rolled back, and meshctl exits with 7 and the reason', async () => {
     await create(
       'rolls',
       '--replicas',
@@ -107,8 +107,8 @@ describe('a service that changes', () => {
     assert.match(history.stdout, / \\_ rolls\.\d .*Failed .*non-zero exit \(3\)/)
   })
 
-  test('a failing update that pauses ends with 1; service rollback takes it back', async () => {
-    // Without a delay the second task is replaced as soon as the first one runs, which it does.
+  test('a failing update pauses with exit code 1, and service rollback reverts it', async () => {
+    // Without a delay, the second task would be replaced while the first new one briefly runs.
     await create('pauses', '--replicas', '2', '--update-delay', '5s', 'i', 'sleep', '60')
     const old = await idsOf('pauses')
     const updated = await service('update', '--args', "sh -c 'exit 3'", 'pauses')
@@ -117,7 +117,7 @@ describe('a service that changes', () => {
       updated.stderr,
       /update of service pauses is paused\nwhy: update paused due to.*non-zero exit/,
     )
-    // The one that fails is started again and again, and may be seen running for a moment.
+    // The failing task is restarted repeatedly, and may be seen running for a moment.
     const kept = (await idsOf('pauses')).filter((id) => old.includes(id))
     assert.equal(kept.length, 1)
     const back = await service('rollback', 'pauses')
@@ -135,7 +135,7 @@ describe('a service that changes', () => {
     assert.equal(await runningTasks(first(), 'stuck'), 1)
   })
 
-  test('what waits for a node says so in ps, in inspect and at the end of the waiting', async () => {
+  test('an unschedulable task is explained in ps and inspect, and follows node labels', async () => {
     const args = ['--name', 'nowhere', '--constraint', 'node.labels.no==where', '--timeout', '3s']
     const created = await service('create', ...args, 'meshd/whoami')
     assert.equal(created.code, 6)
@@ -151,7 +151,7 @@ describe('a service that changes', () => {
     })
   })
 
-  test('a new leader goes on with the update where the old one was', async () => {
+  test('a new leader continues an update in progress', async () => {
     const order = ['--update-parallelism', '1', '--update-delay', '1s']
     await create('goes-on', '--replicas', '4', ...order, 'i', 'sleep', '60')
     const started = await service('update', '-d', '--env-add', 'VERSION=2', 'goes-on')
@@ -170,13 +170,13 @@ describe('a service that changes', () => {
   })
 })
 
-test("docker's own CLI updates, fails, forces and rolls back", async () => {
+test('the docker CLI can update, force and roll back a service, and sees a failed update', async () => {
   await using cluster = new Cluster()
   const daemon = await cluster.startNode('manager')
   const docker = async (...args: string[]): Promise<ProgramOutput> => {
-    const ran = await daemon.docker('service', ...args)
-    assert.equal(ran.code, 0, `docker service ${args.join(' ')}: ${ran.stderr}`)
-    return ran
+    const output = await daemon.docker('service', ...args)
+    assert.equal(output.code, 0, `docker service ${args.join(' ')}: ${output.stderr}`)
+    return output
   }
   const inspect = async (format: string): Promise<string> =>
     (await docker('inspect', '--format', format, 'web')).stdout.trim()

@@ -152,7 +152,7 @@ const soaks: Readonly<Record<string, readonly [files: readonly string[], env: En
     { MESH_RING_CLIENTS: '300000', MESH_RING_SECONDS: '600' },
   ],
   containers: [
-    ['test/long/docker-rounds.test.ts', 'test/src/containers/process/process-engine-leak.test.ts'],
+    ['test/long/docker-leak.test.ts', 'test/src/containers/process/process-engine-leak.test.ts'],
     { MESH_LEAK_ROUNDS: '1000' },
   ],
 }

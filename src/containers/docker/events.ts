@@ -52,8 +52,7 @@ export class DockerEvents {
         await this.#follow()
       } catch (error) {
         const reason = failureReason(error)
-        if (!this.#isClosed)
-          this.#options.log.debug({ because: reason }, 'docker event stream failed')
+        if (!this.#isClosed) this.#options.log.debug({ reason }, 'docker event stream failed')
       }
       if (this.#isClosed) return
       // With socket activation, the end of this stream is the only sign of an engine restart.

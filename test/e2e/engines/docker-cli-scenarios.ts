@@ -4,24 +4,24 @@ import { join } from 'node:path'
 import { waitUntil, runProgram } from '../../support/daemon.ts'
 import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
 import { lines } from '../../support/meshctl.ts'
-import { patienceMs, placesOf, type Scenario, vanish } from './scenario-context.ts'
-import { starts, talk } from './log-scenarios.ts'
+import { timeoutMs, placedTasksOf, type Scenario, waitForNoContainers } from './scenario-context.ts'
+import { startLinesOf, chattyTask } from './log-scenarios.ts'
 
 const pagePort = 18_084
 
 const dockerOn =
   ({ daemon }: Machine) =>
-  async (...words: string[]): Promise<string> => {
-    const { code, stdout, stderr } = await daemon.docker(...words)
-    assert.equal(code, 0, `docker ${words.join(' ')}: ${stderr}`)
+  async (...args: string[]): Promise<string> => {
+    const { code, stdout, stderr } = await daemon.docker(...args)
+    assert.equal(code, 0, `docker ${args.join(' ')}: ${stderr}`)
     return stdout
   }
 
 const worksOnFollower: Scenario = {
-  name: "docker's own CLI works on a manager that does not lead",
-  isByDocker: true,
-  async tell(stage) {
-    const docker = dockerOn(await followerOf(stage))
+  name: 'the docker CLI manages nodes and services through a follower',
+  needsDockerCli: true,
+  async run(fixture) {
+    const docker = dockerOn(await followerOf(fixture))
     assert.match(await docker('info'), /Swarm: active[\s\S]*Managers: 3\s+Nodes: 3/)
     assert.match(await docker('node', 'inspect', 'self'), /"Role": "manager"/)
     assert.match(await docker('node', 'ls'), /n1 +Ready[\s\S]*n2 +Ready[\s\S]*n3 +Ready/)
@@ -30,7 +30,7 @@ const worksOnFollower: Scenario = {
       /Ready Leader/,
     )
     const flags = ['--quiet', '--no-resolve-image', '--update-monitor', '1s', '--name', 'cli']
-    const talking = ['--stop-signal', 'SIGKILL', '--replicas', '3', ...talk]
+    const talking = ['--stop-signal', 'SIGKILL', '--replicas', '3', ...chattyTask]
     await docker('service', 'create', ...flags, ...talking)
     assert.match(await docker('service', 'ls'), /cli +replicated +3\/3 +busybox/)
     const update = ['--quiet', '--no-resolve-image', '--label-add', 'a=b', '--replicas', '4']
@@ -40,29 +40,29 @@ const worksOnFollower: Scenario = {
     assert.match(await docker('service', 'ls'), /cli +replicated +3\/3 /)
     assert.match(await docker('service', 'inspect', '--pretty', 'cli'), /Name:\s+cli/)
     assert.match(await docker('node', 'ps', 'n1', 'n2', 'n3'), /cli\.\d/)
-    const said = starts(await docker('service', 'logs', 'cli'))
-    const slots = new Set(said.map((line) => line.at(-1)))
-    for (const slot of ['1', '2', '3']) assert.ok(slots.has(slot), said.join())
+    const startLines = startLinesOf(await docker('service', 'logs', 'cli'))
+    const slots = new Set(startLines.map((line) => line.at(-1)))
+    for (const slot of ['1', '2', '3']) assert.ok(slots.has(slot), startLines.join())
     await docker('service', 'rm', 'cli')
   },
 }
 
-const publishes: Scenario = {
-  name: "a port of docker's own CLI answers on every machine, and closes with its service",
+const publishesPort: Scenario = {
+  name: 'a port published by the docker CLI serves on every node until its service is removed',
   isLong: true,
-  isByDocker: true,
-  async tell(stage) {
-    const docker = dockerOn(await followerOf(stage))
+  needsDockerCli: true,
+  async run(fixture) {
+    const docker = dockerOn(await followerOf(fixture))
     const flags = ['--quiet', '--no-resolve-image', '--env', 'A=b', '-p', `${pagePort}:80`]
     flags.push('--stop-signal', 'SIGKILL', '--replicas', '3', '--name', 'page')
-    await docker('service', 'create', ...flags, ...stage.web)
+    await docker('service', 'create', ...flags, ...fixture.web)
     assert.equal((await docker('service', 'ps', '-q', 'page')).trim().split('\n').length, 3)
     const pretty = await docker('service', 'inspect', '--pretty', 'page')
     assert.match(pretty, new RegExp(`PublishedPort = ${pagePort}`))
-    for (const machine of stage.machines) {
-      assert.equal((await stage.visit(machine, pagePort)).status, 200)
+    for (const machine of fixture.machines) {
+      assert.equal((await fixture.get(machine, pagePort)).status, 200)
     }
-    for (const { containerId, machine } of await placesOf(stage, 'page')) {
+    for (const { containerId, machine } of await placedTasksOf(fixture, 'page')) {
       const labels = await machine.engine?.docker(
         'inspect',
         '--format',
@@ -77,18 +77,18 @@ const publishes: Scenario = {
     const events = await docker('events', '--since', '1h', '--until', '0s')
     assert.match(events, /service create \w{25} \(name=page\)/)
     await docker('service', 'rm', 'page')
-    await vanish(stage, 'page')
-    const isClosed = (): Promise<boolean> => stage.isRefused(stage.machines[0], pagePort)
-    await waitUntil('its port is closed', patienceMs, isClosed)
+    await waitForNoContainers(fixture, 'page')
+    const isClosed = (): Promise<boolean> => fixture.isRefused(fixture.machines[0], pagePort)
+    await waitUntil('its port is closed', timeoutMs, isClosed)
   },
 }
 
-const isDefaultContext: Scenario = {
+const forwardsEngineCommands: Scenario = {
   name: "docker run, exec, cp, build and events work through meshd's socket",
   only: 'docker',
-  isByDocker: true,
-  async tell(stage) {
-    const machine = await followerOf(stage)
+  needsDockerCli: true,
+  async run(fixture) {
+    const machine = await followerOf(fixture)
     const docker = dockerOn(machine)
     const run = ['run', '--network', 'none', '--stop-signal', 'SIGKILL']
     const once = await machine.daemon.docker(
@@ -107,7 +107,7 @@ const isDefaultContext: Scenario = {
     assert.match(await docker('exec', 'plain', 'cat', '/copied'), /^FROM busybox/)
     await docker('stop', 'plain')
     // The CLI rounds `--until 0s` down to a whole second.
-    await waitUntil('the engine event is listed', patienceMs, async () => {
+    await waitUntil('the engine event is listed', timeoutMs, async () => {
       return /container kill .*name=plain/.test(
         await docker('events', '--since', '1h', '--until', '0s'),
       )
@@ -120,7 +120,12 @@ const isDefaultContext: Scenario = {
   },
 }
 
-export const storiesOfDocker: readonly Scenario[] = [worksOnFollower, publishes, isDefaultContext]
+/** The real docker CLI against meshd's socket. */
+export const dockerCliScenarios: readonly Scenario[] = [
+  worksOnFollower,
+  publishesPort,
+  forwardsEngineCommands,
+]
 
 async function followerOf({ machines }: EngineFixture): Promise<Machine> {
   const format = '{{.Hostname}} {{.ManagerStatus}}'

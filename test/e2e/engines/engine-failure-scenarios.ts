@@ -3,18 +3,18 @@ import type { EngineFixture, Machine } from '../../support/docker/engine-fixture
 import type { LanEngine } from '../../support/docker/lan-engine.ts'
 import {
   allContainers,
-  create,
-  gone,
-  livesOf,
+  createService,
+  removeAndWait,
+  containerRunsOf,
   ok,
-  onlyOf,
-  patienceMs,
-  running,
-  servingAll,
-  showsEngine,
+  waitForSingleTask,
+  timeoutMs,
+  runningTasksOf,
+  withoutFailedRequests,
+  waitForEngineState,
   type Scenario,
-  spreads,
-  tells,
+  waitForSpread,
+  waitForPs,
 } from './scenario-context.ts'
 import { waitUntil } from '../../support/daemon.ts'
 
@@ -24,119 +24,119 @@ const engineOf = ({ engine }: Machine): LanEngine => {
 }
 
 /**
- * The machine gets none of the new tasks, and is given some again once its engine is back; whatever
- * ran before, runs on.
+ * Asserts that n2 gets no new task while its engine is down, gets tasks again after `recover`, and
+ * that the containers in `before` keep running.
  */
-async function isSpared(
-  stage: EngineFixture,
+async function assertAvoidedUntilRecovery(
+  fixture: EngineFixture,
   before: readonly string[],
-  back: () => Promise<void>,
+  recover: () => Promise<void>,
 ): Promise<void> {
-  const [first] = stage.machines
-  await showsEngine(stage, 'n2', true)
+  const [first] = fixture.machines
+  await waitForEngineState(fixture, 'n2', true)
   await ok(first, 'service', 'scale', 'web=8')
-  const nodes = (await running(stage, 'web')).map(({ node }) => node).sort()
+  const nodes = (await runningTasksOf(fixture, 'web')).map(({ node }) => node).sort()
   assert.deepEqual(nodes, ['n1', 'n1', 'n1', 'n2', 'n2', 'n3', 'n3', 'n3'])
-  await back()
-  await showsEngine(stage, 'n2', false)
+  await recover()
+  await waitForEngineState(fixture, 'n2', false)
   await ok(first, 'service', 'scale', 'web=9')
-  await spreads(stage, 'web', [3, 3, 3])
-  const now = await livesOf(stage, 'web')
+  await waitForSpread(fixture, 'web', [3, 3, 3])
+  const current = await containerRunsOf(fixture, 'web')
   assert.deepEqual(
-    before.filter((life) => !now.includes(life)),
+    before.filter((run) => !current.includes(run)),
     [],
   )
   await ok(first, 'service', 'scale', 'web=6')
-  await spreads(stage, 'web', [2, 2, 2])
+  await waitForSpread(fixture, 'web', [2, 2, 2])
 }
 
-/** The engine of n2 fails; `web` has six tasks, and goes on serving where it can. */
-export const storiesOfFailingEngines: readonly Scenario[] = [
+/** Failures of an engine, mostly n2's. They expect `web` to have six tasks. */
+export const engineFailureScenarios: readonly Scenario[] = [
   {
-    name: 'an engine crashes: its machine says so, gets nothing new and goes on serving',
+    name: 'a node whose engine crashed reports it, gets no new tasks and keeps serving',
     only: 'docker',
-    async tell(stage) {
-      const engine = engineOf(stage.machines[1])
-      const before = await livesOf(stage, 'web')
-      await servingAll(stage, async () => {
+    async run(fixture) {
+      const engine = engineOf(fixture.machines[1])
+      const before = await containerRunsOf(fixture, 'web')
+      await withoutFailedRequests(fixture, async () => {
         await engine.crash()
-        await isSpared(stage, before, () => engine.restart())
+        await assertAvoidedUntilRecovery(fixture, before, () => engine.restart())
       })
-      const after = await livesOf(stage, 'web')
-      assert.ok(after.every((life) => before.includes(life)))
+      const after = await containerRunsOf(fixture, 'web')
+      assert.ok(after.every((run) => before.includes(run)))
     },
   },
   {
-    name: 'an engine hangs: the same, whoever waits is told why, and logs name the machine',
+    name: 'a node whose engine hangs keeps serving, and pending tasks and logs give the reason',
     only: 'docker',
     isLong: true,
-    async tell(stage) {
-      const [first] = stage.machines
-      const engine = engineOf(stage.machines[1])
-      const before = await livesOf(stage, 'web')
+    async run(fixture) {
+      const [first] = fixture.machines
+      const engine = engineOf(fixture.machines[1])
+      const before = await containerRunsOf(fixture, 'web')
       engine.hang()
       try {
-        await servingAll(stage, () =>
-          isSpared(stage, before, async () => {
-            await create(stage, 'there', ['--constraint', 'node.hostname==n2'])
-            await tells(stage, 'there', /no suitable node .*container engine does not answer/)
+        await withoutFailedRequests(fixture, () =>
+          assertAvoidedUntilRecovery(fixture, before, async () => {
+            await createService(fixture, 'there', ['--constraint', 'node.hostname==n2'])
+            await waitForPs(fixture, 'there', /no suitable node .*container engine does not answer/)
             const { stdout, stderr } = await first.daemon.meshctl('service', 'logs', 'chat')
             assert.match(stdout, /@n1 .*tick/)
             assert.match(
               stderr,
               /meshd: the log of task \w+ on node n2 cannot be read: no response within 15 s$/m,
             )
-            engine.goOn()
+            engine.resume()
           }),
         )
       } finally {
-        engine.goOn()
+        engine.resume()
       }
-      await spreads(stage, 'there', [0, 1, 0])
-      await gone(stage, 'there')
+      await waitForSpread(fixture, 'there', [0, 1, 0])
+      await removeAndWait(fixture, 'there')
     },
   },
   {
     name: 'an engine is upgraded under its daemon, which then uses the newer API',
     only: 'docker',
     isLong: true,
-    async tell(stage) {
-      const machine = stage.machines.find(({ engine }) => engine?.kind === 'system')
+    async run(fixture) {
+      const machine = fixture.machines.find(({ engine }) => engine?.kind === 'system')
       assert.ok(machine)
-      const before = await livesOf(stage, 'web')
-      await servingAll(stage, () => engineOf(machine).upgrade())
+      const before = await containerRunsOf(fixture, 'web')
+      await withoutFailedRequests(fixture, () => engineOf(machine).upgrade())
       const flags = ['--constraint', `node.hostname==${machine.name}`]
       // Needs API 1.44, and runs only once the health event has arrived.
       flags.push('--health-cmd', 'true', '--health-start-period', '1m')
       flags.push('--health-start-interval', '200ms')
-      await create(stage, 'upgraded', flags)
-      await onlyOf(stage, 'upgraded')
+      await createService(fixture, 'upgraded', flags)
+      await waitForSingleTask(fixture, 'upgraded')
       const version = await engineOf(machine).docker('version', '--format', '{{.Server.Version}}')
-      await waitUntil('the node reports the new version', patienceMs, async () => {
+      await waitUntil('the node reports the new version', timeoutMs, async () => {
         return (await ok(machine, 'node', 'inspect', machine.name)).includes(`"${version}"`)
       })
-      assert.deepEqual(await livesOf(stage, 'web'), before)
-      await gone(stage, 'upgraded')
+      assert.deepEqual(await containerRunsOf(fixture, 'web'), before)
+      await removeAndWait(fixture, 'upgraded')
     },
   },
   {
-    name: 'an engine ends with its containers: all of them are replaced',
+    name: 'containers that were killed with their engine are replaced',
     only: 'docker',
     isLong: true,
-    async tell(stage) {
-      const engine = engineOf(stage.machines[1])
+    async run(fixture) {
+      const engine = engineOf(fixture.machines[1])
       const flags = ['--replicas', '3', '--restart-delay', '100ms']
-      await create(stage, 'mortal', flags)
-      await spreads(stage, 'mortal', [1, 1, 1])
-      const [lost] = await stage.containers(stage.machines[1], 'mortal')
+      await createService(fixture, 'mortal', flags)
+      await waitForSpread(fixture, 'mortal', [1, 1, 1])
+      const [lost] = await fixture.containers(fixture.machines[1], 'mortal')
       assert.ok(lost)
       await engine.kill()
       await engine.restart()
-      await waitUntil('three run', patienceMs, async () => {
-        const now = await allContainers(stage, 'mortal')
-        return now.length === 3 && !now.includes(lost)
+      await waitUntil('three containers run again', timeoutMs, async () => {
+        const current = await allContainers(fixture, 'mortal')
+        return current.length === 3 && !current.includes(lost)
       })
-      await gone(stage, 'mortal')
+      await removeAndWait(fixture, 'mortal')
     },
   },
 ]

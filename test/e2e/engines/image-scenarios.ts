@@ -3,23 +3,23 @@ import { join } from 'node:path'
 import { waitUntil, runProgram } from '../../support/daemon.ts'
 import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
 import {
-  create,
-  gone,
-  inside,
+  createService,
+  removeAndWait,
+  execInTask,
   ok,
-  onlyOf,
-  patienceMs,
-  placesOf,
-  spreads,
+  waitForSingleTask,
+  timeoutMs,
+  placedTasksOf,
+  waitForSpread,
   type Scenario,
-  taskSays,
+  waitForStatus,
   tasksOf,
 } from './scenario-context.ts'
 
 const sleeping = ['sleep', '600']
 
 /** Pushes busybox as `image`, with `version` in its environment, and removes the local tag. */
-async function publish(
+async function pushImage(
   { machines, registries, dir }: EngineFixture,
   image: string,
   version = '1',
@@ -28,44 +28,61 @@ async function publish(
   assert.ok(engine)
   const changes = ['--change', `ENV PATH=/bin VERSION=${version}`]
   await engine.docker('import', ...changes, join(dir, engine.name, 'busybox.tar'), image)
-  const words = ['--config', registries.logins, '-H', `unix://${engine.socket}`, 'push', '-q']
-  const { code, stderr } = await runProgram('docker', [...words, image])
+  const args = [
+    '--config',
+    registries.clientConfigDir,
+    '-H',
+    `unix://${engine.socket}`,
+    'push',
+    '-q',
+  ]
+  const { code, stderr } = await runProgram('docker', [...args, image])
   assert.equal(code, 0, stderr)
   await engine.docker('rmi', image)
 }
 
-/** As docker's client asks for it: by the digest that the registry says. */
+/** Creates a service with the docker CLI, which pins the image to the registry's digest. */
 async function createByDocker(
   { machines: [, { daemon }] }: EngineFixture,
   name: string,
-  ...words: string[]
+  ...args: string[]
 ): Promise<void> {
   const flags = ['-qd', '--stop-signal', 'SIGKILL', '--name', name]
-  const { code, stderr } = await daemon.docker('service', 'create', ...flags, ...words)
+  const { code, stderr } = await daemon.docker('service', 'create', ...flags, ...args)
   assert.equal(code, 0, stderr)
 }
 
-const imageOf = async (stage: EngineFixture, service: string): Promise<string> => {
-  const { Spec } = await stage.ask(stage.machines[0], (client) => client.service(service))
+const imageOf = async (fixture: EngineFixture, service: string): Promise<string> => {
+  const { Spec } = await fixture.withClient(fixture.machines[0], (client) =>
+    client.service(service),
+  )
   return Spec.TaskTemplate.ContainerSpec.Image
 }
 
-async function isPinned(stage: EngineFixture, service: string, image: string): Promise<void> {
-  assert.match((await imageOf(stage, service)).replace(image, ''), /^@sha256:[0-9a-f]{64}$/)
+async function assertPinned(fixture: EngineFixture, service: string, image: string): Promise<void> {
+  assert.match((await imageOf(fixture, service)).replace(image, ''), /^@sha256:[0-9a-f]{64}$/)
 }
 
 /** Waits until the running tasks, one per machine, all have the image of that version. */
-async function runVersion(stage: EngineFixture, service: string, version: string): Promise<void> {
-  await spreads(stage, service, [1, 1, 1])
-  const places = await placesOf(stage, service)
-  const versions = places.map((place) => inside(place, 'sh', '-c', 'echo $VERSION'))
+async function assertVersion(
+  fixture: EngineFixture,
+  service: string,
+  version: string,
+): Promise<void> {
+  await waitForSpread(fixture, service, [1, 1, 1])
+  const placedTasks = await placedTasksOf(fixture, service)
+  const versions = placedTasks.map((placed) => execInTask(placed, 'sh', '-c', 'echo $VERSION'))
   assert.deepEqual(await Promise.all(versions), [version, version, version])
 }
 
 /** Waits until a task is rejected on every machine, each with an error that matches `pattern`. */
-function rejectedEverywhere(stage: EngineFixture, service: string, pattern: RegExp): Promise<void> {
-  return waitUntil(`${service} is rejected on every machine`, patienceMs, async () => {
-    const tasks = await tasksOf(stage, service)
+function rejectedEverywhere(
+  fixture: EngineFixture,
+  service: string,
+  pattern: RegExp,
+): Promise<void> {
+  return waitUntil(`${service} is rejected on every machine`, timeoutMs, async () => {
+    const tasks = await tasksOf(fixture, service)
     const outcomes = tasks.map(({ Status }) => `${Status.State}: ${Status.Err}`)
     assert.equal(new Set(tasks.map(({ NodeID }) => NodeID)).size, 3)
     for (const outcome of outcomes) assert.match(outcome, pattern)
@@ -75,150 +92,161 @@ function rejectedEverywhere(stage: EngineFixture, service: string, pattern: RegE
 
 const onceEverywhere = ['--restart-condition', 'none', '--replicas', '3']
 
-/** Where images come from, and what becomes of tasks whose image does not come. */
-export const storiesOfImages: readonly Scenario[] = [
+/** Image pulls, credentials, and failures of a registry. */
+export const imageScenarios: readonly Scenario[] = [
   {
     name: 'a tag is pulled at each task start, with credentials, by every engine',
     only: 'docker',
-    async tell(stage) {
-      const image = `${stage.registries.closed.host}/moving:latest`
-      await publish(stage, image, '1')
+    async run(fixture) {
+      const image = `${fixture.registries.authenticated.host}/moving:latest`
+      await pushImage(fixture, image, '1')
       const flags = ['--with-registry-auth', '--replicas', '3', '--update-parallelism', '0']
-      await create(stage, 'moving', flags, [image, ...sleeping])
-      await spreads(stage, 'moving', [1, 1, 1])
-      await publish(stage, image, '2')
-      await ok(stage.machines[0], 'service', 'update', '--force', 'moving')
-      await runVersion(stage, 'moving', '2')
-      await gone(stage, 'moving')
+      await createService(fixture, 'moving', flags, [image, ...sleeping])
+      await waitForSpread(fixture, 'moving', [1, 1, 1])
+      await pushImage(fixture, image, '2')
+      await ok(fixture.machines[0], 'service', 'update', '--force', 'moving')
+      await assertVersion(fixture, 'moving', '2')
+      await removeAndWait(fixture, 'moving')
     },
   },
   {
     name: 'a silent registry does not keep a local image from starting on any engine',
     only: 'docker',
     isLong: true,
-    async tell(stage) {
-      const image = `${stage.registries.silent.host}/cached:1`
-      for (const { engine } of stage.machines) await engine?.docker('tag', 'busybox:latest', image)
-      await create(stage, 'cached', ['--replicas', '3'], [image, ...sleeping])
-      await spreads(stage, 'cached', [1, 1, 1])
-      for (const { daemon } of stage.machines) {
+    async run(fixture) {
+      const image = `${fixture.registries.silent.host}/cached:1`
+      for (const { engine } of fixture.machines)
+        await engine?.docker('tag', 'busybox:latest', image)
+      await createService(fixture, 'cached', ['--replicas', '3'], [image, ...sleeping])
+      await waitForSpread(fixture, 'cached', [1, 1, 1])
+      for (const { daemon } of fixture.machines) {
         assert.match(daemon.log(), /cached:1.*no response from the registry.*using the local image/)
       }
-      await gone(stage, 'cached')
+      await removeAndWait(fixture, 'cached')
     },
   },
   {
     name: 'an image is pinned by its digest, pulled, and used though its registry is down',
     only: 'docker',
-    async tell(stage) {
-      const [first] = stage.machines
-      const { open } = stage.registries
+    async run(fixture) {
+      const [first] = fixture.machines
+      const { open } = fixture.registries
       const image = `${open.host}/app:1`
-      await publish(stage, image)
-      await createByDocker(stage, 'pinned', '--replicas', '3', image, ...sleeping)
-      await spreads(stage, 'pinned', [1, 1, 1])
-      await isPinned(stage, 'pinned', image)
+      await pushImage(fixture, image)
+      await createByDocker(fixture, 'pinned', '--replicas', '3', image, ...sleeping)
+      await waitForSpread(fixture, 'pinned', [1, 1, 1])
+      await assertPinned(fixture, 'pinned', image)
       await open.stop()
       await ok(first, 'service', 'scale', '-d', 'pinned=6')
-      await spreads(stage, 'pinned', [2, 2, 2])
-      await gone(stage, 'pinned')
+      await waitForSpread(fixture, 'pinned', [2, 2, 2])
+      await removeAndWait(fixture, 'pinned')
       await open.start()
     },
   },
   {
-    name: 'meshctl pins as docker does, with its login, and goes by the name where it cannot',
+    name: 'meshctl pins as docker does, with its login, and keeps the tag if it cannot resolve it',
     only: 'docker',
     isLong: true,
-    async tell(stage) {
-      const [, { daemon }] = stage.machines
-      const { closed } = stage.registries
+    async run(fixture) {
+      const [, { daemon }] = fixture.machines
+      const { authenticated: closed } = fixture.registries
       const image = `${closed.host}/own:1`
-      await publish(stage, image)
+      await pushImage(fixture, image)
       const flags = ['-d', '--stop-signal', 'SIGKILL', '--with-registry-auth', '--name', 'login']
-      const words = ['service', 'create', ...flags, '--replicas', '3', image, ...sleeping]
-      const made = await daemon.meshctl(...words)
-      assert.deepEqual([made.code, made.stderr], [0, ''])
-      await isPinned(stage, 'login', image)
-      await spreads(stage, 'login', [1, 1, 1])
+      const args = ['service', 'create', ...flags, '--replicas', '3', image, ...sleeping]
+      const created = await daemon.meshctl(...args)
+      assert.deepEqual([created.code, created.stderr], [0, ''])
+      await assertPinned(fixture, 'login', image)
+      await waitForSpread(fixture, 'login', [1, 1, 1])
       const local = `${closed.host}/local:1`
-      for (const { engine } of stage.machines) await engine?.docker('tag', 'busybox:latest', local)
+      for (const { engine } of fixture.machines)
+        await engine?.docker('tag', 'busybox:latest', local)
       const update = (...more: string[]): ReturnType<typeof daemon.meshctl> =>
         daemon.meshctl('service', 'update', '-d', ...more, 'login')
       const faster = ['--update-parallelism', '0', '--update-order', 'start-first']
       const byName = await update('--image', local, ...faster)
       assert.equal(byName.code, 0, byName.stderr)
       assert.match(byName.stderr, /local:1 could not be accessed on a registry/)
-      assert.equal(await imageOf(stage, 'login'), local)
-      await spreads(stage, 'login', [1, 1, 1])
+      assert.equal(await imageOf(fixture, 'login'), local)
+      await waitForSpread(fixture, 'login', [1, 1, 1])
       const asIs = await update('--no-resolve-image', '--image', image)
       assert.deepEqual([asIs.code, asIs.stderr], [0, ''])
-      assert.equal(await imageOf(stage, 'login'), image)
-      const back = await update('--with-registry-auth', '--image', `${closed.host}/none:1`)
-      assert.match(back.stderr, /none:1 could not be accessed on a registry/)
-      await gone(stage, 'login')
+      assert.equal(await imageOf(fixture, 'login'), image)
+      const missing = await update('--with-registry-auth', '--image', `${closed.host}/none:1`)
+      assert.match(missing.stderr, /none:1 could not be accessed on a registry/)
+      await removeAndWait(fixture, 'login')
     },
   },
   {
-    name: 'a pull that fails says where and why, and is tried again until it works',
+    name: 'a failed pull reports its node and reason, and is retried unless the image is unknown',
     only: 'docker',
-    async tell(stage) {
-      const { fragile } = stage.registries
+    async run(fixture) {
+      const { fragile } = fixture.registries
       const image = `${fragile.host}/late:1`
       await fragile.stop()
       // Not on n1, which has the image locally while it pushes it.
-      await create(stage, 'late', ['--constraint', 'node.hostname!=n1'], [image, ...sleeping])
-      const says = /^preparing \| retrying in \d s \| No such image: 198\S+\/late:1.*on node n[123]/
-      await taskSays(stage, 'late', says)
+      await createService(
+        fixture,
+        'late',
+        ['--constraint', 'node.hostname!=n1'],
+        [image, ...sleeping],
+      )
+      const pattern =
+        /^preparing \| retrying in \d s \| No such image: 198\S+\/late:1.*on node n[123]/
+      await waitForStatus(fixture, 'late', pattern)
       await fragile.start()
-      await publish(stage, image)
-      await onlyOf(stage, 'late')
-      await gone(stage, 'late')
-      await create(stage, 'absent', onceEverywhere, [`${fragile.host}/absent:1`, ...sleeping])
-      await rejectedEverywhere(stage, 'absent', /^rejected: No such image: .*absent:1/)
-      await gone(stage, 'absent')
+      await pushImage(fixture, image)
+      await waitForSingleTask(fixture, 'late')
+      await removeAndWait(fixture, 'late')
+      await createService(fixture, 'absent', onceEverywhere, [
+        `${fragile.host}/absent:1`,
+        ...sleeping,
+      ])
+      await rejectedEverywhere(fixture, 'absent', /^rejected: No such image: .*absent:1/)
+      await removeAndWait(fixture, 'absent')
     },
   },
   {
-    name: 'credentials come with the service, reach every machine, and are shown to nobody',
+    name: 'registry credentials reach every node, and appear in no API response or log',
     only: 'docker',
-    async tell(stage) {
-      const { closed, password } = stage.registries
+    async run(fixture) {
+      const { authenticated: closed, password } = fixture.registries
       const image = `${closed.host}/private:1`
-      await publish(stage, image)
-      await create(stage, 'shut', onceEverywhere, [image, ...sleeping])
-      await rejectedEverywhere(stage, 'shut', /^rejected: .*(no basic auth|unauthorized|denied)/)
+      await pushImage(fixture, image)
+      await createService(fixture, 'shut', onceEverywhere, [image, ...sleeping])
+      await rejectedEverywhere(fixture, 'shut', /^rejected: .*(no basic auth|unauthorized|denied)/)
       await createByDocker(
-        stage,
+        fixture,
         'member',
         '--with-registry-auth',
         ...onceEverywhere,
         image,
         ...sleeping,
       )
-      await isPinned(stage, 'member', image)
-      await spreads(stage, 'member', [1, 1, 1])
+      await assertPinned(fixture, 'member', image)
+      await waitForSpread(fixture, 'member', [1, 1, 1])
       const secret = Buffer.from(password).toString('base64').slice(0, 6)
-      const shown = [
-        await ok(stage.machines[0], 'service', 'inspect', 'member'),
-        JSON.stringify(await placesOf(stage, 'member')),
-        ...stage.machines.map(({ daemon }) => daemon.log()),
+      const output = [
+        await ok(fixture.machines[0], 'service', 'inspect', 'member'),
+        JSON.stringify(await placedTasksOf(fixture, 'member')),
+        ...fixture.machines.map(({ daemon }) => daemon.log()),
       ].join('\n')
-      for (const word of ['PullOptions', 'RegistryAuth', password, secret]) {
-        assert.ok(!shown.includes(word), word)
+      for (const needle of ['PullOptions', 'RegistryAuth', password, secret]) {
+        assert.ok(!output.includes(needle), needle)
       }
-      await gone(stage, 'shut', 'member')
+      await removeAndWait(fixture, 'shut', 'member')
     },
   },
   {
-    name: 'a registry that accepts and says nothing is told of, and keeps no task that is unwanted',
+    name: 'a stalled pull is reported, and does not delay the removal of its task',
     only: 'docker',
-    async tell(stage) {
-      const image = `${stage.registries.silent.host}/mute:1`
-      await create(stage, 'mute', [], [image, ...sleeping])
-      await taskSays(stage, 'mute', /^preparing \| pulling \S+mute:1: no progress for \d+ s/)
-      await gone(stage, 'mute')
-      await waitUntil('no task of it is left', patienceMs, async () => {
-        const tasks = await stage.ask(stage.machines[0], (client) => client.tasks())
+    async run(fixture) {
+      const image = `${fixture.registries.silent.host}/mute:1`
+      await createService(fixture, 'mute', [], [image, ...sleeping])
+      await waitForStatus(fixture, 'mute', /^preparing \| pulling \S+mute:1: no progress for \d+ s/)
+      await removeAndWait(fixture, 'mute')
+      await waitUntil('no task of the service is left', timeoutMs, async () => {
+        const tasks = await fixture.withClient(fixture.machines[0], (client) => client.tasks())
         return tasks.every(({ Spec }) => Spec.ContainerSpec.Image !== image)
       })
     },

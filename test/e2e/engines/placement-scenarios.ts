@@ -1,69 +1,89 @@
 import assert from 'node:assert/strict'
 import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
 import { lines } from '../../support/meshctl.ts'
-import { create, ok, remove, type Scenario, spreads, tells } from './scenario-context.ts'
+import {
+  createService,
+  ok,
+  removeServices,
+  type Scenario,
+  waitForSpread,
+  waitForPs,
+} from './scenario-context.ts'
 
-const labelled = (stage: EngineFixture, flag: 'add' | 'rm', label: string, node: string) =>
-  ok(stage.machines[0], 'node', 'update', `--label-${flag}`, label, node)
+const updateLabel = (fixture: EngineFixture, flag: 'add' | 'rm', label: string, node: string) =>
+  ok(fixture.machines[0], 'node', 'update', `--label-${flag}`, label, node)
 
-/** Where services are placed, when they are started again, and who decides: any machine will do. */
-export const storiesOfRules: readonly Scenario[] = [
+/** Constraints, restart policies and overlapping updates. */
+export const placementScenarios: readonly Scenario[] = [
   {
-    name: 'a constraint is kept while labels come, move and go',
+    name: 'tasks follow a constraint as node labels are added and removed',
     isLong: true,
-    async tell(stage) {
-      await create(stage, 'picky', ['--replicas', '2', '--constraint', 'node.labels.disk==ssd'])
-      await tells(stage, 'picky', /no suitable node .*constraint node\.labels\.disk==ssd/)
-      await labelled(stage, 'add', 'disk=ssd', 'n2')
-      await spreads(stage, 'picky', [0, 2, 0])
-      await labelled(stage, 'add', 'disk=ssd', 'n3')
-      await labelled(stage, 'rm', 'disk', 'n2')
-      await spreads(stage, 'picky', [0, 0, 2])
-      await tells(stage, 'picky', /Rejected .*assigned node no longer meets constraints/)
-      await labelled(stage, 'rm', 'disk', 'n3')
-      await spreads(stage, 'picky', [0, 0, 0])
-      await remove(stage, 'picky')
+    async run(fixture) {
+      await createService(fixture, 'picky', [
+        '--replicas',
+        '2',
+        '--constraint',
+        'node.labels.disk==ssd',
+      ])
+      await waitForPs(fixture, 'picky', /no suitable node .*constraint node\.labels\.disk==ssd/)
+      await updateLabel(fixture, 'add', 'disk=ssd', 'n2')
+      await waitForSpread(fixture, 'picky', [0, 2, 0])
+      await updateLabel(fixture, 'add', 'disk=ssd', 'n3')
+      await updateLabel(fixture, 'rm', 'disk', 'n2')
+      await waitForSpread(fixture, 'picky', [0, 0, 2])
+      await waitForPs(fixture, 'picky', /Rejected .*assigned node no longer meets constraints/)
+      await updateLabel(fixture, 'rm', 'disk', 'n3')
+      await waitForSpread(fixture, 'picky', [0, 0, 0])
+      await removeServices(fixture, 'picky')
     },
   },
   {
-    name: 'no machine takes more replicas than it may',
+    name: 'no node gets more than --replicas-max-per-node tasks',
     isLong: true,
-    async tell(stage) {
-      await create(stage, 'few', ['--replicas', '4', '--replicas-max-per-node', '1'])
-      await spreads(stage, 'few', [1, 1, 1])
-      await tells(stage, 'few', /no suitable node .*max replicas/)
-      await remove(stage, 'few')
+    async run(fixture) {
+      await createService(fixture, 'few', ['--replicas', '4', '--replicas-max-per-node', '1'])
+      await waitForSpread(fixture, 'few', [1, 1, 1])
+      await waitForPs(fixture, 'few', /no suitable node .*max replicas/)
+      await removeServices(fixture, 'few')
     },
   },
   {
-    name: 'tasks that end are started again as their policy says, and no more often',
-    async tell(stage) {
+    name: 'restarts tasks exactly as often as their restart policy allows',
+    async run(fixture) {
       const fails = ['busybox', 'sh', '-c', 'exit 3']
       const twice = ['--restart-condition', 'on-failure', '--restart-max-attempts', '1']
-      await create(stage, 'failing', [...twice, '--restart-delay', '100ms'], fails)
-      await create(stage, 'never', ['--restart-condition', 'none'], fails)
-      await create(stage, 'ended', ['--restart-condition', 'on-failure'], ['busybox', 'true'])
-      await tells(stage, 'failing', /(Failed .*non-zero exit \(3\)[^]*){2}/)
-      await tells(stage, 'never', /Failed .*non-zero exit \(3\)/)
-      await tells(stage, 'ended', /Complete /)
-      const [first] = stage.machines
-      const made = async (name: string): Promise<number> =>
+      await createService(fixture, 'failing', [...twice, '--restart-delay', '100ms'], fails)
+      await createService(fixture, 'never', ['--restart-condition', 'none'], fails)
+      await createService(
+        fixture,
+        'ended',
+        ['--restart-condition', 'on-failure'],
+        ['busybox', 'true'],
+      )
+      await waitForPs(fixture, 'failing', /(Failed .*non-zero exit \(3\)[^]*){2}/)
+      await waitForPs(fixture, 'never', /Failed .*non-zero exit \(3\)/)
+      await waitForPs(fixture, 'ended', /Complete /)
+      const [first] = fixture.machines
+      const taskCount = async (name: string): Promise<number> =>
         (await lines(first.daemon, 'service', 'ps', '-q', name)).length
-      assert.deepEqual([await made('failing'), await made('never'), await made('ended')], [2, 1, 1])
-      await remove(stage, 'failing', 'never', 'ended')
+      assert.deepEqual(
+        [await taskCount('failing'), await taskCount('never'), await taskCount('ended')],
+        [2, 1, 1],
+      )
+      await removeServices(fixture, 'failing', 'never', 'ended')
     },
   },
   {
-    name: 'an update overtakes another one; one that gets nowhere is rolled back in time',
+    name: 'a new update supersedes a running one, and a stuck one is rolled back at its deadline',
     isLong: true,
-    async tell(stage) {
-      const [first, second] = stage.machines
-      await create(stage, 'app', ['--replicas', '3'])
-      await spreads(stage, 'app', [1, 1, 1])
+    async run(fixture) {
+      const [first, second] = fixture.machines
+      await createService(fixture, 'app', ['--replicas', '3'])
+      await waitForSpread(fixture, 'app', [1, 1, 1])
       await ok(first, 'service', 'update', '-d', '--env-add', 'V=2', '--update-delay', '20s', 'app')
       const last = ['--env-add', 'V=3', '--update-delay', '0s', '--update-parallelism', '0']
       await ok(second, 'service', 'update', ...last, 'app')
-      const tasks = await stage.ask(second, (client) => client.tasks({ service: ['app'] }))
+      const tasks = await fixture.withClient(second, (client) => client.tasks({ service: ['app'] }))
       const versions = tasks
         .filter(({ DesiredState }) => DesiredState === 'running')
         .map(({ Spec }) => JSON.stringify(Spec).match(/V=\d/)?.[0])
@@ -72,8 +92,8 @@ export const storiesOfRules: readonly Scenario[] = [
       nowhere.push('--label-add', 'mesh.update.deadline=3s')
       const { code, stderr } = await first.daemon.meshctl('service', 'update', ...nowhere, 'app')
       assert.equal(code, 7, stderr)
-      await spreads(stage, 'app', [1, 1, 1])
-      await remove(stage, 'app')
+      await waitForSpread(fixture, 'app', [1, 1, 1])
+      await removeServices(fixture, 'app')
     },
   },
 ]

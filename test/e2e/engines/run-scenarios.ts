@@ -1,47 +1,52 @@
 import { spawnSync } from 'node:child_process'
 import { after, before, describe, test } from 'node:test'
 import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
-import { storiesOfContainers } from './container-scenarios.ts'
-import { storiesOfDocker } from './docker-cli-scenarios.ts'
-import { storiesOfImages } from './image-scenarios.ts'
-import { storiesOfLogs } from './log-scenarios.ts'
-import { storiesOfMachines, storiesOfWeb } from './node-scenarios.ts'
-import { storiesOfRules } from './placement-scenarios.ts'
+import { containerScenarios } from './container-scenarios.ts'
+import { dockerCliScenarios } from './docker-cli-scenarios.ts'
+import { imageScenarios } from './image-scenarios.ts'
+import { logScenarios } from './log-scenarios.ts'
+import { nodeScenarios, webScenarios } from './node-scenarios.ts'
+import { placementScenarios } from './placement-scenarios.ts'
 import type { Scenario } from './scenario-context.ts'
 
 const isMissing = spawnSync('docker', ['--version']).error !== undefined
 const clientMissing = isMissing ? "docker's CLI is not installed" : false
 
-/** They mostly wait, each for services and ports of its own. */
-const together = 6
+/** Scenarios mostly wait, and use separate services and ports, so several can run at once. */
+const concurrency = 6
 
 /**
- * What an operator does all day, on three machines: the same stories on both runtimes. The
- * tier `ci` leaves out those marked `isLong`.
+ * Registers the engine scenarios as tests on one three-node cluster. The tier `ci` leaves out those
+ * marked `isLong`.
  */
-export function tellOn(
+export function runScenarios(
   runtime: 'docker' | 'process',
   open: () => Promise<EngineFixture>,
   tier: 'ci' | 'long' = 'long',
 ): void {
-  let stage: EngineFixture | null = null
+  let fixture: EngineFixture | null = null
   before(async () => {
-    stage = await open()
+    fixture = await open()
   })
-  after(() => stage?.[Symbol.asyncDispose]())
+  after(() => fixture?.[Symbol.asyncDispose]())
 
-  const tellEach = (stories: readonly Scenario[]): void => {
-    for (const { name, only = runtime, isByDocker = false, isLong = false, tell } of stories) {
+  const register = (scenarios: readonly Scenario[]): void => {
+    for (const { name, only = runtime, needsDockerCli = false, isLong = false, run } of scenarios) {
       if (isLong && tier === 'ci') continue
-      const options = { skip: isByDocker && clientMissing }
-      if (only === runtime) test(name, options, () => tell(stage as EngineFixture))
+      const options = { skip: needsDockerCli && clientMissing }
+      if (only === runtime) test(name, options, () => run(fixture as EngineFixture))
     }
   }
-  const inTurn = { concurrency: 1 }
-  describe('services, at the same time', { concurrency: together }, () => {
-    describe('a service that is visited', inTurn, () => tellEach(storiesOfWeb))
-    describe('logs', inTurn, () => tellEach(storiesOfLogs))
-    tellEach([...storiesOfDocker, ...storiesOfImages, ...storiesOfContainers, ...storiesOfRules])
+  const serial = { concurrency: 1 }
+  describe('service scenarios, run concurrently', { concurrency }, () => {
+    describe('a service under load', serial, () => register(webScenarios))
+    describe('logs', serial, () => register(logScenarios))
+    register([
+      ...dockerCliScenarios,
+      ...imageScenarios,
+      ...containerScenarios,
+      ...placementScenarios,
+    ])
   })
-  describe('machines, one story after the other', inTurn, () => tellEach(storiesOfMachines))
+  describe('node scenarios, run in order', serial, () => register(nodeScenarios))
 }

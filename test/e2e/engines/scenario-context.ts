@@ -1,53 +1,58 @@
+// The type of an engine scenario, and the helpers with which scenarios act and wait.
 import assert from 'node:assert/strict'
 import type { ApiNode, ApiTask } from '../../../src/client/types.ts'
 import { waitUntil, runProgram } from '../../support/daemon.ts'
 import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
 
+/** One end-to-end test that runs on a shared `EngineFixture`. */
 export interface Scenario {
   readonly name: string
-  /** Of what the other runtime has not: containers that outlive their daemon, an engine. */
+  /** Restricts the scenario to one runtime. By default it runs on both. */
   readonly only?: 'docker' | 'process'
-  /** Docker's own client has to be on this machine. */
-  readonly isByDocker?: boolean
+  readonly needsDockerCli?: boolean
   /** Runs only in `test/long`: it waits for a real timeout, or CI covers the same elsewhere. */
   readonly isLong?: boolean
-  readonly tell: (stage: EngineFixture) => Promise<void>
+  readonly run: (fixture: EngineFixture) => Promise<void>
 }
 
-/** Of the service `web`. */
-export const port = 18_080
-export const patienceMs = 60_000
+/** The published port of the service `web`. */
+export const webPort = 18_080
+/** Timeout of each wait in a scenario. */
+export const timeoutMs = 60_000
 
-/** A task that does nothing, and of which nothing is asked when it is to stop. */
+/** Image and arguments of a task that does nothing. */
 export const idle = ['busybox', 'sleep', '1000']
-export const hasty = ['--no-resolve-image', '--stop-signal', 'SIGKILL', '--update-monitor', '500ms']
+const quickFlags = ['--no-resolve-image', '--stop-signal', 'SIGKILL', '--update-monitor', '500ms']
 
-export async function ok({ daemon }: Machine, ...words: string[]): Promise<string> {
-  const { code, stdout, stderr } = await daemon.meshctl(...words)
-  assert.equal(code, 0, `meshctl ${words.join(' ')}: ${stderr}`)
+/** Runs meshctl on a machine, asserts that it succeeds, and returns its output. */
+export async function ok({ daemon }: Machine, ...args: string[]): Promise<string> {
+  const { code, stdout, stderr } = await daemon.meshctl(...args)
+  assert.equal(code, 0, `meshctl ${args.join(' ')}: ${stderr}`)
   return stdout
 }
 
-/** Made without waiting, for not all of these ever converge. */
-export const create = (
+/** Creates a service without waiting for it, because some of them never converge. */
+export const createService = (
   { machines }: EngineFixture,
   name: string,
   flags: readonly string[],
-  words: readonly string[] = idle,
+  command: readonly string[] = idle,
 ): Promise<string> =>
-  ok(machines[0], 'service', 'create', '-d', '--name', name, ...hasty, ...flags, ...words)
+  ok(machines[0], 'service', 'create', '-d', '--name', name, ...quickFlags, ...flags, ...command)
 
-export const remove = ({ machines }: EngineFixture, ...names: string[]): Promise<string> =>
+/** Removes services without waiting for their containers. */
+export const removeServices = ({ machines }: EngineFixture, ...names: string[]): Promise<string> =>
   ok(machines[0], 'service', 'rm', ...names)
 
-/** Until its tasks, each with what became of it, are as `check` wants them. */
-export function tells(stage: EngineFixture, name: string, check: RegExp): Promise<void> {
-  return waitUntil(`service ps ${name} tells ${check}`, patienceMs, async () => {
-    assert.match(await ok(stage.machines[0], 'service', 'ps', '--no-trunc', name), check)
+/** Waits until the output of `service ps` matches. */
+export function waitForPs(fixture: EngineFixture, name: string, pattern: RegExp): Promise<void> {
+  return waitUntil(`service ps ${name} matches ${pattern}`, timeoutMs, async () => {
+    assert.match(await ok(fixture.machines[0], 'service', 'ps', '--no-trunc', name), pattern)
     return true
   })
 }
 
+/** A task with the status fields that the API client's type omits. */
 export interface InspectedTask extends ApiTask {
   readonly Status: ApiTask['Status'] & {
     readonly ContainerStatus?: { readonly ContainerID?: string; readonly PID?: number }
@@ -55,37 +60,48 @@ export interface InspectedTask extends ApiTask {
   }
 }
 
-export const tasksOf = (stage: EngineFixture, service: string): Promise<readonly InspectedTask[]> =>
-  stage.ask(stage.machines[0], (client) => client.tasks({ service: [service] }))
+/** Returns all tasks of a service, in any state. */
+export const tasksOf = (
+  fixture: EngineFixture,
+  service: string,
+): Promise<readonly InspectedTask[]> =>
+  fixture.withClient(fixture.machines[0], (client) => client.tasks({ service: [service] }))
 
-/** Until one of its tasks says so: state, message and error, with bars between. */
-export function taskSays(stage: EngineFixture, service: string, pattern: RegExp): Promise<void> {
-  return waitUntil(`a task of ${service} says ${pattern}`, patienceMs, async () => {
-    const words = (await tasksOf(stage, service)).map(({ Status }) =>
+/** Waits until `state | message | error` of one of the service's tasks matches. */
+export function waitForStatus(
+  fixture: EngineFixture,
+  service: string,
+  pattern: RegExp,
+): Promise<void> {
+  return waitUntil(`a task of ${service} matches ${pattern}`, timeoutMs, async () => {
+    const statuses = (await tasksOf(fixture, service)).map(({ Status }) =>
       [Status.State, Status.Message, Status.Err].join(' | '),
     )
-    if (words.some((word) => pattern.test(word))) return true
-    throw new Error(words.join('\n'))
+    if (statuses.some((status) => pattern.test(status))) return true
+    throw new Error(statuses.join('\n'))
   })
 }
 
-/** A task, and where it is. */
-export interface Place {
+/** A task with its machine and container. */
+export interface PlacedTask {
   readonly task: InspectedTask
   readonly machine: Machine
   readonly containerId: string
 }
 
-/** Where its wanted tasks are. */
-export async function placesOf(stage: EngineFixture, service: string): Promise<readonly Place[]> {
+/** Returns the assigned tasks whose desired state is running. */
+export async function placedTasksOf(
+  fixture: EngineFixture,
+  service: string,
+): Promise<readonly PlacedTask[]> {
   const [tasks, nodes] = await Promise.all([
-    tasksOf(stage, service),
-    stage.ask(stage.machines[0], (client) => client.nodes()),
+    tasksOf(fixture, service),
+    fixture.withClient(fixture.machines[0], (client) => client.nodes()),
   ])
   const names = new Map(nodes.map(({ ID, Description }) => [ID, Description.Hostname]))
   return tasks.flatMap((task) => {
     const name = names.get(task.NodeID ?? '')
-    const machine = stage.machines.find((each) => each.name === name)
+    const machine = fixture.machines.find((each) => each.name === name)
     if (machine === undefined || task.DesiredState !== 'running') return []
     return [{ task, machine, containerId: task.Status.ContainerStatus?.ContainerID ?? '' }]
   })
@@ -96,80 +112,98 @@ interface RunningTask {
   readonly node: string
 }
 
-/** What runs of it and shall run. */
-export async function running(
-  stage: EngineFixture,
+/** Returns the tasks whose desired and current state are both running. */
+export async function runningTasksOf(
+  fixture: EngineFixture,
   service: string,
 ): Promise<readonly RunningTask[]> {
-  const places = await placesOf(stage, service)
-  return places
+  const placedTasks = await placedTasksOf(fixture, service)
+  return placedTasks
     .filter(({ task }) => task.Status.State === 'running')
     .map(({ task, machine }) => ({ id: task.ID, node: machine.name }))
 }
 
-/** The place of a service that runs one task. */
-export async function onlyOf(stage: EngineFixture, service: string): Promise<Place> {
-  let found: Place | null = null
-  await waitUntil(`${service} runs once`, patienceMs, async () => {
-    const [place, ...more] = await placesOf(stage, service)
-    const runs = place?.task.Status.State === 'running' && more.length === 0
-    found = runs ? place : null
-    if (runs) return true
-    throw new Error(JSON.stringify((await tasksOf(stage, service)).map(({ Status }) => Status)))
+/** Waits until a service has exactly one task and it is running. Returns that task. */
+export async function waitForSingleTask(
+  fixture: EngineFixture,
+  service: string,
+): Promise<PlacedTask> {
+  let found: PlacedTask | null = null
+  await waitUntil(`${service} has one running task`, timeoutMs, async () => {
+    const [placed, ...more] = await placedTasksOf(fixture, service)
+    const isRunning = placed?.task.Status.State === 'running' && more.length === 0
+    found = isRunning ? placed : null
+    if (isRunning) return true
+    throw new Error(JSON.stringify((await tasksOf(fixture, service)).map(({ Status }) => Status)))
   })
-  return found as unknown as Place
+  return found as unknown as PlacedTask
 }
 
-/** Runs a program where the task is; answers what it prints. */
-export async function inside(
-  { machine: { engine }, containerId }: Place,
-  ...words: string[]
+/** Runs a program in the task's container, or on the host for a process. Returns its output. */
+export async function execInTask(
+  { machine: { engine }, containerId }: PlacedTask,
+  ...argv: string[]
 ): Promise<string> {
-  if (engine !== null) return engine.docker('exec', containerId, ...words)
-  const [file = '', ...args] = words
+  if (engine !== null) return engine.docker('exec', containerId, ...argv)
+  const [file = '', ...args] = argv
   const { code, stdout, stderr } = await runProgram(file, args)
   assert.equal(code, 0, stderr)
   return stdout
 }
 
-/** The first of its processes, and with it the rest. */
-export async function killByHand({ machine: { engine }, containerId, task }: Place): Promise<void> {
+/** Sends SIGKILL to the task's main process, bypassing meshd. */
+export async function killTask({
+  machine: { engine },
+  containerId,
+  task,
+}: PlacedTask): Promise<void> {
   if (engine === null) process.kill(task.Status.ContainerStatus?.PID ?? 0, 'SIGKILL')
   else await engine.docker('kill', containerId)
 }
 
+/** Returns the sorted task ids. */
 export const idsOf = (tasks: readonly RunningTask[]): readonly string[] =>
   tasks.map(({ id }) => id).sort()
 
-/** How many tasks of it run on n1, n2 and n3; where there are engines, containers as well. */
-export async function spreads(stage: EngineFixture, service: string, counts: readonly number[]) {
-  await waitUntil(`${service} is spread ${counts.join()}`, patienceMs, async () => {
-    const tasks = await running(stage, service)
-    const here = stage.machines.map(({ name }) => tasks.filter(({ node }) => node === name).length)
-    assert.deepEqual(here, counts)
+/** Waits until n1, n2 and n3 run `counts` tasks of the service, and as many containers. */
+export async function waitForSpread(
+  fixture: EngineFixture,
+  service: string,
+  counts: readonly number[],
+) {
+  await waitUntil(`${service} is spread ${counts.join()}`, timeoutMs, async () => {
+    const tasks = await runningTasksOf(fixture, service)
+    const actual = fixture.machines.map(
+      ({ name }) => tasks.filter(({ node }) => node === name).length,
+    )
+    assert.deepEqual(actual, counts)
     return true
   })
-  for (const [at, machine] of stage.machines.entries()) {
+  for (const [at, machine] of fixture.machines.entries()) {
     if (machine.engine === null || counts[at] === 0) continue
-    await waitUntil(`${machine.name} has as many containers`, patienceMs, async () => {
-      return (await stage.containers(machine, service)).length === counts[at]
+    await waitUntil(`${machine.name} has as many containers`, timeoutMs, async () => {
+      return (await fixture.containers(machine, service)).length === counts[at]
     })
   }
 }
 
+/** Returns the ids of the service's containers on all machines. */
 export const allContainers = async (
-  stage: EngineFixture,
+  fixture: EngineFixture,
   service: string,
-  which: 'running' | 'all' = 'running',
+  filter: 'running' | 'all' = 'running',
 ): Promise<readonly string[]> => {
-  const each = stage.machines.map((machine) => stage.containers(machine, service, which))
+  const each = fixture.machines.map((machine) => fixture.containers(machine, service, filter))
   return (await Promise.all(each)).flat()
 }
 
-/** Its containers on all machines, each with the instant of its start: who lives on has the same. */
-export async function livesOf(stage: EngineFixture, service: string): Promise<readonly string[]> {
-  const each = stage.machines.map(async (machine) => {
-    const ids = await stage.containers(machine, service)
+/** Returns `id start-time` of each running container. A restart or replacement changes it. */
+export async function containerRunsOf(
+  fixture: EngineFixture,
+  service: string,
+): Promise<readonly string[]> {
+  const each = fixture.machines.map(async (machine) => {
+    const ids = await fixture.containers(machine, service)
     if (machine.engine === null || ids.length === 0) return []
     const format = '{{.Id}} {{.State.StartedAt}}'
     return (await machine.engine.docker('inspect', '--format', format, ...ids)).split('\n')
@@ -177,46 +211,59 @@ export async function livesOf(stage: EngineFixture, service: string): Promise<re
   return (await Promise.all(each)).flat()
 }
 
-/** Until no machine has a container of theirs. */
-export async function vanish(stage: EngineFixture, ...services: string[]): Promise<void> {
-  if (stage.machines[0].engine === null) return
-  await waitUntil(`nothing of ${services.join(', ')} is left`, patienceMs, async () => {
-    const left = await Promise.all(services.map((name) => allContainers(stage, name, 'all')))
+/** Waits until no machine has a container of these services. */
+export async function waitForNoContainers(
+  fixture: EngineFixture,
+  ...services: string[]
+): Promise<void> {
+  if (fixture.machines[0].engine === null) return
+  await waitUntil(`no container of ${services.join(', ')} is left`, timeoutMs, async () => {
+    const left = await Promise.all(services.map((name) => allContainers(fixture, name, 'all')))
     return left.flat().length === 0
   })
 }
 
-export async function gone(stage: EngineFixture, ...services: string[]): Promise<void> {
-  await remove(stage, ...services)
-  await vanish(stage, ...services)
+/** Removes services, and waits until their containers are removed. */
+export async function removeAndWait(fixture: EngineFixture, ...services: string[]): Promise<void> {
+  await removeServices(fixture, ...services)
+  await waitForNoContainers(fixture, ...services)
 }
 
-export const nodeOf = (stage: EngineFixture, name: string): Promise<ApiNode> =>
-  stage.ask(stage.machines[0], (client) => client.node(name))
+const nodeOf = (fixture: EngineFixture, name: string): Promise<ApiNode> =>
+  fixture.withClient(fixture.machines[0], (client) => client.node(name))
 
-export const stateOf = async (stage: EngineFixture, name: string): Promise<string> =>
-  (await nodeOf(stage, name)).Status.State
+/** Returns a node's state, such as `ready` or `down`. */
+export const nodeStateOf = async (fixture: EngineFixture, name: string): Promise<string> =>
+  (await nodeOf(fixture, name)).Status.State
 
-/** Until everybody sees whether its engine answers. */
-export const showsEngine = (stage: EngineFixture, name: string, isSilent: boolean): Promise<void> =>
-  waitUntil(`${name} shows how its engine is`, patienceMs, async () => {
-    const { Status } = await nodeOf(stage, name)
-    return (Status.Message ?? '').includes('does not answer') === isSilent
+/** Waits until the node's status reports its engine as down, or no longer does. */
+export const waitForEngineState = (
+  fixture: EngineFixture,
+  name: string,
+  isDown: boolean,
+): Promise<void> =>
+  waitUntil(`${name} reports the state of its engine`, timeoutMs, async () => {
+    const { Status } = await nodeOf(fixture, name)
+    return (Status.Message ?? '').includes('does not answer') === isDown
   })
 
-/** Nobody who came to any machine meanwhile was turned away. */
-export async function servingAll(
-  stage: EngineFixture,
-  happens: () => Promise<void>,
+/** Runs `action` under load on `web` through every machine, and asserts that no request failed. */
+export async function withoutFailedRequests(
+  fixture: EngineFixture,
+  action: () => Promise<void>,
 ): Promise<void> {
-  assert.deepEqual(await stage.amongVisitors(port, stage.machines, happens), [])
+  assert.deepEqual(await fixture.underLoad(webPort, fixture.machines, action), [])
 }
 
-/** Until the daemon there says so of itself. */
-export function becomes(stage: EngineFixture, machine: Machine, isManager: boolean): Promise<void> {
+/** Waits until the machine's daemon reports the given role. */
+export function waitForRole(
+  fixture: EngineFixture,
+  machine: Machine,
+  isManager: boolean,
+): Promise<void> {
   const what = `${machine.name} is a ${isManager ? 'manager' : 'worker'}`
-  return waitUntil(what, patienceMs, async () => {
-    const { Swarm } = await stage.ask(machine, (client) => client.info())
+  return waitUntil(what, timeoutMs, async () => {
+    const { Swarm } = await fixture.withClient(machine, (client) => client.info())
     return Swarm.ControlAvailable === isManager
   })
 }

@@ -7,16 +7,16 @@ import { startApi, type ApiServer } from '../../support/api-server.ts'
 const isMissing = spawnSync('docker', ['--version']).error !== undefined
 const skip = isMissing ? "docker's CLI is not installed" : false
 
-interface Ran {
+interface CliResult {
   readonly code: number
   readonly out: string
   readonly err: string
 }
 
-function docker(server: ApiServer, ...args: string[]): Promise<Ran> {
+function docker(server: ApiServer, ...args: string[]): Promise<CliResult> {
   return new Promise((resolve) => {
-    const words = ['-H', `unix://${server.socketPath}`, ...args]
-    execFile('docker', words, { timeout: 30_000 }, (error, out, err) => {
+    const argv = ['-H', `unix://${server.socketPath}`, ...args]
+    execFile('docker', argv, { timeout: 30_000 }, (error, out, err) => {
       resolve({ code: typeof error?.code === 'number' ? error.code : error ? 255 : 0, out, err })
     })
   })
@@ -28,7 +28,7 @@ async function ok(server: ApiServer, ...args: string[]): Promise<string> {
   return out
 }
 
-test("docker's own CLI sees the cluster", { skip }, async () => {
+test('the docker CLI lists the cluster and its nodes', { skip }, async () => {
   await using server = await startApi()
   const info = await ok(server, 'info', '--format', '{{.Swarm.LocalNodeState}} {{.Swarm.Nodes}}')
   assert.equal(info, 'active 3\n')
@@ -46,7 +46,7 @@ test("docker's own CLI sees the cluster", { skip }, async () => {
   for (const kind of ['network', 'secret', 'config', 'stack']) await ok(server, kind, 'ls')
 })
 
-test("docker's own CLI runs a service from creation to removal", { skip }, async () => {
+test('the docker CLI takes a service from creation to removal', { skip }, async () => {
   await using server = await startApi()
   const create = ['service', 'create', '--detach', '--name', 'web', '--replicas', '2']
   const created = await docker(server, ...create, '--publish', '8080:80', 'img:1', 'sh', '-c', 'x')
@@ -65,40 +65,58 @@ test("docker's own CLI runs a service from creation to removal", { skip }, async
   assert.equal(await ok(server, ...ls), '')
 })
 
-test("docker's own CLI changes a node and shows what is refused", { skip }, async () => {
-  await using server = await startApi()
-  await ok(server, 'node', 'update', '--availability', 'drain', '--label-add', 'disk=ssd', 'n2')
-  const format = '{{.Spec.Availability}} {{.Spec.Labels.disk}}'
-  assert.equal(await ok(server, 'node', 'inspect', '--format', format, 'n2'), 'drain ssd\n')
-  const demoted = await docker(server, 'node', 'demote', 'n2')
-  assert.equal(demoted.code, 0, demoted.err)
-  const mount = ['--mount', 'type=cluster,source=a,target=/b']
-  const refused = await docker(server, 'service', 'create', '--detach', ...mount, 'img')
-  assert.equal(refused.code, 1)
-  assert.match(refused.err, /ContainerSpec\.Mounts.* is not supported yet/)
-  const missing = await docker(server, 'service', 'inspect', 'nosuch')
-  assert.match(missing.err, /no such service: nosuch/)
-})
+test(
+  'the docker CLI updates a node, and shows the errors of rejected requests',
+  { skip },
+  async () => {
+    await using server = await startApi()
+    await ok(server, 'node', 'update', '--availability', 'drain', '--label-add', 'disk=ssd', 'n2')
+    const format = '{{.Spec.Availability}} {{.Spec.Labels.disk}}'
+    assert.equal(await ok(server, 'node', 'inspect', '--format', format, 'n2'), 'drain ssd\n')
+    const demoted = await docker(server, 'node', 'demote', 'n2')
+    assert.equal(demoted.code, 0, demoted.err)
+    const mount = ['--mount', 'type=cluster,source=a,target=/b']
+    const refused = await docker(server, 'service', 'create', '--detach', ...mount, 'img')
+    assert.equal(refused.code, 1)
+    assert.match(refused.err, /ContainerSpec\.Mounts.* is not supported yet/)
+    const missing = await docker(server, 'service', 'inspect', 'nosuch')
+    assert.match(missing.err, /no such service: nosuch/)
+  },
+)
 
-test("an update through docker's own CLI changes labels and ports", { skip }, async () => {
-  await using server = await startApi()
-  await ok(server, 'service', 'create', '--detach', '--name', 'web', '--publish', '8080:80', 'img')
-  const update = ['service', 'update', '--detach', '--label-add', 'a=b']
-  await ok(server, ...update, '--publish-rm', '80', '--publish-add', '9090:80', 'web')
-  const format = '{{.Spec.Labels.a}} {{(index .Endpoint.Ports 0).PublishedPort}}'
-  assert.equal(await ok(server, 'service', 'inspect', '--format', format, 'web'), 'b 9090\n')
-  // Made without a tag, which docker's client adds to every update.
-  const untagged = { TaskTemplate: { ContainerSpec: { Image: 'host:5000/img' } }, Name: 'plain' }
-  assert.equal((await server.call('POST', '/services/create', untagged)).status, 201)
-  await ok(server, 'service', 'scale', '--detach', 'plain=2')
-  await ok(server, 'service', 'update', '--detach', '--force', 'web')
-  const forced = ['service', 'inspect', '--format', '{{.Spec.TaskTemplate.ForceUpdate}}', 'web']
-  assert.equal(await ok(server, ...forced), '1\n')
-  await ok(server, 'service', 'rollback', '--detach', 'web')
-  assert.equal(await ok(server, ...forced), '0\n')
-})
+test(
+  'the docker CLI updates labels and ports, forces an update and rolls back',
+  { skip },
+  async () => {
+    await using server = await startApi()
+    await ok(
+      server,
+      'service',
+      'create',
+      '--detach',
+      '--name',
+      'web',
+      '--publish',
+      '8080:80',
+      'img',
+    )
+    const update = ['service', 'update', '--detach', '--label-add', 'a=b']
+    await ok(server, ...update, '--publish-rm', '80', '--publish-add', '9090:80', 'web')
+    const format = '{{.Spec.Labels.a}} {{(index .Endpoint.Ports 0).PublishedPort}}'
+    assert.equal(await ok(server, 'service', 'inspect', '--format', format, 'web'), 'b 9090\n')
+    // A service whose image has no tag. The docker CLI adds one in every update.
+    const untagged = { TaskTemplate: { ContainerSpec: { Image: 'host:5000/img' } }, Name: 'plain' }
+    assert.equal((await server.call('POST', '/services/create', untagged)).status, 201)
+    await ok(server, 'service', 'scale', '--detach', 'plain=2')
+    await ok(server, 'service', 'update', '--detach', '--force', 'web')
+    const forced = ['service', 'inspect', '--format', '{{.Spec.TaskTemplate.ForceUpdate}}', 'web']
+    assert.equal(await ok(server, ...forced), '1\n')
+    await ok(server, 'service', 'rollback', '--detach', 'web')
+    assert.equal(await ok(server, ...forced), '0\n')
+  },
+)
 
-test("docker's own CLI replaces the CA of the swarm", { skip }, async () => {
+test("the docker CLI rotates the cluster's CA", { skip }, async () => {
   await using server = await startApi()
   assert.equal(
     await ok(server, 'swarm', 'ca'),

@@ -51,7 +51,7 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     return Promise.resolve({ engine, image, close: () => engine.close() })
   })
 
-  test('what is not ours is neither seen nor touched', async (t) => {
+  test('ignores containers of the operator and of other nodes', async (t) => {
     const engine = connect(dockerd.socket)
     const neighbour = connect(dockerd.socket, 'node-2')
     t.after(async () => Promise.all([engine.close(), neighbour.close()]))
@@ -94,7 +94,7 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     assert.equal(dockerd.docker('rm', copy), copy)
   })
 
-  test('a missing image that nobody gives us is a fault that names it', async (t) => {
+  test('create fails with the name of an image that cannot be pulled', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())
     const missing = '127.0.0.1:9/no/such:1'
@@ -105,22 +105,22 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     })
   })
 
-  test('what this Docker would ignore is refused by name', async (t) => {
+  test('rejects a field that the API version would ignore, by name', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())
     const [, minor = ''] = dockerd.docker('version', '-f', '{{.Server.APIVersion}}').split('.')
     const Mounts = [
       { Type: 'volume', Target: '/x', VolumeOptions: { Subpath: 'a' }, Source: 'v' },
     ] as const
-    const made = engine.create(containerRequest('v1', { image, settings: { Mounts } }))
-    if (Number(minor) >= 45) return engine.remove((await made).id)
-    await assert.rejects(made, (error) => {
+    const creating = engine.create(containerRequest('v1', { image, settings: { Mounts } }))
+    if (Number(minor) >= 45) return engine.remove((await creating).id)
+    await assert.rejects(creating, (error) => {
       assert.ok(isEngineFault(error))
       return error.fault.reason.startsWith("Mounts.Subpath needs Docker's API 1.45: Docker")
     })
   })
 
-  test('labels, limits and name are as docker ps and inspect show them', async (t) => {
+  test('docker inspect shows the requested name, limits and labels', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())
     const labels = { 'com.docker.swarm.service.name': 'web' }
@@ -135,10 +135,10 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
       .docker('inspect', '-f', format, id)
       .split(' ')
     assert.deepEqual([name, cpus, memory, restart], ['/web.1.l1', '500000000', '67108864', 'no'])
-    const shown = JSON.parse(json) as Record<string, string>
-    assert.equal(shown['mesh.cluster'], 'cluster-1')
-    assert.equal(shown['mesh.task'], 'l1')
-    assert.equal(shown['com.docker.swarm.service.name'], 'web')
+    const actual = JSON.parse(json) as Record<string, string>
+    assert.equal(actual['mesh.cluster'], 'cluster-1')
+    assert.equal(actual['mesh.task'], 'l1')
+    assert.equal(actual['com.docker.swarm.service.name'], 'web')
     await engine.remove(id)
   })
 
@@ -151,10 +151,10 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
     assert.equal(dial(first.address), '0')
     assert.notEqual(dial(second.address), '0')
 
-    const heard: string[] = []
-    engine.watch((id) => heard.push(id))
+    const events: string[] = []
+    engine.watch((id) => events.push(id))
     dockerd.docker('network', 'disconnect', 'meshd-node-1', second.id)
-    await eventually(() => assert.ok(heard.includes(second.id)))
+    await eventually(() => assert.ok(events.includes(second.id)))
     const state = await engine.inspect(second.id)
     assert.deepEqual([state?.isDisconnected, state?.targets], [true, {}])
     await Promise.all([engine.remove(first.id), engine.remove(second.id)])
@@ -197,38 +197,38 @@ describe('with a real dockerd', { skip: unavailable ?? false }, () => {
   test('after an engine restart, events resume and the exit that it caused is an interruption', async (t) => {
     const engine = connect(dockerd.socket)
     t.after(() => engine.close())
-    const heard: string[] = []
+    const events: string[] = []
     engine.watch(
-      (id) => heard.push(id),
-      () => heard.push('resumed'),
+      (id) => events.push(id),
+      () => events.push('resumed'),
     )
     const { id } = await serve(engine, 'e1')
     await dockerd.kill()
     await assert.rejects(engine.describe(), isUnreachable)
-    heard.length = 0
+    events.length = 0
     await dockerd.restart()
-    await eventually(() => assert.ok(heard.includes('resumed')))
+    await eventually(() => assert.ok(events.includes('resumed')))
     assert.partialDeepStrictEqual(await engine.inspect(id), { exitCode: 0, isInterrupted: true })
-    heard.length = 0
+    events.length = 0
     await engine.remove(id)
-    await eventually(() => assert.ok(heard.includes(id)))
+    await eventually(() => assert.ok(events.includes(id)))
     assert.equal(await engine.inspect(id), null)
   })
 })
 
-test('an engine that accepts but does not answer is unreachable, in time', async (t) => {
+test('requests to an engine that accepts but never responds time out as unreachable', async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-dk-'))
   const socket = join(dir, 's')
   const server = createServer(() => {})
   await new Promise<void>((resolve) => server.listen(socket, resolve))
-  // A hundred times faster than the real one.
-  const hurried = {
+  // Timers run a hundred times faster.
+  const fastClock = {
     ...systemClock,
     after: (ms: number, action: () => void) => systemClock.after(ms / 100, action),
   }
   const engine = new DockerEngine(
     { socketPath: socket, cluster: 'c', node: 'n' },
-    dockerEngineDeps(hurried),
+    dockerEngineDeps(fastClock),
   )
   t.after(async () => {
     await engine.close()
@@ -240,7 +240,7 @@ test('an engine that accepts but does not answer is unreachable, in time', async
   await assert.rejects(engine.list(), isUnreachable)
 })
 
-test('an image without a tag is its latest, as docker means it', () => {
+test('an image reference without a tag or digest gets the tag latest', () => {
   assert.equal(withTag('nginx'), 'nginx:latest')
   assert.equal(withTag('host:5000/a/b'), 'host:5000/a/b:latest')
   assert.equal(withTag('a/b:1'), 'a/b:1')

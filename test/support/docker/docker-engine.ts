@@ -1,9 +1,8 @@
+// Starts a private dockerd for a test, and removes what it leaves on the machine.
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import {
-  accessSync,
   closeSync,
-  constants,
   copyFileSync,
   existsSync,
   mkdirSync,
@@ -14,49 +13,51 @@ import {
   symlinkSync,
 } from 'node:fs'
 import { request } from 'node:http'
-import { delimiter, join } from 'node:path'
+import { join } from 'node:path'
 import { createHash } from 'node:crypto'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
+import which from 'which'
 import { eventually } from '../eventually.ts'
 
-export interface DockerEngineOptions {
-  /** Tells engines of one test apart; also names their bridge. */
+export interface DockerdOptions {
+  /** Distinguishes the engines of one test. It is part of the hash that names the bridge. */
   readonly name: string
-  /** Holds data, sockets and log; short, for a socket's path may have 107 bytes. */
+  /** Holds data, sockets and log. Keep it short: a socket path has at most 107 bytes. */
   readonly dir: string
 }
 
+/** A running dockerd. */
 export interface DockerEngineHandle {
   /** Path of the engine's socket. */
   readonly socket: string
   readonly pid: number
-  /** Makes a tiny image with a shell, such as `busybox:latest`, without a registry. */
+  /** Imports a tiny image with a shell, such as `busybox:latest`, without a registry. */
   importBusyboxImage(tag: string): Promise<void>
-  /** The docker CLI against this engine. */
-  docker(...words: string[]): string
-  /** As a crash would end it: containers and their shims stay. */
+  /** Runs the docker CLI against this engine and returns its output. */
+  docker(...args: string[]): string
+  /** Simulates a crash of dockerd. Containers and their shims keep running. */
   kill(): Promise<void>
-  /** Starts it again on the same data, with more flags of dockerd. */
+  /** Starts dockerd again on the same data, with additional flags. */
   restart(...flags: string[]): Promise<void>
-  /** Ends it, and with it everything that it left on this machine. */
+  /** Stops dockerd, and removes its containers, bridges, firewall rules and data. */
   stop(): Promise<void>
 }
 
-const readyWithinMs = 60_000
-const stopWithinMs = 20_000
+const readyTimeoutMs = 60_000
+const stopTimeoutMs = 20_000
 
-/** Why there can be no docker engine here; null when there can. */
+/** Returns why dockerd cannot run on this machine, or null if it can. */
 export function dockerUnavailable(): string | null {
   if (process.getuid?.() !== 0) return 'only root can start dockerd'
   for (const program of ['dockerd', 'docker', 'iptables', 'ip', 'busybox', 'tar']) {
-    if (!isOnPath(program)) return `there is no ${program} on the PATH`
+    if (which.sync(program, { nothrow: true }) === null) return `there is no ${program} on the PATH`
   }
   return null
 }
 
-/** A dockerd of our own: own data, own socket, own bridge in 198.18.0.0/15. */
-export async function startDockerEngine(options: DockerEngineOptions): Promise<DockerEngineHandle> {
+/** Starts a dockerd with a separate data directory, socket and bridge in 198.18.0.0/15. */
+export async function startDockerEngine(options: DockerdOptions): Promise<DockerEngineHandle> {
   const { name, dir } = options
   const digest = createHash('sha256').update(`${name} ${dir} ${process.pid}`).digest()
   const bridge = `mesht${digest.toString('hex').slice(0, 8)}`
@@ -71,7 +72,7 @@ export async function startDockerEngine(options: DockerEngineOptions): Promise<D
 
   const start = async (...flags: string[]): Promise<void> => {
     daemon = spawnDaemon({ dir, socket, bridge, flags })
-    await whenReady(daemon, socket, dir)
+    await waitForDockerd(daemon, socket, dir)
   }
   const end = async (signal: NodeJS.Signals): Promise<void> => {
     if (daemon !== null) await endProcess(daemon, signal)
@@ -79,14 +80,14 @@ export async function startDockerEngine(options: DockerEngineOptions): Promise<D
   }
   const kill = async (): Promise<void> => {
     await end('SIGKILL')
-    // Its containerd is nobody's child now, and the next dockerd could not use it.
-    endByPidFile(join(dir, 'exec/containerd/containerd.pid'))
+    // Its containerd is orphaned now, and the next dockerd could not use it.
+    killByPidFile(join(dir, 'exec/containerd/containerd.pid'))
   }
   const stop = async (): Promise<void> => {
     const networks = readNetworkBridges(socket)
     await end('SIGTERM')
-    endByPidFile(join(dir, 'exec/containerd/containerd.pid'))
-    endShims(dir)
+    killByPidFile(join(dir, 'exec/containerd/containerd.pid'))
+    killShims(dir)
     run('iptables', '-P', 'FORWARD', forwardPolicy)
     for (const each of [bridge, ...networks]) {
       run('ip', 'link', 'del', each)
@@ -95,7 +96,7 @@ export async function startDockerEngine(options: DockerEngineOptions): Promise<D
     unmountBelow(dir)
     rmSync(dir, { recursive: true, force: true, maxRetries: 5 })
   }
-  const docker = (...words: string[]): string => dockerAt(socket, ...words)
+  const docker = (...args: string[]): string => dockerAt(socket, ...args)
 
   try {
     await start()
@@ -116,13 +117,13 @@ export async function startDockerEngine(options: DockerEngineOptions): Promise<D
   }
 }
 
-function spawnDaemon(given: {
+function spawnDaemon(options: {
   dir: string
   socket: string
   bridge: string
   flags: readonly string[]
 }): ChildProcess {
-  const { dir, socket, bridge, flags } = given
+  const { dir, socket, bridge, flags } = options
   const log = openSync(join(dir, 'dockerd.log'), 'a')
   rmSync(join(dir, 'docker.pid'), { force: true })
   const daemon = spawn(
@@ -133,7 +134,7 @@ function spawnDaemon(given: {
       `--exec-root=${join(dir, 'exec')}`,
       `--pidfile=${join(dir, 'docker.pid')}`,
       `--bridge=${bridge}`,
-      // Else it turns forwarding on and makes the machine's FORWARD policy DROP for everybody.
+      // Otherwise dockerd enables forwarding and sets the machine's FORWARD policy to DROP.
       '--ip-forward=false',
       '--userland-proxy=false',
       ...flags,
@@ -145,11 +146,16 @@ function spawnDaemon(given: {
   return daemon
 }
 
-export async function whenReady(daemon: ChildProcess, socket: string, dir: string): Promise<void> {
+/** Waits until dockerd responds. Throws with the end of its log if it exits first. */
+export async function waitForDockerd(
+  daemon: ChildProcess,
+  socket: string,
+  dir: string,
+): Promise<void> {
   await eventually(async () => {
     if (daemon.exitCode !== null) return
     await ping(socket)
-  }, readyWithinMs)
+  }, readyTimeoutMs)
   if (daemon.exitCode === null) return
   const log = readFileSync(join(dir, 'dockerd.log'), 'utf8')
   throw new Error(`dockerd ended with ${daemon.exitCode}:\n${log.slice(-3000)}`)
@@ -159,42 +165,44 @@ function ping(socketPath: string): Promise<string> {
   return new Promise((resolve, reject) => {
     const options = { socketPath, path: '/_ping', agent: false, timeout: 2_000 }
     const call = request(options, (response) => resolve(text(response)))
-    call.once('timeout', () => call.destroy(new Error('no answer')))
+    call.once('timeout', () => call.destroy(new Error('no response')))
     call.once('error', reject)
     call.end()
   })
 }
 
+/** Signals a child and waits for its exit. Sends SIGKILL after 20 s. */
 export async function endProcess(child: ChildProcess, signal: NodeJS.Signals): Promise<void> {
   if (child.exitCode !== null || child.signalCode !== null) return
   const ended = once(child, 'exit')
   child.kill(signal)
-  const isLate = await Promise.race([
+  const isTimedOut = await Promise.race([
     ended.then(() => false),
-    sleep(stopWithinMs, true, { ref: false }),
+    sleep(stopTimeoutMs, true, { ref: false }),
   ])
-  if (isLate) {
+  if (isTimedOut) {
     child.kill('SIGKILL')
     await ended
   }
 }
 
-export function endByPidFile(path: string): void {
+/** Kills the process that a pid file names, and removes the file. */
+export function killByPidFile(path: string): void {
   if (!existsSync(path)) return
   try {
     process.kill(Number(readFileSync(path, 'utf8')), 'SIGKILL')
   } catch {
-    // It had ended.
+    // The process has already exited.
   }
   rmSync(path)
 }
 
-/** What a crashed engine left running: the shims on its address, and their containers. */
-export function endShims(dir: string): void {
+/** Kills the shims of the engine in `dir`, and their containers. */
+export function killShims(dir: string): void {
   for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
-    const words = readProc(`${pid}/cmdline`).split('\0')
-    const isShim = words[0]?.includes('containerd-shim') === true
-    if (!isShim || !words.some((word) => word.startsWith(`${dir}/`))) continue
+    const args = readProc(`${pid}/cmdline`).split('\0')
+    const isShim = args[0]?.includes('containerd-shim') === true
+    if (!isShim || !args.some((word) => word.startsWith(`${dir}/`))) continue
     const children = readProc(`${pid}/task/${pid}/children`).trim().split(' ')
     for (const each of [pid, ...children]) if (each !== '') process.kill(Number(each), 'SIGKILL')
   }
@@ -208,17 +216,17 @@ function readProc(path: string): string {
   }
 }
 
-const dockerAt = (socket: string, ...words: string[]): string =>
-  run('docker', '-H', `unix://${socket}`, ...words).trimEnd()
+const dockerAt = (socket: string, ...args: string[]): string =>
+  run('docker', '-H', `unix://${socket}`, ...args).trimEnd()
 
-/** Through `dir`, which holds the image's files afterwards. */
+/** Imports the system's busybox as an image. The archive stays at `dir/busybox.tar`. */
 export function importBusybox(to: { dir: string; socket: string; tag: string }): void {
   const { dir, socket, tag } = to
   const root = join(dir, 'busybox')
   rmSync(root, { recursive: true, force: true })
   mkdirSync(join(root, 'bin'), { recursive: true })
   mkdirSync(join(root, 'tmp'), { recursive: true })
-  copyFileSync(pathOf('busybox') ?? '', join(root, 'bin/busybox'))
+  copyFileSync(which.sync('busybox'), join(root, 'bin/busybox'))
   for (const applet of run('busybox', '--list').trim().split('\n')) {
     if (applet !== 'busybox') symlinkSync('busybox', join(root, 'bin', applet))
   }
@@ -242,13 +250,13 @@ function readForwardPolicy(): string {
   return /^-P FORWARD (\w+)/m.exec(run('iptables', '-S', 'FORWARD'))?.[1] ?? 'ACCEPT'
 }
 
-/** dockerd leaves its rules behind; those of a bridge that is gone are nobody's. */
+/** Removes the iptables rules of a bridge, which dockerd leaves behind. */
 function removeRules(bridge: string): void {
   for (const table of ['filter', 'nat']) {
     for (const rule of run('iptables', '-t', table, '-S').split('\n')) {
-      const words = rule.split(' ')
-      if (words[0] !== '-A' || !words.includes(bridge)) continue
-      run('iptables', '-t', table, '-D', ...words.slice(1))
+      const args = rule.split(' ')
+      if (args[0] !== '-A' || !args.includes(bridge)) continue
+      run('iptables', '-t', table, '-D', ...args.slice(1))
     }
   }
 }
@@ -261,21 +269,5 @@ function unmountBelow(dir: string): void {
   for (const path of mounts.reverse()) run('umount', '-l', path)
 }
 
-const run = (program: string, ...words: string[]): string =>
-  execFileSync(program, words, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] })
-
-const isOnPath = (program: string): boolean => pathOf(program) !== null
-
-function pathOf(program: string): string | null {
-  const folders = (process.env['PATH'] ?? '').split(delimiter)
-  return folders.map((folder) => join(folder, program)).find(isExecutable) ?? null
-}
-
-function isExecutable(path: string): boolean {
-  try {
-    accessSync(path, constants.X_OK)
-    return true
-  } catch {
-    return false
-  }
-}
+const run = (program: string, ...args: string[]): string =>
+  execFileSync(program, args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] })

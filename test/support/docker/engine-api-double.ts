@@ -13,6 +13,7 @@ export interface EngineRelease {
   readonly maxMinor: number
 }
 
+/** The API range of Engine 29. */
 export const engine29: EngineRelease = { version: '29.0.0', minMinor: 44, maxMinor: 52 }
 
 const versionPrefix = /^\/v1\.(\d+)/

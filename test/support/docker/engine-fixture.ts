@@ -6,65 +6,68 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { MeshClient } from '../../../src/client/mesh-client.ts'
 import { minorOf } from '../../../src/containers/docker/min-api-version.ts'
-import { Cluster, waitUntilUp, sleep, type Daemon } from '../daemon.ts'
-import { EngineApiDouble } from './engine-api-double.ts'
+import { Cluster, sleep, waitUntilUp, type Daemon } from '../daemon.ts'
 import { getOver, type TestResponse } from '../http.ts'
-import { LanEngine, type EngineKind } from './lan-engine.ts'
 import { NamespaceSockets } from '../namespace-sockets.ts'
 import { Lan, type LanHost } from '../namespaces.ts'
+import { EngineApiDouble } from './engine-api-double.ts'
+import { LanEngine, type EngineKind } from './lan-engine.ts'
 import { Registries } from './registry.ts'
 import { SwarmApi } from './swarm-api.ts'
 
-/** A machine of the stage: its `meshd`, and its engine when it has one. */
+/** One node of the fixture. `engine` is null with the process runtime. */
 export interface Machine {
   readonly name: string
   readonly daemon: Daemon
   readonly engine: LanEngine | null
 }
 
-/** What a task serves there, and how it says who it is. */
-interface Web {
-  readonly words: readonly string[]
+/**
+ * An HTTP server to run as a task, how to reach it, and how to identify the task that responded.
+ */
+interface WebWorkload {
+  readonly command: readonly string[]
   readonly connect: (host: string, port: number) => Promise<Socket>
-  readonly byWhom: (answer: TestResponse) => string
+  readonly taskOf: (response: TestResponse) => string
 }
 
-export interface Visit {
+/** The result of `EngineFixture.get`. */
+export interface WebResponse {
   readonly status: number
-  /** Which task has answered. */
-  readonly by: string
+  /** Identifies the task that responded. */
+  readonly task: string
 }
 
 const pauseMs = 20
-const answerLimitMs = 5000
+const responseTimeoutMs = 5000
 
-interface StageParts {
+interface FixtureParts {
   readonly machines: readonly Machine[]
-  readonly web: Web
+  readonly web: WebWorkload
   readonly dir: string
   readonly registries: Registries | null
-  readonly kept: readonly string[]
+  readonly initialContents: readonly string[]
 }
 
-/** Three machines, all managers, and somebody outside who comes to their ports. */
+/** A cluster of three managers for the engine scenarios, and an external client of its ports. */
 export class EngineFixture implements AsyncDisposable {
   readonly machines: readonly [Machine, Machine, Machine]
-  /** Image and words of a task that answers visitors on port 80. */
+  /** Image and arguments of a task that serves HTTP on port 80. */
   readonly web: readonly string[]
-  /** A folder for whatever stories need. */
+  /** A scratch directory for the scenarios. */
   readonly dir: string
-  readonly #parts: StageParts
+  readonly #parts: FixtureParts
   readonly #scope: AsyncDisposableStack
 
-  private constructor(parts: StageParts, scope: AsyncDisposableStack) {
+  private constructor(parts: FixtureParts, scope: AsyncDisposableStack) {
     this.machines = parts.machines as readonly [Machine, Machine, Machine]
-    this.web = parts.web.words
+    this.web = parts.web.command
     this.dir = parts.dir
     this.#parts = parts
     this.#scope = scope
   }
 
-  /** On one loopback block, with the `process` runtime. */
+  /** Starts three nodes with the `process` runtime on one block of loopback addresses. */
   static async ofProcesses(block: string): Promise<EngineFixture> {
     await using scope = new AsyncDisposableStack()
     const cluster = scope.use(new Cluster(block))
@@ -94,7 +97,7 @@ export class EngineFixture implements AsyncDisposable {
     const engines = kinds.map((kind, at) => {
       const host = lan.hosts[at] as LanHost
       const name = `n${at + 1}`
-      // Without forwarding, ports in host mode would answer only on the machine itself.
+      // Without forwarding, host-mode ports would be reachable only from the machine itself.
       const flags = [`--bip=198.18.${81 + at}.1/24`, '--live-restore', '--ip-forward=true']
       flags.push(`--insecure-registry=${net}.0/24`)
       return new LanEngine({ name, host, dir: join(dir, name), flags, kind })
@@ -102,12 +105,12 @@ export class EngineFixture implements AsyncDisposable {
     scope.defer(async () => void (await Promise.all(engines.map((engine) => engine.stop()))))
     await Promise.all([registries.start(), ...engines.map((engine) => engine.start())])
     await engines[0]?.docker('run', '-d', '--name', 'bystander', 'busybox', 'sleep', '3600')
-    const kept = await Promise.all(engines.map(contentsOf))
+    const initialContents = await Promise.all(engines.map(contentsOf))
     const apiSockets = new Map<LanEngine, string>()
     for (const engine of engines.filter(({ kind }) => kind === 'current-containerd')) {
       apiSockets.set(engine, scope.use(await startEngine29Api(engine)).socket)
     }
-    const { logins: clientConfig } = registries
+    const { clientConfigDir: clientConfig } = registries
     const cluster = scope.use(new Cluster(net, { runtime: 'docker', clientConfig }))
     const startNode = async (engine: LanEngine): Promise<Machine> => {
       const dockerSocket = apiSockets.get(engine) ?? engine.socket
@@ -121,54 +124,56 @@ export class EngineFixture implements AsyncDisposable {
     const machines = [first, ...(await Promise.all(engines.slice(1).map(startNode)))]
     const sockets = scope.use(new NamespaceSockets(outside.prefix))
     const web = busyboxWeb(sockets, outsideAddress)
-    return new EngineFixture({ machines, web, dir, registries, kept }, scope.move())
+    return new EngineFixture({ machines, web, dir, registries, initialContents }, scope.move())
   }
 
-  /** Those outside of machines with engines. */
+  /** The test registries. Only a fixture with engines has them. */
   get registries(): Registries {
     assert.ok(this.#parts.registries)
     return this.#parts.registries
   }
 
-  /** Nothing is on any engine but what was there before its `meshd`: no container, volume, network. */
+  /**
+   * Asserts that each engine has only the containers, volumes and networks that it had at first.
+   */
   async assertNothingLeft(): Promise<void> {
     const engines = this.machines.map(({ engine }) => engine)
-    const now = engines.map((engine) => (engine === null ? [] : [contentsOf(engine)]))
-    assert.deepEqual(await Promise.all(now.flat()), this.#parts.kept)
+    const current = engines.map((engine) => (engine === null ? [] : [contentsOf(engine)]))
+    assert.deepEqual(await Promise.all(current.flat()), this.#parts.initialContents)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.#scope.disposeAsync()
   }
 
-  /** What a manager answers, without a program for every question. */
-  async ask<T>({ daemon }: Machine, question: (client: MeshClient) => Promise<T>): Promise<T> {
+  /** Calls a node's API directly, which is cheaper than spawning meshctl. */
+  async withClient<T>({ daemon }: Machine, action: (client: MeshClient) => Promise<T>): Promise<T> {
     using client = new MeshClient({ kind: 'unix', path: daemon.socketPath })
-    return await question(client)
+    return await action(client)
   }
 
-  /** From outside; closed with the stage at the latest. */
+  /** Connects from the external client. The socket is closed with the fixture at the latest. */
   connect({ daemon }: Machine, port: number): Promise<Socket> {
     return this.#parts.web.connect(daemon.address, port)
   }
 
-  /** Likewise, on a connection of its own. */
-  async visit(machine: Machine, port: number): Promise<Visit> {
-    const answer = await getOver(await this.connect(machine, port), {}, answerLimitMs)
-    return { status: answer.status, by: this.#parts.web.byWhom(answer) }
+  /** Sends one HTTP request from the external client, on a new connection. */
+  async get(machine: Machine, port: number): Promise<WebResponse> {
+    const response = await getOver(await this.connect(machine, port), {}, responseTimeoutMs)
+    return { status: response.status, task: this.#parts.web.taskOf(response) }
   }
 
-  /** Nobody listens there. */
+  /** Whether a connection to the port is refused. */
   async isRefused(machine: Machine, port: number): Promise<boolean> {
     try {
-      await this.visit(machine, port)
+      await this.get(machine, port)
       return false
     } catch (error) {
       return String(error).includes('ECONNREFUSED')
     }
   }
 
-  /** Ends the machine, its containers too, without a word. */
+  /** Kills the node's daemon, ingress, engine and containers without warning. */
   async cutPower({ daemon, engine }: Machine): Promise<void> {
     await Promise.all([daemon.killNode(), engine?.kill()])
   }
@@ -179,51 +184,51 @@ export class EngineFixture implements AsyncDisposable {
     await waitUntilUp(daemon)
   }
 
-  /** Ids of the service's containers there, as the engine itself lists them; sorted. */
-  async containers({ engine }: Machine, service: string, which: Which = 'running') {
+  /** Returns the sorted ids of the service's containers, as the machine's engine lists them. */
+  async containers({ engine }: Machine, service: string, filter: ContainerFilter = 'running') {
     assert.ok(engine)
     const label = [`com.docker.swarm.service.name=${service}`]
     const filters = encodeURIComponent(JSON.stringify({ label }))
-    const query = `all=${which === 'all'}&filters=${filters}`
-    const said = await new SwarmApi(engine.socket).call('GET', `/containers/json?${query}`)
-    return (JSON.parse(said) as { readonly Id: string }[]).map(({ Id }) => Id).toSorted()
+    const query = `all=${filter === 'all'}&filters=${filters}`
+    const body = await new SwarmApi(engine.socket).call('GET', `/containers/json?${query}`)
+    return (JSON.parse(body) as { readonly Id: string }[]).map(({ Id }) => Id).toSorted()
   }
 
   /**
-   * Visitors come to these machines all the time while something happens; they never try twice.
-   * Answers with those who were not served.
+   * Sends requests to `machines` continuously, without retries, while `action` runs. Returns the
+   * requests that failed.
    */
-  async amongVisitors(
+  async underLoad(
     port: number,
     machines: readonly Machine[],
-    happens: () => Promise<void>,
-  ): Promise<readonly Unserved[]> {
+    action: () => Promise<void>,
+  ): Promise<readonly FailedRequest[]> {
     const startedMs = performance.now()
-    const unserved: Unserved[] = []
-    let isOver = false
+    const failures: FailedRequest[] = []
+    let isDone = false
     let served = 0
-    const visitor = async (machine: Machine): Promise<void> => {
-      while (!isOver) {
+    const runClient = async (machine: Machine): Promise<void> => {
+      while (!isDone) {
         const atMs = performance.now() - startedMs
         try {
-          const { status } = await this.visit(machine, port)
+          const { status } = await this.get(machine, port)
           assert.equal(status, 200)
           served++
         } catch (error) {
-          unserved.push({ atMs, by: machine.name, because: String(error) })
+          failures.push({ atMs, node: machine.name, reason: String(error) })
         }
         await sleep(pauseMs)
       }
     }
-    const visitors = Promise.all(machines.map(visitor))
+    const clients = Promise.all(machines.map(runClient))
     try {
-      await happens()
+      await action()
     } finally {
-      isOver = true
-      await visitors
+      isDone = true
+      await clients
     }
-    assert.ok(served > 10, `only ${served} visitors were served`)
-    return unserved
+    assert.ok(served > 10, `only ${served} requests succeeded`)
+    return failures
   }
 }
 
@@ -234,44 +239,47 @@ async function startEngine29Api(engine: LanEngine): Promise<EngineApiDouble> {
   return EngineApiDouble.start(`${socket}.29`, { socket, maxMinor })
 }
 
-/** Much lighter than whoami, three of whose images would have to be made. */
-const busyboxWeb = (sockets: NamespaceSockets, from: string): Web => ({
-  words: ['busybox', 'sh', '-c', 'hostname >/tmp/index.html && exec httpd -f -p 80 -h /tmp'],
+/** Much cheaper than whoami, whose image would have to be built on three engines. */
+const busyboxWeb = (sockets: NamespaceSockets, from: string): WebWorkload => ({
+  command: ['busybox', 'sh', '-c', 'hostname >/tmp/index.html && exec httpd -f -p 80 -h /tmp'],
   connect: (host, port) => sockets.connect({ from, host, port }),
-  byWhom: ({ body }) => body.trim(),
+  taskOf: ({ body }) => body.trim(),
 })
 
-const whoami: Web = {
-  words: ['meshd/whoami'],
+const whoami: WebWorkload = {
+  command: ['meshd/whoami'],
   async connect(host, port) {
     const socket = connect({ host, port })
     await once(socket, 'connect')
     return socket
   },
-  byWhom: ({ fields: facts }) => facts['task'] ?? '',
+  taskOf: ({ fields: facts }) => facts['task'] ?? '',
 }
 
-export interface Unserved {
+/** A request that failed in `underLoad`. `atMs` counts from the start of the load. */
+export interface FailedRequest {
   readonly atMs: number
-  readonly by: string
-  readonly because: string
+  readonly node: string
+  readonly reason: string
 }
 
-/** What is on an engine, stopped containers too, each with when it was started and how often again. */
+/**
+ * Lists an engine's containers with their start time and restart count, its volumes and networks.
+ */
 async function contentsOf(engine: LanEngine): Promise<string> {
   const ids = (await engine.docker('ps', '-aq')).split('\n').filter((id) => id !== '')
   const format = '{{.Name}} {{.State.Status}} {{.State.StartedAt}} {{.RestartCount}}'
   return [
     ids.length === 0 ? '' : await engine.docker('inspect', '--format', format, ...ids),
     await engine.docker('volume', 'ls', '-q'),
-    // By name: the engine makes its own bridge anew whenever it starts.
-    // The task network stays for as long as the node is a member.
+    // Networks are compared by name, because the engine recreates its default bridge at each start.
+    // The task network is left out: it stays for as long as the node is a member.
     (await engine.docker('network', 'ls', '--format', '{{.Name}}')).replace(/^meshd-\w+\n/m, ''),
   ].join('\n')
 }
 
-/** Stopped ones and those never started, too, when it is `all`. */
-type Which = 'running' | 'all'
+/** `all` includes containers that have stopped or never started. */
+type ContainerFilter = 'running' | 'all'
 
 const named = (daemon: Daemon): Pick<Machine, 'name' | 'daemon'> => ({
   name: daemon.options.name,

@@ -4,7 +4,13 @@ import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { runProgram } from '../daemon.ts'
-import { endByPidFile, endProcess, endShims, importBusybox, whenReady } from './docker-engine.ts'
+import {
+  killByPidFile,
+  endProcess,
+  killShims,
+  importBusybox,
+  waitForDockerd,
+} from './docker-engine.ts'
 import { eventually } from '../eventually.ts'
 import type { LanHost } from '../namespaces.ts'
 
@@ -26,20 +32,21 @@ function findCurrentEngine(): Promise<string> {
   return currentEngineDir
 }
 
+/** Where and how a `LanEngine` runs. */
 export interface LanEngineOptions {
   readonly name: string
-  /** Where it runs; its network and its firewall's rules are that host's. */
+  /** The network namespace that the engine runs in, with its interfaces and firewall rules. */
   readonly host: LanHost
   readonly dir: string
-  /** What dockerd is told beside. */
+  /** Additional flags for dockerd. */
   readonly flags: readonly string[]
   /** Default: `system`. */
   readonly kind?: EngineKind
 }
 
 /**
- * A dockerd that takes its network namespace for a machine of its own, host name and mounts too.
- * Nothing of the machine's network is touched.
+ * A dockerd in separate network, UTS and mount namespaces, which stands in for another machine. It
+ * does not touch the real machine's network.
  */
 export class LanEngine {
   readonly name: string
@@ -47,7 +54,7 @@ export class LanEngine {
   readonly host: LanHost
   #kind: EngineKind
   readonly #options: LanEngineOptions
-  /** Keeps host name and mounts while the engine comes and goes. */
+  /** A process that keeps the UTS and mount namespaces alive across engine restarts. */
   #holder: ChildProcess | null = null
   #daemon: ChildProcess | null = null
 
@@ -66,48 +73,49 @@ export class LanEngine {
   async start(): Promise<void> {
     const { dir } = this.#options
     mkdirSync(dir, { recursive: true })
-    // Networks of a swarm put their state there, whatever --exec-root says.
+    // Swarm networks keep state in this directory, regardless of --exec-root.
     mkdirSync('/var/run/docker', { recursive: true })
-    if (this.#holder === null) await this.#hold()
+    if (this.#holder === null) await this.#createNamespaces()
     await this.#run()
     importBusybox({ dir, socket: this.socket, tag: 'busybox:latest' })
   }
 
-  /** The docker CLI against this engine. */
-  async docker(...words: string[]): Promise<string> {
+  /** Runs the docker CLI against this engine and returns its output. */
+  async docker(...argv: string[]): Promise<string> {
     const { code, stdout, stderr } = await runProgram('docker', [
       '-H',
       `unix://${this.socket}`,
-      ...words,
+      ...argv,
     ])
-    assert.equal(code, 0, `docker ${words.join(' ')}: ${stderr}`)
+    assert.equal(code, 0, `docker ${argv.join(' ')}: ${stderr}`)
     return stdout.trimEnd()
   }
 
-  /** As a power cut would end it, for the others; its containers are ended too. */
+  /** Simulates a power cut: kills dockerd and its containers. */
   async kill(): Promise<void> {
     if (this.#daemon !== null) await endProcess(this.#daemon, 'SIGKILL')
-    // Before containerd, which writes down that they are gone: else the next one looks for them.
-    endShims(this.#options.dir)
+    // Kill the shims before containerd, so that it records their exit. Otherwise the next
+    // containerd searches for them.
+    killShims(this.#options.dir)
     await sleep(500)
     await this.#end('SIGKILL')
   }
 
-  /** As a crash would end it: containers and their shims stay. */
+  /** Simulates a crash of dockerd. Containers and their shims keep running. */
   crash(): Promise<void> {
     return this.#end('SIGKILL')
   }
 
-  /** It answers nobody until `goOn`; its containers run. */
+  /** Suspends dockerd until `resume`. Its containers keep running. */
   hang(): void {
     this.#daemon?.kill('SIGSTOP')
   }
 
-  goOn(): void {
+  resume(): void {
     this.#daemon?.kill('SIGCONT')
   }
 
-  /** Docker's daemon was seen to hang when it starts after a crash: it gets a second try. */
+  /** Tries twice, because dockerd sometimes hangs when it starts after a crash. */
   async restart(): Promise<void> {
     try {
       await this.#run()
@@ -126,22 +134,22 @@ export class LanEngine {
 
   async stop(): Promise<void> {
     await this.#end('SIGTERM')
-    endShims(this.#options.dir)
+    killShims(this.#options.dir)
     if (this.#holder !== null) await endProcess(this.#holder, 'SIGKILL')
     this.#holder = null
   }
 
-  async #hold(): Promise<void> {
+  async #createNamespaces(): Promise<void> {
     const { host, name } = this.#options
     const script = `mount -t tmpfs tmpfs /var/run/docker && busybox hostname ${name} && echo held && exec busybox sleep 3600`
-    const words = [...host.prefix, 'unshare', '--mount', '--uts', 'sh', '-c', script]
-    const [file = '', ...args] = words
+    const argv = [...host.prefix, 'unshare', '--mount', '--uts', 'sh', '-c', script]
+    const [file = '', ...args] = argv
     const holder = spawn(file, args, { stdio: ['ignore', 'pipe', 'inherit'] })
     this.#holder = holder
-    let said = ''
-    holder.stdout.on('data', (part: Buffer) => (said += part.toString()))
+    let output = ''
+    holder.stdout.on('data', (part: Buffer) => (output += part.toString()))
     await eventually(() => {
-      assert.match(said, /held/)
+      assert.match(output, /held/)
       return Promise.resolve()
     }, 10_000)
   }
@@ -155,7 +163,7 @@ export class LanEngine {
     writeFileSync(join(dir, 'daemon.json'), JSON.stringify({ features }))
     const log = openSync(join(dir, 'dockerd.log'), 'a')
     rmSync(join(dir, 'docker.pid'), { force: true })
-    const inside = ['--target', String(this.#holder?.pid), '--mount', '--uts', '--net']
+    const namespaces = ['--target', String(this.#holder?.pid), '--mount', '--uts', '--net']
     const paths = [
       `--config-file=${join(dir, 'daemon.json')}`,
       `--host=unix://${this.socket}`,
@@ -163,16 +171,22 @@ export class LanEngine {
       `--exec-root=${join(dir, 'exec')}`,
       `--pidfile=${join(dir, 'docker.pid')}`,
     ]
-    const words = [...inside, 'dockerd', ...paths, '--ip-forward=false', '--userland-proxy=false']
-    this.#daemon = spawn('nsenter', [...words, ...flags], { env, stdio: ['ignore', log, log] })
+    const argv = [
+      ...namespaces,
+      'dockerd',
+      ...paths,
+      '--ip-forward=false',
+      '--userland-proxy=false',
+    ]
+    this.#daemon = spawn('nsenter', [...argv, ...flags], { env, stdio: ['ignore', log, log] })
     closeSync(log)
-    await whenReady(this.#daemon, this.socket, dir)
+    await waitForDockerd(this.#daemon, this.socket, dir)
   }
 
   async #end(signal: NodeJS.Signals): Promise<void> {
     if (this.#daemon !== null) await endProcess(this.#daemon, signal)
     this.#daemon = null
-    // Its containerd is nobody's child now, and the next dockerd could not use it.
-    endByPidFile(join(this.#options.dir, 'exec/containerd/containerd.pid'))
+    // Its containerd is orphaned now, and the next dockerd could not use it.
+    killByPidFile(join(this.#options.dir, 'exec/containerd/containerd.pid'))
   }
 }

@@ -1,63 +1,64 @@
 import assert from 'node:assert/strict'
-import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import which from 'which'
 import { runProgram } from '../daemon.ts'
 import { endProcess } from './docker-engine.ts'
 import { eventually } from '../eventually.ts'
 import type { LanHost } from '../namespaces.ts'
 
+/** Where the test registries run and store their files. */
 export interface RegistriesOptions {
-  /** Where they run, and at which address. */
   readonly on: LanHost
   readonly address: string
-  /** Holds their images and configuration, and docker's logins. */
+  /** Holds the images, the configuration files and the docker CLI's credentials. */
   readonly dir: string
 }
 
 const password = 'secret'
 const user = 'mesh'
-/** Of the password, by bcrypt. */
+/** The bcrypt hash of the password. */
 const hash = '$2b$05$xThVn/xYeDRB402yjiKMq.UKcFmdL5jX5yppGygwSHN6FXcvWHWbC'
 
-/** Registries of our own on one host of a Lan, for engines that trust it without TLS. */
+/** Image registries without TLS on one host of a `Lan`, each with a different behaviour. */
 export class Registries implements AsyncDisposable {
   readonly open: Registry
-  /** Comes and goes. */
+  /** Scenarios stop and restart this one. */
   readonly fragile: Registry
-  /** Has one account for everything; whoever comes without it is refused. */
-  readonly closed: Registry
-  /** Accepts connections, and never says a word. */
+  /** Requires a login for every request. */
+  readonly authenticated: Registry
+  /** Accepts connections and never responds. */
   readonly silent: Registry
   readonly password = password
-  /** A folder of docker's configuration with the login to the closed one. */
-  readonly logins: string
+  /** A docker configuration directory with the credentials for `authenticated`. */
+  readonly clientConfigDir: string
 
   constructor({ on, address, dir }: RegistriesOptions) {
-    const at = (port: number, isClosed = false): Registry => {
+    const at = (port: number, needsLogin = false): Registry => {
       const config = join(dir, `${port}.yml`)
-      const account = isClosed ? join(dir, 'accounts') : null
-      const words = ['docker-registry', 'serve', config]
-      const registry = new Registry(`${address}:${port}`, [...on.prefix, ...words], on)
+      const account = needsLogin ? join(dir, 'accounts') : null
+      const argv = ['docker-registry', 'serve', config]
+      const registry = new Registry(`${address}:${port}`, [...on.prefix, ...argv], on)
       writeFileSync(config, configOf(registry, join(dir, String(port)), account))
       return registry
     }
-    this.logins = join(dir, 'logins')
-    mkdirSync(this.logins, { recursive: true })
+    this.clientConfigDir = join(dir, 'logins')
+    mkdirSync(this.clientConfigDir, { recursive: true })
     this.open = at(5000)
     this.fragile = at(5001)
-    this.closed = at(5002, true)
+    this.authenticated = at(5002, true)
     const script = `require('net').createServer(() => {}).listen(5003, '${address}')`
     const silent = [...on.prefix, process.execPath, '-e', script]
     this.silent = new Registry(`${address}:5003`, silent, on)
     writeFileSync(join(dir, 'accounts'), `${user}:${hash}\n`)
     const auth = Buffer.from(`${user}:${password}`).toString('base64')
-    const auths = { [this.closed.host]: { auth } }
-    writeFileSync(join(this.logins, 'config.json'), JSON.stringify({ auths }))
+    const auths = { [this.authenticated.host]: { auth } }
+    writeFileSync(join(this.clientConfigDir, 'config.json'), JSON.stringify({ auths }))
   }
 
   get #all(): readonly Registry[] {
-    return [this.open, this.fragile, this.closed, this.silent]
+    return [this.open, this.fragile, this.authenticated, this.silent]
   }
 
   async start(): Promise<void> {
@@ -69,30 +70,31 @@ export class Registries implements AsyncDisposable {
   }
 }
 
-/** What curl ends with when nobody listens. */
-const refused = 7
+/** curl's exit code for a failed connection. */
+const curlConnectFailed = 7
 
+/** One registry process. */
 export class Registry {
-  /** With its port, as images begin. */
+  /** `address:port`, the prefix of its image names. */
   readonly host: string
-  readonly #words: readonly string[]
+  readonly #argv: readonly string[]
   readonly #on: LanHost
   #child: ChildProcess | null = null
 
-  constructor(host: string, words: readonly string[], on: LanHost) {
+  constructor(host: string, argv: readonly string[], on: LanHost) {
     this.host = host
-    this.#words = words
+    this.#argv = argv
     this.#on = on
   }
 
   async start(): Promise<void> {
-    const [file = '', ...args] = this.#words
+    const [file = '', ...args] = this.#argv
     this.#child = spawn(file, args, { stdio: 'ignore' })
-    const asked = ['curl', '-s', '--max-time', '0.5', '-o', '/dev/null', `http://${this.host}/v2/`]
-    const [program = '', ...words] = [...this.#on.prefix, ...asked]
+    const curl = ['curl', '-s', '--max-time', '0.5', '-o', '/dev/null', `http://${this.host}/v2/`]
+    const [program = '', ...argv] = [...this.#on.prefix, ...curl]
     await eventually(async () => {
-      const { code } = await runProgram(program, words)
-      assert.notEqual(code, refused, `${this.host} does not listen`)
+      const { code } = await runProgram(program, argv)
+      assert.notEqual(code, curlConnectFailed, `${this.host} does not listen`)
     })
   }
 
@@ -112,16 +114,8 @@ function configOf({ host }: Registry, images: string, accounts: string | null): 
   return `${lines.join('\n')}\n`
 }
 
-/** Why there can be no registry here; null when there can. */
+/** Returns why no registry can run on this machine, or null if one can. */
 export function registryUnavailable(): string | null {
-  return isInstalled() ? null : 'there is no docker-registry on the PATH'
-}
-
-function isInstalled(): boolean {
-  try {
-    execFileSync('docker-registry', ['--version'], { stdio: 'ignore' })
-    return true
-  } catch {
-    return false
-  }
+  const isInstalled = which.sync('docker-registry', { nothrow: true }) !== null
+  return isInstalled ? null : 'there is no docker-registry on the PATH'
 }

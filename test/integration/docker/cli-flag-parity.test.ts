@@ -7,7 +7,7 @@ import { after, before, describe, test } from 'node:test'
 import { meshctl } from '../../support/fakes/fake-io.ts'
 import { RecordedApi } from '../../support/recorded-api.ts'
 
-/** Why docker's own CLI cannot be asked; with MESH_REQUIRE_DOCKER=1 it has to be there. */
+/** Returns the reason to skip, or false. With MESH_REQUIRE_DOCKER=1 a missing CLI is a failure. */
 function cliMissing(): string | false {
   if (spawnSync('docker', ['--version']).error === undefined) return false
   assert.notEqual(process.env['MESH_REQUIRE_DOCKER'], '1', "docker's CLI is required")
@@ -19,7 +19,7 @@ const envFile = join(dir, 'env')
 writeFileSync(envFile, '# words\n\nA=1\nHERE\nB=x y\nNOWHERE\n')
 const env = { HERE: 'a value' }
 
-/** A service with something of everything, its lists in the order in which docker leaves them. */
+/** A service that sets most fields. Its lists are in the order that the docker CLI produces. */
 const full = {
   Name: 'web',
   Labels: { a: '1', b: '2' },
@@ -83,8 +83,8 @@ const full = {
   },
 }
 
-const unhealthy = structuredClone(full) as Record<string, unknown>
-Object.assign((unhealthy['TaskTemplate'] as typeof full.TaskTemplate).ContainerSpec, {
+const healthDisabled = structuredClone(full) as Record<string, unknown>
+Object.assign((healthDisabled['TaskTemplate'] as typeof full.TaskTemplate).ContainerSpec, {
   Healthcheck: { Test: ['NONE'] },
 })
 
@@ -94,7 +94,7 @@ const bare = {
   Mode: { Replicated: { Replicas: 1 } },
 }
 
-/** Flags of `service create`, each line on its own. */
+/** Flags of `service create`. Each line is one test. */
 const creations: readonly string[] = [
   '--name web',
   '--mode global',
@@ -136,7 +136,7 @@ const creations: readonly string[] = [
   '--rollback-delay 1s --rollback-failure-action continue --rollback-max-failure-ratio 0.5',
 ]
 
-/** Flags of `service update` for a service with something of everything. */
+/** Flags of `service update`, applied to `full`. */
 const updates: readonly string[] = [
   '--image img:2',
   '--image img',
@@ -181,7 +181,7 @@ const updates: readonly string[] = [
   '--stop-grace-period 0s --stop-signal SIGTERM --oom-score-adj -3',
   '--user other --workdir /x --hostname y --isolation default --endpoint-mode vip',
   '--replicas 0 --replicas-max-per-node 0 --force',
-  // What is added and removed at once.
+  // The same item is added and removed in one command.
   '--container-label-add d=4 --container-label-rm d',
   '--sysctl-add net.d=4 --sysctl-rm net.d',
   '--ulimit-add nproc=4 --ulimit-rm nproc',
@@ -192,8 +192,8 @@ const updates: readonly string[] = [
   '--publish-add 9090:81 --publish-rm 81',
 ]
 
-/** Lines whose words hold spaces, or nothing. */
-const spelt: readonly (readonly string[])[] = [
+/** Updates with arguments that contain spaces or are empty. */
+const quotedUpdates: readonly (readonly string[])[] = [
   ['--args', 'sh -c \'a "b"\' "c d\\"" e\\ f', '--entrypoint', 'sh -c "a b"'],
   ['--args', '', '--entrypoint', ''],
   ['--hostname', '', '--user', '', '--workdir', '', '--stop-signal', ''],
@@ -201,8 +201,8 @@ const spelt: readonly (readonly string[])[] = [
   ['--health-cmd', ''],
 ]
 
-/** For a service of which nothing else is said: docker's defaults fill in around them. */
-const firsts: readonly string[] = [
+/** Updates of `bare`, where the CLI has to fill in defaults around the flags. */
+const bareUpdates: readonly string[] = [
   '--restart-delay 1s',
   '--update-delay 1s',
   '--rollback-order start-first --update-order start-first',
@@ -214,7 +214,7 @@ const firsts: readonly string[] = [
 ]
 
 describe(
-  "meshctl makes of flags what docker's own CLI makes of them",
+  'meshctl builds the same spec from flags as the docker CLI',
   { skip: cliMissing() },
   () => {
     let api: RecordedApi
@@ -227,60 +227,76 @@ describe(
       rmSync(dir, { recursive: true })
     })
 
-    async function asDocker(spec: unknown, words: readonly string[]): Promise<void> {
+    async function assertSameSpec(spec: unknown, args: readonly string[]): Promise<void> {
       api.spec = spec
-      const said = await docker(words)
-      const { code, err } = await meshctl(api.socketPath, words, { env })
+      const expected = await docker(args)
+      const { code, err } = await meshctl(api.socketPath, args, { env })
       assert.equal(code, 0, err)
-      assert.deepEqual(meaningOf(lastOf(api)), meaningOf(said))
+      assert.deepEqual(normalize(takePostedSpec(api)), normalize(expected))
     }
 
-    function docker(words: readonly string[]): Promise<unknown> {
+    function docker(args: readonly string[]): Promise<unknown> {
       const options = { env: { ...process.env, ...env } }
       return new Promise((resolve, reject) => {
-        execFile('docker', ['-H', `unix://${api.socketPath}`, ...words], options, (error) =>
-          error === null ? resolve(lastOf(api)) : reject(error),
+        execFile('docker', ['-H', `unix://${api.socketPath}`, ...args], options, (error) =>
+          error === null ? resolve(takePostedSpec(api)) : reject(error),
         )
       })
     }
 
-    const asked = ['-d', '--no-resolve-image']
+    const commonFlags = ['-d', '--no-resolve-image']
     for (const flags of creations) {
       test(`create ${flags.replace(dir, '')}`, () =>
-        asDocker({}, ['service', 'create', ...asked, ...flags.split(' '), 'img', 'cmd', '-x']))
+        assertSameSpec({}, [
+          'service',
+          'create',
+          ...commonFlags,
+          ...flags.split(' '),
+          'img',
+          'cmd',
+          '-x',
+        ]))
     }
     const change = (spec: unknown, flags: readonly string[]) =>
-      asDocker(spec, ['service', 'update', ...asked, ...flags, 'web'])
+      assertSameSpec(spec, ['service', 'update', ...commonFlags, ...flags, 'web'])
     for (const flags of updates) test(`update ${flags}`, () => change(full, flags.split(' ')))
-    for (const flags of spelt) test(`update ${flags.join(' ')}`, () => change(full, flags))
-    for (const flags of firsts) test(`first ${flags}`, () => change(bare, flags.split(' ')))
-    test('a check that was off', () => change(unhealthy, ['--health-interval', '5s']))
+    for (const flags of quotedUpdates) test(`update ${flags.join(' ')}`, () => change(full, flags))
+    for (const flags of bareUpdates)
+      test(`update a minimal service ${flags}`, () => change(bare, flags.split(' ')))
+    test('update a service whose health check is disabled', () =>
+      change(healthDisabled, ['--health-interval', '5s']))
   },
 )
 
-/** The spec that a client has posted last, and nothing is left. */
-function lastOf(api: RecordedApi): unknown {
+/** Returns the spec that was just posted, and clears the record. */
+function takePostedSpec(api: RecordedApi): unknown {
   const [posted] = api.posted.splice(0)
   return posted?.body
 }
 
-/** Zeros of these are something that is said. */
-const pointers = new Set(['Replicas', 'MaxAttempts', 'Delay', 'StopGracePeriod', 'Parallelism'])
+/** Fields for which zero differs from absent. */
+const pointerFields = new Set([
+  'Replicas',
+  'MaxAttempts',
+  'Delay',
+  'StopGracePeriod',
+  'Parallelism',
+])
 
-/** Without what Go's zero values say nothing by; variables in any order, as docker leaves them. */
-function meaningOf(value: unknown, name = ''): unknown {
+/** Drops Go's zero values, and sorts the lists whose order the docker CLI does not keep. */
+function normalize(value: unknown, name = ''): unknown {
   if (Array.isArray(value)) {
     if (name === 'Env') return (value as string[]).toSorted()
     // Docker's CLI keeps the ports of ranges in a map, in no order.
-    if (name === 'Ports') return value.map((port) => JSON.stringify(meaningOf(port))).toSorted()
-    return value.map((item) => meaningOf(item))
+    if (name === 'Ports') return value.map((port) => JSON.stringify(normalize(port))).toSorted()
+    return value.map((item) => normalize(item))
   }
   if (typeof value !== 'object' || value === null) return value
-  const entries = Object.entries(value).map(([key, part]) => [key, meaningOf(part, key)] as const)
+  const entries = Object.entries(value).map(([key, part]) => [key, normalize(part, key)] as const)
   return Object.fromEntries(
     entries.filter(([key, part]) => {
       const isEmpty = typeof part === 'object' && part !== null && Object.keys(part).length === 0
-      const isZero = part === 0 && !pointers.has(key)
+      const isZero = part === 0 && !pointerFields.has(key)
       return !isEmpty && !isZero && part !== false && part !== '' && part !== null
     }),
   )

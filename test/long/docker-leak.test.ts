@@ -18,10 +18,10 @@ import { eventually } from '../support/eventually.ts'
 import { containerRequest } from '../src/containers/container-request.ts'
 
 const image = 'busybox:latest'
-/** All of them: MESH_LEAK_ROUNDS=1000. */
+/** Set MESH_LEAK_ROUNDS=1000 for a thorough run. */
 const rounds = Number(process.env['MESH_LEAK_ROUNDS'] ?? 50)
-const together = 4
-/** What a run of any length may leave behind in this process: caches, compiled code. */
+const concurrency = 4
+/** Growth that is tolerated for any number of rounds, such as caches and compiled code. */
 const slackBytes = 8 * 2 ** 20
 const slackFiles = 8
 
@@ -33,12 +33,12 @@ function heapBytes(): number {
   return process.memoryUsage().heapUsed
 }
 
-describe('containers that come and go', { skip: dockerUnavailable() ?? false }, () => {
+describe('repeated container life cycles', { skip: dockerUnavailable() ?? false }, () => {
   let dockerd: DockerEngineHandle
   let engine: DockerEngine
   let bridge = ''
   const warnings: string[] = []
-  const warned = ({ message }: Error): void => void warnings.push(message)
+  const onWarning = ({ message }: Error): void => void warnings.push(message)
 
   before(async () => {
     dockerd = await startDockerEngine({
@@ -50,16 +50,16 @@ describe('containers that come and go', { skip: dockerUnavailable() ?? false }, 
       { socketPath: dockerd.socket, cluster: 'cluster-1', node: 'node-1' },
       dockerEngineDeps(systemClock),
     )
-    // Of listeners that pile up on one emitter or signal.
-    process.on('warning', warned)
+    // Catches MaxListenersExceededWarning, the sign of a listener leak.
+    process.on('warning', onWarning)
   })
   after(async () => {
-    process.off('warning', warned)
+    process.off('warning', onWarning)
     await engine?.close()
     await dockerd?.stop()
   })
 
-  /** A life as the agent leads it: pulled, watched, read, ended one way or another, removed. */
+  /** One life cycle as the agent drives it: create, start, stop or exit, read the log, remove. */
   async function round(number: number): Promise<void> {
     const script = number % 2 === 0 ? 'echo up; exec sleep 60' : 'echo no >&2; exit 3'
     const request = containerRequest(`r${number}`, {
@@ -67,13 +67,13 @@ describe('containers that come and go', { skip: dockerUnavailable() ?? false }, 
       args: ['sh', '-c', script],
       settings: { Mounts: [{ Type: 'volume', Target: '/data' }] },
     })
-    const { promise: heard, resolve } = Promise.withResolvers<void>()
+    const { promise: notified, resolve } = Promise.withResolvers<void>()
     const { id } = await engine.create(request)
-    const unwatch = engine.watch((happened) => {
-      if (happened === id) resolve()
+    const unwatch = engine.watch((eventId) => {
+      if (eventId === id) resolve()
     })
     await engine.start(id)
-    await heard
+    await notified
     unwatch()
     const mustStop = number % 2 === 0
     if (mustStop) await engine.stop(id, { signal: 'SIGKILL', graceMs: 5_000 })
@@ -89,44 +89,46 @@ describe('containers that come and go', { skip: dockerUnavailable() ?? false }, 
 
   async function run(count: number, first: number): Promise<void> {
     let next = first
-    const lane = async (): Promise<void> => {
+    const worker = async (): Promise<void> => {
       while (next < first + count) await round(next++)
     }
-    await Promise.all(Array.from({ length: together }, lane))
+    await Promise.all(Array.from({ length: concurrency }, worker))
   }
 
-  const left = (): unknown => ({
+  const snapshot = (): unknown => ({
     containers: dockerd.docker('ps', '-aq'),
     volumes: dockerd.docker('volume', 'ls', '-q'),
     networks: dockerd.docker('network', 'ls', '-q'),
     images: dockerd.docker('image', 'ls', '-aq'),
-    // Not of /sys, which tells of the network namespace that it was mounted in.
+    // Not read from /sys, which shows the network namespace that it was mounted in.
     interfaces: execFileSync('ip', ['-o', 'link', 'show', 'master', bridge], { encoding: 'utf8' }),
   })
 
-  test(`nothing is left of ${rounds} of them`, async (t) => {
+  test(`${rounds} containers leak no memory, descriptors or Docker objects`, async (t) => {
     // The first container creates the task network, which stays.
     await round(0)
     bridge = `br-${dockerd.docker('network', 'ls', '-q', '-f', 'name=meshd-')}`
-    const atFirst = left()
-    assert.partialDeepStrictEqual(atFirst, { containers: '', volumes: '', interfaces: '' })
-    await run(2 * together, 1)
+    const initial = snapshot()
+    assert.partialDeepStrictEqual(initial, { containers: '', volumes: '', interfaces: '' })
+    await run(2 * concurrency, 1)
     const before = {
       heap: heapBytes(),
       own: filesOf('self'),
       its: filesOf(dockerd.pid),
     }
     await run(rounds, 1000)
-    await eventually(() => assert.deepEqual(left(), atFirst))
+    await eventually(() => assert.deepEqual(snapshot(), initial))
     assert.deepEqual(await engine.list(), [])
     const grown = heapBytes() - before.heap
-    const own = filesOf('self') - before.own
-    const its = filesOf(dockerd.pid) - before.its
+    const ourFiles = filesOf('self') - before.own
+    const engineFiles = filesOf(dockerd.pid) - before.its
     const kib = Math.round(grown / 1024)
-    t.diagnostic(`${rounds} rounds: heap ${kib} KiB, files ${own}, of the engine ${its}`)
-    assert.ok(grown < slackBytes, `${kib} KiB of heap more`)
-    assert.ok(own <= slackFiles, `${own} open files more`)
-    assert.ok(its <= slackFiles, `${its} open files of the engine more`)
+    t.diagnostic(
+      `${rounds} rounds: heap ${kib} KiB, files ${ourFiles}, of the engine ${engineFiles}`,
+    )
+    assert.ok(grown < slackBytes, `the heap grew by ${kib} KiB`)
+    assert.ok(ourFiles <= slackFiles, `${ourFiles} more open files`)
+    assert.ok(engineFiles <= slackFiles, `${engineFiles} more open files in the engine`)
     assert.deepEqual(warnings, [])
   })
 })

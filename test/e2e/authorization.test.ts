@@ -23,47 +23,47 @@ import {
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 
-const isReady = async (asked: Daemon, name: string): Promise<boolean> => {
-  const lines = await ok(asked, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
+const isReady = async (manager: Daemon, name: string): Promise<boolean> => {
+  const lines = await ok(manager, 'node', 'ls', '--format', '{{.Hostname}} {{.Status}}')
   return lines.split('\n').includes(`${name} Ready`)
 }
 
-/** Asks until it is told to end; every fault is kept. */
-async function askAll(nodes: readonly Daemon[], signal: AbortSignal): Promise<string[]> {
-  const ask = async ({ address }: Daemon): Promise<string[]> => {
-    const faults: string[] = []
-    let answers = 0
+/** Sends requests to each node until `signal` aborts, and returns the failures. */
+async function sendRequests(nodes: readonly Daemon[], signal: AbortSignal): Promise<string[]> {
+  const runClient = async ({ address }: Daemon): Promise<string[]> => {
+    const failures: string[] = []
+    let successes = 0
     while (!signal.aborted) {
       const status = await get(`http://${address}:8080/`).then(
-        (answer) => answer.status,
+        (response) => response.status,
         (error: unknown) => String(error),
       )
-      if (status === 200) answers++
-      else faults.push(`${address}: ${status}`)
+      if (status === 200) successes++
+      else failures.push(`${address}: ${status}`)
       await new Promise((resolve) => setTimeout(resolve, 30))
     }
-    return answers < 50 ? [...faults, `${address}: only ${answers} answers`] : faults
+    return successes < 50 ? [...failures, `${address}: only ${successes} responses`] : failures
   }
-  return (await Promise.all(nodes.map(ask))).flat()
+  return (await Promise.all(nodes.map(runClient))).flat()
 }
 
-/** The one that begins with a cell for managers. */
+/** Returns the rows of the Markdown table whose first column is for managers. */
 const tableIn = (text: string): string[] =>
   (/^\| +\| manager[^]*?\n(?=\n)/m.exec(text)?.[0] ?? '').trim().split('\n')
 
-/** Without what the formatter adds. */
+/** Removes the padding that the formatter adds. */
 const unpadded = (line: string): string => line.replace(/ +/g, ' ').replace(/-{3,}/g, '---')
 
 const keyLine = (pem: string): string => pem.split('\n')[3] ?? ''
 
-test('the CA is replaced by one of openssl under traffic, through a crash, with a node away', async () => {
+test('rotates to an external CA under load despite a crash, and enforces the documented access table', async () => {
   await using cluster = new Cluster()
   const [n1, n2, n3] = await cluster.startNodes('manager', 'worker', 'worker')
   const before = await ok(n1, 'swarm', 'ca')
   const oldLine = await joinLine(n1, 'worker')
-  // Not on n1: a process ends with its daemon, which is killed below, and resets whom it answers.
-  const elsewhere = 'service create --name web --constraint node.role==worker --replicas 4'
-  await ok(n1, ...elsewhere.split(' '), '-p', '8080:80', 'meshd/whoami')
+  // Not on n1: its daemon is killed below, and a process task would die with it and reset clients.
+  const onWorkers = 'service create --name web --constraint node.role==worker --replicas 4'
+  await ok(n1, ...onWorkers.split(' '), '-p', '8080:80', 'meshd/whoami')
   await n3.killNode()
   await waitUntil('n3 is down', 20_000, async () => !(await isReady(n1, 'n3')))
   await waitUntil('its tasks run elsewhere', 40_000, async () => {
@@ -72,32 +72,32 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
   })
 
   const [certFile, keyFile] = [join(cluster.dir, 'ca.pem'), join(cluster.dir, 'ca.key')]
-  const make =
+  const opensslArgs =
     'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ours -days 99'
-  execFileSync('openssl', [...make.split(' '), '-keyout', keyFile, '-out', certFile], {
+  execFileSync('openssl', [...opensslArgs.split(' '), '-keyout', keyFile, '-out', certFile], {
     stdio: 'ignore',
   })
-  const over = new AbortController()
-  const traffic = askAll([n1, n2], over.signal)
-  const given = ['--rotate', '--ca-cert', certFile, '--ca-key', keyFile]
-  await ok(n1, 'swarm', 'ca', '--detach', ...given)
+  const stopTraffic = new AbortController()
+  const traffic = sendRequests([n1, n2], stopTraffic.signal)
+  const rotateFlags = ['--rotate', '--ca-cert', certFile, '--ca-key', keyFile]
+  await ok(n1, 'swarm', 'ca', '--detach', ...rotateFlags)
   const second = await n1.meshctl('swarm', 'ca', '--rotate')
   assert.match(second.stderr, /already in progress/)
-  // The ingress goes on; the next daemon goes on with the rotation.
+  // The ingress keeps serving, and the next daemon continues the rotation.
   await n1.killDaemon()
   n1.start()
   await waitUntilUp(n1)
-  await waitUntil('it ends although a node is down', 90_000, async () => {
+  await waitUntil('the rotation completes although a node is down', 90_000, async () => {
     return (await ok(n1, 'swarm', 'ca')) === readFileSync(certFile, 'utf8').trim()
   })
   await new Promise((resolve) => setTimeout(resolve, 2000))
-  over.abort()
+  stopTraffic.abort()
   assert.deepEqual(await traffic, [])
 
   n3.start()
   await waitUntilUp(n3)
   await waitUntil('n3 is back with a new certificate', 60_000, () => isReady(n1, 'n3'))
-  await waitUntil('it is in the routes of all', 20_000, async () => {
+  await waitUntil('n3 serves the published port', 20_000, async () => {
     const { status } = await get(`http://${n3.address}:8080/`)
     return status === 200
   })
@@ -108,15 +108,17 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
   assert.notEqual(late.exitCode, 0)
   assert.match(late.log(), /the token is for another cluster/)
   const n5 = await cluster.startNode('worker')
-  await waitUntil('who has the new token is in', 20_000, () => isReady(n1, n5.options.name))
+  await waitUntil('a node with the new token has joined', 20_000, () =>
+    isReady(n1, n5.options.name),
+  )
 
   const removed = memberOf(n5)
   const held = await holdConnections(n3, removed.identity)
   assert.equal(await Promise.race([...held, Promise.resolve('all open')]), 'all open')
   await ok(n1, 'node', 'rm', '--force', n5.options.name)
   const removedMs = performance.now()
-  const patience = new Promise((resolve) => setTimeout(resolve, 5000, 'still open'))
-  assert.notEqual(await Promise.race([Promise.all(held), patience]), 'still open')
+  const timeout = new Promise((resolve) => setTimeout(resolve, 5000, 'still open'))
+  assert.notEqual(await Promise.race([Promise.all(held), timeout]), 'still open')
   const heldMs = Math.round(performance.now() - removedMs)
   console.log(`the open connections of a removed node ended after ${heldMs} ms`)
   await n5.exited()
@@ -141,14 +143,14 @@ test('the CA is replaced by one of openssl under traffic, through a crash, with 
     assert.deepEqual(reply && decodeProposeReply(reply), { kind: 'not-leader' }, `of a ${name}`)
   }
 
-  // Only to a terminal docker shows how far it has got.
+  // The docker CLI shows the rotation's progress only on a terminal.
   const command = `docker -H unix://${n1.socketPath} swarm ca --rotate`
-  const { stdout: shown } = await runProgram('script', ['-qec', command, '/dev/null'])
-  assert.match(shown, /desired root digest: sha256:/)
-  assert.match(shown, /rotated TLS certificates:[^\n]*3\/3 nodes/)
-  assert.match(shown, /rotated CA certificates:[^\n]*3\/3 nodes/)
+  const { stdout: progress } = await runProgram('script', ['-qec', command, '/dev/null'])
+  assert.match(progress, /desired root digest: sha256:/)
+  assert.match(progress, /rotated TLS certificates:[^\n]*3\/3 nodes/)
+  assert.match(progress, /rotated CA certificates:[^\n]*3\/3 nodes/)
   const printed = await ok(n1, 'swarm', 'ca')
-  assert.ok(shown.replaceAll('\r', '').trim().endsWith(printed) && printed !== before)
+  assert.ok(progress.replaceAll('\r', '').trim().endsWith(printed) && printed !== before)
   const described = await n1.docker('node', 'inspect', '--pretty', 'n2')
   assert.ok(described.stdout.includes(printed), 'docker shows the root that n2 trusts')
   const secret = keyLine(readFileSync(keyFile, 'utf8'))

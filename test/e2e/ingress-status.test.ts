@@ -8,7 +8,7 @@ import { get } from '../support/http.ts'
 const port = 18053
 const url = (daemon: Daemon): string => `http://${daemon.address}:${port}/`
 
-interface Line {
+interface IngressRow {
   readonly Node: string
   readonly Port: string
   readonly Mode: string
@@ -19,14 +19,14 @@ interface Line {
   readonly Warnings: string
 }
 
-async function listIngress(daemon: Daemon): Promise<Line[]> {
+async function listIngress(daemon: Daemon): Promise<IngressRow[]> {
   const { code, stdout, stderr } = await daemon.meshctl('ingress', 'ls', '--format', 'json')
   assert.equal(code, 0, stderr)
   const lines = stdout.split('\n').filter((line) => line !== '')
-  return lines.map((line) => JSON.parse(line) as Line)
+  return lines.map((line) => JSON.parse(line) as IngressRow)
 }
 
-const lineOf = async (daemon: Daemon, node: string): Promise<Line | undefined> =>
+const rowOf = async (daemon: Daemon, node: string): Promise<IngressRow | undefined> =>
   (await listIngress(daemon)).find((line) => line.Node === node)
 
 async function scrape(daemon: Daemon): Promise<Map<string, number>> {
@@ -41,14 +41,14 @@ async function scrape(daemon: Daemon): Promise<Map<string, number>> {
   )
 }
 
-describe('what is seen of the ingress, on a manager and two workers', () => {
+describe('ingress status, metrics and access log, on a manager and two workers', () => {
   const cluster = new Cluster('127.0.53')
   const nodes: Daemon[] = []
   const at = (index: number): Daemon => nodes[index] as Daemon
   let squatter: Server
 
   before(async () => {
-    // Before the last worker wants it, another program has the port there.
+    // Another program binds the port on the last worker before the ingress can.
     squatter = createServer((socket) => socket.destroy()).listen(port, '127.0.53.3')
     await cluster.startNode('manager')
     await cluster.startNode('worker', { flags: ['--metrics-addr', '127.0.53.2:9323'] })
@@ -62,7 +62,7 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
     )
     assert.equal(created.code, 0, created.stderr)
     for (const node of [at(0), at(1)]) {
-      await waitUntil(`${node.address} answers`, 20_000, async () => {
+      await waitUntil(`${node.address} responds`, 20_000, async () => {
         return (await get(url(node))).status === 200
       })
     }
@@ -72,57 +72,57 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
     await cluster[Symbol.asyncDispose]()
   })
 
-  test('every port on every node is listed, and one that another program has is warned of', async () => {
+  test('ingress ls lists each port on each node, and warns of a port conflict', async () => {
     await waitUntil('n3 warns', 30_000, async () => {
-      const warnings = (await lineOf(at(0), 'n3'))?.Warnings ?? ''
+      const warnings = (await rowOf(at(0), 'n3'))?.Warnings ?? ''
       return /^another program listens at 127\.0\.53\.3 \(try: [^;]+\)$/.test(warnings)
     })
     await waitUntil('both tasks are ready', 30_000, async () => {
       return (await listIngress(at(0))).every(({ Tasks }) => Tasks === '2')
     })
-    // Each ingress tells where it listens once a second, by a clock of its own.
-    await waitUntil('the others have told', 5000, async () => {
+    // Each ingress reports its listeners once a second, on an independent timer.
+    await waitUntil('the other nodes report the port as bound', 5000, async () => {
       return (await listIngress(at(0))).filter(({ Bound }) => Bound === 'yes').length >= 2
     })
-    const told = (await listIngress(at(0))).map((line) => [
+    const rows = (await listIngress(at(0))).map((line) => [
       ...[line.Node, line.Port, line.Mode, line.Service, line.Bound, line.Listening],
     ])
-    assert.deepEqual(told, [
+    assert.deepEqual(rows, [
       ['n1', `${port}/tcp`, 'http', 'web', 'yes', '127.0.53.1'],
       ['n2', `${port}/tcp`, 'http', 'web', 'yes', '127.0.53.2'],
       ['n3', `${port}/tcp`, 'http', 'web', 'no', ''],
     ])
     squatter.close()
-    await waitUntil('n3 has it', 30_000, async () => {
-      const line = await lineOf(at(0), 'n3')
+    await waitUntil('n3 has bound the port', 30_000, async () => {
+      const line = await rowOf(at(0), 'n3')
       return line?.Bound === 'yes' && line.Warnings === ''
     })
-    await waitUntil('n3 answers', 20_000, async () => (await get(url(at(2)))).status === 200)
+    await waitUntil('n3 responds', 20_000, async () => (await get(url(at(2)))).status === 200)
   })
 
-  test('a worker says who lists them', async () => {
+  test('ingress ls on a worker fails with the address of a manager', async () => {
     const { code, stderr } = await at(1).meshctl('ingress', 'ls')
     assert.notEqual(code, 0)
     assert.match(stderr, /127\.0\.53\.1:2377/)
   })
 
-  test('metrics of every node, workers too, count what came in there and what ran there', async () => {
+  test('the metrics of each node count its requests, task connections and tunnels', async () => {
     const entry = `{service="web",port="${port}",protocol="tcp"}`
     for (const node of nodes) {
       const before = (await scrape(node)).get(`meshd_http_requests_total${entry}`) ?? 0
-      for (let asked = 0; asked < 10; asked++) assert.equal((await get(url(node))).status, 200)
-      // Whatever `before` had not heard of yet was asked earlier than these ten.
+      for (let sent = 0; sent < 10; sent++) assert.equal((await get(url(node))).status, 200)
+      // Counters lag, so `before` may miss earlier requests and the result may be higher.
       await waitUntil(`${node.address} counts`, 20_000, async () => {
         const now = await scrape(node)
         return (now.get(`meshd_http_requests_total${entry}`) ?? 0) >= before + 10
       })
     }
     const all = await Promise.all(nodes.map((node) => scrape(node)))
-    const ran = all.flatMap((series) =>
+    const taskSeries = all.flatMap((series) =>
       [...series].filter(([name]) => name.startsWith('meshd_task_connections_total{service="web"')),
     )
-    assert.equal(ran.length, 2)
-    for (const [name, connections] of ran) assert.ok(connections > 0, name)
+    assert.equal(taskSeries.length, 2)
+    for (const [name, connections] of taskSeries) assert.ok(connections > 0, name)
     assert.equal(all[0]?.get('meshd_raft_is_leader'), 1)
     for (const series of all) {
       const up = [...series].filter(([name]) => name.startsWith('meshd_tunnel_up{'))
@@ -133,33 +133,35 @@ describe('what is seen of the ingress, on a manager and two workers', () => {
     }
   })
 
-  test('Prometheus reads them where a node was told to serve them, and nothing else', async () => {
+  test('--metrics-addr serves /metrics and nothing else', async () => {
     const { status, body } = await get('http://127.0.53.2:9323/metrics')
     assert.equal(status, 200)
     assert.match(body, /^# TYPE meshd_http_requests_total counter$/m)
     assert.equal((await get('http://127.0.53.2:9323/info')).status, 404)
   })
 
-  test('the access log tells every request that came in at its node, without the query', async () => {
-    const paths = Array.from({ length: 30 }, (_, number) => `${url(at(1))}told/${number}`)
+  test('the access log has every request that entered at its node, without the query', async () => {
+    const paths = Array.from({ length: 30 }, (_, number) => `${url(at(1))}logged/${number}`)
     for (const path of paths) assert.equal((await get(`${path}?token=hidden`)).status, 200)
-    await waitUntil('all are told', 20_000, () => {
+    await waitUntil('all requests are logged', 20_000, () => {
       const lines = at(1)
         .log()
         .split('\n')
-        .filter((line) => line.includes('/told/'))
-      const told = lines.map((line) => JSON.parse(line) as Record<string, unknown>)
-      const seen = new Set(told.map(({ path }) => path))
-      return told.length === 30 && seen.size === 30 && told.every(({ area }) => area === 'access')
+        .filter((line) => line.includes('/logged/'))
+      const entries = lines.map((line) => JSON.parse(line) as Record<string, unknown>)
+      const seen = new Set(entries.map(({ path }) => path))
+      return (
+        entries.length === 30 && seen.size === 30 && entries.every(({ area }) => area === 'access')
+      )
     })
     assert.ok(!at(1).log().includes('hidden'))
-    assert.ok(!at(0).log().includes('/told/'))
+    assert.ok(!at(0).log().includes('/logged/'))
   })
 
-  test('a node that is gone has a line that says so', async () => {
+  test('ingress ls shows a killed node as unreachable', async () => {
     await at(2).killNode()
-    await waitUntil('n3 is named', 30_000, async () => {
-      const line = await lineOf(at(0), 'n3')
+    await waitUntil('n3 is listed as unreachable', 30_000, async () => {
+      const line = await rowOf(at(0), 'n3')
       return line?.Port === '' && line.Warnings.startsWith('cannot be reached: ')
     })
     const { stdout } = await at(0).meshctl('ingress', 'ls')
