@@ -263,12 +263,12 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
       description: {},
     }
     const cases = [
-      { words: 'GET /info HTTP/1.1\r\nHost: mesh\r\n\r\n', reason: /longer than the limit/ },
-      { words: encodeControlMessage({ ...joinRequest, secret: 7 }), reason: /secret/ },
-      { words: encodeControlMessage({ kind: 'status' }), reason: /version/ },
+      { payload: 'GET /info HTTP/1.1\r\nHost: mesh\r\n\r\n', reason: /longer than the limit/ },
+      { payload: encodeControlMessage({ ...joinRequest, secret: 7 }), reason: /secret/ },
+      { payload: encodeControlMessage({ kind: 'status' }), reason: /version/ },
     ]
     await underLoad(async () => {
-      for (const { words: payload, reason } of cases) {
+      for (const { payload, reason } of cases) {
         const { response, isClosed } = await sendJoin(payload)
         assert.ok(isClosed, `unexpected response: ${response.toString('latin1')}`)
         await waitForLogLine(node(2), /join request dropped/, quoted(joinerAddress), reason)

@@ -113,15 +113,15 @@ describe('repeated container life cycles', { skip: dockerUnavailable() ?? false 
     await run(2 * concurrency, 1)
     const before = {
       heap: heapBytes(),
-      own: filesOf('self'),
-      its: filesOf(dockerd.pid),
+      ourFiles: filesOf('self'),
+      engineFiles: filesOf(dockerd.pid),
     }
     await run(rounds, 1000)
     await eventually(() => assert.deepEqual(snapshot(), initial))
     assert.deepEqual(await engine.list(), [])
     const grown = heapBytes() - before.heap
-    const ourFiles = filesOf('self') - before.own
-    const engineFiles = filesOf(dockerd.pid) - before.its
+    const ourFiles = filesOf('self') - before.ourFiles
+    const engineFiles = filesOf(dockerd.pid) - before.engineFiles
     const kib = Math.round(grown / 1024)
     t.diagnostic(
       `${rounds} rounds: heap ${kib} KiB, files ${ourFiles}, of the engine ${engineFiles}`,

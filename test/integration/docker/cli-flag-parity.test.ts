@@ -14,7 +14,7 @@ function cliMissing(): string | false {
   return "docker's CLI is not installed"
 }
 
-const dir = mkdtempSync(join(tmpdir(), 'as-docker-'))
+const dir = mkdtempSync(join(tmpdir(), 'cli-flags-'))
 const envFile = join(dir, 'env')
 writeFileSync(envFile, '# words\n\nA=1\nHERE\nB=x y\nNOWHERE\n')
 const env = { HERE: 'a value' }

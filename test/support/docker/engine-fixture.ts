@@ -73,7 +73,7 @@ export class EngineFixture implements AsyncDisposable {
     const cluster = scope.use(new Cluster(block))
     const daemons = await cluster.startManagers(3)
     const machines = daemons.map((daemon) => ({ ...named(daemon), engine: null }))
-    const parts = { machines, web: whoami, dir: cluster.dir, registries: null, kept: [] }
+    const parts = { machines, web: whoami, dir: cluster.dir, registries: null, initialContents: [] }
     return new EngineFixture(parts, scope.move())
   }
 
