@@ -95,8 +95,9 @@ export class Agent {
     this.#tasks = tasks
     const assigned = new Set(tasks.map((task) => task.id))
     for (const task of tasks) this.#updateTask(task)
-    for (const controller of this.#controllers.values())
+    for (const controller of this.#controllers.values()) {
       if (!assigned.has(controller.id)) controller.unassign()
+    }
     if (this.#monitor.isReady) this.#removeOrphans()
   }
 
@@ -186,7 +187,7 @@ export class Agent {
     if (value === null && this.#isRetiring) return null
     const refusal = publish(key, value)
     if (refusal !== 'full') return refusal
-    // The catalog already has the final state of these tasks, so their records can make room.
+    // The catalog already has the final state of these tasks, so their records can be dropped.
     for (const task of (this.#tasks ?? []).map(taskView)) {
       if (task.hasEnded) publish(`task/${task.id}`, null)
     }
@@ -241,8 +242,8 @@ export class Agent {
   }
 
   #onTaskStep(controller: TaskController): void {
-    if (controller.isRemoved && this.#controllers.get(controller.id) === controller)
-      this.#controllers.delete(controller.id)
+    const { id, isRemoved } = controller
+    if (isRemoved && this.#controllers.get(id) === controller) this.#controllers.delete(id)
     this.#checkWaiter()
   }
 

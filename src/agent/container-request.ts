@@ -14,7 +14,7 @@ export interface NodeContext {
 }
 
 /** A container request, or the reason why a template in the spec cannot be expanded. */
-export type RequestResult =
+export type ContainerRequestResult =
   | { readonly kind: 'request'; readonly request: ContainerRequest }
   | { readonly kind: 'malformed'; readonly problem: string }
 
@@ -22,7 +22,7 @@ export type RequestResult =
 const containerName = (task: TaskView): string => `${taskName(task)}.${task.id}`
 
 /** Translates a task into the request for its container, and expands the spec's templates. */
-export function containerRequest(task: TaskView, context: NodeContext): RequestResult {
+export function containerRequest(task: TaskView, context: NodeContext): ContainerRequestResult {
   const { spec } = task
   const expanded = expandContainer(
     { ...spec.settings, Env: spec.env },

@@ -10,8 +10,10 @@ import { portsOfTask, type TaskPorts } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
-import type { RequestResult } from './container-request.ts'
+import type { ContainerRequestResult } from './container-request.ts'
 import type { EngineMonitor } from './engine-monitor.ts'
+import { connect } from 'node:net'
+import { parseHostPort } from '../../mesh/base/host-port.ts'
 
 /** Publishes a record of this node, or withdraws it (null). Returns why it was refused, or null. */
 export type Publish = (
@@ -22,7 +24,7 @@ export type Publish = (
 /** What the agent gives each `TaskController`. */
 export interface TaskControllerDeps {
   /** Builds the container request. Called late, because templates need the engine's platform. */
-  readonly request: () => RequestResult
+  readonly request: () => ContainerRequestResult
   readonly nodeName: string
   readonly monitor: EngineMonitor
   readonly clock: Clock
@@ -40,9 +42,9 @@ export interface TaskControllerDeps {
 
 const defaultDrainMs = 10_000
 const drainMarginMs = 5_000
-/** Delay before a request is repeated. Repeats go on for as long as the task exists. */
+/** Delay before a request is repeated. Retries continue for as long as the task exists. */
 const retryMs = 2_000
-/** After this time in `start`, the task's message says what it waits for. */
+/** After this time in `start`, the task's message reports the delay. */
 const slowStartMs = 15_000
 /** Minimum time between reports of pull progress, because each one is gossiped to all nodes. */
 const progressPeriodMs = 1_000
@@ -84,7 +86,7 @@ export class TaskController {
       hasPorts: this.#ports.targetPorts.size > 0,
       probedPorts: this.#ports.probedPorts,
       awaitedPorts: this.#ports.awaitedPorts,
-      // The leader fails an update at its deadline. A node drain goes on without the ports.
+      // The leader fails an update at its deadline. A node drain continues without the ports.
       maxAwaitMs: task.body.IsUpdate === true ? Number.POSITIVE_INFINITY : task.updateDeadlineMs,
     })
   }
@@ -210,8 +212,8 @@ export class TaskController {
     this.#record = { service: serviceId, generation, at, ...report }
     void this.#publish()
     const { state, err } = report
-    if (isNewState)
-      this.#deps.log.info({ task: this.id, state, ...(err && { err }) }, 'task state changed')
+    if (!isNewState) return
+    this.#deps.log.info({ task: this.id, state, ...(err && { err }) }, 'task state changed')
   }
 
   /**
@@ -358,10 +360,7 @@ export class TaskController {
     return this.#timer(delayMs).expired
   }
 
-  /**
-   * A timer that never expires once the controller is closed, which halts the effect that awaits
-   * it.
-   */
+  /** Once the controller is closed its timers never expire, which halts the waiting effects. */
   #timer(delayMs: number): { readonly expired: Promise<void>; readonly cancel: () => void } {
     const { promise: expired, resolve } = Promise.withResolvers<void>()
     if (this.#isClosed) return { expired, cancel: () => {} }
@@ -376,4 +375,22 @@ export class TaskController {
     this.#timers.add(cancel)
     return { expired, cancel }
   }
+}
+
+const probeTimeoutMs = 1000
+
+/** Resolves with whether a TCP connection to `host:port` is accepted within one second. */
+export function probe(address: string): Promise<boolean> {
+  const target = parseHostPort(address)
+  if (target === null) return Promise.resolve(false)
+  return new Promise((resolve) => {
+    const socket = connect({ ...target, timeout: probeTimeoutMs })
+    const finish = (isAccepted: boolean): void => {
+      socket.destroy()
+      resolve(isAccepted)
+    }
+    socket.once('connect', () => finish(true))
+    socket.once('timeout', () => finish(false))
+    socket.once('error', () => finish(false))
+  })
 }

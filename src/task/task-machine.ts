@@ -12,6 +12,7 @@ import {
   disconnected,
   failed,
   rejected,
+  restarted,
   resultOfExit,
   shutdown,
   unhealthy,
@@ -62,6 +63,7 @@ const slowStartMessage = 'the engine is still starting the container; a volume m
 /** After these retries the task is rejected, because another node may reach the registry. */
 const maxCreateRetries = 4
 const initialCreateRetryMs = 1_000
+
 /** After this time a task is `running` although its ports are closed, unless it awaits some. */
 const maxPortWaitMs = 30_000
 /** A starting task reports its closed ports after this time; a running one does so at once. */
@@ -393,11 +395,11 @@ export class TaskMachine {
     if (container === null) return this.#onMissing()
     const isRestarted = wasRestarted(this.#container, container)
     this.#container = container
-    if (!container.running)
+    if (!container.running) {
       return this.#terminate(this.#pendingResult ?? this.#exitResult(container))
+    }
     if (this.#phase === 'draining') return []
-    if (isRestarted)
-      return this.#drainAndStop(failed('its container was restarted outside of meshd'))
+    if (isRestarted) return this.#drainAndStop(restarted)
     if (container.isDisconnected === true) return this.#drainAndStop(disconnected)
     if (container.health === 'unhealthy') return this.#drainAndStop(unhealthy(container))
     return this.#phase === 'awaiting-ready' ? this.#checkReadiness() : this.#enterRunning()

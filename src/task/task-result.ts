@@ -38,6 +38,9 @@ export const unhealthy = ({ healthOutput }: ContainerStatus): TaskResult =>
 /** The container is missing, and the agent did not remove it. */
 export const containerRemoved: TaskResult = failed('its container was removed outside of meshd')
 
+/** The container was started a second time, for example through `docker restart`. */
+export const restarted: TaskResult = failed('its container was restarted outside of meshd')
+
 /** The container lost its address, for example through `docker network disconnect`. */
 export const disconnected: TaskResult = failed(
   'its container was disconnected from the task network',

@@ -114,7 +114,7 @@ export class DockerEngine implements ContainerEngine {
         clock,
         log,
         onEvent: (id) => this.#watchers.forEach(({ onEvent }) => onEvent(id)),
-        onConnect: () => this.#watchers.forEach(({ onReconnect: resumed }) => resumed?.()),
+        onConnect: () => this.#watchers.forEach(({ onReconnect }) => onReconnect?.()),
       })
     // Network events carry no labels, so they need a separate stream.
     this.#events = [
@@ -158,7 +158,7 @@ export class DockerEngine implements ContainerEngine {
       if (created !== null) return created
       // The engine reserves the name first. If no container has it, a create is still in progress.
       if (isNameConflict(error) && (await this.#inspectAny(request.name)) === null) {
-        throw engineFault('engine/unreachable', 'an earlier request is still creating it', error)
+        throw engineFault('engine/unreachable', 'an earlier create is still in progress', error)
       }
       throw error
     }

@@ -104,7 +104,7 @@ export class DockerImages {
     const controller = new AbortController()
     const observers = new Set<CreateObserver>()
     const broadcast = (text: string): void => {
-      for (const { onProgress: progress } of observers) progress(text)
+      for (const { onProgress } of observers) onProgress(text)
     }
     const onResolved = (): void => void (transfer.isResolved = true)
     const done = this.#fetch(options, {
@@ -149,10 +149,10 @@ export class DockerImages {
 
   #build(observer: TransferObserver): Promise<void> {
     this.#log.info({ image: whoamiImage }, 'building the built-in image')
-    const progress = (): void => observer.onProgress('building the built-in image')
+    const onProgress = (): void => observer.onProgress('building the built-in image')
     return this.#transfer(
       (signal) => buildWhoamiImage(this.#docker, signal),
-      { ...observer, onProgress: progress, image: whoamiImage },
+      { ...observer, onProgress, image: whoamiImage },
       withoutLocalImage,
     )
   }
@@ -181,7 +181,7 @@ export class DockerImages {
     request: (signal: AbortSignal) => Promise<NodeJS.ReadableStream>,
     {
       signal: cancelled,
-      onProgress: progress,
+      onProgress,
       onResolved,
       image,
     }: TransferObserver & { readonly image: string },
@@ -194,7 +194,7 @@ export class DockerImages {
     using watchdog = new Watchdog(this.#clock, stallCheckMs, (silentMs) => {
       const stalled = `no progress for ${silentMs / 1000} s`
       if (silentMs >= progressMs) timeOut(stalled)
-      else if (silentMs > 0) progress(`${summary.text}: ${stalled}`)
+      else if (silentMs > 0) onProgress(`${summary.text}: ${stalled}`)
     })
     const cancelResponseTimer = this.#clock.after(responseMs, () =>
       timeOut(`no response from the registry within ${responseMs / 1000} s`),
@@ -211,7 +211,7 @@ export class DockerImages {
           if (typeof line['error'] === 'string') throw engineFault('engine/refused', line['error'])
           if (!summary.add(line)) continue
           watchdog.feed()
-          progress(summary.text)
+          onProgress(summary.text)
         }
       })
     } finally {

@@ -46,7 +46,7 @@ export async function wasInterrupted(
   }
   if (await calls.run((signal) => isShuttingDown(socketPath, signal))) return true
   const startedAtMs = await engineStartMs(deps)
-  // A start in the future means that the clock was set back, and says nothing about the exit.
+  // A start in the future means that the clock was set back, and proves nothing about the exit.
   return finishedAtMs <= startedAtMs && startedAtMs <= clock.nowMs()
 }
 

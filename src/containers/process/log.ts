@@ -40,7 +40,7 @@ export class ProcessLog {
       rest = rest.subarray(end)
     }
     this.#partial[stream] = Buffer.from(rest)
-    this.#wake()
+    this.#notifyReaders()
   }
 
   /** Ends the log. As in Docker, an incomplete last line is stored without a newline. */
@@ -51,7 +51,7 @@ export class ProcessLog {
       if (rest.length > 0) this.#append(stream, rest)
     }
     this.#hasEnded = true
-    this.#wake()
+    this.#notifyReaders()
   }
 
   /** Returns the last non-blank line, shortened to fit a table, or null. */
@@ -111,7 +111,7 @@ export class ProcessLog {
     return `${new Date(nowMs).toISOString().slice(0, -1)}${String(this.#sequence).padStart(6, '0')}Z`
   }
 
-  #wake(): void {
+  #notifyReaders(): void {
     const waiting = [...this.#waiters]
     this.#waiters.clear()
     for (const resolve of waiting) resolve()

@@ -31,9 +31,9 @@ const keepAliveTimeoutMs = 75_000
 /** Starts listening. The server emits `close` after `end`, once the last connection has closed. */
 export function serveWhoami({ port, host, identity }: WhoamiOptions): Whoami {
   const clients = new WeakMap<Socket, string>()
-  let isEnding = false
+  let isClosing = false
   const http = createServer((request, response) => {
-    if (isEnding) response.setHeader('Connection', 'close')
+    if (isClosing) response.setHeader('Connection', 'close')
     const client = clients.get(request.socket) ?? ''
     request.resume()
     request.once('end', () => respond(request, response, { ...identity, client }))
@@ -46,7 +46,7 @@ export function serveWhoami({ port, host, identity }: WhoamiOptions): Whoami {
     })
   })
   const end = (): void => {
-    isEnding = true
+    isClosing = true
     server.close()
   }
   server.listen(host === null ? { port } : { port, host })

@@ -24,7 +24,7 @@ test('a port of a closed range counts as open only if it accepts twice in a row'
   assert.equal(ports.closedPorts, '10000-10008')
 })
 
-test('stops probing a closed range, and goes on with single ports', () => {
+test('stops probing a closed range, and keeps probing single ports', () => {
   const ports = new PortReadiness([21, 9090, 9091, ...dataPorts], [])
   probe(ports, 21)
   ports.stopProbingRanges()
@@ -33,7 +33,7 @@ test('stops probing a closed range, and goes on with single ports', () => {
   assert.deepEqual([ports.hasPortToProbe, ports.closedPorts], [false, '10000-10009'])
 })
 
-test('goes on probing a range while no port is open', () => {
+test('keeps probing a range while no port is open', () => {
   const ports = new PortReadiness(dataPorts, [])
   probe(ports)
   ports.stopProbingRanges()

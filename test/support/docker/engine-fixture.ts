@@ -253,7 +253,7 @@ const whoami: WebWorkload = {
     await once(socket, 'connect')
     return socket
   },
-  taskOf: ({ fields: facts }) => facts['task'] ?? '',
+  taskOf: ({ fields }) => fields['task'] ?? '',
 }
 
 /** A request that failed in `underLoad`. `atMs` counts from the start of the load. */
