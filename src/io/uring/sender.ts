@@ -1,3 +1,4 @@
+import { Fifo } from '../../../mesh/base/fifo.ts'
 import { slabBytes } from '../../kernel/arena.ts'
 import type { Sockets } from '../../kernel/sockets.ts'
 import { wouldBlock } from '../../kernel/syscalls.ts'
@@ -35,8 +36,7 @@ export interface SenderDeps {
 /** Sends for the connections of a ring. Each has one send in flight while more data accumulates. */
 export class Sender {
   readonly #deps: SenderDeps
-  readonly #toFlush: RingConnection[] = []
-  #flushCount = 0
+  readonly #toFlush = new Fifo<RingConnection>()
   /** The connections with a send since the last `completeSubmitted`. */
   readonly #sending: RingConnection[] = []
   #sendingCount = 0
@@ -48,8 +48,7 @@ export class Sender {
   flushLater(connection: RingConnection): void {
     if (connection.isFlushScheduled || connection.isClosed) return
     connection.isFlushScheduled = true
-    this.#toFlush[this.#flushCount] = connection
-    this.#flushCount += 1
+    this.#toFlush.push(connection)
     this.#deps.scheduler.requestIteration()
   }
 
@@ -60,7 +59,7 @@ export class Sender {
 
   /** Whether there is more to send, or work that waits for a send. The ring must not sleep then. */
   get hasUrgentWork(): boolean {
-    if (this.#flushCount > 0) return true
+    if (this.#toFlush.length > 0) return true
     if (this.isSending && !this.#deps.bufferWaiters.isEmpty) return true
     for (let at = 0; at < this.#sendingCount; at++) {
       const connection = this.#sending[at]
@@ -74,11 +73,7 @@ export class Sender {
   /** Sends what was queued in this iteration. */
   flush(): void {
     // Connections that are added during the loop are flushed too.
-    for (let at = 0; at < this.#flushCount; at++) {
-      const connection = this.#toFlush[at]
-      if (connection !== undefined) this.#flushOne(connection)
-    }
-    this.#flushCount = 0
+    while (this.#toFlush.length > 0) this.#flushOne(this.#toFlush.shift())
   }
 
   /** Call when all SQEs are submitted. A send that has posted no CQE by then succeeded in full. */

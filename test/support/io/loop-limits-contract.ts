@@ -207,7 +207,7 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
     test('slabs that a handler keeps stay valid and do not starve other connections', async () => {
       const count = 1200
       const kept: { readonly slab: Slab; readonly offset: number; readonly length: number }[] = []
-      const keeper = Object.assign(new Recorder(loop), {
+      const retainingHandler = Object.assign(new Recorder(loop), {
         onReceive: (_conn: Conn, slab: Slab, offset: number, length: number) => {
           kept.push({ slab, offset, length })
         },
@@ -215,7 +215,7 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       const port = await new Promise<number>((resolve) => {
         const onAccept = (conn: Conn): Recorder => {
           loop.defer(() => loop.resume(conn))
-          return keeper
+          return retainingHandler
         }
         const onListening = (at: { readonly port: number }): void => resolve(at.port)
         loop.listen(
@@ -225,9 +225,9 @@ export function loopLimitsContract(name: string, makeLoop: () => Loop): void {
       })
       const messages = Array.from({ length: count }, (_, at) => `client ${at}`)
       for (const text of messages) client(port).write(text)
-      const neighbour = await listen(loop)
-      client(neighbour.port).write('served')
-      const { received } = await neighbour.accepted
+      const other = await listen(loop)
+      client(other.port).write('served')
+      const { received } = await other.accepted
       await received
       await eventually(() => assert.equal(kept.length, count))
       const texts = kept.map(({ slab, offset, length }) => {
