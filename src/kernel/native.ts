@@ -27,7 +27,7 @@ export class NativeBinder {
   readonly view = (address: bigint, length: number): ArrayBuffer =>
     this.ffi.toArrayBuffer(address, length, false)
 
-  registerCallback<Name extends keyof CallbackTable>(
+  bindCallback<Name extends keyof CallbackTable>(
     name: Name,
     run: CallbackFunctionFromSignature<CallbackTable[Name]>,
   ): bigint {

@@ -52,11 +52,11 @@ function bindOpenSsl(binder: NativeBinder) {
       return offset === 0 ? base : BigInt.asUintN(64, base + BigInt(offset))
     },
     /** For `SSL_CTX_set_cert_verify_callback`. The caller verifies the peer after the handshake. */
-    acceptAnyCertificate: binder.registerCallback('verifyCertificate', () => 1),
+    acceptAnyCertificate: binder.bindCallback('verifyCertificate', () => 1),
     /**
      * For `SSL_CTX_set_alpn_select_cb`. Its last argument points to the only supported protocol.
      */
-    selectAlpn: binder.registerCallback(
+    selectAlpn: binder.bindCallback(
       'selectProtocol',
       (_session, chosen, chosenLength, offered, length, wanted) => {
         const name = read(wanted, 1 + ffi.getUint8(wanted))

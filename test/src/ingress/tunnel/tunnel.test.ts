@@ -374,7 +374,7 @@ test('buffers about 47 MB if a peer fills the windows of 4096 stalled streams', 
   const channel = new ManualChannel()
   const { tunnel, streams, closeReasons } = acceptingTunnel(channel, 0)
   let heldBytes = 0
-  const hoarder: StreamHandler = {
+  const stalledHandler: StreamHandler = {
     onReceive: (_stream, _slab, _offset, length) => (heldBytes += length),
     onEnd: () => {},
     onDrained: () => {},
@@ -384,7 +384,7 @@ test('buffers about 47 MB if a peer fills the windows of 4096 stalled streams', 
   for (let id = 1; id <= tunnelLimits.maxStreams; id++) {
     tunnel.receive(openFrame(id))
     const stream = streams.at(-1)
-    stream?.setHandler(hoarder)
+    stream?.setHandler(stalledHandler)
     stream?.resume()
     stream?.accept()
     await runIterations(1)
