@@ -251,7 +251,7 @@ export class LocalMeshNode implements MeshNode {
   }
 
   /**
-   * Reports to the registry whether the catalog is current. A worker knows no leader, so an update from
+   * Reports the leader to the registry. A worker knows no leader, so for it an update from
    * a manager counts instead.
    */
   #followLeader(): void {
@@ -305,10 +305,10 @@ export class LocalMeshNode implements MeshNode {
     const { policy, clock, log } = this.#deps
     const catalog = this.#source.catalog()
     const changes = policy.nextKeyChangeStep(catalog, clock.nowMs())
-    const isExpired = policy.isKeyExpiring(catalog, clock.nowMs())
-    if (changes.length === 0 && !isExpired) return
+    const isExpiring = policy.isKeyExpiring(catalog, clock.nowMs())
+    if (changes.length === 0 && !isExpiring) return
     this.#isRotatingKeys = true
-    const proposal = isExpired ? this.rotateGossipKey() : this.propose(changes)
+    const proposal = isExpiring ? this.rotateGossipKey() : this.propose(changes)
     proposal
       .catch((error: unknown) => log.warn({ err: error }, 'gossip key rotation failed'))
       .finally(() => {

@@ -237,11 +237,11 @@ export class DiscoveryDriver {
   }
 
   /** Merges the ranges that `sender` may supply, and returns how many were accepted. */
-  #merge(sections: readonly VersionRange[], sender: NodeId): number {
+  #merge(ranges: readonly VersionRange[], sender: NodeId): number {
     let merged = 0
     const changed: DiscoveryRecord[] = []
     const mayRelay = this.#signer.isManager(sender)
-    for (const range of sections) {
+    for (const range of ranges) {
       if (!(mayRelay || range.node === sender) || !this.#isPlausibleEpoch(range.epoch)) continue
       const result = this.#records.merge(range, this.#clock.monotonicMs())
       if (result.kind !== 'merged') continue
@@ -324,8 +324,8 @@ export class DiscoveryDriver {
 
   /** Returns what this node may send. A worker relays no records of other nodes. */
   #scopeOf(groups: readonly number[]): SyncScope {
-    const isOwnOnly = !this.#signer.isManager(this.#self)
-    return { maxBytes: maxResponseBytes, groups: new Set(groups), isLocalOnly: isOwnOnly }
+    const isLocalOnly = !this.#signer.isManager(this.#self)
+    return { maxBytes: maxResponseBytes, groups: new Set(groups), isLocalOnly }
   }
 
   /** Exchanges deltas in both directions until neither side makes progress. */

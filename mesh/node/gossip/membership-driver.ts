@@ -102,7 +102,7 @@ export class MembershipDriver {
       random,
       log: this.#log,
       membership: this.#membership,
-      merge: (updates) => this.#step({ kind: 'merge', updates: updates }),
+      merge: (updates) => this.#step({ kind: 'merge', updates }),
     })
     datagrams.onPacket((from, packet) => this.#receive(from, packet))
     transport.onFrame(swimProtocol, (from, frame) => this.#receiveFrame(from, frame))

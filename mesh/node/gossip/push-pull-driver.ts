@@ -106,6 +106,7 @@ export class PushPullDriver {
     if (this.#isStopped) return
     merge(news)
     if (wanted.length === 0) return
+    // `news` and `rumours` are wire names for member updates.
     await this.#request(peer, { kind: 'news', rumours: membership.updatesFor(wanted) })
   }
 

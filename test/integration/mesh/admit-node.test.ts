@@ -78,7 +78,7 @@ test('refuses a false address, name, clock or CSR, and ignores a claimed role', 
 
   const ports = { host: cluster.hostOf(2), tcpPorts: [2377, 7946, 4789], udpPort: 7946 }
   await using scope = new AsyncDisposableStack()
-  scope.use(await startReachabilityResponder({ ...ports, nonce: nonce }))
+  scope.use(await startReachabilityResponder({ ...ports, nonce }))
   const description = { Hostname: 'n1', Spec: { Role: 'manager' }, Platform: 'linux', Engine: 7 }
   const { accepted } = await join({ ...honest, role: 'manager', description })
   assert.equal(accepted.role, 'worker')

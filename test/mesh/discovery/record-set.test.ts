@@ -28,7 +28,7 @@ function valuesOf(set: RecordSet, node: NodeId): Record<string, Json> {
 
 /** Runs one direction of anti-entropy, and returns the number of ranges that `to` received. */
 function pull(to: RecordSet, from: RecordSet, nowMs = 0): number {
-  const { ranges: ranges } = from.deltaFor(to.digest(), { maxBytes: unlimitedBytes })
+  const { ranges } = from.deltaFor(to.digest(), { maxBytes: unlimitedBytes })
   for (const range of ranges) to.merge(range, nowMs)
   return ranges.length
 }
@@ -211,7 +211,7 @@ test('all replicas converge after any sequence of writes, losses, restarts and s
   const names = ['a', 'b', 'c']
   const action = fc.record({
     kind: fc.constantFrom('publish', 'publish', 'delete', 'broadcast', 'pull', 'restart', 'wait'),
-    who: fc.nat(2),
+    index: fc.nat(2),
     other: fc.nat(2),
     key: fc.constantFrom('x', 'y', 'z'),
   })
@@ -220,7 +220,7 @@ test('all replicas converge after any sequence of writes, losses, restarts and s
       let nowMs = 0
       const broadcastThrough = names.map(() => 0)
       const sets = names.map((name) => setOf(idOf(name), 1))
-      for (const { kind, who: index, other, key } of actions) {
+      for (const { kind, index, other, key } of actions) {
         const set = sets[index] as RecordSet
         nowMs += 100
         if (kind === 'publish') set.publish(key, nowMs, nowMs)

@@ -24,7 +24,7 @@ async function handshake(server: NodeIdentity, client: NodeIdentity, session?: B
   const outbound = connect(session === undefined ? options : { ...options, session })
   try {
     const [[inbound]] = await Promise.all([accepted, once(outbound, 'secureConnect')])
-    return { inbound: inbound as TLSSocket, dialled: outbound, close: () => listener.close() }
+    return { inbound: inbound as TLSSocket, outbound, close: () => listener.close() }
   } catch (error) {
     outbound.destroy()
     listener.close()
@@ -35,7 +35,7 @@ async function handshake(server: NodeIdentity, client: NodeIdentity, session?: B
 test('both ends of a connection authenticate each other', async () => {
   const cluster = new TestCluster()
   const [server, client] = [await cluster.member(), await cluster.member({ role: 'worker' })]
-  const { inbound, dialled: outbound, close } = await handshake(server, client)
+  const { inbound, outbound, close } = await handshake(server, client)
   const seenByServer = authenticatePeer(inbound, trustOf(server, Date.now()))
   const seenByClient = authenticatePeer(outbound, trustOf(client, Date.now()))
   assert.ok(!('refused' in seenByServer) && !('refused' in seenByClient))
@@ -59,13 +59,13 @@ test('sessions are never resumed', async () => {
   const [server, client] = [await cluster.member(), await cluster.member()]
   const first = await handshake(server, client)
   const sessions: Buffer[] = []
-  first.dialled.on('session', (session) => sessions.push(session))
+  first.outbound.on('session', (session) => sessions.push(session))
   first.inbound.write('x')
-  await once(first.dialled, 'data')
-  first.dialled.destroy()
+  await once(first.outbound, 'data')
+  first.outbound.destroy()
   first.close()
   const second = await handshake(server, client, sessions[0])
-  assert.equal(second.dialled.isSessionReused(), false)
-  second.dialled.destroy()
+  assert.equal(second.outbound.isSessionReused(), false)
+  second.outbound.destroy()
   second.close()
 })

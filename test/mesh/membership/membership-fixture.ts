@@ -96,7 +96,7 @@ export class MembershipHarness {
     incarnation = 1,
   ): MembershipEffect[] {
     const sender = { id: idOf(name), incarnation, meta: metaOf(name), health: 0 }
-    const message: SwimMessage = { ...body, sender, updates: updates }
+    const message: SwimMessage = { ...body, sender, updates }
     return this.step({ kind: 'packet', from: `${name}:7946`, message })
   }
 

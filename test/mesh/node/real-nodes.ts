@@ -107,7 +107,7 @@ export class RealNodes implements AsyncDisposable {
       fatal: (error) => assert.fail(error),
     }
     const { node } = await startMeshNode(
-      { registration: registration, listenHost: host, gossipPort: 7946, join: joinVia },
+      { registration, listenHost: host, gossipPort: 7946, join: joinVia },
       deps,
     )
     const listener = await ControlListener.open(

@@ -30,13 +30,13 @@ function cacheOn(disk: MemoryDisk, snapshot: () => CatalogDelta) {
   const clock = new FakeClock()
   const warnings: string[] = []
   const log = { ...silentLog, warn: (_: object, message: string) => warnings.push(message) }
-  return { clock, warnings, saver: new CatalogCache({ disk, clock, log, snapshot }) }
+  return { clock, warnings, cache: new CatalogCache({ disk, clock, log, snapshot }) }
 }
 
 test('the catalog round-trips through an encrypted file', async () => {
   for (const objects of [0, 1, 256, 700]) {
     const disk = new MemoryDisk()
-    const { saver: cache } = cacheOn(disk, () => catalogOf(42, objects))
+    const { cache } = cacheOn(disk, () => catalogOf(42, objects))
     cache.scheduleSave()
     await cache.stop()
     assert.deepEqual(await loadCatalogCache(disk, silentLog), catalogOf(42, objects))
@@ -49,7 +49,7 @@ test('coalesces frequent changes, and saves the last one on stop', async () => {
   const disk = new MemoryDisk()
   let index = 0
   let written = 0
-  const { clock, saver: cache } = cacheOn(disk, () => {
+  const { clock, cache } = cacheOn(disk, () => {
     written++
     return catalogOf(index, 3)
   })
@@ -66,7 +66,7 @@ test('coalesces frequent changes, and saves the last one on stop', async () => {
 test('treats a damaged file or a missing key as no cache', async () => {
   const disk = new MemoryDisk()
   assert.equal(await loadCatalogCache(disk, silentLog), null)
-  const { saver: cache } = cacheOn(disk, () => catalogOf(42, 5))
+  const { cache } = cacheOn(disk, () => catalogOf(42, 5))
   cache.scheduleSave()
   await cache.stop()
   const intact = (await disk.read('table.sealed')) as Uint8Array

@@ -38,12 +38,12 @@ function setUp(node: typeof peer, canDial: boolean) {
   const advance = async (ms: number): Promise<void> => {
     for (let passed = 0; passed < ms; passed += 500) await clock.run(500)
   }
-  return { open, events, pass: advance, stop: () => renewal.stop() }
+  return { open, events, advance, stop: () => renewal.stop() }
 }
 
 for (const state of ['expiring', 'invalid'] as const) {
   test(`opens a replacement before it closes an ${state} connection`, async () => {
-    const { open, events, pass: advance } = setUp(peer, true)
+    const { open, events, advance } = setUp(peer, true)
     await advance(10_000)
     assert.deepEqual(events, [])
     const [old] = open
@@ -59,7 +59,7 @@ for (const state of ['expiring', 'invalid'] as const) {
 }
 
 test('without a replacement, closes an invalid connection but keeps an expiring one', async () => {
-  const { open, events, pass: advance } = setUp(peer, false)
+  const { open, events, advance } = setUp(peer, false)
   const [old] = open
   assert.ok(old !== undefined)
   old.state = 'expiring'
@@ -71,7 +71,7 @@ test('without a replacement, closes an invalid connection but keeps an expiring 
 })
 
 test('the node with the smaller id dials first', async () => {
-  const { open, events, pass: advance, stop } = setUp(smaller, true)
+  const { open, events, advance, stop } = setUp(smaller, true)
   const [old] = open
   assert.ok(old !== undefined)
   old.state = 'expiring'

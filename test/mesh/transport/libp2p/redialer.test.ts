@@ -34,11 +34,11 @@ function setUp(outcome: DialOutcome) {
     clock,
     random: new SeededRandom(1),
   })
-  return { clock, dials, refused, connected, redialler: redialer }
+  return { clock, dials, refused, connected, redialer }
 }
 
 test('the node with the smaller id dials first', async () => {
-  const { clock, dials, redialler: redialer } = setUp('connected')
+  const { clock, dials, redialer } = setUp('connected')
   redialer.setTargets([target(small), target(large), target(middle)])
   await clock.run(2000)
   assert.deepEqual(
@@ -51,7 +51,7 @@ test('the node with the smaller id dials first', async () => {
 })
 
 test('redials an unreachable peer indefinitely, with exponential back-off and jitter', async () => {
-  const { clock, dials, redialler: redialer } = setUp('failed')
+  const { clock, dials, redialer } = setUp('failed')
   redialer.setTargets([target(large)])
   await clock.run(120_000)
   const gaps = dials.slice(1).map(({ atMs }, at) => atMs - (dials[at]?.atMs ?? 0))
@@ -63,7 +63,7 @@ test('redials an unreachable peer indefinitely, with exponential back-off and ji
 })
 
 test('an isolated node redials all targets when the first one connects', async () => {
-  const { clock, dials, connected, redialler: redialer } = setUp('failed')
+  const { clock, dials, connected, redialer } = setUp('failed')
   redialer.setTargets([target(small), target(large)])
   await clock.run(60_000)
   const before = dials.length
@@ -77,7 +77,7 @@ test('an isolated node redials all targets when the first one connects', async (
 })
 
 test('redials a lost connection at once, and reports a refusal', async () => {
-  const { clock, dials, refused, redialler: redialer, connected } = setUp('refused')
+  const { clock, dials, refused, redialer, connected } = setUp('refused')
   connected.add(large)
   redialer.setTargets([target(large)])
   await clock.run(10_000)
@@ -90,7 +90,7 @@ test('redials a lost connection at once, and reports a refusal', async () => {
 })
 
 test('dials a moved member at its new address, and stops dialing a removed one', async () => {
-  const { clock, dials, redialler: redialer } = setUp('failed')
+  const { clock, dials, redialer } = setUp('failed')
   redialer.setTargets([target(large)])
   await clock.run(60_000)
   const before = dials.length
@@ -136,7 +136,7 @@ test('limits concurrent dials, except for a connection that was just lost', asyn
 })
 
 test('dials nothing after stop', async () => {
-  const { clock, dials, redialler: redialer } = setUp('failed')
+  const { clock, dials, redialer } = setUp('failed')
   redialer.setTargets([target(large)])
   redialer.stop()
   redialer.setTargets([target(small)])
