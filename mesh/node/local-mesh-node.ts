@@ -79,7 +79,7 @@ export class LocalMeshNode implements MeshNode {
     this.#caRotation = new CaRotationDriver({
       ...components,
       ...deps,
-      log: deps.log.child('authority'),
+      log: deps.log.child('ca'),
       propose: (changes) => this.propose(changes),
     })
     const { roles } = components

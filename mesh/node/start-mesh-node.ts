@@ -127,7 +127,7 @@ async function isOwnSocket(address: string, options: MeshNodeOptions): Promise<b
  */
 async function persistBootstrap(started: StartResult, deps: MeshNodeDeps): Promise<void> {
   const { state, mode, initialChanges } = started
-  if (mode !== 'founded') return
+  if (mode !== 'bootstrapped') return
   await clearRaftFiles(deps.disk)
   const incarnation = { raftId: raftIdOf(state.identity.nodeId), hasLog: false }
   const storage = await openRaftLog(incarnation, { disk: deps.disk, log: deps.log.child('raft') })

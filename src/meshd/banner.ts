@@ -9,7 +9,7 @@ import type { ClusterStore } from '../state/cluster-store.ts'
 /** The node as the banner describes it. */
 export interface NodeSummary {
   /** How this start entered the cluster. */
-  readonly mode: 'founded' | 'joined' | 'resumed'
+  readonly mode: 'bootstrapped' | 'joined' | 'resumed'
   readonly name: string
   readonly nodeId: string
   readonly role: string
@@ -20,7 +20,7 @@ export interface NodeSummary {
   readonly socketPath: string
 }
 
-const verbs = { founded: 'created', joined: 'joined', resumed: 'rejoined' } as const
+const verbs = { bootstrapped: 'created', joined: 'joined', resumed: 'rejoined' } as const
 
 /**
  * Prints the node's summary and, for a new cluster, how to add machines to it.
@@ -37,7 +37,7 @@ export function printBanner(node: NodeSummary, store: ClusterStore): void {
     `  API:      unix://${node.socketPath}`,
     `  Try:      meshctl -H unix://${node.socketPath} ${node.role === 'manager' ? 'node ls' : 'info'}`,
   )
-  if (node.mode !== 'founded') return
+  if (node.mode !== 'bootstrapped') return
   if (!process.stdout.isTTY) {
     print(
       'To get the command that adds a machine, run: meshctl swarm join-token worker (or manager)',

@@ -13,8 +13,8 @@ import { joinCluster } from './join-cluster.ts'
 /** The node's state, and how it was obtained. */
 export interface StartResult {
   readonly state: NodeState
-  readonly mode: 'resumed' | 'joined' | 'founded'
-  /** The first transaction of a new cluster. Empty unless `mode` is `founded`. */
+  readonly mode: 'resumed' | 'joined' | 'bootstrapped'
+  /** The first transaction of a new cluster. Empty unless `mode` is `bootstrapped`. */
   readonly initialChanges: readonly Change[]
 }
 
@@ -44,7 +44,7 @@ export async function resumeJoinOrBootstrap(
   }
   // The caller saves this state after it has written the log.
   const { state, changes } = await bootstrapCluster(options, deps)
-  return { state, mode: 'founded', initialChanges: changes }
+  return { state, mode: 'bootstrapped', initialChanges: changes }
 }
 
 /**
