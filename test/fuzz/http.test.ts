@@ -15,8 +15,8 @@ import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
 import { Llhttp, type Reading, type ReadMessage } from './llhttp.ts'
 
 /**
- * Our parser against Node's: where both accept a message they agree on where it ends and what is in
- * it, and what we send on is exactly one message to Node's, with the same body.
+ * Differential fuzzing against llhttp. If both parsers accept a message, they must agree on its end
+ * and content. Its re-encoded form must be exactly one message to llhttp, with the same body.
  */
 const limitBytes = 16 * 1024
 const ascii = (text: string): Buffer => Buffer.from(text, 'latin1')
@@ -35,7 +35,7 @@ const forwarding: ForwardingInfo = {
 }
 
 interface Sent extends ReadMessage {
-  /** As it goes on to the other side. */
+  /** The message as the proxy forwards it. */
   sent: string
 }
 
@@ -46,7 +46,7 @@ interface Ours {
 
 type Head = RequestParser | ResponseParser
 
-/** What our parser makes of the same bytes, cut as a network would. */
+/** Parses and re-encodes the input with the proxy's codec, in pieces as a network delivers them. */
 function readOurs(head: Head, pieces: readonly Uint8Array[]): Ours {
   const intake = new HeadBuffer()
   const data = new BodyReader()
@@ -122,6 +122,7 @@ function textOf(bytes: Uint8Array, ranges: readonly number[]): string {
   return text
 }
 
+/** Asserts that the parsers agree, up to the first message that one of them rejects. */
 function compare(ours: Ours, theirs: Reading): void {
   for (let at = 0; ; at++) {
     const mine = ours.messages[at]
@@ -130,7 +131,7 @@ function compare(ours: Ours, theirs: Reading): void {
     const isTheirs = other?.isWhole === true
     if (isMine !== isTheirs) {
       const isWaiting = isMine ? !theirs.isRefused : !ours.isRefused
-      assert.ok(!isWaiting, `only ${isMine ? 'we take' : 'llhttp takes'} message ${at} for whole`)
+      assert.ok(!isWaiting, `message ${at} is complete only for ${isMine ? 'the proxy' : 'llhttp'}`)
     }
     if (mine === undefined || other === undefined || !isMine || !isTheirs) return
     assert.equal(mine.start, other.start)
@@ -139,11 +140,15 @@ function compare(ours: Ours, theirs: Reading): void {
   }
 }
 
-/** The other side of the proxy hears one message, and the same one. */
+/** Asserts that llhttp reads the forwarded bytes as one message with the same body. */
 function checkSent(sent: Sent, llhttp: Llhttp): void {
   if (!sent.isWhole) return
   const { messages, isRefused } = llhttp.read(ascii(sent.sent))
-  assert.equal(isRefused, false, `llhttp refuses what is sent on: ${JSON.stringify(sent.sent)}`)
+  assert.equal(
+    isRefused,
+    false,
+    `llhttp rejects the forwarded message: ${JSON.stringify(sent.sent)}`,
+  )
   assert.equal(messages.length, 1, JSON.stringify(sent.sent))
   assert.equal(messages[0]?.isWhole, true)
   assert.equal(messages[0]?.body, sent.body)
@@ -248,13 +253,13 @@ const lines = [
   ...['Trailer: Content-Length', 'TE: trailers', 'Expect: 100-continue', 'Via: 1.1 mesh-svc-80'],
 ]
 
-// Two heads and bodies each, and every one of both parsers: half a million of both are a million.
+// These parsers face the internet, so they get more inputs than other fuzz targets.
 const inputsFactor = 5
 
-test('requests: we and llhttp agree on where every message ends', (context) => {
+test('agrees with llhttp on where every request ends', (context) => {
   return fuzzTest(context, target('request', requests, lines), inputsFactor)
 })
 
-test('answers: we and llhttp agree on where every message ends', (context) => {
+test('agrees with llhttp on where every response ends', (context) => {
   return fuzzTest(context, target('response', responses, lines), inputsFactor)
 })

@@ -1,6 +1,6 @@
 import { createRequire } from 'node:module'
 
-/** The parser inside Node's own HTTP, llhttp, without sockets around it. */
+/** The binding to llhttp in Node's internal `_http_common` module. */
 interface NodeParser {
   initialize(type: number, resource: object, maxHeaderBytes: number, leniency: number): void
   execute(bytes: Buffer): number | Error
@@ -23,25 +23,30 @@ const { HTTPParser, methods } = createRequire(import.meta.url)('_http_common') a
   readonly methods: readonly string[]
 }
 
+/** One message as a parser saw it. */
 export interface ReadMessage {
-  /** Method and target, or the status. */
+  /** The method and target, or the status. */
   readonly start: string
   body: string
   isWhole: boolean
-  /** Nothing that follows is another message of this kind. */
+  /** The connection closes or is upgraded after this message. */
   isLast: boolean
 }
 
+/** The outcome of parsing one input. */
 export interface Reading {
   readonly messages: readonly ReadMessage[]
-  /** It refused something; else it would go on with more bytes. */
+  /** The parser reported an error. Otherwise it would accept more input. */
   readonly isRefused: boolean
 }
 
-/** More than ours: what is sent on is longer than what came. */
+/** Above the proxy's limit, because a forwarded head is longer than the received one. */
 const headBytesMax = 64 * 1024
 
-/** What llhttp, as strict as Node has it, makes of these bytes. */
+/**
+ * Parses bytes with llhttp in Node's default strict mode. It is the reference for the HTTP fuzz
+ * test.
+ */
 export class Llhttp {
   readonly #parser = new HTTPParser()
   readonly #kind: 'request' | 'response'
@@ -54,7 +59,7 @@ export class Llhttp {
     parser[HTTPParser.kOnMessageBegin] = () => {
       this.#target = ''
     }
-    // Many fields come in several calls, the target with the first of them.
+    // A head with many fields is reported in several calls, and only the first has the target.
     parser[HTTPParser.kOnHeaders] = (_fields: string[], url: string) => {
       this.#target ||= url
     }
@@ -85,7 +90,7 @@ export class Llhttp {
     const isInterim = this.#kind === 'response' && Number(status) < 200
     const isLast = isUpgrade === true || (isKept !== true && !isInterim)
     this.#messages.push({ start, body: '', isWhole: false, isLast })
-    // As Node's own client says it: 1 is for answers that have no body, whatever they say.
+    // Returning 1 makes llhttp skip the body, as Node's HTTP client does for these statuses.
     const isBodiless =
       isInterim || (this.#kind === 'response' && [204, 304].includes(Number(status)))
     return isBodiless ? 1 : 0

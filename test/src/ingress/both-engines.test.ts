@@ -11,7 +11,7 @@ import { reachEachOther } from './two-nodes.ts'
 const cluster = new TestCluster()
 
 test(
-  'a node on the ring and one on node:net serve each other',
+  'proxies between a node on io_uring and a node on node:net, in both directions',
   { skip: probeRing() ?? false },
   async () => {
     const tasks = new TestTasks()

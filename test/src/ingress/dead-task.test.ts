@@ -11,8 +11,8 @@ import { ask, failure, TestTasks } from './test-tasks.ts'
 import { openTwoNodes } from './two-nodes.ts'
 
 /**
- * For both ingresses time stands still once they have found each other: whoever is served after a
- * task has died did not wait for any timer, however slow this machine is.
+ * The clock of both nodes is frozen once their tunnels are up. A client that is served after a task
+ * has died therefore did not wait for any timer, however slow the machine is.
  */
 const cluster = new TestCluster()
 const addresses = ['127.0.50.61', '127.0.50.62'] as const
@@ -47,14 +47,14 @@ async function route(a: string, b: string, protocol: 'tcp' | 'http'): Promise<vo
   })
 }
 
-/** Says its name, and what it hears later. */
+/** Starts a task that sends its name and then echoes its input. */
 const talkative = (name: string): Promise<string> =>
   tasks.serve((socket) => {
     socket.write(name)
     socket.pipe(socket)
   })
 
-test('a killed task cuts its own connections; who comes next goes elsewhere, without a wait', async () => {
+test('resets only the connections of a killed task, and sends new clients elsewhere at once', async () => {
   const dead = await talkative('b')
   await route(await talkative('a'), dead, 'tcp')
   const cut: Promise<string | undefined>[] = []
@@ -76,7 +76,7 @@ test('a killed task cuts its own connections; who comes next goes elsewhere, wit
   for (const client of kept) assert.equal(await ask(client, 'still here'), 'still here')
 })
 
-test('HTTP requests after a kill are answered by others, kept connections or not', async () => {
+test('serves HTTP requests from other tasks after a kill, despite pooled connections', async () => {
   const named = (name: string): Promise<string> =>
     tasks.serve((socket) => {
       socket.on('data', () => socket.write(`HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n${name}`))
@@ -88,7 +88,7 @@ test('HTTP requests after a kill are answered by others, kept connections or not
   assert.deepEqual(await askAll(), new Set(['a']))
 })
 
-/** Who answers GET at both nodes; nobody may be turned away. */
+/** Sends GETs to both nodes, asserts that all succeed, and returns the names of the tasks. */
 async function askAll(): Promise<Set<string>> {
   const answers = new Set<string>()
   for (let asked = 0; asked < 40; asked++) {

@@ -39,7 +39,7 @@ async function routeToBoth(): Promise<void> {
   await reachEachOther({ first, second })
 }
 
-test('every node stops using a task as soon as its node drains it, whatever its table says', async () => {
+test('all nodes stop using a task as soon as its node drains it, before their tables change', async () => {
   await routeToBoth()
   const seen = new Set<string>()
   for (let at = 0; at < 30; at++) seen.add(await ask(tasks.client(entry, port), ''))
@@ -52,7 +52,7 @@ test('every node stops using a task as soon as its node drains it, whatever its 
   }
 })
 
-test("a node takes no other node's tasks out of the routes", async () => {
+test('ignores a peer that drains a task of another node', async () => {
   await routeToBoth()
   first.plane.receive({ kind: 'drain', task: 'b' })
   await eventually(() => assert.equal(first.openConnections('b'), 0))
@@ -61,7 +61,7 @@ test("a node takes no other node's tasks out of the routes", async () => {
   assert.deepEqual([...seen].sort(), ['a', 'b'])
 })
 
-test('nothing is said of a draining task before every peer has dropped it', async () => {
+test('does not report a draining task until every peer has acknowledged the drain', async () => {
   second.route({ port, peers: [first.peer], localTasks: [taskAt('b', await tasks.echo())] })
   const peer = await RawPeer.dial(first, second)
   second.plane.receive({ kind: 'drain', task: 'b' })
@@ -72,7 +72,7 @@ test('nothing is said of a draining task before every peer has dropped it', asyn
   await eventually(() => assert.equal(second.openConnections('b'), 0))
 })
 
-test('a peer that is gone is not waited for', async () => {
+test('does not wait for a peer that has disconnected', async () => {
   second.route({ port, peers: [first.peer], localTasks: [taskAt('b', await tasks.echo())] })
   const peer = await RawPeer.dial(first, second)
   second.plane.receive({ kind: 'drain', task: 'b' })
@@ -82,7 +82,7 @@ test('a peer that is gone is not waited for', async () => {
   await eventually(() => assert.equal(second.openConnections('b'), 0))
 })
 
-test('a peer that says nothing is waited for two seconds', async () => {
+test('waits two seconds for a peer that does not acknowledge the drain', async () => {
   const clock = new FakeClock()
   const told: [string, number][] = []
   const watch = new DrainTracker({
@@ -99,7 +99,7 @@ test('a peer that says nothing is waited for two seconds', async () => {
   watch.stop()
 })
 
-test('however many tasks are gone, the client gets the one that is not', async () => {
+test('finds the live task however many others are gone', async () => {
   await routeToBoth()
   const gone = Array.from({ length: 12 }, (_, at) => endpointOf(`gone${at}`, second.id))
   const a = await tasks.named('a')
@@ -109,7 +109,7 @@ test('however many tasks are gone, the client gets the one that is not', async (
   for (let at = 0; at < 10; at++) assert.equal(await ask(tasks.client(entry, port), ''), 'a')
 })
 
-test('a client that finds only draining tasks waits for the next one', async () => {
+test('makes a client wait for a new task if all tasks are draining', async () => {
   await routeToBoth()
   first.plane.receive({ kind: 'drain', task: 'a' })
   second.plane.receive({ kind: 'drain', task: 'b' })

@@ -27,7 +27,7 @@ afterEach(() => {
   second.plane.stop()
 })
 
-/** The only task runs on the second node, reads no more than a head, answers and leaves. */
+/** Starts a task on the second node that reads only the request head, responds and closes. */
 async function refuseAll(
   protocol: 'tcp' | 'http',
   answer: string,
@@ -35,7 +35,7 @@ async function refuseAll(
 ): Promise<void> {
   let asked = 0
   const address = await tasks.serve((socket) => {
-    // What has come meanwhile, and is left unread, makes its kernel reset the connection.
+    // Unread request data makes the task's kernel reset the connection when it is closed.
     const thoughtMs = asked++ % 2 === 0 ? 0 : 20
     socket.once('data', () => {
       socket.pause()
@@ -48,6 +48,7 @@ async function refuseAll(
   await reachEachOther({ first, second })
 }
 
+/** Posts a large body, and returns all that the client receives. */
 function upload(node: TestNode): Promise<string> {
   const client = tasks.client(node.address, port)
   client.write(
@@ -61,7 +62,7 @@ const tooLarge =
   'HTTP/1.1 413 Content Too Large\r\nContent-Length: 5\r\nConnection: close\r\n\r\nlarge'
 
 for (const protocol of ['tcp', 'http'] as const) {
-  test(`${protocol}: a task that refuses an upload unread is heard, here and on another node`, async () => {
+  test(`${protocol}: delivers the response of a local or remote task that rejects an upload`, async () => {
     await refuseAll(protocol, tooLarge)
     for (const node of [second, first]) {
       for (let at = 0; at < uploads; at++) {
@@ -73,7 +74,7 @@ for (const protocol of ['tcp', 'http'] as const) {
   })
 }
 
-test('http: a task that answers early has not failed', async () => {
+test('http: does not count an early response as a failure of the task', async () => {
   await refuseAll('http', tooLarge)
   for (let at = 0; at < uploads; at++) await upload(second)
   await eventually(() => {
@@ -83,7 +84,7 @@ test('http: a task that answers early has not failed', async () => {
   })
 })
 
-test('http: an answer that only its end would have told whole is passed on, then reset', async () => {
+test('http: forwards a close-delimited response that ends in a reset, then resets', async () => {
   await refuseAll('http', 'HTTP/1.1 413 Content Too Large\r\n\r\nlarge', (socket) =>
     socket.resetAndDestroy(),
   )

@@ -24,7 +24,7 @@ let port: number
 let server: Server
 let agent: Agent
 
-/** The service's only task runs on the second node; clients come to the first. */
+/** The service's only task runs on the second node, and clients connect to the first. */
 beforeEach(async () => {
   ;({ first, second, port } = await openTwoNodes(cluster, addresses))
   agent = new Agent({ keepAlive: true, maxSockets: 1 })
@@ -50,6 +50,7 @@ afterEach(() => {
   second.plane.stop()
 })
 
+/** Sends a GET over the shared keep-alive connection, and returns the status. */
 async function ask(path: string): Promise<number> {
   const asked = request({ host: entry, port, agent, path }).end()
   const [answer] = await once(asked, 'response')
@@ -58,7 +59,7 @@ async function ask(path: string): Promise<number> {
   return answer.statusCode as number
 }
 
-/** What a scrape of the node would find, by series. */
+/** Returns the node's Prometheus samples, by series. */
 function scrape(node: TestNode): Map<string, number> {
   const tally = new StatsAggregator()
   const last = node.said.findLast((message) => message.kind === 'counters')
@@ -78,7 +79,7 @@ function scrape(node: TestNode): Map<string, number> {
   )
 }
 
-test('after so many requests, both nodes have counted exactly those', async () => {
+test('counts requests, connections and tunnel traffic exactly, on both nodes', async () => {
   for (let at = 0; at < 15; at++) assert.equal(await ask('/'), 200)
   for (let at = 0; at < 5; at++) assert.equal(await ask('/absent'), 404)
   const labels = `service="service-web",port="${port}",protocol="tcp"`
@@ -108,13 +109,13 @@ test('after so many requests, both nodes have counted exactly those', async () =
     assert.equal(there.get(`meshd_task_connections_total${task}`), 1)
     assert.equal(there.get(`meshd_tunnel_streams_total{peer="${first.id}"}`), 1)
     assert.ok((there.get(`meshd_task_sent_bytes_total${task}`) ?? 0) >= 20 * 'answer'.length)
-    // What the one has sent into its tunnels, the other has received from them: all but pings.
+    // The requests went through the tunnel, so its byte counter includes them.
     const sent = scrape(first).get(`meshd_tunnel_sent_bytes_total{peer="${second.id}"}`) ?? 0
     assert.ok(sent > 20 * 'GET / HTTP/1.1'.length, String(sent))
   })
 })
 
-test('a client that got nowhere is counted as one that failed, with its reason', async () => {
+test('counts a failed request with its reason', async () => {
   second.plane.receive({ kind: 'drain', task: 'b' })
   first.route({ port, endpoints: [], options, peers: [second.peer] })
   assert.equal(await ask('/'), 503)

@@ -1,12 +1,12 @@
 import type { Socket } from 'node:net'
 import { sampleAllocations } from '../../support/load/allocations.ts'
 
-/** Of all clients together. */
+/** Requests in one round, from all clients together. */
 const perRound = 4000
 
 /**
- * Bytes of objects that our sources make for a request that each client asks again and again: the
- * least of some rounds, which end once it is down to `enough`.
+ * Measures the heap bytes that code under `src/` allocates for one request. It returns the minimum
+ * of several rounds, and stops early once that is at most `targetBytes`.
  */
 export async function garbagePerRequest(
   clients: readonly Socket[],
@@ -19,7 +19,7 @@ export async function garbagePerRequest(
     )
   }
   let least = Number.POSITIVE_INFINITY
-  // Code that has not run often yet makes more objects than it says.
+  // Code that V8 has not optimised yet allocates more, so repeat until it has warmed up.
   for (let round = 0; round < 30 && least > enough; round++) {
     least = Math.min(least, bytesOfOurs(await sampleAllocations(askAll)) / perRound)
   }

@@ -15,7 +15,7 @@ import { endpointOf, taskAt } from './test-routes.ts'
 import { ask, TestTasks } from './test-tasks.ts'
 import { openTwoNodes } from './two-nodes.ts'
 
-/** Both nodes are in this process, and run out of descriptors together. */
+/** Both nodes run in this process, so they run out of descriptors together. */
 const cluster = new TestCluster()
 const addresses = ['127.0.50.71', '127.0.50.72'] as const
 const [entry] = addresses
@@ -39,7 +39,7 @@ afterEach(() => {
   second.plane.stop()
 })
 
-/** Tasks by name and address, all of them on one of the nodes. */
+/** Routes to tasks, given as addresses by name, that all run on the node `on`. */
 async function route(
   on: TestNode,
   at: Readonly<Record<string, string>>,
@@ -62,7 +62,7 @@ const named = (name: string): Promise<string> =>
     socket.on('data', () => socket.write(`HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n${name}`))
   })
 
-/** What the client hears next, however long the nodes take for it. */
+/** Returns the client's next data, and advances the clock until it arrives. */
 async function heard(client: Socket): Promise<string> {
   let text = ''
   client.once('data', (piece: Buffer) => (text = piece.toString()))
@@ -73,7 +73,7 @@ async function heard(client: Socket): Promise<string> {
   return text
 }
 
-test('without descriptors the node blames itself, not its tasks', { skip }, async () => {
+test('responds with 503 when out of descriptors, and ejects no task', { skip }, async () => {
   await route(first, { a: await named('a'), b: await named('b') }, 'http')
   const client = tasks.client(entry, port)
   await once(client, 'connect')
@@ -89,7 +89,7 @@ test('without descriptors the node blames itself, not its tasks', { skip }, asyn
   assert.deepEqual(answers, new Set(['a', 'b']))
 })
 
-test('a client waits while the node of the task has no descriptor', { skip }, async () => {
+test("makes a client wait while the task's node is out of descriptors", { skip }, async () => {
   await route(second, { a: await tasks.echo() }, 'tcp')
   await using limit = await DescriptorLimit.lower(2)
   const client = tasks.client(entry, port)
@@ -100,10 +100,10 @@ test('a client waits while the node of the task has no descriptor', { skip }, as
   assert.equal(await answer, 'hello')
 })
 
-/** Node's own sockets refuse whom they cannot accept. */
+/** On the node engine, libuv closes a connection that it has no descriptor for. */
 if (testEngine === 'io_uring') {
-  test('a client that cannot be accepted waits, too', async () => {
-    // The ring keeps the limit that there was when it began to listen.
+  test('leaves a client in the backlog until it can be accepted', async () => {
+    // A multishot accept keeps the descriptor limit that applied when it was submitted.
     await using limit = await DescriptorLimit.lower(100)
     await route(first, { a: await tasks.echo() }, 'tcp')
     const taken = takeAll()
@@ -117,25 +117,29 @@ if (testEngine === 'io_uring') {
 }
 
 if (testEngine === 'node') {
-  test('strangers at the data path leave the last descriptors, too', { skip }, async (t) => {
-    await using limit = await DescriptorLimit.lower(20)
-    const channels = new NodeTlsChannels(clock)
-    await limit.restore()
-    t.after(() => channels.unlisten())
-    channels.setIdentity(await cluster.member())
-    await new Promise<void>((onListening) => {
-      const acceptor = { onListening, onListenFailed: assert.fail, onRefused: () => {} }
-      channels.listen(
-        { host: entry, port, reusePort: false },
-        { ...acceptor, onAccept: () => null },
-      )
-    })
-    // A handshake would be waited for longer.
-    await once(tasks.client(entry, port).resume(), 'end', { signal: AbortSignal.timeout(3000) })
-  })
+  test(
+    'keeps unauthenticated peers on the data path from using the last descriptors',
+    { skip },
+    async (t) => {
+      await using limit = await DescriptorLimit.lower(20)
+      const channels = new NodeTlsChannels(clock)
+      await limit.restore()
+      t.after(() => channels.unlisten())
+      channels.setIdentity(await cluster.member())
+      await new Promise<void>((onListening) => {
+        const acceptor = { onListening, onListenFailed: assert.fail, onRefused: () => {} }
+        channels.listen(
+          { host: entry, port, reusePort: false },
+          { ...acceptor, onAccept: () => null },
+        )
+      })
+      // This is shorter than the handshake timeout, so the connection must have been rejected.
+      await once(tasks.client(entry, port).resume(), 'end', { signal: AbortSignal.timeout(3000) })
+    },
+  )
 }
 
-/** Every descriptor that this process may still have. */
+/** Opens descriptors until the process reaches its limit. */
 function takeAll(): number[] {
   const taken: number[] = []
   try {

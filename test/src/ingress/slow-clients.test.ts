@@ -8,7 +8,7 @@ import { endpointOf, taskAt } from './test-routes.ts'
 import { ask, TestTasks } from './test-tasks.ts'
 import { openTwoNodes, reachEachOther, type TwoNodes } from './two-nodes.ts'
 
-/** Whoever is slow, or means harm, waits alone: more of them than a loop has slabs, or with more. */
+/** Slow or hostile clients must not delay others, even if they could use up all slabs of a loop. */
 const [entry, far] = ['127.0.0.1', '127.0.0.2'] as const
 const cluster = new TestCluster()
 const floodBytes = 2 * 1024 * 1024
@@ -28,6 +28,7 @@ afterEach(() => {
 
 const client = (): Socket => tasks.client(entry, nodes.port)
 
+/** Starts the service's only task on the second node. */
 async function serveFar(onSocket: (socket: Socket) => void): Promise<void> {
   const { first, second, port } = nodes
   const endpoints = [endpointOf('b', second.id)]
@@ -37,7 +38,7 @@ async function serveFar(onSocket: (socket: Socket) => void): Promise<void> {
   await reachEachOther(nodes)
 }
 
-test('downloads that nobody reads hold up no neighbour, and are whole in the end', async () => {
+test('unread downloads do not delay other clients, and arrive complete later', async () => {
   await serveFar((socket) => {
     socket.once('data', (bytes) => {
       if (bytes.toString() === 'flood') socket.end(Buffer.alloc(floodBytes))
@@ -56,7 +57,7 @@ test('downloads that nobody reads hold up no neighbour, and are whole in the end
   assert.deepEqual(new Set(await Promise.all(lengths)), new Set([floodBytes]))
 })
 
-test('clients that ask ahead of their answers hold up no neighbour', async () => {
+test('clients with pipelined data do not delay other clients', async () => {
   const { first, port } = nodes
   let waiting = 0
   const address = await tasks.serve((socket) => {
@@ -66,7 +67,7 @@ test('clients that ask ahead of their answers hold up no neighbour', async () =>
     })
   })
   const endpoints = [endpointOf('a', first.id)]
-  // Nobody is given up meanwhile, which would make room.
+  // No request may time out during the test, because that would free its slab.
   const options = { protocol: 'http', answerTimeoutMs: 120_000 } as const
   first.route({
     port,
@@ -76,7 +77,7 @@ test('clients that ask ahead of their answers hold up no neighbour', async () =>
   })
   const count = 1200
   await eventually(async () => assert.match(await answerTo('/'), /ok$/))
-  // A few at a time: a task's port holds only so many that it has not accepted yet.
+  // Connect in batches, because the task's listen backlog is limited.
   while (waiting < count) {
     const sofar = waiting
     for (let at = 0; at < 100; at++) client().write('GET /slow HTTP/1.1\r\nHost: a\r\n\r\nG')

@@ -13,9 +13,9 @@ import { endpointOf, taskAt } from './test-routes.ts'
 import { readAll, TestTasks } from './test-tasks.ts'
 import { openTwoNodes, reachEachOther } from './two-nodes.ts'
 
-/** What TCP allows and few do. The task runs on the second node. */
+/** These tests use rare features of TCP: half-close under back-pressure, and urgent data. */
 const cluster = new TestCluster()
-/** More than the kernel holds on the way. */
+/** Larger than all socket buffers on the path. */
 const long = randomBytes(24 * 2 ** 20)
 let tasks: TestTasks
 let first: TestNode
@@ -33,6 +33,7 @@ afterEach(() => {
   second.plane.stop()
 })
 
+/** Starts the service's only task on the second node. */
 async function serve(protocol: 'tcp' | 'http', onSocket: (socket: Socket) => void): Promise<void> {
   const localTasks = [taskAt('b', await tasks.serve(onSocket))]
   const facts = { port, options: { protocol }, endpoints: [endpointOf('b', second.id)] }
@@ -41,7 +42,9 @@ async function serve(protocol: 'tcp' | 'http', onSocket: (socket: Socket) => voi
   await reachEachOther({ first, second })
 }
 
-/** A thread that spins never sleeps in Node's loop, however little of the machine it gets. */
+/**
+ * Waits until the event loop is mostly idle. A spinning thread never is, even on a busy machine.
+ */
 async function comeToRest(): Promise<void> {
   await eventually(async () => {
     const before = performance.eventLoopUtilization()
@@ -52,7 +55,7 @@ async function comeToRest(): Promise<void> {
 }
 
 for (const protocol of ['tcp', 'http'] as const) {
-  test(`${protocol}: a client that has half-closed and does not read costs nothing`, async () => {
+  test(`${protocol}: does not spin on a client that has half-closed and does not read`, async () => {
     await serve(protocol, (socket) => {
       socket.once('data', () => {
         socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${long.length}\r\n\r\n`)
@@ -70,7 +73,7 @@ for (const protocol of ['tcp', 'http'] as const) {
   })
 }
 
-test('nor does such a task, and its end is heard', async () => {
+test('does not spin on a task that has half-closed and does not read, and notices its reset', async () => {
   const accepted = Promise.withResolvers<Socket>()
   await serve('tcp', (socket) => accepted.resolve(socket.end()))
   const client = tasks.client(second.address, port).end(long)
@@ -87,7 +90,7 @@ const libc = dlopen(null, {
 /** MSG_OOB. */
 const outOfBand = 1
 
-/** Behind these bytes, as telnet and FTP interrupt. Who does not ask for it does not see it. */
+/** Sends `ahead` and then one urgent byte, as telnet and FTP do. Normal reads skip that byte. */
 async function sendUrgent(client: Socket, ahead: Uint8Array): Promise<void> {
   await new Promise((resolve) => client.write(ahead, resolve))
   const fd = handleOf(client)?.fd ?? -1
@@ -95,7 +98,7 @@ async function sendUrgent(client: Socket, ahead: Uint8Array): Promise<void> {
 }
 
 for (const next of ['write', 'end'] as const) {
-  test(`a long stream goes on behind an urgent byte, followed by ${next}`, async () => {
+  test(`continues a bulk transfer after an urgent byte that is followed by ${next}`, async () => {
     let heardBytes = 0
     await serve('tcp', (socket) => socket.on('data', ({ length }) => (heardBytes += length)))
     for (const aheadBytes of [100, 2 ** 20, 2 ** 22, 2 ** 23, long.length]) {

@@ -15,10 +15,10 @@ import { systemRandom } from '../../../src/runtime/system-random.ts'
 import { testEngine } from '../../support/io/test-loop.ts'
 import { tableOf, type TableFacts } from './test-routes.ts'
 
-/** Of UDP, on each node. */
+/** The limit on UDP flows of each node. */
 export const testFlowsMost = 100
 
-/** One plane in this process, on a loopback address of its own. */
+/** An `IngressWorker` in the test's thread, on its own loopback address. */
 export class TestNode {
   readonly identity: NodeIdentity
   readonly address: string
@@ -68,12 +68,14 @@ export class TestNode {
     return { node: this.id, address: `${host}:${this.dataPathPort}` }
   }
 
+  /** Installs a route table, and listens on its port. */
   route(facts: TableFacts): void {
     this.plane.receive({ kind: 'routes', table: tableOf(this.id, facts) })
     const { protocol = 'tcp', port } = facts
     this.listen([{ protocol, host: this.address, port }])
   }
 
+  /** Listens on exactly these addresses and the data path. */
   listen(places: readonly BindAddress[]): void {
     const dataPath = { protocol: 'tcp', host: this.address, port: this.dataPathPort } as const
     const wanted = new Set(places.map(bindKey))
@@ -82,19 +84,21 @@ export class TestNode {
     this.plane.receive({ kind: 'ports', closed, opened: [...places, dataPath] })
   }
 
-  /** What it last said of a peer; undefined when nothing yet. */
+  /** The last reported reachability of a peer. Undefined if there has been no report. */
   answers(peer: NodeId): boolean | undefined {
     return this.said
       .filter((message) => message.kind === 'peer-status')
       .findLast((message) => message.node === peer)?.isReachable
   }
 
+  /** The warnings so far, as `message: reason`. */
   warnings(): string[] {
     return this.said
       .filter((message) => message.kind === 'warning')
       .map((message) => `${message.message}: ${String(message.fields['reason'])}`)
   }
 
+  /** The last reported number of connections to a draining task. */
   openConnections(task: string): number | undefined {
     return this.said
       .filter((message) => message.kind === 'open-connections')

@@ -5,6 +5,7 @@ import {
 } from '../../../src/model/labels/ingress-options.ts'
 import type { Endpoint, LocalTask, Peer, RouteTable } from '../../../src/routing/route-table.ts'
 
+/** The parts of a route table that a test sets. */
 export interface TableFacts {
   readonly port: number
   readonly protocol?: 'tcp' | 'udp'
@@ -16,7 +17,7 @@ export interface TableFacts {
 
 let versions = 0
 
-/** A table with one service on one port. */
+/** Builds a route table with one service on one port. */
 export function tableOf(self: NodeId, facts: TableFacts): RouteTable {
   versions += 1
   return {
@@ -37,8 +38,10 @@ export function tableOf(self: NodeId, facts: TableFacts): RouteTable {
   }
 }
 
+/** The target port of all test tasks. */
 export const targetPort = 80
 
+/** Builds a healthy endpoint. */
 export const endpointOf = (task: string, node: NodeId, generation = 1): Endpoint => ({
   task,
   node,
@@ -47,6 +50,7 @@ export const endpointOf = (task: string, node: NodeId, generation = 1): Endpoint
   preferred: true,
 })
 
+/** Builds a local task that listens at `address`. */
 export const taskAt = (task: string, address: string, draining = false): LocalTask => ({
   task,
   generation: 1,

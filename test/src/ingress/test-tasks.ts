@@ -3,19 +3,20 @@ import { once } from 'node:events'
 import { createSocket, type Socket as UdpSocket } from 'node:dgram'
 import { connect, createServer, isIPv6, type AddressInfo, type Server, type Socket } from 'node:net'
 
+/** A UDP echo server and its `host:port`. */
 export interface UdpTask {
   readonly socket: UdpSocket
   readonly address: string
 }
 
-/** A listener that stands for a task, and everything that was opened in a test, closed together. */
+/** Creates the servers that stand in for tasks, and client sockets. `close` ends them all. */
 export class TestTasks {
-  /** By address: a listener, and the connections that it has accepted. */
+  /** The servers and their accepted connections, by address. */
   readonly #servers = new Map<string, { readonly server: Server; readonly accepted: Socket[] }>()
   readonly #sockets = new Set<Socket>()
   readonly #udpSockets: UdpSocket[] = []
 
-  /** `host:port` of a task that does this with each connection. */
+  /** Starts a task that passes each connection to `onSocket`. Returns its `host:port`. */
   async serve(onSocket: (socket: Socket) => void, port = 0): Promise<string> {
     const accepted: Socket[] = []
     const server = createServer({ allowHalfOpen: true }, (socket) => {
@@ -30,19 +31,19 @@ export class TestTasks {
     return address
   }
 
-  /** As `kill -9` does: its connections are reset, and its port refuses. */
+  /** Simulates SIGKILL: the task's connections are reset, and its port is closed. */
   kill(address: string): void {
     const task = this.#servers.get(address)
     task?.server.close()
     for (const socket of task?.accepted ?? []) socket.resetAndDestroy()
   }
 
-  /** Sends back what it gets, until the client has finished. */
+  /** Starts a task that echoes its input until the client half-closes. */
   echo(): Promise<string> {
     return this.serve((socket) => socket.pipe(socket))
   }
 
-  /** Says its name, then closes. */
+  /** Starts a task that sends its name and closes. */
   named(name: string): Promise<string> {
     return this.serve((socket) => {
       socket.resume()
@@ -50,7 +51,7 @@ export class TestTasks {
     })
   }
 
-  /** `host:port` of a UDP task that says its name and sends back what it gets. */
+  /** Starts a UDP task that replies with `name:` and the datagram. */
   async datagramEcho(name: string): Promise<UdpTask> {
     const socket = await this.datagramSocket('127.0.0.1')
     socket.on('message', (bytes, { address, port }) => {
@@ -59,7 +60,7 @@ export class TestTasks {
     return { socket, address: `127.0.0.1:${socket.address().port}` }
   }
 
-  /** Bound to a free port. */
+  /** Opens a UDP socket on a free port. */
   async datagramSocket(host: string): Promise<UdpSocket> {
     const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
     socket.on('error', () => {})
@@ -88,11 +89,11 @@ export class TestTasks {
   }
 }
 
-/** Below those that the kernel gives to whoever asks for any: other tests do so all the time. */
+/** Below the kernel's ephemeral range, which concurrent tests use all the time. */
 const ownPorts = { from: 20_000, count: 12_000 }
 let portsGiven = randomInt(ownPorts.count)
 
-/** A port that nobody listens on, here or on the next loopback addresses, and another one each time. */
+/** Returns a port that is free on all IPv4 addresses, and a different one on each call. */
 export async function freePort(): Promise<number> {
   for (let tries = 0; tries < ownPorts.count; tries++) {
     const port = ownPorts.from + (portsGiven++ % ownPorts.count)
@@ -113,7 +114,7 @@ async function isFree(port: number): Promise<boolean> {
   return true
 }
 
-/** Everything up to the peer's FIN; rejects when the connection is reset. */
+/** Reads until the peer's FIN. It rejects if the connection is reset. */
 export function readAll(socket: Socket): Promise<Buffer> {
   return new Promise((resolve, reject) => {
     const pieces: Buffer[] = []
@@ -124,14 +125,14 @@ export function readAll(socket: Socket): Promise<Buffer> {
   })
 }
 
-/** What the client gets for saying this and half-closing. */
+/** Sends `text`, half-closes, and returns the entire response. */
 export async function ask(socket: Socket, text: string): Promise<string> {
   const answer = readAll(socket)
   socket.end(text)
   return (await answer).toString()
 }
 
-/** `connected`, or why it could not connect; for listeners that are about to close. */
+/** Resolves with `connected` and closes the socket, or resolves with the connect error's code. */
 export function dialled(socket: Socket): Promise<string | undefined> {
   return new Promise((resolve) => {
     socket.once('error', (error: NodeJS.ErrnoException) => resolve(error.code))
@@ -142,7 +143,7 @@ export function dialled(socket: Socket): Promise<string | undefined> {
   })
 }
 
-/** Resolves with the code of the error that ends a connection. */
+/** Resolves with the code of the error that ends a connection, or with `closed`. */
 export async function failure(socket: Socket): Promise<string | undefined> {
   return new Promise((resolve) => {
     socket.resume()
@@ -151,15 +152,16 @@ export async function failure(socket: Socket): Promise<string | undefined> {
   })
 }
 
+/** Closes a UDP socket that may already be closed. */
 export function closeUdp(socket: UdpSocket): void {
   try {
     socket.close()
   } catch {
-    // It was closed before.
+    // The socket is already closed.
   }
 }
 
-/** One client's datagrams, in the hands of a test. */
+/** A UDP client that records the replies it receives. */
 export class UdpClient {
   readonly #socket: UdpSocket
   readonly #to: { readonly host: string; readonly port: number }
@@ -179,7 +181,7 @@ export class UdpClient {
     this.#socket.send(text, this.#to.port, this.#to.host)
   }
 
-  /** The answer to it; said again until there is one, as every user of UDP must. */
+  /** Sends `text` until a `datagramEcho` task replies, and returns that task's name. */
   async ask(text: string): Promise<string> {
     const deadline = performance.now() + 15_000
     const isAnswer = (heard: string): boolean => heard.endsWith(`:${text}`)
@@ -190,7 +192,7 @@ export class UdpClient {
         const answer = this.heard.find(isAnswer)
         if (answer !== undefined) return answer.slice(0, answer.length - text.length - 1)
       }
-      if (performance.now() > deadline) throw new Error(`no answer to ${text}`)
+      if (performance.now() > deadline) throw new Error(`no reply to ${text}`)
     }
   }
 }

@@ -38,7 +38,7 @@ async function route(address: string | null, options: Partial<IngressOptions>): 
   await eventually(async () => assert.equal(await dialled(tasks.client(host, port)), 'connected'))
 }
 
-/** Advances the clock in steps, with a turn of the loop after each: HTTP reads the time once a turn. */
+/** Advances the clock in steps, and lets the loop run after each, because HTTP caches the time. */
 async function pass(totalMs: number): Promise<void> {
   for (let step = 0; step < 12; step++) {
     clock.advance(totalMs / 12)
@@ -56,7 +56,7 @@ async function begin(request: string): Promise<{ client: Socket; task: Socket }>
   return { client, task: await received.promise }
 }
 
-/** The status of a response for which the clock has to run. */
+/** Advances the clock until the response is complete, and returns its status. */
 async function statusAfterWaiting(client: Socket, stepMs: number): Promise<number> {
   let response = ''
   void allOf(client).then((text) => (response = text))

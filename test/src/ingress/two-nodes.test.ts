@@ -34,7 +34,7 @@ afterEach(() => {
   second.plane.stop()
 })
 
-/** The service's only task runs on the second node; clients come to the first. */
+/** The service's only task runs on the second node, and clients connect to the first. */
 async function routeToSecond(address: string, more: Partial<TableFacts> = {}): Promise<void> {
   const endpoints = [endpointOf('b', second.id)]
   first.route({ port, endpoints, peers: [second.peer], ...more })
@@ -44,24 +44,24 @@ async function routeToSecond(address: string, more: Partial<TableFacts> = {}): P
 
 const connected = (): Promise<void> => reachEachOther({ first, second })
 
-test('a client of one node reaches a task of another, both ways, to both ends', async () => {
+test('proxies a connection to a task on another node, including half-closes', async () => {
   await routeToSecond(await tasks.echo())
   assert.equal(await ask(tasks.client(entry, port), 'hello'), 'hello')
 })
 
-// Node's own sockets make objects for every read and write.
+// The node engine allocates for every read and write.
 if (testEngine === 'io_uring') {
-  test('a question and its answer cross a tunnel, and leave next to no garbage', async () => {
+  test('allocates almost nothing for a request and response through a tunnel', async () => {
     await routeToSecond(await tasks.echo())
     const clients = Array.from({ length: 100 }, () => tasks.client(entry, port))
-    // A few addresses, which are too large for a plain number; one view to each frame is too much.
+    // This allows a few BigInt addresses. One typed-array view per frame would exceed it.
     const bytesMax = 150
     const bytes = await garbagePerRequest(clients, 'question', bytesMax)
     assert.ok(bytes <= bytesMax, `${Math.round(bytes)} bytes a request`)
   })
 }
 
-test("a stopped task's node is asked once, says GONE, and the client gets another task", async () => {
+test('tries another task after a peer responds with GONE', async () => {
   await routeToSecond(await tasks.echo())
   const here = await tasks.named('here')
   first.route({
@@ -77,7 +77,7 @@ test("a stopped task's node is asked once, says GONE, and the client gets anothe
   for (let at = 0; at < 10; at++) assert.equal(await ask(tasks.client(entry, port), ''), 'here')
 })
 
-test('a task whose own node does not know it yet is asked again', async () => {
+test('dials a task again if its node did not know it yet', async () => {
   await routeToSecond(await tasks.echo())
   const address = await tasks.named('late')
   const endpoints = [endpointOf('late', second.id)]
@@ -88,7 +88,7 @@ test('a task whose own node does not know it yet is asked again', async () => {
   assert.equal(await answer, 'late')
 })
 
-test('the task hears who the client is, not who the entry node is', async () => {
+test("sends the client's address in the PROXY header, not that of the entry node", async () => {
   await routeToSecond(await tasks.echo(), { options: { proxyProtocol: 'v2' } })
   const client = tasks.client(entry, port)
   await once(client, 'connect')
@@ -100,7 +100,7 @@ test('the task hears who the client is, not who the entry node is', async () => 
   assert.deepEqual(decoded.header, { source, destination: { host: entry, port } })
 })
 
-test('20 MB each way arrive as they were sent', async () => {
+test('transfers 20 MB in each direction unchanged', async () => {
   await routeToSecond(await tasks.echo())
   const sent = randomBytes(20 * 1024 * 1024)
   const client = tasks.client(entry, port)
@@ -109,7 +109,7 @@ test('20 MB each way arrive as they were sent', async () => {
   assert.equal(digest(await answer), digest(sent))
 })
 
-test('a client that does not read holds up nobody else', async () => {
+test('a client that does not read does not delay other streams of the tunnel', async () => {
   const address = await tasks.serve((socket) => {
     socket.once('data', (bytes) => {
       if (bytes.toString() === 'flood') socket.end(Buffer.alloc(8 * 1024 * 1024))
@@ -124,7 +124,7 @@ test('a client that does not read holds up nobody else', async () => {
   assert.equal((await readAll(stuck.resume())).length, 8 * 1024 * 1024)
 })
 
-test('resets cross the tunnel both ways', async () => {
+test('forwards resets through the tunnel in both directions', async () => {
   const atTask = Promise.withResolvers<string | undefined>()
   const address = await tasks.serve((socket) => {
     socket.once('data', (bytes) => {
@@ -144,11 +144,11 @@ test('resets cross the tunnel both ways', async () => {
   assert.equal(await atTask.promise, 'ECONNRESET')
 })
 
-test('clients that have left before they are accepted disturb nobody', async () => {
+test('tolerates a client that resets before it is accepted', async () => {
   await routeToSecond(await tasks.echo())
   const left = new Int32Array(new SharedArrayBuffer(4))
   const leaving = new Worker(leaveAtOnce, { eval: true, workerData: { host: entry, port, left } })
-  // Nobody accepts meanwhile: both nodes live in this thread.
+  // Both nodes run in this thread, so blocking it delays the accept.
   assert.equal(Atomics.wait(left, 0, 0, 10_000), 'ok')
   await leaving.terminate()
   assert.equal(await ask(tasks.client(entry, port), 'hello'), 'hello')
@@ -163,7 +163,7 @@ const leaveAtOnce = `
     Atomics.notify(left, 0)
   })`
 
-test('IPv6 all the way: the client, the nodes, and what the task hears of them', async () => {
+test('supports IPv6 for clients, tunnels and the PROXY header', async () => {
   const at = '::1'
   const near = new TestNode(await cluster.member(), { address: at, port: await freePort() })
   const other = new TestNode(await cluster.member(), { address: at, port: await freePort() })
@@ -189,7 +189,7 @@ test('IPv6 all the way: the client, the nodes, and what the task hears of them',
   }
 })
 
-test('a draining task is told gone to peers, and its open streams are counted', async () => {
+test('rejects new streams to a draining task, and counts the open ones', async () => {
   await routeToSecond(await tasks.echo())
   const client = tasks.client(entry, port)
   client.write('x')
@@ -201,7 +201,7 @@ test('a draining task is told gone to peers, and its open streams are counted', 
   await eventually(() => assert.equal(second.openConnections('b'), 0))
 })
 
-test('a peer that goes away stops answering, and answers again when it is back', async () => {
+test('reports a stopped peer as unreachable, and as reachable after its restart', async () => {
   await routeToSecond(await tasks.echo())
   second.plane.stop()
   await eventually(() => assert.equal(first.answers(second.id), false))
@@ -211,7 +211,7 @@ test('a peer that goes away stops answering, and answers again when it is back',
   await eventually(() => assert.equal(first.answers(second.id), true))
 })
 
-test('a node that is no member any more is cut off, and the log says why', async () => {
+test('disconnects a node that is no longer a member, and logs the reason', async () => {
   await routeToSecond(await tasks.echo())
   const client = tasks.client(entry, port)
   client.write('x')
@@ -224,7 +224,7 @@ test('a node that is no member any more is cut off, and the log says why', async
   })
 })
 
-test('a new certificate is used for new connections, and breaks no open one', async () => {
+test('keeps open connections and accepts new ones after a certificate renewal', async () => {
   await routeToSecond(await tasks.echo())
   const client = tasks.client(entry, port)
   client.write('one')
@@ -241,7 +241,7 @@ test('a new certificate is used for new connections, and breaks no open one', as
   })
 })
 
-test('foreign, absent and wrong certificates get nowhere, and the log says why', async () => {
+test('rejects foreign, missing and non-member certificates, and logs the reasons', async () => {
   await routeToSecond(await tasks.echo())
   const foreign = await new TestCluster(7).member({ node: first.id })
   const stranger = await cluster.member()
@@ -268,7 +268,7 @@ test('foreign, absent and wrong certificates get nowhere, and the log says why',
   })
 })
 
-test('a dialler refuses whoever answers in the place of a peer', async () => {
+test('rejects a node that responds at the address of another peer', async () => {
   const impostor = new TestNode(await cluster.member(), {
     address: '127.0.0.3',
     port: await freePort(),
@@ -286,7 +286,7 @@ test('a dialler refuses whoever answers in the place of a peer', async () => {
   }
 })
 
-/** The connection is closed, and not one byte came before that. */
+/** Asserts that the server closes the connection without sending any data. */
 async function nothingComes(options: ConnectionOptions): Promise<void> {
   const socket = connectTls(options)
   let bytes = 0

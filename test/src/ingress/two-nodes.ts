@@ -6,14 +6,15 @@ import { eventually } from '../../support/eventually.ts'
 import { TestNode } from './test-node.ts'
 import { freePort } from './test-tasks.ts'
 
+/** The result of `openTwoNodes`. */
 export interface TwoNodes {
   readonly first: TestNode
   readonly second: TestNode
-  /** Free on both, for a service. */
+  /** A port that is free on both nodes, for a service. */
   readonly port: number
 }
 
-/** Two ingresses of one cluster, each on its own address, that know nothing of each other yet. */
+/** Starts two workers of one cluster on separate addresses. They have no routes or peers yet. */
 export async function openTwoNodes(
   cluster: TestCluster,
   [entry, far]: readonly [string, string],
@@ -26,7 +27,7 @@ export async function openTwoNodes(
   return { first, second, port }
 }
 
-/** Until each has a tunnel to the other. */
+/** Waits until each node has a tunnel to the other. */
 export const reachEachOther = ({ first, second }: Omit<TwoNodes, 'port'>): Promise<void> =>
   eventually(() => {
     assert.equal(first.answers(second.id), true)

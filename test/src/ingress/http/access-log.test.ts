@@ -25,6 +25,7 @@ afterEach(() => {
   server?.closeAllConnections()
 })
 
+/** Starts a task, and logs one of `every` requests. */
 async function serve(listener: RequestListener, every: number | null = 1): Promise<void> {
   server = createServer(listener).listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -33,6 +34,7 @@ async function serve(listener: RequestListener, every: number | null = 1): Promi
 
 const addressOf = (tcp: Server): string => `127.0.0.1:${(tcp.address() as AddressInfo).port}`
 
+/** Sends a request, and returns the response's X-Request-Id. */
 async function ask(path: string, body = ''): Promise<string | undefined> {
   const method = body === '' ? 'GET' : 'POST'
   const asked = request({ host, port: entrance.port, path, method, agent: false }).end(body)
@@ -42,13 +44,14 @@ async function ask(path: string, body = ''): Promise<string | undefined> {
   return answer.headers['x-request-id'] as string | undefined
 }
 
+/** Waits until the access log has exactly `count` lines. */
 const told = (count: number): Promise<readonly AccessLine[]> =>
   eventually(() => {
     assert.equal(entrance.told.length, count)
     return entrance.told
   })
 
-test('of a trusted proxy the log names the client', async () => {
+test('logs the client that a trusted proxy reports', async () => {
   await serve((_, answer) => answer.end())
   entrance.route({ a: addressOf(server) }, { accessLogEvery: 1, trust: ['127.0.0.0/8'] })
   const headers = { 'X-Forwarded-For': '6.6.6.6, 192.0.2.7' }
@@ -58,7 +61,7 @@ test('of a trusted proxy the log names the client', async () => {
   assert.equal(line?.client, '192.0.2.7')
 })
 
-test('a request is told with what became of it, but without its query', async () => {
+test('logs a request with its outcome and without its query', async () => {
   let seenId = ''
   await serve((asked, answer) => {
     seenId = String(asked.headers['x-request-id'])
@@ -80,7 +83,7 @@ test('a request is told with what became of it, but without its query', async ()
   assert.ok(!JSON.stringify(entrance.told).includes('secret'))
 })
 
-test('one that no task answered is told with the status that it got', async () => {
+test('logs a local reply with its status and request id', async () => {
   server = createServer()
   entrance.route({}, { accessLogEvery: 1 })
   const requestId = await ask('/')
@@ -90,7 +93,7 @@ test('one that no task answered is told with the status that it got', async () =
   assert.equal(line?.task, null)
 })
 
-test('what is no request is told, too', async () => {
+test('logs a malformed request', async () => {
   await serve((_asked, answer) => answer.end())
   const client = entrance.client()
   client.write('GET nonsense\r\n\r\n')
@@ -99,7 +102,7 @@ test('what is no request is told, too', async () => {
   assert.deepEqual([line?.status, line?.method, line?.path], [400, '', ''])
 })
 
-test('an answer that was cut off is not told as a whole one', async () => {
+test('logs a truncated response as incomplete', async () => {
   await serve((_asked, answer) => {
     answer.writeHead(200, { 'content-length': '100' })
     answer.write('x', () => answer.destroy())
@@ -111,7 +114,7 @@ test('an answer that was cut off is not told as a whole one', async () => {
   assert.deepEqual([line?.status, line?.isWhole, line?.bytesOut], [200, false, 1])
 })
 
-test('requests of one connection are told one by one, each of its own task and bytes', async () => {
+test('logs pipelined requests separately, each with its task and size', async () => {
   await serve((asked, answer) => answer.end(asked.url))
   const client = entrance.client()
   client.write(
@@ -129,7 +132,7 @@ test('requests of one connection are told one by one, each of its own task and b
   )
 })
 
-test('nothing is told unless a label asks for it, and a sample when it asks for one', async () => {
+test('logs nothing by default, and a sample if the label asks for one', async () => {
   const clock = new FakeClock()
   entrance.close()
   entrance = await TestEntrance.open(clock)
@@ -144,7 +147,7 @@ test('nothing is told unless a label asks for it, and a sample when it asks for 
   assert.ok(count > 15 && count < 100, String(count))
 })
 
-test('while nobody takes them, lines are kept up to a bound, and the rest is counted', () => {
+test('bounds the queue while batches are not acknowledged, and counts the dropped lines', () => {
   const clock = new FakeClock()
   const batches: AccessBatch[] = []
   const log = new AccessLog(clock, (batch) => batches.push(batch))

@@ -7,13 +7,13 @@ import { get, ok } from './raw-task.ts'
 import { TestEntrance } from './test-listener.ts'
 
 const clients = 8
-/** A few numbers with fractions; one closure, view or list more to each request is too much. */
+/** This allows a few boxed doubles. One more closure, view or array per request would exceed it. */
 const bytesMax = 100
 const request = get().replace('Connection: close\r\n', '')
 const answers = {
-  'an answer of known length': ok,
-  'one in chunks': 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n',
-  'one without a body': 'HTTP/1.1 304 Not Modified\r\n\r\n',
+  'a response with Content-Length': ok,
+  'a chunked response': 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n',
+  'a response without a body': 'HTTP/1.1 304 Not Modified\r\n\r\n',
 }
 
 // Only on io_uring: Node's sockets allocate for every read and write.
@@ -21,7 +21,7 @@ const skip = probeRing() ?? false
 
 for (const [what, answer] of Object.entries(answers)) {
   test(
-    `a request over connections that stay leaves next to no garbage: ${what}`,
+    `allocates almost nothing for a request on kept-alive connections: ${what}`,
     { skip },
     async () => {
       const entrance = await TestEntrance.open(systemClock, 'io_uring')

@@ -26,6 +26,7 @@ const answers = [
   'HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nshort',
 ].map((text) => Buffer.from(text, 'latin1'))
 
+/** Closes, resets or half-closes a socket at random. */
 const leave = (socket: Socket, random: Random): void => {
   const way = random.below(4)
   if (way === 0) socket.destroy()
@@ -33,7 +34,7 @@ const leave = (socket: Socket, random: Random): void => {
   else socket.end()
 }
 
-/** Says something in pieces, at its own pace, and then perhaps goes. */
+/** Writes a message of the corpus, sometimes mutated, in random pieces with random delays. */
 async function speak(socket: Socket, corpus: readonly Buffer[], random: Random): Promise<void> {
   const bytes = random.below(3) === 0 ? mutate(corpus, random) : pick(corpus, random)
   for (const piece of chunked(bytes, random)) {
@@ -43,7 +44,7 @@ async function speak(socket: Socket, corpus: readonly Buffer[], random: Random):
   }
 }
 
-test('whatever clients and tasks do to each other, nothing breaks and nothing is left', async () => {
+test('leaks no connection or counter under random behaviour of clients and tasks', async () => {
   const random = new SeededRandom(49)
   const entrance = await TestEntrance.open()
   const task = (): Promise<string> =>

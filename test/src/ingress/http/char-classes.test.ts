@@ -4,7 +4,7 @@ import { skipPrintable, wordsOf } from '../../../../src/ingress/http/char-classe
 
 const isPrintable = (byte: number): boolean => byte >= 0x20 && byte < 0x7f
 
-test('four bytes are passed over just when all are printable, whatever stands side by side', () => {
+test('skips four bytes only if all are printable, for every pair of adjacent bytes', () => {
   const bytes = new Uint8Array(5).subarray(1)
   for (let at = 0; at < 3; at++) {
     for (let pair = 0; pair < 0x10000; pair++) {

@@ -12,7 +12,7 @@ import { freePort } from '../test-tasks.ts'
 import { allOf, get, ok, RawTask, say, statusOf } from './raw-task.ts'
 import { host, TestEntrance, until } from './test-listener.ts'
 
-/** Stands still unless a test moves it: nothing depends on how busy this machine is. */
+/** It advances only when a test moves it, so results do not depend on the machine's load. */
 let clock: FakeClock
 let entrance: TestEntrance
 let cleanUps: (() => void)[]
@@ -28,7 +28,7 @@ afterEach(() => {
   entrance.close()
 })
 
-/** An ordinary server of Node as a task; its address. */
+/** Starts a `node:http` server as a task, and returns its address. */
 async function nodeTask(listener: RequestListener): Promise<string> {
   const server = createServer(listener).listen(0, '127.0.0.1')
   cleanUps.push(() => {
@@ -50,7 +50,7 @@ function agent(): Agent {
   return agent
 }
 
-/** What an ordinary client of Node is told. */
+/** Sends a request with `node:http`, and returns the response. */
 async function tell(
   agent: Agent,
   { method = 'GET', path = '/', body }: { method?: string; path?: string; body?: Buffer } = {},
@@ -67,7 +67,7 @@ const digest = (bytes: Buffer): string => createHash('sha256').update(bytes).dig
 
 const keptAlive = (target: string): string => `GET ${target} HTTP/1.1\r\nHost: web\r\n\r\n`
 
-test('pipelined requests are answered in their order, and asked one at a time', async () => {
+test('forwards pipelined requests one at a time, and responds in order', async () => {
   let open = 0
   const seen: string[] = []
   entrance.route({
@@ -92,14 +92,14 @@ test('pipelined requests are answered in their order, and asked one at a time', 
   )
 })
 
-test('a client that has said its last still gets every answer', async () => {
+test('responds to all pipelined requests of a client that has half-closed', async () => {
   await RawTask.serve(entrance)
   const socket = entrance.client()
   socket.end(keptAlive('/1') + keptAlive('/2'))
   assert.equal((await allOf(socket)).split('HTTP/1.1 200 OK').length, 3)
 })
 
-test('heads and chunks that come byte by byte are what they are in one piece', async () => {
+test('parses heads and chunks that arrive byte by byte', async () => {
   const task = await RawTask.serve(entrance, (socket, got) => {
     if (!got.endsWith('0\r\n\r\n')) return
     const answer = 'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n'
@@ -116,7 +116,7 @@ test('heads and chunks that come byte by byte are what they are in one piece', a
   assert.ok(task.all.endsWith('\r\n\r\n2\r\nhi\r\n0\r\n\r\n'), task.all)
 })
 
-test('large bodies arrive as they were sent, both ways, counted and in chunks', async () => {
+test('forwards large bodies unchanged in both directions, with either framing', async () => {
   entrance.route({
     a: await nodeTask((asked, answer) => {
       const isCounted = asked.url === '/counted'
@@ -131,18 +131,22 @@ test('large bodies arrive as they were sent, both ways, counted and in chunks', 
   }
 })
 
-test('connections to tasks are used again, by whoever comes next', async () => {
+test('reuses an upstream connection for other clients', async () => {
   const task = await RawTask.serve(entrance)
   for (let at = 0; at < 5; at++) assert.equal(statusOf(await say(entrance, get())), 200)
   assert.equal(task.got.length, 1)
   assert.equal(task.requests, 5)
 })
 
-test('an idle connection is closed before the task would, by its own word', async () => {
+test("closes an idle upstream connection before the task's announced timeout", async () => {
   const answer = 'HTTP/1.1 200 OK\r\nContent-Length: 2\r\nKeep-Alive: timeout=1\r\n\r\nok'
   const task = await RawTask.serve(entrance, answer)
   for (let at = 0; at < 3; at++) assert.equal(statusOf(await say(entrance, get())), 200)
-  assert.equal(task.got.length, 3, 'a second less than one second is none')
+  assert.equal(
+    task.got.length,
+    3,
+    'a timeout of one second is within the margin, so nothing is pooled',
+  )
   const brief = await RawTask.serve(entrance, answer.replace('=1', '=2'))
   assert.equal(statusOf(await say(entrance, get())), 200)
   assert.equal(brief.sockets.length, 1)
@@ -150,7 +154,7 @@ test('an idle connection is closed before the task would, by its own word', asyn
   await eventually(() => assert.ok(brief.sockets[0]?.readableEnded))
 })
 
-test('a crowd whose answers come together asks again over the same connections', async () => {
+test('reuses all upstream connections of a burst', async () => {
   const crowd = 300
   const asking: Socket[] = []
   const task = await RawTask.serve(entrance, (socket) => {
@@ -163,7 +167,7 @@ test('a crowd whose answers come together asks again over the same connections',
   assert.equal(task.got.length, crowd)
 })
 
-test('a task that closed an idle connection costs an idempotent request nothing', async () => {
+test('retries an idempotent request if the task has closed the pooled connection', async () => {
   let heads = 0
   const task = await RawTask.serve(entrance, (socket) => {
     heads += 1
@@ -176,7 +180,7 @@ test('a task that closed an idle connection costs an idempotent request nothing'
   assert.equal(entrance.upstream.counters.retries, 1)
 })
 
-test('what is asked a second time is the same, with its body', async () => {
+test('retries with the same head and body', async () => {
   const dying = await RawTask.serve(entrance, (socket) => socket.destroy())
   const good = await RawTask.serve(entrance)
   entrance.route({ dying: dying.address, good: good.address }, { balance: 'round-robin' })
@@ -191,7 +195,7 @@ test('what is asked a second time is the same, with its body', async () => {
   assert.ok(good.all.endsWith(`\r\n\r\n${chunks}`))
 })
 
-test('a task that refuses costs nobody anything, and is left alone after that', async () => {
+test('tries another task after a refused connection, and ejects the first', async () => {
   const dead = `127.0.0.1:${await freePort()}`
   const task = await RawTask.serve(entrance)
   entrance.route({ dead, good: task.address }, { balance: 'round-robin' })
@@ -208,7 +212,7 @@ test('a task that refuses costs nobody anything, and is left alone after that', 
   assert.equal(entrance.upstream.counters.ejections, 1)
 })
 
-test('the last task is asked however often it failed', async () => {
+test('keeps sending requests to the only task although it is ejected', async () => {
   let isDown = true
   const task = await RawTask.serve(entrance, (socket) => {
     if (isDown) socket.destroy()
@@ -220,11 +224,11 @@ test('the last task is asked however often it failed', async () => {
   assert.ok(task.requests > 5)
 })
 
-/** Somebody has asked, and there is no task. */
+/** Waits until one request is in flight. */
 const someoneWaits = (): Promise<void> =>
   eventually(() => assert.equal(entrance.upstream.counters.inFlight, 1))
 
-test('no task: a client waits a moment for one, then is told', async () => {
+test('waits one second for a task to appear, then responds with 503', async () => {
   entrance.route({})
   const inVain = say(entrance, get())
   await someoneWaits()
@@ -237,7 +241,7 @@ test('no task: a client waits a moment for one, then is told', async () => {
   assert.equal(statusOf(await waiting), 200)
 })
 
-test('answers of our own keep a connection whose request was read whole', async () => {
+test('keeps the connection after a local reply if the request was read completely', async () => {
   entrance.route({})
   const socket = entrance.client()
   socket.write(keptAlive('/'))
@@ -246,7 +250,7 @@ test('answers of our own keep a connection whose request was read whole', async 
   assert.match(await until(socket, 'request '), /^HTTP\/1\.1 503 [\s\S]*Connection: keep-alive\r\n/)
 })
 
-test('WebSocket: after a checked 101 bytes pass both ways, also those that came along', async () => {
+test('copies bytes in both directions after a WebSocket upgrade', async () => {
   const switching =
     'HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Accept: x\r\n\r\nhello'
   const task = await RawTask.serve(entrance, (socket, got) => {
@@ -270,7 +274,7 @@ test('WebSocket: after a checked 101 bytes pass both ways, also those that came 
   await eventually(() => assert.equal(entrance.upstream.counters.inFlight, 0))
 })
 
-test('events pass one by one as they come', async () => {
+test('forwards server-sent events without buffering', async () => {
   let stream: Socket | undefined
   await RawTask.serve(entrance, (socket) => {
     stream = socket
@@ -289,7 +293,7 @@ test('events pass one by one as they come', async () => {
   }
 })
 
-test('a client that goes away takes its request along', async () => {
+test('aborts the upstream request when the client disconnects', async () => {
   const task = await RawTask.serve(entrance, () => {})
   for (const leave of ['destroy', 'resetAndDestroy'] as const) {
     const socket = entrance.client()
@@ -298,7 +302,7 @@ test('a client that goes away takes its request along', async () => {
     await eventually(() => assert.equal(task.sockets.length, length + 1))
     await eventually(() => assert.match(task.got[length] ?? '', /^GET/))
     socket[leave]()
-    // A FIN may be a half-close: only what is sent to it tells whether somebody listens.
+    // A FIN may be a half-close. Only sending data shows whether the client is gone.
     task.sockets[length]?.write('HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n')
     const telling = setInterval(() => task.sockets[length]?.write('more'), 20)
     task.sockets[length]?.once('close', () => clearInterval(telling))
@@ -308,7 +312,7 @@ test('a client that goes away takes its request along', async () => {
   assert.equal(entrance.upstream.counters.inFlight, 0)
 })
 
-/** What the kernel may hold of one connection over loopback, at its two ends. */
+/** The most that the send and receive buffers of one loopback connection can hold. */
 function kernelBytesMax(): number {
   const limits = ['rmem', 'wmem'].map((name) =>
     readFileSync(`/proc/sys/net/ipv4/tcp_${name}`, 'utf8'),
@@ -316,7 +320,7 @@ function kernelBytesMax(): number {
   return limits.reduce((sum, limit) => sum + Number(limit.split('\t').at(-1)), 0)
 }
 
-test('a client that does not read stops the task, and nobody else', async () => {
+test('applies back-pressure to the task of a client that does not read, and to no other', async () => {
   const endless = 2 ** 30
   let sent = 0
   const flood = (socket: Socket): void => {
@@ -341,11 +345,11 @@ test('a client that does not read stops the task, and nobody else', async () => 
     assert.equal(sent, before)
   })
   const ours = sent - 2 * kernelBytesMax()
-  assert.ok(ours < 8 * 1024 * 1024, `${sent} bytes were taken`)
+  assert.ok(ours < 8 * 1024 * 1024, `${sent} bytes were accepted`)
   stuck.destroy()
 })
 
-test('a client of HTTP/1.0 gets no chunks, and keeps a connection only where lengths are known', async () => {
+test('sends no chunks to an HTTP/1.0 client, and keeps its connection only with a known length', async () => {
   await RawTask.serve(
     entrance,
     'HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n',
@@ -358,20 +362,20 @@ test('a client of HTTP/1.0 gets no chunks, and keeps a connection only where len
   assert.match(await until(socket, 'ok'), /Connection: keep-alive\r\nKeep-Alive: timeout=60\r\n/)
 })
 
-test('an answer that ends with its connection ends the client’s', async () => {
+test('closes the client connection after a close-delimited response', async () => {
   await RawTask.serve(entrance, (socket) => socket.end('HTTP/1.1 200 OK\r\n\r\nall of it'))
   const got = await say(entrance, keptAlive('/'))
   assert.match(got, /^HTTP\/1\.1 200 OK\r\nConnection: close\r\n\r\nall of it$/)
 })
 
-test('an answer ahead of the request’s end: the rest is read and dropped', async () => {
+test('forwards a response that precedes the end of the request body', async () => {
   await RawTask.serve(entrance, ok)
   const socket = entrance.client()
   socket.write('POST / HTTP/1.1\r\nHost: web\r\nContent-Length: 10\r\n\r\nhello')
   assert.ok((await until(socket, '\r\n\r\nok')).startsWith('HTTP/1.1 200'))
 })
 
-test('by source, whoever trusted proxies speak for keeps a task', async () => {
+test('source-hash uses the client address that trusted proxies report', async () => {
   const [one, two, three] = [
     await RawTask.serve(entrance),
     await RawTask.serve(entrance),
@@ -390,7 +394,7 @@ test('by source, whoever trusted proxies speak for keeps a task', async () => {
   }
   const seen = new Set<number>()
   for (let client = 1; client <= 12; client++) {
-    // What a client says of itself stands first, and counts for nothing.
+    // The first entry comes from the client itself, and must be ignored.
     const asked = await tasksOf(`6.6.6.${client % 2}, 192.0.2.${client}, 10.0.0.1`)
     assert.equal(asked.length, 1)
     seen.add(asked[0] ?? -1)
@@ -398,7 +402,7 @@ test('by source, whoever trusted proxies speak for keeps a task', async () => {
   assert.equal(seen.size, 3)
 })
 
-test('who the client is, is said by us; who it says it is, only when it is trusted', async () => {
+test('replaces the forwarding headers of an untrusted client, and extends those of a trusted one', async () => {
   const claims = [
     'X-Forwarded-For: 6.6.6.6',
     'Forwarded: for=6.6.6.6',
@@ -431,7 +435,7 @@ test('who the client is, is said by us; who it says it is, only when it is trust
   assert.equal(trusted.all.match(/X-Request-Id/g)?.length, 1)
 })
 
-test('a client that reads slowly gets all of an answer after which its connection ends', async () => {
+test('delivers a complete close-delimited response to a slow client', async () => {
   entrance.close()
   entrance = await TestEntrance.open(systemClock)
   const bytes = 2 * 1024 * 1024
@@ -446,7 +450,7 @@ test('a client that reads slowly gets all of an answer after which its connectio
   assert.equal(got.slice(got.indexOf('\r\n\r\n') + 4).length, bytes)
 })
 
-test('a slow task gets few requests, and everything is counted', async () => {
+test('sends few requests to a slow task, and counts all requests', async () => {
   const held: ServerResponse[] = []
   const slow = await nodeTask((_asked, answer) => void held.push(answer))
   const fast = await nodeTask((_asked, answer) => answer.end('fast'))
@@ -456,7 +460,7 @@ test('a slow task gets few requests, and everything is counted', async () => {
   for (let asked = clients.length; asked <= 80; asked += clients.length) {
     const answers = clients.map(async (own) => told.push(String((await tell(own)).body)))
     await eventually(() => assert.equal(told.length + held.length, asked))
-    // Nothing but the slow task takes time, however busy this machine is.
+    // Only the slow task takes time on this clock, however busy the machine is.
     if (held.length > 0) clock.advance(60)
     for (const answer of held.splice(0)) answer.end('slow')
     await Promise.all(answers)

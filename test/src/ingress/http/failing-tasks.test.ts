@@ -13,7 +13,7 @@ beforeEach(async () => {
 
 afterEach(() => entrance.close())
 
-test('a task that fails at once attracts nobody: it is left alone', async () => {
+test('ejects a task that fails fast instead of preferring it', async () => {
   const answer = 'HTTP/1.1 500 Internal Server Error\r\nContent-Length: 0\r\n\r\n'
   const broken = await entrance.tasks.serve((socket) =>
     socket.on('data', () => socket.write(answer)),
@@ -26,10 +26,14 @@ test('a task that fails at once attracts nobody: it is left alone', async () => 
   for (let at = 0; at < 60; at++) if (statusOf(await say(entrance, get())) === 500) failed += 1
   assert.ok(failed < 20, `${failed} of 60`)
   entrance.route({ broken })
-  assert.equal(statusOf(await say(entrance, get())), 500, 'the last one is asked all the same')
+  assert.equal(
+    statusOf(await say(entrance, get())),
+    500,
+    'the only task is used although it is ejected',
+  )
 })
 
-test('the only task starts anew: who came while nobody listened is served', async () => {
+test('serves a request that arrived while the only task was restarting', async () => {
   const port = await freePort()
   entrance.route({ a: `127.0.0.1:${port}` })
   const answer = say(entrance, get())

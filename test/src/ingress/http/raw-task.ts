@@ -1,13 +1,16 @@
 import type { Socket } from 'node:net'
 import type { TestEntrance } from './test-listener.ts'
 
-/** A task that keeps every byte it gets, and answers each head with the same bytes. */
+/**
+ * A task that records every byte it receives, and responds to each request head with fixed bytes.
+ */
 export class RawTask {
-  /** What each connection has sent so far, in the order in which they came. */
+  /** The bytes received on each connection, in the order of the connections. */
   readonly got: string[] = []
   readonly sockets: Socket[] = []
   address = ''
 
+  /** Starts the task and routes to it. A function as the response is called on every read. */
   static async serve(
     entrance: TestEntrance,
     answer: string | ((socket: Socket, got: string) => void) = ok,
@@ -25,7 +28,7 @@ export class RawTask {
       })
       socket.on('end', () => socket.end())
     })
-    // Another task each time: connections to one that was replaced belong to nobody.
+    // Use a new task id each time, so that pooled connections to the previous task are not reused.
     entrance.route({ [`raw-${task.address}`]: task.address })
     return task
   }
@@ -34,22 +37,23 @@ export class RawTask {
     return this.got.join('')
   }
 
-  /** How many requests it takes what it got for, reading it as strictly as anybody. */
+  /** The number of request lines that it has received. */
   get requests(): number {
     return this.all.split(/^[A-Z]+ \S+ HTTP\/1\.1\r\n/m).length - 1
   }
 }
 
+/** A minimal successful response. */
 export const ok = 'HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok'
 
-/** Everything that the entrance says to these bytes, until it closes. */
+/** Sends `text` on a new connection, and returns all that is received until it closes. */
 export async function say(entrance: TestEntrance, text: string): Promise<string> {
   const socket = entrance.client()
   socket.write(text, 'latin1')
   return allOf(socket)
 }
 
-/** Ends with `reset` when that is how the connection ended. */
+/** Reads until the connection ends. It appends `reset` if the connection was reset. */
 export function allOf(socket: Socket): Promise<string> {
   return new Promise((resolve) => {
     let got = ''
@@ -64,9 +68,10 @@ export function allOf(socket: Socket): Promise<string> {
   })
 }
 
+/** Returns the status code of a raw response. */
 export const statusOf = (answer: string): number => Number(/^HTTP\/1\.1 (\d{3}) /.exec(answer)?.[1])
 
-/** A request from its lines, which goes away after its answer. */
+/** Builds a request head with `Connection: close` from a request line and further fields. */
 export function get(...lines: readonly string[]): string {
   const [start = 'GET / HTTP/1.1', ...fields] = lines
   return [start, 'Host: web', 'Connection: close', ...fields, '', ''].join('\r\n')

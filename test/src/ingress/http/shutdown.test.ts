@@ -12,7 +12,7 @@ import { freePort, TestTasks } from '../test-tasks.ts'
 
 const address = '127.0.49.1'
 
-test('an ingress that ends waits until a slow client has the last of its answer', async (t) => {
+test('delays a graceful shutdown until a slow client has the entire response', async (t) => {
   const clock = new FakeClock()
   const tasks = new TestTasks()
   const member = await new TestCluster().member()
@@ -30,7 +30,7 @@ test('an ingress that ends waits until a slow client has the last of its answer'
   const client = tasks.client(address, port).pause()
   client.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
 
-  // A little more than the kernel takes: the task is done with it, the client is not.
+  // Send a little more than the socket buffers hold, so that the rest waits in the ingress.
   const task = (await asked.promise).resume()
   task.write('HTTP/1.1 200 OK\r\n\r\n')
   while (!(await isStalled(node.loop))) {

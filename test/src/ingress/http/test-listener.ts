@@ -22,16 +22,19 @@ import { systemRandom } from '../../../../src/runtime/system-random.ts'
 import { testEngine } from '../../../support/io/test-loop.ts'
 import { freePort, TestTasks } from '../test-tasks.ts'
 
+/** The loopback address that the listener binds. */
 export const host = '127.0.49.1'
 const self = nodeId('here')
 
-/** One port that speaks HTTP, in this process, with tasks behind it that a test makes. */
+/**
+ * An HTTP listener in the test's thread, without the rest of a worker. The test creates its tasks.
+ */
 export class TestEntrance {
   readonly tasks = new TestTasks()
   readonly loop: Loop
   readonly routes = new RouteIndex()
   readonly traffic = new TrafficStatsMap()
-  /** By the access log. */
+  /** The lines of the access log. */
   readonly told: AccessLine[] = []
   readonly #accessLog: AccessLog
   readonly entrance: HttpConnectionManager
@@ -74,7 +77,7 @@ export class TestEntrance {
     return entrance
   }
 
-  /** Tasks by name and address. */
+  /** Routes to local tasks, given as addresses by name. */
   route(tasks: Readonly<Record<string, string>>, options: Partial<IngressOptions> = {}): void {
     const names = Object.keys(tasks)
     this.routes.replace({
@@ -140,7 +143,7 @@ export class TestEntrance {
   }
 }
 
-/** Collects what a socket receives, until it has this text or has ended. */
+/** Reads until the data contains `text` or the socket ends, then destroys the socket. */
 export async function until(socket: Socket, text: string): Promise<string> {
   let got = ''
   for await (const piece of socket) {

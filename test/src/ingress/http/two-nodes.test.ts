@@ -18,7 +18,7 @@ let second: TestNode
 let port: number
 let server: Server
 let agent: Agent
-/** Connections that the task has seen. */
+/** The number of connections that the task has accepted. */
 let accepted: number
 
 beforeEach(async () => {
@@ -50,7 +50,7 @@ afterEach(() => {
   second.plane.stop()
 })
 
-/** The service's only task runs on the second node; clients come to the first. */
+/** The service's only task runs on the second node, and clients connect to the first. */
 async function route(): Promise<void> {
   const endpoints = [endpointOf('b', second.id)]
   const options = { protocol: 'http' } as const
@@ -73,7 +73,7 @@ async function ask(path: string, body?: Buffer): Promise<Buffer> {
 
 const digest = (bytes: Buffer): string => createHash('sha256').update(bytes).digest('hex')
 
-test('requests cross the tunnel over one connection to the task, with who the client is', async () => {
+test("reuses one tunnel stream for several requests, and forwards the client's address", async () => {
   for (let at = 0; at < 5; at++) {
     const headers = JSON.parse(String(await ask('/headers'))) as Record<string, string>
     assert.equal(headers['x-forwarded-for'], '127.0.0.1')
@@ -82,12 +82,12 @@ test('requests cross the tunnel over one connection to the task, with who the cl
   assert.equal(accepted, 1)
 })
 
-test('16 MB each way arrive as they were sent', async () => {
+test('transfers 16 MB in each direction unchanged', async () => {
   const body = randomBytes(16 * 1024 * 1024)
   assert.equal(digest(await ask('/echo', body)), digest(body))
 })
 
-test('WebSocket crosses the tunnel', async () => {
+test('carries a WebSocket through the tunnel', async () => {
   const asked = request({
     ...{ host: entry, port, path: '/' },
     headers: { Connection: 'Upgrade', Upgrade: 'websocket' },
@@ -100,7 +100,7 @@ test('WebSocket crosses the tunnel', async () => {
   socket.destroy()
 })
 
-test('a drain on the far node closes idle connections and costs no request', async () => {
+test('closes pooled connections when a remote task drains, and fails no request', async () => {
   await ask('/headers')
   second.plane.receive({ kind: 'drain', task: 'b' })
   await eventually(() => assert.equal(second.openConnections('b'), 0))
@@ -125,7 +125,7 @@ test('a drain on the far node closes idle connections and costs no request', asy
   }
 })
 
-test('an ingress that ends answers what is asked, says so, and is finished', async () => {
+test('completes a graceful shutdown although a client keeps its connection open', async () => {
   await ask('/headers')
   first.plane.receive({ kind: 'finish' })
   await eventually(() => {

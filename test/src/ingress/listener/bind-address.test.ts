@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
 
-/** Takes every descriptor that this process may have, and looks again. */
+/** Reads the addresses before and after using up all descriptors. */
 const script = `
   import { openSync } from 'node:fs'
   const { localAddresses } = await import(process.argv[1])
@@ -15,7 +15,7 @@ const script = `
   console.log(JSON.stringify([before, localAddresses()]))
 `
 
-test('without a descriptor left, the addresses are what they were', () => {
+test('returns the previous local addresses when no descriptor is left', () => {
   const module = import.meta.resolve('../../../../src/ingress/listener/bind-address.ts')
   const node = [process.execPath, '--input-type=module', '-e', script, module]
   const ran = spawnSync('sh', ['-c', 'ulimit -n 200 && exec "$@"', 'sh', ...node], {

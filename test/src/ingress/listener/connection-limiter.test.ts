@@ -12,13 +12,13 @@ const from = (source: string, port = 80, protocol: 'tcp' | 'udp' = 'tcp'): Clien
   source,
 })
 
-/** One census a thread, over the same memories. */
+/** Creates one limiter for each simulated thread, all over the same buffers. */
 function threads(count: number): ConnectionLimiter[] {
   const memories = Array.from({ length: count }, () => ConnectionLimiter.allocateMemory())
   return memories.map((_, own) => new ConnectionLimiter(memories, own, 7))
 }
 
-test('a port is counted over all threads, and whoever leaves makes room', () => {
+test('limits a port across threads, and frees a slot on release', () => {
   const [one, two] = threads(2) as [ConnectionLimiter, ConnectionLimiter]
   const limits = { ...unlimited, maxConnections: 2 }
   assert.equal(one.tryAcquire(from('192.0.2.1'), limits), true)
@@ -30,7 +30,7 @@ test('a port is counted over all threads, and whoever leaves makes room', () => 
   assert.equal(one.tryAcquire(from('192.0.2.3'), limits), true)
 })
 
-test('a source is counted by itself, over all threads and per port', () => {
+test('limits a source across threads, separately for each port', () => {
   const [one, two] = threads(2) as [ConnectionLimiter, ConnectionLimiter]
   const limits = { ...unlimited, maxConnectionsPerSource: 2 }
   for (const each of [one, two]) assert.equal(each.tryAcquire(from('192.0.2.1'), limits), true)
@@ -39,7 +39,7 @@ test('a source is counted by itself, over all threads and per port', () => {
   assert.equal(two.tryAcquire(from('2001:db8::1'), limits), true)
 })
 
-test('among ten thousand sources none is mistaken for a greedy one', () => {
+test('rejects none of 10,000 distinct sources because of hash collisions', () => {
   const [census] = threads(1) as [ConnectionLimiter]
   const limits = { ...unlimited, maxConnectionsPerSource: 4 }
   let refused = 0
@@ -49,7 +49,7 @@ test('among ten thousand sources none is mistaken for a greedy one', () => {
   assert.equal(refused, 0)
 })
 
-test('everybody in and out again leaves nothing behind', () => {
+test('leaves no count behind after all connections are released', () => {
   const [census] = threads(1) as [ConnectionLimiter]
   const one = { maxConnections: 1, maxConnectionsPerSource: 1 }
   for (let at = 0; at < 5000; at++) {
@@ -58,7 +58,7 @@ test('everybody in and out again leaves nothing behind', () => {
   }
 })
 
-test('what a dead thread had counted is gone once its memory is wiped', () => {
+test('forgets the counts of a dead thread when its buffer is cleared', () => {
   const memories = [ConnectionLimiter.allocateMemory(), ConnectionLimiter.allocateMemory()] as const
   const limits = { ...unlimited, maxConnections: 1 }
   assert.equal(new ConnectionLimiter(memories, 0, 7).tryAcquire(from('192.0.2.1'), limits), true)

@@ -25,7 +25,7 @@ afterEach(() => {
   node.plane.stop()
 })
 
-/** Routes to these local tasks, all ready; an address of null is a task that refuses. */
+/** Routes to local tasks, given as addresses by name, and waits until the port accepts. */
 async function routeTo(addresses: Readonly<Record<string, string>>): Promise<void> {
   const names = Object.keys(addresses)
   node.route({
@@ -44,19 +44,19 @@ async function listening(): Promise<void> {
   })
 }
 
-test('a client reaches a task, both ways, with half-closes passed on', async () => {
+test('copies data and half-closes in both directions', async () => {
   await routeTo({ a: await tasks.echo() })
   assert.equal(await ask(tasks.client(host, port), 'hello'), 'hello')
 })
 
-test('clients are spread over the tasks', async () => {
+test('spreads clients over the tasks', async () => {
   await routeTo({ a: await tasks.named('a'), b: await tasks.named('b') })
   const seen = new Set<string>()
   for (let at = 0; at < 40; at++) seen.add(await ask(tasks.client(host, port), ''))
   assert.deepEqual([...seen].sort(), ['a', 'b'])
 })
 
-test('the task with fewer open connections gets the next one', async () => {
+test('sends a connection to the task with fewer open ones', async () => {
   const held = { a: 0, b: 0 }
   const hold = (name: 'a' | 'b') =>
     tasks.serve((socket) => {
@@ -69,13 +69,13 @@ test('the task with fewer open connections gets the next one', async () => {
   assert.ok(Math.abs(held.a - held.b) <= 2, JSON.stringify(held))
 })
 
-test('a task that refuses costs the client nothing while another one accepts', async () => {
+test('tries another task if one refuses', async () => {
   const dead = `${host}:${await freePort()}`
   await routeTo({ a: dead, b: dead, c: await tasks.named('c') })
   for (let at = 0; at < 10; at++) assert.equal(await ask(tasks.client(host, port), 'x'), 'c')
 })
 
-test('after three dials that failed the client is reset', async () => {
+test('resets the client after three failed dials', async () => {
   const dead = `${host}:${await freePort()}`
   let isReached = false
   await routeTo({ a: dead, b: dead, c: dead, d: dead })
@@ -87,28 +87,28 @@ test('after three dials that failed the client is reset', async () => {
   assert.equal(isReached, false)
 })
 
-test('a client that came while its only task started anew is served', async () => {
+test('serves a client that connected while the only task was restarting', async () => {
   const taskPort = await freePort()
   await routeTo({ a: `${host}:${taskPort}` })
   const client = tasks.client(host, port)
-  const answer = ask(client, 'patience')
+  const answer = ask(client, 'hello')
   await once(client, 'connect')
   await new Promise((resolve) => setTimeout(resolve, 50))
   await tasks.serve((socket) => socket.pipe(socket), taskPort)
-  assert.equal(await answer, 'patience')
+  assert.equal(await answer, 'hello')
 })
 
-test('a client waits for the first task to appear', async () => {
+test('makes a client wait for the first task to appear', async () => {
   node.route({ port })
   await listening()
-  const answer = ask(tasks.client(host, port), 'patience')
+  const answer = ask(tasks.client(host, port), 'hello')
   const address = await tasks.echo()
   await new Promise((resolve) => setTimeout(resolve, 100))
   await routeTo({ a: address })
-  assert.equal(await answer, 'patience')
+  assert.equal(await answer, 'hello')
 })
 
-test('a client without a task is reset after a second', async () => {
+test('resets a client after one second without a task', async () => {
   node.route({ port })
   await listening()
   const startMs = performance.now()
@@ -116,7 +116,7 @@ test('a client without a task is reset after a second', async () => {
   assert.ok(performance.now() - startMs > 900)
 })
 
-test("the task's reset reaches the client, and the client's the task", async () => {
+test('forwards resets in both directions', async () => {
   const resetting = await tasks.serve((socket) => {
     socket.once('data', () => socket.resetAndDestroy())
   })
@@ -137,7 +137,7 @@ test("the task's reset reaches the client, and the client's the task", async () 
   assert.equal(await atTask.promise, 'ECONNRESET')
 })
 
-test('a task that does not read holds up its client', async () => {
+test('applies back-pressure to the client of a task that does not read', async () => {
   const stopped = await tasks.serve((socket) => socket.pause())
   await routeTo({ a: stopped })
   const client = tasks.client(host, port)
@@ -148,11 +148,11 @@ test('a task that does not read holds up its client', async () => {
     sent += piece.length
     await new Promise((resolve) => setTimeout(resolve, 2))
   }
-  assert.ok(client.writableLength > 0, `${sent} bytes were swallowed`)
+  assert.ok(client.writableLength > 0, `${sent} bytes were accepted`)
 })
 
 for (const version of ['v1', 'v2'] as const) {
-  test(`PROXY ${version} tells the task who the client is, ahead of its bytes`, async () => {
+  test(`sends a PROXY ${version} header with the client's address before its data`, async () => {
     const address = await tasks.echo()
     node.route({
       port,
@@ -174,7 +174,7 @@ for (const version of ['v1', 'v2'] as const) {
   })
 }
 
-test('open connections outlive their route; a closed port refuses at once', async () => {
+test('keeps open connections when the port closes, and refuses new ones', async () => {
   await routeTo({ a: await tasks.echo() })
   const client = tasks.client(host, port)
   client.write('one')
@@ -186,7 +186,7 @@ test('open connections outlive their route; a closed port refuses at once', asyn
   assert.equal(await ask(client, 'two'), 'two')
 })
 
-test('a draining task gets nobody new, and says when the last one has left', async () => {
+test('sends no new connection to a draining task, and reports when the last one ends', async () => {
   await routeTo({ a: await tasks.echo() })
   const client = tasks.client(host, port)
   client.write('x')
@@ -198,7 +198,7 @@ test('a draining task gets nobody new, and says when the last one has left', asy
   await eventually(() => assert.equal(node.openConnections('a'), 0))
 })
 
-test('traffic is counted per port of a service and per task', async () => {
+test('counts traffic for each published port and each task', async () => {
   await routeTo({ a: await tasks.echo() })
   await ask(tasks.client(host, port), 'hello')
   await eventually(() => {

@@ -26,7 +26,7 @@ afterEach(() => {
   node.plane.stop()
 })
 
-/** One task, with these options of its port. */
+/** Routes the port to one task, with these options. */
 async function serve(address: string, options: TableFacts['options'] = {}): Promise<void> {
   const endpoints = [endpointOf('a', node.id)]
   node.route({ port, endpoints, localTasks: [taskAt('a', address)], options })
@@ -36,14 +36,16 @@ async function serve(address: string, options: TableFacts['options'] = {}): Prom
 const listening = (at = host): Promise<void> =>
   eventually(async () => assert.equal(await dialled(tasks.client(at, port)), 'connected'))
 
-/** Its address is the one that `from` says. */
+/** Connects from the source address `from`. */
 function clientFrom(from: string): Socket {
   const socket = connect({ host, port, localAddress: from, allowHalfOpen: true })
   socket.on('error', () => {})
   return socket
 }
 
-/** A connection through which something has passed; tried again while others are still leaving. */
+/**
+ * Opens a connection that carries data. It retries while earlier ones still count against a limit.
+ */
 function opened(connecting: () => Socket): Promise<Socket> {
   return eventually(async () => {
     const socket = connecting()
@@ -55,7 +57,7 @@ function opened(connecting: () => Socket): Promise<Socket> {
 
 const counted = () => node.said.findLast((message) => message.kind === 'counters')?.counts.ports[0]
 
-test('a port listens at chosen addresses, IPv6 too, and nowhere else', async () => {
+test('listens only on the given IPv4 and IPv6 addresses', async () => {
   await serve(await tasks.echo())
   node.listen([
     { protocol: 'tcp', host: '127.0.50.22', port },
@@ -68,7 +70,7 @@ test('a port listens at chosen addresses, IPv6 too, and nowhere else', async () 
   assert.equal(await dialled(tasks.client(host, port)), 'ECONNREFUSED')
 })
 
-test('an open connection outlives the address that it came in through', async () => {
+test('keeps a connection open after its address is unbound', async () => {
   await serve(await tasks.echo())
   const client = tasks.client(host, port)
   client.write('one')
@@ -78,7 +80,7 @@ test('an open connection outlives the address that it came in through', async ()
   assert.equal(await ask(client, 'two'), 'two')
 })
 
-test('an idle connection is reset to both sides after the time that its label says', async () => {
+test('resets both sides of a connection after idle-timeout', async () => {
   const atTask = Promise.withResolvers<string | undefined>()
   const address = await tasks.serve((socket) => {
     socket.write('x')
@@ -90,7 +92,7 @@ test('an idle connection is reset to both sides after the time that its label sa
   assert.deepEqual([await failure(client), await atTask.promise], ['ECONNRESET', 'ECONNRESET'])
 })
 
-test('a shorter idle time reaches the connections that are open', async () => {
+test('applies a new idle-timeout to open connections', async () => {
   const address = await tasks.echo()
   await serve(address)
   const client = tasks.client(host, port)
@@ -101,7 +103,7 @@ test('a shorter idle time reaches the connections that are open', async () => {
 })
 
 for (const version of ['v1', 'v2'] as const) {
-  test(`a trusted proxy speaks for its client with PROXY ${version}, and the task hears that`, async () => {
+  test(`passes the addresses in a trusted proxy's PROXY ${version} header on to the task`, async () => {
     await serve(await tasks.echo(), { trust: ['127.0.50.0/24'], proxyProtocol: 'v2' })
     const header = {
       source: { host: '192.0.2.7', port: 4711 },
@@ -111,7 +113,7 @@ for (const version of ['v1', 'v2'] as const) {
     const proxy = clientFrom('127.0.50.77')
     await once(proxy, 'connect')
     const answer = readAll(proxy)
-    // One byte at a time, then the rest at once: the header may come in any pieces.
+    // The header may be split anywhere, so send its start byte by byte.
     for (let at = 0; at < 20; at++) {
       proxy.write(bytes.subarray(at, at + 1))
       await new Promise((resolve) => setImmediate(resolve))
@@ -125,12 +127,12 @@ for (const version of ['v1', 'v2'] as const) {
   })
 }
 
-test('a trusted proxy that speaks for itself is the client', async () => {
+test('accepts PROXY UNKNOWN from a trusted proxy', async () => {
   await serve(await tasks.echo(), { trust: ['127.0.50.77'] })
   assert.equal(await ask(clientFrom('127.0.50.77'), 'PROXY UNKNOWN\r\nhello'), 'hello')
 })
 
-test('without a header a trusted proxy gets nowhere, and the log says why', async () => {
+test('resets a trusted proxy that sends no PROXY header, and logs the reason', async () => {
   let isReached = false
   const address = await tasks.serve((socket) => socket.on('data', () => (isReached = true)))
   await serve(address, { trust: ['127.0.50.77'] })
@@ -142,7 +144,7 @@ test('without a header a trusted proxy gets nowhere, and the log says why', asyn
   assert.match(node.warnings().join('\n'), /refused at a published port: no PROXY header: /)
 })
 
-test('over HTTP a trusted proxy may name its client ahead of its requests, and is no source itself', async () => {
+test('makes the PROXY header optional for HTTP, and exempts the proxy from the source limit', async () => {
   const heads: string[] = []
   const address = await tasks.serve((socket) => {
     socket.on('data', (head) => {
@@ -165,13 +167,13 @@ test('over HTTP a trusted proxy may name its client ahead of its requests, and i
   for (let time = 0; time < 3; time++) assert.equal(await clientOf(''), '127.0.50.77')
 })
 
-test('a stranger who sends a PROXY header is not believed: the task gets it as it came', async () => {
+test('forwards a PROXY header from an untrusted client as plain data', async () => {
   await serve(await tasks.echo(), { trust: ['10.0.0.0/8', 'fd00::/8'] })
   const header = 'PROXY TCP4 192.0.2.7 192.0.2.1 1 2\r\n'
   assert.equal(await ask(tasks.client(host, port), header), header)
 })
 
-test('a port takes so many connections and no more, until one has left', async () => {
+test('rejects connections above max-connections until one closes', async () => {
   await serve(await tasks.echo())
   await serve(await tasks.echo(), { maxConnections: 2 })
   const one = await opened(() => tasks.client(host, port))
@@ -183,7 +185,7 @@ test('a port takes so many connections and no more, until one has left', async (
   await eventually(() => assert.ok((counted()?.failed ?? 0) >= 1))
 })
 
-test('a source has a limit of its own, and behind a proxy it is the client that counts', async () => {
+test('applies max-connections-per-source, also to clients behind a proxy', async () => {
   const limits = { maxConnectionsPerSource: 1, trust: ['127.0.50.77'] }
   await serve(await tasks.echo())
   await serve(await tasks.echo(), limits)

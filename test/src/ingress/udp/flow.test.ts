@@ -31,6 +31,7 @@ afterEach(() => {
 const client = async (host: string = entry): Promise<UdpClient> =>
   new UdpClient(await tasks.datagramSocket('127.0.0.1'), { host, port })
 
+/** Routes to tasks on the first node, given as addresses by name. */
 const onFirst = (addresses: Readonly<Record<string, string>>, more: Partial<TableFacts> = {}) =>
   first.route({
     port,
@@ -40,7 +41,7 @@ const onFirst = (addresses: Readonly<Record<string, string>>, more: Partial<Tabl
     ...more,
   })
 
-/** The service's only task runs on the second node; clients come to the first. */
+/** The service's only task runs on the second node, and clients send to the first. */
 async function onSecond(address: string): Promise<void> {
   const endpoints = [endpointOf('b', second.id)]
   const shared = { port, protocol: 'udp', endpoints } as const
@@ -49,15 +50,16 @@ async function onSecond(address: string): Promise<void> {
   await eventually(() => assert.equal(first.answers(second.id), true))
 }
 
+/** Returns the node's latest counters for its only port or task. */
 const counted = (node: TestNode, what: 'ports' | 'tasks') =>
   node.said.findLast((message) => message.kind === 'counters')?.counts[what][0]
 
-test('datagrams reach a task of this node and answers come back', async () => {
+test('proxies datagrams to a local task and back', async () => {
   onFirst({ a: (await tasks.datagramEcho('a')).address })
   assert.equal(await (await client()).ask('hello'), 'a')
 })
 
-test('the answer leaves from the address that was asked', async () => {
+test('replies from the address that the client sent to', async () => {
   onFirst({ a: (await tasks.datagramEcho('a')).address })
   first.listen([
     { protocol: 'udp', host: entry, port },
@@ -70,7 +72,7 @@ test('the answer leaves from the address that was asked', async () => {
   assert.equal((await answered)[1].address, '127.0.50.13')
 })
 
-test('datagrams cross a tunnel whole, in both directions, from none to the largest', async () => {
+test('carries datagrams from 0 to 60,000 bytes through a tunnel in both directions', async () => {
   const seen: number[] = []
   const { socket, address } = await tasks.datagramEcho('b')
   socket.on('message', (bytes) => seen.push(bytes.length))
@@ -94,7 +96,7 @@ test('datagrams cross a tunnel whole, in both directions, from none to the large
   })
 })
 
-test('a client keeps its task, and clients are spread over tasks', async () => {
+test('keeps a client on one task, and spreads clients over the tasks', async () => {
   onFirst({
     a: (await tasks.datagramEcho('a')).address,
     b: (await tasks.datagramEcho('b')).address,
@@ -109,7 +111,7 @@ test('a client keeps its task, and clients are spread over tasks', async () => {
   assert.deepEqual([...seen].sort(), ['a', 'b'])
 })
 
-test('whoever comes in a crowd is answered, and the crowd leaves descriptors to others', async () => {
+test('serves more clients than the flow limit without exceeding its descriptors', async () => {
   onFirst({ a: (await tasks.datagramEcho('a')).address })
   await (await client()).ask('first')
   const before = readdirSync('/proc/self/fd').length
@@ -121,7 +123,7 @@ test('whoever comes in a crowd is answered, and the crowd leaves descriptors to 
   })
 })
 
-test('flows move at once when their task drains, here or on another node', async () => {
+test('moves a flow at once when its local or remote task drains or is removed', async () => {
   const b = await tasks.datagramEcho('b')
   await onSecond(b.address)
   const asking = await client()
@@ -142,7 +144,7 @@ test('flows move at once when their task drains, here or on another node', async
   assert.equal(await asking.ask('four'), 'c')
 })
 
-test('a killed task costs its flows one datagram, whatever the routes still say', async () => {
+test('moves a flow away from a killed task that is still in the routes', async () => {
   const b = await tasks.datagramEcho('b')
   await onSecond(b.address)
   const a = await tasks.datagramEcho('a')
@@ -156,7 +158,7 @@ test('a killed task costs its flows one datagram, whatever the routes still say'
   assert.equal(await asking.ask('two'), 'a')
 })
 
-test('a lost peer loses its flows, and they move', async () => {
+test('moves the flows of a lost peer', async () => {
   await onSecond((await tasks.datagramEcho('b')).address)
   const a = await tasks.datagramEcho('a')
   const asking = await client()
@@ -169,7 +171,7 @@ test('a lost peer loses its flows, and they move', async () => {
   assert.equal(await asking.ask('two'), 'a')
 })
 
-test('a datagram waits a moment for the first task to appear', async () => {
+test('holds a datagram briefly until the first task appears', async () => {
   first.route({ port, protocol: 'udp' })
   const asking = await client()
   asking.say('early')
@@ -179,7 +181,7 @@ test('a datagram waits a moment for the first task to appear', async () => {
   await eventually(() => assert.deepEqual(asking.heard, ['a:early']))
 })
 
-test('a quiet flow is forgotten after its idle time, and gives everything back', async () => {
+test('closes a flow on both nodes after its idle timeout', async () => {
   const { address } = await tasks.datagramEcho('b')
   const endpoints = [endpointOf('b', second.id)]
   const options = { idleTimeoutMs: 200 }
@@ -194,7 +196,7 @@ test('a quiet flow is forgotten after its idle time, and gives everything back',
   })
 })
 
-test('flows of one source are limited by label, others come in', async () => {
+test('applies max-connections-per-source to flows, without affecting other sources', async () => {
   const { address } = await tasks.datagramEcho('a')
   onFirst({ a: address }, { options: { maxConnectionsPerSource: 2 } })
   const [one, two, three] = await Promise.all([client(), client(), client()])

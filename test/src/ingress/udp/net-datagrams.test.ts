@@ -13,35 +13,39 @@ const skip = kernel === null
 
 datagramContract('NetDatagrams', () => new NetDatagrams(beside))
 
-test('reads what has waited in a held socket, whose place nobody shares', { skip }, async (t) => {
-  const opened = kernel?.bindUdp({ host, port: 0 })
-  assert.ok(opened !== undefined && 'fd' in opened)
-  const port = kernel?.localAddress(opened.fd)?.port ?? 0
-  const loop = new NetDatagrams(beside)
-  const peer = createSocket('udp4')
-  const other = createSocket({ type: 'udp4', reuseAddr: true })
-  t.after(() => {
-    loop.stop()
-    peer.close()
-    other.close()
-    kernel?.close(opened.fd)
-  })
-  await new Promise((resolve) => peer.send('early', port, host, resolve))
+test(
+  'reads the datagrams queued in a pre-bound socket, and keeps its address exclusive',
+  { skip },
+  async (t) => {
+    const opened = kernel?.bindUdp({ host, port: 0 })
+    assert.ok(opened !== undefined && 'fd' in opened)
+    const port = kernel?.localAddress(opened.fd)?.port ?? 0
+    const loop = new NetDatagrams(beside)
+    const peer = createSocket('udp4')
+    const other = createSocket({ type: 'udp4', reuseAddr: true })
+    t.after(() => {
+      loop.stop()
+      peer.close()
+      other.close()
+      kernel?.close(opened.fd)
+    })
+    await new Promise((resolve) => peer.send('early', port, host, resolve))
 
-  const events: string[] = []
-  const onBound = (): void => void events.push('bound')
-  const heard = new Promise<void>((resolve) => {
-    const onDatagram = (bytes: Uint8Array): void => {
-      events.push(Buffer.from(bytes).toString())
-      resolve()
-    }
-    const spec = { host, port, reusePort: false, boundFd: opened.fd }
-    loop.bind(spec, { onBound, onDatagram, onFailed: assert.fail })
-  })
-  assert.deepEqual(events, [])
-  await heard
-  assert.deepEqual(events, ['bound', 'early'])
+    const events: string[] = []
+    const onBound = (): void => void events.push('bound')
+    const heard = new Promise<void>((resolve) => {
+      const onDatagram = (bytes: Uint8Array): void => {
+        events.push(Buffer.from(bytes).toString())
+        resolve()
+      }
+      const spec = { host, port, reusePort: false, boundFd: opened.fd }
+      loop.bind(spec, { onBound, onDatagram, onFailed: assert.fail })
+    })
+    assert.deepEqual(events, [])
+    await heard
+    assert.deepEqual(events, ['bound', 'early'])
 
-  other.bind(port, host)
-  await assert.rejects(once(other, 'listening'), { code: 'EADDRINUSE' })
-})
+    other.bind(port, host)
+    await assert.rejects(once(other, 'listening'), { code: 'EADDRINUSE' })
+  },
+)

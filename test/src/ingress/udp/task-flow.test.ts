@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { flowLimit } from '../../../../src/ingress/udp/task-flow.ts'
 
-test('flows take at most half of the descriptors, whatever the number of workers', () => {
+test('limits flows to half of the descriptors, for any number of workers', () => {
   assert.equal(flowLimit(1, 1024), 512)
   assert.equal(flowLimit(16, 20_000), 625)
   assert.equal(flowLimit(2, 1_048_576), 8192)

@@ -20,7 +20,7 @@ import { endpointOf, tableOf } from '../test-routes.ts'
 const self = nodeId('0'.repeat(25))
 const port = 53
 
-/** A task that takes what comes, for as long as it has room. */
+/** An upstream that records datagrams, or drops them while `hasCapacity` is false. */
 class FakeEnd implements DatagramStream {
   readonly task: string
   readonly got: string[] = []
@@ -50,7 +50,7 @@ let clock: FakeClock
 let routes: RouteIndex
 let ports: TrafficStatsMap
 let ends: FakeEnd[]
-/** Dials that were not answered yet, when the test wants to answer them by itself. */
+/** Pending dials, which the test completes itself while `completesDials` is false. */
 let dials: FlowDialHandler[]
 let isAnswering: boolean
 let entrance: UdpListener
@@ -110,6 +110,7 @@ const socket = {
   close: () => {},
 }
 
+/** Delivers a client's datagram to the listener. */
 function say(text: string, source = '192.0.2.1', sourcePort = 1): void {
   const from = { host: source, port: sourcePort }
   socketHandler.onDatagram(Buffer.from(text), from)
@@ -117,7 +118,7 @@ function say(text: string, source = '192.0.2.1', sourcePort = 1): void {
 
 const traffic = () => ports.of(`service-web/udp/${port}`)
 
-test('a flood of invented senders makes room at the cost of those who were quiet longest', () => {
+test('evicts the least recently active flows under a flood of forged sources', () => {
   say('first', '192.0.2.1')
   say('first', '192.0.2.2')
   for (let at = 0; at < 4094; at++) say('flood', `10.0.${at >> 8}.${at & 255}`)
@@ -130,7 +131,7 @@ test('a flood of invented senders makes room at the cost of those who were quiet
   assert.deepEqual(ends[0]?.got, ['first', 'again', 'still here'])
 })
 
-test('what comes before a task has accepted waits, within bounds, and the rest is counted', () => {
+test('queues a bounded number of datagrams while connecting, and counts the dropped ones', () => {
   isAnswering = false
   for (let at = 0; at < 50; at++) say(`${at}`)
   assert.equal(dials.length, 1)
@@ -144,7 +145,7 @@ test('what comes before a task has accepted waits, within bounds, and the rest i
   assert.equal(traffic().dropped, 18)
 })
 
-test('a dial that was refused is tried elsewhere, with what has come so far', () => {
+test('sends the queued datagrams to another task after a failed dial', () => {
   serve('a', 'b')
   isAnswering = false
   say('hello')
@@ -156,7 +157,7 @@ test('a dial that was refused is tried elsewhere, with what has come so far', ()
   assert.deepEqual(ends[1]?.got, ['hello'])
 })
 
-test('a flow leaves a task that left the routes, and answers come from the new one', () => {
+test("moves a flow when its task leaves the routes, and forwards the new task's replies", () => {
   say('one')
   serve('b')
   entrance.onRoutesChanged()
@@ -167,7 +168,7 @@ test('a flow leaves a task that left the routes, and answers come from the new o
   assert.deepEqual(answers, ['answer'])
 })
 
-test('a task without room loses datagrams, which are counted, and not the flow', () => {
+test('drops and counts datagrams while the upstream is full, and keeps the flow', () => {
   say('one')
   const end = ends[0]
   assert.ok(end !== undefined)
@@ -179,7 +180,7 @@ test('a task without room loses datagrams, which are counted, and not the flow',
   assert.equal(traffic().dropped, 1)
 })
 
-test('without any task a datagram waits for a second, and is counted as lost then', () => {
+test('holds a datagram for one second without a task, then counts it as dropped', () => {
   serve()
   say('early')
   clock.advance(500)
@@ -194,7 +195,7 @@ test('without any task a datagram waits for a second, and is counted as lost the
   )
 })
 
-test('a task that was not there for a moment gets what came in the meantime', () => {
+test('dials a task again after it closed the flow, and sends the queued datagrams', () => {
   say('one')
   ends[0]?.handler?.onClosed()
   say('two')
@@ -205,7 +206,7 @@ test('a task that was not there for a moment gets what came in the meantime', ()
   assert.deepEqual([traffic().dropped, traffic().failed], [0, 0])
 })
 
-test('a quiet flow ends after a minute, one with answers does not', () => {
+test('closes a flow after a minute without traffic, where replies count as traffic', () => {
   say('one', '192.0.2.1')
   say('one', '192.0.2.2')
   for (let passed = 0; passed < 80; passed += 10) {

@@ -36,7 +36,7 @@ beforeEach(() => {
   cancel = guard.attach(() => (cancels += 1))
 })
 
-test('a dial that nobody answers fails in time, and is given up', () => {
+test('fails and cancels a dial at the timeout', () => {
   clock.advance(2999)
   assert.deepEqual(heard, [])
   clock.advance(1)
@@ -47,7 +47,7 @@ test('a dial that nobody answers fails in time, and is given up', () => {
   assert.deepEqual([heard.length, cancels], [1, 1])
 })
 
-test('an answer in time passes, and nothing comes after it', () => {
+test('passes on a result before the timeout, and nothing after it', () => {
   guard.onOpen(end)
   clock.advance(10_000)
   guard.onFailed({ kind: 'gone' })
@@ -55,14 +55,14 @@ test('an answer in time passes, and nothing comes after it', () => {
   assert.deepEqual([heard, cancels], [['open'], 0])
 })
 
-test('an answer that waited for a busy thread came in time', () => {
+test('accepts a result that arrives in the same loop iteration as the timeout', () => {
   clock.advance(10_000)
   guard.onOpen(end)
   endTurn()
   assert.deepEqual([heard, cancels], [['open'], 0])
 })
 
-test('who gives up hears nothing any more', () => {
+test('reports nothing after the dial is cancelled', () => {
   cancel()
   clock.advance(10_000)
   guard.onFailed({ kind: 'gone' })

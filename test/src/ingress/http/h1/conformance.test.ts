@@ -5,7 +5,7 @@ import { eventually } from '../../../../support/eventually.ts'
 import { allOf, get, ok, RawTask, say, statusOf } from '../raw-task.ts'
 import { TestEntrance, until } from '../test-listener.ts'
 
-/** The cases of smuggling and confusion that a reverse proxy must get right, by their numbers. */
+/** Cases of request smuggling and header confusion. Tests of the same topic share a number. */
 let entrance: TestEntrance
 
 beforeEach(async () => {
@@ -14,18 +14,18 @@ beforeEach(async () => {
 
 afterEach(() => entrance.close())
 
-/** Is answered so, and no task hears a byte of it. */
+/** Asserts that the request is rejected with `status`, and that the task receives none of it. */
 async function refused(status: number, text: string): Promise<void> {
   const task = await RawTask.serve(entrance)
   const answer = await say(entrance, text)
   assert.equal(statusOf(answer), status, `${JSON.stringify(text)} → ${answer}`)
   assert.match(answer, /\(request [0-9a-f-]+\)\n$/)
   assert.match(answer, /Connection: close\r\n/)
-  assert.equal(answer.split(/HTTP\/1\.1 \d/).length, 2, 'nothing after the answer')
+  assert.equal(answer.split(/HTTP\/1\.1 \d/).length, 2, 'only one response is sent')
   assert.equal(task.all, '')
 }
 
-/** What the task gets for this. */
+/** Asserts that the request is forwarded, and returns what the task received. */
 async function passed(text: string, answer = ok): Promise<string> {
   const task = await RawTask.serve(entrance, answer)
   const said = await say(entrance, text)
@@ -34,7 +34,7 @@ async function passed(text: string, answer = ok): Promise<string> {
   return task.all
 }
 
-/** What the client gets when the task answers so, and then closes if it is asked to. */
+/** Returns what the client receives when the task sends this response. */
 async function answered(answer: string, ask = get(), closes = false): Promise<string> {
   await RawTask.serve(entrance, (socket) => {
     if (closes) socket.end(answer, 'latin1')
@@ -47,7 +47,7 @@ const body = 'Content-Length: 5'
 const chunked = 'Transfer-Encoding: chunked'
 const chunks = '5\r\nhello\r\n0\r\n\r\n'
 
-test('1: Content-Length beside Transfer-Encoding', () =>
+test('1: rejects Content-Length together with Transfer-Encoding', () =>
   refused(400, `${get('POST / HTTP/1.1', body, chunked)}${chunks}`))
 
 for (const value of [
@@ -58,11 +58,11 @@ for (const value of [
   '0x5',
   '-1',
 ]) {
-  test(`2: Content-Length: ${JSON.stringify(value)}`, () =>
+  test(`2: rejects Content-Length: ${JSON.stringify(value)}`, () =>
     refused(400, `${get('POST / HTTP/1.1', `Content-Length: ${value}`)}hello`))
 }
 for (const value of ['', '5 5', '5;', '9007199254740993', '5\u00a0']) {
-  test(`2: Content-Length: ${JSON.stringify(value)}, too`, () =>
+  test(`2: rejects Content-Length: ${JSON.stringify(value)}`, () =>
     refused(400, `${get('POST / HTTP/1.1', `Content-Length: ${value}`)}hello`))
 }
 
@@ -76,17 +76,17 @@ for (const value of [
   'identity',
   '',
 ]) {
-  test(`3: Transfer-Encoding: ${JSON.stringify(value)}`, () =>
+  test(`3: rejects Transfer-Encoding: ${JSON.stringify(value)}`, () =>
     refused(400, `${get('POST / HTTP/1.1', `Transfer-Encoding: ${value}`)}${chunks}`))
 }
 
-test('4: a coding that we do not know', () =>
+test('4: rejects an unsupported transfer coding with 501', () =>
   refused(501, `${get('POST / HTTP/1.1', 'Transfer-Encoding: gzip, chunked')}${chunks}`))
 
-test('5: Transfer-Encoding with HTTP/1.0', () =>
+test('5: rejects Transfer-Encoding in HTTP/1.0', () =>
   refused(400, `${get('POST / HTTP/1.0', chunked)}${chunks}`))
 
-test('6: two hosts, no host, an empty or impossible host', async () => {
+test('6: rejects a duplicate, missing, empty or invalid Host', async () => {
   await refused(400, get('GET / HTTP/1.1', 'Host: other'))
   await refused(400, 'GET / HTTP/1.1\r\n\r\n')
   for (const host of ['', 'a b', 'a/b', 'user@a', 'a,b', 'a"b']) {
@@ -105,7 +105,7 @@ test('6: rejects an invalid authority in Host and in an absolute target', async 
   }
 })
 
-test('6: passes every valid form of authority', async () => {
+test('6: forwards every valid form of authority', async () => {
   const valid = [
     'a',
     'a_b.c.:80',
@@ -122,7 +122,7 @@ test('6: passes every valid form of authority', async () => {
   }
 })
 
-test('7: the host of an absolute target is the host', async () => {
+test('7: takes the host from an absolute target', async () => {
   const got = await passed(get('GET http://real:8080/a?b HTTP/1.1'))
   assert.match(got, /^GET \/a\?b HTTP\/1\.1\r\nHost: real:8080\r\n/)
   assert.match(got, /X-Forwarded-Host: real:8080\r\n/)
@@ -140,35 +140,35 @@ test('7: the host of an absolute target is the host', async () => {
 for (const [name, text] of [
   ['a space before a colon', 'GET / HTTP/1.1\r\nHost : web\r\n\r\n'],
   ['a folded line', 'GET / HTTP/1.1\r\nHost: web\r\nA: b\r\n c\r\n\r\n'],
-  ['a first field that is folded', 'GET / HTTP/1.1\r\n Host: web\r\n\r\n'],
+  ['a folded first field', 'GET / HTTP/1.1\r\n Host: web\r\n\r\n'],
   ['a bare LF after a field', 'GET / HTTP/1.1\r\nHost: web\nA: b\r\n\r\n'],
-  ['nothing but bare LFs', 'GET / HTTP/1.1\nHost: web\n\n'],
+  ['bare LFs throughout', 'GET / HTTP/1.1\nHost: web\n\n'],
   ['a bare CR', 'GET / HTTP/1.1\r\nHost: web\r\nA: b\rc\r\n\r\n'],
   ['CR CR LF', 'GET / HTTP/1.1\r\nHost: web\r\r\n\r\n'],
   ['NUL', 'GET / HTTP/1.1\r\nHost: web\r\nA: b\0c\r\n\r\n'],
   ['a vertical tab before chunked', get('POST / HTTP/1.1', 'Transfer-Encoding: \vchunked')],
-  ['no name', 'GET / HTTP/1.1\r\nHost: web\r\n: b\r\n\r\n'],
-  ['no colon', 'GET / HTTP/1.1\r\nHost: web\r\nabc\r\n\r\n'],
-  ['a name with a byte that no name has', 'GET / HTTP/1.1\r\nHost: web\r\nA{: b\r\n\r\n'],
+  ['an empty field name', 'GET / HTTP/1.1\r\nHost: web\r\n: b\r\n\r\n'],
+  ['a field without a colon', 'GET / HTTP/1.1\r\nHost: web\r\nabc\r\n\r\n'],
+  ['an invalid byte in a field name', 'GET / HTTP/1.1\r\nHost: web\r\nA{: b\r\n\r\n'],
   ['a tab in the start line', 'GET\t/ HTTP/1.1\r\nHost: web\r\n\r\n'],
   ['two spaces in the start line', 'GET  / HTTP/1.1\r\nHost: web\r\n\r\n'],
   ['a space in the target', 'GET /a b HTTP/1.1\r\nHost: web\r\n\r\n'],
-  ['a version in small letters', 'GET / http/1.1\r\nHost: web\r\n\r\n'],
-  ['no version', 'GET /\r\n'],
-  ['a method in small letters', 'head / HTTP/1.1\r\nHost: web\r\n\r\n'],
-  ['no method', ' / HTTP/1.1\r\nHost: web\r\n\r\n'],
-  ['a TLS greeting', '\x16\x03\x01\x02\x00\x01\x00'],
+  ['a lower-case version', 'GET / http/1.1\r\nHost: web\r\n\r\n'],
+  ['a missing version', 'GET /\r\n'],
+  ['a lower-case method', 'head / HTTP/1.1\r\nHost: web\r\n\r\n'],
+  ['a missing method', ' / HTTP/1.1\r\nHost: web\r\n\r\n'],
+  ['a TLS ClientHello', '\x16\x03\x01\x02\x00\x01\x00'],
 ] as const) {
-  test(`8: ${name}`, () => refused(400, text))
+  test(`8: rejects ${name}`, () => refused(400, text))
 }
 
-test('8: versions that we do not speak', async () => {
+test('8: rejects unsupported HTTP versions with 505', async () => {
   await refused(505, 'GET / HTTP/1.2\r\nHost: web\r\n\r\n')
   await refused(505, 'GET / HTTP/2.0\r\nHost: web\r\n\r\n')
   await refused(505, 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n')
 })
 
-test('9: extensions of chunks end here', async () => {
+test('9: strips chunk extensions', async () => {
   const text = get('POST / HTTP/1.1', chunked)
   const got = await passed(`${text}5;a=b;c="d"\r\nhello\r\n0;last\r\n\r\n`)
   assert.match(got, /Transfer-Encoding: chunked\r\n/)
@@ -189,15 +189,15 @@ for (const malformed of [
   '0\r\nX\r\n\r\n',
   `5;${'a'.repeat(5000)}\r\nhello\r\n0\r\n\r\n`,
 ]) {
-  test(`9: ${JSON.stringify(malformed.slice(0, 24))} is no chunk`, async () => {
+  test(`9: rejects the malformed chunk ${JSON.stringify(malformed.slice(0, 24))}`, async () => {
     const task = await RawTask.serve(entrance, () => {})
     const answer = await say(entrance, `${get('POST / HTTP/1.1', chunked)}${malformed}`)
     assert.equal(statusOf(answer), 400)
-    assert.ok(!task.all.endsWith('0\r\n\r\n'), 'the task must not take it for whole')
+    assert.ok(!task.all.endsWith('0\r\n\r\n'), 'the task must not receive a complete body')
   })
 }
 
-test('10: trailers end here, and such as change the message are refused', async () => {
+test('10: strips request trailers, and rejects those that affect framing or routing', async () => {
   const text = get('POST / HTTP/1.1', chunked, 'Trailer: X-Sum')
   const got = await passed(`${text}5\r\nhello\r\n0\r\nX-Sum: 1\r\n\r\n`)
   assert.ok(got.endsWith(`\r\n\r\n${chunks}`), got)
@@ -210,7 +210,7 @@ test('10: trailers end here, and such as change the message are refused', async 
   }
 })
 
-test('10: trailers of an answer go to clients that want them', async () => {
+test('10: forwards response trailers only to a client that accepts them', async () => {
   const answer = `HTTP/1.1 200 OK\r\n${chunked}\r\n\r\n5\r\nhello\r\n0\r\nX-Sum: 1\r\nX_Forwarded_For: x\r\n\r\n`
   assert.ok((await answered(answer)).endsWith(chunks))
   const wanted = await answered(answer, get('GET / HTTP/1.1', 'TE: trailers'))
@@ -218,7 +218,7 @@ test('10: trailers of an answer go to clients that want them', async () => {
 })
 
 for (const method of ['GET', 'DELETE', 'OPTIONS', 'POST', 'REPORT']) {
-  test(`11: ${method} with a body keeps it, and how it is framed`, async () => {
+  test(`11: keeps the body and the framing of a ${method} request`, async () => {
     const counted = await passed(`${get(`${method} / HTTP/1.1`, body)}hello`)
     assert.match(counted, /Content-Length: 5\r\n/)
     assert.ok(counted.endsWith('\r\n\r\nhello'))
@@ -232,7 +232,7 @@ for (const method of ['GET', 'DELETE', 'OPTIONS', 'POST', 'REPORT']) {
   })
 }
 
-test('12: fields that Connection names end here, both ways', async () => {
+test('12: strips the fields that Connection lists, in both directions', async () => {
   const got = await passed(
     get('GET / HTTP/1.1', 'X-Secret: a', 'Connection: x-secret,,Keep-Alive , other', 'X-Kept: b'),
   )
@@ -246,7 +246,7 @@ test('12: fields that Connection names end here, both ways', async () => {
   await refused(400, get('GET / HTTP/1.1', 'Connection: a b'))
 })
 
-test('13: fields of one hop end here, both ways', async () => {
+test('13: strips hop-by-hop fields in both directions', async () => {
   const got = await passed(
     get(
       'GET / HTTP/1.1',
@@ -269,7 +269,7 @@ test('13: fields of one hop end here, both ways', async () => {
   assert.match(trailers, /Connection: TE\r\nTE: trailers\r\n/)
 })
 
-test('14: Connection cannot take our own fields away', async () => {
+test('14: does not let Connection remove the fields that the proxy sets', async () => {
   const got = await passed(
     get(
       'GET / HTTP/1.1',
@@ -281,7 +281,7 @@ test('14: Connection cannot take our own fields away', async () => {
   }
 })
 
-test('15: only WebSocket is upgraded, and CONNECT makes no tunnel', async () => {
+test('15: upgrades only to WebSocket, and rejects CONNECT', async () => {
   await refused(501, 'CONNECT web:80 HTTP/1.1\r\nHost: web\r\n\r\n')
   const other = get('GET / HTTP/1.1', 'Connection: Upgrade', 'Upgrade: foo')
   assert.doesNotMatch(await passed(other), /upgrade/i)
@@ -292,7 +292,7 @@ test('15: only WebSocket is upgraded, and CONNECT makes no tunnel', async () => 
   assert.equal(statusOf(await answered(unasked, asked)), 502)
 })
 
-test('16: interim answers pass, and answers without a body have none', async () => {
+test('16: forwards interim responses, and sends no body with 204, 304 or HEAD', async () => {
   const early = 'HTTP/1.1 103 Early Hints\r\nLink: </a>\r\nConnection: x\r\nX: y\r\n\r\n'
   const hinted = await answered(`HTTP/1.1 100 Continue\r\n\r\n${early}${ok}`)
   assert.match(
@@ -313,7 +313,7 @@ test('16: interim answers pass, and answers without a body have none', async () 
   assert.doesNotMatch(old, /100 Continue/)
 })
 
-test('17: 100-continue is between client and task; nothing else can be expected', async () => {
+test('17: relays 100-continue between client and task, and rejects other expectations', async () => {
   await refused(417, `${get('POST / HTTP/1.1', body, 'Expect: 200-ok')}hello`)
   const task = await RawTask.serve(entrance, (socket, got) => {
     if (got.endsWith('hello')) socket.write(ok)
@@ -328,7 +328,7 @@ test('17: 100-continue is between client and task; nothing else can be expected'
   assert.ok((await allOf(socket)).endsWith('ok'))
 })
 
-test('17: a client that was refused before its body came is not kept', async () => {
+test('17: closes the connection after a final response in place of 100 Continue', async () => {
   const no = 'HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n'
   await RawTask.serve(entrance, no)
   const expecting = `POST / HTTP/1.1\r\nHost: web\r\n${body}\r\nExpect: 100-continue\r\n\r\n`
@@ -336,32 +336,38 @@ test('17: a client that was refused before its body came is not kept', async () 
 })
 
 for (const [name, answer] of [
-  ['a length that is not reached', 'HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhello'],
-  ['chunks without the last', `HTTP/1.1 200 OK\r\n${chunked}\r\n\r\n5\r\nhello\r\n`],
+  ['a body shorter than its Content-Length', 'HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nhello'],
+  ['a missing last chunk', `HTTP/1.1 200 OK\r\n${chunked}\r\n\r\n5\r\nhello\r\n`],
   ['a malformed chunk', `HTTP/1.1 200 OK\r\n${chunked}\r\n\r\n5\r\nhelloX\r\n0\r\n\r\n`],
 ] as const) {
-  test(`18: ${name} ends in a reset, never politely`, async () => {
+  test(`18: resets the client after ${name}`, async () => {
     const got = await answered(answer, get(), true)
     assert.ok(got.endsWith('reset'), got)
   })
 }
 
 for (const [name, answer] of [
-  ['both framings', `HTTP/1.1 200 OK\r\nContent-Length: 5\r\n${chunked}\r\n\r\n${chunks}`],
+  [
+    'both Content-Length and Transfer-Encoding',
+    `HTTP/1.1 200 OK\r\nContent-Length: 5\r\n${chunked}\r\n\r\n${chunks}`,
+  ],
   ['two lengths', 'HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 2\r\n\r\nok'],
   ['an unknown coding', 'HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n'],
   ['a folded field', 'HTTP/1.1 200 OK\r\nA: b\r\n c\r\n\r\n'],
   ['NUL in a field', 'HTTP/1.1 200 OK\r\nA: b\0\r\n\r\n'],
   ['a bare CR', 'HTTP/1.1 200 OK\r\nA: b\rContent-Length: 2\r\n\r\nok'],
-  ['two lengths behind a bare LF', 'HTTP/1.1 200 OK\r\nContent-Length: 2\nContent-Length: 3\n\nok'],
+  [
+    'two lengths separated by a bare LF',
+    'HTTP/1.1 200 OK\r\nContent-Length: 2\nContent-Length: 3\n\nok',
+  ],
   ['no status', 'HTTP/1.1 OK\r\n\r\n'],
   ['a status of four digits', 'HTTP/1.1 2000 OK\r\n\r\n'],
-  ['a version of its own', 'HTTP/1.2 200 OK\r\n\r\n'],
-  ['something else', 'SSH-2.0-x\r\n\r\n'],
-  ['a head without end', `HTTP/1.1 200 OK\r\nA: ${'b'.repeat(20_000)}`],
+  ['an unsupported version', 'HTTP/1.2 200 OK\r\n\r\n'],
+  ['another protocol', 'SSH-2.0-x\r\n\r\n'],
+  ['an oversized head', `HTTP/1.1 200 OK\r\nA: ${'b'.repeat(20_000)}`],
   ['chunks in HTTP/1.0', `HTTP/1.0 200 OK\r\n${chunked}\r\n\r\n${chunks}`],
 ] as const) {
-  test(`19: an answer with ${name} is none`, async () => {
+  test(`19: responds with 502 to a response with ${name}`, async () => {
     assert.equal(statusOf(await answered(answer)), 502)
   })
 }
@@ -379,7 +385,7 @@ test('19: accepts bare LF in a response head, and sends CRLF to the client', asy
   }
 })
 
-test('19: bytes beyond an answer go to nobody, and their connection is used no more', async () => {
+test('19: drops bytes after a response, and does not reuse their connection', async () => {
   const task = await RawTask.serve(
     entrance,
     `${ok}HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nevil`,
@@ -388,13 +394,13 @@ test('19: bytes beyond an answer go to nobody, and their connection is used no m
   assert.equal(task.got.length, 3)
 })
 
-test('20: what HTTP/2 could bring in never passes: heads are put together from checked parts', async () => {
+test('20: rebuilds the head from validated fields, with normalised whitespace', async () => {
   const got = await passed(get('GET / HTTP/1.1', 'A:  b c\t ', 'Empty:', 'Utf8: \xc3\xa4'))
   assert.match(got, /\r\nA: b c\r\nEmpty: \r\nUtf8: \xc3\xa4\r\n/)
   assert.equal(got.split('\r\n\r\n').length, 2)
 })
 
-test('21: names with underscores that could be taken for ours do not pass', async () => {
+test('21: strips fields that imitate a known name with underscores', async () => {
   const got = await passed(
     get('GET / HTTP/1.1', 'X_Forwarded_For: 6.6.6.6', 'Content_Length: 9', 'x-forwarded_proto: x'),
   )
@@ -402,7 +408,7 @@ test('21: names with underscores that could be taken for ours do not pass', asyn
   assert.match(await passed(get('GET / HTTP/1.1', 'my_token: a')), /my_token: a\r\n/)
 })
 
-test('22: targets pass as they are, those with a fragment or a control not at all', async () => {
+test('22: forwards valid targets unchanged, and rejects fragments and control bytes', async () => {
   for (const target of ['/a%2fb', '/a/..;/b', '//a', '/a\\b', '/a/../b', '/?a={b}|^']) {
     assert.ok(
       (await passed(get(`GET ${target} HTTP/1.1`))).startsWith(`GET ${target} HTTP/1.1\r\n`),
@@ -414,7 +420,7 @@ test('22: targets pass as they are, those with a fragment or a control not at al
   assert.match(await passed(get('OPTIONS * HTTP/1.1')), /^OPTIONS \* HTTP/)
 })
 
-test('23: bytes after the last request are no request', async () => {
+test('23: ignores bytes after a request with Connection: close', async () => {
   const task = await RawTask.serve(entrance)
   const answer = await say(
     entrance,
@@ -425,7 +431,7 @@ test('23: bytes after the last request are no request', async () => {
   assert.doesNotMatch(task.all, /evil/)
 })
 
-test('24: what was perhaps done is done again only when that makes no difference', async () => {
+test('24: retries only idempotent requests', async () => {
   const asked: string[] = []
   const answer = (socket: import('node:net').Socket, got: string): void => {
     asked.push(got.split(' ')[0] ?? '')
@@ -441,7 +447,7 @@ test('24: what was perhaps done is done again only when that makes no difference
   for (let at = 0; at < 6; at++) assert.equal(statusOf(await say(entrance, get())), 200)
 })
 
-test('25: Via is added, and whoever comes by twice is told so', async () => {
+test('25: appends to Via, and responds with 508 to a request that already has its entry', async () => {
   const got = await passed(get('GET / HTTP/1.1', 'Via: 1.0 fred', 'Via: 1.1 other'))
   const via = `1.1 mesh-svc1-${entrance.port}`
   assert.ok(got.includes(`Via: 1.0 fred, 1.1 other, ${via}\r\n`), got)
@@ -449,7 +455,7 @@ test('25: Via is added, and whoever comes by twice is told so', async () => {
   await refused(508, get('GET / HTTP/1.1', `Via: 1.1 a, ${via}`))
 })
 
-test('25: Max-Forwards is counted down', async () => {
+test('25: decrements Max-Forwards for OPTIONS and TRACE', async () => {
   const passedOn = await passed(get('OPTIONS / HTTP/1.1', 'Max-Forwards: 3'))
   assert.match(passedOn, /Max-Forwards: 2\r\n/)
   assert.match(await passed(get('GET / HTTP/1.1', 'Max-Forwards: 3')), /Max-Forwards: 3\r\n/)
@@ -459,7 +465,7 @@ test('25: Max-Forwards is counted down', async () => {
   await refused(400, get('TRACE / HTTP/1.1', 'Max-Forwards: -1'))
 })
 
-test('a whole loop ends: the task asks the entrance again', async () => {
+test('ends a forwarding loop in which the task calls the listener again', async () => {
   await RawTask.serve(entrance, (socket, got) => {
     const inner = entrance.client()
     inner.write(got)
