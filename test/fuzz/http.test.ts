@@ -12,13 +12,13 @@ import type { BodyFormat } from '../../src/ingress/http/message.ts'
 import type { ByteBuffer } from '../../src/io/byte-buffer.ts'
 import { pick } from '../support/fuzz-mutations.ts'
 import { chunked, fuzzTest, type FuzzTarget } from '../support/fuzz.ts'
-import { Llhttp, type Reading, type ReadMessage } from './llhttp.ts'
+import { Llhttp, type ParseResult, type ParsedMessage } from './llhttp.ts'
 
 /**
  * Differential fuzzing against llhttp. If both parsers accept a message, they must agree on its end
  * and content. Its re-encoded form must be exactly one message to llhttp, with the same body.
  */
-const limitBytes = 16 * 1024
+const maxHeadBytes = 16 * 1024
 const ascii = (text: string): Buffer => Buffer.from(text, 'latin1')
 const forwarding: ForwardingInfo = {
   peer: describePeer(
@@ -34,82 +34,87 @@ const forwarding: ForwardingInfo = {
   requestNumber: 1,
 }
 
-interface Sent extends ReadMessage {
+interface ForwardedMessage extends ParsedMessage {
   /** The message as the proxy forwards it. */
-  sent: string
+  forwarded: string
 }
 
-interface Ours {
-  readonly messages: readonly Sent[]
-  readonly isRefused: boolean
+interface ProxyResult {
+  readonly messages: readonly ForwardedMessage[]
+  readonly isRejected: boolean
 }
 
 type Head = RequestParser | ResponseParser
 
 /** Parses and re-encodes the input with the proxy's codec, in pieces as a network delivers them. */
-function readOurs(head: Head, pieces: readonly Uint8Array[]): Ours {
-  const intake = new HeadBuffer()
+function parseWithProxy(head: Head, pieces: readonly Uint8Array[]): ProxyResult {
+  const headBuffer = new HeadBuffer()
   const data = new BodyReader()
-  const passing = new BodyReader()
-  const messages: Sent[] = []
-  let message: Sent | null = null
+  const framed = new BodyReader()
+  const messages: ForwardedMessage[] = []
+  let message: ForwardedMessage | null = null
   const next = (): void => {
     message = null
-    intake.begin(head, limitBytes)
-    if (head instanceof RequestParser) head.begin(limitBytes, 'http')
-    else head.begin(limitBytes, false)
+    headBuffer.begin(head, maxHeadBytes)
+    if (head instanceof RequestParser) head.begin(maxHeadBytes, 'http')
+    else head.begin(maxHeadBytes, false)
   }
   next()
   for (const bytes of pieces) {
     let at = 0
     while (at < bytes.length) {
-      if (messages.at(-1)?.isLast === true && messages.at(-1)?.isWhole === true) {
-        return { messages, isRefused: false }
+      if (messages.at(-1)?.isLast === true && messages.at(-1)?.isComplete === true) {
+        return { messages, isRejected: false }
       }
       if (message === null) {
-        const progress = intake.feed(bytes, at, bytes.length)
+        const progress = headBuffer.feed(bytes, at, bytes.length)
         if (progress === 'incomplete') break
-        if (progress !== 'complete') return { messages, isRefused: true }
-        at = intake.endsAt
-        message = begin(head)
+        if (progress !== 'complete') return { messages, isRejected: true }
+        at = headBuffer.endsAt
+        message = encodeHead(head)
         messages.push(message)
         data.begin(head.framing, { keepsChunks: false, keepsTrailers: false })
-        passing.begin(head.framing, whole)
+        framed.begin(head.framing, keepAll)
       } else {
-        const end = passing.read(bytes, at, bytes.length)
+        const end = framed.read(bytes, at, bytes.length)
         assert.equal(data.read(bytes, at, bytes.length), end)
-        if (end === null) return { messages, isRefused: true }
+        if (end === null) return { messages, isRejected: true }
         message.body += textOf(bytes, data.ranges)
-        message.sent += textOf(bytes, passing.ranges)
-        message.sent +=
-          passing.trailer === null ? '' : Buffer.from(passing.trailer).toString('latin1')
+        message.forwarded += textOf(bytes, framed.ranges)
+        message.forwarded +=
+          framed.trailer === null ? '' : Buffer.from(framed.trailer).toString('latin1')
         at = end
       }
-      message.isWhole = passing.isDone
-      if (message.isWhole && !message.isLast) next()
+      message.isComplete = framed.isDone
+      if (message.isComplete && !message.isLast) next()
     }
   }
-  return { messages, isRefused: false }
+  return { messages, isRejected: false }
 }
 
-const whole: BodyFormat = { keepsChunks: true, keepsTrailers: true }
+const keepAll: BodyFormat = { keepsChunks: true, keepsTrailers: true }
 
-function begin(head: Head): Sent {
+function encodeHead(head: Head): ForwardedMessage {
   const fields = head.fields
   const line = Buffer.from(fields.bytes).toString(
     'latin1',
     fields.base + fields.startFrom,
     fields.base + fields.startTo,
   )
-  const common = { body: '', isWhole: false }
+  const common = { body: '', isComplete: false }
   if (head instanceof RequestParser) {
     const start = line.slice(0, line.lastIndexOf(' '))
-    const sent = latin1(encodeRequest(head, forwarding))
-    return { ...common, start, sent, isLast: !head.wantsKeepAlive || head.connection.hasUpgrade }
+    const forwarded = latin1(encodeRequest(head, forwarding))
+    return {
+      ...common,
+      start,
+      forwarded,
+      isLast: !head.wantsKeepAlive || head.connection.hasUpgrade,
+    }
   }
-  const sent = latin1(encodeResponse(head, true, 60_000))
+  const forwarded = latin1(encodeResponse(head, true, 60_000))
   const isLast = head.status === 101 || (head.status >= 200 && !head.isKeepAlive)
-  return { ...common, start: String(head.status), sent, isLast }
+  return { ...common, start: String(head.status), forwarded, isLast }
 }
 
 const latin1 = ({ bytes, length }: ByteBuffer): string => textOf(bytes, [0, length])
@@ -123,38 +128,42 @@ function textOf(bytes: Uint8Array, ranges: readonly number[]): string {
 }
 
 /** Asserts that the parsers agree, up to the first message that one of them rejects. */
-function compare(ours: Ours, theirs: Reading): void {
+function compare(proxy: ProxyResult, reference: ParseResult): void {
   for (let at = 0; ; at++) {
-    const mine = ours.messages[at]
-    const other = theirs.messages[at]
-    const isMine = mine?.isWhole === true
-    const isTheirs = other?.isWhole === true
-    if (isMine !== isTheirs) {
-      const isWaiting = isMine ? !theirs.isRefused : !ours.isRefused
-      assert.ok(!isWaiting, `message ${at} is complete only for ${isMine ? 'the proxy' : 'llhttp'}`)
+    const actual = proxy.messages[at]
+    const expected = reference.messages[at]
+    const isActualComplete = actual?.isComplete === true
+    const isExpectedComplete = expected?.isComplete === true
+    if (isActualComplete !== isExpectedComplete) {
+      const isWaiting = isActualComplete ? !reference.isRejected : !proxy.isRejected
+      assert.ok(
+        !isWaiting,
+        `message ${at} is complete only for ${isActualComplete ? 'the proxy' : 'llhttp'}`,
+      )
     }
-    if (mine === undefined || other === undefined || !isMine || !isTheirs) return
-    assert.equal(mine.start, other.start)
-    assert.equal(mine.body, other.body)
-    if (mine.isLast || other.isLast) return
+    if (actual === undefined || expected === undefined || !isActualComplete || !isExpectedComplete)
+      return
+    assert.equal(actual.start, expected.start)
+    assert.equal(actual.body, expected.body)
+    if (actual.isLast || expected.isLast) return
   }
 }
 
 /** Asserts that llhttp reads the forwarded bytes as one message with the same body. */
-function checkSent(sent: Sent, llhttp: Llhttp): void {
-  if (!sent.isWhole) return
-  const { messages, isRefused } = llhttp.read(ascii(sent.sent))
+function checkForwarded(forwarded: ForwardedMessage, llhttp: Llhttp): void {
+  if (!forwarded.isComplete) return
+  const { messages, isRejected } = llhttp.read(ascii(forwarded.forwarded))
   assert.equal(
-    isRefused,
+    isRejected,
     false,
-    `llhttp rejects the forwarded message: ${JSON.stringify(sent.sent)}`,
+    `llhttp rejects the forwarded message: ${JSON.stringify(forwarded.forwarded)}`,
   )
-  assert.equal(messages.length, 1, JSON.stringify(sent.sent))
-  assert.equal(messages[0]?.isWhole, true)
-  assert.equal(messages[0]?.body, sent.body)
+  assert.equal(messages.length, 1, JSON.stringify(forwarded.forwarded))
+  assert.equal(messages[0]?.isComplete, true)
+  assert.equal(messages[0]?.body, forwarded.body)
 }
 
-const methodsOfNode = /^(?:GET|POST|PUT|DELETE|HEAD|OPTIONS|PATCH|REPORT) /
+const llhttpMethods = /^(?:GET|POST|PUT|DELETE|HEAD|OPTIONS|PATCH|REPORT) /
 
 function target(
   kind: 'request' | 'response',
@@ -186,12 +195,13 @@ function target(
     corpus: messages.map(ascii),
     make,
     decode: (bytes, random) => {
-      const ours = readOurs(head, chunked(bytes, random))
-      compare(ours, llhttp.read(bytes))
-      for (const message of ours.messages) {
-        if (kind === 'response' || methodsOfNode.test(message.start)) checkSent(message, llhttp)
+      const proxy = parseWithProxy(head, chunked(bytes, random))
+      compare(proxy, llhttp.read(bytes))
+      for (const message of proxy.messages) {
+        if (kind === 'response' || llhttpMethods.test(message.start))
+          checkForwarded(message, llhttp)
       }
-      return ours.messages.some((message) => message.isWhole)
+      return proxy.messages.some((message) => message.isComplete)
     },
   }
 }

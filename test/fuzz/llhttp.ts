@@ -4,7 +4,7 @@ import { createRequire } from 'node:module'
 interface NodeParser {
   initialize(type: number, resource: object, maxHeaderBytes: number, leniency: number): void
   execute(bytes: Buffer): number | Error
-  [callback: number]: (...words: never[]) => unknown
+  [callback: number]: (...args: never[]) => unknown
 }
 
 interface NodeParserClass {
@@ -24,24 +24,24 @@ const { HTTPParser, methods } = createRequire(import.meta.url)('_http_common') a
 }
 
 /** One message as a parser saw it. */
-export interface ReadMessage {
+export interface ParsedMessage {
   /** The method and target, or the status. */
   readonly start: string
   body: string
-  isWhole: boolean
+  isComplete: boolean
   /** The connection closes or is upgraded after this message. */
   isLast: boolean
 }
 
 /** The outcome of parsing one input. */
-export interface Reading {
-  readonly messages: readonly ReadMessage[]
+export interface ParseResult {
+  readonly messages: readonly ParsedMessage[]
   /** The parser reported an error. Otherwise it would accept more input. */
-  readonly isRefused: boolean
+  readonly isRejected: boolean
 }
 
 /** Above the proxy's limit, because a forwarded head is longer than the received one. */
-const headBytesMax = 64 * 1024
+const maxHeadBytes = 64 * 1024
 
 /**
  * Parses bytes with llhttp in Node's default strict mode. It is the reference for the HTTP fuzz
@@ -50,7 +50,7 @@ const headBytesMax = 64 * 1024
 export class Llhttp {
   readonly #parser = new HTTPParser()
   readonly #kind: 'request' | 'response'
-  #messages: ReadMessage[] = []
+  #messages: ParsedMessage[] = []
   #target = ''
 
   constructor(kind: 'request' | 'response') {
@@ -63,33 +63,33 @@ export class Llhttp {
     parser[HTTPParser.kOnHeaders] = (_fields: string[], url: string) => {
       this.#target ||= url
     }
-    parser[HTTPParser.kOnHeadersComplete] = this.#head.bind(this)
+    parser[HTTPParser.kOnHeadersComplete] = this.#onHeadersComplete.bind(this)
     parser[HTTPParser.kOnBody] = (bytes: Buffer) => {
       const message = this.#messages.at(-1)
       if (message !== undefined) message.body += bytes.toString('latin1')
     }
     parser[HTTPParser.kOnMessageComplete] = () => {
       const message = this.#messages.at(-1)
-      if (message !== undefined) message.isWhole = true
+      if (message !== undefined) message.isComplete = true
     }
   }
 
-  read(bytes: Uint8Array): Reading {
+  read(bytes: Uint8Array): ParseResult {
     this.#messages = []
     const type = this.#kind === 'request' ? HTTPParser.REQUEST : HTTPParser.RESPONSE
-    this.#parser.initialize(type, {}, headBytesMax, 0)
+    this.#parser.initialize(type, {}, maxHeadBytes, 0)
     const parsed = this.#parser.execute(Buffer.from(bytes))
-    return { messages: this.#messages, isRefused: parsed instanceof Error }
+    return { messages: this.#messages, isRejected: parsed instanceof Error }
   }
 
-  #head(...words: never[]): number {
+  #onHeadersComplete(...args: never[]): number {
     // major, minor, fields, method, url, status, reason, upgrade, keep-alive
-    const [, , , method, url, status, , isUpgrade, isKept] = words as unknown[]
+    const [, , , method, url, status, , isUpgrade, isKeepAlive] = args as unknown[]
     const target = typeof url === 'string' ? url : this.#target
     const start = this.#kind === 'request' ? `${methods[Number(method)]} ${target}` : String(status)
     const isInterim = this.#kind === 'response' && Number(status) < 200
-    const isLast = isUpgrade === true || (isKept !== true && !isInterim)
-    this.#messages.push({ start, body: '', isWhole: false, isLast })
+    const isLast = isUpgrade === true || (isKeepAlive !== true && !isInterim)
+    this.#messages.push({ start, body: '', isComplete: false, isLast })
     // Returning 1 makes llhttp skip the body, as Node's HTTP client does for these statuses.
     const isBodiless =
       isInterim || (this.#kind === 'response' && [204, 304].includes(Number(status)))

@@ -13,8 +13,8 @@ import {
   type FrameType,
 } from '../../src/wire/tunnel-frame.ts'
 import { openFrame, RawPeer } from '../support/io/raw-peer.ts'
-import { endpointOf, tableOf, taskAt } from '../src/ingress/test-routes.ts'
-import { ask, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
+import { endpointOf, buildTable, taskAt } from '../src/ingress/test-routes.ts'
+import { roundTrip, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
 import { eventually } from '../support/eventually.ts'
 import { IngressPair } from '../support/ingress-pair.ts'
 import { testEngine } from '../support/io/test-loop.ts'
@@ -31,12 +31,12 @@ before(async () => {
   const endpoints = [endpointOf('b', second.identity.nodeId)]
   const localTasks = [taskAt('b', await tasks.serve(serve))]
   first.supervisor.setRoutes(
-    tableOf(first.identity.nodeId, { port, endpoints, peers: [first.peer] }),
+    buildTable(first.identity.nodeId, { port, endpoints, peers: [first.peer] }),
   )
   second.supervisor.setRoutes(
-    tableOf(second.identity.nodeId, { port, endpoints, peers: [second.peer], localTasks }),
+    buildTable(second.identity.nodeId, { port, endpoints, peers: [second.peer], localTasks }),
   )
-  await eventually(async () => assert.equal(await ask(client(), 'ready'), 'ready'))
+  await eventually(async () => assert.equal(await roundTrip(client(), 'ready'), 'ready'))
 })
 
 after(async () => {
@@ -130,7 +130,7 @@ test('clients that do not read delay no other client and lose no data', async ()
   const received = digestOf(quick)
   const sent = await send(quick, 20 * 1024 * 1024)
   assert.equal(await received, sent)
-  for (let at = 0; at < 100; at++) assert.equal(await ask(client(), `q${at}`), `q${at}`)
+  for (let at = 0; at < 100; at++) assert.equal(await roundTrip(client(), `q${at}`), `q${at}`)
   const lengths = stuck.map(async (socket) => {
     let length = 0
     for await (const chunk of socket) length += (chunk as Buffer).length
@@ -165,7 +165,9 @@ for (const credit of [0, 12_000]) {
     assert.ok(dataBytes <= count * credit, 'more data was sent than the credit allows')
     assert.ok(dataBytes >= (count * credit) / 2, 'less than half of the credit was used')
     assert.ok(grownMegabytes < 120, `${Math.round(grownMegabytes)} MB more`)
-    await eventually(async () => assert.equal(await ask(client(), 'and others'), 'and others'))
+    await eventually(async () =>
+      assert.equal(await roundTrip(client(), 'and others'), 'and others'),
+    )
     peer.close()
   })
 }

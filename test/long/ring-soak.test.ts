@@ -7,8 +7,8 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../mesh/base/random.ts'
 import { probeRing } from '../../src/kernel/uring/ring-probe.ts'
 import type { ListenerConfig } from '../../src/routing/route-table.ts'
-import { endpointOf, tableOf, taskAt } from '../src/ingress/test-routes.ts'
-import { ask, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
+import { endpointOf, buildTable, taskAt } from '../src/ingress/test-routes.ts'
+import { roundTrip, freePort, TestTasks } from '../src/ingress/test-tasks.ts'
 import { sleep } from '../support/daemon.ts'
 import { eventually } from '../support/eventually.ts'
 import { IngressPair, type PairNode, type ResourceUsage } from '../support/ingress-pair.ts'
@@ -243,7 +243,7 @@ class Soak {
       assert.deepEqual(found, [workers, workers])
       const { port } = this.#services.tcp
       const responses = Array.from({ length: 16 }, (_, at) =>
-        ask(connect({ host: hosts[at % 2] ?? '', port, allowHalfOpen: true }), 'ping'),
+        roundTrip(connect({ host: hosts[at % 2] ?? '', port, allowHalfOpen: true }), 'ping'),
       )
       assert.deepEqual(new Set(await Promise.all(responses)), new Set(['ping']))
     }, recoveryLimitMs)
@@ -268,14 +268,14 @@ class Soak {
       const remote = { port: bulk.port, endpoints: [endpointOf('bulk', peer.node)] }
       const listenerOf = (protocol: 'tcp' | 'http', port: number): readonly ListenerConfig[] => {
         const endpoints = on.map((node) => endpointOf(protocol, node.identity.nodeId))
-        return tableOf(identity.nodeId, { port, endpoints, options: { protocol } }).listeners
+        return buildTable(identity.nodeId, { port, endpoints, options: { protocol } }).listeners
       }
       supervisor.setRoutes({
-        ...tableOf(identity.nodeId, { port: tcp.port, peers: [peer], localTasks }),
+        ...buildTable(identity.nodeId, { port: tcp.port, peers: [peer], localTasks }),
         listeners: [
           ...listenerOf('tcp', tcp.port),
           ...listenerOf('http', http.port),
-          ...tableOf(identity.nodeId, remote).listeners,
+          ...buildTable(identity.nodeId, remote).listeners,
           ...(hasTransient ? listenerOf('tcp', transientPort) : []),
         ],
       })

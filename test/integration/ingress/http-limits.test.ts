@@ -5,21 +5,21 @@ import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
 import { failureKinds } from '../../../src/wire/ingress-counts.ts'
-import { allOf, get, ok, RawTask, say, statusOf } from '../../src/ingress/http/raw-task.ts'
-import { TestEntrance, until } from '../../src/ingress/http/test-listener.ts'
+import { readToEnd, get, ok, RawTask, sendRaw, statusOf } from '../../src/ingress/http/raw-task.ts'
+import { TestHttpListener, readUntil } from '../../src/ingress/http/test-listener.ts'
 import { eventually } from '../../support/eventually.ts'
 
-let proxy: TestEntrance
+let proxy: TestHttpListener
 
 beforeEach(async () => {
-  proxy = await TestEntrance.open()
+  proxy = await TestHttpListener.open()
 })
 
 afterEach(() => proxy.close())
 
 /** Starts a task that sends `response`, and routes to it with these listener options. */
 async function routeWith(
-  options: Parameters<TestEntrance['route']>[1],
+  options: Parameters<TestHttpListener['route']>[1],
   response?: Parameters<typeof RawTask.serve>[1],
 ): Promise<RawTask> {
   const task = await RawTask.serve(proxy, response)
@@ -42,33 +42,36 @@ test('header-timeout: responds 408 to a header that never ends, even if bytes ke
   const socket = proxy.client()
   socket.write('GET / HTTP/1.1\r\n')
   const trickle = setInterval(() => socket.write('A: b\r\n'), 20)
-  const received = await allOf(socket)
+  const received = await readToEnd(socket)
   clearInterval(trickle)
   assert.equal(statusOf(received), 408)
-  assert.equal(task.all, '')
+  assert.equal(task.allReceived, '')
 })
 
 test('header-timeout: closes a connection that sends nothing, without a response', async () => {
   await routeWith({ headTimeoutMs: 200 })
-  assert.equal(await allOf(proxy.client()), '')
+  assert.equal(await readToEnd(proxy.client()), '')
 })
 
 test('max-header-size: responds 431 as soon as the header exceeds it', async () => {
   await routeWith({ maxHeadBytes: 1024 })
   const fits = get('GET / HTTP/1.1', `A: ${'a'.repeat(900)}`)
-  assert.equal(statusOf(await say(proxy, fits)), 200)
+  assert.equal(statusOf(await sendRaw(proxy, fits)), 200)
   const endless = proxy.client()
   endless.write(`GET / HTTP/1.1\r\nA: ${'a'.repeat(1100)}`)
-  assert.equal(statusOf(await allOf(endless)), 431)
+  assert.equal(statusOf(await readToEnd(endless)), 431)
   const many = Array.from({ length: 200 }, (_, at) => `a${at}:`)
   await routeWith({})
-  assert.equal(statusOf(await say(proxy, get('GET / HTTP/1.1', ...many))), 431)
-  assert.equal(statusOf(await say(proxy, get(`GET /${'a'.repeat(20_000)} HTTP/1.1`))), 431)
+  assert.equal(statusOf(await sendRaw(proxy, get('GET / HTTP/1.1', ...many))), 431)
+  assert.equal(statusOf(await sendRaw(proxy, get(`GET /${'a'.repeat(20_000)} HTTP/1.1`))), 431)
 })
 
 test('body-timeout: responds 408 to a request body that stalls', async () => {
   const task = await routeWith({ bodyTimeoutMs: 300 }, () => {})
-  assert.equal(statusOf(await say(proxy, `${get('POST / HTTP/1.1', 'Content-Length: 9')}hi`)), 408)
+  assert.equal(
+    statusOf(await sendRaw(proxy, `${get('POST / HTTP/1.1', 'Content-Length: 9')}hi`)),
+    408,
+  )
   await eventually(() => assert.ok(task.sockets[0]?.closed))
 })
 
@@ -80,7 +83,7 @@ test('body-timeout: resets a client that stops reading', async () => {
   const socket = proxy.client()
   socket.write(get())
   await once(socket, 'readable')
-  await eventually(() => assert.equal(proxy.entrance.openConnections, 0))
+  await eventually(() => assert.equal(proxy.manager.openConnections, 0))
   assert.equal(proxy.upstream.counters.inFlight, 0)
 })
 
@@ -92,7 +95,7 @@ test('body-timeout: a client that reads slowly but steadily gets the whole body'
   })
   const socket = proxy.client()
   socket.write(get())
-  const response = allOf(socket)
+  const response = readToEnd(socket)
   await readSlowly(socket, 5000)
   const received = await response
   assert.equal(received.slice(received.indexOf('\r\n\r\n') + 4).length, bytes)
@@ -110,7 +113,10 @@ test('response-timeout: starts only after the task has read the whole request', 
   })
   proxy.route({ task }, { answerTimeoutMs: 1500 })
   const body = 'x'.repeat(bytes)
-  const received = await say(proxy, `${get('POST / HTTP/1.1', `Content-Length: ${bytes}`)}${body}`)
+  const received = await sendRaw(
+    proxy,
+    `${get('POST / HTTP/1.1', `Content-Length: ${bytes}`)}${body}`,
+  )
   assert.equal(statusOf(received), 200)
 })
 
@@ -118,7 +124,7 @@ test('a client that half-closes still gets a slow response', async () => {
   await RawTask.serve(proxy, (socket) => void setTimeout(() => socket.write(ok), 2500))
   const socket = proxy.client()
   socket.end('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
-  assert.equal(statusOf(await allOf(socket)), 200)
+  assert.equal(statusOf(await readToEnd(socket)), 200)
 })
 
 test('response-timeout: ends an idle stream to a half-closed client, as a client failure', async () => {
@@ -132,7 +138,7 @@ test('response-timeout: ends an idle stream to a half-closed client, as a client
   }
   leaves.end()
   await eventually(() => assert.ok(task.sockets[1]?.closed))
-  assert.equal(proxy.entrance.openConnections, 1)
+  assert.equal(proxy.manager.openConnections, 1)
   const { failures } = proxy.upstream.counters.snapshot()
   assert.deepEqual(
     failureKinds.filter((_, at) => failures[at] !== 0),
@@ -142,7 +148,7 @@ test('response-timeout: ends an idle stream to a half-closed client, as a client
 
 test('response-timeout: responds 504 if the task does not start its response', async () => {
   const task = await routeWith({ answerTimeoutMs: 300 }, () => {})
-  const received = await say(proxy, get())
+  const received = await sendRaw(proxy, get())
   assert.equal(statusOf(received), 504)
   assert.match(
     received,
@@ -155,7 +161,7 @@ test('response-timeout: responds 504 if the task does not start its response', a
 test('response-timeout: responds 504, not 408, if the task never sends 100 Continue', async () => {
   await routeWith({ answerTimeoutMs: 300, bodyTimeoutMs: 300 }, () => {})
   const request = get('POST / HTTP/1.1', 'Expect: 100-continue', 'Content-Length: 5')
-  assert.equal(statusOf(await say(proxy, request)), 504)
+  assert.equal(statusOf(await sendRaw(proxy, request)), 504)
 })
 
 test('response-timeout: does not apply once the response has started', async () => {
@@ -163,14 +169,14 @@ test('response-timeout: does not apply once the response has started', async () 
     socket.write('HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nok')
     setTimeout(() => socket.write('ok'), 600)
   })
-  assert.ok((await say(proxy, get())).endsWith('okok'))
+  assert.ok((await sendRaw(proxy, get())).endsWith('okok'))
 })
 
 test('idle-timeout: resets the connection if a response body stalls', async () => {
   await routeWith({ idleTimeoutMs: 300 }, (socket) => {
     socket.write('HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nok')
   })
-  assert.ok((await say(proxy, get())).endsWith('okreset'))
+  assert.ok((await sendRaw(proxy, get())).endsWith('okreset'))
 })
 
 test('keep-alive-timeout: is announced, and the connection is kept slightly longer', async () => {
@@ -180,29 +186,29 @@ test('keep-alive-timeout: is announced, and the connection is kept slightly long
   const [response] = (await once(socket, 'data')) as [Buffer]
   const sinceMs = performance.now()
   assert.match(response.toString(), /Connection: keep-alive\r\nKeep-Alive: timeout=1\r\n/)
-  assert.equal(await allOf(socket), '')
+  assert.equal(await readToEnd(socket), '')
   assert.ok(performance.now() - sinceMs > 1500)
 })
 
 test('max-body-size: responds 413 to a larger body, with Content-Length or chunked', async () => {
   const task = await routeWith({ maxBodyBytes: 10 })
   const fits = `${get('POST / HTTP/1.1', 'Content-Length: 10')}0123456789`
-  assert.equal(statusOf(await say(proxy, fits)), 200)
-  const { length } = task.got
-  assert.equal(statusOf(await say(proxy, get('POST / HTTP/1.1', 'Content-Length: 11'))), 413)
-  assert.equal(task.got.length, length)
+  assert.equal(statusOf(await sendRaw(proxy, fits)), 200)
+  const { length } = task.received
+  assert.equal(statusOf(await sendRaw(proxy, get('POST / HTTP/1.1', 'Content-Length: 11'))), 413)
+  assert.equal(task.received.length, length)
   const chunks = get('POST / HTTP/1.1', 'Transfer-Encoding: chunked')
   const socket = proxy.client()
   await routeWith({ maxBodyBytes: 10 }, () => {})
   socket.write(`${chunks}6\r\n012345\r\n`)
   socket.write('6\r\n012345\r\n')
-  assert.equal(statusOf(await allOf(socket)), 413)
+  assert.equal(statusOf(await readToEnd(socket)), 413)
 })
 
 test('max-body-size: a client that reads only after sending still receives the 413', async () => {
   await routeWith({ maxBodyBytes: 1000 }, () => {})
   const socket = proxy.client().pause()
-  const response = allOf(socket)
+  const response = readToEnd(socket)
   socket.write(`${get('POST / HTTP/1.1', 'Transfer-Encoding: chunked')}fffffff\r\n`)
   for (let at = 0; at < 35; at++) {
     socket.write(Buffer.alloc(10_000))
@@ -222,7 +228,7 @@ test('a draining task gets no further request, and its idle connections are clos
   assert.equal(proxy.traffic.openOf(`raw-${task.address}`), 1)
   await eventually(() => assert.ok(task.sockets.every((each) => each.closed)))
   proxy.routes.markDraining('old')
-  proxy.entrance.onRoutesChanged()
+  proxy.manager.onRoutesChanged()
   const sent = task.requests
   for (let at = 0; at < 5; at++) {
     socket.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
@@ -234,10 +240,10 @@ test('a draining task gets no further request, and its idle connections are clos
 
 test('a request in flight to a draining task completes', async () => {
   const task = await RawTask.serve(proxy, () => {})
-  const response = say(proxy, get())
+  const response = sendRaw(proxy, get())
   await eventually(() => assert.equal(task.requests, 1))
   proxy.routes.markDraining(`raw-${task.address}`)
-  proxy.entrance.onRoutesChanged()
+  proxy.manager.onRoutesChanged()
   task.sockets[0]?.write(ok)
   assert.equal(statusOf(await response), 200)
   await eventually(() => assert.ok(task.sockets[0]?.closed))
@@ -245,10 +251,10 @@ test('a request in flight to a draining task completes', async () => {
 
 test('a request to a task that left the routes completes, and its connection is not reused', async () => {
   const task = await RawTask.serve(proxy, () => {})
-  const response = say(proxy, get())
+  const response = sendRaw(proxy, get())
   await eventually(() => assert.equal(task.requests, 1))
   proxy.routes.markDraining(`raw-${task.address}`)
-  proxy.entrance.onRoutesChanged()
+  proxy.manager.onRoutesChanged()
   await RawTask.serve(proxy)
   task.sockets[0]?.write(ok.replace('\r\n', '\r\nKeep-Alive: timeout=75\r\n'))
   assert.equal(statusOf(await response), 200)
@@ -262,11 +268,11 @@ test('a shutdown adds Connection: close to responses and closes idle connections
   const busy = proxy.client()
   busy.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
   await eventually(() => assert.equal(task.requests, 1))
-  proxy.entrance.drain()
+  proxy.manager.drain()
   task.sockets[0]?.write(ok)
-  assert.match(await until(busy, 'ok'), /Connection: close\r\n/)
-  assert.equal(await allOf(idle), '')
-  await eventually(() => assert.equal(proxy.entrance.openConnections, 0))
+  assert.match(await readUntil(busy, 'ok'), /Connection: close\r\n/)
+  assert.equal(await readToEnd(idle), '')
+  await eventually(() => assert.equal(proxy.manager.openConnections, 0))
 })
 
 test('a pipelined flood of requests with local replies does not starve other clients', async (t) => {
@@ -279,7 +285,7 @@ test('a pipelined flood of requests with local replies does not starve other cli
   })
   flood.write('OPTIONS * HTTP/1.1\r\nHost: a\r\nMax-Forwards: 0\r\n\r\n'.repeat(floodRequests))
   await once(flood, 'data')
-  assert.equal(statusOf(await say(proxy, get())), 200)
+  assert.equal(statusOf(await sendRaw(proxy, get())), 200)
   t.diagnostic(`${floodResponses} flood responses before the other client's`)
   assert.ok(
     floodResponses < floodRequests / 10,

@@ -7,8 +7,8 @@ import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { IngressSupervisor } from '../../../src/ingress-control/ingress-supervisor.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
-import { ask, freePort, TestTasks } from '../../src/ingress/test-tasks.ts'
+import { endpointOf, buildTable, taskAt } from '../../src/ingress/test-routes.ts'
+import { roundTrip, freePort, TestTasks } from '../../src/ingress/test-tasks.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 
 const skip = probeRing() ?? false
@@ -32,9 +32,9 @@ test(
     const endpoints = [endpointOf('a', identity.nodeId)]
     const localTasks = [taskAt('a', await tasks.named('a'))]
     supervisor.setIdentity(identity)
-    supervisor.setRoutes(tableOf(identity.nodeId, { port, endpoints, localTasks }))
+    supervisor.setRoutes(buildTable(identity.nodeId, { port, endpoints, localTasks }))
     await eventually(async () => {
-      assert.equal(await ask(tasks.client(host, port), ''), 'a')
+      assert.equal(await roundTrip(tasks.client(host, port), ''), 'a')
       assert.match(supervisor.engine, /a worker fell back to node: .*io_uring_setup: ENOMEM/)
     })
   },

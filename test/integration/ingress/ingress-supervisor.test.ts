@@ -14,8 +14,14 @@ import {
 } from '../../../src/ingress-control/ingress-supervisor.ts'
 import { defaultShutdownTimeoutMs } from '../../../src/wire/ingress-message.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
-import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
-import { ask, dialled, freePort, TestTasks, UdpClient } from '../../src/ingress/test-tasks.ts'
+import { endpointOf, buildTable, taskAt } from '../../src/ingress/test-routes.ts'
+import {
+  roundTrip,
+  connectResult,
+  freePort,
+  TestTasks,
+  UdpClient,
+} from '../../src/ingress/test-tasks.ts'
 import { eventually } from '../../support/eventually.ts'
 import { cpuSeconds } from '../../support/load/process-cost.ts'
 import { supervisorOptions } from './supervisor-options.ts'
@@ -57,7 +63,7 @@ async function start(
 function routeTo(supervisor: IngressSupervisor, address: string): void {
   supervisor.setIdentity(identity)
   supervisor.setRoutes(
-    tableOf(identity.nodeId, {
+    buildTable(identity.nodeId, {
       port,
       endpoints: [endpointOf('a', identity.nodeId)],
       localTasks: [taskAt('a', address)],
@@ -108,7 +114,7 @@ function isAlive(pid: number): boolean {
 
 /** Retries until `text` is echoed through the published port. */
 const waitForEcho = (text: string, at = host): Promise<void> =>
-  eventually(async () => assert.equal(await ask(tasks.client(at, port), text), text))
+  eventually(async () => assert.equal(await roundTrip(tasks.client(at, port), text), text))
 
 test('starts an ingress that listens while its service exists, and leaves nothing behind', async () => {
   const supervisor = await start()
@@ -120,10 +126,10 @@ test('starts an ingress that listens while its service exists, and leaves nothin
   routeTo(supervisor, await tasks.echo())
   await waitForEcho('hello')
   await eventually(() => assert.ok(supervisor.appliedVersion > 0))
-  const empty = tableOf(identity.nodeId, { port })
+  const empty = buildTable(identity.nodeId, { port })
   supervisor.setRoutes({ ...empty, listeners: [] })
   await eventually(async () => {
-    assert.equal(await dialled(tasks.client(host, port)), 'ECONNREFUSED')
+    assert.equal(await connectResult(tasks.client(host, port)), 'ECONNREFUSED')
   })
   await supervisor.stop({ leaveRunning: false })
   running = []
@@ -147,9 +153,9 @@ test('two ingress processes carry 2 MB through their tunnel', async () => {
     second.setIdentity(other)
     const endpoints = [endpointOf('b', other.nodeId)]
     const peer = { node: other.nodeId, address: `127.0.0.2:${dataPathPort}` }
-    first.setRoutes(tableOf(identity.nodeId, { port, endpoints, peers: [peer] }))
+    first.setRoutes(buildTable(identity.nodeId, { port, endpoints, peers: [peer] }))
     second.setRoutes(
-      tableOf(other.nodeId, {
+      buildTable(other.nodeId, {
         port,
         endpoints,
         peers: [{ node: identity.nodeId, address: `${host}:${dataPathPort}` }],
@@ -177,7 +183,7 @@ test('the next daemon adopts a running ingress without breaking a connection', a
   running = []
   const after = await start()
   assert.equal(after.pid, pid)
-  assert.equal(await ask(client, 'two'), 'two')
+  assert.equal(await roundTrip(client, 'two'), 'two')
 })
 
 test('replaces an ingress of another version, whose open connections continue', async () => {
@@ -210,7 +216,7 @@ async function replaceIngress(
   assert.notEqual(after.pid, pid)
   routeTo(after, address)
   await waitForEcho('new')
-  assert.equal(await ask(client, 'two'), 'two')
+  assert.equal(await roundTrip(client, 'two'), 'two')
   return after
 }
 
@@ -297,7 +303,7 @@ test('no connection breaks when the daemon is killed', async () => {
   daemon.send({
     identity: { ...identity, libp2pPrivateKey: '' },
     options: { dataDir, listenAddr: host, publishAddr: host, dataPathPort },
-    table: tableOf(identity.nodeId, {
+    table: buildTable(identity.nodeId, {
       port,
       endpoints: [endpointOf('a', identity.nodeId)],
       localTasks: [taskAt('a', await tasks.echo())],
@@ -319,7 +325,7 @@ test('no connection breaks when the daemon is killed', async () => {
   for (let at = 0; at < 10; at++) await waitForEcho(`new ${at}`)
   const next = await start()
   assert.equal(Number(await readFile(join(dataDir, 'ingress.pid'), 'utf8')), next.pid)
-  assert.equal(await ask(client, 'three'), 'three')
+  assert.equal(await roundTrip(client, 'three'), 'three')
 })
 
 test('the wildcard address serves TCP and UDP over IPv4 and IPv6 in every thread', async () => {
@@ -333,15 +339,15 @@ test('the wildcard address serves TCP and UDP over IPv4 and IPv6 in every thread
       taskAt('u', (await tasks.datagramEcho('u')).address),
     ],
   }
-  const table = tableOf(nodeId, routes)
-  const udp = tableOf(nodeId, { port, protocol: 'udp', endpoints: [endpointOf('u', nodeId)] })
+  const table = buildTable(nodeId, routes)
+  const udp = buildTable(nodeId, { port, protocol: 'udp', endpoints: [endpointOf('u', nodeId)] })
   supervisor.setIdentity(identity)
   supervisor.setRoutes({ ...table, listeners: [...table.listeners, ...udp.listeners] })
   for (const at of ['127.0.0.1', '::1']) {
     await waitForEcho('hello', at)
     for (let times = 0; times < 8; times++) {
       const client = new UdpClient(await tasks.datagramSocket(at), { host: at, port })
-      assert.equal(await client.ask('hello'), 'u')
+      assert.equal(await client.roundTrip('hello'), 'u')
     }
   }
 })
@@ -352,7 +358,7 @@ test('a connection limit applies across threads and is released when connections
   const localTasks = [taskAt('a', await tasks.echo())]
   supervisor.setIdentity(identity)
   const options = { maxConnections: 5 }
-  supervisor.setRoutes(tableOf(identity.nodeId, { port, endpoints, localTasks, options }))
+  supervisor.setRoutes(buildTable(identity.nodeId, { port, endpoints, localTasks, options }))
   await waitForEcho('hello')
   for (let round = 0; round < 2; round++) {
     const sockets = Array.from({ length: 20 }, () => tasks.client(host, port))

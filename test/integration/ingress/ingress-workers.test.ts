@@ -12,8 +12,8 @@ import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { IngressSupervisor } from '../../../src/ingress-control/ingress-supervisor.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
-import { ask, dialled, freePort, TestTasks } from '../../src/ingress/test-tasks.ts'
+import { endpointOf, buildTable, taskAt } from '../../src/ingress/test-routes.ts'
+import { roundTrip, connectResult, freePort, TestTasks } from '../../src/ingress/test-tasks.ts'
 import { supervisorOptions } from './supervisor-options.ts'
 
 const host = '127.0.0.1'
@@ -48,11 +48,11 @@ function defineTests(engine: Engine): void {
     const { nodeId, ...identity } = await cluster.member()
     supervisor.setIdentity({ nodeId, ...identity })
     const localTasks = [taskAt('a', await task)]
-    const table = tableOf(nodeId, { port, endpoints: [endpointOf('a', nodeId)], localTasks })
+    const table = buildTable(nodeId, { port, endpoints: [endpointOf('a', nodeId)], localTasks })
     supervisor.setRoutes(table)
     await eventually(async () => {
       assert.ok(supervisor.appliedVersion >= table.version)
-      assert.equal(await ask(tasks.client(host, port), 'a'), 'a')
+      assert.equal(await roundTrip(tasks.client(host, port), 'a'), 'a')
     })
   }
 
@@ -79,7 +79,7 @@ function defineTests(engine: Engine): void {
     test(`another worker serves the queued clients of a worker that dies (${outcome})`, async () => {
       await start(3)
       await blockWorker(outcome)
-      const responses = Array.from({ length: 64 }, () => ask(tasks.client(host, port), ''))
+      const responses = Array.from({ length: 64 }, () => roundTrip(tasks.client(host, port), ''))
       const all = Promise.allSettled(responses)
       // Wait for a client that went to one of the other workers.
       await Promise.any(responses)
@@ -115,11 +115,11 @@ function defineTests(engine: Engine): void {
     await eventually(async () => {
       for (let at = 0; at < 40; at++) {
         const to = at % 2 === 0 ? port : dataPathPort
-        assert.equal(await dialled(tasks.client(host, to)), 'ECONNREFUSED')
+        assert.equal(await connectResult(tasks.client(host, to)), 'ECONNREFUSED')
       }
     })
     unblock()
-    assert.equal(await ask(client, ' and last'), ' and last')
+    assert.equal(await roundTrip(client, ' and last'), ' and last')
   })
 }
 

@@ -11,8 +11,8 @@ import { systemClock } from '../../../src/runtime/system-clock.ts'
 import type { IngressCounts } from '../../../src/wire/ingress-counts.ts'
 import { eventually } from '../../support/eventually.ts'
 import { testEngine } from '../../support/io/test-loop.ts'
-import { endpointOf, tableOf, taskAt } from '../../src/ingress/test-routes.ts'
-import { ask, freePort, TestTasks, UdpClient } from '../../src/ingress/test-tasks.ts'
+import { endpointOf, buildTable, taskAt } from '../../src/ingress/test-routes.ts'
+import { roundTrip, freePort, TestTasks, UdpClient } from '../../src/ingress/test-tasks.ts'
 
 const self = nodeId('0'.repeat(25))
 const host = '127.0.0.1'
@@ -98,10 +98,10 @@ async function start(size: number, task = tasks.named('a')): Promise<void> {
   const localTasks = [taskAt('a', await task)]
   // Bind first, so that a worker that has applied the table is already listening.
   pool.changeAddresses({ closed: [], opened: [{ protocol: 'tcp', host, port }] })
-  pool.setRoutes(tableOf(self, { port, endpoints: [endpointOf('a', self)], localTasks }))
+  pool.setRoutes(buildTable(self, { port, endpoints: [endpointOf('a', self)], localTasks }))
   await eventually(async () => {
     assert.ok(applied > 0)
-    assert.equal(await ask(tasks.client(host, port), 'a'), 'a')
+    assert.equal(await roundTrip(tasks.client(host, port), 'a'), 'a')
   })
 }
 
@@ -109,7 +109,7 @@ test('clients wait for the successor of the only worker when it throws', async (
   await start(1)
   handles[0]?.post({ kind: 'no such thing' } as never)
   await workerExit.promise
-  assert.equal(await ask(tasks.client(host, port), ''), 'a')
+  assert.equal(await roundTrip(tasks.client(host, port), ''), 'a')
   assert.equal(handles.length, 2)
 })
 
@@ -118,21 +118,21 @@ test('datagrams wait for the successor of the only worker, too', async () => {
   const { address } = await tasks.datagramEcho('u')
   const listener = { port, protocol: 'udp', endpoints: [endpointOf('u', self)] } as const
   pool.changeAddresses({ closed: [], opened: [{ protocol: 'udp', host, port }] })
-  pool.setRoutes(tableOf(self, { ...listener, localTasks: [taskAt('u', address)] }))
+  pool.setRoutes(buildTable(self, { ...listener, localTasks: [taskAt('u', address)] }))
   const client = new UdpClient(await tasks.datagramSocket(host), { host, port })
-  assert.equal(await client.ask('before'), 'u')
+  assert.equal(await client.roundTrip('before'), 'u')
   handles[0]?.post({ kind: 'no such thing' } as never)
   await workerExit.promise
-  client.heard.length = 0
-  for (const text of ['one', 'two', 'three']) client.say(text)
+  client.received.length = 0
+  for (const text of ['one', 'two', 'three']) client.send(text)
   await eventually(() => {
-    assert.deepEqual(client.heard, ['u:one', 'u:two', 'u:three'])
+    assert.deepEqual(client.received, ['u:one', 'u:two', 'u:three'])
   })
 })
 
 test('keeps the counters of a worker that throws', async () => {
   await start(1, tasks.echo())
-  for (let at = 0; at < 5; at++) await ask(tasks.client(host, port), 'x'.repeat(100))
+  for (let at = 0; at < 5; at++) await roundTrip(tasks.client(host, port), 'x'.repeat(100))
   handles[0]?.post({ kind: 'no such thing' } as never)
   assert.match(await workerExit.promise, /no such thing/)
   const [sum] = pool.counts().ports
@@ -144,7 +144,7 @@ test('a worker that dies without clean-up, as on heap exhaustion, leaves no clie
   await start(2)
   handles[0]?.terminate()
   await workerExit.promise
-  const clients = Array.from({ length: 40 }, () => ask(tasks.client(host, port), ''))
+  const clients = Array.from({ length: 40 }, () => roundTrip(tasks.client(host, port), ''))
   assert.deepEqual(new Set(await Promise.all(clients)), new Set(['a']))
 })
 
@@ -162,7 +162,7 @@ test('resets the connections of a terminated worker, because a FIN would look li
 test('clients that connect while a worker is terminated are served or refused', async () => {
   await start(2)
   const responses = Array.from({ length: 400 }, () =>
-    ask(tasks.client(host, port), '').catch(() => 'refused'),
+    roundTrip(tasks.client(host, port), '').catch(() => 'refused'),
   )
   handles[0]?.terminate()
   // Every request must settle. A hang fails the test by timeout.
@@ -177,7 +177,7 @@ test('a worker that is blocked waiting for I/O wakes at once for a message', asy
   for (let at = 0; at < updates; at++) {
     client.write('x')
     await once(client, 'data')
-    const table = tableOf(self, { port })
+    const table = buildTable(self, { port })
     pool.setRoutes(table)
     await eventually(() => assert.ok(applied >= table.version))
     for (const each of counts) reports.add(each)

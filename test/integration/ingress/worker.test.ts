@@ -13,7 +13,7 @@ import { ThreadResources } from '../../../src/kernel/thread-resources.ts'
 import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { RawPeer } from '../../support/io/raw-peer.ts'
-import { tableOf } from '../../src/ingress/test-routes.ts'
+import { buildTable } from '../../src/ingress/test-routes.ts'
 import { freePort } from '../../src/ingress/test-tasks.ts'
 import { countTls } from '../../src/kernel/count-tls.ts'
 import { eventually } from '../../support/eventually.ts'
@@ -91,7 +91,7 @@ test('frees every TLS session and context of a worker, however it dies', { skip 
     })
     t.after(() => worker.terminate())
     worker.postMessage({ kind: 'identity', identity: local }, [])
-    worker.postMessage({ kind: 'routes', table: tableOf(local.nodeId, { port: 1, peers }) }, [])
+    worker.postMessage({ kind: 'routes', table: buildTable(local.nodeId, { port: 1, peers }) }, [])
     worker.postMessage({ kind: 'ports', closed: [], opened: [dataPath] }, [])
     const shortLived = await RawPeer.dial({ identity: peer }, at)
     const longLived = await RawPeer.dial({ identity: peer }, at)

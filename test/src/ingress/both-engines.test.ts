@@ -5,8 +5,8 @@ import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
-import { ask, freePort, TestTasks } from './test-tasks.ts'
-import { reachEachOther } from './two-nodes.ts'
+import { roundTrip, freePort, TestTasks } from './test-tasks.ts'
+import { waitForTunnels } from './two-nodes.ts'
 
 const cluster = new TestCluster()
 
@@ -21,22 +21,22 @@ test(
     const first = await open('127.0.50.61', 'io_uring')
     const second = await open('127.0.50.62', 'node')
     try {
-      for (const [entry, far] of [
+      for (const [entry, remote] of [
         [first, second],
         [second, first],
       ] as const) {
-        const endpoints = [endpointOf('b', far.id)]
+        const endpoints = [endpointOf('b', remote.id)]
         const localTasks = [taskAt('b', await tasks.echo())]
-        far.route({ port, endpoints, peers: [entry.peer], localTasks })
-        entry.route({ port, endpoints, peers: [far.peer] })
-        await reachEachOther({ first, second })
-        const said = 'words '.repeat(50_000)
-        assert.equal(await ask(tasks.client(entry.address, port), said), said)
+        remote.route({ port, endpoints, peers: [entry.peer], localTasks })
+        entry.route({ port, endpoints, peers: [remote.peer] })
+        await waitForTunnels({ first, second })
+        const payload = 'words '.repeat(50_000)
+        assert.equal(await roundTrip(tasks.client(entry.address, port), payload), payload)
       }
     } finally {
       tasks.close()
-      first.plane.stop()
-      second.plane.stop()
+      first.worker.stop()
+      second.worker.stop()
     }
   },
 )

@@ -7,7 +7,7 @@ import { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { get } from '../../support/http.ts'
 import type { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
-import { ask, failure, TestTasks } from './test-tasks.ts'
+import { roundTrip, closeReason, TestTasks } from './test-tasks.ts'
 import { openTwoNodes } from './two-nodes.ts'
 
 /**
@@ -16,7 +16,7 @@ import { openTwoNodes } from './two-nodes.ts'
  */
 const cluster = new TestCluster()
 const addresses = ['127.0.50.61', '127.0.50.62'] as const
-const [entry, far] = addresses
+const [entry, remote] = addresses
 let clock: FakeClock
 let tasks: TestTasks
 let first: TestNode
@@ -31,8 +31,8 @@ beforeEach(async () => {
 
 afterEach(() => {
   tasks.close()
-  first.plane.stop()
-  second.plane.stop()
+  first.worker.stop()
+  second.worker.stop()
 })
 
 /** Task `a` runs on the first node, `b` on the second. */
@@ -43,37 +43,40 @@ async function route(a: string, b: string, protocol: 'tcp' | 'http'): Promise<vo
   second.route({ port, endpoints, options, peers: [first.peer], localTasks: [taskAt('b', b)] })
   await eventually(() => {
     clock.advance(100)
-    assert.deepEqual([first.answers(second.id), second.answers(first.id)], [true, true])
+    assert.deepEqual(
+      [first.isPeerReachable(second.id), second.isPeerReachable(first.id)],
+      [true, true],
+    )
   })
 }
 
 /** Starts a task that sends its name and then echoes its input. */
-const talkative = (name: string): Promise<string> =>
+const namedEcho = (name: string): Promise<string> =>
   tasks.serve((socket) => {
     socket.write(name)
     socket.pipe(socket)
   })
 
 test('resets only the connections of a killed task, and sends new clients elsewhere at once', async () => {
-  const dead = await talkative('b')
-  await route(await talkative('a'), dead, 'tcp')
-  const cut: Promise<string | undefined>[] = []
+  const dead = await namedEcho('b')
+  await route(await namedEcho('a'), dead, 'tcp')
+  const failures: Promise<string | undefined>[] = []
   const kept = []
   for (let at = 0; at < 20; at++) {
-    const client = tasks.client(at % 2 === 0 ? entry : far, port)
+    const client = tasks.client(at % 2 === 0 ? entry : remote, port)
     const [name] = (await once(client, 'data')) as [Buffer]
-    if (String(name) === 'b') cut.push(failure(client))
+    if (String(name) === 'b') failures.push(closeReason(client))
     else kept.push(client)
   }
-  assert.ok(cut.length > 0 && kept.length > 0)
+  assert.ok(failures.length > 0 && kept.length > 0)
   tasks.kill(dead)
   for (const at of addresses) {
-    for (let asked = 0; asked < 20; asked++) {
-      assert.equal(await ask(tasks.client(at, port), '!'), 'a!')
+    for (let attempt = 0; attempt < 20; attempt++) {
+      assert.equal(await roundTrip(tasks.client(at, port), '!'), 'a!')
     }
   }
-  assert.deepEqual(new Set(await Promise.all(cut)), new Set(['ECONNRESET']))
-  for (const client of kept) assert.equal(await ask(client, 'still here'), 'still here')
+  assert.deepEqual(new Set(await Promise.all(failures)), new Set(['ECONNRESET']))
+  for (const client of kept) assert.equal(await roundTrip(client, 'still here'), 'still here')
 })
 
 test('serves HTTP requests from other tasks after a kill, despite pooled connections', async () => {
@@ -83,18 +86,18 @@ test('serves HTTP requests from other tasks after a kill, despite pooled connect
     })
   const dead = await named('b')
   await route(await named('a'), dead, 'http')
-  assert.deepEqual(await askAll(), new Set(['a', 'b']))
+  assert.deepEqual(await getFromBothNodes(), new Set(['a', 'b']))
   tasks.kill(dead)
-  assert.deepEqual(await askAll(), new Set(['a']))
+  assert.deepEqual(await getFromBothNodes(), new Set(['a']))
 })
 
 /** Sends GETs to both nodes, asserts that all succeed, and returns the names of the tasks. */
-async function askAll(): Promise<Set<string>> {
-  const answers = new Set<string>()
-  for (let asked = 0; asked < 40; asked++) {
-    const { status, body } = await get(`http://${addresses[asked % 2]}:${port}/`)
+async function getFromBothNodes(): Promise<Set<string>> {
+  const names = new Set<string>()
+  for (let attempt = 0; attempt < 40; attempt++) {
+    const { status, body } = await get(`http://${addresses[attempt % 2]}:${port}/`)
     assert.equal(status, 200)
-    answers.add(body)
+    names.add(body)
   }
-  return answers
+  return names
 }

@@ -8,12 +8,12 @@ import { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { RawPeer } from '../../support/io/raw-peer.ts'
 import { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
-import { ask, TestTasks } from './test-tasks.ts'
-import { openTwoNodes, reachEachOther } from './two-nodes.ts'
+import { roundTrip, TestTasks } from './test-tasks.ts'
+import { openTwoNodes, waitForTunnels } from './two-nodes.ts'
 
 const cluster = new TestCluster()
 const addresses = ['127.0.0.1', '127.0.0.2'] as const
-const [entry, far] = addresses
+const [entry, remote] = addresses
 let tasks: TestTasks
 let first: TestNode
 let second: TestNode
@@ -26,8 +26,8 @@ beforeEach(async () => {
 
 afterEach(() => {
   tasks.close()
-  first.plane.stop()
-  second.plane.stop()
+  first.worker.stop()
+  second.worker.stop()
 })
 
 /** Task `a` runs on the first node, `b` on the second. */
@@ -36,35 +36,35 @@ async function routeToBoth(): Promise<void> {
   const endpoints = [endpointOf('a', first.id), endpointOf('b', second.id)]
   first.route({ port, endpoints, peers: [second.peer], localTasks: [taskAt('a', a)] })
   second.route({ port, endpoints, peers: [first.peer], localTasks: [taskAt('b', b)] })
-  await reachEachOther({ first, second })
+  await waitForTunnels({ first, second })
 }
 
 test('all nodes stop using a task as soon as its node drains it, before their tables change', async () => {
   await routeToBoth()
   const seen = new Set<string>()
-  for (let at = 0; at < 30; at++) seen.add(await ask(tasks.client(entry, port), ''))
+  for (let at = 0; at < 30; at++) seen.add(await roundTrip(tasks.client(entry, port), ''))
   assert.deepEqual([...seen].sort(), ['a', 'b'])
-  second.plane.receive({ kind: 'drain', task: 'b' })
+  second.worker.receive({ kind: 'drain', task: 'b' })
   await eventually(() => assert.equal(second.openConnections('b'), 0))
   for (let at = 0; at < 10; at++) {
-    assert.equal(await ask(tasks.client(entry, port), ''), 'a')
-    assert.equal(await ask(tasks.client(far, port), ''), 'a')
+    assert.equal(await roundTrip(tasks.client(entry, port), ''), 'a')
+    assert.equal(await roundTrip(tasks.client(remote, port), ''), 'a')
   }
 })
 
 test('ignores a peer that drains a task of another node', async () => {
   await routeToBoth()
-  first.plane.receive({ kind: 'drain', task: 'b' })
+  first.worker.receive({ kind: 'drain', task: 'b' })
   await eventually(() => assert.equal(first.openConnections('b'), 0))
   const seen = new Set<string>()
-  for (let at = 0; at < 30; at++) seen.add(await ask(tasks.client(far, port), ''))
+  for (let at = 0; at < 30; at++) seen.add(await roundTrip(tasks.client(remote, port), ''))
   assert.deepEqual([...seen].sort(), ['a', 'b'])
 })
 
 test('does not report a draining task until every peer has acknowledged the drain', async () => {
   second.route({ port, peers: [first.peer], localTasks: [taskAt('b', await tasks.echo())] })
   const peer = await RawPeer.dial(first, second)
-  second.plane.receive({ kind: 'drain', task: 'b' })
+  second.worker.receive({ kind: 'drain', task: 'b' })
   await eventually(() => assert.deepEqual(peer.frameTypes, [frameType.drain]))
   await new Promise((resolve) => setTimeout(resolve, 100))
   assert.equal(second.openConnections('b'), undefined)
@@ -75,7 +75,7 @@ test('does not report a draining task until every peer has acknowledged the drai
 test('does not wait for a peer that has disconnected', async () => {
   second.route({ port, peers: [first.peer], localTasks: [taskAt('b', await tasks.echo())] })
   const peer = await RawPeer.dial(first, second)
-  second.plane.receive({ kind: 'drain', task: 'b' })
+  second.worker.receive({ kind: 'drain', task: 'b' })
   await eventually(() => assert.deepEqual(peer.frameTypes, [frameType.drain]))
   assert.equal(second.openConnections('b'), undefined)
   peer.close()
@@ -84,19 +84,19 @@ test('does not wait for a peer that has disconnected', async () => {
 
 test('waits two seconds for a peer that does not acknowledge the drain', async () => {
   const clock = new FakeClock()
-  const told: [string, number][] = []
-  const watch = new DrainTracker({
+  const reports: [string, number][] = []
+  const tracker = new DrainTracker({
     clock,
     isDropped: () => false,
     countOpen: () => 3,
-    report: (task, open) => told.push([task, open]),
+    report: (task, open) => reports.push([task, open]),
   })
-  watch.watch('b')
+  tracker.watch('b')
   clock.advance(1900)
-  assert.deepEqual(told, [])
+  assert.deepEqual(reports, [])
   clock.advance(200)
-  assert.deepEqual(told, [['b', 3]])
-  watch.stop()
+  assert.deepEqual(reports, [['b', 3]])
+  tracker.stop()
 })
 
 test('finds the live task however many others are gone', async () => {
@@ -106,18 +106,18 @@ test('finds the live task however many others are gone', async () => {
   const localTasks = [taskAt('a', a)]
   const endpoints = [...gone, endpointOf('a', first.id)]
   first.route({ port, endpoints, peers: [second.peer], localTasks })
-  for (let at = 0; at < 10; at++) assert.equal(await ask(tasks.client(entry, port), ''), 'a')
+  for (let at = 0; at < 10; at++) assert.equal(await roundTrip(tasks.client(entry, port), ''), 'a')
 })
 
 test('makes a client wait for a new task if all tasks are draining', async () => {
   await routeToBoth()
-  first.plane.receive({ kind: 'drain', task: 'a' })
-  second.plane.receive({ kind: 'drain', task: 'b' })
+  first.worker.receive({ kind: 'drain', task: 'a' })
+  second.worker.receive({ kind: 'drain', task: 'b' })
   await eventually(() => assert.equal(second.openConnections('b'), 0))
-  const answer = ask(tasks.client(entry, port), '')
+  const response = roundTrip(tasks.client(entry, port), '')
   await new Promise((resolve) => setTimeout(resolve, 50))
   const endpoints = [endpointOf('c', first.id)]
   const localTasks = [taskAt('c', await tasks.named('c'))]
   first.route({ port, endpoints, peers: [second.peer], localTasks })
-  assert.equal(await answer, 'c')
+  assert.equal(await response, 'c')
 })

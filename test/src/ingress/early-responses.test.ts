@@ -3,11 +3,11 @@ import type { Socket } from 'node:net'
 import { afterEach, beforeEach, test } from 'node:test'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
-import { allOf, statusOf } from './http/raw-task.ts'
+import { readToEnd, statusOf } from './http/raw-task.ts'
 import type { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
 import { TestTasks } from './test-tasks.ts'
-import { openTwoNodes, reachEachOther } from './two-nodes.ts'
+import { openTwoNodes, waitForTunnels } from './two-nodes.ts'
 
 const cluster = new TestCluster()
 const uploads = 10
@@ -23,29 +23,29 @@ beforeEach(async () => {
 
 afterEach(() => {
   tasks.close()
-  first.plane.stop()
-  second.plane.stop()
+  first.worker.stop()
+  second.worker.stop()
 })
 
 /** Starts a task on the second node that reads only the request head, responds and closes. */
-async function refuseAll(
+async function serveEarlyResponse(
   protocol: 'tcp' | 'http',
-  answer: string,
-  leave = (socket: Socket): unknown => socket.destroy(),
+  response: string,
+  close = (socket: Socket): unknown => socket.destroy(),
 ): Promise<void> {
-  let asked = 0
+  let connections = 0
   const address = await tasks.serve((socket) => {
     // Unread request data makes the task's kernel reset the connection when it is closed.
-    const thoughtMs = asked++ % 2 === 0 ? 0 : 20
+    const delayMs = connections++ % 2 === 0 ? 0 : 20
     socket.once('data', () => {
       socket.pause()
-      setTimeout(() => socket.write(answer, () => leave(socket)), thoughtMs)
+      setTimeout(() => socket.write(response, () => close(socket)), delayMs)
     })
   })
-  const facts = { port, options: { protocol }, endpoints: [endpointOf('b', second.id)] }
-  second.route({ ...facts, peers: [first.peer], localTasks: [taskAt('b', address)] })
-  first.route({ ...facts, peers: [second.peer] })
-  await reachEachOther({ first, second })
+  const spec = { port, options: { protocol }, endpoints: [endpointOf('b', second.id)] }
+  second.route({ ...spec, peers: [first.peer], localTasks: [taskAt('b', address)] })
+  first.route({ ...spec, peers: [second.peer] })
+  await waitForTunnels({ first, second })
 }
 
 /** Posts a large body, and returns all that the client receives. */
@@ -55,7 +55,7 @@ function upload(node: TestNode): Promise<string> {
     'POST / HTTP/1.1\r\nHost: web\r\nConnection: close\r\nContent-Length: 400000\r\n\r\n',
   )
   client.write(Buffer.alloc(400_000))
-  return allOf(client)
+  return readToEnd(client)
 }
 
 const tooLarge =
@@ -63,34 +63,34 @@ const tooLarge =
 
 for (const protocol of ['tcp', 'http'] as const) {
   test(`${protocol}: delivers the response of a local or remote task that rejects an upload`, async () => {
-    await refuseAll(protocol, tooLarge)
+    await serveEarlyResponse(protocol, tooLarge)
     for (const node of [second, first]) {
       for (let at = 0; at < uploads; at++) {
-        const heard = await upload(node)
-        assert.equal(statusOf(heard), 413, `upload ${at} through ${node.address}: ${heard}`)
-        assert.match(heard, /\r\n\r\nlarge/)
+        const received = await upload(node)
+        assert.equal(statusOf(received), 413, `upload ${at} through ${node.address}: ${received}`)
+        assert.match(received, /\r\n\r\nlarge/)
       }
     }
   })
 }
 
 test('http: does not count an early response as a failure of the task', async () => {
-  await refuseAll('http', tooLarge)
+  await serveEarlyResponse('http', tooLarge)
   for (let at = 0; at < uploads; at++) await upload(second)
   await eventually(() => {
-    const last = second.said.findLast((message) => message.kind === 'counters')
+    const last = second.messages.findLast((message) => message.kind === 'counters')
     const counts = last?.counts.http[0]
     assert.deepEqual([counts?.requests, counts?.ejections, counts?.retries], [uploads, 0, 0])
   })
 })
 
 test('http: forwards a close-delimited response that ends in a reset, then resets', async () => {
-  await refuseAll('http', 'HTTP/1.1 413 Content Too Large\r\n\r\nlarge', (socket) =>
+  await serveEarlyResponse('http', 'HTTP/1.1 413 Content Too Large\r\n\r\nlarge', (socket) =>
     socket.resetAndDestroy(),
   )
   for (const node of [second, first]) {
-    const heard = await upload(node)
-    assert.equal(statusOf(heard), 413, heard)
-    assert.match(heard, /large[^]*reset$/)
+    const received = await upload(node)
+    assert.equal(statusOf(received), 413, received)
+    assert.match(received, /large[^]*reset$/)
   }
 })

@@ -2,50 +2,54 @@ import type { Socket } from 'node:net'
 import { sampleAllocations } from '../../support/load/allocations.ts'
 
 /** Requests in one round, from all clients together. */
-const perRound = 4000
+const requestsPerRound = 4000
 
 /**
  * Measures the heap bytes that code under `src/` allocates for one request. It returns the minimum
  * of several rounds, and stops early once that is at most `targetBytes`.
  */
-export async function garbagePerRequest(
+export async function allocatedBytesPerRequest(
   clients: readonly Socket[],
   request: string,
-  enough: number,
+  targetBytes: number,
 ): Promise<number> {
-  const askAll = async (): Promise<void> => {
+  const runRound = async (): Promise<void> => {
     await Promise.all(
-      clients.map((socket) => askInTurn(socket, request, perRound / clients.length)),
+      clients.map((socket) => sendSequentially(socket, request, requestsPerRound / clients.length)),
     )
   }
-  let least = Number.POSITIVE_INFINITY
+  let minBytes = Number.POSITIVE_INFINITY
   // Code that V8 has not optimised yet allocates more, so repeat until it has warmed up.
-  for (let round = 0; round < 30 && least > enough; round++) {
-    least = Math.min(least, bytesOfOurs(await sampleAllocations(askAll)) / perRound)
+  for (let round = 0; round < 30 && minBytes > targetBytes; round++) {
+    minBytes = Math.min(
+      minBytes,
+      sumSourceBytes(await sampleAllocations(runRound)) / requestsPerRound,
+    )
   }
-  return least
+  return minBytes
 }
 
-function askInTurn(socket: Socket, request: string, times: number): Promise<void> {
+function sendSequentially(socket: Socket, request: string, times: number): Promise<void> {
   return new Promise((resolve) => {
-    let left = times
-    const onAnswer = (): void => {
-      left -= 1
-      if (left > 0) {
+    let remaining = times
+    const onResponse = (): void => {
+      remaining -= 1
+      if (remaining > 0) {
         socket.write(request)
         return
       }
-      socket.off('data', onAnswer)
+      socket.off('data', onResponse)
       resolve()
     }
-    socket.on('data', onAnswer)
+    socket.on('data', onResponse)
     socket.write(request)
   })
 }
 
-function bytesOfOurs(allocations: ReadonlyMap<string, number>): number {
+function sumSourceBytes(allocations: ReadonlyMap<string, number>): number {
   const sources = import.meta.resolve('../../../src/')
   let bytes = 0
-  for (const [place, made] of allocations) if (place.startsWith(sources)) bytes += made
+  for (const [location, allocated] of allocations)
+    if (location.startsWith(sources)) bytes += allocated
   return bytes
 }

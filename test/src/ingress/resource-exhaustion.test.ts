@@ -12,7 +12,7 @@ import { get } from '../../support/http.ts'
 import { testEngine } from '../../support/io/test-loop.ts'
 import type { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
-import { ask, TestTasks } from './test-tasks.ts'
+import { roundTrip, TestTasks } from './test-tasks.ts'
 import { openTwoNodes } from './two-nodes.ts'
 
 /** Both nodes run in this process, so they run out of descriptors together. */
@@ -35,8 +35,8 @@ beforeEach(async () => {
 
 afterEach(() => {
   tasks.close()
-  first.plane.stop()
-  second.plane.stop()
+  first.worker.stop()
+  second.worker.stop()
 })
 
 /** Routes to tasks, given as addresses by name, that all run on the node `on`. */
@@ -48,12 +48,15 @@ async function route(
   const endpoints = Object.keys(at).map((task) => endpointOf(task, on.id))
   const localTasks = Object.entries(at).map(([task, address]) => taskAt(task, address))
   const ofNode = (node: TestNode) => ({ localTasks: node === on ? localTasks : [] })
-  const facts = { port, endpoints, options: { protocol } }
-  first.route({ ...facts, ...ofNode(first), peers: [second.peer] })
-  second.route({ ...facts, ...ofNode(second), peers: [first.peer] })
+  const spec = { port, endpoints, options: { protocol } }
+  first.route({ ...spec, ...ofNode(first), peers: [second.peer] })
+  second.route({ ...spec, ...ofNode(second), peers: [first.peer] })
   await eventually(() => {
     clock.advance(100)
-    assert.deepEqual([first.answers(second.id), second.answers(first.id)], [true, true])
+    assert.deepEqual(
+      [first.isPeerReachable(second.id), second.isPeerReachable(first.id)],
+      [true, true],
+    )
   })
 }
 
@@ -63,7 +66,7 @@ const named = (name: string): Promise<string> =>
   })
 
 /** Returns the client's next data, and advances the clock until it arrives. */
-async function heard(client: Socket): Promise<string> {
+async function nextData(client: Socket): Promise<string> {
   let text = ''
   client.once('data', (piece: Buffer) => (text = piece.toString()))
   await eventually(() => {
@@ -79,25 +82,25 @@ test('responds with 503 when out of descriptors, and ejects no task', { skip }, 
   await once(client, 'connect')
   await using limit = await DescriptorLimit.lower(0)
   client.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
-  const answer = await heard(client)
-  assert.match(answer, /^HTTP\/1\.1 503 /)
-  assert.match(answer, /this node is out of descriptors/)
+  const response = await nextData(client)
+  assert.match(response, /^HTTP\/1\.1 503 /)
+  assert.match(response, /this node is out of descriptors/)
   assert.ok(first.warnings().includes(tooManyFiles))
   await limit.restore()
-  const answers = new Set<string>()
-  for (let at = 0; at < 40; at++) answers.add((await get(`http://${entry}:${port}/`)).body)
-  assert.deepEqual(answers, new Set(['a', 'b']))
+  const names = new Set<string>()
+  for (let at = 0; at < 40; at++) names.add((await get(`http://${entry}:${port}/`)).body)
+  assert.deepEqual(names, new Set(['a', 'b']))
 })
 
 test("makes a client wait while the task's node is out of descriptors", { skip }, async () => {
   await route(second, { a: await tasks.echo() }, 'tcp')
   await using limit = await DescriptorLimit.lower(2)
   const client = tasks.client(entry, port)
-  const answer = ask(client, 'hello')
+  const response = roundTrip(client, 'hello')
   await eventually(() => assert.ok(second.warnings().includes(tooManyFiles)))
   await limit.restore()
   clock.advance(200)
-  assert.equal(await answer, 'hello')
+  assert.equal(await response, 'hello')
 })
 
 /** On the node engine, libuv closes a connection that it has no descriptor for. */
@@ -106,13 +109,13 @@ if (testEngine === 'io_uring') {
     // A multishot accept keeps the descriptor limit that applied when it was submitted.
     await using limit = await DescriptorLimit.lower(100)
     await route(first, { a: await tasks.echo() }, 'tcp')
-    const taken = takeAll()
-    closeSync(taken.pop() ?? -1)
-    const answer = ask(tasks.client(entry, port), 'hello')
+    const descriptors = openAllDescriptors()
+    closeSync(descriptors.pop() ?? -1)
+    const response = roundTrip(tasks.client(entry, port), 'hello')
     await eventually(() => assert.ok(first.warnings().includes(tooManyFiles)))
-    for (const fd of taken) closeSync(fd)
+    for (const fd of descriptors) closeSync(fd)
     await limit.restore()
-    assert.equal(await answer, 'hello')
+    assert.equal(await response, 'hello')
   })
 }
 
@@ -140,11 +143,11 @@ if (testEngine === 'node') {
 }
 
 /** Opens descriptors until the process reaches its limit. */
-function takeAll(): number[] {
-  const taken: number[] = []
+function openAllDescriptors(): number[] {
+  const descriptors: number[] = []
   try {
-    for (;;) taken.push(openSync('/dev/null', 'r'))
+    for (;;) descriptors.push(openSync('/dev/null', 'r'))
   } catch {
-    return taken
+    return descriptors
   }
 }

@@ -5,11 +5,11 @@ import { afterEach, beforeEach, test } from 'node:test'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
-import { ask, TestTasks } from './test-tasks.ts'
-import { openTwoNodes, reachEachOther, type TwoNodes } from './two-nodes.ts'
+import { roundTrip, TestTasks } from './test-tasks.ts'
+import { openTwoNodes, waitForTunnels, type TwoNodes } from './two-nodes.ts'
 
 /** Slow or hostile clients must not delay others, even if they could use up all slabs of a loop. */
-const [entry, far] = ['127.0.0.1', '127.0.0.2'] as const
+const [entry, remote] = ['127.0.0.1', '127.0.0.2'] as const
 const cluster = new TestCluster()
 const floodBytes = 2 * 1024 * 1024
 let tasks: TestTasks
@@ -17,29 +17,29 @@ let nodes: TwoNodes
 
 beforeEach(async () => {
   tasks = new TestTasks()
-  nodes = await openTwoNodes(cluster, [entry, far])
+  nodes = await openTwoNodes(cluster, [entry, remote])
 })
 
 afterEach(() => {
   tasks.close()
-  nodes.first.plane.stop()
-  nodes.second.plane.stop()
+  nodes.first.worker.stop()
+  nodes.second.worker.stop()
 })
 
 const client = (): Socket => tasks.client(entry, nodes.port)
 
 /** Starts the service's only task on the second node. */
-async function serveFar(onSocket: (socket: Socket) => void): Promise<void> {
+async function serveRemote(onSocket: (socket: Socket) => void): Promise<void> {
   const { first, second, port } = nodes
   const endpoints = [endpointOf('b', second.id)]
   const localTasks = [taskAt('b', await tasks.serve(onSocket))]
   first.route({ port, endpoints, peers: [second.peer] })
   second.route({ port, endpoints, peers: [first.peer], localTasks })
-  await reachEachOther(nodes)
+  await waitForTunnels(nodes)
 }
 
 test('unread downloads do not delay other clients, and arrive complete later', async () => {
-  await serveFar((socket) => {
+  await serveRemote((socket) => {
     socket.once('data', (bytes) => {
       if (bytes.toString() === 'flood') socket.end(Buffer.alloc(floodBytes))
       else socket.end(bytes)
@@ -48,7 +48,7 @@ test('unread downloads do not delay other clients, and arrive complete later', a
   const stuck = Array.from({ length: 30 }, () => client().pause())
   for (const socket of stuck) socket.write('flood')
   await new Promise((resolve) => setTimeout(resolve, 500))
-  for (let at = 0; at < 20; at++) assert.equal(await ask(client(), `q${at}`), `q${at}`)
+  for (let at = 0; at < 20; at++) assert.equal(await roundTrip(client(), `q${at}`), `q${at}`)
   const lengths = stuck.map(async (socket) => {
     let length = 0
     for await (const piece of socket) length += (piece as Buffer).length
@@ -76,20 +76,20 @@ test('clients with pipelined data do not delay other clients', async () => {
     options,
   })
   const count = 1200
-  await eventually(async () => assert.match(await answerTo('/'), /ok$/))
+  await eventually(async () => assert.match(await fetchPath('/'), /ok$/))
   // Connect in batches, because the task's listen backlog is limited.
   while (waiting < count) {
-    const sofar = waiting
+    const before = waiting
     for (let at = 0; at < 100; at++) client().write('GET /slow HTTP/1.1\r\nHost: a\r\n\r\nG')
-    await eventually(() => assert.equal(waiting, sofar + 100))
+    await eventually(() => assert.equal(waiting, before + 100))
   }
-  for (let at = 0; at < 10; at++) assert.match(await answerTo('/'), /ok$/)
+  for (let at = 0; at < 10; at++) assert.match(await fetchPath('/'), /ok$/)
 })
 
-async function answerTo(path: string): Promise<string> {
+async function fetchPath(path: string): Promise<string> {
   const socket = client()
   socket.write(`GET ${path} HTTP/1.1\r\nHost: a\r\n\r\n`)
-  const [answer] = (await once(socket, 'data')) as [Buffer]
+  const [response] = (await once(socket, 'data')) as [Buffer]
   socket.destroy()
-  return answer.toString()
+  return response.toString()
 }

@@ -11,12 +11,12 @@ import { eventually } from '../../support/eventually.ts'
 import type { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
 import { readAll, TestTasks } from './test-tasks.ts'
-import { openTwoNodes, reachEachOther } from './two-nodes.ts'
+import { openTwoNodes, waitForTunnels } from './two-nodes.ts'
 
 /** These tests use rare features of TCP: half-close under back-pressure, and urgent data. */
 const cluster = new TestCluster()
 /** Larger than all socket buffers on the path. */
-const long = randomBytes(24 * 2 ** 20)
+const payload = randomBytes(24 * 2 ** 20)
 let tasks: TestTasks
 let first: TestNode
 let second: TestNode
@@ -29,23 +29,23 @@ beforeEach(async () => {
 
 afterEach(() => {
   tasks.close()
-  first.plane.stop()
-  second.plane.stop()
+  first.worker.stop()
+  second.worker.stop()
 })
 
 /** Starts the service's only task on the second node. */
 async function serve(protocol: 'tcp' | 'http', onSocket: (socket: Socket) => void): Promise<void> {
   const localTasks = [taskAt('b', await tasks.serve(onSocket))]
-  const facts = { port, options: { protocol }, endpoints: [endpointOf('b', second.id)] }
-  second.route({ ...facts, peers: [first.peer], localTasks })
-  first.route({ ...facts, peers: [second.peer] })
-  await reachEachOther({ first, second })
+  const spec = { port, options: { protocol }, endpoints: [endpointOf('b', second.id)] }
+  second.route({ ...spec, peers: [first.peer], localTasks })
+  first.route({ ...spec, peers: [second.peer] })
+  await waitForTunnels({ first, second })
 }
 
 /**
  * Waits until the event loop is mostly idle. A spinning thread never is, even on a busy machine.
  */
-async function comeToRest(): Promise<void> {
+async function waitUntilIdle(): Promise<void> {
   await eventually(async () => {
     const before = performance.eventLoopUtilization()
     await sleep(200)
@@ -58,17 +58,17 @@ for (const protocol of ['tcp', 'http'] as const) {
   test(`${protocol}: does not spin on a client that has half-closed and does not read`, async () => {
     await serve(protocol, (socket) => {
       socket.once('data', () => {
-        socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${long.length}\r\n\r\n`)
-        socket.end(long)
+        socket.write(`HTTP/1.1 200 OK\r\nContent-Length: ${payload.length}\r\n\r\n`)
+        socket.end(payload)
       })
     })
     for (const node of [second, first]) {
       const client = tasks.client(node.address, port)
       client.write('GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n')
-      await comeToRest()
+      await waitUntilIdle()
       client.end()
-      await comeToRest()
-      assert.ok((await readAll(client)).subarray(-long.length).equals(long))
+      await waitUntilIdle()
+      assert.ok((await readAll(client)).subarray(-payload.length).equals(payload))
     }
   })
 }
@@ -76,12 +76,12 @@ for (const protocol of ['tcp', 'http'] as const) {
 test('does not spin on a task that has half-closed and does not read, and notices its reset', async () => {
   const accepted = Promise.withResolvers<Socket>()
   await serve('tcp', (socket) => accepted.resolve(socket.end()))
-  const client = tasks.client(second.address, port).end(long)
+  const client = tasks.client(second.address, port).end(payload)
   const task = await accepted.promise
-  await comeToRest()
+  await waitUntilIdle()
   task.resetAndDestroy()
   await eventually(() => assert.ok(client.destroyed))
-  await comeToRest()
+  await waitUntilIdle()
 })
 
 const libc = dlopen(null, {
@@ -99,15 +99,15 @@ async function sendUrgent(client: Socket, ahead: Uint8Array): Promise<void> {
 
 for (const next of ['write', 'end'] as const) {
   test(`continues a bulk transfer after an urgent byte that is followed by ${next}`, async () => {
-    let heardBytes = 0
-    await serve('tcp', (socket) => socket.on('data', ({ length }) => (heardBytes += length)))
-    for (const aheadBytes of [100, 2 ** 20, 2 ** 22, 2 ** 23, long.length]) {
-      heardBytes = 0
+    let receivedBytes = 0
+    await serve('tcp', (socket) => socket.on('data', ({ length }) => (receivedBytes += length)))
+    for (const aheadBytes of [100, 2 ** 20, 2 ** 22, 2 ** 23, payload.length]) {
+      receivedBytes = 0
       const client = tasks.client(second.address, port)
-      await sendUrgent(client, long.subarray(0, aheadBytes))
+      await sendUrgent(client, payload.subarray(0, aheadBytes))
       client[next]('behind')
-      await eventually(() => assert.equal(heardBytes, aheadBytes + 'behind'.length))
+      await eventually(() => assert.equal(receivedBytes, aheadBytes + 'behind'.length))
     }
-    await comeToRest()
+    await waitUntilIdle()
   })
 }

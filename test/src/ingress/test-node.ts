@@ -13,20 +13,20 @@ import type { Peer } from '../../../src/routing/route-table.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
 import { testEngine } from '../../support/io/test-loop.ts'
-import { tableOf, type TableFacts } from './test-routes.ts'
+import { buildTable, type TableSpec } from './test-routes.ts'
 
 /** The limit on UDP flows of each node. */
-export const testFlowsMost = 100
+export const testMaxFlows = 100
 
 /** An `IngressWorker` in the test's thread, on its own loopback address. */
 export class TestNode {
   readonly identity: NodeIdentity
   readonly address: string
   readonly dataPathPort: number
-  readonly said: FromWorker[] = []
-  readonly plane: IngressWorker
+  readonly messages: FromWorker[] = []
+  readonly worker: IngressWorker
   readonly loop: Loop
-  #places: readonly BindAddress[] = []
+  #addresses: readonly BindAddress[] = []
 
   constructor(
     identity: NodeIdentity,
@@ -39,12 +39,12 @@ export class TestNode {
     const { engine = testEngine } = at
     const loop = createLoop(engine, systemClock)
     this.loop = loop
-    this.plane = new IngressWorker(
+    this.worker = new IngressWorker(
       {
         listenAddress: at.address,
         dataPathPort: at.port,
         isShared: true,
-        maxFlows: testFlowsMost,
+        maxFlows: testMaxFlows,
       },
       {
         loop,
@@ -53,10 +53,10 @@ export class TestNode {
         clock,
         random: systemRandom,
         limiter: new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1),
-        send: (message) => this.said.push(message),
+        send: (message) => this.messages.push(message),
       },
     )
-    this.plane.receive({ kind: 'identity', identity })
+    this.worker.receive({ kind: 'identity', identity })
   }
 
   get id(): NodeId {
@@ -69,38 +69,38 @@ export class TestNode {
   }
 
   /** Installs a route table, and listens on its port. */
-  route(facts: TableFacts): void {
-    this.plane.receive({ kind: 'routes', table: tableOf(this.id, facts) })
-    const { protocol = 'tcp', port } = facts
+  route(spec: TableSpec): void {
+    this.worker.receive({ kind: 'routes', table: buildTable(this.id, spec) })
+    const { protocol = 'tcp', port } = spec
     this.listen([{ protocol, host: this.address, port }])
   }
 
   /** Listens on exactly these addresses and the data path. */
-  listen(places: readonly BindAddress[]): void {
+  listen(addresses: readonly BindAddress[]): void {
     const dataPath = { protocol: 'tcp', host: this.address, port: this.dataPathPort } as const
-    const wanted = new Set(places.map(bindKey))
-    const closed = this.#places.filter((place) => !wanted.has(bindKey(place)))
-    this.#places = places
-    this.plane.receive({ kind: 'ports', closed, opened: [...places, dataPath] })
+    const desired = new Set(addresses.map(bindKey))
+    const closed = this.#addresses.filter((address) => !desired.has(bindKey(address)))
+    this.#addresses = addresses
+    this.worker.receive({ kind: 'ports', closed, opened: [...addresses, dataPath] })
   }
 
   /** The last reported reachability of a peer. Undefined if there has been no report. */
-  answers(peer: NodeId): boolean | undefined {
-    return this.said
+  isPeerReachable(peer: NodeId): boolean | undefined {
+    return this.messages
       .filter((message) => message.kind === 'peer-status')
       .findLast((message) => message.node === peer)?.isReachable
   }
 
   /** The warnings so far, as `message: reason`. */
   warnings(): string[] {
-    return this.said
+    return this.messages
       .filter((message) => message.kind === 'warning')
       .map((message) => `${message.message}: ${String(message.fields['reason'])}`)
   }
 
   /** The last reported number of connections to a draining task. */
   openConnections(task: string): number | undefined {
-    return this.said
+    return this.messages
       .filter((message) => message.kind === 'open-connections')
       .findLast((message) => message.task === task)?.open
   }

@@ -6,7 +6,7 @@ import {
 import type { Endpoint, LocalTask, Peer, RouteTable } from '../../../src/routing/route-table.ts'
 
 /** The parts of a route table that a test sets. */
-export interface TableFacts {
+export interface TableSpec {
   readonly port: number
   readonly protocol?: 'tcp' | 'udp'
   readonly endpoints?: readonly Endpoint[]
@@ -15,26 +15,26 @@ export interface TableFacts {
   readonly options?: Partial<IngressOptions>
 }
 
-let versions = 0
+let lastVersion = 0
 
 /** Builds a route table with one service on one port. */
-export function tableOf(self: NodeId, facts: TableFacts): RouteTable {
-  versions += 1
+export function buildTable(self: NodeId, spec: TableSpec): RouteTable {
+  lastVersion += 1
   return {
-    version: versions,
+    version: lastVersion,
     self,
     listeners: [
       {
-        protocol: facts.protocol ?? 'tcp',
-        port: facts.port,
+        protocol: spec.protocol ?? 'tcp',
+        port: spec.port,
         serviceId: 'service-web',
         serviceName: 'web',
-        options: { ...defaultIngressOptions, ...facts.options },
-        endpoints: facts.endpoints ?? [],
+        options: { ...defaultIngressOptions, ...spec.options },
+        endpoints: spec.endpoints ?? [],
       },
     ],
-    peers: facts.peers ?? [],
-    localTasks: facts.localTasks ?? [],
+    peers: spec.peers ?? [],
+    localTasks: spec.localTasks ?? [],
   }
 }
 

@@ -20,7 +20,7 @@ export class TestTasks {
   async serve(onSocket: (socket: Socket) => void, port = 0): Promise<string> {
     const accepted: Socket[] = []
     const server = createServer({ allowHalfOpen: true }, (socket) => {
-      this.#keep(socket)
+      this.#track(socket)
       accepted.push(socket)
       onSocket(socket)
     })
@@ -72,7 +72,7 @@ export class TestTasks {
 
   client(host: string, port: number): Socket {
     const socket = connect({ host, port, allowHalfOpen: true })
-    this.#keep(socket)
+    this.#track(socket)
     return socket
   }
 
@@ -82,7 +82,7 @@ export class TestTasks {
     for (const socket of this.#udpSockets) closeUdp(socket)
   }
 
-  #keep(socket: Socket): void {
+  #track(socket: Socket): void {
     this.#sockets.add(socket)
     socket.on('error', () => {})
     socket.on('close', () => this.#sockets.delete(socket))
@@ -90,13 +90,13 @@ export class TestTasks {
 }
 
 /** Below the kernel's ephemeral range, which concurrent tests use all the time. */
-const ownPorts = { from: 20_000, count: 12_000 }
-let portsGiven = randomInt(ownPorts.count)
+const testPorts = { from: 20_000, count: 12_000 }
+let portCursor = randomInt(testPorts.count)
 
 /** Returns a port that is free on all IPv4 addresses, and a different one on each call. */
 export async function freePort(): Promise<number> {
-  for (let tries = 0; tries < ownPorts.count; tries++) {
-    const port = ownPorts.from + (portsGiven++ % ownPorts.count)
+  for (let tries = 0; tries < testPorts.count; tries++) {
+    const port = testPorts.from + (portCursor++ % testPorts.count)
     if (await isFree(port)) return port
   }
   throw new Error('no port is free')
@@ -117,23 +117,23 @@ async function isFree(port: number): Promise<boolean> {
 /** Reads until the peer's FIN. It rejects if the connection is reset. */
 export function readAll(socket: Socket): Promise<Buffer> {
   return new Promise((resolve, reject) => {
-    const pieces: Buffer[] = []
-    socket.on('data', (piece: Buffer) => pieces.push(piece))
-    socket.once('end', () => resolve(Buffer.concat(pieces)))
+    const chunks: Buffer[] = []
+    socket.on('data', (chunk: Buffer) => chunks.push(chunk))
+    socket.once('end', () => resolve(Buffer.concat(chunks)))
     socket.once('error', reject)
     socket.once('close', () => reject(new Error('closed before its end')))
   })
 }
 
 /** Sends `text`, half-closes, and returns the entire response. */
-export async function ask(socket: Socket, text: string): Promise<string> {
-  const answer = readAll(socket)
+export async function roundTrip(socket: Socket, text: string): Promise<string> {
+  const response = readAll(socket)
   socket.end(text)
-  return (await answer).toString()
+  return (await response).toString()
 }
 
 /** Resolves with `connected` and closes the socket, or resolves with the connect error's code. */
-export function dialled(socket: Socket): Promise<string | undefined> {
+export function connectResult(socket: Socket): Promise<string | undefined> {
   return new Promise((resolve) => {
     socket.once('error', (error: NodeJS.ErrnoException) => resolve(error.code))
     socket.once('connect', () => {
@@ -144,7 +144,7 @@ export function dialled(socket: Socket): Promise<string | undefined> {
 }
 
 /** Resolves with the code of the error that ends a connection, or with `closed`. */
-export async function failure(socket: Socket): Promise<string | undefined> {
+export async function closeReason(socket: Socket): Promise<string | undefined> {
   return new Promise((resolve) => {
     socket.resume()
     socket.once('error', (error: NodeJS.ErrnoException) => resolve(error.code))
@@ -165,32 +165,32 @@ export function closeUdp(socket: UdpSocket): void {
 export class UdpClient {
   readonly #socket: UdpSocket
   readonly #to: { readonly host: string; readonly port: number }
-  readonly heard: string[] = []
+  readonly received: string[] = []
 
   constructor(socket: UdpSocket, to: { readonly host: string; readonly port: number }) {
     this.#socket = socket
     this.#to = to
-    socket.on('message', (bytes) => this.heard.push(bytes.toString()))
+    socket.on('message', (bytes) => this.received.push(bytes.toString()))
   }
 
   get port(): number {
     return this.#socket.address().port
   }
 
-  say(text: string | Buffer): void {
+  send(text: string | Buffer): void {
     this.#socket.send(text, this.#to.port, this.#to.host)
   }
 
   /** Sends `text` until a `datagramEcho` task replies, and returns that task's name. */
-  async ask(text: string): Promise<string> {
+  async roundTrip(text: string): Promise<string> {
     const deadline = performance.now() + 15_000
-    const isAnswer = (heard: string): boolean => heard.endsWith(`:${text}`)
+    const isReply = (received: string): boolean => received.endsWith(`:${text}`)
     for (;;) {
-      this.say(text)
+      this.send(text)
       for (let at = 0; at < 20; at++) {
         await new Promise((resolve) => setTimeout(resolve, 10))
-        const answer = this.heard.find(isAnswer)
-        if (answer !== undefined) return answer.slice(0, answer.length - text.length - 1)
+        const response = this.received.find(isReply)
+        if (response !== undefined) return response.slice(0, response.length - text.length - 1)
       }
       if (performance.now() > deadline) throw new Error(`no reply to ${text}`)
     }

@@ -6,10 +6,10 @@ import type { IngressOptions } from '../../../src/model/labels/ingress-options.t
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
-import { allOf, get, ok, statusOf } from './http/raw-task.ts'
+import { readToEnd, get, ok, statusOf } from './http/raw-task.ts'
 import { TestNode } from './test-node.ts'
 import { endpointOf, taskAt } from './test-routes.ts'
-import { ask, dialled, freePort, TestTasks } from './test-tasks.ts'
+import { roundTrip, connectResult, freePort, TestTasks } from './test-tasks.ts'
 
 /** Default timeouts and the log of gateway errors, on real sockets with a fake clock. */
 const cluster = new TestCluster()
@@ -29,17 +29,19 @@ beforeEach(async () => {
 
 afterEach(() => {
   tasks.close()
-  node.plane.stop()
+  node.worker.stop()
 })
 
 async function route(address: string | null, options: Partial<IngressOptions>): Promise<void> {
   const endpoints = address === null ? [] : [endpointOf('a', node.id)]
   node.route({ port, endpoints, localTasks: [taskAt('a', address ?? '')], options })
-  await eventually(async () => assert.equal(await dialled(tasks.client(host, port)), 'connected'))
+  await eventually(async () =>
+    assert.equal(await connectResult(tasks.client(host, port)), 'connected'),
+  )
 }
 
 /** Advances the clock in steps, and lets the loop run after each, because HTTP caches the time. */
-async function pass(totalMs: number): Promise<void> {
+async function advance(totalMs: number): Promise<void> {
   for (let step = 0; step < 12; step++) {
     clock.advance(totalMs / 12)
     await new Promise((resolve) => setTimeout(resolve, 1))
@@ -59,7 +61,7 @@ async function begin(request: string): Promise<{ client: Socket; task: Socket }>
 /** Advances the clock until the response is complete, and returns its status. */
 async function statusAfterWaiting(client: Socket, stepMs: number): Promise<number> {
   let response = ''
-  void allOf(client).then((text) => (response = text))
+  void readToEnd(client).then((text) => (response = text))
   await eventually(() => {
     clock.advance(stepMs)
     assert.notEqual(response, '')
@@ -74,7 +76,7 @@ function request(): Promise<number> {
 }
 
 const logged = () =>
-  node.said.flatMap((message) =>
+  node.messages.flatMap((message) =>
     message.kind === 'warning' && message.message === 'HTTP request failed' ? [message.fields] : [],
   )
 
@@ -84,18 +86,18 @@ for (const options of [{}, { idleTimeoutMs: 0 }]) {
     const client = tasks.client(host, port)
     client.write('x')
     await once(client, 'data')
-    await pass(2 * hourMs)
-    assert.equal(await ask(client, 'still here'), 'still here')
+    await advance(2 * hourMs)
+    assert.equal(await roundTrip(client, 'still here'), 'still here')
   })
 }
 
 test('waits without limit for a response head and within a response body', async () => {
   const { client, task } = await begin(get())
-  const response = allOf(client)
-  await pass(hourMs / 10)
+  const response = readToEnd(client)
+  await advance(hourMs / 10)
   task.write('HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nok')
   await once(client, 'data')
-  await pass(1.5 * hourMs)
+  await advance(1.5 * hourMs)
   task.write('ok')
   assert.match(await response, /^HTTP\/1\.1 200 [^]*okok$/)
 })
@@ -105,8 +107,8 @@ test('keeps an idle WebSocket for hours', async () => {
   const { client, task } = await begin(`GET / HTTP/1.1\r\nHost: web\r\n${upgrade}`)
   task.write(`HTTP/1.1 101 Switching Protocols\r\n${upgrade}`)
   await once(client, 'data')
-  const rest = allOf(client)
-  await pass(2 * hourMs)
+  const rest = readToEnd(client)
+  await advance(2 * hourMs)
   task.end('late')
   assert.equal(await rest, 'late')
 })
@@ -115,18 +117,18 @@ test('waits for a task that is slow to read the request body', async () => {
   const bytes = 32 * 1024 * 1024
   const { client, task } = await begin(get('POST / HTTP/1.1', `Content-Length: ${bytes}`))
   task.pause()
-  const response = allOf(client)
+  const response = readToEnd(client)
   client.write(Buffer.alloc(bytes))
   let before = -1
   await eventually(() => {
-    node.plane.reportCounters()
-    const counters = node.said.findLast((message) => message.kind === 'counters')
+    node.worker.reportCounters()
+    const counters = node.messages.findLast((message) => message.kind === 'counters')
     const now = counters?.counts.ports[0]?.bytesIn ?? 0
     const hasStalled = now > 1024 && now === before
     before = now
     assert.ok(hasStalled)
   })
-  await pass(120_000)
+  await advance(120_000)
   task.resume().write(ok)
   assert.equal(statusOf(await response), 200)
 })
@@ -164,20 +166,20 @@ for (const [name, status, detail, respond] of failures) {
       respond && (await tasks.serve((socket) => socket.once('data', () => respond(socket))))
     await route(address, { protocol: 'http', answerTimeoutMs: 5000 })
     assert.deepEqual([await request(), await request()], [status, status])
-    const [facts, ...more] = logged()
-    assert.deepEqual([facts?.['service'], facts?.['status'], more], ['web', status, []])
-    assert.match(String(facts?.['detail']), detail)
+    const [fields, ...more] = logged()
+    assert.deepEqual([fields?.['service'], fields?.['status'], more], ['web', status, []])
+    assert.match(String(fields?.['detail']), detail)
   })
 }
 
 test('logs a refused connection with its task, and again after a minute', async () => {
   await route(`127.0.0.1:${await freePort()}`, { protocol: 'http' })
   assert.equal(await request(), 502)
-  await pass(61_000)
+  await advance(61_000)
   assert.equal(await request(), 502)
   const line = ['connect: refused', 'a']
   assert.deepEqual(
-    logged().map((facts) => [facts['detail'], facts['task']]),
+    logged().map((fields) => [fields['detail'], fields['task']]),
     [line, line],
   )
 })

@@ -9,15 +9,15 @@ import { decodeProxyHeader } from '../../../src/wire/proxy-protocol.ts'
 import { TestCluster } from '../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../support/eventually.ts'
 import { testEngine } from '../../support/io/test-loop.ts'
-import { garbagePerRequest } from './request-allocations.ts'
+import { allocatedBytesPerRequest } from './request-allocations.ts'
 import { TestNode } from './test-node.ts'
-import { endpointOf, taskAt, type TableFacts } from './test-routes.ts'
-import { ask, failure, freePort, readAll, TestTasks } from './test-tasks.ts'
-import { openTwoNodes, reachEachOther } from './two-nodes.ts'
+import { endpointOf, taskAt, type TableSpec } from './test-routes.ts'
+import { roundTrip, closeReason, freePort, readAll, TestTasks } from './test-tasks.ts'
+import { openTwoNodes, waitForTunnels } from './two-nodes.ts'
 
 const cluster = new TestCluster()
 const addresses = ['127.0.0.1', '127.0.0.2'] as const
-const [entry, far] = addresses
+const [entry, remote] = addresses
 let tasks: TestTasks
 let first: TestNode
 let second: TestNode
@@ -30,23 +30,23 @@ beforeEach(async () => {
 
 afterEach(() => {
   tasks.close()
-  first.plane.stop()
-  second.plane.stop()
+  first.worker.stop()
+  second.worker.stop()
 })
 
 /** The service's only task runs on the second node, and clients connect to the first. */
-async function routeToSecond(address: string, more: Partial<TableFacts> = {}): Promise<void> {
+async function routeToSecond(address: string, more: Partial<TableSpec> = {}): Promise<void> {
   const endpoints = [endpointOf('b', second.id)]
   first.route({ port, endpoints, peers: [second.peer], ...more })
   second.route({ port, endpoints, peers: [first.peer], localTasks: [taskAt('b', address)] })
   await connected()
 }
 
-const connected = (): Promise<void> => reachEachOther({ first, second })
+const connected = (): Promise<void> => waitForTunnels({ first, second })
 
 test('proxies a connection to a task on another node, including half-closes', async () => {
   await routeToSecond(await tasks.echo())
-  assert.equal(await ask(tasks.client(entry, port), 'hello'), 'hello')
+  assert.equal(await roundTrip(tasks.client(entry, port), 'hello'), 'hello')
 })
 
 // The node engine allocates for every read and write.
@@ -56,7 +56,7 @@ if (testEngine === 'io_uring') {
     const clients = Array.from({ length: 100 }, () => tasks.client(entry, port))
     // This allows a few BigInt addresses. One typed-array view per frame would exceed it.
     const bytesMax = 150
-    const bytes = await garbagePerRequest(clients, 'question', bytesMax)
+    const bytes = await allocatedBytesPerRequest(clients, 'question', bytesMax)
     assert.ok(bytes <= bytesMax, `${Math.round(bytes)} bytes a request`)
   })
 }
@@ -74,7 +74,8 @@ test('tries another task after a peer responds with GONE', async () => {
     peers: [second.peer],
     localTasks: [taskAt('a', here)],
   })
-  for (let at = 0; at < 10; at++) assert.equal(await ask(tasks.client(entry, port), ''), 'here')
+  for (let at = 0; at < 10; at++)
+    assert.equal(await roundTrip(tasks.client(entry, port), ''), 'here')
 })
 
 test('dials a task again if its node did not know it yet', async () => {
@@ -82,10 +83,10 @@ test('dials a task again if its node did not know it yet', async () => {
   const address = await tasks.named('late')
   const endpoints = [endpointOf('late', second.id)]
   first.route({ port, endpoints, peers: [second.peer] })
-  const answer = ask(tasks.client(entry, port), '')
+  const response = roundTrip(tasks.client(entry, port), '')
   await new Promise((resolve) => setTimeout(resolve, 100))
   second.route({ port, peers: [first.peer], localTasks: [taskAt('late', address)] })
-  assert.equal(await answer, 'late')
+  assert.equal(await response, 'late')
 })
 
 test("sends the client's address in the PROXY header, not that of the entry node", async () => {
@@ -93,9 +94,9 @@ test("sends the client's address in the PROXY header, not that of the entry node
   const client = tasks.client(entry, port)
   await once(client, 'connect')
   const source = { host: entry, port: client.localPort }
-  const answer = readAll(client)
+  const response = readAll(client)
   client.end('x')
-  const decoded = decodeProxyHeader(await answer)
+  const decoded = decodeProxyHeader(await response)
   assert.ok(decoded.kind === 'header')
   assert.deepEqual(decoded.header, { source, destination: { host: entry, port } })
 })
@@ -104,9 +105,9 @@ test('transfers 20 MB in each direction unchanged', async () => {
   await routeToSecond(await tasks.echo())
   const sent = randomBytes(20 * 1024 * 1024)
   const client = tasks.client(entry, port)
-  const answer = readAll(client)
+  const response = readAll(client)
   client.end(sent)
-  assert.equal(digest(await answer), digest(sent))
+  assert.equal(digest(await response), digest(sent))
 })
 
 test('a client that does not read does not delay other streams of the tunnel', async () => {
@@ -120,7 +121,7 @@ test('a client that does not read does not delay other streams of the tunnel', a
   const stuck = tasks.client(entry, port)
   stuck.pause()
   stuck.write('flood')
-  for (let at = 0; at < 20; at++) assert.equal(await ask(tasks.client(entry, port), 'x'), 'x')
+  for (let at = 0; at < 20; at++) assert.equal(await roundTrip(tasks.client(entry, port), 'x'), 'x')
   assert.equal((await readAll(stuck.resume())).length, 8 * 1024 * 1024)
 })
 
@@ -129,14 +130,14 @@ test('forwards resets through the tunnel in both directions', async () => {
   const address = await tasks.serve((socket) => {
     socket.once('data', (bytes) => {
       if (bytes.toString() === 'reset me') socket.resetAndDestroy()
-      else void failure(socket.resume()).then(atTask.resolve)
+      else void closeReason(socket.resume()).then(atTask.resolve)
       socket.write('x')
     })
   })
   await routeToSecond(address)
   const reset = tasks.client(entry, port)
   reset.write('reset me')
-  assert.equal(await failure(reset), 'ECONNRESET')
+  assert.equal(await closeReason(reset), 'ECONNRESET')
   const resetting = tasks.client(entry, port)
   resetting.write('hello')
   await once(resetting, 'data')
@@ -146,12 +147,15 @@ test('forwards resets through the tunnel in both directions', async () => {
 
 test('tolerates a client that resets before it is accepted', async () => {
   await routeToSecond(await tasks.echo())
-  const left = new Int32Array(new SharedArrayBuffer(4))
-  const leaving = new Worker(leaveAtOnce, { eval: true, workerData: { host: entry, port, left } })
+  const hasLeft = new Int32Array(new SharedArrayBuffer(4))
+  const leaving = new Worker(leaveAtOnce, {
+    eval: true,
+    workerData: { host: entry, port, left: hasLeft },
+  })
   // Both nodes run in this thread, so blocking it delays the accept.
-  assert.equal(Atomics.wait(left, 0, 0, 10_000), 'ok')
+  assert.equal(Atomics.wait(hasLeft, 0, 0, 10_000), 'ok')
   await leaving.terminate()
-  assert.equal(await ask(tasks.client(entry, port), 'hello'), 'hello')
+  assert.equal(await roundTrip(tasks.client(entry, port), 'hello'), 'hello')
 })
 
 const leaveAtOnce = `
@@ -174,18 +178,18 @@ test('supports IPv6 for clients, tunnels and the PROXY header', async () => {
     other.route({ port, peers: [near.peer], localTasks })
     other.listen([])
     near.route({ port, endpoints, options, peers: [other.peer] })
-    await eventually(() => assert.equal(near.answers(other.id), true))
+    await eventually(() => assert.equal(near.isPeerReachable(other.id), true))
     const client = tasks.client(at, port)
     await once(client, 'connect')
     const source = { host: at, port: client.localPort }
-    const answer = readAll(client)
+    const response = readAll(client)
     client.end('x')
-    const decoded = decodeProxyHeader(await answer)
+    const decoded = decodeProxyHeader(await response)
     assert.ok(decoded.kind === 'header')
     assert.deepEqual(decoded.header, { source, destination: { host: at, port } })
   } finally {
-    near.plane.stop()
-    other.plane.stop()
+    near.worker.stop()
+    other.worker.stop()
   }
 })
 
@@ -194,21 +198,21 @@ test('rejects new streams to a draining task, and counts the open ones', async (
   const client = tasks.client(entry, port)
   client.write('x')
   await once(client, 'data')
-  second.plane.receive({ kind: 'drain', task: 'b' })
+  second.worker.receive({ kind: 'drain', task: 'b' })
   await eventually(() => assert.equal(second.openConnections('b'), 1))
-  assert.equal(await failure(tasks.client(entry, port)), 'ECONNRESET')
-  assert.equal(await ask(client, 'bye'), 'bye')
+  assert.equal(await closeReason(tasks.client(entry, port)), 'ECONNRESET')
+  assert.equal(await roundTrip(client, 'bye'), 'bye')
   await eventually(() => assert.equal(second.openConnections('b'), 0))
 })
 
 test('reports a stopped peer as unreachable, and as reachable after its restart', async () => {
   await routeToSecond(await tasks.echo())
-  second.plane.stop()
-  await eventually(() => assert.equal(first.answers(second.id), false))
+  second.worker.stop()
+  await eventually(() => assert.equal(first.isPeerReachable(second.id), false))
   const { identity, address, dataPathPort } = second
   second = new TestNode(identity, { address, port: dataPathPort })
   second.route({ port, peers: [first.peer] })
-  await eventually(() => assert.equal(first.answers(second.id), true))
+  await eventually(() => assert.equal(first.isPeerReachable(second.id), true))
 })
 
 test('disconnects a node that is no longer a member, and logs the reason', async () => {
@@ -217,10 +221,10 @@ test('disconnects a node that is no longer a member, and logs the reason', async
   client.write('x')
   await once(client, 'data')
   second.route({ port, peers: [] })
-  assert.equal(await failure(client), 'ECONNRESET')
+  assert.equal(await closeReason(client), 'ECONNRESET')
   await eventually(() => {
-    const because = 'refused on the data path: the node is not a member of this cluster'
-    assert.ok(second.warnings().includes(because), second.warnings().join('\n'))
+    const reason = 'refused on the data path: the node is not a member of this cluster'
+    assert.ok(second.warnings().includes(reason), second.warnings().join('\n'))
   })
 })
 
@@ -230,40 +234,43 @@ test('keeps open connections and accepts new ones after a certificate renewal', 
   client.write('one')
   await once(client, 'data')
   const renewed = { ...first.identity, certificatePem: cluster.renew(first.identity) }
-  first.plane.receive({ kind: 'identity', identity: renewed })
-  second.plane.receive({
+  first.worker.receive({ kind: 'identity', identity: renewed })
+  second.worker.receive({
     kind: 'identity',
     identity: { ...second.identity, certificatePem: cluster.renew(second.identity) },
   })
-  assert.equal(await ask(client, 'two'), 'two')
+  assert.equal(await roundTrip(client, 'two'), 'two')
   await eventually(async () => {
-    assert.equal(await ask(tasks.client(entry, port), 'new'), 'new')
+    assert.equal(await roundTrip(tasks.client(entry, port), 'new'), 'new')
   })
 })
 
 test('rejects foreign, missing and non-member certificates, and logs the reasons', async () => {
   await routeToSecond(await tasks.echo())
   const foreign = await new TestCluster(7).member({ node: first.id })
-  const stranger = await cluster.member()
-  const options: ConnectionOptions = { host: far, port: second.dataPathPort }
+  const nonMember = await cluster.member()
+  const options: ConnectionOptions = { host: remote, port: second.dataPathPort }
   const alpn = ['mesh-tunnel/3']
   const withoutCertificate = { ...options, ALPNProtocols: alpn, rejectUnauthorized: false }
-  await nothingComes(withoutCertificate)
-  await nothingComes({
+  await assertClosedSilently(withoutCertificate)
+  await assertClosedSilently({
     ...clientTlsOptions(foreign, { alpn }),
     ...options,
     rejectUnauthorized: false,
   })
-  await nothingComes({ ...clientTlsOptions(stranger, { alpn }), ...options })
-  await nothingComes({ ...clientTlsOptions(first.identity, { alpn: ['http/1.1'] }), ...options })
+  await assertClosedSilently({ ...clientTlsOptions(nonMember, { alpn }), ...options })
+  await assertClosedSilently({
+    ...clientTlsOptions(first.identity, { alpn: ['http/1.1'] }),
+    ...options,
+  })
   await eventually(() => {
-    const said = second.warnings().join('\n')
-    for (const because of [
+    const warnings = second.warnings().join('\n')
+    for (const reason of [
       'no certificate',
       'not issued by the CA of this cluster',
       'the node is not a member of this cluster',
     ]) {
-      assert.ok(said.includes(because), `${because}?\n${said}`)
+      assert.ok(warnings.includes(reason), `${reason}?\n${warnings}`)
     }
   })
 })
@@ -277,17 +284,17 @@ test('rejects a node that responds at the address of another peer', async () => 
     impostor.route({ port: await freePort(), peers: [first.peer] })
     const peers = [{ node: second.id, address: impostor.peer.address }]
     first.route({ port, peers, endpoints: [endpointOf('b', second.id)] })
-    await eventually(() => assert.equal(first.answers(second.id), false))
+    await eventually(() => assert.equal(first.isPeerReachable(second.id), false))
     assert.ok(
       first.warnings().some((line) => line.includes(`reached the wrong node: ${impostor.id}`)),
     )
   } finally {
-    impostor.plane.stop()
+    impostor.worker.stop()
   }
 })
 
 /** Asserts that the server closes the connection without sending any data. */
-async function nothingComes(options: ConnectionOptions): Promise<void> {
+async function assertClosedSilently(options: ConnectionOptions): Promise<void> {
   const socket = connectTls(options)
   let bytes = 0
   socket.on('data', (piece: Buffer) => (bytes += piece.length))

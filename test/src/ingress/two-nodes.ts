@@ -17,19 +17,23 @@ export interface TwoNodes {
 /** Starts two workers of one cluster on separate addresses. They have no routes or peers yet. */
 export async function openTwoNodes(
   cluster: TestCluster,
-  [entry, far]: readonly [string, string],
+  [entry, remote]: readonly [string, string],
   clock: Clock = systemClock,
 ): Promise<TwoNodes> {
   const port = await freePort()
   const dataPathPort = await freePort()
   const first = new TestNode(await cluster.member(), { address: entry, port: dataPathPort }, clock)
-  const second = new TestNode(await cluster.member(), { address: far, port: dataPathPort }, clock)
+  const second = new TestNode(
+    await cluster.member(),
+    { address: remote, port: dataPathPort },
+    clock,
+  )
   return { first, second, port }
 }
 
 /** Waits until each node has a tunnel to the other. */
-export const reachEachOther = ({ first, second }: Omit<TwoNodes, 'port'>): Promise<void> =>
+export const waitForTunnels = ({ first, second }: Omit<TwoNodes, 'port'>): Promise<void> =>
   eventually(() => {
-    assert.equal(first.answers(second.id), true)
-    assert.equal(second.answers(first.id), true)
+    assert.equal(first.isPeerReachable(second.id), true)
+    assert.equal(second.isPeerReachable(first.id), true)
   })

@@ -1,8 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { OutlierDetector, isServerError } from '../../../src/routing/outlier-detector.ts'
-import { PeakEwma } from '../../../src/routing/peak-ewma.ts'
-import { RetryBudget } from '../../../src/routing/retry-budget.ts'
+import { isServerError, OutlierDetector } from '../../../src/routing/outlier-detector.ts'
 
 test('ejects after three consecutive losses, and a success resets the count', () => {
   const detector = new OutlierDetector()
@@ -71,40 +69,4 @@ test('doubles the ejection time up to 30 s', () => {
     lengthsMs.push(nowMs - fromMs)
   }
   assert.deepEqual(lengthsMs, [1000, 2000, 4000, 8000, 16_000, 30_000, 30_000, 30_000])
-})
-
-test('rises to a peak at once, falls with fast responses, and decays when idle', () => {
-  const latency = new PeakEwma()
-  assert.equal(latency.estimateMs(0), 0)
-  latency.observe(10, 0)
-  latency.observe(500, 100)
-  assert.equal(latency.estimateMs(100), 500)
-  latency.observe(10, 200)
-  assert.ok(latency.estimateMs(200) < 500 && latency.estimateMs(200) > 400)
-  for (let nowMs = 300; nowMs < 60_000; nowMs += 100) latency.observe(10, nowMs)
-  assert.ok(Math.abs(latency.estimateMs(60_000) - 10) < 1)
-  assert.ok(latency.estimateMs(90_000) < 1)
-})
-
-test('ignores the latency of a fast error and counts that of a slow one', () => {
-  const latency = new PeakEwma()
-  latency.observe(40, 0)
-  for (let at = 0; at < 100; at++) latency.observeError(1, 0)
-  assert.equal(latency.estimateMs(0), 40)
-  latency.observeError(500, 0)
-  assert.equal(latency.estimateMs(0), 500)
-})
-
-test('allows a burst, then retries for a fifth of the requests plus ten a second', () => {
-  const budget = new RetryBudget()
-  let retries = 0
-  while (budget.tryRetry(0)) retries += 1
-  assert.equal(retries, 100, 'the initial burst')
-  for (let at = 0; at < 50; at++) budget.recordRequest()
-  retries = 0
-  while (budget.tryRetry(0)) retries += 1
-  assert.ok(retries >= 9 && retries <= 10, `${retries}`)
-  retries = 0
-  while (budget.tryRetry(2000)) retries += 1
-  assert.ok(retries >= 20 && retries <= 21, `${retries}`)
 })

@@ -10,17 +10,17 @@ import {
 } from '../../../../src/ingress/http/access-log.ts'
 import { eventually } from '../../../support/eventually.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { host, TestEntrance, until } from './test-listener.ts'
+import { host, TestHttpListener, readUntil } from './test-listener.ts'
 
-let entrance: TestEntrance
+let proxy: TestHttpListener
 let server: Server
 
 beforeEach(async () => {
-  entrance = await TestEntrance.open()
+  proxy = await TestHttpListener.open()
 })
 
 afterEach(() => {
-  entrance.close()
+  proxy.close()
   server?.close()
   server?.closeAllConnections()
 })
@@ -29,99 +29,99 @@ afterEach(() => {
 async function serve(listener: RequestListener, every: number | null = 1): Promise<void> {
   server = createServer(listener).listen(0, '127.0.0.1')
   await once(server, 'listening')
-  entrance.route({ a: addressOf(server) }, { accessLogEvery: every })
+  proxy.route({ a: addressOf(server) }, { accessLogEvery: every })
 }
 
 const addressOf = (tcp: Server): string => `127.0.0.1:${(tcp.address() as AddressInfo).port}`
 
 /** Sends a request, and returns the response's X-Request-Id. */
-async function ask(path: string, body = ''): Promise<string | undefined> {
+async function send(path: string, body = ''): Promise<string | undefined> {
   const method = body === '' ? 'GET' : 'POST'
-  const asked = request({ host, port: entrance.port, path, method, agent: false }).end(body)
-  const [answer] = await once(asked, 'response')
-  answer.resume()
-  await once(answer, 'close').catch(() => {})
-  return answer.headers['x-request-id'] as string | undefined
+  const req = request({ host, port: proxy.port, path, method, agent: false }).end(body)
+  const [res] = await once(req, 'response')
+  res.resume()
+  await once(res, 'close').catch(() => {})
+  return res.headers['x-request-id'] as string | undefined
 }
 
 /** Waits until the access log has exactly `count` lines. */
-const told = (count: number): Promise<readonly AccessLine[]> =>
+const waitForLines = (count: number): Promise<readonly AccessLine[]> =>
   eventually(() => {
-    assert.equal(entrance.told.length, count)
-    return entrance.told
+    assert.equal(proxy.accessLines.length, count)
+    return proxy.accessLines
   })
 
 test('logs the client that a trusted proxy reports', async () => {
-  await serve((_, answer) => answer.end())
-  entrance.route({ a: addressOf(server) }, { accessLogEvery: 1, trust: ['127.0.0.0/8'] })
+  await serve((_, res) => res.end())
+  proxy.route({ a: addressOf(server) }, { accessLogEvery: 1, trust: ['127.0.0.0/8'] })
   const headers = { 'X-Forwarded-For': '6.6.6.6, 192.0.2.7' }
-  const [answer] = await once(request({ host, port: entrance.port, headers }).end(), 'response')
-  answer.resume()
-  const [line] = await told(1)
+  const [res] = await once(request({ host, port: proxy.port, headers }).end(), 'response')
+  res.resume()
+  const [line] = await waitForLines(1)
   assert.equal(line?.client, '192.0.2.7')
 })
 
 test('logs a request with its outcome and without its query', async () => {
   let seenId = ''
-  await serve((asked, answer) => {
-    seenId = String(asked.headers['x-request-id'])
-    asked.resume().on('end', () => {
-      answer.statusCode = 201
-      answer.end('hello')
+  await serve((req, res) => {
+    seenId = String(req.headers['x-request-id'])
+    req.resume().on('end', () => {
+      res.statusCode = 201
+      res.end('hello')
     })
   })
-  await ask('/orders/7?token=secret', 'four')
-  const [line] = await told(1)
+  await send('/orders/7?token=secret', 'four')
+  const [line] = await waitForLines(1)
   assert.ok(line !== undefined)
-  const { startedAtMs, durationMs, answeredAfterMs, ...facts } = line
-  assert.deepEqual(facts, {
-    ...{ requestId: seenId, service: 'web', port: entrance.port, client: '127.0.0.1' },
+  const { startedAtMs, durationMs, answeredAfterMs, ...fields } = line
+  assert.deepEqual(fields, {
+    ...{ requestId: seenId, service: 'web', port: proxy.port, client: '127.0.0.1' },
     ...{ method: 'POST', path: '/orders/7', status: 201, bytesIn: 4, bytesOut: 5 },
     ...{ task: 'a', taskNode: 'here', isWhole: true },
   })
   assert.ok(durationMs >= (answeredAfterMs ?? Infinity) && startedAtMs > 0)
-  assert.ok(!JSON.stringify(entrance.told).includes('secret'))
+  assert.ok(!JSON.stringify(proxy.accessLines).includes('secret'))
 })
 
 test('logs a local reply with its status and request id', async () => {
   server = createServer()
-  entrance.route({}, { accessLogEvery: 1 })
-  const requestId = await ask('/')
-  const [line] = await told(1)
+  proxy.route({}, { accessLogEvery: 1 })
+  const requestId = await send('/')
+  const [line] = await waitForLines(1)
   assert.equal(line?.status, 503)
   assert.equal(line?.requestId, requestId)
   assert.equal(line?.task, null)
 })
 
 test('logs a malformed request', async () => {
-  await serve((_asked, answer) => answer.end())
-  const client = entrance.client()
+  await serve((_req, res) => res.end())
+  const client = proxy.client()
   client.write('GET nonsense\r\n\r\n')
-  await until(client, 'request')
-  const [line] = await told(1)
+  await readUntil(client, 'request')
+  const [line] = await waitForLines(1)
   assert.deepEqual([line?.status, line?.method, line?.path], [400, '', ''])
 })
 
 test('logs a truncated response as incomplete', async () => {
-  await serve((_asked, answer) => {
-    answer.writeHead(200, { 'content-length': '100' })
-    answer.write('x', () => answer.destroy())
+  await serve((_req, res) => {
+    res.writeHead(200, { 'content-length': '100' })
+    res.write('x', () => res.destroy())
   })
-  const client = entrance.client()
+  const client = proxy.client()
   client.write('GET /cut HTTP/1.1\r\nHost: x\r\n\r\n')
-  await until(client, 'never').catch(() => {})
-  const [line] = await told(1)
+  await readUntil(client, 'never').catch(() => {})
+  const [line] = await waitForLines(1)
   assert.deepEqual([line?.status, line?.isWhole, line?.bytesOut], [200, false, 1])
 })
 
 test('logs pipelined requests separately, each with its task and size', async () => {
-  await serve((asked, answer) => answer.end(asked.url))
-  const client = entrance.client()
+  await serve((req, res) => res.end(req.url))
+  const client = proxy.client()
   client.write(
     'GET /a HTTP/1.1\r\nHost: x\r\n\r\nGET /bcd HTTP/1.1\r\nHost: x\r\n\r\nTRACE\r\n\r\n',
   )
-  await until(client, '400 Bad Request')
-  const lines = await told(3)
+  await readUntil(client, '400 Bad Request')
+  const lines = await waitForLines(3)
   assert.deepEqual(
     lines.map(({ path, status, bytesOut, task }) => [path, status, bytesOut, task]),
     [
@@ -134,16 +134,16 @@ test('logs pipelined requests separately, each with its task and size', async ()
 
 test('logs nothing by default, and a sample if the label asks for one', async () => {
   const clock = new FakeClock()
-  entrance.close()
-  entrance = await TestEntrance.open(clock)
-  await serve((_asked, answer) => answer.end(), null)
-  await ask('/')
+  proxy.close()
+  proxy = await TestHttpListener.open(clock)
+  await serve((_req, res) => res.end(), null)
+  await send('/')
   const { port } = server.address() as AddressInfo
-  entrance.route({ a: `127.0.0.1:${port}` }, { accessLogEvery: 4 })
-  for (let at = 0; at < 200; at++) await ask('/')
-  assert.deepEqual(entrance.told, [])
+  proxy.route({ a: `127.0.0.1:${port}` }, { accessLogEvery: 4 })
+  for (let at = 0; at < 200; at++) await send('/')
+  assert.deepEqual(proxy.accessLines, [])
   clock.advance(1000)
-  const count = entrance.told.length
+  const count = proxy.accessLines.length
   assert.ok(count > 15 && count < 100, String(count))
 })
 

@@ -5,7 +5,7 @@ import { SeededRandom, type Random } from '../../../../mesh/base/random.ts'
 import { eventually } from '../../../support/eventually.ts'
 import { chunked } from '../../../support/fuzz.ts'
 import { mutate, pick } from '../../../support/fuzz-mutations.ts'
-import { TestEntrance } from './test-listener.ts'
+import { TestHttpListener } from './test-listener.ts'
 
 const requests = [
   'GET / HTTP/1.1\r\nHost: web\r\n\r\n',
@@ -17,7 +17,7 @@ const requests = [
   'GET / HTTP/1.0\r\n\r\n',
 ].map((text) => Buffer.from(text, 'latin1'))
 
-const answers = [
+const responses = [
   'HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok',
   'HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n',
   'HTTP/1.1 204 No Content\r\n\r\n',
@@ -27,7 +27,7 @@ const answers = [
 ].map((text) => Buffer.from(text, 'latin1'))
 
 /** Closes, resets or half-closes a socket at random. */
-const leave = (socket: Socket, random: Random): void => {
+const disconnect = (socket: Socket, random: Random): void => {
   const way = random.below(4)
   if (way === 0) socket.destroy()
   else if (way === 1) socket.resetAndDestroy()
@@ -35,7 +35,11 @@ const leave = (socket: Socket, random: Random): void => {
 }
 
 /** Writes a message of the corpus, sometimes mutated, in random pieces with random delays. */
-async function speak(socket: Socket, corpus: readonly Buffer[], random: Random): Promise<void> {
+async function writeRandomMessage(
+  socket: Socket,
+  corpus: readonly Buffer[],
+  random: Random,
+): Promise<void> {
   const bytes = random.below(3) === 0 ? mutate(corpus, random) : pick(corpus, random)
   for (const piece of chunked(bytes, random)) {
     if (socket.destroyed) return
@@ -46,12 +50,12 @@ async function speak(socket: Socket, corpus: readonly Buffer[], random: Random):
 
 test('leaks no connection or counter under random behaviour of clients and tasks', async () => {
   const random = new SeededRandom(49)
-  const entrance = await TestEntrance.open()
+  const proxy = await TestHttpListener.open()
   const task = (): Promise<string> =>
-    entrance.tasks.serve((socket) => {
+    proxy.tasks.serve((socket) => {
       socket.on('data', () => {
-        void speak(socket, answers, random).then(() => {
-          if (random.below(4) === 0) leave(socket, random)
+        void writeRandomMessage(socket, responses, random).then(() => {
+          if (random.below(4) === 0) disconnect(socket, random)
         })
       })
       socket.on('end', () => socket.end())
@@ -62,30 +66,30 @@ test('leaks no connection or counter under random behaviour of clients and tasks
     headTimeoutMs: 200,
     idleTimeoutMs: 400,
   }
-  entrance.route({ a: await task(), b: await task() }, { ...limits, keepAliveTimeoutMs: 1000 })
+  proxy.route({ a: await task(), b: await task() }, { ...limits, keepAliveTimeoutMs: 1000 })
   try {
     const client = async (): Promise<void> => {
       for (let at = 0; at < 20; at++) {
-        const socket = entrance.client()
+        const socket = proxy.client()
         socket.resume()
-        await speak(socket, requests, random)
+        await writeRandomMessage(socket, requests, random)
         await new Promise((resolve) => setTimeout(resolve, random.below(20)))
-        leave(socket, random)
+        disconnect(socket, random)
       }
     }
     await Promise.all(Array.from({ length: 16 }, client))
-    const { upstream } = entrance
-    await eventually(() => assert.equal(entrance.entrance.openConnections, 0))
+    const { upstream } = proxy
+    await eventually(() => assert.equal(proxy.manager.openConnections, 0))
     assert.equal(upstream.counters.inFlight, 0)
     for (const host of upstream.hosts) assert.equal(host.counters.inFlight, 0)
     assert.ok(upstream.counters.requests > 100)
-    entrance.routes.markDraining('a')
-    entrance.routes.markDraining('b')
-    entrance.entrance.onRoutesChanged()
+    proxy.routes.markDraining('a')
+    proxy.routes.markDraining('b')
+    proxy.manager.onRoutesChanged()
     await eventually(() => {
-      assert.equal(entrance.traffic.openOf('a') + entrance.traffic.openOf('b'), 0)
+      assert.equal(proxy.traffic.openOf('a') + proxy.traffic.openOf('b'), 0)
     })
   } finally {
-    entrance.close()
+    proxy.close()
   }
 })

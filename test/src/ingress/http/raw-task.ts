@@ -1,45 +1,45 @@
 import type { Socket } from 'node:net'
-import type { TestEntrance } from './test-listener.ts'
+import type { TestHttpListener } from './test-listener.ts'
 
 /**
  * A task that records every byte it receives, and responds to each request head with fixed bytes.
  */
 export class RawTask {
   /** The bytes received on each connection, in the order of the connections. */
-  readonly got: string[] = []
+  readonly received: string[] = []
   readonly sockets: Socket[] = []
   address = ''
 
   /** Starts the task and routes to it. A function as the response is called on every read. */
   static async serve(
-    entrance: TestEntrance,
-    answer: string | ((socket: Socket, got: string) => void) = ok,
+    proxy: TestHttpListener,
+    response: string | ((socket: Socket, received: string) => void) = ok,
   ): Promise<RawTask> {
     const task = new RawTask()
-    task.address = await entrance.tasks.serve((socket) => {
-      const at = task.got.push('') - 1
+    task.address = await proxy.tasks.serve((socket) => {
+      const at = task.received.push('') - 1
       task.sockets.push(socket)
       let heads = 0
-      socket.on('data', (piece: Buffer) => {
-        task.got[at] += piece.toString('latin1')
-        const seen = (task.got[at] ?? '').split('\r\n\r\n').length - 1
-        if (typeof answer === 'function') answer(socket, task.got[at] ?? '')
-        else for (; heads < seen; heads++) socket.write(answer, 'latin1')
+      socket.on('data', (chunk: Buffer) => {
+        task.received[at] += chunk.toString('latin1')
+        const seen = (task.received[at] ?? '').split('\r\n\r\n').length - 1
+        if (typeof response === 'function') response(socket, task.received[at] ?? '')
+        else for (; heads < seen; heads++) socket.write(response, 'latin1')
       })
       socket.on('end', () => socket.end())
     })
     // Use a new task id each time, so that pooled connections to the previous task are not reused.
-    entrance.route({ [`raw-${task.address}`]: task.address })
+    proxy.route({ [`raw-${task.address}`]: task.address })
     return task
   }
 
-  get all(): string {
-    return this.got.join('')
+  get allReceived(): string {
+    return this.received.join('')
   }
 
   /** The number of request lines that it has received. */
   get requests(): number {
-    return this.all.split(/^[A-Z]+ \S+ HTTP\/1\.1\r\n/m).length - 1
+    return this.allReceived.split(/^[A-Z]+ \S+ HTTP\/1\.1\r\n/m).length - 1
   }
 }
 
@@ -47,29 +47,30 @@ export class RawTask {
 export const ok = 'HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok'
 
 /** Sends `text` on a new connection, and returns all that is received until it closes. */
-export async function say(entrance: TestEntrance, text: string): Promise<string> {
-  const socket = entrance.client()
+export async function sendRaw(proxy: TestHttpListener, text: string): Promise<string> {
+  const socket = proxy.client()
   socket.write(text, 'latin1')
-  return allOf(socket)
+  return readToEnd(socket)
 }
 
 /** Reads until the connection ends. It appends `reset` if the connection was reset. */
-export function allOf(socket: Socket): Promise<string> {
+export function readToEnd(socket: Socket): Promise<string> {
   return new Promise((resolve) => {
-    let got = ''
-    socket.on('data', (piece: Buffer) => (got += piece.toString('latin1')))
+    let received = ''
+    socket.on('data', (chunk: Buffer) => (received += chunk.toString('latin1')))
     socket.once('end', () => {
       socket.end()
-      resolve(got)
+      resolve(received)
     })
     socket.once('error', (error: NodeJS.ErrnoException) => {
-      resolve(`${got}${error.code === 'ECONNRESET' ? 'reset' : error.code}`)
+      resolve(`${received}${error.code === 'ECONNRESET' ? 'reset' : error.code}`)
     })
   })
 }
 
 /** Returns the status code of a raw response. */
-export const statusOf = (answer: string): number => Number(/^HTTP\/1\.1 (\d{3}) /.exec(answer)?.[1])
+export const statusOf = (response: string): number =>
+  Number(/^HTTP\/1\.1 (\d{3}) /.exec(response)?.[1])
 
 /** Builds a request head with `Connection: close` from a request line and further fields. */
 export function get(...lines: readonly string[]): string {

@@ -19,10 +19,10 @@ test('delays a graceful shutdown until a slow client has the entire response', a
   const node = new TestNode(member, { address, port: await freePort() }, clock)
   t.after(() => {
     tasks.close()
-    node.plane.stop()
+    node.worker.stop()
   })
-  const asked = Promise.withResolvers<Socket>()
-  const localTasks = [taskAt('a', await tasks.serve(asked.resolve))]
+  const accepted = Promise.withResolvers<Socket>()
+  const localTasks = [taskAt('a', await tasks.serve(accepted.resolve))]
   const endpoints = [endpointOf('a', node.id)]
   const port = await freePort()
   node.route({ port, endpoints, localTasks, options: { protocol: 'http' } })
@@ -31,7 +31,7 @@ test('delays a graceful shutdown until a slow client has the entire response', a
   client.write('GET / HTTP/1.1\r\nHost: web\r\n\r\n')
 
   // Send a little more than the socket buffers hold, so that the rest waits in the ingress.
-  const task = (await asked.promise).resume()
+  const task = (await accepted.promise).resume()
   task.write('HTTP/1.1 200 OK\r\n\r\n')
   while (!(await isStalled(node.loop))) {
     task.write('x'.repeat(32_768))
@@ -39,11 +39,11 @@ test('delays a graceful shutdown until a slow client has the entire response', a
   }
   await once(task.end('the last'), 'close')
 
-  node.plane.receive({ kind: 'finish' })
+  node.worker.receive({ kind: 'finish' })
   const hasFinished = async (): Promise<boolean> => {
     clock.advance(1000)
     await shortDelay()
-    return node.said.some(({ kind }) => kind === 'finished')
+    return node.messages.some(({ kind }) => kind === 'finished')
   }
   for (let second = 0; second < 20; second++) assert.equal(await hasFinished(), false)
   assert.ok((await readAll(client)).toString().endsWith('the last'))

@@ -29,15 +29,15 @@ const self = nodeId('here')
 /**
  * An HTTP listener in the test's thread, without the rest of a worker. The test creates its tasks.
  */
-export class TestEntrance {
+export class TestHttpListener {
   readonly tasks = new TestTasks()
   readonly loop: Loop
   readonly routes = new RouteIndex()
   readonly traffic = new TrafficStatsMap()
   /** The lines of the access log. */
-  readonly told: AccessLine[] = []
+  readonly accessLines: AccessLine[] = []
   readonly #accessLog: AccessLog
-  readonly entrance: HttpConnectionManager
+  readonly manager: HttpConnectionManager
   readonly port: number
   #version = 0
 
@@ -46,7 +46,7 @@ export class TestEntrance {
     this.loop = createLoop(engine, clock)
     const { loop, routes } = this
     this.#accessLog = new AccessLog(clock, ({ lines }) => {
-      this.told.push(...lines)
+      this.accessLines.push(...lines)
       setImmediate(() => this.#accessLog.acknowledge())
     })
     const dialer = new LocalDialer({
@@ -57,7 +57,7 @@ export class TestEntrance {
       traffic: this.traffic,
       onExhausted: () => {},
     })
-    this.entrance = new HttpConnectionManager({
+    this.manager = new HttpConnectionManager({
       loop,
       routes,
       clock,
@@ -71,10 +71,10 @@ export class TestEntrance {
     })
   }
 
-  static async open(clock: Clock = systemClock, engine = testEngine): Promise<TestEntrance> {
-    const entrance = new TestEntrance(await freePort(), clock, engine)
-    await entrance.#listen()
-    return entrance
+  static async open(clock: Clock = systemClock, engine = testEngine): Promise<TestHttpListener> {
+    const listener = new TestHttpListener(await freePort(), clock, engine)
+    await listener.#listen()
+    return listener
   }
 
   /** Routes to local tasks, given as addresses by name. */
@@ -100,14 +100,14 @@ export class TestEntrance {
         ...{ task, generation: 1, draining: false, targets: { 80: tasks[task] ?? '' } },
       })),
     })
-    this.entrance.onRoutesChanged()
+    this.manager.onRoutesChanged()
   }
 
   /** The HTTP state of the service's upstream. */
   get upstream(): HttpUpstream {
     const listener = this.routes.listener(this.port)
     assert.ok(listener !== undefined)
-    return this.entrance.context.upstreamOf(resolveRoute(listener).upstream)
+    return this.manager.context.upstreamOf(resolveRoute(listener).upstream)
   }
 
   client(): Socket {
@@ -116,7 +116,7 @@ export class TestEntrance {
 
   close(): void {
     this.tasks.close()
-    this.entrance.stop()
+    this.manager.stop()
     this.loop.stop()
   }
 
@@ -133,7 +133,7 @@ export class TestEntrance {
             const stream = new DownstreamSocket(this.loop, conn, new TrafficStats())
             const trustedProxies = new TrustedProxies(listener.options.trust)
             this.loop.defer(() =>
-              this.entrance.serve({ stream, listener, trustedProxies }, () => {}),
+              this.manager.serve({ stream, listener, trustedProxies }, () => {}),
             )
             return stream
           },
@@ -144,11 +144,11 @@ export class TestEntrance {
 }
 
 /** Reads until the data contains `text` or the socket ends, then destroys the socket. */
-export async function until(socket: Socket, text: string): Promise<string> {
-  let got = ''
-  for await (const piece of socket) {
-    got += String(piece)
-    if (got.includes(text)) break
+export async function readUntil(socket: Socket, text: string): Promise<string> {
+  let received = ''
+  for await (const chunk of socket) {
+    received += String(chunk)
+    if (received.includes(text)) break
   }
-  return got
+  return received
 }

@@ -8,7 +8,7 @@ import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../../support/eventually.ts'
 import { TestNode } from '../test-node.ts'
 import { endpointOf, taskAt } from '../test-routes.ts'
-import { openTwoNodes, reachEachOther } from '../two-nodes.ts'
+import { openTwoNodes, waitForTunnels } from '../two-nodes.ts'
 
 const cluster = new TestCluster()
 const addresses = ['127.0.49.1', '127.0.49.2'] as const
@@ -25,12 +25,12 @@ beforeEach(async () => {
   ;({ first, second, port } = await openTwoNodes(cluster, addresses))
   agent = new Agent({ keepAlive: true })
   accepted = 0
-  server = createServer((asked, answer) => {
-    if (asked.url === '/headers') answer.end(JSON.stringify(asked.headers))
-    else asked.pipe(answer)
+  server = createServer((req, res) => {
+    if (req.url === '/headers') res.end(JSON.stringify(req.headers))
+    else req.pipe(res)
   })
   server.on('connection', () => (accepted += 1))
-  server.on('upgrade', (_asked, socket) => {
+  server.on('upgrade', (_req, socket) => {
     socket.write(
       'HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n',
     )
@@ -46,8 +46,8 @@ afterEach(() => {
   agent.destroy()
   server.close()
   server.closeAllConnections()
-  first.plane.stop()
-  second.plane.stop()
+  first.worker.stop()
+  second.worker.stop()
 })
 
 /** The service's only task runs on the second node, and clients connect to the first. */
@@ -58,16 +58,16 @@ async function route(): Promise<void> {
   first.route({ port, endpoints, options, peers: [second.peer] })
   const localTasks = [taskAt('b', address)]
   second.route({ port, endpoints, options, peers: [first.peer], localTasks })
-  await reachEachOther({ first, second })
+  await waitForTunnels({ first, second })
 }
 
-async function ask(path: string, body?: Buffer): Promise<Buffer> {
-  const asked = request({ host: entry, port, agent, path, method: body ? 'POST' : 'GET' })
-  asked.end(body)
-  const [answer] = await once(asked, 'response')
-  assert.equal(answer.statusCode, 200)
+async function fetchBody(path: string, body?: Buffer): Promise<Buffer> {
+  const req = request({ host: entry, port, agent, path, method: body ? 'POST' : 'GET' })
+  req.end(body)
+  const [res] = await once(req, 'response')
+  assert.equal(res.statusCode, 200)
   const pieces: Buffer[] = []
-  for await (const piece of answer) pieces.push(piece as Buffer)
+  for await (const piece of res) pieces.push(piece as Buffer)
   return Buffer.concat(pieces)
 }
 
@@ -75,7 +75,7 @@ const digest = (bytes: Buffer): string => createHash('sha256').update(bytes).dig
 
 test("reuses one tunnel stream for several requests, and forwards the client's address", async () => {
   for (let at = 0; at < 5; at++) {
-    const headers = JSON.parse(String(await ask('/headers'))) as Record<string, string>
+    const headers = JSON.parse(String(await fetchBody('/headers'))) as Record<string, string>
     assert.equal(headers['x-forwarded-for'], '127.0.0.1')
     assert.equal(headers['host'], `${entry}:${port}`)
   }
@@ -84,16 +84,16 @@ test("reuses one tunnel stream for several requests, and forwards the client's a
 
 test('transfers 16 MB in each direction unchanged', async () => {
   const body = randomBytes(16 * 1024 * 1024)
-  assert.equal(digest(await ask('/echo', body)), digest(body))
+  assert.equal(digest(await fetchBody('/echo', body)), digest(body))
 })
 
 test('carries a WebSocket through the tunnel', async () => {
-  const asked = request({
+  const req = request({
     ...{ host: entry, port, path: '/' },
     headers: { Connection: 'Upgrade', Upgrade: 'websocket' },
   })
-  asked.end()
-  const [, socket] = await once(asked, 'upgrade')
+  req.end()
+  const [, socket] = await once(req, 'upgrade')
   socket.write('ping')
   const [pong] = await once(socket, 'data')
   assert.equal(String(pong), 'ping')
@@ -101,10 +101,10 @@ test('carries a WebSocket through the tunnel', async () => {
 })
 
 test('closes pooled connections when a remote task drains, and fails no request', async () => {
-  await ask('/headers')
-  second.plane.receive({ kind: 'drain', task: 'b' })
+  await fetchBody('/headers')
+  second.worker.receive({ kind: 'drain', task: 'b' })
   await eventually(() => assert.equal(second.openConnections('b'), 0))
-  const other = createServer((_asked, answer) => answer.end('other')).listen(0, '127.0.0.1')
+  const other = createServer((_req, res) => res.end('other')).listen(0, '127.0.0.1')
   await once(other, 'listening')
   try {
     const address = `127.0.0.1:${(other.address() as AddressInfo).port}`
@@ -118,7 +118,7 @@ test('closes pooled connections when a remote task drains, and fails no request'
       localTasks: [taskAt('c', address)],
     })
     first.route({ port, endpoints, options, peers: [second.peer] })
-    for (let at = 0; at < 5; at++) assert.equal(String(await ask('/headers')), 'other')
+    for (let at = 0; at < 5; at++) assert.equal(String(await fetchBody('/headers')), 'other')
   } finally {
     other.close()
     other.closeAllConnections()
@@ -126,9 +126,9 @@ test('closes pooled connections when a remote task drains, and fails no request'
 })
 
 test('completes a graceful shutdown although a client keeps its connection open', async () => {
-  await ask('/headers')
-  first.plane.receive({ kind: 'finish' })
+  await fetchBody('/headers')
+  first.worker.receive({ kind: 'finish' })
   await eventually(() => {
-    assert.ok(first.said.some((message) => message.kind === 'finished'))
+    assert.ok(first.messages.some((message) => message.kind === 'finished'))
   })
 })

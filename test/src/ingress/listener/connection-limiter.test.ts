@@ -15,7 +15,7 @@ const from = (source: string, port = 80, protocol: 'tcp' | 'udp' = 'tcp'): Clien
 /** Creates one limiter for each simulated thread, all over the same buffers. */
 function threads(count: number): ConnectionLimiter[] {
   const memories = Array.from({ length: count }, () => ConnectionLimiter.allocateMemory())
-  return memories.map((_, own) => new ConnectionLimiter(memories, own, 7))
+  return memories.map((_, index) => new ConnectionLimiter(memories, index, 7))
 }
 
 test('limits a port across threads, and frees a slot on release', () => {
@@ -40,21 +40,21 @@ test('limits a source across threads, separately for each port', () => {
 })
 
 test('rejects none of 10,000 distinct sources because of hash collisions', () => {
-  const [census] = threads(1) as [ConnectionLimiter]
+  const [limiter] = threads(1) as [ConnectionLimiter]
   const limits = { ...unlimited, maxConnectionsPerSource: 4 }
-  let refused = 0
+  let rejected = 0
   for (let at = 0; at < 10_000; at++) {
-    if (!census.tryAcquire(from(`10.0.${at >> 8}.${at & 255}`), limits)) refused += 1
+    if (!limiter.tryAcquire(from(`10.0.${at >> 8}.${at & 255}`), limits)) rejected += 1
   }
-  assert.equal(refused, 0)
+  assert.equal(rejected, 0)
 })
 
 test('leaves no count behind after all connections are released', () => {
-  const [census] = threads(1) as [ConnectionLimiter]
+  const [limiter] = threads(1) as [ConnectionLimiter]
   const one = { maxConnections: 1, maxConnectionsPerSource: 1 }
   for (let at = 0; at < 5000; at++) {
-    assert.equal(census.tryAcquire(from(`10.1.${at >> 8}.${at & 255}`), one), true)
-    census.release(from(`10.1.${at >> 8}.${at & 255}`))
+    assert.equal(limiter.tryAcquire(from(`10.1.${at >> 8}.${at & 255}`), one), true)
+    limiter.release(from(`10.1.${at >> 8}.${at & 255}`))
   }
 })
 

@@ -17,7 +17,7 @@ import {
   type FromIngress,
 } from '../../../../src/wire/ingress-message.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { tableOf } from '../test-routes.ts'
+import { buildTable } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
 const dataPathPort = 4789
@@ -131,7 +131,7 @@ const nameOf = (address: BindAddress): string => `${address.host} ${formatPort(a
 
 /** Sends a route table with one listener for each argument. The default is TCP port 80. */
 function publish(...listeners: Partial<ListenerConfig>[]): void {
-  const table = tableOf(self, { port: 80 })
+  const table = buildTable(self, { port: 80 })
   const [web] = table.listeners
   assert.ok(web !== undefined)
   const published = listeners.map((listener) => ({ ...web, ...listener }))
@@ -183,8 +183,8 @@ test('probes thousands of ports a few at a time, and announces each change once'
 })
 
 test('sends running workers the delta, and a new worker the whole table', () => {
-  const before = tableOf(self, { port: 80 })
-  const after = tableOf(self, { port: 81 })
+  const before = buildTable(self, { port: 80 })
+  const after = buildTable(self, { port: 81 })
   ingress.receive({ kind: 'routes', table: before })
   const message = { kind: 'routes-changed', change: diffRoutes(before, after) } as const
   ingress.receive(message)

@@ -9,7 +9,7 @@ import {
 } from '../../../../src/ingress/process/worker-pool.ts'
 import type { FromWorker, ToWorker } from '../../../../src/ingress/process/worker-message.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { tableOf, taskAt } from '../test-routes.ts'
+import { buildTable, taskAt } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
 const peer = nodeId('1'.repeat(25))
@@ -95,7 +95,7 @@ test('starts with one worker, and starts the others on activation', () => {
 })
 
 test('a table counts as applied once every worker has applied it', () => {
-  const { version } = tableOf(self, { port: 80 })
+  const { version } = buildTable(self, { port: 80 })
   worker(0).emit({ kind: 'applied', version })
   assert.deepEqual(events, [])
   worker(1).emit({ kind: 'applied', version })
@@ -103,7 +103,7 @@ test('a table counts as applied once every worker has applied it', () => {
 })
 
 test('replaces a dead worker and sends its successor the current state', () => {
-  const table = tableOf(self, { port: 80, localTasks: [taskAt('a', '127.0.0.1:1')] })
+  const table = buildTable(self, { port: 80, localTasks: [taskAt('a', '127.0.0.1:1')] })
   pool.setRoutes(table)
   const removed = { ...web, port: 81 }
   pool.changeAddresses({ closed: [], opened: [web, removed] })
@@ -163,7 +163,7 @@ test('retries a worker whose thread cannot be created, and finishes without it',
 })
 
 test("sums a draining task's connections only once every worker has reported", () => {
-  pool.setRoutes(tableOf(self, { port: 80, localTasks: [taskAt('a', '127.0.0.1:1')] }))
+  pool.setRoutes(buildTable(self, { port: 80, localTasks: [taskAt('a', '127.0.0.1:1')] }))
   pool.drain('a')
   worker(0).emit({ kind: 'open-connections', task: 'a', open: 0 })
   assert.deepEqual(events, [])

@@ -4,10 +4,10 @@ import { nodeId } from '../../../../mesh/base/ids.ts'
 import { StatsAggregator } from '../../../../src/ingress/stats/stats-aggregator.ts'
 import { TrafficStatsMap } from '../../../../src/ingress/stats/traffic-stats.ts'
 import { listenerKey, type IngressCounts } from '../../../../src/wire/ingress-counts.ts'
-import { tableOf } from '../test-routes.ts'
+import { buildTable } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
-const table = tableOf(self, { port: 80 })
+const table = buildTable(self, { port: 80 })
 const id = table.listeners.map(listenerKey).join()
 const none: IngressCounts = { ports: [], tasks: [], http: [], httpTasks: [], peers: [] }
 
@@ -25,7 +25,7 @@ test('keeps the counters of a dead worker and adds those of its successor', () =
   stats.report(first, reportWith(1000))
   stats.retire(first)
   assert.deepEqual(openedTotals(), [1000])
-  stats.setRoutes(tableOf(self, { port: 80 }))
+  stats.setRoutes(buildTable(self, { port: 80 }))
   stats.report(second, none)
   assert.deepEqual(openedTotals(), [1000])
   stats.report(second, reportWith(5))
@@ -37,6 +37,6 @@ test('drops the counters of a dead worker when their listener leaves the routes'
   const worker = {}
   stats.report(worker, reportWith(1000))
   stats.retire(worker)
-  stats.setRoutes(tableOf(self, { port: 81 }))
+  stats.setRoutes(buildTable(self, { port: 81 }))
   assert.deepEqual(stats.sum().ports, [])
 })

@@ -6,7 +6,14 @@ import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../../support/eventually.ts'
 import { TestNode } from '../test-node.ts'
 import { endpointOf, taskAt } from '../test-routes.ts'
-import { dialled, ask, failure, freePort, readAll, TestTasks } from '../test-tasks.ts'
+import {
+  connectResult,
+  roundTrip,
+  closeReason,
+  freePort,
+  readAll,
+  TestTasks,
+} from '../test-tasks.ts'
 
 const cluster = new TestCluster()
 const host = '127.0.0.1'
@@ -22,7 +29,7 @@ beforeEach(async () => {
 
 afterEach(() => {
   tasks.close()
-  node.plane.stop()
+  node.worker.stop()
 })
 
 /** Routes to local tasks, given as addresses by name, and waits until the port accepts. */
@@ -46,13 +53,13 @@ async function listening(): Promise<void> {
 
 test('copies data and half-closes in both directions', async () => {
   await routeTo({ a: await tasks.echo() })
-  assert.equal(await ask(tasks.client(host, port), 'hello'), 'hello')
+  assert.equal(await roundTrip(tasks.client(host, port), 'hello'), 'hello')
 })
 
 test('spreads clients over the tasks', async () => {
   await routeTo({ a: await tasks.named('a'), b: await tasks.named('b') })
   const seen = new Set<string>()
-  for (let at = 0; at < 40; at++) seen.add(await ask(tasks.client(host, port), ''))
+  for (let at = 0; at < 40; at++) seen.add(await roundTrip(tasks.client(host, port), ''))
   assert.deepEqual([...seen].sort(), ['a', 'b'])
 })
 
@@ -72,7 +79,7 @@ test('sends a connection to the task with fewer open ones', async () => {
 test('tries another task if one refuses', async () => {
   const dead = `${host}:${await freePort()}`
   await routeTo({ a: dead, b: dead, c: await tasks.named('c') })
-  for (let at = 0; at < 10; at++) assert.equal(await ask(tasks.client(host, port), 'x'), 'c')
+  for (let at = 0; at < 10; at++) assert.equal(await roundTrip(tasks.client(host, port), 'x'), 'c')
 })
 
 test('resets the client after three failed dials', async () => {
@@ -83,7 +90,7 @@ test('resets the client after three failed dials', async () => {
     isReached = true
   })
   assert.ok(served)
-  assert.equal(await failure(tasks.client(host, port)), 'ECONNRESET')
+  assert.equal(await closeReason(tasks.client(host, port)), 'ECONNRESET')
   assert.equal(isReached, false)
 })
 
@@ -91,28 +98,28 @@ test('serves a client that connected while the only task was restarting', async 
   const taskPort = await freePort()
   await routeTo({ a: `${host}:${taskPort}` })
   const client = tasks.client(host, port)
-  const answer = ask(client, 'hello')
+  const response = roundTrip(client, 'hello')
   await once(client, 'connect')
   await new Promise((resolve) => setTimeout(resolve, 50))
   await tasks.serve((socket) => socket.pipe(socket), taskPort)
-  assert.equal(await answer, 'hello')
+  assert.equal(await response, 'hello')
 })
 
 test('makes a client wait for the first task to appear', async () => {
   node.route({ port })
   await listening()
-  const answer = ask(tasks.client(host, port), 'hello')
+  const response = roundTrip(tasks.client(host, port), 'hello')
   const address = await tasks.echo()
   await new Promise((resolve) => setTimeout(resolve, 100))
   await routeTo({ a: address })
-  assert.equal(await answer, 'hello')
+  assert.equal(await response, 'hello')
 })
 
 test('resets a client after one second without a task', async () => {
   node.route({ port })
   await listening()
   const startMs = performance.now()
-  assert.equal(await failure(tasks.client(host, port)), 'ECONNRESET')
+  assert.equal(await closeReason(tasks.client(host, port)), 'ECONNRESET')
   assert.ok(performance.now() - startMs > 900)
 })
 
@@ -123,12 +130,12 @@ test('forwards resets in both directions', async () => {
   await routeTo({ a: resetting })
   const first = tasks.client(host, port)
   first.write('x')
-  assert.equal(await failure(first), 'ECONNRESET')
+  assert.equal(await closeReason(first), 'ECONNRESET')
 
   const atTask = Promise.withResolvers<string | undefined>()
   const address = await tasks.serve((socket) => {
     socket.write('x')
-    void failure(socket).then(atTask.resolve)
+    void closeReason(socket).then(atTask.resolve)
   })
   await routeTo({ b: address })
   const client = tasks.client(host, port)
@@ -164,9 +171,9 @@ for (const version of ['v1', 'v2'] as const) {
     const client = tasks.client(host, port)
     await once(client, 'connect')
     const source = { host, port: client.localPort }
-    const answer = readAll(client)
+    const response = readAll(client)
     client.end('payload')
-    const bytes = await answer
+    const bytes = await response
     const decoded = decodeProxyHeader(bytes)
     assert.ok(decoded.kind === 'header')
     assert.deepEqual(decoded.header, { source, destination: { host, port } })
@@ -181,9 +188,9 @@ test('keeps open connections when the port closes, and refuses new ones', async 
   await once(client, 'data')
   node.listen([])
   await eventually(async () => {
-    assert.equal(await dialled(tasks.client(host, port)), 'ECONNREFUSED')
+    assert.equal(await connectResult(tasks.client(host, port)), 'ECONNREFUSED')
   })
-  assert.equal(await ask(client, 'two'), 'two')
+  assert.equal(await roundTrip(client, 'two'), 'two')
 })
 
 test('sends no new connection to a draining task, and reports when the last one ends', async () => {
@@ -191,18 +198,18 @@ test('sends no new connection to a draining task, and reports when the last one 
   const client = tasks.client(host, port)
   client.write('x')
   await once(client, 'data')
-  node.plane.receive({ kind: 'drain', task: 'a' })
+  node.worker.receive({ kind: 'drain', task: 'a' })
   await eventually(() => assert.equal(node.openConnections('a'), 1))
-  assert.equal(await failure(tasks.client(host, port)), 'ECONNRESET')
-  assert.equal(await ask(client, 'bye'), 'bye')
+  assert.equal(await closeReason(tasks.client(host, port)), 'ECONNRESET')
+  assert.equal(await roundTrip(client, 'bye'), 'bye')
   await eventually(() => assert.equal(node.openConnections('a'), 0))
 })
 
 test('counts traffic for each published port and each task', async () => {
   await routeTo({ a: await tasks.echo() })
-  await ask(tasks.client(host, port), 'hello')
+  await roundTrip(tasks.client(host, port), 'hello')
   await eventually(() => {
-    const last = node.said.findLast((message) => message.kind === 'counters')
+    const last = node.messages.findLast((message) => message.kind === 'counters')
     const service = last?.counts.ports[0]
     const task = last?.counts.tasks[0]
     assert.deepEqual(

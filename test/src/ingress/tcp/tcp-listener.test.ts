@@ -6,8 +6,15 @@ import { decodeProxyHeader, encodeProxyHeader } from '../../../../src/wire/proxy
 import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../../support/eventually.ts'
 import { TestNode } from '../test-node.ts'
-import { endpointOf, tableOf, taskAt, type TableFacts } from '../test-routes.ts'
-import { ask, dialled, failure, freePort, readAll, TestTasks } from '../test-tasks.ts'
+import { endpointOf, buildTable, taskAt, type TableSpec } from '../test-routes.ts'
+import {
+  roundTrip,
+  connectResult,
+  closeReason,
+  freePort,
+  readAll,
+  TestTasks,
+} from '../test-tasks.ts'
 
 const cluster = new TestCluster()
 const host = '127.0.50.21'
@@ -23,18 +30,18 @@ beforeEach(async () => {
 
 afterEach(() => {
   tasks.close()
-  node.plane.stop()
+  node.worker.stop()
 })
 
 /** Routes the port to one task, with these options. */
-async function serve(address: string, options: TableFacts['options'] = {}): Promise<void> {
+async function serve(address: string, options: TableSpec['options'] = {}): Promise<void> {
   const endpoints = [endpointOf('a', node.id)]
   node.route({ port, endpoints, localTasks: [taskAt('a', address)], options })
   await listening()
 }
 
 const listening = (at = host): Promise<void> =>
-  eventually(async () => assert.equal(await dialled(tasks.client(at, port)), 'connected'))
+  eventually(async () => assert.equal(await connectResult(tasks.client(at, port)), 'connected'))
 
 /** Connects from the source address `from`. */
 function clientFrom(from: string): Socket {
@@ -55,7 +62,8 @@ function opened(connecting: () => Socket): Promise<Socket> {
   })
 }
 
-const counted = () => node.said.findLast((message) => message.kind === 'counters')?.counts.ports[0]
+const latestCounts = () =>
+  node.messages.findLast((message) => message.kind === 'counters')?.counts.ports[0]
 
 test('listens only on the given IPv4 and IPv6 addresses', async () => {
   await serve(await tasks.echo())
@@ -65,9 +73,9 @@ test('listens only on the given IPv4 and IPv6 addresses', async () => {
   ])
   for (const at of ['127.0.50.22', '::1']) {
     await listening(at)
-    assert.equal(await ask(tasks.client(at, port), 'hello'), 'hello')
+    assert.equal(await roundTrip(tasks.client(at, port), 'hello'), 'hello')
   }
-  assert.equal(await dialled(tasks.client(host, port)), 'ECONNREFUSED')
+  assert.equal(await connectResult(tasks.client(host, port)), 'ECONNREFUSED')
 })
 
 test('keeps a connection open after its address is unbound', async () => {
@@ -77,19 +85,19 @@ test('keeps a connection open after its address is unbound', async () => {
   await once(client, 'data')
   node.listen([{ protocol: 'tcp', host: '127.0.50.22', port }])
   await listening('127.0.50.22')
-  assert.equal(await ask(client, 'two'), 'two')
+  assert.equal(await roundTrip(client, 'two'), 'two')
 })
 
 test('resets both sides of a connection after idle-timeout', async () => {
   const atTask = Promise.withResolvers<string | undefined>()
   const address = await tasks.serve((socket) => {
     socket.write('x')
-    void failure(socket).then(atTask.resolve)
+    void closeReason(socket).then(atTask.resolve)
   })
   await serve(address, { idleTimeoutMs: 300 })
   const client = tasks.client(host, port)
   await once(client, 'data')
-  assert.deepEqual([await failure(client), await atTask.promise], ['ECONNRESET', 'ECONNRESET'])
+  assert.deepEqual([await closeReason(client), await atTask.promise], ['ECONNRESET', 'ECONNRESET'])
 })
 
 test('applies a new idle-timeout to open connections', async () => {
@@ -99,7 +107,7 @@ test('applies a new idle-timeout to open connections', async () => {
   client.write('x')
   await once(client, 'data')
   await serve(address, { idleTimeoutMs: 200 })
-  assert.equal(await failure(client), 'ECONNRESET')
+  assert.equal(await closeReason(client), 'ECONNRESET')
 })
 
 for (const version of ['v1', 'v2'] as const) {
@@ -112,24 +120,24 @@ for (const version of ['v1', 'v2'] as const) {
     const bytes = Buffer.concat([encodeProxyHeader(version, header), Buffer.from('payload')])
     const proxy = clientFrom('127.0.50.77')
     await once(proxy, 'connect')
-    const answer = readAll(proxy)
+    const response = readAll(proxy)
     // The header may be split anywhere, so send its start byte by byte.
     for (let at = 0; at < 20; at++) {
       proxy.write(bytes.subarray(at, at + 1))
       await new Promise((resolve) => setImmediate(resolve))
     }
     proxy.end(bytes.subarray(20))
-    const heard = await answer
-    const decoded = decodeProxyHeader(heard)
+    const received = await response
+    const decoded = decodeProxyHeader(received)
     assert.ok(decoded.kind === 'header')
     assert.deepEqual(decoded.header, header)
-    assert.equal(heard.subarray(decoded.length).toString(), 'payload')
+    assert.equal(received.subarray(decoded.length).toString(), 'payload')
   })
 }
 
 test('accepts PROXY UNKNOWN from a trusted proxy', async () => {
   await serve(await tasks.echo(), { trust: ['127.0.50.77'] })
-  assert.equal(await ask(clientFrom('127.0.50.77'), 'PROXY UNKNOWN\r\nhello'), 'hello')
+  assert.equal(await roundTrip(clientFrom('127.0.50.77'), 'PROXY UNKNOWN\r\nhello'), 'hello')
 })
 
 test('resets a trusted proxy that sends no PROXY header, and logs the reason', async () => {
@@ -137,7 +145,7 @@ test('resets a trusted proxy that sends no PROXY header, and logs the reason', a
   const address = await tasks.serve((socket) => socket.on('data', () => (isReached = true)))
   await serve(address, { trust: ['127.0.50.77'] })
   const proxy = clientFrom('127.0.50.77')
-  const end = failure(proxy)
+  const end = closeReason(proxy)
   proxy.write('GET / HTTP/1.1\r\n\r\n')
   assert.equal(await end, 'ECONNRESET')
   assert.equal(isReached, false)
@@ -157,9 +165,9 @@ test('makes the PROXY header optional for HTTP, and exempts the proxy from the s
     trust: ['127.0.50.77'],
     maxConnectionsPerSource: 1,
   })
-  const clientOf = async (greeting: string): Promise<string | undefined> => {
+  const clientOf = async (proxyHeader: string): Promise<string | undefined> => {
     const proxy = clientFrom('127.0.50.77')
-    proxy.write(`${greeting}GET / HTTP/1.1\r\nHost: web\r\n\r\n`)
+    proxy.write(`${proxyHeader}GET / HTTP/1.1\r\nHost: web\r\n\r\n`)
     await once(proxy, 'data')
     return /^X-Forwarded-For: (.*)\r$/m.exec(heads.at(-1) ?? '')?.[1]
   }
@@ -170,7 +178,7 @@ test('makes the PROXY header optional for HTTP, and exempts the proxy from the s
 test('forwards a PROXY header from an untrusted client as plain data', async () => {
   await serve(await tasks.echo(), { trust: ['10.0.0.0/8', 'fd00::/8'] })
   const header = 'PROXY TCP4 192.0.2.7 192.0.2.1 1 2\r\n'
-  assert.equal(await ask(tasks.client(host, port), header), header)
+  assert.equal(await roundTrip(tasks.client(host, port), header), header)
 })
 
 test('rejects connections above max-connections until one closes', async () => {
@@ -178,11 +186,11 @@ test('rejects connections above max-connections until one closes', async () => {
   await serve(await tasks.echo(), { maxConnections: 2 })
   const one = await opened(() => tasks.client(host, port))
   const two = await opened(() => tasks.client(host, port))
-  assert.equal(await failure(tasks.client(host, port)), 'ECONNRESET')
-  assert.equal(await ask(one, 'y'), 'y')
-  await eventually(async () => assert.equal(await ask(tasks.client(host, port), 'z'), 'z'))
-  assert.equal(await ask(two, 'y'), 'y')
-  await eventually(() => assert.ok((counted()?.failed ?? 0) >= 1))
+  assert.equal(await closeReason(tasks.client(host, port)), 'ECONNRESET')
+  assert.equal(await roundTrip(one, 'y'), 'y')
+  await eventually(async () => assert.equal(await roundTrip(tasks.client(host, port), 'z'), 'z'))
+  assert.equal(await roundTrip(two, 'y'), 'y')
+  await eventually(() => assert.ok((latestCounts()?.failed ?? 0) >= 1))
 })
 
 test('applies max-connections-per-source, also to clients behind a proxy', async () => {
@@ -190,8 +198,8 @@ test('applies max-connections-per-source, also to clients behind a proxy', async
   await serve(await tasks.echo())
   await serve(await tasks.echo(), limits)
   const first = await opened(() => clientFrom('127.0.50.31'))
-  assert.equal(await failure(clientFrom('127.0.50.31')), 'ECONNRESET')
-  assert.equal(await ask(clientFrom('127.0.50.32'), 'x'), 'x')
+  assert.equal(await closeReason(clientFrom('127.0.50.31')), 'ECONNRESET')
+  assert.equal(await roundTrip(clientFrom('127.0.50.32'), 'x'), 'x')
   const behind = (client: string): Socket => {
     const proxy = clientFrom('127.0.50.77')
     proxy.write(`PROXY TCP4 ${client} 192.0.2.1 1 2\r\nx`)
@@ -199,14 +207,14 @@ test('applies max-connections-per-source, also to clients behind a proxy', async
   }
   const held = behind('192.0.2.7')
   await once(held, 'data')
-  assert.equal(await failure(behind('192.0.2.7')), 'ECONNRESET')
+  assert.equal(await closeReason(behind('192.0.2.7')), 'ECONNRESET')
   await once(behind('192.0.2.8'), 'data')
   for (const socket of [first, held]) socket.destroy()
 })
 
 test('reports a listener whose set-up throws, new or open, and serves the other ports', async () => {
   const localTasks = [taskAt('a', await tasks.echo())]
-  const table = tableOf(node.id, { port, endpoints: [endpointOf('a', node.id)], localTasks })
+  const table = buildTable(node.id, { port, endpoints: [endpointOf('a', node.id)], localTasks })
   const [good] = table.listeners
   assert.ok(good !== undefined)
   const [open, added] = [await freePort(), await freePort()]
@@ -215,15 +223,15 @@ test('reports a listener whose set-up throws, new or open, and serves the other 
     [{ ...good, port: open }],
     [...[open, added].map((each) => ({ ...good, port: each, options })), good],
   ]) {
-    node.plane.receive({ kind: 'routes', table: { ...table, listeners } })
+    node.worker.receive({ kind: 'routes', table: { ...table, listeners } })
     node.listen(listeners.map((each) => ({ protocol: 'tcp', host, port: each.port })))
   }
-  const failed = node.said.filter((message) => message.kind === 'listener-failed')
+  const failed = node.messages.filter((message) => message.kind === 'listener-failed')
   assert.deepEqual(
     failed.map(({ listener }) => listener.port),
     [open, added],
   )
   assert.match(failed[0]?.error ?? '', /010\.0\.0\.1/)
   await listening()
-  assert.equal(await ask(tasks.client(host, port), 'hello'), 'hello')
+  assert.equal(await roundTrip(tasks.client(host, port), 'hello'), 'hello')
 })

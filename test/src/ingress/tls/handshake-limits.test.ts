@@ -8,8 +8,8 @@ import { clientTlsOptions } from '../../../../mesh/identity/tls-options.ts'
 import { tunnelProtocol } from '../../../../src/ingress/tls/secure-channel.ts'
 import { TestCluster } from '../../../mesh/identity/test-cluster.ts'
 import { eventually } from '../../../support/eventually.ts'
-import { dialled } from '../test-tasks.ts'
-import { openTwoNodes, reachEachOther, type TwoNodes } from '../two-nodes.ts'
+import { connectResult } from '../test-tasks.ts'
+import { openTwoNodes, waitForTunnels, type TwoNodes } from '../two-nodes.ts'
 
 const cluster = new TestCluster()
 const { total, perAddress } = handshakeLimits
@@ -23,14 +23,14 @@ beforeEach(async () => {
   second.route({ port })
   await eventually(async () => {
     const probe = connect({ host: second.address, port: second.dataPathPort })
-    assert.equal(await dialled(probe), 'connected')
+    assert.equal(await connectResult(probe), 'connected')
   })
 })
 
 afterEach(() => {
   for (const socket of sockets) socket.destroy()
-  nodes.first.plane.stop()
-  nodes.second.plane.stop()
+  nodes.first.worker.stop()
+  nodes.second.worker.stop()
 })
 
 /** Opens connections to the second node's data path that never start a handshake. */
@@ -68,6 +68,6 @@ test('lets a member in while unauthenticated peers hold every handshake slot', a
   for (let at = 0; at < total / perAddress; at++) await flood(`127.0.50.${150 + at}`, perAddress)
   first.route({ port, peers: [second.peer] })
   second.route({ port, peers: [first.peer] })
-  await reachEachOther(nodes)
+  await waitForTunnels(nodes)
   assert.ok(hasWarned(/evicted for a connection from another address/))
 })

@@ -14,7 +14,7 @@ import { eventually } from '../../../support/eventually.ts'
 import { openFrame, RawPeer } from '../../../support/io/raw-peer.ts'
 import { TestNode } from '../test-node.ts'
 import { endpointOf, taskAt } from '../test-routes.ts'
-import { ask, TestTasks } from '../test-tasks.ts'
+import { roundTrip, TestTasks } from '../test-tasks.ts'
 import { openTwoNodes } from '../two-nodes.ts'
 
 const cluster = new TestCluster()
@@ -33,13 +33,13 @@ beforeEach(async () => {
   first.route({ port, endpoints, peers: [second.peer] })
   const localTasks = [taskAt('b', await tasks.echo())]
   second.route({ port, endpoints, peers: [first.peer], localTasks })
-  await eventually(() => assert.equal(first.answers(second.id), true))
+  await eventually(() => assert.equal(first.isPeerReachable(second.id), true))
 })
 
 afterEach(() => {
   tasks.close()
-  first.plane.stop()
-  second.plane.stop()
+  first.worker.stop()
+  second.worker.stop()
 })
 
 const open = (stream: number): Uint8Array => openFrame(stream, 'b')
@@ -119,8 +119,8 @@ for (const { name, initialFrames, framesAfterReady, reason } of attacks) {
     }
     await eventually(() => assert.equal(peer.isClosed, true))
     await eventually(() => assert.match(second.warnings().join('\n'), reason))
-    assert.equal(await ask(bystander, 'after'), 'after')
-    assert.equal(await ask(tasks.client(entryAddress, port), 'new'), 'new')
+    assert.equal(await roundTrip(bystander, 'after'), 'after')
+    assert.equal(await roundTrip(tasks.client(entryAddress, port), 'new'), 'new')
   })
 }
 
@@ -131,11 +131,11 @@ test('a flood of OPENs stays within the stream limit and does not affect other t
     const refused = peer.frameTypes.filter((type) => type === frameType.reset).length
     assert.ok(refused >= 5000 - 4096, String(refused))
   })
-  assert.equal(await ask(tasks.client(entryAddress, port), 'still served'), 'still served')
+  assert.equal(await roundTrip(tasks.client(entryAddress, port), 'still served'), 'still served')
   assert.ok(peer.frameTypes.filter((type) => type === frameType.ready).length <= 4096)
   peer.close()
   await eventually(() => {
-    const last = second.said.findLast((message) => message.kind === 'counters')
+    const last = second.messages.findLast((message) => message.kind === 'counters')
     assert.equal(last?.counts.tasks[0]?.open, 0)
   })
 })
@@ -168,7 +168,7 @@ test('ten certificate renewals on both sides fail no connection', async () => {
   let isDone = false
   const requestLoop = (async () => {
     while (!isDone) {
-      const response = await ask(tasks.client(entryAddress, port), `q${requests++}`).catch(
+      const response = await roundTrip(tasks.client(entryAddress, port), `q${requests++}`).catch(
         () => null,
       )
       if (response === null) failures += 1
@@ -178,7 +178,7 @@ test('ten certificate renewals on both sides fail no connection', async () => {
     for (let round = 0; round < 10; round++) {
       for (const node of [first, second]) {
         const identity = { ...node.identity, certificatePem: cluster.renew(node.identity) }
-        node.plane.receive({ kind: 'identity', identity })
+        node.worker.receive({ kind: 'identity', identity })
       }
       longLived.write(`round ${round}`)
       await once(longLived, 'data')
@@ -189,6 +189,6 @@ test('ten certificate renewals on both sides fail no connection', async () => {
     isDone = true
   }
   await requestLoop
-  assert.equal(await ask(longLived, 'end'), 'end')
+  assert.equal(await roundTrip(longLived, 'end'), 'end')
   assert.deepEqual([failures, requests > 30], [0, true])
 })

@@ -19,7 +19,7 @@ import {
   type FrameType,
 } from '../../../../src/wire/tunnel-frame.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { tableOf } from '../test-routes.ts'
+import { buildTable } from '../test-routes.ts'
 import { testLoop } from '../../../support/io/test-loop.ts'
 
 const self = nodeId('0'.repeat(25))
@@ -86,7 +86,7 @@ afterEach(() => {
 
 const setPeer = (status: { readonly isDead?: boolean }): void =>
   routes.replace(
-    tableOf(self, { port: 80, peers: [{ node: peerNode, address: 'x:1', ...status }] }),
+    buildTable(self, { port: 80, peers: [{ node: peerNode, address: 'x:1', ...status }] }),
   )
 
 function acceptTunnel(notAfterMs = Number.MAX_SAFE_INTEGER): FakeChannel {

@@ -7,33 +7,33 @@ import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
 import { datagramContract } from '../../../support/io/datagram-contract.ts'
 
 const host = '127.0.0.1'
-const kernel = nativeSockets()
-const beside = { yieldToNode: (): void => {} }
-const skip = kernel === null
+const native = nativeSockets()
+const scheduler = { yieldToNode: (): void => {} }
+const skip = native === null
 
-datagramContract('NetDatagrams', () => new NetDatagrams(beside))
+datagramContract('NetDatagrams', () => new NetDatagrams(scheduler))
 
 test(
   'reads the datagrams queued in a pre-bound socket, and keeps its address exclusive',
   { skip },
   async (t) => {
-    const opened = kernel?.bindUdp({ host, port: 0 })
+    const opened = native?.bindUdp({ host, port: 0 })
     assert.ok(opened !== undefined && 'fd' in opened)
-    const port = kernel?.localAddress(opened.fd)?.port ?? 0
-    const loop = new NetDatagrams(beside)
+    const port = native?.localAddress(opened.fd)?.port ?? 0
+    const loop = new NetDatagrams(scheduler)
     const peer = createSocket('udp4')
     const other = createSocket({ type: 'udp4', reuseAddr: true })
     t.after(() => {
       loop.stop()
       peer.close()
       other.close()
-      kernel?.close(opened.fd)
+      native?.close(opened.fd)
     })
     await new Promise((resolve) => peer.send('early', port, host, resolve))
 
     const events: string[] = []
     const onBound = (): void => void events.push('bound')
-    const heard = new Promise<void>((resolve) => {
+    const received = new Promise<void>((resolve) => {
       const onDatagram = (bytes: Uint8Array): void => {
         events.push(Buffer.from(bytes).toString())
         resolve()
@@ -42,7 +42,7 @@ test(
       loop.bind(spec, { onBound, onDatagram, onFailed: assert.fail })
     })
     assert.deepEqual(events, [])
-    await heard
+    await received
     assert.deepEqual(events, ['bound', 'early'])
 
     other.bind(port, host)

@@ -15,17 +15,17 @@ import type { Dialer } from '../../../../src/ingress/upstream/dialer.ts'
 import { ActiveConnections, LoadBalancer } from '../../../../src/ingress/upstream/load-balancer.ts'
 import { RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
-import { endpointOf, tableOf } from '../test-routes.ts'
+import { endpointOf, buildTable } from '../test-routes.ts'
 
 const self = nodeId('0'.repeat(25))
 const port = 53
 
 /** An upstream that records datagrams, or drops them while `hasCapacity` is false. */
-class FakeEnd implements DatagramStream {
+class FakeUpstream implements DatagramStream {
   readonly task: string
-  readonly got: string[] = []
+  readonly received: string[] = []
   handler: FlowHandler | null = null
-  hasRoom = true
+  hasCapacity = true
   isClosed = false
 
   constructor(task: string) {
@@ -37,8 +37,8 @@ class FakeEnd implements DatagramStream {
   }
 
   send(bytes: Uint8Array): boolean {
-    if (this.hasRoom) this.got.push(Buffer.from(bytes).toString())
-    return this.hasRoom
+    if (this.hasCapacity) this.received.push(Buffer.from(bytes).toString())
+    return this.hasCapacity
   }
 
   close(): void {
@@ -48,30 +48,30 @@ class FakeEnd implements DatagramStream {
 
 let clock: FakeClock
 let routes: RouteIndex
-let ports: TrafficStatsMap
-let ends: FakeEnd[]
+let listenerStats: TrafficStatsMap
+let upstreams: FakeUpstream[]
 /** Pending dials, which the test completes itself while `completesDials` is false. */
 let dials: FlowDialHandler[]
-let isAnswering: boolean
-let entrance: UdpListener
+let completesDials: boolean
+let listener: UdpListener
 let socketHandler: DatagramHandler
-let answers: string[]
+let replies: string[]
 
 beforeEach(() => {
   clock = new FakeClock()
   routes = new RouteIndex()
-  ports = new TrafficStatsMap()
-  ends = []
+  listenerStats = new TrafficStatsMap()
+  upstreams = []
   dials = []
-  answers = []
-  isAnswering = true
+  replies = []
+  completesDials = true
   serve('a')
   const dialer: Pick<Dialer, 'dialFlow' | 'isReachable'> = {
     isReachable: () => true,
     dialFlow: ({ task }, _request, handler) => {
-      const end = new FakeEnd(task)
-      ends.push(end)
-      if (isAnswering) handler.onOpen(end)
+      const upstream = new FakeUpstream(task)
+      upstreams.push(upstream)
+      if (completesDials) handler.onOpen(upstream)
       else dials.push(handler)
       return () => {}
     },
@@ -84,7 +84,7 @@ beforeEach(() => {
       return socket
     },
   }
-  entrance = new UdpListener(port, {
+  listener = new UdpListener(port, {
     routes,
     clock,
     dialer,
@@ -92,54 +92,54 @@ beforeEach(() => {
     activeConnections,
     balancer: new LoadBalancer({ routes, dialer, random }, activeConnections),
     limiter: new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1),
-    listenerStats: ports,
+    listenerStats: listenerStats,
     maxFlows: 8192,
   })
-  entrance.bind({ host: '127.0.0.1', port, reusePort: false }, assert.fail)
+  listener.bind({ host: '127.0.0.1', port, reusePort: false }, assert.fail)
 })
 
-afterEach(() => entrance.stop())
+afterEach(() => listener.stop())
 
 function serve(...tasks: string[]): void {
   const endpoints = tasks.map((task) => endpointOf(task, self))
-  routes.replace(tableOf(self, { port, protocol: 'udp', endpoints }))
+  routes.replace(buildTable(self, { port, protocol: 'udp', endpoints }))
 }
 
 const socket = {
-  send: (bytes: Uint8Array) => answers.push(Buffer.from(bytes).toString()) > 0,
+  send: (bytes: Uint8Array) => replies.push(Buffer.from(bytes).toString()) > 0,
   close: () => {},
 }
 
 /** Delivers a client's datagram to the listener. */
-function say(text: string, source = '192.0.2.1', sourcePort = 1): void {
+function receive(text: string, source = '192.0.2.1', sourcePort = 1): void {
   const from = { host: source, port: sourcePort }
   socketHandler.onDatagram(Buffer.from(text), from)
 }
 
-const traffic = () => ports.of(`service-web/udp/${port}`)
+const traffic = () => listenerStats.of(`service-web/udp/${port}`)
 
 test('evicts the least recently active flows under a flood of forged sources', () => {
-  say('first', '192.0.2.1')
-  say('first', '192.0.2.2')
-  for (let at = 0; at < 4094; at++) say('flood', `10.0.${at >> 8}.${at & 255}`)
-  say('again', '192.0.2.1')
+  receive('first', '192.0.2.1')
+  receive('first', '192.0.2.2')
+  for (let at = 0; at < 4094; at++) receive('flood', `10.0.${at >> 8}.${at & 255}`)
+  receive('again', '192.0.2.1')
   assert.equal(traffic().open, 4096)
-  for (let at = 0; at < 1000; at++) say('flood', `10.1.${at >> 8}.${at & 255}`)
+  for (let at = 0; at < 1000; at++) receive('flood', `10.1.${at >> 8}.${at & 255}`)
   assert.equal(traffic().open, 4096)
-  assert.deepEqual([ends[0]?.isClosed, ends[1]?.isClosed], [false, true])
-  say('still here', '192.0.2.1')
-  assert.deepEqual(ends[0]?.got, ['first', 'again', 'still here'])
+  assert.deepEqual([upstreams[0]?.isClosed, upstreams[1]?.isClosed], [false, true])
+  receive('still here', '192.0.2.1')
+  assert.deepEqual(upstreams[0]?.received, ['first', 'again', 'still here'])
 })
 
 test('queues a bounded number of datagrams while connecting, and counts the dropped ones', () => {
-  isAnswering = false
-  for (let at = 0; at < 50; at++) say(`${at}`)
+  completesDials = false
+  for (let at = 0; at < 50; at++) receive(`${at}`)
   assert.equal(dials.length, 1)
-  const end = ends[0]
-  assert.ok(end !== undefined)
-  dials[0]?.onOpen(end)
+  const upstream = upstreams[0]
+  assert.ok(upstream !== undefined)
+  dials[0]?.onOpen(upstream)
   assert.deepEqual(
-    end.got,
+    upstream.received,
     Array.from({ length: 32 }, (_, at) => String(at)),
   )
   assert.equal(traffic().dropped, 18)
@@ -147,72 +147,72 @@ test('queues a bounded number of datagrams while connecting, and counts the drop
 
 test('sends the queued datagrams to another task after a failed dial', () => {
   serve('a', 'b')
-  isAnswering = false
-  say('hello')
-  const first = ends[0]?.task
-  isAnswering = true
+  completesDials = false
+  receive('hello')
+  const first = upstreams[0]?.task
+  completesDials = true
   dials[0]?.onFailed({ kind: 'gone' })
-  assert.equal(ends.length, 2)
-  assert.notEqual(ends[1]?.task, first)
-  assert.deepEqual(ends[1]?.got, ['hello'])
+  assert.equal(upstreams.length, 2)
+  assert.notEqual(upstreams[1]?.task, first)
+  assert.deepEqual(upstreams[1]?.received, ['hello'])
 })
 
 test("moves a flow when its task leaves the routes, and forwards the new task's replies", () => {
-  say('one')
+  receive('one')
   serve('b')
-  entrance.onRoutesChanged()
-  assert.equal(ends[0]?.isClosed, true)
-  say('two')
-  assert.deepEqual([ends[1]?.task, ends[1]?.got], ['b', ['two']])
-  ends[1]?.handler?.onDatagram(Buffer.from('answer'))
-  assert.deepEqual(answers, ['answer'])
+  listener.onRoutesChanged()
+  assert.equal(upstreams[0]?.isClosed, true)
+  receive('two')
+  assert.deepEqual([upstreams[1]?.task, upstreams[1]?.received], ['b', ['two']])
+  upstreams[1]?.handler?.onDatagram(Buffer.from('answer'))
+  assert.deepEqual(replies, ['answer'])
 })
 
 test('drops and counts datagrams while the upstream is full, and keeps the flow', () => {
-  say('one')
-  const end = ends[0]
-  assert.ok(end !== undefined)
-  end.hasRoom = false
-  say('two')
-  end.hasRoom = true
-  say('three')
-  assert.deepEqual(end.got, ['one', 'three'])
+  receive('one')
+  const upstream = upstreams[0]
+  assert.ok(upstream !== undefined)
+  upstream.hasCapacity = false
+  receive('two')
+  upstream.hasCapacity = true
+  receive('three')
+  assert.deepEqual(upstream.received, ['one', 'three'])
   assert.equal(traffic().dropped, 1)
 })
 
 test('holds a datagram for one second without a task, then counts it as dropped', () => {
   serve()
-  say('early')
+  receive('early')
   clock.advance(500)
   assert.equal(traffic().dropped, 0)
   clock.advance(600)
   assert.deepEqual([traffic().dropped, traffic().failed], [1, 1])
   serve('a')
-  say('later')
+  receive('later')
   assert.deepEqual(
-    ends.map((end) => end.got),
+    upstreams.map((upstream) => upstream.received),
     [['later']],
   )
 })
 
 test('dials a task again after it closed the flow, and sends the queued datagrams', () => {
-  say('one')
-  ends[0]?.handler?.onClosed()
-  say('two')
-  assert.equal(ends.length, 1)
+  receive('one')
+  upstreams[0]?.handler?.onClosed()
+  receive('two')
+  assert.equal(upstreams.length, 1)
   clock.advance(200)
-  say('three')
-  assert.deepEqual(ends[1]?.got, ['two', 'three'])
+  receive('three')
+  assert.deepEqual(upstreams[1]?.received, ['two', 'three'])
   assert.deepEqual([traffic().dropped, traffic().failed], [0, 0])
 })
 
 test('closes a flow after a minute without traffic, where replies count as traffic', () => {
-  say('one', '192.0.2.1')
-  say('one', '192.0.2.2')
+  receive('one', '192.0.2.1')
+  receive('one', '192.0.2.2')
   for (let passed = 0; passed < 80; passed += 10) {
-    ends[1]?.handler?.onDatagram(Buffer.from('tick'))
+    upstreams[1]?.handler?.onDatagram(Buffer.from('tick'))
     clock.advance(10_000)
   }
-  assert.deepEqual([ends[0]?.isClosed, ends[1]?.isClosed], [true, false])
+  assert.deepEqual([upstreams[0]?.isClosed, upstreams[1]?.isClosed], [true, false])
   assert.equal(traffic().open, 1)
 })

@@ -4,7 +4,7 @@ import { ConnectTimeout } from '../../../../src/ingress/upstream/connect-timeout
 import type { DialFailure, ByteStream } from '../../../../src/io/byte-stream.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 
-const end: ByteStream = {
+const stream: ByteStream = {
   setHandler: () => {},
   send: () => true,
   ackedBytes: 0,
@@ -16,55 +16,55 @@ const end: ByteStream = {
 }
 
 let clock: FakeClock
-let endTurn: () => void
-let heard: ('open' | DialFailure)[]
+let runDeferred: () => void
+let results: ('open' | DialFailure)[]
 let cancels: number
-let guard: ConnectTimeout
+let timeout: ConnectTimeout
 let cancel: () => void
 
 beforeEach(() => {
   clock = new FakeClock()
-  heard = []
+  results = []
   cancels = 0
   const handler = {
-    onOpen: () => heard.push('open'),
-    onFailed: (failure: DialFailure) => heard.push(failure),
+    onOpen: () => results.push('open'),
+    onFailed: (failure: DialFailure) => results.push(failure),
   }
-  const loop = { defer: (action: () => void) => void (endTurn = action) }
-  endTurn = () => {}
-  guard = new ConnectTimeout(handler, { clock, loop }, 3000)
-  cancel = guard.attach(() => (cancels += 1))
+  const loop = { defer: (action: () => void) => void (runDeferred = action) }
+  runDeferred = () => {}
+  timeout = new ConnectTimeout(handler, { clock, loop }, 3000)
+  cancel = timeout.attach(() => (cancels += 1))
 })
 
 test('fails and cancels a dial at the timeout', () => {
   clock.advance(2999)
-  assert.deepEqual(heard, [])
+  assert.deepEqual(results, [])
   clock.advance(1)
-  endTurn()
-  assert.deepEqual([heard, cancels], [[{ kind: 'failed', cause: 'timed-out' }], 1])
-  guard.onOpen(end)
+  runDeferred()
+  assert.deepEqual([results, cancels], [[{ kind: 'failed', cause: 'timed-out' }], 1])
+  timeout.onOpen(stream)
   cancel()
-  assert.deepEqual([heard.length, cancels], [1, 1])
+  assert.deepEqual([results.length, cancels], [1, 1])
 })
 
 test('passes on a result before the timeout, and nothing after it', () => {
-  guard.onOpen(end)
+  timeout.onOpen(stream)
   clock.advance(10_000)
-  guard.onFailed({ kind: 'gone' })
+  timeout.onFailed({ kind: 'gone' })
   cancel()
-  assert.deepEqual([heard, cancels], [['open'], 0])
+  assert.deepEqual([results, cancels], [['open'], 0])
 })
 
 test('accepts a result that arrives in the same loop iteration as the timeout', () => {
   clock.advance(10_000)
-  guard.onOpen(end)
-  endTurn()
-  assert.deepEqual([heard, cancels], [['open'], 0])
+  timeout.onOpen(stream)
+  runDeferred()
+  assert.deepEqual([results, cancels], [['open'], 0])
 })
 
 test('reports nothing after the dial is cancelled', () => {
   cancel()
   clock.advance(10_000)
-  guard.onFailed({ kind: 'gone' })
-  assert.deepEqual([heard, cancels], [[], 1])
+  timeout.onFailed({ kind: 'gone' })
+  assert.deepEqual([results, cancels], [[], 1])
 })
