@@ -126,7 +126,7 @@ async function sendRequestsAfter(
     await sleep(periodMs)
   }
   const done = await Promise.all(requests)
-  return done.map((request) => ({ ...request, beganMs: request.startMs - startedMs }))
+  return done.map((request) => ({ ...request, startMs: request.startMs - startedMs }))
 }
 
 /** Returns the start time of the last request that failed or was slow. */

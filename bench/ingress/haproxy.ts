@@ -71,7 +71,7 @@ listen far-http
   server backend ${backend}
 `,
   )
-  const all = { entry: `${entrySettings}${more.join('')}`, far: remoteSettings }
+  const all = { entry: `${entrySettings}${more.join('')}`, remote: remoteSettings }
   const pids = Object.entries(all).map(([name, settings]) =>
     sandbox.start('haproxy', ['-db', '-q', '-f', sandbox.write(`haproxy-${name}.cfg`, settings)]),
   )

@@ -22,7 +22,7 @@ export interface Row {
 }
 
 const small = { file: 'small', connections: 64, unit: 'µs per request' } as const
-const newConnection = { ...small, closes: true, unit: 'µs per connection' } as const
+const newConnection = { ...small, closesConnections: true, unit: 'µs per connection' } as const
 const bulk = { file: 'bulk', connections: 4, unit: 'ms per GB' } as const
 
 export const rows: readonly Row[] = [

@@ -136,7 +136,7 @@ export class Daemon {
    */
   async meshctl(...args: string[]): Promise<ProgramOutput> {
     const interrupt = AbortSignal.timeout(clientTimeoutMs)
-    const options = { haste: 1, env: { ...process.env, ...this.#clientEnv }, interrupt }
+    const options = { speedup: 1, env: { ...process.env, ...this.#clientEnv }, interrupt }
     const { code, out, err } = await meshctl(this.socketPath, args, options)
     return { code, stdout: out, stderr: err }
   }
