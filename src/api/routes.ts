@@ -37,7 +37,7 @@ type Handler = (
 ) => Promise<void> | void
 
 /** An endpoint that meshd implements itself. */
-export interface Route {
+export interface ApiRoute {
   readonly method: string
   /** Has at most one parameter: `{}` matches one path segment, and `{*}` one or more. */
   readonly path: string
@@ -51,7 +51,7 @@ export interface Route {
 const unimplementedKinds = ['networks', 'secrets', 'configs'] as const
 
 /** The routing table. Paths have no version prefix. Those under `/mesh` are meshd's extensions. */
-export const routes: readonly Route[] = [
+export const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/_ping', handle: handlePing },
   { method: 'GET', path: '/version', handle: getVersion },
   { method: 'GET', path: '/info', handle: getInfo },
@@ -93,7 +93,7 @@ export const routes: readonly Route[] = [
   { method: 'POST', path: '/swarm/unlock', handle: rejectUnlock },
   { method: 'GET', path: '/events', handle: streamEvents },
   { method: 'GET', path: '/distribution/{*}/json', handle: inspectDistribution },
-  ...unimplementedKinds.flatMap((kind): Route[] => [
+  ...unimplementedKinds.flatMap((kind): ApiRoute[] => [
     { method: 'GET', path: `/${kind}`, handle: listNone },
     { method: 'GET', path: `/${kind}/{}`, handle: findNone(kind) },
     { method: 'POST', path: `/${kind}/create`, handle: rejectUnimplemented(`${kind} create`) },

@@ -105,7 +105,7 @@ const maxLabelTextLength = 300
 
 /**
  * A port with a malformed label stays closed: without its `listen` label, for example, it would open
- * on addresses that it must not answer on. So does a port that the node needs for the cluster.
+ * on addresses that it must not listen on. So does a port that the node needs for the cluster.
  */
 function listenerError(
   service: ServiceView,

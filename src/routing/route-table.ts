@@ -40,7 +40,7 @@ export interface ClosedTargets {
   readonly isFallback: boolean
 }
 
-/** The options that apply once a route is chosen. */
+/** The options that apply once a route is chosen. `answerTimeoutMs` is `response-timeout`. */
 export type RouteOptions = Pick<
   IngressOptions,
   'balance' | 'prefer' | 'answerTimeoutMs' | 'maxBodyBytes'

@@ -47,7 +47,7 @@ interface ProxyResult {
 type Head = RequestParser | ResponseParser
 
 /** Parses and re-encodes the input with the proxy's codec, in pieces as a network delivers them. */
-function parseWithProxy(head: Head, pieces: readonly Uint8Array[]): ProxyResult {
+function parseWithProxy(head: Head, chunks: readonly Uint8Array[]): ProxyResult {
   const headBuffer = new HeadBuffer()
   const data = new BodyReader()
   const framed = new BodyReader()
@@ -60,7 +60,7 @@ function parseWithProxy(head: Head, pieces: readonly Uint8Array[]): ProxyResult 
     else head.begin(maxHeadBytes, false)
   }
   next()
-  for (const bytes of pieces) {
+  for (const bytes of chunks) {
     let at = 0
     while (at < bytes.length) {
       if (messages.at(-1)?.isLast === true && messages.at(-1)?.isComplete === true) {

@@ -63,6 +63,7 @@ export class ConnectionPool implements IdleStreamHandler {
 
   /** Closes connections that have been idle too long, and resets those that did not close in time. */
   sweep(nowMs: number): void {
+    if (this.isEmpty) return
     for (let oldest = this.#idle[0]; oldest !== undefined; oldest = this.#idle[0]) {
       if (nowMs - oldest.idleSinceMs < maxIdleMs(oldest)) break
       this.#idle.shift()

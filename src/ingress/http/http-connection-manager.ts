@@ -11,7 +11,7 @@ import { HttpContext, type HttpDeps } from './http-context.ts'
 const sweepIntervalMs = 100
 
 /** An accepted connection of an HTTP listener. */
-export interface HttpClient {
+export interface AcceptedHttpConnection {
   readonly stream: ClientStream
   readonly listener: Listener
   readonly trustedProxies: TrustedAddresses
@@ -35,7 +35,7 @@ export class HttpConnectionManager {
   }
 
   /** Serves requests on a connection, and calls `onClosed` once when it has ended. */
-  serve({ stream, listener, trustedProxies }: HttpClient, onClosed: () => void): void {
+  serve({ stream, listener, trustedProxies }: AcceptedHttpConnection, onClosed: () => void): void {
     const client = { stream, listener, peer: describePeer(stream, trustedProxies) }
     const connection = new DownstreamConnection(client, this.context, () => {
       this.#connections.delete(connection)

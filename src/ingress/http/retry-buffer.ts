@@ -1,6 +1,6 @@
 import { clearList, type BodyData } from './message.ts'
 
-/** A request with a larger body is not retried once the task has received more than this. */
+/** A request is no longer retried once more of its body than this has been sent. */
 const maxBodyBytes = 64 * 1024
 
 /** Keeps a copy of a request body, so that the request can be sent to another task. */

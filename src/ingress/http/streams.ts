@@ -109,7 +109,7 @@ export interface IdleStreamHandler {
   onIdleClosed(stream: UpstreamStream): void
 }
 
-/** The HTTP version that is spoken to tasks. */
+/** Implements one HTTP version for connections to tasks. */
 export interface UpstreamCodec {
   /** Encodes the head with the forwarding headers. The result is independent of `head`'s buffer. */
   encodeHead(head: RequestHead, forwarding: ForwardingInfo): EncodedHead

@@ -70,7 +70,7 @@ export class BindManager {
 
   /** Names of the ports that are invalid, or that cannot be bound on at least one address. */
   get conflicts(): readonly string[] {
-    const failed = [...this.#failed.values()].filter(({ code }) => !isShortage(code))
+    const failed = [...this.#failed.values()].filter(({ code }) => !isExhaustionCode(code))
     const ports: PortKey[] = [...failed, ...this.#invalid.values()]
     return [...new Set(ports.sort((left, right) => left.port - right.port).map(formatPort))]
   }
@@ -189,7 +189,7 @@ export class BindManager {
     this.#options.onChanged({ closed: [], opened: [address] })
     const code = this.#failed.get(key)?.code
     this.#failed.delete(key)
-    if (code === undefined || isShortage(code)) return
+    if (code === undefined || isExhaustionCode(code)) return
     this.#options.log.info(this.#logFields(address), 'port is free again')
     this.#hasConflictsChanged = true
   }
@@ -204,10 +204,10 @@ export class BindManager {
     const before = this.#failed.get(key)?.code
     if (before === code) return
     this.#failed.set(key, { ...address, code })
-    const wasConflict = before !== undefined && !isShortage(before)
-    if (wasConflict || !isShortage(code)) this.#hasConflictsChanged = true
+    const wasConflict = before !== undefined && !isExhaustionCode(before)
+    if (wasConflict || !isExhaustionCode(code)) this.#hasConflictsChanged = true
     // Resource exhaustion affects all ports at once, so it is logged once.
-    if (isShortage(code) && !this.#logThrottle.shouldLog(code)) return
+    if (isExhaustionCode(code) && !this.#logThrottle.shouldLog(code)) return
     const { reason, remedy } = explainBindError(code, address)
     const fields = { ...this.#logFields(address), code, reason, try: remedy }
     this.#options.log.warn(fields, 'cannot listen on port; retrying')
@@ -231,7 +231,8 @@ export class BindManager {
  * Resource exhaustion is temporary and is no conflict. For bind(2), `EADDRNOTAVAIL` is not
  * exhaustion.
  */
-const isShortage = (code: string): boolean => code !== 'EADDRNOTAVAIL' && code in exhaustionByErrno
+const isExhaustionCode = (code: string): boolean =>
+  code !== 'EADDRNOTAVAIL' && code in exhaustionByErrno
 
 /** Deletes the matching entries and returns their addresses. */
 function deleteWhere<P extends BindAddress>(

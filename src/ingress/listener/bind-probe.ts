@@ -8,10 +8,10 @@ export function createBindProbe(io: {
   readonly loop: Loop
   readonly datagrams: DatagramLoop
 }): BindProbe {
-  return (address, { onFree, onFailed: onTaken }) => {
+  return (address, { onFree, onFailed }) => {
     const result: BindProbeResult = {
       onFree: () => io.loop.defer(onFree),
-      onFailed: (code) => io.loop.defer(() => onTaken(code)),
+      onFailed: (code) => io.loop.defer(() => onFailed(code)),
     }
     if (address.protocol === 'tcp') return probeTcp(io.loop, address, result)
     return probeUdp(io.datagrams, address, result)
@@ -21,26 +21,26 @@ export function createBindProbe(io: {
 function probeTcp(
   loop: Loop,
   address: BindAddress,
-  { onFree, onFailed: onTaken }: BindProbeResult,
+  { onFree, onFailed }: BindProbeResult,
 ): () => void {
-  const listening = loop.listen(
+  const id = loop.listen(
     { ...address, reusePort: false },
     {
       onListening: () => {
-        loop.unlisten(listening)
+        loop.unlisten(id)
         onFree()
       },
-      onListenFailed: onTaken,
+      onListenFailed: onFailed,
       onAccept: () => null,
     },
   )
-  return () => loop.unlisten(listening)
+  return () => loop.unlisten(id)
 }
 
 function probeUdp(
   datagrams: DatagramLoop,
   address: BindAddress,
-  { onFree, onFailed: onTaken }: BindProbeResult,
+  { onFree, onFailed }: BindProbeResult,
 ) {
   const socket = datagrams.bind(
     { ...address, reusePort: false },
@@ -50,7 +50,7 @@ function probeUdp(
         onFree()
       },
       onDatagram: () => {},
-      onFailed: onTaken,
+      onFailed,
     },
   )
   return () => socket.close()

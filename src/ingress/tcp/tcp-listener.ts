@@ -106,7 +106,7 @@ export class TcpListener implements PortListener {
   /** Counts a client. Returns null if it exceeds a connection limit. */
   #admit(source: string, { options, key: listenerKey }: Listener): ClientKey | null {
     const key = { protocol: 'tcp', port: this.#port, source } as const
-    // A trusted proxy stands for many clients, so the limit per source does not apply to it.
+    // A trusted proxy carries many clients, so the limit per source does not apply to it.
     const isProxy = this.#trustedProxies.has(source)
     const limits = {
       maxConnections: options.maxConnections,

@@ -5,6 +5,7 @@ import type { DialFailure } from '../../io/byte-stream.ts'
  * the datagram counterpart of `ByteStream`, without flow control.
  */
 export interface DatagramStream {
+  /** Must be called before the first event. */
   setHandler(handler: FlowHandler): void
   /** Returns false if the queue is full and the datagram was dropped. */
   send(bytes: Uint8Array): boolean
@@ -14,6 +15,7 @@ export interface DatagramStream {
 
 /** Receives the events of a `DatagramStream`. */
 export interface FlowHandler {
+  /** The handler owns `bytes`. */
   onDatagram(bytes: Uint8Array): void
   /** The last event: the task or the tunnel to it is gone. */
   onClosed(): void

@@ -68,7 +68,7 @@ const named = (name: string): Promise<string> =>
 /** Returns the client's next data, and advances the clock until it arrives. */
 async function nextData(client: Socket): Promise<string> {
   let text = ''
-  client.once('data', (piece: Buffer) => (text = piece.toString()))
+  client.once('data', (chunk: Buffer) => (text = chunk.toString()))
   await eventually(() => {
     clock.advance(100)
     assert.notEqual(text, '')

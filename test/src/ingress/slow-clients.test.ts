@@ -51,7 +51,7 @@ test('unread downloads do not delay other clients, and arrive complete later', a
   for (let at = 0; at < 20; at++) assert.equal(await roundTrip(client(), `q${at}`), `q${at}`)
   const lengths = stuck.map(async (socket) => {
     let length = 0
-    for await (const piece of socket) length += (piece as Buffer).length
+    for await (const chunk of socket) length += (chunk as Buffer).length
     return length
   })
   assert.deepEqual(new Set(await Promise.all(lengths)), new Set([floodBytes]))

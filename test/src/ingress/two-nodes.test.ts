@@ -297,7 +297,7 @@ test('rejects a node that responds at the address of another peer', async () => 
 async function assertClosedSilently(options: ConnectionOptions): Promise<void> {
   const socket = connectTls(options)
   let bytes = 0
-  socket.on('data', (piece: Buffer) => (bytes += piece.length))
+  socket.on('data', (chunk: Buffer) => (bytes += chunk.length))
   socket.on('error', () => {})
   await new Promise((resolve) => void socket.once('close', resolve))
   assert.equal(bytes, 0)

@@ -24,9 +24,9 @@ export class MessageWriter {
   /**
    * Queues a head. It is copied by the next `sendData` or `flush`, and must stay valid until then.
    */
-  queueHead(queueHead: ByteBuffer): void {
+  queueHead(head: ByteBuffer): void {
     this.flush()
-    this.#head = queueHead
+    this.#head = head
   }
 
   /** Sends the queued head, if there is one. */
@@ -40,20 +40,20 @@ export class MessageWriter {
   }
 
   /** Sends `bytes` without copying them, so they must not change afterwards. */
-  sendBytes(sendBytes: Uint8Array): boolean {
+  sendBytes(bytes: Uint8Array): boolean {
     this.flush()
-    return this.#send(sendBytes)
+    return this.#send(bytes)
   }
 
   /** Sends the selected ranges of a slab, and takes ownership of the slab. */
-  sendData(slab: Slab, { ranges: passing, trailer: tail }: BodyData): boolean {
-    if (passing.length === 0 && tail === null) {
+  sendData(slab: Slab, { ranges, trailer }: BodyData): boolean {
+    if (ranges.length === 0 && trailer === null) {
       this.#loop.release(slab)
       return this.flush()
     }
-    if (passing.length !== 2 || tail !== null) return this.#sendCoalesced(slab, passing, tail)
-    const from = passing[0] ?? 0
-    const to = passing[1] ?? 0
+    if (ranges.length !== 2 || trailer !== null) return this.#sendCoalesced(slab, ranges, trailer)
+    const from = ranges[0] ?? 0
+    const to = ranges[1] ?? 0
     const head = this.#head
     if (head === null) return this.#stream.send(slab, from, to - from)
     if (head.length <= from) {
@@ -62,19 +62,19 @@ export class MessageWriter {
       copyFilled(head, this.#loop.bytesOf(slab), from - head.length)
       return this.#stream.send(slab, from - head.length, to - from + head.length)
     }
-    if (to - from <= maxCoalescedBytes) return this.#sendCoalesced(slab, passing, tail)
+    if (to - from <= maxCoalescedBytes) return this.#sendCoalesced(slab, ranges, trailer)
     this.flush()
     return this.#stream.send(slab, from, to - from)
   }
 
-  #sendCoalesced(slab: Slab, passing: readonly number[], tail: Uint8Array | null): boolean {
-    const memory = this.#loop.bytesOf(slab)
+  #sendCoalesced(slab: Slab, ranges: readonly number[], trailer: Uint8Array | null): boolean {
+    const bytes = this.#loop.bytesOf(slab)
     const head = this.#head
     const parts = head === null ? [] : [head.bytes.subarray(0, head.length)]
-    for (let at = 0; at < passing.length; at += 2) {
-      parts.push(memory.subarray(passing[at] ?? 0, passing[at + 1] ?? 0))
+    for (let at = 0; at < ranges.length; at += 2) {
+      parts.push(bytes.subarray(ranges[at] ?? 0, ranges[at + 1] ?? 0))
     }
-    if (tail !== null) parts.push(tail)
+    if (trailer !== null) parts.push(trailer)
     this.#head = null
     const joined = parts.length === 1 ? Uint8Array.from(parts[0] ?? []) : Buffer.concat(parts)
     this.#loop.release(slab)

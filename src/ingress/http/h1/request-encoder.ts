@@ -1,4 +1,4 @@
-// Encodes request heads for a task that speaks HTTP/1.1, and keeps them for retries.
+// Encodes request heads in HTTP/1.1 for a task, and keeps them for retries.
 import { copyFilled, copyOf, type ByteBuffer } from '../../../io/byte-buffer.ts'
 import { ObjectPool } from '../../../io/object-pool.ts'
 import { ascii, slash, space } from '../char-classes.ts'

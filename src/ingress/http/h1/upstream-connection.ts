@@ -16,7 +16,7 @@ import { MessageWriter } from './message-writer.ts'
 import { encodeRequest, saveHead } from './request-encoder.ts'
 import { ResponseParser } from './response-parser.ts'
 
-/** Speaks HTTP/1.1 to tasks. */
+/** The codec for HTTP/1.1 connections to tasks. */
 export const h1UpstreamCodec: UpstreamCodec = {
   encodeHead: (head, forwarding) => saveHead(encodeRequest(head, forwarding), head),
   createStream: (connection, loop, idleHandler) =>

@@ -41,9 +41,9 @@ async function writeRandomMessage(
   random: Random,
 ): Promise<void> {
   const bytes = random.below(3) === 0 ? mutate(corpus, random) : pick(corpus, random)
-  for (const piece of chunked(bytes, random)) {
+  for (const chunk of chunked(bytes, random)) {
     if (socket.destroyed) return
-    socket.write(piece)
+    socket.write(chunk)
     if (random.below(4) === 0) await new Promise((resolve) => setTimeout(resolve, random.below(5)))
   }
 }

@@ -58,9 +58,9 @@ async function fetchWith(
   const req = request({ host, port: proxy.port, agent, method, path })
   req.end(body)
   const [res] = await once(req, 'response')
-  const pieces: Buffer[] = []
-  for await (const piece of res) pieces.push(piece as Buffer)
-  return { status: res.statusCode, body: Buffer.concat(pieces) }
+  const chunks: Buffer[] = []
+  for await (const chunk of res) chunks.push(chunk as Buffer)
+  return { status: res.statusCode, body: Buffer.concat(chunks) }
 }
 
 const digest = (bytes: Buffer): string => createHash('sha256').update(bytes).digest('hex')
@@ -291,8 +291,8 @@ test('forwards server-sent events without buffering', async () => {
   assert.match(head.toString(), /^HTTP\/1\.1 200 OK\r\nContent-Type: text\/event-stream\r\n/)
   for (const event of ['a', 'b', 'c']) {
     stream?.write(`1\r\n${event}\r\n`)
-    const [piece] = (await once(socket, 'data')) as [Buffer]
-    assert.equal(piece.toString(), `1\r\n${event}\r\n`)
+    const [chunk] = (await once(socket, 'data')) as [Buffer]
+    assert.equal(chunk.toString(), `1\r\n${event}\r\n`)
   }
 })
 
@@ -327,10 +327,10 @@ test('applies back-pressure to the task of a client that does not read, and to n
   const endless = 2 ** 30
   let sent = 0
   const flood = (socket: Socket): void => {
-    const piece = Buffer.alloc(64 * 1024)
+    const chunk = Buffer.alloc(64 * 1024)
     while (sent < endless) {
-      sent += piece.length
-      if (!socket.write(piece)) return void socket.once('drain', () => flood(socket))
+      sent += chunk.length
+      if (!socket.write(chunk)) return void socket.once('drain', () => flood(socket))
     }
   }
   await RawTask.serve(proxy, (socket, received) => {

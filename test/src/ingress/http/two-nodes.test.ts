@@ -66,9 +66,9 @@ async function fetchBody(path: string, body?: Buffer): Promise<Buffer> {
   req.end(body)
   const [res] = await once(req, 'response')
   assert.equal(res.statusCode, 200)
-  const pieces: Buffer[] = []
-  for await (const piece of res) pieces.push(piece as Buffer)
-  return Buffer.concat(pieces)
+  const chunks: Buffer[] = []
+  for await (const chunk of res) chunks.push(chunk as Buffer)
+  return Buffer.concat(chunks)
 }
 
 const digest = (bytes: Buffer): string => createHash('sha256').update(bytes).digest('hex')

@@ -148,11 +148,11 @@ test('applies back-pressure to the client of a task that does not read', async (
   const stopped = await tasks.serve((socket) => socket.pause())
   await routeTo({ a: stopped })
   const client = tasks.client(host, port)
-  const piece = Buffer.alloc(256 * 1024)
+  const chunk = Buffer.alloc(256 * 1024)
   let sent = 0
   for (let at = 0; at < 400 && client.writableLength === 0; at++) {
-    client.write(piece)
-    sent += piece.length
+    client.write(chunk)
+    sent += chunk.length
     await new Promise((resolve) => setTimeout(resolve, 2))
   }
   assert.ok(client.writableLength > 0, `${sent} bytes were accepted`)
