@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import type { Node } from '../model/docker.ts'
+import { getBody } from '../model/catalog-object.ts'
 import { forwardToEngine, isClusterPath, isEnginePath, rootOf } from './engine/local-engine.ts'
 import { matchRoute } from './routes.ts'
 import { ApiContext } from './server/api-context.ts'
@@ -136,7 +136,7 @@ function authorize(context: ApiContext, caller: Caller, path: string): void {
     if (path === '/metrics') return
     throw new ApiError({ status: 404, code: 'api/not-found', what: 'only /metrics is served here' })
   }
-  const node = context.localView().catalog.get('node', caller.node)?.body as Node | undefined
+  const node = getBody(context.localView().catalog, 'node', caller.node)
   if (node?.Spec.Role === 'manager') return
   throw new ApiError({
     status: 403,

@@ -21,6 +21,7 @@ export interface LeaderDeps {
   readonly random: Random
   readonly log: Log
 }
+
 /** The minimum time between two writes. Events within it are batched into the next pass. */
 const passPeriodMs = 100
 const maxBackoffMs = 2_000
@@ -34,24 +35,24 @@ type Outcome = 'done' | 'refused' | 'stale'
 
 /** The reconciliation loop for one Raft term in which this node is the leader. */
 export class LeaderLoop {
-  readonly #view: LeaderView
+  readonly #leaderView: LeaderView
   readonly #deps: LeaderDeps
   #state: LeaderState = initialLeaderState
   #explanations: ReadonlyMap<string, Explanation> = new Map()
   /** The view must include the last write before the next pass, or that pass would repeat it. */
   #writtenIndex = 0
   #hasChanges = true
-  #wakeAtMs: number | null = null
+  #requeueAtMs: number | null = null
   #resume: (() => void) | null = null
   #isStopped = false
 
   constructor(view: LeaderView, deps: LeaderDeps) {
-    this.#view = view
+    this.#leaderView = view
     this.#deps = deps
   }
 
   get term(): number {
-    return this.#view.term
+    return this.#leaderView.term
   }
 
   get explanations(): ReadonlyMap<string, Explanation> {
@@ -79,6 +80,7 @@ export class LeaderLoop {
       const outcome: Outcome = isCurrent ? await this.#pass() : 'stale'
       isCurrent &&= outcome !== 'stale'
       failures = outcome === 'done' ? 0 : failures + 1
+      // Without a failure, this is `passPeriodMs`.
       await sleep(this.#deps.clock, backoffMs(failures - 1, passPeriodMs, maxBackoffMs))
       if (outcome === 'done') await this.#waitForChange()
     }
@@ -104,7 +106,9 @@ export class LeaderLoop {
     this.#record(pass)
     if (pass.changes.length === 0) return 'done'
     try {
-      const result = await mesh.propose(withFencing(pass.changes, current.catalog, this.#view))
+      const result = await mesh.propose(
+        withFencing(pass.changes, current.catalog, this.#leaderView),
+      )
       if (result.kind === 'refused') {
         // A concurrent write won. The next pass starts from its result.
         log.debug({ refusal: result.refusal.code }, 'reconciliation conflicted with another write')
@@ -126,7 +130,7 @@ export class LeaderLoop {
     }
     this.#state = pass.state
     this.#explanations = pass.explanations
-    this.#wakeAtMs = pass.wakeAtMs
+    this.#requeueAtMs = pass.requeueAtMs
   }
 
   #logFault(error: unknown, message: string): void {
@@ -145,8 +149,8 @@ export class LeaderLoop {
         cancel?.()
         resolve()
       }
-      if (this.#wakeAtMs === null) return
-      const sleepMs = Math.min(maxSleepMs, Math.max(0, this.#wakeAtMs - clock.nowMs()))
+      if (this.#requeueAtMs === null) return
+      const sleepMs = Math.min(maxSleepMs, Math.max(0, this.#requeueAtMs - clock.nowMs()))
       cancel = clock.after(sleepMs, () => this.#resume?.())
     })
   }

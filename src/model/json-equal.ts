@@ -1,3 +1,4 @@
+// Structural comparison of catalog bodies, used to skip writes that would change nothing.
 import type { Json, JsonObject } from '../../mesh/base/json.ts'
 
 /** Deep equality of JSON values. Unlike `util.isDeepStrictEqual`, `undefined` equals absent. */

@@ -47,7 +47,7 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   }
   const claims = serviceClaims(body)
   const taken = claims.find((claim) => (catalog.holder(claim)?.id ?? id) !== id)
-  if (taken !== undefined) return refused(`${taken} was taken by another service meanwhile`)
+  if (taken !== undefined) return refused(`${taken} now belongs to another service`)
   return { kind: 'rolled-back', body, claims }
 }
 

@@ -146,7 +146,7 @@ export function serviceClaims(service: Service): string[] {
 
 /** @returns An error message, or null if `name` is a valid service name. */
 export function validateServiceName(name: string): string | null {
-  if (name === '') return 'a name is needed'
+  if (name === '') return 'a name is required'
   if (name.length > maxNameLength) return `name must be ${maxNameLength} characters or fewer`
   if (namePattern.test(name)) return null
   return `name ${JSON.stringify(name)} must be letters and digits, with - and _ between them`

@@ -1,4 +1,4 @@
-// The output of a reconciliation pass: its edits, its fencing write, and the time of the next pass.
+// The output of a reconciliation pass: its edits, the time of the next pass, and its fencing write.
 import { assert } from '../../mesh/base/assert.ts'
 import { generateId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
@@ -52,6 +52,7 @@ export class ChangeSet {
   readonly #byService = new Map<string, Set<string>>()
   /** The objects that were edited, in order of their first edit. */
   readonly #touched = new Map<string, 'node' | 'service' | 'task'>()
+  #requeueAtMs: number | null = null
 
   constructor({ catalog, observed }: ClusterView, { nowMs, random }: ChangeSetOptions) {
     this.#observed = observed
@@ -110,6 +111,15 @@ export class ChangeSet {
     return this.#touched.size >= maxChangesPerPass
   }
 
+  /** The earliest time passed to `requeueAt`, or null if no timer is pending. */
+  get requeueAtMs(): number | null {
+    return this.#requeueAtMs
+  }
+
+  /** Requests another pass no later than `atMs`, when a delay or a timeout ends. */
+  requeueAt(atMs: number): void {
+    this.#requeueAtMs = Math.min(this.#requeueAtMs ?? atMs, atMs)
+  }
   createTask(body: Task): TaskView {
     const id = generateId(this.random)
     const created = taskView(this.#newObject('task', id, body))
@@ -240,20 +250,4 @@ export function withFencing(
       ? { kind: 'create', object }
       : { kind: 'update', object, ifVersion: current.version }
   return [fence, ...changes]
-}
-
-/**
- * Collects the times at which something becomes due, and keeps the earliest. The next pass runs
- * then.
- */
-export class NextDeadline {
-  #atMs: number | null = null
-
-  get atMs(): number | null {
-    return this.#atMs
-  }
-
-  add(atMs: number): void {
-    this.#atMs = this.#atMs === null ? atMs : Math.min(this.#atMs, atMs)
-  }
 }

@@ -1,11 +1,11 @@
-// Questions that the API answers by running the scheduler on a change set that is then discarded.
+// Dry runs for the API: they run the scheduler on a change set that is then discarded.
 import { SeededRandom } from '../../mesh/base/random.ts'
 import type { ClusterView } from '../model/observed.ts'
 import type { ServiceView } from '../model/service.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import type { TaskRequirements } from '../scheduler/filters.ts'
 import { Scheduler } from '../scheduler/scheduler.ts'
-import { ChangeSet, NextDeadline } from './change-set.ts'
+import { ChangeSet } from './change-set.ts'
 import { reconcileGlobal } from './global.ts'
 import { isTaskDirty } from './task-dirty.ts'
 
@@ -24,7 +24,7 @@ export function startFirstWarning(view: ClusterView, service: ServiceView): stri
     return `start-first falls back to stop-first${where}: two tasks on one node cannot share host-mode port ${name}. Publish it in ingress mode to update without a gap`
   }
   if (!lacksCapacity(view, service)) return null
-  return 'start-first falls back to stop-first: the reservations leave no room for a new task beside the old one. Lower them or add a node to update without a gap'
+  return 'start-first falls back to stop-first: the reservations leave no capacity for a new task beside the old one. Lower them or add a node to update without a gap'
 }
 
 function lacksCapacity(view: ClusterView, service: ServiceView): boolean {
@@ -46,16 +46,14 @@ const scratchChangeSet = (view: ClusterView): ChangeSet =>
 
 /**
  * Explains why a service has fewer assigned tasks than it should. It works on any manager, from
- * that
- * manager's view.
+ * that manager's view.
  *
  * @returns Null if no task is missing, or if the leader is about to assign the missing ones.
  */
 export function explainPending(view: ClusterView, service: ServiceView): Explanation | null {
   const changeSet = scratchChangeSet(view)
   const scheduler = new Scheduler(changeSet, view.observed)
-  if (service.mode.kind === 'global')
-    return reconcileGlobal(changeSet, service, { scheduler, nextDeadline: new NextDeadline() })
+  if (service.mode.kind === 'global') return reconcileGlobal(changeSet, service, scheduler)
   const runnable = changeSet.tasksOf(service.id).filter((task) => task.isRunnable)
   const waiting = runnable.find((task) => task.node === null)
   const slots = new Set(runnable.map((task) => task.slot))

@@ -5,7 +5,7 @@ import type { TaskView } from '../model/task.ts'
 import { explain, type Explanation, type NodeRejection } from '../scheduler/explain.ts'
 import type { TaskRequirements } from '../scheduler/filters.ts'
 import { checkStaticFilters, type Scheduler } from '../scheduler/scheduler.ts'
-import type { ChangeSet, NextDeadline } from './change-set.ts'
+import type { ChangeSet } from './change-set.ts'
 import { buildSlot, reconcileSlot, type CreateTask, type Slot } from './slot.ts'
 import { satisfiesAll } from './task-dirty.ts'
 import { createTask, stopTask } from './task-lifecycle.ts'
@@ -23,35 +23,33 @@ import { advanceUpdate } from './update.ts'
 export function reconcileGlobal(
   changeSet: ChangeSet,
   service: ServiceView,
-  context: { readonly scheduler: Scheduler; readonly nextDeadline: NextDeadline },
+  scheduler: Scheduler,
 ): Explanation | null {
-  const { scheduler, nextDeadline } = context
   const slots = slotsOf(changeSet, service, scheduler)
-  const after = advanceUpdate(changeSet, service, { slots: slots.map(progressOf), nextDeadline })
-  if (after.specVersion !== service.specVersion) return reconcileGlobal(changeSet, after, context)
-  const selected = selectSlotsToReplace(after, slots, { nowMs: changeSet.nowMs, nextDeadline })
+  const after = advanceUpdate(
+    changeSet,
+    service,
+    slots.map(({ progress }) => progress),
+  )
+  // A rollback changed the spec, so the eligible nodes and dirty tasks must be determined again.
+  if (after.specVersion !== service.specVersion) return reconcileGlobal(changeSet, after, scheduler)
+  const { mayReplace } = selectSlotsToReplace(changeSet, after, slots)
   const missing: NodeRejection[] = []
   for (const { slot, node } of slots) {
     const [old] = slot.dirty
     const rejection = scheduler.checkNode(node, { ...requirementsOf(after), replaces: old })
-    const create: CreateTask = (order) => {
+    const create: CreateTask = (options) => {
       if (rejection !== null) missing.push(rejection)
       if (rejection !== null || changeSet.isFull) return null
       // Start-first falls back to stop-first if the node has no capacity for both tasks.
       const fitsBeside =
         old === undefined || scheduler.checkNode(node, requirementsOf(after)) === null
-      const startsAfter = fitsBeside ? order.startsAfter : old
-      return scheduler.assign(
-        createTask(changeSet, after, { ...order, slot: 0, startsAfter }),
-        node,
-      )
+      const startsAfter = fitsBeside ? options.startsAfter : old
+      const task = createTask(changeSet, after, { ...options, slot: 0, startsAfter })
+      return scheduler.assign(task, node)
     }
     if (slot.isBlocked === true && rejection !== null) missing.push(rejection)
-    reconcileSlot(changeSet, after, slot, {
-      mayReplace: selected.mayReplace.has(slot),
-      create,
-      nextDeadline,
-    })
+    reconcileSlot(changeSet, after, slot, { mayReplace: mayReplace.has(slot), create })
   }
   return missing.length > 0 ? explain(missing) : explainNoEligibleNode(changeSet.nodes(), after)
 }
@@ -60,18 +58,18 @@ interface NodeSlot extends SlotInProgress {
   readonly node: NodeId
 }
 
-const progressOf = ({ progress }: NodeSlot): NodeSlot['progress'] => progress
-
 /**
  * Returns one slot for each node that should have a task, and stops the tasks of excluded nodes.
  */
 function slotsOf(changeSet: ChangeSet, service: ServiceView, scheduler: Scheduler): NodeSlot[] {
-  const onNode = groupByNode(changeSet.tasksOf(service.id))
+  const tasksByNode = Map.groupBy(
+    changeSet.tasksOf(service.id).filter((task) => task.desired !== 'remove'),
+    (task) => task.node,
+  )
   return changeSet.nodes().flatMap((node) => {
-    const tasks = onNode.get(node.id) ?? []
+    const tasks = tasksByNode.get(node.id) ?? []
     if (mustBeEmpty(node, service)) {
-      for (const task of tasks.filter((one) => one.isRunnable))
-        stopTask(changeSet, task, causeOf(node))
+      for (const task of tasks) if (task.isRunnable) stopTask(changeSet, task, causeOf(node))
       return []
     }
     const slot = slotOnNode(changeSet, service, { node, tasks, scheduler })
@@ -127,12 +125,3 @@ const requirementsOf = (service: ServiceView): TaskRequirements => ({
   spec: service.template,
   slot: 0,
 })
-
-function groupByNode(tasks: readonly TaskView[]): Map<NodeId, TaskView[]> {
-  const groups = new Map<NodeId, TaskView[]>()
-  for (const task of tasks) {
-    if (task.node === null || task.desired === 'remove') continue
-    groups.set(task.node, [...(groups.get(task.node) ?? []), task])
-  }
-  return groups
-}

@@ -2,7 +2,7 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { NodeView } from '../model/node.ts'
 import { isPresent, presenceOf, type Observed } from '../model/observed.ts'
-import type { ChangeSet, NextDeadline } from './change-set.ts'
+import type { ChangeSet } from './change-set.ts'
 import { unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
 
 /** The wait after SWIM declares a node dead. By then, two more probes have failed. */
@@ -29,15 +29,7 @@ export interface LostNodes {
 export function findLostNodes(
   changeSet: ChangeSet,
   observed: Observed,
-  {
-    state,
-    faults,
-    nextDeadline,
-  }: {
-    readonly state: LeaderState
-    readonly faults: NodeFaults
-    readonly nextDeadline: NextDeadline
-  },
+  { state, faults }: { readonly state: LeaderState; readonly faults: NodeFaults },
 ): LostNodes {
   const { nowMs } = changeSet
   const nodes = changeSet.nodes()
@@ -61,7 +53,7 @@ export function findLostNodes(
     const dueAtMs =
       sinceMs + (absent.has(node) ? absenceTimeoutMs(observed, node) : unhealthyTimeoutMs)
     if (nowMs < dueAtMs) {
-      nextDeadline.add(dueAtMs)
+      changeSet.requeueAt(dueAtMs)
     } else if (!busy.has(node)) {
       lost.add(node)
     } else if (recent.length < budget) {
@@ -69,7 +61,7 @@ export function findLostNodes(
       evicted.add(node)
       recent.push(nowMs)
     } else {
-      nextDeadline.add((recent[0] ?? nowMs) + budgetPeriodMs)
+      changeSet.requeueAt((recent[0] ?? nowMs) + budgetPeriodMs)
     }
   }
   const since = { absentSinceMs: absent, unhealthySinceMs: unhealthy }

@@ -27,8 +27,7 @@ export function updateNodes(
     const presence = presenceOf(observed, node.id)
     const unseenMs = changeSet.nowMs - (state.absentSinceMs.get(node.id) ?? changeSet.nowMs)
     const unhealthyMs = changeSet.nowMs - (state.unhealthySinceMs.get(node.id) ?? changeSet.nowMs)
-    // A node that is Down stays Down until it recovers, even though a new leader restarts the
-    // timers.
+    // A node stays Down until it recovers, even though a new leader restarts the timers.
     const isOverdue = unhealthyMs >= unhealthyTimeoutMs || node.state === 'down'
     const record = observed.nodes.get(node.id)
     const isFollowing = observed.contacts.get(node.id)?.isFollowing !== false
@@ -43,7 +42,7 @@ export function updateNodes(
         unseenMs,
         record,
         isFollowing,
-        lastingFault: isOverdue ? faults.get(node.id) : undefined,
+        persistentFault: isOverdue ? faults.get(node.id) : undefined,
         address: parseHostPort(mesh.ControlAddress)?.host ?? '',
       }),
       ...(node.role === 'manager' && { ManagerStatus: { Addr: mesh.ControlAddress } }),
@@ -61,7 +60,7 @@ function descriptionOf(
   { engineReady, description }: NodeRecord,
 ): NodeDescription {
   if (engineReady) return description
-  const { Platform: _, Resources: _unread, Engine: _unknown, ...reported } = description
+  const { Platform: _platform, Resources: _resources, Engine: _engine, ...reported } = description
   return { ...body.Description, ...reported }
 }
 
@@ -74,16 +73,16 @@ interface NodeObservation {
   readonly record: NodeRecord | undefined
   readonly isFollowing: boolean
   /** Why the node is Down although it is alive. */
-  readonly lastingFault: string | undefined
+  readonly persistentFault: string | undefined
   readonly address: string
 }
 
 function statusOf(node: NodeView, observation: NodeObservation): Node['Status'] {
-  const { presence, unseenMs, record, isFollowing, lastingFault, address: Addr } = observation
+  const { presence, unseenMs, record, isFollowing, persistentFault, address: Addr } = observation
   switch (presence) {
     case 'alive':
     case 'suspect':
-      if (lastingFault !== undefined) return { State: 'down', Message: lastingFault, Addr }
+      if (persistentFault !== undefined) return { State: 'down', Message: persistentFault, Addr }
       if (!isFollowing) return { State: 'ready', Message: disconnectedMessage, Addr }
       if (record?.engineReady !== false) return { State: 'ready', Addr }
       return {

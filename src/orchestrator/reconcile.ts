@@ -8,7 +8,7 @@ import type { ServiceView } from '../model/service.ts'
 import type { TaskView } from '../model/task.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
-import { ChangeSet, NextDeadline } from './change-set.ts'
+import { ChangeSet } from './change-set.ts'
 import { enforcePlacement } from './constraint-enforcer.ts'
 import { reconcileGlobal } from './global.ts'
 import { findLostNodes, type LeaderState } from './lost-nodes.ts'
@@ -35,7 +35,7 @@ export interface ReconcileResult {
   /** One transaction. Empty if the cluster has converged. */
   readonly changes: readonly Change[]
   /** When to run the next pass even if nothing changes. Null if no timer is pending. */
-  readonly wakeAtMs: number | null
+  readonly requeueAtMs: number | null
   readonly state: LeaderState
   /** Why tasks are pending, by task id and by service id. */
   readonly explanations: ReadonlyMap<string, Explanation>
@@ -48,27 +48,22 @@ export interface ReconcileResult {
  */
 export function reconcile({ view, nowMs, random, state }: ReconcileInput): ReconcileResult {
   const changeSet = new ChangeSet(view, { nowMs, random })
-  const nextDeadline = new NextDeadline()
   adoptObservedStatus(changeSet, view.observed)
   const faults = findNodeFaults(view.observed)
-  const found = findLostNodes(changeSet, view.observed, { state, faults, nextDeadline })
+  const found = findLostNodes(changeSet, view.observed, { state, faults })
   updateNodes(changeSet, view.observed, { state: found.state, faults })
   retireTasks(changeSet, view.observed, found.lost)
   removeTasksWithoutService(changeSet)
   enforcePlacement(changeSet)
   syncIngressPorts(changeSet)
-  const explanations = reconcileServices(changeSet, view, nextDeadline)
+  const explanations = reconcileServices(changeSet, view.observed)
   // An absent node that this pass left without runnable tasks now counts as lost too.
-  const { lost, state: next } = findLostNodes(changeSet, view.observed, {
-    state: found.state,
-    faults,
-    nextDeadline,
-  })
-  startDelayedTasks(changeSet, { lost, nextDeadline })
+  const final = findLostNodes(changeSet, view.observed, { state: found.state, faults })
+  startDelayedTasks(changeSet, final.lost)
   const historyLimit = clusterOf(view.catalog)?.taskHistoryLimit ?? defaultTaskHistoryLimit
-  reapTasks(changeSet, { lost, historyLimit })
+  reapTasks(changeSet, { lost: final.lost, historyLimit })
   const changes = changeSet.changes()
-  return { changes, wakeAtMs: nextDeadline.atMs, state: next, explanations }
+  return { changes, requeueAtMs: changeSet.requeueAtMs, state: final.state, explanations }
 }
 
 /**
@@ -97,17 +92,13 @@ function removeTasksWithoutService(changeSet: ChangeSet): void {
   }
 }
 
-function reconcileServices(
-  changeSet: ChangeSet,
-  view: ClusterView,
-  nextDeadline: NextDeadline,
-): Map<string, Explanation> {
+function reconcileServices(changeSet: ChangeSet, observed: Observed): Map<string, Explanation> {
   const explanations = new Map<string, Explanation>()
   const globals: ServiceView[] = []
   for (const service of changeSet.services()) {
     switch (service.mode.kind) {
       case 'replicated':
-        reconcileReplicated(changeSet, service, nextDeadline)
+        reconcileReplicated(changeSet, service)
         break
       case 'global':
         globals.push(service)
@@ -116,14 +107,11 @@ function reconcileServices(
         unreachable(service.mode)
     }
   }
-  // The scheduler is built after the slots are reconciled, so that stopped tasks no longer add
-  // load.
-  const scheduler = new Scheduler(changeSet, view.observed)
+  // Built after the replicated slots are reconciled, so that stopped tasks no longer add load.
+  const scheduler = new Scheduler(changeSet, observed)
   for (const service of globals) {
-    const explanation = reconcileGlobal(changeSet, service, { scheduler, nextDeadline })
+    const explanation = reconcileGlobal(changeSet, service, scheduler)
     if (explanation !== null) explanations.set(service.id, explanation)
   }
-  for (const [id, explanation] of scheduleTasks(changeSet, scheduler))
-    explanations.set(id, explanation)
-  return explanations
+  return new Map([...explanations, ...scheduleTasks(changeSet, scheduler)])
 }

@@ -1,7 +1,7 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { ServiceView } from '../model/service.ts'
 import type { TaskView } from '../model/task.ts'
-import { maxChangesPerPass, type ChangeSet, type NextDeadline } from './change-set.ts'
+import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
 import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
 import { createTask, removeTask } from './task-lifecycle.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
@@ -9,23 +9,26 @@ import { slotProgress } from './update-progress.ts'
 import { advanceUpdate } from './update.ts'
 
 /** Scales a replicated service to its number of slots, and reconciles each slot to one task. */
-export function reconcileReplicated(
-  changeSet: ChangeSet,
-  service: ServiceView,
-  nextDeadline: NextDeadline,
-): void {
+export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView): void {
   const replicas = service.mode.kind === 'replicated' ? service.mode.replicas : 0
-  const occupied = groupBySlot(changeSet.tasksOf(service.id))
+  // Terminated tasks hold their slot too, until they are marked for removal.
+  const occupied = Map.groupBy(
+    changeSet.tasksOf(service.id).filter((task) => task.desired !== 'remove'),
+    (task) => task.slot,
+  )
   for (const slot of pickSlotsToRemove(occupied, occupied.size - replicas)) {
     for (const task of occupied.get(slot) ?? []) removeTask(changeSet, task)
     occupied.delete(slot)
   }
   const slots = slotsOf(changeSet, service, occupied)
-  const after = advanceUpdate(changeSet, service, { slots: slots.map(progressOf), nextDeadline })
+  const after = advanceUpdate(
+    changeSet,
+    service,
+    slots.map(({ progress }) => progress),
+  )
   // A rollback changed the spec, so the replica count and the dirty tasks must be determined again.
-  if (after.specVersion !== service.specVersion)
-    return reconcileReplicated(changeSet, after, nextDeadline)
-  reconcileSlots(changeSet, after, { slots, nextDeadline })
+  if (after.specVersion !== service.specVersion) return reconcileReplicated(changeSet, after)
+  reconcileSlots(changeSet, after, slots)
   for (const slot of lowestFreeSlots(occupied, replicas - occupied.size)) {
     if (changeSet.isFull) break
     createTask(changeSet, after, { slot, start: { kind: 'now' } })
@@ -44,38 +47,20 @@ function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): S
 function reconcileSlots(
   changeSet: ChangeSet,
   service: ServiceView,
-  {
-    slots,
-    nextDeadline,
-  }: { readonly slots: readonly SlotInProgress[]; readonly nextDeadline: NextDeadline },
+  slots: readonly SlotInProgress[],
 ): void {
-  const selected = selectSlotsToReplace(service, slots, { nowMs: changeSet.nowMs, nextDeadline })
+  const selected = selectSlotsToReplace(changeSet, service, slots)
   for (const { slot } of slots) {
     reconcileSlot(changeSet, service, slot, {
       mayReplace: selected.mayReplace.has(slot),
       mustStop: selected.mustStop.has(slot),
-      nextDeadline,
-      create: (order) => createTask(changeSet, service, { ...order, slot: slot.number }),
+      create: (options) => createTask(changeSet, service, { ...options, slot: slot.number }),
     })
   }
 }
 
-const progressOf = ({ progress }: SlotInProgress): SlotInProgress['progress'] => progress
-
-type Slots = Map<number, TaskView[]>
-
-/**
- * Groups tasks by slot. Terminated tasks hold their slot too, until they are marked for removal.
- */
-function groupBySlot(tasks: readonly TaskView[]): Slots {
-  const slots: Slots = new Map()
-  for (const task of tasks) {
-    if (task.desired === 'remove') continue
-    slots.set(task.slot, [...(slots.get(task.slot) ?? []), task])
-  }
-  return slots
-}
-
+/** The tasks of each occupied slot, by slot number. */
+type Slots = ReadonlyMap<number, readonly TaskView[]>
 function lowestFreeSlots(occupied: Slots, count: number): number[] {
   const free: number[] = []
   for (let slot = 1; free.length < Math.min(count, maxChangesPerPass); slot++)
@@ -106,25 +91,16 @@ function leastValuableSlot(
   slots: ReadonlyMap<number, TaskView | null>,
   onNode: ReadonlyMap<NodeId, number>,
 ): number | null {
-  let worst: {
-    readonly slot: number
-    readonly isRunning: boolean
-    readonly nodeLoad: number
-  } | null = null
+  let worst = { slot: -1, isRunning: true, nodeLoad: -1 }
   for (const [slot, task] of slots) {
+    const isRunning = task?.state === 'running'
     const nodeLoad = task?.node ? (onNode.get(task.node) ?? 0) : 0
-    const candidate = { slot, isRunning: isRunning(task), nodeLoad }
-    if (worst === null) worst = candidate
-    else if (candidate.isRunning !== worst.isRunning)
-      worst = candidate.isRunning ? worst : candidate
-    else if (candidate.nodeLoad !== worst.nodeLoad)
-      worst = candidate.nodeLoad < worst.nodeLoad ? worst : candidate
-    else if (candidate.slot > worst.slot) worst = candidate
+    const order =
+      Number(worst.isRunning) - Number(isRunning) || nodeLoad - worst.nodeLoad || slot - worst.slot
+    if (order > 0) worst = { slot, isRunning, nodeLoad }
   }
-  return worst?.slot ?? null
+  return worst.slot < 0 ? null : worst.slot
 }
-
-const isRunning = (task: TaskView | null): boolean => task?.state === 'running'
 
 function add(counts: Map<NodeId, number>, node: NodeId, by: number): void {
   counts.set(node, (counts.get(node) ?? 0) + by)

@@ -11,7 +11,7 @@ import {
   runTimeMs,
   type TaskView,
 } from '../model/task.ts'
-import type { ChangeSet, NextDeadline } from './change-set.ts'
+import type { ChangeSet } from './change-set.ts'
 
 /** When a new task may start. */
 export type TaskStart =
@@ -49,7 +49,7 @@ export function decideRestart(
 ): RestartDecision {
   const [last, ...earlier] = newestFirst(history)
   if (last === undefined || !hasEndedByItself(last)) return { kind: 'now' }
-  // A changed spec gets a new task, whatever the policy says about the old one.
+  // A changed spec gets a new task, regardless of the restart policy.
   if (!isSameContainer(last.body.Spec, service.body.Spec.TaskTemplate)) return { kind: 'now' }
   const { condition, delayMs } = service.template.restart
   if (condition === 'none') return { kind: 'never' }
@@ -112,23 +112,21 @@ function restartBackoffMs(failures: number): number {
  * previous task of their slot has terminated. A task on a lost node is not waited for, because its
  * termination may never be reported.
  */
-export function startDelayedTasks(
-  changeSet: ChangeSet,
-  {
-    lost,
-    nextDeadline,
-  }: { readonly lost: ReadonlySet<NodeId>; readonly nextDeadline: NextDeadline },
-): void {
+export function startDelayedTasks(changeSet: ChangeSet, lost: ReadonlySet<NodeId>): void {
   for (const task of changeSet.tasks()) {
     if (task.desired !== 'ready') continue
     const dueAtMs = notBeforeMs(task)
-    if (changeSet.nowMs < dueAtMs) nextDeadline.add(dueAtMs)
-    else if (!mustWait(changeSet, task, lost))
+    if (changeSet.nowMs < dueAtMs) changeSet.requeueAt(dueAtMs)
+    else if (!mustWait(changeSet, task, lost)) {
       changeSet.patchTask(task, { DesiredState: 'running' })
+    }
   }
 }
 
-/** Two tasks of a slot may run at the same time only if the service is start-first. */
+/**
+ * A task waits for its stop-first predecessor. Unless the service is start-first, it also waits for
+ * any task of its slot that is still stopping.
+ */
 function mustWait(changeSet: ChangeSet, task: TaskView, lost: ReadonlySet<NodeId>): boolean {
   const predecessor = changeSet.task(task.body.StartsAfter ?? '')
   if (predecessor !== undefined && (predecessor.isRunnable || isStopping(predecessor, lost)))
@@ -139,7 +137,7 @@ function mustWait(changeSet: ChangeSet, task: TaskView, lost: ReadonlySet<NodeId
     .some((other) => isStopping(other, lost) && sharesSlot(other, task))
 }
 
-/** Whether a task was told to stop and is still running on a node that is not lost. */
+/** Whether a task should stop but is still running on a node that is not lost. */
 const isStopping = (task: TaskView, lost: ReadonlySet<NodeId>): boolean =>
   !task.isRunnable && !task.hasEnded && task.node !== null && !lost.has(task.node)
 

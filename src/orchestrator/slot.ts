@@ -3,7 +3,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { StopCause } from '../model/docker.ts'
 import type { ServiceView } from '../model/service.ts'
 import { compareTaskStates, newestFirst, notBeforeMs, type TaskView } from '../model/task.ts'
-import type { ChangeSet, NextDeadline } from './change-set.ts'
+import type { ChangeSet } from './change-set.ts'
 import { decideRestart, type RestartDecision } from './restart.ts'
 import { isTaskDirty } from './task-dirty.ts'
 import { stopTask, type NewTaskOptions } from './task-lifecycle.ts'
@@ -48,7 +48,7 @@ export function buildSlot(
 }
 
 /** Creates a task for a slot. Returns null if none can be created now. */
-export type CreateTask = (order: Omit<NewTaskOptions, 'slot'>) => TaskView | null
+export type CreateTask = (options: Omit<NewTaskOptions, 'slot'>) => TaskView | null
 
 /** What the caller allows or requires for a slot in this pass. */
 export interface SlotPlan {
@@ -57,7 +57,6 @@ export interface SlotPlan {
   /** The outgoing task must stop now, even without a running successor. */
   readonly mustStop?: boolean
   readonly create: CreateTask
-  readonly nextDeadline: NextDeadline
 }
 
 /** Moves a slot one step towards having exactly one task that matches its service. */
@@ -77,11 +76,8 @@ export function reconcileSlot(
     }
   } else if (outgoing.length === 0) {
     const isUpdate = isUpdating(service) && awaitsFirstAttempt(slot.tasks, service)
-    startTask(
-      decideRestart(slot.tasks, service, changeSet.nowMs),
-      { isUpdate, history: slot.tasks },
-      plan,
-    )
+    const start = decideRestart(slot.tasks, service, changeSet.nowMs)
+    startTask(changeSet, plan, start, { isUpdate, history: slot.tasks })
   } else if (mayReplace || mustStop) {
     replaceOutgoing(changeSet, service, slot, plan)
   }
@@ -125,17 +121,18 @@ function replaceOutgoing(
     return
   }
   if (!keepsServing) for (const task of outgoing) stopOutgoing(changeSet, service, slot, task)
-  startTask(start, { isUpdate, history: slot.tasks, startsAfter }, plan)
+  startTask(changeSet, plan, start, { isUpdate, history: slot.tasks, startsAfter })
 }
 
 function startTask(
+  changeSet: ChangeSet,
+  { create }: SlotPlan,
   start: RestartDecision,
-  order: Omit<NewTaskOptions, 'slot' | 'start'>,
-  { create, nextDeadline }: Pick<SlotPlan, 'create' | 'nextDeadline'>,
+  options: Omit<NewTaskOptions, 'slot' | 'start'>,
 ): void {
   if (start.kind === 'never') return
-  if (start.kind === 'later') nextDeadline.add(start.atMs)
-  else create({ ...order, start })
+  if (start.kind === 'later') changeSet.requeueAt(start.atMs)
+  else create({ ...options, start })
 }
 
 function stopOutgoing(
@@ -162,7 +159,7 @@ function decideStart(
 
 /**
  * Whether the old and the new task may run at the same time. An update is stop-first by default. A
- * drain is start-first unless the service explicitly says stop-first, to avoid a gap.
+ * drain is start-first unless the service explicitly sets stop-first, to avoid a gap.
  */
 function mayOverlap({ rollout, body }: ServiceView, { dirty }: Slot): boolean {
   if (dirty.length > 0) return rollout.order === 'start-first'

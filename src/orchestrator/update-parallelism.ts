@@ -1,7 +1,7 @@
 // Decides which slots may replace their task now, during a rolling update or a node drain.
 import type { ServiceView } from '../model/service.ts'
 import { newestFirst, runningAtMs, type TaskView } from '../model/task.ts'
-import type { NextDeadline } from './change-set.ts'
+import type { ChangeSet } from './change-set.ts'
 import { decideRestart } from './restart.ts'
 import { outgoingOf, type Slot } from './slot.ts'
 import { isTaskDirty } from './task-dirty.ts'
@@ -13,7 +13,7 @@ import { deadlineMs, isUpdating, type UpdateProgress } from './update-progress.t
  */
 const successorTimeoutMs = 60_000
 
-/** A first successor that has a node is merely slow, and gets as much time as in an update. */
+/** A first successor that has a node is only slow, and gets as much time as in an update. */
 function waitLimitMs({ successor }: Slot, sinceMs: number | null, service: ServiceView): number {
   const isStarting = successor?.createdAtMs === sinceMs && successor.node !== null
   return isStarting ? Math.max(successorTimeoutMs, deadlineMs(service)) : successorTimeoutMs
@@ -26,7 +26,7 @@ export interface SlotInProgress {
 }
 
 /** The slots that may or must replace their task in this pass. */
-export interface UpdateParallelism {
+export interface SlotSelection {
   /** Slots whose task may be replaced now. */
   readonly mayReplace: ReadonlySet<Slot>
   /** Slots on drained nodes that have waited too long for a successor. */
@@ -37,10 +37,11 @@ export interface UpdateParallelism {
  * Selects slots so that updates and drains together change at most `parallelism` of them at a time.
  */
 export function selectSlotsToReplace(
+  changeSet: ChangeSet,
   service: ServiceView,
   all: readonly SlotInProgress[],
-  { nowMs, nextDeadline }: { readonly nowMs: number; readonly nextDeadline: NextDeadline },
-): UpdateParallelism {
+): SlotSelection {
+  const { nowMs } = changeSet
   const waits = new Map(all.map(({ slot }) => [slot, successorSince(slot, service)]))
   const dueAtMs = (slot: Slot): number => {
     const sinceMs = waits.get(slot) ?? null
@@ -48,7 +49,7 @@ export function selectSlotsToReplace(
   }
   const isOverdue = (slot: Slot): boolean => nowMs >= dueAtMs(slot)
   for (const [slot, sinceMs] of waits) {
-    if (sinceMs !== null && !isOverdue(slot)) nextDeadline.add(dueAtMs(slot))
+    if (sinceMs !== null && !isOverdue(slot)) changeSet.requeueAt(dueAtMs(slot))
   }
   // If one successor finds no node, the others would not either, so they do not wait in turn.
   const isUnschedulable = all.some(
@@ -98,13 +99,13 @@ const isServing = ({ slot }: SlotInProgress): boolean =>
  */
 function successorSince({ tasks, draining, successor }: Slot, service: ServiceView): number | null {
   if (successor?.state === 'running') return null
-  const left = draining.length > 0 ? draining : justDrained(tasks, successor)
-  if (left.length === 0) return null
-  const leftAtMs = Math.max(...left.map((task) => task.createdAtMs))
+  const drained = draining.length > 0 ? draining : justDrained(tasks, successor)
+  if (drained.length === 0) return null
+  const drainedAtMs = Math.max(...drained.map((task) => task.createdAtMs))
   const later = tasks.filter(
     (task) =>
-      task.createdAtMs >= leftAtMs &&
-      !left.includes(task) &&
+      task.createdAtMs >= drainedAtMs &&
+      !drained.includes(task) &&
       !isTaskDirty(task, service, undefined),
   )
   return later.length === 0 ? null : Math.min(...later.map((task) => task.createdAtMs))

@@ -1,5 +1,4 @@
-// Derives the progress of an update in one slot from its tasks, so that a new leader can continue
-// it.
+// Derives the progress of an update in one slot from its tasks alone, so any leader can continue.
 import { parseRfc3339 } from '../formats/rfc3339.ts'
 import { defaultUpdateDeadlineMs } from '../model/labels/mesh-labels.ts'
 import type { ServiceView } from '../model/service.ts'
@@ -85,7 +84,7 @@ export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: numbe
 const isCreatedByUpdate = (task: TaskView, service: ServiceView): boolean =>
   task.body.IsUpdate === true && task.specVersion === service.specVersion
 
-/** An engine restart or a reboot ended it, which says nothing about its spec. */
+/** An engine restart or a reboot ended the task, which is no evidence against its spec. */
 const wasInterrupted = (task: TaskView): boolean => task.body.Status.Err === interruptedErr
 
 /** Whether a task shows that the update failed in its slot. The reaper keeps one such task. */

@@ -4,7 +4,7 @@ import type { UpdateStatus } from '../model/docker.ts'
 import { rollBack } from '../model/rollback.ts'
 import type { ServiceView } from '../model/service.ts'
 import { taskName } from '../model/task.ts'
-import type { ChangeSet, NextDeadline } from './change-set.ts'
+import type { ChangeSet } from './change-set.ts'
 import { isUpdating, type UpdateFailure, type UpdateProgress } from './update-progress.ts'
 
 /**
@@ -15,27 +15,30 @@ import { isUpdating, type UpdateFailure, type UpdateProgress } from './update-pr
 export function advanceUpdate(
   changeSet: ChangeSet,
   service: ServiceView,
-  {
-    slots,
-    nextDeadline,
-  }: { readonly slots: readonly UpdateProgress[]; readonly nextDeadline: NextDeadline },
+  slots: readonly UpdateProgress[],
 ): ServiceView {
-  if (!isUpdating(service)) return mayBegin(service, slots) ? begin(changeSet, service) : service
+  if (!isUpdating(service))
+    return shouldStart(service, slots) ? startUpdate(changeSet, service) : service
   const failed = findFatalFailure(slots, service)
-  if (failed !== null) return fail(changeSet, service, failed)
+  if (failed !== null) return failUpdate(changeSet, service, failed)
   const dueAtMs = completeAtMs(slots)
-  if (dueAtMs !== null && dueAtMs <= changeSet.nowMs) return complete(changeSet, service)
-  addDeadlines(slots, { nextDeadline, dueAtMs, nowMs: changeSet.nowMs })
+  if (dueAtMs !== null && dueAtMs <= changeSet.nowMs) return completeUpdate(changeSet, service)
+  for (const { freeAtMs, deadlineAtMs } of slots) {
+    for (const atMs of [freeAtMs, deadlineAtMs]) {
+      if (atMs !== null && atMs > changeSet.nowMs) changeSet.requeueAt(atMs)
+    }
+  }
+  if (dueAtMs !== null) changeSet.requeueAt(dueAtMs)
   return service
 }
 
 /** A paused update waits for the operator. */
-function mayBegin({ updateStatus }: ServiceView, slots: readonly UpdateProgress[]): boolean {
+function shouldStart({ updateStatus }: ServiceView, slots: readonly UpdateProgress[]): boolean {
   const isPaused = updateStatus?.State.endsWith('paused') === true
   return !isPaused && slots.some((slot) => slot.isWaiting)
 }
 
-function begin(changeSet: ChangeSet, service: ServiceView): ServiceView {
+function startUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView {
   const StartedAt = formatRfc3339(changeSet.nowMs)
   return setStatus(changeSet, service, {
     State: 'updating',
@@ -50,17 +53,21 @@ function findFatalFailure(
   { rollout }: ServiceView,
 ): UpdateFailure | null {
   if (rollout.failureAction === 'continue') return null
-  const touched = slots.filter((slot) => slot.isIncluded).length
+  const included = slots.filter((slot) => slot.isIncluded).length
   const failures = slots.flatMap((slot) => slot.failure ?? [])
-  return failures.length > touched * rollout.maxFailureRatio ? (failures.at(-1) ?? null) : null
+  return failures.length > included * rollout.maxFailureRatio ? (failures.at(-1) ?? null) : null
 }
 
-function fail(changeSet: ChangeSet, service: ServiceView, failure: UpdateFailure): ServiceView {
+function failUpdate(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  failure: UpdateFailure,
+): ServiceView {
   const isRollback = service.updateStatus?.State === 'rollback_started'
   const reason = describeFailure(changeSet, failure)
   // A failed rollback pauses. It is never rolled back again.
   if (isRollback || service.rollout.failureAction !== 'rollback') {
-    return pause(changeSet, service, `${isRollback ? 'rollback' : 'update'} paused ${reason}`)
+    return pauseUpdate(changeSet, service, `${isRollback ? 'rollback' : 'update'} paused ${reason}`)
   }
   const message = `update rolled back ${reason}`
   const rolledBack = rollBack(service.body, {
@@ -74,7 +81,7 @@ function fail(changeSet: ChangeSet, service: ServiceView, failure: UpdateFailure
     return changeSet.replaceService(service, rolledBack.body, rolledBack.claims)
   }
   const problem = `it cannot be rolled back: ${rolledBack.problem}`
-  return pause(changeSet, service, `update paused ${reason}; ${problem}`)
+  return pauseUpdate(changeSet, service, `update paused ${reason}; ${problem}`)
 }
 
 /** Uses Swarm's wording for an early termination. Swarm has no deadline. */
@@ -86,7 +93,7 @@ function describeFailure(changeSet: ChangeSet, { kind, task }: UpdateFailure): s
   return `because ${name} did not run in time: ${err ?? `${task.state}, ${Message}`}`
 }
 
-function pause(changeSet: ChangeSet, service: ServiceView, Message: string): ServiceView {
+function pauseUpdate(changeSet: ChangeSet, service: ServiceView, Message: string): ServiceView {
   const status = statusOf(service, changeSet.nowMs)
   const State = status.State === 'rollback_started' ? 'rollback_paused' : 'paused'
   return setStatus(changeSet, service, { ...status, State, Message })
@@ -102,7 +109,7 @@ function completeAtMs(slots: readonly UpdateProgress[]): number | null {
   return latest
 }
 
-function complete(changeSet: ChangeSet, service: ServiceView): ServiceView {
+function completeUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView {
   const status = statusOf(service, changeSet.nowMs)
   const isRollback = status.State === 'rollback_started'
   return setStatus(changeSet, service, {
@@ -116,22 +123,6 @@ function complete(changeSet: ChangeSet, service: ServiceView): ServiceView {
 /** An automatic rollback keeps its reason in the final message. */
 const rollbackCompleted = (message: string): string =>
   message.startsWith('update') ? `rollback completed: ${message}` : 'rollback completed'
-
-function addDeadlines(
-  slots: readonly UpdateProgress[],
-  {
-    nextDeadline,
-    dueAtMs,
-    nowMs,
-  }: { readonly nextDeadline: NextDeadline; readonly dueAtMs: number | null; nowMs: number },
-): void {
-  for (const { freeAtMs, deadlineAtMs } of slots) {
-    for (const atMs of [freeAtMs, deadlineAtMs]) {
-      if (atMs !== null && atMs > nowMs) nextDeadline.add(atMs)
-    }
-  }
-  if (dueAtMs !== null) nextDeadline.add(dueAtMs)
-}
 
 const statusOf = ({ updateStatus }: ServiceView, nowMs: number): UpdateStatus =>
   updateStatus ?? { State: 'updating', StartedAt: formatRfc3339(nowMs), Message: '' }

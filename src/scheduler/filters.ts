@@ -54,17 +54,17 @@ export interface Filter {
 
 /** The most basic checks come first, because only the first rejection of a node is reported. */
 export const filters: readonly Filter[] = [
-  { name: 'readiness', isStatic: false, check: notReady },
-  { name: 'availability', isStatic: false, check: notAvailable },
-  { name: 'constraint', isStatic: true, check: constraintNotSatisfied },
-  { name: 'platform', isStatic: true, check: wrongPlatform },
-  { name: 'runtime', isStatic: true, check: runtimeCannotRun },
-  { name: 'resources', isStatic: false, check: insufficientResources },
-  { name: 'host-port', isStatic: false, check: hostPortInUse },
-  { name: 'max-replicas', isStatic: false, check: maxReplicasReached },
+  { name: 'readiness', isStatic: false, check: checkReadiness },
+  { name: 'availability', isStatic: false, check: checkAvailability },
+  { name: 'constraint', isStatic: true, check: checkConstraints },
+  { name: 'platform', isStatic: true, check: checkPlatform },
+  { name: 'runtime', isStatic: true, check: checkRuntime },
+  { name: 'resources', isStatic: false, check: checkResources },
+  { name: 'host-port', isStatic: false, check: checkHostPorts },
+  { name: 'max-replicas', isStatic: false, check: checkMaxReplicas },
 ]
 
-function notReady({ node, presence, record, isFollowing }: Candidate): string | null {
+function checkReadiness({ node, presence, record, isFollowing }: Candidate): string | null {
   switch (presence) {
     case 'dead':
     case 'left':
@@ -72,7 +72,7 @@ function notReady({ node, presence, record, isFollowing }: Candidate): string | 
     case 'unseen':
       return 'not seen yet'
     case 'suspect':
-      return 'not answering at the moment'
+      return 'not responding'
     case 'alive':
       if (!isFollowing) return 'not connected to the managers'
       if (record === undefined) return 'still starting'
@@ -83,12 +83,12 @@ function notReady({ node, presence, record, isFollowing }: Candidate): string | 
   }
 }
 
-function notAvailable({ node }: Candidate): string | null {
+function checkAvailability({ node }: Candidate): string | null {
   if (node.availability === 'active') return null
   return node.availability === 'drain' ? 'drained' : 'paused'
 }
 
-function constraintNotSatisfied({ node }: Candidate, { spec }: TaskRequirements): string | null {
+function checkConstraints({ node }: Candidate, { spec }: TaskRequirements): string | null {
   const failed = spec.constraints.find((text) => {
     const constraint = parseConstraint(text)
     return constraint === null || !satisfies(node, constraint)
@@ -97,7 +97,7 @@ function constraintNotSatisfied({ node }: Candidate, { spec }: TaskRequirements)
 }
 
 /** The `process` runtime runs programs of the host, so the image's platform does not matter. */
-function wrongPlatform({ node }: Candidate, { spec }: TaskRequirements): string | null {
+function checkPlatform({ node }: Candidate, { spec }: TaskRequirements): string | null {
   if (node.runtime === 'process' || spec.platforms.length === 0) return null
   if (spec.platforms.some((platform) => matchesPlatform(node, platform))) return null
   const names = spec.platforms.map(({ os, architecture }) => `${os}/${architecture}`)
@@ -113,7 +113,7 @@ function matchesPlatform(node: NodeView, { os, architecture }: Platform): boolea
 const builtInImage = /^(?:docker\.io\/)?meshd\/whoami(?::[\w.-]+)?(?:@\S+)?$/
 
 /** The `process` runtime cannot run any image except the built-in one. */
-function runtimeCannotRun({ node }: Candidate, { spec }: TaskRequirements): string | null {
+function checkRuntime({ node }: Candidate, { spec }: TaskRequirements): string | null {
   if (node.runtime !== 'process') return null
   const hasCommand = spec.command.length > 0 || spec.args.length > 0
   if (!hasCommand && !builtInImage.test(spec.image)) return 'runtime process needs a command'
@@ -121,7 +121,7 @@ function runtimeCannotRun({ node }: Candidate, { spec }: TaskRequirements): stri
   return setting === null ? null : `runtime process has no ${setting}`
 }
 
-function insufficientResources(
+function checkResources(
   { node, info }: Candidate,
   { spec, replaces }: TaskRequirements,
 ): string | null {
@@ -138,13 +138,13 @@ function insufficientResources(
 }
 
 /** A task that is shutting down still holds its ports. */
-function hostPortInUse({ info }: Candidate, { spec, replaces }: TaskRequirements): string | null {
+function checkHostPorts({ info }: Candidate, { spec, replaces }: TaskRequirements): string | null {
   const taken = spec.hostPorts.find((port) => info.holdsPort(port, replaces))
   if (taken === undefined) return null
   return `host-mode port ${taken.publishedPort}/${taken.protocol} already in use`
 }
 
-function maxReplicasReached(
+function checkMaxReplicas(
   { info }: Candidate,
   { serviceId, spec, slot }: TaskRequirements,
 ): string | null {

@@ -76,7 +76,8 @@ export class Scheduler {
    */
   selectNodeFor(task: TaskView): NodeSelection {
     const { serviceId, spec, slot } = task
-    // Once released, it no longer waits for its predecessor, which may come back with a lost node.
+    // A task that may already start no longer waits for its predecessor, which can reappear when a
+    // lost node returns.
     const isWaiting = task.desired === 'ready'
     const replaces = isWaiting ? this.#store.task(task.body.StartsAfter ?? '') : undefined
     const selection = this.selectNode({ serviceId, spec, slot, replaces })

@@ -15,10 +15,10 @@ import {
   type ComparedCluster,
   type ServiceScenario,
 } from '../support/docker/swarm-fixture.ts'
-import { allowedDifferences, type Difference } from './swarm-differences.ts'
-import { nodeScenarios } from './swarm-node-scenarios.ts'
-import { serviceScenarios } from './swarm-scenarios.ts'
-import { updateScenarios } from './swarm-update-scenarios.ts'
+import { allowedDifferences, type Difference } from './swarm/differences.ts'
+import { nodeScenarios } from './swarm/node-scenarios.ts'
+import { serviceScenarios } from './swarm/service-scenarios.ts'
+import { updateScenarios } from './swarm/update-scenarios.ts'
 
 /**
  * Runs the same scenarios on Docker Swarm and on meshd at the same time. What an operator sees must

@@ -2,12 +2,13 @@
 import { nodeId } from '../../../mesh/base/ids.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import { nextRaftId } from '../../../mesh/node/consensus/raft-incarnation.ts'
+import { toJson } from '../../model/catalog-object.ts'
 import type { Node, NodeSpec } from '../../model/docker.ts'
 import { nodeClaims } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
-import { asJson, listObjects, type Stored } from '../server/lookup.ts'
+import { listObjects, type Stored } from '../server/lookup.ts'
 import { isDaemonUp } from '../server/render.ts'
 
 /** Returns the name that the operator gave a node, or else its hostname. */
@@ -31,7 +32,7 @@ export async function updateNodeSpec(
   await retryOnConflict(async () => {
     const view = context.localView()
     const body = withSpec(node, spec, view)
-    const object = { kind: 'node', id: node.id, claims: nodeClaims(body), body: asJson(body) }
+    const object = { kind: 'node', id: node.id, claims: nodeClaims(body), body: toJson(body) }
     const update: Change = { kind: 'update', object, ifVersion: node.version }
     await context.write(isDemotion ? [update, ...serializeDemotion(view)] : [update])
   }, isUnchanged)

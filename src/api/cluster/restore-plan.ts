@@ -1,7 +1,6 @@
 import type { CatalogReader, Change, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
-import type { Cluster, Node, Service } from '../../model/docker.ts'
+import { toJson, typedBody } from '../../model/catalog-object.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
-import { asJson } from '../server/lookup.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
 /**
@@ -85,15 +84,15 @@ function releaseClaims({ kind, id, claims, body }: StoredObject, saved: NewObjec
 
 function isSame(existing: StoredObject, saved: NewObject): boolean {
   if (existing.kind !== 'service') return jsonEqual(existing.body, saved.body)
-  const [current, restored] = [existing.body, saved.body] as unknown as [Service, Service]
+  const [current, restored] = [typedBody('service', existing), typedBody('service', saved)]
   return jsonEqual(current.Spec, restored.Spec) && jsonEqual(current.Endpoint, restored.Endpoint)
 }
 
 /** Gives a service a new spec version. Tasks are compared by it, so it must not go backwards. */
 function withNewVersion(object: NewObject, index: number): NewObject {
   if (object.kind !== 'service') return object
-  const { UpdateStatus: _, ...service } = object.body as unknown as Service
-  return { ...object, body: asJson({ ...service, SpecVersion: { Index: index } }) }
+  const { UpdateStatus: _, ...service } = typedBody('service', object)
+  return { ...object, body: toJson({ ...service, SpecVersion: { Index: index } }) }
 }
 
 interface RestoreTarget {
@@ -119,13 +118,13 @@ function clusterSettings(
 ): NewObject | null {
   const existing = catalog.get('cluster', clusterId)
   if (existing === undefined) return null
-  const current = existing.body as unknown as Cluster
-  const restored = object.body as unknown as Cluster
+  const current = typedBody('cluster', existing)
+  const restored = typedBody('cluster', object)
   const { JoinSecrets } = isSameCluster ? restored.Secrets : current.Secrets
   // Autolock keeps its current setting and key.
   const { EncryptionConfig = {} } = current.Spec
   const Spec = { ...restored.Spec, EncryptionConfig }
-  const body = asJson({ ...current, Spec, Secrets: { ...current.Secrets, JoinSecrets } })
+  const body = toJson({ ...current, Spec, Secrets: { ...current.Secrets, JoinSecrets } })
   if (jsonEqual(body, existing.body)) return null
   return { kind: 'cluster', id: existing.id, claims: existing.claims, body }
 }
@@ -134,16 +133,16 @@ function clusterSettings(
 function nodeSettings(object: NewObject, catalog: CatalogReader): NewObject | null {
   const existing = catalog.get('node', object.id)
   if (existing === undefined) return null
-  const current = existing.body as unknown as Node
-  const restored = object.body as unknown as Node
-  const body = asJson({ ...current, Spec: { ...restored.Spec, Role: current.Spec.Role } })
+  const current = typedBody('node', existing)
+  const restored = typedBody('node', object)
+  const body = toJson({ ...current, Spec: { ...restored.Spec, Role: current.Spec.Role } })
   if (jsonEqual(body, existing.body)) return null
   return { kind: 'node', id: existing.id, claims: existing.claims, body }
 }
 
-function nameOfNode({ id, body }: NewObject): string {
-  const { Spec, Description } = body as unknown as Node
-  return Spec.Name || Description.Hostname || id
+function nameOfNode(object: NewObject): string {
+  const { Spec, Description } = typedBody('node', object)
+  return Spec.Name || Description.Hostname || object.id
 }
 
 function splitIntoBatches(changes: readonly Change[]): Change[][] {

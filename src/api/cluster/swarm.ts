@@ -5,6 +5,7 @@ import type { Change } from '../../../mesh/catalog/types.ts'
 import { caDigest, formatJoinToken } from '../../../mesh/identity/join-token.ts'
 import { generateUnlockKey } from '../../../mesh/identity/keys.ts'
 import { issuerOf } from '../../../mesh/identity/node-identity.ts'
+import { toJson } from '../../model/catalog-object.ts'
 import { withUnlockKey } from '../../model/cluster/cluster.ts'
 import { beginKeyChange } from '../../model/cluster/keyring.ts'
 import type { Cluster } from '../../model/docker.ts'
@@ -13,7 +14,7 @@ import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound, notImplemented } from '../server/api-error.ts'
 import { isZeroValue } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'
-import { asJson, listObjects, type Stored } from '../server/lookup.ts'
+import { listObjects, type Stored } from '../server/lookup.ts'
 import { renderMeta } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import {
@@ -96,7 +97,7 @@ export async function updateSwarm(context: ApiContext, request: RequestContext):
     queryFlag(query, 'rotateManagerUnlockKey'),
   )
   const { deps } = context
-  const body = asJson(
+  const body = toJson(
     caUpdate === null ? changed : withCaRotation(changed, caUpdate, { view, deps }),
   )
   const object = { kind: 'cluster', id: cluster.id, claims: cluster.claims, body }

@@ -4,6 +4,7 @@ import type {
   ObjectRef,
   StoredObject,
 } from '../../../mesh/catalog/types.ts'
+import { typedBody } from '../../model/catalog-object.ts'
 import type { Node, Service, Task } from '../../model/docker.ts'
 import { modeView } from '../../model/service.ts'
 
@@ -155,9 +156,9 @@ function attributesOf(object: StoredObject): EventAttributes | null {
 const hasEvents = (kind: ObjectKind): boolean => Object.hasOwn(attributeReaders, kind)
 
 const attributeReaders: Readonly<Record<ObjectKind, (object: StoredObject) => EventAttributes>> = {
-  service: ({ body }) => serviceAttributes(body as unknown as Service),
-  node: ({ body }) => nodeAttributes(body as unknown as Node),
-  task: ({ id, body }) => taskAttributes(id, body as unknown as Task),
+  service: (object) => serviceAttributes(typedBody('service', object)),
+  node: (object) => nodeAttributes(typedBody('node', object)),
+  task: (object) => taskAttributes(object.id, typedBody('task', object)),
   network: nameAttribute,
   secret: nameAttribute,
   config: nameAttribute,

@@ -1,6 +1,5 @@
 import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
 import { badRequest, notFound } from './api-error.ts'
-import type { Json } from '../../../mesh/base/json.ts'
 
 /** A catalog object whose body has been cast to the type of its kind. */
 export interface Stored<Body> {
@@ -50,6 +49,3 @@ export function findObject<Body>(catalog: CatalogReader, query: ObjectQuery<Body
     'use the full ID',
   )
 }
-
-/** Casts a Docker object to `Json`. It is plain JSON, but its type has no index signature. */
-export const asJson = (body: object): Json => body as unknown as Json

@@ -2,6 +2,7 @@
 // cannot.
 import type { Json } from '../../../mesh/base/json.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
+import { toJson } from '../../model/catalog-object.ts'
 import type {
   EndpointSpec,
   PortConfig,
@@ -21,7 +22,7 @@ import { validateConstraint } from '../../scheduler/constraint.ts'
 import { validatePreference } from '../../scheduler/spread.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
-import { asJson, type Stored } from '../server/lookup.ts'
+import type { Stored } from '../server/lookup.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 
 /** A validated service object that has not been written to the catalog yet. */
@@ -89,7 +90,7 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
   if (rolledBack.kind === 'refused') {
     throw conflict(`service ${name} cannot be rolled back`, rolledBack.problem)
   }
-  return { claims: rolledBack.claims, body: asJson(rolledBack.body) }
+  return { claims: rolledBack.claims, body: toJson(rolledBack.body) }
 }
 
 function draft(spec: ServiceSpec, current: Service | null, context: DraftContext): ServiceDraft {
@@ -106,7 +107,7 @@ function draft(spec: ServiceSpec, current: Service | null, context: DraftContext
     Endpoint: { Spec: endpoint, ...(ports.length === 0 ? {} : { Ports: ports }) },
     SpecVersion: { Index: context.view.catalog.index + 1 },
   }
-  return { claims: serviceClaims(body), body: asJson(body) }
+  return { claims: serviceClaims(body), body: toJson(body) }
 }
 
 function allocatePorts(

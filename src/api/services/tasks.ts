@@ -1,4 +1,5 @@
 // Handlers for `/tasks`.
+import { getBody } from '../../model/catalog-object.ts'
 import type { Service, Task } from '../../model/docker.ts'
 import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
@@ -119,4 +120,4 @@ function labelsOf(task: Task, view: ClusterView): Readonly<Record<string, string
 }
 
 const serviceOf = (task: Task, view: ClusterView): Service | undefined =>
-  view.catalog.get('service', task.ServiceID)?.body as Service | undefined
+  getBody(view.catalog, 'service', task.ServiceID)

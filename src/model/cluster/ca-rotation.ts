@@ -53,7 +53,7 @@ export function beginRotation(cluster: Cluster, next: NextRoot, atMs: number): C
 }
 
 /** Returns the CA with which managers issue certificates now, or null on a worker. */
-export function currentCa(catalog: CatalogReader): ClusterCa | null {
+export function clusterCa(catalog: CatalogReader): ClusterCa | null {
   const settings = clusterOf(catalog)
   if (settings?.secrets === undefined) return null
   const { id, body: cluster } = settings
@@ -74,7 +74,7 @@ export function currentCa(catalog: CatalogReader): ClusterCa | null {
 /**
  * Returns the roots that a node must trust and the current rotation step. Works on a worker too.
  */
-export function caTrust(catalog: CatalogReader): TrustBundle | null {
+export function trustBundle(catalog: CatalogReader): TrustBundle | null {
   const cluster = clusterOf(catalog)?.body
   if (cluster === undefined) return null
   const { CaRotation: rotation } = cluster
@@ -88,7 +88,7 @@ export function caTrust(catalog: CatalogReader): TrustBundle | null {
 /**
  * Returns the change that advances a rotation, or no change if its current step is not complete.
  */
-export function rotationDue(catalog: CatalogReader, context: RotationContext): Change[] {
+export function nextRotationStep(catalog: CatalogReader, context: RotationContext): Change[] {
   const settings = clusterOf(catalog)
   if (settings?.secrets === undefined) return []
   const { body: cluster } = settings

@@ -1,8 +1,7 @@
 // Rotation of the gossip key while gossip continues, in the three steps of memberlist's keyring:
 // install the new key for decryption (`spread`), make it the primary key that encrypts (`seal`),
-// and
-// remove the old key. Each step lasts long enough to reach every connected node. A node that was
-// offline fetches the keyring from a manager before it gossips.
+// and remove the old key. Each step lasts long enough to reach every connected node. A node that
+// was offline fetches the keyring from a manager before it gossips.
 import { assert } from '../../../mesh/base/assert.ts'
 import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
 import type { Cluster } from '../docker.ts'
@@ -42,7 +41,7 @@ export function beginKeyChange(
 }
 
 /** Returns the change that advances a key rotation, or no change if the next step is not due. */
-export function keyChangeDue(catalog: CatalogReader, nowMs: number): Change[] {
+export function nextKeyChangeStep(catalog: CatalogReader, nowMs: number): Change[] {
   const cluster = clusterOf(catalog)
   if (cluster === null) return []
   const { GossipKeys, GossipKeyChange: change } = cluster.body.Secrets

@@ -12,9 +12,9 @@ import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster, Node } from '../docker.ts'
 import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } from '../node.ts'
-import { caTrust, currentCa, rotationDue } from './ca-rotation.ts'
+import { trustBundle, clusterCa, nextRotationStep } from './ca-rotation.ts'
 import { clusterClaims, withUnlockKey } from './cluster.ts'
-import { beginKeyChange, gossipKeys, isKeyExpiring, keyChangeDue } from './keyring.ts'
+import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
 import { project } from './projection.ts'
 
 /**
@@ -33,19 +33,19 @@ export const meshPolicy: MeshPolicy = {
     const [cluster] = catalog.list('cluster')
     return nodeById(catalog, node) === undefined && (cluster?.updatedAtMs ?? 0) > atMs
   },
-  clusterCa: currentCa,
-  trustBundle: caTrust,
-  nextRotationStep: rotationDue,
+  clusterCa,
+  trustBundle,
+  nextRotationStep,
   bootstrap: (ca, firstNode, atMs) => [
     createChange('cluster', ca.clusterId, clusterClaims, newCluster(ca, atMs)),
     ...admit(firstNode),
   ],
   admit,
-  forceNewCluster: forceNewCluster,
+  forceNewCluster,
   gossipKeys,
   beginKeyChange,
-  nextKeyChangeStep: keyChangeDue,
-  isKeyExpiring: isKeyExpiring,
+  nextKeyChangeStep,
+  isKeyExpiring,
   project,
 }
 

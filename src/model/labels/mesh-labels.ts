@@ -166,10 +166,10 @@ function findProtocolMismatches(
   const problems: LabelProblem[] = []
   for (const [label, value] of Object.entries(labels)) {
     const [, port, option = ''] = ingressPattern.exec(label) ?? []
-    const only = Object.hasOwn(ingressOptions, option) ? ingressOptions[option]?.protocol : null
+    const required = Object.hasOwn(ingressOptions, option) ? ingressOptions[option]?.protocol : null
     const options = ingress.get(Number(port))
-    if (!only || options === undefined || options.protocol === only) continue
-    const text = `${label}=${value}: has no effect without mesh.ingress.${port}.protocol=${only}`
+    if (!required || options === undefined || options.protocol === required) continue
+    const text = `${label}=${value}: has no effect without mesh.ingress.${port}.protocol=${required}`
     problems.push({ kind: 'no-effect', label, text })
   }
   return problems

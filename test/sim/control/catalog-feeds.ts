@@ -49,7 +49,7 @@ export class CatalogFeeds {
   }
 
   /** Drops the subscriptions of a node whose daemon has stopped. */
-  forget(node: NodeId): void {
+  onCrash(node: NodeId): void {
     const replica = this.#replicaOf(node)
     replica.listener = null
     replica.waiting = []

@@ -5,15 +5,35 @@ import type { Change } from '../../../mesh/catalog/types.ts'
 import { nodesOf } from '../../../src/model/node.ts'
 import { serviceById, servicesOf, type ServiceView } from '../../../src/model/service.ts'
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '../../../src/model/task.ts'
-import type { Commit } from './committed-log.ts'
+import type { Trace } from '../digest.ts'
+import type { ReportViolation } from '../seed-search.ts'
+import type { CommittedLog, Commit } from './committed-log.ts'
+import type { Connectivity } from './connectivity.ts'
+import type { FaultyEngine } from './faulty-engine.ts'
 import {
-  findViolatedConstraint,
   checkPlacement,
   findResourceShortage,
+  findViolatedConstraint,
   withoutReplaced,
 } from './placement-checks.ts'
-import type { ControlMachine } from './machine.ts'
-import type { ControlWorld } from './world.ts'
+import type { SimulatedRaft } from './simulated-raft.ts'
+
+/** A machine as the checker sees it. */
+interface ObservedMachine {
+  readonly id: NodeId
+  readonly engine: FaultyEngine
+}
+
+/** The parts of the simulation that the checker reads, and where it reports violations. */
+interface CheckedWorld {
+  readonly nowMs: number
+  readonly trace: Trace
+  readonly log: CommittedLog
+  readonly raft: SimulatedRaft
+  readonly connectivity: Connectivity
+  readonly machines: readonly ObservedMachine[]
+  readonly report: ReportViolation
+}
 
 /** A pass of this size may be truncated, so some invariants hold only after the next one. */
 const maxChangesPerPass = 500
@@ -21,7 +41,7 @@ const historyLimit = 5
 
 /** Checks the safety invariants on every proposed pass, every commit and every container start. */
 export class ControlChecker {
-  readonly #world: ControlWorld
+  readonly #world: CheckedWorld
   /** The last version of every task, including deleted ones. */
   readonly #tasks = new Map<string, TaskView>()
   /** Tasks of lost nodes. The leader cannot know whether they still run. */
@@ -30,7 +50,7 @@ export class ControlChecker {
   passes = 0
   starts = 0
 
-  constructor(world: ControlWorld) {
+  constructor(world: CheckedWorld) {
     this.#world = world
   }
 
@@ -80,7 +100,7 @@ export class ControlChecker {
   }
 
   /** Checks that a stop-first service never runs two containers in one slot. */
-  onContainerStart(taskId: string, on: ControlMachine): void {
+  onContainerStart(taskId: string, on: ObservedMachine): void {
     this.starts++
     const { log, machines, trace } = this.#world
     trace.record(`${taskId} runs on ${on.id}`)
@@ -215,7 +235,7 @@ export class ControlChecker {
     }
   }
 
-  #isExempt(task: TaskView, machine: ControlMachine): boolean {
+  #isExempt(task: TaskView, machine: ObservedMachine): boolean {
     return this.#abandoned.has(task.id) || this.#wasDisconnected(task, machine.id)
   }
 

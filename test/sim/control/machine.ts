@@ -1,14 +1,38 @@
+import { sleep } from '../../../mesh/base/clock.ts'
 import type { NodeId, NodeRole } from '../../../mesh/base/ids.ts'
 import { silentLog } from '../../../mesh/base/log.ts'
+import type { Random } from '../../../mesh/base/random.ts'
 import type { ApplyResult, Change } from '../../../mesh/catalog/types.ts'
 import { Agent } from '../../../src/agent/agent.ts'
 import { Leader } from '../../../src/leader/leader.ts'
 import { feedAgent } from '../../../src/state/agent-feed.ts'
 import { ClusterStore } from '../../../src/state/cluster-store.ts'
-import { sleep } from '../../../mesh/base/clock.ts'
+import type { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { MachineClock } from '../raft/machine-clock.ts'
+import type { CatalogFeeds } from './catalog-feeds.ts'
+import type { ControlChecker } from './checker.ts'
+import type { CommittedLog } from './committed-log.ts'
+import type { Connectivity } from './connectivity.ts'
 import { FaultyEngine, type EngineSession } from './faulty-engine.ts'
-import type { ControlWorld } from './world.ts'
+import type { SimulatedGossip } from './simulated-gossip.ts'
+import type { SimulatedMembership } from './simulated-membership.ts'
+import type { SimulatedRaft } from './simulated-raft.ts'
+
+/** The parts of the simulation that a machine is connected to. */
+interface MachineEnvironment {
+  readonly clusterId: string
+  readonly nowMs: number
+  readonly clock: FakeClock
+  readonly random: Random
+  readonly log: CommittedLog
+  readonly checker: ControlChecker
+  readonly connectivity: Connectivity
+  readonly feeds: CatalogFeeds
+  readonly gossip: SimulatedGossip
+  readonly membership: SimulatedMembership
+  readonly raft: SimulatedRaft
+  readonly machines: readonly ControlMachine[]
+}
 
 /** One run of the daemon: the real store, leader and agent on a simulated mesh and engine. */
 interface Incarnation {
@@ -25,20 +49,20 @@ export class ControlMachine {
   readonly id: NodeId
   readonly role: NodeRole
   readonly engine: FaultyEngine
-  readonly #world: ControlWorld
+  readonly #world: MachineEnvironment
   readonly #skewMs: number
   isPowered = true
   #incarnation: Incarnation | null = null
   #proposals = 0
 
-  constructor(id: NodeId, role: NodeRole, world: ControlWorld) {
+  constructor(id: NodeId, role: NodeRole, world: MachineEnvironment) {
     this.id = id
     this.role = role
     this.#world = world
     this.#skewMs = world.random.below(1600) - 800
     const { clock, random } = world
-    const started = (taskId: string): void => world.checker.onContainerStart(taskId, this)
-    this.engine = new FaultyEngine({ clock, random, onStart: started })
+    const onStart = (taskId: string): void => world.checker.onContainerStart(taskId, this)
+    this.engine = new FaultyEngine({ clock, random, onStart })
   }
 
   get isUp(): boolean {
@@ -50,7 +74,7 @@ export class ControlMachine {
     const { world, id } = { world: this.#world, id: this.id }
     const clock = new MachineClock(world.clock, (act) => act(), this.#skewMs)
     this.isPowered = true
-    world.gossip.begin(id)
+    world.gossip.onStart(id)
     const store = new ClusterStore({
       watchCatalog: (listener) => world.feeds.watch(id, listener),
       watchMembers: (listener) => world.membership.watch(id, listener),
@@ -74,7 +98,7 @@ export class ControlMachine {
     incarnation.leader?.stop()
     incarnation.store[Symbol.dispose]()
     const { feeds, gossip, membership, raft, connectivity } = this.#world
-    for (const part of [feeds, gossip, membership, raft]) part.forget(this.id)
+    for (const part of [feeds, gossip, membership, raft]) part.onCrash(this.id)
     connectivity.setUp(this.id, false)
   }
 

@@ -42,14 +42,14 @@ export class SimulatedGossip {
   }
 
   /** Starts a daemon incarnation, which has no records and knows none of its peers'. */
-  begin(node: NodeId): void {
+  onStart(node: NodeId): void {
     const receiver = this.#receiverOf(node)
     receiver.known.clear()
     receiver.known.set(node, { ...noRecords, epoch: this.#deps.clock.nowMs() })
     this.#scheduleAll()
   }
 
-  forget(node: NodeId): void {
+  onCrash(node: NodeId): void {
     this.#receiverOf(node).listener = null
   }
 
@@ -121,9 +121,9 @@ const isNewer = (one: NodeRecords, other: NodeRecords): boolean =>
 function changesBetween(node: NodeId, before: NodeRecords, now: NodeRecords): DiscoveryRecord[] {
   const { epoch, version } = now
   const updated = [...now.values].filter(([key, value]) => before.values.get(key) !== value)
-  const gone = [...before.values.keys()].filter((key) => !now.values.has(key))
+  const removed = [...before.values.keys()].filter((key) => !now.values.has(key))
   return [
     ...updated.map(([key, value]) => ({ node, epoch, version, key, value })),
-    ...gone.map((key) => ({ node, epoch, version, key, value: null })),
+    ...removed.map((key) => ({ node, epoch, version, key, value: null })),
   ]
 }

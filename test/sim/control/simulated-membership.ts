@@ -37,7 +37,7 @@ export class SimulatedMembership {
   }
 
   /** Drops the member list of a node whose daemon has stopped. */
-  forget(node: NodeId): void {
+  onCrash(node: NodeId): void {
     this.#listeners.delete(node)
     this.#members.delete(node)
     for (const other of this.#deps.connectivity.nodes)

@@ -62,7 +62,7 @@ export class SimulatedRaft {
   }
 
   /** Drops the state of a node whose daemon has stopped. */
-  forget(node: NodeId): void {
+  onCrash(node: NodeId): void {
     this.#watchers.delete(node)
     this.#views.delete(node)
     if (this.#leader === node) this.#leader = null

@@ -64,7 +64,7 @@ export class ControlWorld {
 
   readonly report: ReportViolation = (rule, detail) => {
     this.trace.record(rule)
-    this.violations.push({ rule, detail: detail, atMs: Math.round(this.nowMs) })
+    this.violations.push({ rule, detail, atMs: Math.round(this.nowMs) })
   }
 
   pick<T>(items: readonly T[]): T {

@@ -19,7 +19,7 @@ const stateOf = (cluster: FakeCluster, name: string): string | undefined =>
 test('marks a dead node down at once, and reschedules its tasks after two seconds', () => {
   const cluster = createCluster(3, 3)
   cluster.setMember('n1', 'dead')
-  const { wakeAtMs } = cluster.pass()
+  const { requeueAtMs: wakeAtMs } = cluster.pass()
   assert.equal(stateOf(cluster, 'n1'), 'down')
   assert.equal(wakeAtMs, cluster.nowMs + 2000)
   cluster.advance(1999)
@@ -106,7 +106,7 @@ test('evicts at most a quarter of the nodes per minute', () => {
   for (const name of ['n1', 'n2', 'n3']) cluster.setMember(name, 'dead')
   cluster.pass()
   cluster.advance(2000)
-  const { wakeAtMs } = cluster.pass()
+  const { requeueAtMs: wakeAtMs } = cluster.pass()
   cluster.converge()
   const lostOf = (): number =>
     ['n1', 'n2', 'n3'].filter((name) => !cluster.runnable.some((task) => task.node === idOf(name)))
@@ -132,7 +132,7 @@ test('orphans and replaces the tasks of a removed node at once', () => {
 test('waits ten seconds for an unseen node, because the cluster may be starting', () => {
   const cluster = createCluster(3, 3)
   cluster.members.delete(idOf('n1'))
-  assert.equal(cluster.pass().wakeAtMs, cluster.nowMs + 10_000)
+  assert.equal(cluster.pass().requeueAtMs, cluster.nowMs + 10_000)
   assert.equal(stateOf(cluster, 'n1'), 'ready')
   cluster.advance(10_000)
   cluster.converge()

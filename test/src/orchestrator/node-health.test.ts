@@ -66,7 +66,7 @@ for (const [name, inject, reason] of faults) {
     const cluster = createCluster(3)
     const healthy = new Map(cluster.nodeRecords)
     inject(cluster)
-    assert.equal(cluster.pass().wakeAtMs, cluster.nowMs + 30_000)
+    assert.equal(cluster.pass().requeueAtMs, cluster.nowMs + 30_000)
     run(cluster, 29_999)
     assert.deepEqual([down(cluster), tasksOn(cluster, 'n2')], [[], 1])
     run(cluster, 1)

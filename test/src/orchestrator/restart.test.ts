@@ -35,7 +35,7 @@ test('replaces a failed task in its slot: assigned at once, started after five s
   assert.equal(runnableTask(cluster)?.slot, 1)
   assert.equal(runnableTask(cluster)?.desired, 'ready')
   assert.equal(runnableTask(cluster)?.state, 'assigned')
-  assert.equal(cluster.lastPass?.wakeAtMs, cluster.nowMs + 5000)
+  assert.equal(cluster.lastPass?.requeueAtMs, cluster.nowMs + 5000)
   cluster.advance(4999)
   cluster.pass()
   assert.equal(runnableTask(cluster)?.desired, 'ready')
@@ -162,7 +162,7 @@ test('backs off up to a minute after quick failures, and resets after a long run
   const waits: number[] = []
   for (let run = 0; run < 12; run++) {
     endTask(cluster)
-    const dueAtMs = cluster.lastPass?.wakeAtMs ?? 0
+    const dueAtMs = cluster.lastPass?.requeueAtMs ?? 0
     waits.push(dueAtMs - cluster.nowMs)
     cluster.leaderState = initialLeaderState
     cluster.advance(dueAtMs - cluster.nowMs)
@@ -172,5 +172,5 @@ test('backs off up to a minute after quick failures, and resets after a long run
   assert.deepEqual(seconds, [2, 2, 2, 3, 4, 6, 10, 18, 34, 62, 62, 62])
   cluster.advance(61_000)
   endTask(cluster)
-  assert.equal(cluster.lastPass?.wakeAtMs, cluster.nowMs + 2000)
+  assert.equal(cluster.lastPass?.requeueAtMs, cluster.nowMs + 2000)
 })

@@ -181,7 +181,7 @@ for (const Order of ['start-first', 'stop-first'] as const) {
   })
 }
 
-test('scaling does not let a halted stop-first update go on to the next slot', () => {
+test('scaling does not let a halted stop-first update continue with the next slot', () => {
   const cluster = createCluster({ ...replicas(3), ...publish(port(8080, 80)) })
   cluster.setImage('web', 'v2')
   for (let round = 0; round < 2; round++) {

@@ -30,7 +30,7 @@ export interface ServiceScenario {
 export type ServiceSnapshots = Readonly<Record<string, ServiceSnapshot>>
 
 const pollMs = 400
-const settleWithinMs = 120_000
+const stableTimeoutMs = 120_000
 /** Background activity, such as the next attempt to schedule a task, shows within this time. */
 const quietMs = 2_400
 
@@ -88,13 +88,13 @@ export class SwarmFixture {
         this.#snapshots[name] = snapshot
         return
       }
-      if (nowMs - startedMs > settleWithinMs) throw this.#timeoutError(`quiet (${name})`, json)
+      if (nowMs - startedMs > stableTimeoutMs) throw this.#timeoutError(`quiet (${name})`, json)
       await sleep(pollMs)
     }
   }
 
   async until(what: string, predicate: (snapshot: ServiceSnapshot) => boolean): Promise<void> {
-    const deadline = performance.now() + settleWithinMs
+    const deadline = performance.now() + stableTimeoutMs
     for (;;) {
       const { snapshot } = await this.#poll()
       if (predicate(snapshot)) return
@@ -155,7 +155,7 @@ export class NodeController {
   }
 
   async #until(name: string, state: string): Promise<void> {
-    const deadline = performance.now() + settleWithinMs
+    const deadline = performance.now() + stableTimeoutMs
     while ((await this.#node(name)).Status.State !== state) {
       if (performance.now() > deadline) {
         throw new Error(`${this.#side.name}: ${name} is not ${state}`)

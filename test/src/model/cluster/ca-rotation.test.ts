@@ -6,10 +6,10 @@ import { CatalogView } from '../../../../mesh/catalog/catalog-view.ts'
 import type { RotationMark } from '../../../../mesh/catalog/policy.ts'
 import type { Change, StoredObject } from '../../../../mesh/catalog/types.ts'
 import {
-  caTrust,
+  trustBundle,
   beginRotation,
-  currentCa,
-  rotationDue,
+  clusterCa,
+  nextRotationStep,
 } from '../../../../src/model/cluster/ca-rotation.ts'
 import type { Cluster } from '../../../../src/model/docker.ts'
 import { project } from '../../../../src/model/cluster/projection.ts'
@@ -44,7 +44,7 @@ class RotationFixture {
   }
 
   due(): readonly Change[] {
-    return rotationDue(this.catalog, {
+    return nextRotationStep(this.catalog, {
       nowMs: this.nowMs,
       markOf: (node) => this.marks.get(node) ?? null,
       isDown: (node) => this.down.has(node),
@@ -64,7 +64,7 @@ class RotationFixture {
 
   /** Reports that a node has completed the current step. */
   mark(node: NodeId): void {
-    const { rotation } = caTrust(this.catalog) ?? { rotation: null }
+    const { rotation } = trustBundle(this.catalog) ?? { rotation: null }
     if (rotation !== null) this.marks.set(node, rotation)
   }
 
@@ -80,8 +80,8 @@ test('trusts the new root before it issues, and drops the old one after all node
   const fixture = new RotationFixture()
   assert.equal(fixture.advance(), false)
   fixture.begin(1)
-  assert.equal(currentCa(fixture.catalog)?.signerPem, 'root 0')
-  assert.deepEqual(caTrust(fixture.catalog)?.trustedPem, ['root 0', 'root 1'])
+  assert.equal(clusterCa(fixture.catalog)?.signerPem, 'root 0')
+  assert.deepEqual(trustBundle(fixture.catalog)?.trustedPem, ['root 0', 'root 1'])
   for (const step of ['trust', 'issue']) {
     fixture.nowMs += 10_000
     for (const node of nodes) {
@@ -90,11 +90,11 @@ test('trusts the new root before it issues, and drops the old one after all node
     }
     assert.equal(fixture.advance(), true)
     if (step === 'issue') break
-    const ca = currentCa(fixture.catalog)
+    const ca = clusterCa(fixture.catalog)
     assert.deepEqual([ca?.signerPem, ca?.caKeyPem], ['root 1', 'key 1'])
     assert.deepEqual([ca?.caCertificatePem, ca?.chainPem], ['root 0', ['cross 1']])
   }
-  const { trustedPem, chainPem, caKeyPem, joinSecrets } = currentCa(fixture.catalog) ?? {}
+  const { trustedPem, chainPem, caKeyPem, joinSecrets } = clusterCa(fixture.catalog) ?? {}
   assert.deepEqual([trustedPem, chainPem, caKeyPem], [['root 1'], ['cross 1'], 'key 1'])
   assert.deepEqual(joinSecrets, { manager: 'm1', worker: 'w1' })
   assert.equal(JSON.stringify(fixture.cluster).includes('key 0'), false, 'the old key is gone')
@@ -137,10 +137,10 @@ test('signs with the intermediate, and bounds the chain of cross-signed certific
     for (const _ of ['trust', 'issue']) {
       fixture.nowMs += 400_000
       assert.equal(fixture.advance(), true)
-      assert.equal(currentCa(fixture.catalog)?.signerPem, `signer ${number}`)
+      assert.equal(clusterCa(fixture.catalog)?.signerPem, `signer ${number}`)
     }
   }
-  const chain = currentCa(fixture.catalog)?.chainPem
+  const chain = clusterCa(fixture.catalog)?.chainPem
   assert.deepEqual(chain, ['signer 8', 'cross 8', 'signer 7', 'cross 7', 'signer 6'])
 })
 
@@ -151,8 +151,8 @@ test('a worker sees the trusted roots at every step, and never a key', () => {
     const worker = new CatalogView()
     const upserts = project(fixture.catalog, nodeId('a'))
     worker.apply({ index: 1, reset: true, upserts, removals: [] })
-    assert.deepEqual(caTrust(worker), caTrust(fixture.catalog), step)
-    assert.equal(currentCa(worker), null)
+    assert.deepEqual(trustBundle(worker), trustBundle(fixture.catalog), step)
+    assert.equal(clusterCa(worker), null)
     assert.doesNotMatch(JSON.stringify(upserts), /key \d/)
     fixture.nowMs += 400_000
     fixture.advance()
@@ -171,7 +171,7 @@ test('nodes that follow the rotation always trust each other, in 300 random orde
       const node = nodes[random.below(nodes.length)] ?? nodeId('')
       if (random.below(20) === 0 && fixture.down.size === 0) fixture.down.add(node)
       else if (random.below(10) === 0) fixture.down.clear()
-      const trust = caTrust(fixture.catalog)
+      const trust = trustBundle(fixture.catalog)
       assert.ok(trust !== null)
       if (!fixture.down.has(node)) {
         const before = held.get(node)
@@ -182,7 +182,7 @@ test('nodes that follow the rotation always trust each other, in 300 random orde
       }
       fixture.advance()
       const up = nodes.filter((id) => !fixture.down.has(id) && fixture.marks.has(id))
-      const ca = currentCa(fixture.catalog)
+      const ca = clusterCa(fixture.catalog)
       const isEnding = fixture.cluster.CaRotation === undefined
       for (const id of isEnding ? [] : up) {
         const roots = held.get(id)?.trusts ?? []
@@ -192,6 +192,6 @@ test('nodes that follow the rotation always trust each other, in 300 random orde
       assert.ok(ca !== null)
     }
     assert.equal(fixture.cluster.CaRotation, undefined, `seed ${seed}: the rotation completes`)
-    assert.deepEqual(currentCa(fixture.catalog)?.chainPem, ['cross 1'])
+    assert.deepEqual(clusterCa(fixture.catalog)?.chainPem, ['cross 1'])
   }
 })

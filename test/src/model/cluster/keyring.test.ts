@@ -6,7 +6,7 @@ import {
   beginKeyChange,
   gossipKeys,
   isKeyExpiring,
-  keyChangeDue,
+  nextKeyChangeStep,
 } from '../../../../src/model/cluster/keyring.ts'
 
 /** A catalog that holds only a cluster object, with the gossip key `old`. */
@@ -35,13 +35,13 @@ class KeyringFixture {
 
 test('installs the new key, then makes it the primary, then removes the old one', () => {
   const cluster = new KeyringFixture()
-  assert.deepEqual(keyChangeDue(cluster.catalog, 0), [])
+  assert.deepEqual(nextKeyChangeStep(cluster.catalog, 0), [])
   assert.deepEqual(cluster.apply(beginKeyChange(cluster.catalog, 'new', 1000)), ['old', 'new'])
-  assert.deepEqual(keyChangeDue(cluster.catalog, 10_000), [])
-  assert.deepEqual(cluster.apply(keyChangeDue(cluster.catalog, 20_000)), ['new', 'old'])
-  assert.deepEqual(keyChangeDue(cluster.catalog, 30_000), [])
-  assert.deepEqual(cluster.apply(keyChangeDue(cluster.catalog, 40_000)), ['new'])
-  assert.deepEqual(keyChangeDue(cluster.catalog, 90_000), [])
+  assert.deepEqual(nextKeyChangeStep(cluster.catalog, 10_000), [])
+  assert.deepEqual(cluster.apply(nextKeyChangeStep(cluster.catalog, 20_000)), ['new', 'old'])
+  assert.deepEqual(nextKeyChangeStep(cluster.catalog, 30_000), [])
+  assert.deepEqual(cluster.apply(nextKeyChangeStep(cluster.catalog, 40_000)), ['new'])
+  assert.deepEqual(nextKeyChangeStep(cluster.catalog, 90_000), [])
 })
 
 test('an urgent rotation removes the old key within five seconds', () => {
@@ -50,7 +50,7 @@ test('an urgent rotation removes the old key within five seconds', () => {
   let nowMs = 1000
   // The leader checks once a second.
   for (let keys: unknown = []; String(keys) !== 'new'; nowMs += 1000) {
-    const due = keyChangeDue(cluster.catalog, nowMs)
+    const due = nextKeyChangeStep(cluster.catalog, nowMs)
     if (due.length > 0) keys = cluster.apply(due)
     assert.ok(nowMs <= 6000, 'too late')
   }
@@ -59,26 +59,26 @@ test('an urgent rotation removes the old key within five seconds', () => {
 test('a new rotation replaces one in progress, and a clock set back does not stall it', () => {
   const cluster = new KeyringFixture()
   cluster.apply(beginKeyChange(cluster.catalog, 'new', 100_000))
-  cluster.apply(keyChangeDue(cluster.catalog, 120_000))
+  cluster.apply(nextKeyChangeStep(cluster.catalog, 120_000))
   assert.deepEqual(cluster.apply(beginKeyChange(cluster.catalog, 'newer', 121_000)), [
     'new',
     'newer',
     'old',
   ])
-  assert.deepEqual(cluster.apply(keyChangeDue(cluster.catalog, 5000)), ['newer', 'new'])
+  assert.deepEqual(cluster.apply(nextKeyChangeStep(cluster.catalog, 5000)), ['newer', 'new'])
 })
 
 test('consecutive rotations keep every key that may be in use, and at most three', () => {
   const cluster = new KeyringFixture()
   cluster.apply(beginKeyChange(cluster.catalog, 'one', 0))
   assert.deepEqual(cluster.apply(beginKeyChange(cluster.catalog, 'two', 100)), ['old', 'two'])
-  cluster.apply(keyChangeDue(cluster.catalog, 20_000))
+  cluster.apply(nextKeyChangeStep(cluster.catalog, 20_000))
   for (const key of ['three', 'four', 'five']) {
     const keys = cluster.apply(beginKeyChange(cluster.catalog, key, 20_100))
     assert.deepEqual(keys, ['two', key, 'old'])
   }
-  assert.deepEqual(cluster.apply(keyChangeDue(cluster.catalog, 40_000)), ['five', 'two'])
-  assert.deepEqual(cluster.apply(keyChangeDue(cluster.catalog, 60_000)), ['five'])
+  assert.deepEqual(cluster.apply(nextKeyChangeStep(cluster.catalog, 40_000)), ['five', 'two'])
+  assert.deepEqual(cluster.apply(nextKeyChangeStep(cluster.catalog, 60_000)), ['five'])
 })
 
 test('a key is due for rotation twelve hours after the last change', () => {
@@ -87,8 +87,8 @@ test('a key is due for rotation twelve hours after the last change', () => {
   assert.equal(isKeyExpiring(cluster.catalog, 1e12), true, 'its age is unknown')
   cluster.apply(beginKeyChange(cluster.catalog, 'new', 1e12))
   assert.equal(isKeyExpiring(cluster.catalog, 1e12 + 13 * hourMs), false, 'a change is under way')
-  cluster.apply(keyChangeDue(cluster.catalog, 1e12 + 20_000))
-  cluster.apply(keyChangeDue(cluster.catalog, 1e12 + 40_000))
+  cluster.apply(nextKeyChangeStep(cluster.catalog, 1e12 + 20_000))
+  cluster.apply(nextKeyChangeStep(cluster.catalog, 1e12 + 40_000))
   assert.equal(isKeyExpiring(cluster.catalog, 1e12 + 11 * hourMs), false)
   assert.equal(isKeyExpiring(cluster.catalog, 1e12 + 12 * hourMs + 40_000), true)
 })

@@ -18,7 +18,7 @@ import { FakeClock } from '../../../support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '../../../support/fakes/fake-cluster.ts'
 
 const atMs = 1_700_000_000_000
-const authority: ClusterSecrets = {
+const secrets: ClusterSecrets = {
   clusterId: 'cluster'.padEnd(25, '0'),
   caCertificatePem: 'the certificate of the authority',
   caKeyPem: 'planted-ca-key',
@@ -59,13 +59,13 @@ function write(catalog: Catalog, changes: readonly Change[]): Catalog {
 }
 
 const bootstrapped = (): Catalog =>
-  write(Catalog.empty, meshPolicy.bootstrap(authority, joiningNode('initial'), atMs))
+  write(Catalog.empty, meshPolicy.bootstrap(secrets, joiningNode('initial'), atMs))
 
 test("bootstrap creates the CA, the first manager and Docker's default settings", () => {
   const catalog = bootstrapped()
-  const pem = authority.caCertificatePem
+  const pem = secrets.caCertificatePem
   const present = { signerPem: pem, trustedPem: [pem], chainPem: [] }
-  assert.deepEqual(meshPolicy.clusterCa(catalog), { ...authority, ...present })
+  assert.deepEqual(meshPolicy.clusterCa(catalog), { ...secrets, ...present })
   assert.equal(meshPolicy.roleOf(catalog, joiningNode('initial').node), 'manager')
   assert.deepEqual(meshPolicy.members(catalog), [
     {
@@ -91,7 +91,7 @@ test("bootstrap creates the CA, the first manager and Docker's default settings"
 test('rejects a second cluster object and a duplicate Raft id', () => {
   const catalog = bootstrapped()
   const again = meshPolicy.bootstrap(
-    { ...authority, clusterId: 'other' },
+    { ...secrets, clusterId: 'other' },
     joiningNode('second'),
     atMs,
   )
@@ -119,7 +119,7 @@ test('two nodes may have the same name, and each has the role it was admitted wi
 /** A cluster with a marker string in every place that a worker must not see. */
 function createCluster(): { readonly cluster: FakeCluster; readonly catalog: CatalogReader } {
   const cluster = new FakeCluster()
-  cluster.apply(meshPolicy.bootstrap(authority, joiningNode('initial'), atMs))
+  cluster.apply(meshPolicy.bootstrap(secrets, joiningNode('initial'), atMs))
   cluster.addNode('n1', { labels: { note: 'planted-node-label' } })
   cluster.addNode('n2', { labels: { note: 'planted-own-label' } })
   cluster.addService('web', {
@@ -224,7 +224,7 @@ test('views and the policy work on a projection as on the full catalog', () => {
   const upserts = meshPolicy.project(catalog, idOf('n2'))
   projection.apply({ index: catalog.index, reset: true, upserts, removals: [] })
   assert.equal(meshPolicy.clusterCa(projection), null)
-  assert.equal(clusterOf(projection)?.caCertificatePem, authority.caCertificatePem)
+  assert.equal(clusterOf(projection)?.caCertificatePem, secrets.caCertificatePem)
   assert.deepEqual(meshPolicy.members(projection), meshPolicy.members(catalog))
   const web = serviceByName(projection, 'web')
   assert.deepEqual(web?.ports, serviceByName(catalog, 'web')?.ports)
@@ -263,7 +263,7 @@ test('forcing a new cluster demotes the other managers and leaves the cluster ob
 
 test('detects a node that became a worker after its certificate was issued', () => {
   const [manager, worker] = [joiningNode('boss'), joiningNode('helper', { role: 'worker' })]
-  const catalog = write(write(Catalog.empty, meshPolicy.bootstrap(authority, manager, atMs)), [
+  const catalog = write(write(Catalog.empty, meshPolicy.bootstrap(secrets, manager, atMs)), [
     ...meshPolicy.admit(worker, atMs),
   ])
   assert.ok(meshPolicy.wasWorkerSince(catalog, worker.node, atMs - 1))
@@ -274,8 +274,8 @@ test('detects a node that became a worker after its certificate was issued', () 
 
 test('treats a node as removed if the catalog lacks it and is newer than its certificate', () => {
   const catalog = bootstrapped()
-  const [manager, gone] = [joiningNode('initial').node, joiningNode('gone').node]
-  assert.ok(meshPolicy.wasRemovedSince(catalog, gone, atMs - 1))
-  assert.ok(!meshPolicy.wasRemovedSince(catalog, gone, atMs), 'it may have joined since')
+  const [manager, removed] = [joiningNode('initial').node, joiningNode('gone').node]
+  assert.ok(meshPolicy.wasRemovedSince(catalog, removed, atMs - 1))
+  assert.ok(!meshPolicy.wasRemovedSince(catalog, removed, atMs), 'it may have joined since')
   assert.ok(!meshPolicy.wasRemovedSince(catalog, manager, atMs - 1))
 })

@@ -1,7 +1,7 @@
-import type { Precision } from '../support/docker/swarm-snapshot.ts'
-import type { ServiceOptions } from '../support/docker/swarm-spec.ts'
-import type { ServiceScenario } from '../support/docker/swarm-fixture.ts'
-import { fails, failsLater, finishes } from './swarm-scenarios.ts'
+import type { Precision } from '../../support/docker/swarm-snapshot.ts'
+import type { ServiceOptions } from '../../support/docker/swarm-spec.ts'
+import type { ServiceScenario } from '../../support/docker/swarm-fixture.ts'
+import { fails, failsLater, finishes } from './service-scenarios.ts'
 
 /**
  * Long enough that a task's failure is known before the next task is replaced and before the update
