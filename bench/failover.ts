@@ -1,4 +1,10 @@
-import { Cluster, waitUntil, waitUntilUp, sleep, type Daemon } from '../test/support/daemon.ts'
+import {
+  DaemonCluster,
+  waitUntil,
+  waitUntilUp,
+  sleep,
+  type Daemon,
+} from '../test/support/daemon.ts'
 import { lines } from '../test/support/meshctl.ts'
 import { cpuSeconds, MachineLoad } from '../test/support/load/process-cost.ts'
 import { RegisterClient } from '../test/support/linearizability/register-client.ts'
@@ -11,7 +17,7 @@ const rejoinMs = 1000
 
 /** Kills the leader of three managers, and measures the time until another one accepts a write. */
 export async function measureFailover(): Promise<Result[]> {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const daemons = await cluster.startManagers(3)
   const load = new MachineLoad()
   const samples: number[] = []

@@ -1,4 +1,4 @@
-import { Cluster, waitUntil, sleep, type Daemon } from '../test/support/daemon.ts'
+import { DaemonCluster, waitUntil, sleep, type Daemon } from '../test/support/daemon.ts'
 import { lines } from '../test/support/meshctl.ts'
 import { cpuSeconds, MachineLoad, residentBytes } from '../test/support/load/process-cost.ts'
 import { formatSpread, type Result } from './result.ts'
@@ -11,7 +11,7 @@ const periodMs = 30_000
  * highest.
  */
 export async function measureIdle(): Promise<Result[]> {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const daemons = await cluster.startManagers(3)
   await waitUntil('all are ready', 30_000, () => areReady(daemons))
   await sleep(warmUpMs)

@@ -1,24 +1,24 @@
 import type { Engine } from '../src/io/engine.ts'
-import { waitUntil, sleep } from '../test/support/daemon.ts'
+import { sleep, waitUntil } from '../test/support/daemon.ts'
+import { readBackendCounters, type BackendCounters } from './ingress/nginx.ts'
+import { startProxies, verifyResponse, verifyResponses } from './ingress/proxy-set.ts'
 import {
+  cpuSecondsOf,
+  printSettings,
+  proxiesServing,
+  type ProxyUnderTest,
+} from './ingress/proxy-under-test.ts'
+import { bytesOf, type Row } from './ingress/rows.ts'
+import { Sandbox } from './ingress/sandbox.ts'
+import { costOf, underLoad } from './ingress/wrk.ts'
+import {
+  absoluteResult,
+  formatNumber,
   formatSpread,
   quantile,
   ratiosOf,
-  formatNumber,
-  absoluteResult,
   type Result,
 } from './result.ts'
-import {
-  proxiesServing,
-  cpuSecondsOf,
-  printSettings,
-  type ProxyUnderTest,
-} from './ingress/proxy-under-test.ts'
-import { verifyResponse, verifyResponses, startProxies } from './ingress/proxy-set.ts'
-import { costOf, underLoad } from './ingress/wrk.ts'
-import { bytesOf, readBackendCounters, type BackendCounters } from './ingress/nginx.ts'
-import type { Row } from './ingress/rows.ts'
-import { Sandbox } from './ingress/sandbox.ts'
 
 export interface IngressBenchOptions {
   readonly rounds: number

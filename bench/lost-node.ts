@@ -1,4 +1,10 @@
-import { Cluster, waitUntil, waitUntilUp, sleep, type Daemon } from '../test/support/daemon.ts'
+import {
+  DaemonCluster,
+  waitUntil,
+  waitUntilUp,
+  sleep,
+  type Daemon,
+} from '../test/support/daemon.ts'
 import { get } from '../test/support/http.ts'
 import { runningTasks } from '../test/support/meshctl.ts'
 import { formatSpread, type Result } from './result.ts'
@@ -48,7 +54,7 @@ async function measureNodeFailure({
   inject,
   restore,
 }: NodeFailure): Promise<Result[]> {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const manager = await cluster.startNode('manager')
   const workers = [await cluster.startNode('worker'), await cluster.startNode('worker')]
   await createWeb(manager, '--mode', 'global')
@@ -67,7 +73,7 @@ async function measureNodeFailure({
 
 /** Kills and restarts a daemon while its ingress keeps running, and counts the failed requests. */
 export async function measureLostDaemon(): Promise<Result[]> {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const manager = await cluster.startNode('manager')
   await cluster.startNode('worker')
   const victim = await cluster.startNode('worker')

@@ -1,11 +1,10 @@
 import { randomBytes } from 'node:crypto'
-import { ports, type ProxyUnderTest } from './proxy-under-test.ts'
 import type { Topology } from './haproxy.ts'
 import { streamModule } from './programs.ts'
+import { ports, type ProxyUnderTest } from './proxy-under-test.ts'
+import { bytesOf } from './rows.ts'
 import type { Sandbox } from './sandbox.ts'
 
-export const bytesOf = { small: 1024, bulk: 16 * 1024 * 1024 } as const
-export type BackendFile = keyof typeof bytesOf
 const backendHost = '127.0.57.9'
 const proxyHost = '127.0.57.5'
 /** Per worker. One worker may get all 8,000 clients, each with a backend connection. */

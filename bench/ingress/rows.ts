@@ -1,10 +1,13 @@
 import type { Engine } from '../../src/io/engine.ts'
-import type { BackendFile } from './nginx.ts'
 
 /**
  * The way to the backend: through one proxy, or (`far-`) through two with mutual TLS between them.
  */
 export type ProxyPath = 'tcp' | 'http' | 'far-tcp' | 'far-http'
+
+/** The size of each file that the backend serves. */
+export const bytesOf = { small: 1024, bulk: 16 * 1024 * 1024 } as const
+export type BackendFile = keyof typeof bytesOf
 
 /** One workload of the ingress benchmark. */
 export interface Row {

@@ -13,7 +13,7 @@ import {
   buildAuthzMatrix,
 } from '../support/authz-matrix.ts'
 import {
-  Cluster,
+  DaemonCluster,
   waitUntil,
   waitUntilUp,
   joinLine,
@@ -57,7 +57,7 @@ const unpadded = (line: string): string => line.replace(/ +/g, ' ').replace(/-{3
 const keyLine = (pem: string): string => pem.split('\n')[3] ?? ''
 
 test('rotates to an external CA under load despite a crash, and enforces the documented access table', async () => {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const [n1, n2, n3] = await cluster.startNodes('manager', 'worker', 'worker')
   const before = await ok(n1, 'swarm', 'ca')
   const oldLine = await joinLine(n1, 'worker')
@@ -130,8 +130,8 @@ test('rotates to an external CA under load despite a crash, and enforces the doc
   })
   const table = await buildAuthzMatrix(n3, callers)
   console.log(table.join('\n'))
-  const readme = readFileSync(join(import.meta.dirname, '../../README.md'), 'utf8')
-  assert.deepEqual(table.map(unpadded), tableIn(readme).map(unpadded))
+  const page = readFileSync(join(import.meta.dirname, '../../docs/security.md'), 'utf8')
+  assert.deepEqual(table.map(unpadded), tableIn(page).map(unpadded))
 
   const ref = { kind: 'node', id: removed.identity.nodeId }
   const changes = [{ kind: 'delete', ref, ifVersion: null }] as const

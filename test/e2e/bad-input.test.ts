@@ -3,7 +3,7 @@ import { request } from 'node:http'
 import { after, before, describe, test } from 'node:test'
 import { appendFileSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { Cluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
 import { lines } from '../support/meshctl.ts'
 
 interface Reply {
@@ -37,7 +37,7 @@ const spec = (changes: object): string =>
   })
 
 describe('bad input', () => {
-  const cluster = new Cluster()
+  const cluster = new DaemonCluster()
   let node: Daemon
 
   before(async () => {

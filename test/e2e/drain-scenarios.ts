@@ -10,7 +10,7 @@ import { MeshClient } from '../../src/client/mesh-client.ts'
 import type { ApiTask } from '../../src/client/types.ts'
 import { callApi } from '../support/api-server.ts'
 import { loadTargetCommand } from '../support/load/load-target.ts'
-import { Cluster, waitUntil, waitUntilUp, sleep, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, waitUntilUp, sleep, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { WebSocketEchoClients, UploadClient } from '../support/load/long-lived-clients.ts'
 import { HeldConnections, OpenLoopLoad } from '../support/load/open-loop.ts'
@@ -24,11 +24,11 @@ const drainMs = 1000
 const longDrainMs = 60_000
 /** Counts over all scenarios. */
 const totals = { requests: 0, uploads: 0, echoes: 0, goingAwayCloses: 0 }
-let cluster: Cluster
+let cluster: DaemonCluster
 let nodes: [Daemon, Daemon, Daemon]
 
 before(async () => {
-  cluster = new Cluster()
+  cluster = new DaemonCluster()
   nodes = [...(await cluster.startManagers(3))] as [Daemon, Daemon, Daemon]
   await ctl(
     ...['service', 'create', '--name', 'web', '--replicas', '8', '--publish', `${port}:80`],

@@ -1,7 +1,14 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { after, before, test } from 'node:test'
-import { Cluster, waitUntil, waitUntilUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
+import {
+  DaemonCluster,
+  waitUntil,
+  waitUntilUp,
+  joinLine,
+  sleep,
+  type Daemon,
+} from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { lines, ok, runningTasks } from '../support/meshctl.ts'
 
@@ -9,7 +16,7 @@ const port = 18080
 const url = (daemon: Daemon): string => `http://${daemon.address}:${port}/`
 
 // The tests share one cluster, and each restores it. `npm run bench` measures recovery times.
-const cluster = new Cluster()
+const cluster = new DaemonCluster()
 const replicas = 4
 let nodes: [Daemon, Daemon, Daemon]
 

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Cluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 
 const isRoot = process.getuid?.() === 0
@@ -31,7 +31,7 @@ test(
   'a full disk rejects changes, keeps services running, and recovers when space is freed',
   { skip },
   async () => {
-    await using cluster = new Cluster()
+    await using cluster = new DaemonCluster()
     const daemon = cluster.add()
     const data = join(daemon.options.dir, 'data')
     mkdirSync(data)

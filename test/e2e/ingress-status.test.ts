@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { createServer, type Server } from 'node:net'
 import { after, before, describe, test } from 'node:test'
 import { callApi } from '../support/api-server.ts'
-import { Cluster, waitUntil, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 
 const port = 18053
@@ -42,7 +42,7 @@ async function scrape(daemon: Daemon): Promise<Map<string, number>> {
 }
 
 describe('ingress status, metrics and access log, on a manager and two workers', () => {
-  const cluster = new Cluster('127.0.53')
+  const cluster = new DaemonCluster('127.0.53')
   const nodes: Daemon[] = []
   const at = (index: number): Daemon => nodes[index] as Daemon
   let squatter: Server

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { silentLog } from '../../mesh/base/log.ts'
 import { loadCatalogCache } from '../../mesh/node/replica/catalog-cache.ts'
 import { FsDisk } from '../../mesh/storage/fs-disk.ts'
-import { Cluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, waitUntilUp, type Daemon } from '../support/daemon.ts'
 import { get, getOver, type TestResponse } from '../support/http.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
 import { NamespaceSockets } from '../support/namespace-sockets.ts'
@@ -22,7 +22,7 @@ async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
 }
 
 test('workers keep serving without a manager, through a restart and the loss of another worker', async () => {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const [manager, second, , fourth] = await cluster.startNodes(
     'manager',
     'worker',
@@ -73,7 +73,7 @@ test(
   async () => {
     await using scope = new AsyncDisposableStack()
     const lan = scope.use(new Lan('fence', [[`${block}.1`], [`${block}.2`], [`${block}.3`]]))
-    const cluster = scope.use(new Cluster(block))
+    const cluster = scope.use(new DaemonCluster(block))
     const [first] = lan.hosts
     assert.ok(first !== undefined)
     const client = scope.use(new NamespaceSockets(first.prefix))

@@ -11,7 +11,7 @@ import { generateNodeKeys } from '../../mesh/identity/keys.ts'
 import { encodeControlMessage } from '../../mesh/transport/control/control-protocol.ts'
 import { encodeMultistream } from '../../mesh/transport/libp2p/identity-probe.ts'
 import { encodeCount, encodeTunnelFrame, frameType } from '../../src/wire/tunnel-frame.ts'
-import { Cluster, waitUntil, joinLine, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, joinLine, type Daemon } from '../support/daemon.ts'
 import { getOver, type TestResponse } from '../support/http.ts'
 import { lines } from '../support/meshctl.ts'
 import { NamespaceSockets } from '../support/namespace-sockets.ts'
@@ -72,7 +72,7 @@ describe('three nodes on an isolated network', { skip: namespacesUnavailable() ?
     const lan = scope.use(new Lan('wire', hosts))
     const [first, second, third, far] = lan.hosts
     assert.ok(first && second && third && far)
-    const cluster = scope.use(new Cluster(block))
+    const cluster = scope.use(new DaemonCluster(block))
     nodes = cluster.daemons
     const captureOf = async (options: Omit<Parameters<typeof PacketCapture.start>[0], 'file'>) => {
       const file = join(cluster.dir, `${options.interface}.pcap`)

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Cluster, waitUntil, waitUntilUp, joinLine } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, waitUntilUp, joinLine } from '../support/daemon.ts'
 import { ok } from '../support/meshctl.ts'
 
 test('a node joins without warnings, keeps its flags, and stops without a manager', async () => {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const manager = await cluster.startNode('manager')
   const worker = cluster.add()
   const metrics = `${worker.address}:9323`

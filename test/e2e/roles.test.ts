@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { Cluster, waitUntil, waitUntilUp, joinLine, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, waitUntilUp, joinLine, type Daemon } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 
@@ -49,7 +49,7 @@ class Traffic implements AsyncDisposable {
 }
 
 // Each test starts from the roles that the one before it left.
-const cluster = new Cluster()
+const cluster = new DaemonCluster()
 let n1: Daemon
 let n2: Daemon
 let n3: Daemon

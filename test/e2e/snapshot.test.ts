@@ -2,13 +2,13 @@ import assert from 'node:assert/strict'
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Cluster, waitUntil, waitUntilUp } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, waitUntilUp } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 import { createWeb, identityOf } from './recovery-fixture.ts'
 
 test('a restore undoes removals and changes, and rejects a damaged or foreign snapshot', async () => {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const n1 = await cluster.startNode('manager')
   await createWeb(n1, '--replicas', '2', '-p', '8080:80')
   await ok(n1, 'node', 'update', '--label-add', 'zone=a', 'n1')

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
-import { Cluster, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, type Daemon } from '../support/daemon.ts'
 import {
   dockerUnavailable,
   startDockerEngine,
@@ -56,13 +56,13 @@ for (const runtime of ['process', 'docker'] as const) {
   describe(`a published UDP port with ${runtime}`, { skip }, () => {
     const dir = mkdtempSync(join(tmpdir(), 'mdu-'))
     let engine: DockerEngineHandle | null = null
-    let cluster: Cluster
+    let cluster: DaemonCluster
     let nodes: Daemon[] = []
 
     before(async () => {
       if (runtime === 'docker') engine = await startDockerEngine({ name: 'udp', dir })
       const docker = engine === null ? {} : { dockerSocket: engine.socket }
-      cluster = new Cluster('127.0.51', { runtime, ...docker })
+      cluster = new DaemonCluster('127.0.51', { runtime, ...docker })
       nodes = await cluster.startManagers(2)
     })
 

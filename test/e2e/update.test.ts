@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { Cluster, waitUntil, type Daemon, type ProgramOutput } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, type Daemon, type ProgramOutput } from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
 
@@ -9,7 +9,7 @@ const port = 18041
 const quick = ['--update-monitor', '3s', '--rollback-monitor', '3s', '--restart-delay', '500ms']
 
 describe('service updates', () => {
-  const cluster = new Cluster()
+  const cluster = new DaemonCluster()
   const nodes: Daemon[] = []
   const first = (): Daemon => nodes[0] as Daemon
   const service = (...args: string[]): Promise<ProgramOutput> => first().meshctl('service', ...args)
@@ -171,7 +171,7 @@ describe('service updates', () => {
 })
 
 test('the docker CLI can update, force and roll back a service, and sees a failed update', async () => {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const daemon = await cluster.startNode('manager')
   const docker = async (...args: string[]): Promise<ProgramOutput> => {
     const output = await daemon.docker('service', ...args)

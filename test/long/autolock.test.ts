@@ -2,7 +2,13 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Cluster, waitUntil, waitUntilUp, runProgram, type Daemon } from '../support/daemon.ts'
+import {
+  DaemonCluster,
+  waitUntil,
+  waitUntilUp,
+  runProgram,
+  type Daemon,
+} from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok, runningTasks } from '../support/meshctl.ts'
 
@@ -89,7 +95,7 @@ const readLockFile = (daemon: Daemon): string => {
 const hasLockedKeys = (daemon: Daemon): boolean => readLockFile(daemon).includes('"isSealed":true')
 
 test('restarted managers wait for the unlock key and resume once each has received it', async () => {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const n1 = cluster.add()
   n1.start(undefined, ['--autolock'])
   await waitUntilUp(n1)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Cluster, waitUntil, sleep } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, sleep } from '../support/daemon.ts'
 import { LossyLan } from '../support/lossy-lan.ts'
 import { lines, runningTasks } from '../support/meshctl.ts'
 import { namespacesUnavailable } from '../support/namespaces.ts'
@@ -16,7 +16,7 @@ test(
     const addresses = [1, 2, 3].map((number) => `${block}.${number}`)
     const fault = { lossPercent: 5, jitterMs: 100 }
     const lan = scope.use(await LossyLan.make('lossy', addresses, fault))
-    const cluster = scope.use(new Cluster(block))
+    const cluster = scope.use(new DaemonCluster(block))
     for (const { prefix } of lan.hosts) await cluster.startNode('manager', { prefix })
     const [manager] = cluster.daemons
     assert.ok(manager !== undefined)

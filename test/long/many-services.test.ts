@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
 import type { ApiTask } from '../../src/client/types.ts'
 import type { ServiceSpec } from '../../src/model/docker.ts'
-import { Cluster, waitUntil, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, type Daemon } from '../support/daemon.ts'
 import { SwarmApi } from '../support/docker/swarm-api.ts'
 
 const services = 200
@@ -30,7 +30,7 @@ const specOf = (name: string, version: string): ServiceSpec => ({
 })
 
 test(`${services} services of ${replicas} tasks are created, updated and removed without leftovers`, async (context) => {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const managers = await cluster.startManagers(3)
   const [first] = managers
   assert.ok(first !== undefined)

@@ -3,7 +3,14 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { callApi } from '../support/api-server.ts'
-import { Cluster, waitUntil, waitUntilUp, joinLine, sleep, type Daemon } from '../support/daemon.ts'
+import {
+  DaemonCluster,
+  waitUntil,
+  waitUntilUp,
+  joinLine,
+  sleep,
+  type Daemon,
+} from '../support/daemon.ts'
 import { get } from '../support/http.ts'
 import { ok } from '../support/meshctl.ts'
 import { createWeb, identityOf } from '../e2e/recovery-fixture.ts'
@@ -35,7 +42,7 @@ async function createServicesUntil(daemon: Daemon, signal: AbortSignal): Promise
 }
 
 test('--force-new-cluster on one of three managers recovers the same cluster', async (t) => {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const [n1, n2, n3] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined && n3 !== undefined)
   const worker = await cluster.startNode('worker')
@@ -97,7 +104,7 @@ test('--force-new-cluster on one of three managers recovers the same cluster', a
 })
 
 test('--force-new-cluster fails on an empty data directory', async () => {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const daemon = cluster.add()
   daemon.start(undefined, ['--force-new-cluster'])
   await daemon.exited()
@@ -106,7 +113,7 @@ test('--force-new-cluster fails on an empty data directory', async () => {
 })
 
 test('a manager with a corrupt WAL reports it and exits, and is then shown as down', async () => {
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const [n1, n2] = await cluster.startManagers(3)
   assert.ok(n1 !== undefined && n2 !== undefined)
   await n2.killNode()

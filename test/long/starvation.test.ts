@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { Agent, request } from 'node:http'
 import { test, type TestContext } from 'node:test'
-import { Cluster, waitUntil, sleep, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntil, sleep, type Daemon } from '../support/daemon.ts'
 
 const services = 2000
 const labelBytes = 10_000
@@ -13,7 +13,7 @@ const listMs = 8000
 // replies. The test fails on any election or any member declared dead. Refuted suspicions are only
 // reported, because other load on a busy machine is enough to cause one.
 test('large requests, snapshots and lists cause no election and no false failure', async (context) => {
-  await using cluster = new Cluster('127.0.46', { flags: ['--log-level', 'debug'] })
+  await using cluster = new DaemonCluster('127.0.46', { flags: ['--log-level', 'debug'] })
   const managers = [...(await cluster.startManagers(3))]
   await waitUntil('three are alive', 20_000, async () =>
     (await readGauges(managers)).every(seesThreeAlive),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test, type TestContext } from 'node:test'
-import { Cluster, waitUntilUp, type Daemon } from '../support/daemon.ts'
+import { DaemonCluster, waitUntilUp, type Daemon } from '../support/daemon.ts'
 import { SwarmApi } from '../support/docker/swarm-api.ts'
 import {
   swarmUnavailable,
@@ -150,7 +150,7 @@ async function startSwarm(scope: AsyncDisposableStack): Promise<ComparedCluster>
 }
 
 async function startMesh(scope: AsyncDisposableStack): Promise<ComparedCluster> {
-  const cluster = scope.use(new Cluster())
+  const cluster = scope.use(new DaemonCluster())
   for (const role of ['manager', 'worker', 'worker'] as const) await cluster.startNode(role)
   const [manager] = cluster.daemons as [Daemon]
   const machines = Object.fromEntries(

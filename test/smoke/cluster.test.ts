@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import {
-  Cluster,
+  DaemonCluster,
   waitUntil,
   reserveAddressBlock,
   joinLine,
@@ -22,7 +22,9 @@ const changeCharacter = (text: string, at: number): string =>
   text.slice(0, at) + (text[at] === 'a' ? 'b' : 'a') + text.slice(at + 1)
 
 describe('three managers and a worker', () => {
-  const cluster = new Cluster(reserveAddressBlock(), { flags: ['--ingress-engine', testEngine] })
+  const cluster = new DaemonCluster(reserveAddressBlock(), {
+    flags: ['--ingress-engine', testEngine],
+  })
   const nodes: Daemon[] = []
   const first = (): Daemon => nodes[0] as Daemon
 

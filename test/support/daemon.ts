@@ -180,7 +180,7 @@ export function reserveAddressBlock(): string {
 }
 
 /** Daemons on the loopback addresses of one block. Their files are in one temporary folder. */
-export class Cluster implements AsyncDisposable {
+export class DaemonCluster implements AsyncDisposable {
   readonly dir: string
   readonly daemons: Daemon[] = []
   readonly #block: string

@@ -1,114 +1,210 @@
+// Checks the project's rules on imports, layout, names and documents (docs/contributing.md).
+
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync } from 'node:fs'
-import { dirname, join, relative } from 'node:path'
-import { test } from 'node:test'
+import { existsSync, globSync, readdirSync, readFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { describe, test } from 'node:test'
 import { importTable, pureFolders, purePackages } from './import-table.ts'
+import { allFiles, productFiles, root, type SourceFile } from './sources.ts'
+import { findBannedWords, personalPronouns, wireNames } from './vocabulary.ts'
 
-const root = join(import.meta.dirname, '../..')
+/** The folder that has a row in the import table, such as `src/api`. */
+const topFolderOf = (path: string): string => path.split('/').slice(0, 2).join('/')
+const read = (path: string): string => readFileSync(join(root, path), 'utf8')
+const foldersOf = (files: readonly SourceFile[]): string[] => [
+  ...new Set(files.map(({ path }) => dirname(path))),
+]
+const pathsMatching = (pattern: RegExp): string[] =>
+  productFiles.filter(({ text }) => pattern.test(text)).map(({ path }) => path)
 
-interface SourceFile {
-  readonly path: string
-  readonly folder: string
-  readonly text: string
-}
-
-const sources: readonly SourceFile[] = ['mesh', 'src'].flatMap((top) =>
-  readdirSync(join(root, top), { recursive: true, encoding: 'utf8' })
-    .filter((path) => path.endsWith('.ts'))
-    .map((path) => join(top, path))
-    .map((path) => ({
-      path,
-      folder: path.split('/').slice(0, 2).join('/'),
-      text: readFileSync(join(root, path), 'utf8'),
-    })),
-)
-
-const importPattern =
-  /^(?:import|export)\b[^'"]*?from\s+'([^']+)'|^import\s+'([^']+)'|import\('([^']+)'\)/gm
-
-function importsOf(file: SourceFile): string[] {
-  return [...file.text.matchAll(importPattern)].map(
-    (match) => match[1] ?? match[2] ?? match[3] ?? '',
-  )
-}
-
-function folderOf(file: SourceFile, specifier: string): string {
-  const target = relative(root, join(root, dirname(file.path), specifier))
-  return target.split('/').slice(0, 2).join('/')
-}
-
-test('there are sources to look at', () => assert.ok(sources.length > 50))
-
-test('every import follows the table', () => {
-  const offences = sources.flatMap((file) => {
-    const allowed = importTable[file.folder]
-    if (allowed === undefined) return [`${file.path}: ${file.folder} is not in the table`]
-    return importsOf(file)
-      .filter((specifier) => specifier.startsWith('.'))
-      .map((specifier) => folderOf(file, specifier))
-      .filter((folder) => folder !== file.folder && !allowed.includes(folder))
-      .map((folder) => `${file.path} imports ${folder}`)
-  })
-  assert.deepEqual(offences, [])
-})
-
-test('the table has no edge that nobody uses', () => {
-  const used = new Set(
-    sources.flatMap((file) =>
-      importsOf(file)
-        .filter((specifier) => specifier.startsWith('.'))
-        .map((specifier) => `${file.folder} → ${folderOf(file, specifier)}`),
-    ),
-  )
-  const edges = Object.entries(importTable).flatMap(([from, targets]) =>
-    targets.map((to) => `${from} → ${to}`),
-  )
-  assert.deepEqual(
-    edges.filter((edge) => !used.has(edge)),
-    [],
-  )
-})
-
-test('pure folders import nothing but pure folders and pure packages', () => {
-  const offences = sources
-    .filter((file) => pureFolders.includes(file.folder))
-    .flatMap((file) =>
-      importsOf(file)
-        .filter((name) => !purePackages.includes(name))
-        .filter((name) => !name.startsWith('.') || !pureFolders.includes(folderOf(file, name)))
-        .map((name) => `${file.path} imports ${name}`),
-    )
-  assert.deepEqual(offences, [])
-})
-
-test('mesh knows nothing of src', () => {
-  const offences = sources.filter(
-    (file) =>
-      file.path.startsWith('mesh/') &&
-      importsOf(file).some(
-        (name) => name.startsWith('.') && folderOf(file, name).startsWith('src/'),
-      ),
-  )
-  assert.deepEqual(offences, [])
-})
-
-test('native functions are bound in one place, from one table', () => {
-  const binding = /dlopen|dlsym|new DynamicLibrary|registerCallback/
-  const found = sources.filter((file) => binding.test(file.text)).map((file) => file.path)
-  assert.deepEqual(found, ['src/kernel/native.ts'])
-})
-
-test('files are small, in kebab case, and no barrels', () => {
-  for (const { path, text } of sources) {
-    assert.ok(text.split('\n').length <= 601, `${path} is longer than 600 lines`)
-    assert.match(path, /^(?:[a-z0-9]+(?:-[a-z0-9]+)*\/)+[a-z0-9]+(?:-[a-z0-9]+)*\.ts$/)
-    assert.ok(!path.endsWith('/index.ts'), `${path} is a barrel`)
+/** Returns one cycle for each back edge of a depth-first search. */
+function findCycles(edges: ReadonlyMap<string, readonly string[]>): string[] {
+  const cycles: string[] = []
+  const visited = new Set<string>()
+  const visit = (node: string, path: readonly string[]): void => {
+    if (path.includes(node)) cycles.push([...path.slice(path.indexOf(node)), node].join(' → '))
+    if (visited.has(node)) return
+    visited.add(node)
+    for (const next of edges.get(node) ?? []) visit(next, [...path, node])
   }
+  for (const node of edges.keys()) visit(node, [])
+  return cycles
+}
+
+test('the checks see the sources, and detect what they look for', () => {
+  assert.ok(productFiles.length > 300)
+  const self = allFiles.find(({ path }) => path === 'test/tidy/tidy.test.ts')
+  assert.ok(self?.identifiers.has('findCycles') && self.imports.includes('test/tidy/sources.ts'))
+  assert.deepEqual(findCycles(new Map(Object.entries({ a: ['b'], b: ['a'] }))), ['a → b → a'])
+  assert.deepEqual(findBannedWords('startCrewTask'), ['"crew" in startCrewTask: use worker pool'])
 })
 
-test('nothing unfinished is left behind', () => {
-  // In brackets, so that this file does not find itself.
-  const marks = /TO[D]O|FIX[M]E|XX[X]/
-  const offences = sources.filter((file) => marks.test(file.text)).map((file) => file.path)
-  assert.deepEqual(offences, [])
+describe('imports', () => {
+  test('the imports between folders are exactly those of the import table', () => {
+    const used = productFiles.flatMap(({ path, imports }) =>
+      imports
+        .filter((target) => topFolderOf(target) !== topFolderOf(path))
+        .map((target) => ({ path, edge: `${topFolderOf(path)} → ${topFolderOf(target)}` })),
+    )
+    const allowed = Object.entries(importTable).flatMap(([from, targets]) =>
+      targets.map((to) => `${from} → ${to}`),
+    )
+    const forbidden = used.filter(({ edge }) => !allowed.includes(edge))
+    const unused = allowed.filter((edge) => !used.some((each) => each.edge === edge))
+    assert.deepEqual({ forbidden, unused }, { forbidden: [], unused: [] })
+  })
+
+  test('every folder has a row in the import table', () => {
+    const folders = new Set(productFiles.map(({ path }) => topFolderOf(path)))
+    assert.deepEqual([...folders].toSorted(), Object.keys(importTable).toSorted())
+  })
+
+  test('mesh does not import src', () => {
+    const offenders = productFiles.filter(
+      ({ path, imports }) =>
+        path.startsWith('mesh/') && imports.some((to) => to.startsWith('src/')),
+    )
+    assert.deepEqual(
+      offenders.map(({ path }) => path),
+      [],
+    )
+  })
+
+  test('pure folders import only pure folders and pure packages', () => {
+    const offences = productFiles
+      .filter(({ path }) => pureFolders.includes(topFolderOf(path)))
+      .flatMap(({ path, imports, packages }) =>
+        [
+          ...imports.filter((target) => !pureFolders.includes(topFolderOf(target))),
+          ...packages.filter((name) => !purePackages.includes(name)),
+        ].map((target) => `${path} imports ${target}`),
+      )
+    assert.deepEqual(offences, [])
+  })
+
+  test('pure folders do not read the system clock through Date or Temporal', () => {
+    const readers = pathsMatching(/new Date\(\)|Temporal\.Now/)
+    assert.deepEqual(
+      readers.filter((path) => pureFolders.includes(topFolderOf(path))),
+      [],
+    )
+  })
+
+  test('there are no cycles between files or folders, even of type-only imports', () => {
+    assert.deepEqual(findCycles(new Map(allFiles.map(({ path, imports }) => [path, imports]))), [])
+    assert.deepEqual(findCycles(new Map(Object.entries(importTable))), [])
+  })
+
+  test('only one file binds native functions', () => {
+    const binding = /dlopen\(|dlsym\(|new DynamicLibrary|registerCallback\(/
+    assert.deepEqual(pathsMatching(binding), ['src/kernel/native.ts'])
+  })
+
+  test('only one file locates the files of the product', () => {
+    assert.deepEqual(pathsMatching(/import\.meta\.(?:dirname|filename|url)/), [
+      'src/runtime/paths.ts',
+    ])
+  })
+})
+
+describe('layout', () => {
+  test('source files have kebab-case names and at most 600 lines, and none is a barrel', () => {
+    for (const { path, lineCount } of productFiles) {
+      assert.ok(lineCount <= 600, `${path} is longer than 600 lines`)
+      assert.match(path, /^(?:[a-z0-9]+(?:-[a-z0-9]+)*\/)+[a-z0-9]+(?:-[a-z0-9]+)*\.ts$/)
+      assert.ok(!path.endsWith('/index.ts'), `${path} is a barrel`)
+    }
+  })
+
+  test('fewer than 10 % of the source files have under 30 lines', () => {
+    const small = productFiles.filter(({ lineCount }) => lineCount < 30).map(({ path }) => path)
+    assert.ok(small.length < productFiles.length / 10, `merge some of: ${small.join(', ')}`)
+  })
+
+  test('no folder has more than 20 files', () => {
+    const countFiles = (folder: string): number =>
+      readdirSync(join(root, folder), { withFileTypes: true }).filter((each) => each.isFile())
+        .length
+    assert.deepEqual(
+      foldersOf(allFiles).filter((folder) => countFiles(folder) > 20),
+      [],
+    )
+  })
+
+  test('src/meshd has at most 1,200 lines, because it is only wiring', () => {
+    const files = productFiles.filter(({ path }) => topFolderOf(path) === 'src/meshd')
+    const lines = files.reduce((sum, { lineCount }) => sum + lineCount, 0)
+    assert.ok(lines <= 1200, `it has ${lines} lines`)
+  })
+
+  test('no source file is marked as unfinished', () => {
+    assert.deepEqual(pathsMatching(/TO[D]O|FIX[M]E|XX[X]/), [])
+  })
+})
+
+describe('names and text', () => {
+  test('file names and identifiers use standard terms', () => {
+    const offences = allFiles.flatMap(({ path, identifiers }) =>
+      [path, ...identifiers]
+        .filter((name) => !wireNames.includes(name))
+        .flatMap(findBannedWords)
+        .map((offence) => `${path}: ${offence}`),
+    )
+    assert.deepEqual(offences, [])
+  })
+
+  test('no two exported types have the same name', () => {
+    const declarations = allFiles.flatMap(({ path, text }) =>
+      [...text.matchAll(/^export (?:abstract )?(?:class|interface|type) (\w+)/gm)].map(
+        ([, name]) => ({ name, path }),
+      ),
+    )
+    const groups = [...Map.groupBy(declarations, ({ name }) => name).values()]
+    assert.deepEqual(
+      groups.filter((group) => group.length > 1),
+      [],
+    )
+  })
+
+  test('comments, messages and test names do not refer to software as a person', () => {
+    const offences = allFiles.flatMap(({ path, prose }) =>
+      prose.filter((text) => personalPronouns.test(text)).map((text) => `${path}: ${text}`),
+    )
+    assert.deepEqual(offences, [])
+  })
+})
+
+describe('documents', () => {
+  const documents = globSync(['README.md', '{docs,mesh,src}/**/*.md'], { cwd: root })
+
+  test('the README has at most 700 words', () => {
+    assert.ok(read('README.md').split(/\s+/).length <= 700)
+  })
+
+  test('every source folder has a README of 10 to 30 lines', () => {
+    const offenders = foldersOf(productFiles).filter((folder) => {
+      const path = `${folder}/README.md`
+      const lines = documents.includes(path) ? read(path).trimEnd().split('\n').length : 0
+      return lines < 10 || lines > 30
+    })
+    assert.deepEqual(offenders, [])
+  })
+
+  test('the links and project paths in documents and comments exist', () => {
+    const links = documents.flatMap((path) =>
+      [...read(path).matchAll(/\]\((?!https?:)([^)#]+)/g)].map(([, link = '']) => ({
+        path,
+        target: join(dirname(path), link),
+      })),
+    )
+    const texts = [...documents.map((path) => ({ path, text: read(path) })), ...allFiles]
+    const mentions = texts.flatMap(({ path, text }) =>
+      [...text.matchAll(/`((?:mesh|src|test|bench|docs)\/[\w./-]+)`/g)].map(([, target = '']) => ({
+        path,
+        target,
+      })),
+    )
+    const broken = [...links, ...mentions].filter(({ target }) => !existsSync(join(root, target)))
+    assert.deepEqual(broken, [])
+  })
 })

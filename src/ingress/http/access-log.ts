@@ -84,14 +84,14 @@ export class AccessLog {
 }
 
 const maxPathBytes = 512
-const questionMark = 0x3f
+const queryDelimiter = 0x3f
 
 /** Copies the method and the path for an `AccessLine`. The query is dropped, and a long path is cut. */
 export function describeRequest(head: RequestHead | null): Pick<AccessLine, 'method' | 'path'> {
   if (head === null) return { method: '', path: '' }
   const { bytes } = head.fields
   const target = bytes.subarray(head.targetFrom, head.targetTo)
-  const queryAt = target.indexOf(questionMark)
+  const queryAt = target.indexOf(queryDelimiter)
   const pathLength = queryAt < 0 ? target.length : queryAt
   const path = latin1(target.subarray(0, Math.min(pathLength, maxPathBytes)))
   return {

@@ -326,13 +326,13 @@ export const containerScenarios: readonly Scenario[] = [
     async run(fixture) {
       const [, second] = fixture.machines
       const publish = ['--publish', '18082:80', '--label', 'mesh.ingress.18082.proxy-protocol=v2']
-      await createService(fixture, 'who', [...publish, '--replicas', '3'], ['meshd/whoami'])
-      await waitForSpread(fixture, 'who', [1, 1, 1])
+      await createService(fixture, 'identity', [...publish, '--replicas', '3'], ['meshd/whoami'])
+      await waitForSpread(fixture, 'identity', [1, 1, 1])
       await waitUntil('whoami reports the client address', timeoutMs, async () => {
         const { task: by } = await fixture.get(second, 18_082)
         return /^client: 198\.18\.\d+\.4:\d+$/m.test(by)
       })
-      await removeAndWait(fixture, 'who')
+      await removeAndWait(fixture, 'identity')
     },
   },
 ]

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { probeRing } from '../../../src/kernel/uring/ring-probe.ts'
-import { Cluster, reserveAddressBlock, runProgram, waitUntil } from '../../support/daemon.ts'
+import { DaemonCluster, reserveAddressBlock, runProgram, waitUntil } from '../../support/daemon.ts'
 import { get } from '../../support/http.ts'
 import { ok } from '../../support/meshctl.ts'
 
@@ -13,7 +13,7 @@ process.env['NODE_OPTIONS'] = '--pending-deprecation --throw-deprecation'
 
 test('the daemon and an io_uring ingress serve without a deprecated API', { skip }, async () => {
   const flags = ['--ingress-engine', 'io_uring']
-  await using cluster = new Cluster(reserveAddressBlock(), { flags })
+  await using cluster = new DaemonCluster(reserveAddressBlock(), { flags })
   const node = await cluster.startNode('manager')
   await ok(node, ...'service create --name web --publish 18080:80 meshd/whoami'.split(' '))
   await waitUntil('the service responds', 30_000, async () => {

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { MeshClient } from '../../../src/client/mesh-client.ts'
 import { minorOf } from '../../../src/containers/docker/min-api-version.ts'
-import { Cluster, sleep, waitUntilUp, type Daemon } from '../daemon.ts'
+import { DaemonCluster, sleep, waitUntilUp, type Daemon } from '../daemon.ts'
 import { getOver, type TestResponse } from '../http.ts'
 import { NamespaceSockets } from '../namespace-sockets.ts'
 import { Lan, type LanHost } from '../namespaces.ts'
@@ -70,7 +70,7 @@ export class EngineFixture implements AsyncDisposable {
   /** Starts three nodes with the `process` runtime on one block of loopback addresses. */
   static async ofProcesses(block: string): Promise<EngineFixture> {
     await using scope = new AsyncDisposableStack()
-    const cluster = scope.use(new Cluster(block))
+    const cluster = scope.use(new DaemonCluster(block))
     const daemons = await cluster.startManagers(3)
     const machines = daemons.map((daemon) => ({ ...named(daemon), engine: null }))
     const parts = { machines, web: whoami, dir: cluster.dir, registries: null, initialContents: [] }
@@ -111,7 +111,7 @@ export class EngineFixture implements AsyncDisposable {
       apiSockets.set(engine, scope.use(await startEngine29Api(engine)).socket)
     }
     const { clientConfigDir: clientConfig } = registries
-    const cluster = scope.use(new Cluster(net, { runtime: 'docker', clientConfig }))
+    const cluster = scope.use(new DaemonCluster(net, { runtime: 'docker', clientConfig }))
     const startNode = async (engine: LanEngine): Promise<Machine> => {
       const dockerSocket = apiSockets.get(engine) ?? engine.socket
       const daemon = await cluster.startNode('manager', {

@@ -1,5 +1,5 @@
 import { SeededRandom } from '../../../mesh/base/random.ts'
-import { Cluster, type Daemon } from '../daemon.ts'
+import { DaemonCluster, type Daemon } from '../daemon.ts'
 import { checkLinearizable, type LinearizabilityResult } from './linearizability.ts'
 import { Nemesis, type FaultKind } from './nemesis.ts'
 import { RegisterClient } from './register-client.ts'
@@ -31,7 +31,7 @@ const checkerLimitMs = 60_000
 /** Runs register clients against three real managers under faults, and checks the history. */
 export async function runLinearizable(options: LinearizableRun): Promise<LinearizableReport> {
   const { seed, kinds } = options
-  await using cluster = new Cluster()
+  await using cluster = new DaemonCluster()
   const daemons = await cluster.startManagers(3)
   const registers = new Map<Daemon, RegisterClient>(
     daemons.map((daemon) => [daemon, new RegisterClient(daemon.socketPath)]),

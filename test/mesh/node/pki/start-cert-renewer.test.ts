@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as nextIteration } from 'node:timers/promises'
 import { silentLog } from '../../../../mesh/base/log.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
 import {
@@ -42,7 +42,7 @@ async function contactedManagers(
   } as unknown as RenewalClientDeps)
   for (let second = 0; second < 1000 && contacted.length < times; second++) {
     clock.advance(1000)
-    await nextTurn()
+    await nextIteration()
   }
   renewer.stop()
   return contacted

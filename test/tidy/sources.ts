@@ -1,0 +1,67 @@
+// Reads and parses the project's TypeScript files for the tidy tests.
+
+import { globSync, readFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { parseSync, Visitor } from 'oxc-parser'
+
+/** The root of the checkout. */
+export const root: string = join(import.meta.dirname, '../..')
+
+/** One TypeScript file. All paths are relative to `root`. */
+export interface SourceFile {
+  readonly path: string
+  readonly text: string
+  readonly lineCount: number
+  /** Project files that it imports, including type-only imports. */
+  readonly imports: readonly string[]
+  /** Packages and Node modules that it imports. */
+  readonly packages: readonly string[]
+  readonly identifiers: ReadonlySet<string>
+  /** Its comments and the contents of its string and template literals. */
+  readonly prose: readonly string[]
+}
+
+function readSource(path: string): SourceFile {
+  const text = readFileSync(join(root, path), 'utf8')
+  const { program, comments } = parseSync(path, text)
+  const identifiers = new Set<string>()
+  const specifiers: string[] = []
+  const prose = comments.map(({ value }) => value)
+  const addImport = ({ source }: { readonly source: object | null }): void => {
+    if (source !== null && 'value' in source) specifiers.push(String(source.value))
+  }
+  new Visitor({
+    Identifier: ({ name }) => void identifiers.add(name),
+    PrivateIdentifier: ({ name }) => void identifiers.add(name),
+    Literal: ({ value }) => void (typeof value === 'string' && prose.push(value)),
+    TemplateElement: ({ value }) => void prose.push(value.raw),
+    ImportDeclaration: addImport,
+    ImportExpression: addImport,
+    ExportNamedDeclaration: addImport,
+    ExportAllDeclaration: addImport,
+  }).visit(program)
+  return {
+    path,
+    text,
+    lineCount: text.trimEnd().split('\n').length,
+    imports: specifiers.filter(isRelative).map((specifier) => join(dirname(path), specifier)),
+    packages: specifiers.filter((specifier) => !isRelative(specifier)),
+    identifiers,
+    prose,
+  }
+}
+
+const isRelative = (specifier: string): boolean => specifier.startsWith('.')
+
+/** Every TypeScript file of the product, the benchmarks and the tests, except the list of banned words. */
+export const allFiles: readonly SourceFile[] = globSync('{mesh,src,bench,test}/**/*.ts', {
+  cwd: root,
+})
+  .filter((path) => path !== 'test/tidy/vocabulary.ts')
+  .toSorted()
+  .map(readSource)
+
+/** The files of `mesh/` and `src/`. */
+export const productFiles: readonly SourceFile[] = allFiles.filter(({ path }) =>
+  /^(?:mesh|src)\//.test(path),
+)
