@@ -1,11 +1,9 @@
 // The objects of the Docker Engine API (1.47), limited to the fields that meshd reads. They are
-// stored
-// as submitted, including unknown fields, so that a client's read-modify-write loses nothing. The
-// views in this folder fill in the defaults.
+// stored as submitted, including unknown fields, so that a client's read-modify-write loses
+// nothing. The views in this folder fill in the defaults.
 //
 // Durations are nanoseconds and sizes are bytes. All field names and values are part of the API or
-// of
-// the stored format. "Extension" marks a field that Docker does not have.
+// of the stored format. "Extension" marks a field that Docker does not have.
 import type { JsonObject } from '../../mesh/base/json.ts'
 import type { ContainerSpec, Driver } from './container-spec.ts'
 

@@ -6,8 +6,7 @@
 // 3. The old root is dropped, and new join tokens pin the new one.
 //
 // A step ends when all nodes have completed it. A node that misses the rotation can still
-// reconnect,
-// because the chain keeps the new CA's certificate cross-signed by the old one.
+// reconnect, because the chain keeps the new CA's certificate cross-signed by the old one.
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import type {
   ClusterCa,

@@ -230,11 +230,11 @@ test('views and the policy work on a projection as on the full catalog', () => {
   assert.deepEqual(web?.ports, serviceByName(catalog, 'web')?.ports)
   assert.deepEqual([web?.mesh.drainMs, web?.mode.kind], [3000, 'global'])
   const placed = tasksOf(projection).map(
-    ({ id, node, generation, isRunnable: isWanted, state, serviceId }) => [
+    ({ id, node, generation, isRunnable, state, serviceId }) => [
       id,
       node,
       generation,
-      isWanted,
+      isRunnable,
       state,
       serviceId,
     ],
