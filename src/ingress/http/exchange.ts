@@ -117,17 +117,13 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
     this.#begin(head, listener)
     const rejection = this.#checkRequest(head)
     if (rejection !== null) return this.#reject(rejection)
-    const upstream = this.#upstream
     this.#head = this.#context.upstreamCodec.encodeHead(head, this.#forwarding)
     this.#isIdempotent = head.isIdempotent
     this.#awaitsContinue = head.expectsContinue
     this.#retryBuffer.begin(head.isIdempotent)
     this.#attempts = 1
     this.#dialFailure = null
-    upstream.counters.requests += 1
-    upstream.counters.inFlight += 1
-    upstream.retryBudget.recordRequest()
-    this.#connector.connect(this.#route, upstream.balancer, this.#clientAddress)
+    this.#connect()
   }
 
   /** Responds to a request whose head was invalid or did not arrive in time. */
@@ -248,6 +244,12 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
   }
 
   onConnectFailed(failure: ConnectFailure): void {
+    const listener = this.#context.deps.routes.listener(this.#listener.port)
+    if (failure === 'no-service' && listener !== undefined) {
+      this.#upstream.counters.inFlight -= 1
+      this.#resolveRoute(listener)
+      return this.#connect()
+    }
     const reply = connectFailureReplies[failure]
     const dial = this.#dialFailure
     if (dial !== null) this.#logGatewayError(reply, `connect: ${dial.cause}`, dial.task)
@@ -324,9 +326,7 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
   #begin(head: RequestHead | null, listener: Listener): void {
     const context = this.#context
     const { peer } = this.#downstream
-    this.#listener = listener
-    this.#route = resolveRoute(listener)
-    this.#upstream = context.upstreamOf(this.#route.upstream)
+    this.#resolveRoute(listener)
     this.#forwarding.via = this.#upstream.via
     this.#forwarding.requestNumber = context.nextRequestNumber()
     this.#clientAddress = head === null ? peer.address : resolveClientAddress(head.fields, peer)
@@ -338,6 +338,21 @@ export class Exchange implements ResponseHandler, ConnectorHandler<UpstreamStrea
     if (every !== null && context.deps.random.below(every) === 0) {
       this.#accessLine = { ...describeRequest(head), status: 0, answeredAfterMs: null }
     }
+  }
+
+  #resolveRoute(listener: Listener): void {
+    this.#listener = listener
+    this.#route = resolveRoute(listener)
+    this.#upstream = this.#context.upstreamOf(this.#route.upstream)
+  }
+
+  /** Counts the request against its upstream, and starts to look for a host. */
+  #connect(): void {
+    const { counters, retryBudget, balancer } = this.#upstream
+    counters.requests += 1
+    counters.inFlight += 1
+    retryBudget.recordRequest()
+    this.#connector.connect(this.#route, balancer, this.#clientAddress)
   }
 
   /** Returns the reply for a valid request that must not be forwarded, or null. */

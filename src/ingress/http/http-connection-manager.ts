@@ -74,9 +74,6 @@ export class HttpConnectionManager {
   drain(): void {
     this.context.isDraining = true
     for (const connection of this.#connections) connection.restartTimeout()
-    for (const { hosts } of this.context.upstreams.values()) {
-      for (const { pool } of hosts) pool.closeIdle(this.context.nowMs())
-    }
   }
 
   /** Resets all downstream and upstream connections. */

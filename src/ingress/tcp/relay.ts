@@ -5,11 +5,16 @@ import type { Loop, Slab } from '../../io/loop.ts'
 import type { Endpoint } from '../../routing/route-table.ts'
 import type { ClientKey } from '../listener/connection-limiter.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
-import { Connector, type ConnectorDeps, type ConnectorHandler } from '../upstream/connector.ts'
+import {
+  Connector,
+  type ConnectFailure,
+  type ConnectorDeps,
+  type ConnectorHandler,
+} from '../upstream/connector.ts'
 import type { Dialer } from '../upstream/dialer.ts'
 import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
-import type { Route } from '../upstream/route-index.ts'
+import { resolveRoute, type Listener } from '../upstream/route-index.ts'
 
 /** Dependencies of `Relay`. */
 export interface RelayDeps extends ConnectorDeps {
@@ -51,8 +56,9 @@ export class Relay
     client.stream.setHandler(this)
   }
 
-  start(route: Route): void {
-    this.#connector.connect(route, this.#deps.balancer, this.client.stream.remoteAddress.host)
+  start(listener: Listener): void {
+    const source = this.client.stream.remoteAddress.host
+    this.#connector.connect(resolveRoute(listener), this.#deps.balancer, source)
   }
 
   countIdleTicks(): number {
@@ -93,7 +99,9 @@ export class Relay
     this.#copy.start()
   }
 
-  onConnectFailed(): void {
+  onConnectFailed(failure: ConnectFailure): void {
+    const listener = this.#deps.routes.listener(this.client.key.port)
+    if (failure === 'no-service' && listener !== undefined) return this.start(listener)
     this.client.traffic.failed += 1
     this.reset()
   }

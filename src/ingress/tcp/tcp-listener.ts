@@ -10,7 +10,7 @@ import type { ClientKey, ConnectionLimiter } from '../listener/connection-limite
 import type { PortListener } from '../listener/listener-manager.ts'
 import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
-import { resolveRoute, type Listener } from '../upstream/route-index.ts'
+import type { Listener } from '../upstream/route-index.ts'
 import { Relay, type AdmittedClient, type RelayDeps } from './relay.ts'
 
 /** Dependencies of `TcpListener`. */
@@ -149,7 +149,7 @@ export class TcpListener implements PortListener {
     if (listener.options.protocol === 'http') return this.#serveHttp(client, listener)
     const relay = new Relay(client, this.#deps, this.#onRelayFinished)
     this.#relays.add(relay)
-    relay.start(resolveRoute(listener))
+    relay.start(listener)
   }
 
   #serveHttp({ stream, key }: AdmittedClient, listener: Listener): void {

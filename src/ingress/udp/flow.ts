@@ -1,7 +1,12 @@
 import type { Address } from '../../io/loop.ts'
 import type { Endpoint } from '../../routing/route-table.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
-import { Connector, type ConnectorDeps, type ConnectorHandler } from '../upstream/connector.ts'
+import {
+  Connector,
+  type ConnectFailure,
+  type ConnectorDeps,
+  type ConnectorHandler,
+} from '../upstream/connector.ts'
 import type { Dialer } from '../upstream/dialer.ts'
 import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
@@ -105,7 +110,8 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
   }
 
   /** Drops the queued datagrams. The next datagram tries again. */
-  onConnectFailed(): void {
+  onConnectFailed(failure: ConnectFailure): void {
+    if (failure === 'no-service' && this.#route !== undefined) return this.#connect()
     this.#client.traffic.failed += 1
     this.#client.traffic.dropped += this.#takePending().length
   }
@@ -138,7 +144,7 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
 
   #connect(): void {
     const route = this.#route
-    if (route === undefined) return this.onConnectFailed()
+    if (route === undefined) return this.onConnectFailed('no-service')
     const failedTask = this.#failedTask
     this.#failedTask = undefined
     this.#connector.connect(route, this.#deps.balancer, this.#client.remoteAddress.host, failedTask)

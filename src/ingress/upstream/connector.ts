@@ -10,7 +10,8 @@ import type { Route, RouteIndex, Upstream } from './route-index.ts'
 /**
  * Why no connection was made.
  *
- * - `no-service`: the upstream has left the route table.
+ * - `no-service`: the upstream has left the route table. If the port is still published, perhaps by
+ *   another service, the handler resolves its route again.
  * - `no-task`: no task became eligible in time.
  * - `connect`: the tasks that were tried did not accept.
  * - `exhausted`: this node is out of descriptors, ports or memory.

@@ -9,6 +9,7 @@ import type { Endpoint, LocalTask, Peer, RouteTable } from '../../../src/routing
 export interface TableSpec {
   readonly port: number
   readonly protocol?: 'tcp' | 'udp'
+  readonly serviceId?: string
   readonly endpoints?: readonly Endpoint[]
   readonly localTasks?: readonly LocalTask[]
   readonly peers?: readonly Peer[]
@@ -27,7 +28,7 @@ export function buildTable(self: NodeId, spec: TableSpec): RouteTable {
       {
         protocol: spec.protocol ?? 'tcp',
         port: spec.port,
-        serviceId: 'service-web',
+        serviceId: spec.serviceId ?? 'service-web',
         serviceName: 'web',
         options: { ...defaultIngressOptions, ...spec.options },
         endpoints: spec.endpoints ?? [],
