@@ -6,7 +6,6 @@ import type {
   CatalogDelta,
   Change,
   NewObject,
-  ObjectKind,
   ObjectRef,
   TransactionRefusal,
   StoredObject,
@@ -107,13 +106,12 @@ class Draft {
   }
 
   toCatalog(): Catalog {
-    const objects = new Map<ObjectKind, ImmutableMap<string, StoredObject>>()
     const tables = new Map(this.#catalog.parts.tables)
     for (const { ref, after } of this.#touched.values()) {
-      const table = objects.get(ref.kind) ?? tables.get(ref.kind)?.objects ?? ImmutableMap()
-      objects.set(ref.kind, after === undefined ? table.delete(ref.id) : table.set(ref.id, after))
+      const objects = tables.get(ref.kind)?.objects ?? ImmutableMap<string, StoredObject>()
+      const changed = after === undefined ? objects.delete(ref.id) : objects.set(ref.id, after)
+      tables.set(ref.kind, new KindTable(changed))
     }
-    for (const [kind, ofKind] of objects) tables.set(kind, new KindTable(ofKind))
     const { requests } = this.#catalog.parts
     return new Catalog({ index: this.#stamp.index, tables, claims: this.#claims, requests })
   }

@@ -19,11 +19,9 @@ export class CatalogView implements CatalogReader {
   }
 
   list(kind: ObjectKind): readonly StoredObject[] {
-    const cached = this.#sorted.get(kind)
-    if (cached !== undefined) return cached
-    const sorted = [...(this.#objects.get(kind)?.values() ?? [])].sort(byCreation)
-    this.#sorted.set(kind, sorted)
-    return sorted
+    return this.#sorted.getOrInsertComputed(kind, () =>
+      [...(this.#objects.get(kind)?.values() ?? [])].sort(byCreation),
+    )
   }
 
   holder(claim: string): ObjectRef | undefined {
@@ -54,9 +52,7 @@ export class CatalogView implements CatalogReader {
   }
 
   #add(object: StoredObject): void {
-    const ofKind = this.#objects.get(object.kind) ?? new Map<string, StoredObject>()
-    ofKind.set(object.id, object)
-    this.#objects.set(object.kind, ofKind)
+    this.#objects.getOrInsertComputed(object.kind, () => new Map()).set(object.id, object)
     this.#sorted.delete(object.kind)
     for (const claim of object.claims) this.#claims.set(claim, { kind: object.kind, id: object.id })
   }

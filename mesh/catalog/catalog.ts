@@ -14,35 +14,31 @@ export class Catalog implements CatalogReader {
     requests: RequestHistory.empty,
   })
 
-  readonly #parts: CatalogParts
+  readonly parts: CatalogParts
 
   constructor(parts: CatalogParts) {
-    this.#parts = parts
+    this.parts = parts
   }
 
   get index(): number {
-    return this.#parts.index
-  }
-
-  get parts(): CatalogParts {
-    return this.#parts
+    return this.parts.index
   }
 
   get(kind: ObjectKind, id: string): StoredObject | undefined {
-    return this.#parts.tables.get(kind)?.objects.get(id)
+    return this.parts.tables.get(kind)?.objects.get(id)
   }
 
   list(kind: ObjectKind): readonly StoredObject[] {
-    return this.#parts.tables.get(kind)?.sorted() ?? []
+    return this.parts.tables.get(kind)?.sorted() ?? []
   }
 
   holder(claim: string): ObjectRef | undefined {
-    return this.#parts.claims.get(claim)
+    return this.parts.claims.get(claim)
   }
 
   /** Returns all objects, ordered by kind and then as in `list`. */
   all(): StoredObject[] {
-    const kinds = [...this.#parts.tables.keys()].sort()
+    const kinds = [...this.parts.tables.keys()].sort()
     return kinds.flatMap((kind) => this.list(kind))
   }
 }
@@ -99,17 +95,16 @@ function* serializeList(items: Iterable<StoredObject | RecordedRequest>): Genera
 
 /** Rebuilds a catalog, including its claims, from a snapshot. */
 export function fromSnapshot(snapshot: CatalogSnapshot): Catalog {
-  const objects = new Map<ObjectKind, ImmutableMap<string, StoredObject>>()
+  const tables = new Map<ObjectKind, KindTable>()
   let claims = ImmutableMap<string, ObjectRef>()
   for (const object of snapshot.objects) {
-    const ofKind = objects.get(object.kind) ?? ImmutableMap<string, StoredObject>()
-    objects.set(object.kind, ofKind.set(object.id, object))
+    const ofKind = tables.get(object.kind)?.objects ?? ImmutableMap<string, StoredObject>()
+    tables.set(object.kind, new KindTable(ofKind.set(object.id, object)))
     const ref = { kind: object.kind, id: object.id }
     for (const claim of object.claims) claims = claims.set(claim, ref)
   }
   let requests = RequestHistory.empty
   for (const { request, result } of snapshot.requests) requests = requests.record(request, result)
-  const tables = new Map([...objects].map(([kind, ofKind]) => [kind, new KindTable(ofKind)]))
   return new Catalog({ index: snapshot.index, tables, claims, requests })
 }
 

@@ -52,16 +52,7 @@ export interface RotationContext {
 }
 
 /** The details of a node that is being admitted. */
-export interface JoiningNode {
-  readonly node: NodeId
-  readonly role: NodeRole
-  readonly name: string
-  readonly peerId: string
-  readonly keyDigest: string
-  readonly raftId: number
-  readonly gossipAddress: string
-  readonly controlAddress: string
-  readonly dataPathAddress: string
+export interface JoiningNode extends Required<MemberAddress> {
   readonly availability: 'active' | 'pause' | 'drain'
   /** The `NodeDescription` of `src/model`, which the mesh does not interpret. */
   readonly description: JsonObject
@@ -94,7 +85,7 @@ export interface MeshPolicy {
    * Whether the node was a worker at `atMs` or later. An older manager certificate is then stale.
    */
   wasWorkerSince(catalog: CatalogReader, node: NodeId, atMs: number): boolean
-  /** Whether the node is absent from a catalog newer than `atMs`, so it is not merely too new. */
+  /** Whether the node is absent from a catalog newer than `atMs`, which rules out a recent join. */
   wasRemovedSince(catalog: CatalogReader, node: NodeId, atMs: number): boolean
   /** Returns null for a worker's projection. */
   clusterCa(catalog: CatalogReader): ClusterCa | null

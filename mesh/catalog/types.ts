@@ -4,23 +4,26 @@ import type { Json } from '../base/json.ts'
 /** The type of an object, such as `service`. Only `src/model` knows what the kinds mean. */
 export type ObjectKind = string
 
-/** An object in the catalog. `body` is opaque here. `version` is the index of its last change. */
-export interface StoredObject {
-  readonly kind: ObjectKind
-  readonly id: string
-  /** Names that only one object may hold at a time, such as `name/service/web`, `port/tcp/8080`. */
-  readonly claims: readonly string[]
-  readonly body: Json
-  readonly version: number
-  /** The `atMs` of the transactions that created it and last changed it. */
-  readonly createdAtMs: number
-  readonly updatedAtMs: number
-}
-
 /** Identifies an object. */
 export interface ObjectRef {
   readonly kind: ObjectKind
   readonly id: string
+}
+
+/** An object as proposed. The catalog does not interpret `body`. */
+export interface NewObject extends ObjectRef {
+  /** Names that only one object may hold at a time, such as `name/service/web`, `port/tcp/8080`. */
+  readonly claims: readonly string[]
+  readonly body: Json
+}
+
+/** An object in the catalog. */
+export interface StoredObject extends NewObject {
+  /** The index of its last change. */
+  readonly version: number
+  /** The `atMs` of the transactions that created it and last changed it. */
+  readonly createdAtMs: number
+  readonly updatedAtMs: number
 }
 
 /** One operation of a transaction. */
@@ -29,14 +32,6 @@ export type Change =
   /** The change is refused unless `ifVersion` is null or equals the object's version. */
   | { readonly kind: 'update'; readonly object: NewObject; readonly ifVersion: number | null }
   | { readonly kind: 'delete'; readonly ref: ObjectRef; readonly ifVersion: number | null }
-
-/** An object as proposed. The catalog adds the version and the timestamps. */
-export interface NewObject {
-  readonly kind: ObjectKind
-  readonly id: string
-  readonly claims: readonly string[]
-  readonly body: Json
-}
 
 /** An atomic list of changes. The `request` id ensures that a retry is applied only once. */
 export interface Transaction {

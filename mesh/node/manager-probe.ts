@@ -3,11 +3,7 @@ import type { NodeId } from '../base/ids.ts'
 import type { Member } from '../membership/types.ts'
 import type { Transport } from '../transport/transport.ts'
 import { isRefused } from '../wire/frames.ts'
-import {
-  decodeManagerProbeResponse,
-  encodeManagerProbeResponse,
-  type ManagerProbeResponse,
-} from '../wire/manager-messages.ts'
+import { probeResponseCodec, type ManagerProbeResponse } from '../wire/manager-messages.ts'
 import { Watchers } from './watchers.ts'
 
 const protocol = '/mesh/roll-call/1'
@@ -71,7 +67,7 @@ export class ManagerProbe {
 
   #encodeStatus(): Uint8Array {
     const { clock, isConnected } = this.#deps
-    return encodeManagerProbeResponse({ nowMs: clock.nowMs(), isInTouch: isConnected() })
+    return probeResponseCodec.encode({ nowMs: clock.nowMs(), isInTouch: isConnected() })
   }
 
   /** Resets the result of a dead or left node, so that it starts clean when it returns. */
@@ -114,7 +110,7 @@ export class ManagerProbe {
   async #requestStatus(node: NodeId): Promise<ManagerProbeResponse | null> {
     try {
       const frame = await this.#deps.transport.request(node, protocol, new Uint8Array(), timeoutMs)
-      const response = decodeManagerProbeResponse(frame)
+      const response = probeResponseCodec.decode(frame)
       return isRefused(response) ? null : response
     } catch {
       return null

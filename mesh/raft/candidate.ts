@@ -1,6 +1,6 @@
 import { campaign, recordVote } from './election.ts'
 import { handleAppend, handleHeartbeat, handleSnapshot } from './follower.ts'
-import type { Handlers, Raft } from './raft.ts'
+import type { Handler, Handlers, Raft } from './raft.ts'
 import { broadcastAppend } from './replication.ts'
 import type { Message, Role } from './types.ts'
 
@@ -14,9 +14,7 @@ export const candidateHandlers: Handlers = {
 }
 
 /** A message from a leader of the current term ends the campaign (Raft paper §5.2). */
-function asFollower(
-  handle: (raft: Raft, message: Message) => void,
-): (raft: Raft, message: Message) => void {
+function asFollower(handle: Handler): Handler {
   return (raft, message) => {
     raft.becomeFollower(message.term, message.from)
     handle(raft, message)

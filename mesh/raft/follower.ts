@@ -1,6 +1,6 @@
 import { startElection } from './election.ts'
 import { makeMessage } from './message.ts'
-import type { Handlers, Raft } from './raft.ts'
+import type { Handler, Handlers, Raft } from './raft.ts'
 import { restoreSnapshot } from './reconfiguration.ts'
 import type { Message } from './types.ts'
 
@@ -21,9 +21,7 @@ export const followerHandlers: Handlers = {
 }
 
 /** A message from the leader resets the election timer. */
-function fromLeader(
-  handle: (raft: Raft, message: Message) => void,
-): (raft: Raft, message: Message) => void {
+function fromLeader(handle: Handler): Handler {
   return (raft, message) => {
     raft.electionElapsed = 0
     raft.lead = message.from

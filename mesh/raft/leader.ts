@@ -1,5 +1,5 @@
 import { makeMessage } from './message.ts'
-import type { Handlers, Raft } from './raft.ts'
+import type { Handler, Handlers, Raft } from './raft.ts'
 import { handleReadIndex, releasePostponedReads, respondToConfirmedReads } from './read-index.ts'
 import { broadcastAppend, broadcastHeartbeat, maybeSendAppend, sendAppend } from './replication.ts'
 import type { Progress } from './tracker/progress.ts'
@@ -18,9 +18,7 @@ export const leaderHandlers: Handlers = {
 }
 
 /** Looks up the sender's progress. Messages from nodes outside the configuration are ignored. */
-function withProgress(
-  handle: (raft: Raft, peer: Progress, message: Message) => void,
-): (raft: Raft, message: Message) => void {
+function withProgress(handle: (raft: Raft, peer: Progress, message: Message) => void): Handler {
   return (raft, message) => {
     const peer = raft.tracker.progress.get(message.from)
     if (peer === undefined) raft.trace('debug', `no progress for ${message.from}`)

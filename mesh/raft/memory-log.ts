@@ -1,14 +1,7 @@
 import { assert } from '../base/assert.ts'
 import { sliceWithin } from './entry-size.ts'
-import type { ConfState, Entry, HardState, LogStorage, Snapshot } from './types.ts'
-
-const emptyConfState: ConfState = {
-  voters: [],
-  votersOutgoing: [],
-  learners: [],
-  learnersNext: [],
-  autoLeave: false,
-}
+import { emptyConfState } from './tracker/configuration.ts'
+import type { ConfState, EntriesResult, Entry, HardState, LogStorage, Snapshot } from './types.ts'
 
 /** An in-memory Raft log (etcd's `MemoryStorage`). `RaftStorage` uses it to mirror the disk. */
 export class MemoryLog implements LogStorage {
@@ -25,11 +18,7 @@ export class MemoryLog implements LogStorage {
     }
   }
 
-  entries(
-    low: number,
-    high: number,
-    maxBytes: number,
-  ): readonly Entry[] | 'compacted' | 'unavailable' {
+  entries(low: number, high: number, maxBytes: number): EntriesResult {
     if (low < this.firstIndex()) return 'compacted'
     if (high > this.lastIndex() + 1 || this.#entries.length === 0) return 'unavailable'
     const first = this.firstIndex()

@@ -246,7 +246,8 @@ export class Raft {
   }
 }
 
+/** Handles one message, after `step` has compared its term. */
+export type Handler = (raft: Raft, message: Message) => void
+
 /** The message handlers of one role. The role ignores kinds without a handler. */
-export type Handlers = {
-  readonly [Kind in MessageKind]?: (raft: Raft, message: Message) => void
-}
+export type Handlers = { readonly [Kind in MessageKind]?: Handler }

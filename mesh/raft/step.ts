@@ -1,5 +1,4 @@
 /** The two inputs of the Raft state machine: `step` for messages and `tick` for time. */
-import { unreachable } from '../base/assert.ts'
 import { candidateHandlers } from './candidate.ts'
 import { decodeConfChange } from './confchange/conf-change.ts'
 import { handleVoteRequest, isInLease, startElection } from './election.ts'
@@ -9,10 +8,10 @@ import { makeMessage, noBytes } from './message.ts'
 import type { EntryDraft, Handlers, Raft } from './raft.ts'
 import { broadcastAppend } from './replication.ts'
 import { isJoint } from './tracker/configuration.ts'
-import type { ConfChange, Message, ProposalRefusal, Role } from './types.ts'
+import type { ConfChange, Message, Role } from './types.ts'
 
 /** Only a proposal can have a result other than `ok`. */
-export type StepResult = 'ok' | ProposalRefusal
+export type StepResult = 'ok' | 'no-leader' | 'proposal-dropped'
 
 /** Handles one message: compares terms first, then dispatches to the handler of the role. */
 export function step(raft: Raft, message: Message): StepResult {
@@ -24,7 +23,7 @@ export function step(raft: Raft, message: Message): StepResult {
     return 'ok'
   }
   if (message.kind === 'propose') return propose(raft, message)
-  const handle = sharedHandlers[message.kind] ?? handlersOf(raft.role)[message.kind]
+  const handle = sharedHandlers[message.kind] ?? roleHandlers[raft.role][message.kind]
   handle?.(raft, message)
   return 'ok'
 }
@@ -36,18 +35,11 @@ const sharedHandlers: Handlers = {
   'pre-vote': handleVoteRequest,
 }
 
-function handlersOf(role: Role): Handlers {
-  switch (role) {
-    case 'leader':
-      return leaderHandlers
-    case 'candidate':
-    case 'pre-candidate':
-      return candidateHandlers
-    case 'follower':
-      return followerHandlers
-    default:
-      return unreachable(role)
-  }
+const roleHandlers: Record<Role, Handlers> = {
+  leader: leaderHandlers,
+  candidate: candidateHandlers,
+  'pre-candidate': candidateHandlers,
+  follower: followerHandlers,
 }
 
 /**
@@ -83,7 +75,7 @@ function handleEarlierTerm(raft: Raft, message: Message): void {
 }
 
 /** Handles a local or forwarded proposal. The leader appends it, and a follower forwards it. */
-function propose(raft: Raft, message: Message): 'ok' | ProposalRefusal {
+function propose(raft: Raft, message: Message): StepResult {
   if (message.entries.length === 0) return 'proposal-dropped'
   if (raft.role === 'leader') return proposeEntries(raft, message.entries)
   // This includes candidates, which have no leader.
@@ -93,7 +85,7 @@ function propose(raft: Raft, message: Message): 'ok' | ProposalRefusal {
   return 'ok'
 }
 
-function proposeEntries(raft: Raft, drafts: readonly EntryDraft[]): 'ok' | ProposalRefusal {
+function proposeEntries(raft: Raft, drafts: readonly EntryDraft[]): StepResult {
   // The leader was removed from the configuration, so its log no longer counts towards a quorum.
   if (!raft.tracker.progress.has(raft.id)) return 'proposal-dropped'
   // New entries would delay the transferee, which must catch up first.

@@ -129,21 +129,17 @@ export interface Ready {
   readonly mustSync: boolean
 }
 
+/** The requested entries, or whether the range starts before the log or ends after it. */
+export type EntriesResult = readonly Entry[] | 'compacted' | 'unavailable'
+
 /** Read access to the stable log (etcd's `Storage`). The caller writes to it for each Ready. */
 export interface LogStorage {
   initialState(): { hardState: HardState; confState: ConfState }
   /** Returns the entries in [low, high), limited to `maxBytes` but at least one. */
-  entries(
-    low: number,
-    high: number,
-    maxBytes: number,
-  ): readonly Entry[] | 'compacted' | 'unavailable'
+  entries(low: number, high: number, maxBytes: number): EntriesResult
   term(index: number): number | 'compacted' | 'unavailable'
   firstIndex(): number
   lastIndex(): number
   /** Returns the latest snapshot, or null if none is available. */
   snapshot(): Snapshot | null
 }
-
-/** Why a proposal was not accepted. */
-export type ProposalRefusal = 'no-leader' | 'proposal-dropped' | 'too-large'

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import * as z from 'zod'
 import type { AppendFile, Disk, DiskSpace } from '../base/disk.ts'
 import { MeshError } from '../base/mesh-error.ts'
-import { StorageKey } from './storage-key.ts'
+import { decryptionError, StorageKey } from './storage-key.ts'
 
 const lockPath = 'lock.json'
 const keyBytes = 32
@@ -184,12 +184,8 @@ export class AutolockDisk implements Disk {
     if (stored === null || !isEncrypted(stored)) return stored
     if (this.#key === null) throw lockedError(path)
     const decrypted = decrypt(this.#key, stored.subarray(magic.length), path)
-    if (decrypted !== null) return decrypted
-    throw new MeshError({
-      code: 'storage/corrupt',
-      path,
-      what: 'damaged, or encrypted with another key',
-    })
+    if (decrypted === null) throw decryptionError(path)
+    return decrypted
   }
 
   /** Encrypts the protected files that are still in plaintext, for example after a crash. */
@@ -213,9 +209,9 @@ export class AutolockDisk implements Disk {
   }
 
   #restore(stored: Uint8Array): void {
-    const { serial, key, isSealed: isLocked } = parseLock(stored)
+    const { serial, key, isSealed } = parseLock(stored)
     this.#serial = serial
-    if (isLocked) this.#encryptedKey = key
+    if (isSealed) this.#encryptedKey = key
     else this.#key = key
   }
 }
@@ -259,11 +255,7 @@ function parseLock(stored: Uint8Array) {
   } catch {
     // The cause is dropped, because its message could quote the key.
   }
+  const what = 'not a valid lock file'
   const remedy = 'restore lock.json, or empty the data directory and join again'
-  throw new MeshError({
-    code: 'storage/corrupt',
-    path: lockPath,
-    what: 'not a valid lock file',
-    remedy,
-  })
+  throw new MeshError({ code: 'storage/corrupt', path: lockPath, what, remedy })
 }

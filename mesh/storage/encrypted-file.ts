@@ -3,11 +3,11 @@ import { setImmediate } from 'node:timers/promises'
 import type { Disk } from '../base/disk.ts'
 import { MeshError } from '../base/mesh-error.ts'
 import { crc32c } from './crc32c.ts'
-import { openStorageKey, type StorageKey } from './storage-key.ts'
+import { decryptionError, openStorageKey, type StorageKey } from './storage-key.ts'
 
 const magic = Buffer.from('MESHFIL1')
 /** The length of the random salt from which a file's key is derived. */
-export const saltBytes = 16
+const saltBytes = 16
 const headerBytes = 32
 
 /** The location and size limit of an `EncryptedFile`. */
@@ -35,22 +35,9 @@ export class EncryptedFile {
   async save(payload: Iterable<Uint8Array>): Promise<boolean> {
     const { disk, path, purpose, maxBytes } = this.#options
     const key = await openStorageKey(disk, true)
-    const salt = randomBytes(saltBytes)
-    const encrypted: Uint8Array[] = []
-    let crc = crc32c(salt)
-    let bytes = headerBytes
-    for (const part of key.deriveCipher(salt, purpose).encryptParts(payload, magic)) {
-      encrypted.push(part)
-      crc = crc32c(part, crc)
-      bytes += part.length
-      if (bytes > maxBytes) return false
-      // Yield, so that encrypting a large file does not delay elections and probes.
-      await setImmediate()
-    }
-    await disk.replace(
-      path,
-      Buffer.concat([encodeFileHeader({ key, magic, purpose }, salt, crc), ...encrypted]),
-    )
+    const file = await encryptFile({ key, magic, purpose }, payload, { maxBytes })
+    if (file === null) return false
+    await disk.replace(path, file)
     return true
   }
 
@@ -68,12 +55,8 @@ export class EncryptedFile {
     }
     const key = await openStorageKey(disk, false)
     const decrypted = decryptFile({ key, magic, purpose }, file)
-    if (decrypted !== null) return decrypted
-    throw new MeshError({
-      code: 'storage/corrupt',
-      path,
-      what: 'damaged, or encrypted with another key',
-    })
+    if (decrypted === null) throw decryptionError(path)
+    return decrypted
   }
 
   async remove(): Promise<void> {
@@ -88,14 +71,34 @@ export interface FileFormat {
   readonly purpose: string
 }
 
-/** Builds the header. `crc` is the checksum of the salt and the encrypted payload. */
-export function encodeFileHeader({ key, magic }: FileFormat, salt: Buffer, crc: number): Buffer {
+/**
+ * Builds a file from the parts of its payload. It yields to the event loop after each part of at
+ * least `minYieldBytes`, so that a large file does not delay elections and probes.
+ *
+ * @returns Null as soon as the file exceeds `maxBytes`.
+ */
+export async function encryptFile(
+  { key, magic, purpose }: FileFormat,
+  payload: Iterable<Uint8Array>,
+  { maxBytes = Infinity, minYieldBytes = 0 },
+): Promise<Uint8Array | null> {
+  const salt = randomBytes(saltBytes)
+  const encrypted: Uint8Array[] = []
+  let crc = crc32c(salt)
+  let bytes = headerBytes
+  for (const part of key.deriveCipher(salt, purpose).encryptParts(payload, magic)) {
+    encrypted.push(part)
+    crc = crc32c(part, crc)
+    bytes += part.length
+    if (bytes > maxBytes) return null
+    if (part.length >= minYieldBytes) await setImmediate()
+  }
   const header = Buffer.alloc(headerBytes)
   magic.copy(header)
   header.writeUInt32BE(key.id, 8)
   header.writeUInt32BE(crc, 12)
   salt.copy(header, 16)
-  return header
+  return Buffer.concat([header, ...encrypted])
 }
 
 /** Returns the payload, or null if the file is damaged or has another key or format. */

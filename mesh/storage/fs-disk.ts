@@ -29,14 +29,7 @@ export class FsDisk implements Disk {
   }
 
   async read(path: string): Promise<Uint8Array | null> {
-    return this.#run('read', path, async (file) => {
-      try {
-        return await readFile(file)
-      } catch (error) {
-        if (errorCode(error) === 'ENOENT') return null
-        throw error
-      }
-    })
+    return this.#run('read', path, (file) => ifExists(readFile(file)))
   }
 
   async replace(path: string, data: Uint8Array): Promise<void> {
@@ -56,24 +49,13 @@ export class FsDisk implements Disk {
   }
 
   async remove(path: string): Promise<void> {
-    await this.#run('remove', path, async (file) => {
-      try {
-        await unlink(file)
-      } catch (error) {
-        if (errorCode(error) !== 'ENOENT') throw error
-      }
-    })
+    await this.#run('remove', path, (file) => ifExists(unlink(file)))
   }
 
   async list(directory: string): Promise<string[]> {
     return this.#run('list', directory, async (folder) => {
-      try {
-        const entries = await readdir(folder, { withFileTypes: true })
-        return entries.flatMap((entry) => (entry.isFile() ? [entry.name] : [])).sort()
-      } catch (error) {
-        if (errorCode(error) === 'ENOENT') return []
-        throw error
-      }
+      const entries = (await ifExists(readdir(folder, { withFileTypes: true }))) ?? []
+      return entries.flatMap((entry) => (entry.isFile() ? [entry.name] : [])).sort()
     })
   }
 
@@ -101,12 +83,7 @@ export class FsDisk implements Disk {
   async truncate(path: string, length: number): Promise<void> {
     await this.#run('truncate', path, async (file) => {
       await truncate(file, length)
-      const handle = await open(file, 'r+')
-      try {
-        await syncOrFail(path, () => handle.sync())
-      } finally {
-        await handle.close()
-      }
+      await openAndSync(file, 'r+', path)
     })
   }
 
@@ -141,10 +118,13 @@ async function writeSynced(file: string, path: string, data: Uint8Array): Promis
   }
 }
 
-async function syncDirectory(directory: string): Promise<void> {
-  const handle = await open(directory, 'r')
+const syncDirectory = (directory: string): Promise<void> => openAndSync(directory, 'r', directory)
+
+/** Calls fsync(2) on `file`. Errors name it as `path`. */
+async function openAndSync(file: string, flags: string, path: string): Promise<void> {
+  const handle = await open(file, flags)
   try {
-    await syncOrFail(directory, () => handle.sync())
+    await syncOrFail(path, () => handle.sync())
   } finally {
     await handle.close()
   }
@@ -157,6 +137,16 @@ async function syncOrFail(path: string, sync: () => Promise<void>): Promise<void
   } catch (error) {
     const reason = errorCode(error) ?? 'unknown'
     throw new MeshError({ code: 'storage/sync-failed', path, reason }, { cause: error })
+  }
+}
+
+/** Resolves with null if the operation fails with `ENOENT`. */
+async function ifExists<T>(operation: Promise<T>): Promise<T | null> {
+  try {
+    return await operation
+  } catch (error) {
+    if (errorCode(error) === 'ENOENT') return null
+    throw error
   }
 }
 

@@ -3,17 +3,17 @@ import type { Log } from '../base/log.ts'
 import { MemoryLog } from '../raft/memory-log.ts'
 import type {
   ConfState,
+  EntriesResult,
   Entry,
   HardState,
   LogStorage,
   Ready,
   Snapshot,
-  SnapshotMeta,
 } from '../raft/types.ts'
 import { isDiskFull } from './fs-disk.ts'
 import { SnapshotStore } from './snapshot-store.ts'
 import { openStorageKey } from './storage-key.ts'
-import { corruptionError, type RecoveredLog } from './wal-recovery.ts'
+import { corruptionError, type RecoveredLog, type SnapshotMarker } from './wal-recovery.ts'
 import type { WalRecord } from './wal-record.ts'
 import { Wal } from './wal.ts'
 
@@ -122,11 +122,7 @@ export class RaftStorage implements LogStorage {
     return this.#mirror.initialState()
   }
 
-  entries(
-    low: number,
-    high: number,
-    maxBytes: number,
-  ): readonly Entry[] | 'compacted' | 'unavailable' {
+  entries(low: number, high: number, maxBytes: number): EntriesResult {
     return this.#mirror.entries(low, high, maxBytes)
   }
 
@@ -217,8 +213,7 @@ export class RaftStorage implements LogStorage {
       if (this.#unwrittenHardState !== null) await this.#write([], true)
       await this.checkpoint()
     } catch (error) {
-      // The commit index can be learned from other managers, so a full disk does not fail the
-      // close.
+      // A full disk does not fail the close, because other managers know the commit index.
       if (!isDiskFull(error)) throw error
     } finally {
       await this.#wal.close()
@@ -277,9 +272,7 @@ export class RaftStorage implements LogStorage {
     this.#mirror.setHardState({ ...hardState, commit: Math.max(hardState.commit, base) })
   }
 
-  async #loadNewestSnapshot(
-    markers: readonly Pick<SnapshotMeta, 'index' | 'term'>[],
-  ): Promise<Snapshot | null> {
+  async #loadNewestSnapshot(markers: readonly SnapshotMarker[]): Promise<Snapshot | null> {
     for (const marker of markers.toReversed()) {
       const snapshot = await this.#snapshots.load(marker)
       if (snapshot !== null) return snapshot

@@ -1,11 +1,9 @@
-import { randomBytes } from 'node:crypto'
-import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
+import { assert } from '../base/assert.ts'
 import type { Disk } from '../base/disk.ts'
 import type { Log } from '../base/log.ts'
 import type { Snapshot, SnapshotMeta } from '../raft/types.ts'
-import { crc32c } from './crc32c.ts'
-import { decryptFile, encodeFileHeader, saltBytes } from './encrypted-file.ts'
+import { decryptFile, encryptFile } from './encrypted-file.ts'
 import type { StorageKey } from './storage-key.ts'
 import type { SnapshotMarker } from './wal-recovery.ts'
 
@@ -64,26 +62,15 @@ export class SnapshotStore {
     // whose marker is still being written.
     this.#marked = this.#marked.slice(1 - maxSnapshots)
     const path = this.#pathOf(snapshot.meta)
-    await this.#removeAll(
-      (await this.#paths()).filter((other) => other < path && !this.#marked.includes(other)),
-    )
+    await this.#removeUnmarkedBefore(path)
     const { disk, key } = this.#options
     const meta = Buffer.from(JSON.stringify(snapshot.meta))
     const metaLength = Buffer.alloc(4)
     metaLength.writeUInt32BE(meta.length)
-    const salt = randomBytes(saltBytes)
-    const cipher = key.deriveCipher(salt, purpose)
-    const encrypted: Uint8Array[] = []
-    let crc = crc32c(salt)
     const parts = [metaLength, meta, ...splitIntoParts(snapshot.data)]
-    for (const part of cipher.encryptParts(parts, magic)) {
-      encrypted.push(part)
-      crc = crc32c(part, crc)
-      // Yield, so that encrypting a large snapshot does not delay elections and probes.
-      if (part.length === partBytes) await setImmediate()
-    }
-    const header = encodeFileHeader({ key, magic, purpose }, salt, crc)
-    await disk.replace(path, Buffer.concat([header, ...encrypted]))
+    const file = await encryptFile({ key, magic, purpose }, parts, { minYieldBytes: partBytes })
+    assert(file !== null, 'a snapshot has no size limit')
+    await disk.replace(path, file)
   }
 
   /** Returns null and logs a warning if the file is missing, damaged or holds another snapshot. */
@@ -115,7 +102,10 @@ export class SnapshotStore {
    */
   async prune(maxFiles = maxSnapshots): Promise<void> {
     this.#marked = this.#marked.slice(-maxFiles)
-    const newest = this.#marked.at(-1) ?? ''
+    await this.#removeUnmarkedBefore(this.#marked.at(-1) ?? '')
+  }
+
+  async #removeUnmarkedBefore(newest: string): Promise<void> {
     const paths = await this.#paths()
     await this.#removeAll(paths.filter((path) => path < newest && !this.#marked.includes(path)))
   }

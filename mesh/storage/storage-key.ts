@@ -1,11 +1,4 @@
-import {
-  createCipheriv,
-  createDecipheriv,
-  createHash,
-  hkdfSync,
-  randomBytes,
-  type BinaryLike,
-} from 'node:crypto'
+import { createCipheriv, createDecipheriv, createHash, hkdfSync, randomBytes } from 'node:crypto'
 import * as z from 'zod'
 import type { Disk } from '../base/disk.ts'
 import { MeshError } from '../base/mesh-error.ts'
@@ -18,6 +11,8 @@ const nonceBytes = 12
 const tagBytes = 16
 /** The bytes that encryption adds to a payload. */
 export const cipherOverheadBytes: number = nonceBytes + tagBytes
+
+const remedy = 'restore storage.key, or empty the data directory and join again'
 
 const keyFile = z.object({ version: z.literal(1), key: z.base64() })
 
@@ -74,7 +69,7 @@ export class FileCipher {
   }
 
   /** Returns null if authentication fails: the key, the data or `aad` differs. */
-  decrypt(encrypted: Uint8Array, aad: BinaryLike & Uint8Array): Uint8Array | null {
+  decrypt(encrypted: Uint8Array, aad: Uint8Array): Uint8Array | null {
     if (encrypted.length < cipherOverheadBytes) return null
     const decipher = createDecipheriv('aes-256-gcm', this.#key, encrypted.subarray(0, nonceBytes))
     decipher.setAAD(aad)
@@ -88,6 +83,10 @@ export class FileCipher {
   }
 }
 
+/** Creates the error for a file that fails authentication. */
+export const decryptionError = (path: string): MeshError =>
+  new MeshError({ code: 'storage/corrupt', path, what: 'damaged, or encrypted with another key' })
+
 /**
  * Loads the key from the data directory. If there is none and `isFirstStart`, generates it.
  *
@@ -97,7 +96,6 @@ export async function openStorageKey(disk: Disk, isFirstStart: boolean): Promise
   const stored = await disk.read(storageKeyPath)
   if (stored !== null) return parseKey(stored)
   if (!isFirstStart) {
-    const remedy = 'restore storage.key, or empty the data directory and join again'
     throw new MeshError({ code: 'storage/key-missing', path: storageKeyPath, remedy })
   }
   const key = randomBytes(keyBytes)
@@ -114,6 +112,5 @@ function parseKey(stored: Uint8Array): StorageKey {
   } catch {
     // The cause is dropped, because its message could quote the key.
   }
-  const remedy = 'restore storage.key, or empty the data directory and join again'
   throw new MeshError({ code: 'storage/corrupt', path: storageKeyPath, offset: 0, remedy })
 }

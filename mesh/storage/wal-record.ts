@@ -18,7 +18,7 @@ export interface RawRecord {
   readonly payload: Uint8Array
 }
 
-const version = 1
+const currentVersion = 1
 const recordTypes = { entry: 1, hardState: 2, snapshotMarker: 3 } as const
 
 /** Each record in a batch starts with payload length(4) type(1) version(1). */
@@ -29,6 +29,7 @@ const entryHeaderBytes = 17
 
 /** Encodes a record. Terms, indexes and ids are 64-bit big-endian integers. */
 export function encodeRecord(record: WalRecord): RawRecord {
+  const version = currentVersion
   switch (record.kind) {
     case 'entry':
       return { type: recordTypes.entry, version, payload: encodeEntry(record.entry) }
@@ -36,24 +37,18 @@ export function encodeRecord(record: WalRecord): RawRecord {
       const { term, vote, commit } = record.hardState
       return { type: recordTypes.hardState, version, payload: encodeNumbers([term, vote, commit]) }
     }
-    case 'snapshot-marker':
-      return {
-        type: recordTypes.snapshotMarker,
-        version,
-        payload: encodeNumbers([record.index, record.term]),
-      }
+    case 'snapshot-marker': {
+      const { index, term } = record
+      return { type: recordTypes.snapshotMarker, version, payload: encodeNumbers([index, term]) }
+    }
     default:
       return unreachable(record)
   }
 }
 
 /** Returns null for an unknown type or version, which means that a later release wrote it. */
-export function decodeRecord({
-  type,
-  version: recordVersion,
-  payload,
-}: RawRecord): WalRecord | null {
-  if (recordVersion !== version) return null
+export function decodeRecord({ type, version, payload }: RawRecord): WalRecord | null {
+  if (version !== currentVersion) return null
   switch (type) {
     case recordTypes.entry: {
       const entry = decodeEntry(payload)
@@ -77,11 +72,11 @@ export function decodeRecord({
 /** Concatenates records into the payload of a batch frame. */
 export function joinRecords(records: readonly RawRecord[]): Uint8Array {
   const parts: Uint8Array[] = []
-  for (const { type, version: recordVersion, payload } of records) {
+  for (const { type, version, payload } of records) {
     const head = Buffer.allocUnsafe(recordHeadBytes)
     head.writeUInt32BE(payload.length, 0)
     head.writeUInt8(type, 4)
-    head.writeUInt8(recordVersion, 5)
+    head.writeUInt8(version, 5)
     parts.push(head, payload)
   }
   return Buffer.concat(parts)
@@ -96,8 +91,8 @@ export function splitRecords(joined: Uint8Array): readonly RawRecord[] | null {
     const start = at + recordHeadBytes
     const end = start + bytes.readUInt32BE(at)
     if (end > bytes.length) return null
-    const [type, recordVersion] = [bytes.readUInt8(at + 4), bytes.readUInt8(at + 5)]
-    records.push({ type, version: recordVersion, payload: bytes.subarray(start, end) })
+    const [type, version] = [bytes.readUInt8(at + 4), bytes.readUInt8(at + 5)]
+    records.push({ type, version, payload: bytes.subarray(start, end) })
     at = end
   }
   return records

@@ -9,8 +9,7 @@
  *
  * `length` counts the bytes after `crc`, and `crc` continues that of the previous frame. The
  * encryption authenticates the frame's segment and offset. Records that are written together share
- * a
- * frame of type `batch`, with the payload
+ * a frame of type `batch`, with the payload
  *
  *     synced(4) records
  *
@@ -30,7 +29,7 @@ export interface SegmentHeader {
   readonly salt: Uint8Array
 }
 
-/** The write position in a segment, and what is needed to append a frame. */
+/** The write position in a segment, with the cipher and key id for its frames. */
 export interface SegmentState {
   readonly sequence: number
   readonly cipher: FileCipher

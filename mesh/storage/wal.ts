@@ -77,12 +77,9 @@ export class Wal {
   }
 
   /** Replays all segments, and truncates a torn tail. See `RaftStorage.open` for the errors. */
-  static async open(
-    options: WalOptions,
-  ): Promise<{ readonly wal: Wal; readonly recovered: RecoveredLog }> {
+  static async open(options: WalOptions): Promise<{ wal: Wal; recovered: RecoveredLog }> {
     const wal = new Wal(options)
-    const recovered = await wal.#recover()
-    return { wal, recovered }
+    return { wal, recovered: await wal.#recover() }
   }
 
   /** Appends records. If the disk is full, the write is rolled back and may be retried. */
@@ -93,9 +90,7 @@ export class Wal {
     try {
       const chunks: Uint8Array[] = []
       const segment = await this.#writableSegment(chunks)
-      for (const group of groupIntoFrames(records)) {
-        chunks.push(encodeBatchFrame(segment, group))
-      }
+      for (const group of groupIntoFrames(records)) chunks.push(encodeBatchFrame(segment, group))
       for (const record of records) this.#track(record)
       await this.#file?.append(Buffer.concat(chunks))
       if (!mustSync) return

@@ -12,7 +12,7 @@ export class ByteReader {
 
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes
-    this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+    this.#view = viewOf(bytes)
   }
 
   get bytesLeft(): number {
@@ -33,8 +33,7 @@ export class ByteReader {
     const at = this.#skip(8)
     if (at === null) return 0
     const value = this.#view.getUint32(at) * u32 + this.#view.getUint32(at + 4)
-    if (Number.isSafeInteger(value)) return value
-    return this.fail(0)
+    return Number.isSafeInteger(value) ? value : this.fail(0)
   }
 
   /** Reads an item count. It fails if that many items of `bytesEach` cannot fit in the input. */
@@ -52,9 +51,7 @@ export class ByteReader {
 
   #skip(count: number): number | null {
     const at = this.#offset
-    if (count > this.bytesLeft || this.#hasFailed) {
-      return this.fail(null)
-    }
+    if (count > this.bytesLeft || this.#hasFailed) return this.fail(null)
     this.#offset += count
     return at
   }
@@ -78,7 +75,9 @@ export class ByteWriter {
   }
 
   byte(value: number): void {
-    this.#view.setUint8(this.#grow(1), value)
+    // Grow first, because that may replace the view.
+    const at = this.#grow(1)
+    this.#view.setUint8(at, value)
   }
 
   /** Writes an integer from 0 to 2^53 - 1 in eight bytes. */

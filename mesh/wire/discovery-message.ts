@@ -8,8 +8,14 @@ import type {
   VersionedValue,
   VersionRange,
 } from '../discovery/types.ts'
-import { decodeBounded, encodeJson, isNestedWithin, type FrameRefused } from './frames.ts'
-import { nodeIdText } from './member-address.ts'
+import {
+  decodeBounded,
+  encodeJson,
+  isNestedWithin,
+  jsonCodec,
+  type FrameRefused,
+} from './frames.ts'
+import { counter, nodeIdText } from './member-address.ts'
 
 /** The gossipsub topic for new records. Each message is one version range, signed by its writer. */
 export const recordsTopic = 'mesh/records/2'
@@ -45,12 +51,6 @@ const maxRecords = 8192
 const maxGroups = 256
 const maxValueDepth = 32
 
-/** Bounded well below 2^53, so that a node can always start an epoch after any accepted one. */
-const count = z
-  .int()
-  .min(0)
-  .max(2 ** 52)
-
 /** Parsed from JSON, so only its depth needs checking. */
 const value = z
   .unknown()
@@ -61,11 +61,11 @@ const value = z
   .transform((value) => value as Json)
 
 const record: z.ZodType<VersionedValue> = z
-  .tuple([count.min(1), z.string().min(1).max(1024), value])
+  .tuple([counter.min(1), z.string().min(1).max(1024), value])
   .transform(([version, key, value]) => ({ version, key, value }))
 
 const versionRange: z.ZodType<VersionRange> = z
-  .tuple([nodeIdText, count, count, count, z.boolean(), z.array(record).max(maxRecords)])
+  .tuple([nodeIdText, counter, counter, counter, z.boolean(), z.array(record).max(maxRecords)])
   .refine(([, , since, through]) => since <= through, 'must not end before it begins')
   .refine(
     ([, , since, , , records]) => records.every(({ version }) => version > since),
@@ -76,7 +76,7 @@ const versionRange: z.ZodType<VersionRange> = z
   })
 
 const highWaterMark: z.ZodType<HighWaterMark> = z
-  .tuple([nodeIdText, count, count])
+  .tuple([nodeIdText, counter, counter])
   .transform(([node, epoch, through]) => ({ node, epoch, through }))
 
 const digest = z.array(highWaterMark).max(maxNodes)
@@ -88,21 +88,12 @@ const summary: z.ZodType<DigestSummary> = z.object({
   salt: z.uint32(),
   sums: z.array(z.uint32()).max(maxGroups),
 })
-const differences: z.ZodType<readonly number[]> = groups
 
-/** Encodes the request of `recordSumsProtocol`. */
-export const encodeSummary = (value: DigestSummary): Uint8Array => encodeJson(value)
+/** The request of `recordSumsProtocol`. */
+export const summaryCodec = jsonCodec(summary, maxSummaryBytes)
 
-/** Validates the request of `recordSumsProtocol`. */
-export const decodeSummary = (bytes: Uint8Array): DigestSummary | FrameRefused =>
-  decodeBounded(summary, bytes, maxSummaryBytes)
-
-/** Encodes the response of `recordSumsProtocol`: the groups whose sums differ. */
-export const encodeDifferences = (groups: readonly number[]): Uint8Array => encodeJson(groups)
-
-/** Validates the response of `recordSumsProtocol`. */
-export const decodeDifferences = (bytes: Uint8Array): readonly number[] | FrameRefused =>
-  decodeBounded(differences, bytes, maxSummaryBytes)
+/** The response of `recordSumsProtocol`: the groups whose sums differ. */
+export const differencesCodec = jsonCodec<readonly number[]>(groups, maxSummaryBytes)
 
 /** Encodes a message for `recordsTopic`. */
 export const encodePublishedRecords = (range: VersionRange): Uint8Array =>
@@ -116,11 +107,7 @@ export function decodePublishedRecords(bytes: Uint8Array): VersionRange | FrameR
 
 /** Encodes the request of `recordsProtocol`. */
 export const encodeSyncRequest = ({ groups, digest, sections }: SyncRequest): Uint8Array =>
-  encodeJson({
-    groups,
-    digest: digest.map(wireHighWaterMark),
-    sections: sections.map(wireVersionRange),
-  })
+  encodeJson({ groups, digest: wireDigest(digest), sections: sections.map(wireVersionRange) })
 
 /** Validates the request of `recordsProtocol`. */
 export const decodeSyncRequest = (bytes: Uint8Array): SyncRequest | FrameRefused =>
@@ -128,21 +115,14 @@ export const decodeSyncRequest = (bytes: Uint8Array): SyncRequest | FrameRefused
 
 /** Encodes the response of `recordsProtocol`. */
 export const encodeSyncResponse = ({ digest, sections, isWhole }: SyncResponse): Uint8Array =>
-  encodeJson({
-    digest: digest.map(wireHighWaterMark),
-    sections: sections.map(wireVersionRange),
-    isWhole,
-  })
+  encodeJson({ digest: wireDigest(digest), sections: sections.map(wireVersionRange), isWhole })
 
 /** Validates the response of `recordsProtocol`. */
 export const decodeSyncResponse = (bytes: Uint8Array): SyncResponse | FrameRefused =>
   decodeBounded(syncResponse, bytes, maxSyncBytes)
 
-const wireHighWaterMark = ({ node, epoch, through }: HighWaterMark): unknown => [
-  node,
-  epoch,
-  through,
-]
+const wireDigest = (digest: Digest): unknown =>
+  digest.map(({ node, epoch, through }) => [node, epoch, through])
 
 function wireVersionRange(range: VersionRange): unknown {
   const { node, epoch, since, through, isComplete, records } = range

@@ -129,6 +129,17 @@ export function decodeBounded<T>(
   return decodeJson(schema, bytes)
 }
 
+/** The encoder and validating decoder of a message that is sent as plain JSON. */
+export interface JsonCodec<T> {
+  readonly encode: (message: T) => Uint8Array
+  readonly decode: (bytes: Uint8Array) => T | FrameRefused
+}
+
+/** Creates the codec of a schema without transforms. Its decoder refuses more than `maxBytes`. */
+export function jsonCodec<T>(schema: z.ZodType<T>, maxBytes = Infinity): JsonCodec<T> {
+  return { encode: encodeJson, decode: (bytes) => decodeBounded(schema, bytes, maxBytes) }
+}
+
 /** Whether a decoder refused its input. */
 export const isRefused = (result: unknown): result is FrameRefused =>
   typeof result === 'object' && result !== null && 'refused' in result

@@ -4,7 +4,7 @@ import { isId, type NodeId, type NodeRole } from '../base/ids.ts'
 import type { JsonObject } from '../base/json.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
 import { hostPortText, memberAddress, nodeIdText } from './member-address.ts'
-import { isNestedWithin } from './frames.ts'
+import { encodeJson, isNestedWithin } from './frames.ts'
 
 /** Small, because the sender is not authenticated yet. */
 export const maxJoinRequestBytes = 64 * 1024
@@ -90,7 +90,7 @@ const jsonObject = z.custom<JsonObject>(
     value !== null &&
     !Array.isArray(value) &&
     isNestedWithin(value, maxDescriptionLevels) &&
-    new TextEncoder().encode(JSON.stringify(value)).length <= maxDescriptionBytes,
+    encodeJson(value).length <= maxDescriptionBytes,
   `must be an object of at most ${maxDescriptionBytes} bytes and ${maxDescriptionLevels} levels`,
 )
 

@@ -1,4 +1,4 @@
-/** Schemas for node ids and addresses, which several protocols and saved files share. */
+/** Schemas for node ids, counters and addresses, which several protocols and saved files share. */
 import * as z from 'zod'
 import { isId, nodeId, type NodeId } from '../base/ids.ts'
 import type { MemberAddress } from '../catalog/policy.ts'
@@ -8,6 +8,15 @@ export const nodeIdText: z.ZodType<NodeId> = z
   .string()
   .refine(isId, 'must be a node id')
   .transform((text) => nodeId(text))
+
+/**
+ * An incarnation, epoch or version. It is bounded well below 2^53, so that a node can always exceed
+ * any accepted value.
+ */
+export const counter = z
+  .int()
+  .min(0)
+  .max(2 ** 52)
 
 /**
  * `host:port`, with IPv6 in brackets. The host may be empty. No allowed character needs a JSON

@@ -4,7 +4,7 @@ import type { NodeId } from '../base/ids.ts'
 import type { MemberUpdate } from '../membership/message.ts'
 import type { MemberVersion } from '../membership/push-pull.ts'
 import { decodeBounded, encodeJson, type FrameRefused } from './frames.ts'
-import { nodeIdText } from './member-address.ts'
+import { counter, nodeIdText } from './member-address.ts'
 import { updateLists, wireUpdates } from './swim-message.ts'
 
 /** Carries SWIM messages over a stream where UDP does not get through. */
@@ -30,28 +30,24 @@ export interface MemberSyncResponse {
 
 const maxSyncBytes = 2 * 1024 * 1024
 const maxMembers = 2048
-const count = z
-  .int()
-  .min(0)
-  .max(2 ** 52)
 
 const digestEntry = z
-  .tuple([nodeIdText, count, z.enum(['alive', 'suspect', 'dead', 'left'])])
+  .tuple([nodeIdText, counter, z.enum(['alive', 'suspect', 'dead', 'left'])])
   .transform(([node, incarnation, state]): MemberVersion => ({ node, incarnation, state }))
 
-const rumours: z.ZodType<readonly MemberUpdate[]> = z
+const updates: z.ZodType<readonly MemberUpdate[]> = z
   .tuple([...updateLists(maxMembers)])
   .transform((lists) => lists.flat())
 
 const syncRequest: z.ZodType<MemberSyncRequest> = z.discriminatedUnion('kind', [
-  z.object({ kind: z.literal('compare'), fingerprint: count }),
+  z.object({ kind: z.literal('compare'), fingerprint: counter }),
   z.object({ kind: z.literal('digest'), digest: z.array(digestEntry).max(maxMembers) }),
-  z.object({ kind: z.literal('news'), rumours }),
+  z.object({ kind: z.literal('news'), rumours: updates }),
 ])
 
 const syncResponse: z.ZodType<MemberSyncResponse> = z.object({
   isSame: z.boolean(),
-  news: rumours,
+  news: updates,
   wanted: z.array(nodeIdText).max(maxMembers),
 })
 
@@ -61,11 +57,7 @@ export function encodeMemberSyncRequest(request: MemberSyncRequest): Uint8Array 
     case 'compare':
       return encodeJson(request)
     case 'digest': {
-      const digest = request.digest.map(({ node, incarnation, state }) => [
-        node,
-        incarnation,
-        state,
-      ])
+      const digest = request.digest.map((member) => [member.node, member.incarnation, member.state])
       return encodeJson({ kind: 'digest', digest })
     }
     case 'news':

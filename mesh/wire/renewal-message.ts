@@ -73,6 +73,5 @@ const rotationMarkSchema: z.ZodType<RotationMark> = z.object({
 
 /** Parses the rotation step that a node publishes as a record. Returns null if it is malformed. */
 export function parseRotationMark(value: Json): RotationMark | null {
-  const parsed = rotationMarkSchema.safeParse(value)
-  return parsed.success ? parsed.data : null
+  return rotationMarkSchema.safeParse(value).data ?? null
 }

@@ -13,7 +13,7 @@ import type {
 } from '../membership/message.ts'
 import type { MemberMeta } from '../membership/types.ts'
 import { decodeBounded, encodeJson, type FrameRefused } from './frames.ts'
-import { hostPortText, nodeIdText } from './member-address.ts'
+import { counter, hostPortText, nodeIdText } from './member-address.ts'
 
 const version = 1
 /** Above the size of any packet that a member sends, and small enough to parse cheaply. */
@@ -22,11 +22,6 @@ const maxUpdates = 64
 
 const id = nodeIdText
 const seq = z.uint32()
-/** Bounded well below 2^53, so that a member can always refute with a higher incarnation. */
-const incarnation = z
-  .int()
-  .min(0)
-  .max(2 ** 52)
 /** Limits a member's encoded metadata, so that packets which relay it have space for more. */
 export const maxMetaBytes = 640
 
@@ -42,7 +37,7 @@ const body = z.union([
     .tuple([z.literal('ping'), seq, id])
     .transform(([kind, seq, target]): MessageBody => ({ kind, seq, target })),
   z
-    .tuple([z.literal('ack'), seq, id])
+    .tuple([z.enum(['ack', 'nack']), seq, id])
     .transform(([kind, seq, subject]): MessageBody => ({ kind, seq, subject })),
   z.tuple([z.literal('gossip')]).transform(([kind]): MessageBody => ({ kind })),
   z
@@ -50,13 +45,10 @@ const body = z.union([
     .transform(([, seq, target, targetAddress]): MessageBody => {
       return { kind: 'ping-request', seq, target, targetAddress }
     }),
-  z
-    .tuple([z.literal('nack'), seq, id])
-    .transform(([kind, seq, subject]): MessageBody => ({ kind, seq, subject })),
 ])
 
 const sender = z
-  .tuple([id, incarnation, z.int().min(0).max(255), meta])
+  .tuple([id, counter, z.int().min(0).max(255), meta])
   .transform(([id, incarnation, health, meta]): MessageSender => ({
     id,
     incarnation,
@@ -64,22 +56,20 @@ const sender = z
     meta,
   }))
 
-const alive = z
-  .tuple([id, incarnation, meta])
-  .transform(([node, incarnation, meta]): MemberUpdate => ({
-    kind: 'alive',
-    node,
-    incarnation,
-    meta,
-  }))
+const alive = z.tuple([id, counter, meta]).transform(([node, incarnation, meta]): MemberUpdate => ({
+  kind: 'alive',
+  node,
+  incarnation,
+  meta,
+}))
 
 const suspicion = (kind: 'suspect' | 'dead') =>
   z
-    .tuple([id, incarnation, id])
+    .tuple([id, counter, id])
     .transform(([node, incarnation, by]): MemberUpdate => ({ kind, node, incarnation, by }))
 
 const left = z
-  .tuple([id, incarnation])
+  .tuple([id, counter])
   .transform(([node, incarnation]): MemberUpdate => ({ kind: 'left', node, incarnation }))
 
 /** Returns the schemas of the alive, suspect, dead and left lists, each limited to `max` items. */
@@ -98,7 +88,9 @@ const packet: z.ZodType<SwimMessage> = z
 
 /** Encodes a packet, before encryption. */
 export function encodeSwimMessage(message: SwimMessage): Uint8Array {
-  return encodeJson(wirePacket(message))
+  const { id, incarnation, health, meta } = message.sender
+  const wireSender = [id, incarnation, health, wireMeta(meta)]
+  return encodeJson([version, wireBody(message), wireSender, ...wireUpdates(message.updates)])
 }
 
 /** Validates a decrypted packet. It never throws. */
@@ -111,13 +103,6 @@ export const swimSizes: WireSizes = {
   messageBytes: (message) => encodeSwimMessage(message).length,
   // One more byte for the separating comma.
   updateBytes: (update) => encodeJson(wireUpdate(update)).length + 1,
-}
-
-function wirePacket(message: SwimMessage): unknown {
-  const { sender, updates } = message
-  const { id, incarnation, health, meta } = sender
-  const wireSender = [id, incarnation, health, wireMeta(meta)]
-  return [version, wireBody(message), wireSender, ...wireUpdates(updates)]
 }
 
 /** Groups updates into the four lists that `updateLists` decodes. */
@@ -133,9 +118,8 @@ function wireBody(body: MessageBody): unknown {
     case 'ping-request':
       return ['ask', body.seq, body.target, body.targetAddress]
     case 'ack':
-      return ['ack', body.seq, body.subject]
     case 'nack':
-      return ['nack', body.seq, body.subject]
+      return [body.kind, body.seq, body.subject]
     case 'gossip':
       return ['gossip']
     default:

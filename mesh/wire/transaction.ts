@@ -13,7 +13,7 @@ import type {
   StoredObject,
   Transaction,
 } from '../catalog/types.ts'
-import { decodeJson, encodeJson, isNestedWithin, type FrameRefused } from './frames.ts'
+import { decodeJson, encodeJson, isNestedWithin, jsonCodec, type FrameRefused } from './frames.ts'
 
 /** The size limit of an encoded transaction. A secret is at most 500 kB, and a config 1 MB. */
 export const maxTransactionBytes: number = 2 * 1024 * 1024
@@ -33,7 +33,8 @@ const body = z
   )
 const nonNegative = z.int().nonnegative()
 
-const objectRef: z.ZodType<ObjectRef> = z.object({ kind: shortText, id: shortText })
+/** The schema of `ObjectRef`. */
+export const objectRef: z.ZodType<ObjectRef> = z.object({ kind: shortText, id: shortText })
 
 const newObject: z.ZodType<NewObject> = z.object({
   kind: shortText,
@@ -84,9 +85,6 @@ const applyResult: z.ZodType<ApplyResult> = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('refused'), index: nonNegative, refusal }),
 ])
 
-/** The schema of `ObjectRef`. */
-export const objectRefSchema: z.ZodType<ObjectRef> = objectRef
-
 /** The schema of `CatalogSnapshot`. */
 export const catalogSnapshot: z.ZodType<CatalogSnapshot> = z.object({
   index: nonNegative,
@@ -115,9 +113,5 @@ const proposeReply: z.ZodType<ProposeReply> = z.discriminatedUnion('kind', [
   z.object({ kind: z.literal('unknown') }),
 ])
 
-/** Encodes the reply to a forwarded proposal as JSON. */
-export const encodeProposeReply = (reply: ProposeReply): Uint8Array => encodeJson(reply)
-
-/** Validates the reply to a forwarded proposal. */
-export const decodeProposeReply = (bytes: Uint8Array): ProposeReply | FrameRefused =>
-  decodeJson(proposeReply, bytes)
+/** The codec of `ProposeReply`. */
+export const proposeReplyCodec = jsonCodec(proposeReply)

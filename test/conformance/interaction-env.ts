@@ -144,7 +144,6 @@ export class InteractionEnv {
 export const errorTexts = {
   'no-leader': 'raft proposal dropped',
   'proposal-dropped': 'raft proposal dropped',
-  'too-large': 'raft proposal dropped',
   'local-message': 'raft: cannot step raft local message',
   'unknown-peer': 'raft: cannot step as peer not found',
 }

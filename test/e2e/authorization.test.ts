@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { proposeProtocol } from '../../mesh/node/consensus/proposals.ts'
-import { decodeProposeReply, encodeTransaction } from '../../mesh/wire/transaction.ts'
+import { encodeTransaction, proposeReplyCodec } from '../../mesh/wire/transaction.ts'
 import {
   sendMeshRequests,
   createPrincipals,
@@ -140,7 +140,11 @@ test('rotates to an external CA under load despite a crash, and enforces the doc
     const { member } = callers[name] ?? {}
     assert.ok(member !== undefined)
     const [reply] = await sendMeshRequests(n1, member, [[proposeProtocol, proposed]])
-    assert.deepEqual(reply && decodeProposeReply(reply), { kind: 'not-leader' }, `of a ${name}`)
+    assert.deepEqual(
+      reply && proposeReplyCodec.decode(reply),
+      { kind: 'not-leader' },
+      `of a ${name}`,
+    )
   }
 
   // The docker CLI shows the rotation's progress only on a terminal.

@@ -5,16 +5,14 @@ import type { VersionRange } from '../../mesh/discovery/types.ts'
 import type { MessageBody, SwimMessage } from '../../mesh/membership/message.ts'
 import { lanDefaults } from '../../mesh/membership/options.ts'
 import {
-  decodeDifferences,
   decodePublishedRecords,
-  decodeSummary,
   decodeSyncRequest,
   decodeSyncResponse,
-  encodeDifferences,
+  differencesCodec,
   encodePublishedRecords,
-  encodeSummary,
   encodeSyncRequest,
   encodeSyncResponse,
+  summaryCodec,
 } from '../../mesh/wire/discovery-message.ts'
 import { decodeJson, encodeJson } from '../../mesh/wire/frames.ts'
 import {
@@ -23,12 +21,7 @@ import {
   type JoinReply,
   type JoinRequest,
 } from '../../mesh/wire/join-message.ts'
-import {
-  decodeManagerCheckRequest,
-  decodeManagerCheckResponse,
-  encodeManagerCheckRequest,
-  encodeManagerCheckResponse,
-} from '../../mesh/wire/manager-messages.ts'
+import { checkRequestCodec, checkResponseCodec } from '../../mesh/wire/manager-messages.ts'
 import {
   decodeMemberSyncRequest,
   decodeMemberSyncResponse,
@@ -164,11 +157,8 @@ const targets: readonly FuzzTarget[] = [
     encode: encodeSyncRequest,
     decode: decodeSyncRequest,
   }),
-  codecTarget('summary', [{ salt: 9, sums: [1, 2 ** 32 - 1] }], {
-    encode: encodeSummary,
-    decode: decodeSummary,
-  }),
-  codecTarget('differences', [[0, 63]], { encode: encodeDifferences, decode: decodeDifferences }),
+  codecTarget('summary', [{ salt: 9, sums: [1, 2 ** 32 - 1] }], summaryCodec),
+  codecTarget('differences', [[0, 63]], differencesCodec),
   codecTarget('member sync request', memberRequests, {
     encode: encodeMemberSyncRequest,
     decode: decodeMemberSyncRequest,
@@ -197,14 +187,8 @@ const targets: readonly FuzzTarget[] = [
     encode: encodeJson,
     decode: (bytes) => decodeJson(renewalReply, bytes),
   }),
-  codecTarget('manager check request', [{ node: n1 }], {
-    encode: encodeManagerCheckRequest,
-    decode: decodeManagerCheckRequest,
-  }),
-  codecTarget('manager check response', [{ isManager: true, index: 9 }], {
-    encode: encodeManagerCheckResponse,
-    decode: decodeManagerCheckResponse,
-  }),
+  codecTarget('manager check request', [{ node: n1 }], checkRequestCodec),
+  codecTarget('manager check response', [{ isManager: true, index: 9 }], checkResponseCodec),
 ]
 
 for (const target of targets) {

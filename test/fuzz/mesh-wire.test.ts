@@ -3,11 +3,7 @@ import { test } from 'node:test'
 import type { Random } from '../../mesh/base/random.ts'
 import type { Transaction } from '../../mesh/catalog/types.ts'
 import type { Message } from '../../mesh/raft/types.ts'
-import {
-  decodeFeedMessage,
-  encodeFeedMessage,
-  type FeedMessage,
-} from '../../mesh/wire/catalog-feed-message.ts'
+import { feedCodec, type FeedMessage } from '../../mesh/wire/catalog-feed-message.ts'
 import { encodeFrame, FrameSplitter, isRefused } from '../../mesh/wire/frames.ts'
 import {
   splitRaftMessage,
@@ -17,10 +13,9 @@ import {
   maxRaftPartBytes,
 } from '../../mesh/wire/raft-message.ts'
 import {
-  decodeProposeReply,
   decodeTransaction,
-  encodeProposeReply,
   encodeTransaction,
+  proposeReplyCodec,
   type ProposeReply,
 } from '../../mesh/wire/transaction.ts'
 import { mutate, randomBytes, pick } from '../support/fuzz-mutations.ts'
@@ -171,11 +166,8 @@ const targets: readonly FuzzTarget[] = [
     encode: encodeTransaction,
     decode: decodeTransaction,
   }),
-  codecTarget('propose reply', replies, { encode: encodeProposeReply, decode: decodeProposeReply }),
-  codecTarget('catalog feed', feedMessages, {
-    encode: encodeFeedMessage,
-    decode: decodeFeedMessage,
-  }),
+  codecTarget('propose reply', replies, proposeReplyCodec),
+  codecTarget('catalog feed', feedMessages, feedCodec),
 ]
 
 for (const target of targets) {

@@ -24,10 +24,10 @@ import { EncryptedUdp } from '../../mesh/transport/udp/encrypted-udp.ts'
 import type { DialTarget } from '../../mesh/transport/transport.ts'
 import { encodeMultistream } from '../../mesh/transport/libp2p/identity-probe.ts'
 import {
-  encodeSummary,
   encodeSyncRequest,
-  recordsProtocol,
   recordSumsProtocol,
+  recordsProtocol,
+  summaryCodec,
 } from '../../mesh/wire/discovery-message.ts'
 import { encodeMemberSyncRequest, memberSyncProtocol } from '../../mesh/wire/member-sync-message.ts'
 import { encodeSwimMessage } from '../../mesh/wire/swim-message.ts'
@@ -206,7 +206,7 @@ function targetOf(daemon: Daemon): DialTarget {
 
 /** Requests that every node serves to members. */
 const meshRequests: readonly (readonly [string, Uint8Array])[] = [
-  [recordSumsProtocol, encodeSummary({ salt: 1, sums: [] })],
+  [recordSumsProtocol, summaryCodec.encode({ salt: 1, sums: [] })],
   [recordsProtocol, encodeSyncRequest({ groups: [], digest: [], sections: [] })],
   [memberSyncProtocol, encodeMemberSyncRequest({ kind: 'compare', fingerprint: 1 })],
 ]

@@ -1,7 +1,7 @@
 import type { MeshPolicy } from '../../catalog/policy.ts'
 import type { CatalogReader } from '../../catalog/types.ts'
 import type { RaftNode } from '../../raft/raft-node.ts'
-import type { RaftStatus } from '../../raft/raft-status.ts'
+import type { PeerStatus, RaftStatus } from '../../raft/raft-status.ts'
 import { isJoint } from '../../raft/tracker/configuration.ts'
 import type { ConfChangeSingle, RaftId } from '../../raft/types.ts'
 import type { RaftPeers } from './raft-group.ts'
@@ -69,11 +69,7 @@ export class ConfReconciler {
 const maxLearnerLag = 100
 
 /** The leader's replication state for one member. */
-export interface MemberProgress {
-  readonly id: RaftId
-  readonly match: number
-  readonly isRecentlyActive: boolean
-}
+export type MemberProgress = Pick<PeerStatus, 'id' | 'match' | 'isRecentlyActive'>
 
 /** The inputs of a reconciliation: Raft's configuration and the managers in the catalog. */
 export interface MembershipView {

@@ -18,7 +18,7 @@ import { DiskQuota } from './disk-quota.ts'
 import { IdleCheckpoint } from './idle-checkpoint.ts'
 import { LeaderDiscovery } from './leader-discovery.ts'
 import { Proposals, type LeaderHint } from './proposals.ts'
-import { RaftGroup, unreachableManagers } from './raft-group.ts'
+import { RaftGroup } from './raft-group.ts'
 import { raftIdOf } from './raft-incarnation.ts'
 import { RaftLink } from './raft-link.ts'
 import { ReadBarrier } from './read-barrier.ts'
@@ -73,9 +73,10 @@ export class Consensus {
   readonly #quota: DiskQuota
   readonly #idleCheckpoint: IdleCheckpoint
   readonly #catalogWatchers = new Watchers<CatalogDelta>()
-  readonly #leaderWatch = new LeaderWatch()
+  readonly #leaderWatchers = new Watchers<LeaderView>()
   readonly #stopTicks: () => void
   #soft = noLeader
+  #leaderView: LeaderView = { leader: null, isSelf: false, term: 0 }
   #applied = { index: 0, term: 0 }
   #isRunning = false
   /** An input arrived since the loop last checked for a Ready. */
@@ -148,7 +149,7 @@ export class Consensus {
       resultOf: (request) => this.#state.catalog.parts.requests.resultOf(request),
       isAdmitted: (node) => this.#group.isManager(node) || this.#group.has(node),
       admissionError: () => this.#quota.admissionError(),
-      unreachable: () => unreachableManagers(this.#options, this.#state.catalog),
+      unreachable: () => this.#group.unreachableManagers(),
     })
   }
 
@@ -161,7 +162,7 @@ export class Consensus {
       readIndex: (context) => this.#raft.readIndex(context),
       appliedIndex: () => this.#applied.index,
       stallError: () => this.#quota.stallError(),
-      unreachable: () => unreachableManagers(this.#options, this.#state.catalog),
+      unreachable: () => this.#group.unreachableManagers(),
     })
   }
 
@@ -192,7 +193,7 @@ export class Consensus {
 
   watchCatalog(listener: (delta: CatalogDelta) => void): () => void {
     const onDeltas = (deltas: readonly CatalogDelta[]): void =>
-      deltas.forEach((one) => listener(one))
+      deltas.forEach((delta) => listener(delta))
     return this.#catalogWatchers.add(onDeltas, () => [this.#state.toDelta()])
   }
 
@@ -202,12 +203,13 @@ export class Consensus {
   }
 
   leader(): LeaderView {
-    return this.#leaderWatch.view
+    return this.#leaderView
   }
 
   /** Calls the listener with the current view, and then on every change. */
   watchLeader(listener: (view: LeaderView) => void): () => void {
-    return this.#leaderWatch.watch(listener)
+    const onViews = (views: readonly LeaderView[]): void => views.forEach((view) => listener(view))
+    return this.#leaderWatchers.add(onViews, () => [this.#leaderView])
   }
 
   /** Whether the node is a voter or learner. A demoted manager remains one until it is removed. */
@@ -261,7 +263,7 @@ export class Consensus {
     this.#campaignIfSoleVoter()
     this.#proposals.retryPending()
     this.#reads.tick()
-    if (this.#leaderWatch.view.isSelf) this.#confReconciler.reconcile()
+    if (this.#leaderView.isSelf) this.#confReconciler.reconcile()
     this.#wake()
   }
 
@@ -415,8 +417,11 @@ export class Consensus {
     const isSelf = this.#soft.role === 'leader' && this.#applied.term === term
     const other = this.#soft.lead === this.#raftId ? null : this.#group.nodeOf(this.#soft.lead)
     const leader = isSelf ? this.#options.self : other
-    const isNew = this.#leaderWatch.update({ leader, isSelf, term })
-    if (isNew) this.#options.log.info({ leader, term }, 'leader changed')
+    const last = this.#leaderView
+    if (leader === last.leader && isSelf === last.isSelf && term === last.term) return
+    this.#leaderView = { leader, isSelf, term }
+    this.#leaderWatchers.emit([this.#leaderView])
+    this.#options.log.info({ leader, term }, 'leader changed')
   }
 
   #leaderHint(): LeaderHint {
@@ -432,41 +437,10 @@ export class Consensus {
   }
 }
 
-/** Holds the published leader view, and notifies watchers when it changes. */
-class LeaderWatch {
-  readonly #watchers = new Watchers<LeaderView>()
-  #view: LeaderView = { leader: null, isSelf: false, term: 0 }
-
-  get view(): LeaderView {
-    return this.#view
-  }
-
-  watch(listener: (view: LeaderView) => void): () => void {
-    const onViews = (views: readonly LeaderView[]): void => {
-      for (const view of views) listener(view)
-    }
-    return this.#watchers.add(onViews, () => [this.#view])
-  }
-
-  /** Returns false if the view is unchanged. */
-  update(view: LeaderView): boolean {
-    const { leader, isSelf, term } = this.#view
-    if (leader === view.leader && isSelf === view.isSelf && term === view.term) return false
-    this.#view = view
-    this.#watchers.emit([view])
-    return true
-  }
-}
-
 /** Raft's proposal forwarding is off because it gives no reply. `Proposals` forwards instead. */
 function createRaftNode(deps: ConsensusOptions, id: RaftId, applied: number): RaftNode {
   const { storage, random, log } = deps
-  const options = {
-    ...lanRaftOptions,
-    id,
-    disableProposalForwarding: true,
-    applied,
-  }
+  const options = { ...lanRaftOptions, id, disableProposalForwarding: true, applied }
   // The core's info messages are logged as debug. `Consensus` logs the changes that matter.
   const write = (level: string, text: string): void =>
     level === 'warn' ? log.warn({}, text) : log.debug({}, text)

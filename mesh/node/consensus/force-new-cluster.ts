@@ -1,7 +1,7 @@
 import { generateId } from '../../base/ids.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
-import type { Entry } from '../../raft/types.ts'
+import { emptyConfState } from '../../raft/tracker/configuration.ts'
 import { RaftStorage } from '../../storage/raft-storage.ts'
 import { encodeTransaction } from '../../wire/transaction.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
@@ -10,8 +10,7 @@ import { StateMachine } from './state-machine.ts'
 
 /**
  * The number of indexes that a recovery skips. The lost managers may have committed entries that
- * the survivor never received. Its new entries must be newer than those, and must not reuse
- * indexes.
+ * the survivor never received. Its new entries must have higher indexes than those.
  */
 export const recoveryIndexGap = 1_000_000
 
@@ -45,13 +44,7 @@ export async function forceNewCluster(identity: NodeIdentity, deps: MeshNodeDeps
   const data = encodeTransaction({ request, atMs: deps.clock.nowMs(), changes })
   const { outcome } = state.apply({ term, index, kind: 'normal', data })
   if (outcome?.result.kind !== 'applied') throw new MeshError({ code: 'recovery/refused' })
-  const confState = {
-    voters: [raftId],
-    votersOutgoing: [],
-    learners: [],
-    learnersNext: [],
-    autoLeave: false,
-  }
+  const confState = { ...emptyConfState, voters: [raftId] }
   const peers = policy.members(state.catalog).map(({ node }) => node)
   await storage.save({
     snapshot: { meta: { index, term, confState }, data: await state.encode(peers) },
@@ -72,7 +65,7 @@ function replayLog(storage: RaftStorage): StateMachine {
   if (snapshot !== null) state.restore(snapshot.data)
   const from = (snapshot?.meta.index ?? 0) + 1
   const entries = storage.entries(from, storage.lastIndex() + 1, Infinity)
-  const available: readonly Entry[] = typeof entries === 'string' ? [] : entries
-  for (const entry of available) state.apply(entry)
+  if (typeof entries === 'string') return state
+  for (const entry of entries) state.apply(entry)
   return state
 }

@@ -1,4 +1,3 @@
-import { unreachable } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import { isFault, MeshError } from '../../base/mesh-error.ts'
@@ -6,11 +5,10 @@ import type { ApplyResult, Transaction } from '../../catalog/types.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
 import {
-  decodeProposeReply,
   decodeTransaction,
-  encodeProposeReply,
   encodeTransaction,
   maxTransactionBytes,
+  proposeReplyCodec,
   type ProposeReply,
 } from '../../wire/transaction.ts'
 
@@ -188,16 +186,8 @@ export class Proposals {
   #attempt(pending: PendingProposal): void {
     if (pending.isInFlight || pending.leaderResult !== null) return
     const leader = this.#deps.leader()
-    switch (leader.kind) {
-      case 'none':
-        return
-      case 'self':
-        return this.#enqueue(pending, leader.term)
-      case 'other':
-        return this.#forward(pending, leader.node)
-      default:
-        return unreachable(leader)
-    }
+    if (leader.kind === 'self') this.#enqueue(pending, leader.term)
+    else if (leader.kind === 'other') this.#forward(pending, leader.node)
   }
 
   #enqueue(pending: PendingProposal, term: number): void {
@@ -217,7 +207,7 @@ export class Proposals {
     pending.isSent = true
     transport.request(leader, proposeProtocol, pending.data, remainingMs).then(
       (frame) => {
-        const reply = decodeProposeReply(frame)
+        const reply = proposeReplyCodec.decode(frame)
         if (!isRefused(reply) && reply.kind === 'not-leader') pending.isSent = wasSent
         this.#handleReply(pending, !isRefused(reply) && reply.kind === 'done' ? reply.result : null)
       },
@@ -242,9 +232,8 @@ export class Proposals {
   /** Withholds the result until local reads see the write. A stopped node has no readers. */
   #visibleResult({ leaderResult }: PendingProposal): ApplyResult | undefined {
     if (leaderResult === null) return undefined
-    return this.#isStopped || this.#deps.appliedIndex() >= leaderResult.index
-      ? leaderResult
-      : undefined
+    const isVisible = this.#isStopped || this.#deps.appliedIndex() >= leaderResult.index
+    return isVisible ? leaderResult : undefined
   }
 
   #expire(pending: PendingProposal): void {
@@ -258,8 +247,7 @@ export class Proposals {
 
   #notAcceptedError(): MeshError {
     if (this.#isStopped) return new MeshError({ code: 'raft/stopped' })
-    const isLeader = this.#deps.leader().kind === 'self'
-    return isLeader
+    return this.#deps.leader().kind === 'self'
       ? new MeshError({ code: 'raft/overloaded', pending: this.#pending.size })
       : new MeshError({ code: 'raft/no-leader', unreachable: this.#deps.unreachable() })
   }
@@ -272,13 +260,13 @@ export class Proposals {
   }
 
   async #handleRequest(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
-    return encodeProposeReply(await this.#replyTo(from, frame))
+    return proposeReplyCodec.encode(await this.#replyTo(from, frame))
   }
 
   async #replyTo(from: NodeId, frame: Uint8Array): Promise<ProposeReply> {
     const transaction = decodeTransaction(frame)
-    const isRefusedHere = isRefused(transaction) || !this.#deps.isAdmitted(from)
-    if (isRefusedHere || this.#deps.leader().kind !== 'self') return { kind: 'not-leader' }
+    const isInvalid = isRefused(transaction) || !this.#deps.isAdmitted(from)
+    if (isInvalid || this.#deps.leader().kind !== 'self') return { kind: 'not-leader' }
     try {
       return { kind: 'done', result: await this.submit(transaction, true) }
     } catch (error) {

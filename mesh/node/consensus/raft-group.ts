@@ -10,11 +10,12 @@ export interface RaftGroupDeps {
   readonly self: NodeId
   readonly raftId: RaftId
   readonly policy: MeshPolicy
+  readonly transport: Transport
   readonly catalog: () => CatalogReader
 }
 
 /**
- * Answers membership queries by node id, from both Raft's applied configuration and the catalog.
+ * Looks up the group's members by node id, in both Raft's applied configuration and the catalog.
  * The configuration follows the catalog with a delay (see `ConfReconciler`).
  */
 export class RaftGroup {
@@ -30,7 +31,7 @@ export class RaftGroup {
 
   /** Whether the node is a voter or learner. A demoted manager remains one until it is removed. */
   has(node: NodeId): boolean {
-    return this.peers.isIn(this.confState, node)
+    return this.idsOf(node).length > 0
   }
 
   idsOf(node: NodeId): readonly RaftId[] {
@@ -55,6 +56,16 @@ export class RaftGroup {
   managers(): readonly NodeId[] {
     const members = this.#deps.policy.members(this.#deps.catalog())
     return members.flatMap(({ node, role }) => (role === 'manager' ? [node] : []))
+  }
+
+  /** Returns the names of the managers that this node is not connected to, for error messages. */
+  unreachableManagers(): string[] {
+    const { self, policy, transport, catalog } = this.#deps
+    const connected = new Set(transport.connected())
+    return policy
+      .members(catalog())
+      .filter(({ role, node }) => role === 'manager' && node !== self && !connected.has(node))
+      .map(({ name }) => name)
   }
 
   nodeOf(id: RaftId): NodeId | null {
@@ -97,16 +108,6 @@ export class RaftPeers {
     return this.#nodes.get(id) === node
   }
 
-  isIn({ voters, votersOutgoing, learners, learnersNext }: ConfState, node: NodeId): boolean {
-    const belongsToNode = (id: RaftId): boolean => this.isIdOf(node, id)
-    return (
-      voters.some(belongsToNode) ||
-      votersOutgoing.some(belongsToNode) ||
-      learners.some(belongsToNode) ||
-      learnersNext.some(belongsToNode)
-    )
-  }
-
   /** Returns several ids while an earlier incarnation of the node is still in the configuration. */
   idsIn(members: ConfState, node: NodeId): readonly RaftId[] {
     const { voters, votersOutgoing, learners, learnersNext } = members
@@ -118,19 +119,4 @@ export class RaftPeers {
   known(): readonly NodeId[] {
     return [...this.#known].sort()
   }
-}
-
-interface ReachabilityDeps {
-  readonly self: NodeId
-  readonly policy: MeshPolicy
-  readonly transport: Transport
-}
-
-/** Returns the names of the managers that this node is not connected to, for error messages. */
-export function unreachableManagers(deps: ReachabilityDeps, catalog: CatalogReader): string[] {
-  const connected = new Set(deps.transport.connected())
-  return deps.policy
-    .members(catalog)
-    .filter(({ role, node }) => role === 'manager' && node !== deps.self && !connected.has(node))
-    .map(({ name }) => name)
 }

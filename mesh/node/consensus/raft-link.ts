@@ -64,14 +64,12 @@ export class RaftLink {
       if (!isSent || message.kind === 'snapshot') this.#deps.onSendResult(message, isSent)
       return
     }
-    if (this.#outgoing.has(to)) {
-      this.#deps.onSendResult(message, false)
-      return
-    }
+    if (this.#outgoing.has(to)) return this.#deps.onSendResult(message, false)
     this.#outgoing.set(to, { message, parts, failedSends: 0 })
     this.#stopBursts ??= this.#deps.clock.every(burstIntervalMs, () => this.#sendBursts())
   }
 
+  /** Drops the unsent parts and stops the timer. A later `send` starts it again. */
   stop(): void {
     this.#stopBursts?.()
     this.#stopBursts = null
@@ -80,9 +78,7 @@ export class RaftLink {
 
   #sendBursts(): void {
     for (const [to, outgoing] of this.#outgoing) this.#sendBurst(to, outgoing)
-    if (this.#outgoing.size > 0) return
-    this.#stopBursts?.()
-    this.#stopBursts = null
+    if (this.#outgoing.size === 0) this.stop()
   }
 
   #sendBurst(to: NodeId, outgoing: OutgoingMessage): void {
@@ -111,8 +107,7 @@ export class RaftLink {
       this.#assemblers.delete(from)
       return
     }
-    const assembler = this.#assemblers.get(from) ?? new RaftAssembler()
-    this.#assemblers.set(from, assembler)
+    const assembler = this.#assemblers.getOrInsertComputed(from, () => new RaftAssembler())
     const bytes = assembler.push(frame)
     if (bytes === null) return
     const message = decodeRaftMessage(bytes)

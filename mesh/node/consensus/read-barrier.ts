@@ -62,9 +62,9 @@ export class ReadBarrier {
   onReadStates(states: readonly ReadState[]): void {
     for (const { context, index } of states) {
       const requestId = this.#requestIdOf(context)
-      const waiters = this.#requests.get(requestId ?? -1) ?? []
-      this.#requests.delete(requestId ?? -1)
-      for (const waiter of waiters) waiter.index ??= index
+      if (requestId === null) continue
+      for (const waiter of this.#requests.get(requestId) ?? []) waiter.index ??= index
+      this.#requests.delete(requestId)
     }
   }
 
@@ -95,10 +95,8 @@ export class ReadBarrier {
     this.#hasNewWaiters = false
     this.#lastSentAtMs = this.#deps.clock.monotonicMs()
     const requestId = ++this.#lastRequestId
-    this.#requests.set(
-      requestId,
-      [...this.#waiters].filter((waiter) => waiter.index === null),
-    )
+    const unconfirmed = [...this.#waiters].filter((waiter) => waiter.index === null)
+    this.#requests.set(requestId, unconfirmed)
     for (const [oldest] of this.#requests) {
       if (this.#requests.size <= maxRequests) break
       this.#requests.delete(oldest)

@@ -4,12 +4,7 @@ import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { Transport } from '../../transport/transport.ts'
 import { isRefused } from '../../wire/frames.ts'
-import {
-  decodeManagerCheckResponse,
-  decodeManagerCheckRequest,
-  encodeManagerCheckResponse,
-  encodeManagerCheckRequest,
-} from '../../wire/manager-messages.ts'
+import { checkRequestCodec, checkResponseCodec } from '../../wire/manager-messages.ts'
 import { recoveryIndexGap } from './force-new-cluster.ts'
 
 const checkProtocol = '/mesh/introduce/1'
@@ -101,10 +96,10 @@ export class RemovedCheck {
 
   #check(peer: NodeId): void {
     const { transport, self } = this.#deps
-    const request = encodeManagerCheckRequest({ node: self })
+    const request = checkRequestCodec.encode({ node: self })
     transport.request(peer, checkProtocol, request, responseTimeoutMs).then(
       (frame) => {
-        const response = decodeManagerCheckResponse(frame)
+        const response = checkResponseCodec.decode(frame)
         if (isRefused(response)) return
         this.#responded.add(peer)
         if (!response.isManager) this.#handleNotManager(peer, response.index)
@@ -126,12 +121,12 @@ export class RemovedCheck {
   }
 
   #handleRequest(frame: Uint8Array): Promise<Uint8Array> {
-    const request = decodeManagerCheckRequest(frame)
+    const request = checkRequestCodec.decode(frame)
     if (isRefused(request)) {
       return Promise.reject(new MeshError({ code: 'raft/malformed', reason: request.refused }))
     }
     const { managers, appliedIndex } = this.#deps
     const isManager = managers().includes(request.node)
-    return Promise.resolve(encodeManagerCheckResponse({ isManager, index: appliedIndex() }))
+    return Promise.resolve(checkResponseCodec.encode({ isManager, index: appliedIndex() }))
   }
 }

@@ -1,19 +1,14 @@
 import { setImmediate } from 'node:timers/promises'
+import * as z from 'zod'
 import type { NodeId } from '../../base/ids.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { advanceTo, applyTransaction } from '../../catalog/apply-transaction.ts'
-import {
-  Catalog,
-  fromSnapshot,
-  serializeSnapshot,
-  type CatalogSnapshot,
-} from '../../catalog/catalog.ts'
+import { Catalog, fromSnapshot, serializeSnapshot } from '../../catalog/catalog.ts'
 import type { ApplyResult, CatalogDelta, Transaction } from '../../catalog/types.ts'
 import type { Entry } from '../../raft/types.ts'
 import { decodeJson, isRefused } from '../../wire/frames.ts'
 import { nodeIdText } from '../../wire/member-address.ts'
 import { catalogSnapshot, decodeTransaction } from '../../wire/transaction.ts'
-import * as z from 'zod'
 
 /** The effect of applying one Raft entry. */
 export interface AppliedEntry {
@@ -22,16 +17,11 @@ export interface AppliedEntry {
   readonly outcome: { readonly request: string; readonly result: ApplyResult } | null
 }
 
-interface StateFile {
-  readonly version: 1
-  readonly catalog: CatalogSnapshot
-  /** The node ids from which Raft ids are mapped back. */
-  readonly peers: readonly NodeId[]
-}
-
-const stateFile: z.ZodType<StateFile> = z.object({
+/** The data of a Raft snapshot. */
+const snapshotData = z.object({
   version: z.literal(1),
   catalog: catalogSnapshot,
+  /** The node ids from which Raft ids are mapped back. */
   peers: z.array(nodeIdText),
 })
 
@@ -107,7 +97,7 @@ export class StateMachine {
    * @throws MeshError `raft/unknown-snapshot` if it cannot be decoded.
    */
   restore(data: Uint8Array): readonly NodeId[] {
-    const state = decodeJson(stateFile, data)
+    const state = decodeJson(snapshotData, data)
     if (isRefused(state)) {
       throw new MeshError({ code: 'raft/unknown-snapshot', reason: state.refused })
     }

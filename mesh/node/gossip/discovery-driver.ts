@@ -16,20 +16,18 @@ import type {
 import { signatureBytes } from '../../identity/keys.ts'
 import type { Transport } from '../../transport/transport.ts'
 import {
-  decodeDifferences,
   decodePublishedRecords,
-  decodeSummary,
   decodeSyncRequest,
   decodeSyncResponse,
-  encodeDifferences,
+  differencesCodec,
   encodePublishedRecords,
-  encodeSummary,
   encodeSyncRequest,
   encodeSyncResponse,
   maxPublishedRecordsBytes,
+  recordSumsProtocol,
   recordsProtocol,
   recordsTopic,
-  recordSumsProtocol,
+  summaryCodec,
 } from '../../wire/discovery-message.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { Watchers } from '../watchers.ts'
@@ -306,9 +304,9 @@ export class DiscoveryDriver {
 
   /** Compares summaries first. Usually they match, and one round trip is enough. */
   async #sync(peer: NodeId): Promise<void> {
-    const request = encodeSummary(this.#records.summary(this.#random.below(2 ** 32)))
+    const request = summaryCodec.encode(this.#records.summary(this.#random.below(2 ** 32)))
     const frame = await this.#transport.request(peer, recordSumsProtocol, request, syncTimeoutMs)
-    const groups = decodeDifferences(frame)
+    const groups = differencesCodec.decode(frame)
     if (isRefused(groups)) throw new MeshError({ code: 'discovery/bad-answer', ...groups })
     const differing = groups.filter((group) => this.#isExchangeable(group, peer))
     for (let from = 0; from < differing.length && !this.#isStopped; from += groupsPerRequest) {
@@ -352,9 +350,9 @@ export class DiscoveryDriver {
   }
 
   async #handleSummary(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {
-    const summary = decodeSummary(frame)
+    const summary = summaryCodec.decode(frame)
     if (isRefused(summary)) throw this.#refuse(from, summary.refused)
-    return encodeDifferences(this.#records.differingGroups(summary))
+    return differencesCodec.encode(this.#records.differingGroups(summary))
   }
 
   async #handleSync(from: NodeId, frame: Uint8Array): Promise<Uint8Array> {

@@ -3,11 +3,7 @@ import type { Log } from '../../base/log.ts'
 import type { MeshPolicy } from '../../catalog/policy.ts'
 import type { CatalogDelta, CatalogReader, ObjectRef, StoredObject } from '../../catalog/types.ts'
 import type { FrameStream, Transport } from '../../transport/transport.ts'
-import {
-  encodeFeedMessage,
-  feedProtocol,
-  type FeedMessage,
-} from '../../wire/catalog-feed-message.ts'
+import { feedCodec, feedProtocol, type FeedMessage } from '../../wire/catalog-feed-message.ts'
 
 const batchMs = 50
 const heartbeatMs = 2000
@@ -118,7 +114,7 @@ class WorkerFeed {
     const delta = { index: catalog.index, reset, upserts, removals }
     this.#sentIndex = catalog.index
     if (!reset && upserts.length === 0 && removals.length === 0) return
-    this.#sendQueue = splitDelta(delta).map(encodeFeedMessage)
+    this.#sendQueue = splitDelta(delta).map(feedCodec.encode)
     this.#progressAtMs = this.#deps.clock.monotonicMs()
     this.#flush()
   }
@@ -140,7 +136,7 @@ class WorkerFeed {
   heartbeat(): void {
     this.update()
     if (this.#sendQueue.length > 0) return
-    this.#stream.send(encodeFeedMessage({ kind: 'heartbeat', index: this.#sentIndex }))
+    this.#stream.send(feedCodec.encode({ kind: 'heartbeat', index: this.#sentIndex }))
   }
 
   #flushLater(): void {

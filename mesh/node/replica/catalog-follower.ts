@@ -7,11 +7,7 @@ import type { Random } from '../../base/random.ts'
 import { CatalogView } from '../../catalog/catalog-view.ts'
 import type { CatalogDelta, CatalogReader, ObjectRef, StoredObject } from '../../catalog/types.ts'
 import type { FrameStream, Transport } from '../../transport/transport.ts'
-import {
-  decodeFeedMessage,
-  feedProtocol,
-  type FeedMessage,
-} from '../../wire/catalog-feed-message.ts'
+import { feedCodec, feedProtocol, type FeedMessage } from '../../wire/catalog-feed-message.ts'
 import { isRefused } from '../../wire/frames.ts'
 import { Watchers } from '../watchers.ts'
 
@@ -181,7 +177,7 @@ export class CatalogFollower {
 
   #onFrame(stream: FrameStream, frame: Uint8Array): void {
     if (this.#stream !== stream) return
-    const message = decodeFeedMessage(frame)
+    const message = feedCodec.decode(frame)
     if (isRefused(message)) return this.#abandon(stream, 'a message was malformed')
     // Another manager has already sent a later index, so this one is lagging or partitioned.
     if (message.index < this.#view.index) return this.#abandon(stream, 'the manager is behind')

@@ -1,7 +1,7 @@
 /**
  * Encodes conf changes as entry data, in the protobuf formats of etcd's `ConfChange` (version 1,
- * one
- * change) and `ConfChangeV2`. Empty data is the empty change, which leaves a joint configuration.
+ * with one change) and `ConfChangeV2`. Empty data is the empty change, which leaves a joint
+ * configuration.
  */
 import { noBytes } from '../message.ts'
 import type { ConfChange, ConfChangeKind, ConfChangeSingle, Entry } from '../types.ts'
@@ -93,10 +93,10 @@ function writeNumber(into: number[], tag: number, value: number): void {
   writeVarint(into, value)
 }
 
-function writeBytes(into: number[], tag: number, value: ArrayLike<number>): void {
+function writeBytes(into: number[], tag: number, value: readonly number[] | Uint8Array): void {
   writeVarint(into, tag * 8 + bytesType)
   writeVarint(into, value.length)
-  for (let at = 0; at < value.length; at++) into.push(value[at] ?? 0)
+  for (const byte of value) into.push(byte)
 }
 
 function readFields(bytes: Uint8Array): Field[] | null {

@@ -4,7 +4,6 @@ import {
   emptyConfiguration,
   isJoint,
   toConfState,
-  type Configuration,
 } from '../tracker/configuration.ts'
 import type { InflightLimits } from '../tracker/inflights.ts'
 import { Progress } from '../tracker/progress.ts'
@@ -49,7 +48,7 @@ export class ConfChanger {
     const draft = this.#draft()
     this.#apply(draft, changes)
     if (draft.incoming.size === 0) return refused('removed all voters')
-    if (countDifferences(draft.incoming, this.#current.configuration.incoming) > 1) {
+    if (draft.incoming.symmetricDifference(this.#current.configuration.incoming).size > 1) {
       return refused('more than one voter changed without entering joint config')
     }
     return changed(draft)
@@ -59,9 +58,7 @@ export class ConfChanger {
   enterJoint(autoLeave: boolean, changes: readonly ConfChangeSingle[]): ConfChangeResult {
     const { configuration } = this.#current
     if (isJoint(configuration)) return refused('config is already joint')
-    if (configuration.incoming.size === 0) {
-      return refused("can't make a zero-voter config joint")
-    }
+    if (configuration.incoming.size === 0) return refused("can't make a zero-voter config joint")
     const draft = this.#draft()
     draft.outgoing = new Set(configuration.incoming)
     draft.autoLeave = autoLeave
@@ -169,18 +166,11 @@ function changed(draft: Draft): ConfChangeResult {
   return { kind: 'changed', membership: { configuration, progress } }
 }
 
-/** Returns the size of the symmetric difference. */
-const countDifferences = (one: ReadonlySet<RaftId>, other: ReadonlySet<RaftId>): number =>
-  countMissing(one, other) + countMissing(other, one)
-
-const countMissing = (these: ReadonlySet<RaftId>, from: ReadonlySet<RaftId>): number =>
-  [...these].filter((id) => !from.has(id)).length
-
 const refused = (reason: string): ConfChangeResult => ({ kind: 'refused', reason })
 
 /** Asserts the invariants that hold after every change. */
 function checkMembership({ configuration, progress }: RaftMembership): void {
-  const { incoming, outgoing, learners, learnersNext, autoLeave }: Configuration = configuration
+  const { incoming, outgoing, learners, learnersNext, autoLeave } = configuration
   for (const ids of [incoming, outgoing, learners, learnersNext]) {
     for (const id of ids) assert(progress.has(id), `no progress for ${id}`)
   }
@@ -212,7 +202,7 @@ export function restoreMembership(
   let membership: RaftMembership = { configuration: emptyConfiguration, progress: new Map() }
   const applyStep = (step: (changer: ConfChanger) => ConfChangeResult): void => {
     const change = step(new ConfChanger(membership, limits, lastIndex))
-    assert(change.kind === 'changed', `a stored configuration cannot be restored`)
+    assert(change.kind === 'changed', 'a stored configuration cannot be restored')
     membership = change.membership
   }
   const incoming: ConfChangeSingle[] = [

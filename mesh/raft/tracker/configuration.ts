@@ -29,6 +29,8 @@ export const isJoint = (configuration: Configuration): boolean => configuration.
 export const isSingleton = (configuration: Configuration): boolean =>
   configuration.incoming.size === 1 && configuration.outgoing.size === 0
 
+const ascending = (ids: Iterable<RaftId>): RaftId[] => [...ids].sort((a, b) => a - b)
+
 /** Converts to the stored form, with ids in ascending order. */
 export function toConfState(configuration: Configuration): ConfState {
   return {
@@ -39,6 +41,9 @@ export function toConfState(configuration: Configuration): ConfState {
     autoLeave: configuration.autoLeave,
   }
 }
+
+/** The stored form of `emptyConfiguration`. */
+export const emptyConfState: ConfState = toConfState(emptyConfiguration)
 
 /** Compares two `ConfState`s, ignoring the order of ids. */
 export function areConfStatesEquivalent(one: ConfState, other: ConfState): boolean {
@@ -63,8 +68,6 @@ export function describeConfiguration(configuration: Configuration): string {
 
 const areSameIds = (one: readonly RaftId[], other: readonly RaftId[]): boolean =>
   String(ascending(one)) === String(ascending(other))
-
-const ascending = (ids: Iterable<RaftId>): RaftId[] => [...ids].sort((a, b) => a - b)
 
 const describeIds = (ids: Iterable<RaftId>): string =>
   `(${ascending(ids)

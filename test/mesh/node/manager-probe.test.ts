@@ -4,7 +4,7 @@ import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import type { Member, MemberState } from '../../../mesh/membership/types.ts'
 import { ManagerProbe, type ProbeResult } from '../../../mesh/node/manager-probe.ts'
-import { encodeManagerProbeResponse } from '../../../mesh/wire/manager-messages.ts'
+import { probeResponseCodec } from '../../../mesh/wire/manager-messages.ts'
 import { FakeClock } from '../../support/fakes/fake-clock.ts'
 
 const [self, other] = ['self', 'other'].map((name) => nodeId(name.padEnd(25, '0'))) as [
@@ -25,7 +25,7 @@ class ProbeHarness {
       if (this.other === null) return Promise.reject(new MeshError({ code: 'transport/timeout' }))
       const { aheadMs, isInTouch } = this.other
       const nowMs = this.clock.nowMs() + aheadMs
-      return Promise.resolve(encodeManagerProbeResponse({ nowMs, isInTouch }))
+      return Promise.resolve(probeResponseCodec.encode({ nowMs, isInTouch }))
     }
     const watch = (listener: (members: readonly Member[]) => void): (() => void) => {
       this.#emitMembers = listener

@@ -5,16 +5,14 @@ import type { Json } from '../../../mesh/base/json.ts'
 import { nodeId } from '../../../mesh/base/ids.ts'
 import type { VersionRange } from '../../../mesh/discovery/types.ts'
 import {
-  decodeDifferences,
   decodePublishedRecords,
-  decodeSummary,
-  decodeSyncResponse,
   decodeSyncRequest,
-  encodeDifferences,
+  decodeSyncResponse,
+  differencesCodec,
   encodePublishedRecords,
-  encodeSummary,
-  encodeSyncResponse,
   encodeSyncRequest,
+  encodeSyncResponse,
+  summaryCodec,
 } from '../../../mesh/wire/discovery-message.ts'
 import { encodeJson, isRefused } from '../../../mesh/wire/frames.ts'
 
@@ -47,8 +45,8 @@ test('version ranges, requests and responses round-trip', () => {
       assert.deepEqual(decodeSyncRequest(encodeSyncRequest(request)), request)
       const response = { digest, sections: [range], isWhole }
       const summary = { salt: 7, sums: [0, 2 ** 32 - 1] }
-      assert.deepEqual(decodeSummary(encodeSummary(summary)), summary)
-      assert.deepEqual(decodeDifferences(encodeDifferences([3, 4])), [3, 4])
+      assert.deepEqual(summaryCodec.decode(summaryCodec.encode(summary)), summary)
+      assert.deepEqual(differencesCodec.decode(differencesCodec.encode([3, 4])), [3, 4])
       assert.deepEqual(decodeSyncResponse(encodeSyncResponse(response)), response)
     }),
     { numRuns: 100 },

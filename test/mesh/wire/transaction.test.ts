@@ -2,13 +2,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
 import type { Transaction } from '../../../mesh/catalog/types.ts'
-import { decodeFeedMessage, encodeFeedMessage } from '../../../mesh/wire/catalog-feed-message.ts'
+import { feedCodec } from '../../../mesh/wire/catalog-feed-message.ts'
 import { isRefused } from '../../../mesh/wire/frames.ts'
 import {
-  decodeProposeReply,
   decodeTransaction,
-  encodeProposeReply,
   encodeTransaction,
+  proposeReplyCodec,
 } from '../../../mesh/wire/transaction.ts'
 
 const object = {
@@ -54,7 +53,7 @@ test('refuses an invalid transaction and names the invalid field', () => {
 test('propose replies and feed messages round-trip', () => {
   const refusal = { code: 'catalog/claim-taken', claim: 'name/a', holder: ref } as const
   const reply = { kind: 'done', result: { kind: 'refused', index: 9, refusal } } as const
-  assert.deepEqual(decodeProposeReply(encodeProposeReply(reply)), reply)
+  assert.deepEqual(proposeReplyCodec.decode(proposeReplyCodec.encode(reply)), reply)
   const stored = { ...object, version: 4, createdAtMs: 1, updatedAtMs: 2 }
   const part = {
     kind: 'part',
@@ -64,7 +63,7 @@ test('propose replies and feed messages round-trip', () => {
     removals: [ref],
     isLast: false,
   } as const
-  assert.deepEqual(decodeFeedMessage(encodeFeedMessage(part)), part)
+  assert.deepEqual(feedCodec.decode(feedCodec.encode(part)), part)
 })
 
 test('decoding arbitrary bytes never throws', () => {
@@ -76,8 +75,8 @@ test('decoding arbitrary bytes never throws', () => {
       ),
       (frame) => {
         decodeTransaction(frame)
-        decodeProposeReply(frame)
-        decodeFeedMessage(frame)
+        proposeReplyCodec.decode(frame)
+        feedCodec.decode(frame)
       },
     ),
   )
@@ -101,9 +100,9 @@ test('refuses a body nested deeply enough to overflow the stack', () => {
 test('refuses a deeply nested body in a feed message', () => {
   const stored = { ...object, body: 0, version: 4, createdAtMs: 1, updatedAtMs: 2 }
   const part = { kind: 'part', index: 4, reset: true, upserts: [stored], removals: [] } as const
-  const text = Buffer.from(encodeFeedMessage({ ...part, isLast: true })).toString()
+  const text = Buffer.from(feedCodec.encode({ ...part, isLast: true })).toString()
   const decodeNested = (levels: number) =>
-    decodeFeedMessage(Buffer.from(text.replace('"body":0', `"body":${nested(levels)}`)))
+    feedCodec.decode(Buffer.from(text.replace('"body":0', `"body":${nested(levels)}`)))
   assert.ok(!isRefused(decodeNested(90)))
   assert.ok(isRefused(decodeNested(20_000)))
 })
