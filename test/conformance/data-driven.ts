@@ -1,8 +1,7 @@
 /**
  * Parses the data-driven test format that etcd uses: a command line, optional input, `----`, and
- * the
- * expected output up to a blank line. Output with blank lines is enclosed in doubled `----` lines.
- * Lines that start with `#` between cases are comments.
+ * the expected output up to a blank line. Output with blank lines is enclosed in doubled `----`
+ * lines. Lines that start with `#` between cases are comments.
  */
 
 /** An argument of the form `key`, `key=value` or `key=(a, b)`. */

@@ -5,8 +5,7 @@
  *
  * By default it simulates Raft. With `--control` it simulates the leader, agents and engines.
  * `--minutes` is CPU time. `--only` runs a single seed, which reproduces a failure exactly. The
- * exit
- * code is 0 if all seeds passed.
+ * exit code is 0 if all seeds passed.
  */
 import { parseArgs } from 'node:util'
 import { ControlSearch } from './control/control-search.ts'
