@@ -1,7 +1,13 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { getBody } from '../model/catalog-object.ts'
-import { forwardToEngine, isClusterPath, isEnginePath, rootOf } from './engine/local-engine.ts'
+import {
+  forwardToEngine,
+  isClusterPath,
+  isEnginePath,
+  rootOf,
+  type LocalEngine,
+} from './engine/local-engine.ts'
 import { matchRoute } from './routes.ts'
 import { ApiContext } from './server/api-context.ts'
 import {
@@ -39,7 +45,7 @@ export interface Api {
 export function createApi(deps: ApiDeps): Api {
   const context = new ApiContext(deps)
   const log = deps.log.child('api')
-  const describeError = (error: unknown, method: string, path: string): ErrorBody => {
+  const describeError = (error: unknown, { method, url: path }: IncomingMessage): ErrorBody => {
     const expected = toErrorBody(error)
     if (expected !== null) return expected
     log.error({ method, path, err: error }, 'API request failed unexpectedly')
@@ -47,26 +53,20 @@ export function createApi(deps: ApiDeps): Api {
   }
   return {
     request(caller, req, res) {
-      setServerHeaders(res, deps)
+      res.setHeader('Api-Version', apiVersion)
+      res.setHeader('Server', `meshd/${deps.version} (linux)`)
       handleRequest(context, { caller, req, res }).catch((error: unknown) => {
         if (res.headersSent || res.destroyed) return void res.destroy()
-        sendError({ res }, describeError(error, req.method ?? '', req.url ?? ''))
+        sendError({ res }, describeError(error, req))
       })
     },
     upgrade(caller, req, socket, head) {
       socket.on('error', () => socket.destroy())
-      handleUpgrade(context, { caller, req, socket, head }).catch((error: unknown) => {
-        const body = describeError(error, req.method ?? '', req.url ?? '')
-        rejectUpgrade(socket, new ApiError(body))
-      })
+      const proxy = async () => engineForUpgrade(context, caller, req).upgrade(req, socket, head)
+      proxy().catch((error) => rejectUpgrade(socket, new ApiError(describeError(error, req))))
     },
     close: () => context.close(),
   }
-}
-
-function setServerHeaders(res: ServerResponse, deps: ApiDeps): void {
-  res.setHeader('Api-Version', apiVersion)
-  res.setHeader('Server', `meshd/${deps.version} (linux)`)
 }
 
 async function handleRequest(
@@ -75,7 +75,7 @@ async function handleRequest(
 ): Promise<void> {
   const { req } = incoming
   const { path, query } = parseTarget(req.url ?? '/')
-  const request: RequestContext = { ...incoming, method: req.method ?? 'GET', path, query }
+  const request = { ...incoming, method: req.method ?? 'GET', path, query }
   authorize(context, incoming.caller, path)
   const { engine } = context
   if (engine !== null && isEnginePath(path)) return forwardToEngine(engine, request)
@@ -85,7 +85,7 @@ async function handleRequest(
   const matched = matchRoute(request.method, path)
   switch (matched.kind) {
     case 'found':
-      return matched.handle(context, request, matched.reference)
+      return matched.handle(context, { ...request, reference: matched.reference })
     case 'wrong-method':
       throw new ApiError({
         status: 405,
@@ -98,19 +98,13 @@ async function handleRequest(
   }
 }
 
-interface IncomingUpgrade {
-  readonly caller: Caller
-  readonly req: IncomingMessage
-  readonly socket: Duplex
-  readonly head: Buffer
-}
-
-async function handleUpgrade(context: ApiContext, incoming: IncomingUpgrade): Promise<void> {
-  const { path } = parseTarget(incoming.req.url ?? '/')
-  authorize(context, incoming.caller, path)
+/** Checks a request for a connection upgrade. Only the engine serves such requests. */
+function engineForUpgrade(context: ApiContext, caller: Caller, req: IncomingMessage): LocalEngine {
+  const { path } = parseTarget(req.url ?? '/')
+  authorize(context, caller, path)
   if (!isEnginePath(path)) throw notImplemented(`${path} does not support a connection upgrade`)
   if (context.engine === null) throw noEngineError()
-  await context.engine.upgrade(incoming.req, incoming.socket, incoming.head)
+  return context.engine
 }
 
 /**

@@ -27,14 +27,7 @@ import {
 import { inspectTask, listTasks } from './services/tasks.ts'
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system.ts'
 
-/**
- * `reference` is the decoded path parameter, usually a name or an id. It is '' if there is none.
- */
-type Handler = (
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-) => Promise<void> | void
+type Handler = (context: ApiContext, request: RequestContext) => Promise<void> | void
 
 /** An endpoint that meshd implements itself. */
 export interface ApiRoute {
@@ -107,12 +100,9 @@ function listNone(context: ApiContext, request: RequestContext): void {
   sendJson(request, 200, [])
 }
 
-/**
- * Responds with 404 and not 501, because `docker inspect NAME` tries the next kind only after a
- * 404.
- */
+/** Responds with 404, not 501: `docker inspect NAME` tries the next kind only after a 404. */
 function findNone(kind: string): Handler {
-  return (context, _request, reference) => {
+  return (context, { reference }) => {
     context.requireManager()
     throw notFound(kind.slice(0, -1), reference)
   }
@@ -131,16 +121,9 @@ export type RouteMatch =
   | { readonly kind: 'wrong-method'; readonly allowed: readonly string[] }
   | { readonly kind: 'not-found' }
 
-interface CompiledRoute {
-  readonly method: string
-  readonly pattern: RegExp
-  readonly handle: Handler
-}
-
-const compiledRoutes: readonly CompiledRoute[] = routes.map(({ method, path, handle }) => ({
-  method,
-  pattern: new RegExp(`^${path.replace('{*}', '(.+)').replace('{}', '([^/]+)')}/?$`),
-  handle,
+const compiledRoutes = routes.map((route) => ({
+  ...route,
+  pattern: new RegExp(`^${route.path.replace('{*}', '(.+)').replace('{}', '([^/]+)')}/?$`),
 }))
 
 /** Finds the handler for a request. HEAD is routed as GET, and Node omits the response body. */
@@ -149,14 +132,14 @@ export function matchRoute(method: string, path: string): RouteMatch {
   const routeMethod = method === 'HEAD' ? 'GET' : method
   const route = candidates.find((candidate) => candidate.method === routeMethod)
   if (route !== undefined) {
-    return { kind: 'found', handle: route.handle, reference: extractReference(route, path) }
+    return { kind: 'found', handle: route.handle, reference: extractReference(route.pattern, path) }
   }
   if (candidates.length === 0) return { kind: 'not-found' }
   return { kind: 'wrong-method', allowed: candidates.map((candidate) => candidate.method) }
 }
 
-function extractReference(route: CompiledRoute, path: string): string {
-  const part = route.pattern.exec(path)?.[1] ?? ''
+function extractReference(pattern: RegExp, path: string): string {
+  const part = pattern.exec(path)?.[1] ?? ''
   try {
     return decodeURIComponent(part)
   } catch {

@@ -18,10 +18,9 @@ import {
 const architectures: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 
 /** `GET /_ping`. */
-export const handlePing = (
-  { engine, isManager }: ApiContext,
-  { res }: RequestContext,
-): Promise<void> => sendPing(res, engine, isManager ? 'active/manager' : 'active/worker')
+export function handlePing(context: ApiContext, { res }: RequestContext): Promise<void> {
+  return sendPing(res, context.engine, context.isManager ? 'active/manager' : 'active/worker')
+}
 
 /** `GET /version`: meshd's version, merged with the engine's. */
 export async function getVersion(context: ApiContext, request: RequestContext): Promise<void> {
@@ -47,9 +46,7 @@ export async function getVersion(context: ApiContext, request: RequestContext): 
   sendJson(request, 200, await mergedVersion(context.engine, meshdFields))
 }
 
-/**
- * `GET /info`, from this node's local view. `Mesh.Stale` tells clients that it may be out of date.
- */
+/** `GET /info`, from this node's local view. `Mesh.Stale` marks it as possibly out of date. */
 export async function getInfo(context: ApiContext, request: RequestContext): Promise<void> {
   const { deps } = context
   const view = context.localView()
@@ -97,20 +94,18 @@ export async function getInfo(context: ApiContext, request: RequestContext): Pro
 
 /** Warnings about blocked UDP and clock skew. Null if there are none, as in Docker. */
 function clusterWarnings({ observed }: ClusterView): readonly string[] | null {
-  const warnings = [...observed.members.values()].flatMap(({ id, meta, isUdpBlocked }) => {
+  const warnings: string[] = []
+  for (const { id, meta, isUdpBlocked } of observed.members.values()) {
     const aheadMs = observed.contacts.get(id)?.clockAheadMs ?? 0
-    return [
-      ...(isUdpBlocked === true
-        ? [
-            `WARNING: UDP is blocked between this node and ${meta.name} (${meta.gossipAddress}): ` +
-              'open that port in both directions',
-          ]
-        : []),
-      ...(aheadMs === 0 ? [] : [clockWarning(meta.name, aheadMs)]),
-    ]
-  })
+    if (isUdpBlocked === true) warnings.push(udpWarning(meta.name, meta.gossipAddress))
+    if (aheadMs !== 0) warnings.push(clockWarning(meta.name, aheadMs))
+  }
   return warnings.length === 0 ? null : warnings
 }
+
+const udpWarning = (name: string, address: string): string =>
+  `WARNING: UDP is blocked between this node and ${name} (${address}): ` +
+  'open that port in both directions'
 
 const clockWarning = (name: string, aheadMs: number): string =>
   `WARNING: the clock of ${name} is ${Math.abs(aheadMs) / 1000} s ` +
@@ -146,10 +141,7 @@ function renderSwarmInfo(context: ApiContext, view: ClusterView): object {
     LocalNodeState: 'active',
     ControlAvailable: context.isManager,
     Error: '',
-    RemoteManagers: managers.map(({ id, body }) => ({
-      NodeID: id,
-      Addr: apiAddress(body),
-    })),
+    RemoteManagers: managers.map(({ id, body }) => ({ NodeID: id, Addr: apiAddress(body) })),
     Nodes: nodes.length,
     Managers: managers.length,
     ...(cluster === null || !context.isManager ? {} : { Cluster: renderCluster(cluster, deps) }),
@@ -182,8 +174,7 @@ const builtInImagePattern = /^(?:docker\.io\/)?meshd\/whoami(?::|@|$)/
  */
 export async function inspectDistribution(
   { engine }: ApiContext,
-  { req, res }: RequestContext,
-  reference: string,
+  { req, res, reference }: RequestContext,
 ): Promise<void> {
   const isBuiltIn = builtInImagePattern.test(reference)
   if (!isBuiltIn && engine !== null) return engine.forward(req, res)

@@ -51,15 +51,13 @@ export class HttpClient implements Disposable {
   /** Opens a streaming response, on a separate connection and without a timeout. */
   async stream(call: ApiCall): Promise<HttpStream> {
     const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>()
-    const fail = (error: Error): void => reject(this.#unreachable(error))
     const options = {
       ...this.#requestOptions(call),
       agent: this.#streamAgent,
-      headers: headersFor(undefined),
+      headers: headersFor(),
     }
     const req = request(options, resolve)
-    req.on('error', fail)
-    req.end()
+    req.on('error', (error) => reject(this.#unreachable(error))).end()
     const res = await promise
     const status = res.statusCode ?? 0
     if (status !== 200) throw toClientError(status, await readAll(res))
@@ -114,19 +112,19 @@ export class HttpClient implements Disposable {
     try {
       return JSON.parse(text)
     } catch {
-      throw this.#unreachable(
-        new Error('the response is not JSON, so the server is probably not meshd'),
-      )
+      const reason = 'the response is not JSON, so the server is probably not meshd'
+      throw this.#unreachable(new Error(reason))
     }
   }
 
   #unreachable(error: Error & { readonly code?: string }): ClientError {
-    return new ClientError({ kind: 'unreachable', host: this.#host, reason: reasonOf(error) })
+    const reason = knownReasons[error.code ?? ''] ?? error.message
+    return new ClientError({ kind: 'unreachable', host: this.#host, reason })
   }
 }
 
 const headersFor = (
-  body: string | Uint8Array | undefined,
+  body?: string | Uint8Array,
   registryAuth: string | null = null,
 ): Record<string, string | number> => ({
   host: 'meshd',
@@ -140,26 +138,19 @@ const headersFor = (
 async function readAll(res: IncomingMessage): Promise<string> {
   const chunks: Buffer[] = []
   let length = 0
-  for await (const chunk of res) {
-    const bytes = chunk as Buffer
-    length += bytes.length
+  for await (const chunk of res as AsyncIterable<Buffer>) {
+    length += chunk.length
     if (length > maxResponseBytes) throw new Error('the response is larger than 256 MB')
-    chunks.push(bytes)
+    chunks.push(chunk)
   }
   return Buffer.concat(chunks).toString('utf8')
 }
 
 function toClientError(status: number, text: string): ClientError {
+  const message = `the daemon responded with status ${status}`
   const parts = parseErrorBody(text)
-  const message = parts['message'] ?? `the daemon responded with status ${status}`
-  return new ClientError({
-    kind: 'refused',
-    status,
-    code: parts['code'] ?? '',
-    what: parts['what'] ?? message,
-    why: parts['why'] ?? '',
-    hint: parts['hint'] ?? '',
-  })
+  const { code = '', what = parts['message'] ?? message, why = '', hint = '' } = parts
+  return new ClientError({ kind: 'refused', status, code, what, why, hint })
 }
 
 function parseErrorBody(text: string): Readonly<Record<string, string | undefined>> {
@@ -178,9 +169,6 @@ const knownReasons: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'the connection was refused',
   EACCES: 'this user has no permission to open the socket',
 }
-
-const reasonOf = (error: Error & { readonly code?: string }): string =>
-  knownReasons[error.code ?? ''] ?? error.message
 
 /** Where a daemon serves its API. */
 export type DaemonAddress =

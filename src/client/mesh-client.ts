@@ -1,5 +1,6 @@
 import { pipeline, Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
+import split from 'split2'
 import { LogFrameDecoder, type LogFrame } from '../formats/log-frames.ts'
 import type { NodeSpec, ServiceSpec } from '../model/docker.ts'
 import { HttpClient, type DaemonAddress } from './http-client.ts'
@@ -20,7 +21,6 @@ import type {
   RestoreResult,
   WriteResult,
 } from './types.ts'
-import split from 'split2'
 
 /**
  * A typed client for the Swarm part of the Docker Engine API and for meshd's extensions. Every
@@ -52,9 +52,8 @@ export class MeshClient implements Disposable {
   }
 
   async removeNode(reference: string, isForced: boolean): Promise<void> {
-    const query = { force: isForced ? '1' : undefined }
     const path = `/nodes/${encodeURIComponent(reference)}`
-    await this.#http.call({ method: 'DELETE', path, query })
+    await this.#http.call({ method: 'DELETE', path, query: { force: flag(isForced) } })
   }
 
   swarm(): Promise<ApiSwarm> {
@@ -63,8 +62,11 @@ export class MeshClient implements Disposable {
 
   /** Makes the connected node leave the cluster. Its daemon exits after it has responded. */
   async leaveSwarm(isForced: boolean): Promise<void> {
-    const query = { force: isForced ? '1' : undefined }
-    await this.#http.call({ method: 'POST', path: '/swarm/leave', query })
+    await this.#http.call({
+      method: 'POST',
+      path: '/swarm/leave',
+      query: { force: flag(isForced) },
+    })
   }
 
   async rotateJoinToken(swarm: ApiSwarm, role: 'manager' | 'worker'): Promise<void> {
@@ -108,7 +110,7 @@ export class MeshClient implements Disposable {
   }
 
   restoreSnapshot(file: Uint8Array, isForced: boolean): Promise<RestoreResult> {
-    const query = { force: isForced ? '1' : undefined }
+    const query = { force: flag(isForced) }
     return this.#http.call({ method: 'POST', path: '/mesh/snapshot', query, file })
   }
 
@@ -217,7 +219,5 @@ export class MeshClient implements Disposable {
 
 const flag = (isSet: boolean): string | undefined => (isSet ? '1' : undefined)
 
-function filterQuery(filters: ListFilters): { filters: string | undefined } {
-  const isEmpty = Object.keys(filters).length === 0
-  return { filters: isEmpty ? undefined : JSON.stringify(filters) }
-}
+const filterQuery = (filters: ListFilters): { filters?: string } =>
+  Object.keys(filters).length === 0 ? {} : { filters: JSON.stringify(filters) }

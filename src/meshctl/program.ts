@@ -1,10 +1,10 @@
 import { Command, CommanderError, type Option } from 'commander'
 import { exitCodes, formatError, toCommandError } from './command-error.ts'
 import { restoreHelp, restoreSnapshot, saveSnapshot } from './commands/cluster.ts'
-import { showEvents, type EventFlags } from './commands/events.ts'
+import { showEvents } from './commands/events.ts'
 import { imageOptions } from './commands/image-pin.ts'
 import { listIngress } from './commands/ingress.ts'
-import { showLogs, type LogFlags } from './commands/logs.ts'
+import { showLogs } from './commands/logs.ts'
 import {
   changeRole,
   inspectNodes,
@@ -106,12 +106,12 @@ function createProgram(io: CliIo): Command {
       collect,
     )
     .option('--format <format>', 'Output format: json, or a Go template')
-    .action(withSession((session, flags: EventFlags) => showEvents(session, flags)))
+    .action(withSession(showEvents))
   program
     .command('info')
     .description('Show information about the daemon and its cluster')
     .option('-f, --format <format>', 'Output format: json, or a Go template')
-    .action(withSession((session, flags: { format?: string }) => showInfo(session, flags)))
+    .action(withSession(showInfo))
   return program
 }
 
@@ -147,11 +147,6 @@ const withOptions = (command: Command, options: readonly Option[]): Command => {
 
 const withWaitFlags = (command: Command): Command => withOptions(command, waitFlagOptions)
 
-const roleCommands = [
-  ['promote', 'manager'],
-  ['demote', 'worker'],
-] as const
-
 function addNodeCommands(node: Command, withSession: WithSession): void {
   withListFlags(node.command('ls').description('List nodes')).action(withSession(listNodes))
   withInspectFlags(node.command('inspect <node...>').description('Show details of nodes')).action(
@@ -168,14 +163,14 @@ function addNodeCommands(node: Command, withSession: WithSession): void {
     .option('--label-rm <key>', 'Remove a node label', collect)
     .option('--role <role>', 'New role: manager or worker')
     .action(withSession(updateNode))
-  for (const [name, role] of roleCommands) {
-    node
-      .command(`${name} <node...>`)
-      .description(
-        role === 'manager' ? 'Promote workers to managers' : 'Demote managers to workers',
-      )
-      .action(withSession((session: Session, names: string[]) => changeRole(session, names, role)))
-  }
+  node
+    .command('promote <node...>')
+    .description('Promote workers to managers')
+    .action(withSession((session, names: string[]) => changeRole(session, names, 'manager')))
+  node
+    .command('demote <node...>')
+    .description('Demote managers to workers')
+    .action(withSession((session, names: string[]) => changeRole(session, names, 'worker')))
   node
     .command('rm <node...>')
     .description('Remove nodes from the cluster')
@@ -191,11 +186,7 @@ function addServiceCommands(service: Command, withSession: WithSession): void {
     .passThroughOptions()
   withWaitFlags(withOptions(withSpecFlags(create, 'create'), imageOptions))
     .addHelpText('after', '\nExample:\n  meshctl service create --name web -p 8080:80 nginx:1')
-    .action(
-      withSession((session: Session, image: string, args: string[], flags: object) =>
-        createService(session, [image, ...args], flags),
-      ),
-    )
+    .action(withSession(createService))
   withListFlags(service.command('ls').description('List services')).action(
     withSession(listServices),
   )
@@ -218,11 +209,7 @@ function addServiceCommands(service: Command, withSession: WithSession): void {
     .option('--no-resolve', 'Print IDs instead of names')
     .option('--no-task-ids', 'Omit task IDs from the prefix')
     .option('--no-trunc', 'Print task IDs in full')
-    .action(
-      withSession((session: Session, reference: string, flags: LogFlags) =>
-        showLogs(session, reference, flags),
-      ),
-    )
+    .action(withSession(showLogs))
   withInspectFlags(
     service.command('inspect <service...>').description('Show details of services'),
   ).action(withSession(inspectServices))
@@ -245,7 +232,7 @@ function addServiceCommands(service: Command, withSession: WithSession): void {
   service
     .command('rm <service...>')
     .description('Remove services')
-    .action(withSession((session: Session, names: string[]) => removeServices(session, names)))
+    .action(withSession(removeServices))
 }
 
 function addSwarmCommands(swarm: Command, withSession: WithSession): void {
@@ -300,7 +287,7 @@ function addClusterCommands(cluster: Command, withSession: WithSession): void {
   snapshot
     .command('save <file>')
     .description('Save the cluster state, including all secrets, to a file')
-    .action(withSession((session: Session, path: string) => saveSnapshot(session, path)))
+    .action(withSession(saveSnapshot))
   snapshot
     .command('restore <file>')
     .description('Restore the cluster state from a snapshot file')

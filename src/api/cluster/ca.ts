@@ -23,10 +23,7 @@ export interface CaUpdate {
   readonly externalCa: ExternalCa | null
 }
 
-/**
- * The `CAConfig` fields that request a rotation. The certificate and key are not stored in the
- * spec.
- */
+/** The `CAConfig` fields that request a rotation. The certificate and key are never stored. */
 const rotationFields = new Set(['ForceRotate', 'SigningCACert', 'SigningCAKey'])
 
 /**
@@ -87,10 +84,8 @@ export function withCaRotation(
     )
   }
   const nowMs = deps.clock.nowMs()
-  const next = prepareNextRoot(update.externalCa, view.catalog, {
-    id: generateId(deps.random),
-    nowMs,
-  })
+  const rotation = { id: generateId(deps.random), nowMs }
+  const next = prepareNextRoot(update.externalCa, view.catalog, rotation)
   if ('refused' in next) throw badRequest(`invalid CA: ${next.refused}`)
   const CAConfig = { ...caConfigOf(cluster.Spec), ForceRotate: update.forceRotate }
   return beginRotation({ ...cluster, Spec: { ...cluster.Spec, CAConfig } }, next, nowMs)
@@ -118,9 +113,8 @@ interface ExternalCa {
 export function prepareNextRoot(
   externalCa: ExternalCa | null,
   catalog: CatalogReader,
-  rotation: { readonly id: string; readonly nowMs: number },
+  { id, nowMs }: { readonly id: string; readonly nowMs: number },
 ): NextRoot | ExternalRootError {
-  const { id, nowMs } = rotation
   const current = meshPolicy.clusterCa(catalog)
   assert(current !== null, 'the catalog of a manager contains the CA')
   const next =

@@ -48,10 +48,7 @@ async function leaveAsManager(context: ApiContext, isForced: boolean): Promise<v
   if (hasQuorum(remaining)) await demoteSelf(context)
 }
 
-/**
- * Leaves the Raft group first, so that the quorum no longer counts this node. A failure is not
- * fatal.
- */
+/** Leaves the Raft group, so that the quorum no longer counts this node. Failure is not fatal. */
 async function demoteSelf(context: ApiContext): Promise<void> {
   const { node, clock, log } = context.deps
   try {

@@ -42,8 +42,6 @@ function matchesFilters({ id, body }: Stored<Node>, filters: Filters): boolean {
   )
 }
 
-const namesOf = (node: Stored<Node>): string[] => [nodeNameOf(node)]
-
 /**
  * Resolves a node's name or id. As an extension to Docker, `self` means the responding node.
  *
@@ -51,44 +49,32 @@ const namesOf = (node: Stored<Node>): string[] => [nodeNameOf(node)]
  */
 export function findNode(view: ClusterView, reference: string, self: string): Stored<Node> {
   const resolved = reference === 'self' ? self : reference
-  return findObject<Node>(view.catalog, { kind: 'node', reference: resolved, names: namesOf })
+  return findObject<Node>(view.catalog, 'node', resolved, nodeNameOf)
 }
 
 /** `GET /nodes/{id}`. */
-export async function inspectNode(
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-): Promise<void> {
+export async function inspectNode(context: ApiContext, request: RequestContext): Promise<void> {
   const view = await context.linearizableView()
-  const node = findNode(view, reference, context.deps.node.self)
+  const node = findNode(view, request.reference, context.deps.node.self)
   sendJson(request, 200, renderNode(node, view, context.deps.node.leader().leader))
 }
 
 /** `POST /nodes/{id}/update`: changes the role, availability, name or labels. */
-export async function updateNode(
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-): Promise<void> {
+export async function updateNode(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const version = requiredVersion(request.query)
   const spec = decode(nodeSpecSchema, await readJson(request.req), 'node spec')
-  const old = findNode(await context.linearizableView(), reference, context.deps.node.self)
+  const old = findNode(await context.linearizableView(), request.reference, context.deps.node.self)
   await updateNodeSpec(context, { ...old, version }, spec)
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
 /** `DELETE /nodes/{id}`. The node must be a worker, and it must be down unless `force` is set. */
-export async function removeNode(
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-): Promise<void> {
+export async function removeNode(context: ApiContext, request: RequestContext): Promise<void> {
   const isForced = queryFlag(request.query, 'force')
   await retryOnConflict(async () => {
     const view = await context.linearizableView()
-    const node = findNode(view, reference, context.deps.node.self)
+    const node = findNode(view, request.reference, context.deps.node.self)
     if (nodeState(node, view) !== 'down' && !isForced) rejectRunningNode(node)
     rejectManagerRemoval(node, context)
     const ref = { kind: 'node', id: node.id }

@@ -1,12 +1,10 @@
+import type { Json } from '../../../mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
 import { toJson, typedBody } from '../../model/catalog-object.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
-/**
- * The kinds that a restore creates and deletes. Nodes are added and removed only by join and
- * removal.
- */
+/** The kinds that a restore creates and deletes. It never adds or removes a node. */
 export const restoredKinds = ['service', 'network', 'secret', 'config'] as const
 
 const maxBatchChanges = 256
@@ -50,8 +48,11 @@ export function planRestore(
     }
   }
   for (const object of snapshot.objects) {
-    const settings = settingsOf(object, catalog, { clusterId, isSameCluster })
-    if (settings !== null) updates.push(update(settings))
+    const existing = catalog.get(object.kind, object.kind === 'cluster' ? clusterId : object.id)
+    if (existing === undefined) continue
+    const { kind, id, claims } = existing
+    const body = restoreSettings(existing, object, isSameCluster)
+    if (!jsonEqual(body, existing.body)) updates.push(update({ kind, id, claims, body }))
   }
   const nodes = snapshot.objects.filter(({ kind }) => kind === 'node')
   return {
@@ -74,9 +75,7 @@ function removalsOf(kind: string, catalog: CatalogReader, saved: readonly NewObj
 
 const update = (object: NewObject): Change => ({ kind: 'update', object, ifVersion: null })
 
-/**
- * Drops the claims that the restored object lacks. Two objects may have swapped names meanwhile.
- */
+/** Drops the claims that the saved object lacks, in case two objects have since swapped names. */
 function releaseClaims({ kind, id, claims, body }: StoredObject, saved: NewObject): Change {
   const keptClaims = claims.filter((claim) => saved.claims.includes(claim))
   return update({ kind, id, claims: keptClaims, body })
@@ -95,49 +94,21 @@ function withNewVersion(object: NewObject, index: number): NewObject {
   return { ...object, body: toJson({ ...service, SpecVersion: { Index: index } }) }
 }
 
-interface RestoreTarget {
-  readonly clusterId: string
-  readonly isSameCluster: boolean
-}
-
-/** Restores the settings of the cluster or of a current member. Returns null if nothing changes. */
-function settingsOf(
-  object: NewObject,
-  catalog: CatalogReader,
-  target: RestoreTarget,
-): NewObject | null {
-  if (object.kind === 'cluster') return clusterSettings(object, catalog, target)
-  return object.kind === 'node' && target.isSameCluster ? nodeSettings(object, catalog) : null
-}
-
-/** The CA and the gossip keys are not restored, because the current members depend on them. */
-function clusterSettings(
-  object: NewObject,
-  catalog: CatalogReader,
-  { clusterId, isSameCluster }: RestoreTarget,
-): NewObject | null {
-  const existing = catalog.get('cluster', clusterId)
-  if (existing === undefined) return null
-  const current = typedBody('cluster', existing)
-  const restored = typedBody('cluster', object)
-  const { JoinSecrets } = isSameCluster ? restored.Secrets : current.Secrets
-  // Autolock keeps its current setting and key.
-  const { EncryptionConfig = {} } = current.Spec
-  const Spec = { ...restored.Spec, EncryptionConfig }
-  const body = toJson({ ...current, Spec, Secrets: { ...current.Secrets, JoinSecrets } })
-  if (jsonEqual(body, existing.body)) return null
-  return { kind: 'cluster', id: existing.id, claims: existing.claims, body }
-}
-
-/** The role is not restored, because a file must never change the Raft membership. */
-function nodeSettings(object: NewObject, catalog: CatalogReader): NewObject | null {
-  const existing = catalog.get('node', object.id)
-  if (existing === undefined) return null
-  const current = typedBody('node', existing)
-  const restored = typedBody('node', object)
-  const body = toJson({ ...current, Spec: { ...restored.Spec, Role: current.Spec.Role } })
-  if (jsonEqual(body, existing.body)) return null
-  return { kind: 'node', id: existing.id, claims: existing.claims, body }
+/** Returns the body of the cluster or of a node with its saved settings. Other kinds are kept. */
+function restoreSettings(existing: StoredObject, saved: NewObject, isSameCluster: boolean): Json {
+  if (saved.kind === 'cluster') {
+    // The CA and the gossip keys are not restored, because the current members depend on them.
+    const [current, restored] = [typedBody('cluster', existing), typedBody('cluster', saved)]
+    const { JoinSecrets } = isSameCluster ? restored.Secrets : current.Secrets
+    // Autolock keeps its current setting and key.
+    const { EncryptionConfig = {} } = current.Spec
+    const Spec = { ...restored.Spec, EncryptionConfig }
+    return toJson({ ...current, Spec, Secrets: { ...current.Secrets, JoinSecrets } })
+  }
+  if (saved.kind !== 'node' || !isSameCluster) return existing.body
+  // The role is not restored, because a file must never change the Raft membership.
+  const [current, restored] = [typedBody('node', existing), typedBody('node', saved)]
+  return toJson({ ...current, Spec: { ...restored.Spec, Role: current.Spec.Role } })
 }
 
 function nameOfNode(object: NewObject): string {

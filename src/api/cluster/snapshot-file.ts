@@ -1,7 +1,7 @@
 // The file format of `meshctl cluster snapshot`.
 import { createHash } from 'node:crypto'
 import * as z from 'zod'
-import type { Json, JsonObject } from '../../../mesh/base/json.ts'
+import type { JsonObject } from '../../../mesh/base/json.ts'
 import type { CatalogReader, NewObject } from '../../../mesh/catalog/types.ts'
 import { badRequest } from '../server/api-error.ts'
 
@@ -54,9 +54,7 @@ export function takeSnapshot(
  * Encodes a header line, `<magic> <format version> <SHA-256 of the payload>`, and a JSON payload.
  */
 export function encodeSnapshot(snapshot: ClusterSnapshot): Buffer {
-  const payload = Buffer.from(
-    JSON.stringify(snapshot satisfies { objects: readonly { body: Json }[] }),
-  )
+  const payload = Buffer.from(JSON.stringify(snapshot))
   return Buffer.concat([Buffer.from(`${magic} ${formatVersion} ${digest(payload)}\n`), payload])
 }
 

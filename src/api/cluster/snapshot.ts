@@ -4,13 +4,8 @@ import type { ApiContext } from '../server/api-context.ts'
 import { conflict, unavailable } from '../server/api-error.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { readBody } from '../server/request-body.ts'
-import { planRestore, restoredKinds } from './restore-plan.ts'
-import {
-  decodeSnapshot,
-  encodeSnapshot,
-  takeSnapshot,
-  type ClusterSnapshot,
-} from './snapshot-file.ts'
+import { planRestore, restoredKinds, type RestorePlan } from './restore-plan.ts'
+import { decodeSnapshot, encodeSnapshot, takeSnapshot } from './snapshot-file.ts'
 
 const maxSnapshotBytes = 64 * 1024 * 1024
 
@@ -41,7 +36,7 @@ export async function restoreSnapshot(context: ApiContext, request: RequestConte
   const { catalog } = await context.linearizableView()
   const { node, log } = context.deps
   if (snapshot.clusterId !== node.clusterId) {
-    checkForeignSnapshot(snapshot, catalog, queryFlag(request.query, 'force'))
+    checkForeignSnapshot(snapshot.clusterId, catalog, queryFlag(request.query, 'force'))
   }
   const plan = planRestore(catalog, snapshot, node.clusterId)
   await writeBatches(context, plan.batches)
@@ -56,29 +51,22 @@ export async function restoreSnapshot(context: ApiContext, request: RequestConte
   })
 }
 
-function checkForeignSnapshot(
-  snapshot: ClusterSnapshot,
-  catalog: CatalogReader,
-  isForced: boolean,
-): void {
-  const existing = restoredKinds.flatMap((kind) => catalog.list(kind))
-  if (existing.length === 0 && isForced) return
+function checkForeignSnapshot(origin: string, catalog: CatalogReader, isForced: boolean): void {
+  const count = restoredKinds.flatMap((kind) => catalog.list(kind)).length
+  if (count === 0 && isForced) return
+  const content =
+    count === 0 ? '' : `, and this cluster already has ${count} services or other objects`
   throw conflict(
     'the snapshot belongs to another cluster',
-    existing.length === 0
-      ? `it was taken from cluster ${snapshot.clusterId}`
-      : `it was taken from cluster ${snapshot.clusterId}, and this cluster already has ${existing.length} services or other objects`,
-    existing.length === 0
+    `it was taken from cluster ${origin}${content}`,
+    count === 0
       ? 'use --force to import its services; this cluster keeps its own tokens and nodes'
       : 'restore it on an empty cluster, with --force',
   )
 }
 
 /** Each batch is atomic. Repeating an interrupted restore applies only the missing changes. */
-async function writeBatches(
-  context: ApiContext,
-  batches: ReturnType<typeof planRestore>['batches'],
-): Promise<void> {
+async function writeBatches(context: ApiContext, batches: RestorePlan['batches']): Promise<void> {
   for (const [index, batch] of batches.entries()) {
     try {
       await context.write(batch)

@@ -8,8 +8,10 @@ import {
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { json } from 'node:stream/consumers'
-import { withTimeout, type Clock } from '../../../mesh/base/clock.ts'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import { withAbortTimeout } from '../server/api-dialer.ts'
 import { ApiError, badRequest, notImplemented } from '../server/api-error.ts'
+import { parseJsonObject } from '../server/decode.ts'
 import { engineUnreachable, Gateway } from '../server/gateway.ts'
 import { readBody } from '../server/request-body.ts'
 import {
@@ -39,15 +41,7 @@ const pingTimeoutMs = 1_000
 
 /** First path segments that never reach the engine, which has a Swarm API of its own. */
 const clusterRoots = new Set(['swarm', 'nodes', 'services', 'tasks', 'secrets', 'configs'])
-const meshdRoots = new Set([
-  '_ping',
-  'version',
-  'info',
-  'events',
-  'distribution',
-  'mesh',
-  'metrics',
-])
+const meshdRoots = new Set('_ping version info events distribution mesh metrics'.split(' '))
 
 /** The first segment of a path without a version prefix, decoded as the engine would decode it. */
 export function rootOf(path: string): string {
@@ -83,8 +77,7 @@ export class LocalEngine {
   async forward(req: IncomingMessage, res: ServerResponse, body?: Buffer): Promise<void> {
     const path = await this.#pathFor(req.url ?? '/')
     if (res.destroyed) return
-    // A 400 may mean that the engine's minimum version was reconfigured, which a ping does not
-    // show.
+    // A 400 may mean that the engine's minimum version changed, which a ping does not show.
     res.once('close', () => res.statusCode === 400 && (this.#status = null))
     this.#gateway.toEngine(req, res, { agent: this.#agent, path, body })
   }
@@ -97,16 +90,14 @@ export class LocalEngine {
 
   /** The engine's status, or the last known one while it does not respond; null if there is none. */
   status(): Promise<EngineStatus | null> {
-    return this.#withTimeout(pingTimeoutMs, (signal) => this.#probe(signal)).catch(
-      () => this.#status,
-    )
+    return this.#probeWithin(pingTimeoutMs).catch(() => this.#status)
   }
 
   /** The response to a GET of `url`; null if the engine does not give it promptly. */
   optionalJson(url: string): Promise<JsonFields | null> {
     const read = async (signal: AbortSignal): Promise<JsonFields> =>
       (await json(await this.get(url, signal))) as JsonFields
-    return this.#withTimeout(optionalTimeoutMs, read).catch(() => null)
+    return withAbortTimeout(this.#clock, optionalTimeoutMs, read).catch(() => null)
   }
 
   /**
@@ -126,13 +117,14 @@ export class LocalEngine {
 
   async #pathFor(url: string): Promise<string> {
     try {
-      return clampVersion(
-        url,
-        await this.#withTimeout(probeTimeoutMs, (signal) => this.#probe(signal)),
-      )
+      return clampVersion(url, await this.#probeWithin(probeTimeoutMs))
     } catch (error) {
       throw error instanceof ApiError ? error : engineUnreachable((error as Error).message)
     }
+  }
+
+  #probeWithin(timeoutMs: number): Promise<EngineStatus> {
+    return withAbortTimeout(this.#clock, timeoutMs, (signal) => this.#probe(signal))
   }
 
   /**
@@ -158,15 +150,6 @@ export class LocalEngine {
         reject(new Error(`it responded with status ${response.statusCode}`))
       })
       outgoing.on('error', reject).end()
-    })
-  }
-
-  /** Aborts `work` and rejects after `timeoutMs`. */
-  #withTimeout<T>(timeoutMs: number, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    const controller = new AbortController()
-    return withTimeout(this.#clock, timeoutMs, work(controller.signal), () => {
-      controller.abort()
-      throw new Error(`no response within ${timeoutMs / 1000} s`)
     })
   }
 }
@@ -212,15 +195,11 @@ export async function forwardToEngine(
 
 /** Keys match in any case, as in Go. The engine reports a malformed body itself. */
 function isClusterNetwork(body: Buffer): boolean {
-  try {
-    return Object.entries(JSON.parse(body.toString()) as object).some(
-      ([key, value]) =>
-        (key.toLowerCase() === 'driver' && value === 'overlay') ||
-        (key.toLowerCase() === 'scope' && value === 'swarm'),
-    )
-  } catch {
-    return false
-  }
+  return Object.entries(parseJsonObject(body.toString()) ?? {}).some(
+    ([key, value]) =>
+      (key.toLowerCase() === 'driver' && value === 'overlay') ||
+      (key.toLowerCase() === 'scope' && value === 'swarm'),
+  )
 }
 
 type Done = (error?: Error | null) => void

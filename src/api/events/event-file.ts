@@ -1,8 +1,9 @@
 import { appendFile, mkdir, readFile, rename, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Log } from '../../../mesh/base/log.ts'
-import type { EventStore, StoredEvent } from './event-log.ts'
 import * as z from 'zod'
+import type { Log } from '../../../mesh/base/log.ts'
+import { parseJsonObject } from '../server/decode.ts'
+import type { EventStore, StoredEvent } from './event-log.ts'
 
 const maxFileBytes = 4 * 1024 * 1024
 /** Bounds memory while the disk is slow. Further events are not saved. */
@@ -35,10 +36,7 @@ export class EventFile implements EventStore, AsyncDisposable {
   #isFailing = false
   #flushing: Promise<void> | null = null
 
-  private constructor(
-    paths: Paths,
-    { past, bytes, log }: { past: readonly StoredEvent[]; bytes: number; log: Log },
-  ) {
+  private constructor(paths: Paths, past: readonly StoredEvent[], bytes: number, log: Log) {
     this.#paths = paths
     this.past = past
     this.#bytes = bytes
@@ -50,13 +48,10 @@ export class EventFile implements EventStore, AsyncDisposable {
     await mkdir(directory, { recursive: true, mode: mode.directory })
     const paths = { old: join(directory, 'old.jsonl'), new: join(directory, 'new.jsonl') }
     const past = [...(await readEvents(paths.old)), ...(await readEvents(paths.new))]
-    const bytes = await stat(paths.new).then(
-      ({ size }) => size,
-      () => 0,
-    )
+    const bytes = (await stat(paths.new).catch(() => null))?.size ?? 0
     // Terminate a partial line that a crash may have left.
     if (bytes > 0) await appendFile(paths.new, '\n')
-    return new EventFile(paths, { past, bytes, log })
+    return new EventFile(paths, past, bytes, log)
   }
 
   append(events: readonly StoredEvent[]): void {
@@ -101,15 +96,7 @@ interface Paths {
 async function readEvents(path: string): Promise<StoredEvent[]> {
   const text = await readFile(path, 'utf8').catch(() => '')
   return text.split('\n').flatMap((line) => {
-    const event = storedEventSchema.safeParse(parseJson(line))
+    const event = storedEventSchema.safeParse(parseJsonObject(line))
     return event.success ? [event.data] : []
   })
-}
-
-function parseJson(line: string): unknown {
-  try {
-    return JSON.parse(line)
-  } catch {
-    return null
-  }
 }

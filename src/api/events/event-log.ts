@@ -11,10 +11,7 @@ export interface StoredEvent {
   readonly event: ClusterEvent
 }
 
-/**
- * Persists events across restarts. It is best effort: a lost write only leaves a gap in the
- * history.
- */
+/** Persists events across restarts. A lost write only leaves a gap in the history. */
 export interface EventStore {
   append(events: readonly StoredEvent[]): void
 }

@@ -6,7 +6,7 @@ import type { RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
 import { EngineEvents, type EventLine } from './engine-events.ts'
 import type { EventLog } from './event-log.ts'
-import type { ClusterEvent } from './journal.ts'
+import type { Attributes, ClusterEvent } from './journal.ts'
 
 const clusterKinds = ['service', 'node', 'task', 'network', 'secret', 'config'] as const
 /** Filters that only the engine's events can match. */
@@ -29,9 +29,9 @@ export async function streamEvents(context: ApiContext, request: RequestContext)
   const signal = closingSignal(req, res)
   const engineEvents = engine && new EngineEvents(engine, clock, { url: req.url ?? '', ...range })
   // The engine's events need no quorum.
-  await (engineEvents === null
-    ? context.linearizableView()
-    : context.linearizableView().catch(() => {}))
+  await context.linearizableView().catch((error: unknown) => {
+    if (engineEvents === null) throw error
+  })
   if (signal.aborted) return
   context.streams.acquire(res)
   res.writeHead(200, { 'content-type': 'application/json' })
@@ -45,7 +45,7 @@ export async function streamEvents(context: ApiContext, request: RequestContext)
     return isInRange ? [{ timeNs, text: JSON.stringify(event) }] : []
   }
   const send = (line: EventLine): Promise<boolean> => writeChunk(res, `${line.text}\n`)
-  const follower = new EventFollower(events, events.next, signal)
+  const follower = new EventFollower(events, signal)
   const pastCount = sinceNs === null && untilNs === null ? 0 : events.next - events.first
   const past = Array.from({ length: pastCount }, (_, at) => events.at(events.first + at))
   const remainingMs = untilNs === null ? Infinity : Number(untilNs / 1_000_000n) - clock.nowMs()
@@ -83,23 +83,19 @@ class EventFollower {
   readonly #signal: AbortSignal
   #next: number
   #isFinished = false
-  #isOverrun = false
   #wake = (): void => {}
 
-  constructor(log: EventLog, next: number, signal: AbortSignal) {
+  /** Starts after the newest event in the log. */
+  constructor(log: EventLog, signal: AbortSignal) {
     this.#log = log
-    this.#next = next
+    this.#next = log.next
     this.#signal = signal
   }
 
-  /**
-   * Whether unread events were evicted. The client is then disconnected and can resume with
-   * `since`.
-   */
+  /** Whether unread events were evicted. The client is then dropped and can resume with `since`. */
   get isOverrun(): boolean {
-    return this.#isOverrun
+    return this.#next < this.#log.first
   }
-
   /** Makes `read` end once it has yielded all events that are in the log. */
   finish(): void {
     this.#isFinished = true
@@ -116,10 +112,7 @@ class EventFollower {
         if (event !== undefined) {
           this.#next++
           yield event
-        } else if (this.#next < this.#log.first) {
-          this.#isOverrun = true
-          return
-        } else if (this.#isFinished) return
+        } else if (this.isOverrun || this.#isFinished) return
         else await new Promise<void>((resolve) => (this.#wake = resolve))
       }
     } finally {
@@ -145,17 +138,11 @@ function matchesFilters({ Type, Action, Actor, scope }: ClusterEvent, filters: F
 }
 
 /** A task also matches `service.slot`. */
-const matchesName = (
-  kind: string,
-  { name = '' }: Readonly<Record<string, string>>,
-  reference: string,
-): boolean => name === reference || (kind === 'task' && name.startsWith(`${reference}.`))
+const matchesName = (kind: string, { name = '' }: Attributes, reference: string): boolean =>
+  name === reference || (kind === 'task' && name.startsWith(`${reference}.`))
 
 /** The filter `service` also selects the events of the service's tasks. */
-const belongsToService = (
-  attributes: Readonly<Record<string, string>>,
-  reference: string,
-): boolean =>
+const belongsToService = (attributes: Attributes, reference: string): boolean =>
   attributes['service.name'] === reference ||
   attributes['service.id']?.startsWith(reference) === true
 

@@ -8,11 +8,13 @@ import { typedBody } from '../../model/catalog-object.ts'
 import type { Node, Service, Task } from '../../model/docker.ts'
 import { modeView } from '../../model/service.ts'
 
+/** The attributes of an event's actor, by name. */
+export type Attributes = Readonly<Record<string, string>>
 /** A cluster event in the JSON format of Docker's `/events`. */
 export interface ClusterEvent {
   readonly Type: string
   readonly Action: 'create' | 'update' | 'remove'
-  readonly Actor: { readonly ID: string; readonly Attributes: Readonly<Record<string, string>> }
+  readonly Actor: { readonly ID: string; readonly Attributes: Attributes }
   readonly scope: 'swarm'
   readonly time: number
   readonly timeNano: number
@@ -61,9 +63,8 @@ export class EventJournal {
       if (previous === undefined) return []
       const attributes = diffAttributes(managerAttributes(previous), managerAttributes(current))
       if (Object.keys(attributes).length === 0) return []
-      return [
-        createEvent({ kind: 'node', id }, 'update', { name: current.name, ...attributes }, nowMs),
-      ]
+      const ref = { kind: 'node', id }
+      return [createEvent(ref, 'update', { name: current.name, ...attributes }, nowMs)]
     })
   }
 
@@ -82,29 +83,25 @@ export class EventJournal {
   }
 
   #onUpserted(object: StoredObject): ClusterEvent[] {
-    const attributes = attributesOf(object)
-    if (attributes === null) return []
+    const attributes = attributeReaders[object.kind]?.(object)
+    if (attributes === undefined) return []
     const before = this.#objects.get(keyOf(object))
     this.#objects.set(keyOf(object), { version: object.version, attributes })
     if (before?.version === object.version) return []
     const { identity, tracked, reason } = attributes
     if (before === undefined) {
-      const attributes = object.kind === 'task' ? { ...identity, ...tracked, ...reason } : identity
-      return [createEvent(object, 'create', attributes, object.updatedAtMs)]
+      const initial = object.kind === 'task' ? { ...identity, ...tracked, ...reason } : identity
+      return [createEvent(object, 'create', initial, object.updatedAtMs)]
     }
     const differences = diffAttributes(before.attributes.tracked, tracked)
     // Most task updates are the leader's bookkeeping and of no interest to clients.
     if (object.kind === 'task' && Object.keys(differences).length === 0) return []
-    return [
-      createEvent(object, 'update', { ...identity, ...differences, ...reason }, object.updatedAtMs),
-    ]
+    const changed = { ...identity, ...differences, ...reason }
+    return [createEvent(object, 'update', changed, object.updatedAtMs)]
   }
 }
 
-const managerAttributes = ({
-  isLeader,
-  isReachable,
-}: ManagerState): Readonly<Record<string, string>> => ({
+const managerAttributes = ({ isLeader, isReachable }: ManagerState): Attributes => ({
   leader: String(isLeader),
   reachability: isReachable ? 'reachable' : 'unreachable',
 })
@@ -112,10 +109,7 @@ const managerAttributes = ({
 const keyOf = ({ kind, id }: ObjectRef): string => `${kind}/${id}`
 
 /** Returns `<name>.old` and `<name>.new` for each attribute that changed. */
-function diffAttributes(
-  before: Readonly<Record<string, string>>,
-  current: Readonly<Record<string, string>>,
-): Readonly<Record<string, string>> {
+function diffAttributes(before: Attributes, current: Attributes): Attributes {
   const differing = Object.keys(current).filter((name) => (before[name] ?? '') !== current[name])
   return Object.fromEntries(
     differing.flatMap((name) => [
@@ -128,15 +122,13 @@ function diffAttributes(
 function createEvent(
   { kind, id }: ObjectRef,
   Action: ClusterEvent['Action'],
-  Attributes: Readonly<Record<string, string>>,
+  Attributes: Attributes,
   atMs: number,
 ): ClusterEvent {
   const time = Math.floor(atMs / 1000)
   const Actor = { ID: id, Attributes }
   return { Type: kind, Action, Actor, scope: 'swarm', time, timeNano: Math.floor(atMs) * 1e6 }
 }
-
-type Attributes = Readonly<Record<string, string>>
 
 /** The parts of an object that appear in an event's `Actor.Attributes`. */
 interface EventAttributes {
@@ -146,11 +138,6 @@ interface EventAttributes {
   readonly tracked: Attributes
   /** Included in every event except a removal. */
   readonly reason: Attributes
-}
-
-/** Returns null for kinds that have no events. */
-function attributesOf(object: StoredObject): EventAttributes | null {
-  return attributeReaders[object.kind]?.(object) ?? null
 }
 
 const hasEvents = (kind: ObjectKind): boolean => Object.hasOwn(attributeReaders, kind)

@@ -1,7 +1,7 @@
 import { sleep } from '../../../mesh/base/clock.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import { formatRfc3339Nano, msToNs } from '../../formats/rfc3339.ts'
-import type { LogLine, LogQuery } from '../../model/container-status.ts'
+import type { LogQuery } from '../../model/container-status.ts'
 import { nodeById } from '../../model/node.ts'
 import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
 import { hasEnded, taskById } from '../../model/task.ts'
@@ -18,7 +18,6 @@ export class LocalLog {
   readonly #task: string
   readonly #cursor: LogCursor
   readonly #deps: Deps
-  readonly #isFollowing: boolean
   #query: LogQuery
   #hasReportedError = false
 
@@ -26,14 +25,13 @@ export class LocalLog {
     this.#task = task
     this.#cursor = new LogCursor(position)
     this.#deps = deps
-    this.#isFollowing = query.follow
     this.#query = position === null ? query : this.#resumeQuery(query, position.at)
   }
 
   async *read(signal: AbortSignal): AsyncGenerator<TaskLine | null> {
     while (!signal.aborted) {
       // Check before reading, so that the last read includes everything that the task printed.
-      const isLast = !this.#isFollowing || hasTaskEnded(this.#deps.view(), this.#task)
+      const isLast = !this.#query.follow || hasTaskEnded(this.#deps.view(), this.#task)
       const requestedAt = formatRfc3339Nano(msToNs(this.#deps.clock.nowMs()))
       yield null
       try {
@@ -43,7 +41,7 @@ export class LocalLog {
       } catch (error) {
         if (signal.aborted) return
         yield* this.#reportError(error)
-        if (!this.#isFollowing) return
+        if (!this.#query.follow) return
       }
       await sleep(this.#deps.clock, retryMs, signal)
     }
@@ -51,8 +49,7 @@ export class LocalLog {
 
   async *#lines(signal: AbortSignal): AsyncGenerator<TaskLine> {
     this.#cursor.rewind()
-    const lines: AsyncIterable<LogLine> = this.#deps.taskLogs(this.#task, this.#query, signal)
-    for await (const line of lines) {
+    for await (const line of this.#deps.taskLogs(this.#task, this.#query, signal)) {
       this.#hasReportedError = false
       if (this.#cursor.advance(line.at)) yield { ...line, task: this.#task }
     }
@@ -69,7 +66,7 @@ export class LocalLog {
     const { node, view, clock } = this.#deps
     const name = nodeById(view().catalog, node.self)?.name ?? node.self
     const text = `the log of task ${this.#task} on node ${name} cannot be read: ${reasonOf(error)}`
-    yield createNote({ task: this.#task, text, nowMs: clock.nowMs() })
+    yield createNote(this.#task, text, clock.nowMs())
   }
 }
 

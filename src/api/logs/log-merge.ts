@@ -2,16 +2,6 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import { parseRfc3339 } from '../../formats/rfc3339.ts'
 import type { LogSource, TaskLine } from './log-source.ts'
 
-/** Settings of a `LogMerge`. */
-export interface LogMergeOptions {
-  readonly clock: Clock
-  /**
-   * How long a line waits for older lines from idle sources. It is infinite if every source will
-   * end, which gives an exact order.
-   */
-  readonly windowMs: number
-}
-
 interface Input {
   readonly source: AsyncIterator<TaskLine | null>
   /** The next line, or null while it is awaited. */
@@ -35,7 +25,11 @@ export class LogMerge {
   #failure: { readonly error: unknown } | null = null
   #wake = (): void => {}
 
-  constructor({ clock, windowMs }: LogMergeOptions) {
+  /**
+   * @param windowMs - How long a line waits for older lines from idle sources. It is infinite if
+   *   every source will end, which gives an exact order.
+   */
+  constructor(clock: Clock, windowMs: number) {
     this.#clock = clock
     this.#windowMs = windowMs
   }
@@ -53,11 +47,7 @@ export class LogMerge {
     this.#wake()
   }
 
-  get isEmpty(): boolean {
-    return this.#inputs.size === 0
-  }
-
-  /** Declares that no more sources will be added, so that `lines` ends with the last one. */
+  /** Declares that the last source has been added, so that `lines` ends when all have ended. */
   complete(): void {
     this.#isComplete = true
     this.#wake()
@@ -68,7 +58,7 @@ export class LogMerge {
       if (this.#failure !== null) throw this.#failure.error
       const oldest = this.#oldest()
       if (oldest === null) {
-        if (this.isEmpty && this.#isComplete) return
+        if (this.#inputs.size === 0 && this.#isComplete) return
         await this.#waitForChange(Infinity)
         continue
       }

@@ -16,14 +16,8 @@ export interface TaskLine extends Omit<LogLine, 'stream'> {
  */
 export type LogSource = AsyncIterable<TaskLine | null>
 
-interface Note {
-  readonly task: string
-  readonly text: string
-  readonly nowMs: number
-}
-
 /** Creates a line with a message from meshd, such as that a node is unreachable. */
-export const createNote = ({ task, text, nowMs }: Note): TaskLine => ({
+export const createNote = (task: string, text: string, nowMs: number): TaskLine => ({
   task,
   at: formatRfc3339Nano(msToNs(nowMs)),
   stream: 'note',
@@ -42,6 +36,7 @@ export interface TaskLog {
   readonly task: string
   readonly position: LogPosition | null
 }
+
 /** Tracks the position in a log, so that a reader can reopen it by timestamp without duplicates. */
 export class LogCursor {
   #position: LogPosition | null

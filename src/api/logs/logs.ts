@@ -1,5 +1,4 @@
 // Handlers for service and task logs, which merge the output of tasks on all nodes.
-import type { ServerResponse } from 'node:http'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import { encodeLogFrame } from '../../formats/log-frames.ts'
 import type { LogQuery } from '../../model/container-status.ts'
@@ -8,6 +7,7 @@ import { nodeById } from '../../model/node.ts'
 import { taskRecordOf, type ClusterView } from '../../model/observed.ts'
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '../../model/task.ts'
 import type { ApiContext } from '../server/api-context.ts'
+import type { ApiDeps } from '../server/deps.ts'
 import { queryFlag, type RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
 import { findService } from '../services/services.ts'
@@ -27,93 +27,81 @@ const reorderWindowMs = 250
 const batchDelayMs = 50
 
 /** `GET /services/{id}/logs`. With `follow`, tasks that start later are included. */
-export async function serviceLogs(
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-): Promise<void> {
+export async function serviceLogs(context: ApiContext, request: RequestContext): Promise<void> {
   const query = parseLogQuery(request.query)
-  const { id, body } = findService(await context.linearizableView(), reference)
-  const includesTask = (task: TaskView): boolean => task.serviceId === id
-  const isActive = (view: ClusterView): boolean => view.catalog.get('service', id) !== undefined
+  const { id, body } = findService(await context.linearizableView(), request.reference)
   await streamLogs(context, request, {
     query,
     isRaw: hasTerminal(body.Spec.TaskTemplate),
-    includesTask,
-    isActive,
+    includesTask: (task) => task.serviceId === id,
+    isActive: ({ catalog }) => catalog.get('service', id) !== undefined,
   })
 }
 
 /** `GET /tasks/{id}/logs`. */
-export async function taskLogs(
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-): Promise<void> {
+export async function taskLogs(context: ApiContext, request: RequestContext): Promise<void> {
   const query = parseLogQuery(request.query)
-  const view = await context.linearizableView()
-  const { id, body } = findTask(view, reference)
-  const includesTask = (task: TaskView): boolean => task.id === id
-  const isActive = (current: ClusterView): boolean =>
-    taskById(current.catalog, id)?.hasEnded === false
-  const isRaw = hasTerminal(body.Spec)
-  await streamLogs(context, request, { query, isRaw, includesTask, isActive })
+  const { id, body } = findTask(await context.linearizableView(), request.reference)
+  await streamLogs(context, request, {
+    query,
+    isRaw: hasTerminal(body.Spec),
+    includesTask: (task) => task.id === id,
+    isActive: ({ catalog }) => taskById(catalog, id)?.hasEnded === false,
+  })
 }
 
 const hasTerminal = ({ ContainerSpec }: TaskSpec): boolean => ContainerSpec.TTY === true
 
 interface LogSelection {
   readonly query: LogQuery
+  /** A task with a TTY has a single stream, which Docker sends without frames. */
   readonly isRaw: boolean
   readonly includesTask: (task: TaskView) => boolean
   /** Whether more tasks can still appear. */
   readonly isActive: (view: ClusterView) => boolean
 }
 
+/** Writes lines in Docker's format: `[timestamp] [details] text`, one frame each. */
 async function streamLogs(
   context: ApiContext,
-  request: RequestContext,
+  { req, res, query }: RequestContext,
   selection: LogSelection,
 ): Promise<void> {
-  const { req, res, query } = request
   context.streams.acquire(res)
-  const signal = closingSignal(req, res)
-  const taskDetails = new Map<string, Readonly<Record<string, string>>>()
-  const output = new LogOutput(res, {
-    isRaw: selection.isRaw,
-    timestamps: queryFlag(query, 'timestamps'),
-    details: queryFlag(query, 'details'),
-    detailsOf: (task) => taskDetails.get(task) ?? {},
-  })
-  const reader = new LogReader(context, selection, { signal, taskDetails })
+  const reader = new LogReader(context.deps, selection, closingSignal(req, res))
+  const hasTimestamps = queryFlag(query, 'timestamps')
+  const hasDetails = queryFlag(query, 'details')
+  const kind = selection.isRaw ? 'raw' : 'multiplexed'
+  res.writeHead(200, { 'content-type': `application/vnd.docker.${kind}-stream` })
+  res.flushHeaders()
   for await (const line of reader.lines()) {
-    if (!(await output.write(line))) return
+    const timestamp = hasTimestamps ? `${line.at} ` : ''
+    const details = hasDetails ? `${reader.detailsOf(line)} ` : ''
+    const message = Buffer.concat([Buffer.from(timestamp + details), line.text])
+    const stream = line.stream === 'stdout' ? 'stdout' : 'stderr'
+    const chunk = selection.isRaw ? message : encodeLogFrame(stream, message)
+    if (!(await writeChunk(res, chunk))) return
   }
-  output.end()
-}
-
-interface ReaderState {
-  readonly signal: AbortSignal
-  /** The `com.docker.swarm.*` details of each task that is being read, by task id. */
-  readonly taskDetails: Map<string, Readonly<Record<string, string>>>
+  res.end()
 }
 
 /** Opens a log source for each selected task, on this node or another, and merges them. */
 class LogReader {
-  readonly #context: ApiContext
+  readonly #deps: ApiDeps
   readonly #selection: LogSelection
-  readonly #state: ReaderState
+  readonly #signal: AbortSignal
   readonly #merge: LogMerge
+  /** The `com.docker.swarm.*` details of each task that is being read, by task id. */
+  readonly #taskDetails = new Map<string, string>()
 
-  constructor(context: ApiContext, selection: LogSelection, state: ReaderState) {
-    this.#context = context
+  constructor(deps: ApiDeps, selection: LogSelection, signal: AbortSignal) {
+    this.#deps = deps
     this.#selection = selection
-    this.#state = state
-    const windowMs = selection.query.follow ? reorderWindowMs : Infinity
-    this.#merge = new LogMerge({ clock: context.deps.clock, windowMs })
+    this.#signal = signal
+    this.#merge = new LogMerge(deps.clock, selection.query.follow ? reorderWindowMs : Infinity)
   }
 
-  async *lines(): ReturnType<LogMerge['lines']> {
+  async *lines(): AsyncGenerator<TaskLine> {
     const { query } = this.#selection
     this.#addNewTasks(query)
     if (!query.follow) this.#merge.complete()
@@ -125,11 +113,17 @@ class LogReader {
     }
   }
 
+  /** Returns the log driver's attributes of a line, followed by the ids of its task. */
+  detailsOf({ task, attributes }: TaskLine): string {
+    const details = this.#taskDetails.get(task) ?? ''
+    return attributes === '' ? details : `${attributes},${details}`
+  }
+
   /**
    * Adds tasks as they start, and reads them from their first line. Returns a function that stops.
    */
   #watch(): () => void {
-    const { deps } = this.#context
+    const deps = this.#deps
     let cancelTimer: (() => void) | null = null
     const check = (): void => {
       cancelTimer = null
@@ -144,27 +138,26 @@ class LogReader {
       cancelTimer?.()
       this.#merge.complete()
     }
-    this.#state.signal.addEventListener('abort', end)
+    this.#signal.addEventListener('abort', end)
     check()
     return end
   }
 
   #addNewTasks(query: LogQuery): void {
-    const view = this.#context.deps.view()
-    const { taskDetails } = this.#state
+    const view = this.#deps.view()
     const byNode = new Map<NodeId, string[]>()
     for (const task of tasksOf(view.catalog)) {
-      if (taskDetails.has(task.id) || !this.#selection.includesTask(task)) continue
+      if (this.#taskDetails.has(task.id) || !this.#selection.includesTask(task)) continue
       if (task.node === null || !mayHaveOutput(task, view)) continue
-      taskDetails.set(task.id, detailsOf(task, task.node))
+      this.#taskDetails.set(task.id, formatDetails(task, task.node))
       byNode.set(task.node, [...(byNode.get(task.node) ?? []), task.id])
     }
     for (const [node, tasks] of byNode) this.#read(node, tasks, query)
   }
 
   #read(node: NodeId, tasks: readonly string[], query: LogQuery): void {
-    const { deps } = this.#context
-    const { signal } = this.#state
+    const deps = this.#deps
+    const signal = this.#signal
     if (node === deps.node.self) {
       for (const task of tasks) {
         this.#merge.add(new LocalLog({ task, position: null }, query, deps).read(signal))
@@ -186,56 +179,7 @@ function mayHaveOutput(task: TaskView, { observed }: ClusterView): boolean {
   return compareTaskStates(state, 'starting') >= 0
 }
 
-const detailsOf = (task: TaskView, node: NodeId): Readonly<Record<string, string>> => ({
-  'node.id': node,
-  'service.id': task.serviceId,
-  'task.id': task.id,
-})
-
-interface LogOutputOptions {
-  /** A task with a TTY has a single stream, which Docker sends without frames. */
-  readonly isRaw: boolean
-  readonly timestamps: boolean
-  readonly details: boolean
-  /** Returns the `com.docker.swarm.*` details of a task. */
-  readonly detailsOf: (task: string) => Readonly<Record<string, string>>
-}
-
-/** Writes lines in Docker's format: `[timestamp] [details] text`, one frame each. */
-class LogOutput {
-  readonly #res: ServerResponse
-  readonly #options: LogOutputOptions
-  readonly #detailsCache = new Map<string, string>()
-
-  constructor(res: ServerResponse, options: LogOutputOptions) {
-    this.#res = res
-    this.#options = options
-    const kind = options.isRaw ? 'raw' : 'multiplexed'
-    res.writeHead(200, { 'content-type': `application/vnd.docker.${kind}-stream` })
-    res.flushHeaders()
-  }
-
-  /** Resolves with false if the client has disconnected. */
-  write(line: TaskLine): Promise<boolean> {
-    const { timestamps, details, isRaw } = this.#options
-    const prefix = `${timestamps ? `${line.at} ` : ''}${details ? `${this.#details(line)} ` : ''}`
-    const message = Buffer.concat([Buffer.from(prefix), line.text])
-    const stream = line.stream === 'stdout' ? 'stdout' : 'stderr'
-    return writeChunk(this.#res, isRaw ? message : encodeLogFrame(stream, message))
-  }
-
-  end(): void {
-    this.#res.end()
-  }
-
-  #details({ task, attributes }: TaskLine): string {
-    let details = this.#detailsCache.get(task)
-    if (details === undefined) {
-      details = Object.entries(this.#options.detailsOf(task))
-        .map(([name, value]) => `com.docker.swarm.${name}=${encodeURIComponent(value)}`)
-        .join(',')
-      this.#detailsCache.set(task, details)
-    }
-    return attributes === '' ? details : `${attributes},${details}`
-  }
-}
+const formatDetails = (task: TaskView, node: NodeId): string =>
+  Object.entries({ node, service: task.serviceId, task: task.id })
+    .map(([kind, id]) => `com.docker.swarm.${kind}.id=${encodeURIComponent(id)}`)
+    .join(',')

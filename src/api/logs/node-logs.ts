@@ -4,6 +4,7 @@
 import type { ServerResponse } from 'node:http'
 import { pipeline, type Readable } from 'node:stream'
 import split from 'split2'
+import * as z from 'zod'
 import { isId } from '../../../mesh/base/ids.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
@@ -13,7 +14,6 @@ import type { TaskLine, TaskLog } from './log-source.ts'
 import { LocalLog } from './local-log.ts'
 import { LogMerge } from './log-merge.ts'
 import { parseLogQuery } from './log-query.ts'
-import * as z from 'zod'
 
 /** Bounds the length of the URL, which lists the tasks. */
 export const maxTasksPerRequest = 64
@@ -40,8 +40,7 @@ export async function nodeLogs(
   const stopHeartbeat = clock.every(heartbeatMs, () => sendHeartbeat(res))
   try {
     sendHeartbeat(res)
-    const windowMs = logQuery.follow ? reorderWindowMs : Infinity
-    const merge = new LogMerge({ clock, windowMs })
+    const merge = new LogMerge(clock, logQuery.follow ? reorderWindowMs : Infinity)
     for (const log of tasks) merge.add(new LocalLog(log, logQuery, context.deps).read(signal))
     merge.complete()
     for await (const line of merge.lines()) {

@@ -86,24 +86,20 @@ export class RemoteLog {
   }
 
   async #open(): Promise<IncomingMessage> {
+    const { clock, dialStream } = this.#deps
     const { node, signal } = this.#options
-    const route = this.#deps.dialStream(node)
-    const response = await requestFromNode(route, {
-      path: this.#path(),
-      signal,
-      clock: this.#deps.clock,
-    })
+    const response = await requestFromNode(dialStream(node), { path: this.#path(), signal, clock })
     if (response.statusCode === 200) return response
     throw new RejectedError(await readErrorMessage(response))
   }
 
   #path(): string {
-    const { query, tasks } = this.#options
-    const logs = tasks.map((task): [string, string] => {
-      const cursor = this.#cursors.get(task)
-      // The other node skips the lines up to this position.
-      return ['task', formatTaskLog({ task, position: cursor?.position ?? null })]
-    })
+    const { query } = this.#options
+    // The other node skips the lines up to each position.
+    const logs = [...this.#cursors].map(([task, { position }]): [string, string] => [
+      'task',
+      formatTaskLog({ task, position }),
+    ])
     return `/mesh/logs?${new URLSearchParams([...formatLogQuery(query), ...logs]).toString()}`
   }
 
@@ -127,7 +123,7 @@ export class RemoteLog {
 
   #note(text: string): TaskLine {
     const [task = ''] = this.#options.tasks
-    return createNote({ task, text, nowMs: this.#deps.clock.nowMs() })
+    return createNote(task, text, this.#deps.clock.nowMs())
   }
 }
 

@@ -19,6 +19,10 @@ export interface Sample {
 /** Label values by name. */
 export type MetricLabels = Readonly<Record<string, string>>
 
+/** Creates a metric that has one sample without labels. */
+export function scalar(type: Metric['type'], name: string, help: string, value: number): Metric {
+  return { name, help, type, samples: [{ value }] }
+}
 /** The `Content-Type` of a scrape response. */
 export const expositionContentType = 'text/plain; version=0.0.4; charset=utf-8'
 

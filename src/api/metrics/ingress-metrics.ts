@@ -16,7 +16,7 @@ import {
   type FailoverCounts,
   type TrafficCount,
 } from '../../wire/ingress-counts.ts'
-import { histogram, type MetricLabels, type Metric, type Sample } from './exposition.ts'
+import { histogram, scalar, type MetricLabels, type Metric, type Sample } from './exposition.ts'
 
 interface IngressStats {
   readonly counts: IngressCounts
@@ -24,29 +24,25 @@ interface IngressStats {
   readonly failover: FailoverCounts
 }
 
-/**
- * Converts the counters of this node's ingress to metrics. Ids become names where the view has
- * them.
- */
+/** Converts the counters of this node's ingress to metrics, with names in place of ids. */
 export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[] {
   const { counts, drains, failover } = stats
-  const resolver = new LabelResolver(view)
-  const ports = counts.ports.map(({ id, ...count }) => ({ labels: resolver.listener(id), count }))
-  const tasks = counts.tasks.map(({ id, ...count }) => ({ labels: resolver.task(id), count }))
-  const http = counts.http.map(({ id, ...count }) => ({ labels: resolver.listener(id), count }))
-  const httpTasks = counts.httpTasks.map(({ id, ...count }) => ({
-    labels: resolver.listener(id),
-    count,
-  }))
-  const peers = counts.peers.map(({ id, ...count }) => ({ labels: resolver.peer(id), count }))
+  const labels = new LabelResolver(view)
+  const drained = [...drains.byService].map(([id, count]) => ({ id, ...count }))
   return [
-    ...metricsOf('meshd_ingress_', trafficSpecs, ports),
-    ...metricsOf('meshd_task_', trafficSpecs, tasks),
-    ...metricsOf('meshd_http_', httpSpecs, http),
-    ...metricsOf('meshd_http_task_', httpSpecs, httpTasks),
-    ...metricsOf('meshd_tunnel_', peerSpecs, peers),
-    tunnelUpMetric(view, resolver),
-    ...drainMetrics(drains, resolver),
+    ...metricsOf('meshd_ingress_', trafficSpecs, counts.ports, labels.listener),
+    ...metricsOf('meshd_task_', trafficSpecs, counts.tasks, labels.task),
+    ...metricsOf('meshd_http_', httpSpecs, counts.http, labels.listener),
+    ...metricsOf('meshd_http_task_', httpSpecs, counts.httpTasks, labels.listener),
+    ...metricsOf('meshd_tunnel_', peerSpecs, counts.peers, labels.peer),
+    tunnelUpMetric(view, labels),
+    scalar(
+      'gauge',
+      'meshd_ingress_draining_tasks',
+      'Tasks of this node that are being drained.',
+      drains.inProgress,
+    ),
+    ...metricsOf('meshd_ingress_', drainSpecs, drained, labels.service),
     ...failoverMetrics(failover),
   ]
 }
@@ -58,69 +54,50 @@ interface MetricSpec<Count> {
   readonly samples: (count: Count, labels: MetricLabels) => Sample[]
 }
 
-interface Labelled<Count> {
-  readonly labels: MetricLabels
-  readonly count: Count
-}
-
-const metricsOf = <Count>(
+/** Returns one metric for each spec, with the samples of all `counts`. */
+function metricsOf<Count>(
   prefix: string,
   specs: readonly MetricSpec<Count>[],
-  counted: readonly Labelled<Count>[],
-): Metric[] =>
-  specs.map(({ name, type, help, samples }) => ({
+  counts: readonly (Count & { readonly id: string })[],
+  labelsOf: (id: string) => MetricLabels,
+): Metric[] {
+  const labelled = counts.map((count) => ({ count, labels: labelsOf(count.id) }))
+  return specs.map(({ name, type, help, samples }) => ({
     name: `${prefix}${name}`,
     type,
     help,
-    samples: counted.flatMap(({ count, labels }) => samples(count, labels)),
+    samples: labelled.flatMap(({ count, labels }) => samples(count, labels)),
   }))
+}
 
-const singleSample =
-  <Count>(read: (count: Count) => number) =>
-  (count: Count, labels: MetricLabels): Sample[] => [{ labels, value: read(count) }]
+/** The counters of an object that has at least the numeric field `Field`. */
+type CountWith<Field extends string> = Readonly<Record<Field, number>>
 
-const counter = <Count>(
-  name: string,
-  help: string,
-  read: (count: Count) => number,
-): MetricSpec<Count> => ({
-  name: `${name}_total`,
-  type: 'counter',
-  help,
-  samples: singleSample(read),
-})
+function gauge<F extends string>(name: string, help: string, field: F): MetricSpec<CountWith<F>> {
+  return {
+    name,
+    type: 'gauge',
+    help,
+    samples: (count, labels) => [{ labels, value: count[field] }],
+  }
+}
 
-const gauge = <Count>(
-  name: string,
-  help: string,
-  read: (count: Count) => number,
-): MetricSpec<Count> => ({
-  name,
-  type: 'gauge',
-  help,
-  samples: singleSample(read),
-})
+function counter<F extends string>(name: string, help: string, field: F): MetricSpec<CountWith<F>> {
+  return { ...gauge(`${name}_total`, help, field), type: 'counter' }
+}
 
 const trafficSpecs: readonly MetricSpec<TrafficCount>[] = [
-  counter('connections', 'TCP connections and UDP flows opened.', ({ opened }) => opened),
-  gauge('open_connections', 'TCP connections and UDP flows currently open.', ({ open }) => open),
-  counter('failed_connections', 'Connections that never reached a task.', ({ failed }) => failed),
-  counter('received_bytes', 'Bytes from clients towards tasks.', ({ bytesIn }) => bytesIn),
-  counter('sent_bytes', 'Bytes from tasks towards clients.', ({ bytesOut }) => bytesOut),
-  counter(
-    'dropped_datagrams',
-    'Datagrams dropped because a buffer or limit was full.',
-    ({ dropped }) => dropped,
-  ),
+  counter('connections', 'TCP connections and UDP flows opened.', 'opened'),
+  gauge('open_connections', 'TCP connections and UDP flows currently open.', 'open'),
+  counter('failed_connections', 'Connections that never reached a task.', 'failed'),
+  counter('received_bytes', 'Bytes from clients towards tasks.', 'bytesIn'),
+  counter('sent_bytes', 'Bytes from tasks towards clients.', 'bytesOut'),
+  counter('dropped_datagrams', 'Datagrams dropped because a buffer or limit was full.', 'dropped'),
 ]
 
 const httpSpecs: readonly MetricSpec<HttpCount>[] = [
-  counter('requests', 'HTTP requests routed to a task.', ({ requests }) => requests),
-  gauge(
-    'requests_in_flight',
-    'HTTP requests whose response is not complete.',
-    (http) => http.inFlight,
-  ),
+  counter('requests', 'HTTP requests routed to a task.', 'requests'),
+  gauge('requests_in_flight', 'HTTP requests whose response is not complete.', 'inFlight'),
   {
     name: 'responses_total',
     type: 'counter',
@@ -141,8 +118,8 @@ const httpSpecs: readonly MetricSpec<HttpCount>[] = [
         value: failures[index] ?? 0,
       })),
   },
-  counter('retries', 'HTTP requests retried on another task.', ({ retries }) => retries),
-  counter('ejections', 'Times that outlier detection ejected a task.', (http) => http.ejections),
+  counter('retries', 'HTTP requests retried on another task.', 'retries'),
+  counter('ejections', 'Times that outlier detection ejected a task.', 'ejections'),
   {
     name: 'latency_seconds',
     type: 'histogram',
@@ -157,13 +134,18 @@ const httpSpecs: readonly MetricSpec<HttpCount>[] = [
 ]
 
 const peerSpecs: readonly MetricSpec<PeerCount>[] = [
-  counter('streams', 'Tunnel streams opened to or from a peer.', ({ opened }) => opened),
-  gauge('open_streams', 'Tunnel streams currently open.', ({ open }) => open),
-  counter('gone', 'Streams rejected because their task no longer exists.', ({ gone }) => gone),
-  counter('received_bytes', 'Plaintext bytes received from a peer.', ({ bytesIn }) => bytesIn),
-  counter('sent_bytes', 'Plaintext bytes sent to a peer.', ({ bytesOut }) => bytesOut),
-  counter('pings', 'Pings sent to a peer.', ({ pings }) => pings),
-  counter('late_pings', 'Pings without a timely reply.', ({ latePings }) => latePings),
+  counter('streams', 'Tunnel streams opened to or from a peer.', 'opened'),
+  gauge('open_streams', 'Tunnel streams currently open.', 'open'),
+  counter('gone', 'Streams rejected because their task no longer exists.', 'gone'),
+  counter('received_bytes', 'Plaintext bytes received from a peer.', 'bytesIn'),
+  counter('sent_bytes', 'Plaintext bytes sent to a peer.', 'bytesOut'),
+  counter('pings', 'Pings sent to a peer.', 'pings'),
+  counter('late_pings', 'Pings without a timely reply.', 'latePings'),
+]
+
+const drainSpecs: readonly MetricSpec<DrainCount>[] = [
+  counter('drains', 'Tasks of this node that were drained.', 'started'),
+  counter('overdue_drains', 'Drains that reached their deadline with connections open.', 'overdue'),
 ]
 
 const tunnelUpMetric = ({ observed }: ClusterView, resolver: LabelResolver): Metric => ({
@@ -175,32 +157,6 @@ const tunnelUpMetric = ({ observed }: ClusterView, resolver: LabelResolver): Met
     value: Number(isUp),
   })),
 })
-
-function drainMetrics({ inProgress, byService }: DrainCounts, resolver: LabelResolver): Metric[] {
-  const drained = [...byService].map(([id, count]) => ({
-    labels: { service: resolver.service(id) },
-    count,
-  }))
-  const specs = [
-    counter<DrainCount>(
-      'drains',
-      'Tasks of this node that were drained.',
-      ({ started }) => started,
-    ),
-    counter<DrainCount>(
-      'overdue_drains',
-      'Drains that reached their deadline with connections open.',
-      ({ overdue }) => overdue,
-    ),
-  ]
-  const draining: Metric = {
-    name: 'meshd_ingress_draining_tasks',
-    type: 'gauge',
-    help: 'Tasks of this node that are being drained.',
-    samples: [{ value: inProgress }],
-  }
-  return [draining, ...metricsOf('meshd_ingress_', specs, drained)]
-}
 
 const failoverMetrics = ({ failovers, isStandbyReady }: FailoverCounts): Metric[] => [
   {
@@ -225,25 +181,24 @@ class LabelResolver {
     this.#view = view
   }
 
-  service(id: string): string {
-    return serviceById(this.#view.catalog, id)?.name ?? id
-  }
+  readonly service = (id: string): MetricLabels => ({
+    service: serviceById(this.#view.catalog, id)?.name ?? id,
+  })
 
-  listener(id: string): MetricLabels {
+  readonly listener = (id: string): MetricLabels => {
     const entry = parseListenerKey(id)
     if (entry === null) return { service: othersId, port: '', protocol: '' }
     const { serviceId, protocol, port, task } = entry
-    const labels = { service: this.service(serviceId), port: String(port), protocol }
+    const labels = { ...this.service(serviceId), port: String(port), protocol }
     return task === null ? labels : { ...labels, task }
   }
 
-  task(id: string): MetricLabels {
-    const serviceId = taskById(this.#view.catalog, id)?.serviceId
-    const service = serviceId === undefined ? '' : this.service(serviceId)
-    return { service: id === othersId ? othersId : service, task: id }
+  readonly task = (id: string): MetricLabels => {
+    if (id === othersId) return { service: othersId, task: id }
+    return { ...this.service(taskById(this.#view.catalog, id)?.serviceId ?? ''), task: id }
   }
 
-  peer(id: string): MetricLabels {
-    return { peer: nodeById(this.#view.catalog, nodeId(id))?.name ?? id }
-  }
+  readonly peer = (id: string): MetricLabels => ({
+    peer: nodeById(this.#view.catalog, nodeId(id))?.name ?? id,
+  })
 }

@@ -65,24 +65,15 @@ function describePort(ingressPort: IngressPort): IngressReport['Ports'][number] 
 }
 
 function warningsOf({ addresses, errors, tasks, closedTargets: closed }: IngressPort): string[] {
-  const hostsIn = (wantedState: string): string =>
-    addresses
-      .filter(({ state }) => state === wantedState)
-      .map(({ host }) => host)
-      .join(', ')
-  return [
-    ...errors,
-    ...(hostsIn('absent') === ''
-      ? []
-      : [`the node does not have the address ${hostsIn('absent')}`]),
-    ...(hostsIn('opening') === '' && addresses.length + errors.length > 0
-      ? []
-      : ['not listening yet']),
-    ...(tasks === 0 ? ['no task is ready'] : []),
-    ...(closed === undefined
-      ? []
-      : [
-          `target port ${closed.targetPort} is closed in ${closed.tasks} of ${tasks + closed.tasks} tasks`,
-        ]),
-  ]
+  const warnings = [...errors]
+  const absent = addresses.filter(({ state }) => state === 'absent').map(({ host }) => host)
+  if (absent.length > 0) warnings.push(`the node does not have the address ${absent.join(', ')}`)
+  const isOpening = addresses.some(({ state }) => state === 'opening')
+  if (isOpening || addresses.length + errors.length === 0) warnings.push('not listening yet')
+  if (tasks === 0) warnings.push('no task is ready')
+  if (closed !== undefined) {
+    const total = tasks + closed.tasks
+    warnings.push(`target port ${closed.targetPort} is closed in ${closed.tasks} of ${total} tasks`)
+  }
+  return warnings
 }

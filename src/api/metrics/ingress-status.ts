@@ -1,10 +1,9 @@
 // Handlers for `/mesh/ingress`, the data behind `meshctl ingress ls`.
 import type { IncomingMessage } from 'node:http'
-import { withTimeout } from '../../../mesh/base/clock.ts'
 import { nodeId } from '../../../mesh/base/ids.ts'
 import type { Node } from '../../model/docker.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { requestFromNode, readErrorMessage } from '../server/api-dialer.ts'
+import { readErrorMessage, requestFromNode, withAbortTimeout } from '../server/api-dialer.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { ingressReportSchema, toIngressReport, type IngressReport } from './ingress-report.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
@@ -21,10 +20,7 @@ export function reportIngress({ deps }: ApiContext, request: RequestContext): vo
   sendJson(request, 200, toIngressReport(deps.ingressPorts()))
 }
 
-/**
- * `GET /mesh/ingress`: the published ports of all nodes. An unreachable node has an `Error`
- * instead.
- */
+/** `GET /mesh/ingress`: the published ports of all nodes. An unreachable one has an `Error`. */
 export async function listIngress(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const signal = closingSignal(request.req, request.res)
@@ -43,18 +39,18 @@ async function fetchReport(
   closed: AbortSignal,
 ): Promise<IngressReport> {
   if (id === deps.node.self) return toIngressReport(deps.ingressPorts())
-  const timeout = new AbortController()
-  const signal = AbortSignal.any([closed, timeout.signal])
-  const fetchRemote = async (): Promise<IngressReport> => {
+  const fetchRemote = async (timeout: AbortSignal): Promise<IngressReport> => {
+    const signal = AbortSignal.any([closed, timeout])
     const options = { path: '/mesh/ingress/self', signal, clock: deps.clock }
     const response = await requestFromNode(deps.dialApi(nodeId(id)), options)
     if (response.statusCode === 200) return readReport(response)
     return { Error: `rejected the request: ${await readErrorMessage(response)}`, Ports: [] }
   }
-  return withTimeout(deps.clock, reportTimeoutMs, fetchRemote(), () => {
-    timeout.abort()
-    throw new Error(`no response within ${reportTimeoutMs / 1000} s`)
-  }).catch((error: Error) => ({ Error: `cannot be reached: ${error.message}`, Ports: [] }))
+  const report = withAbortTimeout(deps.clock, reportTimeoutMs, fetchRemote)
+  return report.catch((error: Error) => ({
+    Error: `cannot be reached: ${error.message}`,
+    Ports: [],
+  }))
 }
 
 async function readReport(response: IncomingMessage): Promise<IngressReport> {

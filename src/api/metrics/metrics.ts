@@ -1,6 +1,6 @@
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
-import { formatMetrics, expositionContentType, type Metric } from './exposition.ts'
+import { formatMetrics, expositionContentType, scalar, type Metric } from './exposition.ts'
 
 /** `GET /metrics`: this node's Prometheus metrics. Every node serves it, also without a leader. */
 export function getMetrics(context: ApiContext, { res }: RequestContext): void {
@@ -46,9 +46,4 @@ function daemonGauges(context: ApiContext): Metric[] {
   ]
 }
 
-const gauge = (name: string, help: string, value: number): Metric => ({
-  name,
-  help,
-  type: 'gauge',
-  samples: [{ value }],
-})
+const gauge = scalar.bind(null, 'gauge')

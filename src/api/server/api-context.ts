@@ -1,7 +1,7 @@
 import { generateId } from '../../../mesh/base/ids.ts'
 import { withTimeout } from '../../../mesh/base/clock.ts'
 import { isFault, MeshError, type Fault } from '../../../mesh/base/mesh-error.ts'
-import type { ApplyResult, Change, TransactionRefusal } from '../../../mesh/catalog/types.ts'
+import type { Change, TransactionRefusal } from '../../../mesh/catalog/types.ts'
 import type { Node } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { LocalEngine } from '../engine/local-engine.ts'
@@ -51,10 +51,8 @@ export class ApiContext {
    */
   async linearizableView(): Promise<ClusterView> {
     this.requireManager()
-    await this.#awaitConsensus(this.deps.node.barrier(), {
-      code: 'raft/no-leader',
-      unreachable: [],
-    })
+    const timeoutFault = { code: 'raft/no-leader', unreachable: [] }
+    await this.#awaitConsensus(this.deps.node.barrier(), timeoutFault)
     return this.deps.view()
   }
 
@@ -69,10 +67,7 @@ export class ApiContext {
     this.requireManager()
     const request = generateId(this.deps.random)
     const proposed = this.deps.node.propose(changes, request)
-    const result = await this.#awaitConsensus<ApplyResult>(proposed, {
-      code: 'raft/outcome-unknown',
-      request,
-    })
+    const result = await this.#awaitConsensus(proposed, { code: 'raft/outcome-unknown', request })
     if (result.kind === 'refused') throw this.#toApiError(result.refusal)
     return result.index
   }
@@ -86,8 +81,7 @@ export class ApiContext {
   forwardToLeader({ req, res }: RequestContext): boolean {
     const { leader, isSelf } = this.deps.node.leader()
     if (leader === null || isSelf || req.headers[forwardedHeader] !== undefined) return false
-    const route = this.deps.dialApi(leader)
-    this.#gateway.toNode(req, res, { ...route, self: this.deps.node.self })
+    this.#gateway.toNode(req, res, this.deps.dialApi(leader), this.deps.node.self)
     return true
   }
 
@@ -98,21 +92,16 @@ export class ApiContext {
   /** @throws ApiError 503 `api/not-a-manager` on a worker. The message lists the managers. */
   requireManager(): void {
     if (this.isManager) return
-    const managers = this.#managerAddresses()
-    const addresses = managers.length === 0 ? 'none known' : managers.join(', ')
+    const managers = listObjects<Node>(this.localView().catalog, 'node')
+      .filter(({ body }) => body.Spec.Role === 'manager')
+      .map(({ body }) => apiAddress(body))
     throw new ApiError({
       status: 503,
       code: 'api/not-a-manager',
       what: 'This node is not a swarm manager',
       why: 'a worker serves only its own state and its own engine',
-      hint: `run the command on a manager. Managers: ${addresses}`,
+      hint: `run the command on a manager. Managers: ${managers.join(', ') || 'none known'}`,
     })
-  }
-
-  #managerAddresses(): string[] {
-    return listObjects<Node>(this.localView().catalog, 'node')
-      .filter(({ body }) => body.Spec.Role === 'manager')
-      .map(({ body }) => apiAddress(body))
   }
 
   #toApiError(refusal: TransactionRefusal): ApiError {
@@ -140,7 +129,7 @@ export class ApiContext {
         throw new MeshError(timeoutFault)
       })
     } catch (error) {
-      // If the node was demoted meanwhile, report that, unless the write may have been committed.
+      // If the node has since been demoted, report that, unless the write may have been committed.
       if (!isFault(error, 'raft/outcome-unknown')) this.requireManager()
       throw error
     }

@@ -2,9 +2,11 @@ import { request as requestPlain, type Agent as HttpAgent, type IncomingMessage 
 import { Agent, request as requestSecure } from 'node:https'
 import { connect, type TLSSocket } from 'node:tls'
 import { withTimeout, type Clock } from '../../../mesh/base/clock.ts'
+import type { HostPort } from '../../../mesh/base/host-port.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import { authenticatePeer, clientTlsOptions, trustOf } from '../../../mesh/identity/tls-options.ts'
+import { parseJsonObject } from './decode.ts'
 
 /** The address of another node's API, and the agent that holds the connections to it. */
 export interface NodeEndpoint {
@@ -18,7 +20,7 @@ export class ApiDialer implements Disposable {
   readonly #self: IdentitySource
   readonly #clock: Clock
   readonly #maxSockets: number
-  readonly #endpoints = new Map<NodeId, MemberEndpoint>()
+  readonly #endpoints = new Map<NodeId, NodeEndpoint & { readonly agent: MemberAgent }>()
 
   constructor(self: IdentitySource, clock: Clock, maxSockets = 32) {
     this.#self = self
@@ -54,10 +56,6 @@ export class ApiDialer implements Disposable {
   }
 }
 
-interface MemberEndpoint extends NodeEndpoint {
-  readonly agent: MemberAgent
-}
-
 /** `identity` is read for each new connection, because certificates are renewed. */
 interface IdentitySource {
   readonly identity: NodeIdentity
@@ -86,11 +84,7 @@ class MemberAgent extends Agent {
     }
   }
 
-  override createConnection(options: {
-    readonly host?: string
-    readonly port?: number
-  }): TLSSocket {
-    const { host = '', port = 0 } = options
+  override createConnection({ host = '', port = 0 }: Partial<HostPort>): TLSSocket {
     const { self, clock, expectedNode } = this.#options
     const { identity } = self
     const tlsOptions = clientTlsOptions(identity, { alpn: ['http/1.1'] })
@@ -122,9 +116,10 @@ interface NodeRequest {
  * @throws Error if the connection fails, or if no headers arrive within 3 s.
  */
 export function requestFromNode(
-  { target, agent }: NodeEndpoint,
+  node: NodeEndpoint,
   options: NodeRequest,
 ): Promise<IncomingMessage> {
+  const { target, agent } = node
   const { path, signal, clock } = options
   const url = new URL(path, target)
   const request = url.protocol === 'https:' ? requestSecure : requestPlain
@@ -145,10 +140,21 @@ export async function readErrorMessage(response: IncomingMessage): Promise<strin
     text += String(chunk)
     if (text.length > maxErrorBodyLength) break
   }
-  try {
-    const { message } = JSON.parse(text) as { readonly message?: unknown }
-    return typeof message === 'string' ? message : `status ${response.statusCode}`
-  } catch {
-    return `status ${response.statusCode}`
-  }
+  const message = parseJsonObject(text)?.['message']
+  return typeof message === 'string' ? message : `status ${response.statusCode}`
+}
+
+/**
+ * Runs a request with a deadline. After `timeoutMs` it aborts the signal of `work` and rejects.
+ */
+export function withAbortTimeout<T>(
+  clock: Clock,
+  timeoutMs: number,
+  work: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const controller = new AbortController()
+  return withTimeout(clock, timeoutMs, work(controller.signal), () => {
+    controller.abort()
+    throw new Error(`no response within ${timeoutMs / 1000} s`)
+  })
 }

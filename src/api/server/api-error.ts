@@ -17,8 +17,8 @@ export class ApiError extends Error {
   override readonly name = 'ApiError'
   readonly body: ErrorBody
 
-  constructor(body: ErrorBody, options?: ErrorOptions) {
-    super(formatErrorMessage(body), options)
+  constructor(body: ErrorBody) {
+    super(formatErrorMessage(body))
     this.body = body
   }
 }

@@ -45,10 +45,7 @@ export async function listenOnAddress(
   return { [Symbol.asyncDispose]: () => closeServer(server) }
 }
 
-/**
- * Creates an HTTP server that does not listen yet. It has no request timeout, as uploads can be
- * long.
- */
+/** Creates an HTTP server that does not listen yet. It has no request timeout, for uploads. */
 export const createApiServer = (request: RequestListener, maxHeaderSize = 16_384): Server =>
   createServer(
     { keepAliveTimeout: 60_000, headersTimeout: 10_000, requestTimeout: 0, maxHeaderSize },

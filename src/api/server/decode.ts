@@ -1,4 +1,5 @@
 import * as z from 'zod'
+import type { JsonObject } from '../../../mesh/base/json.ts'
 import { ApiError, badRequest, notImplemented } from './api-error.ts'
 
 /**
@@ -14,38 +15,34 @@ export function decode<T>(schema: z.ZodType<T>, input: unknown, subject: string)
   throw toApiError(parsed.error.issues, subject)
 }
 
+/** Parses a JSON object. Returns null for malformed text and for any other JSON value. */
+export function parseJsonObject(text: string): Readonly<Record<string, unknown>> | null {
+  try {
+    const value: unknown = JSON.parse(text)
+    return typeof value === 'object' && !Array.isArray(value) ? (value as JsonObject | null) : null
+  } catch {
+    return null
+  }
+}
+
+/** A schema that reports the values that fail `isSupported` as unsupported (501), not malformed. */
+const supportedIf = <T>(isSupported: (value: unknown) => boolean, error = 'is not supported yet') =>
+  z.unknown().refine(isSupported, { error, params: { unsupported: true } }) as z.ZodType<T>
+
 /** The schema of a Docker field that meshd does not support. It accepts only Go's zero values. */
-export const unsupported = z.unknown().superRefine((value, context) => {
-  if (isZeroValue(value)) return
-  context.addIssue({
-    code: 'custom',
-    message: 'is not supported yet',
-    params: { unsupported: true },
-  })
-}) as unknown as z.ZodType<never>
+export const unsupported = supportedIf<never>(isZeroValue)
 
 /** Like `unsupported`, for a field whose mere presence selects a feature. */
-export const unsupportedEvenIfEmpty = z.unknown().superRefine((_value, context) => {
-  context.addIssue({
-    code: 'custom',
-    message: 'is not supported yet',
-    params: { unsupported: true },
-  })
-}) as unknown as z.ZodType<never>
+export const unsupportedEvenIfEmpty = supportedIf<never>(() => false)
 
 /** The schema of a field of which meshd supports only some values. Go's zero values also pass. */
-export const supportedOnly = <const Value extends string | number | boolean>(
-  ...supported: readonly Value[]
-): z.ZodType<Value> =>
-  z.unknown().superRefine((value, context) => {
-    if (isZeroValue(value) || supported.some((allowed) => allowed === value)) return
-    const choices = supported.map((allowed) => JSON.stringify(allowed)).join(' or ')
-    context.addIssue({
-      code: 'custom',
-      message: `is not supported yet with this value (only with ${choices})`,
-      params: { unsupported: true },
-    })
-  }) as unknown as z.ZodType<Value>
+export function supportedOnly<const Value extends string>(...values: Value[]): z.ZodType<Value> {
+  const choices = values.map((allowed) => JSON.stringify(allowed)).join(' or ')
+  return supportedIf(
+    (value) => isZeroValue(value) || values.some((allowed) => allowed === value),
+    `is not supported yet with this value (only with ${choices})`,
+  )
+}
 
 /**
  * Whether `value` is absent, one of Go's zero values, or an object or array of only such values.
@@ -86,10 +83,7 @@ function pathOf(issue: z.core.$ZodIssue): string {
   return issue.path.map(String).join('.')
 }
 
-/**
- * Renames keys to the schema's capitalisation and drops nulls, at every level that the schema
- * covers.
- */
+/** Recursively renames keys to the schema's capitalisation, and drops nulls. */
 function normalizeKeys(schema: z.core.$ZodType, input: unknown): unknown {
   const inner = unwrap(schema)
   if (input === null || typeof input !== 'object') return input ?? undefined

@@ -1,4 +1,5 @@
 import { badRequest } from './api-error.ts'
+import { parseJsonObject } from './decode.ts'
 
 /** Docker's `filters` parameter. An object must match every key, and any one value of each key. */
 export type Filters = ReadonlyMap<string, readonly string[]>
@@ -11,24 +12,15 @@ export type Filters = ReadonlyMap<string, readonly string[]>
 export function parseFilters(query: URLSearchParams, allowedKeys: readonly string[]): Filters {
   const text = query.get('filters') ?? ''
   if (text === '') return new Map()
-  const parsed = parseObject(text)
+  const parsed = parseJsonObject(text)
+  if (parsed === null) {
+    throw badRequest('invalid filters', 'expected a JSON object such as {"name":["web"]}')
+  }
   const unknown = Object.keys(parsed).find((key) => !allowedKeys.includes(key))
   if (unknown !== undefined) {
     throw badRequest(`invalid filter '${unknown}'`, `valid filters are: ${allowedKeys.join(', ')}`)
   }
   return new Map(Object.entries(parsed).map(([key, value]) => [key, valuesOf(key, value)]))
-}
-
-function parseObject(text: string): Readonly<Record<string, unknown>> {
-  try {
-    const parsed: unknown = JSON.parse(text)
-    if (typeof parsed === 'object' && parsed !== null && !Array.isArray(parsed)) {
-      return parsed as Record<string, unknown>
-    }
-  } catch {
-    // The error below describes the expected form.
-  }
-  throw badRequest('invalid filters', 'expected a JSON object such as {"name":["web"]}')
 }
 
 function valuesOf(key: string, value: unknown): readonly string[] {

@@ -1,6 +1,7 @@
 import { request, type Agent, type IncomingMessage, type ServerResponse } from 'node:http'
 import { Readable, type Duplex } from 'node:stream'
 import httpProxy from 'http-proxy'
+import type { NodeEndpoint } from './api-dialer.ts'
 import { badRequest, unavailable, type ApiError } from './api-error.ts'
 import { sendError } from './request-context.ts'
 import { readBody } from './request-body.ts'
@@ -16,7 +17,7 @@ export class Gateway {
 
   constructor() {
     this.#proxy = httpProxy.createProxyServer({ xfwd: false })
-    const passes = this.#proxy as unknown as Passes
+    const passes = this.#proxy as unknown as { webPasses: { readonly name: string }[] }
     // `deleteLength` turns a chunked DELETE into a smuggled second request (CVE-2026-29057).
     passes.webPasses = passes.webPasses.filter((pass) => pass.name !== 'deleteLength')
     // http-proxy misses a client that disconnects after sending its body, and leaks the upstream.
@@ -51,13 +52,13 @@ export class Gateway {
   }
 
   /** Proxies a request to the leader, and marks it so that it is not forwarded again. */
-  toNode(req: IncomingMessage, res: ServerResponse, destination: NodeTarget): void {
+  toNode(req: IncomingMessage, res: ServerResponse, leader: NodeEndpoint, self: string): void {
     this.#proxyRequest(req, res, {
-      target: destination.target,
-      agent: destination.agent,
+      target: leader.target,
+      agent: leader.agent,
       // The agent verifies the peer's certificate itself.
       secure: false,
-      headers: { [forwardedHeader]: destination.self },
+      headers: { [forwardedHeader]: self },
       unreachableError: (reason) =>
         unavailable('the leader could not be reached', reason, 'try again in a moment'),
     })
@@ -144,20 +145,8 @@ interface HijackTarget {
   readonly head: Buffer
 }
 
-interface NodeTarget {
-  readonly target: string
-  readonly agent: Agent
-  readonly self: string
-}
-
 type ProxyOptions = httpProxy.ServerOptions & {
   readonly unreachableError: (reason: string) => ApiError
-}
-
-type Pass = (...args: unknown[]) => unknown
-
-interface Passes {
-  webPasses: Pass[]
 }
 
 function serializeHead({ statusCode, statusMessage, headers }: IncomingMessage): Buffer {

@@ -2,14 +2,7 @@ import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts
 import { badRequest, notFound } from './api-error.ts'
 
 /** A catalog object whose body has been cast to the type of its kind. */
-export interface Stored<Body> {
-  readonly id: string
-  readonly version: number
-  readonly createdAtMs: number
-  readonly updatedAtMs: number
-  readonly claims: readonly string[]
-  readonly body: Body
-}
+export type Stored<Body> = Omit<StoredObject, 'body'> & { readonly body: Body }
 
 /** Casts the body of a catalog object. The caller must know the object's kind. */
 export function asStored<Body>(object: StoredObject): Stored<Body> {
@@ -21,23 +14,21 @@ export function listObjects<Body>(catalog: CatalogReader, kind: string): Stored<
   return catalog.list(kind).map((object) => asStored<Body>(object))
 }
 
-interface ObjectQuery<Body> {
-  readonly kind: string
-  readonly reference: string
-  readonly names: (object: Stored<Body>) => readonly string[]
-}
-
 /**
  * Resolves a reference in Docker's order: full id, then name, then id prefix.
  *
  * @throws ApiError 404 if nothing matches, or 400 if several objects do.
  */
-export function findObject<Body>(catalog: CatalogReader, query: ObjectQuery<Body>): Stored<Body> {
-  const { kind, reference } = query
+export function findObject<Body>(
+  catalog: CatalogReader,
+  kind: string,
+  reference: string,
+  nameOf: (object: Stored<Body>) => string,
+): Stored<Body> {
   const exact = catalog.get(kind, reference)
   if (exact !== undefined) return asStored(exact)
   const objects = listObjects<Body>(catalog, kind)
-  const named = objects.filter((object) => query.names(object).includes(reference))
+  const named = objects.filter((object) => nameOf(object) === reference)
   const matches =
     named.length > 0 ? named : objects.filter((object) => object.id.startsWith(reference))
   const [first] = matches

@@ -8,16 +8,8 @@ import { dataPathWarning } from '../../orchestrator/node-health.ts'
 import { withoutServiceAuth, withoutTaskAuth } from '../services/registry-auth.ts'
 import { listObjects, type Stored } from './lookup.ts'
 
-/** The fields that every Swarm object has. */
-export interface ObjectMeta {
-  readonly ID: string
-  readonly Version: { readonly Index: number }
-  readonly CreatedAt: string
-  readonly UpdatedAt: string
-}
-
-/** Renders the id, version and timestamps of an object. */
-export function renderMeta(stored: Stored<unknown>): ObjectMeta {
+/** Renders the fields that every Swarm object has: its id, version and timestamps. */
+export function renderMeta(stored: Stored<unknown>): object {
   return {
     ID: stored.id,
     Version: { Index: stored.version },
@@ -30,6 +22,7 @@ export function renderMeta(stored: Stored<unknown>): ObjectMeta {
 export function renderNode(stored: Stored<Node>, view: ClusterView, leader: NodeId | null): object {
   const { body } = stored
   const { ManagerStatus: _stored, ...rest } = body
+  const record = view.observed.nodes.get(nodeId(stored.id))
   const manager =
     body.Spec.Role === 'manager' ? { ManagerStatus: managerStatus(stored, view, leader) } : {}
   return {
@@ -38,22 +31,14 @@ export function renderNode(stored: Stored<Node>, view: ClusterView, leader: Node
     Status: nodeStatus(stored, view),
     Mesh: {
       ...body.Mesh,
-      PortConflicts: portConflicts(stored, view),
-      PublishAddr: view.observed.nodes.get(nodeId(stored.id))?.publishAddr,
-      UdpBlocked: isUdpBlocked(stored, view),
-      IngressEngine: view.observed.nodes.get(nodeId(stored.id))?.ingressEngine ?? '',
+      PortConflicts: record?.portConflicts ?? {},
+      PublishAddr: record?.publishAddr,
+      UdpBlocked: view.observed.members.get(nodeId(stored.id))?.isUdpBlocked === true,
+      IngressEngine: record?.ingressEngine ?? '',
     },
     ...manager,
   }
 }
-
-/** Published ports that the node could not bind, with the reason. */
-const portConflicts = (stored: Stored<Node>, view: ClusterView): Readonly<Record<string, string>> =>
-  view.observed.nodes.get(nodeId(stored.id))?.portConflicts ?? {}
-
-/** Whether this node can reach the other one over TCP only. */
-const isUdpBlocked = (stored: Stored<Node>, view: ClusterView): boolean =>
-  view.observed.members.get(nodeId(stored.id))?.isUdpBlocked === true
 
 /** A partial or recent failure of the data path is not in the catalog, so it is added here. */
 function nodeStatus(stored: Stored<Node>, view: ClusterView): Node['Status'] {
@@ -115,12 +100,9 @@ function liveStatus({ id, body }: Stored<Task>, { observed }: ClusterView): Part
 }
 
 /** Renders a service, without its registry credentials. */
-export function renderService(
-  stored: Stored<Service>,
-  serviceStatus: ServiceStatus | null,
-): object {
-  const status = serviceStatus === null ? {} : { ServiceStatus: serviceStatus }
-  return { ...renderMeta(stored), ...withoutServiceAuth(stored.body), ...status }
+export function renderService(stored: Stored<Service>, status: ServiceStatus | null): object {
+  const counts = status === null ? {} : { ServiceStatus: status }
+  return { ...renderMeta(stored), ...withoutServiceAuth(stored.body), ...counts }
 }
 
 /** The task counts that `docker service ls` shows as REPLICAS. */

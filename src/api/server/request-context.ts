@@ -11,6 +11,8 @@ export interface RequestContext {
   /** Without the version prefix, and still percent-encoded. */
   readonly path: string
   readonly query: URLSearchParams
+  /** The route's decoded path parameter, usually a name or an id. Empty if the route has none. */
+  readonly reference: string
 }
 
 /** The minor number of the newest Docker API version that meshd implements. */
@@ -62,17 +64,10 @@ export function checkVersion(url: string): void {
 }
 
 /** Sends a complete JSON response. */
-export function sendJson(
-  request: Pick<RequestContext, 'res'>,
-  status: number,
-  value: unknown,
-): void {
+export function sendJson({ res }: { res: ServerResponse }, status: number, value: unknown): void {
   const body = Buffer.from(`${JSON.stringify(value)}\n`)
-  request.res.writeHead(status, {
-    'content-type': 'application/json',
-    'content-length': body.length,
-  })
-  request.res.end(body)
+  res.writeHead(status, { 'content-type': 'application/json', 'content-length': body.length })
+  res.end(body)
 }
 
 /**
@@ -83,10 +78,7 @@ export function sendError(request: Pick<RequestContext, 'res'>, error: ErrorBody
   sendJson(request, status, { message: formatErrorMessage(error), ...parts })
 }
 
-/**
- * Reads a boolean query parameter as Docker does: any value is true except for a few spellings of
- * no.
- */
+/** Reads a boolean query parameter as Docker does: all but a few values mean true. */
 export function queryFlag(query: URLSearchParams, name: string): boolean {
   const value = (query.get(name) ?? '').trim().toLowerCase()
   return !['', '0', 'no', 'false', 'none'].includes(value)

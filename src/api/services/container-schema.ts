@@ -1,10 +1,10 @@
 import { isIP } from 'node:net'
 import { posix } from 'node:path'
+import * as z from 'zod'
 import { validateImageReference } from '../../formats/image-reference.ts'
 import type { ContainerSpec } from '../../model/container-spec.ts'
 import { validateTemplate } from '../../model/container-template.ts'
 import { supportedOnly, unsupported } from '../server/decode.ts'
-import * as z from 'zod'
 
 const text = z.string().max(64 * 1024)
 const texts = z.array(text).max(10_000)
@@ -13,10 +13,7 @@ const textMap = z.record(z.string().min(1, 'needs a name'), text)
 const durationNs = z.int().min(0).max(Number.MAX_SAFE_INTEGER)
 const count = durationNs
 
-/**
- * A field in which Swarm expands templates. A bad one is rejected here, before any task fails on
- * it.
- */
+/** A field in which Swarm expands templates. A bad one is rejected before a task fails on it. */
 const template = text.superRefine((value, context) => {
   const problem = validateTemplate(value)
   if (problem !== null) context.addIssue({ code: 'custom', message: problem })

@@ -2,6 +2,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { Service, ServiceSpec, Task, TaskSpec } from '../../model/docker.ts'
 import { badRequest } from '../server/api-error.ts'
+import { parseJsonObject } from '../server/decode.ts'
 
 const maxHeaderLength = 64 * 1024
 
@@ -23,12 +24,7 @@ export function registryAuthOf(req: IncomingMessage): string | null {
 
 function decodeAuthHeader(header: string): object | null {
   if (header.length > maxHeaderLength || !/^[\w+/-]*={0,2}$/.test(header)) return null
-  try {
-    const value: unknown = JSON.parse(Buffer.from(header, 'base64url').toString('utf8'))
-    return typeof value === 'object' && value !== null && !Array.isArray(value) ? value : null
-  } catch {
-    return null
-  }
+  return parseJsonObject(Buffer.from(header, 'base64url').toString('utf8'))
 }
 
 /**
@@ -53,23 +49,17 @@ export function withRegistryAuth<Spec extends Pick<ServiceSpec, 'TaskTemplate'>>
 export function registryAuthOfUpdate(
   req: IncomingMessage,
   from: string | null,
-  { Spec, PreviousSpec }: { readonly Spec: ServiceSpec; readonly PreviousSpec?: ServiceSpec },
+  old: Pick<Service, 'Spec' | 'PreviousSpec'>,
 ): string | null {
   const sent = registryAuthOf(req)
   if (sent !== null) return sent
-  switch (from ?? '') {
-    case '':
-    case 'spec':
-      return storedAuth(Spec)
-    case 'previous-spec':
-      return PreviousSpec === undefined ? null : storedAuth(PreviousSpec)
-    default:
-      throw badRequest(`invalid registryAuthFrom ${from}`, undefined, 'use spec or previous-spec')
-  }
+  if (!from || from === 'spec') return storedAuth(old.Spec)
+  if (from === 'previous-spec') return storedAuth(old.PreviousSpec)
+  throw badRequest(`invalid registryAuthFrom ${from}`, undefined, 'use spec or previous-spec')
 }
 
-const storedAuth = (spec: ServiceSpec): string | null =>
-  spec.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth ?? null
+const storedAuth = (spec: ServiceSpec | undefined): string | null =>
+  spec?.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth ?? null
 
 /** Removes the credentials from a service's current and previous spec. */
 export function withoutServiceAuth(service: Service): Service {

@@ -1,5 +1,4 @@
-// Turns a submitted spec into the service object to store. It makes the checks that a schema
-// cannot.
+// Turns a submitted spec into the service to store, with the checks that a schema cannot make.
 import type { Json } from '../../../mesh/base/json.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import { toJson } from '../../model/catalog-object.ts'
@@ -146,10 +145,10 @@ function checkLabels({ Labels: labels = {} }: ServiceSpec, ports: readonly PortC
 }
 
 function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec): void {
-  const spreads = (placement?.Preferences ?? []).map(({ Spread: spread }) => spread)
+  const { Constraints = [], Preferences = [] } = placement ?? {}
   const problems = [
-    ...(placement?.Constraints ?? []).map(validateConstraint),
-    ...spreads.map((spread) => validatePreference(spread?.SpreadDescriptor ?? '')),
+    ...Constraints.map(validateConstraint),
+    ...Preferences.map(({ Spread }) => validatePreference(Spread?.SpreadDescriptor ?? '')),
   ]
   const problem = problems.find((candidate) => candidate !== null)
   if (problem !== undefined) throw badRequest(`invalid service spec: ${problem}`)

@@ -4,9 +4,8 @@ import { unsupported, supportedOnly, unsupportedEvenIfEmpty } from '../server/de
 import type { NodeSpec, PortConfig, ServiceSpec } from '../../model/docker.ts'
 import { maxPortsPerService } from '../../model/port-list.ts'
 
-const maxDurationNs = Number.MAX_SAFE_INTEGER
-const durationNs = z.int().min(0).max(maxDurationNs)
 const count = z.int().min(0).max(Number.MAX_SAFE_INTEGER)
+const durationNs = count
 const nanoCpus = count.refine((value) => value === 0 || value >= 1e6, 'must be at least 0.001 CPUs')
 const memoryBytes = count.refine(
   (value) => value === 0 || value >= 4 * 1024 * 1024,
@@ -31,22 +30,14 @@ const rollbackConfig = updateConfig.extend({
   FailureAction: z.enum(['pause', 'continue']).exactOptional(),
 })
 
+const quantities = { NanoCPUs: nanoCpus.exactOptional(), MemoryBytes: memoryBytes.exactOptional() }
+const limits = z.strictObject({ ...quantities, Pids: z.int().min(-1).exactOptional() })
+const reserved = z.strictObject({ ...quantities, GenericResources: unsupported.exactOptional() })
+
 const resources = z
   .strictObject({
-    Limits: z
-      .strictObject({
-        NanoCPUs: nanoCpus.exactOptional(),
-        MemoryBytes: memoryBytes.exactOptional(),
-        Pids: z.int().min(-1).exactOptional(),
-      })
-      .exactOptional(),
-    Reservations: z
-      .strictObject({
-        NanoCPUs: nanoCpus.exactOptional(),
-        MemoryBytes: memoryBytes.exactOptional(),
-        GenericResources: unsupported.exactOptional(),
-      })
-      .exactOptional(),
+    Limits: limits.exactOptional(),
+    Reservations: reserved.exactOptional(),
     SwapBytes: z.int().min(-1).exactOptional(),
     MemorySwappiness: z.int().min(-1).max(100).exactOptional(),
   })
@@ -62,26 +53,19 @@ const restartPolicy = z.strictObject({
   Window: durationNs.exactOptional(),
 })
 
+const spread = z.strictObject({ SpreadDescriptor: z.string().max(4096) })
+const preference = z.strictObject({ Spread: spread.exactOptional() })
+
+const platform = z.strictObject({
+  Architecture: z.string().max(64).exactOptional(),
+  OS: z.string().max(64).exactOptional(),
+})
+
 const placement = z.strictObject({
   Constraints: z.array(z.string().max(4096)).max(1000).exactOptional(),
-  Preferences: z
-    .array(
-      z.strictObject({
-        Spread: z.strictObject({ SpreadDescriptor: z.string().max(4096) }).exactOptional(),
-      }),
-    )
-    .max(100)
-    .exactOptional(),
+  Preferences: z.array(preference).max(100).exactOptional(),
   MaxReplicas: count.exactOptional(),
-  Platforms: z
-    .array(
-      z.strictObject({
-        Architecture: z.string().max(64).exactOptional(),
-        OS: z.string().max(64).exactOptional(),
-      }),
-    )
-    .max(1000)
-    .exactOptional(),
+  Platforms: z.array(platform).max(1000).exactOptional(),
 })
 
 const taskSpec = z.strictObject({

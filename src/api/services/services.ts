@@ -51,25 +51,19 @@ function matchesFilters({ id, body }: Stored<Service>, filters: Filters): boolea
   )
 }
 
-const namesOf = ({ body }: Stored<Service>): string[] => [body.Spec.Name]
-
 /**
  * Resolves a service's name, id or id prefix.
  *
  * @throws ApiError 404 if no service matches, or 400 if several do.
  */
 export function findService(view: ClusterView, reference: string): Stored<Service> {
-  return findObject<Service>(view.catalog, { kind: 'service', reference, names: namesOf })
+  return findObject<Service>(view.catalog, 'service', reference, ({ body }) => body.Spec.Name)
 }
 
 /** `GET /services/{id}`. */
-export async function inspectService(
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-): Promise<void> {
+export async function inspectService(context: ApiContext, request: RequestContext): Promise<void> {
   const view = await context.linearizableView()
-  const service = findService(view, reference)
+  const service = findService(view, request.reference)
   const spec = queryFlag(request.query, 'insertDefaults')
     ? withDefaults(service.body.Spec)
     : service.body.Spec
@@ -119,23 +113,21 @@ async function retryOnPortConflict<T>(spec: ServiceSpec, write: () => Promise<T>
 /**
  * `POST /services/{id}/update`: stores a new spec, or the previous one with `rollback=previous`.
  */
-export async function updateService(
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-): Promise<void> {
+export async function updateService(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
   const version = requiredVersion(request.query)
   const isRollback = isRollbackRequest(request.query)
   const body = await readJson(request.req)
   const submitted = isRollback ? null : decode(serviceSpecSchema, body, 'service spec')
   const view = await context.linearizableView()
-  const old = findService(view, reference)
+  const old = findService(view, request.reference)
   const draftContext = { view, deps: context.deps }
+  const from = request.query.get('registryAuthFrom')
+  const auth = submitted === null ? null : registryAuthOfUpdate(request.req, from, old.body)
   const draft =
     submitted === null
       ? draftRollback(old, draftContext)
-      : draftUpdate(old, withRegistryAuth(submitted, authOf(request, old)), draftContext)
+      : draftUpdate(old, withRegistryAuth(submitted, auth), draftContext)
   const object = { kind: 'service', id: old.id, ...draft }
   const Warnings = warningsOf(old.id, draft, view)
   await context.write([{ kind: 'update', object, ifVersion: version }])
@@ -149,19 +141,10 @@ function isRollbackRequest(query: URLSearchParams): boolean {
   throw badRequest(`unrecognized Rollback option ${value}`, undefined, 'use rollback=previous')
 }
 
-const authOf = ({ req, query }: RequestContext, { body }: Stored<Service>): string | null =>
-  registryAuthOfUpdate(req, query.get('registryAuthFrom'), body)
-
 /** `DELETE /services/{id}`. The leader then stops the tasks. */
-export async function removeService(
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-): Promise<void> {
-  const service = findService(await context.linearizableView(), reference)
-  await context.write([
-    { kind: 'delete', ref: { kind: 'service', id: service.id }, ifVersion: null },
-  ])
+export async function removeService(context: ApiContext, request: RequestContext): Promise<void> {
+  const { id } = findService(await context.linearizableView(), request.reference)
+  await context.write([{ kind: 'delete', ref: { kind: 'service', id }, ifVersion: null }])
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 
@@ -169,13 +152,9 @@ export async function removeService(
  * `GET /services/{id}/explanation`, an extension: why tasks are pending, one line per scheduling
  * filter. It is forwarded to the leader, whose view decides placement, if there is one.
  */
-export async function explainService(
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-): Promise<void> {
+export async function explainService(context: ApiContext, request: RequestContext): Promise<void> {
   const view = await context.linearizableView()
-  const { id } = findService(view, reference)
+  const { id } = findService(view, request.reference)
   if (context.forwardToLeader(request)) return
   const service = serviceById(view.catalog, id)
   const explanation = service === undefined ? null : explainPending(view, service)

@@ -1,6 +1,6 @@
 // Handlers for `/tasks`.
 import { getBody } from '../../model/catalog-object.ts'
-import type { Service, Task } from '../../model/docker.ts'
+import type { Task } from '../../model/docker.ts'
 import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById } from '../../model/service.ts'
@@ -39,13 +39,9 @@ export async function listTasks(context: ApiContext, request: RequestContext): P
 }
 
 /** `GET /tasks/{id}`. */
-export async function inspectTask(
-  context: ApiContext,
-  request: RequestContext,
-  reference: string,
-): Promise<void> {
+export async function inspectTask(context: ApiContext, request: RequestContext): Promise<void> {
   const view = await context.linearizableView()
-  sendJson(request, 200, renderTask(findTask(view, reference), view))
+  sendJson(request, 200, renderTask(findTask(view, request.reference), view))
 }
 
 /**
@@ -54,41 +50,27 @@ export async function inspectTask(
  * @throws ApiError 404 if no task matches, or 400 if several do.
  */
 export function findTask(view: ClusterView, reference: string): Stored<Task> {
-  return findObject<Task>(view.catalog, { kind: 'task', reference, names: namesOf })
+  return findObject<Task>(view.catalog, 'task', reference, taskName)
 }
 
 /** `service.slot.id`, or `service.node.id` for a global service. */
 const taskName = ({ id, body }: Stored<Task>): string =>
   `${body.ServiceName}.${body.Slot ?? body.NodeID ?? ''}.${id}`
 
-const namesOf = (task: Stored<Task>): string[] => [taskName(task)]
-
 /** Replaces service and node names by ids. An unknown name is kept and matches nothing. */
 function resolveNames(filters: Filters, view: ClusterView, self: string): Filters {
-  const resolved = new Map(filters)
-  const resolve = (key: string, lookUp: (reference: string) => { readonly id: string }): void => {
-    const references = filters.get(key)
-    if (references === undefined) return
-    resolved.set(
-      key,
-      references.map((reference) => resolveId(reference, lookUp)),
-    )
-  }
-  resolve('service', (reference) => findService(view, reference))
-  resolve('node', (reference) => findNode(view, reference, self))
-  return resolved
-}
-
-function resolveId(
-  reference: string,
-  lookUp: (reference: string) => { readonly id: string },
-): string {
-  try {
-    return lookUp(reference).id
-  } catch (error) {
-    if (hasStatus(error, 404)) return reference
-    throw error
-  }
+  const toIds = (key: string, find: (reference: string) => Stored<unknown>): string[] =>
+    (filters.get(key) ?? []).map((reference) => {
+      try {
+        return find(reference).id
+      } catch (error) {
+        if (hasStatus(error, 404)) return reference
+        throw error
+      }
+    })
+  const services = toIds('service', (reference) => findService(view, reference))
+  const nodes = toIds('node', (reference) => findNode(view, reference, self))
+  return new Map([...filters, ['service', services], ['node', nodes]])
 }
 
 function matchesFilters(task: Stored<Task>, filters: Filters, view: ClusterView): boolean {
@@ -115,9 +97,6 @@ function isUpToDate({ id, body }: Stored<Task>, view: ClusterView): boolean {
 }
 
 function labelsOf(task: Task, view: ClusterView): Readonly<Record<string, string>> {
-  const serviceLabels = serviceOf(task, view)?.Spec.Labels ?? {}
-  return { ...serviceLabels, ...task.Spec.ContainerSpec.Labels, ...task.Labels }
+  const service = getBody(view.catalog, 'service', task.ServiceID)
+  return { ...service?.Spec.Labels, ...task.Spec.ContainerSpec.Labels, ...task.Labels }
 }
-
-const serviceOf = (task: Task, view: ClusterView): Service | undefined =>
-  getBody(view.catalog, 'service', task.ServiceID)

@@ -1,6 +1,6 @@
 // The `cluster snapshot` commands.
 import { createHash } from 'node:crypto'
-import { open, readFile, rename, rm } from 'node:fs/promises'
+import { readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { CommandError, exitCodes, fileError } from '../command-error.ts'
 import type { Session } from '../session.ts'
 
@@ -23,11 +23,9 @@ export async function saveSnapshot({ client, io }: Session, path: string): Promi
     const what = 'the snapshot was damaged or cut off in transit, so nothing was saved'
     throw new CommandError(exitCodes.unreachable, { what, hint: 'try again' })
   }
-  try {
-    await writePrivateFile(path, file)
-  } catch (error) {
+  await writePrivateFile(path, file).catch((error: unknown) => {
     throw fileError(`cannot write ${path}`, error)
-  }
+  })
   io.out(`Saved ${file.length} bytes to ${path}\n`)
   io.err(
     'warning: the file contains all secrets of the cluster, including its CA key and join tokens. ' +
@@ -63,12 +61,6 @@ function hasValidChecksum(file: Buffer): boolean {
 async function writePrivateFile(path: string, file: Buffer): Promise<void> {
   const temporary = `${path}.part`
   await rm(temporary, { force: true })
-  const handle = await open(temporary, 'wx', 0o600)
-  try {
-    await handle.writeFile(file)
-    await handle.sync()
-  } finally {
-    await handle.close()
-  }
+  await writeFile(temporary, file, { flag: 'wx', mode: 0o600, flush: true })
   await rename(temporary, path)
 }

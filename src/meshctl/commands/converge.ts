@@ -3,7 +3,8 @@ import type { ApiService, ApiTask, ApiExplanation } from '../../client/types.ts'
 import { CommandError, exitCodes } from '../command-error.ts'
 import { createProgressView, type ProgressView } from '../output/progress-view.ts'
 import { progressOf, type ServiceProgress } from '../output/progress.ts'
-import { nodeName, type Session } from '../session.ts'
+import { loadNodeNames } from '../output/task-listing.ts'
+import type { Session } from '../session.ts'
 import { printUrls } from '../output/service-urls.ts'
 
 const pollMs = 200
@@ -76,7 +77,7 @@ class ConvergenceWatcher {
     for (;;) {
       const progress = await this.#poll()
       this.#watchUpdate()
-      if (this.#isStable(progress)) return this.#requireService()
+      if (this.#isStable(progress) && this.#service !== null) return this.#service
       if (this.#interrupt.aborted) throw this.#interrupted()
       if (progress?.hasFailedPermanently === true && !this.#isUpdating) throw this.#failed(progress)
       const deadlineMs = timeoutMs ?? defaultTimeoutFor(progress)
@@ -141,8 +142,7 @@ class ConvergenceWatcher {
 
   async #loadNodeNames(tasks: readonly ApiTask[]): Promise<void> {
     if (tasks.every(({ NodeID }) => NodeID === undefined || this.#nodeNames.has(NodeID))) return
-    const nodes = await this.#session.client.nodes()
-    this.#nodeNames = new Map(nodes.map((node) => [node.ID, nodeName(node)]))
+    this.#nodeNames = await loadNodeNames(this.#session)
     for (const { NodeID } of tasks) {
       if (NodeID !== undefined && !this.#nodeNames.has(NodeID)) this.#nodeNames.set(NodeID, NodeID)
     }
@@ -160,11 +160,6 @@ class ConvergenceWatcher {
     this.#view.printLine('tasks are waiting for a node:')
     for (const line of explanation.Lines) this.#view.printLine(` * ${line}`)
     if (explanation.Hint !== '') this.#view.printLine(`hint: ${explanation.Hint}`)
-  }
-
-  #requireService(): ApiService {
-    if (this.#service === null) throw new Error('the service has not been read yet')
-    return this.#service
   }
 
   get #name(): string {

@@ -3,8 +3,7 @@ import { parseTemplate } from '../output/template.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
 import { parseFilterFlags, type Session } from '../session.ts'
 
-/** The flags of `events`. */
-export interface EventFlags {
+interface EventFlags {
   readonly since?: string
   readonly until?: string
   readonly filter?: readonly string[]

@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Option } from 'commander'
 import { ClientError } from '../../client/client-error.ts'
+import type { ImageDistribution } from '../../client/types.ts'
 import type { ServiceSpec } from '../../model/docker.ts'
 import { booleanOptions, type FlagValues } from '../flags/flag-values.ts'
 import type { Session } from '../session.ts'
@@ -58,7 +59,7 @@ export async function pinImage(
 function withPinnedImage(
   spec: ServiceSpec,
   Image: string,
-  platforms: readonly { readonly architecture?: string; readonly os?: string }[] | null,
+  platforms: ImageDistribution['Platforms'],
 ): ServiceSpec {
   const { TaskTemplate: task } = spec
   const Platforms = (platforms ?? []).map(({ architecture = '', os = '' }) => ({

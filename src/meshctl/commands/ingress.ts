@@ -1,22 +1,17 @@
 import type { ApiIngress, ApiIngressPort } from '../../client/types.ts'
-import {
-  printListing,
-  type Listing,
-  type ListingOptions,
-  type ListingRow,
-} from '../output/listing.ts'
+import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
 import type { Session } from '../session.ts'
 
-const columns: Listing['columns'] = [
-  ['Node', 'NODE'],
-  ['Port', 'PORT'],
-  ['Mode', 'MODE'],
-  ['Service', 'SERVICE'],
-  ['Tasks', 'TASKS'],
-  ['Bound', 'BOUND'],
-  ['Listening', 'LISTENING'],
-  ['Warnings', 'WARNINGS'],
-]
+const columns = {
+  Node: 'NODE',
+  Port: 'PORT',
+  Mode: 'MODE',
+  Service: 'SERVICE',
+  Tasks: 'TASKS',
+  Bound: 'BOUND',
+  Listening: 'LISTENING',
+  Warnings: 'WARNINGS',
+}
 
 /**
  * `ingress ls`: one row for each published port on each node, and one for each unreachable node.
@@ -26,13 +21,13 @@ export async function listIngress(session: Session, flags: ListingOptions): Prom
     left.NodeName < right.NodeName ? -1 : 1,
   )
   const ports = nodes.flatMap((node) => node.Ports.map((port) => ({ node, port })))
-  // Sorted by port and then by node, so that a port that is missing on some nodes stands out.
+  // Sorted by port and then by node, which makes it easy to see where a port is missing.
   const sorted = ports.sort((left, right) => left.port.Port - right.port.Port)
   const rows = sorted.map(({ node, port }) => rowOf(node, port))
   const failed = nodes.filter(({ Error: reason }) => reason !== undefined)
   if (flags.quiet !== true) rows.push(...failed.map(failedRow))
   else for (const node of failed) session.io.err(`warning: node ${node.NodeName} ${node.Error}\n`)
-  printListing(session.io, { columns, rows }, flags)
+  printListing(session.io, columns, rows, flags)
 }
 
 function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): ListingRow {

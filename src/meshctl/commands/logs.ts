@@ -6,8 +6,7 @@ import { parseTimestamp } from '../flags/value-parsers.ts'
 import { shortId } from '../output/format.ts'
 import { nodeName, type Session } from '../session.ts'
 
-/** The flags of `service logs`. */
-export interface LogFlags {
+interface LogFlags {
   readonly follow?: boolean
   readonly tail?: string
   readonly since?: string
@@ -27,7 +26,7 @@ export async function showLogs(
   flags: LogFlags,
 ): Promise<void> {
   const { io, client } = session
-  const { tail = 'all', raw: isRaw = false, timestamps = false, details = false } = flags
+  const { tail = 'all', raw: isRaw = false, timestamps = false } = flags
   if (!/^(?:all|\d{1,9})$/.test(tail))
     throw invalidValue('--tail', tail, 'use a number of lines, or all')
   const subject = await findSubject(session, reference)
@@ -40,7 +39,7 @@ export async function showLogs(
   const frames = client.logs(subject, {
     follow: flags.follow ?? false,
     timestamps,
-    details: details || !isRaw,
+    details: flags.details === true || !isRaw,
     tail,
     since: parseTimestamp(io, 'since', flags.since),
     until: parseTimestamp(io, 'until', flags.until),
@@ -49,9 +48,7 @@ export async function showLogs(
   // A chunk or a message can end in the middle of a character.
   const decoders = { stdout: new StringDecoder('utf8'), stderr: new StringDecoder('utf8') }
   for await (const { stream, message } of frames) {
-    const text = isRaw
-      ? message
-      : await prefixTaskName(Buffer.from(message), { names, timestamps, details })
+    const text = isRaw ? message : await prefixTaskName(Buffer.from(message), names, flags)
     if (stream === 'stderr') io.err(decoders.stderr.write(text))
     else io.out(decoders.stdout.write(text))
   }
@@ -82,17 +79,9 @@ async function findSubject({ client }: Session, reference: string): Promise<Reso
   }
 }
 
-interface LineFormat {
-  readonly names: TaskNames
-  readonly timestamps: boolean
-  readonly details: boolean
-}
-
 /** `time details text` becomes `time name    | details text`. */
-async function prefixTaskName(
-  message: Buffer,
-  { names, timestamps, details }: LineFormat,
-): Promise<Buffer> {
+async function prefixTaskName(message: Buffer, names: TaskNames, flags: LogFlags): Promise<Buffer> {
+  const { timestamps = false, details = false } = flags
   const timeEnd = timestamps ? message.indexOf(' ') + 1 : 0
   const detailsEnd = message.indexOf(' ', timeEnd) + 1
   const rawDetails = message.toString('utf8', timeEnd, detailsEnd - 1)
@@ -105,16 +94,14 @@ async function prefixTaskName(
   ])
 }
 
-type NameFlags = Pick<LogFlags, 'resolve' | 'taskIds' | 'trunc'>
-
 /** Builds line prefixes from the ids in a message's details. Each task is looked up once. */
 class TaskNames {
   readonly #session: Session
-  readonly #flags: NameFlags
+  readonly #flags: LogFlags
   readonly #padding: number
   readonly #cache = new Map<string, Promise<string>>()
 
-  constructor(session: Session, flags: NameFlags, padding: number) {
+  constructor(session: Session, flags: LogFlags, padding: number) {
     this.#session = session
     this.#flags = flags
     this.#padding = padding
@@ -129,12 +116,12 @@ class TaskNames {
       if (key === undefined || value === undefined) rest.push(part)
       else context.set(key, decodeURIComponent(value))
     }
-    const name = this.#cache.get(details) ?? this.#lookUp(context)
+    const name = this.#cache.get(details) ?? this.#fetchName(context)
     if (this.#cache.size < maxCachedNames) this.#cache.set(details, name)
     return { name: await name, rest: rest.join(',') }
   }
 
-  async #lookUp(context: ReadonlyMap<string, string>): Promise<string> {
+  async #fetchName(context: ReadonlyMap<string, string>): Promise<string> {
     const { client } = this.#session
     const id = context.get('task.id') ?? ''
     const node = context.get('node.id') ?? ''

@@ -6,7 +6,6 @@ import { capitalize, humanBytes, labelLines } from '../output/format.ts'
 import {
   printListing,
   printObjects,
-  type Listing,
   type ListingOptions,
   type ListingRow,
 } from '../output/listing.ts'
@@ -19,15 +18,15 @@ import {
   type Session,
 } from '../session.ts'
 
-const columns: Listing['columns'] = [
-  ['ID', 'ID'],
-  ['Hostname', 'HOSTNAME'],
-  ['Status', 'STATUS'],
-  ['Availability', 'AVAILABILITY'],
-  ['ManagerStatus', 'MANAGER STATUS'],
-  ['Runtime', 'RUNTIME'],
-  ['EngineVersion', 'ENGINE VERSION'],
-]
+const columns = {
+  ID: 'ID',
+  Hostname: 'HOSTNAME',
+  Status: 'STATUS',
+  Availability: 'AVAILABILITY',
+  ManagerStatus: 'MANAGER STATUS',
+  Runtime: 'RUNTIME',
+  EngineVersion: 'ENGINE VERSION',
+}
 
 /** `node ls`. The MESSAGE column appears only if a node has a status message. */
 export async function listNodes(session: Session, flags: ListingOptions): Promise<void> {
@@ -39,8 +38,7 @@ export async function listNodes(session: Session, flags: ListingOptions): Promis
   const sorted = [...nodes].sort((left, right) => (nodeName(left) < nodeName(right) ? -1 : 1))
   const rows = sorted.map((node) => rowOf(node, node.ID === info.Swarm.NodeID))
   const hasMessage = nodes.some(({ Status }) => Status.Message)
-  const visibleColumns = hasMessage ? [...columns, ['Message', 'MESSAGE'] as const] : columns
-  printListing(io, { columns: visibleColumns, rows }, flags)
+  printListing(io, hasMessage ? { ...columns, Message: 'MESSAGE' } : columns, rows, flags)
 }
 
 function rowOf(node: ApiNode, isSelf: boolean): ListingRow {
@@ -51,30 +49,16 @@ function rowOf(node: ApiNode, isSelf: boolean): ListingRow {
     Hostname: nodeName(node),
     Status: capitalize(node.Status.State),
     Availability: capitalize(node.Spec.Availability),
-    ManagerStatus: manager === undefined ? '' : formatManagerStatus(manager),
+    ManagerStatus: manager?.Leader === true ? 'Leader' : capitalize(manager?.Reachability ?? ''),
     Runtime: node.Description.Runtime ?? '',
     EngineVersion: node.Description.Engine?.EngineVersion ?? '',
     Address: node.Status.Addr,
     Message: node.Status.Message ?? '',
   }
-  return {
-    fields,
-    tableOverrides: { ID: isSelf ? `${node.ID} *` : node.ID, Runtime: formatRuntime(node) },
-  }
-}
-
-function formatRuntime({ Description }: ApiNode): string {
-  const { Runtime = '' } = Description
   // Make it obvious that such a node runs tasks directly on the host.
-  return Runtime === 'process' ? 'process (no containers)' : Runtime
+  const Runtime = fields.Runtime === 'process' ? 'process (no containers)' : fields.Runtime
+  return { fields, tableOverrides: { ID: isSelf ? `${node.ID} *` : node.ID, Runtime } }
 }
-
-const formatManagerStatus = ({
-  Leader,
-  Reachability,
-}: NonNullable<ApiNode['ManagerStatus']>): string =>
-  Leader === true ? 'Leader' : capitalize(Reachability)
-
 /** `node inspect`. The nodes that exist are printed even if others are not found. */
 export async function inspectNodes(
   session: Session,
@@ -83,11 +67,9 @@ export async function inspectNodes(
 ): Promise<void> {
   const nodes: ApiNode[] = []
   try {
-    await forEachItem(
-      names,
-      session,
-      async (name) => void nodes.push(await session.client.node(name)),
-    )
+    await forEachItem(names, session, async (name) => {
+      nodes.push(await session.client.node(name))
+    })
   } finally {
     if (flags.pretty === true) for (const node of nodes) session.io.out(prettyNode(node))
     else printObjects(session.io, nodes, flags)
@@ -146,11 +128,9 @@ export async function listNodeTasks(
 ): Promise<void> {
   const ids: string[] = []
   const references = names.length === 0 ? ['self'] : names
-  await forEachItem(
-    references,
-    session,
-    async (name) => void ids.push((await session.client.node(name)).ID),
-  )
+  await forEachItem(references, session, async (name) => {
+    ids.push((await session.client.node(name)).ID)
+  })
   const tasks = await session.client.tasks({ ...parseFilterFlags(flags.filter), node: ids })
   await printTasks(session, tasks, flags)
 }

@@ -11,7 +11,6 @@ import { shortId, shortImage } from '../output/format.ts'
 import {
   printListing,
   printObjects,
-  type Listing,
   type ListingOptions,
   type ListingRow,
 } from '../output/listing.ts'
@@ -52,7 +51,8 @@ const waitOptions = ({ quiet, timeout }: WaitFlags): WaitOptions => ({
 /** `service create`. */
 export async function createService(
   session: Session,
-  [image = '', ...args]: readonly string[],
+  image: string,
+  args: readonly string[],
   flags: WaitFlags,
 ): Promise<void> {
   const options = waitOptions(flags)
@@ -65,20 +65,20 @@ export async function createService(
   if (flags.detach !== true) await converge(session, ID, options)
 }
 
-const columns: Listing['columns'] = [
-  ['ID', 'ID'],
-  ['Name', 'NAME'],
-  ['Mode', 'MODE'],
-  ['Replicas', 'REPLICAS'],
-  ['Image', 'IMAGE'],
-  ['Ports', 'PORTS'],
-]
+const columns = {
+  ID: 'ID',
+  Name: 'NAME',
+  Mode: 'MODE',
+  Replicas: 'REPLICAS',
+  Image: 'IMAGE',
+  Ports: 'PORTS',
+}
 
 /** `service ls`. */
 export async function listServices(session: Session, flags: ListingOptions): Promise<void> {
   const services = await session.client.services(parseFilterFlags(flags.filter))
   const rows = [...services].sort(byName).map((service) => rowOf(service, flags.quiet === true))
-  printListing(session.io, { columns, rows }, flags)
+  printListing(session.io, columns, rows, flags)
 }
 
 function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
@@ -226,10 +226,7 @@ export async function removeServices(session: Session, names: readonly string[])
 }
 
 /** The flags that only `service update` has and that do not change a field of the spec. */
-export const updateOptions: readonly Option[] = booleanOptions(
-  '--rollback',
-  'Revert to the previous spec',
-)
+export const updateOptions = booleanOptions('--rollback', 'Revert to the previous spec')
 
 /** The flags that may be combined with `--rollback`. */
 const nonSpecFlags: ReadonlySet<string> = new Set([

@@ -10,11 +10,12 @@ import {
   containerPath,
   listFlag,
   mapFlag,
+  onlyFor,
+  textListFlag,
   valueAt,
   valueFlags,
-  onlyFor,
-  type FlagParser,
   withValue,
+  type FlagParser,
   type FlagSpec,
   type ListChange,
 } from './flag-specs.ts'
@@ -129,12 +130,11 @@ export const containerFlags: readonly FlagSpec[] = [
   }),
   envFlags,
   mapFlag('--container-label <key=value>', 'a container label', containerPath('Labels')),
-  listFlag('--group <group>', 'a supplementary group of the container user', {
-    path: containerPath('Groups'),
-    removeArgument: '<group>',
-    parse: (_flag, text) => [text],
-    merge: ({ before, added, removed }) => without([...before, ...added], removed).toSorted(),
-  }),
+  textListFlag(
+    '--group <group>',
+    'a supplementary group of the container user',
+    containerPath('Groups'),
+  ),
   listFlag('--mount <mount>', 'a mount: type=bind|volume|tmpfs,source=…,target=…', {
     path: containerPath('Mounts'),
     removeArgument: '<target>',
@@ -150,7 +150,7 @@ export const containerFlags: readonly FlagSpec[] = [
     path: containerPath('Ulimits'),
     removeArgument: '<name>',
     parse: (flag, text) => [parseUlimit(flag, text)],
-    normalize: (limits) => uniqueByName(limits),
+    normalize: uniqueByName,
     merge: ({ before, added, removed }) =>
       uniqueByName([...before.filter(({ Name }) => !removed.includes(Name)), ...added]),
   }),
@@ -168,7 +168,6 @@ export const withDefaultTag = (image: string): string =>
 function dnsFlag(flags: string, noun: string, key: string, parse: FlagParser<string>): FlagSpec {
   return listFlag(flags, noun, {
     path: containerPath('DNSConfig', key),
-    removeArgument: flags.slice(flags.indexOf('<')),
     parse: (flag, text) => [parse(flag, text)],
     merge: ({ before, added, removed }) =>
       without([...new Set([...before, ...added])], removed).toSorted(),
@@ -192,10 +191,10 @@ function parseUlimit(flag: string, text: string): Ulimit {
 }
 
 /** Keeps the last limit of each name, sorted by name. */
-const uniqueByName = (limits: readonly Ulimit[]): readonly Ulimit[] =>
-  [...new Map(limits.map((limit) => [limit.Name, limit])).values()].toSorted((left, right) =>
-    left.Name < right.Name ? -1 : 1,
-  )
+function uniqueByName(limits: readonly Ulimit[]): readonly Ulimit[] {
+  const byName = new Map(limits.map((limit) => [limit.Name, limit]))
+  return [...byName.values()].toSorted((left, right) => (left.Name < right.Name ? -1 : 1))
+}
 
 function parseOomScore(flag: string, text: string): number {
   if (/^-?\d{1,4}$/.test(text) && Math.abs(Number(text)) <= 1000) return Number(text)

@@ -2,7 +2,7 @@ import type { Option } from 'commander'
 import type { ServiceSpec } from '../../model/docker.ts'
 import { CommandError, exitCodes } from '../command-error.ts'
 import { booleanOptions, repeatedOption, valueOption, type FlagValues } from './flag-values.ts'
-import { parsePairs } from './value-parsers.ts'
+import { parsePairs, without } from './value-parsers.ts'
 
 /** The command that a flag is defined for. */
 export type ServiceVerb = 'create' | 'update'
@@ -76,8 +76,8 @@ export interface ListChange<Item> {
 
 interface ListFlagOptions<Item> {
   readonly path: SpecPath
-  /** The argument of the `-rm` flag in the help, such as `<target>`. */
-  readonly removeArgument: string
+  /** The argument of the `-rm` flag in the help, if it differs from that of the `-add` flag. */
+  readonly removeArgument?: string
   readonly parse: (flag: string, text: string, values: FlagValues) => readonly Item[]
   /** Applied to the items of `create`. */
   readonly normalize?: (items: readonly Item[]) => readonly Item[]
@@ -111,6 +111,13 @@ export function listFlag<Item>(
   }
 }
 
+/** Like `listFlag`, for strings that are stored as given. An update sorts them. */
+export const textListFlag = (flags: string, noun: string, path: SpecPath): FlagSpec =>
+  listFlag<string>(flags, noun, {
+    path,
+    parse: (_flag, text) => [text],
+    merge: ({ before, added, removed }) => without([...before, ...added], removed).toSorted(),
+  })
 /** Like `listFlag`, for `key=value` items that the spec stores as a map. */
 export function mapFlag(flags: string, noun: string, path: SpecPath): FlagSpec {
   const name = nameOf(flags)
@@ -148,13 +155,19 @@ export function unsupportedFlags(...names: readonly string[]): FlagSpec {
 export const unsupportedError = (what: string): CommandError =>
   new CommandError(exitCodes.error, { what: `${what} is not supported yet` })
 
-function listOptions(verb: ServiceVerb, flags: string, noun: string, rmArgument: string): Option[] {
+function listOptions(
+  verb: ServiceVerb,
+  flags: string,
+  noun: string,
+  rmArgument?: string,
+): Option[] {
   if (verb === 'create') return [repeatedOption(flags, `Add ${noun}`)]
   const [, argument = ''] = / (<.*)$/.exec(flags) ?? []
   const name = nameOf(flags)
+  const bareNoun = noun.replace(/(:|, such as) .*/, '')
   return [
     repeatedOption(`--${name}-add ${argument}`, `Add or update ${noun}`),
-    repeatedOption(`--${name}-rm ${rmArgument}`, `Remove ${noun.replace(/(:|, such as) .*/, '')}`),
+    repeatedOption(`--${name}-rm ${rmArgument ?? argument}`, `Remove ${bareNoun}`),
   ]
 }
 

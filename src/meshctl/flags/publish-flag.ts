@@ -26,7 +26,8 @@ function parseShort(flag: string, text: string): readonly PortConfig[] {
   const [, published, target = '', protocol = 'tcp'] = match
   const Protocol = parseProtocol(flag, text, protocol)
   const config = (TargetPort: number, PublishedPort?: number): PortConfig => ({
-    ...{ Protocol, TargetPort },
+    Protocol,
+    TargetPort,
     ...(PublishedPort !== undefined && { PublishedPort }),
     PublishMode: 'ingress',
   })
@@ -92,11 +93,8 @@ function parsePort(flag: string, text: string, digits: string): number {
 /**
  * Applies `--publish-add` and `--publish-rm`. As in Docker, a removal ignores the published port.
  */
-export function mergePorts({
-  before,
-  added,
-  removed,
-}: ListChange<PortConfig>): readonly PortConfig[] {
+export function mergePorts(change: ListChange<PortConfig>): readonly PortConfig[] {
+  const { before, added, removed } = change
   const removals = removed.flatMap((text) => parsePublish('--publish-rm', text))
   const removedTargets = new Set(removals.map(targetKey))
   const kept = before.filter((port) => !removedTargets.has(targetKey(port)))

@@ -5,6 +5,7 @@ import {
   listFlag,
   mapFlag,
   onlyFor,
+  textListFlag,
   unsupportedError,
   valueAt,
   valueFlags,
@@ -20,7 +21,6 @@ import {
   parseNanoCpus,
   parsePairs,
   parseSizeBytes,
-  without,
 } from './value-parsers.ts'
 
 /** Docker's defaults, which its CLI fills in as soon as a `--restart-*` flag is given. */
@@ -108,6 +108,9 @@ const forceFlag: FlagSpec = {
   },
 }
 
+const placementPath = ['TaskTemplate', 'Placement']
+type Preference = { Spread?: { SpreadDescriptor: string } }
+
 /** The flags for a service's mode, ports, placement, resources, restarts and logging. */
 export const serviceFlags: readonly FlagSpec[] = [
   ...onlyFor('create', valueFlags([], { Name: ['--name <name>', 'Name of the service'] })),
@@ -126,33 +129,20 @@ export const serviceFlags: readonly FlagSpec[] = [
       (_flag, text) => text.toLowerCase(),
     ],
   }),
-  listFlag<string>(
-    '--constraint <expression>',
-    'a placement constraint, such as node.role==worker',
-    {
-      path: ['TaskTemplate', 'Placement', 'Constraints'],
-      removeArgument: '<expression>',
-      parse: (_flag, text) => [text],
-      merge: ({ before, added, removed }) => without([...before, ...added], removed).toSorted(),
+  textListFlag('--constraint <expression>', 'a placement constraint, such as node.role==worker', [
+    ...placementPath,
+    'Constraints',
+  ]),
+  listFlag<Preference>('--placement-pref <preference>', 'a placement preference: spread=LABEL', {
+    path: [...placementPath, 'Preferences'],
+    parse: (_flag, text) => [{ Spread: { SpreadDescriptor: parseSpread(text) } }],
+    merge: ({ before, added, removed }) => {
+      const removals = removed.map(parseSpread)
+      const kept = before.filter(({ Spread }) => !removals.includes(Spread?.SpreadDescriptor ?? ''))
+      return [...kept, ...added]
     },
-  ),
-  listFlag<{ Spread?: { SpreadDescriptor: string } }>(
-    '--placement-pref <preference>',
-    'a placement preference: spread=LABEL',
-    {
-      path: ['TaskTemplate', 'Placement', 'Preferences'],
-      removeArgument: '<preference>',
-      parse: (_flag, text) => [{ Spread: { SpreadDescriptor: parseSpread(text) } }],
-      merge: ({ before, added, removed }) => {
-        const removals = removed.map(parseSpread)
-        return [
-          ...before.filter(({ Spread }) => !removals.includes(Spread?.SpreadDescriptor ?? '')),
-          ...added,
-        ]
-      },
-    },
-  ),
-  ...valueFlags(['TaskTemplate', 'Placement'], {
+  }),
+  ...valueFlags(placementPath, {
     MaxReplicas: [
       '--replicas-max-per-node <count>',
       'Maximum number of tasks on one node, or 0 for no limit',

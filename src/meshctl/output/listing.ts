@@ -12,13 +12,8 @@ export interface ListingRow {
   readonly tableOverrides?: RowFields
 }
 
-/** The output of an `ls` or `ps` command, before formatting. */
-export interface Listing {
-  /** Field and heading, in order. */
-  readonly columns: readonly (readonly [field: string, heading: string])[]
-  readonly rows: readonly ListingRow[]
-}
-
+/** The headings of a table's columns by field name, in order. */
+type Columns = Readonly<Record<string, string>>
 /** The flags of the `ls` commands. */
 export interface ListingOptions {
   readonly format?: string
@@ -27,40 +22,36 @@ export interface ListingOptions {
 }
 
 /** Prints a listing as ids, a table, JSON lines or through a template. */
-export function printListing(io: CliIo, listing: Listing, options: ListingOptions): void {
-  if (options.quiet === true) return printEach(io, listing.rows, (fields) => fields['ID'] ?? '')
-  const format = options.format ?? 'table'
-  if (format === 'json') return printEach(io, listing.rows, JSON.stringify)
-  if (format === 'table') return printTable(io, listing)
-  if (format.startsWith('table ')) return printCustomTable(io, listing, format.slice(6))
-  const template = parseTemplate(format)
-  printEach(io, listing.rows, (fields) => template.render(fields))
-}
-
-function printEach(
+export function printListing(
   io: CliIo,
+  columns: Columns,
   rows: readonly ListingRow[],
-  render: (fields: RowFields) => string,
+  { quiet, format = 'table' }: ListingOptions,
 ): void {
-  for (const { fields } of rows) io.out(`${render(fields)}\n`)
+  const printEach = (render: (fields: RowFields) => string): void => {
+    for (const { fields } of rows) io.out(`${render(fields)}\n`)
+  }
+  if (quiet === true) return printEach((fields) => fields['ID'] ?? '')
+  if (format === 'json') return printEach(JSON.stringify)
+  if (format === 'table') return io.out(defaultTable(columns, rows))
+  if (format.startsWith('table ')) return io.out(customTable(columns, rows, format.slice(6)))
+  printEach(parseTemplate(format).render)
 }
 
-function printTable(io: CliIo, { columns, rows }: Listing): void {
+function defaultTable(columns: Columns, rows: readonly ListingRow[]): string {
   const cells = rows.map(({ fields, tableOverrides }) =>
-    columns.map(([field]) => tableOverrides?.[field] ?? fields[field] ?? ''),
+    Object.keys(columns).map((field) => tableOverrides?.[field] ?? fields[field] ?? ''),
   )
-  io.out(formatTable([columns.map(([, heading]) => heading), ...cells]))
+  return formatTable([Object.values(columns), ...cells])
 }
 
-function printCustomTable(io: CliIo, { columns, rows }: Listing, text: string): void {
+function customTable(columns: Columns, rows: readonly ListingRow[], text: string): string {
   const template = parseTemplate(text)
-  const headings = new Map(columns)
   const header: RowFields = Object.fromEntries(
-    template.fields.map((field) => [field, headings.get(field) ?? field.toUpperCase()]),
+    template.fields.map((field) => [field, columns[field] ?? field.toUpperCase()]),
   )
   const records = [header, ...rows.map(({ fields }) => fields)]
-  const cells = records.map((row) => template.render(row).split('\t'))
-  io.out(formatTable(cells))
+  return formatTable(records.map((row) => template.render(row).split('\t')))
 }
 
 /**

@@ -58,11 +58,11 @@ class BarsView implements ProgressView {
   }
 
   show(progress: ServiceProgress, nodes: ReadonlyMap<string, string>): void {
-    const { running, desired: wanted, tasks } = progress
+    const { running, desired, tasks } = progress
     const visible = tasks.slice(0, maxBars)
     const width = Math.max(0, ...visible.map((task) => taskName(task).length))
     const lines = [
-      `overall progress: ${running} out of ${wanted} tasks`,
+      `overall progress: ${running} out of ${desired} tasks`,
       ...visible.map((task) => barLine(task, width, nodes)),
     ].map((line) => truncate(line, Math.max(20, this.#io.columns - 1)))
     const text = lines.map((line) => `${line}\x1b[K\n`).join('')

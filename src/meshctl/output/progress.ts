@@ -36,30 +36,19 @@ export function progressOf(
   const running = live.filter(
     (task) => task.Status.State === 'running' && upToDate.has(task.ID),
   ).length
+  // Surplus tasks must be shutting down. A task that completed and is not restarted counts as done.
+  const isComplete = finished.length > 0 && running + finished.length >= desired
   const restartCondition = service.Spec.TaskTemplate.RestartPolicy?.Condition ?? 'any'
   return {
     desired,
     running,
     tasks: [...live, ...finished, ...failed].sort(bySlot),
-    isDone: isConverged({ desired, running, live: live.length, finished: finished.length }),
+    isDone: live.length === running && (running === desired || isComplete),
     hasFailedPermanently:
       restartCondition === 'none' && failed.length > 0 && live.length === running,
     isUnplaced: desired > 0 && live.every((task) => task.NodeID === undefined),
   }
 }
-
-interface Counts {
-  readonly desired: number
-  readonly running: number
-  readonly live: number
-  readonly finished: number
-}
-
-/**
- * Surplus tasks must be shutting down. A task that completed and is not restarted counts as done.
- */
-const isConverged = ({ desired, running, live, finished }: Counts): boolean =>
-  live === running && (running === desired || (finished > 0 && running + finished >= desired))
 
 const isLive = (task: ApiTask): boolean =>
   task.DesiredState === 'running' || task.DesiredState === 'ready'

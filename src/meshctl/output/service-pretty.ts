@@ -72,9 +72,7 @@ function configLines(title: string, config: UpdateConfig | undefined): string[] 
 
 function placementLines({ Spec }: ApiService): string[] {
   const { Constraints = [], Preferences = [], MaxReplicas = 0 } = Spec.TaskTemplate.Placement ?? {}
-  const spreads = Preferences.map(
-    ({ Spread: spread }) => `spread=${spread?.SpreadDescriptor ?? ''}`,
-  )
+  const spreads = Preferences.map(({ Spread }) => `spread=${Spread?.SpreadDescriptor ?? ''}`)
   return [
     'Placement:',
     ...(Constraints.length === 0 ? [] : [` Constraints:\t[${Constraints.join(' ')}]`]),

@@ -1,6 +1,6 @@
 import type { ApiTask } from '../../client/types.ts'
 import { capitalize, humanDuration, shortId, shortImage, truncate } from './format.ts'
-import { printListing, type Listing, type ListingOptions, type ListingRow } from './listing.ts'
+import { printListing, type ListingOptions, type ListingRow } from './listing.ts'
 import { nodeName, type Session } from '../session.ts'
 
 /** The flags of `service ps` and `node ps`. */
@@ -9,16 +9,16 @@ export interface TaskListingOptions extends ListingOptions {
   readonly resolve: boolean
 }
 
-const columns: Listing['columns'] = [
-  ['ID', 'ID'],
-  ['Name', 'NAME'],
-  ['Image', 'IMAGE'],
-  ['Node', 'NODE'],
-  ['DesiredState', 'DESIRED STATE'],
-  ['CurrentState', 'CURRENT STATE'],
-  ['Error', 'ERROR'],
-  ['Ports', 'PORTS'],
-]
+const columns = {
+  ID: 'ID',
+  Name: 'NAME',
+  Image: 'IMAGE',
+  Node: 'NODE',
+  DesiredState: 'DESIRED STATE',
+  CurrentState: 'CURRENT STATE',
+  Error: 'ERROR',
+  Ports: 'PORTS',
+}
 
 /** Prints the table of `service ps` and `node ps`, with earlier tasks indented below their slot. */
 export async function printTasks(
@@ -32,10 +32,11 @@ export async function printTasks(
     const isOlder = index > 0 && slotOf(sorted[index - 1] as ApiTask) === slotOf(task)
     return rowOf(task, { names, isOlder, options, nowMs: session.io.nowMs() })
   })
-  printListing(session.io, { columns, rows }, options)
+  printListing(session.io, columns, rows, options)
 }
 
-async function loadNodeNames({ client }: Session): Promise<Map<string, string>> {
+/** Returns the names of all nodes by id. */
+export async function loadNodeNames({ client }: Session): Promise<Map<string, string>> {
   const nodes = await client.nodes()
   return new Map(nodes.map((node) => [node.ID, nodeName(node)]))
 }
@@ -49,6 +50,7 @@ interface RowContext {
 
 function rowOf(task: ApiTask, { names, isOlder, options, nowMs }: RowContext): ListingRow {
   const { NodeID = '', Status } = task
+  const { Image } = task.Spec.ContainerSpec
   const ago = humanDuration(nowMs - Date.parse(Status.Timestamp))
   const name = taskName(task)
   const error = Status.Err ?? ''
@@ -56,9 +58,7 @@ function rowOf(task: ApiTask, { names, isOlder, options, nowMs }: RowContext): L
   const fields = {
     ID: options.trunc ? shortId(task.ID) : task.ID,
     Name: name,
-    Image: options.trunc
-      ? shortImage(task.Spec.ContainerSpec.Image)
-      : task.Spec.ContainerSpec.Image,
+    Image: options.trunc ? shortImage(Image) : Image,
     Node: names.get(NodeID) ?? NodeID,
     DesiredState: capitalize(task.DesiredState),
     CurrentState: `${capitalize(Status.State)} ${ago} ago`,

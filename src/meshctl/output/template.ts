@@ -12,7 +12,7 @@ import { usageError } from '../command-error.ts'
 /** A parsed `--format` value. */
 export interface Template {
   /** @throws CommandError (usage) if `value` lacks a field that the template uses. */
-  render(value: unknown): string
+  readonly render: (value: unknown) => string
   /** The field paths in order, for the header of a table. */
   readonly fields: readonly string[]
 }

@@ -187,11 +187,11 @@ test('node ls shows the status message of a node whose engine is down', async ()
   await using server = await startApi()
   const stored = server.mesh.view().catalog.get('node', server.mesh.self)
   assert.ok(stored !== undefined)
-  const Status = { State: 'ready', Message: 'the container engine does not answer', Addr: 'a' }
+  const Status = { State: 'ready', Message: 'the container engine does not respond', Addr: 'a' }
   const body = { ...(stored.body as object), Status }
   await server.mesh.propose([{ kind: 'update', object: { ...stored, body }, ifVersion: null }])
   const ls = await meshctl(server.socketPath, ['node', 'ls'])
-  assert.match(ls.out, / \* +n1 +Ready +Active +Leader .* the container engine does not answer$/m)
+  assert.match(ls.out, / \* +n1 +Ready +Active +Leader .* the container engine does not respond$/m)
   assert.match(ls.out, / n2 +Ready +Active +\S* *process \(no containers\)/)
 })
 

@@ -82,7 +82,7 @@ test('a manager that is Down for its engine is still reachable for Raft', async 
   await using server = await startApi()
   const stored = server.mesh.view().catalog.get('node', server.mesh.nodeIds[2] ?? '')
   assert.ok(stored !== undefined)
-  const Status = { State: 'down', Message: 'the container engine does not answer', Addr: 'a' }
+  const Status = { State: 'down', Message: 'the container engine does not respond', Addr: 'a' }
   const body = { ...(stored.body as object), Status }
   await server.mesh.propose([{ kind: 'update', object: { ...stored, body }, ifVersion: null }])
   const rendered = (await server.call('GET', `/nodes/${stored.id}`)).json as RenderedNode

@@ -271,7 +271,7 @@ test('a manager that is demoted during a request names the remaining managers', 
   assert.match(messageOf(json), /not a swarm manager.*Managers: .*127\.0\.0\.1:2377/)
 })
 
-test('a write with an unknown outcome gets 503 and says so', async () => {
+test('a write with an unknown outcome gets a 503 that reports it', async () => {
   await using server = await startApi()
   const fault = new MeshError({ code: 'raft/outcome-unknown', request: 'r' })
   server.mesh.propose = () => Promise.reject(fault)
