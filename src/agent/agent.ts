@@ -1,7 +1,5 @@
-import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
-import type { Log } from '../../mesh/base/log.ts'
 import type { StoredObject } from '../../mesh/catalog/types.ts'
 import type { ContainerEngine, ContainerSummary } from '../containers/container-engine.ts'
 import { portsOfTask } from '../model/task-ports.ts'
@@ -9,8 +7,9 @@ import { taskView } from '../model/task.ts'
 import { containerRequest } from './container-request.ts'
 import { EngineMonitor } from './engine-monitor.ts'
 import type { TlsInfo } from '../model/docker.ts'
-import { NodeStatusReporter, type IngressStatus } from './node-status.ts'
-import { type Publish, TaskController } from './task-controller.ts'
+import type { IngressStatus } from '../model/observed.ts'
+import { NodeStatusReporter } from './node-status.ts'
+import { TaskController, type Publish, type TaskServices } from './task-controller.ts'
 
 /** Identifies the node that an `Agent` runs on. */
 export interface AgentOptions {
@@ -24,17 +23,8 @@ export interface AgentOptions {
 }
 
 /** The agent's connections to the engine, gossip and the ingress. */
-export interface AgentDeps {
+export interface AgentDeps extends TaskServices {
   readonly engine: ContainerEngine
-  readonly clock: Clock
-  readonly log: Log
-  readonly publish: Publish
-  /**
-   * Resolves when no node routes to the task and its connections have ended, or after `deadlineMs`.
-   */
-  readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
-  /** Resolves with whether a TCP connection to `host:port` is accepted. */
-  readonly probe: (address: string) => Promise<boolean>
 }
 
 /** Stop grace period of an orphan, whose spec is no longer known. */
@@ -160,19 +150,15 @@ export class Agent {
     if (existing !== undefined) return existing.update(task)
     const { cluster, node, hostname } = this.#options
     const targetPorts = [...portsOfTask(task.body).targetPorts]
-    const { clock, log, drain, probe } = this.#deps
     const controller = new TaskController(task, {
+      ...this.#deps,
       request: () => {
         const { platform } = this.#status
         return containerRequest(task, { cluster, node, hostname, platform, targetPorts })
       },
       nodeName: hostname,
       monitor: this.#monitor,
-      clock,
-      log,
       publish: (key, value) => this.#publish(key, value),
-      drain,
-      probe,
       onStep: (controller) => this.#onTaskStep(controller),
     })
     this.#controllers.set(task.id, controller)
@@ -202,9 +188,8 @@ export class Agent {
     const byId = new Map(containers.map((container) => [container.id, container]))
     const byTask = new Map(containers.map((container) => [container.taskId, container]))
     for (const controller of this.#controllers.values()) {
-      controller.onListed(
-        byId.get(controller.containerId ?? '') ?? byTask.get(controller.id) ?? null,
-      )
+      const container = byId.get(controller.containerId ?? '') ?? byTask.get(controller.id)
+      controller.onListed(container ?? null)
       byTask.delete(controller.id)
     }
     this.#unclaimed = byTask
@@ -218,7 +203,8 @@ export class Agent {
 
   async #removeOrphan({ id, taskId }: ContainerSummary): Promise<void> {
     if (this.#removing.has(id)) return
-    this.#deps.log.info({ task: taskId, container: id }, 'removing orphaned container')
+    const { log } = this.#deps
+    log.info({ task: taskId, container: id }, 'removing orphaned container')
     this.#removing.add(id)
     const result = await this.#monitor.call(async (engine) => {
       await engine.stop(id, { signal: null, graceMs: orphanGraceMs })
@@ -228,10 +214,7 @@ export class Agent {
     this.#checkWaiter()
     // The next listing causes another attempt.
     if (result.kind === 'failed') {
-      this.#deps.log.warn(
-        { task: taskId, reason: result.reason },
-        'cannot remove orphaned container',
-      )
+      log.warn({ task: taskId, reason: result.reason }, 'cannot remove orphaned container')
     }
   }
 

@@ -24,10 +24,8 @@ const containerName = (task: TaskView): string => `${taskName(task)}.${task.id}`
 /** Translates a task into the request for its container, and expands the spec's templates. */
 export function containerRequest(task: TaskView, context: NodeContext): ContainerRequestResult {
   const { spec } = task
-  const expanded = expandContainer(
-    { ...spec.settings, Env: spec.env },
-    templateContext(task, context),
-  )
+  const unexpanded = { ...spec.settings, Env: spec.env }
+  const expanded = expandContainer(unexpanded, templateContext(task, context))
   if (expanded.kind === 'malformed') return expanded
   const { Env, ...settings } = expanded.spec
   const { nanoCpus, memoryBytes, pids, swapBytes, swappiness } = spec.limits
@@ -60,10 +58,8 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
   return { kind: 'request', request }
 }
 
-function templateContext(
-  task: TaskView,
-  { node, hostname, platform }: NodeContext,
-): TemplateContext {
+function templateContext(task: TaskView, context: NodeContext): TemplateContext {
+  const { node, hostname, platform } = context
   const { serviceId: ID, serviceName: Name, body } = task
   return {
     Service: { ID, Name, Labels: body.ServiceLabels ?? {} },

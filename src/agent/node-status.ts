@@ -2,7 +2,7 @@ import type { Json } from '../../mesh/base/json.ts'
 import type { EngineDescription } from '../containers/container-engine.ts'
 import type { NodeDescription, TlsInfo } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
-import { nodeStoppingMessage, type NodeRecord } from '../model/observed.ts'
+import { nodeStoppingMessage, type IngressStatus, type NodeRecord } from '../model/observed.ts'
 
 /** The parts of a node's description that do not come from its engine. */
 export interface NodeStatusOptions {
@@ -11,19 +11,6 @@ export interface NodeStatusOptions {
   readonly runtime: 'docker' | 'process'
   /** Labels from `--label`. They are added to the engine's labels and override them. */
   readonly labels: Readonly<Record<string, string>>
-}
-
-/** The part of a node's record that describes its ingress. */
-export interface IngressStatus {
-  readonly ingressReady: boolean
-  /** The I/O engine that the ingress uses, and why it was chosen. */
-  readonly ingressEngine: string
-  /** The address of published ports; absent if they listen on all addresses. */
-  readonly publishAddr?: string
-  /** Published ports that this node could not bind, with the reason. */
-  readonly portConflicts: Readonly<Record<string, string>>
-  /** Ids of live nodes whose data path the ingress cannot reach. */
-  readonly unreachablePeers?: readonly string[]
 }
 
 const recordKey = 'node/status'
@@ -41,7 +28,14 @@ export class NodeStatusReporter {
     this.#publish = publish
     this.#labels = options.labels
     this.#record = {
-      description: initialDescription(options),
+      description: {
+        Hostname: options.hostname,
+        Platform: { Architecture: '', OS: '' },
+        Resources: { NanoCPUs: 0, MemoryBytes: 0 },
+        Engine: { EngineVersion: '' },
+        Runtime: options.runtime,
+        ApiAddress: options.apiAddress,
+      },
       engineReady: false,
       message: 'the container engine has not responded yet',
       ingressReady: false,
@@ -88,21 +82,8 @@ export class NodeStatusReporter {
   #update(fields: Partial<NodeRecord>): void {
     const stopping = { engineReady: false, message: nodeStoppingMessage }
     this.#record = { ...this.#record, ...fields, ...(this.#isStopping && stopping) }
-    if (this.#published !== null && jsonEqual(this.#published, this.#record)) return
+    if (jsonEqual(this.#published, this.#record)) return
     this.#published = this.#record
     this.#publish(recordKey, this.#record as unknown as Json)
   }
 }
-
-const initialDescription = ({
-  hostname,
-  apiAddress,
-  runtime,
-}: NodeStatusOptions): NodeDescription => ({
-  Hostname: hostname,
-  Platform: { Architecture: '', OS: '' },
-  Resources: { NanoCPUs: 0, MemoryBytes: 0 },
-  Engine: { EngineVersion: '' },
-  Runtime: runtime,
-  ApiAddress: apiAddress,
-})

@@ -1,5 +1,7 @@
+import { connect } from 'node:net'
 import { unreachable } from '../../mesh/base/assert.ts'
 import type { Clock } from '../../mesh/base/clock.ts'
+import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { ContainerState, ContainerSummary } from '../containers/container-engine.ts'
@@ -12,8 +14,6 @@ import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
 import type { ContainerRequestResult } from './container-request.ts'
 import type { EngineMonitor } from './engine-monitor.ts'
-import { connect } from 'node:net'
-import { parseHostPort } from '../../mesh/base/host-port.ts'
 
 /** Publishes a record of this node, or withdraws it (null). Returns why it was refused, or null. */
 export type Publish = (
@@ -21,12 +21,8 @@ export type Publish = (
   value: Json | null,
 ) => 'key-too-long' | 'value-too-long' | 'full' | null
 
-/** What the agent gives each `TaskController`. */
-export interface TaskControllerDeps {
-  /** Builds the container request. Called late, because templates need the engine's platform. */
-  readonly request: () => ContainerRequestResult
-  readonly nodeName: string
-  readonly monitor: EngineMonitor
+/** The parts of the daemon that all tasks use: gossip, the ingress and the network. */
+export interface TaskServices {
   readonly clock: Clock
   readonly log: Log
   readonly publish: Publish
@@ -36,6 +32,14 @@ export interface TaskControllerDeps {
   readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
+}
+
+/** What the agent gives each `TaskController`. */
+export interface TaskControllerDeps extends TaskServices {
+  /** Builds the container request. Called late, because templates need the engine's platform. */
+  readonly request: () => ContainerRequestResult
+  readonly nodeName: string
+  readonly monitor: EngineMonitor
   /** Called after every step of the task's state machine. */
   readonly onStep: (controller: TaskController) => void
 }
@@ -265,9 +269,7 @@ export class TaskController {
     const result = await this.#deps.monitor.call((engine) => engine.start(containerId))
     slow.cancel()
     if (result.kind === 'no-response') return this.#retry(result.reason)
-    if (result.kind === 'failed') {
-      return this.#step({ kind: 'start-failed', reason: result.reason })
-    }
+    if (result.kind === 'failed') return this.#step({ kind: 'start-failed', reason: result.reason })
     await this.#inspect('started')
   }
 

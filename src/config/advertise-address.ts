@@ -51,11 +51,14 @@ const internetHost = '192.0.2.1'
 const maxPeersTried = 5
 const checkPeriodMs = 2000
 
+/** The cluster's members as this node knows them, and its own id. */
+interface KnownMembers {
+  readonly members: readonly MemberAddress[]
+  readonly self: NodeId
+}
+
 /** Extracts this node's host and the other members' hosts from the cluster's member list. */
-function knownHosts(
-  members: readonly MemberAddress[],
-  self: NodeId,
-): Pick<AddressInputs, 'current' | 'peers'> {
+function knownHosts({ members, self }: KnownMembers): Pick<AddressInputs, 'current' | 'peers'> {
   const selfMember = members.find(({ node }) => node === self)
   const peers = members
     .filter((member) => member !== selfMember)
@@ -164,14 +167,14 @@ export class AdvertiseAddress {
    */
   static async choose(
     config: Pick<Config, 'advertiseAddr' | 'join'>,
-    membership: { readonly members: readonly MemberAddress[]; readonly self: NodeId } | null,
+    membership: KnownMembers | null,
     savedPreference: string | null,
     log: Log,
   ): Promise<AdvertiseAddress> {
     const known =
       membership === null
         ? { current: null, peers: config.join === null ? [] : [config.join.host] }
-        : knownHosts(membership.members, membership.self)
+        : knownHosts(membership)
     const preferred = membership === null ? null : (savedPreference ?? known.current)
     const inputs = { ...known, configured: config.advertiseAddr, preferred }
     return new AdvertiseAddress(inputs, await chooseAdvertiseAddress(inputs, hostNetwork), log)
@@ -182,14 +185,10 @@ export class AdvertiseAddress {
   }
 
   /** Updates `current` when the address changes, then calls `onChange`. Returns a stop function. */
-  watch(
-    node: { readonly members: readonly MemberAddress[]; readonly self: NodeId },
-    clock: Clock,
-    onChange: () => void,
-  ): () => void {
+  watch(node: KnownMembers, clock: Clock, onChange: () => void): () => void {
     return watchAdvertiseAddress({
       inputs: () => ({
-        peers: knownHosts(node.members, node.self).peers,
+        peers: knownHosts(node).peers,
         current: this.#current,
         configured: this.#configured,
         preferred: this.#preferred,

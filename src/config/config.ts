@@ -1,5 +1,6 @@
 // Parses and validates the settings of `meshd up`: flags, `MESHD_*` variables and saved settings.
 
+import { isIPv6 } from 'node:net'
 import * as z from 'zod'
 import { parseHostPort, type HostPort } from '../../mesh/base/host-port.ts'
 import { canonicalIp, isBindableIp, isLoopbackIp } from '../../mesh/base/ip-address.ts'
@@ -9,47 +10,27 @@ import { currentEngineName } from '../wire/ingress-settings.ts'
 
 type RawSettings = Readonly<Record<string, unknown>>
 
+/**
+ * The settings that `parseConfig` converts or renames. All others pass into `Config` as they are.
+ */
+type ConvertedName = 'socket' | 'port' | 'join' | 'label' | 'publishAddr' | 'logFormat'
+
 /** The settings of `meshd up`, validated and with all defaults applied. */
-export interface Config {
-  /** The flags and variables of this start, unparsed, by camelCase name. May hold the join token. */
+export interface Config extends Readonly<Omit<Settings, ConvertedName | 'resetSettings'>> {
+  /**
+   * The flags and variables of this start, unparsed, by camelCase name. May hold the join token.
+   */
   readonly explicit: RawSettings
   /** The saved flags of earlier starts that this one does not override. */
   readonly inherited: RawSettings
-  readonly dataDir: string
   readonly socketPath: string
+  readonly controlPort: number
   /** The cluster to join on the first start. */
   readonly join: JoinSetting | null
-  /** Recover from the permanent loss of a quorum by continuing as the only manager. */
-  readonly forceNewCluster: boolean
-  /** Enable autolock. It applies only when this start creates a cluster. */
-  readonly autolock: boolean
-  /** Disk quota of a manager's Raft log, not counting its two snapshots. */
-  readonly maxLogBytes: number
-  /** Bind address of the control, gossip and data path ports. */
-  readonly listenAddr: string
+  readonly labels: Readonly<Record<string, string>>
   /** Bind address of published ports, in canonical form. `0.0.0.0` includes all IPv6 addresses. */
   readonly publishAddr: string
-  /** Null: chosen from the machine's routes; see `chooseAdvertiseAddress`. */
-  readonly advertiseAddr: string | null
-  readonly controlPort: number
-  readonly gossipPort: number
-  readonly dataPathPort: number
-  /** Where `/metrics` is served without TLS or authentication. Null: only through the API. */
-  readonly metricsAddr: HostPort | null
-  /** Null: `docker` if the engine responds, otherwise the start fails. */
-  readonly runtime: 'docker' | 'process' | null
-  /** `deny`: the `process` runtime runs only the built-in image. */
-  readonly hostCommands: 'allow' | 'deny'
-  readonly dockerSocket: string
-  readonly labels: Readonly<Record<string, string>>
-  /** Null: one per core. */
-  readonly ingressWorkers: number | null
-  readonly ingressEngine: 'auto' | 'io_uring' | 'node'
-  readonly availability: 'active' | 'pause' | 'drain'
   readonly logFormat: 'json' | 'pretty'
-  readonly logLevel: 'debug' | 'info' | 'warn' | 'error'
-  /** Null: the machine's host name. */
-  readonly name: string | null
 }
 
 /** The parsed value of `--join`: a join token and the control address of a manager. */
@@ -72,7 +53,7 @@ const toggle = z
   .union([z.boolean(), z.stringbool()], { error: 'must be true or false' })
   .default(false)
 
-const label = z.string().regex(/^[^=\s]+=.*$/, 'must be KEY=VALUE')
+const keyValue = z.string().regex(/^[^=\s]+=.*$/, 'must be KEY=VALUE')
 const nodeName = z.string().regex(/^[a-zA-Z0-9](?:[a-zA-Z0-9.-]{0,61}[a-zA-Z0-9])?$/)
 
 const ingressEngine = z.enum(['auto', 'io_uring', 'node'], {
@@ -86,15 +67,20 @@ const settings = z.strictObject({
   dataDir: z.string().min(1).default('/var/lib/meshd'),
   socket: z.string().min(1).max(100).default('/run/meshd.sock'),
   join: z.string().nullable().default(null),
+  /** Recover from the permanent loss of a quorum by continuing as the only manager. */
   forceNewCluster: toggle,
   resetSettings: toggle,
+  /** Enable autolock. It applies only when this start creates a cluster. */
   autolock: toggle,
+  /** Disk quota of a manager's Raft log, not counting its two snapshots. */
   maxLogBytes: integer(16 << 20, 999_999_999).default(64 << 20),
+  /** Bind address of the control, gossip and data path ports. */
   listenAddr: ip.default('0.0.0.0'),
   publishAddr: ip
     .refine(isBindableIp, 'must be a unicast address, and not IPv6 link-local')
     .nullable()
     .default(null),
+  /** Null: chosen from the machine's routes; see `chooseAdvertiseAddress`. */
   advertiseAddr: ip
     .refine((address) => !isWildcard(address), 'must be an address of this machine')
     .nullable()
@@ -102,16 +88,21 @@ const settings = z.strictObject({
   port: port.default(2377),
   gossipPort: port.default(7946),
   dataPathPort: port.default(4789),
+  /** Where `/metrics` is served without TLS or authentication. Null: only through the API. */
   metricsAddr: z.string().transform(parseMetricsAddr).nullable().default(null),
+  /** Null: `docker` if the engine responds, otherwise the start fails. */
   runtime: z.enum(['docker', 'process']).nullable().default(null),
+  /** `deny`: the `process` runtime runs only the built-in image. */
   hostCommands: z.enum(['allow', 'deny']).default('allow'),
   dockerSocket: z.string().min(1).default('/var/run/docker.sock'),
-  label: z.array(label).max(100).default([]),
+  label: z.array(keyValue).max(100).default([]),
+  /** Null: one per core. */
   ingressWorkers: integer(1, 256).nullable().default(null),
   ingressEngine: ingressEngine.default('auto'),
   availability: z.enum(['active', 'pause', 'drain']).default('active'),
   logFormat: z.enum(['json', 'pretty']).nullable().default(null),
   logLevel: z.enum(['debug', 'info', 'warn', 'error']).default('info'),
+  /** Null: the machine's host name. */
   name: nodeName.nullable().default(null),
 })
 
@@ -123,7 +114,7 @@ export const settingNames: readonly string[] = Object.keys(settings.shape)
 /** The places that settings come from. */
 export interface ConfigSources {
   /** The flags that were given, by camelCase name, as commander returns them. */
-  readonly flags: Readonly<Record<string, unknown>>
+  readonly flags: RawSettings
   /** `MESHD_DATA_DIR=…` and so on; unknown `MESHD_` names are errors. */
   readonly env: Readonly<Record<string, string | undefined>>
   /** Whether standard error is a terminal, which selects the default log format. */
@@ -155,53 +146,38 @@ const explicitSettings = ({ env, flags }: ConfigSources): RawSettings => ({
  * @throws MeshError `config/invalid`
  */
 export function parseConfig(sources: ConfigSources): Config {
-  const raw = explicitSettings(sources)
-  const saved = toggle.safeParse(raw['resetSettings']).data === true ? {} : (sources.saved ?? {})
-  const inherited = Object.fromEntries(Object.entries(saved).filter(([key]) => !(key in raw)))
-  const result = settings.safeParse({ ...inherited, ...raw })
-  if (!result.success) throw configError(result.error)
-  const values = result.data
-  if (new Set([values.port, values.gossipPort, values.dataPathPort]).size < 3) {
-    const reason = '--port, --gossip-port and --data-path-port must differ'
-    throw new MeshError({ code: 'config/invalid', reason })
+  const explicit = explicitSettings(sources)
+  const isReset = toggle.safeParse(explicit['resetSettings']).data === true
+  const saved = Object.entries(isReset ? {} : (sources.saved ?? {}))
+  const inherited = Object.fromEntries(saved.filter(([key]) => !(key in explicit)))
+  const result = settings.safeParse({ ...inherited, ...explicit })
+  if (!result.success) throw invalid(result.error.issues.map(describeIssue).join('; '))
+  const { socket, port: controlPort, join, label, resetSettings: _, ...values } = result.data
+  if (new Set([controlPort, values.gossipPort, values.dataPathPort]).size < 3) {
+    throw invalid('--port, --gossip-port and --data-path-port must differ')
   }
-  if (values.forceNewCluster && values.join !== null) {
-    const reason =
-      '--force-new-cluster cannot be combined with --join: it recovers the cluster in this data directory'
-    throw new MeshError({ code: 'config/invalid', reason })
+  if (values.forceNewCluster && join !== null) {
+    throw invalid(
+      '--force-new-cluster cannot be combined with --join: it recovers the cluster in this data directory',
+    )
   }
-  if (values.autolock && values.join !== null) {
-    const reason =
-      '--autolock cannot be combined with --join: a joining node follows the setting of its cluster'
-    throw new MeshError({ code: 'config/invalid', reason })
+  if (values.autolock && join !== null) {
+    throw invalid(
+      '--autolock cannot be combined with --join: a joining node follows the setting of its cluster',
+    )
   }
+  const { advertiseAddr, listenAddr } = values
   return {
-    explicit: raw,
+    ...values,
+    explicit,
     inherited,
-    dataDir: values.dataDir,
-    socketPath: values.socket,
-    join: values.join === null ? null : parseJoin(values.join),
-    forceNewCluster: values.forceNewCluster,
-    autolock: values.autolock,
-    maxLogBytes: values.maxLogBytes,
-    listenAddr: values.listenAddr,
-    publishAddr: publishAddrOf(values),
-    advertiseAddr:
-      values.advertiseAddr ?? (isWildcard(values.listenAddr) ? null : values.listenAddr),
-    controlPort: values.port,
-    gossipPort: values.gossipPort,
-    dataPathPort: values.dataPathPort,
-    metricsAddr: values.metricsAddr,
-    runtime: values.runtime,
-    hostCommands: values.hostCommands,
-    dockerSocket: values.dockerSocket,
-    labels: parseLabels(values),
-    ingressWorkers: values.ingressWorkers,
-    ingressEngine: values.ingressEngine,
-    availability: values.availability,
+    socketPath: socket,
+    controlPort,
+    join: join === null ? null : parseJoin(join),
+    labels: Object.fromEntries(label.map(splitLabel)),
+    publishAddr: publishAddrOf(result.data),
+    advertiseAddr: advertiseAddr ?? (isWildcard(listenAddr) ? null : listenAddr),
     logFormat: values.logFormat ?? (sources.isTerminal ? 'pretty' : 'json'),
-    logLevel: values.logLevel,
-    name: values.name,
   }
 }
 
@@ -234,13 +210,9 @@ const kebabCase = (name: string): string =>
 /** Converts a setting's name to its flag: `dataDir` becomes `--data-dir`. */
 export const flagName = (setting: string): string => `--${kebabCase(setting)}`
 
-function parseLabels(values: Settings): Record<string, string> {
-  return Object.fromEntries(
-    values.label.map((text) => [
-      text.slice(0, text.indexOf('=')),
-      text.slice(text.indexOf('=') + 1),
-    ]),
-  )
+function splitLabel(text: string): [key: string, value: string] {
+  const at = text.indexOf('=')
+  return [text.slice(0, at), text.slice(at + 1)]
 }
 
 /** Parses `IP:PORT`, with an IPv6 address in brackets. */
@@ -255,18 +227,18 @@ function parseMetricsAddr(text: string, context: z.RefinementCtx): HostPort {
 function parseJoin(text: string): JoinSetting {
   const [, token, target = ''] = /^([^@\s]+)@(\S+)$/.exec(text) ?? []
   const address = parseHostPort(target) ?? parseHostPort(`${target}:2377`)
-  if (token === undefined || address === null || address.port === 0) {
-    // The text is not quoted in the error, because it holds a secret.
-    throw new MeshError({ code: 'config/invalid', reason: '--join must be TOKEN@HOST:PORT' })
+  const isHostValid = address !== null && (!/[[\]]/.test(target) || isIPv6(address.host))
+  // The text is not quoted in the error, because it holds a secret.
+  if (token === undefined || !isHostValid || address.port === 0) {
+    throw invalid('--join must be TOKEN@HOST:PORT')
   }
   return { token, ...address }
 }
 
-function configError(error: z.ZodError): MeshError {
-  const reasons = error.issues.map((issue) => {
-    if (issue.code === 'unrecognized_keys')
-      return `unknown setting ${issue.keys.map(kebabCase).join(', ')}`
-    return `${flagName(String(issue.path[0]))}: ${issue.message}`
-  })
-  return new MeshError({ code: 'config/invalid', reason: reasons.join('; ') })
+function describeIssue(issue: z.core.$ZodIssue): string {
+  return issue.code === 'unrecognized_keys'
+    ? `unknown setting ${issue.keys.map(kebabCase).join(', ')}`
+    : `${flagName(String(issue.path[0]))}: ${issue.message}`
 }
+
+const invalid = (reason: string): MeshError => new MeshError({ code: 'config/invalid', reason })

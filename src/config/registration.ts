@@ -19,12 +19,8 @@ const architectures: Readonly<Record<string, string>> = { x64: 'x86_64', arm64: 
  * Builds the addresses and the description that this node registers with its cluster. The agent
  * later replaces the description with what the container engine reports.
  */
-export function buildRegistration({
-  config,
-  name,
-  advertiseAddr,
-  runtime,
-}: RegistrationInputs): NodeRegistration {
+export function buildRegistration(inputs: RegistrationInputs): NodeRegistration {
+  const { config, name, advertiseAddr, runtime } = inputs
   const addressOf = (port: number): string => formatHostPort({ host: advertiseAddr, port })
   return {
     name,

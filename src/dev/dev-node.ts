@@ -3,17 +3,23 @@ import { closeSync, mkdirSync, openSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { entryScripts } from '../runtime/paths.ts'
 
+/** The flags of `meshd dev`, as commander returns them. */
+export interface DevFlags {
+  /** The number of nodes, not yet parsed. */
+  readonly nodes: string
+  readonly runtime: 'docker' | 'process'
+  readonly dockerSocket: string
+  readonly allowHostCommands?: true
+  readonly verbose?: true
+}
+
 /** Settings of one node of a `meshd dev` cluster. */
-export interface DevNodeOptions {
+export interface DevNodeOptions extends DevFlags {
   /** From 1. It selects the name `node<index>` and the address `127.0.0.<index>`. */
   readonly index: number
   readonly baseDir: string
-  readonly runtime: string
-  readonly hostCommands: 'allow' | 'deny'
-  readonly dockerSocket: string
   /** The value of `--join`, or null for the first node. */
   readonly join: string | null
-  readonly isVerbose: boolean
 }
 
 /** One node of a `meshd dev` cluster: a `meshd up` child process on its own loopback address. */
@@ -59,7 +65,7 @@ function spawnDaemon(node: DevNode, dir: string, options: DevNodeOptions): Child
   const flags = ['up', '--name', node.name, '--data-dir', dir, '--socket', node.socketPath]
   flags.push('--listen-addr', node.address, '--runtime', options.runtime)
   flags.push('--docker-socket', options.dockerSocket, '--ingress-workers', '1')
-  flags.push('--host-commands', options.hostCommands)
+  flags.push('--host-commands', options.allowHostCommands === true ? 'allow' : 'deny')
   const log = openSync(node.logPath, 'a', 0o600)
   const main = entryScripts.meshd
   // The token goes in the environment, because every user of the machine can read arguments.
@@ -67,7 +73,7 @@ function spawnDaemon(node: DevNode, dir: string, options: DevNodeOptions): Child
   const child = spawn(process.execPath, [...process.execArgv, main, ...flags], {
     env: { ...process.env, ...joinEnv },
     // The daemon shuts down when this IPC channel closes, so it cannot outlive `meshd dev`.
-    stdio: ['ignore', log, options.isVerbose ? 'inherit' : log, 'ipc'],
+    stdio: ['ignore', log, options.verbose === true ? 'inherit' : log, 'ipc'],
   })
   closeSync(log)
   return child

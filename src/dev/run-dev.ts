@@ -6,18 +6,8 @@ import { MeshError } from '../../mesh/base/mesh-error.ts'
 import { MeshClient } from '../client/mesh-client.ts'
 import { waitForSignal } from '../runtime/shutdown.ts'
 import { fetchTaskName, createDemo, demoPort } from './demo-service.ts'
-import { DevNode } from './dev-node.ts'
+import { DevNode, type DevFlags } from './dev-node.ts'
 import { checkPorts, type RequiredPort } from './port-check.ts'
-
-/** The flags of `meshd dev`, as commander returns them. */
-export interface DevFlags {
-  /** The number of nodes, not yet parsed. */
-  readonly nodes: string
-  readonly runtime: 'docker' | 'process'
-  readonly dockerSocket: string
-  readonly allowHostCommands?: true
-  readonly verbose?: true
-}
 
 const startTimeoutMs = 60_000
 const stopGraceMs = 15_000
@@ -42,7 +32,7 @@ export async function runDev(flags: DevFlags): Promise<void> {
   scope.defer(async () => {
     await Promise.all(nodes.map((node) => node.stop(stopGraceMs)))
   })
-  const started = startCluster(count, { ...flags, baseDir }, nodes)
+  const started = startCluster(count, flags, baseDir, nodes)
   const isStarted = await Promise.race([started.then(() => true), signal.then(() => false)])
   // A signal during the start stops the nodes. The error that this causes is of no interest.
   started.catch(() => {})
@@ -61,25 +51,27 @@ const requiredPorts = (count: number): RequiredPort[] =>
     { host, port: demoPort, purpose: 'the demo service' },
   ])
 
-interface ClusterOptions extends DevFlags {
-  readonly baseDir: string
-}
-
+/** Adds each node to `nodes` as soon as it is spawned, so that a failed start can stop them all. */
 async function startCluster(
   count: number,
-  cluster: ClusterOptions,
+  flags: DevFlags,
+  baseDir: string,
   nodes: DevNode[],
 ): Promise<void> {
-  const first = await startNode(1, null, cluster, nodes)
+  const startNode = async (index: number, joinValue: string | null): Promise<DevNode> => {
+    const node = new DevNode({ ...flags, baseDir, index, join: joinValue })
+    nodes.push(node)
+    print(`starting ${node.name} on ${node.address} ...`)
+    await waitUntil(node, 'it to become a member', isMember)
+    return node
+  }
+  const first = await startNode(1, null)
   using client = clientOf(first)
   await waitUntil(first, 'a leader to be elected', async (api) => (await api.nodes()).length > 0)
   const { JoinTokens } = await client.swarm()
   const others = Array.from({ length: count - 1 }, (_, at) => at + 2)
   await Promise.all(
-    others.map((index) => {
-      const joinLine = `${JoinTokens[roleOf(index)]}@${first.address}:2377`
-      return startNode(index, joinLine, cluster, nodes)
-    }),
+    others.map((index) => startNode(index, `${JoinTokens[roleOf(index)]}@${first.address}:2377`)),
   )
   await waitUntil(
     first,
@@ -102,22 +94,6 @@ function waitForAllTasks(node: DevNode, tasks: number): Promise<void> {
     if (task !== null) seenTasks.add(task)
     return seenTasks.size >= tasks
   })
-}
-
-async function startNode(
-  index: number,
-  joinLine: string | null,
-  { baseDir, runtime, dockerSocket, verbose, allowHostCommands }: ClusterOptions,
-  nodes: DevNode[],
-): Promise<DevNode> {
-  const isVerbose = verbose === true
-  const hostCommands = allowHostCommands === true ? 'allow' : 'deny'
-  const options = { index, baseDir, runtime, hostCommands, dockerSocket, isVerbose } as const
-  const node = new DevNode({ ...options, join: joinLine })
-  nodes.push(node)
-  print(`starting ${node.name} on ${node.address} ...`)
-  await waitUntil(node, 'it to become a member', isMember)
-  return node
 }
 
 const clientOf = (node: DevNode): MeshClient =>

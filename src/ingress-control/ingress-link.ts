@@ -153,9 +153,9 @@ export class IngressLink {
    * Shuts the ingress down gracefully, and resolves once it has stopped accepting. Its open
    * connections continue to drain. After `timeoutMs` it is killed instead.
    */
-  retire(clock: Clock, timeoutMs: number): Promise<void> {
+  retire(timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
-      const cancel = clock.after(timeoutMs, () => this.kill())
+      const cancel = this.#options.clock.after(timeoutMs, () => this.kill())
       const done = (): void => {
         cancel()
         resolve()
@@ -173,11 +173,8 @@ export class IngressLink {
   }
 
   #warnSilent(): void {
-    const fields = { pid: this.#knownPid }
-    this.#options.log.warn(
-      fields,
-      'the ingress is not responding; it will be killed if this continues',
-    )
+    const message = 'the ingress is not responding; it will be killed if this continues'
+    this.#options.log.warn({ pid: this.#knownPid }, message)
   }
 
   /**
@@ -189,8 +186,7 @@ export class IngressLink {
     this.#closeReason = 'killed after a hang'
     if (pid === null) {
       log.error({}, 'the ingress is hung and its pid is unknown; kill it manually')
-      this.close()
-      return
+      return this.close()
     }
     const tip = 'unless the process was suspended, this is a bug in meshd; please report it'
     log.error({ pid, tip }, 'the ingress is hung; killing it')
@@ -217,10 +213,7 @@ export class IngressLink {
     this.lastMessageAtMs = this.#options.clock.monotonicMs()
     this.#watchdog.feed()
     const payloads = this.#splitter.push(chunk)
-    if (isRefused(payloads)) {
-      this.#fail(payloads.refused)
-      return
-    }
+    if (isRefused(payloads)) return this.#fail(payloads.refused)
     for (const payload of payloads) {
       const message = decodeJson(fromIngressSchema, payload)
       if (isRefused(message)) this.#fail(message.refused)
@@ -252,6 +245,7 @@ export function watchForHang(
   watchdog.feed()
   return watchdog
 }
+
 function kill(pid: number): void {
   try {
     process.kill(pid, 'SIGKILL')

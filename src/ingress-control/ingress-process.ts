@@ -22,7 +22,6 @@ export interface IngressProcess {
   readonly isLoaded: boolean
   /** Resolves when the process has loaded its code, or has exited. */
   readonly loaded: Promise<void>
-  readonly hasExited: boolean
   /** The exit code, the signal or the spawn error. Null while the process runs. */
   readonly exitStatus: number | string | null
   /** Resolves with `exitStatus`. */
@@ -77,9 +76,6 @@ export function spawnIngress(settings: IngressSettings): IngressProcess {
     pid: child.pid ?? 0,
     get isLoaded() {
       return isLoaded && exitStatus === null
-    },
-    get hasExited() {
-      return exitStatus !== null
     },
     get exitStatus() {
       return exitStatus

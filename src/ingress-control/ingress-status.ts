@@ -2,8 +2,7 @@
 
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { IngressStatus } from '../agent/node-status.ts'
-import type { Observed } from '../model/observed.ts'
+import type { IngressStatus, Observed } from '../model/observed.ts'
 import type { IngressSupervisor } from './ingress-supervisor.ts'
 import { closedPortReasons } from './port-status.ts'
 
@@ -42,8 +41,7 @@ export function watchIngressStatus(
       unreachablePeers: dataPath.unreachablePeers,
     })
   }
-  ingress.onReady(report)
-  ingress.onPortConflicts(report)
+  ingress.onStatusChange(report)
   report()
   return deps.clock.every(checkPeriodMs, () => {
     dataPath.check()

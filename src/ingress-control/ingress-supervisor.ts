@@ -14,7 +14,7 @@ import {
   type FromIngress,
   type TunnelIdentity,
 } from '../wire/ingress-message.ts'
-import type { StartupSettings } from '../wire/ingress-settings.ts'
+import { startupSettingsSchema, type StartupSettings } from '../wire/ingress-settings.ts'
 import { IngressDrains, type DrainTarget } from './ingress-drains.ts'
 import { IngressLink, type IngressLinkOptions } from './ingress-link.ts'
 import { cleanExitStatuses, type IngressProcess } from './ingress-process.ts'
@@ -55,8 +55,7 @@ export class IngressSupervisor {
   #table: RouteTable | null = null
   readonly #drains: IngressDrains
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
-  readonly #conflictListeners: ((ports: readonly string[]) => void)[] = []
-  readonly #readyListeners: (() => void)[] = []
+  readonly #statusListeners: (() => void)[] = []
   readonly #stopListeners: (() => void)[] = []
   readonly #peerStatus = new Map<NodeId, boolean>()
   #conflicts: readonly string[] = []
@@ -178,14 +177,9 @@ export class IngressSupervisor {
     for (const [node, isReachable] of this.#peerStatus) listener(node, isReachable)
   }
 
-  /** Reports `portConflicts` whenever they change. */
-  onPortConflicts(listener: (ports: readonly string[]) => void): void {
-    this.#conflictListeners.push(listener)
-  }
-
-  /** Calls `listener` when an ingress connects, and when its I/O engine changes. */
-  onReady(listener: () => void): void {
-    this.#readyListeners.push(listener)
+  /** Calls `listener` when an ingress connects, and when `engine` or `portConflicts` change. */
+  onStatusChange(listener: () => void): void {
+    this.#statusListeners.push(listener)
   }
 
   /**
@@ -245,7 +239,7 @@ export class IngressSupervisor {
     this.#log.info(fields, 'the running ingress has a different version or settings; replacing it')
     // The old ingress keeps serving until its successor has loaded.
     await this.#standby.load(startTimeoutMs)
-    await link.retire(this.#options.clock, retireTimeoutMs)
+    await link.retire(retireTimeoutMs)
     return false
   }
 
@@ -259,12 +253,9 @@ export class IngressSupervisor {
     this.#process = child
     child.serve()
     const deadlineMs = clock.monotonicMs() + startTimeoutMs
-    while (clock.monotonicMs() < deadlineMs && !child.hasExited) {
+    while (clock.monotonicMs() < deadlineMs && child.exitStatus === null) {
       const link = await this.#connect()
-      if (link !== null) {
-        this.#attach(link)
-        return
-      }
+      if (link !== null) return this.#attach(link)
       await sleep(clock, connectRetryMs)
     }
     child.kill()
@@ -287,25 +278,24 @@ export class IngressSupervisor {
     if (this.#identity !== null) link.send({ kind: 'identity', identity: this.#identity })
     if (this.#table !== null) link.sendRoutes(this.#table)
     for (const task of this.#drains.tasks) link.send({ kind: 'drain', task })
-    this.#emitReady()
+    this.#notifyStatus()
   }
 
-  #emitReady(): void {
-    for (const listener of this.#readyListeners) listener()
+  #notifyStatus(): void {
+    for (const listener of this.#statusListeners) listener()
   }
 
   #receive(message: FromIngress): void {
     switch (message.kind) {
       case 'ready':
         if (this.#link !== null) this.#link.engine = message.engine ?? ''
-        return this.#emitReady()
+        return this.#notifyStatus()
       case 'applied':
         this.#appliedVersion = message.version
         return
       case 'port-conflicts':
         this.#conflicts = message.ports
-        for (const listener of this.#conflictListeners) listener(message.ports)
-        return
+        return this.#notifyStatus()
       case 'places':
         this.#bindStates = message.places
         return
@@ -342,10 +332,7 @@ export class IngressSupervisor {
     this.#link = null
     // Its connections closed with it, so nothing is left to drain.
     this.#drains.endAll()
-    if (this.#isStopping) {
-      this.#exited.resolve()
-      return
-    }
+    if (this.#isStopping) return this.#exited.resolve()
     // Uptime ends at the last message, so that the time of a hang does not count.
     const uptimeMs = link.lastMessageAtMs - this.#attachedAtMs
     if (uptimeMs >= stableUptimeMs) this.#restarts = 0
@@ -378,10 +365,8 @@ export class IngressSupervisor {
    */
   async #waitBeforeRestart(): Promise<void> {
     const isFirst = this.#restarts === 0
-    const delay = sleep(
-      this.#options.clock,
-      backoffMs(this.#restarts++, initialRestartMs, maxRestartMs),
-    )
+    const delayMs = backoffMs(this.#restarts++, initialRestartMs, maxRestartMs)
+    const delay = sleep(this.#options.clock, delayMs)
     const exited = this.#process?.exited
     await (isFirst && exited !== undefined ? Promise.race([exited, delay]) : delay)
   }
@@ -392,14 +377,7 @@ interface FixedProperties extends StartupSettings {
   readonly version: string
 }
 
-const comparedSettings = [
-  'version',
-  'listenAddr',
-  'publishAddr',
-  'dataPathPort',
-  'workers',
-  'engine',
-] as const
+const comparedSettings = ['version', ...startupSettingsSchema.keyof().options] as const
 
 /**
  * Returns each property in which a running ingress differs from the desired one, as `old -> new`.

@@ -1,7 +1,7 @@
 // Turns the ingress's bind states into what operators see in `meshctl ingress ls` and node records.
 
-import type { IngressPort } from '../api/metrics/ingress-report.ts'
 import { explainBindError } from '../io/bind-error.ts'
+import type { IngressPort } from '../model/observed.ts'
 import type { ListenerConfig, RouteTable } from '../routing/route-table.ts'
 import { formatPort, type BindState } from '../wire/ingress-message.ts'
 

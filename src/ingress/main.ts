@@ -25,34 +25,19 @@ import { NetDatagrams } from './udp/net-datagrams.ts'
 import { flowLimit } from './udp/task-flow.ts'
 import * as z from 'zod'
 
-const { values } = parseArgs({
-  options: {
-    'data-dir': { type: 'string' },
-    'listen-addr': { type: 'string' },
-    'publish-addr': { type: 'string' },
-    'data-path-port': { type: 'string' },
-    workers: { type: 'string' },
-    engine: { type: 'string' },
-    'log-format': { type: 'string' },
-    'log-level': { type: 'string' },
-    'log-name': { type: 'string' },
-  },
+const flags = z.strictObject({
+  'data-dir': z.string(),
+  'listen-addr': z.union([z.ipv4(), z.ipv6()]),
+  'publish-addr': z.union([z.ipv4(), z.ipv6()]),
+  'data-path-port': z.coerce.number().int().min(1).max(65_535),
+  workers: z.coerce.number().int().min(1).max(256).nullable().default(null),
+  engine: z.enum(['auto', 'io_uring', 'node']).default('auto'),
+  'log-format': z.enum(['json', 'pretty']).default('json'),
+  'log-level': z.enum(['debug', 'info', 'warn', 'error']).default('info'),
+  'log-name': z.string().default(''),
 })
-
-const port = z.coerce.number().int().min(1).max(65_535)
-const settings = z
-  .strictObject({
-    'data-dir': z.string(),
-    'listen-addr': z.union([z.ipv4(), z.ipv6()]),
-    'publish-addr': z.union([z.ipv4(), z.ipv6()]),
-    'data-path-port': port,
-    workers: z.coerce.number().int().min(1).max(256).nullable().default(null),
-    engine: z.enum(['auto', 'io_uring', 'node']).default('auto'),
-    'log-format': z.enum(['json', 'pretty']).default('json'),
-    'log-level': z.enum(['debug', 'info', 'warn', 'error']).default('info'),
-    'log-name': z.string().default(''),
-  })
-  .parse(values)
+const options = Object.keys(flags.shape).map((name) => [name, { type: 'string' }] as const)
+const settings = flags.parse(parseArgs({ options: Object.fromEntries(options) }).values)
 
 const namesByTable = new WeakMap<RouteTable, ReadonlyMap<string, string>>()
 const logOptions = {
@@ -67,11 +52,9 @@ const logOptions = {
       .get(id)
   },
 }
+// This also ignores errors of the terminal or pipe, which may close when the daemon exits.
 const log = createLog(logOptions).child('ingress')
 const accessLog = new StreamedLog({ ...logOptions, area: 'access', message: 'request' })
-// The terminal or pipe may close when the daemon exits. That must not end this process.
-process.stderr.on('error', () => {})
-process.stdout.on('error', () => {})
 
 // Several workers need a kernel that balances connections across SO_REUSEPORT listeners.
 const hasReusePort = process.platform === 'linux' || process.platform === 'freebsd'

@@ -179,10 +179,8 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   )
 
   const controlAddress = formatHostPort({ host: address.current, port: config.controlPort })
-  const agent = await startAgent(
-    { config, runtime, name, controlAddress, node, store, disk, ingress },
-    { clock, log },
-  )
+  const parts = { config, runtime, node, store, ingress, log }
+  const agent = await startAgent({ ...parts, name, controlAddress, disk })
   scope.defer(() =>
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )
@@ -190,20 +188,13 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
 
   const isLocalAddress = await hostNetwork.has(address.current)
   const startup = { config, saved, name, runtime, address: address.current, isLocalAddress }
-  const api = await startApi(
-    {
-      config,
-      runtime,
-      node,
-      store,
-      ingress,
-      taskLogs: agent.taskLogs,
-      advertiseAddr: () => address.current,
-      eventLoopDelayMs: () => loopDelay.recentMs(),
-      leave: () => stopped.resolve({ leaveRunning: false, membership: 'left' }),
-    },
-    { clock, random, log },
-  )
+  const api = await startApi({
+    ...parts,
+    taskLogs: agent.taskLogs,
+    advertiseAddr: () => address.current,
+    eventLoopDelayMs: () => loopDelay.recentMs(),
+    leave: () => stopped.resolve({ leaveRunning: false, membership: 'left' }),
+  })
   scope.use(shutdown.withDeadline('api', api))
 
   // Saved last, so that a flag that prevents the start is not inherited by the next one.

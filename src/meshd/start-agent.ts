@@ -1,4 +1,3 @@
-import type { Clock } from '../../mesh/base/clock.ts'
 import type { Disk } from '../../mesh/base/disk.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
@@ -12,6 +11,7 @@ import { watchIngressStatus } from '../ingress-control/ingress-status.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { nodesOf } from '../model/node.ts'
 import { taskById, tasksOf } from '../model/task.ts'
+import { systemClock as clock } from '../runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '../state/agent-feed.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'
 
@@ -25,6 +25,7 @@ export interface StartAgentOptions {
   readonly store: ClusterStore
   readonly disk: Disk
   readonly ingress: IngressSupervisor
+  readonly log: Log
 }
 
 /** A started agent with its container engine. Disposal stops both. */
@@ -39,15 +40,10 @@ export interface RunningAgent extends AsyncDisposable {
   retire(): Promise<void>
 }
 
-interface Deps {
-  readonly clock: Clock
-  readonly log: Log
-}
-
 /** Creates this node's container engine and agent, and connects them to the store and the ingress. */
-export async function startAgent(options: StartAgentOptions, deps: Deps): Promise<RunningAgent> {
+export async function startAgent(options: StartAgentOptions): Promise<RunningAgent> {
   const { node, store, ingress, name } = options
-  const engine = createEngine(options, deps)
+  const engine = createEngine(options)
   const agent = new Agent(
     {
       cluster: node.clusterId,
@@ -57,8 +53,8 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
       labels: options.config.labels,
     },
     {
-      ...deps,
-      log: deps.log.child('agent'),
+      clock,
+      log: options.log.child('agent'),
       engine,
       publish: (key, value) => node.publish(key, value),
       drain: (task, deadlineMs) => {
@@ -71,13 +67,13 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
   await agent.start()
   feedCertificate(agent, node)
   const stopWatching = watchIngressStatus(ingress, {
-    clock: deps.clock,
+    clock,
     publishAddr: options.config.publishAddr,
     observed: () => store.view.observed,
     onStatus: (status) => agent.setIngress(status),
   })
   const stopped = new AbortController()
-  void feedAgent(agent, { node, store, clock: deps.clock, signal: stopped.signal })
+  void feedAgent(agent, { node, store, clock, signal: stopped.signal })
   return {
     taskLogs: (task, query, signal) => engine.logs(task, query, signal),
     drainMs: () => agent.drainMs,
@@ -97,17 +93,17 @@ export async function startAgent(options: StartAgentOptions, deps: Deps): Promis
   }
 }
 
-function createEngine(options: StartAgentOptions, deps: Deps): ContainerEngine {
+function createEngine(options: StartAgentOptions): ContainerEngine {
   const { config, runtime, node, store, disk } = options
-  const log = deps.log.child(runtime)
+  const log = options.log.child(runtime)
   const hostAddress = config.publishAddr
   if (runtime === 'process') {
     const { hostCommands } = config
-    return new ProcessEngine({ ...deps, log, environment: process.env, hostAddress, hostCommands })
+    return new ProcessEngine({ clock, log, environment: process.env, hostAddress, hostCommands })
   }
   const nodeAddresses = (): string[] => nodesOf(store.view.catalog).map(({ address }) => address)
   return new DockerEngine(
     { socketPath: config.dockerSocket, hostAddress, cluster: node.clusterId, node: node.self },
-    { clock: deps.clock, log, disk, nodeAddresses },
+    { clock, log, disk, nodeAddresses },
   )
 }

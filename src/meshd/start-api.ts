@@ -1,8 +1,6 @@
 import type { TLSSocket } from 'node:tls'
-import type { Clock } from '../../mesh/base/clock.ts'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
-import type { Random } from '../../mesh/base/random.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { ControlListener } from '../../mesh/transport/control/control-listener.ts'
 import { createApi } from '../api/create-api.ts'
@@ -23,6 +21,8 @@ import { listIngressPorts } from '../ingress-control/port-status.ts'
 import { nodeById } from '../model/node.ts'
 import type { ClusterView } from '../model/observed.ts'
 import { productVersion } from '../runtime/paths.ts'
+import { systemClock as clock } from '../runtime/system-clock.ts'
+import { systemRandom as random } from '../runtime/system-random.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'
 
 /** The running parts of the daemon that the API reads and controls. */
@@ -36,11 +36,6 @@ export interface StartApiOptions {
   readonly leave: () => void
   readonly eventLoopDelayMs: () => number
   readonly ingress: IngressSupervisor
-}
-
-interface Deps {
-  readonly clock: Clock
-  readonly random: Random
   readonly log: Log
 }
 
@@ -55,22 +50,21 @@ const maxOperatorHeaderBytes = 1 << 20
  * Starts the API on the unix socket (operators), the control port (other nodes, joins and
  * certificate renewals) and, if configured, the metrics address. Disposal closes all of them.
  */
-export async function startApi(options: StartApiOptions, deps: Deps): Promise<AsyncDisposable> {
+export async function startApi(options: StartApiOptions): Promise<AsyncDisposable> {
   await using scope = new AsyncDisposableStack()
-  const { config, node, store, runtime, ingress } = options
-  const dialer = scope.use(new ApiDialer(node, deps.clock))
+  const { config, node, store, runtime, ingress, log } = options
+  const dialer = scope.use(new ApiDialer(node, clock))
   // A log stream occupies its connection, so streams get their own pool and never delay a request.
-  const streamDialer = scope.use(new ApiDialer(node, deps.clock, maxStreamsPerNode))
+  const streamDialer = scope.use(new ApiDialer(node, clock, maxStreamsPerNode))
   const view = (): ClusterView => store.view
   const watchView: ApiDeps['watchView'] = (listener) => store.onChange(listener)
-  const eventFile = scope.use(await EventFile.open(config.dataDir, deps.log.child('events')))
-  const eventDeps = { node, view, watchView, clock: deps.clock, store: eventFile }
-  const events = scope.use(new EventLog(eventFile.past, eventDeps))
+  const eventFile = scope.use(await EventFile.open(config.dataDir, log.child('events')))
+  const shared = { node, view, watchView, clock }
+  const events = scope.use(new EventLog(eventFile.past, { ...shared, store: eventFile }))
   const api = createApi({
-    ...deps,
-    node,
-    view,
-    watchView,
+    ...shared,
+    random,
+    log,
     events,
     engine: { runtime, socketPath: runtime === 'docker' ? config.dockerSocket : null },
     hostCommands: runtime === 'process' ? config.hostCommands : 'allow',
@@ -116,7 +110,7 @@ export async function startApi(options: StartApiOptions, deps: Deps): Promise<As
         handOver(peerServer, socket)
       },
     },
-    { ...deps, log: deps.log.child('control') },
+    { clock, log: log.child('control') },
   )
   scope.defer(() => control.close())
   node.onIdentity((identity) => {

@@ -24,12 +24,8 @@ export interface LockedApiOptions {
  *
  * @returns False if the daemon was asked to stop first.
  */
-export async function waitForUnlock({
-  disk,
-  stopped,
-  ...options
-}: LockedApiOptions): Promise<boolean> {
-  const { config, name, runtime, log } = options
+export async function waitForUnlock(options: LockedApiOptions): Promise<boolean> {
+  const { config, name, runtime, disk, log, stopped } = options
   const unlocked = Promise.withResolvers<void>()
   const unlock = (text: string): boolean => {
     const key = parseUnlockKey(text)

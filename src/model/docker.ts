@@ -88,21 +88,25 @@ export interface PortConfig {
 }
 
 /** Swarm's task states in lifecycle order. A task never returns to an earlier state. */
-export type TaskState =
-  | 'new'
-  | 'pending'
-  | 'assigned'
-  | 'accepted'
-  | 'preparing'
-  | 'ready'
-  | 'starting'
-  | 'running'
-  | 'complete'
-  | 'shutdown'
-  | 'failed'
-  | 'rejected'
-  | 'remove'
-  | 'orphaned'
+export const taskStates = [
+  'new',
+  'pending',
+  'assigned',
+  'accepted',
+  'preparing',
+  'ready',
+  'starting',
+  'running',
+  'complete',
+  'shutdown',
+  'failed',
+  'rejected',
+  'remove',
+  'orphaned',
+] as const
+
+/** One of `taskStates`. */
+export type TaskState = (typeof taskStates)[number]
 
 /**
  * The state that the orchestrator wants a task to reach. `ready` means prepared but not started.

@@ -83,11 +83,15 @@ export interface TaskRecord {
 export const nodeStoppingMessage: string = 'this node is being stopped'
 
 /** The value of the gossiped record `node/status`: a node's report about itself. */
-export interface NodeRecord {
+export interface NodeRecord extends IngressStatus {
   readonly description: NodeDescription
   /** The node accepts tasks: its container engine responds, and it is not shutting down. */
   readonly engineReady: boolean
   readonly message: string
+}
+
+/** The part of a node's record that describes its ingress. */
+export interface IngressStatus {
   readonly ingressReady: boolean
   /** The I/O engine of the ingress and the reason for that choice, for display. */
   readonly ingressEngine?: string
@@ -97,4 +101,24 @@ export interface NodeRecord {
   readonly portConflicts: Readonly<Record<string, string>>
   /** Ids of live nodes whose data path this node's ingress cannot reach. */
   readonly unreachablePeers?: readonly string[]
+}
+
+/** The state of one published port on one node. */
+export interface IngressPort {
+  readonly port: number
+  readonly protocol: 'tcp' | 'udp'
+  readonly mode: 'tcp' | 'udp' | 'http'
+  readonly serviceId: string
+  readonly serviceName: string
+  /** The number of tasks that can receive traffic, on any node. */
+  readonly tasks: number
+  /** Running tasks whose target port has not accepted a connection yet. */
+  readonly closedTargets?: { readonly tasks: number; readonly targetPort: number }
+  /** The local addresses to listen on. `absent` means that the node does not have the address. */
+  readonly addresses: readonly {
+    readonly host: string
+    readonly state: 'bound' | 'opening' | 'taken' | 'failed' | 'invalid' | 'absent'
+  }[]
+  /** Why the port is closed on some or all addresses, each with a remedy. */
+  readonly errors: readonly string[]
 }

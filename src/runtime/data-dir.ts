@@ -15,20 +15,14 @@ import { listenOnPath } from './unix-socket.ts'
  */
 export async function lockDataDir(dataDir: string): Promise<AsyncDisposable> {
   const server = createServer((socket) => socket.destroy())
-  const isFree = await claim().catch((cause: NodeJS.ErrnoException) => {
-    const reason = cause.message
-    throw new MeshError({ code: 'daemon/data-dir-unusable', dataDir, reason }, { cause })
-  })
+  const isFree = await mkdir(dataDir, { recursive: true, mode: 0o700 })
+    .then(() => listenOnPath(server, join(dataDir, 'lock.sock')))
+    .catch((cause: Error) => {
+      const reason = cause.message
+      throw new MeshError({ code: 'daemon/data-dir-unusable', dataDir, reason }, { cause })
+    })
   if (!isFree) throw new MeshError({ code: 'daemon/data-dir-in-use', dataDir })
-  server.unref()
-  return {
-    [Symbol.asyncDispose]: () => new Promise<void>((resolve) => server.close(() => resolve())),
-  }
-
-  async function claim(): Promise<boolean> {
-    await mkdir(dataDir, { recursive: true, mode: 0o700 })
-    return listenOnPath(server, join(dataDir, 'lock.sock'))
-  }
+  return server.unref()
 }
 
 /** Writes this process's id to `path`, for operators and supervisors. Disposal removes the file. */

@@ -28,9 +28,8 @@ function formatFields(fields: Readonly<Record<string, unknown>>): string[] {
   return Object.entries(fields).flatMap(([field, value]) => {
     if (field.endsWith('Name') && hasName(field.slice(0, -'Name'.length))) return []
     if (!hasName(field)) return [`${field}=${formatValue(value)}`]
-    return [
-      `${field}=${formatValue(`${String(fields[`${field}Name`])}(${String(value).slice(0, 12)})`)}`,
-    ]
+    const nameAndId = `${String(fields[`${field}Name`])}(${String(value).slice(0, 12)})`
+    return [`${field}=${formatValue(nameAndId)}`]
   })
 }
 

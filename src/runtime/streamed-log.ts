@@ -3,16 +3,12 @@ import { promisify } from 'node:util'
 import { pino } from 'pino'
 import { sleep, withTimeout, type Clock } from '../../mesh/base/clock.ts'
 import type { LogFields } from '../../mesh/base/log.ts'
-import { withNames, type NameResolver } from './logger.ts'
+import { withNames, type LoggerOptions } from './logger.ts'
 import { formatPrettyLine } from './pretty-line.ts'
 import { systemClock } from './system-clock.ts'
 
 /** Options of a `StreamedLog`. */
-export interface StreamedLogOptions {
-  readonly format: 'json' | 'pretty'
-  /** The node's name, written as `hostname` in every line. Empty: the field is omitted. */
-  readonly name: string
-  readonly nameOf?: NameResolver
+export interface StreamedLogOptions extends Omit<LoggerOptions, 'level'> {
   readonly area: string
   /** The message of every line. Lines differ only in their fields. */
   readonly message: string

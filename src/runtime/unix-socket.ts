@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { unlink } from 'node:fs/promises'
 import { connect, type Server } from 'node:net'
 
@@ -15,27 +16,19 @@ export async function listenOnPath(server: Server, path: string): Promise<boolea
   return tryListen(server, path)
 }
 
-function tryListen(server: Server, path: string): Promise<boolean> {
-  return new Promise((resolve, reject) => {
-    const fail = (cause: NodeJS.ErrnoException): void => {
-      if (cause.code === 'EADDRINUSE') resolve(false)
-      else reject(cause)
-    }
-    server.once('error', fail)
-    server.listen(path, () => {
-      server.off('error', fail)
-      resolve(true)
-    })
-  })
+async function tryListen(server: Server, path: string): Promise<boolean> {
+  try {
+    await once(server.listen(path), 'listening')
+    return true
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') return false
+    throw error
+  }
 }
 
-function isListening(path: string): Promise<boolean> {
-  return new Promise((resolve) => {
-    const socket = connect(path)
-    socket.once('connect', () => {
-      socket.destroy()
-      resolve(true)
-    })
-    socket.once('error', () => resolve(false))
-  })
+async function isListening(path: string): Promise<boolean> {
+  const socket = connect(path)
+  const isConnected = (await once(socket, 'connect').catch(() => null)) !== null
+  socket.destroy()
+  return isConnected
 }

@@ -36,16 +36,14 @@ export function feedAutolock({ node, store, disk, log }: AutolockFeedDeps): Asyn
   }
   const applyLockState = async (): Promise<void> => {
     const lockState = node.role === 'manager' ? unlockKeyOf(store.view.catalog) : null
-    const isWorker = node.role === 'worker'
-    if (lockState === null && !isWorker) return
+    if (lockState === null && node.role !== 'worker') return
     const unlockKey = lockState?.key == null ? null : parseUnlockKey(lockState.key)
     const result =
       lockState === null
         ? await disk.disableLock()
         : await disk.apply({ serial: lockState.serial, unlockKey })
     if (result === 'unchanged') return
-    const isLocked = unlockKey !== null
-    log.info({}, isLocked ? "this node's keys are now locked" : "this node's keys are now unlocked")
+    log.info({}, `this node's keys are now ${unlockKey === null ? 'unlocked' : 'locked'}`)
   }
   check()
   const unsubscribe = store.onChange(check)

@@ -1,8 +1,7 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { Observed } from '../model/observed.ts'
 import { deriveRoutes } from '../routing/derive-routes.ts'
-import { FlapDamper, type NodeHealth } from '../routing/node-health.ts'
+import { FlapDamper } from '../routing/node-health.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
 
@@ -71,22 +70,16 @@ export class RouteFeed implements Disposable {
     const nowMs = clock.monotonicMs()
     if (view.catalog.index === 0 || nowMs < this.#startAtMs) return
     if (!isCurrent() && nowMs < this.#managerDeadlineMs) return
-    const healthOf = this.#updateHealth(view.observed, nowMs)
+    this.#cancelRecheck()
+    // The damper may hold a change of health back, which then needs another update.
+    const waitMs = this.#health.update(view.observed, nowMs)
+    if (waitMs !== null) this.#cancelRecheck = clock.after(waitMs, this.#scheduleUpdate)
+    const healthOf = (node: NodeId) => this.#health.healthOf(node)
     const table = deriveRoutes({ view, self, version: 0, healthOf })
     const json = JSON.stringify(table)
     if (json === this.#lastJson) return
     this.#lastJson = json
     this.#version++
     setRoutes({ ...table, version: this.#version })
-  }
-
-  /**
-   * Updates the damped node health, and schedules another update if a change is still held back.
-   */
-  #updateHealth(observed: Observed, nowMs: number): (node: NodeId) => NodeHealth {
-    this.#cancelRecheck()
-    const waitMs = this.#health.update(observed, nowMs)
-    if (waitMs !== null) this.#cancelRecheck = this.#deps.clock.after(waitMs, this.#scheduleUpdate)
-    return (node) => this.#health.healthOf(node)
   }
 }

@@ -295,14 +295,15 @@ export class TaskMachine {
   #adopt(container: ContainerStatus | null, nowMs: number): TaskEffect[] {
     const { lastState } = this.#options
     this.#container = container
-    if (hasEnded(lastState)) return this.#adoptTerminated(container)
+    if (hasEnded(lastState)) {
+      this.#phase = 'terminated'
+      return this.#checkTerminated(container)
+    }
     if (container === null) return this.#adoptMissing()
     if (!container.started) return this.#onCreated(container)
     // A task that was running must stay in the routes while its daemon is replaced.
     const isIntact = container.health !== 'unhealthy' && container.isDisconnected !== true
-    if (container.running && isIntact && lastState === 'running') {
-      return this.#adoptRunning(nowMs)
-    }
+    if (container.running && isIntact && lastState === 'running') return this.#adoptRunning(nowMs)
     return this.#onStarted(container, nowMs)
   }
 
@@ -313,11 +314,6 @@ export class TaskMachine {
     this.#message = 'started'
     if (this.#shouldStop) return this.#reconcile()
     return this.shouldProbe ? [{ kind: 'probe-ports' }] : this.#enterRunning()
-  }
-
-  #adoptTerminated(container: ContainerStatus | null): TaskEffect[] {
-    this.#phase = 'terminated'
-    return this.#checkTerminated(container)
   }
 
   /**
@@ -396,17 +392,14 @@ export class TaskMachine {
     const isRestarted = wasRestarted(this.#container, container)
     this.#container = container
     if (!container.running) {
-      return this.#terminate(this.#pendingResult ?? this.#exitResult(container))
+      const result = this.#shouldStop ? this.#requestedResult() : resultOfExit(container)
+      return this.#terminate(this.#pendingResult ?? result)
     }
     if (this.#phase === 'draining') return []
     if (isRestarted) return this.#drainAndStop(restarted)
     if (container.isDisconnected === true) return this.#drainAndStop(disconnected)
     if (container.health === 'unhealthy') return this.#drainAndStop(unhealthy(container))
     return this.#phase === 'awaiting-ready' ? this.#checkReadiness() : this.#enterRunning()
-  }
-
-  #exitResult(container: ContainerStatus): TaskResult {
-    return this.#shouldStop ? this.#requestedResult() : resultOfExit(container)
   }
 
   /** Reports the state of the ports, and moves a starting task to `running` if they allow it. */
@@ -519,7 +512,7 @@ export class TaskMachine {
       draining: this.#phase === 'draining' || this.#phase === 'stopping',
       ...this.#reportedPorts,
     }
-    if (this.#lastReport !== null && jsonEqual(this.#lastReport, report)) return []
+    if (jsonEqual(this.#lastReport, report)) return []
     this.#lastReport = report
     return [{ kind: 'report', report }]
   }

@@ -3,77 +3,11 @@
 
 import * as z from 'zod'
 
-/**
- * Totals since the ingress process started, for the listeners, tasks and peers of its current
- * routes. Each list is limited by `maxSeries`; further series are summed under `othersId`.
- */
-export interface IngressCounts {
-  /** Client traffic, by `listenerKey`. */
-  readonly ports: readonly KeyedTrafficCount[]
-  /** Traffic into this node's tasks, by task id. */
-  readonly tasks: readonly KeyedTrafficCount[]
-  /** Requests of HTTP listeners, by `listenerKey`. */
-  readonly http: readonly KeyedHttpCount[]
-  /** Requests of HTTP listeners to each local or remote task, by `listenerTaskKey`. */
-  readonly httpTasks: readonly KeyedHttpCount[]
-  /** Tunnel traffic, by the peer's node id. */
-  readonly peers: readonly KeyedPeerCount[]
-}
-
 /** The id of the series that sums everything beyond a cardinality limit. */
 export const othersId = 'others'
 
-/** Counters of TCP connections or UDP flows. */
-export interface TrafficCount {
-  readonly opened: number
-  /** Gauge: open now. */
-  readonly open: number
-  /** Connections that never reached a task. */
-  readonly failed: number
-  /** `bytesIn` flows from clients to tasks, `bytesOut` from tasks to clients. */
-  readonly bytesIn: number
-  readonly bytesOut: number
-  /** Datagrams dropped in either direction because a buffer was full. */
-  readonly dropped: number
-}
-
-/** Counters of HTTP requests. */
-export interface HttpCount {
-  readonly requests: number
-  /** Gauge: requests without a complete response. */
-  readonly inFlight: number
-  readonly retries: number
-  readonly ejections: number
-  readonly latencySumMs: number
-  /** Responses, indexed by the first digit of the status code. */
-  readonly statusClasses: readonly number[]
-  /** One bucket for each of `latencyBoundsMs`, plus one for the rest. Not cumulative. */
-  readonly latencies: readonly number[]
-  /** In the order of `failureKinds`. */
-  readonly failures: readonly number[]
-}
-
-/** Counters of the tunnels to and from one other node. */
-export interface PeerCount {
-  /** Streams and UDP flows that either side opened. */
-  readonly opened: number
-  /** Gauge: open now. */
-  readonly open: number
-  /** Streams that were refused with a GONE frame. */
-  readonly gone: number
-  readonly bytesIn: number
-  readonly bytesOut: number
-  readonly pings: number
-  /** PING frames whose PONG did not arrive in time. */
-  readonly latePings: number
-}
-
-/** A `TrafficCount` with the id of its series. */
-export type KeyedTrafficCount = TrafficCount & { readonly id: string }
-/** An `HttpCount` with the id of its series. */
-export type KeyedHttpCount = HttpCount & { readonly id: string }
-/** A `PeerCount` with the id of its series. */
-export type KeyedPeerCount = PeerCount & { readonly id: string }
+/** The maximum number of series in each list. It bounds the cost of scraping one node. */
+export const maxSeries = { ports: 512, tasks: 512, http: 256, httpTasks: 256, peers: 256 } as const
 
 /** Upper bounds of the latency histogram, in milliseconds; the last bucket has none. */
 export const latencyBoundsMs: readonly number[] = [
@@ -125,56 +59,88 @@ export function parseListenerKey(
   return { serviceId: match[1] ?? '', protocol, port: Number(match[3]), task: match[4] ?? null }
 }
 
-/** The maximum number of series in each list. It bounds the cost of scraping one node. */
-export const maxSeries = {
-  ports: 512,
-  tasks: 512,
-  http: 256,
-  httpTasks: 256,
-  peers: 256,
-} as const satisfies Record<keyof IngressCounts, number>
-
 const count = z.number().min(0)
-const id = z.string().max(256)
-const traffic = z.object({
-  id,
+const counts = (length: number) => z.array(count).length(length).readonly()
+
+const trafficCount = z.object({
   opened: count,
+  /** Gauge: open now. */
   open: count,
+  /** Connections that never reached a task. */
   failed: count,
+  /** `bytesIn` flows from clients to tasks, `bytesOut` from tasks to clients. */
   bytesIn: count,
   bytesOut: count,
+  /** Datagrams dropped in either direction because a buffer was full. */
   dropped: count,
 })
-const http = z.object({
-  id,
+
+const httpCount = z.object({
   requests: count,
+  /** Gauge: requests without a complete response. */
   inFlight: count,
   retries: count,
   ejections: count,
   latencySumMs: count,
-  statusClasses: z.array(count).length(6),
-  latencies: z.array(count).length(latencyBoundsMs.length + 1),
-  failures: z.array(count).length(failureKinds.length),
+  /** Responses, indexed by the first digit of the status code. */
+  statusClasses: counts(6),
+  /** One bucket for each of `latencyBoundsMs`, plus one for the rest. Not cumulative. */
+  latencies: counts(latencyBoundsMs.length + 1),
+  /** In the order of `failureKinds`. */
+  failures: counts(failureKinds.length),
 })
-const peer = z.object({
-  id,
+
+const peerCount = z.object({
+  /** Streams and UDP flows that either side opened. */
   opened: count,
+  /** Gauge: open now. */
   open: count,
+  /** Streams that were refused with a GONE frame. */
   gone: count,
   bytesIn: count,
   bytesOut: count,
   pings: count,
+  /** PING frames whose PONG did not arrive in time. */
   latePings: count,
 })
 
-/** Validates `IngressCounts`. Each list has one extra entry for `othersId`. */
-export const ingressCountsSchema: z.ZodType<IngressCounts> = z.object({
-  ports: z.array(traffic).max(maxSeries.ports + 1),
-  tasks: z.array(traffic).max(maxSeries.tasks + 1),
-  http: z.array(http).max(maxSeries.http + 1),
-  httpTasks: z.array(http).max(maxSeries.httpTasks + 1),
-  peers: z.array(peer).max(maxSeries.peers + 1),
+/** Counters of TCP connections or UDP flows. */
+export type TrafficCount = Readonly<z.infer<typeof trafficCount>>
+/** Counters of HTTP requests. */
+export type HttpCount = Readonly<z.infer<typeof httpCount>>
+/** Counters of the tunnels to and from one other node. */
+export type PeerCount = Readonly<z.infer<typeof peerCount>>
+/** An `HttpCount` with the id of its series. */
+export type KeyedHttpCount = HttpCount & { readonly id: string }
+
+const id = z.string().max(256)
+
+/** A list has room for `limit` series and the one named `othersId`. */
+const seriesList = <Series extends z.ZodType>(series: Series, limit: number) =>
+  z
+    .array(series)
+    .max(limit + 1)
+    .readonly()
+
+/** Validates `IngressCounts`. */
+export const ingressCountsSchema = z.object({
+  /** Client traffic, by `listenerKey`. */
+  ports: seriesList(trafficCount.extend({ id }), maxSeries.ports),
+  /** Traffic into this node's tasks, by task id. */
+  tasks: seriesList(trafficCount.extend({ id }), maxSeries.tasks),
+  /** Requests of HTTP listeners, by `listenerKey`. */
+  http: seriesList(httpCount.extend({ id }), maxSeries.http),
+  /** Requests of HTTP listeners to each local or remote task, by `listenerTaskKey`. */
+  httpTasks: seriesList(httpCount.extend({ id }), maxSeries.httpTasks),
+  /** Tunnel traffic, by the peer's node id. */
+  peers: seriesList(peerCount.extend({ id }), maxSeries.peers),
 })
+
+/**
+ * Totals since the ingress process started, for the listeners, tasks and peers of its current
+ * routes. Each list is limited by `maxSeries`; further series are summed under `othersId`.
+ */
+export type IngressCounts = Readonly<z.infer<typeof ingressCountsSchema>>
 
 // The daemon itself keeps the counters below. They are never serialised.
 

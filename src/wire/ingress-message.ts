@@ -85,13 +85,7 @@ export type WarningFields = Readonly<Record<string, string | number | boolean>>
  * - `failed`: binding failed with another errno, named by `error`.
  * - `invalid`: the listener cannot be set up on any address; `error` says why and `host` is empty.
  */
-export interface BindState {
-  readonly protocol: 'tcp' | 'udp'
-  readonly host: string
-  readonly port: number
-  readonly state: 'bound' | 'opening' | 'taken' | 'failed' | 'invalid' | 'absent'
-  readonly error?: string
-}
+export type BindState = Readonly<z.infer<typeof bindState>>
 
 const node = z.string().transform((text) => nodeId(text))
 const port = z.int().min(1).max(65_535)
@@ -208,7 +202,7 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   }),
 ])
 
-const bindState: z.ZodType<BindState> = z.object({
+const bindState = z.object({
   protocol,
   host: z.string(),
   port,

@@ -78,15 +78,15 @@ function decodeV1(buffer: Buffer): ProxyDecodeResult {
 }
 
 function parseV1Fields(fields: readonly string[]): ProxyHeader {
-  const [, protocol, sourceHost, destinationHost, sourcePort, destinationPort] = fields
+  const [, protocol, sourceHost = '', destinationHost = '', sourcePort, destinationPort] = fields
   if (fields.length !== 6) throw malformed('wrong number of fields')
   const isValidIp = protocol === 'TCP4' ? isIPv4 : protocol === 'TCP6' ? isIPv6 : null
   if (isValidIp === null) throw malformed('unknown protocol')
-  const hosts = [sourceHost ?? '', destinationHost ?? '']
+  const hosts = [sourceHost, destinationHost]
   if (!hosts.every((host) => isValidIp(host) && !host.includes('%'))) throw malformed('bad address')
   return {
-    source: { host: hosts[0] ?? '', port: parseV1Port(sourcePort) },
-    destination: { host: hosts[1] ?? '', port: parseV1Port(destinationPort) },
+    source: { host: sourceHost, port: parseV1Port(sourcePort) },
+    destination: { host: destinationHost, port: parseV1Port(destinationPort) },
   }
 }
 
@@ -114,22 +114,17 @@ function decodeV2(buffer: Buffer): ProxyDecodeResult {
   }
   const hostLength = family === 0x11 ? 4 : 16
   if (bodyLength < 2 * hostLength + 4) throw malformed('truncated addresses')
-  return {
-    kind: 'header',
-    header: parseV2Addresses(buffer.subarray(v2PrefixBytes), hostLength),
-    length,
-  }
+  const header = parseV2Addresses(buffer.subarray(v2PrefixBytes), hostLength)
+  return { kind: 'header', header, length }
 }
 
+/** The body holds both hosts and then both ports, each time the source first. */
 function parseV2Addresses(body: Buffer, hostLength: number): ProxyHeader {
-  const ports = 2 * hostLength
-  return {
-    source: { host: decodeIp(body.subarray(0, hostLength)), port: body.readUInt16BE(ports) },
-    destination: {
-      host: decodeIp(body.subarray(hostLength, ports)),
-      port: body.readUInt16BE(ports + 2),
-    },
-  }
+  const addressAt = (index: number): HostPort => ({
+    host: decodeIp(body.subarray(index * hostLength, (index + 1) * hostLength)),
+    port: body.readUInt16BE(2 * hostLength + 2 * index),
+  })
+  return { source: addressAt(0), destination: addressAt(1) }
 }
 
 /** Returns null unless both addresses are of one family, which the header requires. */

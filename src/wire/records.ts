@@ -3,7 +3,12 @@
 
 import * as z from 'zod'
 import type { Json } from '../../mesh/base/json.ts'
-import type { HostModePort, NodeDescription, TlsInfo } from '../model/docker.ts'
+import {
+  taskStates,
+  type HostModePort,
+  type NodeDescription,
+  type TlsInfo,
+} from '../model/docker.ts'
 import type { NodeRecord, TaskRecord } from '../model/observed.ts'
 import { parsePortList } from '../model/port-list.ts'
 
@@ -29,23 +34,6 @@ const boundedRecord = <K extends z.ZodString, V extends z.ZodType>(
     .record(key, value)
     .refine((entries) => Object.keys(entries).length <= max, `at most ${max} entries`)
 
-const taskState = z.enum([
-  'new',
-  'pending',
-  'assigned',
-  'accepted',
-  'preparing',
-  'ready',
-  'starting',
-  'running',
-  'complete',
-  'shutdown',
-  'failed',
-  'rejected',
-  'remove',
-  'orphaned',
-])
-
 const portNumber = z.int().min(0).max(65_535)
 const publishedPort: z.ZodType<HostModePort> = z.object({
   protocol: z.enum(['tcp', 'udp', 'sctp']),
@@ -56,7 +44,7 @@ const publishedPort: z.ZodType<HostModePort> = z.object({
 const taskRecord: z.ZodType<TaskRecord> = z.object({
   service: text,
   generation: count,
-  state: taskState,
+  state: z.enum(taskStates),
   at: z.iso.datetime({ offset: true }),
   message: text,
   err: text,

@@ -294,13 +294,9 @@ export function decodeOpen(payload: Uint8Array): OpenPayload {
 }
 
 /** Encodes an address as: IP length (1 byte, 4 or 16) | IP | port (2). */
-function encodeSocketAddress(address: HostPort): Buffer {
-  const host = encodeIp(address.host)
-  return Buffer.concat([
-    Buffer.from([host.length]),
-    host,
-    Buffer.from([address.port >> 8, address.port & 0xff]),
-  ])
+function encodeSocketAddress({ host, port }: HostPort): Buffer {
+  const ip = encodeIp(host)
+  return Buffer.from([ip.length, ...ip, port >> 8, port & 0xff])
 }
 
 function decodeSocketAddress(

@@ -71,8 +71,6 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/base',
     'mesh/identity',
     'mesh/wire',
-    'src/agent',
-    'src/api',
     'src/io',
     'src/model',
     'src/routing',

@@ -1,24 +1,5 @@
 import * as z from 'zod'
-
-/** The state of one published port on one node. */
-export interface IngressPort {
-  readonly port: number
-  readonly protocol: 'tcp' | 'udp'
-  readonly mode: 'tcp' | 'udp' | 'http'
-  readonly serviceId: string
-  readonly serviceName: string
-  /** The number of tasks that can receive traffic, on any node. */
-  readonly tasks: number
-  /** Running tasks whose target port has not accepted a connection yet. */
-  readonly closedTargets?: { readonly tasks: number; readonly targetPort: number }
-  /** The local addresses to listen on. `absent` means that the node does not have the address. */
-  readonly addresses: readonly {
-    readonly host: string
-    readonly state: 'bound' | 'opening' | 'taken' | 'failed' | 'invalid' | 'absent'
-  }[]
-  /** Why the port is closed on some or all addresses, each with a remedy. */
-  readonly errors: readonly string[]
-}
+import type { IngressPort } from '../../model/observed.ts'
 
 /** The JSON in which a node reports its published ports to a manager. */
 export const ingressReportSchema = z.object({

@@ -4,10 +4,9 @@ import type { Log } from '../../../mesh/base/log.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { MeshNode } from '../../../mesh/node/mesh-node.ts'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
-import type { ClusterView } from '../../model/observed.ts'
+import type { ClusterView, IngressPort } from '../../model/observed.ts'
 import type { EventLog } from '../events/event-log.ts'
 import type { Metric } from '../metrics/exposition.ts'
-import type { IngressPort } from '../metrics/ingress-report.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
 
 /** What the API needs from the daemon. */

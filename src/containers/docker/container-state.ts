@@ -60,8 +60,7 @@ export function isOwnedBy(info: ContainerInspectInfo, { cluster, node }: Contain
 
 /**
  * Whether a container has the name of the task in its labels. `docker commit` copies a task's
- * labels
- * into the image, and from there into the operator's containers, which must be left alone.
+ * labels into the image, and from there into the operator's containers, which must be left alone.
  */
 export function hasTaskName(
   labels: Readonly<Record<string, string>>,

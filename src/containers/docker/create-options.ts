@@ -90,14 +90,7 @@ function hostSettings(settings: ContainerSettings): object {
 }
 
 /** A container's mount has the shape of a service's mount, but an empty `Source` is omitted. */
-function toMount({ Type, Source, VolumeOptions, ...rest }: Mount): object {
-  return {
-    ...rest,
-    Type,
-    ...(Source && { Source }),
-    ...(VolumeOptions !== undefined && { VolumeOptions }),
-  }
-}
+const toMount = ({ Source, ...rest }: Mount): object => ({ ...rest, ...(Source && { Source }) })
 
 /** Docker takes absent or zero values from the image, and also the test if it is omitted. */
 const toHealthcheck = ({ Test, ...timings }: Healthcheck): object => ({

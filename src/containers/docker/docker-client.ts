@@ -64,7 +64,7 @@ export class DockerClient {
   async negotiate(abortSignal?: AbortSignal): Promise<NegotiatedApi> {
     const statusCodes = { 200: true, 500: 'server error' } as const
     const request = { path: '/version', method: 'GET', statusCodes, abortSignal }
-    const response = (await this.#dial(request)) as VersionResponse
+    const response = (await dial(this.#modem, request)) as VersionResponse
     const { Version = '', ApiVersion = '', MinAPIVersion = '' } = response
     if (minorOf(ApiVersion) === 0) {
       throw engineFault('engine/unreachable', 'the socket is not a Docker engine: no API version')
@@ -82,7 +82,7 @@ export class DockerClient {
   async #send(request: ModemRequest, isRetry = false): Promise<unknown> {
     const { minor } = this.#api ?? (await this.negotiate(request.abortSignal))
     try {
-      return await this.#dial({ ...request, path: `/v1.${minor}${request.path}` })
+      return await dial(this.#modem, { ...request, path: `/v1.${minor}${request.path}` })
     } catch (error) {
       const { statusCode, message } = error as Error & { readonly statusCode?: number }
       const isVersionRejected = statusCode === 400 && /client version \S+ is too/.test(message)
@@ -93,13 +93,13 @@ export class DockerClient {
       return this.#send(request, true)
     }
   }
+}
 
-  #dial(request: ModemRequest): Promise<unknown> {
-    return new Promise((resolve, reject) => {
-      this.#modem.dial(request, (error, result) => {
-        if (error instanceof Error) reject(error)
-        else resolve(result)
-      })
-    })
-  }
+/** Sends one request through `modem`, and resolves with the parsed body or the response stream. */
+export function dial(modem: Modem, request: ModemRequest): Promise<unknown> {
+  return new Promise((resolve, reject) => {
+    modem.dial(request, (error, result) =>
+      error instanceof Error ? reject(error) : resolve(result),
+    )
+  })
 }

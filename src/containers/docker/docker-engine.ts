@@ -1,7 +1,5 @@
 import type Docker from 'dockerode'
-import type { ContainerInspectInfo } from 'dockerode'
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { Log } from '../../../mesh/base/log.ts'
+import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import type {
   ContainerEngine,
@@ -47,10 +45,7 @@ export interface DockerEngineOptions extends ContainerOwner {
 }
 
 /** What a `DockerEngine` needs from the daemon. */
-export interface DockerEngineDeps extends Pick<TaskBridgeDeps, 'disk' | 'nodeAddresses'> {
-  readonly clock: Clock
-  readonly log: Log
-}
+export type DockerEngineDeps = Omit<TaskBridgeDeps, 'docker' | 'calls'>
 
 /** Time that Docker gets to stop a container, in addition to the grace period. */
 const stopMarginMs = 15_000
@@ -81,13 +76,12 @@ export class DockerEngine implements ContainerEngine {
   readonly kind = 'docker'
   readonly #owner: ContainerOwner
   readonly #hostAddress: string
-  readonly #nowMs: () => number
   readonly #client: DockerClient
   readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #images: DockerImages
   readonly #bridge: TaskBridge
-  readonly #interruptionDeps: InterruptionDeps
+  readonly #deps: InterruptionDeps
   readonly #events: readonly DockerEvents[]
   readonly #watchers = new Set<Watcher>()
   #hasListed = false
@@ -99,14 +93,13 @@ export class DockerEngine implements ContainerEngine {
   ) {
     this.#owner = { cluster, node }
     this.#hostAddress = hostAddress
-    this.#nowMs = () => clock.nowMs()
     this.#client = new DockerClient(socketPath)
     this.#docker = this.#client.docker
     this.#calls = new DockerCalls(clock)
     this.#images = new DockerImages(this.#docker, this.#calls, { clock, log })
     const shared = { docker: this.#docker, calls: this.#calls, clock }
     this.#bridge = new TaskBridge(this.#owner, { ...shared, log, disk, nodeAddresses })
-    this.#interruptionDeps = { ...shared, socketPath }
+    this.#deps = { ...shared, socketPath }
     const follow = (filters: Record<string, string[]>): DockerEvents =>
       new DockerEvents({
         client: this.#client,
@@ -140,10 +133,7 @@ export class DockerEngine implements ContainerEngine {
     }
   }
 
-  async create(
-    request: ContainerRequest,
-    observer: CreateObserver = noObserver,
-  ): Promise<ContainerHandle> {
+  async create(request: ContainerRequest, observer = noObserver): Promise<ContainerHandle> {
     const existing = await this.#findByTask(request)
     if (existing !== null) return existing
     await this.#requireApiSupport(request)
@@ -166,7 +156,8 @@ export class DockerEngine implements ContainerEngine {
 
   async start(id: string): Promise<void> {
     // A task runs once, also if a start that timed out has succeeded since.
-    const info = await this.#getOwned(id)
+    const info = await this.#findOwned(id)
+    if (info === null) throw engineFault('engine/no-such-container', `no such container: ${id}`)
     if (stateOf(info, null).started) return
     await this.#calls.run((signal) => this.#requireAccepting(signal))
     // A network is pruned even if containers wait to start on it.
@@ -193,11 +184,10 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async remove(id: string): Promise<void> {
-    if ((await this.#findOwned(id)) !== null) {
-      await this.#calls.find((abortSignal) =>
-        this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
-      )
-    }
+    if ((await this.#findOwned(id)) === null) return
+    await this.#calls.find((abortSignal) =>
+      this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
+    )
   }
 
   async inspect(id: string): Promise<ContainerState | null> {
@@ -206,14 +196,11 @@ export class DockerEngine implements ContainerEngine {
     const state = stateOf(info, null)
     if (state.exitCode === null) return state
     if (state.exitCode !== 0) return stateOf(info, await this.#readLastLine(id, info.Config.Tty))
-    return { ...state, isInterrupted: await wasInterrupted(info, this.#interruptionDeps) }
+    return { ...state, isInterrupted: await wasInterrupted(info, this.#deps) }
   }
 
   async list(): Promise<readonly ContainerSummary[]> {
-    const filters = { label: ownerFilter(this.#owner) }
-    const found = await this.#calls.run((abortSignal) =>
-      this.#docker.listContainers({ all: true, filters, abortSignal }),
-    )
+    const found = await this.#listLabelled()
     const live = found.filter(({ State }) => State !== 'exited')
     await this.#bridge.observe(live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? []))
     this.#hasListed = true
@@ -221,11 +208,9 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async *logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncGenerator<LogLine> {
-    const openedAt = new Date(this.#nowMs()).toISOString().replace('Z', '000000Z')
-    const filters = { label: [...ownerFilter(this.#owner), `mesh.task=${taskId}`] }
-    const labelled = await this.#calls.run((abortSignal) =>
-      this.#docker.listContainers({ all: true, filters, abortSignal }),
-    )
+    const { clock } = this.#deps
+    const openedAt = new Date(clock.nowMs()).toISOString().replace('Z', '000000Z')
+    const labelled = await this.#listLabelled(`mesh.task=${taskId}`)
     const found = labelled.find(({ Labels, Names }) => hasTaskName(Labels, Names))
     const info = found === undefined ? null : await this.#findOwned(found.Id)
     if (info === null || info.State.Status === 'created') return
@@ -268,7 +253,7 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async #requireAccepting(signal: AbortSignal): Promise<void> {
-    if (await isShuttingDown(this.#interruptionDeps.socketPath, signal)) {
+    if (await isShuttingDown(this.#deps.socketPath, signal)) {
       throw engineFault('engine/unreachable', 'the engine is shutting down')
     }
   }
@@ -287,10 +272,12 @@ export class DockerEngine implements ContainerEngine {
     return info !== null && isOwnedBy(info, this.#owner) ? info : null
   }
 
-  async #getOwned(id: string): Promise<ContainerInspectInfo> {
-    const info = await this.#findOwned(id)
-    if (info === null) throw engineFault('engine/no-such-container', `no such container: ${id}`)
-    return info
+  /** Lists the containers, running or not, that have this node's labels and all of `labels`. */
+  #listLabelled(...labels: string[]): Promise<ContainerInfo[]> {
+    const filters = { label: [...ownerFilter(this.#owner), ...labels] }
+    return this.#calls.run((abortSignal) =>
+      this.#docker.listContainers({ all: true, filters, abortSignal }),
+    )
   }
 
   /** Rejects a request with a field that this engine's API version would silently ignore. */

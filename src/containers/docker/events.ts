@@ -64,10 +64,7 @@ export class DockerEvents {
 
   async #follow(): Promise<void> {
     const { client, filters, onEvent, onConnect } = this.#options
-    const stream = await client.docker.getEvents({
-      filters,
-      abortSignal: this.#controller.signal,
-    })
+    const stream = await client.docker.getEvents({ filters, abortSignal: this.#controller.signal })
     this.#failures = 0
     onConnect()
     for await (const event of readJsonLines(stream)) {

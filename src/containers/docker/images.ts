@@ -80,10 +80,6 @@ export class DockerImages {
 
   async #waitFor(transfer: Transfer, observer: CreateObserver): Promise<void> {
     transfer.observers.add(observer)
-    const detach = (): void => {
-      transfer.observers.delete(observer)
-      if (transfer.observers.size === 0) transfer.controller.abort()
-    }
     const { promise: cancelled, reject } = Promise.withResolvers<never>()
     const cancel = (): void => reject(engineFault('engine/refused', 'the image pull was cancelled'))
     observer.signal.addEventListener('abort', cancel, { once: true })
@@ -92,7 +88,8 @@ export class DockerImages {
       await Promise.race([transfer.done, cancelled])
     } finally {
       observer.signal.removeEventListener('abort', cancel)
-      detach()
+      transfer.observers.delete(observer)
+      if (transfer.observers.size === 0) transfer.controller.abort()
     }
   }
 
@@ -103,14 +100,10 @@ export class DockerImages {
     if (running !== undefined && !running.controller.signal.aborted) return running
     const controller = new AbortController()
     const observers = new Set<CreateObserver>()
-    const broadcast = (text: string): void => {
-      for (const { onProgress } of observers) onProgress(text)
-    }
-    const onResolved = (): void => void (transfer.isResolved = true)
     const done = this.#fetch(options, {
       signal: controller.signal,
-      onProgress: broadcast,
-      onResolved,
+      onProgress: (text) => observers.forEach(({ onProgress }) => onProgress(text)),
+      onResolved: () => void (transfer.isResolved = true),
     })
     const transfer: Transfer = { done, controller, observers, isResolved: false }
     this.#transfers.set(key, transfer)
@@ -137,11 +130,8 @@ export class DockerImages {
       const reason = failureReason(error)
       if (found === null) {
         const code = isPermanent(reason) ? 'engine/image-missing' : 'engine/registry-silent'
-        throw engineFault(
-          code,
-          `No such image: ${image}, and it cannot be pulled: ${reason}`,
-          error,
-        )
+        const message = `No such image: ${image}, and it cannot be pulled: ${reason}`
+        throw engineFault(code, message, error)
       }
       this.#log.warn({ image, id: found.Id, reason }, 'pull failed, using the local image')
     }
@@ -150,27 +140,20 @@ export class DockerImages {
   #build(observer: TransferObserver): Promise<void> {
     this.#log.info({ image: whoamiImage }, 'building the built-in image')
     const onProgress = (): void => observer.onProgress('building the built-in image')
-    return this.#transfer(
-      (signal) => buildWhoamiImage(this.#docker, signal),
-      { ...observer, onProgress, image: whoamiImage },
-      withoutLocalImage,
-    )
+    const request = (signal: AbortSignal) => buildWhoamiImage(this.#docker, signal)
+    return this.#transfer(whoamiImage, request, { ...observer, onProgress }, withoutLocalImage)
   }
 
   #pull(
-    options: ImagePullOptions,
+    { image, registryAuth }: ImagePullOptions,
     observer: TransferObserver,
     timeouts: StallTimeouts,
   ): Promise<void> {
-    const { image, registryAuth } = options
     this.#log.info({ image }, 'pulling image')
     const auth = registryAuth === null ? {} : { authconfig: { base64: registryAuth } }
-    return this.#transfer(
-      (abortSignal) =>
-        this.#docker.createImage({ fromImage: withTag(image), ...auth, abortSignal }),
-      { ...observer, image },
-      timeouts,
-    )
+    const request = (abortSignal: AbortSignal) =>
+      this.#docker.createImage({ fromImage: withTag(image), ...auth, abortSignal })
+    return this.#transfer(image, request, observer, timeouts)
   }
 
   /**
@@ -178,13 +161,9 @@ export class DockerImages {
    * stream. A timeout is attributed to the registry, so that the engine stays healthy.
    */
   async #transfer(
+    image: string,
     request: (signal: AbortSignal) => Promise<NodeJS.ReadableStream>,
-    {
-      signal: cancelled,
-      onProgress,
-      onResolved,
-      image,
-    }: TransferObserver & { readonly image: string },
+    { signal: cancelled, onProgress, onResolved }: TransferObserver,
     { responseMs, progressMs }: StallTimeouts,
   ): Promise<void> {
     const summary = new PullProgress(image)

@@ -1,7 +1,7 @@
 import type Docker from 'dockerode'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
 import { toEngineFault, type DockerCalls } from './calls.ts'
-import type { Modem } from './docker-client.ts'
+import { dial, type Modem } from './docker-client.ts'
 import { parseDockerLog } from './log-stream.ts'
 
 /** The container whose log is read. */
@@ -31,10 +31,8 @@ export async function* openDockerLog(
     delivered.add(line)
     yield line
   }
-  for await (const line of readDockerLogOnce(
-    source,
-    delivered.resumeQuery(query, source.openedAt),
-  )) {
+  const remainder = delivered.resumeQuery(query, source.openedAt)
+  for await (const line of readDockerLogOnce(source, remainder)) {
     if (!delivered.consume(line)) yield line
   }
 }
@@ -97,13 +95,7 @@ function openStream(
     options,
     abortSignal,
   } as const
-  return new Promise((resolve, reject) => {
-    const modem = container.modem as Modem
-    modem.dial(call, (error, stream) => {
-      if (error instanceof Error) reject(error)
-      else resolve(stream as AsyncIterable<Buffer>)
-    })
-  })
+  return dial(container.modem as Modem, call) as Promise<AsyncIterable<Buffer>>
 }
 
 /** Converts a `LogLine.at` timestamp to Docker's format: Unix seconds with nine decimals. */

@@ -8,20 +8,15 @@ export interface ApiRequirement {
 }
 
 /** Returns the settings in use that need a newer API than 1.41, the oldest that meshd supports. */
-export function apiRequirements({
-  Healthcheck,
-  Mounts = [],
-}: ContainerSettings): readonly ApiRequirement[] {
+export function apiRequirements(settings: ContainerSettings): readonly ApiRequirement[] {
+  const { Healthcheck, Mounts = [] } = settings
   const health: ApiRequirement[] =
     (Healthcheck?.StartInterval ?? 0) > 0 ? [{ field: 'Healthcheck.StartInterval', minor: 44 }] : []
   return [...health, ...Mounts.flatMap(mountRequirements)]
 }
 
-function mountRequirements({
-  BindOptions: bind,
-  VolumeOptions,
-  TmpfsOptions,
-}: Mount): ApiRequirement[] {
+function mountRequirements(mount: Mount): ApiRequirement[] {
+  const { BindOptions: bind, VolumeOptions, TmpfsOptions } = mount
   const requirements: (ApiRequirement & { readonly isUsed: boolean })[] = [
     { field: 'CreateMountpoint', minor: 42, isUsed: bind?.CreateMountpoint === true },
     { field: 'ReadOnlyNonRecursive', minor: 44, isUsed: bind?.ReadOnlyNonRecursive === true },

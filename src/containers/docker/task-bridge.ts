@@ -84,10 +84,8 @@ export class TaskBridge {
     const address = this.#allocator.allocate(subnet)
     if (address === null) {
       const reason = `network ${this.#name} (${subnet}) has no free address`
-      throw engineFault(
-        'engine/refused',
-        `${reason}: addresses of ended tasks are released after 2 minutes`,
-      )
+      const hint = 'addresses of ended tasks are released after 2 minutes'
+      throw engineFault('engine/refused', `${reason}: ${hint}`)
     }
     try {
       await this.#save()

@@ -15,8 +15,7 @@ export function unsupportedReason(request: ContainerRequest): string | null {
 
 /**
  * Restricts a request for a node that denies host commands. The environment is dropped: the
- * built-in
- * image needs none of it, and NODE_OPTIONS or LD_PRELOAD would run other code.
+ * built-in image needs none of it, and NODE_OPTIONS or LD_PRELOAD would run other code.
  *
  * @throws MeshError `engine/refused` if the task is more than the built-in image.
  */

@@ -72,20 +72,20 @@ export class ProcessHealth {
   #run(): void {
     const { check, env, cwd, clock } = this.#options
     const [program = '', ...args] = commandOf(check)
-    const limits = { env: { ...env }, cwd, maxBuffer: maxOutputBytes } as const
-    this.#child = execFile(
-      program,
-      args,
-      { ...limits, killSignal: 'SIGKILL' },
-      (error, out, err) => {
-        this.#cancel()
-        this.#child = null
-        if (this.#isClosed) return
-        this.#output = lastLineOf(`${out}${err}`)
-        this.#recordResult(error === null)
-        this.#schedule()
-      },
-    )
+    const options = {
+      env: { ...env },
+      cwd,
+      maxBuffer: maxOutputBytes,
+      killSignal: 'SIGKILL',
+    } as const
+    this.#child = execFile(program, args, options, (error, stdout, stderr) => {
+      this.#cancel()
+      this.#child = null
+      if (this.#isClosed) return
+      this.#output = lastLineOf(`${stdout}${stderr}`)
+      this.#recordResult(error === null)
+      this.#schedule()
+    })
     // The `timeout` option of execFile takes only whole milliseconds below 2^31.
     this.#cancel = clock.after((check.Timeout || defaultIntervalNs) / nsPerMs, () => this.#kill())
   }

@@ -112,9 +112,8 @@ export class ProcessLog {
   }
 
   #notifyReaders(): void {
-    const waiting = [...this.#waiters]
-    this.#waiters.clear()
-    for (const resolve of waiting) resolve()
+    // Each waiter removes itself.
+    for (const wake of this.#waiters) wake()
   }
 
   #waitForOutput(signal: AbortSignal): Promise<void> {

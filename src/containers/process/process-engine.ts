@@ -113,8 +113,9 @@ export class ProcessEngine implements ContainerEngine {
     if (container.isStarting || container.child !== null || container.exitCode !== null) return
     container.isStarting = true
     try {
-      const { request } = container
-      const argv = await commandLine(request, this.#deps.environment['PATH'] ?? '')
+      const { request, output } = container
+      const { clock, log, environment } = this.#deps
+      const argv = await commandLine(request, environment['PATH'] ?? '')
       container.port = hostPortOf(request)?.publishedPort || (await this.#freePort(request))
       const env = taskEnvironment(request, this.#baseEnv(container))
       const cwd = request.settings.Dir || undefined
@@ -124,25 +125,15 @@ export class ProcessEngine implements ContainerEngine {
       await this.#spawnThrottle.wait()
       // Throws if the container was removed during the wait: nothing would stop the process.
       this.#get(id)
-      container.child = await SupervisedChild.spawn({
-        argv,
-        env,
-        cwd,
-        output: container.output,
-        clock: this.#deps.clock,
-        onExit: (exitCode) => this.#onExit(container, exitCode),
-      })
-      const { clock } = this.#deps
+      const onExit = (exitCode: number): void => this.#onExit(container, exitCode)
+      container.child = await SupervisedChild.spawn({ argv, env, cwd, output, clock, onExit })
       container.startedAt = String(clock.nowMs())
       const check = request.settings.Healthcheck
       if (hasHealthCheck(check)) {
         const onChange = (): void => this.#notify(id)
         container.health = new ProcessHealth({ check, env, cwd, clock, onChange })
       }
-      this.#deps.log.debug(
-        { container: container.request.name, pid: container.child.pid },
-        'process started',
-      )
+      log.debug({ container: request.name, pid: container.child.pid }, 'process started')
       this.#notify(id)
     } finally {
       container.isStarting = false
@@ -174,9 +165,7 @@ export class ProcessEngine implements ContainerEngine {
   }
 
   list(): Promise<readonly ContainerState[]> {
-    return Promise.resolve(
-      [...this.#containers.values()].map((container) => this.#stateOf(container)),
-    )
+    return Promise.resolve(Array.from(this.#containers.values(), (each) => this.#stateOf(each)))
   }
 
   async *logs(taskId: string, query: LogQuery, signal: AbortSignal): AsyncGenerator<LogLine> {
@@ -252,7 +241,7 @@ export class ProcessEngine implements ContainerEngine {
       exitCode,
       isOutOfMemory: false,
       health: health?.status ?? 'none',
-      ...(healthOutput !== null && { healthOutput: healthOutput }),
+      ...(healthOutput !== null && { healthOutput }),
       targets: Object.fromEntries(targets.map((target) => [target, address])),
       ...(hostPort !== undefined && { hostPorts: [{ ...hostPort, publishedPort: port }] }),
       ...(lastLine !== null && { lastLine }),

@@ -1,6 +1,7 @@
 // Parses the PROXY protocol header, versions 1 and 2 (HAProxy's proxy-protocol.txt), for whoami.
-// This file is copied into the built-in image, so it cannot share the ingress's parser or import
-// anything else.
+// This file is copied into the built-in image, so it cannot share the ingress's parser.
+
+import { isIPv4, isIPv6 } from 'node:net'
 
 /** What the first bytes of a connection turn out to be. */
 export type WhoamiProxyHeader =
@@ -49,7 +50,7 @@ function parseV1(bytes: Buffer): WhoamiProxyHeader {
   const fields = bytes.toString('latin1', 0, end).split(' ')
   if (fields[1] === 'UNKNOWN') return { kind: 'present', length, source: null }
   const [, family, address = '', target = '', sourcePort = '', targetPort = ''] = fields
-  const isAddress = family === 'TCP4' ? isIpv4 : family === 'TCP6' ? isIpv6 : null
+  const isAddress = family === 'TCP4' ? isIPv4 : family === 'TCP6' ? isIpv6WithoutZone : null
   if (isAddress === null || fields.length !== 6) return malformed('unknown family')
   if (!isAddress(address) || !isAddress(target)) return malformed('not an address')
   if (!isPort(sourcePort) || !isPort(targetPort)) return malformed('not a port')
@@ -92,13 +93,6 @@ function isMappedIpv4(payload: Buffer): boolean {
   return payload.subarray(0, 12).equals(Buffer.from('00000000000000000000ffff', 'hex'))
 }
 
-function isIpv4(text: string): boolean {
-  const parts = text.split('.')
-  return parts.length === 4 && parts.every((part) => /^(0|[1-9]\d{0,2})$/.test(part) && +part < 256)
-}
-
-function isIpv6(text: string): boolean {
-  return /^[0-9a-f:.]+$/i.test(text) && text.includes(':') && URL.canParse(`http://[${text}]`)
-}
+const isIpv6WithoutZone = (text: string): boolean => isIPv6(text) && !text.includes('%')
 
 const isPort = (text: string): boolean => /^(0|[1-9]\d{0,4})$/.test(text) && Number(text) < 65536

@@ -15,6 +15,7 @@ export interface ArchiveFile {
   readonly content: { readonly file: string } | { readonly bytes: Buffer }
   readonly isExecutable: boolean
 }
+
 const sources = ['whoami.ts', 'proxy-protocol.ts']
 const digestLabel = 'mesh.whoami'
 

@@ -1,8 +1,7 @@
 /**
  * The program of the built-in image `meshd/whoami`: an HTTP server that responds with its task, the
  * client's address and the request headers, one `name: value` per line. It is copied into the
- * image,
- * so it imports only Node's modules and `proxy-protocol.ts`.
+ * image, so it imports only Node's modules and `proxy-protocol.ts`.
  */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createTcpServer, type Server, type Socket } from 'node:net'

@@ -91,10 +91,7 @@ export class ControlServer {
 
   #receive(socket: Socket, payload: Uint8Array): void {
     const message = decodeJson(toIngressSchema, payload)
-    if (isRefused(message)) {
-      this.#reject(socket, message.refused)
-      return
-    }
+    if (isRefused(message)) return this.#reject(socket, message.refused)
     if (message.kind === 'hello') this.#makeCurrent(socket)
     if (this.#current === socket) this.#handler.onMessage(message)
     else this.#reject(socket, 'the first message was not "hello"')

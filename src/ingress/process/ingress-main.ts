@@ -56,6 +56,12 @@ const countersPeriodMs = 1000
  */
 const addressesPeriodMs = 1000
 
+interface SetupError {
+  /** The listener's settings at the time of the failure; see `fingerprintOf`. */
+  readonly fingerprint: string
+  readonly error: string
+}
+
 /**
  * The logic of the ingress's main thread. It relays the daemon's messages to the workers and their
  * reports back, and decides which addresses are bound. When the daemon disconnects, it continues
@@ -74,10 +80,7 @@ export class IngressMain {
   #lastBindStates = ''
   #localAddresses: readonly string[] = []
   /** Listeners that a worker could not set up, by port name. Each is tried again when it changes. */
-  readonly #setupErrors = new Map<
-    string,
-    { readonly fingerprint: string; readonly error: string }
-  >()
+  readonly #setupErrors = new Map<string, SetupError>()
   #engine: string
   #isShuttingDown = false
   #isTerminated = false
@@ -109,10 +112,8 @@ export class IngressMain {
         onApplied: (version) => this.#send({ kind: 'applied', version }),
         onListenFailed: (address, code) => this.#binds.reportListenFailure(address, code),
         onListenerFailed: (listener, error) => {
-          this.#setupErrors.set(formatPort(listener), {
-            fingerprint: fingerprintOf(listener),
-            error,
-          })
+          const fingerprint = fingerprintOf(listener)
+          this.#setupErrors.set(formatPort(listener), { fingerprint, error })
           this.#updateBinds()
         },
         onPeerStatus: (node, isReachable) =>
@@ -136,7 +137,7 @@ export class IngressMain {
     this.#control = control
     this.#updateBinds()
     this.#pool.startAll()
-    this.#cancelOrphanTimeout = this.#startOrphanTimeout()
+    this.#restartOrphanTimeout()
     this.#cancelTimers.push(
       clock.every(countersPeriodMs, () => {
         this.#send({ kind: 'counters', counts: this.#pool.counts() })
@@ -179,8 +180,7 @@ export class IngressMain {
   onDaemonDisconnect(): void {
     if (this.#isShuttingDown) return
     this.#deps.log.warn({}, 'meshd disconnected; continuing with the last routes')
-    this.#cancelOrphanTimeout()
-    this.#cancelOrphanTimeout = this.#startOrphanTimeout()
+    this.#restartOrphanTimeout()
   }
 
   /**
@@ -296,8 +296,10 @@ export class IngressMain {
     return this.#deps.accessLog(readable)
   }
 
-  #startOrphanTimeout(): () => void {
-    return this.#deps.clock.after(orphanTimeoutMs, () => this.shutDown('no daemon for ten minutes'))
+  #restartOrphanTimeout(): void {
+    this.#cancelOrphanTimeout()
+    const shutDown = (): void => this.shutDown('no daemon for ten minutes')
+    this.#cancelOrphanTimeout = this.#deps.clock.after(orphanTimeoutMs, shutDown)
   }
 
   #send(message: FromIngress): void {

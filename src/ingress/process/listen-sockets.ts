@@ -32,16 +32,28 @@ export class ListenSockets {
    * `address` unchanged and the worker binds it.
    */
   open(address: BindAddress): BindAddress {
-    return this.#canOwn(address) ? this.#bind(address) : address
+    if (!this.#canOwn(address)) return address
+    const key = bindKey(address)
+    const existing = this.#sockets.get(key)
+    if (existing !== undefined) return existing.address
+    const socket = address.protocol === 'tcp' ? bindTcp(address, this.#isShared) : bindUdp(address)
+    // The worker's own bind fails in the same way, and reports the error.
+    if (socket === null) return address
+    this.#sockets.set(key, socket)
+    return socket.address
   }
 
   closeAll(): void {
-    for (const key of this.#sockets.keys()) this.#close(key)
+    for (const { address } of this.#sockets.values()) this.close(address)
   }
 
   /** Closes the socket. Its queued clients are reset and can reconnect. */
   close(address: BindAddress): void {
-    this.#close(bindKey(address))
+    const key = bindKey(address)
+    const socket = this.#sockets.get(key)
+    this.#sockets.delete(key)
+    socket?.standIn?.close()
+    socket?.close()
   }
 
   /**
@@ -60,14 +72,6 @@ export class ListenSockets {
     }
   }
 
-  #close(key: string): void {
-    const socket = this.#sockets.get(key)
-    if (socket === undefined) return
-    this.#sockets.delete(key)
-    socket.standIn?.close()
-    socket.close()
-  }
-
   /**
    * A UDP socket is owned only for a sole worker. With several, the others should get a dead one's
    * datagrams.
@@ -75,17 +79,6 @@ export class ListenSockets {
   #canOwn({ protocol }: BindAddress): boolean {
     // Threads share descriptor numbers, so the worker needs dup(2), which takes a native call.
     return nativeSockets() !== null && (protocol === 'tcp' || !this.#isShared)
-  }
-
-  #bind(address: BindAddress): BindAddress {
-    const key = bindKey(address)
-    const existing = this.#sockets.get(key)
-    if (existing !== undefined) return existing.address
-    const socket = address.protocol === 'tcp' ? bindTcp(address, this.#isShared) : bindUdp(address)
-    // The worker's own bind fails in the same way, and reports the error.
-    if (socket === null) return address
-    this.#sockets.set(key, socket)
-    return socket.address
   }
 }
 
@@ -107,12 +100,8 @@ function bindTcp(address: BindAddress, isShared: boolean): ListenSocket | null {
 function bindUdp(address: BindAddress): ListenSocket | null {
   const opened = nativeSockets()?.bindUdp(address) ?? null
   if (opened === null || 'code' in opened) return null
-  const { fd } = opened
-  return {
-    address: { ...address, boundFd: fd },
-    close: () => nativeSockets()?.close(fd),
-    standIn: null,
-  }
+  const close = (): void => nativeSockets()?.close(opened.fd)
+  return { address: { ...address, boundFd: opened.fd }, close, standIn: null }
 }
 
 function createStandIn(address: BindAddress, onClient: (client: number) => void): Server {

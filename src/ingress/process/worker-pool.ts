@@ -117,10 +117,6 @@ export class WorkerPool {
     return this.#peerStatus
   }
 
-  get hasFinished(): boolean {
-    return this.#workers.every((worker) => worker.hasFinished)
-  }
-
   setIdentity(identity: TunnelIdentity): void {
     this.#identity = identity
     this.#broadcast({ kind: 'identity', identity })
@@ -176,7 +172,6 @@ export class WorkerPool {
   }
 
   #addWorker(): PoolWorker {
-    const { clock } = this.#options
     const worker: PoolWorker = {
       handle: noopHandle,
       isDead: false,
@@ -185,7 +180,7 @@ export class WorkerPool {
       hasFinished: false,
       peerStatus: new Map(),
       openConnections: new Map(),
-      startedAtMs: clock.monotonicMs(),
+      startedAtMs: 0,
       failures: 0,
       watchdog: null,
     }
@@ -221,10 +216,7 @@ export class WorkerPool {
     for (const task of worker.openConnections.keys()) worker.openConnections.set(task, 0)
     for (const node of this.#peerStatus.keys()) this.#reportPeerStatus(node)
     for (const task of this.#draining) this.#reportOpen(task)
-    if (this.#isFinishing) {
-      this.#markFinished(worker)
-      return
-    }
+    if (this.#isFinishing) return this.#markFinished(worker)
     log.error({ reason, uptimeMs: Math.round(uptimeMs) }, 'an ingress worker died; replacing it')
     const delayMs = backoffMs(worker.failures - 1, initialRespawnMs, maxRespawnMs)
     clock.after(delayMs, () => {
@@ -281,14 +273,12 @@ export class WorkerPool {
   }
 
   get #fallbackReason(): string | null {
-    return (
-      this.#workers.find(({ fallbackReason }) => fallbackReason !== null)?.fallbackReason ?? null
-    )
+    return this.#workers.find((each) => each.fallbackReason !== null)?.fallbackReason ?? null
   }
 
   #markFinished(worker: PoolWorker): void {
     worker.hasFinished = true
-    if (this.hasFinished) this.#options.events.onFinished()
+    if (this.#workers.every((each) => each.hasFinished)) this.#options.events.onFinished()
   }
 
   #reportApplied(): void {

@@ -43,12 +43,8 @@ interface WorkerSlot {
  * transit to the other workers. It also relays hand-offs between workers on the `node` engine.
  */
 export class WorkerThreads {
-  readonly #engine: Engine
-  readonly #options: IngressWorkerOptions
-  readonly #limiterSeed = randomInt(2 ** 32 - 1)
-  readonly #limiterMemories: readonly SharedArrayBuffer[]
-  readonly #balancerMemory: SharedArrayBuffer
-  readonly #resourceMemory: SharedArrayBuffer
+  /** What every thread receives at its start. */
+  readonly #shared: Omit<WorkerData, 'index'>
   readonly #slots: readonly WorkerSlot[]
   readonly #freeSlots: WorkerSlot[]
   /** Descriptors of clients that wait because no worker is running. */
@@ -58,15 +54,18 @@ export class WorkerThreads {
   #sockets: Sockets | undefined
 
   constructor(count: number, engine: Engine, options: IngressWorkerOptions) {
-    this.#engine = engine
-    this.#options = options
-    this.#limiterMemories = Array.from({ length: count }, () => ConnectionLimiter.allocateMemory())
-    this.#balancerMemory = ConnectionBalancer.createMemory(count)
-    this.#resourceMemory = ThreadResources.createMemory(count)
+    this.#shared = {
+      engine,
+      options,
+      limiterMemories: Array.from({ length: count }, () => ConnectionLimiter.allocateMemory()),
+      limiterSeed: randomInt(2 ** 32 - 1),
+      balancerMemory: ConnectionBalancer.createMemory(count),
+      resourceMemory: ThreadResources.createMemory(count),
+    }
     this.#slots = Array.from({ length: count }, (_, index) => ({
       index,
       sockets: new ListenSockets(options.isShared),
-      resources: new ThreadResources(this.#resourceMemory, index),
+      resources: new ThreadResources(this.#shared.resourceMemory, index),
       worker: null,
     }))
     this.#freeSlots = [...this.#slots]
@@ -109,15 +108,7 @@ export class WorkerThreads {
 
   /** Returns null if the system's thread limit is reached. The other workers keep running. */
   #start(index: number): Worker | null {
-    const workerData: WorkerData = {
-      engine: this.#engine,
-      options: this.#options,
-      index,
-      limiterMemories: this.#limiterMemories,
-      limiterSeed: this.#limiterSeed,
-      balancerMemory: this.#balancerMemory,
-      resourceMemory: this.#resourceMemory,
-    }
+    const workerData: WorkerData = { ...this.#shared, index }
     try {
       return new Worker(entryScripts.ingressWorker, { workerData, resourceLimits })
     } catch (error) {
@@ -135,12 +126,13 @@ export class WorkerThreads {
   }
 
   #cleanUp(slot: WorkerSlot): void {
+    const { limiterMemories, balancerMemory, options } = this.#shared
     slot.worker = null
     // The connections that the thread had counted are gone with it.
-    new Int32Array(this.#limiterMemories[slot.index] ?? ConnectionLimiter.allocateMemory()).fill(0)
-    new ConnectionBalancer(this.#balancerMemory, slot.index, systemClock).clear()
+    new Int32Array(limiterMemories[slot.index] ?? ConnectionLimiter.allocateMemory()).fill(0)
+    new ConnectionBalancer(balancerMemory, slot.index, systemClock).clear()
     this.#freeSlots.push(slot)
-    if (!this.#canHandOffTunnels) slot.sockets.close(dataPathAddress(this.#options))
+    if (!this.#canHandOffTunnels) slot.sockets.close(dataPathAddress(options))
     for (const orphan of this.#reclaim(slot.resources)) this.#rehome(orphan)
     this.#updateStandIns()
   }
@@ -207,7 +199,7 @@ export class WorkerThreads {
    * then closed, so that peers reconnect to the other workers.
    */
   get #canHandOffTunnels(): boolean {
-    return this.#engine === 'io_uring' || !this.#options.isShared
+    return this.#shared.engine === 'io_uring' || !this.#shared.options.isShared
   }
 }
 

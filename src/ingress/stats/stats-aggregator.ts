@@ -8,15 +8,15 @@ import {
 import { CardinalityLimiter } from './cardinality-limiter.ts'
 import { zeroGauges, sumById, type Series } from './sum-counts.ts'
 
+type SeriesOf<List extends keyof IngressCounts> = IngressCounts[List][number]
+
 /** Sums the counters of all workers, including the last reports of workers that have died. */
 export class StatsAggregator {
-  readonly #ports = new SeriesAggregator<IngressCounts['ports'][number]>(maxSeries.ports)
-  readonly #tasks = new SeriesAggregator<IngressCounts['tasks'][number]>(maxSeries.tasks)
-  readonly #http = new SeriesAggregator<IngressCounts['http'][number]>(maxSeries.http)
-  readonly #httpTasks = new SeriesAggregator<IngressCounts['httpTasks'][number]>(
-    maxSeries.httpTasks,
-  )
-  readonly #peers = new SeriesAggregator<IngressCounts['peers'][number]>(maxSeries.peers)
+  readonly #ports = new SeriesAggregator<SeriesOf<'ports'>>(maxSeries.ports)
+  readonly #tasks = new SeriesAggregator<SeriesOf<'tasks'>>(maxSeries.tasks)
+  readonly #http = new SeriesAggregator<SeriesOf<'http'>>(maxSeries.http)
+  readonly #httpTasks = new SeriesAggregator<SeriesOf<'httpTasks'>>(maxSeries.httpTasks)
+  readonly #peers = new SeriesAggregator<SeriesOf<'peers'>>(maxSeries.peers)
 
   readonly #aggregators = [this.#ports, this.#tasks, this.#http, this.#httpTasks, this.#peers]
 

@@ -7,29 +7,20 @@ export type Series = { readonly id: string }
  * Adds two series of the same shape, field by field and element by element. It keeps the left id.
  */
 export function addCounts<Count extends Series>(left: Count, right: Count): Count {
-  const rightFields = new Map<string, unknown>(Object.entries(right))
-  const sums = Object.entries(left).map(([name, value]) => [
-    name,
-    add(value, rightFields.get(name)),
-  ])
-  return Object.fromEntries(sums) as Count
+  return mapFields(left, (name, value) => add(value, right[name]))
 }
 
 /** Returns the series with its gauges set to zero, for a source whose connections are gone. */
 export function zeroGauges<Count extends Series>(count: Count): Count {
-  const closed = Object.entries(count).map(([name, value]) => [name, isGauge(name) ? 0 : value])
-  return Object.fromEntries(closed) as Count
+  return mapFields(count, (name, value) => (isGauge(name) ? 0 : value))
 }
 
 /** Returns the increase of each counter since `previous`. Gauges keep their current value. */
 export function deltaOf<Count extends Series>(current: Count, previous: Count | undefined): Count {
   if (previous === undefined) return current
-  const previousFields = new Map<string, unknown>(Object.entries(previous))
-  const delta = Object.entries(current).map(([name, value]) => [
-    name,
-    isGauge(name) ? value : add(value, negate(previousFields.get(name))),
-  ])
-  return Object.fromEntries(delta) as Count
+  return mapFields(current, (name, value) =>
+    isGauge(name) ? value : add(value, negate(previous[name])),
+  )
 }
 
 /** Merges the series that have the same id. */
@@ -39,7 +30,18 @@ export function sumById<Count extends Series>(counts: readonly Count[]): Count[]
 }
 
 /** Gauges go up and down. All other fields are counters, which only increase. */
-const isGauge = (name: string): boolean => name === 'open' || name === 'inFlight'
+const isGauge = (name: PropertyKey): boolean => name === 'open' || name === 'inFlight'
+
+function mapFields<Count extends Series>(
+  count: Count,
+  map: (name: keyof Count, value: unknown) => unknown,
+): Count {
+  const fields = Object.entries(count).map(([name, value]) => [
+    name,
+    map(name as keyof Count, value),
+  ])
+  return Object.fromEntries(fields) as Count
+}
 
 function add(left: unknown, right: unknown): unknown {
   if (typeof left === 'number' && typeof right === 'number') return left + right

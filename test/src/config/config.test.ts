@@ -120,6 +120,8 @@ const invalidSettings: readonly [
     /--autolock: must be true or/,
   ],
   ['a --join value without a token', { join: '@10.0.0.1:2377' }, {}, /TOKEN@HOST:PORT/],
+  ['a --join name in brackets', { join: 'token@[manager]:2377' }, {}, /TOKEN@HOST:PORT/],
+  ['a --join IPv4 address in brackets', { join: 'token@[10.0.0.1]' }, {}, /TOKEN@HOST:PORT/],
 ]
 for (const [name, flags, env, reason] of invalidSettings) {
   test(`rejects ${name} and names the setting`, () => {

@@ -115,7 +115,7 @@ function create(publishAddr: string): void {
 
 afterEach(() => ingress.receive({ kind: 'shutdown', graceful: false }))
 
-/** Completes pending probes, and returns the addresses that the workers were told to listen on. */
+/** Completes pending probes, and returns the addresses that the workers must listen on. */
 function boundAddresses(): { listening: string[]; dataPath: boolean } {
   clock.advance(0)
   const open = new Set<string>()
