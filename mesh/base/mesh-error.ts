@@ -33,3 +33,7 @@ function formatFault(fault: Fault): string {
   const pairs = Object.entries(details).map(([name, value]) => `${name}=${JSON.stringify(value)}`)
   return pairs.length === 0 ? code : `${code} (${pairs.join(', ')})`
 }
+
+/** Returns the message of a caught value, which need not be an `Error`. */
+export const errorMessage = (error: unknown): string =>
+  error instanceof Error ? error.message : String(error)

@@ -11,7 +11,7 @@ import type {
 } from './types.ts'
 import { WriterLog } from './writer-log.ts'
 
-/** Writers are divided into this many groups by the hash of their id. See `Summary`. */
+/** Writers are divided into this many groups by the hash of their id. See `DigestSummary`. */
 export const writerGroups = 64
 
 export interface RecordSetOptions {

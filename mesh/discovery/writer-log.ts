@@ -111,11 +111,8 @@ export class WriterLog {
 
   /** Returns the changes after `since` as consecutive ranges of about `maxBytes` each. */
   changesSince(since: number, maxBytes: number): VersionRange[] {
-    const { node, epoch, through } = this.highWaterMark
-    const toRange = (since: number, through: number, records: VersionedValue[]): VersionRange => {
-      return { node, epoch, since, through, isComplete: false, records }
-    }
     const ranges: VersionRange[] = []
+    const header = { ...this.highWaterMark, isComplete: false }
     let records: VersionedValue[] = []
     let bytes = 0
     let from = since
@@ -123,7 +120,7 @@ export class WriterLog {
       const nextBytes = recordBytes(record.key, record.value)
       const last = records.at(-1)
       if (last !== undefined && bytes + nextBytes > maxBytes) {
-        ranges.push(toRange(from, last.version, records))
+        ranges.push({ ...header, since: from, through: last.version, records })
         from = last.version
         records = []
         bytes = 0
@@ -131,7 +128,7 @@ export class WriterLog {
       records.push(record)
       bytes += nextBytes
     }
-    return [...ranges, toRange(from, through, records)]
+    return [...ranges, { ...header, since: from, records }]
   }
 
   /**

@@ -53,10 +53,7 @@ export function createRootCa(clusterId: string, nowMs: number): SigningCa {
     spki,
     notBeforeMs: nowMs - backdatedMs,
     notAfterMs: nowMs + rootDays * dayMs,
-    extensions: [
-      ...caExtensions,
-      nonCriticalExtension(der.oids.subjectKeyIdentifier, der.octets(keyIdentifier(spki))),
-    ],
+    extensions: [...caExtensions, subjectKeyIdentifier(keyIdentifier(spki))],
   })
   return { caCertificatePem, caKeyPem: pkcs8Pem(privateKey) }
 }
@@ -81,9 +78,7 @@ export function crossSign(current: SigningCa, nextPem: string, nowMs: number): s
     notAfterMs: Math.min(...expiries),
     extensions: [
       ...caExtensions,
-      ...(parts.keyIdentifier === null
-        ? []
-        : [nonCriticalExtension(der.oids.subjectKeyIdentifier, der.octets(parts.keyIdentifier))]),
+      ...(parts.keyIdentifier === null ? [] : [subjectKeyIdentifier(parts.keyIdentifier)]),
       ...issuerKeyIdentifier(issuer),
     ],
   })
@@ -120,10 +115,7 @@ export function issueCertificate(
         der.oids.extendedKeyUsage,
         der.sequence(der.oid(der.oids.serverAuth), der.oid(der.oids.clientAuth)),
       ),
-      nonCriticalExtension(
-        der.oids.subjectKeyIdentifier,
-        der.octets(keyIdentifier(subject.publicKey)),
-      ),
+      subjectKeyIdentifier(keyIdentifier(subject.publicKey)),
       ...issuerKeyIdentifier(issuer),
       nonCriticalExtension(
         der.oids.subjectAltName,
@@ -151,6 +143,7 @@ export function issueChain(
   const signer = { caCertificatePem: signerPem, caKeyPem }
   return [issueCertificate(signer, subject, nowMs, sinceMs), ...chainPem].join('')
 }
+
 interface CertificateTemplate {
   readonly signer: KeyObject
   readonly issuer: der.Der
@@ -186,6 +179,9 @@ const caExtensions: readonly der.Der[] = [
   criticalExtension(der.oids.basicConstraints, der.sequence(der.boolean(true), smallInteger(0))),
   criticalExtension(der.oids.keyUsage, der.bits(Uint8Array.of(0b0000_0110), 1)),
 ]
+
+const subjectKeyIdentifier = (identifier: Uint8Array): der.Der =>
+  nonCriticalExtension(der.oids.subjectKeyIdentifier, der.octets(identifier))
 
 /**
  * Copies the identifier from the issuer's certificate, because an external CA may derive it

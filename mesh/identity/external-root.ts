@@ -1,7 +1,7 @@
 import { createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
 import type { SigningCa } from './certificate-authority.ts'
-import { readCertificateParts } from './certificate-parts.ts'
-import { splitCertificates } from './pem.ts'
+import { readCertificateParts, type CertificateParts } from './certificate-parts.ts'
+import { readChain, splitCertificates } from './pem.ts'
 import { isIssuedBy } from './verify-peer.ts'
 
 /**
@@ -60,10 +60,7 @@ export function parseExternalRoot(
   const chainProblem = checkChain(signer, root)
   if (chainProblem !== null) return { refused: chainProblem }
   const caKeyPem = key.export({ type: 'pkcs8', format: 'pem' })
-  return {
-    signer: { caCertificatePem: signer.toString(), caKeyPem },
-    rootPem: root.toString(),
-  }
+  return { signer: { caCertificatePem: signer.toString(), caKeyPem }, rootPem: root.toString() }
 }
 
 interface Chain {
@@ -79,14 +76,11 @@ function readSignerAndRoot(text: string): Chain | ExternalRootError {
       refused: `${texts.length} certificates are too many; expected the signing certificate and its root`,
     }
   }
-  try {
-    const certificates = texts.map((each) => new X509Certificate(each))
-    const [signer, root = signer] = certificates
-    if (signer === undefined || root === undefined) return { refused: 'there is no certificate' }
-    return { certificates, signer, root }
-  } catch {
-    return { refused: 'a certificate cannot be read' }
-  }
+  const certificates = readChain(text)
+  if (certificates === null) return { refused: 'a certificate cannot be read' }
+  const [signer, root = signer] = certificates
+  if (signer === undefined || root === undefined) return { refused: 'there is no certificate' }
+  return { certificates, signer, root }
 }
 
 function readKey(text: string): KeyObject | null {
@@ -136,9 +130,7 @@ function checkChain(signer: X509Certificate, root: X509Certificate): string | nu
   return null
 }
 
-function tryReadParts(
-  certificate: X509Certificate,
-): ReturnType<typeof readCertificateParts> | null {
+function tryReadParts(certificate: X509Certificate): CertificateParts | null {
   try {
     return readCertificateParts(certificate)
   } catch {

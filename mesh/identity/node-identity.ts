@@ -57,17 +57,9 @@ export const identityFile: z.ZodType<NodeIdentity> = z
     formerDigests: z.array(z.string()).max(maxFormerDigests).optional(),
     libp2pPrivateKey: z.base64().transform((text) => Uint8Array.from(Buffer.from(text, 'base64'))),
   })
-  .transform((file) => ({
-    nodeId: file.nodeId,
-    clusterId: file.clusterId,
-    role: file.role,
-    peerId: file.peerId,
-    certificatePem: file.certificatePem,
-    tlsKeyPem: file.tlsKeyPem,
-    caCertificatesPem: file.caCertificatesPem,
-    ...(file.formerDigests !== undefined && { formerDigests: file.formerDigests }),
-    libp2pPrivateKey: file.libp2pPrivateKey,
-  }))
+  .transform(({ version: _version, formerDigests, ...identity }) =>
+    formerDigests === undefined ? identity : { ...identity, formerDigests },
+  )
 
 /** Replaces the trusted roots, and records the digests of the dropped ones in `formerDigests`. */
 export function withTrustedRoots(

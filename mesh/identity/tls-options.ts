@@ -80,14 +80,9 @@ export const handshakeErrorReason = (error: Error): string =>
   'reason' in error && typeof error.reason === 'string' ? error.reason : error.message
 
 /** Returns what `verifyPeer` checks a certificate against, for this identity at `nowMs`. */
-export const trustOf = (
-  identity: Pick<NodeIdentity, 'caCertificatesPem' | 'clusterId'>,
-  nowMs: number,
-): PeerTrust => ({
-  caCertificatesPem: identity.caCertificatesPem,
-  clusterId: identity.clusterId,
-  nowMs,
-})
+export function trustOf(identity: Omit<PeerTrust, 'nowMs'>, nowMs: number): PeerTrust {
+  return { caCertificatesPem: identity.caCertificatesPem, clusterId: identity.clusterId, nowMs }
+}
 
 /**
  * Runs `verifyPeer` on the socket's peer. Call it after `secure`, `secureConnect` or

@@ -103,10 +103,6 @@ export function toMember(entry: MemberEntry): Member {
   return { id, state, incarnation, meta, sinceMs, isUdpBlocked }
 }
 
-/** Returns the update that the member should refute, or null if it is considered alive. */
-export const suspicionOf = (entry: MemberEntry, self: NodeId): MemberUpdate | null =>
-  entry.state === 'alive' ? null : toUpdate(entry, self)
-
 /** Returns the update that describes the entry's current state. */
 export function toUpdate(entry: MemberEntry, self: NodeId): MemberUpdate {
   const { id: node, incarnation, meta } = entry

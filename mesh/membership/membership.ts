@@ -1,4 +1,4 @@
-import { assert, unreachable } from '../base/assert.ts'
+import { unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/ids.ts'
 import type { Random } from '../base/random.ts'
 import { BroadcastQueue, retransmitLimit } from './broadcast-queue.ts'
@@ -10,8 +10,8 @@ import type {
   MembershipEffect,
   MembershipInput,
   MemberUpdate,
-  Seed,
   MessageSender,
+  Seed,
 } from './message.ts'
 import type { MembershipOptions } from './options.ts'
 import { Prober } from './prober.ts'
@@ -126,7 +126,7 @@ export class Membership {
 
   /** Compares the member table with a peer's digest. */
   diffDigest(digest: readonly MemberVersion[]): DigestDiff {
-    return diffDigest(digest, { table: this.#table, self: this.#self })
+    return diffDigest(digest, this.#table, this.#self)
   }
 
   /** Returns the current state of `nodes` as updates. Unknown nodes are skipped. */
@@ -189,7 +189,7 @@ export class Membership {
         this.#leave(nowMs)
         break
       case 'update-meta':
-        this.#merge.announce(input.meta, this.#selfEntry().incarnation + 1)
+        this.#merge.announce(input.meta, this.#merge.selfEntry().incarnation + 1)
         break
       case 'event-loop-delay':
         this.#health.recordStall(input.delayMs)
@@ -320,13 +320,8 @@ export class Membership {
   }
 
   #gossip(priority: readonly MemberUpdate[]): void {
-    for (const peer of this.#table.pickRandom(
-      this.#options.gossipFanout,
-      [this.#self],
-      this.#random,
-    )) {
-      this.#effects.send(byBestPath(peer), { kind: 'gossip' }, priority)
-    }
+    const peers = this.#table.pickRandom(this.#options.gossipFanout, [this.#self], this.#random)
+    for (const peer of peers) this.#effects.send(byBestPath(peer), { kind: 'gossip' }, priority)
   }
 
   #tickReconnects(nowMs: number): void {
@@ -381,14 +376,8 @@ export class Membership {
   }
 
   #sender(): MessageSender {
-    const { id, incarnation, meta } = this.#selfEntry()
+    const { id, incarnation, meta } = this.#merge.selfEntry()
     return { id, incarnation, meta, health: this.#health.score }
-  }
-
-  #selfEntry(): MemberEntry {
-    const entry = this.#table.get(this.#self)
-    assert(entry !== undefined, 'the member table contains this node')
-    return entry
   }
 }
 

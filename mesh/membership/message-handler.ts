@@ -116,16 +116,14 @@ export class MessageHandler {
    * earlier run cannot reply, and a replayed packet has another sequence number.
    */
   #receiveFromDuplicate(message: SwimMessage, replyTo: Recipient): void {
-    if (
-      message.sender.meta.gossipAddress ===
-      this.#deps.table.get(this.#deps.self)?.meta.gossipAddress
-    )
-      return
-    if (message.kind === 'ping' && message.target === this.#deps.self) {
-      this.#deps.effects.send(replyTo, { kind: 'ack', seq: message.seq, subject: this.#deps.self })
+    const { self, merge, effects } = this.#deps
+    const address = message.sender.meta.gossipAddress
+    if (address === merge.selfEntry().meta.gossipAddress) return
+    if (message.kind === 'ping' && message.target === self) {
+      effects.send(replyTo, { kind: 'ack', seq: message.seq, subject: self })
     }
     if (message.kind !== 'ack' || message.seq !== this.#challengeSeq) return
     this.#challengeSeq = null
-    this.#deps.effects.emitDuplicateIdentity(message.sender.meta.gossipAddress)
+    effects.emitDuplicateIdentity(address)
   }
 }

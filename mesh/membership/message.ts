@@ -8,32 +8,14 @@ import type { Member, MemberMeta } from './types.ts'
  * The higher incarnation wins. Within one incarnation, the order is alive < suspect < dead < left.
  * Only the member itself raises its incarnation, which is how it refutes a suspicion.
  */
-export type MemberUpdate =
-  | {
-      readonly kind: 'alive'
-      readonly node: NodeId
-      readonly incarnation: number
-      readonly meta: MemberMeta
-    }
-  | SuspectUpdate
-  | DeadUpdate
-  | { readonly kind: 'left'; readonly node: NodeId; readonly incarnation: number }
-
-/** The node `by` failed to probe `node`. */
-export interface SuspectUpdate {
-  readonly kind: 'suspect'
-  readonly node: NodeId
-  readonly incarnation: number
-  readonly by: NodeId
-}
-
-/** The suspicion of `node` timed out at the node `by`. */
-export interface DeadUpdate {
-  readonly kind: 'dead'
-  readonly node: NodeId
-  readonly incarnation: number
-  readonly by: NodeId
-}
+export type MemberUpdate = { readonly node: NodeId; readonly incarnation: number } & (
+  | { readonly kind: 'alive'; readonly meta: MemberMeta }
+  /** The node `by` failed to probe `node`. */
+  | { readonly kind: 'suspect'; readonly by: NodeId }
+  /** The suspicion of `node` timed out at the node `by`. */
+  | { readonly kind: 'dead'; readonly by: NodeId }
+  | { readonly kind: 'left' }
+)
 
 /** The header of every message, so that direct peers always have the sender's latest state. */
 export interface MessageSender {

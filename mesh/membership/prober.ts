@@ -1,10 +1,10 @@
 import type { NodeId } from '../base/ids.ts'
 import type { Random } from '../base/random.ts'
+import { byDatagram, byStream, type EffectQueue, type Recipient } from './effect-queue.ts'
 import type { LocalHealth } from './local-health.ts'
-import { suspicionOf, type MemberEntry, type MemberTable } from './member-table.ts'
+import { toUpdate, type MemberEntry, type MemberTable } from './member-table.ts'
 import type { MemberUpdate } from './message.ts'
 import type { MembershipOptions } from './options.ts'
-import { byDatagram, byStream, type EffectQueue, type Recipient } from './effect-queue.ts'
 
 export interface ProberDeps {
   readonly self: NodeId
@@ -281,8 +281,7 @@ export class Prober {
    * Lifeguard's Buddy System: a ping carries the suspicion, so the suspect can refute in its ack.
    */
   #suspicions(entry: MemberEntry): MemberUpdate[] {
-    const suspicion = suspicionOf(entry, this.#deps.self)
-    return suspicion === null ? [] : [suspicion]
+    return entry.state === 'alive' ? [] : [toUpdate(entry, this.#deps.self)]
   }
 
   #nextSeq(): number {

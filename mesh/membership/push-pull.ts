@@ -49,28 +49,23 @@ export function fingerprintTable(table: MemberTable): number {
 /** Compares a peer's digest with the local table, in both directions. */
 export function diffDigest(
   digest: readonly MemberVersion[],
-  { table, self }: { readonly table: MemberTable; readonly self: NodeId },
+  table: MemberTable,
+  self: NodeId,
 ): DigestDiff {
   const theirs = new Map(digest.map((version) => [version.node, version]))
   const updates = gossipedEntries(table)
-    .filter((entry) => isNewer(versionOf(entry), theirs.get(entry.id)))
+    .filter((entry) => isNewer(entry, theirs.get(entry.id)))
     .map((entry) => toUpdate(entry, self))
   const wanted = digest
-    .filter((version) => isNewer(version, versionOf(table.get(version.node))))
+    .filter((version) => isNewer(version, table.get(version.node)))
     .map(({ node }) => node)
   return { updates, wanted }
 }
 
-function versionOf(entry: MemberEntry): MemberVersion
-function versionOf(entry: MemberEntry | undefined): MemberVersion | undefined
-function versionOf(entry: MemberEntry | undefined): MemberVersion | undefined {
-  if (entry === undefined) return undefined
-  const { id: node, incarnation, state } = entry
-  return { node, incarnation, state }
-}
+type Version = Pick<MemberVersion, 'incarnation' | 'state'>
 
 /** A dead or left member is not sent to a node that does not know it. */
-function isNewer(version: MemberVersion, other: MemberVersion | undefined): boolean {
+function isNewer(version: Version, other: Version | undefined): boolean {
   if (other === undefined) return version.state === 'alive' || version.state === 'suspect'
   if (version.incarnation !== other.incarnation) return version.incarnation > other.incarnation
   return stateRank[version.state] > stateRank[other.state]

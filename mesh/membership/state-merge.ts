@@ -56,12 +56,16 @@ export class StateMerge {
     effects.emitMemberChanged(entry)
   }
 
+  selfEntry(): MemberEntry {
+    const entry = this.#deps.table.get(this.#deps.self)
+    assert(entry !== undefined, 'the member table contains this node')
+    return entry
+  }
+
   /** Marks this node as left. It refutes nothing afterwards. */
   leave(nowMs: number): MemberEntry {
-    const { self, table, broadcasts } = this.#deps
-    const entry = table.get(self)
-    assert(entry !== undefined, 'the member table contains this node')
-    broadcasts.add({ kind: 'left', node: self, incarnation: entry.incarnation })
+    const entry = this.selfEntry()
+    this.#deps.broadcasts.add({ kind: 'left', node: entry.id, incarnation: entry.incarnation })
     this.#setState(entry, 'left', nowMs)
     return entry
   }
@@ -101,9 +105,8 @@ export class StateMerge {
   }
 
   #refute(update: MemberUpdate): void {
-    const { self, table, onSuspected, onAddressConflict } = this.#deps
-    const entry = table.get(self)
-    assert(entry !== undefined, 'the member table contains this node')
+    const { onSuspected, onAddressConflict } = this.#deps
+    const entry = this.selfEntry()
     if (entry.state === 'left' || update.incarnation < entry.incarnation) return
     const isAlive = update.kind === 'alive'
     const isCurrent = isAlive && update.incarnation === entry.incarnation

@@ -146,7 +146,7 @@ export class LocalMeshNode implements MeshNode {
   }
 
   propose(changes: readonly Change[], request?: string): Promise<ApplyResult> {
-    return this.#source.propose({
+    return this.#source.current.propose({
       request: request ?? generateId(this.#deps.random),
       atMs: this.#deps.clock.nowMs(),
       changes,
@@ -154,7 +154,7 @@ export class LocalMeshNode implements MeshNode {
   }
 
   barrier(): Promise<void> {
-    return this.#source.barrier()
+    return this.#source.current.barrier()
   }
 
   watchCatalog(listener: (delta: CatalogDelta) => void): () => void {
@@ -203,7 +203,7 @@ export class LocalMeshNode implements MeshNode {
       catalog: () => this.#source.catalog(),
       barrier: () => this.barrier(),
       propose: (changes) => this.propose(changes),
-      selfName: () => this.#nameOf(this.self),
+      selfName: () => this.members.find(({ node }) => node === this.self)?.name ?? this.self,
     })
   }
 
@@ -215,13 +215,13 @@ export class LocalMeshNode implements MeshNode {
     return this.#components.roles.isRaftMember(node)
   }
 
-  handOver(): Promise<void> {
-    return this.#source.transferLeadership()
+  transferLeadership(): Promise<void> {
+    return this.#source.current.transferLeadership()
   }
 
   async stop(): Promise<void> {
     this.#stopWatching()
-    await this.handOver()
+    await this.transferLeadership()
     await this.#components.membership.leave()
     await this.#components.resources.disposeAsync()
     await this.#saving
@@ -246,10 +246,6 @@ export class LocalMeshNode implements MeshNode {
     this.#removal.resolve()
   }
 
-  #nameOf(id: NodeId): string {
-    return this.#components.registry.members.find(({ node }) => node === id)?.name ?? id
-  }
-
   /**
    * Reports the leader to the registry. A worker knows no leader, so for it an update from
    * a manager counts instead.
@@ -263,12 +259,12 @@ export class LocalMeshNode implements MeshNode {
 
   #onCatalogChange(): void {
     const { registry, membership, discovery, transport } = this.#components
-    const change = registry.update(this.#source.catalog())
+    const removed = registry.update(this.#source.catalog())
     this.#followLeader()
     const hasNewKeys = this.#updateGossipKeys()
-    if (hasNewKeys || change !== null) this.#saveKnownPeers()
-    if (change === null) return
-    for (const node of change.removed) {
+    if (hasNewKeys || removed !== null) this.#saveKnownPeers()
+    if (removed === null) return
+    for (const node of removed) {
       membership.removeMember(node)
       discovery.removeWriter(node)
     }

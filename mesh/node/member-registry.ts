@@ -5,12 +5,6 @@ import type { PeerIdentity } from '../identity/verify-peer.ts'
 
 type Certified = Pick<PeerIdentity, 'nodeId' | 'peerId' | 'issuedAtMs'>
 
-/** The members after a catalog change, and the nodes that it removed. */
-export interface RegistryChange {
-  readonly members: readonly MemberAddress[]
-  readonly removed: readonly NodeId[]
-}
-
 /**
  * Decides which nodes belong to the cluster, from the newest catalog that this node has.
  *
@@ -68,17 +62,20 @@ export class MemberRegistry {
     return this.#peerIds === null || this.#peerIds.has(node)
   }
 
-  /** Takes the members from a new catalog. Returns null if they are unchanged. */
-  update(catalog: CatalogReader): RegistryChange | null {
+  /**
+   * Takes the members from a new catalog.
+   *
+   * @returns The nodes that it removed, or null if the members are unchanged.
+   */
+  update(catalog: CatalogReader): NodeId[] | null {
     const members = this.#policy.members(catalog)
-    if (members.length > 0) this.#catalog = catalog
-    if (members.length === 0 || (members === this.#members && this.#peerIds !== null)) return null
-    const isSame = JSON.stringify(members) === JSON.stringify(this.#members)
-    if (isSame && this.#peerIds !== null) return null
+    if (members.length === 0) return null
+    this.#catalog = catalog
     const before = this.#members
+    const isSame = members === before || JSON.stringify(members) === JSON.stringify(before)
+    if (isSame && this.#peerIds !== null) return null
     this.#members = members
     this.#peerIds = new Map(members.map(({ node, peerId }) => [node, peerId]))
-    const removed = before.filter(({ node }) => this.#peerIds?.has(node) === false)
-    return { members, removed: removed.map(({ node }) => node) }
+    return before.map(({ node }) => node).filter((node) => !this.has(node))
   }
 }

@@ -4,6 +4,7 @@ import type { JsonObject } from '../base/json.ts'
 import type { Log } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { MeshPolicy } from '../catalog/policy.ts'
+import type { MemberMeta } from '../membership/types.ts'
 
 /** The configuration of `startMeshNode`. */
 export interface MeshNodeOptions {
@@ -51,15 +52,8 @@ export interface MeshNodeDeps {
   readonly fatal: (error: Error) => void
 }
 
-/**
- * What a node registers about itself when it bootstraps or joins a cluster. Addresses are
- * `host:port`. The field names are those of the join request.
- */
-export interface NodeRegistration {
-  readonly name: string
-  readonly gossipAddress: string
-  readonly controlAddress: string
-  readonly dataPathAddress: string
+/** What a node registers about itself when it bootstraps or joins. These are wire names. */
+export interface NodeRegistration extends MemberMeta {
   readonly availability: 'active' | 'pause' | 'drain'
   /** The machine's platform and resources. The mesh does not interpret it. */
   readonly description: JsonObject

@@ -102,7 +102,7 @@ export interface MeshNode {
   handleRenewal(request: RenewalRequest): Promise<RenewalReply>
 
   /** Transfers leadership if this node has it. Resolves when another node leads, or after 2 s. */
-  handOver(): Promise<void>
+  transferLeadership(): Promise<void>
   /** Transfers leadership, gossips `left`, and closes all sockets and files. */
   stop(): Promise<void>
 }

@@ -32,7 +32,7 @@ const knownPeersPath = 'members.json'
 const transitionMarkerPath = 'unsettled'
 
 /** The files that autolock encrypts: the private keys, the gossip keys and the storage key. */
-export const guardedFiles: ProtectedFiles = {
+export const protectedFiles: ProtectedFiles = {
   paths: [identityPath, knownPeersPath, storageKeyPath],
   anchor: identityPath,
   pendingMarker: transitionMarkerPath,

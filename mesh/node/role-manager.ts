@@ -85,19 +85,12 @@ export class RoleManager {
    * Adopts a renewed certificate, and switches to the role that it states. Changes are serialised.
    */
   applyRenewal(reply: RenewalIssued): Promise<void> {
-    const change = this.#changing.then(() => this.#applyRenewal(reply))
-    this.#changing = change.catch(() => {})
-    return change
+    return this.#enqueue(() => this.#applyRenewal(reply))
   }
 
   /** Replaces the trusted roots. */
-  trustRoots(caCertificatesPem: readonly string[]): Promise<void> {
-    const change = this.#changing.then(async () => {
-      if (this.#isStopped) return
-      await this.#setIdentity(withTrustedRoots(this.#identity, caCertificatesPem))
-    })
-    this.#changing = change.catch(() => {})
-    return change
+  trustRoots(rootsPem: readonly string[]): Promise<void> {
+    return this.#enqueue(() => this.#setIdentity(withTrustedRoots(this.#identity, rootsPem)))
   }
 
   async stop(): Promise<void> {
@@ -107,19 +100,21 @@ export class RoleManager {
     await this.#runtime.stop()
   }
 
-  async #applyRenewal({ role, raftId, ...certificates }: RenewalIssued): Promise<void> {
-    if (this.#isStopped) return
-    const { certificatePem, caCertificatesPem } = certificates
-    const trusting = withTrustedRoots(this.#identity, caCertificatesPem)
-    const identity = { ...trusting, role, certificatePem }
-    if (role === 'worker') await this.#becomeWorker(identity)
-    else if ((this.#pending ?? this.#runtime).raftId === raftId) await this.#setIdentity(identity)
-    else await this.#becomeManager(identity, raftId)
+  /** Runs `change` after all earlier ones, unless the node has stopped by then. */
+  #enqueue(change: () => Promise<void>): Promise<void> {
+    const done = this.#changing.then(() => (this.#isStopped ? undefined : change()))
+    this.#changing = done.catch(() => {})
+    return done
   }
 
-  async #becomeWorker(identity: NodeIdentity): Promise<void> {
+  async #applyRenewal(reply: RenewalIssued): Promise<void> {
+    const { role, raftId, certificatePem, caCertificatesPem } = reply
+    const trusting = withTrustedRoots(this.#identity, caCertificatesPem)
+    const identity = { ...trusting, role, certificatePem }
+    const isNewManager = role === 'manager' && (this.#pending ?? this.#runtime).raftId !== raftId
+    if (isNewManager) return this.#becomeManager(identity, raftId)
     await this.#setIdentity(identity)
-    await this.#stopManaging()
+    if (role === 'worker') await this.#stopManaging()
   }
 
   /**

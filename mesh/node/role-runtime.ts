@@ -32,7 +32,8 @@ export interface RoleRuntime {
 
 export interface RoleRuntimeDeps extends MeshNodeDeps {
   readonly self: NodeId
-  readonly maxLogBytes?: number
+  /** Required, because it reaches `Consensus` through a spread, where a missing field is silent. */
+  readonly maxLogBytes: number
   readonly transport: RoleTransport
   readonly registry: MemberRegistry
 }
@@ -44,8 +45,8 @@ export function openWorkerRuntime(deps: RoleRuntimeDeps, saved: CatalogDelta | n
     role: 'worker',
     source,
     raftId: 0,
-    isConnected: () => source.hasFeed,
-    isCurrent: () => source.isCurrent,
+    isConnected: () => source.follower.manager() !== null,
+    isCurrent: () => source.follower.isCurrent,
     isRaftMember: () => false,
     stop: () => source.stop(),
   }
@@ -58,11 +59,8 @@ export async function openManagerRuntime(
 ): Promise<RoleRuntime> {
   const { raftId } = incarnation
   const log = deps.log.child('raft')
-  const storage = await openRaftLog(incarnation, {
-    disk: deps.disk,
-    log,
-    segmentBytes: segmentBytesOf(deps.maxLogBytes),
-  })
+  const segmentBytes = segmentBytesOf(deps.maxLogBytes)
+  const storage = await openRaftLog(incarnation, { disk: deps.disk, log, segmentBytes })
   const source = new Consensus({ ...deps, raftId, storage, log })
   const feed = new CatalogFeed({
     ...deps,

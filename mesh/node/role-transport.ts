@@ -1,8 +1,7 @@
 import type { NodeId } from '../base/ids.ts'
 import { MeshError } from '../base/mesh-error.ts'
 import type {
-  ConnectionEvent,
-  DialTarget,
+  ConnectionListener,
   FrameStream,
   RequestHandler,
   Transport,
@@ -10,7 +9,6 @@ import type {
 
 type FrameListener = (from: NodeId, frame: Uint8Array) => void
 type StreamListener = (stream: FrameStream) => void
-type ConnectionListener = (node: NodeId, event: ConnectionEvent) => void
 
 /**
  * A `Transport` whose listeners can be removed. The underlying transport keeps listeners
@@ -80,18 +78,6 @@ export class RoleTransport implements Transport {
     )
   }
 
-  publish(topic: string, data: Uint8Array): void {
-    this.#transport.publish(topic, data)
-  }
-
-  onPublished(topic: string, listener: (data: Uint8Array) => void): void {
-    this.#transport.onPublished(topic, listener)
-  }
-
-  setTargets(targets: readonly DialTarget[]): void {
-    this.#transport.setTargets(targets)
-  }
-
   connected(): readonly NodeId[] {
     return this.#transport.connected()
   }
@@ -102,14 +88,6 @@ export class RoleTransport implements Transport {
 
   onConnection(listener: ConnectionListener): void {
     this.#connections.add(listener)
-  }
-
-  recheckPeers(): void {
-    this.#transport.recheckPeers()
-  }
-
-  stop(): Promise<void> {
-    return this.#transport.stop()
   }
 
   #serveOnce(protocol: string, serve: () => void): void {

@@ -8,6 +8,7 @@ import { recordsTopic } from '../wire/discovery-message.ts'
 import { bootstrapLog } from './consensus/bootstrap-log.ts'
 import { forceNewCluster } from './consensus/force-new-cluster.ts'
 import { clearRaftFiles, openRaftLog, raftIdOf } from './consensus/raft-incarnation.ts'
+import { defaultMaxLogBytes } from './consensus/snapshotter.ts'
 import { DiscoveryDriver } from './gossip/discovery-driver.ts'
 import { MembershipDriver } from './gossip/membership-driver.ts'
 import { createRecordSigner } from './gossip/record-signer.ts'
@@ -86,24 +87,16 @@ async function start(
   await duplicates.checkAtStart(membership)
   membership.onDuplicateIdentity((at) => duplicates.onDuplicate(at))
   resources.defer(duplicates.watch())
-  const { maxLogBytes } = options
-  const roleDeps = {
-    transport: new RoleTransport(transport),
-    registry,
-    ...(maxLogBytes !== undefined && { maxLogBytes }),
-  }
+  const maxLogBytes = options.maxLogBytes ?? defaultMaxLogBytes
+  const roleDeps = { ...deps, self, registry, maxLogBytes, transport: new RoleTransport(transport) }
   await persistBootstrap(started, deps)
   if (options.forceNewCluster === true && mode === 'resumed') await forceNewCluster(identity, deps)
-  const roles = await RoleManager.open({ ...deps, ...roleDeps, self }, identity)
+  const roles = await RoleManager.open(roleDeps, identity)
   resources.defer(() => roles.stop())
   roles.onIdentity((renewed) => transport.useIdentity(renewed))
+  const signer = createRecordSigner(identity, registry)
   const discovery = new DiscoveryDriver(
-    {
-      transport,
-      ...deps,
-      isMember: (node) => registry.has(node),
-      signer: createRecordSigner(identity, registry),
-    },
+    { ...deps, transport, signer, isMember: (node) => registry.has(node) },
     { self, epoch: deps.clock.nowMs() },
   )
   resources.defer(() => discovery.stop())
@@ -126,16 +119,12 @@ async function isOwnSocket(address: string, options: MeshNodeOptions): Promise<b
  * again.
  */
 async function persistBootstrap(started: StartResult, deps: MeshNodeDeps): Promise<void> {
-  const { state, mode, initialChanges } = started
+  const { state, mode, initialChanges: changes } = started
   if (mode !== 'bootstrapped') return
   await clearRaftFiles(deps.disk)
   const incarnation = { raftId: raftIdOf(state.identity.nodeId), hasLog: false }
   const storage = await openRaftLog(incarnation, { disk: deps.disk, log: deps.log.child('raft') })
-  const transaction = {
-    request: generateId(deps.random),
-    atMs: deps.clock.nowMs(),
-    changes: initialChanges,
-  }
+  const transaction = { request: generateId(deps.random), atMs: deps.clock.nowMs(), changes }
   await bootstrapLog(storage, state.identity.nodeId, transaction)
   await storage.close()
   await saveNodeState(deps.disk, state)

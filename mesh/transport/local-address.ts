@@ -4,7 +4,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
 import type { HostPort } from '../base/host-port.ts'
-import { MeshError } from '../base/mesh-error.ts'
+import { errorMessage, MeshError } from '../base/mesh-error.ts'
 
 const discardPort = 9
 
@@ -51,7 +51,7 @@ export async function listenOrThrow(
   try {
     await listening
   } catch (error) {
-    const reason = error instanceof Error ? error.message : String(error)
+    const reason = errorMessage(error)
     throw new MeshError({ code: 'transport/cannot-listen', ...address, reason })
   }
 }

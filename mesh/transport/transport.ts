@@ -13,6 +13,9 @@ export interface DialTarget {
  */
 export type ConnectionEvent = 'up' | 'down' | 'refused'
 
+/** Receives each `ConnectionEvent` with the node that it concerns. */
+export type ConnectionListener = (node: NodeId, event: ConnectionEvent) => void
+
 /**
  * Computes the response to a request. If it rejects with a `MeshError`, the client receives the
  * code.
@@ -30,7 +33,7 @@ export interface FrameStream {
 }
 
 /**
- * Streams, requests and broadcast between cluster members. Production uses `Libp2pTransport`, and
+ * Frames, requests and streams between cluster members. Production uses `Libp2pTransport`, and
  * tests use an in-memory fake.
  *
  * `from` is always the node in the peer's certificate. Its membership is checked when the
@@ -63,18 +66,22 @@ export interface Transport {
   openStream(to: NodeId, protocol: string): Promise<FrameStream>
   onStream(protocol: string, listener: (stream: FrameStream) => void): void
 
+  connected(): readonly NodeId[]
+  /**
+   * Returns the connected nodes that have a manager certificate and are not known to be demoted.
+   */
+  managers(): readonly NodeId[]
+  onConnection(listener: ConnectionListener): void
+}
+
+/** A `Transport` with the parts that do not depend on the node's role: broadcast and dialing. */
+export interface ClusterTransport extends Transport {
   /** Broadcasts to all subscribers of `topic` through gossipsub. Delivery is best effort. */
   publish(topic: string, data: Uint8Array): void
   onPublished(topic: string, listener: (data: Uint8Array) => void): void
 
   /** Replaces the set of members to keep connections to. */
   setTargets(targets: readonly DialTarget[]): void
-  connected(): readonly NodeId[]
-  /**
-   * Returns the connected nodes that have a manager certificate and are not known to be demoted.
-   */
-  managers(): readonly NodeId[]
-  onConnection(listener: (node: NodeId, event: ConnectionEvent) => void): void
   /** Closes connections to nodes that `isMember` no longer admits. */
   recheckPeers(): void
   stop(): Promise<void>

@@ -5,7 +5,7 @@ import type { Log } from '../../mesh/base/log.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
 import { productVersion } from '../runtime/paths.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
-import { clearNodeState, guardedFiles, loadNodeState } from '../../mesh/node/node-state.ts'
+import { clearNodeState, protectedFiles, loadNodeState } from '../../mesh/node/node-state.ts'
 import { startMeshNode } from '../../mesh/node/start-mesh-node.ts'
 import { AutolockDisk } from '../../mesh/storage/autolock-disk.ts'
 import { FsDisk } from '../../mesh/storage/fs-disk.ts'
@@ -81,7 +81,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   const runtime = await chooseRuntime(config)
   const loopDelay = scope.use(watchEventLoopDelay(clock))
 
-  const disk = await AutolockDisk.open(new FsDisk(config.dataDir), guardedFiles)
+  const disk = await AutolockDisk.open(new FsDisk(config.dataDir), protectedFiles)
   const lockedOptions = { config, name, runtime, disk, log, stopped: stopped.promise }
   const wasLocked = disk.isLocked
   if (wasLocked && !(await waitForUnlock(lockedOptions))) return

@@ -116,6 +116,7 @@ export class MembershipCluster {
         clock: withWallClock(clock, clockMs),
         random: this.#random,
         log: silentLog,
+        eventLoopDelayMs: null,
       },
       { self: id, meta, ...(membership !== undefined && { membership }) },
     )

@@ -40,8 +40,8 @@ export interface ConsensusOptions {
   readonly log: Log
   /** Called at most once, when the disk or the state is unusable. The process must end. */
   readonly fatal: (error: Error) => void
-  /** The disk budget of the log, excluding snapshots. Defaults to 64 MiB. */
-  readonly maxLogBytes?: number
+  /** The disk budget of the log, excluding snapshots. */
+  readonly maxLogBytes: number
   /** Defaults to 10,000. */
   readonly snapshotEveryEntries?: number
 }

@@ -6,7 +6,8 @@ import type { RaftStorage } from '../../storage/raft-storage.ts'
 import type { DiskQuota } from './disk-quota.ts'
 
 const defaultEveryEntries = 10_000
-const defaultMaxLogBytes = 64 * 1024 * 1024
+/** The disk budget of the log, unless the node is configured with another. */
+export const defaultMaxLogBytes = 64 * 1024 * 1024
 /**
  * Shares of the log's disk budget. A snapshot is taken after one quarter, and one quarter is
  * retained for slow followers. The log is full at three quarters, which leaves space for writes in
@@ -21,7 +22,7 @@ const maxSegmentBytes = 4 * 1024 * 1024
 const retryMs = 60_000
 
 /** Returns the WAL segment size for a disk budget. */
-export const segmentBytesOf = (maxLogBytes = defaultMaxLogBytes): number =>
+export const segmentBytesOf = (maxLogBytes: number): number =>
   Math.min(Math.floor(maxLogBytes * segmentShare), maxSegmentBytes)
 
 /** The dependencies and limits of a `Snapshotter`. */
@@ -33,7 +34,7 @@ export interface SnapshotterDeps {
   readonly raftId: RaftId
   readonly snapshotEveryEntries?: number
   /** The disk budget of the log. */
-  readonly maxLogBytes?: number
+  readonly maxLogBytes: number
   /** Called when a snapshot file is written, so that the caller runs `compact`. */
   readonly onWritten: () => void
   readonly onFailed: (error: unknown) => void
@@ -56,7 +57,7 @@ export class Snapshotter {
   constructor(deps: SnapshotterDeps) {
     this.#deps = deps
     this.#everyEntries = deps.snapshotEveryEntries ?? defaultEveryEntries
-    const maxLogBytes = deps.maxLogBytes ?? defaultMaxLogBytes
+    const { maxLogBytes } = deps
     this.#segmentBytes = segmentBytesOf(maxLogBytes)
     this.#intervalBytes = maxLogBytes * intervalShare
     this.#fullBytes = maxLogBytes * fullShare

@@ -1,10 +1,7 @@
 import { backoffMs } from '../../base/backoff.ts'
-import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Json } from '../../base/json.ts'
-import type { Log } from '../../base/log.ts'
-import { MeshError } from '../../base/mesh-error.ts'
-import type { Random } from '../../base/random.ts'
+import { errorMessage, MeshError } from '../../base/mesh-error.ts'
 import { discoveryDefaults, type DiscoveryOptions } from '../../discovery/limits.ts'
 import { groupOf, RecordSet, writerGroups, type SyncScope } from '../../discovery/record-set.ts'
 import type {
@@ -14,7 +11,7 @@ import type {
   VersionRange,
 } from '../../discovery/types.ts'
 import { signatureBytes } from '../../identity/keys.ts'
-import type { Transport } from '../../transport/transport.ts'
+import type { ClusterTransport } from '../../transport/transport.ts'
 import {
   decodePublishedRecords,
   decodeSyncRequest,
@@ -24,21 +21,19 @@ import {
   encodeSyncRequest,
   encodeSyncResponse,
   maxPublishedRecordsBytes,
-  recordSumsProtocol,
   recordsProtocol,
   recordsTopic,
+  recordSumsProtocol,
   summaryCodec,
 } from '../../wire/discovery-message.ts'
 import { isRefused } from '../../wire/frames.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import { Watchers } from '../watchers.ts'
 import { maxClockAheadMs } from './membership-driver.ts'
 import type { RecordSigner } from './record-signer.ts'
 
-export interface DiscoveryDriverDeps {
-  readonly transport: Transport
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Log
+export interface DiscoveryDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
+  readonly transport: ClusterTransport
   /**
    * Records are kept only for members. It is checked every second, which drops a removed node's
    * records.
@@ -82,12 +77,8 @@ const markDelaysMs = [400, 1200]
  */
 export class DiscoveryDriver {
   readonly #records: RecordSet
-  readonly #transport: Transport
-  readonly #clock: Clock
-  readonly #random: Random
-  readonly #log: Log
+  readonly #deps: DiscoveryDriverDeps
   readonly #self: NodeId
-  readonly #signer: RecordSigner
   readonly #watchers = new Watchers<DiscoveryRecord>()
   readonly #syncing = new Set<NodeId>()
   /**
@@ -106,13 +97,9 @@ export class DiscoveryDriver {
   #isStopped = false
 
   constructor(deps: DiscoveryDriverDeps, { self, epoch, discovery }: DiscoveryDriverOptions) {
-    const { transport, clock, random, log, isMember, signer } = deps
-    this.#transport = transport
-    this.#clock = clock
-    this.#random = random
-    this.#log = log.child('discovery')
+    const { transport, clock, log, isMember } = deps
+    this.#deps = { ...deps, log: log.child('discovery') }
     this.#self = self
-    this.#signer = signer
     const options = { ...discoveryDefaults, ...discovery }
     this.#records = new RecordSet({ self, epoch, options, isMember })
     transport.onPublished(recordsTopic, (bytes) => this.#onBroadcast(bytes))
@@ -132,13 +119,13 @@ export class DiscoveryDriver {
   /** Sets one of this node's records, or deletes it with null. It is broadcast within 100 ms. */
   publish(key: string, value: Json): PublishRefusal | null {
     if (this.#isStopped) return null
-    const result = this.#records.publish(key, value, this.#clock.monotonicMs())
+    const result = this.#records.publish(key, value, this.#deps.clock.monotonicMs())
     switch (result.kind) {
       case 'unchanged':
         return null
       case 'refused':
         // This is the caller's bug, but one lost record must not end the daemon.
-        this.#log.error({ key, reason: result.reason }, 'a record cannot be published')
+        this.#deps.log.error({ key, reason: result.reason }, 'a record cannot be published')
         return result.reason
       case 'published':
         this.#publishSoon()
@@ -175,15 +162,15 @@ export class DiscoveryDriver {
    */
   #onPeerUp(node: NodeId): void {
     this.#startSync(node)
-    this.#clock.after(meshJoinMs, () => {
-      if (this.#transport.connected().includes(node)) this.#startSync(node)
+    this.#deps.clock.after(meshJoinMs, () => {
+      if (this.#deps.transport.connected().includes(node)) this.#startSync(node)
     })
   }
 
   #publishSoon(): void {
     if (this.#isBatchDue) return
     this.#isBatchDue = true
-    this.#clock.after(batchMs, () => {
+    this.#deps.clock.after(batchMs, () => {
       this.#isBatchDue = false
       if (!this.#isStopped) this.#publishChanges()
     })
@@ -200,15 +187,16 @@ export class DiscoveryDriver {
   }
 
   #broadcast(range: VersionRange): void {
+    const { transport, signer } = this.#deps
     const payload = encodePublishedRecords(range)
-    this.#transport.publish(recordsTopic, Buffer.concat([this.#signer.sign(payload), payload]))
+    transport.publish(recordsTopic, Buffer.concat([signer.sign(payload), payload]))
   }
 
   /** Repeats the high-water mark twice after the last broadcast of a burst. */
   #repeatMarkLater(): void {
     for (const cancel of this.#cancelMarks) cancel()
     this.#cancelMarks = markDelaysMs.map((delayMs) =>
-      this.#clock.after(delayMs, () => {
+      this.#deps.clock.after(delayMs, () => {
         const { through } = this.#published
         for (const mark of this.#records.localChangesSince(through, maxPublishedRecordsBytes)) {
           this.#broadcast(mark)
@@ -219,17 +207,14 @@ export class DiscoveryDriver {
 
   #onBroadcast(bytes: Uint8Array): void {
     if (this.#isStopped) return
+    const { log, signer } = this.#deps
+    const signature = bytes.subarray(0, signatureBytes)
     const payload = bytes.subarray(signatureBytes)
     const range = decodePublishedRecords(payload)
-    if (isRefused(range))
-      return this.#log.debug({ ...range }, 'dropped a malformed record broadcast')
+    if (isRefused(range)) return log.debug({ ...range }, 'dropped a malformed record broadcast')
     // An unknown writer may just have joined. The repair fetches its records once it is in the
     // catalog.
-    const isAuthentic = this.#signer.isSignedBy(
-      range.node,
-      payload,
-      bytes.subarray(0, signatureBytes),
-    )
+    const isAuthentic = signer.isSignedBy(range.node, payload, signature)
     const merged = isAuthentic ? this.#merge([range], range.node) : 0
     if (merged === 0 || this.#records.hasGap(range.node)) this.#repairSoon()
   }
@@ -238,10 +223,10 @@ export class DiscoveryDriver {
   #merge(ranges: readonly VersionRange[], sender: NodeId): number {
     let merged = 0
     const changed: DiscoveryRecord[] = []
-    const mayRelay = this.#signer.isManager(sender)
+    const mayRelay = this.#deps.signer.isManager(sender)
     for (const range of ranges) {
       if (!(mayRelay || range.node === sender) || !this.#isPlausibleEpoch(range.epoch)) continue
-      const result = this.#records.merge(range, this.#clock.monotonicMs())
+      const result = this.#records.merge(range, this.#deps.clock.monotonicMs())
       if (result.kind !== 'merged') continue
       changed.push(...result.changed)
       merged++
@@ -251,17 +236,17 @@ export class DiscoveryDriver {
   }
 
   #isPlausibleEpoch(epoch: number): boolean {
-    return epoch <= this.#clock.nowMs() + maxClockAheadMs
+    return epoch <= this.#deps.clock.nowMs() + maxClockAheadMs
   }
 
   #repairSoon(): void {
     if (this.#isRepairDue) return
     this.#isRepairDue = true
     const delayMs = backoffMs(this.#failedRepairs, initialRepairMs, maxRepairMs)
-    this.#clock.after(delayMs + this.#random.below(initialRepairMs), () => {
+    this.#deps.clock.after(delayMs + this.#deps.random.below(initialRepairMs), () => {
       this.#isRepairDue = false
       const gaps = this.#records.writersWithGaps()
-      const connected = new Set(this.#transport.connected())
+      const connected = new Set(this.#deps.transport.connected())
       const reachable = gaps.filter((writer) => connected.has(writer))
       for (const writer of reachable) this.#startSync(writer)
       if (reachable.length < Math.max(1, gaps.length)) this.#syncWithAny()
@@ -277,10 +262,10 @@ export class DiscoveryDriver {
 
   /** Prefers a manager, because it can supply the records of all writers. */
   #syncWithAny(): void {
-    const all = this.#transport.connected()
-    const managers = all.filter((node) => this.#signer.isManager(node))
+    const all = this.#deps.transport.connected()
+    const managers = all.filter((node) => this.#deps.signer.isManager(node))
     const peers = managers.length > 0 ? managers : all
-    const peer = peers[this.#random.below(Math.max(1, peers.length))]
+    const peer = peers[this.#deps.random.below(Math.max(1, peers.length))]
     if (peer !== undefined) this.#startSync(peer)
   }
 
@@ -291,8 +276,7 @@ export class DiscoveryDriver {
     this.#syncing.add(peer)
     this.#sync(peer)
       .catch((error: unknown) => {
-        const reason = error instanceof Error ? error.message : String(error)
-        this.#log.debug({ node: peer, reason }, 'record sync failed')
+        this.#deps.log.debug({ node: peer, reason: errorMessage(error) }, 'record sync failed')
       })
       .finally(() => {
         this.#syncing.delete(peer)
@@ -304,8 +288,9 @@ export class DiscoveryDriver {
 
   /** Compares summaries first. Usually they match, and one round trip is enough. */
   async #sync(peer: NodeId): Promise<void> {
-    const request = summaryCodec.encode(this.#records.summary(this.#random.below(2 ** 32)))
-    const frame = await this.#transport.request(peer, recordSumsProtocol, request, syncTimeoutMs)
+    const { transport, random } = this.#deps
+    const request = summaryCodec.encode(this.#records.summary(random.below(2 ** 32)))
+    const frame = await transport.request(peer, recordSumsProtocol, request, syncTimeoutMs)
     const groups = differencesCodec.decode(frame)
     if (isRefused(groups)) throw new MeshError({ code: 'discovery/bad-answer', ...groups })
     const differing = groups.filter((group) => this.#isExchangeable(group, peer))
@@ -316,25 +301,26 @@ export class DiscoveryDriver {
 
   /** Two workers can exchange only their own records. */
   #isExchangeable(group: number, peer: NodeId): boolean {
-    const hasManager = [this.#self, peer].some((node) => this.#signer.isManager(node))
+    const hasManager = [this.#self, peer].some((node) => this.#deps.signer.isManager(node))
     return hasManager || group === groupOf(peer) || group === groupOf(this.#self)
   }
 
   /** Returns what this node may send. A worker relays no records of other nodes. */
   #scopeOf(groups: readonly number[]): SyncScope {
-    const isLocalOnly = !this.#signer.isManager(this.#self)
+    const isLocalOnly = !this.#deps.signer.isManager(this.#self)
     return { maxBytes: maxResponseBytes, groups: new Set(groups), isLocalOnly }
   }
 
   /** Exchanges deltas in both directions until neither side makes progress. */
   async #reconcile(peer: NodeId, groups: readonly number[]): Promise<void> {
+    const { transport } = this.#deps
     const scope = this.#scopeOf(groups)
     const sent = new Set<string>()
     let sections: readonly VersionRange[] = []
     for (let round = 0; round < maxRounds && !this.#isStopped; round++) {
       const digest = this.#records.digest(scope.groups)
       const request = encodeSyncRequest({ groups, digest, sections })
-      const frame = await this.#transport.request(peer, recordsProtocol, request, syncTimeoutMs)
+      const frame = await transport.request(peer, recordsProtocol, request, syncTimeoutMs)
       if (this.#isStopped) return
       const response = decodeSyncResponse(frame)
       if (isRefused(response)) throw new MeshError({ code: 'discovery/bad-answer', ...response })
@@ -367,7 +353,7 @@ export class DiscoveryDriver {
   }
 
   #refuse(node: NodeId, refused: string): MeshError {
-    this.#log.debug({ node, refused }, 'rejected a malformed record sync request')
+    this.#deps.log.debug({ node, refused }, 'rejected a malformed record sync request')
     return new MeshError({ code: 'discovery/bad-question' })
   }
 
@@ -375,7 +361,7 @@ export class DiscoveryDriver {
   #bumpEpochIfBehind(digest: Digest): void {
     const mark = digest.find(({ node }) => node === this.#self)
     if (mark === undefined || !this.#isPlausibleEpoch(mark.epoch)) return
-    this.#watchers.emit(this.#records.bumpEpoch(mark.epoch, this.#clock.monotonicMs()))
+    this.#watchers.emit(this.#records.bumpEpoch(mark.epoch, this.#deps.clock.monotonicMs()))
     if (this.#published.epoch !== this.#records.epoch) this.#publishSoon()
   }
 }

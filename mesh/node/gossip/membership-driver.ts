@@ -1,10 +1,9 @@
 import { unreachable } from '../../base/assert.ts'
-import { sleep, type Clock } from '../../base/clock.ts'
+import { sleep } from '../../base/clock.ts'
 import type { Datagrams } from '../../base/datagrams.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
-import type { Random } from '../../base/random.ts'
 import { Membership } from '../../membership/membership.ts'
 import type { MembershipEffect, MembershipInput, Seed } from '../../membership/message.ts'
 import { lanDefaults, type MembershipOptions } from '../../membership/options.ts'
@@ -19,6 +18,7 @@ import {
   metaBytes,
   swimSizes,
 } from '../../wire/swim-message.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import { Watchers } from '../watchers.ts'
 import { PushPullDriver } from './push-pull-driver.ts'
 
@@ -29,15 +29,12 @@ import { PushPullDriver } from './push-pull-driver.ts'
  */
 export const maxClockAheadMs: number = 90 * 24 * 3600 * 1000
 
-export interface MembershipDriverDeps {
+export interface MembershipDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   readonly datagrams: Datagrams
   /** For push-pull, and for probes when UDP is blocked. */
   readonly transport: Pick<Transport, 'send' | 'onFrame' | 'request' | 'onRequest' | 'connected'>
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Log
-  /** Returns the maximum event loop delay since the last call. */
-  readonly eventLoopDelayMs?: () => number
+  /** Returns the maximum event loop delay since the last call. Null disables the sampling. */
+  readonly eventLoopDelayMs: (() => number) | null
 }
 
 /** This node as a SWIM member. */
@@ -64,13 +61,11 @@ const leaveDelayMs = 300
  */
 export class MembershipDriver {
   readonly #membership: Membership
-  readonly #datagrams: Datagrams
-  readonly #transport: MembershipDriverDeps['transport']
+  readonly #deps: MembershipDriverDeps
   readonly #pushPull: PushPullDriver
   #duplicateListener: (address: string) => void = () => {}
   /** Members that were last logged as unreachable over UDP. */
   readonly #udpBlocked = new Set<NodeId>()
-  readonly #clock: Clock
   readonly #log: Log
   readonly #watchers = new Watchers<Member>()
   #stopSamples: () => void = () => {}
@@ -83,9 +78,7 @@ export class MembershipDriver {
     const { datagrams, transport, clock, random, log, eventLoopDelayMs } = deps
     checkMetaSize(meta)
     this.#meta = meta
-    this.#datagrams = datagrams
-    this.#transport = transport
-    this.#clock = clock
+    this.#deps = deps
     this.#log = log.child('membership')
     this.#membership = new Membership({
       self,
@@ -97,9 +90,7 @@ export class MembershipDriver {
       options: { ...lanDefaults, ...membership },
     })
     this.#pushPull = new PushPullDriver({
-      transport,
-      clock,
-      random,
+      ...deps,
       log: this.#log,
       membership: this.#membership,
       merge: (updates) => this.#step({ kind: 'merge', updates }),
@@ -108,7 +99,7 @@ export class MembershipDriver {
     transport.onFrame(swimProtocol, (from, frame) => this.#receiveFrame(from, frame))
     this.#tickedMs = clock.monotonicMs()
     this.#scheduleTick()
-    if (eventLoopDelayMs === undefined) return
+    if (eventLoopDelayMs === null) return
     const sample = (): void => this.#step({ kind: 'event-loop-delay', delayMs: eventLoopDelayMs() })
     this.#stopSamples = clock.every(samplePeriodMs, sample)
   }
@@ -175,7 +166,7 @@ export class MembershipDriver {
    */
   leave(): Promise<void> {
     this.#step({ kind: 'leave' })
-    return sleep(this.#clock, leaveDelayMs)
+    return sleep(this.#deps.clock, leaveDelayMs)
   }
 
   stop(): void {
@@ -201,7 +192,7 @@ export class MembershipDriver {
   #step(input: MembershipInput): void {
     if (this.#isStopped) return
     const changed: Member[] = []
-    for (const effect of this.#membership.step(input, this.#clock.monotonicMs())) {
+    for (const effect of this.#membership.step(input, this.#deps.clock.monotonicMs())) {
       this.#perform(effect, changed)
     }
     this.#scheduleTick()
@@ -210,7 +201,7 @@ export class MembershipDriver {
 
   #tick(): void {
     this.#nextTick = null
-    this.#tickedMs = this.#clock.monotonicMs()
+    this.#tickedMs = this.#deps.clock.monotonicMs()
     this.#step({ kind: 'tick' })
   }
 
@@ -221,17 +212,17 @@ export class MembershipDriver {
     if (this.#nextTick !== null && this.#nextTick.atMs <= atMs) return
     this.#nextTick?.cancel()
     // Timers truncate to whole milliseconds.
-    const delayMs = Math.max(0, Math.ceil(atMs - this.#clock.monotonicMs()))
-    this.#nextTick = { atMs, cancel: this.#clock.after(delayMs, () => this.#tick()) }
+    const delayMs = Math.max(0, Math.ceil(atMs - this.#deps.clock.monotonicMs()))
+    this.#nextTick = { atMs, cancel: this.#deps.clock.after(delayMs, () => this.#tick()) }
   }
 
   #perform(effect: MembershipEffect, changed: Member[]): void {
     switch (effect.kind) {
       case 'send':
-        return this.#datagrams.send(effect.to, encodeSwimMessage(effect.message))
+        return this.#deps.datagrams.send(effect.to, encodeSwimMessage(effect.message))
       case 'send-by-stream':
         // A dropped frame is treated like a lost packet.
-        this.#transport.send(effect.to, swimProtocol, encodeSwimMessage(effect.message))
+        this.#deps.transport.send(effect.to, swimProtocol, encodeSwimMessage(effect.message))
         return
       case 'member-changed':
         this.#logChange(effect.member)

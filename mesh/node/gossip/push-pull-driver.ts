@@ -1,9 +1,6 @@
 import { unreachable } from '../../base/assert.ts'
-import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
-import { MeshError } from '../../base/mesh-error.ts'
-import type { Random } from '../../base/random.ts'
+import { errorMessage, MeshError } from '../../base/mesh-error.ts'
 import type { Membership } from '../../membership/membership.ts'
 import type { MemberUpdate } from '../../membership/message.ts'
 import type { Transport } from '../../transport/transport.ts'
@@ -17,6 +14,7 @@ import {
   type MemberSyncRequest,
   type MemberSyncResponse,
 } from '../../wire/member-sync-message.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
 const periodMs = 15_000
 /**
@@ -28,11 +26,8 @@ const scaleThreshold = 32
 const minIntervalMs = 1000
 const timeoutMs = 5000
 
-export interface PushPullDriverDeps {
+export interface PushPullDriverDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   readonly transport: Pick<Transport, 'request' | 'onRequest' | 'connected'>
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Log
   readonly membership: Pick<Membership, 'fingerprint' | 'digest' | 'diffDigest' | 'updatesFor'>
   /** Applies the updates that a peer sent. */
   readonly merge: (updates: readonly MemberUpdate[]) => void
@@ -84,8 +79,7 @@ export class PushPullDriver {
     this.#notBeforeMs = clock.monotonicMs() + minIntervalMs
     this.#exchange(peer)
       .catch((error: unknown) => {
-        const reason = error instanceof Error ? error.message : String(error)
-        log.debug({ node: peer, reason }, 'push-pull failed')
+        log.debug({ node: peer, reason: errorMessage(error) }, 'push-pull failed')
       })
       .finally(() => {
         this.#isExchanging = false
@@ -94,15 +88,11 @@ export class PushPullDriver {
 
   async #exchange(peer: NodeId): Promise<void> {
     const { membership, merge } = this.#deps
-    const { isSame } = await this.#request(peer, {
-      kind: 'compare',
-      fingerprint: membership.fingerprint,
-    })
+    const { fingerprint } = membership
+    const { isSame } = await this.#request(peer, { kind: 'compare', fingerprint })
     if (isSame || this.#isStopped) return
-    const { news, wanted } = await this.#request(peer, {
-      kind: 'digest',
-      digest: membership.digest(),
-    })
+    const digest = membership.digest()
+    const { news, wanted } = await this.#request(peer, { kind: 'digest', digest })
     if (this.#isStopped) return
     merge(news)
     if (wanted.length === 0) return

@@ -1,16 +1,14 @@
-import type { Clock } from '../../base/clock.ts'
 import { parseHostPort } from '../../base/host-port.ts'
 import { generateId, nodeId, type NodeRole } from '../../base/ids.ts'
 import { isLoopbackIp } from '../../base/ip-address.ts'
-import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
-import type { Random } from '../../base/random.ts'
-import type { ClusterSecrets, JoiningNode, MeshPolicy } from '../../catalog/policy.ts'
+import type { ClusterSecrets, JoiningNode } from '../../catalog/policy.ts'
 import type { ApplyResult, CatalogReader, Change } from '../../catalog/types.ts'
 import { issueChain } from '../../identity/certificate-authority.ts'
 import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import { isSameSecret } from '../../identity/join-token.ts'
 import { keyDigest } from '../../identity/pem.ts'
+import { toMemberMeta } from '../../membership/types.ts'
 import { probePort, type PortAddress } from '../../transport/control/reachability.ts'
 import {
   withSeenHost,
@@ -19,6 +17,7 @@ import {
   type JoinRequest,
 } from '../../wire/join-message.ts'
 import { raftIdOf } from '../consensus/raft-incarnation.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
 /**
  * Certificates are backdated by an hour, so nodes whose clocks differ by more would reject each
@@ -26,11 +25,7 @@ import { raftIdOf } from '../consensus/raft-incarnation.ts'
  */
 const maxClockSkewMs = 1800 * 1000
 
-export interface AdmitDeps {
-  readonly policy: MeshPolicy
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Log
+export interface AdmitDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'random' | 'log'> {
   readonly catalog: () => CatalogReader
   /** A linearizable read, so that a token rotation on another manager takes effect at once. */
   readonly barrier: () => Promise<void>
@@ -99,12 +94,21 @@ async function admit(
     )
   }
 
-  const joining = toJoiningNode(request, { role, ...keys }, deps.random)
+  const node = nodeId(generateId(deps.random))
+  const joining: JoiningNode = {
+    ...toMemberMeta(request),
+    node,
+    role,
+    peerId: keys.peerId,
+    keyDigest: keyDigest(keys.publicKey),
+    raftId: raftIdOf(node),
+    availability: request.availability,
+    description: request.description,
+  }
   const result = await deps.propose(deps.policy.admit(joining, deps.clock.nowMs()))
   if (result.kind === 'refused')
     return refuse(`the catalog rejected the node: ${result.refusal.code}`)
-  const { node, name } = joining
-  deps.log.info({ node, name, role, remote: remoteHost }, 'node admitted')
+  deps.log.info({ node, name: request.name, role, remote: remoteHost }, 'node admitted')
   const { clusterId, trustedPem, gossipKeys } = ca
   const nowMs = deps.clock.nowMs()
   const subject = { node, clusterId, role, ...keys }
@@ -144,27 +148,6 @@ function roleOfSecret(secret: string, ca: ClusterSecrets): NodeRole | null {
   if (isSameSecret(secret, ca.joinSecrets.manager)) return 'manager'
   if (isSameSecret(secret, ca.joinSecrets.worker)) return 'worker'
   return null
-}
-
-function toJoiningNode(
-  request: JoinRequest,
-  verified: { readonly role: NodeRole; readonly peerId: string; readonly publicKey: Uint8Array },
-  random: Random,
-): JoiningNode {
-  const node = nodeId(generateId(random))
-  return {
-    node,
-    role: verified.role,
-    name: request.name,
-    peerId: verified.peerId,
-    keyDigest: keyDigest(verified.publicKey),
-    raftId: raftIdOf(node),
-    gossipAddress: request.gossipAddress,
-    controlAddress: request.controlAddress,
-    dataPathAddress: request.dataPathAddress,
-    availability: request.availability,
-    description: request.description,
-  }
 }
 
 /**

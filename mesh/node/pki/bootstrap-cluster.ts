@@ -1,9 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { assert } from '../../base/assert.ts'
-import type { Clock } from '../../base/clock.ts'
 import { generateId, nodeId } from '../../base/ids.ts'
-import type { Random } from '../../base/random.ts'
-import type { ClusterSecrets, JoiningNode, MeshPolicy } from '../../catalog/policy.ts'
+import type { ClusterSecrets, JoiningNode } from '../../catalog/policy.ts'
 import type { Change } from '../../catalog/types.ts'
 import { createRootCa, issueCertificate } from '../../identity/certificate-authority.ts'
 import {
@@ -14,7 +12,7 @@ import { generateJoinSecret } from '../../identity/join-token.ts'
 import { generateNodeKeys, generateUnlockKey } from '../../identity/keys.ts'
 import { keyDigest } from '../../identity/pem.ts'
 import { raftIdOf } from '../consensus/raft-incarnation.ts'
-import type { MeshNodeOptions } from '../mesh-node-options.ts'
+import type { MeshNodeDeps, MeshNodeOptions } from '../mesh-node-options.ts'
 import type { NodeState } from '../node-state.ts'
 
 /** A new cluster that has not been saved yet. */
@@ -30,7 +28,7 @@ export interface BootstrapResult {
  */
 export async function bootstrapCluster(
   { registration, autolock = false }: Pick<MeshNodeOptions, 'registration' | 'autolock'>,
-  deps: { readonly policy: MeshPolicy; readonly clock: Clock; readonly random: Random },
+  deps: Pick<MeshNodeDeps, 'policy' | 'clock' | 'random'>,
 ): Promise<BootstrapResult> {
   const nowMs = deps.clock.nowMs()
   const clusterId = generateId(deps.random)
@@ -48,14 +46,12 @@ export async function bootstrapCluster(
     ...(autolock && { unlockKey: generateUnlockKey() }),
   }
   const identity = {
+    ...keys,
     nodeId: node,
     clusterId,
     role: 'manager' as const,
-    peerId: keys.peerId,
     certificatePem: issueCertificate(ca, subject, nowMs),
-    tlsKeyPem: keys.tlsKeyPem,
     caCertificatesPem: [ca.caCertificatePem],
-    libp2pPrivateKey: keys.libp2pPrivateKey,
   }
   const firstNode: JoiningNode = {
     ...registration,

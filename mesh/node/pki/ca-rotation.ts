@@ -1,7 +1,5 @@
-import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
-import type { MeshPolicy, RotationMark, TrustBundle } from '../../catalog/policy.ts'
+import type { RotationMark, TrustBundle } from '../../catalog/policy.ts'
 import type { ApplyResult, Change } from '../../catalog/types.ts'
 import type { DiscoveryRecord } from '../../discovery/types.ts'
 import { generateJoinSecret } from '../../identity/join-token.ts'
@@ -10,18 +8,16 @@ import type { Member } from '../../membership/types.ts'
 import { parseRotationMark } from '../../wire/renewal-message.ts'
 import type { DiscoveryDriver } from '../gossip/discovery-driver.ts'
 import type { MembershipDriver } from '../gossip/membership-driver.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import type { RoleManager } from '../role-manager.ts'
 
 const checkMs = 500
 const recordKey = 'node/authority'
 
-export interface CaRotationDriverDeps {
+export interface CaRotationDriverDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'log'> {
   readonly roles: RoleManager
   readonly discovery: DiscoveryDriver
   readonly membership: MembershipDriver
-  readonly policy: MeshPolicy
-  readonly clock: Clock
-  readonly log: Log
   readonly propose: (changes: readonly Change[]) => Promise<ApplyResult>
 }
 
@@ -34,7 +30,8 @@ export class CaRotationDriver {
   readonly #cancels: readonly (() => void)[]
   readonly #marks = new Map<NodeId, RotationMark>()
   readonly #up = new Set<NodeId>()
-  #publishedMark: string | null = null
+  /** The last published mark, as JSON. */
+  #publishedMark = 'null'
   #isSavingRoots = false
   #isProposing = false
 
@@ -86,7 +83,7 @@ export class CaRotationDriver {
       (rotation?.step !== 'issue' || isIssuedWith(identity, signerPem))
     const mark = isDone && rotation !== null ? { id: rotation.id, step: rotation.step } : null
     const text = JSON.stringify(mark)
-    if (text === (this.#publishedMark ?? 'null')) return
+    if (text === this.#publishedMark) return
     this.#publishedMark = text
     discovery.publish(recordKey, mark)
   }

@@ -1,10 +1,8 @@
-import { backoffMs, jitterMs } from '../../base/backoff.ts'
 import { unreachable } from '../../base/assert.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Log } from '../../base/log.ts'
+import { backoffMs, jitterMs } from '../../base/backoff.ts'
 import { MeshError } from '../../base/mesh-error.ts'
-import type { Random } from '../../base/random.ts'
 import type { RenewalIssued, RenewalReply } from '../../wire/renewal-message.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
 /**
  * It polls instead of watching the catalog, because a log replay passes through outdated states.
@@ -21,10 +19,7 @@ const maxIssuerDelayMs = 3000
 /** Why a node requests a new certificate. */
 export type RenewalReason = 'due' | 'role-changed' | 'issuer-changed' | 'disconnected'
 
-export interface CertRenewerDeps {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Log
+export interface CertRenewerDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   /** The wall-clock time at which the current certificate is due for renewal. */
   readonly renewAtMs: () => number
   /** Whether the node's role in the catalog differs from that in its certificate. */

@@ -1,15 +1,15 @@
-import { sleep, type Clock } from '../../base/clock.ts'
+import { sleep } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { LogThrottle } from '../../base/rate-limit.ts'
 import type { MembershipDriver } from '../gossip/membership-driver.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
 const maxChallenges = 5
 const challengeIntervalMs = 100
 const checkPeriodMs = 10_000
 
-export interface DuplicateIdentityDeps {
+export interface DuplicateIdentityDeps extends Pick<MeshNodeDeps, 'clock' | 'log' | 'fatal'> {
   readonly self: NodeId
   /** The gossip address of this process. */
   readonly address: () => string
@@ -17,9 +17,6 @@ export interface DuplicateIdentityDeps {
   readonly knownAddress: () => string | undefined
   /** Probes over TCP, because UDP may be blocked where the duplicate runs. */
   readonly probeIdentity: (address: string) => Promise<NodeId | null>
-  readonly clock: Clock
-  readonly log: Log
-  readonly fatal: (error: Error) => void
 }
 
 /**

@@ -1,11 +1,10 @@
-import type { Clock } from '../../base/clock.ts'
 import type { Log } from '../../base/log.ts'
 import type { MemberAddress } from '../../catalog/policy.ts'
 import { createCertificateRequest } from '../../identity/certificate-request.ts'
 import { generateNodeKeys } from '../../identity/keys.ts'
 import { requestJoin } from '../../transport/control/join-client.ts'
 import { probeTcpConnect } from '../../transport/control/reachability.ts'
-import type { JoinParams, NodeRegistration } from '../mesh-node-options.ts'
+import type { JoinParams, MeshNodeDeps, NodeRegistration } from '../mesh-node-options.ts'
 import type { NodeState } from '../node-state.ts'
 
 /** Probing more managers would only slow down a join behind a firewall. */
@@ -25,7 +24,7 @@ export interface JoinRegistration extends NodeRegistration {
 export async function joinCluster(
   target: JoinParams,
   registration: JoinRegistration,
-  deps: { readonly clock: Clock; readonly log: Log },
+  deps: Pick<MeshNodeDeps, 'clock' | 'log'>,
 ): Promise<NodeState> {
   const keys = await generateNodeKeys()
   const joined = await requestJoin({
@@ -36,20 +35,12 @@ export async function joinCluster(
   if (joined.clockWarning !== undefined) {
     deps.log.warn(joined.clockWarning, "this machine's clock differs from the manager's")
   }
-  await warnOfUnreachableManagers(joined.accepted.members, deps.log)
   const { nodeId, clusterId, role, certificatePem, caCertificatesPem } = joined.accepted
+  const { gossipKeys, members } = joined.accepted
+  await warnOfUnreachableManagers(members, deps.log)
   return {
-    identity: {
-      nodeId,
-      clusterId,
-      role,
-      peerId: keys.peerId,
-      certificatePem,
-      tlsKeyPem: keys.tlsKeyPem,
-      caCertificatesPem,
-      libp2pPrivateKey: keys.libp2pPrivateKey,
-    },
-    knownPeers: { gossipKeys: joined.accepted.gossipKeys, members: joined.accepted.members },
+    identity: { ...keys, nodeId, clusterId, role, certificatePem, caCertificatesPem },
+    knownPeers: { gossipKeys, members },
   }
 }
 
@@ -59,10 +50,7 @@ async function warnOfUnreachableManagers(
   log: Log,
 ): Promise<void> {
   const managers = members.filter(({ role }) => role === 'manager').slice(0, maxManagersProbed)
-  const addresses = managers.flatMap(({ gossipAddress, dataPathAddress }) => [
-    gossipAddress,
-    dataPathAddress,
-  ])
+  const addresses = managers.flatMap((each) => [each.gossipAddress, each.dataPathAddress])
   const reasons = await Promise.all(addresses.map((address) => probeTcpConnect(address)))
   for (const [at, address] of addresses.entries()) {
     const reason = reasons[at] ?? null

@@ -1,20 +1,15 @@
 import { X509Certificate } from 'node:crypto'
-import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
-import type { MeshPolicy } from '../../catalog/policy.ts'
 import type { CatalogReader } from '../../catalog/types.ts'
 import { issueChain, issuedAtMs } from '../../identity/certificate-authority.ts'
 import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import type { RenewalReply, RenewalRequest } from '../../wire/renewal-message.ts'
 import { raftIdOf } from '../consensus/raft-incarnation.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
-export interface RenewalHandlerDeps {
+export interface RenewalHandlerDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'log'> {
   readonly self: NodeId
-  readonly policy: MeshPolicy
-  readonly clock: Clock
-  readonly log: Log
   readonly catalog: () => CatalogReader
   /** A linearizable read of the catalog. */
   readonly barrier: () => Promise<void>

@@ -1,28 +1,24 @@
 // Connects `CertRenewer` to this node: its identity, the catalog, and the managers to contact.
-import type { Clock } from '../../base/clock.ts'
-import type { NodeRole } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
-import type { Random } from '../../base/random.ts'
-import type { MemberAddress, MeshPolicy } from '../../catalog/policy.ts'
+import type { MemberAddress } from '../../catalog/policy.ts'
 import { createCertificateRequest } from '../../identity/certificate-request.ts'
 import { isIssuedWith, renewalTimeMs } from '../../identity/node-identity.ts'
 import { requestRenewal } from '../../transport/control/renewal-client.ts'
 import type { RenewalReply, RenewalRequest } from '../../wire/renewal-message.ts'
 import type { MemberRegistry } from '../member-registry.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import type { RoleManager } from '../role-manager.ts'
 import { CertRenewer, type RenewalReason } from './cert-renewer.ts'
 
 /** A manager waits up to 4 s for its linearizable read before it replies. */
 const requestTimeoutMs = 6000
 
-export interface RenewalClientDeps {
+export interface RenewalClientDeps extends Pick<
+  MeshNodeDeps,
+  'policy' | 'clock' | 'random' | 'log'
+> {
   readonly roles: RoleManager
   readonly registry: MemberRegistry
-  readonly policy: MeshPolicy
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Log
   /** Handles the request on this node, if it is a manager. */
   readonly renewLocally: (request: RenewalRequest) => Promise<RenewalReply>
   readonly onRemoved: () => void
@@ -57,8 +53,7 @@ function hasOtherRole({ roles, policy }: RenewalClientDeps): boolean {
   // An empty catalog says nothing about the role.
   if (policy.members(catalog).length === 0) return false
   const { nodeId, role } = roles.identity
-  const wanted: NodeRole | null = policy.roleOf(catalog, nodeId)
-  return wanted !== role
+  return policy.roleOf(catalog, nodeId) !== role
 }
 
 /**
@@ -80,28 +75,16 @@ function createIssuerCheck({ roles, policy }: RenewalClientDeps): () => boolean 
   }
 }
 
-function sendRequest(
+async function sendRequest(
   reason: RenewalReason,
   nextManager: () => MemberAddress | undefined,
-  deps: RenewalClientDeps,
+  { roles, clock, renewLocally }: RenewalClientDeps,
 ): Promise<RenewalReply | null> {
-  const { identity } = deps.roles
-  const request: RenewalRequest = {
-    version: 1,
-    node: identity.nodeId,
-    certificateRequest: createCertificateRequest(identity),
-  }
-  const isLocal = localReasons.has(reason) && deps.roles.role === 'manager'
-  return isLocal ? deps.renewLocally(request) : requestFromManager(nextManager(), request, deps)
-}
-
-async function requestFromManager(
-  manager: MemberAddress | undefined,
-  request: RenewalRequest,
-  deps: RenewalClientDeps,
-): Promise<RenewalReply | null> {
-  const { roles, clock } = deps
   const { identity } = roles
+  const certificateRequest = createCertificateRequest(identity)
+  const request: RenewalRequest = { version: 1, node: identity.nodeId, certificateRequest }
+  if (localReasons.has(reason) && roles.role === 'manager') return renewLocally(request)
+  const manager = nextManager()
   if (manager === undefined) return null
   const { node, controlAddress, keyDigest = null } = manager
   try {

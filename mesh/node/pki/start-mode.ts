@@ -30,7 +30,10 @@ export async function resumeJoinOrBootstrap(
   deps: MeshNodeDeps,
 ): Promise<StartResult> {
   const saved = await loadNodeState(deps.disk)
-  if (saved !== null) return resume(saved, options.join)
+  if (saved !== null) {
+    if (options.join !== null) checkSameCluster(saved, options.join)
+    return { state: saved, mode: 'resumed', initialChanges: [] }
+  }
   if (options.forceNewCluster === true) throw new MeshError({ code: 'recovery/no-state' })
   // Binding the ports now detects conflicts before the node bootstraps or joins.
   const nonce = randomBytes(16).toString('hex')
@@ -69,8 +72,7 @@ const portOf = (address: string): number => parseHostPort(address)?.port ?? 0
 /**
  * `--join` may stay in a service unit's command line, as long as its token is for the same cluster.
  */
-function resume(state: NodeState, join: JoinParams | null): StartResult {
-  if (join === null) return { state, mode: 'resumed', initialChanges: [] }
+function checkSameCluster(state: NodeState, join: JoinParams): void {
   const token = parseJoinToken(join.token)
   if ('refused' in token) {
     throw new MeshError({ code: 'join/token-malformed', reason: token.refused })
@@ -80,5 +82,4 @@ function resume(state: NodeState, join: JoinParams | null): StartResult {
   if (!digests.includes(token.caDigest)) {
     throw new MeshError({ code: 'join/member-elsewhere', node: state.identity.nodeId })
   }
-  return { state, mode: 'resumed', initialChanges: [] }
 }

@@ -1,12 +1,12 @@
 import * as z from 'zod'
-import type { Clock } from '../../base/clock.ts'
 import type { Disk } from '../../base/disk.ts'
 import type { Log } from '../../base/log.ts'
-import { MeshError } from '../../base/mesh-error.ts'
-import type { CatalogDelta, StoredObject } from '../../catalog/types.ts'
+import { errorMessage, MeshError } from '../../base/mesh-error.ts'
+import type { CatalogDelta } from '../../catalog/types.ts'
 import { EncryptedFile } from '../../storage/encrypted-file.ts'
 import { decodeJson, encodeJson, isRefused } from '../../wire/frames.ts'
 import { storedObject } from '../../wire/transaction.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
 /** All changes within this time are saved in one write. */
 const saveDelayMs = 2000
@@ -42,10 +42,7 @@ export async function loadCatalogCache(disk: Disk, log: Log): Promise<CatalogDel
 /** Deletes the saved catalog, if there is one. */
 export const removeCatalogCache = (disk: Disk): Promise<void> => fileOf(disk).remove()
 
-export interface CatalogCacheDeps {
-  readonly disk: Disk
-  readonly clock: Clock
-  readonly log: Log
+export interface CatalogCacheDeps extends Pick<MeshNodeDeps, 'disk' | 'clock' | 'log'> {
   readonly snapshot: () => CatalogDelta
 }
 
@@ -89,8 +86,7 @@ export class CatalogCache {
         if (!isSaved) log.error({ maxBytes }, 'the catalog is too large to be saved')
       })
       .catch((error: unknown) => {
-        const reason = error instanceof Error ? error.message : String(error)
-        log.warn({ reason }, 'saving the catalog failed')
+        log.warn({ reason: errorMessage(error) }, 'saving the catalog failed')
       })
   }
 }
@@ -103,8 +99,7 @@ function* encodeChunks({ index, upserts }: CatalogDelta): Generator<Uint8Array> 
   yield encoder.encode(`{"version":1,"index":${index},"objects":[`)
   for (let at = 0; at < upserts.length; at += objectsPerChunk) {
     if (at > 0) yield encoder.encode(',')
-    const chunk: readonly StoredObject[] = upserts.slice(at, at + objectsPerChunk)
-    yield encodeJson(chunk).subarray(1, -1)
+    yield encodeJson(upserts.slice(at, at + objectsPerChunk)).subarray(1, -1)
   }
   yield encoder.encode(']}')
 }

@@ -1,9 +1,7 @@
-import type { Clock } from '../../base/clock.ts'
-import type { Log } from '../../base/log.ts'
-import type { MeshPolicy } from '../../catalog/policy.ts'
 import type { CatalogDelta, CatalogReader, ObjectRef, StoredObject } from '../../catalog/types.ts'
 import type { FrameStream, Transport } from '../../transport/transport.ts'
 import { feedCodec, feedProtocol, type FeedMessage } from '../../wire/catalog-feed-message.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 
 const batchMs = 50
 const heartbeatMs = 2000
@@ -14,11 +12,8 @@ const stallTimeoutMs = 10_000
 const maxPartObjects = 200
 const targetPartBytes = 256 * 1024
 
-export interface CatalogFeedDeps {
+export interface CatalogFeedDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'log'> {
   readonly transport: Transport
-  readonly policy: MeshPolicy
-  readonly clock: Clock
-  readonly log: Log
   readonly catalog: () => CatalogReader
   readonly watchCatalog: (listener: (delta: CatalogDelta) => void) => () => void
   /**
@@ -108,7 +103,11 @@ class WorkerFeed {
     }
     this.#isBehind = false
     const catalog = this.#deps.catalog()
-    if (this.#deps.policy.roleOf(catalog, this.#stream.peer) === null) return this.#closeRemoved()
+    const { peer } = this.#stream
+    if (this.#deps.policy.roleOf(catalog, peer) === null) {
+      this.#deps.log.info({ node: peer }, 'closed the feed of a node that was removed')
+      return this.close()
+    }
     const { upserts, removals } = this.#diff(catalog)
     const reset = this.#sentIndex < 0
     const delta = { index: catalog.index, reset, upserts, removals }
@@ -152,11 +151,6 @@ class WorkerFeed {
     this.#sendQueue = []
     this.#isBehind = false
     this.#stream.close()
-  }
-
-  #closeRemoved(): void {
-    this.#deps.log.info({ node: this.#stream.peer }, 'closed the feed of a node that was removed')
-    this.close()
   }
 
   /**

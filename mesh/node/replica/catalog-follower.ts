@@ -1,14 +1,12 @@
-import { backoffMs, jitterMs } from '../../base/backoff.ts'
 import { unreachable } from '../../base/assert.ts'
-import type { Clock } from '../../base/clock.ts'
+import { backoffMs, jitterMs } from '../../base/backoff.ts'
 import type { NodeId } from '../../base/ids.ts'
-import type { Log } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { CatalogView } from '../../catalog/catalog-view.ts'
 import type { CatalogDelta, CatalogReader, ObjectRef, StoredObject } from '../../catalog/types.ts'
 import type { FrameStream, Transport } from '../../transport/transport.ts'
 import { feedCodec, feedProtocol, type FeedMessage } from '../../wire/catalog-feed-message.ts'
 import { isRefused } from '../../wire/frames.ts'
+import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import { Watchers } from '../watchers.ts'
 
 const feedTimeoutMs = 5000
@@ -22,13 +20,10 @@ const maxRetryMs = 3000
 /** Larger than any catalog. It stops a faulty manager from sending parts without end. */
 const maxDeltaBytes = 256 * 1024 * 1024
 
-export interface CatalogFollowerDeps {
+export interface CatalogFollowerDeps extends Pick<MeshNodeDeps, 'clock' | 'random' | 'log'> {
   readonly transport: Transport
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Log
   /** Returns the known managers, from the catalog or the saved member list. */
-  readonly managers: (catalog: CatalogReader) => readonly NodeId[]
+  readonly managers: () => readonly NodeId[]
 }
 
 interface PartialDelta {
@@ -110,7 +105,7 @@ export class CatalogFollower {
 
   async #connect(): Promise<void> {
     const manager = this.#pickManager()
-    if (manager === null) return this.#retryAfter(this.#retryDelayMs())
+    if (manager === null) return this.#retryLater()
     this.#lastManager = manager
     try {
       const stream = await this.#deps.transport.openStream(manager, feedProtocol)
@@ -119,7 +114,7 @@ export class CatalogFollower {
     } catch (error) {
       this.#deps.log.debug({ manager, error }, 'no feed from this manager')
       this.#failures++
-      this.#retryAfter(this.#retryDelayMs())
+      this.#retryLater()
     }
   }
 
@@ -138,11 +133,12 @@ export class CatalogFollower {
     const { transport, clock, managers } = this.#deps
     const isDisconnected = clock.monotonicMs() - this.#lastMessageMs >= unlistedManagersAfterMs
     const unlisted = isDisconnected ? transport.managers() : []
-    return [...new Set([...managers(this.#view), ...unlisted])]
+    return [...new Set([...managers(), ...unlisted])]
   }
 
-  #retryDelayMs(): number {
-    return jitterMs(backoffMs(this.#failures, initialRetryMs, maxRetryMs), this.#deps.random)
+  #retryLater(): void {
+    const delayMs = backoffMs(this.#failures, initialRetryMs, maxRetryMs)
+    this.#retryAfter(jitterMs(delayMs, this.#deps.random))
   }
 
   #follow(stream: FrameStream): void {
@@ -158,7 +154,7 @@ export class CatalogFollower {
     this.#stream = null
     this.#cancelTimeout()
     this.#failures++
-    this.#retryAfter(this.#retryDelayMs())
+    this.#retryLater()
   }
 
   #restartTimeout(stream: FrameStream): void {

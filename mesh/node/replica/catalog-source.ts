@@ -22,10 +22,8 @@ interface Subscription {
   unsubscribe: () => void
 }
 
-/**
- * Delegates to the source of the current role, and moves subscriptions over when the role changes.
- */
-export class ActiveSource implements CatalogSource {
+/** Holds the source of the current role, and moves subscriptions over when the role changes. */
+export class ActiveSource {
   readonly #subscriptions = new Set<Subscription>()
   #source: CatalogSource
 
@@ -42,6 +40,11 @@ export class ActiveSource implements CatalogSource {
     }
   }
 
+  /** Do not keep it, because it is replaced when the role changes. */
+  get current(): CatalogSource {
+    return this.#source
+  }
+
   catalog(): CatalogReader {
     return this.#source.catalog()
   }
@@ -50,28 +53,12 @@ export class ActiveSource implements CatalogSource {
     return this.#subscribe((source) => source.watchCatalog(listener))
   }
 
-  propose(transaction: Transaction): Promise<ApplyResult> {
-    return this.#source.propose(transaction)
-  }
-
-  barrier(): Promise<void> {
-    return this.#source.barrier()
-  }
-
   leader(): LeaderView {
     return this.#source.leader()
   }
 
   watchLeader(listener: (view: LeaderView) => void): () => void {
     return this.#subscribe((source) => source.watchLeader(listener))
-  }
-
-  transferLeadership(): Promise<void> {
-    return this.#source.transferLeadership()
-  }
-
-  stop(): Promise<void> {
-    return this.#source.stop()
   }
 
   #subscribe(subscribe: Subscription['subscribe']): () => void {

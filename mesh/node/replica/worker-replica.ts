@@ -8,48 +8,37 @@ import { CatalogCache } from './catalog-cache.ts'
 import { CatalogFollower, type CatalogFollowerDeps } from './catalog-follower.ts'
 import type { CatalogSource } from './catalog-source.ts'
 
+export interface WorkerReplicaDeps extends Omit<CatalogFollowerDeps, 'managers'> {
+  readonly registry: MemberRegistry
+  readonly disk: Disk
+}
+
 /**
  * A worker's read-only `CatalogSource`: a `CatalogFollower` whose state is cached on disk. Writes
  * and barriers reject with `raft/not-a-manager`.
  */
 export class WorkerReplica implements CatalogSource {
-  readonly #follower: CatalogFollower
+  readonly follower: CatalogFollower
   readonly #cache: CatalogCache
   readonly #stopSaving: () => void
 
   /** @param saved - The catalog of the node's previous run or role. */
-  constructor(
-    deps: Omit<CatalogFollowerDeps, 'managers'> & {
-      readonly registry: MemberRegistry
-      readonly disk: Disk
-    },
-    saved: CatalogDelta | null = null,
-  ) {
+  constructor(deps: WorkerReplicaDeps, saved: CatalogDelta | null) {
     const managers = (): NodeId[] =>
       deps.registry.members.filter(({ role }) => role === 'manager').map(({ node }) => node)
-    this.#follower = new CatalogFollower({ ...deps, managers }, saved)
-    this.#cache = new CatalogCache({ ...deps, snapshot: () => this.#follower.snapshot() })
-    this.#stopSaving = this.#follower.watchCatalog(({ index, upserts, removals }) => {
+    this.follower = new CatalogFollower({ ...deps, managers }, saved)
+    this.#cache = new CatalogCache({ ...deps, snapshot: () => this.follower.snapshot() })
+    this.#stopSaving = this.follower.watchCatalog(({ index, upserts, removals }) => {
       if (index > 0 && upserts.length + removals.length > 0) this.#cache.scheduleSave()
     })
   }
 
-  /** Whether a manager has confirmed the catalog since this process started. */
-  get isCurrent(): boolean {
-    return this.#follower.isCurrent
-  }
-
-  /** Whether a feed from a manager is open. */
-  get hasFeed(): boolean {
-    return this.#follower.manager() !== null
-  }
-
   catalog(): CatalogReader {
-    return this.#follower.catalog()
+    return this.follower.catalog()
   }
 
   watchCatalog(listener: (delta: CatalogDelta) => void): () => void {
-    return this.#follower.watchCatalog(listener)
+    return this.follower.watchCatalog(listener)
   }
 
   propose(): Promise<ApplyResult> {
@@ -74,7 +63,7 @@ export class WorkerReplica implements CatalogSource {
   }
 
   async stop(): Promise<void> {
-    this.#follower.stop()
+    this.follower.stop()
     this.#stopSaving()
     await this.#cache.stop()
   }

@@ -51,7 +51,7 @@ export interface ControlListenerOptions {
   /**
    * The time limit for sending a join or renewal request after the handshake. The default is 10 s.
    */
-  readonly joinTimeoutMs?: number
+  readonly requestTimeoutMs?: number
 }
 
 /**
@@ -84,7 +84,10 @@ export class ControlListener {
     this.#rejections = new RejectionLog('control connection refused', deps)
     const { isMember } = options
     this.#members = new MemberConnections({ ...deps, isMember, identity: () => this.#identity })
-    this.#server = createServer(serverOptions(options), (socket) => this.#accept(socket))
+    // Node's default of two minutes would let stalled handshakes occupy all slots.
+    const handshakeTimeout = options.handshakeTimeoutMs ?? 10_000
+    const serverOptions = { ...tlsOptions(options.identity), handshakeTimeout }
+    this.#server = createServer(serverOptions, (socket) => this.#accept(socket))
     this.#server.maxConnections = maxConnections
     this.#server.on('connection', (socket) => this.#onTcpConnection(socket))
     this.#server.on('tlsClientError', (error, socket) => {
@@ -185,7 +188,7 @@ const createJoinServer = (options: ControlListenerOptions, deps: UnaryServerDeps
       name: 'join',
       schema: joinRequest,
       maxBytes: maxJoinRequestBytes,
-      timeoutMs: options.joinTimeoutMs,
+      timeoutMs: options.requestTimeoutMs,
       handle: (request, remote) => options.onJoin(withSeenHost(request, remote), remote),
       refuse: (reason) => ({ ...refuse(reason), isForNow: true }),
     },
@@ -198,18 +201,12 @@ const createRenewalServer = (options: ControlListenerOptions, deps: UnaryServerD
       name: 'renewal',
       schema: renewalRequest,
       maxBytes: maxRenewalRequestBytes,
-      timeoutMs: options.joinTimeoutMs,
+      timeoutMs: options.requestTimeoutMs,
       handle: (request) => options.onRenewal(request),
       refuse,
     },
     deps,
   )
-
-/** Node's default of two minutes would let stalled handshakes occupy all slots. */
-const serverOptions = ({ identity, handshakeTimeoutMs = 10_000 }: ControlListenerOptions) => ({
-  ...tlsOptions(identity),
-  handshakeTimeout: handshakeTimeoutMs,
-})
 
 /** A joining node has no certificate, so TLS only requests one. `#admitMember` requires it. */
 const tlsOptions = (identity: NodeIdentity) => ({

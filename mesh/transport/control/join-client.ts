@@ -1,7 +1,7 @@
 import type { X509Certificate } from 'node:crypto'
 import type { TLSSocket } from 'node:tls'
 import type { Clock } from '../../base/clock.ts'
-import { MeshError } from '../../base/mesh-error.ts'
+import { MeshError, type Fault } from '../../base/mesh-error.ts'
 import { caDigest, parseJoinToken, type JoinToken } from '../../identity/join-token.ts'
 import { readChain } from '../../identity/pem.ts'
 import { peerCertificates } from '../../identity/tls-options.ts'
@@ -11,12 +11,11 @@ import {
   maxJoinReplyBytes,
   type JoinAccepted,
   type JoinRefused,
-  type JoinReply,
   type JoinRequest,
 } from '../../wire/join-message.ts'
 import {
-  encodeControlMessage,
   dialControl,
+  encodeControlMessage,
   joinAlpn,
   readControlMessage,
 } from './control-protocol.ts'
@@ -54,22 +53,29 @@ export interface JoinResult {
  *   `join/bad-reply`.
  */
 export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
+  const { host, port, clock } = options
   const token = parseJoinToken(options.token)
   if ('refused' in token) {
     throw new MeshError({ code: 'join/token-malformed', reason: token.refused })
   }
-  const deadlineMs = options.clock.monotonicMs() + options.timeoutMs
-  const socket = await openSocket(options)
+  const deadlineMs = clock.monotonicMs() + options.timeoutMs
+  // No root is trusted yet. `checkServer` verifies the server before anything is sent.
+  const socket = await dialControl({ ...options, alpn: joinAlpn }).catch(
+    rethrowAs({ code: 'join/unreachable', host, port }),
+  )
   try {
-    const clusterId = checkServer(socket, token, options.clock.nowMs())
-    const nowMs = options.clock.nowMs()
+    const nowMs = clock.nowMs()
+    const clusterId = checkServer(socket, token, nowMs)
     const request: JoinRequest = { ...options.request, version: 1, secret: token.secret, nowMs }
     socket.write(encodeControlMessage(request))
-    const timeoutMs = Math.max(1, deadlineMs - options.clock.monotonicMs())
-    const reply = await readReply(socket, { ...options, timeoutMs })
+    const timeoutMs = Math.max(1, deadlineMs - clock.monotonicMs())
+    const read = { schema: joinReply, maxBytes: maxJoinReplyBytes, timeoutMs, clock }
+    const reply = await readControlMessage(socket, read).catch(
+      rethrowAs({ code: 'join/bad-reply' }),
+    )
     if (reply.kind === 'refused') throw toJoinError(reply)
-    checkReply(reply, { token, clusterId, peerId: request.certificateRequest.peerId, options })
-    const differenceMs = Math.round(reply.nowMs - options.clock.nowMs())
+    checkReply(reply, token, clusterId, options)
+    const differenceMs = Math.round(reply.nowMs - clock.nowMs())
     return Math.abs(differenceMs) > maxClockDifferenceMs
       ? { accepted: reply, clockWarning: { differenceMs } }
       : { accepted: reply }
@@ -78,13 +84,11 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
   }
 }
 
-async function openSocket({ host, port, timeoutMs, clock }: JoinOptions): Promise<TLSSocket> {
-  try {
-    // No root is trusted yet. `checkServer` verifies the server before anything is sent.
-    return await dialControl({ host, port, alpn: joinAlpn, timeoutMs, clock })
-  } catch (error) {
+/** Returns a rejection handler that throws `fault` with the reason of the original error. */
+function rethrowAs(fault: Fault): (error: unknown) => never {
+  return (error) => {
     const reason = error instanceof MeshError ? error.fault['reason'] : String(error)
-    throw new MeshError({ code: 'join/unreachable', host, port, reason }, { cause: error })
+    throw new MeshError({ ...fault, reason }, { cause: error })
   }
 }
 
@@ -116,31 +120,14 @@ const isWithinValidity = (certificate: X509Certificate | undefined, nowMs: numbe
   certificate === undefined ||
   (certificate.validFromDate.getTime() <= nowMs && nowMs <= certificate.validToDate.getTime())
 
-async function readReply(socket: TLSSocket, options: JoinOptions): Promise<JoinReply> {
-  const { timeoutMs, clock } = options
-  try {
-    return await readControlMessage(socket, {
-      schema: joinReply,
-      maxBytes: maxJoinReplyBytes,
-      timeoutMs,
-      clock,
-    })
-  } catch (error) {
-    const reason = error instanceof MeshError ? error.fault['reason'] : String(error)
-    throw new MeshError({ code: 'join/bad-reply', reason }, { cause: error })
-  }
-}
-
-interface Expected {
-  readonly token: JoinToken
-  readonly clusterId: string
-  readonly peerId: string
-  readonly options: JoinOptions
-}
-
 /** Checks that the reply holds a certificate of this cluster for this node's peer id and role. */
-function checkReply(reply: JoinAccepted, expected: Expected): void {
-  const { token, clusterId, peerId, options } = expected
+function checkReply(
+  reply: JoinAccepted,
+  token: JoinToken,
+  clusterId: string,
+  options: JoinOptions,
+): void {
+  const { peerId } = options.request.certificateRequest
   const [leaf, ...chain] = readChain(reply.certificatePem) ?? []
   const roots = reply.caCertificatesPem.map(readChain)
   if (leaf === undefined || !roots.every((each) => each?.length === 1)) {

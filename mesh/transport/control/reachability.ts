@@ -95,8 +95,7 @@ export async function startReachabilityResponder(
   await using scope = new AsyncDisposableStack()
   for (const port of options.tcpPorts) scope.use(await respondOnTcp(options, port))
   scope.use(await respondOnUdp(options))
-  const held = scope.move()
-  return { [Symbol.asyncDispose]: () => held.disposeAsync() }
+  return scope.move()
 }
 
 async function respondOnTcp({ host, nonce }: ResponderOptions, port: number) {
@@ -129,11 +128,5 @@ async function respondOnUdp({ host, nonce, udpPort }: ResponderOptions) {
   socket.bind(udpPort, host)
   await listenOrThrow(once(socket, 'listening'), { protocol: 'udp', host, port: udpPort })
   socket.on('error', () => {})
-  return {
-    async [Symbol.asyncDispose]() {
-      const closed = once(socket, 'close')
-      socket.close()
-      await closed
-    },
-  }
+  return socket
 }

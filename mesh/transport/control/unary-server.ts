@@ -40,15 +40,13 @@ export interface UnaryServerDeps {
  */
 export class UnaryServer<Request, Reply> {
   readonly #protocol: UnaryProtocol<Request, Reply>
-  readonly #clock: Clock
-  readonly #log: Log
+  readonly #deps: UnaryServerDeps
   readonly #concurrency = new ConcurrencyLimiter(concurrencyLimits)
   readonly #rate: RateLimiter
 
   constructor(protocol: UnaryProtocol<Request, Reply>, deps: UnaryServerDeps) {
     this.#protocol = protocol
-    this.#clock = deps.clock
-    this.#log = deps.log
+    this.#deps = deps
     this.#rate = new RateLimiter(rates, deps.clock)
   }
 
@@ -67,7 +65,7 @@ export class UnaryServer<Request, Reply> {
       this.#finish(socket, await this.#reply(request, remoteAddress))
     } catch (error) {
       const reason = isFault(error, 'control/bad-message') ? error.fault['reason'] : String(error)
-      this.#log.warn({ remoteAddress, reason }, `${name} request dropped`)
+      this.#deps.log.warn({ remoteAddress, reason }, `${name} request dropped`)
       socket.destroy()
     } finally {
       release()
@@ -76,13 +74,13 @@ export class UnaryServer<Request, Reply> {
 
   #readRequest(socket: TLSSocket): Promise<Request> {
     const { schema, maxBytes, timeoutMs = defaultRequestTimeoutMs } = this.#protocol
-    return readControlMessage(socket, { schema, maxBytes, timeoutMs, clock: this.#clock })
+    return readControlMessage(socket, { schema, maxBytes, timeoutMs, clock: this.#deps.clock })
   }
 
   async #reply(request: Request, remoteAddress: string): Promise<Reply> {
     const { name, handle, refuse } = this.#protocol
     if (!this.#rate.take(remoteAddress)) {
-      this.#log.warn({ remoteAddress }, `too many ${name} requests`)
+      this.#deps.log.warn({ remoteAddress }, `too many ${name} requests`)
       return refuse('too many requests; try again in a minute')
     }
     try {
@@ -90,14 +88,14 @@ export class UnaryServer<Request, Reply> {
     } catch (error) {
       if (!(error instanceof MeshError)) throw error
       const { fault } = error
-      this.#log.warn({ remoteAddress, fault }, `${name} request failed`)
+      this.#deps.log.warn({ remoteAddress, fault }, `${name} request failed`)
       return refuse(fault.code)
     }
   }
 
   /** Sends the reply, and destroys the socket if the client does not close in time. */
   #finish(socket: TLSSocket, reply: Reply): void {
-    const cancel = this.#clock.after(closeTimeoutMs, () => socket.destroy())
+    const cancel = this.#deps.clock.after(closeTimeoutMs, () => socket.destroy())
     socket.once('close', cancel)
     socket.end(encodeControlMessage(reply))
     socket.resume()

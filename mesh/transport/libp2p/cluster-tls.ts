@@ -97,7 +97,7 @@ export class ClusterTls implements ConnectionEncrypter {
     const socket = new TLSSocket(raw, { ...tlsOptions, secureContext, isServer: true })
     linkDestroy(raw, socket)
     try {
-      await handshake(socket, { connection, event: 'secure', signal: options?.signal })
+      await handshake(socket, connection, 'secure', options?.signal)
     } catch (error) {
       const reason = error instanceof Error ? handshakeErrorReason(error) : String(error)
       this.#options.onRefused(connection, reason)
@@ -114,7 +114,7 @@ export class ClusterTls implements ConnectionEncrypter {
     const raw = takeSocket(connection)
     const socket = connect({ ...tlsOptions, socket: raw })
     linkDestroy(raw, socket)
-    await handshake(socket, { connection, event: 'secureConnect', signal: options?.signal })
+    await handshake(socket, connection, 'secureConnect', options?.signal)
     return this.#admit(connection, socket, options)
   }
 
@@ -143,14 +143,13 @@ export class ClusterTls implements ConnectionEncrypter {
   }
 }
 
-interface Handshake {
-  readonly connection: MessageStream
-  readonly event: 'secure' | 'secureConnect'
-  readonly signal: AbortSignal | undefined
-}
-
-function handshake(socket: TLSSocket, options: Handshake): Promise<void> {
-  const { connection, event, signal } = options
+/** Resolves when `socket` emits `event`. On a failure, it closes the socket and the connection. */
+function handshake(
+  socket: TLSSocket,
+  connection: MessageStream,
+  event: 'secure' | 'secureConnect',
+  signal: AbortSignal | undefined,
+): Promise<void> {
   return new Promise((resolve, reject) => {
     const fail = (error: Error): void => {
       release()

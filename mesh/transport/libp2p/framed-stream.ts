@@ -2,6 +2,7 @@ import type { Stream, StreamMessageEvent } from '@libp2p/interface'
 import { InvariantError } from '../../base/assert.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
+import { errorMessage } from '../../base/mesh-error.ts'
 import { encodeFrame, FrameSplitter } from '../../wire/frames.ts'
 import type { FrameStream } from '../transport.ts'
 import { batchWindowUpdates } from './window-update.ts'
@@ -171,10 +172,7 @@ export function catchHandlerErrors(log: Log, handler: string, action: () => void
     return true
   } catch (error) {
     if (error instanceof InvariantError) throw error
-    log.error(
-      { what: handler, reason: error instanceof Error ? error.message : String(error) },
-      'handler failed',
-    )
+    log.error({ handler, reason: errorMessage(error) }, 'handler failed')
     return false
   }
 }

@@ -13,21 +13,18 @@ export const securedAlpn = 'mesh-libp2p/1'
 /** Allows for one lost SYN, which is retransmitted after 1 s (RFC 6298). */
 const probeTimeoutMs = 1500
 
-/** The client certificate to present, and the wall-clock time for verification. */
-export interface IdentityProbeOptions {
-  readonly identity: NodeIdentity
-  readonly nowMs: number
-}
-
 /**
  * Returns the id of the member whose libp2p port is at `address`, or null if none completes a
  * handshake.
  *
  * Duplicate identity detection needs this, because libp2p refuses to dial its own peer id.
+ *
+ * @param identity - Supplies the client certificate and the trusted roots.
  */
 export async function probeIdentity(
   address: string,
-  options: IdentityProbeOptions,
+  identity: NodeIdentity,
+  nowMs: number,
 ): Promise<NodeId | null> {
   const target = parseHostPort(address)
   if (target === null) return null
@@ -36,7 +33,6 @@ export async function probeIdentity(
   try {
     await once(raw, 'connect', { signal })
     await negotiateSecurity(raw, signal)
-    const { identity, nowMs } = options
     const tlsOptions = clientTlsOptions(identity, { alpn: [securedAlpn] })
     const socket = connectTls({ ...tlsOptions, socket: raw }).on('error', () => {})
     await once(socket, 'secureConnect', { signal })

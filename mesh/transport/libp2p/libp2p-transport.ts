@@ -11,18 +11,19 @@ import type { Clock } from '../../base/clock.ts'
 import { formatHostPort, parseHostPort, type HostPort } from '../../base/host-port.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
-import { MeshError } from '../../base/mesh-error.ts'
+import { errorMessage, MeshError } from '../../base/mesh-error.ts'
 import type { Random } from '../../base/random.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
 import { listenOrThrow } from '../local-address.ts'
 import { RejectionLog } from '../rejection-log.ts'
 import type {
+  ClusterTransport,
   ConnectionEvent,
+  ConnectionListener,
   DialTarget,
   FrameStream,
   RequestHandler,
-  Transport,
 } from '../transport.ts'
 import { Broadcast } from './broadcast.ts'
 import { ClusterTls } from './cluster-tls.ts'
@@ -61,13 +62,11 @@ interface RequestChannel {
   readonly requests: RequestClient
 }
 
-type ConnectionListener = (node: NodeId, event: ConnectionEvent) => void
-
 /**
  * The `Transport` over libp2p (7946/tcp). Register all handlers before `start`, because a protocol
  * without a handler is refused.
  */
-export class Libp2pTransport implements Transport {
+export class Libp2pTransport implements ClusterTransport {
   readonly #options: Libp2pTransportOptions
   readonly #deps: Libp2pTransportDeps
   readonly #host: Libp2pHost
@@ -98,12 +97,11 @@ export class Libp2pTransport implements Transport {
     const { host } = components
     this.#broadcast = new Broadcast({ ...deps, host, peers: this.#peers }, options.topics)
     this.#redialer = new Redialer({
+      ...deps,
       self: options.identity.nodeId,
       dial: (target) => this.#dial(target),
       isConnected: (node) => this.#peers.has(node),
       onRefused: (node) => this.#emitConnection(node, 'refused'),
-      clock: deps.clock,
-      random: deps.random,
     })
     this.#renewal = new ConnectionRenewal({
       self: options.identity.nodeId,
@@ -114,10 +112,8 @@ export class Libp2pTransport implements Transport {
       retire: (connection, node) => this.#retire(connection, node),
       close: (connection) => connection.abort(new Error('the certificate is no longer valid')),
     })
-    this.#host.addEventListener('connection:open', (event) => this.#onConnectionOpen(event.detail))
-    this.#host.addEventListener('connection:close', (event) =>
-      this.#onConnectionClose(event.detail),
-    )
+    host.addEventListener('connection:open', ({ detail }) => this.#onConnectionOpen(detail))
+    host.addEventListener('connection:close', ({ detail }) => this.#onConnectionClose(detail))
   }
 
   static async create(
@@ -168,8 +164,7 @@ export class Libp2pTransport implements Transport {
 
   /** Returns the member that listens at `address`, even a duplicate of this node, or null. */
   probeIdentity(address: string): Promise<NodeId | null> {
-    const { identity } = this.#current
-    return probeIdentity(address, { identity, nowMs: this.#deps.clock.nowMs() })
+    return probeIdentity(address, this.#current.identity, this.#deps.clock.nowMs())
   }
 
   send(to: NodeId, protocol: string, frame: Uint8Array): boolean {
@@ -215,8 +210,7 @@ export class Libp2pTransport implements Transport {
       })
       return new FramedStream(stream, to, this.#deps.log)
     } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error)
-      throw unreachablePeer(to, protocol, reason)
+      throw unreachablePeer(to, protocol, errorMessage(error))
     }
   }
 
@@ -362,7 +356,7 @@ export class Libp2pTransport implements Transport {
       })
       return 'connected'
     } catch (error) {
-      const reason = error instanceof Error ? error.message : String(error)
+      const reason = errorMessage(error)
       this.#deps.log.debug({ node: target.node, address: target.address, reason }, 'dial failed')
       return isConnectionRefused(error) ? 'refused' : 'failed'
     }

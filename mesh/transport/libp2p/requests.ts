@@ -5,7 +5,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Log } from '../../base/log.ts'
-import { MeshError } from '../../base/mesh-error.ts'
+import { errorMessage, MeshError } from '../../base/mesh-error.ts'
 import type { FrameStream, RequestHandler } from '../transport.ts'
 
 const idBytes = 4
@@ -17,6 +17,7 @@ const statusFailed = 1
 interface Pending {
   readonly resolve: (payload: Uint8Array) => void
   readonly reject: (error: MeshError) => void
+  readonly cancelTimer: () => void
 }
 
 /** The client side of one stream. It matches responses to pending requests. */
@@ -50,16 +51,7 @@ export class RequestClient {
         this.#pending.delete(id)
         reject(this.#fault('transport/timeout', `no response within ${timeoutMs} ms`))
       })
-      this.#pending.set(id, {
-        resolve: (response) => {
-          cancelTimer()
-          resolve(response)
-        },
-        reject: (error) => {
-          cancelTimer()
-          reject(error)
-        },
-      })
+      this.#pending.set(id, { resolve, reject, cancelTimer })
     })
   }
 
@@ -70,6 +62,7 @@ export class RequestClient {
     const pending = this.#pending.get(id)
     if (pending === undefined) return
     this.#pending.delete(id)
+    pending.cancelTimer()
     const payload = frame.subarray(idBytes + 1)
     if (frame[idBytes] === statusOk) return pending.resolve(payload)
     const reason = new TextDecoder().decode(payload.subarray(0, 1000))
@@ -77,10 +70,12 @@ export class RequestClient {
   }
 
   onClose(): void {
-    const pending = [...this.#pending.values()]
-    this.#pending.clear()
     const error = this.#fault('transport/unreachable', 'the stream ended')
-    for (const { reject } of pending) reject(error)
+    for (const { reject, cancelTimer } of this.#pending.values()) {
+      cancelTimer()
+      reject(error)
+    }
+    this.#pending.clear()
   }
 
   #fault(code: string, reason: string): MeshError {
@@ -121,7 +116,7 @@ const callHandler = async (
 
 function errorCodeOf(error: unknown, log: Log): string {
   if (error instanceof MeshError) return error.fault.code
-  log.error({ reason: error instanceof Error ? error.message : String(error) }, 'request failed')
+  log.error({ reason: errorMessage(error) }, 'request failed')
   return 'transport/internal'
 }
 

@@ -33,7 +33,6 @@ export class EncryptedUdp implements Datagrams {
   readonly maxPayloadBytes = maxPayloadBytes
   readonly #socket: Socket
   readonly #cipher: PacketCipher
-  readonly #log: Log
   readonly #counters = { sent: 0, received: 0, refused: 0, sendErrors: 0 }
   #listener: ((from: string, packet: Uint8Array) => void) | null = null
   #isClosed = false
@@ -41,9 +40,8 @@ export class EncryptedUdp implements Datagrams {
   private constructor(socket: Socket, keys: readonly Uint8Array[], log: Log) {
     this.#socket = socket
     this.#cipher = new PacketCipher(keys)
-    this.#log = log
     socket.on('message', (packet, from) => this.#receive(packet, from))
-    socket.on('error', (error) => this.#log.error({ error: error.message }, 'UDP socket failed'))
+    socket.on('error', (error) => log.error({ error: error.message }, 'UDP socket failed'))
   }
 
   /** @throws MeshError `transport/cannot-listen`. */
@@ -89,9 +87,7 @@ export class EncryptedUdp implements Datagrams {
   async close(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
-    const closed = once(this.#socket, 'close')
-    this.#socket.close()
-    await closed
+    await this.#socket[Symbol.asyncDispose]()
   }
 
   #receive(packet: Uint8Array, from: RemoteInfo): void {

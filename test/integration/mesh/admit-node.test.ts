@@ -95,7 +95,7 @@ test('without a quorum, the refusal names the unreachable managers and allows a 
   const { node } = await cluster.bootstrap()
   const second = await cluster.join(2, 'manager')
   await waitFor('the second manager becomes the leader', async () => {
-    await node.handOver()
+    await node.transferLeadership()
     return second.node.leader().isSelf
   })
   const join = await workerJoinClient(cluster)

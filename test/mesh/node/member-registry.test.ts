@@ -77,7 +77,7 @@ test('rejects a removed node, even without a leader', () => {
   registry.update(catalog)
   members = [one]
   catalogAtMs = 6000
-  assert.deepEqual(registry.update(catalog)?.removed, [two.node])
+  assert.deepEqual(registry.update(catalog), [two.node])
   registry.followLeader(null)
   assert.ok(!admits(registry, two))
   const restarted = new MemberRegistry(policy, [one])

@@ -4,7 +4,7 @@ import type { Disk } from '../../../mesh/base/disk.ts'
 import { isFault } from '../../../mesh/base/mesh-error.ts'
 import {
   clearNodeState,
-  guardedFiles,
+  protectedFiles,
   loadNodeState,
   saveNodeState,
 } from '../../../mesh/node/node-state.ts'
@@ -52,9 +52,9 @@ test('a leftover transition marker does not hide a later loss of a file', async 
   for (const path of ['identity.json', 'members.json']) {
     const disk = await savedState()
     await disk.replace('unsettled', new Uint8Array())
-    assert.ok((await loadNodeState(await AutolockDisk.open(disk, guardedFiles))) !== null)
+    assert.ok((await loadNodeState(await AutolockDisk.open(disk, protectedFiles))) !== null)
     await disk.remove(path)
-    const restarted = await AutolockDisk.open(disk, guardedFiles)
+    const restarted = await AutolockDisk.open(disk, protectedFiles)
     await assert.rejects(loadNodeState(restarted), (error) => isFault(error, 'storage/corrupt'))
   }
 })

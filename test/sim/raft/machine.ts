@@ -4,14 +4,15 @@ import { silentLog } from '../../../mesh/base/log.ts'
 import { MeshError } from '../../../mesh/base/mesh-error.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import { Consensus } from '../../../mesh/node/consensus/consensus.ts'
+import { defaultMaxLogBytes } from '../../../mesh/node/consensus/snapshotter.ts'
 import { RaftStorage } from '../../../mesh/storage/raft-storage.ts'
 import { idOf, testPolicy } from '../../mesh/node/consensus/consensus-cluster.ts'
 import type { FakeClock } from '../../support/fakes/fake-clock.ts'
 import { MemoryDisk, type TornTail } from '../../support/fakes/memory-disk.ts'
 import type { MemoryNetwork } from '../../support/fakes/memory-network.ts'
-import { MachineClock } from './machine-clock.ts'
-import type { RaftChecker } from './checker.ts'
 import type { ReportViolation } from '../seed-search.ts'
+import type { RaftChecker } from './checker.ts'
+import { MachineClock } from './machine-clock.ts'
 
 /** What a `RaftMachine` needs from the simulated world. */
 export interface RaftMachineDeps {
@@ -119,6 +120,7 @@ export class RaftMachine {
       log: silentLog,
       fatal: (error) => this.#onFailure(boot, error),
       snapshotEveryEntries,
+      maxLogBytes: defaultMaxLogBytes,
     })
     this.#process = { clock, consensus }
     consensus.watchCatalog((delta) => checker.onApply(name, delta))

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { silentLog } from '../../../mesh/base/log.ts'
 import { parseUnlockKey } from '../../../mesh/identity/keys.ts'
-import { guardedFiles } from '../../../mesh/node/node-state.ts'
+import { protectedFiles } from '../../../mesh/node/node-state.ts'
 import { startMeshNode } from '../../../mesh/node/start-mesh-node.ts'
 import { AutolockDisk } from '../../../mesh/storage/autolock-disk.ts'
 import { FsDisk } from '../../../mesh/storage/fs-disk.ts'
@@ -53,12 +53,12 @@ async function start(disk: AutolockDisk) {
 
 test('locks the keys of a new autolock cluster, and resumes the same node after an unlock', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-locked-'))
-  const openDisk = (): Promise<AutolockDisk> => AutolockDisk.open(new FsDisk(dir), guardedFiles)
+  const openDisk = (): Promise<AutolockDisk> => AutolockDisk.open(new FsDisk(dir), protectedFiles)
   const readFile = (path: string): string => readFileSync(join(dir, path), 'latin1')
   try {
     const first = await start(await openDisk())
     await waitFor('the key files are encrypted', () => {
-      const isWritten = guardedFiles.paths.every((path) => readFile(path).startsWith('MESHLCK1'))
+      const isWritten = protectedFiles.paths.every((path) => readFile(path).startsWith('MESHLCK1'))
       return isWritten && readFile('lock.json').includes('"isSealed":true')
     })
     const key = unlockKeyOf(first.store.view.catalog)?.key ?? ''

@@ -1,7 +1,7 @@
 import type { Datagrams } from '../../../mesh/base/datagrams.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Random } from '../../../mesh/base/random.ts'
-import type { Transport } from '../../../mesh/transport/transport.ts'
+import type { ClusterTransport } from '../../../mesh/transport/transport.ts'
 import type { FakeClock } from './fake-clock.ts'
 import {
   MemoryTransport,
@@ -28,7 +28,7 @@ export interface MemoryNetworkOptions {
 export interface MemoryHost {
   readonly node: NodeId
   readonly address: string
-  readonly transport: Transport
+  readonly transport: ClusterTransport
   readonly datagrams: Datagrams
 }
 

@@ -5,7 +5,7 @@ import type {
   DialTarget,
   FrameStream,
   RequestHandler,
-  Transport,
+  ClusterTransport,
 } from '../../../mesh/transport/transport.ts'
 import { FakeClock } from './fake-clock.ts'
 
@@ -48,7 +48,7 @@ export interface MemorySwitch {
 }
 
 /** An in-memory fake of the libp2p transport. `MemoryNetwork.attach` creates it. */
-export class MemoryTransport implements Transport {
+export class MemoryTransport implements ClusterTransport {
   readonly node: NodeId
   readonly #switch: MemorySwitch
   readonly #links = new Map<NodeId, MemoryLink>()

@@ -6,8 +6,9 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { silentLog } from '../../../../mesh/base/log.ts'
 import { SeededRandom } from '../../../../mesh/base/random.ts'
-import { Consensus } from '../../../../mesh/node/consensus/consensus.ts'
 import { bootstrapLog } from '../../../../mesh/node/consensus/bootstrap-log.ts'
+import { Consensus } from '../../../../mesh/node/consensus/consensus.ts'
+import { defaultMaxLogBytes } from '../../../../mesh/node/consensus/snapshotter.ts'
 import { FsDisk } from '../../../../mesh/storage/fs-disk.ts'
 import { RaftStorage } from '../../../../mesh/storage/raft-storage.ts'
 import { FakeClock } from '../../../support/fakes/fake-clock.ts'
@@ -35,6 +36,7 @@ test('a manager on a real disk recovers all acknowledged writes, across snapshot
       log: silentLog,
       fatal: (error) => fatals.push(error),
       snapshotEveryEntries: 10,
+      maxLogBytes: defaultMaxLogBytes,
     })
   }
 

@@ -31,15 +31,14 @@ class CountingClock extends FakeClock {
   }
 }
 
-function cluster(names: readonly string[], eventLoopDelayMs?: () => number) {
+function cluster(names: readonly string[], eventLoopDelayMs: (() => number) | null = null) {
   const clock = new CountingClock()
   const random = new SeededRandom(11)
   const network = new MemoryNetwork({ clock, random })
   const seeds = names.map(seedOf)
   const drivers = seeds.map(({ id, meta }) => {
     const { datagrams, transport } = network.attach(id, meta.gossipAddress)
-    const delay = eventLoopDelayMs === undefined ? {} : { eventLoopDelayMs }
-    const deps = { datagrams, transport, clock, random, log: silentLog, ...delay }
+    const deps = { datagrams, transport, clock, random, log: silentLog, eventLoopDelayMs }
     return new MembershipDriver(deps, { self: id, meta })
   })
   return { clock, network, seeds, drivers }
@@ -109,7 +108,12 @@ test('a stopped driver sends nothing', () => {
 })
 
 test('the constructor rejects metadata that is too large for a packet', () => {
-  const deps = { ...cluster([]), random: new SeededRandom(1), log: silentLog }
+  const deps = {
+    ...cluster([]),
+    random: new SeededRandom(1),
+    log: silentLog,
+    eventLoopDelayMs: null,
+  }
   const { datagrams, transport } = deps.network.attach(seedOf('a').id, 'a:1')
   const { id: self, meta } = seedOf('a')
   const create = (name: string) =>

@@ -300,7 +300,7 @@ test('closes a connection after an oversized frame, a malformed request or a tim
   const cluster = new TestCluster()
   const { log, warnings } = recordingLog()
   const clock = new FakeClock()
-  const server = await listen(cluster, { joinTimeoutMs: 100 }, { log, clock })
+  const server = await listen(cluster, { requestTimeoutMs: 100 }, { log, clock })
   const oversized = joinConnection(server)
   oversized.write(Uint8Array.of(0, 1, 0, 1))
   await closed(oversized)
@@ -323,7 +323,7 @@ test('closes a connection after an oversized frame, a malformed request or a tim
 
 test('limits one address to 64 concurrent joins, and still serves other addresses', async () => {
   const cluster = new TestCluster()
-  const server = await listen(cluster, { joinTimeoutMs: 20_000 })
+  const server = await listen(cluster, { requestTimeoutMs: 20_000 })
   const waiting = Array.from({ length: 64 }, () => joinConnection(server))
   await Promise.all(waiting.map((socket) => once(socket, 'secureConnect')))
   await assert.rejects(join(tokenOf(cluster), server), failsWith('join/not-now', /too many/))
