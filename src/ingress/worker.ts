@@ -6,6 +6,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../mesh/base/assert.ts'
 import { ConnectionBalancer } from '../io/connection-balancer.ts'
 import { createWorkerLoop } from '../io/engine.ts'
+import { ConnectionHandoff } from '../io/node/node-listeners.ts'
 import { trackResources } from '../kernel/syscalls.ts'
 import { ThreadResources } from '../kernel/thread-resources.ts'
 import { systemClock } from '../runtime/system-clock.ts'
@@ -13,7 +14,8 @@ import { systemRandom } from '../runtime/system-random.ts'
 import { ConnectionLimiter } from './listener/connection-limiter.ts'
 import { IngressWorker } from './process/ingress-worker.ts'
 import type { FromThread, ToThread, WorkerData } from './process/worker-message.ts'
-import { createChannels } from './tls/create-channels.ts'
+import { NodeTlsChannels } from './tls/node-tls-channels.ts'
+import { OpenSslChannels } from './tls/openssl-channels.ts'
 import { NetDatagrams } from './udp/net-datagrams.ts'
 
 const port = parentPort
@@ -24,19 +26,19 @@ const { engine: requestedEngine, options, index, ...shared } = workerData as Wor
 const resources = new ThreadResources(shared.resourceMemory, index)
 if (requestedEngine === 'io_uring') trackResources(resources)
 const balancer = new ConnectionBalancer(shared.balancerMemory, index, systemClock)
-const { engine, loop, fallbackReason } = createWorkerLoop(requestedEngine, systemClock, {
-  balancer,
-  send: (handoff) => {
-    resources.trackInTransit(handoff.client)
-    send({ kind: 'handoff', ...handoff })
-  },
+const handoffs = new ConnectionHandoff(balancer, (handoff) => {
+  resources.trackInTransit(handoff.client)
+  send({ kind: 'handoff', ...handoff })
 })
+const { engine, loop, fallbackReason } = createWorkerLoop(requestedEngine, systemClock, handoffs)
 // Node closes its own handles when a thread exits, but not the descriptors of an io_uring loop.
 process.once('exit', () => loop.stop())
 const worker = new IngressWorker(options, {
   loop,
   datagrams: new NetDatagrams(loop),
-  channels: createChannels(engine, loop, systemClock),
+  // io_uring implies `node:ffi`, and with it OpenSSL.
+  channels:
+    engine === 'node' ? new NodeTlsChannels(systemClock) : new OpenSslChannels(loop, systemClock),
   clock: systemClock,
   random: systemRandom,
   limiter: new ConnectionLimiter(shared.limiterMemories, index, shared.limiterSeed),

@@ -1,3 +1,4 @@
+import type { HostPort } from '../../mesh/base/host-port.ts'
 import { exhaustionAdvice, exhaustionByErrno } from './resource-exhaustion.ts'
 
 /** Why an address cannot be bound, and what an operator can do about it. */
@@ -10,16 +11,12 @@ export interface BindExplanation {
 const firstUnprivilegedPort = 1024
 
 /**
- * Explains an error of socket(2), bind(2) or listen(2).
+ * Explains an error of socket(2), bind(2) or listen(2). `host` is only shown, and may list several
+ * addresses.
  *
  * @param code - The errno name, such as `EACCES`.
- * @param at - `host` is only shown, and may list several addresses.
  */
-export function explainBindError(
-  code: string,
-  at: { readonly host: string; readonly port: number },
-): BindExplanation {
-  const { host, port } = at
+export function explainBindError(code: string, { host, port }: HostPort): BindExplanation {
   if (code === 'EACCES' && port < firstUnprivilegedPort) {
     return {
       reason: `permission denied (EACCES): ports below ${firstUnprivilegedPort} are privileged`,
@@ -51,12 +48,7 @@ export function explainBindError(
         reason: `the address family of ${host} is not available (${code})`,
         remedy: "enable IPv6 (kernel, systemd's RestrictAddressFamilies=), or choose IPv4",
       }
-    default:
-      return explainOther(code, host)
   }
-}
-
-function explainOther(code: string, host: string): BindExplanation {
   const resource = exhaustionByErrno[code]
   if (resource === undefined) {
     return { reason: `cannot bind ${host} (${code})`, remedy: 'see `man 2 bind` for this error' }

@@ -23,7 +23,8 @@ const { copy } = Buffer.prototype as Buffer
 
 /**
  * Copies bytes like `target.set(source.subarray(start, end), targetStart)`, but without allocating
- * a view, for the hot paths of the ingress. The caller ensures that `target` is large enough.
+ * a view, which for up to 1 KiB takes longer than the copy. The caller ensures that `target` is
+ * large enough.
  */
 export function copyBytes(
   source: Uint8Array,

@@ -45,24 +45,21 @@ export function abortWhenFlushed(
   }
   let polls = 0
   let cancelPoll = clock.after(initialPollMs, check)
-  const cancelTimeout = abortIfStalled(clock, {
-    progressBytes: peer.progressBytes,
-    abort: () => {
-      cancelPoll()
-      peer.abort()
-    },
-  })
-  return () => {
+  const cancelTimeout = abortIfStalled(clock, { progressBytes: peer.progressBytes, abort })
+  return cancel
+
+  function cancel(): void {
     cancelPoll()
     cancelTimeout()
   }
 
+  function abort(): void {
+    cancel()
+    peer.abort()
+  }
+
   function check(): void {
-    if (peer.isFlushed()) {
-      cancelTimeout()
-      peer.abort()
-      return
-    }
+    if (peer.isFlushed()) return abort()
     polls += 1
     cancelPoll = clock.after(backoffMs(polls, initialPollMs, maxPollMs), check)
   }

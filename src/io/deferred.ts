@@ -20,7 +20,7 @@ const keepaliveDelayMs = 1000
 export class DeferredKeepalive {
   readonly #clock: Clock
   readonly #enable: (conn: Conn) => void
-  #conns: Conn[] = []
+  readonly #conns: Conn[] = []
 
   constructor(clock: Clock, enable: (conn: Conn) => void) {
     this.#clock = clock
@@ -32,8 +32,6 @@ export class DeferredKeepalive {
   }
 
   #enableAll(): void {
-    const conns = this.#conns
-    this.#conns = []
-    for (const conn of conns) this.#enable(conn)
+    for (const conn of this.#conns.splice(0)) this.#enable(conn)
   }
 }

@@ -1,8 +1,7 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import { KernelError, trackResources } from '../kernel/syscalls.ts'
 import { describeRingError, probeRing } from '../kernel/uring/ring-probe.ts'
-import type { ConnectionBalancer } from './connection-balancer.ts'
-import { ConnectionHandoff, type Handoff } from './node/node-listeners.ts'
+import type { ConnectionHandoff } from './node/node-listeners.ts'
 import type { Loop } from './loop.ts'
 import { NodeLoop } from './node/node-loop.ts'
 import { RingLoop } from './uring/ring-loop.ts'
@@ -32,44 +31,30 @@ export function chooseEngine(
   probe: () => string | null = probeRing,
 ): EngineChoice {
   if (requested === 'node') return { engine: 'node', reason: 'requested', isFallback: false }
-  const reason = probe()
-  if (reason !== null) {
-    return {
-      engine: 'node',
-      reason: `io_uring is unavailable: ${reason}`,
-      isFallback: requested === 'io_uring',
-    }
+  const isRequested = requested === 'io_uring'
+  const failure = probe()
+  if (failure === null) {
+    return { engine: 'io_uring', reason: isRequested ? 'requested' : 'detected', isFallback: false }
   }
-  return {
-    engine: 'io_uring',
-    reason: requested === 'io_uring' ? 'requested' : 'detected',
-    isFallback: false,
-  }
-}
-
-/** Creates a loop that does not balance connections with other threads. */
-export function createLoop(engine: Engine, clock: Clock): Loop {
-  return engine === 'io_uring' ? new RingLoop(clock) : new NodeLoop(clock)
+  return { engine: 'node', reason: `io_uring is unavailable: ${failure}`, isFallback: isRequested }
 }
 
 /**
  * Creates a worker's loop, and falls back to Node's sockets if the kernel refuses the ring. That
  * can happen although the probe succeeded, because rings count against the user's RLIMIT_MEMLOCK.
+ *
+ * @param handoff - The io_uring engine uses only its balancer, and passes sockets between rings.
  */
 export function createWorkerLoop(
   chosen: Engine,
   clock: Clock,
-  {
-    balancer,
-    send,
-  }: { readonly balancer: ConnectionBalancer; readonly send: (handoff: Handoff) => void },
+  handoff: ConnectionHandoff,
 ): WorkerLoop {
   if (chosen === 'node') {
-    const loop = new NodeLoop(clock, new ConnectionHandoff(balancer, send))
-    return { engine: 'node', loop, fallbackReason: null }
+    return { engine: 'node', loop: new NodeLoop(clock, handoff), fallbackReason: null }
   }
   try {
-    return { engine: 'io_uring', loop: new RingLoop(clock, balancer), fallbackReason: null }
+    return { engine: 'io_uring', loop: new RingLoop(clock, handoff.balancer), fallbackReason: null }
   } catch (error) {
     if (!(error instanceof KernelError)) throw error
     // Node closes its own descriptors when the thread exits.

@@ -1,5 +1,8 @@
-import { parseHostPort, plainHost } from '../../mesh/base/host-port.ts'
+import { parseHostPort, plainHost, type HostPort } from '../../mesh/base/host-port.ts'
+import type { ListenSpec } from '../kernel/sockets.ts'
 import { exhaustionByErrno, type ResourceExhaustion } from './resource-exhaustion.ts'
+
+export type { ListenSpec }
 
 /**
  * The event loop for TCP sockets. The TCP relay, the HTTP proxy and the tunnels are written once
@@ -100,21 +103,8 @@ export interface SlabOwner {
   onFreed(bytes: number): void
 }
 
-/** An IP address, without brackets, and a port. */
-export interface Address {
-  readonly host: string
-  readonly port: number
-}
-
-/** Where and how to listen. */
-export interface ListenSpec extends Address {
-  /** Sets SO_REUSEPORT: the kernel spreads connections over the listeners of several threads. */
-  readonly reusePort: boolean
-  /** Sets IPV6_V6ONLY for the host `::`. By default the listener also accepts IPv4 clients. */
-  readonly isV6Only?: boolean
-  /** A socket that is already bound to this address. The loop listens on a duplicate of it. */
-  readonly boundFd?: number
-}
+/** The address of a socket. Its host is an IP address, never a name. */
+export type Address = HostPort
 
 /** Receives the events of a listening socket. */
 export interface ListenerHandler {
@@ -169,9 +159,7 @@ export interface AcceptTarget {
   readonly handler: ListenerHandler
 }
 
-/**
- * The limits of a loop. They are the same for both engines, so that callers cannot tell them apart.
- */
+/** The limits of a loop. They are the same for both engines. */
 export const loopLimits = {
   /** `send` returns false from this many queued bytes on. */
   highWaterBytes: 256 * 1024,

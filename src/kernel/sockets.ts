@@ -42,23 +42,20 @@ const maxCachedHosts = 1024
 const keepAliveIntervalSeconds = 1
 const keepAliveCount = 10
 
-/** The address and socket options of a TCP listener. */
-export interface ListenOptions extends HostPort {
+/** Where and how to listen. */
+export interface ListenSpec extends HostPort {
+  /** Sets SO_REUSEPORT: the kernel spreads connections over the listeners of several threads. */
   readonly reusePort: boolean
-  readonly isV6Only: boolean
-  readonly backlog: number
-  /**
-   * A socket that is already bound to the address. A duplicate of it is used if it is still open.
-   */
-  readonly boundFd?: number | undefined
+  /** Sets IPV6_V6ONLY for the host `::`. By default the listener also accepts IPv4 clients. */
+  readonly isV6Only?: boolean
+  /** A socket that is already bound to the address. A duplicate is used if it is still open. */
+  readonly boundFd?: number
 }
 
 /** A descriptor, or the errno name of the failure. */
 export type OpenResult = { readonly fd: number } | { readonly code: string }
 
-/**
- * Non-blocking socket calls on raw descriptors. Sockets are TCP unless the method says otherwise.
- */
+/** Non-blocking socket calls on raw descriptors. All sockets are TCP, except in `…Udp` methods. */
 export class Sockets {
   readonly #calls: Syscalls
   /**
@@ -83,23 +80,22 @@ export class Sockets {
     this.#length = this.#scratch.address + 68n
   }
 
-  listen(options: ListenOptions): OpenResult {
-    const duplicate =
-      options.boundFd === undefined ? null : this.duplicateBoundTcp(options.boundFd, options.port)
+  listen(spec: ListenSpec, backlog: number): OpenResult {
+    const { host, port, reusePort, isV6Only, boundFd } = spec
+    const duplicate = boundFd === undefined ? null : this.duplicateBoundTcp(boundFd, port)
     if (duplicate !== null) {
       this.#calls.tracker?.trackFd(duplicate)
-      return this.#listenOn(duplicate, options.backlog)
+      return this.#listenOn(duplicate, backlog)
     }
-    const length = this.#writeSockaddr(options)
+    const length = this.#writeSockaddr(spec)
     const opened = this.#open(length)
     if ('code' in opened) return opened
     const { fd } = opened
     this.#setOption(fd, SOL_SOCKET, SO_REUSEADDR, 1)
-    if (options.reusePort) this.#setOption(fd, SOL_SOCKET, SO_REUSEPORT, 1)
-    if (isIPv6(options.host))
-      this.#setOption(fd, IPPROTO_IPV6, IPV6_V6ONLY, options.isV6Only ? 1 : 0)
+    if (reusePort) this.#setOption(fd, SOL_SOCKET, SO_REUSEPORT, 1)
+    if (isIPv6(host)) this.#setOption(fd, IPPROTO_IPV6, IPV6_V6ONLY, isV6Only ? 1 : 0)
     if (this.#calls.bind(fd, this.#scratch.address, length) < 0) return this.#closeAfterError(fd)
-    return this.#listenOn(fd, options.backlog)
+    return this.#listenOn(fd, backlog)
   }
 
   /** Binds a UDP socket. Datagrams queue in it until a thread reads from a duplicate. */
@@ -109,9 +105,8 @@ export class Sockets {
     if ('code' in opened) return opened
     const { fd } = opened
     if (isIPv6(address.host)) this.#setOption(fd, IPPROTO_IPV6, IPV6_V6ONLY, 1)
-    return this.#calls.bind(fd, this.#scratch.address, length) < 0
-      ? this.#closeAfterError(fd)
-      : opened
+    if (this.#calls.bind(fd, this.#scratch.address, length) < 0) return this.#closeAfterError(fd)
+    return opened
   }
 
   /**
@@ -154,9 +149,8 @@ export class Sockets {
     const opened = this.#open(length)
     if ('code' in opened) return opened
     const result = this.#calls.connect(opened.fd, this.#scratch.address, length)
-    return result === 0 || this.#calls.errno() === EINPROGRESS
-      ? opened
-      : this.#closeAfterError(opened.fd)
+    const isStarted = result === 0 || this.#calls.errno() === EINPROGRESS
+    return isStarted ? opened : this.#closeAfterError(opened.fd)
   }
 
   /** Disables Nagle's algorithm. */

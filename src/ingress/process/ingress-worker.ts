@@ -111,7 +111,6 @@ export class IngressWorker {
       routes,
       dialer: localDialer,
       traffic: this.#taskStats,
-      onListening: () => {},
       onListenFailed: (code) => this.#onListenFailed(dataPathAddress(options), code),
       onRefused: (remote, reason) => this.#warn('refused on the data path', remote, reason),
       onPeerConnected: (peer) => this.#tunnelPool.notifyInbound(peer),

@@ -59,7 +59,7 @@ export class NodeTlsChannels implements SecureChannels {
     const server = createServer(this.#serverOptions())
     server.maxConnections = maxInboundConnections
     this.#server = server
-    server.on('listening', () => acceptor.onListening())
+    server.on('listening', () => acceptor.onListening?.())
     server.on('error', (error: NodeJS.ErrnoException) => {
       // While the server listens, an error concerns only one connection that could not be accepted.
       if (server.listening || this.#server !== server) return

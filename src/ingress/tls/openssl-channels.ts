@@ -37,8 +37,11 @@ import {
   type SecureChannels,
 } from './secure-channel.ts'
 
-/** Enough to decrypt a typical read in one pass. */
-const plaintextBytes = 128 * 1024
+/**
+ * Holds decrypted data during `onBytes`, for all channels of the thread. It is large enough to
+ * decrypt a typical read in one pass.
+ */
+const plaintext = new Uint8Array(128 * 1024)
 
 /**
  * `SecureChannels` for the `io_uring` engine: OpenSSL over memory BIOs, on the loop's connections.
@@ -46,7 +49,6 @@ const plaintextBytes = 128 * 1024
 export class OpenSslChannels implements SecureChannels {
   readonly #loop: Loop
   readonly #clock: Clock
-  readonly #plaintext = new Uint8Array(plaintextBytes)
   readonly #handshakes = new ConcurrencyLimiter(handshakeLimits)
   #identity: TunnelIdentity | null = null
   #context: TlsContext | null = null
@@ -71,7 +73,7 @@ export class OpenSslChannels implements SecureChannels {
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void {
     assert(this.#listener === null, 'one data path per worker')
     this.#listener = this.#loop.listen(spec, {
-      onListening: () => acceptor.onListening(),
+      onListening: () => acceptor.onListening?.(),
       onListenFailed: (code) => {
         this.#listener = null
         acceptor.onListenFailed(code)
@@ -153,8 +155,7 @@ export class OpenSslChannels implements SecureChannels {
   ): OpenSslChannel {
     assert(this.#context !== null, 'channels need an identity')
     const session = new TlsSession(this.#context, options.isServer)
-    const deps = { loop: this.#loop, session, plaintext: this.#plaintext, handler }
-    const channel = new OpenSslChannel(deps, {
+    const channel = new OpenSslChannel(this.#loop, session, handler, {
       onHandshake: () => {
         cancelTimeout()
         options.onPeer(this.#authenticate(session))
@@ -164,8 +165,7 @@ export class OpenSslChannels implements SecureChannels {
         options.onClosed()
       },
     })
-    const onTimeout = (): void => channel.fail('timed out')
-    const cancelTimeout = this.#clock.after(options.timeoutMs, onTimeout)
+    const cancelTimeout = this.#clock.after(options.timeoutMs, () => channel.fail('timed out'))
     return channel
   }
 
@@ -174,11 +174,8 @@ export class OpenSslChannels implements SecureChannels {
     if (!session.hasProtocol) return { refused: 'does not support the tunnel protocol' }
     const [leaf, ...intermediates] = session.peerCertificates
     const trust = trustOf(this.#identity, this.#clock.nowMs())
-    return verifyPeer(
-      leaf,
-      trust,
-      intermediates.map(readCertificate).filter((certificate) => certificate !== null),
-    )
+    const chain = intermediates.map(readCertificate).filter((certificate) => certificate !== null)
+    return verifyPeer(leaf, trust, chain)
   }
 }
 
@@ -210,9 +207,8 @@ interface ChannelObserver {
 
 /** A `SecureChannel` that runs a `TlsSession` over a connection of the loop. */
 class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
-  readonly session: TlsSession
   readonly #loop: Loop
-  readonly #plaintext: Uint8Array
+  readonly #session: TlsSession
   readonly #observer: ChannelObserver
   #handler: ChannelHandler
   #conn: Conn | null = null
@@ -227,22 +223,10 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     if (!this.#isClosed) this.#handler.onWritten()
   }
 
-  constructor(
-    options: {
-      readonly loop: Loop
-      readonly session: TlsSession
-      /**
-       * The buffer for decrypted data, valid during `onBytes`. All channels of a thread share it.
-       */
-      readonly plaintext: Uint8Array
-      readonly handler: ChannelHandler
-    },
-    observer: ChannelObserver,
-  ) {
-    this.#loop = options.loop
-    this.session = options.session
-    this.#plaintext = options.plaintext
-    this.#handler = options.handler
+  constructor(loop: Loop, session: TlsSession, handler: ChannelHandler, observer: ChannelObserver) {
+    this.#loop = loop
+    this.#session = session
+    this.#handler = handler
     this.#observer = observer
   }
 
@@ -261,11 +245,11 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     this.#unsent += 1
     for (let at = 0; at < length; at += maxChunkBytes) {
       const chunkBytes = Math.min(maxChunkBytes, length - at)
-      this.session.write(bytes, at, chunkBytes)
+      this.#session.write(bytes, at, chunkBytes)
       this.#flush(chunkBytes)
     }
     this.onFreed()
-    if (this.session.error !== null) this.#failLater(this.session.error)
+    if (this.#session.error !== null) this.#failLater(this.#session.error)
   }
 
   pause(): void {
@@ -300,7 +284,7 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   }
 
   onReceive(_conn: Conn, slab: Slab, offset: number, length: number): void {
-    if (!this.#isClosed) this.session.feed(this.#loop.bytesOf(slab), offset, length)
+    if (!this.#isClosed) this.#session.feed(this.#loop.bytesOf(slab), offset, length)
     if (!this.#isClosed && !this.#isEstablished) this.#handshake()
     if (this.#isEstablished) this.#read()
     this.#loop.release(slab)
@@ -334,21 +318,20 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   }
 
   #handshake(): void {
-    this.#isEstablished = this.session.handshake()
+    this.#isEstablished = this.#session.handshake()
     // Flush also after a failure, so that the peer gets the alert.
     this.#flush(handshakeBytes)
-    if (this.session.error !== null) this.fail(this.session.error)
+    if (this.#session.error !== null) this.fail(this.#session.error)
     else if (this.#isEstablished) this.#observer.onHandshake()
   }
 
   #read(): void {
-    const plaintext = this.#plaintext
     while (!this.#isClosed) {
-      const length = this.session.read(plaintext)
+      const length = this.#session.read(plaintext)
       if (length > 0) this.#handler.onBytes(plaintext, length)
       if (length < plaintext.length) break
     }
-    if (!this.#isClosed && this.session.error !== null) this.fail(this.session.error)
+    if (!this.#isClosed && this.#session.error !== null) this.fail(this.#session.error)
   }
 
   /** Sends all pending ciphertext. `bytes` is its expected size. */
@@ -359,7 +342,7 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     for (let length = capacity; length === capacity;) {
       const slab = this.#loop.allocate(capacity, this)
       this.#unsent += 1
-      length = this.session.readCiphertext(this.#loop.bytesOf(slab), headroom, capacity)
+      length = this.#session.readCiphertext(this.#loop.bytesOf(slab), headroom, capacity)
       this.#loop.send(conn, slab, headroom, length)
     }
   }
@@ -368,7 +351,7 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   #close(): boolean {
     if (this.#isClosed) return false
     this.#isClosed = true
-    this.session.free()
+    this.#session.free()
     this.#observer.onClosed()
     return true
   }

@@ -50,7 +50,7 @@ export interface ChannelHandler {
 
 /** Receives the events of the data-path listener. */
 export interface ChannelAcceptor {
-  onListening(): void
+  onListening?(): void
   onListenFailed(code: string): void
   /** The peer is authenticated. Returning null refuses it. */
   onAccept(channel: SecureChannel, peer: PeerIdentity): ChannelHandler | null

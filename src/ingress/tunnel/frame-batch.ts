@@ -17,29 +17,25 @@ const emptyBuffer: Uint8Array = new Uint8Array(0)
  * Serialises the frames of one tunnel write into a pooled buffer. It is reused for the next write.
  */
 export class FrameBatch implements FrameSink {
+  /** The frames are its first `bytes` bytes. */
+  buffer = emptyBuffer
   bytes = 0
   readonly #loop: Loop
   readonly #slabs = new SliceQueue()
-  #buffer: Uint8Array = emptyBuffer
 
   constructor(loop: Loop) {
     this.#loop = loop
   }
 
-  /** The frames are its first `bytes` bytes. */
-  get buffer(): Uint8Array {
-    return this.#buffer
-  }
-
   addHeader(stream: number, type: FrameType, length: number): void {
     this.#reserve(frameHeaderBytes + length)
-    writeHeader(this.#buffer, this.bytes, { stream, type, length })
+    writeHeader(this.buffer, this.bytes, { stream, type, length })
     this.bytes += frameHeaderBytes
   }
 
   add(bytes: Uint8Array, offset: number, length: number): void {
     this.#reserve(length)
-    copyBytes(bytes, offset, offset + length, this.#buffer, this.bytes)
+    copyBytes(bytes, offset, offset + length, this.buffer, this.bytes)
     this.bytes += length
   }
 
@@ -54,28 +50,28 @@ export class FrameBatch implements FrameSink {
 
   /** Returns the buffer to its pool. Call it once the write has completed. */
   reset(): void {
-    releaseBuffer(this.#buffer)
+    releaseBuffer(this.buffer)
     this.bytes = 0
-    this.#buffer = emptyBuffer
+    this.buffer = emptyBuffer
   }
 
   /**
    * Gives up the buffer when the tunnel closes, because the channel may still be sending from it.
    */
   abandon(): void {
-    smallBuffers.abandon(this.#buffer)
-    largeBuffers.abandon(this.#buffer)
-    this.#buffer = emptyBuffer
+    smallBuffers.abandon(this.buffer)
+    largeBuffers.abandon(this.buffer)
+    this.buffer = emptyBuffer
   }
 
   #reserve(bytes: number): void {
     const needed = this.bytes + bytes
-    const buffer = this.#buffer
+    const { buffer } = this
     if (needed <= buffer.length) return
     const pool = needed <= smallBytes ? smallBuffers : largeBuffers
-    this.#buffer = pool.acquire(Math.max(needed, 2 * buffer.length))
+    this.buffer = pool.acquire(Math.max(needed, 2 * buffer.length))
     if (this.bytes === 0) return
-    copyBytes(buffer, 0, this.bytes, this.#buffer, 0)
+    copyBytes(buffer, 0, this.bytes, this.buffer, 0)
     releaseBuffer(buffer)
   }
 }

@@ -87,8 +87,8 @@ export class PeerLink {
   #failures = 0
   /** Failures before this monotonic time are not reported; 0 once the peer has answered. */
   #quietUntilMs: number
-  #isRedialScheduled = false
-  #cancelRedial = (): void => {}
+  /** Null unless a redial is scheduled. */
+  #cancelRedial: (() => void) | null = null
   readonly #cancelPings: () => void
   #reportedReachable: boolean | null = null
   #isDead = false
@@ -101,9 +101,7 @@ export class PeerLink {
     this.#quietUntilMs = deps.clock.monotonicMs() + startupGraceMs
     this.#traffic = deps.peers.of(peer.node)
     // After a long iteration a PONG may still be unread, so the check runs after the pending reads.
-    this.#cancelPings = deps.clock.every(pingPeriodMs, () => {
-      deps.loop.defer(() => this.#tick())
-    })
+    this.#cancelPings = deps.clock.every(pingPeriodMs, () => deps.loop.defer(() => this.#tick()))
     this.#connect()
   }
 
@@ -141,11 +139,10 @@ export class PeerLink {
 
   /** The peer has connected to this node, so it is up again. Skips the remaining back-off. */
   notifyInbound(): void {
-    if (!this.#isRedialScheduled) return
+    if (this.#cancelRedial === null) return
     this.#cancelRedial()
-    this.#isRedialScheduled = false
-    // The peer may start to listen a moment later, so the back-off restarts from its shortest
-    // delay.
+    this.#cancelRedial = null
+    // The peer may start to listen a moment later, so the back-off restarts at its shortest delay.
     this.#failures = 1
     this.#scheduleRedial()
   }
@@ -153,7 +150,7 @@ export class PeerLink {
   stop(): void {
     this.#isStopped = true
     this.#cancelPings()
-    this.#cancelRedial()
+    this.#cancelRedial?.()
     for (const connection of this.#allConnections()) {
       if (connection.tunnel === null) connection.channel?.destroy()
       else connection.tunnel.destroy('the peer is no longer a member')
@@ -187,9 +184,9 @@ export class PeerLink {
           {
             onStream: () => {},
             onFlow: () => {},
+            onDropped: () => {},
             onPong: (sequence) => this.#onPong(connection, sequence),
             onDrain: (task) => this.#deps.onDrain(this.#node, task),
-            onDropped: () => {},
             onClosed: (reason) => this.#onLost(connection, reason),
           },
         )
@@ -211,25 +208,20 @@ export class PeerLink {
     if (!this.#connections.delete(connection) || this.#isStopped) return
     const isStarting = this.#deps.clock.monotonicMs() < this.#quietUntilMs
     if (!isStarting || reason.startsWith(wrongNodePrefix)) this.#deps.onRefused(this.#node, reason)
-    if (this.#currentConnections().length > 0) {
-      this.#reportStatus()
-      return
-    }
+    if (this.#currentConnections().length > 0) return this.#reportStatus()
     this.#failures += 1
-    // The first loss may be a restart. The peer is reported unreachable only if the redial fails
-    // too.
+    // The first loss may be a restart, so the peer is unreachable only if the redial fails too.
     if (this.#failures > 1) this.#reportStatus()
     this.#scheduleRedial()
   }
 
   #scheduleRedial(): void {
-    if (this.#isRedialScheduled) return
-    this.#isRedialScheduled = true
+    if (this.#cancelRedial !== null) return
     const { clock, random } = this.#deps
     const retryMs = backoffMs(this.#failures - 2, initialRedialMs, maxRedialMs)
     const delayMs = this.#failures === 1 ? 0 : jitterMs(retryMs, random)
     this.#cancelRedial = clock.after(delayMs, () => {
-      this.#isRedialScheduled = false
+      this.#cancelRedial = null
       if (this.#currentConnections().length === 0) this.#connect()
     })
   }

@@ -33,7 +33,7 @@ export class SendBuffer {
     let left = maxBytes
     while (left > 0 && !slices.isEmpty) {
       const sliceBytes = slices.length(0)
-      // Do not split off a small fragment. It goes out with the rest of its slice in the next
+      // A small fragment is not split off. It goes out with the rest of its slice in the next
       // write.
       if (left < minSplitBytes && left < maxBytes && left < sliceBytes) break
       const length = Math.min(sliceBytes, left, maxFramePayloadBytes)

@@ -3,7 +3,7 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { PeerIdentity } from '../../../mesh/identity/verify-peer.ts'
 import { BidirectionalCopy } from '../../io/bidirectional-copy.ts'
 import type { ByteStream, DialFailure, DialHandler, StreamHandler } from '../../io/byte-stream.ts'
-import type { CloseCause, Loop, Slab } from '../../io/loop.ts'
+import type { Loop } from '../../io/loop.ts'
 import type { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { ChannelAcceptor, ChannelHandler, SecureChannel } from '../tls/secure-channel.ts'
 import { acceptInboundFlow, type TunnelFlow } from '../udp/tunnel-flow.ts'
@@ -23,7 +23,6 @@ export interface TunnelServerDeps {
   readonly traffic: TrafficStatsMap
   readonly peers: PeerStatsMap
   readonly windows: WindowPool
-  onListening(): void
   onListenFailed(code: string): void
   onRefused(remote: string, reason: string): void
   /** A peer has opened a tunnel to this node. */
@@ -74,10 +73,6 @@ export class TunnelServer implements ChannelAcceptor {
     return open
   }
 
-  onListening(): void {
-    this.#deps.onListening()
-  }
-
   onListenFailed(code: string): void {
     this.#deps.onListenFailed(code)
   }
@@ -86,35 +81,30 @@ export class TunnelServer implements ChannelAcceptor {
     this.#deps.onRefused(remote, reason)
   }
 
-  onAccept(channel: SecureChannel, peer: PeerIdentity): ChannelHandler | null {
-    const reason = this.#refusalReason(peer.nodeId)
+  onAccept(channel: SecureChannel, identity: PeerIdentity): ChannelHandler | null {
+    const { nodeId: peer, notAfterMs } = identity
+    const reason = this.#refusalReason(peer)
     if (reason !== null) {
-      this.#deps.onRefused(peer.nodeId, reason)
+      this.#deps.onRefused(peer, reason)
       return null
     }
-    this.#deps.onPeerConnected(peer.nodeId)
+    this.#deps.onPeerConnected(peer)
     const { loop, clock, peers, windows } = this.#deps
-    const traffic = peers.of(peer.nodeId)
     const tunnel = new Tunnel(
-      { loop, clock, channel, isDialler: false, traffic, windows },
+      { loop, clock, channel, isDialler: false, traffic: peers.of(peer), windows },
       {
         onStream: (request, stream) => this.#onStream(inbound, request, stream),
         onFlow: (request, flow) => this.#onFlow(inbound, request, flow),
+        onDropped: (task) => inbound.pendingDrains.delete(task),
         onPong: () => {},
         onDrain: () => {},
-        onDropped: (task) => inbound.pendingDrains.delete(task),
         onClosed: (reason, isViolation) => {
           this.#tunnels.delete(inbound)
-          if (isViolation) this.#deps.onRefused(peer.nodeId, reason)
+          if (isViolation) this.#deps.onRefused(peer, reason)
         },
       },
     )
-    const inbound: InboundTunnel = {
-      peer: peer.nodeId,
-      notAfterMs: peer.notAfterMs,
-      tunnel,
-      pendingDrains: new Set(),
-    }
+    const inbound: InboundTunnel = { peer, notAfterMs, tunnel, pendingDrains: new Set() }
     this.#tunnels.add(inbound)
     return {
       onOpen: () => {},
@@ -180,12 +170,10 @@ export class TunnelServer implements ChannelAcceptor {
 
   #onStream(inbound: InboundTunnel, request: DialRequest, stream: TunnelStream): void {
     const rejection = this.#rejectionOf(inbound)
-    if (rejection === 'refuse') stream.refuse()
-    else if (rejection === 'reset') stream.reset()
-    else {
-      const taskRequest = { ...request, connectTimeoutMs: maxConnectMs }
-      new InboundStream(stream, this.#deps.dialer).start(taskRequest)
-    }
+    if (rejection === 'refuse') return stream.refuse()
+    if (rejection === 'reset') return stream.reset()
+    const taskRequest = { ...request, connectTimeoutMs: maxConnectMs }
+    new InboundStream(stream).start(this.#deps.dialer, taskRequest)
   }
 
   #onFlow(inbound: InboundTunnel, request: DialRequest, flow: TunnelFlow): void {
@@ -211,17 +199,15 @@ export class TunnelServer implements ChannelAcceptor {
 /** Handles one OPEN from a peer: connects to the task, then copies between it and the stream. */
 class InboundStream implements StreamHandler, DialHandler {
   readonly #stream: TunnelStream
-  readonly #dialer: LocalDialer
   #cancelDial: CancelDial = () => {}
 
-  constructor(stream: TunnelStream, dialer: LocalDialer) {
+  constructor(stream: TunnelStream) {
     this.#stream = stream
-    this.#dialer = dialer
   }
 
-  start(request: DialRequest): void {
+  start(dialer: LocalDialer, request: DialRequest): void {
     this.#stream.setHandler(this)
-    this.#cancelDial = this.#dialer.dial(request, this)
+    this.#cancelDial = dialer.dial(request, this)
   }
 
   onOpen(task: ByteStream): void {
@@ -235,12 +221,12 @@ class InboundStream implements StreamHandler, DialHandler {
   }
 
   /** The peer reset the stream before the task accepted. */
-  onClosed(_stream: ByteStream, _cause: CloseCause): void {
+  onClosed(): void {
     this.#cancelDial()
   }
 
   /** Never called: the tunnel rejects DATA before READY as a protocol violation. */
-  onReceive(_stream: ByteStream, _slab: Slab): void {}
+  onReceive(): void {}
 
   onEnd(): void {}
 

@@ -1,5 +1,5 @@
 import { copyBytes } from '../../io/byte-buffer.ts'
-import type { ByteStream, DialFailure, DialHandler, StreamHandler } from '../../io/byte-stream.ts'
+import type { ByteStream, DialHandler, StreamHandler } from '../../io/byte-stream.ts'
 import { abortIfStalled } from '../../io/connection-close.ts'
 import type { CloseCause, Slab, SlabOwner } from '../../io/loop.ts'
 import { headroom } from '../../kernel/arena.ts'
@@ -170,12 +170,12 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
       case frameType.fin:
         return this.#receiveFin()
       case frameType.credit:
-        return this.#receiveCreditFrame(decodeCount(payloadOf(frame)))
+        return this.#receiveCredit(decodeCount(payloadOf(frame)))
       case frameType.ready:
         return this.#state.receiveReady(this)
       case frameType.gone:
         if (!this.#state.isDialling) return 'GONE for a stream that is open'
-        this.#fail({ kind: 'gone' })
+        this.#teardown()?.onFailed({ kind: 'gone' })
         return null
       case frameType.reset:
         this.abandon('reset')
@@ -195,7 +195,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
   }
 
   abandon(cause: CloseCause): void {
-    if (this.#state.isDialling) return this.#fail({ kind: 'failed', cause })
+    if (this.#state.isDialling) return this.#teardown()?.onFailed({ kind: 'failed', cause })
     this.#deliverRemaining()
     this.#close(cause)
   }
@@ -276,7 +276,7 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     return null
   }
 
-  #receiveCreditFrame(bytes: number): string | null {
+  #receiveCredit(bytes: number): string | null {
     if (this.#sendCredit + bytes > maxWindowBytes) return 'CREDIT exceeds the maximum window'
     this.#sendCredit += bytes
     if (this.#canSend()) this.#host.markReady(this)
@@ -341,16 +341,13 @@ export class TunnelStream implements ByteStream, MuxStream, SlabOwner {
     if (this.#isEofDelivered && this.#isFinSent) this.#close('ended')
   }
 
-  #fail(failure: DialFailure): void {
-    this.#teardown()?.onFailed(failure)
-  }
-
   #close(cause: CloseCause): void {
     if (this.#state.isClosed) return
     this.#teardown()
     this.#handler?.onClosed(this, cause)
   }
 
+  /** Releases everything. Returns the handler of a pending dial, which the caller may notify. */
   #teardown(): Pick<DialHandler, 'onFailed'> | null {
     const dial = this.#state.close()
     this.#cancelResetTimeout()

@@ -50,10 +50,10 @@ export class TunnelWriter {
     this.#flush()
   }
 
-  constructor(limits: TunnelWriterLimits, { loop, channel, traffic }: TunnelWriterDeps) {
+  constructor(limits: TunnelWriterLimits, deps: TunnelWriterDeps) {
     this.#limits = limits
-    this.#deps = { loop, channel, traffic }
-    this.#batch = new FrameBatch(loop)
+    this.#deps = deps
+    this.#batch = new FrameBatch(deps.loop)
   }
 
   /** Whether frames are queued for the next write. */

@@ -23,7 +23,7 @@ import { TunnelFlow } from '../udp/tunnel-flow.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { MuxStream, StreamHost } from './mux-stream.ts'
 import { TunnelStream } from './tunnel-stream.ts'
-import { TunnelWriter, type TunnelWriterLimits } from './tunnel-writer.ts'
+import { TunnelWriter, type TunnelWriterDeps, type TunnelWriterLimits } from './tunnel-writer.ts'
 import type { WindowPool } from './flow-control.ts'
 
 /** The limits of one tunnel. */
@@ -45,18 +45,25 @@ export const tunnelLimits: TunnelLimits = {
   maxControlBytes: 2 * 1024 * 1024,
 }
 
-/** Receives the events of a `Tunnel`. */
+interface TunnelOptions extends TunnelWriterDeps {
+  readonly clock: Clock
+  readonly isDialler: boolean
+  /** The pool that all tunnels of this worker share. */
+  readonly windows: WindowPool
+  readonly limits?: TunnelLimits
+}
+
+/** Receives the events of a `Tunnel`. Most of them occur on only one side. */
 export interface TunnelHandler {
-  /**
-   * The peer opened a stream to a local task. Accept or refuse it on `stream`. Accepting side only.
-   */
+  /** Accepting side: the peer opened a stream to a local task. Accept or refuse it on `stream`. */
   onStream(request: DialRequest, stream: TunnelStream): void
   onFlow(request: DialRequest, flow: TunnelFlow): void
-  onPong(sequence: number): void
-  /** The peer accepts no new connections for one of its tasks. Dialling side only. */
-  onDrain(task: string): void
-  /** The peer acknowledged a DRAIN, and opens no more streams to the task. Accepting side only. */
+  /** Accepting side: the peer acknowledged a DRAIN, and opens no more streams to the task. */
   onDropped(task: string): void
+  /** Dialling side: the peer responded to a PING. */
+  onPong(sequence: number): void
+  /** Dialling side: the peer accepts no new connections for one of its tasks. */
+  onDrain(task: string): void
   /** The last event. `isViolation` is set if the peer broke the protocol. */
   onClosed(reason: string, isViolation: boolean): void
 }
@@ -86,19 +93,7 @@ export class Tunnel implements StreamHost {
   #lastStreamId = 0
   #isClosed = false
 
-  constructor(
-    options: {
-      readonly loop: Loop
-      readonly clock: Clock
-      readonly channel: SecureChannel
-      readonly isDialler: boolean
-      readonly traffic: PeerStats
-      /** The pool that all tunnels of this worker share. */
-      readonly windows: WindowPool
-      readonly limits?: TunnelLimits
-    },
-    handler: TunnelHandler,
-  ) {
+  constructor(options: TunnelOptions, handler: TunnelHandler) {
     this.loop = options.loop
     this.clock = options.clock
     this.#channel = options.channel
@@ -270,19 +265,14 @@ export class Tunnel implements StreamHost {
 
   /** DROPPED is queued after all earlier OPENs, so the peer knows that no more will follow. */
   #receiveDrain(frame: Frame): void {
-    if (!this.#isDialler) {
-      this.#abortForViolation('DRAIN from the dialling side')
-      return
-    }
+    if (!this.#isDialler) return this.#abortForViolation('DRAIN from the dialling side')
     this.#handler.onDrain(decodeTask(payloadOf(frame)))
     this.sendControl(encodeTunnelFrame(0, frameType.dropped, payloadOf(frame)))
   }
 
   #receiveOpen(frame: Frame): void {
-    if (this.#isDialler || frame.stream <= this.#lastStreamId) {
-      this.#abortForViolation('OPEN out of order')
-      return
-    }
+    const isInOrder = !this.#isDialler && frame.stream > this.#lastStreamId
+    if (!isInOrder) return this.#abortForViolation('OPEN out of order')
     this.#lastStreamId = frame.stream
     const request = decodeOpen(payloadOf(frame))
     const isFlow = request.protocol === 'udp'
@@ -293,8 +283,7 @@ export class Tunnel implements StreamHost {
     if (isFlow) {
       const flow = TunnelFlow.inbound(frame.stream, this)
       this.#add(flow)
-      this.#handler.onFlow(request, flow)
-      return
+      return this.#handler.onFlow(request, flow)
     }
     const stream = TunnelStream.inbound(frame.stream, this)
     this.#add(stream)

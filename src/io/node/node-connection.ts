@@ -75,22 +75,15 @@ export class NodeConnection implements HandleReader {
   #cause: CloseCause | null = null
   #cancelTimeout = noTimeout
 
-  constructor(
-    options: {
-      readonly conn: Conn
-      readonly handle: TcpHandle
-      readonly handler: ConnectionHandler
-    },
-    host: NodeConnectionHost,
-  ) {
-    this.conn = options.conn
-    this.handler = options.handler
-    this.#handle = options.handle
+  constructor(conn: Conn, handle: TcpHandle, handler: ConnectionHandler, host: NodeConnectionHost) {
+    this.conn = conn
+    this.handler = handler
+    this.#handle = handle
     this.#host = host
-    this.#sender = new NodeSender(options.handle, host)
+    this.#sender = new NodeSender(handle, host)
     this.#readBuffer = host.readBuffers.addConnection()
     this.#readView = host.readBuffers.viewOf(this.#readBuffer)
-    attachReader(options.handle, this.#readView, this)
+    attachReader(handle, this.#readView, this)
   }
 
   get isDialling(): boolean {

@@ -130,8 +130,7 @@ export class NodeLoop implements Loop {
       return connection?.readAfterReset?.discard(length) ?? true
     }
     const { memory, owner } = this.#slabs.get(slab)
-    // More records of a bulk tunnel stream follow in this iteration, and are sent in the same
-    // write.
+    // More records of a bulk tunnel stream follow in this iteration and share one write.
     const isRecord = owner !== undefined && length >= tlsRecordBytes / 2 && length <= tlsRecordBytes
     const written = isRecord ? 0 : connection.sendNow(memory, offset, length)
     if (written === length) {
@@ -248,6 +247,6 @@ export class NodeLoop implements Loop {
   #add(handle: TcpHandle, handler: ConnectionHandler): NodeConnection {
     const conn = this.#connections.allocateId()
     this.#keepalive.add(conn)
-    return this.#connections.add(new NodeConnection({ conn, handle, handler }, this.#host))
+    return this.#connections.add(new NodeConnection(conn, handle, handler, this.#host))
   }
 }

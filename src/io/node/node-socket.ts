@@ -66,19 +66,15 @@ export function createRawServer(spec: ListenSpec, handler: AcceptHandler): Serve
     listener.onconnection = (errno, client) => {
       if (!errno) handler.onClient(client)
     }
-    handler.onListening(boundAddress(server))
+    const address = server.address()
+    assert(address !== null && typeof address === 'object', 'a TCP listener has a port')
+    handler.onListening({ host: address.address, port: address.port })
   })
   // While the server listens, an error concerns only one connection that could not be accepted.
   server.on('error', (error: NodeJS.ErrnoException) => {
     if (!server.listening) handler.onListenFailed(error.code ?? error.message)
   })
   return listenOn(server, spec)
-}
-
-function boundAddress(server: Server): Address {
-  const address = server.address()
-  assert(address !== null && typeof address === 'object', 'a TCP listener has a port')
-  return { host: address.address, port: address.port }
 }
 
 /**

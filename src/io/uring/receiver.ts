@@ -1,23 +1,16 @@
 import { headroom, slabBytes } from '../../kernel/arena.ts'
-import type { Completion, Ring } from '../../kernel/uring/ring.ts'
+import type { Completion } from '../../kernel/uring/ring.ts'
 import { isDeliveryPaused } from '../connection-close.ts'
-import type { ConnectionTable } from '../connection-table.ts'
 import { highLoadReadBytes, type Slab } from '../loop.ts'
-import type { BufferWaitQueue, RingConnection } from './ring-connection.ts'
-import type { RingScheduler } from './ring-scheduler.ts'
-import type { SlabAllocator } from './slab-allocator.ts'
+import type { RingConnection } from './ring-connection.ts'
+import type { RingContext } from './ring-context.ts'
 import type { Splicer } from './splicer.ts'
 
 const ENOBUFS = 105
 const ECANCELED = 125
 
 /** The other parts of the `RingLoop` that a `Receiver` uses. */
-export interface ReceiverDeps {
-  readonly ring: Ring
-  readonly slabs: SlabAllocator
-  readonly connections: ConnectionTable<RingConnection>
-  readonly scheduler: RingScheduler
-  readonly bufferWaiters: BufferWaitQueue
+export interface ReceiverDeps extends RingContext {
   readonly splicer: Splicer
   /** `result` is a negative errno. */
   readonly onFailed: (connection: RingConnection, result: number) => void

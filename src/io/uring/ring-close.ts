@@ -1,33 +1,21 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
-import type { Sockets } from '../../kernel/sockets.ts'
 import { errorName } from '../../kernel/syscalls.ts'
-import type { Ring } from '../../kernel/uring/ring.ts'
 import { abortIfStalled, abortWhenFlushed, ReadAfterReset } from '../connection-close.ts'
-import type { ConnectionTable } from '../connection-table.ts'
 import { closeCauseOf, type CloseCause, type Slab } from '../loop.ts'
 import type { RingConnection } from './ring-connection.ts'
-import type { RingScheduler } from './ring-scheduler.ts'
+import type { RingContext } from './ring-context.ts'
 
 const EPIPE = 32
 const ECONNRESET = 104
 
 /** The other parts of the `RingLoop` that a `RingCloser` uses. */
-export interface RingCloserDeps {
-  readonly clock: Clock
-  readonly ring: Ring
-  readonly sockets: Sockets
-  readonly connections: ConnectionTable<RingConnection>
-  readonly scheduler: RingScheduler
+export interface RingCloserDeps extends RingContext {
   readonly flushLater: (connection: RingConnection) => void
   readonly release: (slab: Slab) => void
   readonly resumeReceiving: (connection: RingConnection) => void
   readonly stopSplice: (connection: RingConnection) => void
 }
 
-/**
- * Ends the connections of a ring: by an orderly close, by a reset from either side, or by a
- * timeout.
- */
+/** Ends the connections of a ring: by an orderly close, a reset from either side, or a timeout. */
 export class RingCloser {
   readonly #deps: RingCloserDeps
 
@@ -107,13 +95,13 @@ export class RingCloser {
   fail(connection: RingConnection, cause: CloseCause): void {
     if (connection.isClosed) return
     const shouldReport = !connection.isDetached
-    connection.isDetached = true
     this.reset(connection)
     if (shouldReport) connection.handler.onClosed(connection.conn, cause)
   }
 
-  /** Sends RST at once. */
+  /** Sends RST at once. No event follows. */
   reset(connection: RingConnection): void {
+    connection.isDetached = true
     if (connection.isClosed) return
     if (connection.fd >= 0) this.#deps.sockets.disconnect(connection.fd)
     this.teardown(connection)

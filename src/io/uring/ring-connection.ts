@@ -1,4 +1,3 @@
-import { Fifo } from '../../../mesh/base/fifo.ts'
 import type { Pipe } from '../../kernel/pipe.ts'
 import type { OpTarget } from '../../kernel/uring/ring.ts'
 import { isDeliveryPaused, type ReadAfterReset } from '../connection-close.ts'
@@ -131,29 +130,3 @@ export class RingConnection implements OpTarget {
 /** Shared by all connections without pending slabs. */
 const noSlabs: readonly PendingSlab[] = []
 const noop = (): void => {}
-
-/** The connections that found no free slab to receive into or to send from. Each is queued once. */
-export class BufferWaitQueue {
-  readonly #waiting = new Fifo<RingConnection>()
-
-  get isEmpty(): boolean {
-    return this.#waiting.length === 0
-  }
-
-  add(connection: RingConnection): void {
-    if (connection.isAwaitingBuffer) return
-    connection.isAwaitingBuffer = true
-    this.#waiting.push(connection)
-  }
-
-  /**
-   * Dequeues one connection per free slab. Under high load, retrying all would leave no time for
-   * I/O.
-   */
-  take(slabs: number): readonly RingConnection[] {
-    const taken: RingConnection[] = []
-    while (taken.length < slabs && !this.isEmpty) taken.push(this.#waiting.shift())
-    for (const connection of taken) connection.isAwaitingBuffer = false
-    return taken
-  }
-}

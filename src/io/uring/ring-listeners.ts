@@ -1,8 +1,6 @@
-import type { Clock } from '../../../mesh/base/clock.ts'
 import { plainHost } from '../../../mesh/base/host-port.ts'
-import type { Sockets } from '../../kernel/sockets.ts'
 import { errorName } from '../../kernel/syscalls.ts'
-import type { Completion } from '../../kernel/uring/ring.ts'
+import type { Completion, OpTarget } from '../../kernel/uring/ring.ts'
 import type { ConnectionBalancer } from '../connection-balancer.ts'
 import {
   acceptBacklog,
@@ -12,25 +10,17 @@ import {
   type ListenerId,
   type ListenSpec,
 } from '../loop.ts'
-import { PortRefcount } from '../port-refcount.ts'
 import { exhaustionByErrno } from '../resource-exhaustion.ts'
+import type { RingContext } from './ring-context.ts'
 
 /** The delay before accepting again after a failure such as EMFILE. */
 const acceptRetryMs = 50
 
 /** What `RingListeners` needs from its loop. */
-export interface RingListenersDeps {
-  readonly clock: Clock
-  readonly sockets: Sockets
-  readonly nextIteration: (action: () => void) => void
-  /** Starts a multishot accept whose CQEs carry `tag`, and opens the port for hand-offs. */
-  readonly arm: (fd: number, tag: number, port: number) => void
-  readonly disarm: (fd: number, tag: number) => void
-  readonly closeFd: (fd: number) => void
+export interface RingListenersDeps extends RingContext {
   /** Null if this thread does not balance connections with others. */
   readonly balancer: ConnectionBalancer | null
-  /** Passes a socket to another thread's ring. */
-  readonly handOff: (fd: number, ring: number) => void
+  readonly closeFd: (fd: number) => void
   /** Returns false if the connection table is full. */
   readonly onClient: (fd: number, target: AcceptTarget) => boolean
 }
@@ -49,7 +39,8 @@ export class RingListeners {
   readonly #deps: RingListenersDeps
   readonly #listeners = new Map<ListenerId, Listener>()
   readonly #byAddress = new Map<string, Listener>()
-  readonly #ports = new PortRefcount()
+  /** The number of listeners on each port, across all addresses. */
+  readonly #countByPort = new Map<number, number>()
   #nextId = 1
 
   constructor(deps: RingListenersDeps) {
@@ -57,23 +48,22 @@ export class RingListeners {
   }
 
   open(spec: ListenSpec, handler: ListenerHandler): ListenerId {
-    const { sockets, nextIteration } = this.#deps
+    const { sockets, scheduler } = this.#deps
     const id = this.#nextId++ as ListenerId
-    const { host, port, reusePort, isV6Only = false, boundFd } = spec
-    const options = { host, port, reusePort, isV6Only, boundFd, backlog: acceptBacklog }
-    const opened = sockets.listen(options)
+    const opened = sockets.listen(spec, acceptBacklog)
     if ('code' in opened) {
-      nextIteration(() => handler.onListenFailed(opened.code))
+      scheduler.nextIteration(() => handler.onListenFailed(opened.code))
       return id
     }
-    const at = sockets.localAddress(opened.fd) ?? { host, port }
+    const { fd } = opened
+    const at = sockets.localAddress(fd) ?? { host: spec.host, port: spec.port }
     const address = addressKey(at.host, at.port)
-    const isDuplicate = boundFd !== undefined
-    const listener = { fd: opened.fd, port: at.port, id, handler, address, isDuplicate }
+    const isDuplicate = spec.boundFd !== undefined
+    const listener = { fd, id, port: at.port, handler, address, isDuplicate }
     this.#listeners.set(id, listener)
-    this.#ports.enter(at.port)
+    this.#countByPort.set(at.port, (this.#countByPort.get(at.port) ?? 0) + 1)
     this.#byAddress.set(address, listener)
-    nextIteration(() => {
+    scheduler.nextIteration(() => {
       if (!this.#listeners.has(id)) return
       this.#arm(listener)
       handler.onListening(at)
@@ -85,31 +75,33 @@ export class RingListeners {
     const listener = this.#listeners.get(id)
     if (listener === undefined) return
     this.#listeners.delete(id)
-    if (this.#byAddress.get(listener.address) === listener) {
-      this.#byAddress.delete(listener.address)
-    }
-    if (this.#ports.leave(listener.port)) this.#deps.balancer?.close(listener.port)
-    if (listener.isDuplicate) this.#deps.disarm(listener.fd, listener.id)
-    else this.#deps.sockets.shutdown(listener.fd)
-    this.#deps.closeFd(listener.fd)
+    const { fd, port, address } = listener
+    if (this.#byAddress.get(address) === listener) this.#byAddress.delete(address)
+    const remaining = (this.#countByPort.get(port) ?? 0) - 1
+    this.#countByPort.set(port, remaining)
+    if (remaining === 0) this.#deps.balancer?.close(port)
+    if (listener.isDuplicate) this.#deps.ring.cancelMultishot(opTargetOf(listener), 'accept')
+    else this.#deps.sockets.shutdown(fd)
+    this.#deps.closeFd(fd)
   }
 
   closeAll(): void {
     for (const id of this.#listeners.keys()) this.close(id)
   }
 
-  onAccepted(tag: number, { result, hasMore }: Completion): void {
-    const listener = this.#listeners.get(tag as ListenerId)
+  onAccepted(id: number, { result, hasMore }: Completion): void {
+    const listener = this.#listeners.get(id as ListenerId)
     if (listener === undefined) {
       if (result >= 0) this.#reject(result)
       return
     }
     if (!hasMore) this.#rearm(listener, result < 0 ? acceptRetryMs : 0)
     if (result < 0) return this.#onAcceptFailed(listener, errorName(-result))
-    const { balancer, handOff } = this.#deps
+    const { balancer, ring, scheduler } = this.#deps
     const to = balancer?.pickThread(listener.port) ?? null
-    if (balancer === null || to === null) this.#admit(result, listener)
-    else handOff(result, balancer.reserve(listener.port, to))
+    if (balancer === null || to === null) return this.#admit(result, listener)
+    ring.handOff(result, balancer.reserve(listener.port, to))
+    scheduler.requestIteration()
   }
 
   /**
@@ -143,7 +135,11 @@ export class RingListeners {
   }
 
   #arm(listener: Listener): void {
-    this.#deps.arm(listener.fd, listener.id, listener.port)
+    const { balancer, ring, scheduler } = this.#deps
+    ring.accept(opTargetOf(listener))
+    // Open the port only now. A thread without clients attracts all hand-offs.
+    balancer?.open(listener.port, ring.fd)
+    scheduler.requestIteration()
   }
 
   #rearm(listener: Listener, delayMs: number): void {
@@ -157,5 +153,8 @@ export class RingListeners {
     this.#deps.closeFd(fd)
   }
 }
+
+/** The CQEs of a listener's accept carry its id in place of a generation. */
+const opTargetOf = ({ fd, id }: Listener): OpTarget => ({ fd, slot: 0, generation: id })
 
 const addressKey = (host: string, port: number): string => `${plainHost(host)} ${port}`

@@ -29,7 +29,8 @@ import {
 } from '../loop.ts'
 import { Receiver } from './receiver.ts'
 import { RingCloser } from './ring-close.ts'
-import { BufferWaitQueue, RingConnection } from './ring-connection.ts'
+import { RingConnection } from './ring-connection.ts'
+import { BufferWaitQueue, type RingContext } from './ring-context.ts'
 import { RingListeners } from './ring-listeners.ts'
 import { RingScheduler } from './ring-scheduler.ts'
 import { SendBatcher, Sender } from './sender.ts'
@@ -69,16 +70,22 @@ export class RingLoop implements Loop, RingEvents {
     this.#slabs = new SlabAllocator(this.#ring.arena)
     this.#connections = new ConnectionTable(balancer)
     this.#batcher = new SendBatcher(this.#slabs, this.#ring.iovecs)
+    const context: RingContext = {
+      clock,
+      ring: this.#ring,
+      sockets: this.#sockets,
+      slabs: this.#slabs,
+      connections: this.#connections,
+      scheduler: this.#scheduler,
+      bufferWaiters: this.#bufferWaiters,
+    }
     const onSendFailed = (connection: RingConnection, result: number): void =>
       this.#closer.onSendFailed(connection, result)
     const onReceiveFailed = (connection: RingConnection, result: number): void =>
       this.#closer.onReceiveFailed(connection, result)
     this.#sender = new Sender({
-      ring: this.#ring,
+      ...context,
       batcher: this.#batcher,
-      sockets: this.#sockets,
-      scheduler: this.#scheduler,
-      bufferWaiters: this.#bufferWaiters,
       onFailed: onSendFailed,
       onSendDone: (connection) => this.#closer.freeIfIdle(connection),
       onFinSent: (connection) => this.#closer.finishIfDone(connection),
@@ -86,52 +93,29 @@ export class RingLoop implements Loop, RingEvents {
       onSpliceReady: (source) => this.#receiver.receive(source),
     })
     this.#splicer = new Splicer({
-      ring: this.#ring,
-      sockets: this.#sockets,
-      scheduler: this.#scheduler,
+      ...context,
       onSourceFailed: onReceiveFailed,
       onTargetFailed: onSendFailed,
       onStopped: (connection) => this.#receiver.advance(connection),
     })
     this.#receiver = new Receiver({
-      ring: this.#ring,
-      slabs: this.#slabs,
-      connections: this.#connections,
-      scheduler: this.#scheduler,
+      ...context,
       splicer: this.#splicer,
-      bufferWaiters: this.#bufferWaiters,
       onFailed: onReceiveFailed,
       onEnded: (connection) => this.#closer.finishIfDone(connection),
     })
     this.#closer = new RingCloser({
-      clock,
-      ring: this.#ring,
-      sockets: this.#sockets,
-      connections: this.#connections,
-      scheduler: this.#scheduler,
+      ...context,
       flushLater: (connection) => this.#sender.flushLater(connection),
       release: (slab) => this.release(slab),
       resumeReceiving: (connection) => this.#receiver.resume(connection),
       stopSplice: (connection) => this.#splicer.stop(connection),
     })
     this.#listeners = new RingListeners({
-      clock,
-      sockets: this.#sockets,
-      nextIteration: (action) => this.#scheduler.nextIteration(action),
-      arm: (fd, generation, port) => {
-        this.#ring.accept({ fd, slot: 0, generation })
-        // Open the port only now. A thread without clients attracts all hand-offs.
-        balancer?.open(port, this.#ring.fd)
-        this.#scheduler.requestIteration()
-      },
-      disarm: (fd, generation) => this.#ring.cancelMultishot({ fd, slot: 0, generation }, 'accept'),
+      ...context,
+      balancer,
       closeFd: (fd) => this.#closer.closeFd(fd),
       onClient: (fd, listener) => this.#adoptClient(fd, listener),
-      balancer,
-      handOff: (fd, ring) => {
-        this.#ring.handOff(fd, ring)
-        this.#scheduler.requestIteration()
-      },
     })
   }
 
@@ -148,8 +132,9 @@ export class RingLoop implements Loop, RingEvents {
     this.#listeners.close(listener)
   }
 
-  adopt = (fd: number): void =>
+  adopt(fd: number): void {
     this.#scheduler.nextIteration(() => this.#listeners.adopt(fd, false))
+  }
 
   connect(to: Address, handler: ConnectionHandler, timeoutMs: number): Conn {
     const opened = this.#connections.isFull ? { code: 'EMFILE' } : this.#sockets.connect(to)
@@ -236,9 +221,7 @@ export class RingLoop implements Loop, RingEvents {
 
   reset(conn: Conn): void {
     const connection = this.#connections.find(conn)
-    if (connection === null) return
-    connection.isDetached = true
-    this.#closer.reset(connection)
+    if (connection !== null) this.#closer.reset(connection)
   }
 
   resetAfterFlush(conn: Conn): void {
@@ -281,10 +264,7 @@ export class RingLoop implements Loop, RingEvents {
   stop(): void {
     if (this.#scheduler.isStopped) return
     this.#listeners.closeAll()
-    for (const connection of this.#connections.all()) {
-      connection.isDetached = true
-      this.#closer.reset(connection)
-    }
+    for (const connection of this.#connections.all()) this.#closer.reset(connection)
     this.#scheduler.stop()
     this.#splicer.close()
     this.#ring.close()

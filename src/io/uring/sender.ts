@@ -1,13 +1,11 @@
 import { Fifo } from '../../../mesh/base/fifo.ts'
 import { slabBytes } from '../../kernel/arena.ts'
-import type { Sockets } from '../../kernel/sockets.ts'
 import { wouldBlock } from '../../kernel/syscalls.ts'
 import type { IovecBuilder } from '../../kernel/uring/iovec-builder.ts'
-import type { Ring } from '../../kernel/uring/ring.ts'
 import type { Slab } from '../loop.ts'
 import type { SliceQueue } from '../slice-queue.ts'
-import type { BufferWaitQueue, RingConnection } from './ring-connection.ts'
-import type { RingScheduler } from './ring-scheduler.ts'
+import type { RingConnection } from './ring-connection.ts'
+import type { RingContext } from './ring-context.ts'
 import type { SlabAllocator } from './slab-allocator.ts'
 
 /** `onDrained` is called when the send queue falls to this size. */
@@ -16,12 +14,8 @@ const lowWaterBytes = 64 * 1024
 const singleSegmentBytes = 1200
 
 /** The other parts of the `RingLoop` that a `Sender` uses. */
-export interface SenderDeps {
-  readonly ring: Ring
+export interface SenderDeps extends RingContext {
   readonly batcher: SendBatcher
-  readonly sockets: Sockets
-  readonly scheduler: RingScheduler
-  readonly bufferWaiters: BufferWaitQueue
   /** `result` is a negative errno. */
   readonly onFailed: (connection: RingConnection, result: number) => void
   /** A send completed without a CQE. */
@@ -177,10 +171,7 @@ export class SendBatcher {
     queue.push(slab, offset, length)
   }
 
-  /**
-   * Fills the iovecs with the first slices, in place or as a copy. False if no slab is free for
-   * that.
-   */
+  /** Fills the iovecs with the first slices, in place or as a copy. False if no slab is free. */
   prepare(connection: RingConnection): boolean {
     const { sendQueue } = connection
     const iovecs = this.#iovecs

@@ -1,9 +1,7 @@
 import { wouldBlock } from '../../kernel/syscalls.ts'
 import type { Pipe } from '../../kernel/pipe.ts'
-import type { Ring } from '../../kernel/uring/ring.ts'
-import type { Sockets } from '../../kernel/sockets.ts'
-import type { SpliceState, RingConnection } from './ring-connection.ts'
-import type { RingScheduler } from './ring-scheduler.ts'
+import type { RingConnection, SpliceState } from './ring-connection.ts'
+import type { RingContext } from './ring-context.ts'
 
 /** A shorter read means that the bulk transfer is over, and normal receiving resumes. */
 const minSpliceBytes = 16 * 1024
@@ -13,10 +11,7 @@ const maxRounds = 4
 export const maxIdlePipes = 4
 
 /** The other parts of the `RingLoop` that a `Splicer` uses. */
-export interface SplicerDeps {
-  readonly ring: Ring
-  readonly sockets: Sockets
-  readonly scheduler: RingScheduler
+export interface SplicerDeps extends RingContext {
   /** `result` is a negative errno. */
   readonly onSourceFailed: (source: RingConnection, result: number) => void
   readonly onTargetFailed: (target: RingConnection, result: number) => void

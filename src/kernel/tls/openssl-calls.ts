@@ -22,8 +22,7 @@ function bindOpenSsl(binder: NativeBinder) {
     kernel?.tracker?.untrackTlsObject(type, address)
     openssl[`${type}_free`](address)
   }
-  // Addresses are cached: the same slabs recur, and `getRawPointer` costs more than the OpenSSL
-  // call.
+  // Cached, because the same slabs recur and `getRawPointer` costs more than the OpenSSL call.
   const addresses = new WeakMap<Uint8Array, bigint>()
   const lookUpAddress = (bytes: Uint8Array): bigint => {
     const address = ffi.getRawPointer(bytes)
@@ -37,7 +36,6 @@ function bindOpenSsl(binder: NativeBinder) {
     SSL_new: (context: bigint): bigint => track('SSL', openssl.SSL_new(context)),
     SSL_free: (session: bigint): void => free('SSL', session),
     readString: (address: bigint): string => ffi.toString(address) ?? '',
-    read,
     view,
     /**
      * Returns the address of a slice. The caller must keep `bytes` alive while the address is in

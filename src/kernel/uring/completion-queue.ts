@@ -64,9 +64,15 @@ export class CompletionQueue {
     return this.#head[0] ?? 0
   }
 
-  /** The client socket that only the next CQE refers to, or a negative number if it has none. */
+  /**
+   * The client socket that only the next CQE refers to, or a negative number if it has none. A CQE
+   * carries a client after an accept, a hand-off from another ring, or a failed hand-off.
+   */
   get nextClient(): number {
-    return this.#clientAt(this.#nextAt())
+    const at = this.#nextAt()
+    const kind = (this.#words[at] ?? 0) >>> 20
+    if (kind === opKind.handoffFailed) return this.#words[at + 1] ?? -1
+    return kind === opKind.accept || kind === opKind.handoff ? (this.#words[at + 2] ?? -1) : -1
   }
 
   /**
@@ -100,12 +106,5 @@ export class CompletionQueue {
   #nextAt(): number {
     const { cqes, cqMask } = this.#offsets
     return cqes + ((this.head & cqMask) << 2)
-  }
-
-  /** A CQE carries a client after an accept, a hand-off from another ring, or a failed hand-off. */
-  #clientAt(at: number): number {
-    const kind = (this.#words[at] ?? 0) >>> 20
-    if (kind === opKind.handoffFailed) return this.#words[at + 1] ?? -1
-    return kind === opKind.accept || kind === opKind.handoff ? (this.#words[at + 2] ?? -1) : -1
   }
 }

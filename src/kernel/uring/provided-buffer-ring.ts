@@ -2,7 +2,7 @@ import { headroom, slabSlot, type Arena } from '../arena.ts'
 import { mapAnonymous, writePointer } from '../mapping.ts'
 import type { Syscalls } from '../syscalls.ts'
 
-/** The maximum number of small slabs that the kernel holds for receiving. */
+/** The maximum number of small slabs that the kernel holds for receiving. A power of two. */
 export const providedSmallSlabs = 256
 /** The same limit for large slabs. */
 export const providedLargeSlabs = 8
@@ -19,24 +19,20 @@ export class ProvidedBufferRing {
   readonly address: bigint
   /** The capacity of the ring. */
   readonly count: number
+  /** `smallGroup` or `largeGroup`. */
+  readonly group: number
   readonly #arena: Arena
-  readonly #isLarge: boolean
   readonly #entries: Int32Array
   readonly #words: Uint16Array
   #tail = 0
   #provided = 0
 
-  /** `options.count` must be a power of two. */
-  constructor(
-    calls: Syscalls,
-    arena: Arena,
-    options: { readonly count: number; readonly isLarge: boolean },
-  ) {
-    const { address, buffer } = mapAnonymous(calls, options.count * 16)
+  constructor(calls: Syscalls, arena: Arena, group: number) {
+    this.group = group
+    this.count = group === largeGroup ? providedLargeSlabs : providedSmallSlabs
+    const { address, buffer } = mapAnonymous(calls, this.count * 16)
     this.address = address
-    this.count = options.count
     this.#arena = arena
-    this.#isLarge = options.isLarge
     this.#entries = new Int32Array(buffer)
     this.#words = new Uint16Array(buffer)
   }
@@ -53,7 +49,7 @@ export class ProvidedBufferRing {
   /** Provides free slabs until the ring is full or the arena is empty. */
   refill(): void {
     while (this.#provided < this.count) {
-      const slab = this.#isLarge ? this.#arena.acquireLarge() : this.#arena.acquire()
+      const slab = this.group === largeGroup ? this.#arena.acquireLarge() : this.#arena.acquire()
       if (slab === null) break
       const length = this.#arena.view(slab).length - headroom
       const address = this.#arena.address(slab, headroom, length)

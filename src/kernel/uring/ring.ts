@@ -30,13 +30,7 @@ import {
   SYS_io_uring_enter,
   SYS_io_uring_register,
 } from './opcodes.ts'
-import {
-  largeGroup,
-  ProvidedBufferRing,
-  providedLargeSlabs,
-  providedSmallSlabs,
-  smallGroup,
-} from './provided-buffer-ring.ts'
+import { largeGroup, ProvidedBufferRing, smallGroup } from './provided-buffer-ring.ts'
 import { releaseRingMemory, setUpRing, sqEntries, type RingMemory } from './ring-setup.ts'
 import { WaitPolicy } from './wait-policy.ts'
 
@@ -116,17 +110,11 @@ export class Ring {
     this.#sqes = this.#memory.sqes
     this.arena = new Arena(calls, slabs)
     this.iovecs = new IovecBuilder(calls, this.arena)
-    this.#smallBuffers = new ProvidedBufferRing(calls, this.arena, {
-      count: providedSmallSlabs,
-      isLarge: false,
-    })
-    this.#largeBuffers = new ProvidedBufferRing(calls, this.arena, {
-      count: providedLargeSlabs,
-      isLarge: true,
-    })
+    this.#smallBuffers = new ProvidedBufferRing(calls, this.arena, smallGroup)
+    this.#largeBuffers = new ProvidedBufferRing(calls, this.arena, largeGroup)
     const scratch = mapAnonymous(calls, 4096)
-    this.#registerBuffers(this.#smallBuffers, smallGroup, scratch)
-    this.#registerBuffers(this.#largeBuffers, largeGroup, scratch)
+    this.#registerBuffers(this.#smallBuffers, scratch)
+    this.#registerBuffers(this.#largeBuffers, scratch)
     this.#waker = new EventfdWaker(calls, scratch, () => events.onWake())
     new Int32Array(scratch.buffer, 0, 1)[0] = this.#waker.fd
     this.#register(IORING_REGISTER_EVENTFD, scratch.address)
@@ -411,7 +399,7 @@ export class Ring {
     return this.arena.isLarge(slab) ? this.#largeBuffers : this.#smallBuffers
   }
 
-  #registerBuffers({ address, count }: ProvidedBufferRing, group: number, scratch: Mapping): void {
+  #registerBuffers({ address, count, group }: ProvidedBufferRing, scratch: Mapping): void {
     new BigUint64Array(scratch.buffer, 0, 2).set([address, BigInt(count) | (BigInt(group) << 32n)])
     this.#register(IORING_REGISTER_PBUF_RING, scratch.address)
   }

@@ -73,12 +73,9 @@ export class WaitPolicy {
 
   #switchPolicy(wanted: number): void {
     if (this.#policy === null || this.#policy === wanted) return
-    if (this.#calls.sched_getscheduler(thisThread) === this.#policy) this.#setPolicy(wanted)
-    else this.#policy = null
-  }
-
-  #setPolicy(wanted: number): void {
-    const isSet = this.#calls.sched_setscheduler(thisThread, wanted, this.#schedParam) === 0
+    const isSet =
+      this.#calls.sched_getscheduler(thisThread) === this.#policy &&
+      this.#calls.sched_setscheduler(thisThread, wanted, this.#schedParam) === 0
     this.#policy = isSet ? wanted : null
   }
 }

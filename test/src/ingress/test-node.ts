@@ -2,17 +2,18 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { NodeIdentity } from '../../../mesh/identity/node-identity.ts'
 import { ConnectionLimiter } from '../../../src/ingress/listener/connection-limiter.ts'
-import { createLoop, type Engine } from '../../../src/io/engine.ts'
+import type { Engine } from '../../../src/io/engine.ts'
 import type { Loop } from '../../../src/io/loop.ts'
 import { bindKey, type BindAddress } from '../../../src/ingress/listener/bind-address.ts'
 import { IngressWorker } from '../../../src/ingress/process/ingress-worker.ts'
-import { createChannels } from '../../../src/ingress/tls/create-channels.ts'
+import { NodeTlsChannels } from '../../../src/ingress/tls/node-tls-channels.ts'
+import { OpenSslChannels } from '../../../src/ingress/tls/openssl-channels.ts'
 import { NetDatagrams } from '../../../src/ingress/udp/net-datagrams.ts'
 import type { FromWorker } from '../../../src/ingress/process/worker-message.ts'
 import type { Peer } from '../../../src/routing/route-table.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../src/runtime/system-random.ts'
-import { testEngine } from '../../support/io/test-loop.ts'
+import { createLoop, testEngine } from '../../support/io/test-loop.ts'
 import { buildTable, type TableSpec } from './test-routes.ts'
 
 /** The limit on UDP flows of each node. */
@@ -49,7 +50,10 @@ export class TestNode {
       {
         loop,
         datagrams: new NetDatagrams(loop),
-        channels: createChannels(engine, loop, systemClock),
+        channels:
+          engine === 'node'
+            ? new NodeTlsChannels(systemClock)
+            : new OpenSslChannels(loop, systemClock),
         clock,
         random: systemRandom,
         limiter: new ConnectionLimiter([ConnectionLimiter.allocateMemory()], 0, 1),

@@ -1,6 +1,8 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
-import { chooseEngine, createLoop, type Engine } from '../../../src/io/engine.ts'
+import { chooseEngine, type Engine } from '../../../src/io/engine.ts'
 import type { Loop } from '../../../src/io/loop.ts'
+import { NodeLoop } from '../../../src/io/node/node-loop.ts'
+import { RingLoop } from '../../../src/io/uring/ring-loop.ts'
 import { systemClock } from '../../../src/runtime/system-clock.ts'
 
 /**
@@ -10,6 +12,10 @@ import { systemClock } from '../../../src/runtime/system-clock.ts'
 export const testEngine: Engine = chooseEngine(
   process.env['MESHD_INGRESS_ENGINE'] === 'node' ? 'node' : 'auto',
 ).engine
+
+/** Creates a loop that does not balance connections with other threads. */
+export const createLoop = (engine: Engine, clock: Clock): Loop =>
+  engine === 'io_uring' ? new RingLoop(clock) : new NodeLoop(clock)
 
 /** Creates a loop of the engine under test. */
 export const testLoop = (clock: Clock = systemClock): Loop => createLoop(testEngine, clock)

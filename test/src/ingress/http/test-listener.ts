@@ -10,7 +10,7 @@ import { TrustedProxies } from '../../../../src/ingress/tcp/tcp-listener.ts'
 import { NetDatagrams } from '../../../../src/ingress/udp/net-datagrams.ts'
 import { LocalDialer } from '../../../../src/ingress/upstream/local-dialer.ts'
 import { resolveRoute, RouteIndex } from '../../../../src/ingress/upstream/route-index.ts'
-import { createLoop, type Engine } from '../../../../src/io/engine.ts'
+import type { Engine } from '../../../../src/io/engine.ts'
 import type { Loop } from '../../../../src/io/loop.ts'
 import { DownstreamSocket } from '../../../../src/io/socket-stream.ts'
 import {
@@ -19,7 +19,7 @@ import {
 } from '../../../../src/model/labels/ingress-options.ts'
 import { systemClock } from '../../../../src/runtime/system-clock.ts'
 import { systemRandom } from '../../../../src/runtime/system-random.ts'
-import { testEngine } from '../../../support/io/test-loop.ts'
+import { createLoop, testEngine } from '../../../support/io/test-loop.ts'
 import { freePort, TestTasks } from '../test-tasks.ts'
 
 /** The loopback address that the listener binds. */

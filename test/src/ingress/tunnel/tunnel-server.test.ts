@@ -71,7 +71,6 @@ beforeEach(() => {
       ...{ loop, datagrams: new NetDatagrams(loop), routes, traffic, onExhausted },
       maxFlows: 0,
     }),
-    onListening: () => {},
     onListenFailed: () => {},
     onRefused: (_, reason) => refused.push(reason),
     onPeerConnected: (node) => connectedPeers.push(node),

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { BufferWaitQueue, type RingConnection } from '../../../../src/io/uring/ring-connection.ts'
+import type { RingConnection } from '../../../../src/io/uring/ring-connection.ts'
+import { BufferWaitQueue } from '../../../../src/io/uring/ring-context.ts'
 
 test('BufferWaitQueue retries one connection per free slab, in FIFO order', () => {
   const connections = Array.from(
