@@ -158,8 +158,7 @@ function servingTasksByService(
       ...(slot > 0 && { slot }),
     }
     const { mappings } = portsOfTask(task.body)
-    const serviceTasks = serving.get(task.serviceId) ?? []
-    serving.set(task.serviceId, [...serviceTasks, { endpoint, mappings, record }])
+    serving.getOrInsert(task.serviceId, []).push({ endpoint, mappings, record })
   }
   return serving
 }
@@ -188,6 +187,5 @@ function deriveLocalTasks(observed: Observed, self: NodeId): LocalTask[] {
     const { generation, draining } = record
     local.push({ task, generation, draining, targets: portsOfRecord(record).targets })
   }
-  local.sort((left, right) => (left.task < right.task ? -1 : 1))
-  return local
+  return local.sort((left, right) => (left.task < right.task ? -1 : 1))
 }

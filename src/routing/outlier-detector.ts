@@ -4,7 +4,7 @@ import { backoffMs } from '../../mesh/base/backoff.ts'
  * - `refusal`: the connection attempt failed.
  * - `loss`: the response was missing or incomplete.
  * - `error`: the status was a server error. One client's request can cause that, so more are
- * needed.
+ *   needed.
  */
 export type HostFailure = 'refusal' | 'loss' | 'error'
 

@@ -1,6 +1,5 @@
 // Byte constants and lookup tables for the HTTP grammar (RFC 9110 §5). A table holds 1 for each
-// byte
-// of its class, so that parsers can scan raw bytes without creating strings.
+// byte of its class, so that parsers can scan raw bytes without creating strings.
 export const cr = 0x0d
 export const lf = 0x0a
 export const space = 0x20

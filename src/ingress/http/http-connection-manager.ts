@@ -1,21 +1,12 @@
-import type { ClientStream } from '../../io/byte-stream.ts'
 import { IndexedSet } from '../../io/indexed-set.ts'
 import { listenerTaskKey, type KeyedHttpCount } from '../../wire/ingress-counts.ts'
-import type { Listener } from '../upstream/route-index.ts'
-import { describePeer, type TrustedAddresses } from './forwarding.ts'
 import { DownstreamConnection } from './h1/downstream-connection.ts'
 import { h1UpstreamCodec } from './h1/upstream-connection.ts'
 import { HttpContext, type HttpDeps } from './http-context.ts'
+import type { AcceptedHttpConnection } from './streams.ts'
 
 /** The resolution of all HTTP timeouts. One periodic sweep is cheaper than a timer per connection. */
 const sweepIntervalMs = 100
-
-/** An accepted connection of an HTTP listener. */
-export interface AcceptedHttpConnection {
-  readonly stream: ClientStream
-  readonly listener: Listener
-  readonly trustedProxies: TrustedAddresses
-}
 
 /**
  * The entry point of one worker's HTTP proxy. It gives each client connection a codec, drives the
@@ -35,8 +26,7 @@ export class HttpConnectionManager {
   }
 
   /** Serves requests on a connection, and calls `onClosed` once when it has ended. */
-  serve({ stream, listener, trustedProxies }: AcceptedHttpConnection, onClosed: () => void): void {
-    const client = { stream, listener, peer: describePeer(stream, trustedProxies) }
+  serve(client: AcceptedHttpConnection, onClosed: () => void): void {
     const connection = new DownstreamConnection(client, this.context, () => {
       this.#connections.delete(connection)
       onClosed()

@@ -53,12 +53,8 @@ export class HttpContext {
   constructor(deps: HttpDeps, upstreamCodec: UpstreamCodec) {
     this.deps = deps
     this.upstreamCodec = upstreamCodec
-    const randomHex = (): string =>
-      deps.random
-        .below(2 ** 32)
-        .toString(16)
-        .padStart(8, '0')
-    this.requestIdPrefix = ascii(`${randomHex()}${randomHex()}-`)
+    const digits = Array.from({ length: 16 }, () => deps.random.below(16).toString(16))
+    this.requestIdPrefix = ascii(`${digits.join('')}-`)
   }
 
   /** Returns the monotonic time. It is cached for one loop iteration, as each request reads it often. */

@@ -1,6 +1,9 @@
 import { ascii, foldedByte } from './char-classes.ts'
 
-/** Codes for the header fields that the proxy interprets. All others are forwarded unchanged. */
+/**
+ * Codes for the header fields that the proxy interprets. All others are forwarded unchanged. The
+ * field names are derived from the keys: `xRealIp` stands for `x-real-ip`.
+ */
 export const field = {
   other: 0,
   host: 1,
@@ -35,56 +38,17 @@ export const field = {
   xForwardedOther: 28,
 } as const
 
-/** A value of `field`. */
-export type FieldCode = (typeof field)[keyof typeof field]
-
 /** Set in a code if the name has `_` for `-`. Some servers treat such a name as the real one. */
-export const confusableFlag = 0x80
+const confusableFlag = 0x80
 
-interface KnownHeader {
-  readonly code: FieldCode
-  readonly name: Uint8Array
-}
-
-const names: Readonly<Record<Exclude<keyof typeof field, 'other' | 'xForwardedOther'>, string>> = {
-  host: 'host',
-  connection: 'connection',
-  contentLength: 'content-length',
-  transferEncoding: 'transfer-encoding',
-  upgrade: 'upgrade',
-  expect: 'expect',
-  te: 'te',
-  trailer: 'trailer',
-  keepAlive: 'keep-alive',
-  proxyConnection: 'proxy-connection',
-  proxyAuthenticate: 'proxy-authenticate',
-  proxyAuthorization: 'proxy-authorization',
-  proxyAuthenticationInfo: 'proxy-authentication-info',
-  http2Settings: 'http2-settings',
-  proxy: 'proxy',
-  forwarded: 'forwarded',
-  xForwardedFor: 'x-forwarded-for',
-  xForwardedProto: 'x-forwarded-proto',
-  xForwardedHost: 'x-forwarded-host',
-  xForwardedPort: 'x-forwarded-port',
-  xForwardedServer: 'x-forwarded-server',
-  xForwardedPrefix: 'x-forwarded-prefix',
-  xRealIp: 'x-real-ip',
-  xRequestId: 'x-request-id',
-  via: 'via',
-  maxForwards: 'max-forwards',
-  xOriginalForwardedFor: 'x-original-forwarded-for',
-}
-const forwardedPrefix = ascii('x-forwarded-')
-
-const maxNameLength = Math.max(...Object.values(names).map((name) => name.length))
-const knownByLength: readonly (readonly KnownHeader[])[] = Array.from(
-  { length: maxNameLength + 1 },
-  (_, at) =>
-    Object.entries(names)
-      .filter(([, name]) => name.length === at)
-      .map(([key, name]) => ({ code: field[key as keyof typeof names], name: ascii(name) })),
+const knownHeaders = Object.entries(field)
+  .filter(([, code]) => code !== field.other && code !== field.xForwardedOther)
+  .map(([key, code]) => ({ code, name: ascii(key.replaceAll(/[A-Z]/g, '-$&').toLowerCase()) }))
+const maxNameLength = Math.max(...knownHeaders.map(({ name }) => name.length))
+const knownByLength = Array.from({ length: maxNameLength + 1 }, (_, length) =>
+  knownHeaders.filter(({ name }) => name.length === length),
 )
+const forwardedPrefix = ascii('x-forwarded-')
 
 /** Returns the code of the field name between `from` and `to`, possibly with `confusableFlag`. */
 export function fieldCode(bytes: Uint8Array, from: number, to: number): number {

@@ -3,9 +3,17 @@
 import type { ByteBuffer } from '../../io/byte-buffer.ts'
 import type { ByteStream, ClientStream } from '../../io/byte-stream.ts'
 import type { Loop, Slab } from '../../io/loop.ts'
-import type { DownstreamPeer, ForwardingInfo } from './forwarding.ts'
+import type { Listener } from '../upstream/route-index.ts'
+import type { DownstreamPeer, ForwardingInfo, TrustedAddresses } from './forwarding.ts'
 import type { LocalReply } from './local-reply.ts'
 import type { BodyData, BodyFormat, BufferSlice, RequestHead, ResponseHead } from './message.ts'
+
+/** An accepted connection of an HTTP listener. */
+export interface AcceptedHttpConnection {
+  readonly stream: ClientStream
+  readonly listener: Listener
+  readonly trustedProxies: TrustedAddresses
+}
 
 /** The client's side of a request. The codec passes the request head and body to the `Exchange`. */
 export interface DownstreamStream {

@@ -41,10 +41,9 @@ export class ListenerManager {
   }
 
   get openConnections(): number {
-    return [...this.#ports.values()].reduce(
-      (sum, { listener }) => sum + listener.openConnections,
-      0,
-    )
+    let open = 0
+    for (const { listener } of this.#ports.values()) open += listener.openConnections
+    return open
   }
 
   /** Listens on an address. It does nothing if the address is already open. */

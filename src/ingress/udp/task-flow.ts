@@ -1,8 +1,8 @@
 import type { Address } from '../../io/loop.ts'
+import { readDescriptorLimit } from '../../io/resource-exhaustion.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 import type { DatagramStream, FlowHandler } from './datagram-stream.ts'
-import { readDescriptorLimit } from '../../io/resource-exhaustion.ts'
 
 /** The arguments of `TaskFlow`. `onClosed` is called once, whichever side closes. */
 export interface TaskFlowOptions {

@@ -5,11 +5,11 @@ import type { Loop, Slab } from '../../../io/loop.ts'
 import { ObjectPool } from '../../../io/object-pool.ts'
 import type { Listener } from '../../upstream/route-index.ts'
 import { Exchange } from '../exchange.ts'
-import type { DownstreamPeer } from '../forwarding.ts'
+import { describePeer, type DownstreamPeer } from '../forwarding.ts'
 import type { HttpContext } from '../http-context.ts'
 import { invalidHeadReplies, localReplies, type LocalReply } from '../local-reply.ts'
 import type { BodyData, BodyFormat, BufferSlice, ResponseHead } from '../message.ts'
-import type { DownstreamStream } from '../streams.ts'
+import type { AcceptedHttpConnection, DownstreamStream } from '../streams.ts'
 import { streamIdleTimeoutMs, ticksPerTimeout } from '../timeouts.ts'
 import { BodyReader } from './body-reader.ts'
 import { HeadBuffer } from './head-buffer.ts'
@@ -84,17 +84,9 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, In
   /** When the state `head` or `lingering` began. */
   #stateSinceMs = 0
 
-  constructor(
-    client: {
-      readonly stream: ClientStream
-      readonly listener: Listener
-      readonly peer: DownstreamPeer
-    },
-    context: HttpContext,
-    onClosed: () => void,
-  ) {
+  constructor(client: AcceptedHttpConnection, context: HttpContext, onClosed: () => void) {
     this.connection = client.stream
-    this.peer = client.peer
+    this.peer = describePeer(client.stream, client.trustedProxies)
     this.#listener = client.listener
     this.#context = context
     this.#loop = context.deps.loop

@@ -25,10 +25,9 @@ const maxLeadingEmptyLines = 2
 
 /**
  * Splits an HTTP/1.1 head or trailer section into lines and fields. It is strict: lines end in
- * CRLF,
- * and line folding, control characters and whitespace before a colon are invalid. It stores only
- * offsets from the head's first byte, so a partial head can move to another buffer between calls.
- * It is reused for each message and does not allocate.
+ * CRLF, and line folding, control characters and whitespace before a colon are invalid. It stores
+ * only offsets from the head's first byte, so a partial head can move to another buffer between
+ * calls. It is reused for each message and does not allocate.
  *
  * For responses a bare LF may also end a line (RFC 9112 §2.2), as CGI scripts send it. That is safe
  * because the head is re-encoded with CRLF. In a request it would allow smuggling.
@@ -127,6 +126,11 @@ export class HeadParser implements HeaderFields {
       if (lower !== lowerCase[at]) return false
     }
     return true
+  }
+
+  /** Compares the value of a field with lower-case ASCII, ignoring case. */
+  valueEquals(index: number, lowerCase: Uint8Array): boolean {
+    return this.equalsIgnoreCase(this.valueFrom(index), this.valueTo(index), lowerCase)
   }
 
   #parseLine(from: number, to: number): HeadProgress {

@@ -214,18 +214,10 @@ export class RequestParser implements RequestHead {
     const { fields } = this
     switch (fields.code(index)) {
       case field.upgrade:
-        this.wantsUpgrade = fields.equalsIgnoreCase(
-          fields.valueFrom(index),
-          fields.valueTo(index),
-          websocketToken,
-        )
+        this.wantsUpgrade = fields.valueEquals(index, websocketToken)
         return 0
       case field.expect:
-        this.expectsContinue = fields.equalsIgnoreCase(
-          fields.valueFrom(index),
-          fields.valueTo(index),
-          continueToken,
-        )
+        this.expectsContinue = fields.valueEquals(index, continueToken)
         return this.expectsContinue || this.minorVersion === 0 ? 0 : 417
       case field.te:
         this.acceptsTrailers ||= this.#hasTrailers(index)

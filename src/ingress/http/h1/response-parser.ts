@@ -103,15 +103,10 @@ export class ResponseParser implements ResponseHead {
     this.keepAliveSeconds = null
     for (let index = 0; index < this.fields.fieldCount; index++) {
       const code = this.fields.code(index)
-      if (code === field.upgrade) this.isUpgrade = this.#isWebsocket(index)
+      if (code === field.upgrade) this.isUpgrade = this.fields.valueEquals(index, websocketToken)
       if (code === field.keepAlive) this.#readKeepAlive(index)
     }
     this.isUpgrade &&= this.status === 101 && this.connection.hasUpgrade
-  }
-
-  #isWebsocket(index: number): boolean {
-    const { fields } = this
-    return fields.equalsIgnoreCase(fields.valueFrom(index), fields.valueTo(index), websocketToken)
   }
 
   #readKeepAlive(index: number): void {
