@@ -52,11 +52,14 @@ interface Action {
 /**
  * Parses a template whose actions may call `functions`.
  *
+ * @param syntax - `lenient` allows any field name, and ignores the rest of an action from an
+ *   unclosed quote on. Go rejects both, but a stored service spec may contain them.
  * @throws TemplateError if an action is not closed or is outside the supported subset.
  */
 export function parseGoTemplate(
   text: string,
   functions: Readonly<Record<string, TemplateFunction>>,
+  syntax: 'strict' | 'lenient' = 'strict',
 ): GoTemplate {
   const parts: (string | Action)[] = []
   let rest = text
@@ -64,11 +67,11 @@ export function parseGoTemplate(
     const close = rest.indexOf('}}', open)
     if (close < 0) throw new TemplateError(null)
     const source = rest.slice(open, close + 2)
+    const body = source.slice(2, -2).replace(/^- | -$/g, '')
+    if (syntax === 'strict' && !isWellFormed(body)) throw new TemplateError(source)
     const [before, after] = [rest.slice(0, open), rest.slice(close + 2)]
-    parts.push(
-      source.startsWith('{{- ') ? before.trimEnd() : before,
-      parseAction(source, functions),
-    )
+    parts.push(source.startsWith('{{- ') ? before.trimEnd() : before)
+    parts.push(parseAction(source, tokenize(body), functions))
     rest = source.endsWith(' -}}') ? after.trimStart() : after
   }
   parts.push(rest)
@@ -95,17 +98,23 @@ export function formatGoValue(value: unknown): string {
 export const isRecord = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null
 
-/** The last alternative takes an unclosed quote to the end, so that the scan stays linear. */
-const tokenPattern = /"(?:[^"\\]|\\.)*"|`[^`]*`|[^\s"`]+|\S.*/gs
+/** Sticky, so that the scan ends at an unclosed quote and stays linear. */
+const tokenPattern = /\s*(?:"(?:[^"\\]|\\.)*"|`[^`]*`|[^\s"`]+)/gy
 const fieldPattern = /^(?:\.|(?:\.[^.|()]+)+)$/
 const printOperand: TemplateFunction = { arity: 1, call: formatGoValue }
 
+const tokenize = (body: string): string[] =>
+  (body.match(tokenPattern) ?? []).map((token) => token.trimStart())
+
+const isWellFormed = (body: string): boolean =>
+  body.replace(tokenPattern, '').trim() === '' &&
+  tokenize(body).every((token) => !token.startsWith('.') || fieldPattern.test(token))
+
 function parseAction(
   source: string,
+  tokens: readonly string[],
   functions: Readonly<Record<string, TemplateFunction>>,
 ): Action {
-  const body = source.slice(2, -2).replace(/^- | -$/g, '')
-  const tokens: readonly string[] = body.match(tokenPattern) ?? []
   const [name = ''] = tokens
   const callee = Object.hasOwn(functions, name) ? functions[name] : undefined
   const operands = tokens.slice(callee === undefined ? 0 : 1).map(parseOperand)
@@ -117,8 +126,8 @@ function parseAction(
 }
 
 function parseOperand(token: string): Operand | null {
-  if (fieldPattern.test(token)) return token.split('.').filter((name) => name !== '')
-  if (/^`[^`]*`$/.test(token)) return token.slice(1, -1)
+  if (token.startsWith('.')) return token === '.' ? [] : token.slice(1).split('.')
+  if (token.startsWith('`')) return token.slice(1, -1)
   try {
     return token.startsWith('"') ? String(JSON.parse(token)) : null
   } catch {

@@ -53,11 +53,5 @@ export function memoize<Source extends object, View extends object>(
   compute: (source: Source) => View,
 ): (source: Source) => View {
   const cache = new WeakMap<Source, View>()
-  return (source) => {
-    const cached = cache.get(source)
-    if (cached !== undefined) return cached
-    const view = compute(source)
-    cache.set(source, view)
-    return view
-  }
+  return (source) => cache.getOrInsertComputed(source, compute)
 }

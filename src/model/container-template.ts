@@ -31,7 +31,7 @@ export type ExpansionResult =
 /** Expands one string. Actions may use fields, string literals, `index` and `join`. */
 export function expandTemplate(template: string, context: TemplateContext): ExpansionResult {
   try {
-    const parsed = parseGoTemplate(template, functions)
+    const parsed = parseGoTemplate(template, functions, 'lenient')
     return { kind: 'text', text: parsed.render((path, action) => readField(context, path, action)) }
   } catch (error) {
     if (!(error instanceof TemplateError)) throw error
@@ -95,13 +95,18 @@ const functions: Readonly<Record<string, TemplateFunction>> = {
   },
 }
 
-/** A path must lead to a string or to the labels. A missing label is empty and not an error. */
+/**
+ * A path must lead to a string or to the labels. A missing label is empty and not an error, even if
+ * the path continues, as in `.Service.Labels.com.example.tier`.
+ */
 function readField(context: TemplateContext, path: readonly string[], action: string): unknown {
   const { Labels: labels } = context.Service
-  const value = path.reduce<unknown>((parent, name) => {
-    if (isRecord(parent) && Object.hasOwn(parent, name)) return parent[name]
-    return parent === labels ? '' : undefined
-  }, context)
+  let value: unknown = context
+  for (const name of path) {
+    if (isRecord(value) && Object.hasOwn(value, name)) value = value[name]
+    else if (value === labels) return ''
+    else throw new TemplateError(action)
+  }
   if (typeof value !== 'string' && value !== labels) throw new TemplateError(action)
   return value
 }

@@ -1,10 +1,11 @@
 // The `node` kind: its view, its claims, and the description of a joining node.
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
-import type { Json } from '../../mesh/base/json.ts'
+import type { Json, JsonObject } from '../../mesh/base/json.ts'
 import type { JoiningNode } from '../../mesh/catalog/policy.ts'
 import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import type { Node, NodeDescription } from './docker.ts'
+import { isJsonObject } from './json-equal.ts'
 import type { Platform, ResourceAmounts } from './task-spec.ts'
 
 /** A node of the catalog, with defaults filled in. */
@@ -20,7 +21,6 @@ export interface NodeView {
   readonly availability: 'active' | 'pause' | 'drain'
   readonly labels: Readonly<Record<string, string>>
   readonly engineLabels: Readonly<Record<string, string>>
-  readonly engineVersion: string
   readonly platform: Platform
   readonly resources: ResourceAmounts
   readonly runtime: 'docker' | 'process'
@@ -51,7 +51,6 @@ function buildNodeView(object: StoredObject): NodeView {
     availability: spec.Availability,
     labels: spec.Labels ?? {},
     engineLabels: description.Engine?.Labels ?? {},
-    engineVersion: description.Engine?.EngineVersion ?? '',
     platform: { os: description.Platform.OS, architecture: description.Platform.Architecture },
     resources: {
       nanoCpus: description.Resources?.NanoCPUs ?? 0,
@@ -79,8 +78,6 @@ export function nodeById(catalog: CatalogReader, id: string): NodeView | undefin
   return object && nodeView(object)
 }
 
-type Fields = Readonly<Record<string, Json>>
-
 /**
  * Builds a well-formed description from a join request. Any holder of a join token can send
  * arbitrary JSON, and the scheduler and API clients must be able to read the result. The node's
@@ -88,35 +85,34 @@ type Fields = Readonly<Record<string, Json>>
  */
 export function sanitizeDescription({ name, description }: JoiningNode): NodeDescription {
   const { Platform, Resources, Engine, Runtime } = description
-  const [platform, resources, engine] = [Platform, Resources, Engine].map(asFields)
+  const [platform, resources, engine] = [asObject(Platform), asObject(Resources), asObject(Engine)]
   return {
     // Admission has validated `name`, so the description's own hostname is ignored.
     Hostname: name,
     Platform: {
-      Architecture: asString(platform?.['Architecture']),
-      OS: asString(platform?.['OS']),
+      Architecture: asString(platform['Architecture']),
+      OS: asString(platform['OS']),
     },
     Resources: {
-      NanoCPUs: asAmount(resources?.['NanoCPUs']),
-      MemoryBytes: asAmount(resources?.['MemoryBytes']),
+      NanoCPUs: asAmount(resources['NanoCPUs']),
+      MemoryBytes: asAmount(resources['MemoryBytes']),
     },
     Engine: {
-      EngineVersion: asString(engine?.['EngineVersion']),
-      Labels: asLabels(asFields(engine?.['Labels'])),
+      EngineVersion: asString(engine['EngineVersion']),
+      Labels: asLabels(asObject(engine['Labels'])),
     },
     Runtime: Runtime === 'process' ? 'process' : 'docker',
   }
 }
 
-const asFields = (value: Json | undefined): Fields =>
-  typeof value === 'object' && value !== null && !Array.isArray(value) ? (value as Fields) : {}
+const asObject = (value: Json | undefined): JsonObject => (isJsonObject(value) ? value : {})
 
 const asString = (value: Json | undefined): string => (typeof value === 'string' ? value : '')
 
 const asAmount = (value: Json | undefined): number =>
   typeof value === 'number' && value >= 0 && value <= Number.MAX_SAFE_INTEGER ? value : 0
 
-const asLabels = (fields: Fields): Record<string, string> =>
+const asLabels = (fields: JsonObject): Record<string, string> =>
   Object.fromEntries(
     Object.entries(fields).flatMap(([key, value]) =>
       typeof value === 'string' ? [[key, value]] : [],

@@ -155,13 +155,11 @@ function explicitFirst(ports: readonly PortConfig[]): [at: number, port: PortCon
 
 const isExplicit = (port: PortConfig): boolean => (port.PublishedPort ?? 0) > 0
 
-function withDefaults(port: PortConfig): PortConfig {
-  return {
-    ...port,
-    Protocol: port.Protocol || 'tcp',
-    PublishMode: port.PublishMode || 'ingress',
-  }
-}
+const withDefaults = (port: PortConfig): PortConfig => ({
+  ...port,
+  Protocol: port.Protocol || 'tcp',
+  PublishMode: port.PublishMode || 'ingress',
+})
 
 /** Reuses the service's previous port for this target, or else picks a free one at random. */
 function allocateDynamicPort(

@@ -32,7 +32,7 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   const current = service.Endpoint.Ports ?? []
   const wanted = spec.EndpointSpec?.Ports ?? []
   const published = publishPorts({ catalog, wanted, current, random })
-  if (published.kind === 'refused') return refused(published.problem)
+  if (published.kind === 'refused') return published
   const { ports } = published
   const body: Service = {
     ...rest,

@@ -1,9 +1,9 @@
 // Task specs: their view, Swarm's defaults, and whether two specs produce the same container.
-import type { Json, JsonObject } from '../../mesh/base/json.ts'
+import type { Json } from '../../mesh/base/json.ts'
 import { toJson } from './catalog-object.ts'
 import type { ContainerSettings, ContainerSpec, Driver } from './container-spec.ts'
 import type { HostModePort, PortConfig, TaskSpec } from './docker.ts'
-import { jsonEqual } from './json-equal.ts'
+import { isJsonObject, jsonEqual } from './json-equal.ts'
 
 /** An amount of CPU, in billionths of a core, and of memory. */
 export interface ResourceAmounts {
@@ -169,12 +169,9 @@ const comparisonCache = new WeakMap<TaskSpec, WeakMap<TaskSpec, boolean>>()
  */
 export function isSameContainer(left: TaskSpec, right: TaskSpec): boolean {
   if (left === right) return true
-  const cached = comparisonCache.get(left)?.get(right)
-  if (cached !== undefined) return cached
-  const isSame = isEquivalent(normalize(left), normalize(right))
-  const leftCache = comparisonCache.get(left) ?? new WeakMap<TaskSpec, boolean>()
-  comparisonCache.set(left, leftCache.set(right, isSame))
-  return isSame
+  return comparisonCache
+    .getOrInsertComputed(left, () => new WeakMap())
+    .getOrInsertComputed(right, () => isEquivalent(normalize(left), normalize(right)))
 }
 
 function normalize(spec: TaskSpec): Json {
@@ -195,7 +192,7 @@ const exactFields: ReadonlySet<string> = new Set(['Labels', 'Sysctls', 'Options'
 /** Treats a zero value as equal to an absent field, because Go clients may send either. */
 function isEquivalent(left: Json | undefined, right: Json | undefined): boolean {
   if (isZeroValue(left) && isZeroValue(right)) return true
-  if (!isObject(left) || !isObject(right)) return areItemsEquivalent(left, right)
+  if (!isJsonObject(left) || !isJsonObject(right)) return areItemsEquivalent(left, right)
   const names = new Set([...Object.keys(left), ...Object.keys(right)])
   return [...names].every((name) =>
     exactFields.has(name)
@@ -213,11 +210,8 @@ function isZeroValue(value: Json | undefined): boolean {
   if (value === undefined || value === null || value === '') return true
   if (value === 0 || value === false) return true
   if (Array.isArray(value)) return value.length === 0
-  if (!isObject(value)) return false
+  if (!isJsonObject(value)) return false
   return Object.entries(value).every(([name, inner]) =>
     exactFields.has(name) ? jsonEqual(inner, {}) : isZeroValue(inner),
   )
 }
-
-const isObject = (value: Json | undefined): value is JsonObject =>
-  typeof value === 'object' && value !== null && !Array.isArray(value)

@@ -32,7 +32,8 @@ export interface ChangeSetOptions {
   readonly random: Random
 }
 
-type Body = Node | Service | Task
+type EditableKind = 'node' | 'service' | 'task'
+type Versioned = Pick<StoredObject, 'version' | 'createdAtMs' | 'updatedAtMs'>
 
 /**
  * A mutable working copy of the nodes, services and tasks for one reconciliation pass. Later steps
@@ -51,7 +52,7 @@ export class ChangeSet {
   readonly #tasks = new Map<string, TaskView>()
   readonly #byService = new Map<string, Set<string>>()
   /** The objects that were edited, in order of their first edit. */
-  readonly #touched = new Map<string, 'node' | 'service' | 'task'>()
+  readonly #touched = new Map<string, EditableKind>()
   #requeueAtMs: number | null = null
 
   constructor({ catalog, observed }: ClusterView, { nowMs, random }: ChangeSetOptions) {
@@ -60,9 +61,7 @@ export class ChangeSet {
     this.nowMs = nowMs
     this.random = random
     for (const object of catalog.list('node')) this.#nodes.set(object.id, nodeView(object))
-    for (const object of catalog.list('service')) {
-      this.#services.set(object.id, serviceView(object))
-    }
+    for (const object of catalog.list('service')) this.#services.set(object.id, serviceView(object))
     for (const object of catalog.list('task')) this.#index(taskView(object))
   }
 
@@ -120,9 +119,10 @@ export class ChangeSet {
   requeueAt(atMs: number): void {
     this.#requeueAtMs = Math.min(this.#requeueAtMs ?? atMs, atMs)
   }
+
   createTask(body: Task): TaskView {
     const id = generateId(this.random)
-    const created = taskView(this.#newObject('task', id, body))
+    const created = taskView(this.#toObject('task', id, body))
     this.#index(created)
     this.#touched.set(id, 'task')
     return created
@@ -132,7 +132,7 @@ export class ChangeSet {
     const before = this.#tasks.get(task.id)
     assert(before !== undefined, 'the task to patch is in the change set')
     const body = { ...before.body, ...patch }
-    const after = taskView({ ...this.#newObject('task', task.id, body), ...timesOf(before) })
+    const after = taskView(this.#toObject('task', task.id, body, before))
     this.#tasks.set(task.id, after)
     this.#touched.set(task.id, 'task')
     return after
@@ -145,15 +145,13 @@ export class ChangeSet {
   }
 
   replaceNode(node: NodeView, body: Node): void {
-    const after = nodeView({ ...this.#newObject('node', node.id, body), ...timesOf(node) })
-    this.#nodes.set(node.id, after)
+    this.#nodes.set(node.id, nodeView(this.#toObject('node', node.id, body, node)))
     this.#touched.set(node.id, 'node')
   }
 
   /** @param claims - Required only if the change adds or releases claims. */
   replaceService(service: ServiceView, body: Service, claims?: readonly string[]): ServiceView {
-    const object = { ...this.#newObject('service', service.id, body), ...timesOf(service) }
-    const after = serviceView(object)
+    const after = serviceView(this.#toObject('service', service.id, body, service))
     this.#services.set(service.id, after)
     if (claims !== undefined) this.#claims.set(service.id, claims)
     this.#touched.set(service.id, 'service')
@@ -168,9 +166,7 @@ export class ChangeSet {
     let length = 0
     for (const [id, kind] of this.#touched) {
       if (changes.length === maxChangesPerPass) break
-      const after = this.#bodyOf(kind, id)
-      const claims = this.#claims.get(id)
-      const change = changeBetween(this.catalog.get(kind, id), { kind, id, claims, after })
+      const change = this.#changeOf(kind, id)
       if (change === null) continue
       length += JSON.stringify(change).length
       if (length > maxPassLength && changes.length > 0) break
@@ -179,55 +175,32 @@ export class ChangeSet {
     return changes
   }
 
-  #bodyOf(kind: 'node' | 'service' | 'task', id: string): Body | undefined {
-    switch (kind) {
-      case 'node':
-        return this.#nodes.get(id)?.body
-      case 'service':
-        return this.#services.get(id)?.body
-      case 'task':
-        return this.#tasks.get(id)?.body
+  /** Returns the difference between an object and its stored version, or null if they are equal. */
+  #changeOf(kind: EditableKind, id: string): Change | null {
+    const views = { node: this.#nodes, service: this.#services, task: this.#tasks }[kind]
+    const after = views.get(id)?.body
+    const body = after && toJson(after)
+    const before = this.catalog.get(kind, id)
+    if (before === undefined) {
+      return body === undefined ? null : { kind: 'create', object: { kind, id, claims: [], body } }
     }
+    const ifVersion = before.version
+    if (body === undefined) return { kind: 'delete', ref: { kind, id }, ifVersion }
+    if (jsonEqual(before.body, body)) return null
+    const claims = this.#claims.get(id) ?? before.claims
+    return { kind: 'update', object: { kind, id, claims, body }, ifVersion }
   }
 
   #index(task: TaskView): void {
     this.#tasks.set(task.id, task)
-    const ids = this.#byService.get(task.serviceId) ?? new Set()
-    this.#byService.set(task.serviceId, ids.add(task.id))
+    this.#byService.getOrInsertComputed(task.serviceId, () => new Set()).add(task.id)
   }
 
-  #newObject(kind: string, id: string, body: Body): StoredObject {
-    const times = { version: 0, createdAtMs: this.nowMs, updatedAtMs: this.nowMs }
-    return { kind, id, claims: [], body: toJson(body), ...times }
+  /** Wraps a body for its view. An edited object keeps the version and times of `before`. */
+  #toObject(kind: EditableKind, id: string, body: object, before?: Versioned): StoredObject {
+    const { version = 0, createdAtMs = this.nowMs, updatedAtMs = this.nowMs } = before ?? {}
+    return { kind, id, claims: [], body: toJson(body), version, createdAtMs, updatedAtMs }
   }
-}
-
-interface Edit {
-  readonly kind: string
-  readonly id: string
-  /** Undefined keeps the current claims. */
-  readonly claims: readonly string[] | undefined
-  readonly after: Body | undefined
-}
-
-function changeBetween(before: StoredObject | undefined, edit: Edit): Change | null {
-  const { kind, id, after } = edit
-  const body = after && toJson(after)
-  if (before === undefined) {
-    return body === undefined ? null : { kind: 'create', object: { kind, id, claims: [], body } }
-  }
-  const ifVersion = before.version
-  if (body === undefined) return { kind: 'delete', ref: { kind, id }, ifVersion }
-  if (jsonEqual(before.body, body)) return null
-  const claims = edit.claims ?? before.claims
-  return { kind: 'update', object: { kind, id, claims, body }, ifVersion }
-}
-
-function timesOf(
-  view: TaskView | NodeView | ServiceView,
-): Pick<StoredObject, 'version' | 'createdAtMs' | 'updatedAtMs'> {
-  const { version, createdAtMs, updatedAtMs } = view
-  return { version, createdAtMs, updatedAtMs }
 }
 
 /**

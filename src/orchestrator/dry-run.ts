@@ -3,10 +3,9 @@ import { SeededRandom } from '../../mesh/base/random.ts'
 import type { ClusterView } from '../model/observed.ts'
 import type { ServiceView } from '../model/service.ts'
 import type { Explanation } from '../scheduler/explain.ts'
-import type { TaskRequirements } from '../scheduler/filters.ts'
 import { Scheduler } from '../scheduler/scheduler.ts'
 import { ChangeSet } from './change-set.ts'
-import { reconcileGlobal } from './global.ts'
+import { reconcileGlobal, requirementsOf } from './global.ts'
 import { isTaskDirty } from './task-dirty.ts'
 
 /**
@@ -33,7 +32,7 @@ function lacksCapacity(view: ClusterView, service: ServiceView): boolean {
   return changeSet.tasksOf(service.id).some((old) => {
     if (!old.isRunnable || old.node === null) return false
     if (!isTaskDirty(old, service, changeSet.node(old.node))) return false
-    const requirements = { serviceId: service.id, spec: service.template, slot: old.slot }
+    const requirements = { ...requirementsOf(service), slot: old.slot }
     if (scheduler.checkNode(old.node, requirements) === null) return false
     if (scheduler.checkNode(old.node, { ...requirements, replaces: old }) !== null) return false
     return service.mode.kind === 'global' || scheduler.selectNode(requirements).kind === 'none'
@@ -60,13 +59,7 @@ export function explainPending(view: ClusterView, service: ServiceView): Explana
   if (waiting === undefined && slots.size >= service.mode.replicas) return null
   const selection =
     waiting === undefined
-      ? scheduler.selectNode(newTaskRequirements(service))
+      ? scheduler.selectNode(requirementsOf(service))
       : scheduler.selectNodeFor(waiting)
   return selection.kind === 'none' ? selection.explanation : null
 }
-
-const newTaskRequirements = (service: ServiceView): TaskRequirements => ({
-  serviceId: service.id,
-  spec: service.template,
-  slot: 0,
-})

@@ -7,7 +7,7 @@ import type { TaskRequirements } from '../scheduler/filters.ts'
 import { checkStaticFilters, type Scheduler } from '../scheduler/scheduler.ts'
 import type { ChangeSet } from './change-set.ts'
 import { buildSlot, reconcileSlot, type CreateTask, type Slot } from './slot.ts'
-import { satisfiesAll } from './task-dirty.ts'
+import { findUnsatisfied } from '../scheduler/constraint.ts'
 import { createTask, stopTask } from './task-lifecycle.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
 import { slotProgress } from './update-progress.ts'
@@ -72,7 +72,7 @@ function slotsOf(changeSet: ChangeSet, service: ServiceView, scheduler: Schedule
       for (const task of tasks) if (task.isRunnable) stopTask(changeSet, task, causeOf(node))
       return []
     }
-    const slot = slotOnNode(changeSet, service, { node, tasks, scheduler })
+    const slot = slotOnNode(changeSet, service, scheduler, node, tasks)
     return slot.tasks.length === 0 && checkEligibility(node, service) !== null
       ? []
       : [{ node: node.id, slot, progress: slotProgress(slot, service, changeSet.nowMs) }]
@@ -83,13 +83,10 @@ function slotsOf(changeSet: ChangeSet, service: ServiceView, scheduler: Schedule
 function slotOnNode(
   changeSet: ChangeSet,
   service: ServiceView,
-  context: {
-    readonly node: NodeView
-    readonly tasks: readonly TaskView[]
-    readonly scheduler: Scheduler
-  },
+  scheduler: Scheduler,
+  node: NodeView,
+  tasks: readonly TaskView[],
 ): Slot {
-  const { node, tasks, scheduler } = context
   const slot = buildSlot(changeSet, service, { slot: 0, tasks })
   const [kept] = slot.dirty
   if (kept === undefined || slot.successor !== null) return slot
@@ -99,7 +96,8 @@ function slotOnNode(
 }
 
 function mustBeEmpty(node: NodeView, service: ServiceView): boolean {
-  return node.availability === 'drain' || !satisfiesAll(node, service.template.constraints)
+  const { constraints } = service.template
+  return node.availability === 'drain' || findUnsatisfied(node, constraints) !== undefined
 }
 
 /** Explains why no node is eligible, or returns null if at least one is. */
@@ -120,7 +118,8 @@ function checkEligibility(node: NodeView, service: ServiceView): NodeRejection |
 const causeOf = (node: NodeView): 'node-drained' | 'not-eligible' =>
   node.availability === 'drain' ? 'node-drained' : 'not-eligible'
 
-const requirementsOf = (service: ServiceView): TaskRequirements => ({
+/** What the scheduler needs to know about a new task of `service` that has no numbered slot. */
+export const requirementsOf = (service: ServiceView): TaskRequirements => ({
   serviceId: service.id,
   spec: service.template,
   slot: 0,

@@ -1,6 +1,5 @@
 // Decides when the tasks of a failed node are rescheduled.
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { NodeView } from '../model/node.ts'
 import { isPresent, presenceOf, type Observed } from '../model/observed.ts'
 import type { ChangeSet } from './change-set.ts'
 import { unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
@@ -33,7 +32,11 @@ export function findLostNodes(
 ): LostNodes {
   const { nowMs } = changeSet
   const nodes = changeSet.nodes()
-  const absent = absentSince(nodes, observed, { state, nowMs })
+  const absent = new Map(
+    nodes
+      .filter(({ id }) => !isPresent(presenceOf(observed, id)))
+      .map(({ id }) => [id, state.absentSinceMs.get(id) ?? nowMs]),
+  )
   // A fault outlasts a restart of the daemon: only a live node without one resets its timer.
   const unhealthy = new Map(
     nodes.flatMap(({ id }) => {
@@ -65,16 +68,7 @@ export function findLostNodes(
     }
   }
   const since = { absentSinceMs: absent, unhealthySinceMs: unhealthy }
-  return { lost, state: { ...state, ...since, evicted, evictedAtMs: recent } }
-}
-
-function absentSince(
-  nodes: readonly NodeView[],
-  observed: Observed,
-  { state, nowMs }: { readonly state: LeaderState; readonly nowMs: number },
-): Map<NodeId, number> {
-  const absent = nodes.filter((node) => !isPresent(presenceOf(observed, node.id)))
-  return new Map(absent.map((node) => [node.id, state.absentSinceMs.get(node.id) ?? nowMs]))
+  return { lost, state: { ...since, evicted, evictedAtMs: recent } }
 }
 
 function absenceTimeoutMs(observed: Observed, node: NodeId): number {

@@ -18,14 +18,16 @@ const maxNames = 3
 /** The reason for each faulty node, worded for `Status.Message`. */
 export type NodeFaults = ReadonlyMap<NodeId, string>
 
+/** The reason to show for a node whose engine is not ready. */
+export const engineFaultOf = ({ message }: NodeRecord): string =>
+  message || 'the container engine is unavailable'
 /** Finds the live nodes whose engine, ingress or data path is unusable at this moment. */
 export function findNodeFaults(observed: Observed): NodeFaults {
   const unreachable = findUnreachable(observed)
   const faults = new Map<NodeId, string>()
   for (const [node, record] of observed.nodes) {
     if (!isPresent(presenceOf(observed, node)) || record.message === nodeStoppingMessage) continue
-    if (!record.engineReady)
-      faults.set(node, record.message || 'the container engine is unavailable')
+    if (!record.engineReady) faults.set(node, engineFaultOf(record))
     else if (!record.ingressReady)
       faults.set(node, 'its ingress process is not running; see its log')
     else if (unreachable.has(node)) faults.set(node, describeUnreachable(observed, node, []))

@@ -12,7 +12,7 @@ import {
 } from '../model/observed.ts'
 import type { ChangeSet } from './change-set.ts'
 import { unseenTimeoutMs, type LeaderState } from './lost-nodes.ts'
-import { unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
+import { engineFaultOf, unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
 
 /**
  * Copies the observed state of each node into its catalog object: status, description and
@@ -85,11 +85,7 @@ function statusOf(node: NodeView, observation: NodeObservation): Node['Status'] 
       if (persistentFault !== undefined) return { State: 'down', Message: persistentFault, Addr }
       if (!isFollowing) return { State: 'ready', Message: disconnectedMessage, Addr }
       if (record?.engineReady !== false) return { State: 'ready', Addr }
-      return {
-        State: 'ready',
-        Message: record.message || 'the container engine is unavailable',
-        Addr,
-      }
+      return { State: 'ready', Message: engineFaultOf(record), Addr }
     case 'dead':
       return { State: 'down', Message: 'does not answer', Addr }
     case 'left':

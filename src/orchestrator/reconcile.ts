@@ -1,10 +1,8 @@
-import { unreachable } from '../../mesh/base/assert.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { Change } from '../../mesh/catalog/types.ts'
 import { clusterOf, defaultTaskHistoryLimit } from '../model/cluster/cluster.ts'
 import { isPresent, presenceOf, type ClusterView, type Observed } from '../model/observed.ts'
-import type { ServiceView } from '../model/service.ts'
 import type { TaskView } from '../model/task.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
@@ -48,7 +46,7 @@ export interface ReconcileResult {
  */
 export function reconcile({ view, nowMs, random, state }: ReconcileInput): ReconcileResult {
   const changeSet = new ChangeSet(view, { nowMs, random })
-  adoptObservedStatus(changeSet, view.observed)
+  adoptObservedStatus(changeSet)
   const faults = findNodeFaults(view.observed)
   const found = findLostNodes(changeSet, view.observed, { state, faults })
   updateNodes(changeSet, view.observed, { state: found.state, faults })
@@ -94,18 +92,9 @@ function removeTasksWithoutService(changeSet: ChangeSet): void {
 
 function reconcileServices(changeSet: ChangeSet, observed: Observed): Map<string, Explanation> {
   const explanations = new Map<string, Explanation>()
-  const globals: ServiceView[] = []
+  const globals = changeSet.services().filter(({ mode }) => mode.kind === 'global')
   for (const service of changeSet.services()) {
-    switch (service.mode.kind) {
-      case 'replicated':
-        reconcileReplicated(changeSet, service)
-        break
-      case 'global':
-        globals.push(service)
-        break
-      default:
-        unreachable(service.mode)
-    }
+    if (service.mode.kind === 'replicated') reconcileReplicated(changeSet, service)
   }
   // Built after the replicated slots are reconciled, so that stopped tasks no longer add load.
   const scheduler = new Scheduler(changeSet, observed)

@@ -28,7 +28,14 @@ export function reconcileReplicated(changeSet: ChangeSet, service: ServiceView):
   )
   // A rollback changed the spec, so the replica count and the dirty tasks must be determined again.
   if (after.specVersion !== service.specVersion) return reconcileReplicated(changeSet, after)
-  reconcileSlots(changeSet, after, slots)
+  const selected = selectSlotsToReplace(changeSet, after, slots)
+  for (const { slot } of slots) {
+    reconcileSlot(changeSet, after, slot, {
+      mayReplace: selected.mayReplace.has(slot),
+      mustStop: selected.mustStop.has(slot),
+      create: (options) => createTask(changeSet, after, { ...options, slot: slot.number }),
+    })
+  }
   for (const slot of lowestFreeSlots(occupied, replicas - occupied.size)) {
     if (changeSet.isFull) break
     createTask(changeSet, after, { slot, start: { kind: 'now' } })
@@ -44,23 +51,9 @@ function slotsOf(changeSet: ChangeSet, service: ServiceView, occupied: Slots): S
   })
 }
 
-function reconcileSlots(
-  changeSet: ChangeSet,
-  service: ServiceView,
-  slots: readonly SlotInProgress[],
-): void {
-  const selected = selectSlotsToReplace(changeSet, service, slots)
-  for (const { slot } of slots) {
-    reconcileSlot(changeSet, service, slot, {
-      mayReplace: selected.mayReplace.has(slot),
-      mustStop: selected.mustStop.has(slot),
-      create: (options) => createTask(changeSet, service, { ...options, slot: slot.number }),
-    })
-  }
-}
-
 /** The tasks of each occupied slot, by slot number. */
 type Slots = ReadonlyMap<number, readonly TaskView[]>
+
 function lowestFreeSlots(occupied: Slots, count: number): number[] {
   const free: number[] = []
   for (let slot = 1; free.length < Math.min(count, maxChangesPerPass); slot++)

@@ -147,14 +147,10 @@ function stopOutgoing(
 }
 
 /** The first successor starts at once. After a successor has failed, the restart policy applies. */
-function decideStart(
-  { tasks, dirty, draining }: Slot,
-  service: ServiceView,
-  nowMs: number,
-): RestartDecision {
-  const [newest] = newestFirst(tasks)
-  const isOutgoing = newest !== undefined && [...dirty, ...draining].includes(newest)
-  return isOutgoing ? { kind: 'now' } : decideRestart(tasks, service, nowMs)
+export function decideStart(slot: Slot, service: ServiceView, nowMs: number): RestartDecision {
+  const [newest] = newestFirst(slot.tasks)
+  const isOutgoing = newest !== undefined && outgoingOf(slot).includes(newest)
+  return isOutgoing ? { kind: 'now' } : decideRestart(slot.tasks, service, nowMs)
 }
 
 /**

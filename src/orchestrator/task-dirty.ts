@@ -5,7 +5,7 @@ import { jsonEqual } from '../model/json-equal.ts'
 import type { ServiceView } from '../model/service.ts'
 import { mappingsOf, portRangesOf, portsOfTask } from '../model/task-ports.ts'
 import type { TaskView } from '../model/task.ts'
-import { parseConstraint, satisfies } from '../scheduler/constraint.ts'
+import { findUnsatisfied } from '../scheduler/constraint.ts'
 import type { ChangeSet } from './change-set.ts'
 
 /**
@@ -23,15 +23,7 @@ export function isTaskDirty(
   if (task.specVersion === service.specVersion) return false
   if (!isSameContainer(task.body.Spec, service.body.Spec.TaskTemplate)) return true
   if (lacksPorts(task, service)) return true
-  return node !== undefined && !satisfiesAll(node, service.template.constraints)
-}
-
-/** Whether a node satisfies every constraint. A malformed constraint is never satisfied. */
-export function satisfiesAll(node: NodeView, constraints: readonly string[]): boolean {
-  return constraints.every((text) => {
-    const constraint = parseConstraint(text)
-    return constraint !== null && satisfies(node, constraint)
-  })
+  return node !== undefined && findUnsatisfied(node, service.template.constraints) !== undefined
 }
 
 /**

@@ -21,7 +21,7 @@ export function reapTasks(changeSet: ChangeSet, options: ReaperOptions): void {
       continue
     }
     const slot = `${task.serviceId} ${task.slot === 0 ? task.node : task.slot}`
-    slots.set(slot, [...(slots.get(slot) ?? []), task])
+    slots.getOrInsertComputed(slot, () => []).push(task)
   }
   for (const tasks of slots.values()) reapHistory(changeSet, tasks, options)
 }

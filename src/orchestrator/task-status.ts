@@ -1,6 +1,6 @@
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import type { HostModePort, PortConfig, TaskStatus } from '../model/docker.ts'
-import { taskRecordOf, type Observed, type TaskRecord } from '../model/observed.ts'
+import type { TaskRecord } from '../model/observed.ts'
 import { portKey } from '../model/task-ports.ts'
 import { compareTaskStates, hasEnded, type TaskView } from '../model/task.ts'
 import type { ChangeSet } from './change-set.ts'
@@ -10,10 +10,10 @@ import type { ChangeSet } from './change-set.ts'
  * nodes as orphaned. A record may be stale or come from the wrong node, so it counts only if it is
  * from the assigned node, is about this assignment, and moves the state forward.
  */
-export function adoptObservedStatus(changeSet: ChangeSet, observed: Observed): void {
+export function adoptObservedStatus(changeSet: ChangeSet): void {
   for (const task of changeSet.tasks()) {
-    const record = task.hasEnded ? undefined : taskRecordOf(observed, task)
-    if (record === undefined || task.generation !== record.generation) continue
+    const record = task.hasEnded ? undefined : changeSet.recordOf(task)
+    if (record === undefined) continue
     if (compareTaskStates(record.state, task.state) <= 0) continue
     changeSet.patchTask(task, {
       Status: statusFrom(record, task),

@@ -2,8 +2,7 @@
 import type { ServiceView } from '../model/service.ts'
 import { newestFirst, runningAtMs, type TaskView } from '../model/task.ts'
 import type { ChangeSet } from './change-set.ts'
-import { decideRestart } from './restart.ts'
-import { outgoingOf, type Slot } from './slot.ts'
+import { decideStart, outgoingOf, type Slot } from './slot.ts'
 import { isTaskDirty } from './task-dirty.ts'
 import { deadlineMs, isUpdating, type UpdateProgress } from './update-progress.ts'
 
@@ -72,9 +71,7 @@ function needsReplacement(slot: Slot, service: ServiceView, nowMs: number): bool
   if (slot.successor !== null || slot.isBlocked === true) return false
   if (slot.draining.length > 0) return true
   if (slot.dirty.length === 0 || !isUpdating(service)) return false
-  const [newest] = newestFirst(slot.tasks)
-  const isFirstTry = newest === undefined || outgoingOf(slot).includes(newest)
-  return isFirstTry || decideRestart(slot.tasks, service, nowMs).kind !== 'never'
+  return decideStart(slot, service, nowMs).kind !== 'never'
 }
 
 /**

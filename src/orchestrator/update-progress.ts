@@ -68,14 +68,21 @@ export function slotProgress(slot: SlotTasks, service: ServiceView, nowMs: numbe
   const deadlineAtMs = pending === null ? null : pending.sinceMs + deadlineMs(service)
   const failure = failureOf(created, service) ?? missedDeadline(pending, deadlineAtMs, nowMs)
   const isRetrying = isChanging && failure?.kind === 'ended-early'
-  const status = { failure, service, isVacant }
-  const freeAtMs = hasStarted ? freeAt(successor, status) : 0
+  const { delayMs, monitorMs } = service.rollout
+  // When a wait ends that begins with the slot's outcome. Null until there is an outcome.
+  const afterOutcome = (afterFailureMs: number, afterRunningMs: number): number | null => {
+    if (!hasStarted) return 0
+    if (failure !== null) return failedAtMs(failure) + afterFailureMs
+    if (successor === null) return isVacant ? null : 0
+    return successor.state === 'running' ? runningSinceMs(successor) + afterRunningMs : null
+  }
+  const freeAtMs = afterOutcome(delayMs, delayMs)
   return {
     isWaiting,
     isIncluded: hasStarted || isWaiting,
     isBusy: freeAtMs === null || nowMs < freeAtMs || isRetrying,
     freeAtMs,
-    doneAtMs: isWaiting ? null : hasStarted ? doneAt(successor, status) : 0,
+    doneAtMs: isWaiting ? null : afterOutcome(monitorMs, Math.max(delayMs, monitorMs)),
     failure,
     deadlineAtMs: failure === null ? deadlineAtMs : null,
   }
@@ -147,37 +154,11 @@ function missedDeadline(
   return { kind: 'no-progress', task: pending.task }
 }
 
-interface SlotStatus {
-  readonly failure: UpdateFailure | null
-  readonly service: ServiceView
-  readonly isVacant: boolean
-}
-
-function freeAt(
-  successor: TaskView | null,
-  { failure, service, isVacant }: SlotStatus,
-): number | null {
-  const { delayMs } = service.rollout
-  if (failure !== null) return failedAtMs(failure) + delayMs
-  if (successor === null) return isVacant ? null : 0
-  return successor.state === 'running' ? sinceMs(successor) + delayMs : null
-}
-
-function doneAt(
-  successor: TaskView | null,
-  { failure, service, isVacant }: SlotStatus,
-): number | null {
-  const { delayMs, monitorMs } = service.rollout
-  if (failure !== null) return failedAtMs(failure) + monitorMs
-  if (successor === null) return isVacant ? null : 0
-  return successor.state === 'running' ? sinceMs(successor) + Math.max(delayMs, monitorMs) : null
-}
-
 /** A task that missed its deadline delays the update no further. */
 const failedAtMs = ({ kind, task }: UpdateFailure): number =>
   kind === 'ended-early' ? endedAtMs(task) : Number.NEGATIVE_INFINITY
 
-const sinceMs = (task: TaskView): number => runningAtMs(task) ?? task.createdAtMs
+const runningSinceMs = (task: TaskView): number => runningAtMs(task) ?? task.createdAtMs
 
 function startedAtMs(service: ServiceView): number {
   const started = parseRfc3339(service.updateStatus?.StartedAt ?? '')

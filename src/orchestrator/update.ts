@@ -40,11 +40,8 @@ function shouldStart({ updateStatus }: ServiceView, slots: readonly UpdateProgre
 
 function startUpdate(changeSet: ChangeSet, service: ServiceView): ServiceView {
   const StartedAt = formatRfc3339(changeSet.nowMs)
-  return setStatus(changeSet, service, {
-    State: 'updating',
-    StartedAt,
-    Message: 'update in progress',
-  })
+  const Message = 'update in progress'
+  return setStatus(changeSet, service, { State: 'updating', StartedAt, Message })
 }
 
 /** Returns a failure if the share of failed slots exceeds `MaxFailureRatio`. */

@@ -46,6 +46,12 @@ export function satisfies(node: NodeView, { key, isNegated, value }: Constraint)
   return (actual !== null && equalsIgnoreCase(actual, wanted)) !== isNegated
 }
 
+/** Returns the first constraint that a node fails. A malformed constraint is never satisfied. */
+export const findUnsatisfied = (node: NodeView, texts: readonly string[]): string | undefined =>
+  texts.find((text) => {
+    const constraint = parseConstraint(text)
+    return constraint === null || !satisfies(node, constraint)
+  })
 function isInRange(address: string, text: string): boolean {
   const range = parseIpRange(text)
   return range !== null && isInRanges(address, [range])

@@ -28,18 +28,12 @@ export interface NodeRejection {
 
 /** Groups the rejections, one for each node, by reason. */
 export function explain(rejections: readonly NodeRejection[]): Explanation {
-  const counts = new Map<string, { readonly rejection: NodeRejection; nodes: number }>()
-  for (const rejection of rejections) {
-    const key = `${rejection.filter} ${rejection.reason}`
-    const group = counts.get(key)
-    if (group === undefined) counts.set(key, { rejection, nodes: 1 })
-    else group.nodes++
-  }
-  const lines = [...counts.values()].sort(byFilter).map(({ rejection, nodes }) => ({
-    ...rejection,
-    nodes,
-    text: `${formatNodeCount(nodes)}: ${rejection.reason}`,
-  }))
+  const groups = Map.groupBy(rejections.toSorted(byFilter), (one) => `${one.filter} ${one.reason}`)
+  const lines = [...groups.values()].flatMap(([first, ...others]) => {
+    if (first === undefined) return []
+    const nodes = others.length + 1
+    return { ...first, nodes, text: `${formatNodeCount(nodes)}: ${first.reason}` }
+  })
   return { nodes: rejections.length, lines, hint: hintFor(lines) }
 }
 
@@ -93,10 +87,7 @@ const formatNodeCount = (nodes: number): string => (nodes === 1 ? '1 node' : `${
 
 const rank = new Map(filters.map((filter, at) => [filter.name, at]))
 
-function byFilter(
-  left: { readonly rejection: NodeRejection },
-  right: { readonly rejection: NodeRejection },
-): number {
-  const order = (rank.get(left.rejection.filter) ?? 0) - (rank.get(right.rejection.filter) ?? 0)
-  return order || (left.rejection.reason < right.rejection.reason ? -1 : 1)
+function byFilter(left: NodeRejection, right: NodeRejection): number {
+  const order = (rank.get(left.filter) ?? 0) - (rank.get(right.filter) ?? 0)
+  return order || (left.reason < right.reason ? -1 : 1)
 }

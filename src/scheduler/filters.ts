@@ -4,7 +4,7 @@ import { nodeStoppingMessage, type NodeRecord, type Presence } from '../model/ob
 import { findUnsupportedSetting } from '../model/process-runtime.ts'
 import type { Platform, TaskSpecView } from '../model/task-spec.ts'
 import type { TaskView } from '../model/task.ts'
-import { normalizeArchitecture, parseConstraint, satisfies } from './constraint.ts'
+import { findUnsatisfied, normalizeArchitecture } from './constraint.ts'
 import type { NodeInfo } from './node-info.ts'
 
 /** These names appear in API responses. */
@@ -89,10 +89,7 @@ function checkAvailability({ node }: Candidate): string | null {
 }
 
 function checkConstraints({ node }: Candidate, { spec }: TaskRequirements): string | null {
-  const failed = spec.constraints.find((text) => {
-    const constraint = parseConstraint(text)
-    return constraint === null || !satisfies(node, constraint)
-  })
+  const failed = findUnsatisfied(node, spec.constraints)
   return failed === undefined ? null : `constraint ${failed} not satisfied`
 }
 

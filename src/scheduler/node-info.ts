@@ -15,8 +15,8 @@ export class NodeInfo {
   readonly #live = new Set<string>()
   /** Ids of the tasks that hold each port. */
   readonly #hostPorts = new Map<string, readonly string[]>()
-  readonly #slotCount = new Map<string, Set<number>>()
-  readonly #failureCount = new Map<string, number>()
+  readonly #slotsByService = new Map<string, Set<number>>()
+  readonly #failuresByService = new Map<string, number>()
 
   /** The reservations of all tasks but `except`, including tasks that are shutting down. */
   reservedWithout(except: TaskView | undefined): ResourceAmounts {
@@ -34,11 +34,8 @@ export class NodeInfo {
 
   /** Whether a task other than `except` publishes this port in host mode. */
   holdsPort(port: HostModePort, except: TaskView | undefined): boolean {
-    return (
-      this.#hostPorts
-        .get(portKey(port.protocol, port.publishedPort))
-        ?.some((id) => id !== except?.id) === true
-    )
+    const holders = this.#hostPorts.get(portKey(port.protocol, port.publishedPort)) ?? []
+    return holders.some((id) => id !== except?.id)
   }
 
   #holds(task: TaskView | undefined): task is TaskView {
@@ -50,7 +47,7 @@ export class NodeInfo {
    * compete with its own replacement.
    */
   slotCount(serviceId: string, except: number): number {
-    const slots = this.#slotCount.get(serviceId)
+    const slots = this.#slotsByService.get(serviceId)
     if (slots === undefined) return 0
     return slots.size - Number(slots.has(except))
   }
@@ -59,13 +56,15 @@ export class NodeInfo {
    * Counts the service's tasks that failed here within five minutes and are still in the history.
    */
   failureCount(serviceId: string): number {
-    return this.#failureCount.get(serviceId) ?? 0
+    return this.#failuresByService.get(serviceId) ?? 0
   }
 
   /** Accounts for a task that is assigned to this node. */
   add(task: TaskView, nowMs: number): void {
     if (task.hasEnded) {
-      if (isRecentFailure(task, nowMs)) increment(this.#failureCount, task.serviceId)
+      if (isRecentFailure(task, nowMs)) {
+        this.#failuresByService.set(task.serviceId, this.failureCount(task.serviceId) + 1)
+      }
       return
     }
     this.#live.add(task.id)
@@ -78,16 +77,11 @@ export class NodeInfo {
     }
     if (!task.isRunnable) return
     this.#runnable++
-    const slots = this.#slotCount.get(task.serviceId) ?? new Set()
-    this.#slotCount.set(task.serviceId, slots.add(task.slot))
+    this.#slotsByService.getOrInsertComputed(task.serviceId, () => new Set()).add(task.slot)
   }
 }
 
 function isRecentFailure(task: TaskView, nowMs: number): boolean {
   if (task.state !== 'failed' && task.state !== 'rejected') return false
   return task.stopCause === null && nowMs - endedAtMs(task) < failureWindowMs
-}
-
-function increment(counts: Map<string, number>, key: string): void {
-  counts.set(key, (counts.get(key) ?? 0) + 1)
 }

@@ -161,13 +161,9 @@ function markPending(store: SchedulerStore, task: TaskView, err: string): void {
   const { State, Timestamp, Err } = task.body.Status
   if (State === 'pending' && Err === err) return
   const since = State === 'pending' ? Timestamp : formatRfc3339(store.nowMs)
-  const status = {
-    Timestamp: since,
-    State: 'pending',
-    Message: 'waiting for a node',
-    Err: err,
-  } as const
-  store.patchTask(task, { Status: status })
+  store.patchTask(task, {
+    Status: { Timestamp: since, State: 'pending', Message: 'waiting for a node', Err: err },
+  })
 }
 
 /** Runs only the filters that ignore a node's health and load. Returns null if the node passes. */

@@ -1,4 +1,3 @@
-import type { NodeView } from '../model/node.ts'
 import { labelOf } from './constraint.ts'
 import type { Candidate, TaskRequirements } from './filters.ts'
 
@@ -17,7 +16,8 @@ export function applySpreadPreferences(
   const path: string[] = []
   for (const descriptor of requirements.spec.spreadDescriptors) {
     path.push(descriptor)
-    const branchOf = ({ node }: Candidate): string => JSON.stringify(path.map(valueOn(node)))
+    const branchOf = ({ node }: Candidate): string =>
+      JSON.stringify(path.map((label) => labelOf(node, label) ?? ''))
     const counts = new Map<string, number>()
     for (const candidate of all) {
       const count = candidate.info.slotCount(requirements.serviceId, requirements.slot)
@@ -29,11 +29,6 @@ export function applySpreadPreferences(
   }
   return chosen
 }
-
-const valueOn =
-  (node: NodeView) =>
-  (descriptor: string): string =>
-    labelOf(node, descriptor) ?? ''
 
 /** Returns an error message if a spread descriptor does not name a label, or else null. */
 export function validatePreference(descriptor: string): string | null {

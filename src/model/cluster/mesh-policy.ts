@@ -1,5 +1,5 @@
 import { parseHostPort } from '../../../mesh/base/host-port.ts'
-import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
+import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { JsonObject } from '../../../mesh/base/json.ts'
 import type {
   ClusterSecrets,
@@ -12,7 +12,7 @@ import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster, Node } from '../docker.ts'
 import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } from '../node.ts'
-import { trustBundle, clusterCa, nextRotationStep } from './ca-rotation.ts'
+import { clusterCa, nextRotationStep, trustBundle } from './ca-rotation.ts'
 import { clusterClaims, withUnlockKey } from './cluster.ts'
 import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
 import { project } from './projection.ts'
@@ -123,11 +123,7 @@ function asDemoted(node: Node): Node | null {
 /** The state is `unknown` until the leader sees the node in the membership. */
 function newNode(joiner: JoiningNode): Node {
   return {
-    Spec: {
-      Labels: {},
-      Role: joiner.role,
-      Availability: joiner.availability,
-    },
+    Spec: { Labels: {}, Role: joiner.role, Availability: joiner.availability },
     Description: sanitizeDescription(joiner),
     Status: { State: 'unknown', Addr: parseHostPort(joiner.controlAddress)?.host ?? '' },
     ...(joiner.role === 'manager' && { ManagerStatus: { Addr: joiner.controlAddress } }),
@@ -149,7 +145,7 @@ const listMembers = memoize((nodes: readonly StoredObject[]): readonly MemberAdd
 
 function memberAddress(node: NodeView): MemberAddress {
   return {
-    node: nodeId(node.id),
+    node: node.id,
     name: node.name,
     role: node.role,
     peerId: node.mesh.PeerId,

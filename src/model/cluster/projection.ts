@@ -17,11 +17,9 @@ export function project(catalog: CatalogReader, worker: NodeId): StoredObject[] 
 }
 
 function reduceCluster(object: StoredObject): StoredObject {
-  const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation, Secrets } = typedBody(
-    'cluster',
-    object,
-  )
-  const { GossipKeys } = Secrets
+  const cluster = typedBody('cluster', object)
+  const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation } = cluster
+  const { GossipKeys } = cluster.Secrets
   return withBody(object, {
     CreatedAt,
     CaCertificatePem,

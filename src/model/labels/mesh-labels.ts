@@ -66,10 +66,8 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
     if (parsed.kind === 'problem') problems.push(parsed.problem)
     if (parsed.kind === 'duration') durations.set(label, parsed.durationMs)
     if (parsed.kind === 'option') {
-      ingress.set(parsed.port, {
-        ...(ingress.get(parsed.port) ?? defaultIngressOptions),
-        ...parsed.options,
-      })
+      const options = ingress.get(parsed.port) ?? defaultIngressOptions
+      ingress.set(parsed.port, { ...options, ...parsed.options })
     }
   }
   problems.push(...findProtocolMismatches(labels, ingress))

@@ -40,6 +40,19 @@ test("expands Swarm's templates as Go does", () => {
   }
 })
 
+test('expands templates that Go rejects but that a stored spec may contain', () => {
+  const cases: readonly (readonly [string, string])[] = [
+    ['{{.Service.Labels.com.example.tier}}', ''],
+    ['{{.Service.Labels.tier|upper}}', ''],
+    ['{{.Service.Labels.}}', ''],
+    ['{{.Task.Slot"}}', '2'],
+  ]
+  for (const [template, text] of cases) {
+    assert.equal(validateTemplate(template), null, template)
+    assert.equal(expand(template), text, template)
+  }
+})
+
 test('rejects unknown fields and functions, and quotes the template', () => {
   const invalid = [
     '{{.Unknown}}',
