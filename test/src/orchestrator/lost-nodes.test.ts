@@ -19,9 +19,9 @@ const stateOf = (cluster: FakeCluster, name: string): string | undefined =>
 test('marks a dead node down at once, and reschedules its tasks after two seconds', () => {
   const cluster = createCluster(3, 3)
   cluster.setMember('n1', 'dead')
-  const { requeueAtMs: wakeAtMs } = cluster.pass()
+  const { requeueAtMs } = cluster.pass()
   assert.equal(stateOf(cluster, 'n1'), 'down')
-  assert.equal(wakeAtMs, cluster.nowMs + 2000)
+  assert.equal(requeueAtMs, cluster.nowMs + 2000)
   cluster.advance(1999)
   cluster.pass()
   assert.ok(cluster.runnable.some((task) => task.node === idOf('n1')))
@@ -106,13 +106,13 @@ test('evicts at most a quarter of the nodes per minute', () => {
   for (const name of ['n1', 'n2', 'n3']) cluster.setMember(name, 'dead')
   cluster.pass()
   cluster.advance(2000)
-  const { requeueAtMs: wakeAtMs } = cluster.pass()
+  const { requeueAtMs } = cluster.pass()
   cluster.converge()
   const lostOf = (): number =>
     ['n1', 'n2', 'n3'].filter((name) => !cluster.runnable.some((task) => task.node === idOf(name)))
       .length
   assert.equal(lostOf(), 2)
-  assert.equal(wakeAtMs, cluster.nowMs + 60_000)
+  assert.equal(requeueAtMs, cluster.nowMs + 60_000)
   cluster.advance(60_000)
   cluster.converge()
   assert.equal(lostOf(), 3)
