@@ -112,5 +112,11 @@ function parseKey(stored: Uint8Array): StorageKey {
   } catch {
     // The cause is dropped, because its message could quote the key.
   }
-  throw new MeshError({ code: 'storage/corrupt', path: storageKeyPath, offset: 0, remedy })
+  throw new MeshError({
+    code: 'storage/corrupt',
+    path: storageKeyPath,
+    what: 'not a key file',
+    offset: 0,
+    remedy,
+  })
 }

@@ -12,7 +12,7 @@ interface Explanation {
 }
 
 /** Returns a field of the fault as text. */
-type FieldReader = (name: string) => string
+type FieldReader = (name: string, fallback?: string) => string
 
 const printToken = 'run `meshctl swarm join-token worker` (or manager) on a manager'
 
@@ -140,7 +140,10 @@ const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>
   'storage/corrupt': (field) => ({
     error: "this node's data directory is damaged",
     why: `${field('path')}: ${field('what')}`,
-    remedy: field('remedy'),
+    remedy: field(
+      'remedy',
+      'restore the file, or remove this node, empty its data directory and join again',
+    ),
   }),
   'storage/io': (field) => ({
     error: `cannot ${field('operation')} ${field('path')} in the data directory`,
@@ -188,7 +191,7 @@ export function explainFault(cause: unknown): string {
     return `error: ${cause instanceof Error ? cause.message : String(cause)}`
   }
   const { fault } = cause
-  const { error, why, remedy } = explain((name) => asText(fault[name]))
+  const { error, why, remedy } = explain((name, fallback) => asText(fault[name] ?? fallback))
   return `error: ${error}\n  why: ${why}\n  try: ${bindRemedyOf(fault) ?? remedy}`
 }
 

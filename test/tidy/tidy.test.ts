@@ -14,6 +14,8 @@ const read = (path: string): string => readFileSync(join(root, path), 'utf8')
 const foldersOf = (files: readonly SourceFile[]): string[] => [
   ...new Set(files.map(({ path }) => dirname(path))),
 ]
+const countFiles = (folder: string): number =>
+  readdirSync(join(root, folder), { withFileTypes: true }).filter((each) => each.isFile()).length
 const pathsMatching = (pattern: RegExp): string[] =>
   productFiles.filter(({ text }) => pattern.test(text)).map(({ path }) => path)
 
@@ -122,9 +124,6 @@ describe('layout', () => {
   })
 
   test('no folder has more than 20 files', () => {
-    const countFiles = (folder: string): number =>
-      readdirSync(join(root, folder), { withFileTypes: true }).filter((each) => each.isFile())
-        .length
     assert.deepEqual(
       foldersOf(allFiles).filter((folder) => countFiles(folder) > 20),
       [],

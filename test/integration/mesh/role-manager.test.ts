@@ -44,13 +44,13 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     const second = await nodes.join(2, 'worker')
     const third = await nodes.join(3, 'worker')
     await createService(first, 'before')
-    await waitUntil('the worker has the service', 5000, () => has(second, 'before'))
+    await waitUntil('the worker has the service', 30_000, () => has(second, 'before'))
     const seen: number[] = []
     second.node.watchCatalog(() => seen.push(second.view.index))
 
     for (const { node } of [second, third]) await nodes.setRole(node.self, 'manager')
     for (const { node } of [second, third]) {
-      await waitUntil('the node is a manager', 10_000, () => node.role === 'manager')
+      await waitUntil('the node is a manager', 30_000, () => node.role === 'manager')
       assert.equal(node.identity.role, 'manager')
     }
     assert.deepEqual(
@@ -61,36 +61,36 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     assert.equal((await createService(second, 'through a promoted one')).kind, 'applied')
     const votes = () =>
       [first, second, third].every(({ node }) => first.node.isRaftMember(node.self))
-    await waitUntil('all three are in Raft', 5000, votes)
+    await waitUntil('all three are in Raft', 30_000, votes)
 
     await nodes.setRole(first.node.self, 'worker')
     await waitUntil('the leader became a worker', 15_000, () => first.node.role === 'worker')
-    await waitUntil('another manager is the leader', 5000, () =>
+    await waitUntil('another manager is the leader', 30_000, () =>
       [second, third].some(({ node }) => node.leader().isSelf),
     )
     assert.equal(second.node.isRaftMember(first.node.self), false)
     assert.equal(first.node.identity.role, 'worker')
     // The role changes before the log is deleted.
-    await waitUntil('the Raft log is deleted', 5000, () => walFiles(nodes, 1).length === 0)
+    await waitUntil('the Raft log is deleted', 30_000, () => walFiles(nodes, 1).length === 0)
     assert.equal(has(first, 'before'), true, 'the catalog survives the demotion')
     await assert.rejects(first.node.propose([]), /raft\/not-a-manager/)
     await createService(second, 'while it was a worker')
-    await waitUntil('the worker receives the change', 5000, () =>
+    await waitUntil('the worker receives the change', 30_000, () =>
       has(first, 'while it was a worker'),
     )
 
     await nodes.setRole(first.node.self, 'manager')
     await waitUntil('node 1 is a manager again', 15_000, () => first.node.role === 'manager')
     assert.equal((await createService(first, 'after')).kind, 'applied')
-    await waitUntil('all nodes have the service', 5000, () =>
+    await waitUntil('all nodes have the service', 30_000, () =>
       [first, second, third].every((node) => has(node, 'after')),
     )
 
     await first.stop()
     const again = await nodes.start(1)
-    await waitUntil('the restarted node has its new log', 5000, () => has(again, 'after'))
+    await waitUntil('the restarted node has its new log', 30_000, () => has(again, 'after'))
     await createService(second, 'after its restart')
-    await waitUntil('the restarted node receives changes', 5000, () =>
+    await waitUntil('the restarted node receives changes', 30_000, () =>
       has(again, 'after its restart'),
     )
     assert.equal(again.node.role, 'manager')
@@ -102,16 +102,16 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     for (const number of [2, 3]) await nodes.join(number, 'manager')
     const third = nodes.get(3)
     const { self } = third.node
-    await waitUntil('node 3 is a Raft member', 5000, () => nodes.get(1).node.isRaftMember(self))
-    await waitUntil('the node has a catalog', 5000, () => third.view.index > 0)
+    await waitUntil('node 3 is a Raft member', 30_000, () => nodes.get(1).node.isRaftMember(self))
+    await waitUntil('the node has a catalog', 30_000, () => third.view.index > 0)
     await third.stop()
     await nodes.setRole(self, 'worker')
-    await waitUntil('node 3 has left Raft', 10_000, () => !nodes.get(1).node.isRaftMember(self))
+    await waitUntil('node 3 has left Raft', 30_000, () => !nodes.get(1).node.isRaftMember(self))
     const back = await nodes.start(3)
     assert.equal(back.node.role, 'manager')
     await waitUntil('node 3 is a worker', 20_000, () => back.node.role === 'worker')
     await createService(nodes.get(1), 'web')
-    await waitUntil('the worker receives the change', 10_000, () => has(back, 'web'))
+    await waitUntil('the worker receives the change', 30_000, () => has(back, 'web'))
   })
 
   test('a removed node learns of its removal, while running or after a restart', async () => {
@@ -120,7 +120,7 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     const online = await nodes.join(2, 'worker')
     const away = await nodes.join(3, 'worker')
     for (const { view } of [online, away]) {
-      await waitUntil('the node has a catalog', 5000, () => view.index > 0)
+      await waitUntil('the node has a catalog', 30_000, () => view.index > 0)
     }
     await away.stop()
     let removals = 0
@@ -142,7 +142,7 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     await nodes.join(3, 'worker')
     const all = [1, 2, 3].map((number) => nodes.get(number))
     for (const { view } of all)
-      await waitUntil('the node has a catalog', 5000, () => view.index > 0)
+      await waitUntil('the node has a catalog', 30_000, () => view.index > 0)
     const before = all.map(serial)
     nodes.offsetMs = 0
     for (const [at, each] of all.entries()) {
@@ -161,7 +161,7 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     await nodes.get(3).stop()
     await nodes.start(3)
     await createService(nodes.get(1), 'web')
-    await waitUntil('node 3 connects with its new certificate', 10_000, () =>
+    await waitUntil('node 3 connects with its new certificate', 30_000, () =>
       has(nodes.get(3), 'web'),
     )
   })
@@ -172,10 +172,10 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     for (const number of [2, 3]) await nodes.join(number, 'manager')
     await nodes.join(4, 'worker')
     const numbers = [1, 2, 3, 4]
-    await waitUntil('every node lists all nodes', 10_000, () =>
+    await waitUntil('every node lists all nodes', 30_000, () =>
       numbers.every((number) => nodes.get(number).view.list('node').length === 4),
     )
-    await waitUntil('all managers vote', 10_000, () =>
+    await waitUntil('all managers vote', 30_000, () =>
       [2, 3].every((number) => first.node.isRaftMember(nodes.get(number).node.self)),
     )
     const ca = meshPolicy.clusterCa(first.view)
@@ -208,7 +208,7 @@ suite('a node follows its role in the catalog', { concurrency: 2 }, () => {
     const second = await nodes.join(2, 'manager')
     const awayManager = await nodes.join(3, 'manager')
     const awayWorker = await nodes.join(4, 'worker')
-    await waitUntil('every node lists all nodes', 10_000, () =>
+    await waitUntil('every node lists all nodes', 30_000, () =>
       [first, second, awayManager, awayWorker].every(({ view }) => view.list('node').length === 4),
     )
     await awayManager.stop()

@@ -27,3 +27,8 @@ test('explains an unreadable Raft log with its path and a remedy', () => {
     assert.match(hint ?? '', remedy)
   }
 })
+
+test('gives a remedy for a damaged file whose fault names none', () => {
+  const fault = { code: 'storage/corrupt', path: 'catalog', what: 'not an encrypted file' }
+  assert.match(explainFault(new MeshError(fault)), /try: restore the file/)
+})

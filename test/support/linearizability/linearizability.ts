@@ -1,8 +1,7 @@
 /**
  * Checks whether a history of concurrent register operations is linearizable, with the algorithm of
  * Wing and Gong and Lowe's cache of configurations. Linearizability is a local property, so each
- * key
- * is checked separately.
+ * key is checked separately.
  */
 
 /** The value of a register. Null means absent. */
