@@ -65,7 +65,7 @@ export class NodeStatusReporter {
 
   /** Keeps the last known description, because the node's tasks may still be running. */
   setEngineDown(reason: string): void {
-    const message = `the container engine does not answer: ${reason}`.slice(0, maxMessageLength)
+    const message = `the container engine does not respond: ${reason}`.slice(0, maxMessageLength)
     this.#update({ engineReady: false, message })
   }
 

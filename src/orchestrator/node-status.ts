@@ -87,7 +87,7 @@ function statusOf(node: NodeView, observation: NodeObservation): Node['Status'] 
       if (record?.engineReady !== false) return { State: 'ready', Addr }
       return { State: 'ready', Message: engineFaultOf(record), Addr }
     case 'dead':
-      return { State: 'down', Message: 'does not answer', Addr }
+      return { State: 'down', Message: 'does not respond', Addr }
     case 'left':
       return { State: 'down', Message: 'was stopped', Addr }
     case 'unseen':

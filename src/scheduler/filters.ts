@@ -79,7 +79,7 @@ function checkReadiness({ node, presence, record, isFollowing }: Candidate): str
       if (record.engineReady) return node.state === 'down' ? 'data path does not work' : null
       return record.message === nodeStoppingMessage
         ? 'being stopped'
-        : 'container engine does not answer'
+        : 'container engine does not respond'
   }
 }
 

@@ -180,7 +180,7 @@ export class PeerLink {
         const dueMs = clock.nowMs() + Math.max(renewAtFraction * remainingMs, pingPeriodMs)
         connection.renewAtMs = Math.min(connection.renewAtMs, dueMs)
         connection.tunnel = new Tunnel(
-          { loop, clock, channel, isDialler: true, traffic: this.#traffic, windows },
+          { loop, clock, channel, isDialer: true, traffic: this.#traffic, windows },
           {
             onStream: () => {},
             onFlow: () => {},

@@ -91,7 +91,7 @@ export class TunnelServer implements ChannelAcceptor {
     this.#deps.onPeerConnected(peer)
     const { loop, clock, peers, windows } = this.#deps
     const tunnel = new Tunnel(
-      { loop, clock, channel, isDialler: false, traffic: peers.of(peer), windows },
+      { loop, clock, channel, isDialer: false, traffic: peers.of(peer), windows },
       {
         onStream: (request, stream) => this.#onStream(inbound, request, stream),
         onFlow: (request, flow) => this.#onFlow(inbound, request, flow),

@@ -47,7 +47,7 @@ export const tunnelLimits: TunnelLimits = {
 
 interface TunnelOptions extends TunnelWriterDeps {
   readonly clock: Clock
-  readonly isDialler: boolean
+  readonly isDialer: boolean
   /** The pool that all tunnels of this worker share. */
   readonly windows: WindowPool
   readonly limits?: TunnelLimits
@@ -82,7 +82,7 @@ export class Tunnel implements StreamHost {
   readonly #channel: SecureChannel
   readonly #handler: TunnelHandler
   readonly #limits: TunnelLimits
-  readonly #isDialler: boolean
+  readonly #isDialer: boolean
   readonly #traffic: PeerStats
   readonly #windows: WindowPool
   readonly #decoder = new FrameDecoder((frame) => this.#receiveFrame(frame))
@@ -97,7 +97,7 @@ export class Tunnel implements StreamHost {
     this.loop = options.loop
     this.clock = options.clock
     this.#channel = options.channel
-    this.#isDialler = options.isDialler
+    this.#isDialer = options.isDialer
     this.#traffic = options.traffic
     this.#windows = options.windows.forTunnel()
     this.#limits = options.limits ?? tunnelLimits
@@ -246,7 +246,7 @@ export class Tunnel implements StreamHost {
       case frameType.drain:
         return this.#receiveDrain(frame)
       case frameType.dropped:
-        if (this.#isDialler) return this.#abortForViolation('DROPPED from the accepting side')
+        if (this.#isDialer) return this.#abortForViolation('DROPPED from the accepting side')
         return this.#handler.onDropped(decodeTask(payloadOf(frame)))
       case frameType.open:
         return this.#receiveOpen(frame)
@@ -265,13 +265,13 @@ export class Tunnel implements StreamHost {
 
   /** DROPPED is queued after all earlier OPENs, so the peer knows that no more will follow. */
   #receiveDrain(frame: Frame): void {
-    if (!this.#isDialler) return this.#abortForViolation('DRAIN from the dialling side')
+    if (!this.#isDialer) return this.#abortForViolation('DRAIN from the dialling side')
     this.#handler.onDrain(decodeTask(payloadOf(frame)))
     this.sendControl(encodeTunnelFrame(0, frameType.dropped, payloadOf(frame)))
   }
 
   #receiveOpen(frame: Frame): void {
-    const isInOrder = !this.#isDialler && frame.stream > this.#lastStreamId
+    const isInOrder = !this.#isDialer && frame.stream > this.#lastStreamId
     if (!isInOrder) return this.#abortForViolation('OPEN out of order')
     this.#lastStreamId = frame.stream
     const request = decodeOpen(payloadOf(frame))

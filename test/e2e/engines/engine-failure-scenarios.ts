@@ -79,7 +79,11 @@ export const engineFailureScenarios: readonly Scenario[] = [
         await withoutFailedRequests(fixture, () =>
           assertAvoidedUntilRecovery(fixture, before, async () => {
             await createService(fixture, 'there', ['--constraint', 'node.hostname==n2'])
-            await waitForPs(fixture, 'there', /no suitable node .*container engine does not answer/)
+            await waitForPs(
+              fixture,
+              'there',
+              /no suitable node .*container engine does not respond/,
+            )
             const { stdout, stderr } = await first.daemon.meshctl('service', 'logs', 'chat')
             assert.match(stdout, /@n1 .*tick/)
             assert.match(

@@ -45,7 +45,7 @@ function updateUnderLoad(order: string): Scenario {
   }
 }
 
-/** The life of the service `web`. They leave it with three tasks for the node scenarios. */
+/** Creates, scales and updates the service `web`, and leaves it with three tasks for the node scenarios. */
 export const webScenarios: readonly Scenario[] = [
   {
     name: 'a service is created, responds on every node, and is scaled up and down',

@@ -244,7 +244,7 @@ export const waitForEngineState = (
 ): Promise<void> =>
   waitUntil(`${name} reports the state of its engine`, timeoutMs, async () => {
     const { Status } = await nodeOf(fixture, name)
-    return (Status.Message ?? '').includes('does not answer') === isDown
+    return (Status.Message ?? '').includes('does not respond') === isDown
   })
 
 /** Runs `action` under load on `web` through every machine, and asserts that no request failed. */

@@ -36,7 +36,7 @@ function run(cluster: FakeCluster, ms: number): void {
   cluster.converge()
 }
 
-const engineDown = { engineReady: false, message: 'the container engine does not answer: ENOENT' }
+const engineDown = { engineReady: false, message: 'the container engine does not respond: ENOENT' }
 const engineUp = { engineReady: true, message: '' }
 
 const down = (cluster: FakeCluster): string[] =>
@@ -45,7 +45,7 @@ const tasksOn = (cluster: FakeCluster, name: string): number =>
   cluster.runnable.filter(({ node }) => node === idOf(name)).length
 
 const faults: readonly [string, (cluster: FakeCluster) => void, RegExp][] = [
-  ['engine does not answer', (cluster) => report(cluster, 'n2', engineDown), /engine .* ENOENT/],
+  ['engine does not respond', (cluster) => report(cluster, 'n2', engineDown), /engine .* ENOENT/],
   ['ingress does not run', (cluster) => report(cluster, 'n2', { ingressReady: false }), /ingress/],
   [
     'data path is unreachable',

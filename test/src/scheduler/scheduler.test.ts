@@ -163,7 +163,7 @@ test('a node gets nothing while it is down, starting, stopping, without engine, 
   cluster.addService('web', spec({}))
   assert.equal(
     pendingErr(cluster),
-    'no suitable node (being stopped on 1 node; container engine does not answer on 1 node; ' +
+    'no suitable node (being stopped on 1 node; container engine does not respond on 1 node; ' +
       'down on 1 node; still starting on 1 node; drained on 1 node; paused on 1 node)',
   )
 })

@@ -55,9 +55,9 @@ beforeEach(() => {
 afterEach(() => loop.stop())
 
 test('opens a stream and carries data and FIN in both directions', async () => {
-  const { dialler, opened } = connectPair()
+  const { dialer, opened } = connectPair()
   const dialled = new Recorder()
-  dialler.tunnel.dial(request, dialled)
+  dialer.tunnel.dial(request, dialled)
   await runIterations()
   const [inbound] = opened
   assert.ok(inbound !== undefined)
@@ -76,27 +76,27 @@ test('opens a stream and carries data and FIN in both directions', async () => {
   await runIterations()
   assert.equal(dialled.text, 'response')
   assert.deepEqual([dialled.cause, served.cause], ['ended', 'ended'])
-  assert.deepEqual([dialler.tunnel.openStreams, opened.length], [0, 1])
+  assert.deepEqual([dialer.tunnel.openStreams, opened.length], [0, 1])
 })
 
 test('distinguishes GONE from RESET before READY', async () => {
-  const { dialler, opened } = connectPair()
+  const { dialer, opened } = connectPair()
   const first = new Recorder()
   const second = new Recorder()
-  dialler.tunnel.dial(request, first)
-  dialler.tunnel.dial(request, second)
+  dialer.tunnel.dial(request, first)
+  dialer.tunnel.dial(request, second)
   await runIterations()
   opened[0]?.stream.refuse()
   opened[1]?.stream.reset()
   await runIterations()
   assert.equal(first.failure?.kind, 'gone')
   assert.equal(second.failure?.kind, 'failed')
-  assert.equal(dialler.tunnel.openStreams, 0)
+  assert.equal(dialer.tunnel.openStreams, 0)
 })
 
 test('a paused reader blocks only its own stream', async () => {
-  const { dialler, opened } = connectPair()
-  const [slow, quick] = await openTwo(dialler.tunnel, opened)
+  const { dialer, opened } = connectPair()
+  const [slow, quick] = await openTwo(dialer.tunnel, opened)
   slow.server.pause()
   const chunk = new Uint8Array(64 * 1024)
   let canSend = true
@@ -120,7 +120,7 @@ test('a paused reader blocks only its own stream', async () => {
 test('batches the frames of an iteration into one write, with one write in flight', async () => {
   const channel = new ManualChannel()
   const tunnel = new Tunnel(
-    { loop, clock, channel, isDialler: true, traffic: new PeerStats(), windows },
+    { loop, clock, channel, isDialer: true, traffic: new PeerStats(), windows },
     noopTunnelHandler,
   )
   for (let at = 0; at < 5; at++) tunnel.dial(request, new Recorder())
@@ -475,8 +475,8 @@ test('frames for a stream that was reset here are ignored', () => {
 })
 
 test('resetAfterFlush delivers all data first, even to a paused reader', async () => {
-  const { dialler, opened } = connectPair()
-  const [{ client, server, sent }, other] = await openTwo(dialler.tunnel, opened)
+  const { dialer, opened } = connectPair()
+  const [{ client, server, sent }, other] = await openTwo(dialer.tunnel, opened)
   client.pause()
   const long = new Uint8Array(300 * 1024)
   server.send(loop.wrap(long), 0, long.length)
@@ -484,7 +484,7 @@ test('resetAfterFlush delivers all data first, even to a paused reader', async (
   server.resetAfterFlush()
   await runIterations(40)
   assert.deepEqual([sent.bytes, sent.hasEnded, sent.cause], [long.length + 12, false, 'reset'])
-  assert.equal(dialler.tunnel.openStreams, 1)
+  assert.equal(dialer.tunnel.openStreams, 1)
   sendText(other.server, 'over')
   other.server.shutdown()
   other.server.resetAfterFlush()
@@ -511,27 +511,27 @@ test('resetAfterFlush times out after 30 s if the peer grants no credit', async 
 })
 
 test('a lost channel resets every stream, once', async () => {
-  const { dialler, opened } = connectPair()
-  const [first, second] = await openTwo(dialler.tunnel, opened)
-  dialler.tunnel.onChannelClosed('cable')
-  dialler.tunnel.onChannelClosed('cable')
+  const { dialer, opened } = connectPair()
+  const [first, second] = await openTwo(dialer.tunnel, opened)
+  dialer.tunnel.onChannelClosed('cable')
+  dialer.tunnel.onChannelClosed('cable')
   assert.deepEqual([first.sent.cause, second.sent.cause], ['reset', 'reset'])
-  assert.deepEqual(dialler.closeReasons, ['cable'])
+  assert.deepEqual(dialer.closeReasons, ['cable'])
 })
 
 test('PING is answered with PONG', async () => {
-  const { dialler } = connectPair()
-  dialler.tunnel.ping(42)
+  const { dialer } = connectPair()
+  dialer.tunnel.ping(42)
   await runIterations()
-  assert.deepEqual(dialler.pongs, [42])
+  assert.deepEqual(dialer.pongs, [42])
 })
 
 test('DRAIN is answered with DROPPED, after everything that was dialled before it', async () => {
-  const { dialler, acceptor, opened } = connectPair()
-  dialler.tunnel.dial(request, new Recorder())
+  const { dialer, acceptor, opened } = connectPair()
+  dialer.tunnel.dial(request, new Recorder())
   acceptor.tunnel.drain('task-a')
   await runIterations()
-  assert.deepEqual(dialler.drains, ['task-a'])
+  assert.deepEqual(dialer.drains, ['task-a'])
   assert.deepEqual(acceptor.drops, ['task-a'])
   assert.equal(opened.length, 1)
 })
@@ -550,9 +550,9 @@ interface InboundOpen {
 }
 
 /** Two tunnels that are connected to each other in memory. */
-function connectPair(): { dialler: Side; acceptor: Side; opened: InboundOpen[] } {
+function connectPair(): { dialer: Side; acceptor: Side; opened: InboundOpen[] } {
   const opened: InboundOpen[] = []
-  const side = (isDialler: boolean, other: () => Side): Side => {
+  const side = (isDialer: boolean, other: () => Side): Side => {
     const created: Side = {
       closeReasons: [],
       pongs: [],
@@ -562,7 +562,7 @@ function connectPair(): { dialler: Side; acceptor: Side; opened: InboundOpen[] }
         {
           loop,
           clock,
-          isDialler,
+          isDialer,
           traffic: new PeerStats(),
           windows,
           channel: new PairedChannel(
@@ -582,9 +582,9 @@ function connectPair(): { dialler: Side; acceptor: Side; opened: InboundOpen[] }
     }
     return created
   }
-  const dialler: Side = side(true, () => acceptor)
-  const acceptor: Side = side(false, () => dialler)
-  return { dialler, acceptor, opened }
+  const dialer: Side = side(true, () => acceptor)
+  const acceptor: Side = side(false, () => dialer)
+  return { dialer, acceptor, opened }
 }
 
 /** The accepting side of a tunnel, which has received OPEN for `count` streams. */
@@ -598,7 +598,7 @@ function acceptingTunnel(
   const closeReasons: string[] = []
   const violations: boolean[] = []
   const tunnel = new Tunnel(
-    { loop, clock, channel, isDialler: false, traffic: new PeerStats(), windows, limits },
+    { loop, clock, channel, isDialer: false, traffic: new PeerStats(), windows, limits },
     {
       ...noopTunnelHandler,
       onStream: (_, stream) => streams.push(stream),
