@@ -24,7 +24,11 @@ export function openClient(host: string): MeshClient {
   throw invalidValue('host', host, `write it as ${defaultHost} or tcp://host:port`)
 }
 
-/** Parses repeated `--filter key=value` flags. Values of the same key are alternatives. */
+/**
+ * Parses repeated `--filter key=value` flags. Values of the same key are alternatives.
+ *
+ * @throws CommandError (usage) if a flag is malformed.
+ */
 export function parseFilterFlags(flags: readonly string[] = []): ListFilters {
   const filters: Record<string, string[]> = {}
   for (const flag of flags) {

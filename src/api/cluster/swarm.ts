@@ -147,7 +147,11 @@ function rejectChangedSettings(cluster: Cluster, submitted: unknown): void {
     throw notImplemented(`changing the swarm's ${changed[0]} setting is not supported yet`)
 }
 
-/** `POST /swarm/unlock` on a node that is not locked. A locked node runs `lockedApi` instead. */
+/**
+ * `POST /swarm/unlock` on a node that is not locked. A locked node runs `lockedApi` instead.
+ *
+ * @throws ApiError 409 always.
+ */
 export function rejectUnlock(context: ApiContext): never {
   context.requireManager()
   throw conflict('swarm is not locked')

@@ -24,6 +24,8 @@ const heartbeatMs = 5_000
 /**
  * `GET /mesh/logs`: the merged logs of tasks on this node. Workers serve it too. As on every
  * endpoint, the only peers that may call it are managers.
+ *
+ * @throws ApiError 400 if the request names too many tasks.
  */
 export async function nodeLogs(
   context: ApiContext,

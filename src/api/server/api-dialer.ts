@@ -146,6 +146,8 @@ export async function readErrorMessage(response: IncomingMessage): Promise<strin
 
 /**
  * Runs a request with a deadline. After `timeoutMs` it aborts the signal of `work` and rejects.
+ *
+ * @throws Error at the timeout.
  */
 export function withAbortTimeout<T>(
   clock: Clock,

@@ -37,7 +37,11 @@ export async function* openDockerLog(
   }
 }
 
-/** Reads the log with a single request. */
+/**
+ * Reads the log with a single request.
+ *
+ * @throws MeshError with an `engine/…` code if the request fails.
+ */
 export async function* readDockerLogOnce(
   { container, isTerminal, calls, signal }: Omit<DockerLogSource, 'openedAt'>,
   query: LogQuery,

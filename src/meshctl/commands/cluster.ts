@@ -16,7 +16,11 @@ cluster's CA, and the contents of volumes.
 The file is verified before anything is changed. A snapshot of another cluster
 needs --force and an empty cluster, which keeps its own ID, tokens and nodes.`
 
-/** `cluster snapshot save`. The file is written atomically, and only its owner can read it. */
+/**
+ * `cluster snapshot save`. The file is written atomically, and only its owner can read it.
+ *
+ * @throws CommandError if the download is incomplete or the file cannot be written.
+ */
 export async function saveSnapshot({ client, io }: Session, path: string): Promise<void> {
   const file = await client.saveSnapshot()
   if (!hasValidChecksum(file)) {
@@ -33,7 +37,11 @@ export async function saveSnapshot({ client, io }: Session, path: string): Promi
   )
 }
 
-/** `cluster snapshot restore`. */
+/**
+ * `cluster snapshot restore`.
+ *
+ * @throws CommandError if the file cannot be read.
+ */
 export async function restoreSnapshot(
   { client, io }: Session,
   path: string,

@@ -19,7 +19,11 @@ interface LogFlags {
   readonly trunc: boolean
 }
 
-/** `service logs`: prints lines in Docker's format, `web.1.<task>@<node>    | line`. */
+/**
+ * `service logs`: prints lines in Docker's format, `web.1.<task>@<node>    | line`.
+ *
+ * @throws CommandError (usage) if `--tail` is invalid, or a service with a TTY is read without `--raw`.
+ */
 export async function showLogs(
   session: Session,
   reference: string,

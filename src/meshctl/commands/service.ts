@@ -238,7 +238,11 @@ const nonSpecFlags: ReadonlySet<string> = new Set([
   'with-registry-auth',
 ])
 
-/** `service update`. */
+/**
+ * `service update`.
+ *
+ * @throws CommandError (usage) if `--rollback` is combined with other flags.
+ */
 export async function updateService(
   session: Session,
   name: string,

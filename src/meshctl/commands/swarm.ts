@@ -6,7 +6,11 @@ import { humanBytes } from '../output/format.ts'
 import { printObjects } from '../output/listing.ts'
 import { retryOutOfSequence, type Session } from '../session.ts'
 
-/** `swarm join-token`: prints the join command, after rotating the token if `--rotate` is set. */
+/**
+ * `swarm join-token`: prints the join command, after rotating the token if `--rotate` is set.
+ *
+ * @throws CommandError (usage) if the role is unknown.
+ */
 export async function showJoinToken(
   session: Session,
   role: string,
@@ -90,7 +94,11 @@ const unlockKeyWarning =
   'Remember to store this key in a safe place: without it you will not be able\n' +
   'to restart the manager.\n'
 
-/** `swarm update`: turns autolock on or off, and prints a new unlock key. */
+/**
+ * `swarm update`: turns autolock on or off, and prints a new unlock key.
+ *
+ * @throws CommandError (usage) if `--autolock` is missing or invalid.
+ */
 export async function updateSwarm(
   session: Session,
   flags: { readonly autolock?: string },
@@ -112,7 +120,11 @@ export async function updateSwarm(
   if (AutoLockManagers && before === '') printUnlockKey(session, await client.unlockKey())
 }
 
-/** `swarm unlock-key`: prints the unlock key, after rotating it if `--rotate` is set. */
+/**
+ * `swarm unlock-key`: prints the unlock key, after rotating it if `--rotate` is set.
+ *
+ * @throws CommandError if autolock is off.
+ */
 export async function showUnlockKey(
   session: Session,
   flags: { readonly rotate?: boolean; readonly quiet?: boolean },
@@ -131,6 +143,8 @@ export async function showUnlockKey(
 
 /**
  * `swarm unlock`. The key is read from stdin, because an argument would show in the process list.
+ *
+ * @throws CommandError if the node is not locked or the key is empty.
  */
 export async function unlock({ client, io }: Session): Promise<void> {
   const { Swarm } = await client.info()
@@ -161,7 +175,11 @@ interface CaFlags {
 
 const pollMs = 500
 
-/** `swarm ca`: prints the root certificate, after rotating it if `--rotate` is set. */
+/**
+ * `swarm ca`: prints the root certificate, after rotating it if `--rotate` is set.
+ *
+ * @throws CommandError (usage) if a rotation flag is given without `--rotate`.
+ */
 export async function showOrRotateCa(session: Session, flags: CaFlags): Promise<void> {
   const { client, io } = session
   if (flags.rotate === true) {

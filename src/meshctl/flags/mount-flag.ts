@@ -169,6 +169,8 @@ const omitIfEmpty = (name: string, options: object): object =>
 
 /**
  * Keeps one mount per target. The result is sorted, so that equal sets of mounts give equal specs.
+ *
+ * @throws CommandError (usage) if two mounts have the same target.
  */
 export function mergeMounts({ before, added, removed }: ListChange<Mount>): readonly Mount[] {
   const byTarget = new Map(before.map((mount) => [mount.Target, mount]))

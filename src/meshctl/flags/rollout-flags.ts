@@ -35,7 +35,7 @@ function rolloutFlagsFor(name: string, key: string, actions: readonly string[]):
     ],
     FailureAction: [
       `--${name}-failure-action <action>`,
-      `What to do if the ${name} fails: ${actions.join(' or ')} (default pause)`,
+      `What to do if the ${name} fails: ${actions.join(', ')} (default pause)`,
       (flag: string, text: string) => oneOf(flag, text, actions),
     ],
     MaxFailureRatio: [

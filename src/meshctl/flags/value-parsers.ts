@@ -4,33 +4,53 @@ import { parseByteSize, parseGoDuration } from '../../formats/units.ts'
 import { invalidValue, usageError } from '../command-error.ts'
 import type { CliIo } from '../session.ts'
 
-/** Parses a Go duration without a sign, such as `1m30s`, to nanoseconds. */
+/**
+ * Parses a Go duration without a sign, such as `1m30s`, to nanoseconds.
+ *
+ * @throws CommandError (usage) if it is not such a duration.
+ */
 export function parseDurationNs(flag: string, text: string): number {
   const ms = /^[+-]/.test(text) ? null : parseGoDuration(text)
   if (ms === null) throw invalidValue(flag, text, 'write it as 10s or 1m30s')
   return Math.round(ms * 1e6)
 }
 
-/** Parses a size such as `512m`, `1.5g` or `64MiB` to bytes. */
+/**
+ * Parses a size such as `512m`, `1.5g` or `64MiB` to bytes.
+ *
+ * @throws CommandError (usage) if it is not a size.
+ */
 export function parseSizeBytes(flag: string, text: string): number {
   const bytes = parseByteSize(text)
   if (bytes === null) throw invalidValue(flag, text, 'write it as 512m or 1g')
   return bytes
 }
 
-/** Parses a number of CPUs, such as `0.5`, to billionths of a CPU. */
+/**
+ * Parses a number of CPUs, such as `0.5`, to billionths of a CPU.
+ *
+ * @throws CommandError (usage) if it is not such a number.
+ */
 export function parseNanoCpus(flag: string, text: string): number {
   if (/^(?:\d+(?:\.\d{0,9})?|\.\d{1,9})$/.test(text)) return Math.round(Number(text) * 1e9)
   throw invalidValue(flag, text, 'write it as 0.5 or 2')
 }
 
-/** Parses a non-negative integer. */
+/**
+ * Parses a non-negative integer.
+ *
+ * @throws CommandError (usage) if it is not one.
+ */
 export function parseCount(flag: string, text: string): number {
   if (/^\d{1,15}$/.test(text)) return Number(text)
   throw invalidValue(flag, text, 'use a whole number, 0 or more')
 }
 
-/** Parses `key=value` entries. A bare `key` has an empty value. */
+/**
+ * Parses `key=value` entries. A bare `key` has an empty value.
+ *
+ * @throws CommandError (usage) if an entry is malformed.
+ */
 export function parsePairs(flag: string, entries: readonly string[]): Record<string, string> {
   return Object.fromEntries(
     entries.map((entry): [string, string] => {
@@ -45,7 +65,11 @@ export function parsePairs(flag: string, entries: readonly string[]): Record<str
 export const without = (items: readonly string[], removed: readonly string[]): string[] =>
   items.filter((item) => !removed.includes(item))
 
-/** Checks that a flag's value is one of `choices`. */
+/**
+ * Checks that a flag's value is one of `choices`.
+ *
+ * @throws CommandError (usage) if it is not.
+ */
 export function oneOf<const Choice extends string>(
   flag: string,
   text: string,
@@ -59,7 +83,11 @@ export function oneOf<const Choice extends string>(
 const wordPattern = /(?:[^\s"'\\]|\\.|"(?:[^"\\]|\\.)*"|'[^']*')+/gs
 const quotedPattern = /"((?:[^"\\]|\\.)*)"|'([^']*)'|\\(.)/gs
 
-/** Splits text into words as a shell does, with quotes and backslashes but without expansions. */
+/**
+ * Splits text into words as a shell does, with quotes and backslashes but without expansions.
+ *
+ * @throws CommandError (usage) if a quote or an escape is unfinished.
+ */
 export function splitShellWords(flag: string, text: string): readonly string[] {
   if (text.replace(wordPattern, '').trim() !== '') {
     throw invalidValue(flag, text, 'close the quote, or remove the trailing backslash')
@@ -70,7 +98,11 @@ export function splitShellWords(flag: string, text: string): readonly string[] {
 const unquote = (_all: string, double?: string, single?: string, escaped?: string): string =>
   double?.replace(/\\(["\\$`])/g, '$1') ?? single ?? escaped ?? ''
 
-/** Splits one line of comma-separated values. A quoted field can contain commas. */
+/**
+ * Splits one line of comma-separated values. A quoted field can contain commas.
+ *
+ * @throws CommandError (usage) if a quote is misplaced.
+ */
 export function splitCsv(flag: string, line: string): readonly string[] {
   const fields = [...line.matchAll(/(?:^|,)(?:"((?:[^"]|"")*)"|([^",]*))/g)]
   if (fields.map(([all]) => all).join('') !== line) {
@@ -85,6 +117,8 @@ const datePattern =
 /**
  * Parses `--since` or `--until` to Unix seconds. It accepts a duration before now (`42m`), a date
  * as Docker does, or Unix seconds. An empty value gives undefined.
+ *
+ * @throws CommandError (usage) if the text has none of these forms.
  */
 export function parseTimestamp(
   io: CliIo,

@@ -226,8 +226,8 @@ export const udpOptions: readonly string[] = [
 ]
 
 /**
- * Former option names, with their replacements. The API rejects them in a new or updated spec, but
- * they stay in effect for a service that an earlier version stored.
+ * Former option names, with their replacements. The API rejects them in new labels, but they stay
+ * in effect for a service that already has them.
  */
 export const renamedOptions: ReadonlyMap<string, string> = new Map([
   ['answer-timeout', 'response-timeout'],

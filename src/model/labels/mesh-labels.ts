@@ -57,7 +57,7 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
     if (!label.startsWith(prefix)) continue
     const currentName = currentNameOf(label)
     if (currentName !== label) {
-      const text = `${label} was renamed to ${currentName}; replace it (service update --label-rm ${label} --label-add ${currentName}=${value})`
+      const text = `${label} was renamed to ${currentName}; use the new name`
       problems.push({ kind: 'renamed', label, text })
       if (Object.hasOwn(labels, currentName)) continue
     }
