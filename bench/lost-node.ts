@@ -95,8 +95,8 @@ export async function measureLostDaemon(): Promise<Result[]> {
 }
 
 async function createWeb(manager: Daemon, ...flags: string[]): Promise<void> {
-  const words = ['service', 'create', '--name', 'web', '--publish', `${port}:80`]
-  const { code, stderr } = await manager.meshctl(...words, ...flags, 'meshd/whoami')
+  const args = ['service', 'create', '--name', 'web', '--publish', `${port}:80`]
+  const { code, stderr } = await manager.meshctl(...args, ...flags, 'meshd/whoami')
   if (code !== 0) throw new Error(stderr)
 }
 
@@ -106,7 +106,7 @@ async function waitForAllTasks(manager: Daemon): Promise<void> {
     const responses = await Promise.all(
       Array.from({ length: 20 }, () => get(`http://${manager.address}:${port}/`)),
     )
-    return new Set(responses.map(({ fields: facts }) => facts['node'])).size === 3
+    return new Set(responses.map(({ fields }) => fields['node'])).size === 3
   })
 }
 
