@@ -56,109 +56,116 @@ const unpadded = (line: string): string => line.replace(/ +/g, ' ').replace(/-{3
 
 const keyLine = (pem: string): string => pem.split('\n')[3] ?? ''
 
-test('rotates to an external CA under load despite a crash, and enforces the documented access table', async () => {
-  await using cluster = new DaemonCluster()
-  const [n1, n2, n3] = await cluster.startNodes('manager', 'worker', 'worker')
-  const before = await ok(n1, 'swarm', 'ca')
-  const oldLine = await joinLine(n1, 'worker')
-  // Not on n1: its daemon is killed below, and a process task would die with it and reset clients.
-  const onWorkers = 'service create --name web --constraint node.role==worker --replicas 4'
-  await ok(n1, ...onWorkers.split(' '), '-p', '8080:80', 'meshd/whoami')
-  await n3.killNode()
-  await waitUntil('n3 is down', 20_000, async () => !(await isReady(n1, 'n3')))
-  await waitUntil('its tasks run elsewhere', 40_000, async () => {
-    const { stdout } = await n1.meshctl('service', 'ls', '--format', '{{.Replicas}}')
-    return stdout.trim() === '4/4'
-  })
+// It takes 75 s alone, and close to the runner's default timeout beside other test files.
+test(
+  'rotates to an external CA under load despite a crash, and enforces the documented access table',
+  { timeout: 300_000 },
+  async () => {
+    await using cluster = new DaemonCluster()
+    const [n1, n2, n3] = await cluster.startNodes('manager', 'worker', 'worker')
+    const before = await ok(n1, 'swarm', 'ca')
+    const oldLine = await joinLine(n1, 'worker')
+    // Not on n1: its daemon is killed below, and a process task would die with it and reset clients.
+    const onWorkers = 'service create --name web --constraint node.role==worker --replicas 4'
+    await ok(n1, ...onWorkers.split(' '), '-p', '8080:80', 'meshd/whoami')
+    await n3.killNode()
+    await waitUntil('n3 is down', 20_000, async () => !(await isReady(n1, 'n3')))
+    await waitUntil('its tasks run elsewhere', 40_000, async () => {
+      const { stdout } = await n1.meshctl('service', 'ls', '--format', '{{.Replicas}}')
+      return stdout.trim() === '4/4'
+    })
 
-  const [certFile, keyFile] = [join(cluster.dir, 'ca.pem'), join(cluster.dir, 'ca.key')]
-  const opensslArgs =
-    'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ours -days 99'
-  execFileSync('openssl', [...opensslArgs.split(' '), '-keyout', keyFile, '-out', certFile], {
-    stdio: 'ignore',
-  })
-  const stopTraffic = new AbortController()
-  const traffic = sendRequests([n1, n2], stopTraffic.signal)
-  const rotateFlags = ['--rotate', '--ca-cert', certFile, '--ca-key', keyFile]
-  await ok(n1, 'swarm', 'ca', '--detach', ...rotateFlags)
-  const second = await n1.meshctl('swarm', 'ca', '--rotate')
-  assert.match(second.stderr, /already in progress/)
-  // The ingress keeps serving, and the next daemon continues the rotation.
-  await n1.killDaemon()
-  n1.start()
-  await waitUntilUp(n1)
-  await waitUntil('the rotation completes although a node is down', 90_000, async () => {
-    return (await ok(n1, 'swarm', 'ca')) === readFileSync(certFile, 'utf8').trim()
-  })
-  await new Promise((resolve) => setTimeout(resolve, 2000))
-  stopTraffic.abort()
-  assert.deepEqual(await traffic, [])
+    const [certFile, keyFile] = [join(cluster.dir, 'ca.pem'), join(cluster.dir, 'ca.key')]
+    const opensslArgs =
+      'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ours -days 99'
+    execFileSync('openssl', [...opensslArgs.split(' '), '-keyout', keyFile, '-out', certFile], {
+      stdio: 'ignore',
+    })
+    const stopTraffic = new AbortController()
+    const traffic = sendRequests([n1, n2], stopTraffic.signal)
+    const rotateFlags = ['--rotate', '--ca-cert', certFile, '--ca-key', keyFile]
+    await ok(n1, 'swarm', 'ca', '--detach', ...rotateFlags)
+    const second = await n1.meshctl('swarm', 'ca', '--rotate')
+    assert.match(second.stderr, /already in progress/)
+    // The ingress keeps serving, and the next daemon continues the rotation.
+    await n1.killDaemon()
+    n1.start()
+    await waitUntilUp(n1)
+    await waitUntil('the rotation completes although a node is down', 90_000, async () => {
+      return (await ok(n1, 'swarm', 'ca')) === readFileSync(certFile, 'utf8').trim()
+    })
+    await new Promise((resolve) => setTimeout(resolve, 2000))
+    stopTraffic.abort()
+    assert.deepEqual(await traffic, [])
 
-  n3.start()
-  await waitUntilUp(n3)
-  await waitUntil('n3 is back with a new certificate', 60_000, () => isReady(n1, 'n3'))
-  await waitUntil('n3 serves the published port', 20_000, async () => {
-    const { status } = await get(`http://${n3.address}:8080/`)
-    return status === 200
-  })
+    n3.start()
+    await waitUntilUp(n3)
+    await waitUntil('n3 is back with a new certificate', 60_000, () => isReady(n1, 'n3'))
+    await waitUntil('n3 serves the published port', 20_000, async () => {
+      const { status } = await get(`http://${n3.address}:8080/`)
+      return status === 200
+    })
 
-  const late = cluster.add()
-  late.start(oldLine)
-  await late.exited()
-  assert.notEqual(late.exitCode, 0)
-  assert.match(late.log(), /the token is for another cluster/)
-  const n5 = await cluster.startNode('worker')
-  await waitUntil('a node with the new token has joined', 20_000, () =>
-    isReady(n1, n5.options.name),
-  )
-
-  const removed = memberOf(n5)
-  const held = await holdConnections(n3, removed.identity)
-  assert.equal(await Promise.race([...held, Promise.resolve('all open')]), 'all open')
-  await ok(n1, 'node', 'rm', '--force', n5.options.name)
-  const removedMs = performance.now()
-  const timeout = new Promise((resolve) => setTimeout(resolve, 5000, 'still open'))
-  assert.notEqual(await Promise.race([Promise.all(held), timeout]), 'still open')
-  const heldMs = Math.round(performance.now() - removedMs)
-  console.log(`the open connections of a removed node ended after ${heldMs} ms`)
-  await n5.exited()
-  const [caCertificatePem, caKeyPem] = [certFile, keyFile].map((file) => readFileSync(file, 'utf8'))
-  assert.ok(caCertificatePem !== undefined && caKeyPem !== undefined)
-  const callers = createPrincipals({
-    ...{ manager: memberOf(n1), worker: memberOf(n2), removed },
-    ca: { caCertificatePem, caKeyPem },
-  })
-  const table = await buildAuthzMatrix(n3, callers)
-  console.log(table.join('\n'))
-  const page = readFileSync(join(import.meta.dirname, '../../docs/security.md'), 'utf8')
-  assert.deepEqual(table.map(unpadded), tableIn(page).map(unpadded))
-
-  const ref = { kind: 'node', id: removed.identity.nodeId }
-  const changes = [{ kind: 'delete', ref, ifVersion: null }] as const
-  const proposed = encodeTransaction({ request: 'q'.repeat(25), atMs: Date.now(), changes })
-  for (const name of ['worker', 'demoted manager']) {
-    const { member } = callers[name] ?? {}
-    assert.ok(member !== undefined)
-    const [reply] = await sendMeshRequests(n1, member, [[proposeProtocol, proposed]])
-    assert.deepEqual(
-      reply && proposeReplyCodec.decode(reply),
-      { kind: 'not-leader' },
-      `of a ${name}`,
+    const late = cluster.add()
+    late.start(oldLine)
+    await late.exited()
+    assert.notEqual(late.exitCode, 0)
+    assert.match(late.log(), /the token is for another cluster/)
+    const n5 = await cluster.startNode('worker')
+    await waitUntil('a node with the new token has joined', 20_000, () =>
+      isReady(n1, n5.options.name),
     )
-  }
 
-  // The docker CLI shows the rotation's progress only on a terminal.
-  const command = `docker -H unix://${n1.socketPath} swarm ca --rotate`
-  const { stdout: progress } = await runProgram('script', ['-qec', command, '/dev/null'])
-  assert.match(progress, /desired root digest: sha256:/)
-  assert.match(progress, /rotated TLS certificates:[^\n]*3\/3 nodes/)
-  assert.match(progress, /rotated CA certificates:[^\n]*3\/3 nodes/)
-  const printed = await ok(n1, 'swarm', 'ca')
-  assert.ok(progress.replaceAll('\r', '').trim().endsWith(printed) && printed !== before)
-  const described = await n1.docker('node', 'inspect', '--pretty', 'n2')
-  assert.ok(described.stdout.includes(printed), 'docker shows the root that n2 trusts')
-  const secret = keyLine(readFileSync(keyFile, 'utf8'))
-  for (const daemon of cluster.daemons) {
-    assert.equal(daemon.log().includes(secret) || daemon.log().includes('PRIVATE KEY'), false)
-  }
-})
+    const removed = memberOf(n5)
+    const held = await holdConnections(n3, removed.identity)
+    assert.equal(await Promise.race([...held, Promise.resolve('all open')]), 'all open')
+    await ok(n1, 'node', 'rm', '--force', n5.options.name)
+    const removedMs = performance.now()
+    const timeout = new Promise((resolve) => setTimeout(resolve, 5000, 'still open'))
+    assert.notEqual(await Promise.race([Promise.all(held), timeout]), 'still open')
+    const heldMs = Math.round(performance.now() - removedMs)
+    console.log(`the open connections of a removed node ended after ${heldMs} ms`)
+    await n5.exited()
+    const [caCertificatePem, caKeyPem] = [certFile, keyFile].map((file) =>
+      readFileSync(file, 'utf8'),
+    )
+    assert.ok(caCertificatePem !== undefined && caKeyPem !== undefined)
+    const callers = createPrincipals({
+      ...{ manager: memberOf(n1), worker: memberOf(n2), removed },
+      ca: { caCertificatePem, caKeyPem },
+    })
+    const table = await buildAuthzMatrix(n3, callers)
+    console.log(table.join('\n'))
+    const page = readFileSync(join(import.meta.dirname, '../../docs/security.md'), 'utf8')
+    assert.deepEqual(table.map(unpadded), tableIn(page).map(unpadded))
+
+    const ref = { kind: 'node', id: removed.identity.nodeId }
+    const changes = [{ kind: 'delete', ref, ifVersion: null }] as const
+    const proposed = encodeTransaction({ request: 'q'.repeat(25), atMs: Date.now(), changes })
+    for (const name of ['worker', 'demoted manager']) {
+      const { member } = callers[name] ?? {}
+      assert.ok(member !== undefined)
+      const [reply] = await sendMeshRequests(n1, member, [[proposeProtocol, proposed]])
+      assert.deepEqual(
+        reply && proposeReplyCodec.decode(reply),
+        { kind: 'not-leader' },
+        `of a ${name}`,
+      )
+    }
+
+    // The docker CLI shows the rotation's progress only on a terminal.
+    const command = `docker -H unix://${n1.socketPath} swarm ca --rotate`
+    const { stdout: progress } = await runProgram('script', ['-qec', command, '/dev/null'])
+    assert.match(progress, /desired root digest: sha256:/)
+    assert.match(progress, /rotated TLS certificates:[^\n]*3\/3 nodes/)
+    assert.match(progress, /rotated CA certificates:[^\n]*3\/3 nodes/)
+    const printed = await ok(n1, 'swarm', 'ca')
+    assert.ok(progress.replaceAll('\r', '').trim().endsWith(printed) && printed !== before)
+    const described = await n1.docker('node', 'inspect', '--pretty', 'n2')
+    assert.ok(described.stdout.includes(printed), 'docker shows the root that n2 trusts')
+    const secret = keyLine(readFileSync(keyFile, 'utf8'))
+    for (const daemon of cluster.daemons) {
+      assert.equal(daemon.log().includes(secret) || daemon.log().includes('PRIVATE KEY'), false)
+    }
+  },
+)
