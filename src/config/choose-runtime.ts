@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { json } from 'node:stream/consumers'
 import * as z from 'zod'
-import { isFault, MeshError } from '../../mesh/base/mesh-error.ts'
+import { errorMessage, isFault, MeshError } from '../../mesh/base/mesh-error.ts'
 import type { Config } from './config.ts'
 
 const requestTimeoutMs = 5000
@@ -51,7 +51,7 @@ async function pingEngine(socketPath: string): Promise<string | null> {
     const { statusCode } = (await callEngine(socketPath, '/_ping')).resume()
     return statusCode === 200 ? null : `GET /_ping returned status ${statusCode}`
   } catch (error) {
-    return error instanceof Error ? error.message : String(error)
+    return errorMessage(error)
   }
 }
 

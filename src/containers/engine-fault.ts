@@ -1,4 +1,4 @@
-import { type Fault, MeshError } from '../../mesh/base/mesh-error.ts'
+import { errorMessage, MeshError, type Fault } from '../../mesh/base/mesh-error.ts'
 
 /** Why a `ContainerEngine` call failed. The code decides whether the agent retries the call. */
 export interface EngineFault extends Fault {
@@ -43,5 +43,5 @@ export const isRetryable = (error: unknown): boolean =>
 /** Returns the text that the operator sees for a failed call. */
 export function failureReason(error: unknown): string {
   if (isEngineFault(error)) return error.fault.reason
-  return error instanceof Error ? error.message : String(error)
+  return errorMessage(error)
 }

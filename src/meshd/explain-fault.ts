@@ -1,6 +1,6 @@
 // Turns the errors that end `meshd` into three lines for the operator: error, why, try.
 
-import { MeshError, type Fault } from '../../mesh/base/mesh-error.ts'
+import { errorMessage, MeshError, type Fault } from '../../mesh/base/mesh-error.ts'
 import { explainBindError } from '../io/bind-error.ts'
 
 interface Explanation {
@@ -188,7 +188,7 @@ const explanations: Readonly<Record<string, (field: FieldReader) => Explanation>
 export function explainFault(cause: unknown): string {
   const explain = cause instanceof MeshError ? explanations[cause.fault.code] : undefined
   if (!(cause instanceof MeshError) || explain === undefined) {
-    return `error: ${cause instanceof Error ? cause.message : String(cause)}`
+    return `error: ${errorMessage(cause)}`
   }
   const { fault } = cause
   const { error, why, remedy } = explain((name, fallback) => asText(fault[name] ?? fallback))

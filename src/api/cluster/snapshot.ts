@@ -1,9 +1,9 @@
-import { isFault } from '../../../mesh/base/mesh-error.ts'
+import { errorMessage, isFault } from '../../../mesh/base/mesh-error.ts'
 import type { CatalogReader } from '../../../mesh/catalog/types.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict, unavailable } from '../server/api-error.ts'
-import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { readBody } from '../server/request-body.ts'
+import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { planRestore, restoredKinds, type RestorePlan } from './restore-plan.ts'
 import { decodeSnapshot, encodeSnapshot, takeSnapshot } from './snapshot-file.ts'
 
@@ -74,7 +74,7 @@ async function writeBatches(context: ApiContext, batches: RestorePlan['batches']
       if (index === 0 || isFault(error, 'raft/too-large')) throw error
       throw unavailable(
         `the restore stopped after ${index} of ${batches.length} transactions`,
-        error instanceof Error ? error.message : String(error),
+        errorMessage(error),
         'restore the same snapshot again to complete it',
       )
     }

@@ -1,5 +1,5 @@
 import { sleep } from '../../../mesh/base/clock.ts'
-import { MeshError } from '../../../mesh/base/mesh-error.ts'
+import { errorMessage, MeshError } from '../../../mesh/base/mesh-error.ts'
 import { formatRfc3339Nano, msToNs } from '../../formats/rfc3339.ts'
 import type { LogQuery } from '../../model/container-status.ts'
 import { nodeById } from '../../model/node.ts'
@@ -72,7 +72,7 @@ export class LocalLog {
 
 function reasonOf(error: unknown): string {
   if (error instanceof MeshError) return String(error.fault['reason'] ?? error.fault.code)
-  return error instanceof Error ? error.message : String(error)
+  return errorMessage(error)
 }
 
 /** Uses the node's task record, which is more recent than the catalog. */

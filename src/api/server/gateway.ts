@@ -1,10 +1,11 @@
 import { request, type Agent, type IncomingMessage, type ServerResponse } from 'node:http'
 import { Readable, type Duplex } from 'node:stream'
 import httpProxy from 'http-proxy'
+import { errorMessage } from '../../../mesh/base/mesh-error.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
 import { badRequest, unavailable, type ApiError } from './api-error.ts'
-import { sendError } from './request-context.ts'
 import { readBody } from './request-body.ts'
+import { sendError } from './request-context.ts'
 
 /**
  * Proxies API requests to the local container engine and to the leader. It never carries the
@@ -121,7 +122,7 @@ export class Gateway {
       this.#proxy.web(req, res, target, fail)
     } catch (error) {
       // Node's HTTP client throws synchronously for an invalid header value.
-      const reason = error instanceof Error ? error.message : String(error)
+      const reason = errorMessage(error)
       sendErrorUnlessStarted(res, badRequest('the request cannot be forwarded', reason))
     }
   }

@@ -1,5 +1,6 @@
 import { InvariantError, unreachable } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
+import { errorMessage } from '../../../mesh/base/mesh-error.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
 import type { Loop } from '../../io/loop.ts'
@@ -261,7 +262,7 @@ export class IngressWorker {
       if (cause instanceof InvariantError) throw cause
       const listener = this.#routes.listener(port, protocol)?.config
       if (listener === undefined) return
-      const message = cause instanceof Error ? cause.message : String(cause)
+      const message = errorMessage(cause)
       const error = `cannot be set up: ${message} (try: check the port's mesh.ingress labels)`
       this.#deps.send({ kind: 'listener-failed', listener, error })
     }

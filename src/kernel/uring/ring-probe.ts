@@ -1,4 +1,5 @@
 import { release } from 'node:os'
+import { errorMessage } from '../../../mesh/base/mesh-error.ts'
 import { hasSeccompFilter, KernelError, readProcFile, readThreadStatus } from '../syscalls.ts'
 import { providedLargeSlabs, providedSmallSlabs } from './provided-buffer-ring.ts'
 import { noopRingEvents, Ring } from './ring.ts'
@@ -27,7 +28,7 @@ export function probeRing(): string | null {
     return runSelfTest() ? null : 'the kernel creates a ring but does not complete its operations'
   } catch (error) {
     if (error instanceof KernelError) return describeRingError(error)
-    return error instanceof Error ? error.message : String(error)
+    return errorMessage(error)
   }
 }
 
