@@ -20,6 +20,21 @@ export interface ServiceSpec {
   readonly EndpointSpec?: EndpointSpec
 }
 
+/** A network that the tasks of a service join. */
+export interface NetworkAttachmentConfig {
+  /** The id of an overlay network, or the name of a node-local one such as `host`. */
+  readonly Target: string
+  readonly Aliases?: readonly string[]
+  readonly DriverOpts?: Readonly<Record<string, string>>
+}
+
+/** The address of a service or a task on an overlay network. */
+export interface NetworkAddress {
+  readonly NetworkID: string
+  /** The address with the subnet's prefix length, such as `10.0.16.5/20`. */
+  readonly Addr: string
+}
+
 /** Controls how an update or a rollback replaces tasks. */
 export interface UpdateConfig {
   /** The number of slots that are updated at a time. 0 means all. */
@@ -65,6 +80,7 @@ export interface TaskSpec {
     readonly MaxReplicas?: number
     readonly Platforms?: readonly { readonly Architecture?: string; readonly OS?: string }[]
   }
+  readonly Networks?: readonly NetworkAttachmentConfig[]
   readonly ForceUpdate?: number
   readonly Runtime?: string
   readonly LogDriver?: Driver
@@ -146,6 +162,11 @@ export interface Task {
   readonly Spec: TaskSpec
   readonly Status: TaskStatus
   readonly DesiredState: DesiredState
+  /**
+   * Extension: one address for each overlay network in `Spec.Networks`, in that order. A task has
+   * them before it has a node. The API renders them as `NetworksAttachments`.
+   */
+  readonly Addresses?: readonly NetworkAddress[]
   /** Extension: the service's name, so that a worker can name the container without the service. */
   readonly ServiceName: string
   /** Extension: the service's labels. Present only if a template in the spec uses them. */
@@ -206,8 +227,12 @@ export interface IngressPortRange {
 export interface Service {
   readonly Spec: ServiceSpec
   readonly PreviousSpec?: ServiceSpec
-  /** The effective ports, with dynamic published ports allocated. */
-  readonly Endpoint: { readonly Spec?: EndpointSpec; readonly Ports?: readonly PortConfig[] }
+  readonly Endpoint: {
+    readonly Spec?: EndpointSpec
+    /** The effective ports, with dynamic published ports allocated. */
+    readonly Ports?: readonly PortConfig[]
+    readonly VirtualIPs?: readonly NetworkAddress[]
+  }
   /** The Raft index of the last change to `Spec`. Status changes do not move it. */
   readonly SpecVersion: { readonly Index: number }
   /** Absent until the orchestrator finds that a spec change requires new tasks. */
@@ -229,6 +254,40 @@ export interface UpdateStatus {
   readonly StartedAt: string
   readonly CompletedAt?: string
   readonly Message: string
+}
+
+/** One address block of a network, in the form of Docker's `IPAM.Config`. */
+export interface IpamConfig {
+  /** CIDR. */
+  readonly Subnet?: string
+  readonly Gateway?: string
+  /** The part of the subnet from which addresses are allocated, as CIDR. */
+  readonly IPRange?: string
+}
+
+/** The body of `POST /networks/create`, as submitted. */
+export interface NetworkSpec {
+  readonly Name: string
+  readonly Labels?: Readonly<Record<string, string>>
+  readonly Options?: Readonly<Record<string, string>>
+  readonly Internal?: boolean
+  readonly Attachable?: boolean
+  readonly Ingress?: boolean
+  readonly IPAM?: { readonly Driver?: string; readonly Config?: readonly IpamConfig[] }
+}
+
+/** Body of a catalog object of kind `network`. */
+export interface Network {
+  readonly Spec: NetworkSpec
+  /** The IPv4 subnet as CIDR, from the spec or from the default address pool. */
+  readonly Subnet: string
+  /** Every node's bridge has this address. */
+  readonly Gateway: string
+  /**
+   * Attachable networks only: node id → the CIDR from which that node's engine gives addresses to
+   * stand-alone containers. A node has no entry if the subnet has no space left for it.
+   */
+  readonly NodeRanges?: Readonly<Record<string, string>>
 }
 
 /** The settings of a node that an operator can change. */

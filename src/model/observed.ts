@@ -78,6 +78,21 @@ export interface TaskRecord {
 }
 
 /**
+ * The value of the gossiped record `container/<container id>`: a running stand-alone container on
+ * attachable networks.
+ */
+export interface ContainerRecord {
+  readonly name: string
+  readonly hostname: string
+  readonly attachments: readonly {
+    readonly networkId: string
+    /** IPv4, without a prefix length. */
+    readonly address: string
+    readonly aliases: readonly string[]
+  }[]
+}
+
+/**
  * `NodeRecord.message` during a graceful shutdown. Other nodes compare it, so it must not change.
  */
 export const nodeStoppingMessage: string = 'this node is being stopped'
@@ -88,6 +103,13 @@ export interface NodeRecord extends IngressStatus {
   /** The node accepts tasks: its container engine responds, and it is not shutting down. */
   readonly engineReady: boolean
   readonly message: string
+  /** Why the node takes no tasks with overlay networks, with a remedy. Absent if it does. */
+  readonly networkError?: string
+  /**
+   * The IPv4 CIDRs that the node uses apart from overlay networks: its routes, its name servers and
+   * its engine's networks. Absent in the record of a version without overlay networks.
+   */
+  readonly localSubnets?: readonly string[]
 }
 
 /** The part of a node's record that describes its ingress. */

@@ -16,6 +16,7 @@ const maxTextLength = 1024
 const maxLabels = 256
 const maxPorts = 1024
 const maxPeers = 1024
+const maxSubnets = 256
 
 const text = z.string().max(maxTextLength)
 const count = z.int().nonnegative()
@@ -85,6 +86,8 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   description: nodeDescription,
   engineReady: z.boolean(),
   message: text,
+  networkError: text.exactOptional(),
+  localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
   ingressReady: z.boolean(),
   ingressEngine: text.exactOptional(),
   publishAddr: text.exactOptional(),

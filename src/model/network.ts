@@ -1,0 +1,57 @@
+// The `network` kind: an overlay network, and the names of its devices on a node.
+import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
+import { memoize, typedBody } from './catalog-object.ts'
+import type { Network } from './docker.ts'
+
+/** A network of the catalog, with defaults filled in. */
+export interface NetworkView {
+  readonly id: string
+  readonly name: string
+  readonly subnet: string
+  readonly gateway: string
+  readonly isInternal: boolean
+  readonly isAttachable: boolean
+  /** Swarm's routing mesh network. It exists for API clients, and no node creates it. */
+  readonly isIngress: boolean
+  readonly body: Network
+}
+
+/** Returns the cached view of a network. */
+export const networkView: (object: StoredObject) => NetworkView = memoize((object) => {
+  const body = typedBody('network', object)
+  return {
+    id: object.id,
+    name: body.Spec.Name,
+    subnet: body.Subnet,
+    gateway: body.Gateway,
+    isInternal: body.Spec.Internal === true,
+    isAttachable: body.Spec.Attachable === true,
+    isIngress: body.Spec.Ingress === true,
+    body,
+  }
+})
+
+/** Lists all networks in order of creation. */
+export const networksOf = (catalog: CatalogReader): NetworkView[] =>
+  catalog.list('network').map(networkView)
+
+/** The label, with the network's id as its value, of the engine's bridge network for an overlay. */
+export const overlayLabel = 'mesh.network'
+
+/** The name of a network's Linux bridge. Interface names have at most 15 characters. */
+export const bridgeDevice = (networkId: string): string => `mb-${networkId.slice(0, 12)}`
+
+/** The name of the TAP device that connects a network's bridge to the ingress process. */
+export const tapDevice = (networkId: string): string => `mt-${networkId.slice(0, 12)}`
+
+/** The MAC address that the daemon gives every overlay bridge. Frames from peers are sent to it. */
+export const bridgeMac = '02:6d:65:73:68:01'
+
+/** The MAC address that ARP returns for containers on other nodes. No interface may have it. */
+export const remoteMac = '02:6d:65:73:68:02'
+
+/**
+ * The TCP and UDP port of the DNS server on each gateway address. nftables redirects port 53 to it,
+ * so that containers can still publish port 53.
+ */
+export const dnsPort = 7953
