@@ -1,11 +1,8 @@
 import { describe } from 'node:test'
-import { runScenarios } from '../e2e/engines/run-scenarios.ts'
-import { dockerUnavailable } from '../support/docker/docker-engine.ts'
+import { enginesUnavailable, runScenarios } from '../e2e/engines/run-scenarios.ts'
 import { EngineFixture } from '../support/docker/engine-fixture.ts'
-import { namespacesUnavailable } from '../support/namespaces.ts'
-import { registryUnavailable } from '../support/docker/registry.ts'
 
-const skip = dockerUnavailable() ?? namespacesUnavailable() ?? registryUnavailable() ?? false
+const skip = enginesUnavailable()
 
 // The engines are in a different order than in CI, so each fault also hits a different version.
 describe('all engine scenarios, including the slow ones', { skip }, () => {

@@ -4,18 +4,16 @@ import { join } from 'node:path'
 import { waitUntil, runProgram } from '../../support/daemon.ts'
 import type { EngineFixture, Machine } from '../../support/docker/engine-fixture.ts'
 import { lines } from '../../support/meshctl.ts'
-import { timeoutMs, placedTasksOf, type Scenario, waitForNoContainers } from './scenario-context.ts'
+import {
+  dockerOn,
+  timeoutMs,
+  placedTasksOf,
+  type Scenario,
+  waitForNoContainers,
+} from './scenario-context.ts'
 import { startLinesOf, chattyTask } from './log-scenarios.ts'
 
 const pagePort = 18_084
-
-const dockerOn =
-  ({ daemon }: Machine) =>
-  async (...args: string[]): Promise<string> => {
-    const { code, stdout, stderr } = await daemon.docker(...args)
-    assert.equal(code, 0, `docker ${args.join(' ')}: ${stderr}`)
-    return stdout
-  }
 
 const worksOnFollower: Scenario = {
   name: 'the docker CLI manages nodes and services through a follower',

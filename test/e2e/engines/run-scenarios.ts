@@ -1,5 +1,8 @@
 import { spawnSync } from 'node:child_process'
 import { after, before, describe, test } from 'node:test'
+import { dockerUnavailable } from '../../support/docker/docker-engine.ts'
+import { registryUnavailable } from '../../support/docker/registry.ts'
+import { namespacesUnavailable } from '../../support/namespaces.ts'
 import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
 import { containerScenarios } from './container-scenarios.ts'
 import { dockerCliScenarios } from './docker-cli-scenarios.ts'
@@ -15,14 +18,29 @@ const clientMissing = isMissing ? "docker's CLI is not installed" : false
 /** Scenarios mostly wait, and use separate services and ports, so several can run at once. */
 const concurrency = 6
 
-/**
- * Registers the engine scenarios as tests on one three-node cluster. The tier `ci` leaves out those
- * marked `isLong`.
- */
-export function runScenarios(
+/** `ci` leaves out the scenarios that are marked `isLong`. */
+export type ScenarioTier = 'ci' | 'long'
+
+/** The scenarios that share one cluster. */
+export interface ScenarioSuite {
+  /** These run at the same time, so they use names and ports of their own. */
+  readonly concurrent: readonly Scenario[]
+  /** Each group runs in order, beside the concurrent scenarios. */
+  readonly groups?: Readonly<Record<string, readonly Scenario[]>>
+  /** These run last and alone. They may kill a node, but must leave all three ready. */
+  readonly exclusive: readonly Scenario[]
+}
+
+/** Returns why a cluster of real engines cannot run on this machine, or false if it can. */
+export const enginesUnavailable = (): string | false =>
+  dockerUnavailable() ?? namespacesUnavailable() ?? registryUnavailable() ?? false
+
+/** Registers a suite as tests on one three-node cluster, which `open` starts. */
+export function runSuite(
+  suite: ScenarioSuite,
   runtime: 'docker' | 'process',
   open: () => Promise<EngineFixture>,
-  tier: 'ci' | 'long' = 'long',
+  tier: ScenarioTier,
 ): void {
   let fixture: EngineFixture | null = null
   before(async () => {
@@ -38,15 +56,30 @@ export function runScenarios(
     }
   }
   const serial = { concurrency: 1 }
-  describe('service scenarios, run concurrently', { concurrency }, () => {
-    describe('a service under load', serial, () => register(webScenarios))
-    describe('logs', serial, () => register(logScenarios))
-    register([
-      ...dockerCliScenarios,
-      ...imageScenarios,
-      ...containerScenarios,
-      ...placementScenarios,
-    ])
+  describe('concurrent scenarios', { concurrency }, () => {
+    for (const [name, group] of Object.entries(suite.groups ?? {}))
+      describe(name, serial, () => register(group))
+    register(suite.concurrent)
   })
-  describe('node scenarios, run in order', serial, () => register(nodeScenarios))
+  describe('exclusive scenarios', serial, () => register(suite.exclusive))
+}
+
+const engineSuite: ScenarioSuite = {
+  groups: { 'a service under load': webScenarios, logs: logScenarios },
+  concurrent: [
+    ...dockerCliScenarios,
+    ...imageScenarios,
+    ...containerScenarios,
+    ...placementScenarios,
+  ],
+  exclusive: nodeScenarios,
+}
+
+/** Registers the scenarios for services, containers and nodes. */
+export function runScenarios(
+  runtime: 'docker' | 'process',
+  open: () => Promise<EngineFixture>,
+  tier: ScenarioTier = 'long',
+): void {
+  runSuite(engineSuite, runtime, open, tier)
 }

@@ -31,6 +31,15 @@ export async function ok({ daemon }: Machine, ...args: string[]): Promise<string
   return stdout
 }
 
+/** Returns a function that runs the docker CLI against meshd's socket and asserts success. */
+export const dockerOn =
+  ({ daemon }: Machine) =>
+  async (...args: string[]): Promise<string> => {
+    const { code, stdout, stderr } = await daemon.docker(...args)
+    assert.equal(code, 0, `docker ${args.join(' ')}: ${stderr}`)
+    return stdout
+  }
+
 /** Creates a service without waiting for it, because some of them never converge. */
 export const createService = (
   { machines }: EngineFixture,

@@ -1,0 +1,13 @@
+import { describe } from 'node:test'
+import { EngineFixture } from '../../support/docker/engine-fixture.ts'
+import { enginesUnavailable, runSuite } from '../../e2e/engines/run-scenarios.ts'
+import { stackSuite } from '../../e2e/stacks/suite.ts'
+
+describe(
+  'all scenarios for stacks, secrets and jobs on engines of mixed versions',
+  { skip: enginesUnavailable() },
+  () => {
+    const open = () => EngineFixture.ofEngines(['system', 'current-containerd', 'current'])
+    runSuite(stackSuite, 'docker', open, 'long')
+  },
+)
