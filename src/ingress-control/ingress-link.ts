@@ -9,6 +9,7 @@ import {
   FrameSplitter,
   isRefused,
 } from '../../mesh/wire/frames.ts'
+import type { NetworkTable } from '../routing/network-table.ts'
 import { diffRoutes } from '../routing/route-delta.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import {
@@ -65,14 +66,16 @@ export class IngressLink {
   #pendingMessages: FromIngress[] = []
   #handler: IngressLinkHandler | null = null
   #pendingTable: RouteTable | null = null
+  #pendingNetworks: NetworkTable | null = null
   /** The table that the ingress has once it has read everything sent so far. */
   #sentTable: RouteTable | null = null
   #closeReason: string | null = null
   #cancelClose = (): void => {}
   /** Monotonic time of the last data from the ingress. */
   lastMessageAtMs: number
-  // These four come from the ingress's `ready` message.
+  // These five come from the ingress's `ready` message.
   version = ''
+  revision = 0
   pid = 0
   engine = ''
   /** Null if the ingress is of a build that does not report them. */
@@ -87,7 +90,10 @@ export class IngressLink {
       onHung: () => this.#killHung(),
     })
     socket.on('data', (chunk: Buffer) => this.#receive(chunk))
-    socket.on('drain', () => this.#flushTable())
+    socket.on('drain', () => {
+      this.#flushTable()
+      this.#flushNetworks()
+    })
     socket.on('error', (error) => {
       this.#closeReason ??= error.message
     })
@@ -112,6 +118,7 @@ export class IngressLink {
         onMessage: (message) => {
           if (message.kind !== 'ready') return link.#fail('the first message was not "ready"')
           link.version = message.version
+          link.revision = message.revision ?? 0
           link.pid = message.pid
           link.engine = message.engine ?? ''
           link.settings = message.settings ?? null
@@ -138,6 +145,12 @@ export class IngressLink {
   sendRoutes(table: RouteTable): void {
     this.#pendingTable = table
     if (this.#socket.writableLength < highWaterBytes) this.#flushTable()
+  }
+
+  /** Sends a network table. While the ingress is slow to read, only the newest table is kept. */
+  sendNetworks(table: NetworkTable): void {
+    this.#pendingNetworks = table
+    if (this.#socket.writableLength < highWaterBytes) this.#flushNetworks()
   }
 
   close(): void {
@@ -207,6 +220,12 @@ export class IngressLink {
     this.#sentTable = table
     if (previous === null) this.send({ kind: 'routes', table })
     else this.send({ kind: 'routes-changed', change: diffRoutes(previous, table) })
+  }
+
+  #flushNetworks(): void {
+    const table = this.#pendingNetworks
+    this.#pendingNetworks = null
+    if (table !== null) this.send({ kind: 'networks', table })
   }
 
   #receive(chunk: Buffer): void {

@@ -5,10 +5,12 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import { MeshError } from '../../mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '../../mesh/identity/node-identity.ts'
+import type { NetworkTable } from '../routing/network-table.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import { productVersion } from '../runtime/paths.ts'
 import type { DrainCounts, IngressCounts, FailoverCounts } from '../wire/ingress-counts.ts'
 import {
+  controlRevision,
   defaultShutdownTimeoutMs,
   type BindState,
   type FromIngress,
@@ -40,7 +42,7 @@ const stopMarginMs = 2000
 
 /**
  * Supervises this node's ingress process on behalf of the daemon. It adopts a running ingress or
- * starts one, sends it the identity, routes and drains, and fails over to a standby when it dies.
+ * starts one, sends it the identity, routes, networks and drains, and fails over to a standby when it dies.
  * Every new ingress receives the latest of that state.
  */
 export class IngressSupervisor {
@@ -53,6 +55,7 @@ export class IngressSupervisor {
   #failovers = 0
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
+  #networks: NetworkTable | null = null
   readonly #drains: IngressDrains
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #statusListeners: (() => void)[] = []
@@ -158,6 +161,12 @@ export class IngressSupervisor {
     this.#link?.sendRoutes(table)
   }
 
+  /** Sets the overlay networks whose packets the ingress forwards and whose names it serves. */
+  setNetworks(table: NetworkTable): void {
+    this.#networks = table
+    this.#link?.sendNetworks(table)
+  }
+
   /**
    * Drains one of this node's tasks. Resolves once no node routes to it, and its connections have
    * closed or `deadlineMs` has passed.
@@ -228,8 +237,9 @@ export class IngressSupervisor {
   async #adopt(): Promise<boolean> {
     const link = await this.#connect()
     if (link === null) return false
-    const running = { ...link.settings, version: link.version }
-    const changes = diffSettings(running, { ...this.#options, version: this.#version })
+    const running = { ...link.settings, version: link.version, revision: link.revision }
+    const desired = { ...this.#options, version: this.#version, revision: controlRevision }
+    const changes = diffSettings(running, desired)
     if (Object.keys(changes).length === 0) {
       this.#log.info({ pid: link.pid }, 'adopted the running ingress')
       this.#attach(link)
@@ -277,6 +287,7 @@ export class IngressSupervisor {
     })
     if (this.#identity !== null) link.send({ kind: 'identity', identity: this.#identity })
     if (this.#table !== null) link.sendRoutes(this.#table)
+    if (this.#networks !== null) link.sendNetworks(this.#networks)
     for (const task of this.#drains.tasks) link.send({ kind: 'drain', task })
     this.#notifyStatus()
   }
@@ -375,9 +386,10 @@ export class IngressSupervisor {
 /** The properties of an ingress process that cannot change while it runs. */
 interface FixedProperties extends StartupSettings {
   readonly version: string
+  readonly revision: number
 }
 
-const comparedSettings = ['version', ...startupSettingsSchema.keyof().options] as const
+const comparedSettings = ['version', 'revision', ...startupSettingsSchema.keyof().options] as const
 
 /**
  * Returns each property in which a running ingress differs from the desired one, as `old -> new`.

@@ -9,10 +9,18 @@ import * as z from 'zod'
 import { nodeId, type NodeId } from '../../mesh/base/ids.ts'
 import { canonicalIp } from '../../mesh/base/ip-address.ts'
 import { defaultIngressOptions } from '../model/labels/ingress-options.ts'
+import type { NetworkTable } from '../routing/network-table.ts'
 import type { RouteDelta } from '../routing/route-delta.ts'
 import type { ListenerConfig, RouteTable } from '../routing/route-table.ts'
 import { ingressCountsSchema, type IngressCounts } from './ingress-counts.ts'
 import { startupSettingsSchema, type StartupSettings } from './ingress-settings.ts'
+import { networkTableSchema } from './network-table-schema.ts'
+
+/**
+ * Increases when the daemon gains a message that older ingresses reject. The daemon replaces an
+ * ingress of another revision, even of the same version. Revision 1 added `networks`.
+ */
+export const controlRevision = 1
 
 /** The maximum size of one message. It has to fit a full route table. */
 export const maxIngressMessageBytes = 16 * 1024 * 1024
@@ -38,6 +46,7 @@ export type ToIngress =
   | { readonly kind: 'routes'; readonly table: RouteTable }
   /** A delta against the table that was last sent on this connection. */
   | { readonly kind: 'routes-changed'; readonly change: RouteDelta }
+  | { readonly kind: 'networks'; readonly table: NetworkTable }
   /** Refuse new connections to the task, and report the open ones until there are none. */
   | { readonly kind: 'drain'; readonly task: string }
   /** `limitMs` is the time for open connections to drain. Default: `defaultShutdownTimeoutMs`. */
@@ -49,6 +58,8 @@ export type FromIngress =
   | {
       readonly kind: 'ready'
       readonly version: string
+      /** The `controlRevision` of the ingress. Default: 0. */
+      readonly revision?: number
       readonly pid: number
       /** The I/O engine in use and why it was chosen, as text for operators. */
       readonly engine?: string
@@ -194,6 +205,7 @@ export const toIngressSchema: z.ZodType<ToIngress> = z.discriminatedUnion('kind'
   z.object({ kind: z.literal('identity'), identity }),
   z.object({ kind: z.literal('routes'), table }),
   z.object({ kind: z.literal('routes-changed'), change }),
+  z.object({ kind: z.literal('networks'), table: networkTableSchema }),
   z.object({ kind: z.literal('drain'), task: z.string() }),
   z.object({
     kind: z.literal('shutdown'),
@@ -215,6 +227,7 @@ export const fromIngressSchema: z.ZodType<FromIngress> = z.discriminatedUnion('k
   z.object({
     kind: z.literal('ready'),
     version: z.string(),
+    revision: count.exactOptional(),
     pid: z.int(),
     engine: z.string().exactOptional(),
     settings: startupSettingsSchema.exactOptional(),

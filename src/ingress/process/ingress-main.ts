@@ -2,9 +2,11 @@ import { isIPv6 } from 'node:net'
 import { unreachable } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log, LogFields } from '../../../mesh/base/log.ts'
+import type { NetworkTable } from '../../routing/network-table.ts'
 import { applyRouteDelta } from '../../routing/route-delta.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import {
+  controlRevision,
   defaultShutdownTimeoutMs,
   formatPort,
   type FromIngress,
@@ -76,6 +78,7 @@ export class IngressMain {
   #cancelOrphanTimeout = (): void => {}
   #cancelShutdownTimeout = (): void => {}
   #table: RouteTable | null = null
+  #networks: NetworkTable | null = null
   readonly #cancelTimers: (() => void)[] = []
   #lastBindStates = ''
   #localAddresses: readonly string[] = []
@@ -160,6 +163,8 @@ export class IngressMain {
         return this.#setRoutes(message.table, message)
       case 'routes-changed':
         return this.#setRoutes(applyRouteDelta(this.#table, message.change), message)
+      case 'networks':
+        return this.#setNetworks(message.table)
       case 'drain':
         return this.#pool.drain(message.task)
       case 'shutdown':
@@ -174,6 +179,11 @@ export class IngressMain {
   /** The routes in use; null before the first table. */
   get table(): RouteTable | null {
     return this.#table
+  }
+
+  /** The overlay networks in use; null before the first table. */
+  get networks(): NetworkTable | null {
+    return this.#networks
   }
 
   /** Keeps serving the last routes, until a daemon connects or `orphanTimeoutMs` passes. */
@@ -207,6 +217,11 @@ export class IngressMain {
     this.#updateBinds()
   }
 
+  #setNetworks(table: NetworkTable): void {
+    this.#networks = table
+    this.#pool.setNetworks(table)
+  }
+
   #onHello(): void {
     this.#cancelOrphanTimeout()
     this.#sendReady()
@@ -220,7 +235,14 @@ export class IngressMain {
 
   #sendReady(): void {
     const { version, settings } = this.#options
-    this.#send({ kind: 'ready', version, pid: this.#deps.pid, engine: this.#engine, settings })
+    this.#send({
+      kind: 'ready',
+      version,
+      revision: controlRevision,
+      pid: this.#deps.pid,
+      engine: this.#engine,
+      settings,
+    })
   }
 
   #onWorkerLoaded(fallbackReason: string | null): void {

@@ -152,6 +152,8 @@ export class IngressWorker {
         return this.#setRoutes(message.table)
       case 'routes-changed':
         return this.#setRoutes(applyRouteDelta(this.#routes.table, message.change))
+      case 'networks':
+        return
       case 'ports':
         return this.#applyBindChange(message)
       case 'drain':

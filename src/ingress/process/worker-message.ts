@@ -6,6 +6,7 @@ import type { Handoff } from '../../io/node/node-listeners.ts'
 import type { Engine } from '../../io/engine.ts'
 import type { AccessBatch } from '../http/access-log.ts'
 import type { BindAddress, BindChange } from '../listener/bind-address.ts'
+import type { NetworkTable } from '../../routing/network-table.ts'
 import type { ListenerConfig } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
 import type { WarningFields, ToIngress, TunnelIdentity } from '../../wire/ingress-message.ts'
@@ -17,6 +18,7 @@ export type RoutesMessage = Extract<ToIngress, { kind: 'routes' | 'routes-change
 export type ToWorker =
   | { readonly kind: 'identity'; readonly identity: TunnelIdentity }
   | RoutesMessage
+  | { readonly kind: 'networks'; readonly table: NetworkTable }
   /** Addresses to start and stop listening on, for published ports and the data path. */
   | ({ readonly kind: 'ports' } & BindChange)
   | { readonly kind: 'drain'; readonly task: string }

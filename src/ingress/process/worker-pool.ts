@@ -3,6 +3,7 @@ import { backoffMs } from '../../../mesh/base/backoff.ts'
 import { Watchdog, type Clock } from '../../../mesh/base/clock.ts'
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
+import type { NetworkTable } from '../../routing/network-table.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
 import type { IngressCounts } from '../../wire/ingress-counts.ts'
 import type { TunnelIdentity, WarningFields } from '../../wire/ingress-message.ts'
@@ -92,6 +93,7 @@ export class WorkerPool {
   readonly #stats = new StatsAggregator()
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
+  #networks: NetworkTable | null = null
   readonly #addresses = new Map<string, BindAddress>()
   readonly #draining = new Set<string>()
   readonly #peerStatus = new Map<NodeId, boolean>()
@@ -137,6 +139,11 @@ export class WorkerPool {
       if (!peers.has(node)) this.#peerStatus.delete(node)
     }
     this.#broadcast(message)
+  }
+
+  setNetworks(table: NetworkTable): void {
+    this.#networks = table
+    this.#broadcast({ kind: 'networks', table })
   }
 
   changeAddresses(change: BindChange): void {
@@ -197,6 +204,7 @@ export class WorkerPool {
     })
     if (this.#identity !== null) worker.handle.post({ kind: 'identity', identity: this.#identity })
     if (this.#table !== null) worker.handle.post({ kind: 'routes', table: this.#table })
+    if (this.#networks !== null) worker.handle.post({ kind: 'networks', table: this.#networks })
     for (const task of this.#draining) worker.handle.post({ kind: 'drain', task })
     worker.handle.post({ kind: 'ports', closed: [], opened: [...this.#addresses.values()] })
   }

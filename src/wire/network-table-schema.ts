@@ -1,0 +1,53 @@
+// The `NetworkTable` as the daemon sends it to the ingress process.
+
+import * as z from 'zod'
+import { nodeId } from '../../mesh/base/ids.ts'
+import type { NetworkTable, OverlayNetwork } from '../routing/network-table.ts'
+
+const node = z.string().transform((text) => nodeId(text))
+
+/** A list from which invalid items are left out, so that each of them fails alone. */
+const validItems = <Item>(item: z.ZodType<Item>) =>
+  z.array(z.unknown()).transform((values) =>
+    values.flatMap((value) => {
+      const decoded = item.safeParse(value)
+      return decoded.success ? [decoded.data] : []
+    }),
+  )
+
+const endpoint = z.object({
+  id: z.string(),
+  node,
+  address: z.ipv4(),
+  state: z.enum(['starting', 'ready', 'draining', 'down']),
+  serviceId: z.string().exactOptional(),
+  names: z.array(z.string()),
+  dnsServers: z.array(z.string()).exactOptional(),
+})
+
+const service = z.object({
+  id: z.string(),
+  name: z.string(),
+  aliases: z.array(z.string()),
+  vip: z.ipv4().exactOptional(),
+})
+
+const network: z.ZodType<OverlayNetwork> = z.object({
+  // The id becomes part of interface names and of packet frames.
+  id: z.string().regex(/^[\w-]{1,64}$/),
+  name: z.string(),
+  subnet: z.cidrv4(),
+  gateway: z.ipv4(),
+  isInternal: z.boolean(),
+  isAttachable: z.boolean(),
+  ranges: validItems(z.object({ node, range: z.cidrv4() })),
+  endpoints: validItems(endpoint),
+  services: validItems(service),
+})
+
+/** Validates a `NetworkTable`. An invalid network, range, endpoint or service is left out. */
+export const networkTableSchema: z.ZodType<NetworkTable> = z.object({
+  version: z.int().min(0),
+  self: node,
+  networks: validItems(network),
+})
