@@ -9,15 +9,18 @@ import type {
   ApiExplanation,
   ApiInfo,
   ApiIngress,
+  ApiNetwork,
   ApiNode,
   ApiService,
   ApiSwarm,
   ApiTask,
+  ConnectOptions,
   EventOptions,
   ImageDistribution,
   ListFilters,
   LogOptions,
   LogSubject,
+  NetworkCreateBody,
   RestoreResult,
   WriteResult,
 } from './types.ts'
@@ -173,6 +176,51 @@ export class MeshClient implements Disposable {
     return this.#http.call({ method: 'GET', path: `/tasks/${encodeURIComponent(reference)}` })
   }
 
+  networks(filters: ListFilters = {}): Promise<ApiNetwork[]> {
+    return this.#http.call({ method: 'GET', path: '/networks', query: filterQuery(filters) })
+  }
+
+  /** @param reference - An id, a name or an id prefix. */
+  network(reference: string, options: { isVerbose?: boolean } = {}): Promise<ApiNetwork> {
+    const query = { verbose: options.isVerbose ? 'true' : undefined }
+    return this.#http.call({ method: 'GET', path: networkPath(reference), query })
+  }
+
+  createNetwork(
+    network: NetworkCreateBody,
+  ): Promise<{ readonly Id: string; readonly Warning?: string }> {
+    // Before API 1.44, an engine allows two networks of one name unless this is set.
+    const body = { ...network, CheckDuplicate: true }
+    return this.#http.call({ method: 'POST', path: '/networks/create', body })
+  }
+
+  async removeNetwork(reference: string): Promise<void> {
+    await this.#http.call({ method: 'DELETE', path: networkPath(reference) })
+  }
+
+  /** Removes the networks that are not in use, and returns their names. */
+  async pruneNetworks(filters: ListFilters = {}): Promise<readonly string[]> {
+    const call = { method: 'POST', path: '/networks/prune', query: filterQuery(filters) } as const
+    return (
+      (await this.#http.call<{ NetworksDeleted?: string[] | null }>(call)).NetworksDeleted ?? []
+    )
+  }
+
+  /** Connects a stand-alone container of the connected node to a network. */
+  async connectNetwork(
+    reference: string,
+    container: string,
+    options: ConnectOptions,
+  ): Promise<void> {
+    const body = { Container: container, EndpointConfig: options }
+    await this.#http.call({ method: 'POST', path: `${networkPath(reference)}/connect`, body })
+  }
+
+  async disconnectNetwork(reference: string, container: string, isForced: boolean): Promise<void> {
+    const body = { Container: container, Force: isForced }
+    await this.#http.call({ method: 'POST', path: `${networkPath(reference)}/disconnect`, body })
+  }
+
   /** Streams log messages. Each starts with its timestamp and details, if those were requested. */
   async *logs(subject: LogSubject, options: LogOptions): AsyncGenerator<LogFrame> {
     const path = `/${subject.kind}s/${encodeURIComponent(subject.id)}/logs`
@@ -216,6 +264,8 @@ export class MeshClient implements Disposable {
     this.#http[Symbol.dispose]()
   }
 }
+
+const networkPath = (reference: string): string => `/networks/${encodeURIComponent(reference)}`
 
 const flag = (isSet: boolean): string | undefined => (isSet ? '1' : undefined)
 

@@ -1,5 +1,14 @@
 // The API's responses, as far as its clients read them. Specs are the types of `src/model`.
-import type { NodeSpec, PortConfig, ServiceSpec, Task, UpdateStatus } from '../model/docker.ts'
+import type {
+  IpamConfig,
+  NetworkAddress,
+  NetworkSpec,
+  NodeSpec,
+  PortConfig,
+  ServiceSpec,
+  Task,
+  UpdateStatus,
+} from '../model/docker.ts'
 
 type Labels = Readonly<Record<string, string>>
 
@@ -67,7 +76,10 @@ export interface ApiIngressPort {
 /** A service, from `GET /services`. */
 export interface ApiService extends ApiObject {
   readonly Spec: ServiceSpec
-  readonly Endpoint?: { readonly Ports?: readonly PortConfig[] }
+  readonly Endpoint?: {
+    readonly Ports?: readonly PortConfig[]
+    readonly VirtualIPs?: readonly NetworkAddress[]
+  }
   readonly UpdateStatus?: UpdateStatus
   readonly ServiceStatus?: { readonly RunningTasks: number; readonly DesiredTasks: number }
 }
@@ -75,6 +87,36 @@ export interface ApiService extends ApiObject {
 /** A task, from `GET /tasks`. */
 export type ApiTask = ApiObject &
   Pick<Task, 'ServiceID' | 'ServiceName' | 'Slot' | 'NodeID' | 'Spec' | 'Status' | 'DesiredState'>
+
+/** A network, from `GET /networks`: an overlay (scope `swarm`), or one of the node's engine. */
+export interface ApiNetwork {
+  readonly Id: string
+  readonly Name: string
+  readonly Created: string
+  readonly Driver: string
+  readonly Scope: string
+  readonly EnableIPv6?: boolean
+  readonly Internal?: boolean
+  readonly Attachable?: boolean
+  readonly Ingress?: boolean
+  readonly IPAM?: { readonly Config?: readonly IpamConfig[] | null }
+  readonly Options?: Labels | null
+  readonly Labels?: Labels | null
+}
+
+/** The body of `POST /networks/create`. A driver other than `overlay` goes to the node's engine. */
+export interface NetworkCreateBody extends NetworkSpec {
+  readonly Driver: string
+  readonly Scope?: string
+  readonly EnableIPv6?: boolean
+}
+
+/** The settings of a container on a network that it is connected to. */
+export interface ConnectOptions {
+  readonly Aliases?: readonly string[]
+  readonly IPAMConfig?: { readonly IPv4Address: string }
+  readonly DriverOpts?: Labels
+}
 
 /** The response of `GET /info`. */
 export interface ApiInfo {

@@ -1,5 +1,5 @@
 // The entry point of meshctl: it connects `runMeshctl` to the real process.
-import { createInterface } from 'node:readline/promises'
+import { createInterface, type Interface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CliIo } from './session.ts'
@@ -14,6 +14,10 @@ const io: CliIo = {
   out: (text) => void process.stdout.write(text),
   err: (text) => void process.stderr.write(text),
   readSecret,
+  readLine(prompt) {
+    process.stderr.write(prompt)
+    return firstLine(createInterface({ input: process.stdin, terminal: false }))
+  },
   env: process.env,
   isTerminal: process.stdout.isTTY,
   // A terminal of unknown width reports 0.
@@ -35,11 +39,16 @@ async function readSecret(prompt: string): Promise<string> {
   if (isTerminal) process.stderr.write(prompt)
   const discard = new Writable({ write: (_chunk, _encoding, done) => done() })
   const lines = createInterface({ input: process.stdin, output: discard, terminal: isTerminal })
+  const line = await firstLine(lines)
+  if (isTerminal) process.stderr.write('\n')
+  return line
+}
+
+async function firstLine(lines: Interface): Promise<string> {
   try {
     for await (const line of lines) return line.trim()
     return ''
   } finally {
     lines.close()
-    if (isTerminal) process.stderr.write('\n')
   }
 }

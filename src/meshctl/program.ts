@@ -6,6 +6,15 @@ import { imageOptions } from './commands/image-pin.ts'
 import { listIngress } from './commands/ingress.ts'
 import { showLogs } from './commands/logs.ts'
 import {
+  connectContainer,
+  createNetwork,
+  disconnectContainer,
+  inspectNetworks,
+  listNetworks,
+  pruneNetworks,
+  removeNetworks,
+} from './commands/network.ts'
+import {
   changeRole,
   inspectNodes,
   listNodes,
@@ -35,6 +44,7 @@ import {
   unlock,
   updateSwarm,
 } from './commands/swarm.ts'
+import { booleanOptions } from './flags/flag-values.ts'
 import { withSpecFlags } from './flags/service-spec.ts'
 import { defaultHost, openClient, type CliIo, type Session } from './session.ts'
 
@@ -76,6 +86,7 @@ function createProgram(io: CliIo): Command {
     }
   addNodeCommands(program.command('node').description('Manage nodes'), withSession)
   addServiceCommands(program.command('service').description('Manage services'), withSession)
+  addNetworkCommands(program.command('network').description('Manage networks'), withSession)
   addSwarmCommands(
     program.command('swarm').description('Manage membership, keys and certificates'),
     withSession,
@@ -233,6 +244,60 @@ function addServiceCommands(service: Command, withSession: WithSession): void {
     .command('rm <service...>')
     .description('Remove services')
     .action(withSession(removeServices))
+}
+
+function addNetworkCommands(network: Command, withSession: WithSession): void {
+  withOptions(network.command('create <network>').description('Create a network'), [
+    ...booleanOptions('--attachable', 'Let stand-alone containers (docker run) join it'),
+    ...booleanOptions('--internal', 'Give its containers no route to the outside'),
+    ...booleanOptions('--ipv6', 'Enable IPv6 (local networks only)'),
+  ])
+    .option(
+      '-d, --driver <driver>',
+      'overlay spans all nodes; bridge is local to this one',
+      'overlay',
+    )
+    .option('--scope <scope>', 'Scope of the network: swarm or local')
+    .option('--subnet <cidr>', 'Subnet (default: a free one from the address pool)', collect)
+    .option('--gateway <address>', 'Gateway address in the subnet', collect)
+    .option('--ip-range <cidr>', 'Allocate addresses only from this part of the subnet', collect)
+    .option('--label <key=value>', 'Add a network label', collect)
+    .option('-o, --opt <key=value>', 'Set a driver option', collect)
+    .addHelpText('after', '\nExample:\n  meshctl network create --attachable backend')
+    .action(withSession(createNetwork))
+  withListFlags(network.command('ls').alias('list').description('List networks'))
+    .option('--no-trunc', 'Print IDs in full')
+    .action(withSession(listNetworks))
+  network
+    .command('inspect <network...>')
+    .description('Show details of networks')
+    .option('-f, --format <format>', 'Output format: json, or a Go template')
+    .option('-v, --verbose', 'Include the services and tasks of all nodes')
+    .action(withSession(inspectNetworks))
+  network
+    .command('rm <network...>')
+    .alias('remove')
+    .description('Remove networks')
+    .option('-f, --force', 'Do not fail if a network does not exist')
+    .action(withSession(removeNetworks))
+  network
+    .command('prune')
+    .description('Remove all networks that are not in use')
+    .option('-f, --force', 'Do not prompt for confirmation')
+    .option('--filter <key=value>', 'Remove only matching networks (label, until)', collect)
+    .action(withSession(pruneNetworks))
+  network
+    .command('connect <network> <container>')
+    .description('Connect a container on this node to a network')
+    .option('--alias <name>', 'Add a DNS name for the container on this network', collect)
+    .option('--ip <address>', 'IPv4 address of the container')
+    .option('--driver-opt <key=value>', 'Set a driver option for the connection', collect)
+    .action(withSession(connectContainer))
+  network
+    .command('disconnect <network> <container>')
+    .description('Disconnect a container on this node from a network')
+    .option('-f, --force', 'Disconnect it even if the engine no longer has the container')
+    .action(withSession(disconnectContainer))
 }
 
 function addSwarmCommands(swarm: Command, withSession: WithSession): void {

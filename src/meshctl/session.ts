@@ -90,6 +90,8 @@ export interface CliIo {
   err(text: string): void
   /** Reads one line from the terminal without echo, or from a pipe. */
   readSecret(prompt: string): Promise<string>
+  /** Prints `prompt` to standard error, and reads one line. */
+  readLine(prompt: string): Promise<string>
   readonly env: Readonly<Record<string, string | undefined>>
   /** Progress bars are drawn only on a terminal. */
   readonly isTerminal: boolean

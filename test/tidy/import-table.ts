@@ -80,7 +80,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/io': ['mesh/base', 'src/kernel'],
   'src/kernel': ['mesh/base'],
   'src/leader': ['mesh/base', 'mesh/node', 'src/model', 'src/orchestrator', 'src/scheduler'],
-  'src/meshctl': ['src/client', 'src/formats', 'src/model'],
+  'src/meshctl': ['mesh/base', 'src/client', 'src/formats', 'src/model'],
   'src/meshd': [
     'mesh/base',
     'mesh/identity',

@@ -5,6 +5,7 @@ import type { ApiService, ApiTask, WriteResult } from '../../client/types.ts'
 import type { PortConfig } from '../../model/docker.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
 import { booleanOptions, FlagValues, valueOption } from '../flags/flag-values.ts'
+import { changeNetworks } from '../flags/network-flags.ts'
 import { applyFlags, buildSpec } from '../flags/service-spec.ts'
 import { parseCount, parseDurationNs } from '../flags/value-parsers.ts'
 import { shortId, shortImage } from '../output/format.ts'
@@ -155,10 +156,12 @@ export async function inspectServices(
 
 async function printPretty(session: Session, services: readonly ApiService[]): Promise<void> {
   const nodes = services.length === 0 ? [] : await session.client.nodes()
+  const hasNetworks = services.some(({ Spec }) => Spec.TaskTemplate.Networks?.length)
+  const networks = hasNetworks ? await session.client.networks({ scope: ['swarm'] }) : []
   for (const service of services) {
     const explanation = await session.client.explain(service.ID)
     const closed = unboundPortLines(service, nodes)
-    session.io.out(prettyService(service, { explanation, closed }))
+    session.io.out(prettyService(service, { explanation, closed, networks }))
   }
 }
 
@@ -255,7 +258,7 @@ export async function updateService(
     return rollBackService(session, name, flags)
   }
   await submitAndWait(session, name, flags, async ({ ID, Version, Spec }) => {
-    const spec = applyFlags(Spec, flagValues)
+    const spec = await changeNetworks(session.client, applyFlags(Spec, flagValues), flagValues)
     // Without --image, the service keeps the digest that it runs.
     const shouldPin = flagValues.has('image') || flagValues.isOn('with-registry-auth') === true
     const change = shouldPin ? await pinImage(session, spec, flagValues) : { spec }

@@ -125,8 +125,8 @@ export const serviceFlags: readonly FlagSpec[] = [
   ...valueFlags(['EndpointSpec'], {
     Mode: [
       '--endpoint-mode <mode>',
-      'Service discovery mode (only "vip" is supported)',
-      (_flag, text) => text.toLowerCase(),
+      'What the service name resolves to: vip (one virtual IP) or dnsrr (the tasks) (default vip)',
+      (flag, text) => oneOf(flag, text.toLowerCase(), ['vip', 'dnsrr']),
     ],
   }),
   textListFlag('--constraint <expression>', 'a placement constraint, such as node.role==worker', [

@@ -3,13 +3,15 @@ import type { ServiceSpec } from '../../model/docker.ts'
 import { containerFlags, withDefaultTag } from './container-flags.ts'
 import { unsupportedFlags, type FlagSpec, type ServiceVerb } from './flag-specs.ts'
 import type { FlagValues } from './flag-values.ts'
+import { networkFlags } from './network-flags.ts'
 import { rolloutFlags } from './rollout-flags.ts'
 import { serviceFlags } from './service-flags.ts'
 
-const unsupportedLists = ['secret', 'config', 'network', 'generic-resource']
+const unsupportedLists = ['secret', 'config', 'generic-resource']
 
 const flagSpecs: readonly FlagSpec[] = [
   ...serviceFlags,
+  networkFlags,
   ...containerFlags,
   ...rolloutFlags,
   unsupportedFlags('credential-spec', 'max-concurrent', ...unsupportedLists),

@@ -1,4 +1,4 @@
-import type { ApiExplanation, ApiService } from '../../client/types.ts'
+import type { ApiExplanation, ApiNetwork, ApiService } from '../../client/types.ts'
 import type { UpdateConfig } from '../../model/docker.ts'
 import { humanBytes, labelLines } from './format.ts'
 
@@ -6,6 +6,8 @@ interface ServiceDiagnostics {
   readonly explanation: ApiExplanation
   /** The lines about published ports that nodes could not bind. */
   readonly closed: readonly string[]
+  /** The overlay networks, for their names. */
+  readonly networks: readonly ApiNetwork[]
 }
 
 /** Formats `service inspect --pretty`: the spec, unbound ports, and why tasks are pending. */
@@ -24,6 +26,7 @@ export function prettyService(service: ApiService, diagnostics: ServiceDiagnosti
     ...containerLines(service),
     ...resourceLines(service),
     ...restartLines(service),
+    ...networkLines(service, diagnostics.networks),
     ...portLines(service),
     ...diagnostics.closed,
     ...waitingLines(diagnostics.explanation),
@@ -120,6 +123,21 @@ function restartLines({ Spec }: ApiService): string[] {
     ` Condition:\t${Condition}`,
     ` Delay:\t\t${Delay / 1e9}s`,
     ...(MaxAttempts === 0 ? [] : [` Max Attempts:\t${MaxAttempts}`]),
+  ]
+}
+
+function networkLines({ Spec, Endpoint }: ApiService, networks: readonly ApiNetwork[]): string[] {
+  const lines = (Spec.TaskTemplate.Networks ?? []).flatMap(({ Target, Aliases = [] }) => {
+    const vip = Endpoint?.VirtualIPs?.find(({ NetworkID }) => NetworkID === Target)?.Addr
+    return [
+      ` ${networks.find(({ Id }) => Id === Target)?.Name ?? Target}`,
+      ...(vip === undefined ? [] : [`  Virtual IP:\t${vip}`]),
+      ...(Aliases.length === 0 ? [] : [`  Aliases:\t${Aliases.join(' ')}`]),
+    ]
+  })
+  return [
+    ...(lines.length === 0 ? [] : ['Networks:', ...lines]),
+    `Endpoint Mode:\t${Spec.EndpointSpec?.Mode || 'vip'}`,
   ]
 }
 

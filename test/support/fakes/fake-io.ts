@@ -17,6 +17,8 @@ export interface FakeIoOptions {
   readonly secret?: string
   /** The factor by which time runs faster than real time. */
   readonly speedup?: number
+  /** What the user types at a confirmation prompt. */
+  readonly line?: string
   readonly interrupt?: AbortSignal
 }
 
@@ -34,6 +36,7 @@ export async function meshctl(
     out: (text) => void (out += text),
     err: (text) => void (err += text),
     readSecret: () => Promise.resolve(options.secret ?? ''),
+    readLine: () => Promise.resolve(options.line ?? ''),
     env: { MESH_HOST: `unix://${socketPath}`, ...env },
     isTerminal,
     columns: 80,

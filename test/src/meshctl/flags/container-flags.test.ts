@@ -43,7 +43,7 @@ for (const args of [
   })
 }
 
-const unsupported = ['secret', 'config', 'network', 'generic-resource']
+const unsupported = ['secret', 'config', 'generic-resource']
 
 test('rejects unsupported flags by name', async () => {
   await using api = await RecordedApi.start()

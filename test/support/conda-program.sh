@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# Provides a program from conda-forge for the tests, and prints its path: conda-program.sh traefik
+#
+# Debian has neither Traefik nor a current Compose. The pinned package is installed into a cache
+# directory with micromamba, and not into the system.
+set -euo pipefail
+
+declare -A versions=([traefik]=3.7.1 [docker-compose]=5.5.1)
+name=$1
+version=${versions[$name]}
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/meshd/conda
+prefix=$cache/$name-$version
+
+mkdir -p "$cache"
+# Test files may call this script at the same time.
+exec 9>"$cache/lock"
+flock 9
+
+if [ ! -e "$prefix/installed" ]; then
+  command -v micromamba >/dev/null || {
+    echo "the tests need $name $version from conda-forge: install micromamba and put it on the PATH" >&2
+    exit 1
+  }
+  rm -rf "$prefix"
+  micromamba create --quiet -y -p "$prefix" -c conda-forge "$name=$version" >&2
+  touch "$prefix/installed"
+fi
+echo "$prefix/bin/$name"

@@ -1,0 +1,14 @@
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { runProgram } from './daemon.ts'
+
+/**
+ * Returns the path of Traefik 3 or Compose 5. `conda-program.sh` pins the versions, and downloads
+ * each once per machine.
+ */
+export async function condaProgram(name: 'traefik' | 'docker-compose'): Promise<string> {
+  const script = join(import.meta.dirname, 'conda-program.sh')
+  const { code, stdout, stderr } = await runProgram(script, [name], { timeoutMs: 300_000 })
+  assert.equal(code, 0, stderr)
+  return stdout.trim()
+}
