@@ -1,8 +1,8 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { ContainerRequest } from '../containers/container-engine.ts'
-import { expandContainer, type TemplateContext } from '../model/container-template.ts'
+import { containerName, expandContainer, templateContext } from '../model/container-template.ts'
 import type { NodeDescription } from '../model/docker.ts'
-import { taskName, type TaskView } from '../model/task.ts'
+import type { TaskView } from '../model/task.ts'
 
 /** What a container request needs besides the task. */
 export interface NodeContext {
@@ -17,9 +17,6 @@ export interface NodeContext {
 export type ContainerRequestResult =
   | { readonly kind: 'request'; readonly request: ContainerRequest }
   | { readonly kind: 'malformed'; readonly problem: string }
-
-/** Swarm's container name, `service.slot.taskid`, which is unique. */
-const containerName = (task: TaskView): string => `${taskName(task)}.${task.id}`
 
 /** Translates a task into the request for its container, and expands the spec's templates. */
 export function containerRequest(task: TaskView, context: NodeContext): ContainerRequestResult {
@@ -56,16 +53,6 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     },
   }
   return { kind: 'request', request }
-}
-
-function templateContext(task: TaskView, context: NodeContext): TemplateContext {
-  const { node, hostname, platform } = context
-  const { serviceId: ID, serviceName: Name, body } = task
-  return {
-    Service: { ID, Name, Labels: body.ServiceLabels ?? {} },
-    Node: { ID: node, Hostname: hostname, Platform: platform },
-    Task: { ID: task.id, Name: containerName(task), Slot: String(task.slot) },
-  }
 }
 
 /** The `mesh.*` labels mark ownership. Swarm's labels are set too, because tools filter by them. */

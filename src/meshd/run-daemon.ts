@@ -32,7 +32,7 @@ import { systemClock as clock } from '../runtime/system-clock.ts'
 import { systemRandom as random } from '../runtime/system-random.ts'
 import { feedAutolock } from '../state/autolock-feed.ts'
 import { ClusterStore } from '../state/cluster-store.ts'
-import { RouteFeed } from '../state/route-feed.ts'
+import { TableFeed } from '../state/table-feed.ts'
 import { explainFault } from './explain-fault.ts'
 import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
@@ -166,8 +166,8 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   ingress.onStopRequested(() => stopped.resolve(normalStop))
 
   // Stops after the agent, so that clients are routed to other nodes while the local tasks drain.
-  const routes = scope.use(
-    new RouteFeed({
+  const tables = scope.use(
+    new TableFeed({
       self: node.self,
       store,
       clock,
@@ -184,7 +184,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   scope.defer(() =>
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )
-  routes.start()
+  tables.start()
 
   const isLocalAddress = await hostNetwork.has(address.current)
   const startup = { config, saved, name, runtime, address: address.current, isLocalAddress }

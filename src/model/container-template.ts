@@ -1,5 +1,6 @@
 // Swarm's templates in a service spec, such as `--hostname '{{.Node.Hostname}}'`. The API validates
 // them, and the agent expands them when it creates the container.
+import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import {
   isRecord,
   parseGoTemplate,
@@ -7,6 +8,8 @@ import {
   type TemplateFunction,
 } from '../formats/go-template.ts'
 import type { ContainerSettings, ContainerSpec, Mount } from './container-spec.ts'
+import { nodeById } from './node.ts'
+import { taskName, type TaskView } from './task.ts'
 
 /** The fields that a template can use. */
 export interface TemplateContext {
@@ -21,6 +24,34 @@ export interface TemplateContext {
     readonly Platform: { readonly Architecture: string; readonly OS: string }
   }
   readonly Task: { readonly ID: string; readonly Name: string; readonly Slot: string }
+}
+
+/** Swarm's container name, `service.slot.taskid`, which is unique. */
+export const containerName = (task: TaskView): string => `${taskName(task)}.${task.id}`
+
+/** Returns the values of the template fields for a task on its node. */
+export function templateContext(
+  task: TaskView,
+  host: { node: string; hostname: string; platform: TemplateContext['Node']['Platform'] },
+): TemplateContext {
+  const { serviceId: ID, serviceName: Name, body } = task
+  return {
+    Service: { ID, Name, Labels: body.ServiceLabels ?? {} },
+    Node: { ID: host.node, Hostname: host.hostname, Platform: host.platform },
+    Task: { ID: task.id, Name: containerName(task), Slot: String(task.slot) },
+  }
+}
+
+/** Returns the expanded hostname of a task, or null if it sets none or cannot be expanded. */
+export function taskHostname(catalog: CatalogReader, task: TaskView): string | null {
+  const { Hostname: template = '' } = task.spec.settings
+  if (!template.includes('{{')) return template || null
+  const node = nodeById(catalog, task.node ?? '')
+  if (node === undefined) return null
+  const { Hostname: hostname, Platform: platform } = node.body.Description
+  const context = templateContext(task, { node: node.id, hostname, platform })
+  const expanded = expandTemplate(template, context)
+  return expanded.kind === 'text' ? expanded.text : null
 }
 
 /** The expanded text, or an error message that quotes the template. */

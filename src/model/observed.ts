@@ -13,6 +13,8 @@ export interface Observed {
    * for any id: only that of the task's own node counts (see `taskRecordOf`).
    */
   readonly tasks: ReadonlyMap<NodeId, ReadonlyMap<string, TaskRecord>>
+  /** Stand-alone containers by the node that published them, then by container id. */
+  readonly containers: ReadonlyMap<NodeId, ReadonlyMap<string, ContainerRecord>>
   readonly nodes: ReadonlyMap<NodeId, NodeRecord>
   /** Whether this node's ingress reaches each peer's data path. Absent if it has not tried. */
   readonly dataPath: ReadonlyMap<NodeId, boolean>
@@ -90,6 +92,8 @@ export interface ContainerRecord {
     readonly address: string
     readonly aliases: readonly string[]
   }[]
+  /** The name servers that its user chose with `--dns`, if any. */
+  readonly dnsServers?: readonly string[]
 }
 
 /**

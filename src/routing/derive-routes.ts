@@ -10,7 +10,7 @@ import { hasEnded, taskById } from '../model/task.ts'
 import { observedHealth, type NodeHealth } from './node-health.ts'
 import type { Endpoint, ListenerConfig, LocalTask, Peer, RouteTable } from './route-table.ts'
 
-/** The input of `deriveRoutes`. */
+/** The input of `deriveRoutes` and `deriveNetworks`. */
 export interface RouteInput {
   readonly view: ClusterView
   readonly self: NodeId

@@ -1,17 +1,27 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
+import type { Json } from '../../mesh/base/json.ts'
 import { CatalogView } from '../../mesh/catalog/catalog-view.ts'
 import type { DiscoveryRecord } from '../../mesh/discovery/types.ts'
 import type { Member } from '../../mesh/membership/types.ts'
 import type { MeshNode } from '../../mesh/node/mesh-node.ts'
-import type { ClusterView, NodeContact, NodeRecord, TaskRecord } from '../model/observed.ts'
-import { decodeNodeRecord, decodeTaskRecord } from '../wire/records.ts'
+import type {
+  ClusterView,
+  ContainerRecord,
+  NodeContact,
+  NodeRecord,
+  TaskRecord,
+} from '../model/observed.ts'
+import { decodeContainerRecord, decodeNodeRecord, decodeTaskRecord } from '../wire/records.ts'
 
 const taskPrefix = 'task/'
+const containerPrefix = 'container/'
+/** A container id is longer than a task id, so that a record cannot pass for a task. */
+const containerKey = /^container\/[0-9a-f]{64}$/
 
 /**
  * This node's current view of the cluster. It combines the replicated catalog with observed state:
- * gossiped task and node records, SWIM membership, and data path and manager probes.
+ * gossiped records, SWIM membership, and data path and manager probes.
  *
  * It is level-triggered: listeners learn only that something changed, and read `view` again.
  */
@@ -20,6 +30,7 @@ export class ClusterStore implements Disposable {
   readonly #members = new Map<NodeId, Member>()
   /** By publishing node, then by task id, so that no node can overwrite another node's record. */
   readonly #tasks = new Map<NodeId, Map<string, TaskRecord>>()
+  readonly #containers = new Map<NodeId, Map<string, ContainerRecord>>()
   readonly #nodes = new Map<NodeId, NodeRecord>()
   readonly #dataPath = new Map<NodeId, boolean>()
   readonly #contacts = new Map<NodeId, NodeContact>()
@@ -50,6 +61,7 @@ export class ClusterStore implements Disposable {
       observed: {
         members: this.#members,
         tasks: this.#tasks,
+        containers: this.#containers,
         nodes: this.#nodes,
         dataPath: this.#dataPath,
         contacts: this.#contacts,
@@ -83,14 +95,11 @@ export class ClusterStore implements Disposable {
 
   #applyRecord(record: DiscoveryRecord): void {
     if (record.key === 'node/status') return this.#applyNodeRecord(record)
-    if (!record.key.startsWith(taskPrefix)) return
-    const taskId = record.key.slice(taskPrefix.length)
-    const decoded = record.value === null ? null : decodeTaskRecord(record.value)
-    const ofNode = this.#tasks.get(record.node) ?? new Map<string, TaskRecord>()
-    if (decoded === null) ofNode.delete(taskId)
-    else ofNode.set(taskId, decoded)
-    if (ofNode.size === 0) this.#tasks.delete(record.node)
-    else this.#tasks.set(record.node, ofNode)
+    if (record.key.startsWith(taskPrefix)) {
+      applyKeyed(this.#tasks, record, taskPrefix, decodeTaskRecord)
+    } else if (containerKey.test(record.key)) {
+      applyKeyed(this.#containers, record, containerPrefix, decodeContainerRecord)
+    }
   }
 
   #applyNodeRecord(record: DiscoveryRecord): void {
@@ -102,6 +111,21 @@ export class ClusterStore implements Disposable {
   #notify(): void {
     for (const listener of this.#listeners) listener()
   }
+}
+
+/** Stores a record under its node and the id after `prefix`, or deletes it if it has no valid value. */
+function applyKeyed<Value>(
+  byNode: Map<NodeId, Map<string, Value>>,
+  { node, key, value }: DiscoveryRecord,
+  prefix: string,
+  decode: (json: Json) => Value | null,
+): void {
+  const id = key.slice(prefix.length)
+  const decoded = value === null ? null : decode(value)
+  const ofNode = byNode.getOrInsertComputed(node, () => new Map())
+  if (decoded === null) ofNode.delete(id)
+  else ofNode.set(id, decoded)
+  if (ofNode.size === 0) byNode.delete(node)
 }
 
 /**

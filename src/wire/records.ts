@@ -1,5 +1,5 @@
-// Validates the task and node records that other nodes gossip. An invalid record is treated as
-// absent: its writer may be newer than this node, or faulty, and neither may stop this node.
+// Validates the records that other nodes gossip. An invalid record is treated as absent:
+// its writer may be newer than this node, or faulty, and neither may stop this node.
 
 import * as z from 'zod'
 import type { Json } from '../../mesh/base/json.ts'
@@ -9,7 +9,7 @@ import {
   type NodeDescription,
   type TlsInfo,
 } from '../model/docker.ts'
-import type { NodeRecord, TaskRecord } from '../model/observed.ts'
+import type { ContainerRecord, NodeRecord, TaskRecord } from '../model/observed.ts'
 import { parsePortList } from '../model/port-list.ts'
 
 const maxTextLength = 1024
@@ -17,6 +17,7 @@ const maxLabels = 256
 const maxPorts = 1024
 const maxPeers = 1024
 const maxSubnets = 256
+const maxNames = 256
 
 const text = z.string().max(maxTextLength)
 const count = z.int().nonnegative()
@@ -59,6 +60,15 @@ const taskRecord: z.ZodType<TaskRecord> = z.object({
     .refine((targets) => parsePortList(Object.keys(targets).join(',')) !== null),
   closedPorts: portList.exactOptional(),
   hostPorts: z.array(publishedPort).max(maxPorts).exactOptional(),
+})
+
+const containerRecord: z.ZodType<ContainerRecord> = z.object({
+  name: text,
+  hostname: text,
+  attachments: z
+    .array(z.object({ networkId: text, address: z.ipv4(), aliases: z.array(text).max(maxNames) }))
+    .max(maxSubnets),
+  dnsServers: z.array(text).max(maxNames).exactOptional(),
 })
 
 const maxTrustRootLength = 32_768
@@ -108,3 +118,10 @@ export const decodeTaskRecord = (json: Json): TaskRecord | null =>
  */
 export const decodeNodeRecord = (json: Json): NodeRecord | null =>
   nodeRecord.safeParse(json).data ?? null
+
+/**
+ * Decodes the value of a `container/<id>` record. Returns null if it is invalid; unknown fields are
+ * dropped.
+ */
+export const decodeContainerRecord = (json: Json): ContainerRecord | null =>
+  containerRecord.safeParse(json).data ?? null

@@ -10,6 +10,7 @@ import type { Node, Service, ServiceSpec, TaskState } from '../../../src/model/d
 import { nodeById } from '../../../src/model/node.ts'
 import type {
   ClusterView,
+  ContainerRecord,
   NodeContact,
   NodeRecord,
   TaskRecord,
@@ -42,6 +43,7 @@ export class FakeCluster {
   lastPass: ReconcileResult | null = null
   readonly members = new Map<NodeId, Member>()
   readonly records = new Map<string, { readonly node: NodeId; readonly record: TaskRecord }>()
+  readonly containers = new Map<NodeId, Map<string, ContainerRecord>>()
   readonly nodeRecords = new Map<NodeId, NodeRecord>()
   readonly dataPath = new Map<NodeId, boolean>()
   readonly contacts = new Map<NodeId, NodeContact>()
@@ -55,12 +57,12 @@ export class FakeCluster {
   }
 
   get view(): ClusterView {
-    const { catalog, members, nodeRecords: nodes, dataPath, contacts } = this
+    const { catalog, members, containers, nodeRecords: nodes, dataPath, contacts } = this
     const tasks = new Map<NodeId, Map<string, TaskRecord>>()
     for (const [id, { node, record }] of this.records) {
       tasks.set(node, (tasks.get(node) ?? new Map<string, TaskRecord>()).set(id, record))
     }
-    return { catalog, observed: { members, tasks, nodes, dataPath, contacts } }
+    return { catalog, observed: { members, tasks, containers, nodes, dataPath, contacts } }
   }
 
   get tasks(): TaskView[] {

@@ -69,6 +69,7 @@ export class FakeMesh {
     observed: {
       members: this.#members,
       tasks: new Map(),
+      containers: new Map(),
       nodes: new Map(nodesOf(this.#catalog).map((node) => [node.id, this.#recordOf(node)])),
       dataPath: new Map(),
       contacts: this.contacts,

@@ -1,12 +1,14 @@
 import type { Clock } from '../../mesh/base/clock.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
+import { deriveNetworks } from '../routing/derive-networks.ts'
 import { deriveRoutes } from '../routing/derive-routes.ts'
+import type { NetworkTable } from '../routing/network-table.ts'
 import { FlapDamper } from '../routing/node-health.ts'
 import type { RouteTable } from '../routing/route-table.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
 
-/** Dependencies of a `RouteFeed`. */
-export interface RouteFeedDeps {
+/** Dependencies of a `TableFeed`. */
+export interface TableFeedDeps {
   readonly self: NodeId
   readonly store: ClusterStore
   readonly clock: Clock
@@ -28,12 +30,12 @@ const managerTimeoutMs = 3000
 const coalesceMs = 20
 
 /**
- * Derives the route table after every change of the store, and passes it to the ingress if it
- * differs. It sends nothing before there is a catalog, so an ingress that outlived its daemon keeps
- * its table.
+ * Derives the route table and the network table after every change of the store, and passes each on
+ * if it differs. It sends nothing before there is a catalog, so an ingress that outlived its daemon
+ * keeps its tables.
  */
-export class RouteFeed implements Disposable {
-  readonly #deps: RouteFeedDeps
+export class TableFeed implements Disposable {
+  readonly #deps: TableFeedDeps
   readonly #scheduleUpdate: () => void
   #unsubscribe = (): void => {}
   #startAtMs = Infinity
@@ -41,10 +43,12 @@ export class RouteFeed implements Disposable {
   /** Starts at the wall-clock time, so that it exceeds the versions that an earlier daemon sent. */
   #version: number
   readonly #health = new FlapDamper()
-  #lastJson = ''
+  readonly #lastJson = { routes: '', networks: '' }
+  #networks: NetworkTable | null = null
+  readonly #networkListeners = new Set<(table: NetworkTable) => void>()
   #cancelRecheck = (): void => {}
 
-  constructor(deps: RouteFeedDeps) {
+  constructor(deps: TableFeedDeps) {
     this.#deps = deps
     this.#version = deps.clock.nowMs()
     this.#scheduleUpdate = coalesce(deps.clock, coalesceMs, () => this.#update())
@@ -57,6 +61,21 @@ export class RouteFeed implements Disposable {
     this.#unsubscribe = store.onChange(this.#scheduleUpdate)
     for (const delayMs of [initialDelayMs, managerTimeoutMs])
       clock.after(delayMs, this.#scheduleUpdate)
+  }
+
+  /** The latest network table, or null before the first. */
+  get networks(): NetworkTable | null {
+    return this.#networks
+  }
+
+  /**
+   * Calls `listener` with the latest network table, if there is one, and then with every new one.
+   * Returns a function that unsubscribes it.
+   */
+  onNetworks(listener: (table: NetworkTable) => void): () => void {
+    this.#networkListeners.add(listener)
+    if (this.#networks !== null) listener(this.#networks)
+    return () => void this.#networkListeners.delete(listener)
   }
 
   [Symbol.dispose](): void {
@@ -75,11 +94,22 @@ export class RouteFeed implements Disposable {
     const waitMs = this.#health.update(view.observed, nowMs)
     if (waitMs !== null) this.#cancelRecheck = clock.after(waitMs, this.#scheduleUpdate)
     const healthOf = (node: NodeId) => this.#health.healthOf(node)
-    const table = deriveRoutes({ view, self, version: 0, healthOf })
+    const input = { view, self, version: 0, healthOf }
+    // Networks come first: a route may lead to a task on a network that is new to this node.
+    const networks = this.#ifChanged('networks', deriveNetworks(input))
+    if (networks !== null) {
+      this.#networks = networks
+      for (const listener of this.#networkListeners) listener(networks)
+    }
+    const routes = this.#ifChanged('routes', deriveRoutes(input))
+    if (routes !== null) setRoutes(routes)
+  }
+
+  /** Returns the table with the next version, or null if it equals the last one of its kind. */
+  #ifChanged<Table extends object>(kind: 'routes' | 'networks', table: Table): Table | null {
     const json = JSON.stringify(table)
-    if (json === this.#lastJson) return
-    this.#lastJson = json
-    this.#version++
-    setRoutes({ ...table, version: this.#version })
+    if (json === this.#lastJson[kind]) return null
+    this.#lastJson[kind] = json
+    return { ...table, version: ++this.#version }
   }
 }
