@@ -1,11 +1,11 @@
 // Address management for the node-local task bridge: the choice of its subnet, and task addresses.
-import { parseIpRange } from '../../mesh/base/ip-address.ts'
-
-/** A range of IPv4 addresses as numbers; `size` is a power of two. */
-interface Block {
-  readonly first: number
-  readonly size: number
-}
+import {
+  blocksOverlap,
+  formatIpv4,
+  formatIpv4Block,
+  parseIpv4Blocks,
+  type Ipv4Block,
+} from '../../mesh/base/ipv4.ts'
 
 /** Docker's default pools for bridge networks, without the 172.17.0.0/16 of `docker0`. */
 const defaultPools = ['172.18.0.0/15', '172.20.0.0/14', '172.24.0.0/13', '192.168.0.0/16']
@@ -41,14 +41,16 @@ export interface SubnetConstraints {
  * @returns The subnet as CIDR, or null if everything is taken.
  */
 export function chooseSubnet({ pools, taken, previous }: SubnetConstraints): string | null {
-  const used = blocksOf(taken).filter(({ size }) => size <= maxNetworkSize)
-  const isFree = ({ first, size }: Block): boolean =>
-    used.every((other) => first + size <= other.first || other.first + other.size <= first)
-  if (previous !== null && blocksOf([previous]).some(isFree)) return previous
-  for (const pool of blocksOf([...(pools.length > 0 ? pools : defaultPools), fallbackPool])) {
+  const used = parseIpv4Blocks(taken).filter(({ size }) => size <= maxNetworkSize)
+  const isFree = (block: Ipv4Block): boolean => !used.some((other) => blocksOverlap(block, other))
+  if (previous !== null && parseIpv4Blocks([previous]).some(isFree)) return previous
+  for (const pool of parseIpv4Blocks([
+    ...(pools.length > 0 ? pools : defaultPools),
+    fallbackPool,
+  ])) {
     for (let size = Math.min(maxSubnetSize, pool.size / 4); size >= minSubnetSize; size /= 2) {
       for (let first = pool.first; first < pool.first + pool.size; first += size) {
-        if (isFree({ first, size })) return formatBlock({ first, size })
+        if (isFree({ first, size })) return formatIpv4Block({ first, size })
       }
     }
   }
@@ -60,9 +62,9 @@ export function chooseSubnet({ pools, taken, previous }: SubnetConstraints): str
  * operator attaches. These can therefore never get the address of a task.
  */
 export function engineRange(subnet: string): { gateway: string; range: string } {
-  const [{ first, size } = { first: 0, size: 0 }] = blocksOf([subnet])
-  const range = formatBlock({ first, size: size / subnetParts })
-  return { gateway: formatAddress(first + 1), range }
+  const [{ first, size } = { first: 0, size: 0 }] = parseIpv4Blocks([subnet])
+  const range = formatIpv4Block({ first, size: size / subnetParts })
+  return { gateway: formatIpv4(first + 1), range }
 }
 
 /** What an `AddressAllocator` must remember across a restart of the daemon. */
@@ -102,14 +104,14 @@ export class AddressAllocator {
    * @returns The address, or null if all are in use or in quarantine.
    */
   allocate(subnet: string): string | null {
-    const [block] = blocksOf([subnet])
+    const [block] = parseIpv4Blocks([subnet])
     if (block === undefined) return null
     const first = block.first + block.size / subnetParts
     const count = block.first + block.size - 1 - first
-    const lastOffset = (blocksOf([this.#last ?? ''])[0]?.first ?? -1) - first
+    const lastOffset = (parseIpv4Blocks([this.#last ?? ''])[0]?.first ?? -1) - first
     const start = lastOffset >= 0 && lastOffset < count ? lastOffset + 1 : 0
     for (let step = 0; step < count; step++) {
-      const address = formatAddress(first + ((start + step) % count))
+      const address = formatIpv4(first + ((start + step) % count))
       if (this.#held.has(address)) continue
       this.#held.set(address, null)
       this.#pending.add(address)
@@ -140,19 +142,3 @@ export class AddressAllocator {
     }
   }
 }
-
-function blocksOf(ranges: readonly string[]): Block[] {
-  return ranges.flatMap((text) => {
-    const range = parseIpRange(text)
-    if (range?.address.kind() !== 'ipv4') return []
-    const size = 2 ** (32 - range.prefixLength)
-    const value = range.address.toByteArray().reduce((sum, byte) => sum * 256 + byte, 0)
-    return [{ first: value - (value % size), size }]
-  })
-}
-
-const formatAddress = (value: number): string =>
-  [24, 16, 8, 0].map((shift) => (value >>> shift) & 255).join('.')
-
-const formatBlock = ({ first, size }: Block): string =>
-  `${formatAddress(first)}/${32 - Math.log2(size)}`

@@ -1,0 +1,59 @@
+// IPv4 addresses and subnets as unsigned 32-bit numbers, for arithmetic and for the data path.
+import { parseIpRange } from './ip-address.ts'
+
+/** An aligned range of IPv4 addresses. `size` is a power of two. */
+export interface Ipv4Block {
+  readonly first: number
+  readonly size: number
+}
+
+const dottedQuad = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3})$/
+
+/**
+ * Converts an address that a socket reported or that was validated before. For other input, use
+ * `parseIpv4Block`, which is stricter.
+ *
+ * @returns Null if the text is not a dotted quad.
+ */
+export function ipv4ToNumber(text: string): number | null {
+  const parts = dottedQuad.exec(text)
+  if (parts === null) return null
+  let value = 0
+  for (let at = 1; at <= 4; at++) {
+    const byte = Number(parts[at])
+    if (byte > 255) return null
+    value = value * 256 + byte
+  }
+  return value
+}
+
+/** The inverse of `ipv4ToNumber`. */
+export const formatIpv4 = (value: number): string =>
+  `${value >>> 24}.${(value >>> 16) & 255}.${(value >>> 8) & 255}.${value & 255}`
+
+/**
+ * Parses CIDR or a single address. Host bits are ignored: `10.0.0.7/24` is `10.0.0.0/24`.
+ *
+ * @returns Null if the text is not IPv4.
+ */
+export function parseIpv4Block(text: string): Ipv4Block | null {
+  const range = parseIpRange(text)
+  if (range?.address.kind() !== 'ipv4') return null
+  const size = 2 ** (32 - range.prefixLength)
+  const value = range.address.toByteArray().reduce((sum, byte) => sum * 256 + byte, 0)
+  return { first: value - (value % size), size }
+}
+
+/** Parses a list of CIDRs and addresses, and leaves out what is not IPv4. */
+export const parseIpv4Blocks = (texts: readonly string[]): Ipv4Block[] =>
+  texts.flatMap((text) => parseIpv4Block(text) ?? [])
+
+/** Formats a block as CIDR. */
+export const formatIpv4Block = ({ first, size }: Ipv4Block): string =>
+  `${formatIpv4(first)}/${32 - Math.log2(size)}`
+
+export const blockContains = ({ first, size }: Ipv4Block, address: number): boolean =>
+  address >= first && address < first + size
+
+export const blocksOverlap = (left: Ipv4Block, right: Ipv4Block): boolean =>
+  left.first < right.first + right.size && right.first < left.first + left.size
