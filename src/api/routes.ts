@@ -1,3 +1,4 @@
+import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
 import { leaveSwarm } from './cluster/leave.ts'
 import { inspectNode, listNodes, removeNode, updateNode } from './cluster/nodes.ts'
 import { restoreSnapshot, saveSnapshot } from './cluster/snapshot.ts'
@@ -13,6 +14,14 @@ import { serviceLogs, taskLogs } from './logs/logs.ts'
 import { nodeLogs } from './logs/node-logs.ts'
 import { listIngress, reportIngress } from './metrics/ingress-status.ts'
 import { getMetrics } from './metrics/metrics.ts'
+import {
+  createData,
+  inspectData,
+  listData,
+  removeData,
+  updateData,
+} from './secrets/data-objects.ts'
+import { putData } from './secrets/rotate.ts'
 import type { ApiContext } from './server/api-context.ts'
 import { notFound, notImplemented } from './server/api-error.ts'
 import { sendJson, type RequestContext } from './server/request-context.ts'
@@ -41,7 +50,7 @@ export interface ApiRoute {
  * Object kinds that stack files and dashboards list, but that meshd does not have yet. On a node
  * with an engine, `/networks` goes to the engine instead.
  */
-const unimplementedKinds = ['networks', 'secrets', 'configs'] as const
+const unimplementedKinds = ['networks'] as const
 
 /** The routing table. Paths have no version prefix. Those under `/mesh` are meshd's extensions. */
 export const routes: readonly ApiRoute[] = [
@@ -59,6 +68,7 @@ export const routes: readonly ApiRoute[] = [
   { method: 'POST', path: '/services/{}/update', handle: updateService },
   { method: 'GET', path: '/services/{}/explanation', handle: explainService },
   { method: 'GET', path: '/services/{}/logs', handle: serviceLogs },
+  ...dataKinds.flatMap(dataRoutes),
   { method: 'GET', path: '/tasks', handle: listTasks },
   { method: 'GET', path: '/tasks/{}', handle: inspectTask },
   { method: 'GET', path: '/tasks/{}/logs', handle: taskLogs },
@@ -106,6 +116,17 @@ function findNone(kind: string): Handler {
     context.requireManager()
     throw notFound(kind.slice(0, -1), reference)
   }
+}
+
+function dataRoutes(kind: DataKind): ApiRoute[] {
+  return [
+    { method: 'GET', path: `/${kind}s`, handle: listData.bind(null, kind) },
+    { method: 'POST', path: `/${kind}s/create`, handle: createData.bind(null, kind) },
+    { method: 'GET', path: `/${kind}s/{}`, handle: inspectData.bind(null, kind) },
+    { method: 'DELETE', path: `/${kind}s/{}`, handle: removeData.bind(null, kind) },
+    { method: 'POST', path: `/${kind}s/{}/update`, handle: updateData.bind(null, kind) },
+    { method: 'POST', path: `/mesh/${kind}s/put`, handle: putData.bind(null, kind) },
+  ]
 }
 
 function rejectUnimplemented(operation: string, hint?: string): Handler {

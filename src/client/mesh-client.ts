@@ -3,8 +3,10 @@ import { buffer } from 'node:stream/consumers'
 import split from 'split2'
 import { LogFrameDecoder, type LogFrame } from '../formats/log-frames.ts'
 import type { NodeSpec, ServiceSpec } from '../model/docker.ts'
+import type { DataKind, DataSpec } from '../model/secrets/data-object.ts'
 import { HttpClient, type DaemonAddress } from './http-client.ts'
 import type {
+  ApiData,
   ApiEvent,
   ApiExplanation,
   ApiInfo,
@@ -21,6 +23,8 @@ import type {
   LogOptions,
   LogSubject,
   NetworkCreateBody,
+  PutDataOptions,
+  PutDataResult,
   RestoreResult,
   WriteResult,
 } from './types.ts'
@@ -166,6 +170,35 @@ export class MeshClient implements Disposable {
   /** Returns the reasons why tasks of the service are pending. */
   explain(id: string): Promise<ApiExplanation> {
     return this.#http.call({ method: 'GET', path: `/services/${id}/explanation` })
+  }
+
+  /** Lists the current version of each secret or config. */
+  listData(kind: DataKind, filters: ListFilters = {}): Promise<ApiData[]> {
+    return this.#http.call({ method: 'GET', path: `/${kind}s`, query: filterQuery(filters) })
+  }
+
+  /** @param reference - A name or an id prefix for the current version, or the id of any version. */
+  data(kind: DataKind, reference: string): Promise<ApiData> {
+    return this.#http.call({ method: 'GET', path: `/${kind}s/${encodeURIComponent(reference)}` })
+  }
+
+  createData(kind: DataKind, spec: DataSpec): Promise<{ readonly ID: string }> {
+    return this.#http.call({ method: 'POST', path: `/${kind}s/create`, body: spec })
+  }
+
+  /**
+   * Creates a secret or config, or makes a new version of it if its data or template driver differs.
+   * Services that use another version are updated. The labels are replaced by those of `spec`.
+   */
+  putData(kind: DataKind, spec: DataSpec, options: PutDataOptions = {}): Promise<PutDataResult> {
+    const body = { Spec: spec, DryRun: options.isDryRun, SkipServices: options.skipServices }
+    return this.#http.call({ method: 'POST', path: `/mesh/${kind}s/put`, body })
+  }
+
+  /** Removes a secret or config with all its versions. */
+  async removeData(kind: DataKind, reference: string): Promise<void> {
+    const path = `/${kind}s/${encodeURIComponent(reference)}`
+    await this.#http.call({ method: 'DELETE', path })
   }
 
   tasks(filters: ListFilters = {}): Promise<ApiTask[]> {

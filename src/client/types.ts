@@ -9,6 +9,7 @@ import type {
   Task,
   UpdateStatus,
 } from '../model/docker.ts'
+import type { DataSpec } from '../model/secrets/data-object.ts'
 
 type Labels = Readonly<Record<string, string>>
 
@@ -219,4 +220,32 @@ export interface RestoreResult {
 /** The response to an accepted change. */
 export interface WriteResult {
   readonly Warnings?: readonly string[] | null
+}
+
+/** A version of a secret or config. A secret has no `Spec.Data`. */
+export interface ApiData extends ApiObject {
+  readonly Spec: DataSpec
+  /** `Revision` is the version number, from 1. */
+  readonly Mesh?: { readonly Revision: number }
+}
+
+/** The options of `MeshClient.putData`. */
+export interface PutDataOptions {
+  /** Only reports what would happen. */
+  readonly isDryRun?: boolean
+  /** The names of services that the caller updates itself. */
+  readonly skipServices?: readonly string[]
+}
+
+/** What `MeshClient.putData` did, or would do. */
+export interface PutDataResult {
+  /** The id of the current version. Empty if a dry run would create it. */
+  readonly ID: string
+  readonly Name: string
+  readonly Revision: number
+  readonly Outcome: 'created' | 'rotated' | 'relabelled' | 'unchanged'
+  /** The names of the services that were updated to the current version. */
+  readonly Services: readonly string[]
+  /** One message for each service that could not be updated. */
+  readonly Errors: readonly string[]
 }

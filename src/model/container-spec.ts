@@ -40,6 +40,34 @@ export interface ContainerSettings {
   readonly CapabilityDrop?: readonly string[]
   readonly Ulimits?: readonly Ulimit[]
   readonly OomScoreAdj?: number
+  readonly Secrets?: readonly SecretReference[]
+  readonly Configs?: readonly ConfigReference[]
+}
+
+/** The file in which a container receives a secret or config. */
+export interface FileTarget {
+  /** An absolute path, or one below `/run/secrets` for a secret and below `/` for a config. */
+  readonly Name: string
+  /** Decimal numbers. The API has no defaults; Docker's CLI sends `0`, `0` and mode 0o444. */
+  readonly UID?: string
+  readonly GID?: string
+  readonly Mode?: number
+}
+
+/** Gives a container one version of a secret. */
+export interface SecretReference {
+  readonly SecretID: string
+  readonly SecretName: string
+  readonly File: FileTarget
+}
+
+/** Gives a container one version of a config. */
+export interface ConfigReference {
+  readonly ConfigID: string
+  readonly ConfigName: string
+  readonly File?: FileTarget
+  /** Set in place of `File` for a Windows credential spec, which Linux nodes ignore. */
+  readonly Runtime?: object
 }
 
 /** A bind mount, volume or tmpfs of a container. */

@@ -19,6 +19,8 @@ const containerOnlySettings: readonly Setting[] = [
   'CapabilityDrop',
   'Ulimits',
   'OomScoreAdj',
+  'Secrets',
+  'Configs',
 ]
 
 /** Returns the name of the first setting that the `process` runtime cannot apply, or null. */

@@ -1,5 +1,6 @@
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
+import { findMissingData } from './secrets/data-reference.ts'
 import { serviceClaims } from './service.ts'
 import type { Service, UpdateStatus } from './docker.ts'
 import { publishPorts } from './published-ports.ts'
@@ -29,6 +30,10 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   const { PreviousSpec: spec, UpdateStatus: _former, ...rest } = service
   if (spec === undefined) return refused('there is no previous spec')
   const { id, catalog, random, status, isManual } = request
+  const missing = findMissingData(catalog, spec.TaskTemplate.ContainerSpec)
+  if (missing !== undefined) {
+    return refused(`the previous spec needs ${missing.kind} ${missing.name}, which was removed`)
+  }
   const current = service.Endpoint.Ports ?? []
   const wanted = spec.EndpointSpec?.Ports ?? []
   const published = publishPorts({ catalog, wanted, current, random })

@@ -65,13 +65,13 @@ describe('bad input', () => {
       /2377/,
     ],
     [
-      'an unsupported field',
+      'a secret without a file',
       spec({
         TaskTemplate: {
           ContainerSpec: { Image: 'a', Secrets: [{ SecretID: 'a', SecretName: 'a' }] },
         },
       }),
-      501,
+      400,
       /Secrets/,
     ],
     [

@@ -4,6 +4,7 @@ import { isFault, MeshError, type Fault } from '../../../mesh/base/mesh-error.ts
 import type { Change, TransactionRefusal } from '../../../mesh/catalog/types.ts'
 import type { Node } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
+import { dataNameKind } from '../../model/secrets/data-object.ts'
 import { LocalEngine } from '../engine/local-engine.ts'
 import { ApiError, conflict, notFound } from './api-error.ts'
 import type { ApiDeps } from './deps.ts'
@@ -117,6 +118,7 @@ export class ApiContext {
           hint: 'read the object again and reapply the change',
         })
       case 'catalog/not-found':
+        if (refusal.ref.kind === dataNameKind) return notFound('secret or config', refusal.ref.id)
         return notFound(refusal.ref.kind, refusal.ref.id)
       case 'catalog/exists':
         return conflict(`${refusal.ref.kind} ${refusal.ref.id} already exists`)

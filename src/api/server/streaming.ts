@@ -66,8 +66,10 @@ export async function sendList<T>(
   request: Pick<RequestContext, 'res'>,
   items: readonly T[],
   render: (item: T) => unknown,
+  { hasLargeItems = false } = {},
 ): Promise<void> {
-  if (items.length <= maxUnchunkedItems) return sendJson(request, 200, items.map(render))
+  const isShort = items.length <= maxUnchunkedItems && !hasLargeItems
+  if (isShort) return sendJson(request, 200, items.map(render))
   const { res } = request
   res.writeHead(200, { 'content-type': 'application/json' })
   let chunk = '['

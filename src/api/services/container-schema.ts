@@ -4,6 +4,7 @@ import * as z from 'zod'
 import { validateImageReference } from '../../formats/image-reference.ts'
 import type { ContainerSpec } from '../../model/container-spec.ts'
 import { validateTemplate } from '../../model/container-template.ts'
+import { configReferences, secretReferences } from '../secrets/references.ts'
 import { supportedOnly, unsupported } from '../server/decode.ts'
 
 const text = z.string().max(64 * 1024)
@@ -220,8 +221,8 @@ export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
     .max(1000)
     .exactOptional(),
   DNSConfig: dnsConfig.exactOptional(),
-  Secrets: unsupported.exactOptional(),
-  Configs: unsupported.exactOptional(),
+  Secrets: secretReferences.exactOptional(),
+  Configs: configReferences.exactOptional(),
   Isolation: supportedOnly('default').exactOptional(),
   Init: z.boolean().exactOptional(),
   Sysctls: textMap.exactOptional(),

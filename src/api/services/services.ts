@@ -4,6 +4,7 @@ import type { Service, ServiceSpec } from '../../model/docker.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById, serviceView } from '../../model/service.ts'
 import { explainPending, startFirstWarning } from '../../orchestrator/dry-run.ts'
+import { checkReferences } from '../secrets/references.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, hasStatus } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
@@ -82,7 +83,8 @@ export async function createService(context: ApiContext, request: RequestContext
     const view = await context.linearizableView()
     const draft = draftService(spec, { view, deps: context.deps })
     const warnings = warningsOf(id, draft, view)
-    await context.write([{ kind: 'create', object: { kind: 'service', id, ...draft } }])
+    const object = { kind: 'service', id, ...draft }
+    await context.write([{ kind: 'create', object }, ...checkReferences(object, view.catalog)])
     return warnings
   })
   sendJson(request, 201, { ID: id, Warnings })
@@ -130,7 +132,8 @@ export async function updateService(context: ApiContext, request: RequestContext
       : draftUpdate(old, withRegistryAuth(submitted, auth), draftContext)
   const object = { kind: 'service', id: old.id, ...draft }
   const Warnings = warningsOf(old.id, draft, view)
-  await context.write([{ kind: 'update', object, ifVersion: version }])
+  const touches = checkReferences(object, view.catalog)
+  await context.write([{ kind: 'update', object, ifVersion: version }, ...touches])
   sendJson(request, 200, { Warnings })
 }
 

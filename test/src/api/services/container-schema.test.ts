@@ -57,7 +57,6 @@ test('rejects unsupported fields by name with 501', () => {
   const cases: readonly (readonly [object, RegExp])[] = [
     [{ Mounts: [{ Type: 'npipe', Source: 'a', Target: '/b' }] }, /^501 Mounts\.0\.Type/],
     [{ Mounts: [{ Type: 'cluster', Source: 'a', Target: '/b' }] }, /^501 Mounts\.0\.Type/],
-    [{ Secrets: [{ SecretID: 'a' }] }, /^501 Secrets/],
     [{ Isolation: 'hyperv' }, /^501 Isolation/],
     [{ Privileges: { CredentialSpec: { File: 'x' } } }, /^501 Privileges\.CredentialSpec/],
     [{ PullOptions: { RegistryAuth: 'x' } }, /^501 PullOptions/],

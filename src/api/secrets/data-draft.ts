@@ -1,0 +1,148 @@
+// Validates the spec of a secret or config, and builds the changes that store it.
+import { hash } from 'node:crypto'
+import * as z from 'zod'
+import { generateId } from '../../../mesh/base/ids.ts'
+import type { Random } from '../../../mesh/base/random.ts'
+import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import { nameClaim, toJson } from '../../model/catalog-object.ts'
+import {
+  dataKinds,
+  dataNameKind,
+  maxDataBytes,
+  touchName,
+  validateDataName,
+  versionsByName,
+  type DataKind,
+  type DataObject,
+  type DataSpec,
+  type DataView,
+} from '../../model/secrets/data-object.ts'
+import { ApiError, badRequest } from '../server/api-error.ts'
+import { decode, unsupported } from '../server/decode.ts'
+
+/** With the largest data, a version still fits into one Raft entry. */
+const maxLabelBytes = 256 * 1024
+/** Every manager holds all data in memory and writes it to each Raft snapshot. */
+const maxTotalBytes = 64 * 1024 * 1024
+const maxFormerDigests = 100
+
+/** Like Go's decoder, this skips line breaks. The result is canonical, so it can be compared. */
+const base64 = z.string().transform((text, context) => {
+  const compact = text.replace(/[\r\n]/g, '')
+  const canonical = Buffer.from(compact, 'base64').toString('base64')
+  if (canonical !== compact) context.addIssue({ code: 'custom', message: 'must be Base64' })
+  return canonical
+})
+
+const labels = z
+  .record(z.string().min(1, 'a label needs a name'), z.string())
+  .refine(
+    (value) => Buffer.byteLength(JSON.stringify(value)) <= maxLabelBytes,
+    `must be at most ${maxLabelBytes / 1024} KB in total`,
+  )
+
+const dataSpecSchema = z.strictObject({
+  Name: z.string().exactOptional(),
+  Labels: labels.exactOptional(),
+  Data: base64.exactOptional(),
+  Templating: z
+    .strictObject({ Name: z.string().max(256).exactOptional(), Options: labels.exactOptional() })
+    .exactOptional(),
+  // A driver is an engine plugin that fetches the data from an external store.
+  Driver: unsupported.exactOptional(),
+})
+
+/**
+ * Validates the form of a submitted spec.
+ *
+ * @throws ApiError 400 if it is malformed, or 501 if it names a secret driver.
+ */
+export function decodeDataSpec(kind: DataKind, input: unknown): DataSpec {
+  const { Name = '', Labels = {}, Data, Templating } = decode(dataSpecSchema, input, `${kind} spec`)
+  return {
+    Name,
+    Labels,
+    ...(Data && { Data }),
+    ...(Templating?.Name && { Templating: { Name: Templating.Name } }),
+  }
+}
+
+/** A version that has not been written yet. */
+export interface DataDraft {
+  readonly id: string
+  readonly revision: number
+  readonly changes: readonly Change[]
+}
+
+interface DataDraftContext {
+  readonly kind: DataKind
+  readonly catalog: CatalogReader
+  readonly random: Random
+  /** The version that the new one follows. Undefined for a new name. */
+  readonly current?: DataView | undefined
+}
+
+/**
+ * Builds the first or the next version of a name. The claim on its number rejects the second of two
+ * concurrent rotations.
+ *
+ * @throws ApiError 400 for an invalid name or size, or 413 if the cluster holds too much data.
+ */
+export function draftVersion(spec: DataSpec, context: DataDraftContext): DataDraft {
+  const { kind, catalog, random, current } = context
+  const problem = validateDataName(spec.Name)
+  if (problem !== null) throw badRequest(problem)
+  checkSize(kind, spec, catalog)
+  const id = generateId(random)
+  const body: DataObject =
+    current === undefined ? { Spec: spec, NameID: id, Revision: 1 } : nextVersion(current, spec)
+  const claims = [`version/${body.NameID}/${body.Revision}`]
+  const name = { kind: dataNameKind, id, claims: [nameClaim(kind, spec.Name)], body: {} }
+  const changes: Change[] = [
+    current === undefined ? { kind: 'create', object: name } : touchName(current),
+    { kind: 'create', object: { kind, id, claims, body: toJson(body) } },
+  ]
+  return { id, revision: body.Revision, changes }
+}
+
+function nextVersion({ name, body }: DataView, spec: DataSpec): DataObject {
+  const digests = [...(body.FormerDigests ?? []), digestOf(body, body.Spec.Data)]
+  // The first version stays known, because a stack file most likely still holds its data.
+  if (digests.length > maxFormerDigests) digests.splice(1, 1)
+  const { NameID, Revision } = body
+  return { Spec: { ...spec, Name: name }, NameID, Revision: Revision + 1, FormerDigests: digests }
+}
+
+const digestOf = ({ NameID }: DataObject, data = ''): string => hash('sha256', NameID + data)
+
+/** Whether `data` is that of this version or of an earlier one, even if that is no longer stored. */
+export const hasHadData = ({ body }: DataView, data: string): boolean =>
+  data === body.Spec.Data || (body.FormerDigests ?? []).includes(digestOf(body, data))
+
+/** Builds the change that replaces the labels of a version. */
+export function relabel(version: DataView, { Labels = {} }: DataSpec, ifVersion: number): Change {
+  const { kind, id, claims } = version.object
+  const body = toJson({ ...version.body, Spec: { ...version.body.Spec, Labels } })
+  return { kind: 'update', object: { kind, id, claims, body }, ifVersion }
+}
+
+const sizeOf = ({ Data = '' }: DataSpec): number => Buffer.byteLength(Data, 'base64')
+
+function checkSize(kind: DataKind, spec: DataSpec, catalog: CatalogReader): void {
+  const bytes = sizeOf(spec)
+  if (bytes === 0 || bytes > maxDataBytes[kind]) {
+    throw badRequest(
+      `${kind} data must be larger than 0 and less than ${maxDataBytes[kind] + 1} bytes`,
+      undefined,
+      bytes === 0 ? undefined : 'put large data in the image or in a volume',
+    )
+  }
+  const stored = dataKinds.flatMap((each) => [...versionsByName(catalog, each).values()].flat())
+  if (stored.reduce((sum, { body }) => sum + sizeOf(body.Spec), bytes) <= maxTotalBytes) return
+  throw new ApiError({
+    status: 413,
+    code: 'api/too-large',
+    what: `the secrets and configs of a cluster are limited to ${maxTotalBytes >> 20} MB in total`,
+    hint: 'remove unused ones, or put large data in the image or in a volume',
+  })
+}

@@ -1,0 +1,140 @@
+// Handlers for `/secrets` and `/configs`.
+import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import {
+  currentData,
+  dataById,
+  dataByName,
+  dataNameKind,
+  versionsOf,
+  type DataKind,
+  type DataView,
+} from '../../model/secrets/data-object.ts'
+import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
+import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
+import { renderMeta } from '../server/render.ts'
+import { readJson } from '../server/request-body.ts'
+import { requiredVersion, sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendList } from '../server/streaming.ts'
+import { decodeDataSpec, draftVersion, hasHadData, relabel } from './data-draft.ts'
+import { servicesUsing } from './references.ts'
+
+/** A handler that serves both `/secrets` and `/configs`. */
+export type DataHandler = (
+  kind: DataKind,
+  context: ApiContext,
+  request: RequestContext,
+) => Promise<void>
+
+/** `GET /secrets`: the current version of each name. */
+export const listData: DataHandler = async (kind, context, request) => {
+  const filters = parseFilters(request.query, ['id', 'name', 'names', 'label'])
+  const { catalog } = await context.linearizableView()
+  const found = currentData(catalog, kind).filter((version) => matchesFilters(version, filters))
+  await sendList(request, found, renderData, { hasLargeItems: kind === 'config' })
+}
+
+function matchesFilters({ id, name, body }: DataView, filters: Filters): boolean {
+  const lowerName = name.toLowerCase()
+  return (
+    matchesFilter(filters, 'id', (prefix) => id.startsWith(prefix)) &&
+    matchesFilter(filters, 'name', (prefix) => lowerName.startsWith(prefix.toLowerCase())) &&
+    matchesFilter(filters, 'names', (exact) => lowerName === exact.toLowerCase()) &&
+    matchesLabelFilter(filters, 'label', body.Spec.Labels ?? {})
+  )
+}
+
+function renderData({ kind, object, body }: DataView): object {
+  const { Data: _data, ...withoutData } = body.Spec
+  const Spec = kind === 'secret' ? withoutData : body.Spec
+  return { ...renderMeta(object), Spec, Mesh: { Revision: body.Revision } }
+}
+
+/**
+ * Resolves a reference in Docker's order: full id, then name, then id prefix.
+ *
+ * @throws ApiError 404 if nothing matches, or 400 if several objects do.
+ */
+function findData(catalog: CatalogReader, kind: DataKind, reference: string): DataView {
+  const exact = dataById(catalog, kind, reference) ?? dataByName(catalog, kind, reference)
+  if (exact !== undefined) return exact
+  const [first, ...others] = currentData(catalog, kind).filter(({ id }) => id.startsWith(reference))
+  if (first === undefined) throw notFound(kind, reference)
+  if (others.length === 0) return first
+  const why = `${others.length + 1} objects match it`
+  throw badRequest(`${kind} ${reference} is ambiguous`, why, 'use the full ID')
+}
+
+/** `GET /secrets/{id}`. */
+export const inspectData: DataHandler = async (kind, context, request) => {
+  const { catalog } = await context.linearizableView()
+  sendJson(request, 200, renderData(findData(catalog, kind, request.reference)))
+}
+
+/** `POST /secrets/create`. */
+export const createData: DataHandler = async (kind, context, request) => {
+  context.requireManager()
+  const spec = decodeDataSpec(kind, await readJson(request.req))
+  const { catalog } = await context.linearizableView()
+  const { id, changes } = draftVersion(spec, { kind, catalog, random: context.deps.random })
+  if (dataByName(catalog, kind, spec.Name) !== undefined) {
+    const hint = `to replace its data, run: meshctl ${kind} rotate ${spec.Name} FILE`
+    throw conflict(`${kind} ${spec.Name} already exists`, undefined, hint)
+  }
+  await context.write(changes)
+  sendJson(request, 201, { ID: id })
+}
+
+/**
+ * `POST /secrets/{id}/update`: replaces the labels. `docker stack deploy` also sends the data of its
+ * file. The data of an earlier version passes too and is not stored, so that a stack whose secret
+ * was rotated still deploys, and the rotation stands.
+ */
+export const updateData: DataHandler = async (kind, context, request) => {
+  context.requireManager()
+  const ifVersion = requiredVersion(request.query)
+  const spec = decodeDataSpec(kind, await readJson(request.req))
+  const { catalog } = await context.linearizableView()
+  const old = findData(catalog, kind, request.reference)
+  const isSameName = spec.Name.toLowerCase() === old.name.toLowerCase()
+  if (!isSameName || (spec.Data !== undefined && !hasHadData(old, spec.Data))) {
+    const hint = `to replace the data, run: meshctl ${kind} rotate ${old.name} FILE, or deploy with meshctl stack deploy`
+    throw badRequest('only updates to Labels are allowed', undefined, isSameName ? hint : undefined)
+  }
+  await context.write([relabel(old, spec, ifVersion)])
+  request.res.writeHead(200, { 'content-length': 0 }).end()
+}
+
+/**
+ * `DELETE /secrets/{id}`: removes a name with all its versions. As in Swarm, a service's previous
+ * spec does not prevent that. A rollback to it is then refused.
+ */
+export const removeData: DataHandler = async (kind, context, request) => {
+  await retryOnConflict(async () => {
+    const { catalog } = await context.linearizableView()
+    await context.write(planRemoval(catalog, findData(catalog, kind, request.reference)))
+  })
+  request.res.writeHead(204).end()
+}
+
+function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
+  const { kind, name, body } = found
+  const versions = versionsOf(catalog, found)
+  if (found !== versions[0]) {
+    throw badRequest(
+      `${found.id} is an earlier version of ${kind} ${name}`,
+      'it is removed automatically once no service can roll back to it',
+      'to remove all versions, give the name',
+    )
+  }
+  const users = servicesUsing(catalog, versions).map((service) => service.name)
+  if (users.length > 0) {
+    const noun = users.length === 1 ? 'service' : 'services'
+    throw badRequest(`${kind} '${name}' is in use by the following ${noun}: ${users.join(', ')}`)
+  }
+  const ref = { kind: dataNameKind, id: body.NameID }
+  return [
+    { kind: 'delete', ref, ifVersion: catalog.get(ref.kind, ref.id)?.version ?? null },
+    ...versions.map(({ id }): Change => ({ kind: 'delete', ref: { kind, id }, ifVersion: null })),
+  ]
+}

@@ -1,0 +1,85 @@
+// Validates the references of a service spec to secrets and configs.
+import * as z from 'zod'
+import type { CatalogReader, Change, NewObject } from '../../../mesh/catalog/types.ts'
+import { typedBody } from '../../model/catalog-object.ts'
+import type { ConfigReference, SecretReference } from '../../model/container-spec.ts'
+import { dataById, touchName, type DataView } from '../../model/secrets/data-object.ts'
+import { referencesOf, targetPath } from '../../model/secrets/data-reference.ts'
+import { servicesOf, type ServiceView } from '../../model/service.ts'
+import { badRequest } from '../server/api-error.ts'
+
+const maxReferences = 1000
+const required = z.string().min(1, 'is required').max(256)
+
+/** As in Swarm, an owner that is not a number is accepted, and fails the task. */
+const fileTarget = z.strictObject({
+  Name: z.string().min(1, 'is required').max(4096),
+  UID: z.string().max(256).exactOptional(),
+  GID: z.string().max(256).exactOptional(),
+  Mode: z.uint32().exactOptional(),
+})
+
+/** The schema of `ContainerSpec.Secrets`. */
+export const secretReferences: z.ZodType<SecretReference[]> = z
+  .array(z.strictObject({ SecretID: required, SecretName: required, File: fileTarget }))
+  .max(maxReferences)
+
+/** The schema of `ContainerSpec.Configs`. */
+export const configReferences: z.ZodType<ConfigReference[]> = z
+  .array(
+    z
+      .strictObject({
+        ConfigID: required,
+        ConfigName: required,
+        File: fileTarget.exactOptional(),
+        Runtime: z.strictObject({}).exactOptional(),
+      })
+      .refine(
+        ({ File, Runtime }) => (File === undefined) !== (Runtime === undefined),
+        'needs either File or Runtime',
+      ),
+  )
+  .max(maxReferences)
+
+/**
+ * Checks that each reference names a stored version by both id and name, and has its own target. A
+ * secret and a config may share a target, as in Swarm.
+ *
+ * @returns Changes to commit with the service, so that no name is removed at the same time.
+ * @throws ApiError 400 otherwise.
+ */
+export function checkReferences(service: NewObject, catalog: CatalogReader): Change[] {
+  const { ContainerSpec: spec } = typedBody('service', service).Spec.TaskTemplate
+  const touches = new Map<string, Change>()
+  const namesByTarget = new Map<string, string>()
+  for (const { kind, id, name, file } of referencesOf(spec)) {
+    const version = dataById(catalog, kind, id)
+    if (version?.name !== name) {
+      const why = version === undefined ? `no ${kind} has the ID ${id}` : `${id} is ${version.name}`
+      throw badRequest(`${kind} not found: ${name}`, why, `see meshctl ${kind} ls`)
+    }
+    touches.set(version.body.NameID, touchName(version))
+    if (file === undefined) continue
+    const path = targetPath(kind, file.Name)
+    if (path === '/') throw badRequest(`${kind} ${name} cannot be mounted over /`)
+    const other = namesByTarget.get(kind + path)
+    if (other !== undefined) {
+      throw badRequest(
+        `${kind} references '${other}' and '${name}' have a conflicting target: '${file.Name}'`,
+      )
+    }
+    namesByTarget.set(kind + path, name)
+  }
+  return [...touches.values()]
+}
+
+/** Lists the services whose current spec refers to one of `versions`. */
+export function servicesUsing(
+  catalog: CatalogReader,
+  versions: readonly DataView[],
+): ServiceView[] {
+  const ids = new Set(versions.map(({ id }) => id))
+  return servicesOf(catalog).filter(({ template }) =>
+    referencesOf(template.settings).some(({ id }) => ids.has(id)),
+  )
+}

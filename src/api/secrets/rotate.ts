@@ -1,0 +1,124 @@
+// The extension behind `meshctl secret rotate` and `meshctl stack deploy`.
+import * as z from 'zod'
+import { errorMessage } from '../../../mesh/base/mesh-error.ts'
+import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import type { Service } from '../../model/docker.ts'
+import { jsonEqual } from '../../model/json-equal.ts'
+import {
+  dataByName,
+  versionsOf,
+  type DataKind,
+  type DataSpec,
+  type DataView,
+} from '../../model/secrets/data-object.ts'
+import { withDataVersion } from '../../model/secrets/data-reference.ts'
+import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
+import { decode } from '../server/decode.ts'
+import { asStored } from '../server/lookup.ts'
+import { readJson } from '../server/request-body.ts'
+import { sendJson } from '../server/request-context.ts'
+import { draftUpdate } from '../services/service-draft.ts'
+import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
+import type { DataHandler } from './data-objects.ts'
+import { checkReferences, servicesUsing } from './references.ts'
+
+const putSchema = z.strictObject({
+  Spec: z.unknown(),
+  DryRun: z.boolean().exactOptional(),
+  SkipServices: z.array(z.string()).exactOptional(),
+})
+
+interface PutPlan {
+  readonly outcome: 'created' | 'rotated' | 'relabelled' | 'unchanged'
+  readonly id: string
+  /** As it was first spelled. */
+  readonly name: string
+  readonly revision: number
+  readonly changes: readonly Change[]
+  /** The versions that are not current once the changes are written. */
+  readonly former: readonly DataView[]
+}
+
+/**
+ * `POST /mesh/secrets/put`: makes the current version of a name match a spec, and then updates the
+ * services that use another version. Each service is a transaction of its own, so repeating an
+ * interrupted request updates the rest.
+ */
+export const putData: DataHandler = async (kind, context, request) => {
+  context.requireManager()
+  const body = decode(putSchema, await readJson(request.req), 'request')
+  const { DryRun: isDryRun = false, SkipServices: skipped = [] } = body
+  const spec = decodeDataSpec(kind, body.Spec)
+  const { outcome, id, name, revision, changes, former } = await planPut(context, kind, spec)
+  if (!isDryRun && changes.length > 0) await context.write(changes)
+  const users = servicesUsing(context.localView().catalog, former)
+  const Services: string[] = []
+  const Errors: string[] = []
+  for (const service of users.filter((user) => !skipped.includes(user.name))) {
+    try {
+      if (!isDryRun) await moveService(context, service.id, { kind, name })
+      Services.push(service.name)
+    } catch (error) {
+      Errors.push(`service ${service.name} was not updated: ${errorMessage(error)}`)
+    }
+  }
+  const isStored = !isDryRun || outcome === 'relabelled' || outcome === 'unchanged'
+  const version = { ID: isStored ? id : '', Name: name, Revision: revision }
+  sendJson(request, 200, { ...version, Outcome: outcome, Services, Errors })
+}
+
+async function planPut(context: ApiContext, kind: DataKind, spec: DataSpec): Promise<PutPlan> {
+  const { catalog } = await context.linearizableView()
+  const current = dataByName(catalog, kind, spec.Name)
+  const versions = current === undefined ? [] : versionsOf(catalog, current)
+  const name = current?.name ?? spec.Name
+  if (current === undefined || !hasSameContent(current.body.Spec, spec)) {
+    const draft = draftVersion(spec, { kind, catalog, random: context.deps.random, current })
+    return {
+      ...draft,
+      name,
+      outcome: current === undefined ? 'created' : 'rotated',
+      former: versions,
+    }
+  }
+  const kept = { id: current.id, name, revision: current.body.Revision, former: versions.slice(1) }
+  return jsonEqual(current.body.Spec.Labels, spec.Labels)
+    ? { ...kept, outcome: 'unchanged', changes: [] }
+    : { ...kept, outcome: 'relabelled', changes: [relabel(current, spec, current.object.version)] }
+}
+
+const hasSameContent = (left: DataSpec, right: DataSpec): boolean =>
+  left.Data === right.Data && left.Templating?.Name === right.Templating?.Name
+
+/** Updates a service to the current version of a name. Its previous spec keeps the earlier one. */
+function moveService(context: ApiContext, id: string, data: NamedData): Promise<void> {
+  return retryOnConflict(async () => {
+    const view = await context.linearizableView()
+    const stored = view.catalog.get('service', id)
+    if (stored === undefined) return
+    const old = asStored<Service>(stored)
+    const spec = withCurrentVersion(old.body.Spec, view.catalog, data)
+    if (jsonEqual(spec, old.body.Spec)) return
+    const draft = draftUpdate(old, spec, { view, deps: context.deps })
+    const object = { kind: 'service', id, ...draft }
+    const touches = checkReferences(object, view.catalog)
+    await context.write([{ kind: 'update', object, ifVersion: old.version }, ...touches])
+  })
+}
+
+interface NamedData {
+  readonly kind: DataKind
+  readonly name: string
+}
+
+function withCurrentVersion(
+  spec: Service['Spec'],
+  catalog: CatalogReader,
+  { kind, name }: NamedData,
+): Service['Spec'] {
+  const current = dataByName(catalog, kind, name)
+  if (current === undefined) return spec
+  const ids = new Set(versionsOf(catalog, current).map(({ id }) => id))
+  const ContainerSpec = withDataVersion(spec.TaskTemplate.ContainerSpec, ids, current.id)
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
+}

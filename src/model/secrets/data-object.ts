@@ -1,0 +1,110 @@
+// The kinds `secret` and `config`. Both are data objects: named, immutable data that tasks receive
+// as files. A catalog object is one version; the versions of a name share one `data-name` object.
+import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
+import { memoize, nameClaim } from '../catalog-object.ts'
+
+/** The catalog kinds of data objects. */
+export const dataKinds = ['secret', 'config'] as const
+
+/** One of `dataKinds`. */
+export type DataKind = (typeof dataKinds)[number]
+
+/** Docker's `SecretSpec` and `ConfigSpec`. */
+export interface DataSpec {
+  readonly Name: string
+  readonly Labels?: Readonly<Record<string, string>>
+  /** Base64. The API never returns that of a secret. */
+  readonly Data?: string
+  /** With the name `golang`, the data is a template that is expanded for each task. */
+  readonly Templating?: { readonly Name?: string }
+}
+
+/** Body of a catalog object of kind `secret` or `config`. A worker receives only part of `Spec`. */
+export interface DataObject {
+  readonly Spec: DataSpec
+  /** The id of the `data-name` object. */
+  readonly NameID: string
+  /** The version number: 1 at creation, and one more with each rotation. */
+  readonly Revision: number
+  /** SHA-256 digests of the data of earlier versions, oldest first. They never leave the managers. */
+  readonly FormerDigests?: readonly string[]
+}
+
+/** One version of a secret or config. */
+export interface DataView {
+  readonly kind: DataKind
+  readonly id: string
+  readonly name: string
+  readonly body: DataObject
+  readonly object: StoredObject
+}
+
+/** The largest data that Swarm accepts, in bytes. */
+export const maxDataBytes: Readonly<Record<DataKind, number>> = {
+  secret: 500 * 1024 - 1,
+  config: 1000 * 1024 - 1,
+}
+
+/**
+ * The kind of the small object that holds the claim on a name, so that a rotation need not rewrite
+ * the previous version. Its body is empty.
+ */
+export const dataNameKind = 'data-name'
+
+const dataView = memoize((object: StoredObject): DataView => {
+  const body = object.body as unknown as DataObject
+  return { kind: object.kind as DataKind, id: object.id, name: body.Spec.Name, body, object }
+})
+
+/** Looks up a version, current or not, by its full id. */
+export function dataById(catalog: CatalogReader, kind: DataKind, id: string): DataView | undefined {
+  const object = catalog.get(kind, id)
+  return object && dataView(object)
+}
+
+const groupVersions = memoize((objects: readonly StoredObject[]) => {
+  const sorted = objects.map(dataView).sort((a, b) => b.body.Revision - a.body.Revision)
+  return Map.groupBy(sorted, ({ body }) => body.NameID)
+})
+
+/** Returns the stored versions of each name by `NameID`. The first one of a list is current. */
+export const versionsByName = (
+  catalog: CatalogReader,
+  kind: DataKind,
+): ReadonlyMap<string, readonly DataView[]> => groupVersions(catalog.list(kind))
+
+/** Returns all stored versions of the name that `version` has, the current one first. */
+export const versionsOf = (catalog: CatalogReader, version: DataView): readonly DataView[] =>
+  versionsByName(catalog, version.kind).get(version.body.NameID) ?? []
+
+/** Lists the current version of every name. */
+export const currentData = (catalog: CatalogReader, kind: DataKind): DataView[] =>
+  [...versionsByName(catalog, kind).values()].flatMap((versions) => versions.slice(0, 1))
+
+/** Looks up the current version of a name, ignoring case. */
+export function dataByName(
+  catalog: CatalogReader,
+  kind: DataKind,
+  name: string,
+): DataView | undefined {
+  const holder = catalog.holder(nameClaim(kind, name))
+  return holder && versionsByName(catalog, kind).get(holder.id)?.[0]
+}
+
+/**
+ * Builds a change that rewrites the `data-name` object of a version as it is. A transaction with
+ * this change fails if the name was removed, and makes a concurrent removal fail its version check.
+ */
+export function touchName({ kind, name, body }: DataView): Change {
+  const object = { kind: dataNameKind, id: body.NameID, claims: [nameClaim(kind, name)], body: {} }
+  return { kind: 'update', object, ifVersion: null }
+}
+
+const namePattern = /^[a-zA-Z0-9](?:[-\w.]{0,62}[a-zA-Z0-9])?$/
+
+/** @returns An error message, or null if Swarm accepts `name` for a secret or config. */
+export function validateDataName(name: string): string | null {
+  if (name === '') return 'a name is required'
+  if (namePattern.test(name)) return null
+  return `invalid name ${JSON.stringify(name.slice(0, 100))}: only 64 [a-zA-Z0-9-_.] characters are allowed, and the first and last must be [a-zA-Z0-9]`
+}
