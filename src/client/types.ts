@@ -63,6 +63,8 @@ export interface ApiIngressPort {
   readonly Port: number
   readonly Protocol: string
   readonly Mode: string
+  /** Where tasks find the client's address; see `ClientAddressMode`. Absent if no task runs. */
+  readonly ClientAddress?: string
   readonly ServiceID: string
   readonly ServiceName: string
   /** The addresses on which the port is bound. */

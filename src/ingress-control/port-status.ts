@@ -53,6 +53,7 @@ function describePort(listener: ListenerConfig, bindStates: readonly BindState[]
     port,
     protocol,
     mode: protocol === 'udp' ? 'udp' : options.protocol,
+    ...(listener.clientAddress !== undefined && { clientAddress: listener.clientAddress }),
     serviceId,
     serviceName,
     tasks: closedTargets?.isFallback === true ? 0 : endpoints.length,

@@ -1,8 +1,8 @@
 import { parseHostPort, plainHost, type HostPort } from '../../mesh/base/host-port.ts'
-import type { ListenSpec } from '../kernel/sockets.ts'
+import type { ListenSpec, TransparentSource } from '../kernel/sockets.ts'
 import { exhaustionByErrno, type ResourceExhaustion } from './resource-exhaustion.ts'
 
-export type { ListenSpec }
+export type { ListenSpec, TransparentSource }
 
 /**
  * The event loop for TCP sockets. The TCP relay, the HTTP proxy and the tunnels are written once
@@ -21,8 +21,17 @@ export interface Loop {
   unlisten(listener: ListenerId): void
   /** Takes over a socket that another thread accepted. It is reset if its port has no listener. */
   adopt(fd: number): void
-  /** Opens a connection, which starts paused. Its first event is `onConnected` or `onClosed`. */
-  connect(to: Address, handler: ConnectionHandler, timeoutMs: number): Conn
+  /**
+   * Opens a connection, which starts paused. Its first event is `onConnected` or `onClosed`.
+   *
+   * @param source - The address to connect from. It is ignored if the process may not bind it.
+   */
+  connect(
+    to: Address,
+    handler: ConnectionHandler,
+    timeoutMs: number,
+    source?: TransparentSource,
+  ): Conn
   /** Returns the memory of a slab. It is valid until the slab is sent or released. */
   bytesOf(slab: Slab): Uint8Array
   release(slab: Slab): void

@@ -1,5 +1,13 @@
 import type { DialHandler, ByteStream, ClientStream, StreamHandler } from './byte-stream.ts'
-import type { Address, CloseCause, Conn, ConnectionHandler, Loop, Slab } from './loop.ts'
+import type {
+  Address,
+  CloseCause,
+  Conn,
+  ConnectionHandler,
+  Loop,
+  Slab,
+  TransparentSource,
+} from './loop.ts'
 import { isExhaustion, type ResourceExhaustion } from './resource-exhaustion.ts'
 
 /** The counters that a socket updates. "In" is the direction from the client to the task. */
@@ -171,6 +179,7 @@ export class DownstreamSocket extends SocketStream implements ClientStream {
 /** How to connect to a task. */
 export interface UpstreamDialOptions {
   readonly address: Address
+  readonly source?: TransparentSource | undefined
   readonly timeoutMs: number
   /** Sent before anything else once connected, for example a PROXY protocol header. */
   readonly preface: Uint8Array | null
@@ -194,7 +203,7 @@ export class UpstreamSocket extends SocketStream {
     this.#preface = options.preface
     this.#onExhausted = options.onExhausted
     this.#dialHandler = dialHandler
-    this.conn = loop.connect(options.address, this, options.timeoutMs)
+    this.conn = loop.connect(options.address, this, options.timeoutMs, options.source)
   }
 
   /** Cancels a pending dial. Does nothing afterwards. */

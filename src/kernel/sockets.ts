@@ -9,6 +9,7 @@ const AF_INET6 = 10
 const SOCK_STREAM = 1
 const SOCK_DGRAM = 2
 const SOL_SOCKET = 1
+const IPPROTO_IP = 0
 const IPPROTO_TCP = 6
 const IPPROTO_IPV6 = 41
 const SO_REUSEADDR = 2
@@ -18,6 +19,9 @@ const SO_KEEPALIVE = 9
 const SO_LINGER = 13
 const SO_REUSEPORT = 15
 const SO_PEERCRED = 17
+const SO_MARK = 36
+const IP_TRANSPARENT = 19
+const IP_BIND_ADDRESS_NO_PORT = 24
 const TCP_NODELAY = 1
 const TCP_KEEPIDLE = 4
 const TCP_KEEPINTVL = 5
@@ -50,6 +54,14 @@ export interface ListenSpec extends HostPort {
   readonly isV6Only?: boolean
   /** A socket that is already bound to the address. A duplicate is used if it is still open. */
   readonly boundFd?: number
+}
+
+/** A source address that this machine need not have (`IP_TRANSPARENT`, ip(7)). */
+export interface TransparentSource {
+  /** IPv4, as a number. */
+  readonly address: number
+  /** The `SO_MARK` by which the firewall recognises the connection and brings its replies back. */
+  readonly mark: number
 }
 
 /** A descriptor, or the errno name of the failure. */
@@ -143,10 +155,37 @@ export class Sockets {
     this.#calls.close(fd)
   }
 
-  /** Starts to connect. When the socket becomes writable, `pendingError` gives the result. */
-  connect(to: HostPort): OpenResult {
+  /**
+   * Creates a socket for Node to own, bound to `source`. Returns null if that fails, for example
+   * without `CAP_NET_ADMIN`.
+   */
+  openTransparent(source: TransparentSource, protocol: 'tcp' | 'udp'): number | null {
+    const type = protocol === 'tcp' ? SOCK_STREAM : SOCK_DGRAM
+    const fd = this.#calls.socket(AF_INET, type | O_NONBLOCK_CLOEXEC, 0)
+    if (fd < 0) return null
+    this.#setOption(fd, IPPROTO_IP, IP_TRANSPARENT, 1)
+    // `connect` then picks the port, which has to be unique only for this client and task.
+    if (protocol === 'tcp') this.#setOption(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
+    const { address, mark } = source
+    this.#address.fill(0)
+    this.#address[0] = AF_INET
+    for (let at = 0; at < 4; at++) this.#address[4 + at] = address >>> (24 - 8 * at)
+    const isMarked = this.#setOption(fd, SOL_SOCKET, SO_MARK, mark)
+    if (isMarked && this.#calls.bind(fd, this.#scratch.address, 16) === 0) return fd
+    this.#calls.close(fd)
+    return null
+  }
+
+  /**
+   * Starts to connect. When the socket becomes writable, `pendingError` gives the result.
+   *
+   * @param source - Ignored if it cannot be bound.
+   */
+  connect(to: HostPort, source?: TransparentSource): OpenResult {
+    const fd = source === undefined ? null : this.openTransparent(source, 'tcp')
+    if (fd !== null) this.#calls.tracker?.trackFd(fd)
     const length = this.#writeSockaddr(to)
-    const opened = this.#open(length)
+    const opened = fd === null ? this.#open(length) : { fd }
     if ('code' in opened) return opened
     const result = this.#calls.connect(opened.fd, this.#scratch.address, length)
     const isStarted = result === 0 || this.#calls.errno() === EINPROGRESS
@@ -265,9 +304,9 @@ export class Sockets {
     return { code }
   }
 
-  #setOption(fd: number, level: number, name: number, value: number): void {
+  #setOption(fd: number, level: number, name: number, value: number): boolean {
     this.#words[0] = value
-    this.#calls.setsockopt(fd, level, name, this.#value, 4)
+    return this.#calls.setsockopt(fd, level, name, this.#value, 4) === 0
   }
 
   /** Fills `#info`. Returns false if `getsockopt` fails. */

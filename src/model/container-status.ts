@@ -23,6 +23,8 @@ export interface ContainerStatus {
   readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy'
   /** Target port → the `host:port` that the ingress dials. Set while the container runs. */
   readonly targets: Readonly<Record<string, string>>
+  /** The IPv4 CIDRs of all its networks. Absent for a process and on the host's network. */
+  readonly subnets?: readonly string[]
   /** The output of the last health check. Set once the container is unhealthy. */
   readonly healthOutput?: string
   /** The bound host-mode ports. Set while the container runs, if it has any. */

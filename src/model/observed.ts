@@ -75,6 +75,11 @@ export interface TaskRecord {
   readonly targets: Readonly<Record<string, string>>
   /** A port list of the TCP target ports that have not accepted a connection yet, if any. */
   readonly closedPorts?: string
+  /**
+   * The IPv4 CIDRs of the container's networks, if it has target ports. Absent for a process and for
+   * a container on the host's network.
+   */
+  readonly subnets?: readonly string[]
   /** The first 64 host-mode ports that the node bound, if any. */
   readonly hostPorts?: readonly HostModePort[]
 }
@@ -114,6 +119,8 @@ export interface NodeRecord extends IngressStatus {
    * its engine's networks. Absent in the record of a version without overlay networks.
    */
   readonly localSubnets?: readonly string[]
+  /** The node has the rules with which its ingress can dial tasks from a client's address. */
+  readonly keepsClientAddresses?: boolean
 }
 
 /** The part of a node's record that describes its ingress. */
@@ -129,11 +136,21 @@ export interface IngressStatus {
   readonly unreachablePeers?: readonly string[]
 }
 
+/**
+ * Where the tasks of a port find the client's address.
+ *
+ * - `source`: it is the source address of the connection. `partly`: only in some of the tasks.
+ * - `header`: in `X-Forwarded-For`. `proxy-protocol`: in a PROXY header.
+ * - `hidden`: nowhere, because of a label, or because the tasks or their nodes do not support it.
+ */
+export type ClientAddressMode = 'source' | 'partly' | 'header' | 'proxy-protocol' | 'hidden'
+
 /** The state of one published port on one node. */
 export interface IngressPort {
   readonly port: number
   readonly protocol: 'tcp' | 'udp'
   readonly mode: 'tcp' | 'udp' | 'http'
+  readonly clientAddress?: ClientAddressMode
   readonly serviceId: string
   readonly serviceName: string
   /** The number of tasks that can receive traffic, on any node. */

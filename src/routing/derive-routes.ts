@@ -1,14 +1,21 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import { defaultIngressOptions } from '../model/labels/ingress-options.ts'
+import { defaultIngressOptions, type IngressOptions } from '../model/labels/ingress-options.ts'
 import { malformedLabelOf } from '../model/labels/mesh-labels.ts'
 import { nodesOf, type NodeView } from '../model/node.ts'
-import type { ClusterView, Observed, TaskRecord } from '../model/observed.ts'
+import type { ClientAddressMode, ClusterView, Observed, TaskRecord } from '../model/observed.ts'
 import { findReservedUse } from '../model/published-ports.ts'
 import { ingressPortsOf, servicesOf, type PortView, type ServiceView } from '../model/service.ts'
 import { portKey, portsOfRecord, portsOfTask, type PortMappings } from '../model/task-ports.ts'
 import { hasEnded, taskById } from '../model/task.ts'
 import { observedHealth, type NodeHealth } from './node-health.ts'
-import type { Endpoint, ListenerConfig, LocalTask, Peer, RouteTable } from './route-table.ts'
+import {
+  isTransparent,
+  type Endpoint,
+  type ListenerConfig,
+  type LocalTask,
+  type Peer,
+  type RouteTable,
+} from './route-table.ts'
 
 /** The input of `deriveRoutes` and `deriveNetworks`. */
 export interface RouteInput {
@@ -38,7 +45,7 @@ export function deriveRoutes({ view, self, version, healthOf }: RouteInput): Rou
     self,
     listeners: listeners.sort((left, right) => left.port - right.port),
     peers: derivePeers(view, self),
-    localTasks: deriveLocalTasks(view.observed, self),
+    localTasks: deriveLocalTasks(view.observed, self, listeners),
   }
 }
 
@@ -72,6 +79,7 @@ function deriveListener(
   const current = { targetPort: port.targetPort, proxyProtocol: options.proxyProtocol }
   const open: Endpoint[] = []
   const closed: Endpoint[] = []
+  let transparentTasks = 0
   for (const task of serving) {
     const { targetPort, proxyProtocol } = task.mappings.get(key) ?? current
     const reported = portsOfRecord(task.record)
@@ -81,6 +89,7 @@ function deriveListener(
       targetPort,
       ...(proxyProtocol !== options.proxyProtocol && { proxyProtocol }),
     }
+    if (task.canBeTransparent) transparentTasks++
     // UDP cannot be probed, so a UDP port is served as soon as the task runs.
     const isRunning = task.record.state === 'running'
     if (protocol === 'udp' ? isRunning : !reported.closed.has(targetPort)) open.push(endpoint)
@@ -94,11 +103,28 @@ function deriveListener(
     serviceName: service.name,
     options,
     endpoints: isFallback ? closed : open,
+    ...(serving.length > 0 && {
+      clientAddress: clientAddressMode(options, transparentTasks, open.length + closed.length),
+    }),
     ...(closed[0] !== undefined && {
       closedTargets: { tasks: closed.length, targetPort: closed[0].targetPort, isFallback },
     }),
   }
 }
+
+function clientAddressMode(
+  options: IngressOptions,
+  transparentTasks: number,
+  tasks: number,
+): ClientAddressMode {
+  if (options.protocol === 'http') return 'header'
+  if (options.proxyProtocol !== 'none') return 'proxy-protocol'
+  if (!isTransparent(options) || transparentTasks === 0) return 'hidden'
+  return transparentTasks < tasks ? 'partly' : 'source'
+}
+
+const canBeTransparent = (observed: Observed, node: NodeId, record: TaskRecord): boolean =>
+  record.subnets !== undefined && observed.nodes.get(node)?.keepsClientAddresses === true
 
 /** Bounds the label text in an error, because a label value can be as long as a spec. */
 const maxLabelTextLength = 300
@@ -125,6 +151,7 @@ interface ServingTask {
   readonly endpoint: Omit<Endpoint, 'targetPort'>
   readonly mappings: PortMappings
   readonly record: TaskRecord
+  readonly canBeTransparent: boolean
 }
 
 /** Filters early, because most tasks of a cluster may have no port at all. */
@@ -158,7 +185,12 @@ function servingTasksByService(
       ...(slot > 0 && { slot }),
     }
     const { mappings } = portsOfTask(task.body)
-    serving.getOrInsert(task.serviceId, []).push({ endpoint, mappings, record })
+    serving.getOrInsert(task.serviceId, []).push({
+      endpoint,
+      mappings,
+      record,
+      canBeTransparent: canBeTransparent(view.observed, node, record),
+    })
   }
   return serving
 }
@@ -179,13 +211,30 @@ function derivePeers({ catalog, observed }: ClusterView, self: NodeId): Peer[] {
 /**
  * Uses only the local agent's records: the node that runs a task decides on a peer's OPEN frame.
  */
-function deriveLocalTasks(observed: Observed, self: NodeId): LocalTask[] {
+function deriveLocalTasks(
+  observed: Observed,
+  self: NodeId,
+  listeners: readonly ListenerConfig[],
+): LocalTask[] {
+  const transparentPorts = new Map<string, Set<number>>()
+  for (const { options, endpoints } of listeners) {
+    if (!isTransparent(options)) continue
+    for (const { task, node, targetPort } of endpoints)
+      if (node === self) transparentPorts.getOrInsert(task, new Set()).add(targetPort)
+  }
   const local: LocalTask[] = []
   for (const [task, record] of observed.tasks.get(self) ?? []) {
     if (hasEnded(record.state)) continue
     if (!record.serving && !record.draining) continue
-    const { generation, draining } = record
-    local.push({ task, generation, draining, targets: portsOfRecord(record).targets })
+    const { generation, draining, subnets = [] } = record
+    const ports = canBeTransparent(observed, self, record) ? transparentPorts.get(task) : undefined
+    local.push({
+      task,
+      generation,
+      draining,
+      targets: portsOfRecord(record).targets,
+      ...(ports !== undefined && { transparent: { ports: [...ports], subnets } }),
+    })
   }
   return local.sort((left, right) => (left.task < right.task ? -1 : 1))
 }

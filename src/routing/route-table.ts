@@ -1,5 +1,6 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { IngressOptions } from '../model/labels/ingress-options.ts'
+import type { ClientAddressMode } from '../model/observed.ts'
 
 /**
  * The configuration of one node's ingress. It is derived from the cluster state and is immutable.
@@ -30,6 +31,8 @@ export interface ListenerConfig {
   readonly error?: string
   /** For diagnosis. Absent if every running task has accepted a connection. */
   readonly closedTargets?: ClosedTargets
+  /** For diagnosis. Where the tasks find the client's address. */
+  readonly clientAddress?: ClientAddressMode
 }
 
 /** The running tasks whose target port has not accepted a connection yet. */
@@ -47,7 +50,10 @@ export type RouteOptions = Pick<
 >
 
 /** The options for connections to the tasks of an upstream. */
-export type UpstreamOptions = Pick<IngressOptions, 'proxyProtocol' | 'connectTimeoutMs'>
+export type UpstreamOptions = Pick<
+  IngressOptions,
+  'proxyProtocol' | 'connectTimeoutMs' | 'hidesClientAddress'
+>
 
 /** The options that apply to a client's connection, whatever route it takes. */
 export type ListenerOptions = Omit<IngressOptions, keyof RouteOptions | keyof UpstreamOptions>
@@ -86,7 +92,27 @@ export interface LocalTask {
   readonly draining: boolean
   /** Target port → `host:port`. */
   readonly targets: Readonly<Record<string, string>>
+  /** Absent if the task is always dialled from the address of its gateway. */
+  readonly transparent?: TransparentTargets
 }
+
+/** Where a task may be dialled from the client's own address. */
+export interface TransparentTargets {
+  /** Target ports. */
+  readonly ports: readonly number[]
+  /** The CIDRs of the task's networks. A client in one of them cannot keep its address. */
+  readonly subnets: readonly string[]
+}
+
+/**
+ * The firewall mark of connections that the ingress opens from a client's address. The daemon's
+ * rules deliver their replies to the ingress instead of forwarding them to the client.
+ */
+export const transparentMark = 0x6d
+
+/** Whether a port keeps client addresses. An HTTP port cannot: clients share its connections. */
+export const isTransparent = (options: IngressOptions): boolean =>
+  options.protocol === 'tcp' && options.hidesClientAddress !== true
 
 /** Maps the ids of a table's nodes, services and tasks to their names, for logs. */
 export function displayNames(

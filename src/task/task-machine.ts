@@ -486,11 +486,12 @@ export class TaskMachine {
     return isDue ? this.#ports.warning : ''
   }
 
-  get #reportedPorts(): Pick<TaskReport, 'targets' | 'closedPorts' | 'hostPorts'> {
+  get #reportedPorts(): Pick<TaskReport, 'targets' | 'subnets' | 'closedPorts' | 'hostPorts'> {
     if (this.#isRecordTooLarge || this.#container === null) return { targets: {} }
-    const { targets, hostPorts } = this.#container
+    const { targets, subnets, hostPorts } = this.#container
     return {
       targets: packTargets(targets),
+      ...(subnets !== undefined && Object.keys(targets).length > 0 && { subnets }),
       ...(this.#ports.hasClosedPort && { closedPorts: this.#ports.closedPorts }),
       ...(hostPorts !== undefined && { hostPorts: hostPorts.slice(0, maxReportedHostPorts) }),
     }

@@ -109,6 +109,7 @@ const options: z.ZodType<ListenerConfig['options']> = z.object({
   balance: z.enum(['draws', 'least', 'round-robin', 'source-hash']),
   prefer: z.enum(['any', 'local']),
   proxyProtocol: z.enum(['none', 'v1', 'v2']),
+  hidesClientAddress: z.boolean().exactOptional(),
   listen: z.array(z.string().refine((text) => canonicalIp(text) !== null, 'not an IP address')),
   trust: z.array(z.string()),
   connectTimeoutMs: z.number().positive(),
@@ -191,6 +192,7 @@ const table = z.object({
       generation: count,
       draining: z.boolean(),
       targets: z.record(z.string(), z.string()),
+      transparent: z.object({ ports: z.array(port), subnets: z.array(z.string()) }).exactOptional(),
     }),
   ),
 })

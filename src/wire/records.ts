@@ -58,6 +58,7 @@ const taskRecord: z.ZodType<TaskRecord> = z.object({
   targets: z
     .record(z.string().min(1), targetAddress)
     .refine((targets) => parsePortList(Object.keys(targets).join(',')) !== null),
+  subnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
   closedPorts: portList.exactOptional(),
   hostPorts: z.array(publishedPort).max(maxPorts).exactOptional(),
 })
@@ -98,6 +99,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   message: text,
   networkError: text.exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
+  keepsClientAddresses: z.boolean().exactOptional(),
   ingressReady: z.boolean(),
   ingressEngine: text.exactOptional(),
   publishAddr: text.exactOptional(),

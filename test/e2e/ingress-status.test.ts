@@ -165,6 +165,6 @@ describe('ingress status, metrics and access log, on a manager and two workers',
       return line?.Port === '' && line.Warnings.startsWith('cannot be reached: ')
     })
     const { stdout } = await at(0).meshctl('ingress', 'ls')
-    assert.match(stdout, /^n3 +- +- +- +- +unknown +- +cannot be reached: /m)
+    assert.match(stdout, /^n3 +- +- +- +- +unknown +- +- +cannot be reached: /m)
   })
 })

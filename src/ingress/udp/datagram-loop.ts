@@ -1,11 +1,11 @@
-import type { Address, ListenSpec } from '../../io/loop.ts'
+import type { Address, ListenSpec, TransparentSource } from '../../io/loop.ts'
 
 /** The UDP counterpart of `Loop`. No method calls a handler before it returns. */
 export interface DatagramLoop {
   /** Opens a socket that receives from any peer and sends from the bound address. */
   bind(spec: ListenSpec, handler: DatagramHandler): DatagramSocket
-  /** Opens a connected socket, which receives only from `to`. */
-  connect(to: Address, handler: DatagramHandler): DatagramSocket
+  /** Opens a connected socket, which receives only from `to`. `source` is as in `Loop`. */
+  connect(to: Address, handler: DatagramHandler, source?: TransparentSource): DatagramSocket
   /** Closes all sockets. */
   stop(): void
 }

@@ -1,8 +1,8 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
 import { plainHost } from '../../../mesh/base/host-port.ts'
-import type { Address, ListenSpec, Loop } from '../../io/loop.ts'
-import { nativeSockets } from '../../io/node/node-socket.ts'
+import type { Address, ListenSpec, Loop, TransparentSource } from '../../io/loop.ts'
+import { nativeSockets, openTransparent } from '../../io/node/node-socket.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
 
 /** Per socket. Datagrams queue up only while the kernel's send buffer is full. */
@@ -41,10 +41,12 @@ export class NetDatagrams implements DatagramLoop {
     return wrapper
   }
 
-  connect(to: Address, handler: DatagramHandler): DatagramSocket {
+  connect(to: Address, handler: DatagramHandler, source?: TransparentSource): DatagramSocket {
     const socket = this.#createSocket(to.host, {})
     const wrapper = this.#track(socket, handler, true)
     socket.once('connect', () => wrapper.onConnected())
+    const fd = openTransparent(source, 'udp')
+    if (fd !== null) bindToFd(socket, fd)
     socket.connect(to.port, to.host)
     this.#loop.yieldToNode()
     return wrapper
@@ -128,14 +130,16 @@ class NetDatagramSocket implements DatagramSocket {
 }
 
 function bindTo({ host, port, boundFd }: ListenSpec, socket: Socket): void {
-  const native = nativeSockets()
-  const fd = boundFd === undefined ? null : (native?.duplicateBoundUdp(boundFd, port) ?? null)
+  const fd =
+    boundFd === undefined ? null : (nativeSockets()?.duplicateBoundUdp(boundFd, port) ?? null)
   if (fd === null) socket.bind({ address: host, port, exclusive: true })
-  else {
-    socket.bind({ fd, exclusive: true })
-    // Node has just set SO_REUSEADDR, which would let other programs bind the same address.
-    native?.disableReuseAddress(fd)
-  }
+  else bindToFd(socket, fd)
+}
+
+function bindToFd(socket: Socket, fd: number): void {
+  socket.bind({ fd, exclusive: true })
+  // Node has just set SO_REUSEADDR, which would let other programs bind the same address.
+  nativeSockets()?.disableReuseAddress(fd)
 }
 
 /**

@@ -1,4 +1,4 @@
-import type { Address } from '../../io/loop.ts'
+import type { Address, TransparentSource } from '../../io/loop.ts'
 import { readDescriptorLimit } from '../../io/resource-exhaustion.ts'
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import type { DatagramHandler, DatagramLoop, DatagramSocket } from './datagram-loop.ts'
@@ -8,6 +8,7 @@ import type { DatagramStream, FlowHandler } from './datagram-stream.ts'
 export interface TaskFlowOptions {
   readonly datagrams: DatagramLoop
   readonly address: Address
+  readonly source?: TransparentSource | undefined
   readonly traffic: TrafficStats
   readonly onClosed: () => void
 }
@@ -23,12 +24,12 @@ export class TaskFlow implements DatagramStream, DatagramHandler {
   #handler: FlowHandler | null = null
   #isOpen = true
 
-  constructor({ datagrams, address, traffic, onClosed }: TaskFlowOptions) {
+  constructor({ datagrams, address, source, traffic, onClosed }: TaskFlowOptions) {
     this.#traffic = traffic
     this.#onClosed = onClosed
     traffic.opened += 1
     traffic.open += 1
-    this.#socket = datagrams.connect(address, this)
+    this.#socket = datagrams.connect(address, this, source)
   }
 
   setHandler(handler: FlowHandler): void {

@@ -164,9 +164,11 @@ export class Connector<Stream> implements StreamDialHandler<Stream> {
     if (this.isConnecting && this.endpoint === endpoint) this.#cancelDial ??= cancel
   }
 
-  #buildDialRequest(endpoint: Endpoint, { protocol, options }: Upstream): DialRequest {
+  #buildDialRequest(endpoint: Endpoint, upstream: Upstream): DialRequest {
+    const { protocol, options } = upstream
     const { task, generation, targetPort, proxyProtocol = options.proxyProtocol } = endpoint
-    const client = this.#client.remoteAddress
+    const isClientShown = upstream.isTransparent || proxyProtocol !== 'none'
+    const client = isClientShown ? this.#client.remoteAddress : unusedAddress
     if (protocol === 'udp') {
       const destination = this.#client.localAddress
       return { task, generation, targetPort, proxyProtocol: 'none', client, destination, protocol }

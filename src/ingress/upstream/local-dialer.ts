@@ -1,5 +1,5 @@
 import type { DialHandler } from '../../io/byte-stream.ts'
-import type { Address, Loop } from '../../io/loop.ts'
+import type { Address, Loop, TransparentSource } from '../../io/loop.ts'
 import type { ResourceExhaustion } from '../../io/resource-exhaustion.ts'
 import { UpstreamSocket } from '../../io/socket-stream.ts'
 import { encodeProxyHeader } from '../../wire/proxy-protocol.ts'
@@ -16,6 +16,7 @@ export interface DialRequest {
   readonly generation: number
   readonly targetPort: number
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
+  /** `0.0.0.0:0` if the task is not to see it. */
   readonly client: Address
   /** The address that the client connected to. */
   readonly destination: Address
@@ -61,6 +62,7 @@ export class LocalDialer {
     }
     const options = {
       address,
+      source: this.#sourceOf(request),
       timeoutMs: request.connectTimeoutMs ?? defaultConnectTimeoutMs,
       preface: proxyHeaderOf(request),
       traffic: traffic.of(request.task),
@@ -81,9 +83,21 @@ export class LocalDialer {
       this.#openFlows += 1
       const traffic = this.#deps.traffic.of(request.task)
       const onClosed = (): void => void (this.#openFlows -= 1)
-      handler.onOpen(new TaskFlow({ datagrams, address, traffic, onClosed }))
+      const source = this.#sourceOf(request)
+      handler.onOpen(new TaskFlow({ datagrams, address, source, traffic, onClosed }))
     }
     return () => {}
+  }
+
+  /** A task that reads a PROXY header usually trusts it only from its gateway's address. */
+  #sourceOf({
+    task,
+    targetPort,
+    client,
+    proxyProtocol,
+  }: DialRequest): TransparentSource | undefined {
+    if (proxyProtocol !== 'none') return undefined
+    return this.#deps.routes.sourcePolicyOf(task)?.sourceFor(targetPort, client.host)
   }
 }
 

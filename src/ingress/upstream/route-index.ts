@@ -1,16 +1,18 @@
 // A worker's model of the route table: listener → routes → upstream → endpoints.
 import { parseAddress, type Address } from '../../io/loop.ts'
-import type {
-  Endpoint,
-  ListenerConfig,
-  ListenerOptions,
-  LocalTask,
-  Peer,
-  RouteOptions,
-  RouteTable,
-  UpstreamOptions,
+import {
+  isTransparent,
+  type Endpoint,
+  type ListenerConfig,
+  type ListenerOptions,
+  type LocalTask,
+  type Peer,
+  type RouteOptions,
+  type RouteTable,
+  type UpstreamOptions,
 } from '../../routing/route-table.ts'
 import { listenerKey, type ListenerKey } from '../../wire/ingress-counts.ts'
+import { SourcePolicy } from './source-address.ts'
 
 /** A published port and its routes. It is replaced when its entry in the route table changes. */
 export interface Listener {
@@ -45,6 +47,8 @@ export class Upstream implements ListenerKey {
   readonly port: number
   serviceName: string
   options: UpstreamOptions
+  /** Whether tasks are dialled from the client's address, where that is possible. */
+  isTransparent: boolean
   endpoints: readonly Endpoint[]
   /** It has left the route table. This is final. */
   isRemoved = false
@@ -58,12 +62,14 @@ export class Upstream implements ListenerKey {
     this.port = config.port
     this.serviceName = config.serviceName
     this.options = config.options
+    this.isTransparent = isTransparent(config.options)
     this.endpoints = config.endpoints
   }
 
   update({ serviceName, options, endpoints }: ListenerConfig): this {
     this.serviceName = serviceName
     this.options = options
+    this.isTransparent = isTransparent(options)
     this.endpoints = endpoints
     return this
   }
@@ -78,6 +84,7 @@ export class RouteIndex {
   #peers: ReadonlyMap<string, Peer> = new Map()
   /** A cache of the parsed addresses of local tasks. */
   readonly #addresses = new Map<string, Address | null>()
+  readonly #sourcePolicies = new Map<string, SourcePolicy>()
   /** The node of each routed task. It is built on first use. */
   #nodeByTask: Map<string, string> | null = null
   /** Local and remote tasks that were reported as draining ahead of the table. */
@@ -94,6 +101,7 @@ export class RouteIndex {
     this.#table = table
     this.#updateListeners(table.listeners)
     this.#addresses.clear()
+    this.#sourcePolicies.clear()
     this.#localTasks = new Map(table.localTasks.map((task) => [task.task, task]))
     this.#peers = new Map(table.peers.map((peer) => [peer.node, peer]))
     this.#nodeByTask = null
@@ -140,6 +148,14 @@ export class RouteIndex {
     if (local === undefined || local.draining || this.isDraining(task)) return null
     if (local.generation !== generation) return null
     return this.#addresses.getOrInsertComputed(local.targets[targetPort] ?? '', parseAddress)
+  }
+
+  /** Returns undefined if no client of this local task keeps its address. */
+  sourcePolicyOf(task: string): SourcePolicy | undefined {
+    const targets = this.#localTasks.get(task)?.transparent
+    return (
+      targets && this.#sourcePolicies.getOrInsertComputed(task, () => new SourcePolicy(targets))
+    )
   }
 
   /** Calls `waiter` once, at the next change. Returns a cancel function. */

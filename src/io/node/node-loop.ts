@@ -18,12 +18,14 @@ import {
   type Loop,
   type Slab,
   type SlabOwner,
+  type TransparentSource,
 } from '../loop.ts'
 import { BufferPool } from '../object-pool.ts'
 import { DescriptorReserve } from '../resource-exhaustion.ts'
 import { SlabTable } from '../slab-table.ts'
 import { NodeConnection, type NodeConnectionHost } from './node-connection.ts'
 import { NodeListeners, type ConnectionHandoff } from './node-listeners.ts'
+import { openTransparent } from './node-socket.ts'
 import { ReadBufferPool } from './read-buffer-pool.ts'
 import { connectHandle, createHandle, openHandle, type TcpHandle } from './tcp-handle.ts'
 
@@ -85,8 +87,14 @@ export class NodeLoop implements Loop {
     this.#accept(openHandle(fd), null)
   }
 
-  connect(to: Address, handler: ConnectionHandler, timeoutMs: number): Conn {
-    const handle = createHandle()
+  connect(
+    to: Address,
+    handler: ConnectionHandler,
+    timeoutMs: number,
+    source?: TransparentSource,
+  ): Conn {
+    const fd = openTransparent(source, 'tcp')
+    const handle = fd === null ? createHandle() : openHandle(fd)
     const connection = this.#add(handle, handler)
     handle.setNoDelay(true)
     const failure = connectHandle(handle, to, (code) =>

@@ -1,6 +1,6 @@
 import { createServer, type Server, type Socket } from 'node:net'
 import { assert } from '../../../mesh/base/assert.ts'
-import { keepAliveSeconds, Sockets } from '../../kernel/sockets.ts'
+import { keepAliveSeconds, Sockets, type TransparentSource } from '../../kernel/sockets.ts'
 import { getSyscalls } from '../../kernel/syscalls.ts'
 import { acceptBacklog, type Address, type ListenSpec } from '../loop.ts'
 import { handleOf, type TcpHandle } from './tcp-handle.ts'
@@ -27,6 +27,14 @@ export function detachFd(handle: TcpHandle): number | null {
   const fd = nativeSockets()?.duplicate(handle.fd) ?? null
   if (fd !== null) handle.close()
   return fd
+}
+
+/** Returns a socket that is bound to `source`. Null if there is no source or it cannot be bound. */
+export function openTransparent(
+  source: TransparentSource | undefined,
+  protocol: 'tcp' | 'udp',
+): number | null {
+  return source === undefined ? null : (nativeSockets()?.openTransparent(source, protocol) ?? null)
 }
 
 /** Stops a socket from listening, also for all other descriptors that refer to it. */

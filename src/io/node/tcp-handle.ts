@@ -110,7 +110,7 @@ export function createHandle(): TcpHandle {
 }
 
 /**
- * Creates a handle that owns a connected socket.
+ * Creates a handle that owns an existing socket.
  *
  * @throws Error if libuv rejects the descriptor.
  */

@@ -12,6 +12,7 @@ import type { ConnectionBalancer } from '../connection-balancer.ts'
 import { ConnectionTable, generationOf, slotOf } from '../connection-table.ts'
 import { DeferredKeepalive } from '../deferred.ts'
 import {
+  type TransparentSource,
   closeCauseOf,
   loopLimits,
   noopHandler,
@@ -136,8 +137,13 @@ export class RingLoop implements Loop, RingEvents {
     this.#scheduler.nextIteration(() => this.#listeners.adopt(fd, false))
   }
 
-  connect(to: Address, handler: ConnectionHandler, timeoutMs: number): Conn {
-    const opened = this.#connections.isFull ? { code: 'EMFILE' } : this.#sockets.connect(to)
+  connect(
+    to: Address,
+    handler: ConnectionHandler,
+    timeoutMs: number,
+    source?: TransparentSource,
+  ): Conn {
+    const opened = this.#connections.isFull ? { code: 'EMFILE' } : this.#sockets.connect(to, source)
     const connection = this.#add('code' in opened ? -1 : opened.fd, handler)
     if ('code' in opened) {
       this.#scheduler.nextIteration(() =>

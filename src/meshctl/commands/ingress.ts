@@ -10,6 +10,7 @@ const columns = {
   Tasks: 'TASKS',
   Bound: 'BOUND',
   Listening: 'LISTENING',
+  ClientAddress: 'CLIENT ADDRESS',
   Warnings: 'WARNINGS',
 }
 
@@ -43,9 +44,16 @@ function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): ListingR
     Tasks: String(port.Tasks),
     Bound: formatBound(port),
     Listening: port.Listening.join(','),
+    ClientAddress: port.ClientAddress ?? '',
     Warnings: port.Warnings.join('; '),
   }
-  return { fields, tableOverrides: { Listening: fields.Listening || '-' } }
+  return {
+    fields,
+    tableOverrides: {
+      Listening: fields.Listening || '-',
+      ClientAddress: fields.ClientAddress || '-',
+    },
+  }
 }
 
 const formatBound = ({ Bound, Listening }: ApiIngressPort): string => {
@@ -56,10 +64,17 @@ const formatBound = ({ Bound, Listening }: ApiIngressPort): string => {
 function failedRow({ NodeID, NodeName, Error: reason = '' }: ApiIngress): ListingRow {
   const fields = {
     ...{ ID: NodeID, Node: NodeName, NodeID, Port: '', Mode: '', Service: '', ServiceID: '' },
-    ...{ Tasks: '', Bound: 'unknown', Listening: '', Warnings: reason },
+    ...{ Tasks: '', Bound: 'unknown', Listening: '', ClientAddress: '', Warnings: reason },
   }
   return {
     fields,
-    tableOverrides: { Port: '-', Mode: '-', Service: '-', Tasks: '-', Listening: '-' },
+    tableOverrides: {
+      Port: '-',
+      Mode: '-',
+      Service: '-',
+      Tasks: '-',
+      Listening: '-',
+      ClientAddress: '-',
+    },
   }
 }

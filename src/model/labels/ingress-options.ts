@@ -13,6 +13,8 @@ export interface IngressOptions {
   readonly balance: 'draws' | 'least' | 'round-robin' | 'source-hash'
   readonly prefer: 'any' | 'local'
   readonly proxyProtocol: 'none' | 'v1' | 'v2'
+  /** `client-address=hide`: tasks are dialled from their gateway's address, not the client's. */
+  readonly hidesClientAddress?: boolean
   /** The node addresses to listen on. If empty, each node uses its own publish address. */
   readonly listen: readonly string[]
   /**
@@ -89,6 +91,10 @@ export const ingressOptions: Readonly<Record<string, OptionSpec>> = {
     'source-hash': { balance: 'source-hash' },
   }),
   'proxy-protocol': enumOption({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' } }),
+  'client-address': {
+    ...enumOption({ keep: { hidesClientAddress: false }, hide: { hidesClientAddress: true } }),
+    protocol: 'tcp',
+  },
   listen: listOption(
     (item) => (isBindableIp(item) ? canonicalIp(item) : null),
     'IP addresses such as 10.0.0.7,fd00::7 (unicast; no leading zeros, no IPv6 link-local)',
@@ -219,6 +225,7 @@ function sampleRateOption(toOptions: (every: number) => Partial<IngressOptions>)
 export const udpOptions: readonly string[] = [
   'prefer',
   'balance',
+  'client-address',
   'listen',
   'idle-timeout',
   'max-connections',

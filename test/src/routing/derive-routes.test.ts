@@ -58,6 +58,7 @@ test('routes a published port to every serving task', () => {
       serviceName: 'web',
       options: { ...defaultIngressOptions, proxyProtocol: 'v2' },
       endpoints: [],
+      clientAddress: 'proxy-protocol',
     },
   )
   assert.deepEqual(nodes(endpoints(fake)), ['n1', 'n2', 'n3'].map(idOf))
@@ -66,6 +67,34 @@ test('routes a published port to every serving task', () => {
     assert.equal(endpoint.preferred, true)
     assert.equal(endpoint.generation, fake.task(endpoint.task)?.generation)
   }
+})
+
+test('keeps client addresses for the containers of a node that has the rules', () => {
+  const fake = new FakeCluster()
+  for (const name of ['n1', 'n2']) fake.addNode(name)
+  fake.addService('web', {
+    Labels: { 'mesh.ingress.81.protocol': 'http', 'mesh.ingress.82.client-address': 'hide' },
+    Mode: { Global: {} },
+    EndpointSpec: {
+      Ports: [80, 81, 82].map((port) => ({ TargetPort: port, PublishedPort: port })),
+    },
+  })
+  fake.converge()
+  const subnets = ['10.0.16.0/20']
+  const derive = (...capable: string[]) => {
+    const { catalog, observed } = fake.view
+    const records = [...observed.nodes].map(([node, record]) => {
+      const keepsClientAddresses = capable.map(idOf).includes(node)
+      return [node, { ...record, keepsClientAddresses }] as const
+    })
+    const view = { catalog, observed: { ...observed, nodes: new Map(records) } }
+    const { listeners, localTasks } = deriveRoutes({ view, self: idOf('n1'), version: 1 })
+    return [listeners.map(({ clientAddress }) => clientAddress), localTasks[0]?.transparent]
+  }
+  assert.deepEqual(derive('n1', 'n2'), [['hidden', 'header', 'hidden'], undefined], 'processes')
+  for (const name of ['n1', 'n2']) patchRecord(fake, name, { subnets })
+  assert.deepEqual(derive('n1', 'n2'), [['source', 'header', 'hidden'], { ports: [80], subnets }])
+  assert.deepEqual(derive('n2'), [['partly', 'header', 'hidden'], undefined])
 })
 
 test('marks peers that membership reports dead', () => {

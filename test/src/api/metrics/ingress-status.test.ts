@@ -10,6 +10,7 @@ import { meshctl } from '../../../support/fakes/fake-io.ts'
 const web: IngressPort = {
   ...{ port: 8080, protocol: 'tcp', mode: 'http', serviceId: 's1', serviceName: 'web', tasks: 2 },
   addresses: [{ host: '10.0.0.1', state: 'bound' }],
+  clientAddress: 'header',
   errors: [],
 }
 const conflicting: IngressPort = {
@@ -54,10 +55,40 @@ test('lists the ports of every node, and the reason for an unreachable one', asy
       .split('\n')
       .map((line) => line.split(/ {2,}/)),
     [
-      ['NODE', 'PORT', 'MODE', 'SERVICE', 'TASKS', 'BOUND', 'LISTENING', 'WARNINGS'],
-      ['n1', '8080/tcp', 'http', 'web', '2', 'yes', '10.0.0.1'],
-      ['n2', '8080/tcp', 'http', 'web', '2', 'no', '-', 'another program listens at 10.0.0.2'],
-      ['n3', '-', '-', '-', '-', 'unknown', '-', out.match(/cannot be reached: .*$/m)?.[0] ?? ''],
+      [
+        'NODE',
+        'PORT',
+        'MODE',
+        'SERVICE',
+        'TASKS',
+        'BOUND',
+        'LISTENING',
+        'CLIENT ADDRESS',
+        'WARNINGS',
+      ],
+      ['n1', '8080/tcp', 'http', 'web', '2', 'yes', '10.0.0.1', 'header'],
+      [
+        'n2',
+        '8080/tcp',
+        'http',
+        'web',
+        '2',
+        'no',
+        '-',
+        'header',
+        'another program listens at 10.0.0.2',
+      ],
+      [
+        'n3',
+        '-',
+        '-',
+        '-',
+        '-',
+        'unknown',
+        '-',
+        '-',
+        out.match(/cannot be reached: .*$/m)?.[0] ?? '',
+      ],
     ],
   )
 })

@@ -1,0 +1,36 @@
+// Chooses the source address of a connection to a local task. Where it can, the ingress dials from
+// the client's own address, which HAProxy calls transparent proxying and Envoy `original_src`.
+import {
+  blockContains,
+  ipv4ToNumber,
+  parseIpv4Blocks,
+  type Ipv4Block,
+} from '../../../mesh/base/ipv4.ts'
+import type { TransparentSource } from '../../io/loop.ts'
+import { transparentMark, type TransparentTargets } from '../../routing/route-table.ts'
+
+/**
+ * Addresses that a task never sends to its gateway: "this network", loopback, multicast, and the
+ * reserved range with broadcast (RFC 6890).
+ */
+const unroutable = parseIpv4Blocks(['0.0.0.0/8', '127.0.0.0/8', '224.0.0.0/3'])
+
+/** Decides for one task which clients keep their address. */
+export class SourcePolicy {
+  readonly #ports: ReadonlySet<number>
+  readonly #excluded: readonly Ipv4Block[]
+
+  constructor({ ports, subnets }: TransparentTargets) {
+    this.#ports = new Set(ports)
+    // A task replies directly to an address in one of its subnets, so the ingress would not see it.
+    this.#excluded = [...unroutable, ...parseIpv4Blocks(subnets)]
+  }
+
+  /** Returns undefined if the task must be dialled from the address of its gateway. */
+  sourceFor(targetPort: number, clientHost: string): TransparentSource | undefined {
+    const address = this.#ports.has(targetPort) ? ipv4ToNumber(clientHost) : null
+    if (address === null) return undefined
+    for (const block of this.#excluded) if (blockContains(block, address)) return undefined
+    return { address, mark: transparentMark }
+  }
+}
