@@ -1,31 +1,27 @@
-// A subset of Go's text/template, shared by `meshctl --format` and the templates in a service spec.
-//
-// An action is one operand, `{{.A.B}}`, or one function call, `{{index .Labels "a"}}`. An operand is
-// a field path or a string literal. `{{-` and `-}}` trim the adjacent white space. Pipelines,
-// variables and control structures are not supported.
+// Go's text/template, shared by `meshctl --format` and the templates in a service spec: pipelines,
+// variables, `if`, `with`, `range`, `define`, `template`, `block` and the predefined functions.
+import {
+  formatGoValue,
+  isGoTrue,
+  isRecord,
+  predefinedFunctions,
+  sortedEntries,
+  type TemplateFunction,
+} from './go-template-functions.ts'
+import {
+  maxTemplateDepth,
+  parseTemplateTree,
+  TemplateError,
+  type TemplateAction,
+  type TemplateExpression,
+  type TemplateNode,
+  type TemplateTree,
+} from './go-template-syntax.ts'
 
-/** A template is malformed, or an action cannot be evaluated. */
-export class TemplateError extends Error {
-  override readonly name = 'TemplateError'
-  /** The offending action with its braces, or null if an action is not closed. */
-  readonly action: string | null
-
-  constructor(action: string | null) {
-    super(action === null ? `'{{' is not closed` : `${action} is not a supported action`)
-    this.action = action
-  }
-}
-
-/** A function that actions may call. */
-export interface TemplateFunction {
-  /** The number of arguments; absent if the function is variadic. */
-  readonly arity?: number
-  /** Returns null if an argument has the wrong type. */
-  readonly call: (...args: unknown[]) => string | null
-}
+export { formatGoValue, isRecord, TemplateError, type TemplateFunction }
 
 /**
- * Returns the value of a field, or throws if there is no such field.
+ * Returns the value of a field of the root, or throws if there is no such field.
  *
  * @param path - `['A', 'B']` for `.A.B`; empty for `.`.
  * @param action - The action with its braces, for error messages.
@@ -34,110 +30,219 @@ export type FieldResolver = (path: readonly string[], action: string) => unknown
 
 /** A parsed template. */
 export interface GoTemplate {
-  /** The field paths that the template uses, in order and without the leading dot: `A.B`. */
+  /** The field paths outside of control structures, in order and without the leading dot: `A.B`. */
   readonly fields: readonly string[]
-  /** @throws TemplateError if a function rejects its arguments, and whatever `resolve` throws. */
-  render(resolve: FieldResolver): string
+  /**
+   * @param print - Formats the value of an action. Null rejects the value.
+   * @throws TemplateError if a function rejects its arguments or the template takes too many steps,
+   *   and whatever `resolve` or a function throws.
+   */
+  render(resolve: FieldResolver, print?: (value: unknown) => string | null): string
 }
 
-/** A string literal, or the path of a field. */
-type Operand = string | readonly string[]
-
-interface Action {
-  readonly source: string
-  readonly call: TemplateFunction['call']
-  readonly operands: readonly Operand[]
-}
+type Functions = Readonly<Record<string, TemplateFunction>>
 
 /**
- * Parses a template whose actions may call `functions`.
+ * Parses a template whose actions may call `functions`. These override the predefined ones.
  *
  * @param syntax - `lenient` allows any field name, and ignores the rest of an action from an
  *   unclosed quote on. Go rejects both, but a stored service spec may contain them.
- * @throws TemplateError if an action is not closed or is outside the supported subset.
+ * @throws TemplateError if the template is malformed or calls an unknown function.
  */
 export function parseGoTemplate(
   text: string,
-  functions: Readonly<Record<string, TemplateFunction>>,
+  functions: Functions,
   syntax: 'strict' | 'lenient' = 'strict',
 ): GoTemplate {
-  const parts: (string | Action)[] = []
-  let rest = text
-  for (let open = rest.indexOf('{{'); open >= 0; open = rest.indexOf('{{')) {
-    const close = rest.indexOf('}}', open)
-    if (close < 0) throw new TemplateError(null)
-    const source = rest.slice(open, close + 2)
-    const body = source.slice(2, -2).replace(/^- | -$/g, '')
-    if (syntax === 'strict' && !isWellFormed(body)) throw new TemplateError(source)
-    const [before, after] = [rest.slice(0, open), rest.slice(close + 2)]
-    parts.push(source.startsWith('{{- ') ? before.trimEnd() : before)
-    parts.push(parseAction(source, tokenize(body), functions))
-    rest = source.endsWith(' -}}') ? after.trimStart() : after
+  const all = { ...predefinedFunctions, ...functions }
+  const canCall = (name: string, count: number): boolean => {
+    if (name === 'and' || name === 'or') return count > 0
+    return Object.hasOwn(all, name) && (all[name]?.arity ?? count) === count
   }
-  parts.push(rest)
-  return {
-    fields: parts
-      .flatMap((part) => (typeof part === 'string' ? [] : part.operands))
-      .flatMap((path) => (typeof path === 'string' || path.length === 0 ? [] : path.join('.'))),
-    render: (resolve) =>
-      parts.map((part) => (typeof part === 'string' ? part : evaluate(part, resolve))).join(''),
-  }
-}
-
-/** Formats a JSON value as Go prints it: a list as `[a b]`, an object as `map[key:value]`. */
-export function formatGoValue(value: unknown): string {
-  if (value === null || value === undefined) return '<no value>'
-  if (typeof value === 'string') return value
-  if (Array.isArray(value)) return `[${value.map(formatGoValue).join(' ')}]`
-  if (!isRecord(value)) return JSON.stringify(value)
-  const entries = Object.entries(value).sort(([left], [right]) => (left < right ? -1 : 1))
-  return `map[${entries.map(([key, inner]) => `${key}:${formatGoValue(inner)}`).join(' ')}]`
-}
-
-/** Whether a value has fields that a path can name. This includes arrays. */
-export const isRecord = (value: unknown): value is Readonly<Record<string, unknown>> =>
-  typeof value === 'object' && value !== null
-
-/** Sticky, so that the scan ends at an unclosed quote and stays linear. */
-const tokenPattern = /\s*(?:"(?:[^"\\]|\\.)*"|`[^`]*`|[^\s"`]+)/gy
-const fieldPattern = /^(?:\.|(?:\.[^.|()]+)+)$/
-const printOperand: TemplateFunction = { arity: 1, call: formatGoValue }
-
-const tokenize = (body: string): string[] =>
-  (body.match(tokenPattern) ?? []).map((token) => token.trimStart())
-
-const isWellFormed = (body: string): boolean =>
-  body.replace(tokenPattern, '').trim() === '' &&
-  tokenize(body).every((token) => !token.startsWith('.') || fieldPattern.test(token))
-
-function parseAction(
-  source: string,
-  tokens: readonly string[],
-  functions: Readonly<Record<string, TemplateFunction>>,
-): Action {
-  const [name = ''] = tokens
-  const callee = Object.hasOwn(functions, name) ? functions[name] : undefined
-  const operands = tokens.slice(callee === undefined ? 0 : 1).map(parseOperand)
-  const { call, arity = operands.length } = callee ?? printOperand
-  if (operands.length !== arity || !operands.every((operand) => operand !== null)) {
-    throw new TemplateError(source)
-  }
-  return { source, call, operands }
-}
-
-function parseOperand(token: string): Operand | null {
-  if (token.startsWith('.')) return token === '.' ? [] : token.slice(1).split('.')
-  if (token.startsWith('`')) return token.slice(1, -1)
+  let tree: TemplateTree
   try {
-    return token.startsWith('"') ? String(JSON.parse(token)) : null
-  } catch {
+    tree = parseTemplateTree(text, canCall)
+  } catch (error) {
+    if (syntax === 'strict') throw error
+    tree = parseTemplateTree(text, canCall, true)
+  }
+  return {
+    fields: tree.nodes.flatMap((node) => (typeof node === 'string' ? [] : fieldsOf(node.value))),
+    render: (resolve, print = formatGoValue) =>
+      new Evaluation({ tree, functions: all, resolve, print }).run(),
+  }
+}
+
+function fieldsOf(value: TemplateExpression): string[] {
+  if (value.kind === 'call') return value.args.flatMap(fieldsOf)
+  const isField = value.kind === 'variable' && value.name === '.' && value.path.length > 0
+  return isField ? [value.path.join('.')] : []
+}
+
+/** The value of `.` and `$` at the start. Only the resolver knows its fields. */
+const root = Symbol('root')
+
+/** Bounds time and memory: the characters that a template may produce, with `stepCost` per step. */
+const maxCost = 8 * 1024 * 1024
+const stepCost = 100
+
+interface Scope {
+  readonly variables: Map<string, unknown>
+  readonly outer: Scope | null
+  readonly depth: number
+}
+
+interface EvaluationInput {
+  readonly tree: TemplateTree
+  readonly functions: Functions
+  readonly resolve: FieldResolver
+  readonly print: (value: unknown) => string | null
+}
+
+/** How a list of nodes ended early. */
+type Jump = 'break' | 'continue' | null
+
+class Evaluation {
+  readonly #input: EvaluationInput
+  #output = ''
+  #cost = 0
+  /** The action that is being evaluated. */
+  #source = ''
+
+  constructor(input: EvaluationInput) {
+    this.#input = input
+  }
+
+  run(): string {
+    this.#nodes(this.#input.tree.nodes, newScope(root, 0))
+    return this.#output
+  }
+
+  #nodes(nodes: readonly TemplateNode[], scope: Scope): Jump {
+    this.#charge('')
+    if (scope.depth > 2 * maxTemplateDepth) this.#fail('is nested too deeply')
+    for (const node of nodes) {
+      const jump = typeof node === 'string' ? this.#write(node) : this.#action(node, scope)
+      if (jump !== null) return jump
+    }
     return null
   }
+
+  #action(action: TemplateAction, scope: Scope): Jump {
+    const { kind, names } = action
+    if (kind === 'break' || kind === 'continue') return kind
+    this.#source = action.source
+    if (kind === 'template') return this.#template(action, scope)
+    const value = this.#value(action.value, scope)
+    if (kind === 'range') return this.#range(action, value, scope)
+    if (kind === 'print') {
+      if (names.length === 0) return this.#write(this.#input.print(value) ?? this.#fail())
+      this.#bind(action, [value], scope)
+      return null
+    }
+    const inner = innerScope(scope)
+    this.#bind(action, [value], inner)
+    if (!isGoTrue(value)) return this.#nodes(action.otherwise, inner)
+    if (kind === 'with') inner.variables.set('.', value)
+    return this.#nodes(action.body, inner)
+  }
+
+  #template({ names: [name = ''], value }: TemplateAction, scope: Scope): Jump {
+    const nodes = this.#input.tree.definitions.get(name) ?? this.#fail('names no template')
+    this.#nodes(nodes, newScope(this.#value(value, scope), scope.depth + 1))
+    return null
+  }
+
+  #range(action: TemplateAction, value: unknown, scope: Scope): Jump {
+    const entries = this.#entriesOf(value)
+    if (entries.length === 0) return this.#nodes(action.otherwise, innerScope(scope))
+    for (const entry of entries) {
+      const inner = innerScope(scope)
+      this.#bind(action, action.names.length === 2 ? entry : [entry[1]], inner)
+      inner.variables.set('.', entry[1])
+      if (this.#nodes(action.body, inner) === 'break') break
+    }
+    return null
+  }
+
+  #entriesOf(value: unknown): (readonly unknown[])[] {
+    if (value === null || value === undefined) return []
+    const size = isRecord(value) ? Object.keys(value).length : value
+    if (typeof size !== 'number') return this.#fail('cannot iterate over its value')
+    this.#charge('', Math.max(0, size))
+    if (!isRecord(value)) return Array.from({ length: size }, (_, at) => [at, at])
+    return Array.isArray(value) ? [...value.entries()] : sortedEntries(value)
+  }
+
+  #bind({ names, isAssignment }: TemplateAction, values: readonly unknown[], scope: Scope): void {
+    for (const [at, name] of names.entries()) {
+      const owner = isAssignment ? this.#scopeOf(name, scope) : scope
+      owner.variables.set(name, values[at])
+    }
+  }
+
+  #scopeOf(name: string, scope: Scope | null): Scope {
+    if (scope === null) return this.#fail(`uses the undefined variable ${name}`)
+    return scope.variables.has(name) ? scope : this.#scopeOf(name, scope.outer)
+  }
+
+  #value(expression: TemplateExpression, scope: Scope): unknown {
+    this.#charge('')
+    if (expression.kind === 'literal') return expression.value
+    if (expression.kind === 'call') return this.#call(expression.name, expression.args, scope)
+    const base =
+      expression.kind === 'field'
+        ? this.#value(expression.of, scope)
+        : this.#scopeOf(expression.name, scope).variables.get(expression.name)
+    if (base === root) return this.#input.resolve(expression.path, this.#source)
+    return expression.path.reduce(
+      (value, name) => (isRecord(value) && Object.hasOwn(value, name) ? value[name] : this.#fail()),
+      base,
+    )
+  }
+
+  #call(name: string, operands: readonly TemplateExpression[], scope: Scope): unknown {
+    if (name === 'and' || name === 'or') {
+      let value: unknown
+      for (const operand of operands) {
+        value = this.#value(operand, scope)
+        if (isGoTrue(value) === (name === 'or')) break
+      }
+      return value
+    }
+    const args = operands.map((operand) => this.#charge(this.#value(operand, scope)))
+    // `join` repeats its first argument between all others.
+    if (name === 'join') for (const _ of args) this.#charge(args[0])
+    const result = this.#input.functions[name]?.call(...args)
+    return this.#charge(result ?? this.#fail(`passes unsuitable arguments to ${name}`))
+  }
+
+  #write(text: string): null {
+    this.#output += this.#charge(text)
+    return null
+  }
+
+  #charge<Value>(value: Value, steps = 1): Value {
+    this.#cost += steps * stepCost + (typeof value === 'string' ? value.length : 0)
+    return this.#cost > maxCost ? this.#fail('takes too many steps or is too large') : value
+  }
+
+  #fail(reason?: string): never {
+    throw new TemplateError(this.#source, reason)
+  }
 }
 
-function evaluate({ source, call, operands }: Action, resolve: FieldResolver): string {
-  const args = operands.map((path) => (typeof path === 'string' ? path : resolve(path, source)))
-  const text = call(...args)
-  if (text === null) throw new TemplateError(source)
-  return text
-}
+const newScope = (dot: unknown, depth: number): Scope => ({
+  variables: new Map([
+    ['.', dot],
+    ['$', dot],
+  ]),
+  outer: null,
+  depth,
+})
+
+const innerScope = (outer: Scope): Scope => ({
+  variables: new Map(),
+  outer,
+  depth: outer.depth + 1,
+})

@@ -1,0 +1,169 @@
+// The `mesh.container.*` labels: options of `docker run` and Compose that a ServiceSpec lacks.
+import { canonicalIp, isBindableIp } from '../../../mesh/base/ip-address.ts'
+import { parseBytes } from '../../formats/units.ts'
+import type { HostModePort } from '../docker.ts'
+
+/** A device of the node in a container, as in the engine's `HostConfig.Devices`. */
+export interface DeviceMapping {
+  readonly PathOnHost: string
+  readonly PathInContainer: string
+  /** Some of `r`, `w` and `m`. */
+  readonly CgroupPermissions: string
+}
+
+/** A request to a device driver, as in the engine's `HostConfig.DeviceRequests`. */
+export interface DeviceRequest {
+  readonly Driver?: string
+  /** -1 means all. */
+  readonly Count?: number
+  readonly DeviceIDs?: readonly string[]
+  /** Alternatives, each a list of capabilities that are all required. */
+  readonly Capabilities?: readonly (readonly string[])[]
+  readonly Options?: Readonly<Record<string, string>>
+}
+
+/** A host-mode port with one node address that it is bound to. */
+export interface HostPortBinding extends HostModePort {
+  readonly address: string
+}
+
+/** What the `mesh.container.*` labels select. An absent field keeps the engine's default. */
+export interface ContainerOptions {
+  readonly shmSizeBytes?: number
+  /** As `docker run --security-opt` takes them. */
+  readonly securityOptions?: readonly string[]
+  readonly bindings?: readonly HostPortBinding[]
+  readonly devices?: readonly DeviceMapping[]
+  /** Devices of the Container Device Interface, such as `vendor.com/class=name`. */
+  readonly cdiDevices?: readonly string[]
+  readonly gpus?: readonly DeviceRequest[]
+  readonly isPrivileged?: boolean
+}
+
+/** The start of these labels. */
+export const containerLabelPrefix = 'mesh.container.'
+
+/** The labels that act only if the cluster allows them. */
+export const privilegedLabels: readonly string[] = ['devices', 'gpus', 'privileged'].map(
+  (option) => containerLabelPrefix + option,
+)
+
+/** The label of the cluster's spec that allows `privilegedLabels`, with the value `true`. */
+export const allowPrivilegedLabel = 'mesh.allow-privileged'
+
+interface ContainerOptionSpec {
+  /** Describes the valid values, for error messages. */
+  readonly values: string
+  /** Returns null for a malformed value. */
+  readonly parse: (value: string) => ContainerOptions | null
+}
+
+/** The options by label. */
+export const containerOptions: ReadonlyMap<string, ContainerOptionSpec> = new Map(
+  Object.entries<ContainerOptionSpec>({
+    'shm-size': {
+      values: 'a size such as 256m',
+      parse(value) {
+        const shmSizeBytes = parseBytes(value)
+        return shmSizeBytes === null || shmSizeBytes <= 0 ? null : { shmSizeBytes }
+      },
+    },
+    'security-opt': {
+      values: 'options such as apparmor=PROFILE, separated by spaces',
+      parse(value) {
+        const securityOptions = value.trim().split(/\s+/)
+        const isValid = securityOptions.every((option) => securityOptionPattern.test(option))
+        return isValid ? { securityOptions } : null
+      },
+    },
+    publish: {
+      values: 'host-mode ports with addresses, such as 127.0.0.1:8080:80,[::1]::53/udp',
+      parse(value) {
+        const bindings = value.split(',').map(parseBinding)
+        return bindings.every((binding) => binding !== null) ? { bindings } : null
+      },
+    },
+    devices: {
+      values: 'devices such as /dev/fuse,/dev/sda:/dev/xvda:r',
+      parse(value) {
+        const items = value.split(',').map((item) => item.trim())
+        const cdiDevices = items.filter((item) => cdiPattern.test(item))
+        const devices = items.filter((item) => !cdiPattern.test(item)).map(parseDevice)
+        return devices.every((device) => device !== null) ? { devices, cdiDevices } : null
+      },
+    },
+    gpus: {
+      values: "all, a number, or a JSON list of the engine's DeviceRequests",
+      parse: parseGpus,
+    },
+    privileged: {
+      values: 'true or false',
+      parse: (value) =>
+        /^(?:true|false)$/.test(value) ? { isPrivileged: value === 'true' } : null,
+    },
+  }).map(([option, spec]) => [containerLabelPrefix + option, spec]),
+)
+
+const securityOptionPattern =
+  /^(?:no-new-privileges$|(?:no-new-privileges|apparmor|seccomp|label|systempaths|writable-cgroups)[=:].)/
+const cdiPattern = /^[a-zA-Z][\w.-]*\/[\w.-]+=[\w.:-]+$/
+
+/** Returns the options without those that `privilegedLabels` select. */
+export function withoutPrivileges(options: ContainerOptions): ContainerOptions {
+  const { devices: _devices, cdiDevices: _cdi, gpus: _gpus, isPrivileged: _flag, ...rest } = options
+  return rest
+}
+
+/** Whether two host-mode ports are the same, regardless of addresses. */
+export const isSameHostPort = (left: HostModePort, right: HostModePort): boolean =>
+  left.protocol === right.protocol &&
+  left.targetPort === right.targetPort &&
+  left.publishedPort === right.publishedPort
+
+function parseBinding(text: string): HostPortBinding | null {
+  const match = /^(?:\[(.+)\]|([\d.]+)):(\d{0,5}):(\d{1,5})(?:\/(\w+))?$/.exec(text.trim())
+  const [, ipv6, ipv4, published, target, name = 'tcp'] = match ?? []
+  const address = ipv6 ?? ipv4 ?? ''
+  const protocol = (['tcp', 'udp', 'sctp'] as const).find((known) => known === name)
+  if (protocol === undefined || !isBindableIp(address)) return null
+  const ports = { publishedPort: Number(published), targetPort: Number(target) }
+  return { address: canonicalIp(address) ?? address, protocol, ...ports }
+}
+
+/** `HOST[:CONTAINER][:PERMISSIONS]`, as `docker run --device` takes it. */
+function parseDevice(text: string): DeviceMapping | null {
+  const match = /^(\/[^:]+)(?::(\/[^:]+))?(?::([rwm]{1,3}))?$/.exec(text)
+  if (match === null) return null
+  const [, PathOnHost = '', PathInContainer = PathOnHost, CgroupPermissions = 'rwm'] = match
+  return { PathOnHost, PathInContainer, CgroupPermissions }
+}
+
+function parseGpus(value: string): ContainerOptions | null {
+  if (/^(?:all|[1-9]\d{0,3})$/.test(value)) {
+    return { gpus: [{ Count: value === 'all' ? -1 : Number(value), Capabilities: [['gpu']] }] }
+  }
+  try {
+    const gpus: unknown = JSON.parse(value)
+    return Array.isArray(gpus) && gpus.every(isDeviceRequest) ? { gpus } : null
+  } catch {
+    return null
+  }
+}
+
+const isTextList = (value: unknown): boolean =>
+  Array.isArray(value) && value.every((item) => typeof item === 'string')
+
+const requestFields = new Map<string, (value: unknown) => boolean>([
+  ['Driver', (value) => typeof value === 'string'],
+  ['Count', Number.isSafeInteger],
+  ['DeviceIDs', isTextList],
+  ['Capabilities', (value) => Array.isArray(value) && value.every(isTextList)],
+  ['Options', (value) => isObject(value) && isTextList(Object.values(value))],
+])
+
+const isObject = (value: unknown): value is object =>
+  typeof value === 'object' && value !== null && !Array.isArray(value)
+
+const isDeviceRequest = (value: unknown): value is DeviceRequest =>
+  isObject(value) &&
+  Object.entries(value).every(([name, inner]) => requestFields.get(name)?.(inner))
