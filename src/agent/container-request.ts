@@ -40,6 +40,7 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     swapBytes,
     swappiness,
     settings,
+    options: task.containerOptions,
     stopSignal: spec.stopSignal,
     logDriver: spec.logDriver,
     registryAuth: spec.registryAuth,

@@ -154,6 +154,7 @@ export interface ApiInfo {
 /** The cluster object, from `GET /swarm`. */
 export interface ApiSwarm extends ApiObject {
   readonly Spec: Readonly<Record<string, unknown>> & {
+    readonly Labels?: Labels
     readonly CAConfig?: { readonly ForceRotate?: number }
     readonly EncryptionConfig?: { readonly AutoLockManagers: boolean }
   }

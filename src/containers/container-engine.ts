@@ -1,6 +1,7 @@
 import type { ContainerSettings, Driver } from '../model/container-spec.ts'
 import type { ContainerStatus, LogLine, LogQuery } from '../model/container-status.ts'
 import type { HostModePort } from '../model/docker.ts'
+import type { ContainerOptions } from '../model/labels/container-options.ts'
 
 /**
  * Runs a node's containers; SwarmKit calls this the executor. `DockerEngine` and `ProcessEngine`
@@ -93,6 +94,8 @@ export interface ContainerRequest {
   readonly swappiness: number | null
   /** The rest of the container spec, with its templates expanded. */
   readonly settings: ContainerSettings
+  /** What the `mesh.container.*` labels add. */
+  readonly options?: ContainerOptions
   readonly stopSignal: string | null
   readonly logDriver: Driver | null
   /** The client's `X-Registry-Auth` header. It holds credentials and must not be logged. */

@@ -1,4 +1,4 @@
-import { Command, CommanderError, type Option } from 'commander'
+import { Command, CommanderError, Option } from 'commander'
 import { exitCodes, formatError, toCommandError } from './command-error.ts'
 import { restoreHelp, restoreSnapshot, saveSnapshot } from './commands/cluster.ts'
 import { showEvents } from './commands/events.ts'
@@ -311,6 +311,12 @@ function addSwarmCommands(swarm: Command, withSession: WithSession): void {
     .command('update')
     .description('Change swarm settings')
     .option('--autolock <bool>', 'Require an unlock key when a manager restarts: true or false')
+    .addOption(
+      new Option(
+        '--allow-privileged [bool]',
+        'Let services use devices, GPUs and privileged mode: true or false',
+      ).preset('true'),
+    )
     .action(withSession(updateSwarm))
   swarm
     .command('unlock')

@@ -2,6 +2,7 @@
 // them, and the agent expands them when it creates the container.
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import {
+  formatGoValue,
   isRecord,
   parseGoTemplate,
   TemplateError,
@@ -59,16 +60,27 @@ export type ExpansionResult =
   | { readonly kind: 'text'; readonly text: string }
   | { readonly kind: 'malformed'; readonly problem: string }
 
-/** Expands one string. Actions may use fields, string literals, `index` and `join`. */
-export function expandTemplate(template: string, context: TemplateContext): ExpansionResult {
+/**
+ * Expands one string.
+ *
+ * @param added - Functions besides Go's own and Swarm's `join`. An error that one throws is passed on.
+ */
+export function expandTemplate(
+  template: string,
+  context: TemplateContext,
+  added: Readonly<Record<string, TemplateFunction>> = {},
+): ExpansionResult {
+  const isPrintable = (value: unknown): boolean =>
+    !isRecord(value) || value === context.Service.Labels
   try {
-    const parsed = parseGoTemplate(template, functions, 'lenient')
-    return { kind: 'text', text: parsed.render((path, action) => readField(context, path, action)) }
+    const text = parseGoTemplate(template, { join, ...added }, 'lenient').render(
+      (path, action) => readField(context, path, action),
+      (value) => (isPrintable(value) ? formatGoValue(value) : null),
+    )
+    return { kind: 'text', text }
   } catch (error) {
     if (!(error instanceof TemplateError)) throw error
-    const { action, message } = error
-    const reason = action === null ? message : `${action} uses an unknown field or function`
-    return { kind: 'malformed', problem: `template ${JSON.stringify(template)}: ${reason}` }
+    return { kind: 'malformed', problem: `template ${JSON.stringify(template)}: ${error.message}` }
   }
 }
 
@@ -100,35 +112,28 @@ export function expandContainer<Spec extends ContainerSettings & Pick<ContainerS
 
 /** @returns An error message if the template cannot be expanded for any task; otherwise null. */
 export function validateTemplate(text: string): string | null {
-  const expanded = expandTemplate(text, emptyContext)
+  const expanded = expandTemplate(text, sampleContext)
   return expanded.kind === 'malformed' ? expanded.problem : null
 }
 
-const emptyContext: TemplateContext = {
-  Service: { ID: '', Name: '', Labels: {} },
-  Node: { ID: '', Hostname: '', Platform: { Architecture: '', OS: '' } },
-  Task: { ID: '', Name: '', Slot: '' },
+/** Its values have typical lengths, so that a valid `slice` passes. */
+const sampleId = 'x'.repeat(25)
+const sampleContext: TemplateContext = {
+  Service: { ID: sampleId, Name: sampleId, Labels: {} },
+  Node: { ID: sampleId, Hostname: sampleId, Platform: { Architecture: 'x86_64', OS: 'linux' } },
+  Task: { ID: sampleId, Name: `${sampleId}.1.${sampleId}`, Slot: '1' },
 }
 
-const functions: Readonly<Record<string, TemplateFunction>> = {
-  index: {
-    arity: 2,
-    call(labels, key) {
-      if (!isRecord(labels) || typeof key !== 'string') return null
-      return Object.hasOwn(labels, key) ? String(labels[key]) : ''
-    },
-  },
-  join: {
-    call: (separator, ...parts) =>
-      typeof separator === 'string' && parts.every((part) => typeof part === 'string')
-        ? parts.join(separator)
-        : null,
-  },
+const join: TemplateFunction = {
+  call: (separator, ...parts) =>
+    typeof separator === 'string' && parts.every((part) => typeof part === 'string')
+      ? parts.join(separator)
+      : null,
 }
 
 /**
- * A path must lead to a string or to the labels. A missing label is empty and not an error, even if
- * the path continues, as in `.Service.Labels.com.example.tier`.
+ * A missing label is empty and not an error, even if the path continues, as in
+ * `.Service.Labels.com.example.tier`.
  */
 function readField(context: TemplateContext, path: readonly string[], action: string): unknown {
   const { Labels: labels } = context.Service
@@ -138,7 +143,6 @@ function readField(context: TemplateContext, path: readonly string[], action: st
     else if (value === labels) return ''
     else throw new TemplateError(action)
   }
-  if (typeof value !== 'string' && value !== labels) throw new TemplateError(action)
   return value
 }
 

@@ -171,6 +171,8 @@ export interface Task {
   readonly ServiceName: string
   /** Extension: the service's labels. Present only if a template in the spec uses them. */
   readonly ServiceLabels?: Readonly<Record<string, string>>
+  /** Extension: the cluster allowed the task's privileged labels when the task was created. */
+  readonly AllowsPrivileged?: true
   /** Extension: the host-mode ports that the service published when the task was created. */
   readonly HostPorts?: readonly PortConfig[]
   /** Extension: the version of the service spec from which the task was created. */

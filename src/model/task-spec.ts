@@ -104,7 +104,8 @@ export function taskSpecView(
   }
 }
 
-const toHostModePort = (port: PortConfig): HostModePort => ({
+/** Fills in the defaults of a port in host mode. */
+export const toHostModePort = (port: PortConfig): HostModePort => ({
   protocol: port.Protocol || 'tcp',
   targetPort: port.TargetPort,
   publishedPort: port.PublishedPort ?? 0,

@@ -4,6 +4,7 @@ import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { parseRfc3339 } from '../formats/rfc3339.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import type { DesiredState, StopCause, Task, TaskState } from './docker.ts'
+import { withoutPrivileges, type ContainerOptions } from './labels/container-options.ts'
 import { defaultUpdateDeadlineMs, parseMeshLabels } from './labels/mesh-labels.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
 
@@ -32,6 +33,8 @@ export interface TaskView {
   readonly drainMs: number | null
   /** The service's `mesh.update.deadline` label when the task was created, or the default. */
   readonly updateDeadlineMs: number
+  /** The `mesh.container.*` labels that are in effect. */
+  readonly containerOptions: ContainerOptions
   readonly body: Task
 }
 
@@ -60,6 +63,7 @@ function buildTaskView(object: StoredObject): TaskView {
     specVersion: body.SpecVersion?.Index ?? 0,
     drainMs: mesh.drainMs,
     updateDeadlineMs: mesh.updateDeadlineMs ?? defaultUpdateDeadlineMs,
+    containerOptions: body.AllowsPrivileged ? mesh.container : withoutPrivileges(mesh.container),
     body,
   }
 }

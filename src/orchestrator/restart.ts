@@ -2,7 +2,6 @@
 import { backoffMs } from '../../mesh/base/backoff.ts'
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { ServiceView } from '../model/service.ts'
-import { isSameContainer } from '../model/task-spec.ts'
 import {
   endedAtMs,
   hasEndedByItself,
@@ -12,6 +11,7 @@ import {
   type TaskView,
 } from '../model/task.ts'
 import type { ChangeSet } from './change-set.ts'
+import { hasCurrentContainer } from './task-dirty.ts'
 
 /** When a new task may start. */
 export type TaskStart =
@@ -50,7 +50,7 @@ export function decideRestart(
   const [last, ...earlier] = newestFirst(history)
   if (last === undefined || !hasEndedByItself(last)) return { kind: 'now' }
   // A changed spec gets a new task, regardless of the restart policy.
-  if (!isSameContainer(last.body.Spec, service.body.Spec.TaskTemplate)) return { kind: 'now' }
+  if (!hasCurrentContainer(last, service)) return { kind: 'now' }
   const { condition, delayMs } = service.template.restart
   if (condition === 'none') return { kind: 'never' }
   if (condition === 'on-failure' && last.state === 'complete') return { kind: 'never' }
@@ -78,9 +78,7 @@ function hasExhaustedAttempts(
   const sinceMs = windowMs === 0 ? Number.NEGATIVE_INFINITY : endedAtMs(last) - windowMs
   const attempts = earlier.filter(
     (task) =>
-      hasEndedByItself(task) &&
-      endedAtMs(task) >= sinceMs &&
-      isSameContainer(task.body.Spec, service.body.Spec.TaskTemplate),
+      hasEndedByItself(task) && endedAtMs(task) >= sinceMs && hasCurrentContainer(task, service),
   )
   return attempts.length >= maxAttempts
 }

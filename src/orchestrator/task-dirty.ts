@@ -1,4 +1,5 @@
 import type { PortConfig } from '../model/docker.ts'
+import { hasSameContainerLabels } from '../model/labels/container-options.ts'
 import type { NodeView } from '../model/node.ts'
 import { isSameContainer } from '../model/task-spec.ts'
 import { jsonEqual } from '../model/json-equal.ts'
@@ -10,7 +11,7 @@ import type { ChangeSet } from './change-set.ts'
 
 /**
  * Whether a task must be replaced to match its service, like SwarmKit's `IsTaskDirty`. These
- * changes need no new container: replicas, service labels, update settings, restart policy,
+ * changes need no new container: replicas, most service labels, update settings, restart policy,
  * constraints that the node satisfies, and published ports whose target port the task already has.
  *
  * @param node - The task's node. If undefined, constraints are not checked.
@@ -21,10 +22,15 @@ export function isTaskDirty(
   node: NodeView | undefined,
 ): boolean {
   if (task.specVersion === service.specVersion) return false
-  if (!isSameContainer(task.body.Spec, service.body.Spec.TaskTemplate)) return true
+  if (!hasCurrentContainer(task, service)) return true
   if (lacksPorts(task, service)) return true
   return node !== undefined && findUnsatisfied(node, service.template.constraints) !== undefined
 }
+
+/** Whether a new task of the service would get the same container as `task`, apart from ports. */
+export const hasCurrentContainer = ({ body }: TaskView, service: ServiceView): boolean =>
+  isSameContainer(body.Spec, service.body.Spec.TaskTemplate) &&
+  hasSameContainerLabels(body.Labels, service.labels)
 
 /**
  * Host-mode ports are part of a container. An ingress port needs a new task if its target port

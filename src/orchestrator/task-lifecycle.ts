@@ -1,6 +1,8 @@
 // Creates, stops and removes tasks in a change set.
 import { formatRfc3339 } from '../formats/rfc3339.ts'
+import { clusterOf } from '../model/cluster/cluster.ts'
 import type { StopCause, Task } from '../model/docker.ts'
+import { privilegedLabelsIn } from '../model/labels/container-options.ts'
 import { formatPortList, type PortList } from '../model/port-list.ts'
 import type { ServiceView } from '../model/service.ts'
 import { portRangesOf, portsOfRecord, portsOfTask } from '../model/task-ports.ts'
@@ -34,6 +36,8 @@ export function createTask(
     ServiceID: service.id,
     ...(slot > 0 && { Slot: slot }),
     Labels: meshLabels(service),
+    ...(needsPrivileges(service) &&
+      clusterOf(changeSet.catalog)?.allowsPrivileged && { AllowsPrivileged: true }),
     Spec: service.body.Spec.TaskTemplate,
     Status: { Timestamp: formatRfc3339(changeSet.nowMs), State: 'new', Message: 'created' },
     DesiredState: 'ready',
@@ -49,6 +53,8 @@ export function createTask(
   }
   return changeSet.createTask(body)
 }
+
+const needsPrivileges = ({ labels }: ServiceView): boolean => privilegedLabelsIn(labels).length > 0
 
 function afterFailure(
   { delayMs, failures, err }: Extract<TaskStart, { readonly kind: 'after' }>,

@@ -1,5 +1,6 @@
 // Handlers for `/swarm`: the cluster object, join tokens, autolock and key rotation.
 import { randomBytes } from 'node:crypto'
+import * as z from 'zod'
 import { generateId } from '../../../mesh/base/ids.ts'
 import type { Change } from '../../../mesh/catalog/types.ts'
 import { caDigest, formatJoinToken } from '../../../mesh/identity/join-token.ts'
@@ -9,10 +10,11 @@ import { toJson } from '../../model/catalog-object.ts'
 import { withUnlockKey } from '../../model/cluster/cluster.ts'
 import { beginKeyChange } from '../../model/cluster/keyring.ts'
 import type { Cluster } from '../../model/docker.ts'
+import { allowPrivilegedLabel } from '../../model/labels/container-options.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, notFound, notImplemented } from '../server/api-error.ts'
-import { isZeroValue } from '../server/decode.ts'
+import { decode, isZeroValue } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { renderMeta } from '../server/render.ts'
@@ -72,8 +74,8 @@ export async function inspectSwarm(context: ApiContext, request: RequestContext)
 }
 
 /**
- * `POST /swarm/update`: rotates the join tokens, the unlock key or the CA, and turns autolock on or
- * off. No other setting can be changed yet.
+ * `POST /swarm/update`: rotates the join tokens, the unlock key or the CA, turns autolock on or off,
+ * and sets labels. No other setting can be changed yet.
  */
 export async function updateSwarm(context: ApiContext, request: RequestContext): Promise<void> {
   context.requireManager()
@@ -92,7 +94,7 @@ export async function updateSwarm(context: ApiContext, request: RequestContext):
     Manager: queryFlag(query, 'rotateManagerToken') ? generateSecret() : Manager,
   }
   const changed = withAutolock(
-    { ...cluster.body, Secrets: { ...Secrets, JoinSecrets } },
+    withLabels({ ...cluster.body, Secrets: { ...Secrets, JoinSecrets } }, submitted),
     submitted,
     queryFlag(query, 'rotateManagerUnlockKey'),
   )
@@ -141,7 +143,9 @@ function rejectChangedSettings(cluster: Cluster, submitted: unknown): void {
   const current: Readonly<Record<string, unknown>> = { Name: 'default', ...cluster.Spec }
   const changed = Object.entries(submitted).find(
     ([key, value]) =>
-      key !== 'EncryptionConfig' && !isZeroValue(value) && !isEquivalent(current[key], value),
+      !['EncryptionConfig', 'Labels'].includes(key) &&
+      !isZeroValue(value) &&
+      !isEquivalent(current[key], value),
   )
   if (changed !== undefined)
     throw notImplemented(`changing the swarm's ${changed[0]} setting is not supported yet`)
@@ -155,6 +159,23 @@ function rejectChangedSettings(cluster: Cluster, submitted: unknown): void {
 export function rejectUnlock(context: ApiContext): never {
   context.requireManager()
   throw conflict('swarm is not locked')
+}
+
+const labelsSchema = z.looseObject({
+  Labels: z
+    .record(z.string().min(1).max(256), z.string().max(4096))
+    .refine((labels) => Object.keys(labels).length <= 100, 'must be at most 100')
+    .refine(
+      (labels) => ['true', 'false'].includes(labels[allowPrivilegedLabel] ?? 'false'),
+      `${allowPrivilegedLabel} must be true or false`,
+    )
+    .exactOptional(),
+})
+
+/** A spec without `Labels` keeps the current ones. */
+function withLabels(cluster: Cluster, submitted: unknown): Cluster {
+  const { Labels } = decode(labelsSchema, submitted, 'swarm spec')
+  return Labels === undefined ? cluster : { ...cluster, Spec: { ...cluster.Spec, Labels } }
 }
 
 /** Applies the spec's autolock setting. Turning it on or rotating it generates a new unlock key. */

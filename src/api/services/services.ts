@@ -1,8 +1,10 @@
 // Handlers for `/services`.
 import { generateId } from '../../../mesh/base/ids.ts'
 import type { Service, ServiceSpec } from '../../model/docker.ts'
+import { clusterOf } from '../../model/cluster/cluster.ts'
+import { privilegedLabelsIn } from '../../model/labels/container-options.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { serviceById, serviceView } from '../../model/service.ts'
+import { serviceById, serviceView, type ServiceView } from '../../model/service.ts'
 import { explainPending, startFirstWarning } from '../../orchestrator/dry-run.ts'
 import { checkReferences } from '../secrets/references.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -94,8 +96,16 @@ export async function createService(context: ApiContext, request: RequestContext
 function warningsOf(id: string, draft: ServiceDraft, view: ClusterView): string[] | null {
   const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
   const service = serviceView({ kind: 'service', id, ...draft, ...unstored })
-  const warning = startFirstWarning(view, service)
-  return warning === null ? null : [warning]
+  const warnings = [startFirstWarning(view, service) ?? [], privilegeWarnings(view, service)].flat()
+  return warnings.length === 0 ? null : warnings
+}
+
+function privilegeWarnings({ catalog }: ClusterView, { labels }: ServiceView): string[] {
+  if (clusterOf(catalog)?.allowsPrivileged === true) return []
+  return privilegedLabelsIn(labels).map(
+    (label) =>
+      `${label} is ignored, because the cluster does not allow it; run \`meshctl swarm update --allow-privileged\`, then update the service with --force`,
+  )
 }
 
 const maxPortAttempts = 3

@@ -6,6 +6,7 @@ import type {
   Privileges,
 } from '../../model/container-spec.ts'
 import type { HostModePort } from '../../model/docker.ts'
+import { isSameHostPort, type ContainerOptions } from '../../model/labels/container-options.ts'
 import { identityEnv, type ContainerRequest } from '../container-engine.ts'
 import type { NetworkAttachment } from './task-bridge.ts'
 
@@ -52,8 +53,11 @@ export function createOptions(
 
 function hostConfig(request: ContainerRequest, hostAddress: string): HostConfig {
   const { settings, swapBytes, swappiness, memoryBytes, pidsLimit, logDriver, hostPorts } = request
+  const { options = {} } = request
   const config = {
     ...hostSettings(settings),
+    ...labelSettings(options),
+    ...security(settings.Privileges, options.securityOptions),
     NanoCpus: request.nanoCpus,
     Memory: memoryBytes,
     ...(swapBytes !== null && { MemorySwap: swapBytes < 0 ? -1 : memoryBytes + swapBytes }),
@@ -62,7 +66,7 @@ function hostConfig(request: ContainerRequest, hostAddress: string): HostConfig 
     ...(logDriver !== null && {
       LogConfig: { Type: logDriver.Name ?? '', Config: { ...logDriver.Options } },
     }),
-    ...(hostPorts.length > 0 && { PortBindings: portBindings(hostPorts, hostAddress) }),
+    ...(hostPorts.length > 0 && { PortBindings: portBindings(hostPorts, hostAddress, options) }),
     // The engine must not restart a task: the orchestrator replaces it with a new one.
     RestartPolicy: { Name: 'no' },
   }
@@ -70,7 +74,7 @@ function hostConfig(request: ContainerRequest, hostAddress: string): HostConfig 
 }
 
 function hostSettings(settings: ContainerSettings): object {
-  const { DNSConfig: dns, Privileges: privileges } = settings
+  const { DNSConfig: dns } = settings
   return {
     ...(settings.Groups !== undefined && { GroupAdd: settings.Groups }),
     ...(settings.Mounts !== undefined && { Mounts: settings.Mounts.map(toMount) }),
@@ -85,7 +89,27 @@ function hostSettings(settings: ContainerSettings): object {
     ...(dns?.Nameservers !== undefined && { Dns: dns.Nameservers }),
     ...(dns?.Search !== undefined && { DnsSearch: dns.Search }),
     ...(dns?.Options !== undefined && { DnsOptions: dns.Options }),
-    ...(privileges !== undefined && { SecurityOpt: securityOptions(privileges) }),
+  }
+}
+
+function labelSettings(options: ContainerOptions): object {
+  const { shmSizeBytes, devices = [], cdiDevices = [], gpus = [], isPrivileged } = options
+  const cdi = cdiDevices.length > 0 ? [{ Driver: 'cdi', DeviceIDs: cdiDevices }] : []
+  return {
+    ...(shmSizeBytes !== undefined && { ShmSize: shmSizeBytes }),
+    ...(devices.length > 0 && { Devices: devices }),
+    ...(cdi.length + gpus.length > 0 && { DeviceRequests: [...cdi, ...gpus] }),
+    ...(isPrivileged === true && { Privileged: true }),
+  }
+}
+
+/** The engine does not know `systempaths=unconfined`. Docker's CLI also sends empty path lists. */
+function security(privileges: Privileges = {}, added: readonly string[] = []): object {
+  const known = added.filter((option) => !/^systempaths[=:]unconfined$/.test(option))
+  const SecurityOpt = [...securityOptions(privileges), ...known]
+  return {
+    ...(SecurityOpt.length > 0 && { SecurityOpt }),
+    ...(known.length < added.length && { MaskedPaths: [], ReadonlyPaths: [] }),
   }
 }
 
@@ -123,13 +147,20 @@ function securityOptions(privileges: Privileges): string[] {
 const portKey = ({ targetPort, protocol }: HostModePort): string => `${targetPort}/${protocol}`
 
 /** A target port may be published more than once. For published port 0, Docker picks a free one. */
-function portBindings(ports: readonly HostModePort[], address: string): Record<string, object[]> {
+function portBindings(
+  ports: readonly HostModePort[],
+  address: string,
+  { bindings = [] }: ContainerOptions,
+): Record<string, object[]> {
   // Docker binds IPv4 only for `0.0.0.0`, and both families for an empty address.
-  const HostIp = address === '0.0.0.0' ? '' : address
+  const fallback = address === '0.0.0.0' ? '' : address
   const bound: Record<string, object[]> = {}
   for (const port of ports) {
     const HostPort = port.publishedPort === 0 ? '' : String(port.publishedPort)
-    bound[portKey(port)] = [...(bound[portKey(port)] ?? []), { HostIp, HostPort }]
+    const own = bindings.filter((binding) => isSameHostPort(binding, port))
+    const addresses = own.length > 0 ? own.map((binding) => binding.address) : [fallback]
+    const added = addresses.map((HostIp) => ({ HostIp, HostPort }))
+    bound[portKey(port)] = [...(bound[portKey(port)] ?? []), ...added]
   }
   return bound
 }

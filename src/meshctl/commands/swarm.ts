@@ -1,6 +1,7 @@
 // The `swarm` commands and `info`.
 import { readFile } from 'node:fs/promises'
 import type { ApiInfo } from '../../client/types.ts'
+import { allowPrivilegedLabel } from '../../model/labels/container-options.ts'
 import { CommandError, exitCodes, fileError, invalidValue, usageError } from '../command-error.ts'
 import { humanBytes } from '../output/format.ts'
 import { printObjects } from '../output/listing.ts'
@@ -101,23 +102,35 @@ const unlockKeyWarning =
  */
 export async function updateSwarm(
   session: Session,
-  flags: { readonly autolock?: string },
+  flags: { readonly autolock?: string; readonly allowPrivileged?: string },
 ): Promise<void> {
   const { client, io } = session
-  const { autolock } = flags
-  if (autolock === undefined)
-    throw usageError('nothing to change', 'add --autolock=true or --autolock=false')
-  if (autolock !== 'true' && autolock !== 'false') {
-    throw invalidValue('--autolock', autolock, 'use true or false')
-  }
-  const AutoLockManagers = autolock === 'true'
+  const AutoLockManagers = parseSwitch('--autolock', flags.autolock)
+  const allowsPrivileged = parseSwitch('--allow-privileged', flags.allowPrivileged)
+  if (AutoLockManagers === null && allowsPrivileged === null)
+    throw usageError(
+      'nothing to change',
+      'add --autolock or --allow-privileged, with =true or =false',
+    )
   const before = await client.unlockKey()
   await retryOutOfSequence(async () => {
     const swarm = await client.swarm()
-    await client.updateSwarm(swarm, { ...swarm.Spec, EncryptionConfig: { AutoLockManagers } })
+    const Labels = { ...swarm.Spec.Labels, [allowPrivilegedLabel]: String(allowsPrivileged) }
+    await client.updateSwarm(swarm, {
+      ...swarm.Spec,
+      ...(AutoLockManagers !== null && { EncryptionConfig: { AutoLockManagers } }),
+      ...(allowsPrivileged !== null && { Labels }),
+    })
   })
   io.out('Swarm updated.\n')
   if (AutoLockManagers && before === '') printUnlockKey(session, await client.unlockKey())
+}
+
+/** Returns null if the flag is absent. */
+function parseSwitch(flag: string, text: string | undefined): boolean | null {
+  if (text === undefined) return null
+  if (text !== 'true' && text !== 'false') throw invalidValue(flag, text, 'use true or false')
+  return text === 'true'
 }
 
 /**

@@ -1,7 +1,6 @@
 // The `--format` flag: Go templates with the functions that scripts commonly use with docker.
 import {
   formatGoValue,
-  type GoTemplate,
   isRecord,
   parseGoTemplate,
   TemplateError,
@@ -24,22 +23,33 @@ const functions: Readonly<Record<string, TemplateFunction>> = {
   upper: unary((value) => formatGoValue(value).toUpperCase()),
   lower: unary((value) => formatGoValue(value).toLowerCase()),
   title: unary((value) => formatGoValue(value).replace(/\b[a-z]/g, (first) => first.toUpperCase())),
-  len: unary((value) => `${(isRecord(value) ? Object.keys(value) : formatGoValue(value)).length}`),
-  println: unary((value) => `${formatGoValue(value)}\n`),
-  index: {
+  join: {
     arity: 2,
-    call: (map, key) => (isRecord(map) ? formatGoValue(map[formatGoValue(key)] ?? '') : ''),
+    call: (list, separator) =>
+      Array.isArray(list) ? list.map(formatGoValue).join(formatGoValue(separator)) : '',
   },
+  split: {
+    arity: 2,
+    call: (text, separator) => formatGoValue(text).split(formatGoValue(separator)),
+  },
+  index: { call: (value, ...keys) => keys.reduce(indexOrEmpty, value) },
+}
+
+/** A response omits an empty map, which Docker's own types would have. */
+function indexOrEmpty(map: unknown, key: unknown): unknown {
+  return isRecord(map) ? (map[formatGoValue(key)] ?? '') : ''
 }
 
 /** @throws CommandError (usage) if the template is malformed. */
 export function parseTemplate(text: string): Template {
-  const template = parseOrThrowUsage(unescape(text))
+  const template = orUsageError(() => parseGoTemplate(unescape(text), functions))
   return {
     fields: template.fields,
     render: (root) =>
-      template.render((path, action) =>
-        path.reduce((value, name) => readField(value, name, action), root),
+      orUsageError(() =>
+        template.render((path, action) =>
+          path.reduce((value, name) => readField(value, name, action), root),
+        ),
       ),
   }
 }
@@ -48,15 +58,15 @@ export function parseTemplate(text: string): Template {
 const unescape = (text: string): string =>
   text.replaceAll('\\t', '\t').replaceAll('\\n', '\n').replaceAll('\\"', '"')
 
-function parseOrThrowUsage(text: string): GoTemplate {
+function orUsageError<T>(run: () => T): T {
   try {
-    return parseGoTemplate(text, functions)
+    return run()
   } catch (error) {
     if (!(error instanceof TemplateError)) throw error
     if (error.action === null) throw usageError(`invalid --format: ${error.message}`)
     throw usageError(
       `invalid --format: ${error.action} is not understood`,
-      'use {{.Field}}, {{.A.B}}, {{json .}}, upper, lower, len or index',
+      'use {{.Field}}, {{.A.B}}, {{json .}}, {{range .List}}…{{end}}, if, upper, lower, len or index',
     )
   }
 }

@@ -2,6 +2,7 @@
 import type { CatalogReader, Change, StoredObject } from '../../../mesh/catalog/types.ts'
 import { nameClaim, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster } from '../docker.ts'
+import { allowPrivilegedLabel } from '../labels/container-options.ts'
 
 /** The view of the cluster object. */
 export interface ClusterSettings {
@@ -11,6 +12,8 @@ export interface ClusterSettings {
   readonly updatedAtMs: number
   /** The number of tasks kept per slot, including the running one. Negative keeps all. */
   readonly taskHistoryLimit: number
+  /** Whether services may use devices, GPUs and privileged mode. Always false on a worker. */
+  readonly allowsPrivileged: boolean
   readonly caCertificatePem: string
   /** Undefined on a worker, because the projection omits it. */
   readonly secrets: Cluster['Secrets'] | undefined
@@ -28,12 +31,14 @@ function clusterSettings(object: StoredObject): ClusterSettings {
   const orchestration = body.Spec?.['Orchestration'] as
     | { readonly TaskHistoryRetentionLimit?: number }
     | undefined
+  const labels = body.Spec?.['Labels'] as Readonly<Record<string, string>> | undefined
   return {
     id: object.id,
     version: object.version,
     createdAtMs: object.createdAtMs,
     updatedAtMs: object.updatedAtMs,
     taskHistoryLimit: orchestration?.TaskHistoryRetentionLimit ?? defaultTaskHistoryLimit,
+    allowsPrivileged: labels?.[allowPrivilegedLabel] === 'true',
     caCertificatePem: body.CaCertificatePem,
     secrets: body.Secrets,
     body,

@@ -1,6 +1,6 @@
 // The `mesh.container.*` labels: options of `docker run` and Compose that a ServiceSpec lacks.
 import { canonicalIp, isBindableIp } from '../../../mesh/base/ip-address.ts'
-import { parseBytes } from '../../formats/units.ts'
+import { parseByteSize } from '../../formats/units.ts'
 import type { HostModePort } from '../docker.ts'
 
 /** A device of the node in a container, as in the engine's `HostConfig.Devices`. */
@@ -43,12 +43,15 @@ export interface ContainerOptions {
 /** The start of these labels. */
 export const containerLabelPrefix = 'mesh.container.'
 
-/** The labels that act only if the cluster allows them. */
-export const privilegedLabels: readonly string[] = ['devices', 'gpus', 'privileged'].map(
-  (option) => containerLabelPrefix + option,
+const privilegedLabels = ['devices', 'gpus', 'privileged'].map(
+  (name) => containerLabelPrefix + name,
 )
 
-/** The label of the cluster's spec that allows `privilegedLabels`, with the value `true`. */
+/** Returns the labels of a service that act only if the cluster allows them. */
+export const privilegedLabelsIn = (labels: Readonly<Record<string, string>>): string[] =>
+  privilegedLabels.filter((label) => (labels[label] ?? 'false') !== 'false')
+
+/** The label of the cluster's spec that allows the privileged labels, with the value `true`. */
 export const allowPrivilegedLabel = 'mesh.allow-privileged'
 
 interface ContainerOptionSpec {
@@ -64,7 +67,7 @@ export const containerOptions: ReadonlyMap<string, ContainerOptionSpec> = new Ma
     'shm-size': {
       values: 'a size such as 256m',
       parse(value) {
-        const shmSizeBytes = parseBytes(value)
+        const shmSizeBytes = parseByteSize(value)
         return shmSizeBytes === null || shmSizeBytes <= 0 ? null : { shmSizeBytes }
       },
     },
@@ -108,10 +111,18 @@ const securityOptionPattern =
   /^(?:no-new-privileges$|(?:no-new-privileges|apparmor|seccomp|label|systempaths|writable-cgroups)[=:].)/
 const cdiPattern = /^[a-zA-Z][\w.-]*\/[\w.-]+=[\w.:-]+$/
 
-/** Returns the options without those that `privilegedLabels` select. */
+/** Returns the options without devices, GPUs and privileged mode. */
 export function withoutPrivileges(options: ContainerOptions): ContainerOptions {
   const { devices: _devices, cdiDevices: _cdi, gpus: _gpus, isPrivileged: _flag, ...rest } = options
   return rest
+}
+
+/** Whether two sets of labels have the same `mesh.container.*` labels. */
+export function hasSameContainerLabels(
+  left: Readonly<Record<string, string>> | undefined,
+  right: Readonly<Record<string, string>>,
+): boolean {
+  return [...containerOptions.keys()].every((label) => left?.[label] === right[label])
 }
 
 /** Whether two host-mode ports are the same, regardless of addresses. */

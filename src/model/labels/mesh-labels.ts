@@ -2,6 +2,13 @@
 import { closestMatch } from '../../formats/did-you-mean.ts'
 import { parseGoDuration } from '../../formats/units.ts'
 import type { PortConfig } from '../docker.ts'
+import { toHostModePort } from '../task-spec.ts'
+import {
+  containerLabelPrefix,
+  containerOptions,
+  isSameHostPort,
+  type ContainerOptions,
+} from './container-options.ts'
 import {
   defaultIngressOptions,
   ingressOptions,
@@ -20,6 +27,7 @@ export interface MeshLabels {
    * `mesh.update.deadline`, the time that a new task has to start running, or null for the default.
    */
   readonly updateDeadlineMs: number | null
+  readonly container: ContainerOptions
   /** The API rejects a spec that has any. */
   readonly problems: readonly LabelProblem[]
 }
@@ -41,6 +49,7 @@ export const defaultUpdateDeadlineMs = 600_000
 const prefix = 'mesh.'
 const drainLabel = 'mesh.drain'
 const deadlineLabel = 'mesh.update.deadline'
+const publishLabel = `${containerLabelPrefix}publish`
 const durationLabels: readonly string[] = [drainLabel, deadlineLabel]
 const ingressPattern = /^mesh\.ingress\.([1-9]\d{0,4})\.([a-z-]+)$/
 /**
@@ -53,6 +62,7 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
   const ingress = new Map<number, IngressOptions>()
   const problems: LabelProblem[] = []
   const durations = new Map<string, number>()
+  let container: ContainerOptions = {}
   for (const [label, value] of Object.entries(labels)) {
     if (!label.startsWith(prefix)) continue
     const currentName = currentNameOf(label)
@@ -61,8 +71,8 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
       problems.push({ kind: 'renamed', label, text })
       if (Object.hasOwn(labels, currentName)) continue
     }
-    const isDuration = durationLabels.includes(label)
-    const parsed = isDuration ? parseDurationLabel(label, value) : parseIngressLabel(label, value)
+    const parsed = parseLabel(label, value)
+    if (parsed.kind === 'container') container = { ...container, ...parsed.options }
     if (parsed.kind === 'problem') problems.push(parsed.problem)
     if (parsed.kind === 'duration') durations.set(label, parsed.durationMs)
     if (parsed.kind === 'option') {
@@ -72,7 +82,8 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
   }
   problems.push(...findProtocolMismatches(labels, ingress))
   const drainMs = durations.get(drainLabel) ?? null
-  return { ingress, drainMs, updateDeadlineMs: durations.get(deadlineLabel) ?? null, problems }
+  const updateDeadlineMs = durations.get(deadlineLabel) ?? null
+  return { ingress, drainMs, updateDeadlineMs, container, problems }
 }
 
 /**
@@ -106,7 +117,8 @@ export function findIneffectiveLabel(
     }
     const proxied = matching.filter((port) => port.PublishMode !== 'host')
     if (proxied.length === 0) {
-      const hint = option === 'listen' ? '; meshd up --publish-addr sets its address' : ''
+      const hint =
+        option === 'listen' ? `; ${publishLabel} or meshd up --publish-addr sets its address` : ''
       return `${label} has no effect: port ${digits} is published in mode host and bypasses the ingress${hint}`
     }
     const protocols = proxied.map((port) => port.Protocol || 'tcp')
@@ -120,10 +132,24 @@ export function findIneffectiveLabel(
       return `${label} would block port ${digits}/udp permanently: with idle-timeout=0 its flows never end`
     }
   }
-  return null
+  return findIneffectiveBinding(labels, ports)
+}
+
+function findIneffectiveBinding(
+  labels: Readonly<Record<string, string>>,
+  ports: readonly PortConfig[],
+): string | null {
+  const hostPorts = ports.filter(({ PublishMode }) => PublishMode === 'host').map(toHostModePort)
+  const unused = parseMeshLabels(labels).container.bindings?.find(
+    (binding) => !hostPorts.some((port) => isSameHostPort(port, binding)),
+  )
+  if (unused === undefined) return null
+  const port = `${unused.publishedPort || ''}:${unused.targetPort}/${unused.protocol}`
+  return `${publishLabel} has no effect: the service does not publish ${port} in mode host`
 }
 
 type ParsedLabel =
+  | { readonly kind: 'container'; readonly options: ContainerOptions }
   | { readonly kind: 'duration'; readonly durationMs: number }
   | { readonly kind: 'option'; readonly port: number; readonly options: Partial<IngressOptions> }
   | { readonly kind: 'problem'; readonly problem: LabelProblem }
@@ -133,6 +159,15 @@ function currentNameOf(label: string): string {
   const [, port, option = ''] = ingressPattern.exec(label) ?? []
   const replacement = renamedOptions.get(option)
   return replacement === undefined ? label : `mesh.ingress.${port}.${replacement}`
+}
+
+function parseLabel(label: string, value: string): ParsedLabel {
+  if (durationLabels.includes(label)) return parseDurationLabel(label, value)
+  const spec = containerOptions.get(label)
+  if (spec === undefined) return parseIngressLabel(label, value)
+  const options = spec.parse(value)
+  if (options === null) return malformedLabel(label, value, spec.values)
+  return { kind: 'container', options }
 }
 
 function parseDurationLabel(label: string, value: string): ParsedLabel {
@@ -179,7 +214,7 @@ function unknownLabel(label: string): ParsedLabel {
     const portLabels = Object.keys(ingressOptions).map((option) => `mesh.ingress.${port}.${option}`)
     const valid = label.startsWith('mesh.ingress.')
       ? portLabels
-      : [...durationLabels, ...portLabels]
+      : [...durationLabels, ...containerOptions.keys(), ...portLabels]
     return `${label}: unknown; did you mean ${closestMatch(label, valid)}?`
   })
 }

@@ -119,7 +119,7 @@ function addressesByProtocol(ports: readonly AddressedPort[], published: number)
   const same = ports.filter(
     ({ port }) => port.PublishMode !== 'host' && port.PublishedPort === published,
   )
-  const groups = Map.groupBy(same, ({ port }) => port.Protocol || 'tcp').values()
+  const groups = [...Map.groupBy(same, ({ port }) => port.Protocol || 'tcp').values()]
   return new Set(
     groups.map((group) => {
       const addresses = group.map(({ address }) => address)

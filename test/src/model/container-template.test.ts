@@ -32,6 +32,8 @@ test("expands Swarm's templates as Go does", () => {
     ['{{index .Service.Labels "a.b"}}', 'c'],
     ['{{index .Service.Labels `none`}}', ''],
     ['{{join "-" .Service.Name .Task.Slot}}', 'web-2'],
+    ['{{if eq .Task.Slot "1"}}primary{{else}}replica{{end}}', 'replica'],
+    ['{{with .Node}}{{.Hostname | printf "%s.local"}}{{end}}', 'alpha.local'],
     ['a {{- .Task.Slot }} b', 'a2 b'],
     ['a {{- .Task.Slot -}} b', 'a2b'],
   ]

@@ -63,6 +63,7 @@ test('ignores labels without the mesh prefix', () => {
     ingress: new Map(),
     drainMs: null,
     updateDeadlineMs: null,
+    container: {},
     problems: [],
   })
 })
