@@ -57,3 +57,9 @@ export const blockContains = ({ first, size }: Ipv4Block, address: number): bool
 
 export const blocksOverlap = (left: Ipv4Block, right: Ipv4Block): boolean =>
   left.first < right.first + right.size && right.first < left.first + left.size
+
+/** Whether a dotted quad is in a block that is given as CIDR. False if either is malformed. */
+export function isInCidr(address: string, cidr: string): boolean {
+  const [value, block] = [ipv4ToNumber(address), parseIpv4Block(cidr)]
+  return value !== null && block !== null && blockContains(block, value)
+}

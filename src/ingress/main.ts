@@ -9,12 +9,16 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { chooseEngine } from '../io/engine.ts'
 import { NodeLoop } from '../io/node/node-loop.ts'
+import { dnsPort } from '../model/network.ts'
+import { watchNameServers } from '../network/dns/dns-forwarder.ts'
+import { DnsServer } from '../network/dns/dns-server.ts'
 import { displayNames, type RouteTable } from '../routing/route-table.ts'
 import { createLog } from '../runtime/logger.ts'
 import { productVersion } from '../runtime/paths.ts'
 import { waitForSignal } from '../runtime/shutdown.ts'
 import { StreamedLog } from '../runtime/streamed-log.ts'
 import { systemClock } from '../runtime/system-clock.ts'
+import { systemRandom } from '../runtime/system-random.ts'
 import { localAddresses } from './listener/bind-address.ts'
 import { createBindProbe } from './listener/bind-probe.ts'
 import { ControlServer } from './process/control-server.ts'
@@ -88,6 +92,13 @@ const ingress = new IngressMain(
   },
   {
     probeBind: createBindProbe({ loop, datagrams: new NetDatagrams(loop) }),
+    dns: new DnsServer({
+      port: dnsPort,
+      hostServers: watchNameServers('/etc/resolv.conf', systemClock),
+      clock: systemClock,
+      random: systemRandom,
+      log: log.child('dns'),
+    }),
     localAddresses,
     clock: systemClock,
     log,

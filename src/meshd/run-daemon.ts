@@ -177,6 +177,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
       isCurrent: () => node.role === 'manager' || node.isCurrent,
     }),
   )
+  tables.onNetworks((table) => ingress.setNetworks(table))
 
   const controlAddress = formatHostPort({ host: address.current, port: config.controlPort })
   const parts = { config, runtime, node, store, ingress, log }

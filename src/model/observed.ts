@@ -99,6 +99,8 @@ export interface ContainerRecord {
   }[]
   /** The name servers that its user chose with `--dns`, if any. */
   readonly dnsServers?: readonly string[]
+  /** It is also on a network that is not an overlay, such as the engine's default bridge. */
+  readonly hasOtherNetworks?: boolean
 }
 
 /**

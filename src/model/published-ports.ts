@@ -3,6 +3,7 @@ import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import type { PortConfig } from './docker.ts'
+import { dnsPort } from './network.ts'
 import { nodesOf, type NodeView } from './node.ts'
 import { portClaim, serviceById, servicesOf } from './service.ts'
 
@@ -98,6 +99,7 @@ export function validatePublishedPort(
   protocol: string = 'tcp',
 ): string | null {
   if (!Number.isInteger(port) || port < 1 || port > 65_535) return `${port} is not a port`
+  if (port === dnsPort) return `port ${port} is the port of the DNS server for overlay networks`
   for (const node of nodesOf(catalog)) {
     const use = findReservedUse(node, port, protocol)
     if (use !== null) return `port ${port} is the ${use} of node ${node.name} itself`

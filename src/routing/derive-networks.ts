@@ -1,5 +1,5 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import { isInRanges, parseIpRange } from '../../mesh/base/ip-address.ts'
+import { isInCidr } from '../../mesh/base/ipv4.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import { containerName, taskHostname } from '../model/container-template.ts'
 import type { NetworkAddress } from '../model/docker.ts'
@@ -14,7 +14,6 @@ import type {
   NetworkEndpoint,
   NetworkService,
   NetworkTable,
-  NodeRange,
   OverlayNetwork,
 } from './network-table.ts'
 import { observedHealth } from './node-health.ts'
@@ -126,7 +125,8 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
     taskHostname(catalog, task),
     containerId?.slice(0, shortIdLength),
   ]
-  const dnsServers = node === context.self ? (task.spec.settings.DNSConfig?.Nameservers ?? []) : []
+  const isLocal = node === context.self
+  const { Spec, Addresses = [] } = task.body
   return {
     id: task.id,
     node,
@@ -134,9 +134,24 @@ function taskEndpoint({ task, node, address }: Attachment, context: Context): Ne
     state,
     serviceId: task.serviceId,
     names: state === 'down' ? [] : distinct(names),
-    ...(dnsServers.length > 0 && { dnsServers }),
+    ...(isLocal &&
+      resolverSettings({
+        dnsServers: task.spec.settings.DNSConfig?.Nameservers ?? [],
+        hasOtherNetworks: (Spec.Networks?.length ?? 0) > Addresses.length,
+      })),
   }
 }
+
+type ResolverSettings = Pick<NetworkEndpoint, 'dnsServers' | 'hasOtherNetworks'>
+
+/** Omits the defaults, to keep the table small. */
+const resolverSettings = ({
+  dnsServers = [],
+  hasOtherNetworks,
+}: ResolverSettings): ResolverSettings => ({
+  ...(dnsServers.length > 0 && { dnsServers }),
+  ...(hasOtherNetworks === true && { hasOtherNetworks }),
+})
 
 /**
  * The catalog decides whether a task should run, and its record whether it does. Without a record
@@ -163,12 +178,13 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
   for (const [node, records] of view.observed.containers) {
     if (nodeById(view.catalog, node) === undefined) continue
     const foreign = network.ranges.filter((range) => range.node !== node)
-    for (const [id, { name, hostname, attachments, dnsServers = [] }] of records) {
+    for (const [id, record] of records) {
+      const { name, hostname, attachments } = record
       const attachment = attachments.find(({ networkId }) => networkId === network.id)
       if (attachment === undefined) continue
       const { address, aliases } = attachment
-      if (!isInBlocks(address, [{ range: network.subnet }]) || isInBlocks(address, foreign))
-        continue
+      const isForeign = foreign.some(({ range }) => isInCidr(address, range))
+      if (isForeign || !isInCidr(address, network.subnet)) continue
       const names = distinct([name, hostname, id.slice(0, shortIdLength), ...aliases])
       endpoints.push({
         id,
@@ -176,7 +192,7 @@ function containerEndpoints(network: OverlayNetwork, context: Context): NetworkE
         address,
         state: isDown(node) ? 'down' : 'ready',
         names: names.filter((each) => !isReserved(each)),
-        ...(node === self && dnsServers.length > 0 && { dnsServers }),
+        ...(node === self && resolverSettings(record)),
       })
     }
   }
@@ -194,11 +210,6 @@ function reservedNames({ name, services, endpoints }: OverlayNetwork): (name: st
   ].flatMap((each) => [each, `${each}.${name}`])
   const reserved = new Set(names.map((each) => each.toLowerCase()))
   return (candidate) => reserved.has(candidate.toLowerCase())
-}
-
-function isInBlocks(address: string, blocks: readonly Pick<NodeRange, 'range'>[]): boolean {
-  const ranges = blocks.flatMap(({ range }) => parseIpRange(range) ?? [])
-  return isInRanges(address, ranges)
 }
 
 const distinct = (names: readonly (string | null | undefined)[]): string[] => [

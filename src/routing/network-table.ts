@@ -60,6 +60,8 @@ export interface NetworkEndpoint {
   readonly names: readonly string[]
   /** Local endpoints only: the servers for other names (`--dns`). Default: those of the host. */
   readonly dnsServers?: readonly string[]
+  /** Local endpoints only: it is also on a node-local network, which may be a way out. */
+  readonly hasOtherNetworks?: boolean
 }
 
 /** A service that is attached to a network. */

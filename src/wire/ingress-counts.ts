@@ -33,6 +33,30 @@ export const failureKinds = [
 export type FailureKind = (typeof failureKinds)[number]
 
 /**
+ * How a DNS query ended. The strings are values of the metric label `result`.
+ *
+ * - `resolved`, `nxdomain`: the response came from this node.
+ * - `forwarded`, `failed`: an upstream server responded, or none could.
+ * - `overloaded`: too many forwarded queries were in flight.
+ * - `refused`: the source is no container of this node, or the query cannot be served.
+ */
+export const dnsResults = [
+  'resolved',
+  'nxdomain',
+  'forwarded',
+  'failed',
+  'overloaded',
+  'refused',
+  'malformed',
+] as const
+
+/** One of `dnsResults`. */
+export type DnsResult = (typeof dnsResults)[number]
+
+/** The number of queries by `DnsResult`. Another build may have other keys. */
+export type DnsCounts = Readonly<Record<string, number>>
+
+/**
  * Identifies a listener. It includes the service, so counters restart when a port changes hands.
  */
 export interface ListenerKey {
@@ -134,6 +158,8 @@ export const ingressCountsSchema = z.object({
   httpTasks: seriesList(httpCount.extend({ id }), maxSeries.httpTasks),
   /** Tunnel traffic, by the peer's node id. */
   peers: seriesList(peerCount.extend({ id }), maxSeries.peers),
+  /** Absent if the ingress is of a build without DNS. */
+  dns: z.record(id, count).readonly().exactOptional(),
 })
 
 /**

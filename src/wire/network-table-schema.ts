@@ -23,6 +23,7 @@ const endpoint = z.object({
   serviceId: z.string().exactOptional(),
   names: z.array(z.string()),
   dnsServers: z.array(z.string()).exactOptional(),
+  hasOtherNetworks: z.boolean().exactOptional(),
 })
 
 const service = z.object({

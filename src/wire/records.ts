@@ -70,6 +70,7 @@ const containerRecord: z.ZodType<ContainerRecord> = z.object({
     .array(z.object({ networkId: text, address: z.ipv4(), aliases: z.array(text).max(maxNames) }))
     .max(maxSubnets),
   dnsServers: z.array(text).max(maxNames).exactOptional(),
+  hasOtherNetworks: z.boolean().exactOptional(),
 })
 
 const maxTrustRootLength = 32_768

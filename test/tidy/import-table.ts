@@ -63,6 +63,8 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/wire',
     'src/io',
     'src/kernel',
+    'src/model',
+    'src/network',
     'src/routing',
     'src/runtime',
     'src/wire',
@@ -100,6 +102,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/state',
   ],
   'src/model': ['mesh/base', 'mesh/catalog', 'mesh/membership', 'src/formats'],
+  'src/network': ['mesh/base', 'src/routing', 'src/wire'],
   'src/orchestrator': [
     'mesh/base',
     'mesh/catalog',

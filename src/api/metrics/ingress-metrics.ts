@@ -4,6 +4,7 @@ import type { ClusterView } from '../../model/observed.ts'
 import { serviceById } from '../../model/service.ts'
 import { taskById } from '../../model/task.ts'
 import {
+  dnsResults,
   failureKinds,
   latencyBoundsMs,
   othersId,
@@ -44,8 +45,16 @@ export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[]
     ),
     ...metricsOf('meshd_ingress_', drainSpecs, drained, labels.service),
     ...failoverMetrics(failover),
+    dnsMetric(counts),
   ]
 }
+
+const dnsMetric = ({ dns }: IngressCounts): Metric => ({
+  name: 'meshd_dns_queries_total',
+  type: 'counter',
+  help: "DNS queries from this node's containers, by result.",
+  samples: dnsResults.map((result) => ({ labels: { result }, value: dns?.[result] ?? 0 })),
+})
 
 interface MetricSpec<Count> {
   readonly name: string

@@ -2,6 +2,7 @@ import { isIPv6 } from 'node:net'
 import { unreachable } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Log, LogFields } from '../../../mesh/base/log.ts'
+import type { DnsServer } from '../../network/dns/dns-server.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
 import { applyRouteDelta } from '../../routing/route-delta.ts'
 import type { ListenerConfig, RouteTable } from '../../routing/route-table.ts'
@@ -35,6 +36,8 @@ export interface IngressMainOptions {
 /** Dependencies of an `IngressMain`. */
 export interface IngressMainDeps {
   readonly probeBind: BindProbe
+  /** It serves until the process exits, because tasks that drain still resolve names. */
+  readonly dns: Pick<DnsServer, 'setNetworks' | 'counts'>
   /** Returns the machine's current IP addresses. */
   readonly localAddresses: () => readonly string[]
   readonly clock: Clock
@@ -143,7 +146,8 @@ export class IngressMain {
     this.#restartOrphanTimeout()
     this.#cancelTimers.push(
       clock.every(countersPeriodMs, () => {
-        this.#send({ kind: 'counters', counts: this.#pool.counts() })
+        const counts = { ...this.#pool.counts(), dns: this.#deps.dns.counts }
+        this.#send({ kind: 'counters', counts })
         this.#sendBindStates()
       }),
       clock.every(addressesPeriodMs, () => {
@@ -220,6 +224,7 @@ export class IngressMain {
   #setNetworks(table: NetworkTable): void {
     this.#networks = table
     this.#pool.setNetworks(table)
+    this.#deps.dns.setNetworks(table)
   }
 
   #onHello(): void {

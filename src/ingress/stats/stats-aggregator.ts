@@ -8,7 +8,7 @@ import {
 import { CardinalityLimiter } from './cardinality-limiter.ts'
 import { zeroGauges, sumById, type Series } from './sum-counts.ts'
 
-type SeriesOf<List extends keyof IngressCounts> = IngressCounts[List][number]
+type SeriesOf<List extends keyof typeof maxSeries> = IngressCounts[List][number]
 
 /** Sums the counters of all workers, including the last reports of workers that have died. */
 export class StatsAggregator {

@@ -90,6 +90,7 @@ function create(publishAddr: string): void {
     },
     {
       probeBind,
+      dns: { setNetworks: () => {}, counts: {} },
       localAddresses: () => local,
       clock,
       log: {

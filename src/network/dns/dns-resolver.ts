@@ -1,0 +1,167 @@
+import { isIP } from 'node:net'
+import { unreachable } from '../../../mesh/base/assert.ts'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import type { Log } from '../../../mesh/base/log.ts'
+import { shuffled, type Random } from '../../../mesh/base/random.ts'
+import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
+import { DnsZone, type Resolution } from '../../routing/dns-zone.ts'
+import type { NetworkTable } from '../../routing/network-table.ts'
+import { dnsResults, type DnsCounts, type DnsResult } from '../../wire/ingress-counts.ts'
+import { forwardQuery, isServerFailure, type DnsTransport } from './dns-forwarder.ts'
+import {
+  decodeQuery,
+  encodeResponse,
+  maxTcpBytes,
+  rcodes,
+  type DnsQuery,
+  type DnsResponse,
+} from './dns-message.ts'
+
+/** Dependencies of a `DnsResolver`. */
+export interface DnsResolverDeps {
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Log
+  /** Returns the addresses of the host's name servers. */
+  readonly hostServers: () => readonly string[]
+  /** The port of all upstream servers. Default: 53. */
+  readonly upstreamPort?: number
+}
+
+/** The origin of a query. */
+export interface QuerySource {
+  readonly address: string
+  readonly transport: DnsTransport
+}
+
+/** Less than the 5 s after which glibc, musl and Go repeat a query. */
+export const forwardTimeoutMs = 4000
+/** The timeout for a name that an upstream server is unlikely to know. */
+export const localNameTimeoutMs = 1000
+/** It also ends a loop through a name server in a container that forwards to this one. */
+export const maxForwardsPerClient = 256
+const maxForwards = 1024
+
+/** Responds to queries from the zone or from upstream servers, and counts the results. */
+export class DnsResolver {
+  readonly #deps: DnsResolverDeps
+  readonly #throttle: LogThrottle
+  readonly #counts = new Map<DnsResult, number>(dnsResults.map((result) => [result, 0]))
+  readonly #forwards = new ClientLimiter(maxForwardsPerClient, maxForwards)
+  #zone: DnsZone | null = null
+
+  constructor(deps: DnsResolverDeps) {
+    this.#deps = deps
+    this.#throttle = new LogThrottle(deps.clock)
+  }
+
+  get counts(): DnsCounts {
+    return Object.fromEntries(this.#counts)
+  }
+
+  setNetworks(table: NetworkTable): void {
+    this.#zone = new DnsZone(table)
+  }
+
+  /** Whether the address is that of a container of this node. */
+  isClient(address: string): boolean {
+    return (this.#zone?.clientAt(address) ?? null) !== null
+  }
+
+  /** Returns the response to any bytes, or null if none is to be sent. It never rejects. */
+  async respond(bytes: Buffer, source: QuerySource): Promise<Buffer | null> {
+    const decoded = decodeQuery(bytes)
+    if (decoded.kind === 'malformed') {
+      this.#count('malformed')
+      return decoded.response
+    }
+    const { query } = decoded
+    const maxBytes = source.transport === 'udp' ? query.maxUdpBytes : maxTcpBytes
+    const [result, response] = await this.#resolve(query, source)
+    this.#count(result)
+    if (!Buffer.isBuffer(response)) return encodeResponse(query, response, maxBytes)
+    if (response.length <= maxBytes) return response
+    return encodeResponse(query, { rcode: rcodes.noError, isTruncated: true }, maxBytes)
+  }
+
+  async #resolve(query: DnsQuery, source: QuerySource): Promise<Outcome> {
+    const client = this.#zone?.clientAt(source.address) ?? null
+    if (this.#zone === null || client === null || !query.isInternet) return refused
+    const resolution = this.#zone.resolve(client, query.name, query.type)
+    switch (resolution.kind) {
+      case 'records': {
+        // Most clients use the first address, so its choice balances their connections.
+        const records = { ...resolution, data: shuffled(resolution.data, this.#deps.random) }
+        return ['resolved', { rcode: rcodes.noError, records }]
+      }
+      case 'nxdomain':
+        return ['nxdomain', { rcode: rcodes.nxDomain }]
+      case 'refused':
+        return refused
+      case 'forward':
+        return this.#forward(query, source, resolution)
+      default:
+        return unreachable(resolution)
+    }
+  }
+
+  async #forward(
+    query: DnsQuery,
+    { address, transport }: QuerySource,
+    { servers: chosen, isLocalName }: Extract<Resolution, { kind: 'forward' }>,
+  ): Promise<Outcome> {
+    const { hostServers, upstreamPort: port = 53, log } = this.#deps
+    if (!this.#forwards.acquire(address)) return ['overloaded', { rcode: rcodes.servFail }]
+    const hosts = (chosen.length > 0 ? chosen : hostServers()).filter(
+      (host) => isIP(host) !== 0 && this.#zone?.isGateway(host) !== true,
+    )
+    const servers = hosts.map((host) => ({ host, port }))
+    const timeoutMs = isLocalName ? localNameTimeoutMs : forwardTimeoutMs
+    const response = await forwardQuery({ query, transport, servers, timeoutMs }, this.#deps)
+    this.#forwards.release(address)
+    if (response !== null && !isServerFailure(response)) return ['forwarded', response]
+    // systemd-resolved, for one, fails every name with a single label.
+    if (isLocalName) return ['nxdomain', { rcode: rcodes.nxDomain }]
+    if (response === null && this.#throttle.shouldLog(hosts.join())) {
+      log.warn({ servers: hosts }, "no name server responds to a container's query")
+    }
+    return ['failed', response ?? { rcode: rcodes.servFail }]
+  }
+
+  #count(result: DnsResult): void {
+    this.#counts.set(result, (this.#counts.get(result) ?? 0) + 1)
+  }
+}
+
+/** A buffer is the response of an upstream server. */
+type Outcome = readonly [result: DnsResult, response: DnsResponse | Buffer]
+
+const refused: Outcome = ['refused', { rcode: rcodes.refused }]
+
+/** Bounds a resource in total and for each client, so that one container cannot use all of it. */
+export class ClientLimiter {
+  readonly #maxPerClient: number
+  readonly #byClient = new Map<string, number>()
+  #free: number
+
+  constructor(maxPerClient: number, maxTotal: number) {
+    this.#maxPerClient = maxPerClient
+    this.#free = maxTotal
+  }
+
+  /** Returns false at a limit. Otherwise the caller must call `release` later. */
+  acquire(client: string): boolean {
+    const held = this.#byClient.get(client) ?? 0
+    if (this.#free === 0 || held === this.#maxPerClient) return false
+    this.#free--
+    this.#byClient.set(client, held + 1)
+    return true
+  }
+
+  release(client: string): void {
+    const held = (this.#byClient.get(client) ?? 0) - 1
+    this.#free++
+    if (held > 0) this.#byClient.set(client, held)
+    else this.#byClient.delete(client)
+  }
+}
