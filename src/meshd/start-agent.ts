@@ -7,6 +7,7 @@ import type { Config } from '../config/config.ts'
 import type { ContainerEngine } from '../containers/container-engine.ts'
 import { DockerEngine } from '../containers/docker/docker-engine.ts'
 import { ProcessEngine } from '../containers/process/process-engine.ts'
+import { SocketRelay } from '../containers/socket-relay/socket-relay.ts'
 import { watchIngressStatus } from '../ingress-control/ingress-status.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { nodesOf } from '../model/node.ts'
@@ -104,6 +105,6 @@ function createEngine(options: StartAgentOptions): ContainerEngine {
   const nodeAddresses = (): string[] => nodesOf(store.view.catalog).map(({ address }) => address)
   return new DockerEngine(
     { socketPath: config.dockerSocket, hostAddress, cluster: node.clusterId, node: node.self },
-    { clock, log, disk, nodeAddresses },
+    { clock, log, disk, nodeAddresses, relay: new SocketRelay(config, clock) },
   )
 }

@@ -18,6 +18,8 @@ export interface ContainerStatus {
   readonly isInterrupted?: boolean
   /** The container runs, but has lost its network address. */
   readonly isDisconnected?: boolean
+  /** The container runs, but the API socket that it has mounted no longer listens. */
+  readonly hasLostSocket?: boolean
   /** Absent if there is no limit. */
   readonly memoryLimitBytes?: number
   readonly health: 'none' | 'starting' | 'healthy' | 'unhealthy'

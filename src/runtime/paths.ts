@@ -14,6 +14,8 @@ export const entryScripts = {
   ingressMain: join(root, 'src/ingress/main.ts'),
   /** One worker thread of the ingress process. */
   ingressWorker: join(root, 'src/ingress/worker.ts'),
+  /** The process behind the Docker socket that tasks mount. */
+  socketRelay: join(root, 'src/containers/socket-relay/main.ts'),
 } as const
 
 /** Returns the absolute path of a source file of the built-in `meshd/whoami` server. */

@@ -13,6 +13,7 @@ import {
   failed,
   rejected,
   restarted,
+  socketLost,
   resultOfExit,
   shutdown,
   unhealthy,
@@ -302,7 +303,8 @@ export class TaskMachine {
     if (container === null) return this.#adoptMissing()
     if (!container.started) return this.#onCreated(container)
     // A task that was running must stay in the routes while its daemon is replaced.
-    const isIntact = container.health !== 'unhealthy' && container.isDisconnected !== true
+    const isIntact =
+      container.health !== 'unhealthy' && !container.isDisconnected && !container.hasLostSocket
     if (container.running && isIntact && lastState === 'running') return this.#adoptRunning(nowMs)
     return this.#onStarted(container, nowMs)
   }
@@ -398,6 +400,7 @@ export class TaskMachine {
     if (this.#phase === 'draining') return []
     if (isRestarted) return this.#drainAndStop(restarted)
     if (container.isDisconnected === true) return this.#drainAndStop(disconnected)
+    if (container.hasLostSocket === true) return this.#drainAndStop(socketLost)
     if (container.health === 'unhealthy') return this.#drainAndStop(unhealthy(container))
     return this.#phase === 'awaiting-ready' ? this.#checkReadiness() : this.#enterRunning()
   }

@@ -46,6 +46,9 @@ export const disconnected: TaskResult = failed(
   'its container was disconnected from the task network',
 )
 
+/** Only a new container can mount the socket that replaced it. */
+export const socketLost: TaskResult = failed('the Docker socket that it had mounted was closed')
+
 /**
  * Returns the result for a container that exited although the agent did not stop it. A container
  * that the engine is removing has no exit code.

@@ -11,6 +11,7 @@ import type {
   EngineDescription,
 } from '../container-engine.ts'
 import { engineFault, isUnreachable } from '../engine-fault.ts'
+import type { SocketRelay } from '../socket-relay/socket-relay.ts'
 import { DockerCalls, httpStatusOf } from './calls.ts'
 import {
   allocatedAddress,
@@ -45,7 +46,10 @@ export interface DockerEngineOptions extends ContainerOwner {
 }
 
 /** What a `DockerEngine` needs from the daemon. */
-export type DockerEngineDeps = Omit<TaskBridgeDeps, 'docker' | 'calls'>
+export type DockerEngineDeps = Omit<TaskBridgeDeps, 'docker' | 'calls'> & {
+  /** Without it, a task that mounts the Docker socket gets the engine's. */
+  readonly relay?: SocketRelay
+}
 
 /** Time that Docker gets to stop a container, in addition to the grace period. */
 const stopMarginMs = 15_000
@@ -81,6 +85,7 @@ export class DockerEngine implements ContainerEngine {
   readonly #calls: DockerCalls
   readonly #images: DockerImages
   readonly #bridge: TaskBridge
+  readonly #relay: SocketRelay | undefined
   readonly #deps: InterruptionDeps
   readonly #events: readonly DockerEvents[]
   readonly #watchers = new Set<Watcher>()
@@ -89,10 +94,11 @@ export class DockerEngine implements ContainerEngine {
 
   constructor(
     { socketPath, hostAddress = '', cluster, node }: DockerEngineOptions,
-    { clock, log, disk, nodeAddresses }: DockerEngineDeps,
+    { clock, log, disk, nodeAddresses, relay }: DockerEngineDeps,
   ) {
     this.#owner = { cluster, node }
     this.#hostAddress = hostAddress
+    this.#relay = relay
     this.#client = new DockerClient(socketPath)
     this.#docker = this.#client.docker
     this.#calls = new DockerCalls(clock)
@@ -138,6 +144,7 @@ export class DockerEngine implements ContainerEngine {
     if (existing !== null) return existing
     await this.#requireApiSupport(request)
     await this.#images.ensure(request, observer)
+    request = (await this.#relay?.redirect(request)) ?? request
     // The listing shows which addresses are in use.
     if (!this.#hasListed) await this.list()
     try {
@@ -194,6 +201,8 @@ export class DockerEngine implements ContainerEngine {
     const info = await this.#findOwned(id)
     if (info === null) return null
     const state = stateOf(info, null)
+    if (state.running && (await this.#relay?.isLost(info.Config.Labels)))
+      return { ...state, hasLostSocket: true }
     if (state.exitCode === null) return state
     if (state.exitCode !== 0) return stateOf(info, await this.#readLastLine(id, info.Config.Tty))
     return { ...state, isInterrupted: await wasInterrupted(info, this.#deps) }
@@ -204,6 +213,8 @@ export class DockerEngine implements ContainerEngine {
     const live = found.filter(({ State }) => State !== 'exited')
     await this.#bridge.observe(live.flatMap(({ Labels }) => allocatedAddress(Labels) ?? []))
     this.#hasListed = true
+    for (const id of (await this.#relay?.observe(live)) ?? [])
+      this.#watchers.forEach(({ onEvent }) => onEvent(id))
     return found.filter(({ Labels, Names }) => hasTaskName(Labels, Names)).map(summaryOf)
   }
 
@@ -225,7 +236,8 @@ export class DockerEngine implements ContainerEngine {
     return () => void this.#watchers.delete(watcher)
   }
 
-  leave(): Promise<void> {
+  async leave(): Promise<void> {
+    await this.#relay?.stop()
     return this.#bridge.remove()
   }
 

@@ -38,6 +38,8 @@ export interface ContainerOptions {
   readonly cdiDevices?: readonly string[]
   readonly gpus?: readonly DeviceRequest[]
   readonly isPrivileged?: boolean
+  /** A mount of the Docker socket is left as it is, and does not lead to meshd. */
+  readonly keepsEngineSocket?: boolean
 }
 
 /** The start of these labels. */
@@ -98,6 +100,10 @@ export const containerOptions: ReadonlyMap<string, ContainerOptionSpec> = new Ma
     gpus: {
       values: "all, a number, or a JSON list of the engine's DeviceRequests",
       parse: parseGpus,
+    },
+    'docker-socket': {
+      values: 'meshd or engine',
+      parse: (value) => (/^(?:meshd|engine)$/.test(value) ? { keepsEngineSocket: value === 'engine' } : null),
     },
     privileged: {
       values: 'true or false',

@@ -1,0 +1,101 @@
+// Tasks that mount the Docker socket.
+import assert from 'node:assert/strict'
+import { rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { waitUntil, waitUntilUp } from '../../support/daemon.ts'
+import type { EngineFixture } from '../../support/docker/engine-fixture.ts'
+import { importImage } from '../../support/docker/program-image.ts'
+import {
+  createService,
+  execInTask,
+  removeAndWait,
+  timeoutMs,
+  waitForSingleTask,
+  waitForStatus,
+  type PlacedTask,
+  type Scenario,
+} from '../engines/scenario-context.ts'
+
+const image = 'docker-cli:test'
+
+/** Runs a task with the docker CLI on the second machine, with `source` as its Docker socket. */
+async function startClient(
+  fixture: EngineFixture,
+  name: string,
+  source: string,
+  ...flags: string[]
+): Promise<PlacedTask> {
+  const mount = ['--mount', `type=bind,source=${source},target=/var/run/docker.sock,readonly`]
+  const placement = ['--constraint', `node.hostname==${fixture.machines[1].name}`]
+  const all = [...mount, ...placement, '--read-only', '--restart-delay', '0s', ...flags]
+  await createService(fixture, name, all, [image, 'sleep', '1000'])
+  return waitForSingleTask(fixture, name)
+}
+
+let imported: Promise<void> | null = null
+const importClient = (fixture: EngineFixture): Promise<void> =>
+  (imported ??= importImage(fixture, image, { programs: ['docker'] }, [fixture.machines[1]]))
+
+const shell = (task: PlacedTask, script: string): Promise<string> =>
+  execInTask(task, 'sh', '-c', script)
+
+const countNodes = (task: PlacedTask): Promise<string> => shell(task, 'docker node ls -q | wc -l')
+
+/** These run beside other scenarios. */
+export const socketScenarios: readonly Scenario[] = [
+  {
+    name: 'a task sees the cluster through a mounted Docker socket, unless a label opts out',
+    async run(fixture) {
+      await importClient(fixture)
+      const engineSocket = fixture.machines[1].engine?.socket ?? ''
+      const optOut = ['--label', 'mesh.container.docker-socket=engine']
+      const [task, plain] = await Promise.all([
+        startClient(fixture, 'socket', '/run/docker.sock'),
+        startClient(fixture, 'socket-engine', engineSocket, ...optOut),
+      ])
+      assert.equal(await countNodes(task), '3')
+      const state = "docker info --format '{{.Swarm.LocalNodeState}}'"
+      assert.equal(await shell(plain, state), 'inactive')
+
+      const { gid, mode } = await stat(engineSocket)
+      const access = `${gid} ${(mode & 0o777).toString(8)}`
+      assert.equal(await shell(task, "stat -c '%g %a' /var/run/docker.sock"), access)
+
+      // `wc` prints only after the end of its input, which travels as a half-close.
+      const exec = `head -c 1000000 /dev/zero | docker exec -i ${plain.containerId} wc -c`
+      assert.equal(await shell(task, exec), '1000000')
+      const events = 'docker events --since 1h --filter type=service --filter event=create'
+      const firstMatch = `timeout 2 ${events} >/dev/shm/events; grep -c name=socket-engine /dev/shm/events`
+      await waitUntil('the event stream delivers', timeoutMs, async () => {
+        return (await shell(task, firstMatch)) === '1'
+      })
+      await removeAndWait(fixture, 'socket', 'socket-engine')
+    },
+  },
+]
+
+/** These kill a daemon. */
+export const socketFailureScenarios: readonly Scenario[] = [
+  {
+    name: 'a mounted Docker socket outlives the daemon, and its task is replaced if it is lost',
+    async run(fixture) {
+      await importClient(fixture)
+      const { daemon } = fixture.machines[1]
+      const task = await startClient(fixture, 'socket-restart', daemon.socketPath)
+      await daemon.killNode()
+      daemon.start()
+      await waitUntilUp(daemon)
+      await waitUntil('the same task sees the cluster', timeoutMs, async () => {
+        return (await countNodes(task)) === '3'
+      })
+      assert.equal((await waitForSingleTask(fixture, 'socket-restart')).task.ID, task.task.ID)
+
+      await rm(join(daemon.options.dir, 'data/relay.sock'))
+      await waitForStatus(fixture, 'socket-restart', /failed.*Docker socket that it had mounted/)
+      await waitUntil('its successor sees the cluster', timeoutMs, async () => {
+        return (await countNodes(await waitForSingleTask(fixture, 'socket-restart'))) === '3'
+      })
+      await removeAndWait(fixture, 'socket-restart')
+    },
+  },
+]
