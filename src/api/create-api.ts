@@ -1,6 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { getBody } from '../model/catalog-object.ts'
+import { serveContainerRequest } from './containers/containers.ts'
 import {
   forwardToEngine,
   isClusterPath,
@@ -78,6 +79,7 @@ async function handleRequest(
   const request = { ...incoming, method: req.method ?? 'GET', path, query }
   authorize(context, incoming.caller, path)
   const { engine } = context
+  if (engine !== null && (await serveContainerRequest(context, engine, request))) return
   if (engine !== null && isEnginePath(path)) return forwardToEngine(engine, request)
   if (engineRoots.has(rootOf(path))) throw noEngineError()
   // Paths that involve the engine accept any version, which is clamped to the engine's range.

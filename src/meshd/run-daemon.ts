@@ -20,6 +20,7 @@ import {
   settingWarnings,
   type SavedSettings,
 } from '../config/saved-settings.ts'
+import { StandaloneContainers } from '../containers/docker/standalone-containers.ts'
 import { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { Leader } from '../leader/leader.ts'
 import { meshPolicy } from '../model/cluster/mesh-policy.ts'
@@ -134,6 +135,11 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
   scope.use(
     shutdown.withDeadline('autolock', feedAutolock({ node, store, disk, log: log.child('lock') })),
   )
+
+  if (runtime === 'docker') {
+    const deps = { clock, log: log.child('containers'), node, view: () => store.view }
+    scope.use(new StandaloneContainers(config.dockerSocket, deps))
+  }
 
   const leader = new Leader({
     mesh: node,

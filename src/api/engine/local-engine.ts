@@ -71,7 +71,7 @@ export class LocalEngine {
   /**
    * Proxies one request and its response, both as streams and without a timeout.
    *
-   * @param body - The request's body, if it was already read.
+   * @param body - The request's body if it was already read, or the body to send instead.
    * @throws ApiError 503 if the engine does not respond.
    */
   async forward(req: IncomingMessage, res: ServerResponse, body?: Buffer): Promise<void> {
@@ -91,6 +91,18 @@ export class LocalEngine {
   /** The engine's status, or the last known one while it does not respond; null if there is none. */
   status(): Promise<EngineStatus | null> {
     return this.#probeWithin(pingTimeoutMs).catch(() => this.#status)
+  }
+
+  /**
+   * The response to a GET of `url`.
+   *
+   * @throws ApiError 503 if the engine does not give it.
+   */
+  async json(url: string): Promise<unknown> {
+    const read = async (signal: AbortSignal): Promise<unknown> => json(await this.get(url, signal))
+    return withAbortTimeout(this.#clock, probeTimeoutMs, read).catch((error: Error) => {
+      throw engineUnreachable(error.message)
+    })
   }
 
   /** The response to a GET of `url`; null if the engine does not give it promptly. */

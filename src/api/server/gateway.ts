@@ -41,6 +41,10 @@ export class Gateway {
   /** Proxies a request to the engine. Responds with 503 if the engine cannot be reached. */
   toEngine(req: IncomingMessage, res: ServerResponse, { agent, path, body }: EngineTarget): void {
     req.url = path
+    if (body !== undefined) {
+      delete req.headers['transfer-encoding']
+      req.headers['content-length'] = String(body.length)
+    }
     this.#proxyRequest(req, res, {
       target: 'http://docker',
       agent,

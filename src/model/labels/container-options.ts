@@ -103,7 +103,8 @@ export const containerOptions: ReadonlyMap<string, ContainerOptionSpec> = new Ma
     },
     'docker-socket': {
       values: 'meshd or engine',
-      parse: (value) => (/^(?:meshd|engine)$/.test(value) ? { keepsEngineSocket: value === 'engine' } : null),
+      parse: (value) =>
+        /^(?:meshd|engine)$/.test(value) ? { keepsEngineSocket: value === 'engine' } : null,
     },
     privileged: {
       values: 'true or false',

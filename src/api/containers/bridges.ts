@@ -1,0 +1,153 @@
+import { sleep } from '../../../mesh/base/clock.ts'
+import { isInRanges, parseIpRange } from '../../../mesh/base/ip-address.ts'
+import type { IpamConfig } from '../../model/docker.ts'
+import { networksOf, overlayLabel, type NetworkView } from '../../model/network.ts'
+import type { LocalEngine } from '../engine/local-engine.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { ApiError, badRequest, conflict, unavailable } from '../server/api-error.ts'
+
+/** An entry of the engine's `GET /networks`. */
+export interface EngineNetworkEntry {
+  readonly Id: string
+  readonly Name: string
+  readonly Labels?: Readonly<Record<string, string>> | null
+  readonly IPAM?: { readonly Config?: readonly IpamConfig[] | null }
+}
+
+/** An attachable overlay network that this node is ready to put containers on. */
+export interface JoinableNetwork {
+  readonly overlay: NetworkView
+  /** The name of its bridge in the engine. */
+  readonly bridgeName: string
+  /** The CIDR from which this node's engine gives addresses. */
+  readonly range: string
+}
+
+/** The values of `NetworkMode` that never name an overlay. */
+const builtInMode = /^(?:|default|bridge|host|none|container:.*)$/
+/** The length of the ids that `network ls` prints. A shorter prefix could be another network's name. */
+const minPrefixLength = 12
+const pollMs = 100
+/** Time for a network that was just created through another node to reach this one. */
+const catalogDelayMs = 1000
+/** Time for the leader to give this node a range, and for the daemon to create the bridge. */
+const bridgeTimeoutMs = 15_000
+
+/** Returns the id of the overlay that a network of the engine is part of, if any. */
+export const overlayIdOf = ({ Labels }: EngineNetworkEntry): string | undefined =>
+  Labels?.[overlayLabel]
+
+/** Finds an overlay by its id, its name, or a prefix of its id, in this node's view. */
+export function findOverlay(context: ApiContext, reference: string): NetworkView | undefined {
+  const networks = networksOf(context.localView().catalog)
+  const isPrefix = reference.length >= minPrefixLength
+  return (
+    networks.find(({ id }) => id === reference) ??
+    networks.find(({ name }) => name === reference) ??
+    networks.find(({ id }) => isPrefix && id.startsWith(reference))
+  )
+}
+
+/**
+ * Resolves a network that a container is to join, and waits until this node has its bridge.
+ *
+ * @returns Null if the reference is not an overlay, so that the engine decides about it.
+ * @throws ApiError 403 if the network is not attachable, 409 if a local network has its name, or 503
+ *   if this node cannot provide it.
+ */
+export async function resolveForJoin(
+  context: ApiContext,
+  engine: LocalEngine,
+  reference: string,
+): Promise<JoinableNetwork | null> {
+  if (builtInMode.test(reference)) return null
+  const { clock, node } = context.deps
+  const startedMs = clock.monotonicMs()
+  for (; ; await sleep(clock, pollMs)) {
+    const waitedMs = clock.monotonicMs() - startedMs
+    const networks = await listEngineNetworks(engine)
+    const named =
+      networks.find(({ Name }) => Name === reference) ??
+      networks.find(({ Id }) => Id.startsWith(reference))
+    // As in Swarm, a local network hides an overlay of the same name.
+    const isLocal = named !== undefined && overlayIdOf(named) === undefined
+    if (isLocal && named.Name === reference) return null
+    const overlay =
+      findOverlay(context, reference) ?? (named && findOverlay(context, overlayIdOf(named) ?? ''))
+    if (overlay === undefined) {
+      if (isLocal || waitedMs >= catalogDelayMs) return null
+      continue
+    }
+    requireJoinable(context, overlay, networks)
+    const range = overlay.body.NodeRanges?.[node.self]
+    const bridge = networks.find((each) => overlayIdOf(each) === overlay.id)
+    if (range !== undefined && bridge?.IPAM?.Config?.[0]?.IPRange === range) {
+      return { overlay, bridgeName: bridge.Name, range }
+    }
+    if (waitedMs >= bridgeTimeoutMs)
+      throw range === undefined ? noRange(overlay) : noBridge(overlay)
+  }
+}
+
+/** @throws ApiError 503 if the engine does not respond. */
+export async function listEngineNetworks(
+  engine: LocalEngine,
+): Promise<readonly EngineNetworkEntry[]> {
+  return (await engine.json('/networks')) as readonly EngineNetworkEntry[]
+}
+
+function requireJoinable(
+  context: ApiContext,
+  { name, isAttachable }: NetworkView,
+  networks: readonly EngineNetworkEntry[],
+): void {
+  if (!isAttachable) {
+    throw new ApiError({
+      status: 403,
+      code: 'api/not-attachable',
+      what: `Could not attach to network ${name}: rpc error: code = PermissionDenied desc = network ${name} not manually attachable`,
+      hint: 'only services can use it; create it with --attachable',
+    })
+  }
+  const { networkError } = context.localView().observed.nodes.get(context.deps.node.self) ?? {}
+  if (networkError !== undefined) {
+    throw unavailable(`this node cannot provide network ${name}`, networkError)
+  }
+  if (networks.some((each) => each.Name === name && overlayIdOf(each) === undefined)) {
+    throw conflict(
+      `this node cannot provide network ${name}`,
+      'its engine has a local network of the same name',
+      'remove the local network',
+    )
+  }
+}
+
+const noRange = ({ name, subnet }: NetworkView): ApiError =>
+  unavailable(
+    `this node has no addresses for stand-alone containers on network ${name}`,
+    `subnet ${subnet} has no range left for it, or the cluster has no leader to assign one`,
+    'create the network with a larger --subnet, or run the container as a service',
+  )
+
+const noBridge = ({ name }: NetworkView): ApiError =>
+  unavailable(
+    `network ${name} is not set up on this node`,
+    `its bridge was not ready within ${bridgeTimeoutMs / 1000} s`,
+    "see this node's meshd log for the reason",
+  )
+
+/**
+ * Checks an address that the user chose with `--ip`. Only this node's engine gives out addresses of
+ * its range, so it can refuse a duplicate there.
+ *
+ * @throws ApiError 400 for an address outside that range.
+ */
+export function checkStaticAddress({ overlay, range }: JoinableNetwork, address: string): void {
+  const block = parseIpRange(range)
+  if (block !== null && isInRanges(address, [block])) return
+  throw badRequest(
+    `address ${address} cannot be used on this node`,
+    `its stand-alone containers get their addresses on network ${overlay.name} from ${range}; the rest of ${overlay.subnet} is for tasks and other nodes`,
+    'choose an address in that range, or reach the container by its name',
+  )
+}

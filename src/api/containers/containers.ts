@@ -1,0 +1,209 @@
+import { Resolver } from 'node:dns'
+import { isIPv4 } from 'node:net'
+import { buffer } from 'node:stream/consumers'
+import * as z from 'zod'
+import { isLoopbackIp } from '../../../mesh/base/ip-address.ts'
+import { networksOf } from '../../model/network.ts'
+import type { LocalEngine } from '../engine/local-engine.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { parseJsonObject } from '../server/decode.ts'
+import { readBody } from '../server/request-body.ts'
+import type { RequestContext } from '../server/request-context.ts'
+import {
+  checkStaticAddress,
+  findOverlay,
+  listEngineNetworks,
+  overlayIdOf,
+  resolveForJoin,
+  type JoinableNetwork,
+} from './bridges.ts'
+
+type EngineRequest = Omit<RequestContext, 'reference'>
+
+/**
+ * Serves a request for the engine that may name an overlay network.
+ *
+ * @returns False if it is another request, which the caller must forward.
+ * @throws ApiError if a container cannot join a network; see `resolveForJoin`.
+ */
+export async function serveContainerRequest(
+  context: ApiContext,
+  engine: LocalEngine,
+  request: EngineRequest,
+): Promise<boolean> {
+  const route = `${request.method} ${request.path}`
+  const [, network = '', verb] =
+    /^POST \/networks\/([^/%]+)\/(connect|disconnect)$/.exec(route) ?? []
+  if (route === 'POST /containers/create') await createContainer(context, engine, request)
+  else if (verb === 'connect') await connect(context, engine, request, network)
+  else if (verb === 'disconnect') await disconnect(context, engine, request, network)
+  else if (/^GET \/containers\/(?:[^/]+\/)?json$/.test(route)) return read(context, engine, request)
+  else return false
+  return true
+}
+
+// Only the fields that matter here. A body that does not fit goes to the engine, which rejects it.
+const endpointSchema = z
+  .looseObject({ IPAMConfig: z.looseObject({ IPv4Address: z.string().nullish() }).nullish() })
+  .nullish()
+const createSchema = z.looseObject({
+  HostConfig: z
+    .looseObject({
+      NetworkMode: z.string().nullish(),
+      Dns: z.array(z.string()).nullish(),
+      DnsOptions: z.array(z.string()).nullish(),
+    })
+    .nullish(),
+  NetworkingConfig: z
+    .looseObject({ EndpointsConfig: z.record(z.string(), endpointSchema).nullish() })
+    .nullish(),
+})
+const connectSchema = z.looseObject({ EndpointConfig: endpointSchema })
+
+type EndpointSettings = z.infer<typeof endpointSchema>
+
+async function createContainer(
+  context: ApiContext,
+  engine: LocalEngine,
+  { req, res }: EngineRequest,
+): Promise<void> {
+  const original = await readBody(req)
+  const body = createSchema.safeParse(parseLossless(original)).data
+  const mode = body?.HostConfig?.NetworkMode ?? ''
+  const endpoints = Object.entries(body?.NetworkingConfig?.EndpointsConfig ?? {})
+  const joined = new Map<string, JoinableNetwork>()
+  for (const reference of new Set([mode, ...endpoints.map(([name]) => name)])) {
+    const network = await resolveForJoin(context, engine, reference)
+    if (network !== null) joined.set(reference, network)
+  }
+  const [first] = joined.values()
+  if (body === undefined || first === undefined) return engine.forward(req, res, original)
+
+  const EndpointsConfig = Object.fromEntries(
+    endpoints.map(([name, settings]) => {
+      const network = joined.get(name)
+      return network === undefined
+        ? [name, settings]
+        : [network.bridgeName, onBridge(network, settings)]
+    }),
+  )
+  const { Dns, DnsOptions } = body.HostConfig ?? {}
+  const HostConfig = {
+    ...body.HostConfig,
+    NetworkMode: joined.get(mode)?.bridgeName ?? mode,
+    // The engine queries a loopback resolver from the host, where meshd cannot intercept the query.
+    // The other servers take over if the container is disconnected from the network.
+    Dns: [...new Set([first.overlay.gateway, ...(Dns?.length ? Dns : remoteResolvers())])],
+    // With an `ndots` option from the host, the engine does not forward names without a dot.
+    DnsOptions: DnsOptions?.length ? DnsOptions : ['edns0'],
+  }
+  const NetworkingConfig = { ...body.NetworkingConfig, EndpointsConfig }
+  return engine.forward(req, res, toBody({ ...body, HostConfig, NetworkingConfig }))
+}
+
+/** The host's name servers that a container can reach. */
+const remoteResolvers = (): string[] =>
+  new Resolver().getServers().filter((server) => isIPv4(server) && !isLoopbackIp(server))
+
+async function connect(
+  context: ApiContext,
+  engine: LocalEngine,
+  { req, res }: EngineRequest,
+  reference: string,
+): Promise<void> {
+  const original = await readBody(req)
+  const network = await resolveForJoin(context, engine, reference)
+  const body = connectSchema.safeParse(parseLossless(original)).data
+  if (network === null || body === undefined) return engine.forward(req, res, original)
+  const EndpointConfig = onBridge(network, body.EndpointConfig)
+  req.url = withNetwork(req.url, network.bridgeName)
+  return engine.forward(req, res, toBody({ ...body, EndpointConfig }))
+}
+
+async function disconnect(
+  context: ApiContext,
+  engine: LocalEngine,
+  { req, res }: EngineRequest,
+  reference: string,
+): Promise<void> {
+  const overlay = findOverlay(context, reference)
+  if (overlay !== undefined) req.url = withNetwork(req.url, overlay.name)
+  return engine.forward(req, res)
+}
+
+const withNetwork = (url: string | undefined, name: string): string =>
+  (url ?? '').replace(/\/networks\/[^/]+/, `/networks/${encodeURIComponent(name)}`)
+
+/** Checks a container's settings for an overlay, and drops the id, which the engine does not know. */
+function onBridge(network: JoinableNetwork, settings: EndpointSettings): object {
+  const { NetworkID: _, ...rest } = settings ?? {}
+  const address = settings?.IPAMConfig?.IPv4Address
+  if (address) checkStaticAddress(network, address)
+  return rest
+}
+
+/**
+ * Serves a listing or an inspection with the ids of overlays in place of those of their bridges.
+ * Compose recreates a container whose `NetworkID` is not that of its network.
+ *
+ * @returns False if there is nothing to translate, or if the engine responds with an error.
+ */
+async function read(
+  context: ApiContext,
+  engine: LocalEngine,
+  { req, res, query }: EngineRequest,
+): Promise<boolean> {
+  if (networksOf(context.localView().catalog).length === 0) return false
+  const networks = await listEngineNetworks(engine)
+  const overlayIds = new Map(networks.map((each) => [each.Id, overlayIdOf(each)]))
+  const url = withNetworkFilter(context, req.url ?? '/', query)
+  const closed = new AbortController()
+  res.once('close', () => closed.abort())
+  const body = await engine.get(url, closed.signal).then(buffer, () => null)
+  if (body === null) return false
+  // Inside a JSON string the quotes would be escaped, so this matches only fields.
+  const translated = body
+    .toString()
+    .replace(/(?<="NetworkID":")[0-9a-f]{64}(?=")/g, (id) => overlayIds.get(id) ?? id)
+  res.writeHead(200, { 'content-type': 'application/json' }).end(translated)
+  return true
+}
+
+/** Replaces the ids of overlays in the `network` filter by their names. */
+function withNetworkFilter(context: ApiContext, url: string, query: URLSearchParams): string {
+  const filters = parseJsonObject(query.get('filters') ?? '')
+  const values = filters?.['network']
+  if (typeof values !== 'object' || values === null) return url
+  const nameOf = (value: unknown): unknown => findOverlay(context, String(value))?.name ?? value
+  // All keys of one request must have the same form: lists, or objects with the values as keys.
+  const network: unknown = Array.isArray(values)
+    ? values.map(nameOf)
+    : Object.fromEntries(Object.entries(values).map(([value, isOn]) => [nameOf(value), isOn]))
+  const changed = new URLSearchParams(query)
+  changed.set('filters', JSON.stringify({ ...filters, network }))
+  return `${url.slice(0, url.indexOf('?'))}?${changed.toString()}`
+}
+
+/** Node has these, and TypeScript does not declare them yet. */
+const losslessJson = JSON as unknown as {
+  parse(
+    text: string,
+    reviver: (key: string, value: unknown, context: { source: string }) => unknown,
+  ): unknown
+  rawJSON(text: string): unknown
+}
+
+/** Parses JSON and keeps the digits of 64-bit integers, such as ulimits. Null if it is malformed. */
+function parseLossless(body: Buffer): unknown {
+  try {
+    return losslessJson.parse(body.toString(), (_key, value, { source }) =>
+      typeof value === 'number' && !Number.isSafeInteger(value)
+        ? losslessJson.rawJSON(source)
+        : value,
+    )
+  } catch {
+    return null
+  }
+}
+
+const toBody = (value: object): Buffer => Buffer.from(JSON.stringify(value))
