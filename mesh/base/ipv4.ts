@@ -63,3 +63,6 @@ export function isInCidr(address: string, cidr: string): boolean {
   const [value, block] = [ipv4ToNumber(address), parseIpv4Block(cidr)]
   return value !== null && block !== null && blockContains(block, value)
 }
+
+/** A route wider than /8, such as a VPN's 0.0.0.0/1, is a default route and names no network. */
+export const isDefaultRoute = ({ size }: Ipv4Block): boolean => size > 2 ** 24

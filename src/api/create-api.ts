@@ -2,13 +2,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { getBody } from '../model/catalog-object.ts'
 import { serveContainerRequest } from './containers/containers.ts'
-import {
-  forwardToEngine,
-  isClusterPath,
-  isEnginePath,
-  rootOf,
-  type LocalEngine,
-} from './engine/local-engine.ts'
+import { isClusterPath, isEnginePath, rootOf, type LocalEngine } from './engine/local-engine.ts'
 import { matchRoute } from './routes.ts'
 import { ApiContext } from './server/api-context.ts'
 import {
@@ -80,11 +74,13 @@ async function handleRequest(
   authorize(context, incoming.caller, path)
   const { engine } = context
   if (engine !== null && (await serveContainerRequest(context, engine, request))) return
-  if (engine !== null && isEnginePath(path)) return forwardToEngine(engine, request)
+  const matched = matchRoute(request.method, path)
+  if (engine !== null && isEnginePath(path) && matched.kind !== 'found') {
+    return engine.forward(req, incoming.res)
+  }
   if (engineRoots.has(rootOf(path))) throw noEngineError()
   // Paths that involve the engine accept any version, which is clamped to the engine's range.
   if (engine === null || isClusterPath(path)) checkVersion(req.url ?? '/')
-  const matched = matchRoute(request.method, path)
   switch (matched.kind) {
     case 'found':
       return matched.handle(context, { ...request, reference: matched.reference })

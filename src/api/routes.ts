@@ -14,6 +14,9 @@ import { serviceLogs, taskLogs } from './logs/logs.ts'
 import { nodeLogs } from './logs/node-logs.ts'
 import { listIngress, reportIngress } from './metrics/ingress-status.ts'
 import { getMetrics } from './metrics/metrics.ts'
+import { createNetwork } from './networks/create-network.ts'
+import { inspectNetwork, listNetworks } from './networks/networks.ts'
+import { pruneNetworks, removeNetwork } from './networks/remove-network.ts'
 import {
   createData,
   inspectData,
@@ -23,8 +26,8 @@ import {
 } from './secrets/data-objects.ts'
 import { putData } from './secrets/rotate.ts'
 import type { ApiContext } from './server/api-context.ts'
-import { notFound, notImplemented } from './server/api-error.ts'
-import { sendJson, type RequestContext } from './server/request-context.ts'
+import { notImplemented } from './server/api-error.ts'
+import type { RequestContext } from './server/request-context.ts'
 import {
   createService,
   explainService,
@@ -45,12 +48,6 @@ export interface ApiRoute {
   readonly path: string
   readonly handle: Handler
 }
-
-/**
- * Object kinds that stack files and dashboards list, but that meshd does not have yet. On a node
- * with an engine, `/networks` goes to the engine instead.
- */
-const unimplementedKinds = ['networks'] as const
 
 /** The routing table. Paths have no version prefix. Those under `/mesh` are meshd's extensions. */
 export const routes: readonly ApiRoute[] = [
@@ -96,27 +93,12 @@ export const routes: readonly ApiRoute[] = [
   { method: 'POST', path: '/swarm/unlock', handle: rejectUnlock },
   { method: 'GET', path: '/events', handle: streamEvents },
   { method: 'GET', path: '/distribution/{*}/json', handle: inspectDistribution },
-  ...unimplementedKinds.flatMap((kind): ApiRoute[] => [
-    { method: 'GET', path: `/${kind}`, handle: listNone },
-    { method: 'GET', path: `/${kind}/{}`, handle: findNone(kind) },
-    { method: 'POST', path: `/${kind}/create`, handle: rejectUnimplemented(`${kind} create`) },
-    { method: 'POST', path: `/${kind}/{}/update`, handle: rejectUnimplemented(`${kind} update`) },
-    { method: 'DELETE', path: `/${kind}/{}`, handle: rejectUnimplemented(`${kind} rm`) },
-  ]),
+  { method: 'GET', path: '/networks', handle: listNetworks },
+  { method: 'POST', path: '/networks/create', handle: createNetwork },
+  { method: 'POST', path: '/networks/prune', handle: pruneNetworks },
+  { method: 'GET', path: '/networks/{}', handle: inspectNetwork },
+  { method: 'DELETE', path: '/networks/{}', handle: removeNetwork },
 ]
-
-function listNone(context: ApiContext, request: RequestContext): void {
-  context.requireManager()
-  sendJson(request, 200, [])
-}
-
-/** Responds with 404, not 501: `docker inspect NAME` tries the next kind only after a 404. */
-function findNone(kind: string): Handler {
-  return (context, { reference }) => {
-    context.requireManager()
-    throw notFound(kind.slice(0, -1), reference)
-  }
-}
 
 function dataRoutes(kind: DataKind): ApiRoute[] {
   return [

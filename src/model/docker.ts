@@ -163,8 +163,9 @@ export interface Task {
   readonly Status: TaskStatus
   readonly DesiredState: DesiredState
   /**
-   * Extension: one address for each overlay network in `Spec.Networks`, in that order. A task has
-   * them before it has a node. The API renders them as `NetworksAttachments`.
+   * Extension: one address for each overlay network in `Spec.Networks`, in that order. A task gets
+   * them with its node, and loses them when it terminates or is stopped on a lost node. The API
+   * renders them as `NetworksAttachments`.
    */
   readonly Addresses?: readonly NetworkAddress[]
   /** Extension: the service's name, so that a worker can name the container without the service. */
@@ -265,6 +266,8 @@ export interface IpamConfig {
   readonly Gateway?: string
   /** The part of the subnet from which addresses are allocated, as CIDR. */
   readonly IPRange?: string
+  /** Name → an address that is never allocated. */
+  readonly AuxiliaryAddresses?: Readonly<Record<string, string>>
 }
 
 /** The body of `POST /networks/create`, as submitted. */
@@ -290,6 +293,8 @@ export interface Network {
    * stand-alone containers. A node has no entry if the subnet has no space left for it.
    */
   readonly NodeRanges?: Readonly<Record<string, string>>
+  /** The virtual IP that was allocated last. */
+  readonly LastVirtualIP?: string
 }
 
 /** The settings of a node that an operator can change. */

@@ -1,7 +1,8 @@
 // The `network` kind: an overlay network, and the names of its devices on a node.
+import { isId } from '../../mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { memoize, typedBody } from './catalog-object.ts'
-import type { Network } from './docker.ts'
+import type { Network, NetworkAddress, TaskSpec } from './docker.ts'
 
 /** A network of the catalog, with defaults filled in. */
 export interface NetworkView {
@@ -34,6 +35,21 @@ export const networkView: (object: StoredObject) => NetworkView = memoize((objec
 /** Lists all networks in order of creation. */
 export const networksOf = (catalog: CatalogReader): NetworkView[] =>
   catalog.list('network').map(networkView)
+
+/** The networks that every engine has. A service names them, as it does other node-local networks. */
+export const predefinedNetworks: readonly string[] = ['bridge', 'host', 'none']
+
+/** The ids of the overlay networks in a task spec, in its order. */
+export const overlayIdsOf = (spec: TaskSpec | undefined): string[] =>
+  (spec?.Networks ?? []).map(({ Target }) => Target).filter(isId)
+
+/** The claim that gives an IPv4 address of a network to one task or service. */
+export const addressClaim = (networkId: string, address: string): string =>
+  `address/${networkId}/${address}`
+
+/** The claims for the addresses of a task, or for the virtual IPs of a service. */
+export const addressClaims = (addresses: readonly NetworkAddress[] = []): string[] =>
+  addresses.map(({ NetworkID, Addr }) => addressClaim(NetworkID, Addr.split('/')[0] ?? ''))
 
 /** The label, with the network's id as its value, of the engine's bridge network for an overlay. */
 export const overlayLabel = 'mesh.network'

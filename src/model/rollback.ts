@@ -3,6 +3,7 @@ import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import { findMissingData } from './secrets/data-reference.ts'
 import { serviceClaims } from './service.ts'
 import type { Service, UpdateStatus } from './docker.ts'
+import { overlayIdsOf } from './network.ts'
 import { publishPorts } from './published-ports.ts'
 
 /** The service after the rollback with its claims, or the reason why it is not possible. */
@@ -24,7 +25,8 @@ export interface RollbackRequest {
 }
 
 /**
- * Restores the previous spec of a service. It fails if another service has taken one of its ports.
+ * Restores the previous spec of a service. It fails if another service has taken one of its ports,
+ * or if one of its networks was removed.
  */
 export function rollBack(service: Service, request: RollbackRequest): RollbackResult {
   const { PreviousSpec: spec, UpdateStatus: _former, ...rest } = service
@@ -34,7 +36,9 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   if (missing !== undefined) {
     return refused(`the previous spec needs ${missing.kind} ${missing.name}, which was removed`)
   }
-  const current = service.Endpoint.Ports ?? []
+  const removed = overlayIdsOf(spec.TaskTemplate).find((one) => !catalog.get('network', one))
+  if (removed !== undefined) return refused(`network ${removed} was removed`)
+  const { Ports: current = [], VirtualIPs } = service.Endpoint
   const wanted = spec.EndpointSpec?.Ports ?? []
   const published = publishPorts({ catalog, wanted, current, random })
   if (published.kind === 'refused') return published
@@ -46,6 +50,7 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
     Endpoint: {
       Spec: { Mode: 'vip', ...spec.EndpointSpec },
       ...(ports.length > 0 && { Ports: ports }),
+      ...(VirtualIPs !== undefined && { VirtualIPs }),
     },
     SpecVersion: { Index: catalog.index + 1 },
     UpdateStatus: status,

@@ -3,6 +3,7 @@ import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { memoize, nameClaim, typedBody } from './catalog-object.ts'
 import type { PortConfig, Service, ServiceMode, UpdateConfig, UpdateStatus } from './docker.ts'
 import { parseMeshLabels, type MeshLabels } from './labels/mesh-labels.ts'
+import { addressClaims } from './network.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
 
 /** A service of the catalog, with Swarm's defaults filled in and its labels parsed. */
@@ -137,11 +138,15 @@ const maxNameLength = 63
 /** The claim that reserves a published port on the ingress of every node. */
 export const portClaim = (protocol: string, port: number): string => `port/${protocol}/${port}`
 
-/** A service claims its name and every port that it publishes through the ingress. */
+/** A service claims its name, its virtual IPs and every port that it publishes through the ingress. */
 export function serviceClaims(service: Service): string[] {
   const ports = (service.Endpoint.Ports ?? []).filter(isClaimed)
   const claims = ports.map((port) => portClaim(port.Protocol || 'tcp', port.PublishedPort ?? 0))
-  return [nameClaim('service', service.Spec.Name), ...claims]
+  return [
+    nameClaim('service', service.Spec.Name),
+    ...claims,
+    ...addressClaims(service.Endpoint.VirtualIPs),
+  ]
 }
 
 /** @returns An error message, or null if `name` is a valid service name. */

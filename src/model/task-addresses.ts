@@ -1,5 +1,6 @@
 // Address management for the node-local task bridge: the choice of its subnet, and task addresses.
 import {
+  isDefaultRoute,
   blocksOverlap,
   formatIpv4,
   formatIpv4Block,
@@ -13,8 +14,6 @@ const defaultPools = ['172.18.0.0/15', '172.20.0.0/14', '172.24.0.0/13', '192.16
 const fallbackPool = '198.18.0.0/15'
 const maxSubnetSize = 4096
 const minSubnetSize = 64
-/** A route wider than /8, such as a VPN's 0.0.0.0/1, is a default route and names no network. */
-const maxNetworkSize = 2 ** 24
 /** The engine assigns addresses only from the first of this many parts of the subnet. */
 const subnetParts = 16
 
@@ -41,7 +40,7 @@ export interface SubnetConstraints {
  * @returns The subnet as CIDR, or null if everything is taken.
  */
 export function chooseSubnet({ pools, taken, previous }: SubnetConstraints): string | null {
-  const used = parseIpv4Blocks(taken).filter(({ size }) => size <= maxNetworkSize)
+  const used = parseIpv4Blocks(taken).filter((block) => !isDefaultRoute(block))
   const isFree = (block: Ipv4Block): boolean => !used.some((other) => blocksOverlap(block, other))
   if (previous !== null && parseIpv4Blocks([previous]).some(isFree)) return previous
   for (const pool of parseIpv4Blocks([

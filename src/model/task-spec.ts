@@ -2,8 +2,9 @@
 import type { Json } from '../../mesh/base/json.ts'
 import { toJson } from './catalog-object.ts'
 import type { ContainerSettings, ContainerSpec, Driver } from './container-spec.ts'
-import type { HostModePort, PortConfig, TaskSpec } from './docker.ts'
+import type { HostModePort, NetworkAttachmentConfig, PortConfig, TaskSpec } from './docker.ts'
 import { isJsonObject, jsonEqual } from './json-equal.ts'
+import { overlayIdsOf } from './network.ts'
 
 /** An amount of CPU, in billionths of a core, and of memory. */
 export interface ResourceAmounts {
@@ -53,6 +54,9 @@ export interface TaskSpecView {
   readonly maxReplicasPerNode: number
   readonly platforms: readonly Platform[]
   readonly hostPorts: readonly HostModePort[]
+  /** Overlay and node-local networks. */
+  readonly networks: readonly NetworkAttachmentConfig[]
+  readonly overlayIds: readonly string[]
 }
 
 /** An operating system and CPU architecture. An empty string matches any. */
@@ -101,6 +105,8 @@ export function taskSpecView(
       architecture: platform.Architecture ?? '',
     })),
     hostPorts: ports.filter(({ PublishMode }) => PublishMode === 'host').map(toHostModePort),
+    networks: spec?.Networks ?? [],
+    overlayIds: overlayIdsOf(spec),
   }
 }
 

@@ -4,9 +4,11 @@ import { generateId, type NodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader, Change, StoredObject } from '../../mesh/catalog/types.ts'
+import { Allocator, type AddressCursors } from '../allocator/allocator.ts'
 import { toJson } from '../model/catalog-object.ts'
 import type { Node, Service, Task } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
+import { addressClaims } from '../model/network.ts'
 import { nodeView, type NodeView } from '../model/node.ts'
 import {
   taskRecordOf,
@@ -30,6 +32,7 @@ const maxPassLength = 640 * 1024
 export interface ChangeSetOptions {
   readonly nowMs: number
   readonly random: Random
+  readonly addressCursors?: AddressCursors | undefined
 }
 
 type EditableKind = 'node' | 'service' | 'task'
@@ -44,10 +47,11 @@ export class ChangeSet {
   readonly nowMs: number
   readonly random: Random
   readonly catalog: CatalogReader
+  readonly allocator: Allocator
   readonly #observed: Observed
   readonly #nodes = new Map<string, NodeView>()
   readonly #services = new Map<string, ServiceView>()
-  /** The new claims of services whose ports change in this pass. */
+  /** The new claims of services whose ports or virtual IPs change in this pass. */
   readonly #claims = new Map<string, readonly string[]>()
   readonly #tasks = new Map<string, TaskView>()
   readonly #byService = new Map<string, Set<string>>()
@@ -55,7 +59,11 @@ export class ChangeSet {
   readonly #touched = new Map<string, EditableKind>()
   #requeueAtMs: number | null = null
 
-  constructor({ catalog, observed }: ClusterView, { nowMs, random }: ChangeSetOptions) {
+  constructor(
+    { catalog, observed }: ClusterView,
+    { nowMs, random, addressCursors }: ChangeSetOptions,
+  ) {
+    this.allocator = new Allocator(catalog, addressCursors)
     this.#observed = observed
     this.catalog = catalog
     this.nowMs = nowMs
@@ -138,6 +146,12 @@ export class ChangeSet {
     return after
   }
 
+  removeAddresses(task: TaskView): void {
+    const { Addresses: _released, ...body } = task.body
+    this.#tasks.set(task.id, taskView(this.#toObject('task', task.id, body, task)))
+    this.#touched.set(task.id, 'task')
+  }
+
   deleteTask(task: TaskView): void {
     this.#tasks.delete(task.id)
     this.#byService.get(task.serviceId)?.delete(task.id)
@@ -164,9 +178,8 @@ export class ChangeSet {
   changes(): Change[] {
     const changes: Change[] = []
     let length = 0
-    for (const [id, kind] of this.#touched) {
+    for (const change of this.#allChanges()) {
       if (changes.length === maxChangesPerPass) break
-      const change = this.#changeOf(kind, id)
       if (change === null) continue
       length += JSON.stringify(change).length
       if (length > maxPassLength && changes.length > 0) break
@@ -175,19 +188,27 @@ export class ChangeSet {
     return changes
   }
 
+  *#allChanges(): Generator<Change | null> {
+    yield* this.allocator.changes()
+    for (const [id, kind] of this.#touched) yield this.#changeOf(kind, id)
+  }
+
   /** Returns the difference between an object and its stored version, or null if they are equal. */
   #changeOf(kind: EditableKind, id: string): Change | null {
     const views = { node: this.#nodes, service: this.#services, task: this.#tasks }[kind]
     const after = views.get(id)?.body
     const body = after && toJson(after)
     const before = this.catalog.get(kind, id)
+    const claims =
+      kind === 'task'
+        ? addressClaims(this.#tasks.get(id)?.body.Addresses)
+        : (this.#claims.get(id) ?? before?.claims ?? [])
     if (before === undefined) {
-      return body === undefined ? null : { kind: 'create', object: { kind, id, claims: [], body } }
+      return body === undefined ? null : { kind: 'create', object: { kind, id, claims, body } }
     }
     const ifVersion = before.version
     if (body === undefined) return { kind: 'delete', ref: { kind, id }, ifVersion }
     if (jsonEqual(before.body, body)) return null
-    const claims = this.#claims.get(id) ?? before.claims
     return { kind: 'update', object: { kind, id, claims, body }, ifVersion }
   }
 

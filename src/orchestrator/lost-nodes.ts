@@ -1,5 +1,6 @@
 // Decides when the tasks of a failed node are rescheduled.
 import type { NodeId } from '../../mesh/base/ids.ts'
+import type { AddressCursors } from '../allocator/allocator.ts'
 import { isPresent, presenceOf, type Observed } from '../model/observed.ts'
 import type { ChangeSet } from './change-set.ts'
 import { unhealthyTimeoutMs, type NodeFaults } from './node-health.ts'
@@ -99,6 +100,7 @@ export interface LeaderState {
   readonly evicted: ReadonlySet<NodeId>
   /** The times of the evictions in the last minute, for the rate limit. */
   readonly evictedAtMs: readonly number[]
+  readonly addressCursors?: AddressCursors
 }
 
 /** The state with which a leader starts its term. */

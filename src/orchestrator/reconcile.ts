@@ -1,6 +1,7 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Random } from '../../mesh/base/random.ts'
 import type { Change } from '../../mesh/catalog/types.ts'
+import { reconcileVirtualIps, releaseAddresses } from '../allocator/reconcile-addresses.ts'
 import { clusterOf, defaultTaskHistoryLimit } from '../model/cluster/cluster.ts'
 import { isPresent, presenceOf, type ClusterView, type Observed } from '../model/observed.ts'
 import type { TaskView } from '../model/task.ts'
@@ -45,7 +46,7 @@ export interface ReconcileResult {
  * are applied, another pass changes nothing.
  */
 export function reconcile({ view, nowMs, random, state }: ReconcileInput): ReconcileResult {
-  const changeSet = new ChangeSet(view, { nowMs, random })
+  const changeSet = new ChangeSet(view, { nowMs, random, addressCursors: state.addressCursors })
   adoptObservedStatus(changeSet)
   const faults = findNodeFaults(view.observed)
   const found = findLostNodes(changeSet, view.observed, { state, faults })
@@ -54,14 +55,18 @@ export function reconcile({ view, nowMs, random, state }: ReconcileInput): Recon
   removeTasksWithoutService(changeSet)
   enforcePlacement(changeSet)
   syncIngressPorts(changeSet)
+  changeSet.allocator.updateNodeRanges(changeSet.nodes())
   const explanations = reconcileServices(changeSet, view.observed)
   // An absent node that this pass left without runnable tasks now counts as lost too.
   const final = findLostNodes(changeSet, view.observed, { state: found.state, faults })
   startDelayedTasks(changeSet, final.lost)
   const historyLimit = clusterOf(view.catalog)?.taskHistoryLimit ?? defaultTaskHistoryLimit
   reapTasks(changeSet, { lost: final.lost, historyLimit })
+  releaseAddresses(changeSet, final.lost)
+  reconcileVirtualIps(changeSet)
   const changes = changeSet.changes()
-  return { changes, requeueAtMs: changeSet.requeueAtMs, state: final.state, explanations }
+  const next = { ...final.state, addressCursors: changeSet.allocator.cursors }
+  return { changes, requeueAtMs: changeSet.requeueAtMs, state: next, explanations }
 }
 
 /**

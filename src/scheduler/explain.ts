@@ -67,6 +67,14 @@ function hintOf({ filter, reason }: ExplanationLine): string {
       return reason.endsWith('needs a command')
         ? 'give the command to run after the image, or start nodes with --runtime docker'
         : 'start nodes with --runtime docker'
+    case 'network':
+      return reason.includes(' overlaps ')
+        ? 'create the network again with another subnet, or remove that route or network from the node'
+        : 'overlay networks need a current meshd that runs as root, /dev/net/tun, nftables and conntrack'
+    case 'addresses':
+      return reason.endsWith('was removed')
+        ? 'take the network off the service with meshctl service update --network-rm'
+        : 'scale a service on that network down, or move it to a network with a larger subnet'
     case 'resources':
       return `reserve less, or ${joinHint}`
     case 'host-port':

@@ -1,4 +1,7 @@
 // The filter pipeline that decides whether a node can take a task, modelled on SwarmKit's.
+import { addressSpaceOf } from '../allocator/address-space.ts'
+import type { Allocator } from '../allocator/allocator.ts'
+import { findLocalOverlap } from '../allocator/subnets.ts'
 import type { NodeView } from '../model/node.ts'
 import { nodeStoppingMessage, type NodeRecord, type Presence } from '../model/observed.ts'
 import { findUnsupportedSetting } from '../model/process-runtime.ts'
@@ -14,6 +17,8 @@ export type FilterName =
   | 'constraint'
   | 'platform'
   | 'runtime'
+  | 'network'
+  | 'addresses'
   | 'resources'
   | 'host-port'
   | 'max-replicas'
@@ -25,6 +30,8 @@ export interface Candidate {
   readonly record: NodeRecord | undefined
   readonly isFollowing: boolean
   readonly info: NodeInfo
+  /** Absent when only the static filters run. */
+  readonly allocator?: Allocator
 }
 
 /** What the filters need to know about the task to schedule. */
@@ -59,6 +66,8 @@ export const filters: readonly Filter[] = [
   { name: 'constraint', isStatic: true, check: checkConstraints },
   { name: 'platform', isStatic: true, check: checkPlatform },
   { name: 'runtime', isStatic: true, check: checkRuntime },
+  { name: 'network', isStatic: false, check: checkNetworks },
+  { name: 'addresses', isStatic: false, check: checkAddresses },
   { name: 'resources', isStatic: false, check: checkResources },
   { name: 'host-port', isStatic: false, check: checkHostPorts },
   { name: 'max-replicas', isStatic: false, check: checkMaxReplicas },
@@ -116,6 +125,30 @@ function checkRuntime({ node }: Candidate, { spec }: TaskRequirements): string |
   if (!hasCommand && !builtInImage.test(spec.image)) return 'runtime process needs a command'
   const setting = findUnsupportedSetting(spec.settings, spec.logDriver)
   return setting === null ? null : `runtime process has no ${setting}`
+}
+
+/** The `process` runtime ignores networks, so such a node needs nothing for them. */
+function checkNetworks(
+  { node, record, allocator }: Candidate,
+  { spec }: TaskRequirements,
+): string | null {
+  if (spec.overlayIds.length === 0 || node.runtime === 'process' || record === undefined)
+    return null
+  if (record.networkError !== undefined) return `no overlay networks (${record.networkError})`
+  for (const id of spec.overlayIds) {
+    const network = allocator?.network(id)
+    const local = network && findLocalOverlap(record, addressSpaceOf(network).subnet)
+    if (network && local) return `network ${network.Spec.Name} overlaps the local subnet ${local}`
+  }
+  return null
+}
+
+/** It rejects all nodes or none. As a filter, it explains a pending task in the usual way. */
+function checkAddresses({ allocator }: Candidate, { spec }: TaskRequirements): string | null {
+  const full = spec.overlayIds.find((id) => allocator?.hasFreeAddress(id) === false)
+  if (full === undefined) return null
+  const name = allocator?.network(full)?.Spec.Name
+  return name === undefined ? `network ${full} was removed` : `network ${name} has no free address`
 }
 
 function checkResources(

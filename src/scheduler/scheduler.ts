@@ -1,5 +1,6 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Random } from '../../mesh/base/random.ts'
+import type { Allocator } from '../allocator/allocator.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import type { Task } from '../model/docker.ts'
 import type { NodeView } from '../model/node.ts'
@@ -20,6 +21,7 @@ export interface SchedulerStore {
   readonly nowMs: number
   readonly random: Random
   readonly catalog: { readonly index: number }
+  readonly allocator: Allocator
   nodes(): NodeView[]
   tasks(): TaskView[]
   task(id: string): TaskView | undefined
@@ -44,12 +46,13 @@ export class Scheduler {
 
   constructor(store: SchedulerStore, observed: Observed) {
     this.#store = store
+    const { allocator } = store
     this.#candidates = new Map(
       store.nodes().map((node) => {
         const presence = presenceOf(observed, node.id)
         const record = observed.nodes.get(node.id)
         const isFollowing = observed.contacts.get(node.id)?.isFollowing !== false
-        return [node.id, { node, presence, record, isFollowing, info: new NodeInfo() }]
+        return [node.id, { node, presence, record, isFollowing, info: new NodeInfo(), allocator }]
       }),
     )
     for (const task of store.tasks()) this.#addLoad(task)
@@ -101,10 +104,14 @@ export class Scheduler {
     return runFilters(candidate, requirements, filters)
   }
 
-  /** Assigns a task to a node, and adds it to that node's load. */
+  /** Assigns a task to a node that passed the filters, with its addresses, and adds it to the load. */
   assign(task: TaskView, node: NodeId): TaskView {
+    const Addresses = task.spec.overlayIds.map((id) =>
+      this.#store.allocator.allocateTaskAddress(id),
+    )
     const assigned = this.#store.patchTask(task, {
       NodeID: node,
+      ...(Addresses.length > 0 && { Addresses }),
       Generation: this.#store.catalog.index + 1,
       Status: {
         Timestamp: formatRfc3339(this.#store.nowMs),

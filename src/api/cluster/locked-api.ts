@@ -1,13 +1,9 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { arch, cpus, totalmem } from 'node:os'
 import type { Duplex } from 'node:stream'
-import {
-  forwardToEngine,
-  isEnginePath,
-  type JsonFields,
-  type LocalEngine,
-} from '../engine/local-engine.ts'
+import { isEnginePath, type JsonFields, type LocalEngine } from '../engine/local-engine.ts'
 import { mergedInfo, mergedVersion, sendPing } from '../engine/system-info.ts'
+import { isClusterNetwork } from '../networks/create-network.ts'
 import {
   ApiError,
   badRequest,
@@ -16,7 +12,7 @@ import {
   unavailable,
 } from '../server/api-error.ts'
 import { rejectUpgrade } from '../server/gateway.ts'
-import { readJson } from '../server/request-body.ts'
+import { readBody, readJson } from '../server/request-body.ts'
 import {
   apiVersion,
   checkVersion,
@@ -84,7 +80,8 @@ async function handleRequest(
   const { engine = null } = node
   if (engine === null) checkVersion(req.url ?? '/')
   else if (isEnginePath(path) || path === '/events') {
-    return forwardToEngine(engine, { req, res, method, path })
+    const body = method === 'POST' && path === '/networks/create' ? await readBody(req) : undefined
+    if (body === undefined || !isClusterNetwork(body)) return engine.forward(req, res, body)
   }
   switch (`${method} ${path}`) {
     case 'GET /_ping':

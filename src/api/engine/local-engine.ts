@@ -10,17 +10,9 @@ import type { Duplex } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { withAbortTimeout } from '../server/api-dialer.ts'
-import { ApiError, badRequest, notImplemented } from '../server/api-error.ts'
-import { parseJsonObject } from '../server/decode.ts'
+import { ApiError, badRequest } from '../server/api-error.ts'
 import { engineUnreachable, Gateway } from '../server/gateway.ts'
-import { readBody } from '../server/request-body.ts'
-import {
-  maxApiMinor,
-  minorOf,
-  requestedMinor,
-  withoutVersion,
-  type RequestContext,
-} from '../server/request-context.ts'
+import { maxApiMinor, minorOf, requestedMinor, withoutVersion } from '../server/request-context.ts'
 
 /** The engine's API range and ping headers. Versions are minor numbers: 41 is API 1.41. */
 export interface EngineStatus {
@@ -94,12 +86,13 @@ export class LocalEngine {
   }
 
   /**
-   * The response to a GET of `url`.
+   * The response to a request without a body.
    *
    * @throws ApiError 503 if the engine does not give it.
    */
-  async json(url: string): Promise<unknown> {
-    const read = async (signal: AbortSignal): Promise<unknown> => json(await this.get(url, signal))
+  async json(url: string, method = 'GET'): Promise<unknown> {
+    const read = async (signal: AbortSignal): Promise<unknown> =>
+      json(await this.#call(clampVersion(url, await this.#probe(signal)), signal, method))
     return withAbortTimeout(this.#clock, probeTimeoutMs, read).catch((error: Error) => {
       throw engineUnreachable(error.message)
     })
@@ -118,7 +111,7 @@ export class LocalEngine {
    * @throws Error if the engine does not respond with 200, or when `signal` aborts.
    */
   async get(url: string, signal: AbortSignal): Promise<IncomingMessage> {
-    return this.#get(clampVersion(url, await this.#probe(signal)), signal)
+    return this.#call(clampVersion(url, await this.#probe(signal)), signal)
   }
 
   /** Ends all calls and upgraded connections. */
@@ -144,23 +137,26 @@ export class LocalEngine {
    * upload cannot be repeated. A ping is cheap; `/version` is not, and is read only after a change.
    */
   async #probe(signal: AbortSignal): Promise<EngineStatus> {
-    const { headers } = (await this.#get('/_ping', signal)).resume()
+    const { headers } = (await this.#call('/_ping', signal)).resume()
     const cached = this.#status
     const maxMinor = minorOf(headers['api-version']) ?? maxApiMinor
     if (cached?.maxMinor === maxMinor && cached.headers['server'] === headers['server']) {
       return (this.#status = { ...cached, headers })
     }
-    const version = (await json(await this.#get('/version', signal))) as JsonFields
+    const version = (await json(await this.#call('/version', signal))) as JsonFields
     return (this.#status = { minMinor: minorOf(version['MinAPIVersion']) ?? 0, maxMinor, headers })
   }
 
-  #get(path: string, signal: AbortSignal): Promise<IncomingMessage> {
+  #call(path: string, signal: AbortSignal, method = 'GET'): Promise<IncomingMessage> {
     return new Promise((resolve, reject) => {
-      const outgoing = request({ agent: this.#agent, host: 'docker', path, signal }, (response) => {
-        if (response.statusCode === 200) return resolve(response)
-        response.destroy()
-        reject(new Error(`it responded with status ${response.statusCode}`))
-      })
+      const outgoing = request(
+        { agent: this.#agent, host: 'docker', method, path, signal },
+        (response) => {
+          if (response.statusCode === 200) return resolve(response)
+          response.destroy()
+          reject(new Error(`it responded with status ${response.statusCode}`))
+        },
+      )
       outgoing.on('error', reject).end()
     })
   }
@@ -185,33 +181,6 @@ function clampVersion(url: string, { minMinor, maxMinor }: EngineStatus): string
     )
   }
   return `/v1.${minor}${path}`
-}
-
-/**
- * Proxies a request to the engine, unless it creates a swarm-scoped network.
- *
- * @throws ApiError 501 for such a network; the engine would ask for `docker swarm init`.
- */
-export async function forwardToEngine(
-  engine: LocalEngine,
-  { req, res, method, path }: Pick<RequestContext, 'req' | 'res' | 'method' | 'path'>,
-): Promise<void> {
-  if (method !== 'POST' || path !== '/networks/create') return engine.forward(req, res)
-  const body = await readBody(req)
-  if (!isClusterNetwork(body)) return engine.forward(req, res, body)
-  throw notImplemented(
-    'networks that span nodes (driver overlay, scope swarm) are not implemented yet',
-    'publish a port, which is reachable on every node, or create a local network with --driver bridge',
-  )
-}
-
-/** Keys match in any case, as in Go. The engine reports a malformed body itself. */
-function isClusterNetwork(body: Buffer): boolean {
-  return Object.entries(parseJsonObject(body.toString()) ?? {}).some(
-    ([key, value]) =>
-      (key.toLowerCase() === 'driver' && value === 'overlay') ||
-      (key.toLowerCase() === 'scope' && value === 'swarm'),
-  )
 }
 
 type Done = (error?: Error | null) => void

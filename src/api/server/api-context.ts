@@ -1,5 +1,6 @@
 import { generateId } from '../../../mesh/base/ids.ts'
-import { withTimeout } from '../../../mesh/base/clock.ts'
+import { backoffMs, jitterMs } from '../../../mesh/base/backoff.ts'
+import { sleep, withTimeout } from '../../../mesh/base/clock.ts'
 import { isFault, MeshError, type Fault } from '../../../mesh/base/mesh-error.ts'
 import type { Change, TransactionRefusal } from '../../../mesh/catalog/types.ts'
 import type { Node } from '../../model/docker.ts'
@@ -108,6 +109,7 @@ export class ApiContext {
   #toApiError(refusal: TransactionRefusal): ApiError {
     switch (refusal.code) {
       case 'catalog/claim-taken':
+        if (refusal.claim.startsWith('address/')) return lostRace(`${refusal.claim} was taken`)
         return claimConflict(refusal.claim, refusal.holder.id, this.deps.view())
       case 'catalog/version-conflict':
         return new ApiError({
@@ -121,6 +123,7 @@ export class ApiContext {
         if (refusal.ref.kind === dataNameKind) return notFound('secret or config', refusal.ref.id)
         return notFound(refusal.ref.kind, refusal.ref.id)
       case 'catalog/exists':
+        if (refusal.ref.kind === 'fence') return lostRace('another network was created')
         return conflict(`${refusal.ref.kind} ${refusal.ref.id} already exists`)
     }
   }
@@ -137,6 +140,15 @@ export class ApiContext {
     }
   }
 }
+
+const lostRace = (why: string): ApiError =>
+  new ApiError({
+    status: 500,
+    code: 'api/out-of-sequence',
+    what: 'the request conflicted with another one',
+    why,
+    hint: 'try again',
+  })
 
 function claimConflict(claim: string, holderId: string, view: ClusterView): ApiError {
   const [claimKind, protocol, port] = claim.split('/')
@@ -179,6 +191,28 @@ export async function retryOnConflict(
     } catch (error) {
       if (attempt === maxConflictAttempts || !isVersionConflict(error) || !canRetry()) throw error
     }
+  }
+}
+
+const maxContentionAttempts = 40
+
+/**
+ * Like `retryOnConflict`, for an object that many requests write at once, such as a network while a
+ * stack is deployed. It backs off for up to half a second, and reads a new view for each attempt.
+ */
+export async function retryOnContention<T>(
+  context: ApiContext,
+  validateAndWrite: (view: ClusterView) => Promise<T>,
+  canRetry: () => boolean = () => true,
+): Promise<T> {
+  const { clock, random } = context.deps
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await validateAndWrite(await context.linearizableView())
+    } catch (error) {
+      if (attempt === maxContentionAttempts || !isVersionConflict(error) || !canRetry()) throw error
+    }
+    await sleep(clock, jitterMs(backoffMs(attempt, 4, 500), random))
   }
 }
 

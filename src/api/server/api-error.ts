@@ -35,6 +35,10 @@ const capitalize = (text = ''): string => text.charAt(0).toUpperCase() + text.sl
 export const badRequest = (what: string, why?: string, hint?: string): ApiError =>
   new ApiError({ status: 400, code: 'api/bad-request', what, why, hint })
 
+/** 403: the request is valid, but the cluster does not allow it. */
+export const forbidden = (what: string, why?: string, hint?: string): ApiError =>
+  new ApiError({ status: 403, code: 'api/forbidden', what, why, hint })
+
 /** 404, in Docker's wording. */
 export const notFound = (kind: string, reference: string): ApiError =>
   new ApiError({ status: 404, code: 'api/not-found', what: `${kind} ${reference} not found` })

@@ -5,6 +5,7 @@ import type { Node, Service, Task, TaskStatus } from '../../model/docker.ts'
 import { nodeById } from '../../model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../../model/observed.ts'
 import { dataPathWarning } from '../../orchestrator/node-health.ts'
+import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
 import { withoutServiceAuth, withoutTaskAuth } from '../services/registry-auth.ts'
 import { listObjects, type Stored } from './lookup.ts'
 
@@ -74,10 +75,11 @@ export const isDaemonUp = (stored: Stored<Node>, view: ClusterView): boolean =>
 
 /** Renders a task, without its registry credentials. */
 export function renderTask(stored: Stored<Task>, view: ClusterView): object {
-  const { Status, ...body } = withoutTaskAuth(stored.body)
+  const { Status, Addresses: _stored, ...body } = withoutTaskAuth(stored.body)
   return {
     ...renderMeta(stored),
     ...body,
+    ...renderAttachments(stored, view.catalog),
     Status: { ...Status, ...restartReason(stored.body), ...liveStatus(stored, view) },
   }
 }
@@ -100,9 +102,14 @@ function liveStatus({ id, body }: Stored<Task>, { observed }: ClusterView): Part
 }
 
 /** Renders a service, without its registry credentials. */
-export function renderService(stored: Stored<Service>, status: ServiceStatus | null): object {
+export function renderService(
+  stored: Stored<Service>,
+  status: ServiceStatus | null,
+  view: ClusterView,
+): object {
   const counts = status === null ? {} : { ServiceStatus: status }
-  return { ...renderMeta(stored), ...withoutServiceAuth(stored.body), ...counts }
+  const Endpoint = renderEndpoint(stored, view.catalog)
+  return { ...renderMeta(stored), ...withoutServiceAuth(stored.body), Endpoint, ...counts }
 }
 
 /** The task counts that `docker service ls` shows as REPLICAS. */

@@ -19,7 +19,11 @@ const maxJsonEntries = 30_000
  * @throws ApiError 413 if it is too large, or 400 if it is missing, malformed or too complex.
  */
 export async function readJson(req: IncomingMessage): Promise<unknown> {
-  const body = await readBody(req)
+  return parseJsonBody(await readBody(req))
+}
+
+/** Like `readJson`, for a body that was already read. */
+export function parseJsonBody(body: Buffer): unknown {
   checkJsonLimits(body)
   const text = body.toString('utf8')
   if (text.trim() === '') throw badRequest('the request has no body', 'this endpoint expects JSON')

@@ -100,10 +100,15 @@ function draft(spec: ServiceSpec, current: Service | null, context: DraftContext
   checkPortRanges(ports)
   checkLabels(spec, current, ports)
   const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
+  const { VirtualIPs } = current?.Endpoint ?? {}
   const body: Service = {
     Spec: spec,
     ...(current === null ? {} : { PreviousSpec: current.Spec }),
-    Endpoint: { Spec: endpoint, ...(ports.length === 0 ? {} : { Ports: ports }) },
+    Endpoint: {
+      Spec: endpoint,
+      ...(ports.length === 0 ? {} : { Ports: ports }),
+      ...(VirtualIPs !== undefined && { VirtualIPs }),
+    },
     SpecVersion: { Index: context.view.catalog.index + 1 },
   }
   return { claims: serviceClaims(body), body: toJson(body) }

@@ -1,7 +1,12 @@
 import * as z from 'zod'
 import { containerSpecSchema, driverSchema } from './container-schema.ts'
 import { unsupported, supportedOnly, unsupportedEvenIfEmpty } from '../server/decode.ts'
-import type { NodeSpec, PortConfig, ServiceSpec } from '../../model/docker.ts'
+import type {
+  NetworkAttachmentConfig,
+  NodeSpec,
+  PortConfig,
+  ServiceSpec,
+} from '../../model/docker.ts'
 import { maxPortsPerService } from '../../model/port-list.ts'
 
 const count = z.int().min(0).max(Number.MAX_SAFE_INTEGER)
@@ -68,6 +73,17 @@ const placement = z.strictObject({
   Platforms: z.array(platform).max(1000).exactOptional(),
 })
 
+const alias = z.string().max(253)
+const networks = z
+  .array(
+    z.strictObject({
+      Target: z.string().min(1).max(256),
+      Aliases: z.array(alias).max(100).exactOptional(),
+      DriverOpts: textMap.exactOptional(),
+    }),
+  )
+  .max(64)
+
 const taskSpec = z.strictObject({
   ContainerSpec: containerSpecSchema,
   Resources: resources.exactOptional(),
@@ -75,7 +91,7 @@ const taskSpec = z.strictObject({
   Placement: placement.exactOptional(),
   ForceUpdate: count.exactOptional(),
   Runtime: supportedOnly('container').exactOptional(),
-  Networks: unsupported.exactOptional(),
+  Networks: networks.exactOptional(),
   LogDriver: driverSchema.exactOptional(),
   PluginSpec: unsupported.exactOptional(),
   NetworkAttachmentSpec: unsupported.exactOptional(),
@@ -112,7 +128,11 @@ const mode = z
   .refine((value) => Object.keys(value).length <= 1, 'specifies more than one mode')
 
 /** A spec as a client sends it. If it has no name, the create handler generates one. */
-export type SubmittedSpec = Omit<ServiceSpec, 'Name'> & { readonly Name?: string }
+export type SubmittedSpec = Omit<ServiceSpec, 'Name'> & {
+  readonly Name?: string
+  /** Where clients before API 1.25 put `TaskTemplate.Networks`. */
+  readonly Networks?: readonly NetworkAttachmentConfig[]
+}
 
 /** Validates Docker's `ServiceSpec`. Fields that meshd cannot act on are rejected by name. */
 export const serviceSpecSchema: z.ZodType<SubmittedSpec> = z.strictObject({
@@ -122,10 +142,10 @@ export const serviceSpecSchema: z.ZodType<SubmittedSpec> = z.strictObject({
   Mode: mode.exactOptional(),
   UpdateConfig: updateConfig.exactOptional(),
   RollbackConfig: rollbackConfig.exactOptional(),
-  Networks: unsupported.exactOptional(),
+  Networks: networks.exactOptional(),
   EndpointSpec: z
     .strictObject({
-      Mode: supportedOnly('vip').exactOptional(),
+      Mode: supportedOnly('vip', 'dnsrr').exactOptional(),
       Ports: z.array(portConfig).max(maxPortsPerService, tooManyPorts).exactOptional(),
     })
     .exactOptional(),

@@ -6,8 +6,9 @@ import { privilegedLabelsIn } from '../../model/labels/container-options.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById, serviceView, type ServiceView } from '../../model/service.ts'
 import { explainPending, startFirstWarning } from '../../orchestrator/dry-run.ts'
+import { attachService, resolveServiceNetworks } from '../networks/service-networks.ts'
 import { checkReferences } from '../secrets/references.ts'
-import type { ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, hasStatus } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
@@ -41,7 +42,7 @@ export async function listServices(context: ApiContext, request: RequestContext)
   const services = listObjects<Service>(view.catalog, 'service').filter((service) =>
     matchesFilters(service, filters),
   )
-  await sendList(request, services, (service) => renderService(service, statusOf(service)))
+  await sendList(request, services, (service) => renderService(service, statusOf(service), view))
 }
 
 function matchesFilters({ id, body }: Stored<Service>, filters: Filters): boolean {
@@ -71,7 +72,7 @@ export async function inspectService(context: ApiContext, request: RequestContex
     ? withDefaults(service.body.Spec)
     : service.body.Spec
   const withSpec = { ...service, body: { ...service.body, Spec: spec } }
-  sendJson(request, 200, renderService(withSpec, countServiceTasks(view)(service)))
+  sendJson(request, 200, renderService(withSpec, countServiceTasks(view)(service), view))
 }
 
 /** `POST /services/create`. It responds once the service is stored, before any task runs. */
@@ -81,22 +82,46 @@ export async function createService(context: ApiContext, request: RequestContext
   const id = generateId(context.deps.random)
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
   const spec = withRegistryAuth(named, registryAuthOf(request.req))
-  const Warnings = await retryOnPortConflict(spec, async () => {
-    const view = await context.linearizableView()
-    const draft = draftService(spec, { view, deps: context.deps })
-    const warnings = warningsOf(id, draft, view)
-    const object = { kind: 'service', id, ...draft }
-    await context.write([{ kind: 'create', object }, ...checkReferences(object, view.catalog)])
-    return warnings
-  })
+  const create = async (view: ClusterView): Promise<string[] | null> => {
+    const resolved = await resolveServiceNetworks(context, view, spec)
+    const draft = draftService(resolved, { view, deps: context.deps })
+    return writeService(context, view, { id, draft, ifVersion: null })
+  }
+  const Warnings = await retryOnPortConflict(spec, () => retryOnContention(context, create))
   sendJson(request, 201, { ID: id, Warnings })
 }
 
-/** Returns the warnings that Docker's clients print. Null if there are none, as in Swarm. */
-function warningsOf(id: string, draft: ServiceDraft, view: ClusterView): string[] | null {
+interface ServiceWrite {
+  readonly id: string
+  readonly draft: ServiceDraft
+  /** The version that an update is based on. Null creates the service. */
+  readonly ifVersion: number | null
+}
+
+/**
+ * Stores a service, in one transaction with the networks, secrets and configs that it needs.
+ *
+ * @returns The warnings that Docker's clients print. Null if there are none, as in Swarm.
+ */
+async function writeService(
+  context: ApiContext,
+  view: ClusterView,
+  { id, draft, ifVersion }: ServiceWrite,
+): Promise<string[] | null> {
   const unstored = { version: 0, createdAtMs: 0, updatedAtMs: 0 }
   const service = serviceView({ kind: 'service', id, ...draft, ...unstored })
-  const warnings = [startFirstWarning(view, service) ?? [], privilegeWarnings(view, service)].flat()
+  const attached = attachService(service, view)
+  const object = { kind: 'service', id, ...attached.draft }
+  const warnings = [
+    startFirstWarning(view, service) ?? [],
+    privilegeWarnings(view, service),
+    attached.warnings,
+  ].flat()
+  await context.write([
+    ifVersion === null ? { kind: 'create', object } : { kind: 'update', object, ifVersion },
+    ...attached.changes,
+    ...checkReferences(object, view.catalog),
+  ])
   return warnings.length === 0 ? null : warnings
 }
 
@@ -131,19 +156,25 @@ export async function updateService(context: ApiContext, request: RequestContext
   const isRollback = isRollbackRequest(request.query)
   const body = await readJson(request.req)
   const submitted = isRollback ? null : decode(serviceSpecSchema, body, 'service spec')
-  const view = await context.linearizableView()
-  const old = findService(view, request.reference)
-  const draftContext = { view, deps: context.deps }
-  const from = request.query.get('registryAuthFrom')
-  const auth = submitted === null ? null : registryAuthOfUpdate(request.req, from, old.body)
-  const draft =
-    submitted === null
-      ? draftRollback(old, draftContext)
-      : draftUpdate(old, withRegistryAuth(submitted, auth), draftContext)
-  const object = { kind: 'service', id: old.id, ...draft }
-  const Warnings = warningsOf(old.id, draft, view)
-  const touches = checkReferences(object, view.catalog)
-  await context.write([{ kind: 'update', object, ifVersion: version }, ...touches])
+  let isCurrent = true
+  const update = async (view: ClusterView): Promise<string[] | null> => {
+    const old = findService(view, request.reference)
+    isCurrent = old.version === version
+    const draftContext = { view, deps: context.deps }
+    const from = request.query.get('registryAuthFrom')
+    const spec =
+      submitted && (await resolveServiceNetworks(context, view, submitted, old.body.Spec))
+    const draft =
+      spec === null
+        ? draftRollback(old, draftContext)
+        : draftUpdate(
+            old,
+            withRegistryAuth(spec, registryAuthOfUpdate(request.req, from, old.body)),
+            draftContext,
+          )
+    return writeService(context, view, { id: old.id, draft, ifVersion: version })
+  }
+  const Warnings = await retryOnContention(context, update, () => isCurrent)
   sendJson(request, 200, { Warnings })
 }
 

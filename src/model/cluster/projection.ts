@@ -1,6 +1,8 @@
 import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
+import { taskHostname } from '../container-template.ts'
+import { taskView } from '../task.ts'
 
 /**
  * Returns the part of the catalog that a worker may see: its own node and tasks in full, and of
@@ -11,8 +13,9 @@ export function project(catalog: CatalogReader, worker: NodeId): StoredObject[] 
   return [
     ...catalog.list('cluster').map(reduceCluster),
     ...catalog.list('node').map((object) => reduceNode(object, worker)),
+    ...catalog.list('network'),
     ...catalog.list('service').map(reduceService),
-    ...catalog.list('task').flatMap((object) => reduceTask(object, worker)),
+    ...catalog.list('task').flatMap((object) => reduceTask(object, worker, catalog)),
   ]
 }
 
@@ -45,22 +48,48 @@ function reduceNode(object: StoredObject, worker: NodeId): StoredObject {
 function reduceService(object: StoredObject): StoredObject {
   const { Spec, Endpoint, SpecVersion } = typedBody('service', object)
   const labels = Object.entries(Spec.Labels ?? {}).filter(([name]) => name.startsWith('mesh.'))
+  const { Networks } = Spec.TaskTemplate
+  const { Ports, VirtualIPs } = Endpoint
   return withBody(object, {
-    Spec: { Name: Spec.Name, Labels: Object.fromEntries(labels), Mode: Spec.Mode },
-    Endpoint: { Ports: Endpoint.Ports },
+    Spec: {
+      Name: Spec.Name,
+      Labels: Object.fromEntries(labels),
+      Mode: Spec.Mode,
+      ...(Networks !== undefined && { TaskTemplate: { ContainerSpec: { Image: '' }, Networks } }),
+    },
+    Endpoint: {
+      Ports,
+      ...(Networks !== undefined && { Spec: { Mode: Endpoint.Spec?.Mode } }),
+      ...(VirtualIPs !== undefined && { VirtualIPs }),
+    },
     SpecVersion,
   })
 }
 
 /** An unassigned task is omitted, because no connection can be routed to it. */
-function reduceTask(object: StoredObject, worker: NodeId): StoredObject[] {
+function reduceTask(object: StoredObject, worker: NodeId, catalog: CatalogReader): StoredObject[] {
   const task = typedBody('task', object)
   if (task.NodeID === undefined) return []
   if (task.NodeID === worker) return [object]
   const { ServiceID, Slot, NodeID, DesiredState, Generation, IngressPorts } = task
   const Status = { State: task.Status.State }
   const placement = { ServiceID, Slot, NodeID, DesiredState, Generation, Status }
-  return [withBody(object, { ...placement, ...(IngressPorts !== undefined && { IngressPorts }) })]
+  const ports = IngressPorts === undefined ? {} : { IngressPorts }
+  return [withBody(object, { ...placement, ...ports, ...networkFields(object, catalog) })]
+}
+
+/** What DNS needs of a task on an overlay network. Its hostname is expanded here. */
+function networkFields(object: StoredObject, catalog: CatalogReader): object {
+  const { Addresses, ServiceName, Status } = typedBody('task', object)
+  if (Addresses === undefined) return {}
+  const Hostname = taskHostname(catalog, taskView(object))
+  const ContainerID = Status.ContainerStatus?.ContainerID
+  return {
+    Addresses,
+    ServiceName,
+    Status: { State: Status.State, ...(ContainerID && { ContainerStatus: { ContainerID } }) },
+    ...(Hostname !== null && { Spec: { ContainerSpec: { Image: '', Hostname } } }),
+  }
 }
 
 const withBody = (object: StoredObject, body: object): StoredObject => ({

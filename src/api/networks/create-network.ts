@@ -1,0 +1,74 @@
+// `POST /networks/create`.
+import { generateId } from '../../../mesh/base/ids.ts'
+import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import { nameClaim, toJson } from '../../model/catalog-object.ts'
+import type { NetworkSpec } from '../../model/docker.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { conflict, notImplemented } from '../server/api-error.ts'
+import { parseJsonObject } from '../server/decode.ts'
+import { parseJsonBody, readBody } from '../server/request-body.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { ingressNetworkOf } from './ingress-network.ts'
+import { clusterNetworksOf, findNetwork, listEngineNetworks } from './lookup.ts'
+import { draftNetwork, parseNetworkRequest } from './network-draft.ts'
+
+/** Creates an overlay network in the catalog. A network of another driver goes to the engine. */
+export async function createNetwork(context: ApiContext, request: RequestContext): Promise<void> {
+  const body = await readBody(request.req)
+  if (!isClusterNetwork(body)) {
+    const name = String(fieldReader(body)('name'))
+    if (findNetwork(context.localView(), name) !== undefined) throw nameConflict(name)
+    if (context.engine !== null) return context.engine.forward(request.req, request.res, body)
+    throw notImplemented(
+      'this node can create only overlay networks, because it uses the `process` runtime',
+      'add --driver overlay',
+    )
+  }
+  context.requireManager()
+  const { spec, warnings } = parseNetworkRequest(parseJsonBody(body))
+  const local = await listEngineNetworks(context)
+  if (local?.some(({ Name }) => Name === spec.Name)) throw nameConflict(spec.Name)
+  const id = generateId(context.deps.random)
+  await retryOnContention(context, async (view) => {
+    checkUnique(spec, view)
+    const claims = [nameClaim('network', spec.Name)]
+    const object = { kind: 'network', id, claims, body: toJson(draftNetwork(spec, view)) }
+    await context.write([fenceSubnets(view.catalog), { kind: 'create', object }])
+  })
+  sendJson(request, 201, { Id: id, Warning: warnings.join('; ') })
+}
+
+/** Whether the body of a create request describes a network of the cluster, not of the engine. */
+export function isClusterNetwork(body: Buffer): boolean {
+  const field = fieldReader(body)
+  return field('driver') === 'overlay' || field('scope') === 'swarm'
+}
+
+/** Keys match in any case, as in Go. The engine reports a malformed body itself. */
+function fieldReader(body: Buffer): (name: string) => unknown {
+  const fields = Object.entries(parseJsonObject(body.toString()) ?? {})
+  return (name) => fields.findLast(([key]) => key.toLowerCase() === name)?.[1]
+}
+
+const nameConflict = (name: string): Error => conflict(`network with name ${name} already exists`)
+
+function checkUnique({ Name, Ingress }: NetworkSpec, { catalog }: ClusterView): void {
+  const names = clusterNetworksOf(catalog).map(({ body }) => body.Spec.Name.toLowerCase())
+  if (names.includes(Name.toLowerCase())) throw nameConflict(Name)
+  const ingress = Ingress === true ? ingressNetworkOf(catalog) : undefined
+  if (ingress === undefined) return
+  const hint = `run \`docker network rm ${ingress.body.Spec.Name}\` first`
+  throw conflict(`ingress network (${ingress.id}) is already present`, undefined, hint)
+}
+
+/**
+ * Every create writes the same object, conditional on the version that it read. Of two concurrent
+ * ones, the second is refused and checks its subnet again. Claims cannot express an overlap.
+ */
+function fenceSubnets(catalog: CatalogReader): Change {
+  const object = { kind: 'fence', id: 'subnets', claims: [], body: {} }
+  const current = catalog.get(object.kind, object.id)
+  if (current === undefined) return { kind: 'create', object }
+  return { kind: 'update', object, ifVersion: current.version }
+}

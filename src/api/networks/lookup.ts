@@ -1,0 +1,77 @@
+// Finds networks: those of the cluster, and those of this node's engine.
+import { json } from 'node:stream/consumers'
+import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import type { Network } from '../../model/docker.ts'
+import { overlayLabel } from '../../model/network.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { withAbortTimeout } from '../server/api-dialer.ts'
+import { badRequest } from '../server/api-error.ts'
+import { listObjects, type Stored } from '../server/lookup.ts'
+import { builtInIngressOf } from './ingress-network.ts'
+
+/** Returns the networks of the cluster, including the built-in `ingress`. */
+export function clusterNetworksOf(catalog: CatalogReader): Stored<Network>[] {
+  const builtIn = builtInIngressOf(catalog)
+  return [...(builtIn === undefined ? [] : [builtIn]), ...listObjects<Network>(catalog, 'network')]
+}
+
+/** Looks up a network of the cluster by its full id or its name. */
+export function findNetwork(view: ClusterView, reference: string): Stored<Network> | undefined {
+  const networks = clusterNetworksOf(view.catalog)
+  return (
+    networks.find(({ id }) => id === reference) ??
+    networks.find(({ body }) => body.Spec.Name === reference)
+  )
+}
+
+/**
+ * Looks up a network of the cluster by a prefix of its id. The names of the engine's networks take
+ * precedence, so the caller tries them first.
+ *
+ * @throws ApiError 400 if several networks match.
+ */
+export function findNetworkByPrefix(
+  view: ClusterView,
+  prefix: string,
+): Stored<Network> | undefined {
+  const matches = clusterNetworksOf(view.catalog).filter(({ id }) => id.startsWith(prefix))
+  if (matches.length <= 1) return prefix === '' ? undefined : matches[0]
+  const why = `${matches.length} networks have that ID prefix`
+  throw badRequest(`network ${prefix} is ambiguous`, why, 'use the full ID')
+}
+
+/** The fields that meshd reads of a network in the engine's API. */
+export interface EngineNetworkSummary {
+  readonly Id: string
+  readonly Name: string
+  readonly Labels?: Readonly<Record<string, string>> | null
+}
+
+const engineTimeoutMs = 15_000
+
+/**
+ * Lists the networks of this node's engine, without the bridges of overlay networks.
+ *
+ * @param url - `/networks`, with the client's version and filters if they apply.
+ * @returns Null if the engine does not respond. The `process` runtime has no networks.
+ */
+export async function listEngineNetworks(
+  { engine, deps }: ApiContext,
+  url = '/networks',
+): Promise<EngineNetworkSummary[] | null> {
+  if (engine === null) return []
+  const read = async (signal: AbortSignal): Promise<EngineNetworkSummary[]> => {
+    const networks = (await json(await engine.get(url, signal))) as EngineNetworkSummary[] | null
+    return (networks ?? []).filter(({ Labels }) => Labels?.[overlayLabel] === undefined)
+  }
+  return withAbortTimeout(deps.clock, engineTimeoutMs, read).catch(() => null)
+}
+
+/** Looks up one of the engine's networks by its name, its id or a prefix of its id. */
+export const findEngineNetwork = (
+  networks: readonly EngineNetworkSummary[] | null,
+  reference: string,
+): EngineNetworkSummary | undefined =>
+  networks?.find(({ Name }) => Name === reference) ??
+  networks?.find(({ Id }) => reference !== '' && Id.startsWith(reference))

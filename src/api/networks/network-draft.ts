@@ -1,0 +1,172 @@
+// Turns the body of `POST /networks/create` into the network to store.
+import * as z from 'zod'
+import { parseIpRange } from '../../../mesh/base/ip-address.ts'
+import {
+  formatIpv4,
+  formatIpv4Block,
+  blocksOverlap,
+  parseIpv4Block,
+  parseIpv4Blocks,
+  type Ipv4Block,
+} from '../../../mesh/base/ipv4.ts'
+import { withNodeRanges } from '../../allocator/node-ranges.ts'
+import { chooseOverlaySubnet, defaultAddressPools, findOverlap } from '../../allocator/subnets.ts'
+import type { IpamConfig, Network, NetworkSpec } from '../../model/docker.ts'
+import { nodesOf } from '../../model/node.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { validateServiceName } from '../../model/service.ts'
+import { badRequest, forbidden, notImplemented } from '../server/api-error.ts'
+import { decode, supportedOnly, unsupported } from '../server/decode.ts'
+
+const text = z.string().max(64 * 1024)
+const textMap = z.record(z.string().min(1), text)
+const address = z.string().max(64)
+
+const ipamConfig = z.strictObject({
+  Subnet: address.exactOptional(),
+  Gateway: address.exactOptional(),
+  IPRange: address.exactOptional(),
+  AuxiliaryAddresses: z
+    .record(z.string().max(256), address)
+    .refine((entries) => Object.keys(entries).length <= 256, 'has more than 256 entries')
+    .exactOptional(),
+})
+
+const requestSchema = z.strictObject({
+  Name: text,
+  CheckDuplicate: z.boolean().exactOptional(),
+  Driver: supportedOnly('overlay').exactOptional(),
+  Scope: supportedOnly('swarm', 'global').exactOptional(),
+  EnableIPv4: z.boolean().exactOptional(),
+  EnableIPv6: z.boolean().exactOptional(),
+  IPAM: z
+    .strictObject({
+      Driver: supportedOnly('default').exactOptional(),
+      Options: textMap.exactOptional(),
+      Config: z.array(ipamConfig).max(64).exactOptional(),
+    })
+    .exactOptional(),
+  Internal: z.boolean().exactOptional(),
+  Attachable: z.boolean().exactOptional(),
+  Ingress: z.boolean().exactOptional(),
+  ConfigOnly: unsupported.exactOptional(),
+  ConfigFrom: unsupported.exactOptional(),
+  Options: textMap.exactOptional(),
+  Labels: textMap.exactOptional(),
+})
+
+/** A validated request for an overlay network. Its spec has at most one IPAM config, for IPv4. */
+export interface NetworkRequest {
+  readonly spec: NetworkSpec
+  /** What the request contains that has no effect. */
+  readonly warnings: readonly string[]
+}
+
+const predefinedNames = new Set(['host', 'bridge', 'none', 'default'])
+const maxSpecBytes = 64 * 1024
+
+/**
+ * Validates the parts of a request that do not depend on the cluster.
+ *
+ * @throws ApiError 400, 403 or 501 if the request is not acceptable.
+ */
+export function parseNetworkRequest(body: unknown): NetworkRequest {
+  const request = decode(requestSchema, body, 'network')
+  const { Name, Labels = {}, Options = {}, Internal, Attachable, Ingress } = request
+  const problem = validateServiceName(Name)
+  if (problem !== null) throw badRequest(`invalid network: ${problem}`)
+  if (predefinedNames.has(Name)) {
+    throw forbidden(`${Name} is a pre-defined network and cannot be created`)
+  }
+  if (request.EnableIPv4 === false) {
+    throw notImplemented('overlay networks without IPv4 are not supported', 'remove --ipv4=false')
+  }
+  if (Ingress && Attachable) throw badRequest('ingress network cannot be attachable')
+  const configs = (request.IPAM?.Config ?? []).map(withoutEmptyFields)
+  const [config, ...unused] = configs.filter((one) => !isIpv6(one) && Object.keys(one).length > 0)
+  const spec: NetworkSpec = {
+    Name,
+    Labels,
+    Options,
+    ...(Internal && { Internal }),
+    ...(Attachable && { Attachable }),
+    ...(Ingress && { Ingress }),
+    ...(config !== undefined && { IPAM: { Config: [checkConfig(config)] } }),
+  }
+  if (Buffer.byteLength(JSON.stringify(spec)) > maxSpecBytes) {
+    throw badRequest(`invalid network: its labels and options exceed ${maxSpecBytes / 1024} KB`)
+  }
+  const warnings = unused.map(({ Subnet }) => `subnet ${Subnet} is not used: only the first one is`)
+  if (request.EnableIPv6 || configs.some(isIpv6)) {
+    warnings.push('overlay networks carry only IPv4, so containers get no IPv6 address on this one')
+  }
+  return { spec, warnings }
+}
+
+const isIpv6 = ({ Subnet = '' }: IpamConfig): boolean =>
+  parseIpRange(Subnet)?.address.kind() === 'ipv6'
+
+/** Go's clients send unset fields as empty strings. */
+const withoutEmptyFields = (config: IpamConfig): IpamConfig =>
+  Object.fromEntries(Object.entries(config).filter(([, value]) => Object.keys(value).length > 0))
+
+/** "This network", loopback, link-local, multicast and reserved addresses (RFC 6890). */
+const unusable = parseIpv4Blocks(['0.0.0.0/8', '127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/3'])
+
+/** Returns the config with its blocks in canonical form. */
+function checkConfig(config: IpamConfig): IpamConfig {
+  const { Subnet = '', IPRange, Gateway, AuxiliaryAddresses = {} } = config
+  const subnet = parseIpv4Block(Subnet)
+  if (subnet === null || subnet.size < 4 || subnet.size > 2 ** 24) {
+    const why = 'it must be a CIDR with a prefix length from 8 to 30, such as 10.20.0.0/24'
+    throw badRequest(`invalid subnet ${JSON.stringify(Subnet)}`, why)
+  }
+  if (unusable.some((block) => blocksOverlap(block, subnet))) {
+    throw badRequest(`invalid subnet ${Subnet}`, 'its addresses cannot be given to containers')
+  }
+  const inside = (name: string, value: string): Ipv4Block => {
+    const block = parseIpv4Block(value)
+    if (block !== null && block.size <= subnet.size && blocksOverlap(subnet, block)) return block
+    throw badRequest(`invalid ${name} ${value}`, `it is not within subnet ${Subnet}`)
+  }
+  const host = (name: string, value: string): string => {
+    const { first } = inside(name, value.split('/')[0] ?? '')
+    if (first > subnet.first && first < subnet.first + subnet.size - 1) return formatIpv4(first)
+    throw badRequest(`invalid ${name} ${value}`, 'it is the network or the broadcast address')
+  }
+  for (const value of Object.values(AuxiliaryAddresses)) host('auxiliary address', value)
+  return {
+    ...config,
+    Subnet: formatIpv4Block(subnet),
+    ...(IPRange !== undefined && { IPRange: formatIpv4Block(inside('IP range', IPRange)) }),
+    ...(Gateway !== undefined && { Gateway: host('gateway', Gateway) }),
+  }
+}
+
+/**
+ * Gives a network its subnet, its gateway and the ranges of the current nodes.
+ *
+ * @throws ApiError 403 if the subnet overlaps a network or a node, or if the pools are exhausted.
+ */
+export function draftNetwork(spec: NetworkSpec, view: ClusterView): Network {
+  const [config] = spec.IPAM?.Config ?? []
+  const subnet = parseIpv4Block(config?.Subnet ?? '') ?? chooseOverlaySubnet(view)
+  if (subnet === null) {
+    throw forbidden(
+      `no subnet is free for network ${spec.Name}`,
+      `networks and the nodes' routes use all of ${defaultAddressPools.join(' and ')}`,
+      'choose one with --subnet, or remove unused networks with `docker network prune`',
+    )
+  }
+  const Subnet = formatIpv4Block(subnet)
+  const overlap = findOverlap(view, subnet)
+  if (overlap !== undefined) {
+    throw forbidden(
+      'invalid pool request: Pool overlaps with other one on this address space',
+      `subnet ${Subnet} overlaps ${formatIpv4Block(overlap.block)} of ${overlap.kind} ${overlap.name}`,
+      'choose another subnet, or leave it out to get a free one',
+    )
+  }
+  const network = { Spec: spec, Subnet, Gateway: config?.Gateway ?? formatIpv4(subnet.first + 1) }
+  return withNodeRanges(network, nodesOf(view.catalog), () => false)
+}

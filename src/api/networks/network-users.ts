@@ -1,0 +1,57 @@
+// Finds the services, tasks and containers that keep a network from being removed.
+import type { NodeId } from '../../../mesh/base/ids.ts'
+import { hasAddressOn } from '../../allocator/reconcile-addresses.ts'
+import type { Network } from '../../model/docker.ts'
+import { nodeById } from '../../model/node.ts'
+import { isPresent, presenceOf, type ClusterView } from '../../model/observed.ts'
+import { serviceById, servicesOf } from '../../model/service.ts'
+import { tasksOf } from '../../model/task.ts'
+import { badRequest, type ApiError } from '../server/api-error.ts'
+import type { Stored } from '../server/lookup.ts'
+import { hasIngressPorts } from './ingress-network.ts'
+
+/** Returns the stand-alone containers on a network. Those of a dead node do not count. */
+export function containersOn(
+  { observed }: ClusterView,
+  networkId: string,
+): { readonly node: NodeId; readonly name: string }[] {
+  return [...observed.containers]
+    .filter(([node]) => isPresent(presenceOf(observed, node)))
+    .flatMap(([node, records]) =>
+      [...records.values()]
+        .filter(({ attachments }) => attachments.some((one) => one.networkId === networkId))
+        .map(({ name }) => ({ node, name })),
+    )
+}
+
+/**
+ * Returns the error for removing a network that is in use, with Swarm's status and wording, or null
+ * if it is unused. Tasks that are stopping, or whose service was removed, do not count.
+ */
+export function inUseError({ id, body }: Stored<Network>, view: ClusterView): ApiError | null {
+  const { catalog } = view
+  const { Name, Ingress } = body.Spec
+  const service = servicesOf(catalog).find((one) =>
+    Ingress === true ? hasIngressPorts(one) : one.template.overlayIds.includes(id),
+  )
+  if (service !== undefined && Ingress === true) {
+    const what = `ingress network cannot be removed because service ${service.name} depends on it`
+    return badRequest(what, 'it publishes a port')
+  }
+  if (service !== undefined) {
+    const hint = `remove the service, or run \`docker service update --network-rm ${Name} ${service.name}\``
+    return badRequest(`network ${Name} is in use by service ${service.name}`, undefined, hint)
+  }
+  const task = tasksOf(catalog).find(
+    (one) => one.isRunnable && hasAddressOn(one, id) && serviceById(catalog, one.serviceId),
+  )
+  if (task !== undefined) {
+    const why = `the update of service ${task.serviceName} has not replaced it yet`
+    return badRequest(`network ${Name} is in use by task ${task.id}`, why)
+  }
+  const [container] = containersOn(view, id)
+  if (container === undefined) return null
+  const node = nodeById(catalog, container.node)?.name ?? container.node
+  const what = `network ${Name} is in use by container ${container.name} on node ${node}`
+  return badRequest(what, undefined, 'stop the container, or disconnect it')
+}

@@ -1,0 +1,169 @@
+// Handlers that read networks. They merge the cluster's networks with those of this node's engine.
+import { MeshError } from '../../../mesh/base/mesh-error.ts'
+import { hasAddressOn } from '../../allocator/reconcile-addresses.ts'
+import type { Network } from '../../model/docker.ts'
+import { overlayLabel, predefinedNetworks } from '../../model/network.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { tasksOf } from '../../model/task.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { badRequest, notFound } from '../server/api-error.ts'
+import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
+import type { Stored } from '../server/lookup.ts'
+import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { sendList } from '../server/streaming.ts'
+import {
+  clusterNetworksOf,
+  findEngineNetwork,
+  findNetwork,
+  findNetworkByPrefix,
+  listEngineNetworks,
+} from './lookup.ts'
+import { inUseError } from './network-users.ts'
+import { renderNetwork, renderNetworkDetails } from './render-network.ts'
+
+const filterKeys = ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type']
+
+/**
+ * `GET /networks`. A worker lists only the overlay networks that it can use. A manager whose engine
+ * does not respond still lists those of the cluster.
+ */
+export async function listNetworks(context: ApiContext, request: RequestContext): Promise<void> {
+  const filters = parseFilters(request.query, filterKeys)
+  checkFilters(filters)
+  const canMatchEngine =
+    matchesFilter(filters, 'scope', (scope) => scope !== 'swarm') &&
+    matchesFilter(filters, 'driver', (driver) => driver !== 'overlay')
+  const [view, local] = await Promise.all([
+    readView(context),
+    canMatchEngine ? listEngineNetworks(context, request.req.url) : [],
+  ])
+  if (local === null && !context.isManager) return context.engine?.forward(request.req, request.res)
+  const cluster = clusterNetworksOf(view.catalog)
+    .filter((network) => context.isManager || isUsableOn(context.deps.node.self, network, view))
+    .filter((network) => matchesFilters(network, filters, view))
+  await sendList<object>(request, [...cluster.map(renderNetwork), ...(local ?? [])], (one) => one)
+}
+
+/** As in Swarm, networks can be read on a worker and without a quorum. */
+export async function readView(context: ApiContext): Promise<ClusterView> {
+  if (!context.isManager) return context.localView()
+  try {
+    return await context.linearizableView()
+  } catch (error) {
+    if (error instanceof MeshError) return context.localView()
+    throw error
+  }
+}
+
+function isUsableOn(node: string, { id, body }: Stored<Network>, view: ClusterView): boolean {
+  if (body.Spec.Attachable === true || body.Spec.Ingress === true) return true
+  return tasksOf(view.catalog).some((task) => task.node === node && hasAddressOn(task, id))
+}
+
+const filterValues = { type: ['custom', 'builtin'], dangling: ['true', '1', 'false', '0'] }
+
+function checkFilters(filters: Filters): void {
+  for (const [key, allowed] of Object.entries(filterValues)) {
+    const value = filters.get(key)?.find((one) => !allowed.includes(one))
+    if (value === undefined) continue
+    throw badRequest(`invalid filter '${key}=${value}'`, `valid values are: ${allowed.join(', ')}`)
+  }
+}
+
+function matchesFilters(network: Stored<Network>, filters: Filters, view: ClusterView): boolean {
+  const { Name, Labels = {}, Ingress } = network.body.Spec
+  const isDangling = (): boolean => Ingress !== true && inUseError(network, view) === null
+  return (
+    matchesFilter(filters, 'driver', (driver) => driver === 'overlay') &&
+    matchesFilter(filters, 'scope', (scope) => scope === 'swarm') &&
+    matchesFilter(filters, 'type', (type) => type === 'custom') &&
+    matchesFilter(filters, 'id', (pattern) => matchesPattern(network.id, pattern)) &&
+    matchesFilter(filters, 'name', (pattern) => matchesPattern(Name, pattern)) &&
+    matchesLabelFilter(filters, 'label', Labels) &&
+    matchesFilter(filters, 'dangling', (value) => ['true', '1'].includes(value) === isDangling())
+  )
+}
+
+/**
+ * Docker matches these filters as regular expressions. JavaScript's can backtrack for minutes, so
+ * only what clients use is supported: a substring, anchors, `.*` and alternatives.
+ */
+function matchesPattern(text: string, pattern: string): boolean {
+  return pattern.split('|').some((alternative) => {
+    let from = 0
+    return alternative.split('.*').every((part) => {
+      const at = `^${text}$`.indexOf(part.replaceAll('\\', ''), from)
+      from = at + part.replaceAll('\\', '').length
+      return at >= 0
+    })
+  })
+}
+
+/** A network of the cluster, or the name of one of the engine's. */
+export type ResolvedNetwork =
+  | { readonly kind: 'cluster'; readonly network: Stored<Network>; readonly view: ClusterView }
+  | { readonly kind: 'engine'; readonly name: string }
+
+/**
+ * Resolves a name, an id or an id prefix. The engine's networks are found without a quorum, and the
+ * cluster's without the engine.
+ *
+ * @throws ApiError 404 if nothing matches, or 400 if several networks do.
+ */
+export async function resolveNetwork(
+  context: ApiContext,
+  reference: string,
+): Promise<ResolvedNetwork> {
+  const isKnown = findNetwork(context.localView(), reference) !== undefined
+  const local = isKnown ? [] : await listEngineNetworks(context)
+  if (local?.some(({ Name, Id }) => Name === reference || Id === reference)) {
+    return { kind: 'engine', name: findEngineNetwork(local, reference)?.Name ?? reference }
+  }
+  const view = await readView(context)
+  const network = findNetwork(view, reference) ?? findNetworkByPrefix(view, reference)
+  if (network !== undefined) return { kind: 'cluster', network, view }
+  // A container's `NetworkID` is the id of the engine's bridge, which the listing hides.
+  const isBridgeId = context.engine !== null && /^[0-9a-f]{12,64}$/.test(reference)
+  const name = findEngineNetwork(local, reference)?.Name ?? (isBridgeId ? reference : null)
+  if (name === null) throw notFound('network', reference)
+  return { kind: 'engine', name }
+}
+
+/**
+ * `GET /networks/{id}`. Docker's CLI resolves the networks of a service with `scope=swarm`, and puts
+ * the returned id into the spec. A node-local network has another id on every node, so its name
+ * serves as that id.
+ */
+export async function inspectNetwork(context: ApiContext, request: RequestContext): Promise<void> {
+  const { req, res, query, reference } = request
+  const scope = query.get('scope') ?? ''
+  const sendNodeLocal = (Name: string, Driver = ''): void =>
+    sendJson(request, 200, { Name, Id: Name, Scope: 'swarm', Driver, Labels: {}, Options: {} })
+  if (scope === 'swarm' && predefinedNetworks.includes(reference)) {
+    return sendNodeLocal(reference, reference)
+  }
+  if (scope === 'local') {
+    const local = findEngineNetwork(await listEngineNetworks(context), reference)
+    if (local === undefined) throw notFound('network', reference)
+    return context.engine?.forward(req, res)
+  }
+  const found = await resolveNetwork(context, reference)
+  if (found.kind === 'engine') {
+    return scope === 'swarm' ? sendNodeLocal(found.name) : context.engine?.forward(req, res)
+  }
+  const { network, view } = found
+  sendJson(request, 200, {
+    ...renderNetwork(network),
+    ...renderNetworkDetails(network, view, queryFlag(query, 'verbose')),
+    Containers: await localContainers(context, network),
+  })
+}
+
+/** As in Swarm, `Containers` has only those of this node. */
+async function localContainers({ engine }: ApiContext, { id }: Stored<Network>): Promise<unknown> {
+  const filters = encodeURIComponent(JSON.stringify({ label: [`${overlayLabel}=${id}`] }))
+  const bridges: unknown = await engine?.optionalJson(`/networks?filters=${filters}`)
+  const [bridge] = Array.isArray(bridges) ? (bridges as { readonly Id: string }[]) : []
+  const details = bridge && (await engine?.optionalJson(`/networks/${bridge.Id}`))
+  return details?.['Containers'] ?? {}
+}

@@ -1,0 +1,129 @@
+// `DELETE /networks/{id}` and `POST /networks/prune`.
+import { withTimeout } from '../../../mesh/base/clock.ts'
+import type { Change } from '../../../mesh/catalog/types.ts'
+import { hasAddressOn } from '../../allocator/reconcile-addresses.ts'
+import { parseTimestampNs } from '../../formats/rfc3339.ts'
+import { parseGoDuration } from '../../formats/units.ts'
+import type { Network } from '../../model/docker.ts'
+import { overlayLabel } from '../../model/network.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { tasksOf } from '../../model/task.ts'
+import type { JsonFields } from '../engine/local-engine.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
+import { badRequest, hasStatus, notFound } from '../server/api-error.ts'
+import { matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
+import { listObjects, type Stored } from '../server/lookup.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { ingressTombstone } from './ingress-network.ts'
+import { findNetwork } from './lookup.ts'
+import { containersOn, inUseError } from './network-users.ts'
+import { resolveNetwork } from './networks.ts'
+
+/** Covers the default grace period of 10 s and a drain. */
+const stoppingTasksTimeoutMs = 15_000
+/** The record of a container that was just removed may still be on its way. */
+const containerRecordTimeoutMs = 3_000
+
+/**
+ * Removes a network. `docker stack rm` calls it right after it has removed the services, so it
+ * first waits for their tasks: they keep the network while they shut down, and a network of the
+ * same name can be created as soon as it returns.
+ */
+export async function removeNetwork(context: ApiContext, request: RequestContext): Promise<void> {
+  const found = await resolveNetwork(context, request.reference)
+  if (found.kind === 'engine') return context.engine?.forward(request.req, request.res)
+  context.requireManager()
+  const { network } = found
+  const { id } = network
+  await waitFor(context, containerRecordTimeoutMs, (view) => containersOn(view, id).length === 0)
+  await waitFor(
+    context,
+    stoppingTasksTimeoutMs,
+    (view) => inUseError(network, view) !== null || !hasTasks(view, id),
+  )
+  await deleteUnused(context, network)
+  request.res.writeHead(204).end()
+}
+
+const hasTasks = ({ catalog }: ClusterView, networkId: string): boolean =>
+  tasksOf(catalog).some((task) => hasAddressOn(task, networkId))
+
+/** Resolves when `isMet` holds for this node's view, or after the timeout. */
+async function waitFor(
+  { deps }: ApiContext,
+  timeoutMs: number,
+  isMet: (view: ClusterView) => boolean,
+): Promise<void> {
+  if (isMet(deps.view())) return
+  const { promise, resolve } = Promise.withResolvers<void>()
+  const unsubscribe = deps.watchView(() => isMet(deps.view()) && resolve())
+  await withTimeout(deps.clock, timeoutMs, promise, () => {}).finally(unsubscribe)
+}
+
+/**
+ * Attaching a service changes the network's version, so the check and the removal are atomic.
+ *
+ * @throws ApiError 400 if the network is in use, or 404 if it is gone.
+ */
+function deleteUnused(context: ApiContext, { id, body }: Stored<Network>): Promise<void> {
+  return retryOnContention(context, async (view) => {
+    const network = findNetwork(view, id)
+    if (network === undefined) throw notFound('network', body.Spec.Name)
+    const error = inUseError(network, view)
+    if (error !== null) throw error
+    const changes: Change[] = []
+    if (view.catalog.get('network', id) !== undefined) {
+      changes.push({ kind: 'delete', ref: { kind: 'network', id }, ifVersion: network.version })
+    }
+    if (body.Spec.Ingress && !view.catalog.get(ingressTombstone.kind, ingressTombstone.id)) {
+      changes.push({ kind: 'create', object: { ...ingressTombstone, claims: [], body: {} } })
+    }
+    await context.write(changes)
+  })
+}
+
+/** Removes the engine's unused networks and, on a manager, those of the cluster. */
+export async function pruneNetworks(context: ApiContext, request: RequestContext): Promise<void> {
+  const filters = parseFilters(request.query, ['label', 'label!', 'until'])
+  const untilMs = untilOf(filters, context.deps.clock.nowMs())
+  const view = context.isManager ? await context.linearizableView() : null
+  const deleted = await pruneEngine(context, filters)
+  for (const network of view === null ? [] : listObjects<Network>(view.catalog, 'network')) {
+    const { Name, Labels = {}, Ingress } = network.body.Spec
+    const isExcluded = filters.has('label!') && matchesLabelFilter(filters, 'label!', Labels)
+    if (Ingress || isExcluded || network.createdAtMs > untilMs) continue
+    if (!matchesLabelFilter(filters, 'label', Labels)) continue
+    try {
+      await deleteUnused(context, network)
+      deleted.push(Name)
+    } catch (error) {
+      if (!hasStatus(error, 400) && !hasStatus(error, 404)) throw error
+    }
+  }
+  sendJson(request, 200, { NetworksDeleted: deleted })
+}
+
+/**
+ * The engine spares a network only if it has all labels of `label!`. So the bridges of overlay
+ * networks can be excluded only if the client excludes nothing. Otherwise the daemon restores them.
+ */
+async function pruneEngine(context: ApiContext, filters: Filters): Promise<string[]> {
+  const all = JSON.stringify({ 'label!': [overlayLabel], ...Object.fromEntries(filters) })
+  const url = `/networks/prune?filters=${encodeURIComponent(all)}`
+  const response = ((await context.engine?.json(url, 'POST')) ?? {}) as JsonFields
+  const names = (response['NetworksDeleted'] ?? []) as string[]
+  return names.filter((name) => findNetwork(context.localView(), name) === undefined)
+}
+
+/** Returns the time after which created networks are spared. */
+function untilOf(filters: Filters, nowMs: number): number {
+  const [text, ...others] = filters.get('until') ?? []
+  if (text === undefined) return Number.POSITIVE_INFINITY
+  if (others.length > 0) throw badRequest('more than one until filter specified')
+  const epochNs = parseTimestampNs(text) ?? parseTimestampNs(`${text}T00:00:00Z`)
+  if (epochNs !== null) return Number(epochNs / 1_000_000n)
+  const ageMs = parseGoDuration(text)
+  if (ageMs !== null) return nowMs - ageMs
+  const why = 'expected a duration such as 24h, Unix time in seconds, or an RFC 3339 time'
+  throw badRequest(`invalid filter 'until=${text}'`, why)
+}

@@ -1,0 +1,143 @@
+// Renders networks as Docker's JSON, and the attachments of services and tasks.
+import type { CatalogReader } from '../../../mesh/catalog/types.ts'
+import { capacityOf } from '../../allocator/address-space.ts'
+import { countUsedAddresses } from '../../allocator/usage.ts'
+import { formatRfc3339 } from '../../formats/rfc3339.ts'
+import type { Network, NetworkAddress, Service, Task } from '../../model/docker.ts'
+import { nodeById } from '../../model/node.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { servicesOf } from '../../model/service.ts'
+import { tasksOf, type TaskView } from '../../model/task.ts'
+import { asStored, type Stored } from '../server/lookup.ts'
+import { ingressAddressesOf, ingressNetworkOf } from './ingress-network.ts'
+import { containersOn } from './network-users.ts'
+
+/** Renders a network as `GET /networks` lists it. */
+export function renderNetwork({ id, createdAtMs, body }: Stored<Network>) {
+  const { Name, Labels = {}, Options = {}, IPAM, Internal, Attachable, Ingress } = body.Spec
+  const config = { ...IPAM?.Config?.[0], Subnet: body.Subnet, Gateway: body.Gateway }
+  return {
+    Name,
+    Id: id,
+    Created: formatRfc3339(createdAtMs),
+    Scope: 'swarm',
+    Driver: 'overlay',
+    EnableIPv4: true,
+    EnableIPv6: false,
+    IPAM: { Driver: 'default', Options: null, Config: [config] },
+    Internal: Internal === true,
+    Attachable: Attachable === true,
+    Ingress: Ingress === true,
+    ConfigFrom: { Network: '' },
+    ConfigOnly: false,
+    Containers: {},
+    Options,
+    Labels,
+  }
+}
+
+/**
+ * Renders what only `GET /networks/{id}` shows: the nodes with members, the address usage in the
+ * form of API 1.52, and with `isVerbose` the services and their tasks.
+ */
+export function renderNetworkDetails(
+  { id, body }: Stored<Network>,
+  view: ClusterView,
+  isVerbose: boolean,
+): object {
+  const { catalog } = view
+  const members = tasksOf(catalog).flatMap((task) => {
+    const address = addressOn(task.body.Addresses, id)
+    return address === undefined ? [] : [{ task, address }]
+  })
+  const nodes = [...members.map(({ task }) => task), ...containersOn(view, id)]
+  const Peers = [...new Set(nodes.map(({ node }) => node))]
+    .flatMap((node) => nodeById(catalog, node ?? '') ?? [])
+    .map(({ name, address }) => ({ Name: name, IP: address }))
+  const IPsInUse = countUsedAddresses(catalog).get(id) ?? 0
+  const usage = { IPsInUse, DynamicIPsAvailable: capacityOf(body) - IPsInUse }
+  return {
+    ...(Peers.length > 0 && { Peers }),
+    ...(isVerbose && { Services: renderServices(catalog, id, members) }),
+    Status: { IPAM: { Subnets: { [body.Subnet]: usage } } },
+  }
+}
+
+const addressOn = (addresses: readonly NetworkAddress[] = [], id: string): string | undefined =>
+  addresses.find(({ NetworkID }) => NetworkID === id)?.Addr.split('/')[0]
+
+function renderServices(
+  catalog: CatalogReader,
+  networkId: string,
+  members: readonly { readonly task: TaskView; readonly address: string }[],
+): object {
+  const running = members.filter(({ task }) => task.state === 'running')
+  const byService = Map.groupBy(running, ({ task }) => task.serviceId)
+  const services = servicesOf(catalog).filter(
+    ({ id, template }) => template.overlayIds.includes(networkId) || byService.has(id),
+  )
+  const entries = services.map(({ id, name, ports, body }) => {
+    const Tasks = (byService.get(id) ?? []).map(({ task, address }) => ({
+      Name: `${name}.${task.slot || task.node}.${task.id}`,
+      EndpointID: task.id,
+      EndpointIP: address,
+      Info: { 'Host IP': nodeById(catalog, task.node ?? '')?.address ?? '' },
+    }))
+    const Ports = ports.map((port) => `Target: ${port.targetPort}, Publish: ${port.publishedPort}`)
+    const VIP = addressOn(body.Endpoint.VirtualIPs, networkId) ?? ''
+    return [name, { VIP, Ports, LocalLBIndex: 0, Tasks }]
+  })
+  return Object.fromEntries(entries)
+}
+
+/** The ingress addresses of a catalog, computed once for all objects of a response. */
+const ingressCache = new WeakMap<CatalogReader, ReturnType<typeof readIngress>>()
+
+const readIngress = (catalog: CatalogReader) => ({
+  index: catalog.index,
+  network: ingressNetworkOf(catalog),
+  addresses: ingressAddressesOf(catalog),
+})
+
+function ingressOf(catalog: CatalogReader): ReturnType<typeof readIngress> {
+  if (ingressCache.get(catalog)?.index !== catalog.index) ingressCache.delete(catalog)
+  return ingressCache.getOrInsertComputed(catalog, readIngress)
+}
+
+/** Renders a service's `Endpoint`. As in Swarm, the virtual IP on the ingress network is first. */
+export function renderEndpoint({ id, body }: Stored<Service>, catalog: CatalogReader): object {
+  const ingress = ingressOf(catalog).addresses.get(id)
+  if (ingress === undefined) return body.Endpoint
+  return { ...body.Endpoint, VirtualIPs: [ingress, ...(body.Endpoint.VirtualIPs ?? [])] }
+}
+
+/** Renders a task's `NetworksAttachments`, or nothing if it has no address. */
+export function renderAttachments({ id, body }: Stored<Task>, catalog: CatalogReader): object {
+  const ingress = ingressOf(catalog)
+  const addresses = [ingress.addresses.get(id) ?? [], body.Addresses ?? []].flat()
+  const NetworksAttachments = addresses.flatMap(({ NetworkID, Addr }) => {
+    const object = catalog.get('network', NetworkID)
+    const network = object === undefined ? ingress.network : asStored<Network>(object)
+    if (network?.id !== NetworkID) return []
+    return [{ Network: renderSwarmNetwork(network), Addresses: [Addr] }]
+  })
+  return NetworksAttachments.length === 0 ? {} : { NetworksAttachments }
+}
+
+/** A task embeds its networks in SwarmKit's form, which differs from that of `/networks`. */
+function renderSwarmNetwork({ id, version, createdAtMs, updatedAtMs, body }: Stored<Network>) {
+  const { Options = {}, IPAM, Labels = {}, ...spec } = body.Spec
+  const driver = { Name: 'overlay', Options }
+  const Range = IPAM?.Config?.[0]?.IPRange
+  const config = { Subnet: body.Subnet, Gateway: body.Gateway, ...(Range && { Range }) }
+  const IPAMOptions = { Driver: { Name: 'default' }, Configs: [config] }
+  return {
+    ID: id,
+    Version: { Index: version },
+    CreatedAt: formatRfc3339(createdAtMs),
+    UpdatedAt: formatRfc3339(updatedAtMs),
+    Spec: { ...spec, Labels, DriverConfiguration: driver, IPAMOptions, Scope: 'swarm' },
+    DriverState: driver,
+    IPAMOptions,
+  }
+}

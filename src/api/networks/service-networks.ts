@@ -1,0 +1,159 @@
+// The networks of a service spec: resolves their names, and allocates the service's virtual IPs.
+import { isId } from '../../../mesh/base/ids.ts'
+import type { Change } from '../../../mesh/catalog/types.ts'
+import { capacityOf } from '../../allocator/address-space.ts'
+import { Allocator } from '../../allocator/allocator.ts'
+import { addressDemand, usageWarningRatio } from '../../allocator/usage.ts'
+import { toJson } from '../../model/catalog-object.ts'
+import type { NetworkAttachmentConfig, ServiceSpec } from '../../model/docker.ts'
+import { predefinedNetworks } from '../../model/network.ts'
+import { nodesOf } from '../../model/node.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import { serviceById, serviceClaims, servicesOf, type ServiceView } from '../../model/service.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { badRequest, conflict, notFound } from '../server/api-error.ts'
+import type { ServiceDraft } from '../services/service-draft.ts'
+import type { SubmittedSpec } from '../services/service-schema.ts'
+import {
+  findEngineNetwork,
+  findNetwork,
+  findNetworkByPrefix,
+  listEngineNetworks,
+} from './lookup.ts'
+
+/**
+ * Returns a spec with its networks as they are stored: in the task template, an overlay network by
+ * its id and a node-local one by its name.
+ *
+ * @param current - The stored spec. Its node-local networks need not exist on this node.
+ * @throws ApiError 404 for an unknown network, or 400 if the networks cannot be combined.
+ */
+export async function resolveServiceNetworks<Spec extends SubmittedSpec>(
+  context: ApiContext,
+  view: ClusterView,
+  { Networks: legacy = [], ...spec }: Spec,
+  current?: ServiceSpec,
+): Promise<Omit<Spec, 'Networks'>> {
+  const { Networks: own = [], ...template } = spec.TaskTemplate
+  const attachments = own.length > 0 ? own : legacy
+  const known = [...predefinedNetworks, ...(current?.TaskTemplate.Networks ?? []).map(targetOf)]
+  const isKnown = (target: string): boolean => known.includes(target) && !isId(target)
+  const needsEngine = attachments.some(
+    ({ Target }) => !isKnown(Target) && !findNetwork(view, Target),
+  )
+  const local = needsEngine ? await listEngineNetworks(context) : []
+  const resolve = (target: string): string => {
+    if (isKnown(target)) return target
+    const isLocal = local?.some(({ Name }) => Name === target)
+    const network =
+      findNetwork(view, target) ?? (isLocal ? undefined : findNetworkByPrefix(view, target))
+    if (network?.body.Spec.Ingress === true) {
+      const what = `Service cannot be explicitly attached to the ingress network "${network.body.Spec.Name}"`
+      throw badRequest(what, undefined, 'publish a port, or create an overlay network')
+    }
+    const resolved = network?.id ?? findEngineNetwork(local, target)?.Name
+    if (resolved === undefined) throw notFound('network', target)
+    return resolved
+  }
+  const Networks = attachments.map((one) => ({ ...one, Target: resolve(one.Target) }))
+  checkCombination(Networks, attachments)
+  checkEndpointMode(spec.EndpointSpec)
+  return { ...spec, TaskTemplate: { ...template, ...(Networks.length > 0 && { Networks }) } }
+}
+
+const targetOf = ({ Target }: NetworkAttachmentConfig): string => Target
+
+function checkCombination(
+  resolved: readonly NetworkAttachmentConfig[],
+  submitted: readonly NetworkAttachmentConfig[],
+): void {
+  const targets = resolved.map(targetOf)
+  const repeated = submitted[targets.findIndex((target, at) => targets.indexOf(target) < at)]
+  if (repeated !== undefined) throw badRequest(`network ${repeated.Target} is attached twice`)
+  const exclusive = targets.find((target) => target === 'host' || target === 'none')
+  if (exclusive === undefined || targets.length === 1) return
+  throw badRequest(
+    `network ${exclusive} cannot be combined with other networks`,
+    'the engine cannot connect such a container to a second network',
+  )
+}
+
+function checkEndpointMode(endpoint: ServiceSpec['EndpointSpec']): void {
+  if (endpoint?.Mode !== 'dnsrr') return
+  if ((endpoint.Ports ?? []).every(({ PublishMode }) => PublishMode === 'host')) return
+  throw badRequest(
+    "EndpointSpec: port published with ingress mode can't be used with dnsrr mode",
+    undefined,
+    'publish the port with mode=host, or use endpoint mode vip',
+  )
+}
+
+/** A service with its virtual IPs, and what else its transaction needs. */
+export interface AttachedService {
+  readonly draft: ServiceDraft
+  /** The updates of the networks that the service joins. */
+  readonly changes: readonly Change[]
+  readonly warnings: readonly string[]
+}
+
+/**
+ * Allocates the virtual IPs of a service that is about to be stored. The leader releases those of
+ * networks that it leaves.
+ *
+ * @throws ApiError 409 if a network has too few addresses for the service.
+ */
+export function attachService(service: ServiceView, view: ClusterView): AttachedService {
+  const { overlayIds } = service.template
+  const allocator = new Allocator(view.catalog)
+  const current = serviceById(view.catalog, service.id)
+  const warnings = overlayIds.flatMap((id) => checkCapacity(service, id, allocator, view) ?? [])
+  for (const id of overlayIds) if (!current?.template.overlayIds.includes(id)) allocator.retain(id)
+  const body = allocator.withVirtualIps(service.body, () => true)
+  return {
+    draft: { claims: serviceClaims(body), body: toJson(body) },
+    changes: allocator.changes(),
+    warnings: [...warnings, ...placementWarnings(service, view)],
+  }
+}
+
+/** A change that needs no more addresses than before is always accepted. */
+function checkCapacity(
+  service: ServiceView,
+  networkId: string,
+  allocator: Allocator,
+  { catalog }: ClusterView,
+): string | null {
+  const network = allocator.network(networkId)
+  if (network === undefined) throw notFound('network', networkId)
+  const demandOf = (one: ServiceView | undefined): number =>
+    one === undefined ? 0 : addressDemand(catalog, one, networkId)
+  const [wanted, before] = [demandOf(service), demandOf(serviceById(catalog, service.id))]
+  const others = servicesOf(catalog).reduce((sum, one) => sum + demandOf(one), -before)
+  const capacity = capacityOf(network)
+  const name = `network ${network.Spec.Name} (${network.Subnet})`
+  if (wanted > before && others + wanted > capacity) {
+    throw conflict(
+      `${name} has too few free addresses`,
+      `service ${service.name} needs ${wanted}, and ${Math.max(0, capacity - others)} of ${capacity} are available`,
+      'use fewer replicas, or a network with a larger subnet',
+    )
+  }
+  if (others + wanted < capacity * usageWarningRatio) return null
+  return `${name} is nearly full: its services need ${others + wanted} of ${capacity} addresses, and an update needs one more for each task that it replaces at a time`
+}
+
+function placementWarnings({ template }: ServiceView, { catalog }: ClusterView): string[] {
+  if (template.networks.length === 0) return []
+  const nodes = nodesOf(catalog)
+  const warnings = template.networks
+    .map(targetOf)
+    .filter((target) => nodes.length > 1 && !isId(target) && !predefinedNetworks.includes(target))
+    .map(
+      (name) =>
+        `network ${name} is node-local: it must exist on every node that runs a task, and does not connect tasks on different nodes`,
+    )
+  if (nodes.some(({ runtime }) => runtime === 'process')) {
+    warnings.push('networks have no effect on nodes with the `process` runtime')
+  }
+  return warnings
+}
