@@ -73,6 +73,7 @@ export class Agent {
       (id) => this.#onEngineEvent(id),
       () => this.#monitor.resync(),
     )
+    this.#deps.overlays?.start((status) => this.#status.setNetworks(status))
     await this.#monitor.start()
   }
 
@@ -126,6 +127,7 @@ export class Agent {
     }
     this.#unwatch()
     this.#monitor.close()
+    this.#deps.overlays?.close()
     for (const controller of this.#controllers.values()) controller.close()
   }
 
@@ -138,6 +140,7 @@ export class Agent {
     this.update([])
     this.#isStopping = true
     await this.#waitUntil(() => this.#controllers.size === 0 && this.#removing.size === 0)
+    await this.#deps.overlays?.leave()
     const result = await this.#monitor.call(async (engine) => engine.leave?.())
     if (result.kind !== 'done') {
       this.#deps.log.warn({ reason: result.reason }, 'cannot remove the task network')
@@ -152,9 +155,9 @@ export class Agent {
     const targetPorts = [...portsOfTask(task.body).targetPorts]
     const controller = new TaskController(task, {
       ...this.#deps,
-      request: () => {
+      request: (overlays) => {
         const { platform } = this.#status
-        return containerRequest(task, { cluster, node, hostname, platform, targetPorts })
+        return containerRequest(task, { cluster, node, hostname, platform, targetPorts, overlays })
       },
       nodeName: hostname,
       monitor: this.#monitor,

@@ -1,5 +1,5 @@
 import type { NodeId } from '../../mesh/base/ids.ts'
-import type { ContainerRequest } from '../containers/container-engine.ts'
+import type { ContainerRequest, OverlayAttachment } from '../containers/container-engine.ts'
 import { containerName, expandContainer, templateContext } from '../model/container-template.ts'
 import type { NodeDescription } from '../model/docker.ts'
 import type { TaskView } from '../model/task.ts'
@@ -11,6 +11,7 @@ export interface NodeContext {
   readonly hostname: string
   readonly platform: NodeDescription['Platform']
   readonly targetPorts: readonly number[]
+  readonly overlays: readonly OverlayAttachment[]
 }
 
 /** A container request, or the reason why a template in the spec cannot be expanded. */
@@ -46,6 +47,8 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     registryAuth: spec.registryAuth,
     hostPorts: spec.hostPorts,
     targetPorts: context.targetPorts,
+    overlays: context.overlays,
+    localNetworks: localNetworksOf(task),
     identity: {
       task: task.id,
       slot: String(task.slot),
@@ -54,6 +57,17 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     },
   }
   return { kind: 'request', request }
+}
+
+/** The networks of the spec on which the task has no address from the managers. */
+function localNetworksOf({ body }: TaskView): NonNullable<ContainerRequest['localNetworks']> {
+  return (body.Spec.Networks ?? [])
+    .filter(({ Target }) => !body.Addresses?.some(({ NetworkID }) => NetworkID === Target))
+    .map(({ Target: name, Aliases: aliases, DriverOpts: driverOpts }) => ({
+      name,
+      ...(aliases?.length && { aliases }),
+      ...(driverOpts && { driverOpts }),
+    }))
 }
 
 /** The `mesh.*` labels mark ownership. Swarm's labels are set too, because tools filter by them. */

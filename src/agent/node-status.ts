@@ -2,7 +2,12 @@ import type { Json } from '../../mesh/base/json.ts'
 import type { EngineDescription } from '../containers/container-engine.ts'
 import type { NodeDescription, TlsInfo } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
-import { nodeStoppingMessage, type IngressStatus, type NodeRecord } from '../model/observed.ts'
+import {
+  nodeStoppingMessage,
+  type IngressStatus,
+  type NetworkStatus,
+  type NodeRecord,
+} from '../model/observed.ts'
 
 /** The parts of a node's description that do not come from its engine. */
 export interface NodeStatusOptions {
@@ -70,6 +75,12 @@ export class NodeStatusReporter {
   }
 
   setIngress(status: IngressStatus): void {
+    this.#update(status)
+  }
+
+  setNetworks(status: NetworkStatus): void {
+    const { networkError: _former, ...record } = this.#record
+    this.#record = record
     this.#update(status)
   }
 

@@ -4,7 +4,11 @@ import type { Clock } from '../../mesh/base/clock.ts'
 import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Log } from '../../mesh/base/log.ts'
-import type { ContainerState, ContainerSummary } from '../containers/container-engine.ts'
+import type {
+  ContainerState,
+  ContainerSummary,
+  OverlayAttachment,
+} from '../containers/container-engine.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import type { TaskRecord } from '../model/observed.ts'
@@ -14,6 +18,7 @@ import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
 import type { ContainerRequestResult } from './container-request.ts'
 import type { EngineMonitor } from './engine-monitor.ts'
+import type { OverlaysResult, TaskOverlays } from './task-overlays.ts'
 
 /** Publishes a record of this node, or withdraws it (null). Returns why it was refused, or null. */
 export type Publish = (
@@ -32,18 +37,21 @@ export interface TaskServices {
   readonly drain: (taskId: string, deadlineMs: number) => Promise<void>
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
+  /** Absent if the engine ignores networks. */
+  readonly overlays?: TaskOverlays | undefined
 }
 
 /** What the agent gives each `TaskController`. */
 export interface TaskControllerDeps extends TaskServices {
   /** Builds the container request. Called late, because templates need the engine's platform. */
-  readonly request: () => ContainerRequestResult
+  readonly request: (overlays: readonly OverlayAttachment[]) => ContainerRequestResult
   readonly nodeName: string
   readonly monitor: EngineMonitor
   /** Called after every step of the task's state machine. */
   readonly onStep: (controller: TaskController) => void
 }
 
+const noOverlays: OverlaysResult = { kind: 'ready', overlays: [] }
 const defaultDrainMs = 10_000
 const drainMarginMs = 5_000
 /** Delay before a request is repeated. Retries continue for as long as the task exists. */
@@ -234,16 +242,29 @@ export class TaskController {
   }
 
   async #create(): Promise<void> {
-    const built = this.#deps.request()
-    if (built.kind === 'malformed') return this.#onCreateFailed(built.problem, false)
     this.#creation = new AbortController()
     const { signal } = this.#creation
+    const prepared = this.#hasOverlays ? await this.#prepareOverlays(signal) : noOverlays
+    if (prepared.kind === 'failed') return this.#onCreateFailed(prepared.reason, false)
+    const built = this.#deps.request(prepared.overlays)
+    if (built.kind === 'malformed') return this.#onCreateFailed(built.problem, false)
     const observer = { signal, onProgress: (text: string) => this.#onProgress(text) }
     const result = await this.#deps.monitor.call((engine) => engine.create(built.request, observer))
     if (result.kind === 'no-response') return this.#retry(result.reason)
     if (result.kind === 'failed') return this.#onCreateFailed(result.reason, result.isRetryable)
     this.#containerId = result.value.id
     await this.#inspect('created')
+  }
+
+  get #hasOverlays(): boolean {
+    return this.#deps.overlays !== undefined && (this.#task.body.Addresses?.length ?? 0) > 0
+  }
+
+  /** Never resolves once the controller is closed, which halts the effect. */
+  async #prepareOverlays(signal: AbortSignal): Promise<OverlaysResult> {
+    const result = await this.#deps.overlays?.prepare(this.#task, signal)
+    if (this.#isClosed) await this.#sleep(0)
+    return result ?? noOverlays
   }
 
   #onCreateFailed(cause: string, isRetryable: boolean): void {
@@ -264,6 +285,11 @@ export class TaskController {
   }
 
   async #start(containerId: string): Promise<void> {
+    if (this.#hasOverlays) {
+      // The networks may have been pruned since the container was created.
+      const prepared = await this.#prepareOverlays(this.#creation.signal)
+      if (prepared.kind === 'failed') return this.#step({ ...prepared, kind: 'start-failed' })
+    }
     const slow = this.#timer(slowStartMs)
     void slow.expired.then(() => this.#step({ kind: 'start-slow' }))
     const result = await this.#deps.monitor.call((engine) => engine.start(containerId))

@@ -2,6 +2,7 @@ import type { ContainerSettings, Driver } from '../model/container-spec.ts'
 import type { ContainerStatus, LogLine, LogQuery } from '../model/container-status.ts'
 import type { HostModePort } from '../model/docker.ts'
 import type { ContainerOptions } from '../model/labels/container-options.ts'
+import type { EngineNetworks } from './engine-networks.ts'
 
 /**
  * Runs a node's containers; SwarmKit calls this the executor. `DockerEngine` and `ProcessEngine`
@@ -11,6 +12,8 @@ import type { ContainerOptions } from '../model/labels/container-options.ts'
  */
 export interface ContainerEngine {
   readonly kind: 'docker' | 'process'
+  /** Absent if the engine ignores networks. */
+  readonly networks?: EngineNetworks
   /** Returns the engine's version and resources. The agent also uses it as a health check. */
   describe(): Promise<EngineDescription>
   /**
@@ -104,8 +107,27 @@ export interface ContainerRequest {
   readonly hostPorts: readonly HostModePort[]
   /** Container ports that the ingress dials. The process engine maps all of them to `PORT`. */
   readonly targetPorts: readonly number[]
+  readonly overlays?: readonly OverlayAttachment[]
+  /** Networks that the engine has by itself, such as `host`. The process engine ignores both kinds. */
+  readonly localNetworks?: readonly {
+    readonly name: string
+    readonly aliases?: readonly string[]
+    readonly driverOpts?: Readonly<Record<string, string>>
+  }[]
   /** Passed to the task as environment variables; see `identityEnv`. */
   readonly identity: Readonly<Record<'task' | 'slot' | 'node' | 'service', string>>
+}
+
+/** A task's place on an overlay network, whose bridge network the engine already has. */
+export interface OverlayAttachment {
+  readonly id: string
+  readonly name: string
+  /** CIDR. */
+  readonly subnet: string
+  readonly gateway: string
+  readonly isInternal: boolean
+  /** IPv4, without a prefix length. */
+  readonly address: string
 }
 
 /** The result of `create`. */

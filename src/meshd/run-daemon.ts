@@ -187,7 +187,7 @@ export async function runDaemon(config: Config, saved: SavedSettings | null): Pr
 
   const controlAddress = formatHostPort({ host: address.current, port: config.controlPort })
   const parts = { config, runtime, node, store, ingress, log }
-  const agent = await startAgent({ ...parts, name, controlAddress, disk })
+  const agent = await startAgent({ ...parts, name, controlAddress, disk, tables })
   scope.defer(() =>
     shutdown.run('agent', agent[Symbol.asyncDispose](), agent.stopMs() + closeTimeoutMs),
   )

@@ -12,9 +12,11 @@ import { watchIngressStatus } from '../ingress-control/ingress-status.ts'
 import type { IngressSupervisor } from '../ingress-control/ingress-supervisor.ts'
 import { nodesOf } from '../model/node.ts'
 import { taskById, tasksOf } from '../model/task.ts'
+import { TaskNetworks } from '../network/host/task-networks.ts'
 import { systemClock as clock } from '../runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '../state/agent-feed.ts'
 import type { ClusterStore } from '../state/cluster-store.ts'
+import type { TableFeed } from '../state/table-feed.ts'
 
 /** The settings and running parts of the daemon that the agent needs. */
 export interface StartAgentOptions {
@@ -26,6 +28,7 @@ export interface StartAgentOptions {
   readonly store: ClusterStore
   readonly disk: Disk
   readonly ingress: IngressSupervisor
+  readonly tables: TableFeed
   readonly log: Log
 }
 
@@ -45,6 +48,8 @@ export interface RunningAgent extends AsyncDisposable {
 export async function startAgent(options: StartAgentOptions): Promise<RunningAgent> {
   const { node, store, ingress, name } = options
   const engine = createEngine(options)
+  const shared = { ...options, probe, clock, log: options.log.child('network') }
+  const overlays = engine.networks && new TaskNetworks({ ...shared, engine: engine.networks })
   const agent = new Agent(
     {
       cluster: node.clusterId,
@@ -63,6 +68,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
         return ingress.drain({ task, serviceId }, deadlineMs)
       },
       probe,
+      overlays,
     },
   )
   await agent.start()
@@ -103,8 +109,9 @@ function createEngine(options: StartAgentOptions): ContainerEngine {
     return new ProcessEngine({ clock, log, environment: process.env, hostAddress, hostCommands })
   }
   const nodeAddresses = (): string[] => nodesOf(store.view.catalog).map(({ address }) => address)
+  const { dockerSocket: socketPath, dataDir } = config
   return new DockerEngine(
-    { socketPath: config.dockerSocket, hostAddress, cluster: node.clusterId, node: node.self },
+    { socketPath, hostAddress, dataDir, cluster: node.clusterId, node: node.self },
     { clock, log, disk, nodeAddresses, relay: new SocketRelay(config, clock) },
   )
 }

@@ -109,11 +109,15 @@ export interface ContainerRecord {
 export const nodeStoppingMessage: string = 'this node is being stopped'
 
 /** The value of the gossiped record `node/status`: a node's report about itself. */
-export interface NodeRecord extends IngressStatus {
+export interface NodeRecord extends IngressStatus, NetworkStatus {
   readonly description: NodeDescription
   /** The node accepts tasks: its container engine responds, and it is not shutting down. */
   readonly engineReady: boolean
   readonly message: string
+}
+
+/** The part of a node's record that describes its networks. */
+export interface NetworkStatus {
   /** Why the node takes no tasks with overlay networks, with a remedy. Absent if it does. */
   readonly networkError?: string
   /**

@@ -8,6 +8,7 @@ import {
   type ContainerState,
   type ContainerSummary,
 } from '../container-engine.ts'
+import { attachmentsOf, subnetsOf } from './attachments.ts'
 
 /** The cluster and node that a container belongs to. Several daemons may share one engine. */
 export interface ContainerOwner {
@@ -23,13 +24,14 @@ const neverStarted = '0001-01-01T00:00:00Z'
 export function ownerLabels(
   owner: ContainerOwner,
   request: ContainerRequest,
-  address: string,
+  address: string | undefined,
 ): Record<string, string> {
   return {
     'mesh.cluster': owner.cluster,
     'mesh.node': owner.node,
     'mesh.task': request.taskId,
-    [addressLabel]: address,
+    // The image may have the label too, so it is always set.
+    [addressLabel]: address ?? '',
     [portsLabel]: request.targetPorts.join(','),
   }
 }
@@ -38,9 +40,9 @@ export function ownerLabels(
 export const bridgeNameOf = ({ node }: Pick<ContainerOwner, 'node'>): string =>
   `meshd-${node.slice(0, 12)}`
 
-/** Returns a container's address on the task network. Those of older releases have none. */
+/** Returns a container's address on the task network. Those of older releases, and most with other networks, have none. */
 export const allocatedAddress = (labels: Readonly<Record<string, string>>): string | undefined =>
-  labels[addressLabel]
+  labels[addressLabel] || undefined
 
 /** Returns the values of a Docker `label` filter that selects the owner's containers. */
 export const ownerFilter = ({ cluster, node }: ContainerOwner): string[] => [
@@ -86,7 +88,8 @@ export function stateOf(info: ContainerInspectInfo, lastLine: string | null): Co
     exitCode: hasExited ? State.ExitCode : null,
     isOutOfMemory: State.OOMKilled,
     ...(info.HostConfig.Memory && { memoryLimitBytes: info.HostConfig.Memory }),
-    ...(State.Running && addressOf(info) === '' && { isDisconnected: true }),
+    ...(State.Running && addressOf(info) === null && { isDisconnected: true }),
+    ...(State.Running && info.HostConfig.NetworkMode !== 'host' && { subnets: subnetsOf(info) }),
     health: healthOf(State.Health?.Status),
     targets: State.Running ? targetsOf(info) : {},
     ...(State.Health?.Status === 'unhealthy' && lastHealthOutput(State.Health.Log)),
@@ -141,22 +144,32 @@ function hostPortsOf(info: ContainerInspectInfo): Pick<ContainerState, 'hostPort
 }
 
 /**
- * Returns the address at which the ingress dials a container, or '' if it does not have it any more.
- * Containers of older releases stay on the default bridge until their task is replaced.
+ * Returns the address at which the ingress dials a container, or null if it has lost one of its
+ * networks. On the network `none` it is ''. Containers of older releases stay on the default bridge until their task is replaced.
  */
-function addressOf({ Config: { Labels }, NetworkSettings }: ContainerInspectInfo): string {
-  const networks = NetworkSettings.Networks ?? {}
+function addressOf(info: ContainerInspectInfo): string | null {
+  const { Labels } = info.Config
+  const networks = info.NetworkSettings.Networks ?? {}
+  const attachments = attachmentsOf(info)
+  const [first] = attachments
+  if (first !== undefined) {
+    const isIntact = attachments.every(({ network, address }) =>
+      address === undefined ? network in networks : networks[network]?.IPAddress === address,
+    )
+    if (!isIntact) return null
+    return first.network === 'host' ? '127.0.0.1' : (first.address ?? '')
+  }
   const allocated = allocatedAddress(Labels)
-  if (allocated === undefined) return networks['bridge']?.IPAddress ?? ''
+  if (allocated === undefined) return networks['bridge']?.IPAddress || null
   const network = networks[bridgeNameOf({ node: Labels['mesh.node'] ?? '' })]
-  return network?.IPAddress === allocated ? allocated : ''
+  return network?.IPAddress === allocated ? allocated : null
 }
 
 /** Docker publishes nothing for these ports: the ingress dials the container directly. */
 function targetsOf(info: ContainerInspectInfo): Record<string, string> {
   const address = addressOf(info)
   const ports = info.Config.Labels?.[portsLabel] ?? ''
-  if (address === '' || ports === '') return {}
+  if (!address || ports === '') return {}
   return Object.fromEntries(ports.split(',').map((port) => [port, `${address}:${port}`]))
 }
 

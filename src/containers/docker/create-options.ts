@@ -8,7 +8,7 @@ import type {
 import type { HostModePort } from '../../model/docker.ts'
 import { isSameHostPort, type ContainerOptions } from '../../model/labels/container-options.ts'
 import { identityEnv, type ContainerRequest } from '../container-engine.ts'
-import type { NetworkAttachment } from './task-bridge.ts'
+import { endpointOf, type NetworkAttachment } from './attachments.ts'
 
 /** What `DockerEngine` adds to a container request. */
 export interface CreateContext {
@@ -16,6 +16,7 @@ export interface CreateContext {
   readonly labels: Readonly<Record<string, string>>
   /** Where host-mode ports are bound; empty or `0.0.0.0` for all addresses, IPv6 included. */
   readonly hostAddress: string
+  /** The first network. Before API 1.44, the engine takes no more in this request. */
   readonly attachment: NetworkAttachment
 }
 
@@ -45,7 +46,7 @@ export function createOptions(
     HostConfig: { ...hostConfig(request, hostAddress), NetworkMode: attachment.network },
     NetworkingConfig: {
       EndpointsConfig: {
-        [attachment.network]: { IPAMConfig: { IPv4Address: attachment.address } },
+        [attachment.network]: endpointOf(attachment),
       },
     },
   }

@@ -10,8 +10,15 @@ import type {
   CreateObserver,
   EngineDescription,
 } from '../container-engine.ts'
-import { engineFault, isUnreachable } from '../engine-fault.ts'
+import { engineFault, failureReason, isUnreachable } from '../engine-fault.ts'
 import type { SocketRelay } from '../socket-relay/socket-relay.ts'
+import {
+  attachmentsOf,
+  endpointOf,
+  needsTaskBridge,
+  planAttachments,
+  type AttachmentPlan,
+} from './attachments.ts'
 import { DockerCalls, httpStatusOf } from './calls.ts'
 import {
   allocatedAddress,
@@ -26,6 +33,7 @@ import {
 } from './container-state.ts'
 import { createOptions } from './create-options.ts'
 import { DockerClient } from './docker-client.ts'
+import { DockerNetworks } from './docker-networks.ts'
 import { DockerEvents } from './events.ts'
 import { DockerImages } from './images.ts'
 import {
@@ -36,13 +44,16 @@ import {
 } from './interruption.ts'
 import { openDockerLog, readDockerLogOnce } from './log.ts'
 import { apiRequirements } from './min-api-version.ts'
-import { TaskBridge, type NetworkAttachment, type TaskBridgeDeps } from './task-bridge.ts'
+import { ResolvConfFiles, withOverlayDns } from './resolv-conf.ts'
+import { TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
 
 /** Selects the engine, and the node whose containers are managed on it. */
 export interface DockerEngineOptions extends ContainerOwner {
   readonly socketPath: string
   /** Where host-mode ports are bound; empty for all addresses. */
   readonly hostAddress?: string
+  /** A folder for files that tasks mount. Without it, the engine writes their resolv.conf. */
+  readonly dataDir?: string
 }
 
 /** What a `DockerEngine` needs from the daemon. */
@@ -78,6 +89,8 @@ const noObserver: CreateObserver = { onProgress: () => {}, signal: new AbortCont
  */
 export class DockerEngine implements ContainerEngine {
   readonly kind = 'docker'
+  readonly networks: DockerNetworks
+  readonly #resolvConfs: ResolvConfFiles | null
   readonly #owner: ContainerOwner
   readonly #hostAddress: string
   readonly #client: DockerClient
@@ -93,7 +106,7 @@ export class DockerEngine implements ContainerEngine {
   #hasLiveRestore = false
 
   constructor(
-    { socketPath, hostAddress = '', cluster, node }: DockerEngineOptions,
+    { socketPath, hostAddress = '', dataDir, cluster, node }: DockerEngineOptions,
     { clock, log, disk, nodeAddresses, relay }: DockerEngineDeps,
   ) {
     this.#owner = { cluster, node }
@@ -103,6 +116,8 @@ export class DockerEngine implements ContainerEngine {
     this.#docker = this.#client.docker
     this.#calls = new DockerCalls(clock)
     this.#images = new DockerImages(this.#docker, this.#calls, { clock, log })
+    this.networks = new DockerNetworks(this.#owner, this.#docker, this.#calls)
+    this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
     const shared = { docker: this.#docker, calls: this.#calls, clock }
     this.#bridge = new TaskBridge(this.#owner, { ...shared, log, disk, nodeAddresses })
     this.#deps = { ...shared, socketPath }
@@ -113,12 +128,16 @@ export class DockerEngine implements ContainerEngine {
         clock,
         log,
         onEvent: (id) => this.#watchers.forEach(({ onEvent }) => onEvent(id)),
-        onConnect: () => this.#watchers.forEach(({ onReconnect }) => onReconnect?.()),
+        onNetworkRemoved: () => this.networks.notify(),
+        onConnect: () => {
+          this.#watchers.forEach(({ onReconnect }) => onReconnect?.())
+          this.networks.notify()
+        },
       })
     // Network events carry no labels, so they need a separate stream.
     this.#events = [
       follow({ type: ['container'], label: ownerFilter(this.#owner) }),
-      follow({ type: ['network'], event: ['disconnect'] }),
+      follow({ type: ['network'], event: ['disconnect', 'destroy'] }),
     ]
   }
 
@@ -148,7 +167,11 @@ export class DockerEngine implements ContainerEngine {
     // The listing shows which addresses are in use.
     if (!this.#hasListed) await this.list()
     try {
-      return await this.#bridge.withAddress((attachment) => this.#createOn(attachment, request))
+      if (!needsTaskBridge(request))
+        return await this.#createOn(planAttachments(request, null), request)
+      return await this.#bridge.withAddress((bridge) =>
+        this.#createOn(planAttachments(request, bridge), request),
+      )
     } catch (error) {
       // An earlier request that timed out may have succeeded since.
       const created = isUnreachable(error) ? null : await this.#findByTask(request)
@@ -169,6 +192,11 @@ export class DockerEngine implements ContainerEngine {
     await this.#calls.run((signal) => this.#requireAccepting(signal))
     // A network is pruned even if containers wait to start on it.
     if (allocatedAddress(info.Config.Labels) !== undefined) await this.#bridge.ensure()
+    for (const attachment of attachmentsOf(info)) {
+      if (attachment.network in info.NetworkSettings.Networks) continue
+      const options = { Container: id, EndpointConfig: endpointOf(attachment) }
+      await this.#calls.run(() => this.#docker.getNetwork(attachment.network).connect(options))
+    }
     await this.#calls.run(
       (abortSignal) => this.#docker.getContainer(id).start({ abortSignal }),
       mountTimeoutMs,
@@ -191,10 +219,12 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async remove(id: string): Promise<void> {
-    if ((await this.#findOwned(id)) === null) return
+    const info = await this.#findOwned(id)
+    if (info === null) return
     await this.#calls.find((abortSignal) =>
       this.#docker.getContainer(id).remove({ force: true, v: true, abortSignal }),
     )
+    await this.#resolvConfs?.remove(stateOf(info, null).taskId)
   }
 
   async inspect(id: string): Promise<ContainerState | null> {
@@ -238,6 +268,7 @@ export class DockerEngine implements ContainerEngine {
 
   async leave(): Promise<void> {
     await this.#relay?.stop()
+    await this.#resolvConfs?.removeAll()
     return this.#bridge.remove()
   }
 
@@ -248,20 +279,31 @@ export class DockerEngine implements ContainerEngine {
     return Promise.resolve()
   }
 
-  async #createOn(
-    attachment: NetworkAttachment,
-    request: ContainerRequest,
-  ): Promise<ContainerHandle> {
+  async #createOn(plan: AttachmentPlan, request: ContainerRequest): Promise<ContainerHandle> {
     const labels = {
-      ...ownerLabels(this.#owner, request, attachment.address),
+      ...ownerLabels(this.#owner, request, plan.bridgeAddress),
+      ...plan.labels,
       [liveRestoreLabel]: String(this.#hasLiveRestore),
     }
-    const options = createOptions(request, { labels, hostAddress: this.#hostAddress, attachment })
-    const { id } = await this.#calls.run(
-      (abortSignal) => this.#docker.createContainer({ ...options, abortSignal }),
-      mountTimeoutMs,
-    )
-    return { id }
+    const context = { labels, hostAddress: this.#hostAddress, attachment: plan.attachments[0] }
+    const create = async (resolvConf: string | null): Promise<ContainerHandle> => {
+      const options = createOptions(withOverlayDns(request, resolvConf), context)
+      const { id } = await this.#calls.run(
+        (abortSignal) => this.#docker.createContainer({ ...options, abortSignal }),
+        mountTimeoutMs,
+      )
+      return { id }
+    }
+    const path = (await this.#resolvConfs?.write(request)) ?? null
+    try {
+      return await create(path)
+    } catch (error) {
+      if (path === null || httpStatusOf(error) === 409 || isUnreachable(error)) throw error
+      await this.#resolvConfs?.remove(request.taskId)
+      // The engine does not see the data directory if the daemon runs in a container.
+      if (failureReason(error).includes(path)) return create(null)
+      throw error
+    }
   }
 
   async #requireAccepting(signal: AbortSignal): Promise<void> {

@@ -14,6 +14,8 @@ export interface DockerEventsOptions {
   readonly log: Log
   /** Called with the id of the container that an event concerns. */
   readonly onEvent: (id: string) => void
+  /** Called when a network is removed, if the filters select that event. */
+  readonly onNetworkRemoved?: () => void
   /** Called whenever the stream opens. Events before that may have been missed. */
   readonly onConnect: () => void
 }
@@ -63,13 +65,14 @@ export class DockerEvents {
   }
 
   async #follow(): Promise<void> {
-    const { client, filters, onEvent, onConnect } = this.#options
+    const { client, filters, onEvent, onNetworkRemoved, onConnect } = this.#options
     const stream = await client.docker.getEvents({ filters, abortSignal: this.#controller.signal })
     this.#failures = 0
     onConnect()
     for await (const event of readJsonLines(stream)) {
       // The top-level `id` is gone from API 1.52; every supported version has `Actor.ID`.
       const { Type, Actor, Action } = event as EngineEvent
+      if (Type === 'network' && Action === 'destroy') onNetworkRemoved?.()
       const id = Type === 'network' ? Actor?.Attributes?.container : Actor?.ID
       // Each health check emits three `exec_*` events. A change of health is a separate event.
       const isExec = typeof Action === 'string' && Action.startsWith('exec_')

@@ -1,6 +1,5 @@
 import { getServers } from 'node:dns'
-import { readFile } from 'node:fs/promises'
-import { endianness, networkInterfaces } from 'node:os'
+import { networkInterfaces } from 'node:os'
 import type Docker from 'dockerode'
 import type { NetworkInspectInfo } from 'dockerode'
 import { z } from 'zod'
@@ -8,6 +7,7 @@ import type { Clock } from '../../../mesh/base/clock.ts'
 import type { Disk } from '../../../mesh/base/disk.ts'
 import type { Log } from '../../../mesh/base/log.ts'
 import { AddressAllocator, chooseSubnet, engineRange } from '../../model/task-addresses.ts'
+import { readHostRoutes } from '../../runtime/host-routes.ts'
 import { type DockerCalls, httpStatusOf } from './calls.ts'
 import { bridgeNameOf, type ContainerOwner } from './container-state.ts'
 import { failureReason, engineFault, isUnreachable } from '../engine-fault.ts'
@@ -23,8 +23,8 @@ export interface TaskBridgeDeps {
   readonly nodeAddresses: () => readonly string[]
 }
 
-/** A container's network, by name, and its IPv4 address on it. */
-export interface NetworkAttachment {
+/** The bridge's name on the engine, and a container's IPv4 address on it. */
+interface BridgeAddress {
   readonly network: string
   readonly address: string
 }
@@ -79,7 +79,7 @@ export class TaskBridge {
    *
    * @throws MeshError `engine/refused` if there is no network or no free address.
    */
-  async withAddress<T>(create: (attachment: NetworkAttachment) => Promise<T>): Promise<T> {
+  async withAddress<T>(create: (attachment: BridgeAddress) => Promise<T>): Promise<T> {
     const subnet = await this.ensure()
     const address = this.#allocator.allocate(subnet)
     if (address === null) {
@@ -215,17 +215,6 @@ export class TaskBridge {
 /** Returns what a new bridge must not cover: the host's networks, routes and name servers. */
 async function hostNetworks(): Promise<string[]> {
   const interfaces = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? [])
-  const routes = parseRoutes(await readFile('/proc/net/route', 'latin1'))
+  const routes = (await readHostRoutes()).map(({ destination }) => destination)
   return [...interfaces.flatMap(({ cidr }) => cidr ?? []), ...routes, ...getServers()]
-}
-
-/** Returns the destinations in `/proc/net/route` as CIDR. The file has them in host byte order. */
-function parseRoutes(table: string): string[] {
-  const rows = table.trim().split('\n').slice(1)
-  return rows.map((row) => {
-    const [, destination = '', , , , , , mask = ''] = row.split(/\s+/)
-    const bytes = Buffer.from(destination, 'hex')
-    const prefixLength = Number.parseInt(mask, 16).toString(2).replaceAll('0', '').length
-    return `${(endianness() === 'LE' ? bytes.reverse() : bytes).join('.')}/${prefixLength}`
-  })
 }

@@ -1,0 +1,41 @@
+/** The engine's bridge network for an overlay network. */
+export interface BridgeNetwork {
+  readonly overlayId: string
+  readonly name: string
+  /** CIDR. */
+  readonly subnet: string
+  readonly gateway: string
+  /** The CIDR from which the engine gives addresses to containers that do not bring their own. */
+  readonly range: string
+  readonly isInternal: boolean
+}
+
+/** A network of the engine, of any driver. */
+export interface EngineNetwork {
+  readonly id: string
+  readonly name: string
+  /** CIDRs of either address family. */
+  readonly subnets: readonly string[]
+  /** The name of its Linux bridge. Null for other drivers. */
+  readonly device: string | null
+  /** Set if a daemon created it for an overlay network. `node` is that daemon's node id. */
+  readonly overlay?: BridgeNetwork & { readonly node: string }
+}
+
+/** The networks of a Docker engine. Every method fails with an `EngineFault`. */
+export interface EngineNetworks {
+  list(): Promise<readonly EngineNetwork[]>
+  create(network: BridgeNetwork): Promise<EngineNetwork>
+  /** Whether a running container is attached to a network. */
+  isInUse(id: string): Promise<boolean>
+  /**
+   * Removes a network, unless running containers use it and `shouldDisconnect` is false.
+   *
+   * @returns Whether it is gone.
+   */
+  remove(id: string, options: { readonly shouldDisconnect: boolean }): Promise<boolean>
+  /** Lists the addresses on the task bridge of the tasks that have only internal networks. */
+  replyOnlyAddresses(): Promise<readonly string[]>
+  /** Calls `onChange` when a network is removed or events may have been missed, until unsubscribed. */
+  watch(onChange: () => void): () => void
+}

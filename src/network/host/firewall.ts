@@ -1,0 +1,48 @@
+import type { RunCommand } from './host-command.ts'
+import { nftCheck, nftScript, type Ruleset } from './nft-script.ts'
+
+/**
+ * Keeps some nftables tables equal to a `Ruleset`, and leaves all other tables alone. Calls must
+ * not overlap.
+ */
+export class Firewall {
+  readonly #run: RunCommand
+  /** Empty while the state of the kernel is unknown. */
+  #applied: Ruleset = {}
+
+  constructor(run: RunCommand) {
+    this.#run = run
+  }
+
+  /**
+   * Applies the difference to the last ruleset, or replaces the tables if their state is unknown.
+   * It runs no program if nothing differs.
+   *
+   * @returns Whether the tables were replaced as a whole.
+   * @throws Error with nft's message.
+   */
+  async apply(ruleset: Ruleset): Promise<boolean> {
+    const isUnknown = Object.keys(this.#applied).length === 0
+    const script = nftScript(this.#applied, ruleset)
+    const error = script === '' ? null : (await this.#run('nft', ['-f', '-'], script)).error
+    this.#applied = error === null ? ruleset : {}
+    if (error === null) return isUnknown
+    if (isUnknown) throw new Error(error)
+    return this.apply(ruleset)
+  }
+
+  /**
+   * Checks that no other program has flushed the tables. If one has, the next `apply` restores them.
+   *
+   * @returns Whether they are intact.
+   */
+  async verify(): Promise<boolean> {
+    const { script, ruleCount } = nftCheck(this.#applied)
+    if (script === '') return true
+    const { output, error } = await this.#run('nft', ['--handle', '--terse', '-f', '-'], script)
+    // Tables and chains have a handle too, which follows an opening brace.
+    const isIntact = error === null && output.match(/[^{] # handle \d+$/gm)?.length === ruleCount
+    if (!isIntact) this.#applied = {}
+    return isIntact
+  }
+}

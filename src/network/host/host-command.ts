@@ -1,0 +1,52 @@
+import { spawn } from 'node:child_process'
+
+/** The programs that set up overlay networks, with the Debian package of each. */
+export const hostPrograms = { nft: 'nftables', conntrack: 'conntrack', ip: 'iproute2' } as const
+
+/** The search path of those programs. A service manager may leave the sbin folders out of `PATH`. */
+export const programPath = (): string => `${process.env['PATH'] ?? '/usr/bin:/bin'}:/usr/sbin:/sbin`
+
+/** The outcome of a program. */
+export interface CommandResult {
+  readonly output: string
+  /** The start of its error output, on one line. Null if it exited with 0. */
+  readonly error: string | null
+}
+
+/** Runs a program with `input` on its standard input. Never rejects. */
+export type RunCommand = (
+  program: keyof typeof hostPrograms,
+  args: readonly string[],
+  input?: string,
+) => Promise<CommandResult>
+
+const timeoutMs = 30_000
+/** Further output is discarded. */
+const maxOutputLength = 16 * 1024 * 1024
+const maxErrorLength = 300
+
+/** The `RunCommand` of this machine. A program is killed after 30 s. */
+export const runCommand: RunCommand = (program, args, input = '') =>
+  new Promise((resolve) => {
+    const env = { PATH: programPath(), LC_ALL: 'C' }
+    const child = spawn(program, args, { env, timeout: timeoutMs, killSignal: 'SIGKILL' })
+    let output = ''
+    let errors = ''
+    child.once('error', ({ message }) => resolve({ output, error: `${program}: ${message}` }))
+    child.once('close', (code, signal) => {
+      const reason = errors.replaceAll(/[\s^]+/g, ' ').trim() || `ended with ${signal ?? code}`
+      resolve({
+        output,
+        error: code === 0 ? null : `${program}: ${reason.slice(0, maxErrorLength)}`,
+      })
+    })
+    // Without free descriptors, the child has no pipes.
+    if (child.pid === undefined) return
+    child.stdout.setEncoding('latin1').on('data', (text: string) => {
+      if (output.length < maxOutputLength) output += text
+    })
+    child.stderr.setEncoding('latin1').on('data', (text: string) => {
+      if (errors.length < maxOutputLength) errors += text
+    })
+    child.stdin.on('error', () => {}).end(input)
+  })

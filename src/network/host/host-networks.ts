@@ -1,0 +1,299 @@
+import type { Server } from 'node:net'
+import type { Clock } from '../../../mesh/base/clock.ts'
+import type { NodeId } from '../../../mesh/base/ids.ts'
+import type { Log } from '../../../mesh/base/log.ts'
+import { failureReason, isUnreachable } from '../../containers/engine-fault.ts'
+import type { EngineNetwork, EngineNetworks } from '../../containers/engine-networks.ts'
+import type { NetworkStatus } from '../../model/observed.ts'
+import type { NetworkTable, OverlayNetwork } from '../../routing/network-table.ts'
+import { readHostRoutes, type HostRoute } from '../../runtime/host-routes.ts'
+import {
+  bridgedNetworks,
+  bridgeNetworkOf,
+  findClash,
+  outdatedNetworks,
+  type NetworkFailure,
+} from './engine-plan.ts'
+import { Firewall } from './firewall.ts'
+import type { RunCommand } from './host-command.ts'
+import {
+  findMissingSupport,
+  isEngineLocal,
+  localSubnetsOf,
+  lockOverlays,
+  readNameServers,
+} from './host-support.ts'
+import { syncLinks } from './links.ts'
+import { overlayRules, virtualIpsOf } from './overlay-rules.ts'
+import { SerialLoop } from './serial-loop.ts'
+import { StaleFlows } from './stale-flows.ts'
+
+/** What `HostNetworks` needs from the daemon. */
+export interface HostNetworksDeps {
+  readonly self: NodeId
+  readonly engine: EngineNetworks
+  readonly run: RunCommand
+  readonly clock: Clock
+  readonly log: Log
+  /** Receives the result of every check of the machine. */
+  readonly onStatus: (status: NetworkStatus) => void
+  /** Called when the rules of a table are in force. */
+  readonly onApplied: (table: NetworkTable) => void
+}
+
+const checkPeriodMs = 4000
+/** Each pass may run programs, which takes about 15 ms of CPU time. */
+const minPassIntervalMs = 100
+
+/**
+ * Makes this node's engine and kernel match its network table, and repairs them.
+ *
+ * It has two level-triggered loops. One manages the engine's bridge networks. The other manages
+ * rules and devices, so that a slow engine does not delay a change of a VIP. Neither changes
+ * anything before the first table, and what they set up outlives the daemon.
+ */
+export class HostNetworks implements Disposable {
+  readonly #deps: HostNetworksDeps
+  readonly #firewall: Firewall
+  readonly #flows: StaleFlows
+  readonly #engineLoop: SerialLoop
+  readonly #kernelLoop: SerialLoop
+  readonly #stops: (() => void)[] = []
+  #table: NetworkTable | null = null
+  /** Held while this daemon owns the machine's overlay networks. */
+  #lock: Server | null = null
+  #supportError: string | null = null
+  /** Null until the engine has been brought in line with a table. */
+  #existing: readonly EngineNetwork[] | null = null
+  #replyOnly: readonly string[] = []
+  #nameServers: readonly string[] = []
+  /** By network id. */
+  #failures: ReadonlyMap<string, NetworkFailure> = new Map()
+  #engineError: string | null = null
+  #kernelError: string | null = null
+  #missingBridges: readonly string[] = []
+  /** What the links were last set up for; null if that is unknown. */
+  #linksKey: string | null = null
+  #isCheckDue = false
+  #isLeaving = false
+  #isClosed = false
+
+  constructor(deps: HostNetworksDeps) {
+    this.#deps = deps
+    this.#firewall = new Firewall(deps.run)
+    this.#flows = new StaleFlows(deps.run, deps.log)
+    this.#engineLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#enginePass())
+    this.#kernelLoop = new SerialLoop(deps.clock, minPassIntervalMs, () => this.#kernelPass())
+  }
+
+  /** The latest table, or null before the first. */
+  get table(): NetworkTable | null {
+    return this.#table
+  }
+
+  /** Begins the periodic checks. */
+  start(): void {
+    const { clock, engine } = this.#deps
+    const check = (): void => {
+      this.#isCheckDue = true
+      void this.#engineLoop.run()
+      void this.#kernelLoop.run()
+    }
+    this.#stops.push(clock.every(checkPeriodMs, check), engine.watch(check))
+    check()
+  }
+
+  setTable(table: NetworkTable): void {
+    if (this.#isLeaving) return
+    const bridges = (of: NetworkTable | null): string =>
+      JSON.stringify(of?.networks.map((network) => bridgeNetworkOf(network, of.self)) ?? null)
+    if (bridges(table) !== bridges(this.#table)) void this.#engineLoop.run()
+    this.#table = table
+    void this.#kernelLoop.run()
+  }
+
+  /**
+   * Reconciles the engine and the kernel now.
+   *
+   * @returns Why one of `networks` is not usable, or null if all are.
+   */
+  async ensure(networks: readonly OverlayNetwork[]): Promise<NetworkFailure | null> {
+    await this.#engineLoop.run()
+    await this.#kernelLoop.run()
+    if (this.#supportError !== null) return { reason: this.#supportError, isTransient: false }
+    const error = this.#engineError ?? this.#kernelError
+    if (error !== null) return { reason: error, isTransient: true }
+    for (const { id, name } of networks) {
+      const hasBridge =
+        this.#existing?.some(({ overlay }) => overlay?.overlayId === id) === true &&
+        !this.#missingBridges.includes(id)
+      if (hasBridge) continue
+      const { reason, isTransient } = this.#failures.get(id) ?? noBridge
+      return { reason: `network ${name}: ${reason}`, isTransient }
+    }
+    return null
+  }
+
+  /** Removes every bridge, TAP device and rule, because the node leaves its cluster. */
+  async leave(): Promise<void> {
+    this.setTable({ version: 0, self: this.#deps.self, networks: [] })
+    this.#isLeaving = true
+    await this.#engineLoop.run()
+    // The rest goes even if the engine is down.
+    this.#existing = []
+    await this.#kernelLoop.run()
+    this[Symbol.dispose]()
+  }
+
+  [Symbol.dispose](): void {
+    this.#isClosed = true
+    for (const stop of this.#stops.splice(0)) stop()
+    this.#lock?.close()
+    this.#lock = null
+  }
+
+  async #enginePass(): Promise<void> {
+    if (this.#isClosed) return
+    const { engine, log, onStatus } = this.#deps
+    try {
+      const existing = await engine.list()
+      const routes = await readHostRoutes()
+      this.#nameServers = await readNameServers()
+      const networkError = await this.#checkSupport(existing, routes)
+      if (networkError !== null && networkError !== this.#supportError) {
+        log.info({ reason: networkError }, 'this node takes no tasks with overlay networks')
+      }
+      this.#supportError = networkError
+      const localSubnets = localSubnetsOf(existing, routes, this.#nameServers)
+      onStatus({ localSubnets, ...(networkError !== null && { networkError }) })
+      if (this.#lock !== null && this.#table !== null) await this.#syncEngine(this.#table, existing)
+      this.#engineError = null
+    } catch (error) {
+      const reason = failureReason(error)
+      // The agent reports an engine that is down.
+      if (reason !== this.#engineError && !isUnreachable(error)) {
+        log.warn({ reason }, "cannot update the engine's networks")
+      }
+      this.#engineError = reason
+    }
+    void this.#kernelLoop.run()
+  }
+
+  /** Returns `NodeRecord.networkError`. If there is none, this daemon holds the lock. */
+  async #checkSupport(
+    existing: readonly EngineNetwork[],
+    routes: readonly HostRoute[],
+  ): Promise<string | null> {
+    const { self, engine } = this.#deps
+    const missing = await findMissingSupport()
+    if (missing !== null || this.#lock !== null) return missing
+    if (!isEngineLocal(existing, routes)) {
+      return "the engine runs in another network namespace (try: run meshd on the engine's host network, and not with a rootless engine)"
+    }
+    const shared = 'another meshd on this machine has the overlay networks (try: one per machine)'
+    // The owner of these may only be restarting.
+    for (const { id, overlay } of existing) {
+      const isForeign = overlay !== undefined && overlay.node !== self
+      if (isForeign && (await engine.isInUse(id))) return shared
+    }
+    this.#lock = await lockOverlays()
+    return this.#lock === null ? shared : null
+  }
+
+  async #syncEngine(table: NetworkTable, listed: readonly EngineNetwork[]): Promise<void> {
+    const { engine, log } = this.#deps
+    let existing = listed
+    for (const network of outdatedNetworks(table, listed)) {
+      if (!(await engine.remove(network.id, { shouldDisconnect: this.#isLeaving }))) continue
+      log.info({ network: network.name }, 'removed the bridge of an overlay network')
+      existing = existing.filter((other) => other !== network)
+    }
+    const failures = new Map<string, NetworkFailure>()
+    for (const network of table.networks) {
+      if (existing.some(({ overlay }) => overlay?.overlayId === network.id)) continue
+      const result = findClash(network, existing) ?? (await this.#create(network))
+      if (!('reason' in result)) existing = [...existing, result]
+      else failures.set(network.id, result)
+    }
+    for (const { id, name } of table.networks) {
+      const reason = failures.get(id)?.reason
+      if (reason === undefined || reason === this.#failures.get(id)?.reason) continue
+      log.warn({ network: name, reason }, 'cannot create the bridge of an overlay network')
+    }
+    const hasInternal = existing.some(({ overlay }) => overlay?.isInternal)
+    this.#replyOnly = hasInternal ? await engine.replyOnlyAddresses() : []
+    this.#existing = existing
+    this.#failures = failures
+  }
+
+  async #create(network: OverlayNetwork): Promise<EngineNetwork | NetworkFailure> {
+    const { self, engine, log } = this.#deps
+    try {
+      const created = await engine.create(bridgeNetworkOf(network, self))
+      const { name, subnet } = network
+      log.info({ network: name, subnet }, 'created the bridge of an overlay network')
+      return created
+    } catch (error) {
+      if (isUnreachable(error)) throw error
+      return { reason: failureReason(error), isTransient: true }
+    }
+  }
+
+  async #kernelPass(): Promise<void> {
+    const [table, existing] = [this.#table, this.#existing]
+    if (this.#lock === null || table === null || existing === null) return
+    const { log } = this.#deps
+    const networks = bridgedNetworks(table, existing)
+    const isCheck = this.#isCheckDue && networks.length > 0
+    this.#isCheckDue = false
+    // A fault of one step must not hold back the other.
+    let reason: string | null = null
+    const onError = (error: unknown): void => void (reason = failureReason(error))
+    await this.#syncLinks(networks, existing, isCheck).catch(onError)
+    await this.#syncRules(table, networks, isCheck).catch(onError)
+    if (reason !== null && reason !== this.#kernelError) {
+      log.warn({ reason }, 'cannot set up overlay networks, retrying')
+    }
+    this.#kernelError = reason
+  }
+
+  async #syncLinks(
+    networks: readonly OverlayNetwork[],
+    existing: readonly EngineNetwork[],
+    isCheck: boolean,
+  ): Promise<void> {
+    const { self, run } = this.#deps
+    const wanted = networks.map(({ id, services, endpoints }) => ({
+      id,
+      vips: services.flatMap(({ vip }) => vip ?? []),
+      // A task's bridge port needs its settings before the task is behind a VIP.
+      ports: endpoints.flatMap(({ id, node, state }) =>
+        node === self && state === 'ready' ? id : [],
+      ),
+    }))
+    const key = JSON.stringify([wanted, existing.flatMap(({ id, overlay }) => (overlay ? id : []))])
+    if (key === this.#linksKey && !isCheck) return
+    this.#linksKey = null
+    this.#missingBridges = await syncLinks(wanted, run)
+    if (this.#missingBridges.length === 0) this.#linksKey = key
+  }
+
+  async #syncRules(
+    table: NetworkTable,
+    networks: readonly OverlayNetwork[],
+    isCheck: boolean,
+  ): Promise<void> {
+    const { self, log, onApplied } = this.#deps
+    if (isCheck && !(await this.#firewall.verify())) {
+      log.warn({}, 'another program changed the nftables rules of overlay networks; restoring them')
+    }
+    const input = { self, networks, replyOnly: this.#replyOnly, nameServers: this.#nameServers }
+    const wasReplaced = await this.#firewall.apply(overlayRules(input))
+    const vips = virtualIpsOf(networks)
+    this.#flows.update(vips)
+    if (wasReplaced) void this.#flows.sweep(vips)
+    onApplied(table)
+  }
+}
+
+const noBridge: NetworkFailure = { reason: 'its bridge does not exist yet', isTransient: true }

@@ -1,0 +1,99 @@
+// nftables tables as data, and the `nft -f` scripts that create or change them. Pure.
+
+/** A named set, or a map if its type has the form `key : value`. */
+interface NftSet {
+  readonly type: string
+  /** Whether elements may be prefixes. They must not overlap. */
+  readonly hasIntervals?: boolean
+  readonly elements: readonly string[]
+}
+
+/** A chain. Its hook is fixed for its name. */
+export interface NftChain {
+  /** Base chains only: `type filter hook forward priority -10`. */
+  readonly hook?: string
+  readonly rules: readonly string[]
+}
+
+/** The whole content of one table. */
+export interface NftTable {
+  readonly sets: Readonly<Record<string, NftSet>>
+  readonly chains: Readonly<Record<string, NftChain>>
+}
+
+/** Tables by `family name`, such as `ip mesh`. Null means that the table must not exist. */
+export type Ruleset = Readonly<Record<string, NftTable | null>>
+
+const emptyTable: NftTable = { sets: {}, chains: {} }
+
+/**
+ * Returns the script that leads from one ruleset to the next. nft applies a script as one
+ * transaction, so no packet sees a state in between.
+ *
+ * @param current - What the kernel has. A table that it omits is replaced whatever it holds.
+ * @returns An empty string if nothing differs.
+ */
+export function nftScript(current: Ruleset, next: Ruleset): string {
+  return Object.entries(next)
+    .flatMap(([name, table]) => {
+      const known = current[name]
+      if (known === table) return []
+      if (known && table) return changeTable(name, known, table)
+      // `delete` alone fails if the table does not exist.
+      const removal = [`add table ${name}`, `delete table ${name}`]
+      if (table === null) return removal
+      return [...removal, `add table ${name}`, ...changeTable(name, emptyTable, table)]
+    })
+    .map((line) => `${line}\n`)
+    .join('')
+}
+
+/** Chains are added before the rules and elements that refer to them, and deleted after those. */
+function changeTable(table: string, current: NftTable, next: NftTable): string[] {
+  const declarations: string[] = []
+  const contents: string[] = []
+  for (const [name, { type, hasIntervals, elements }] of Object.entries(next.sets)) {
+    const before = current.sets[name]?.elements
+    const kind = type.includes(':') ? 'map' : 'set'
+    const flags = hasIntervals === true ? ' flags interval;' : ''
+    if (!before) declarations.push(`add ${kind} ${table} ${name} { type ${type};${flags} }`)
+    const [old, wanted] = [new Set(before), new Set(elements)]
+    const removed = [...old.difference(wanted)].map((element) => element.replace(/ : .*/, ''))
+    const added = [...wanted.difference(old)]
+    if (removed.length > 0)
+      contents.push(`delete element ${table} ${name} { ${removed.join(', ')} }`)
+    if (added.length > 0) contents.push(`add element ${table} ${name} { ${added.join(', ')} }`)
+  }
+  for (const [name, { hook, rules }] of Object.entries(next.chains)) {
+    const before = current.chains[name]?.rules
+    if (before?.join('\n') === rules.join('\n')) continue
+    if (before) contents.push(`flush chain ${table} ${name}`)
+    else declarations.push(`add chain ${table} ${name}${hook === undefined ? '' : ` { ${hook}; }`}`)
+    contents.push(...rules.map((rule) => `add rule ${table} ${name} ${rule}`))
+  }
+  const gone = (kind: 'chains' | 'sets'): string[] =>
+    Object.keys(current[kind]).filter((name) => !(name in next[kind]))
+  return [
+    ...declarations,
+    ...contents,
+    ...gone('chains').map((name) => `flush chain ${table} ${name}`),
+    ...gone('sets').map((name) => `delete set ${table} ${name}`),
+    ...gone('chains').map((name) => `delete chain ${table} ${name}`),
+  ]
+}
+
+/**
+ * Returns a script that lists the base chains, and the number of rules that it must print. Listing
+ * whole tables would cost in proportion to the number of services.
+ */
+export function nftCheck(ruleset: Ruleset): { script: string; ruleCount: number } {
+  const chains = Object.entries(ruleset).flatMap(([table, content]) =>
+    Object.entries(content?.chains ?? {})
+      .filter(([, { hook }]) => hook !== undefined)
+      .map(([name, { rules }]) => ({ line: `list chain ${table} ${name}\n`, rules })),
+  )
+  return {
+    script: chains.map(({ line }) => line).join(''),
+    ruleCount: chains.reduce((sum, { rules }) => sum + rules.length, 0),
+  }
+}

@@ -1,0 +1,100 @@
+import { sleep, type Clock } from '../../../mesh/base/clock.ts'
+import type { NodeId } from '../../../mesh/base/ids.ts'
+import type { Log } from '../../../mesh/base/log.ts'
+import type { TaskOverlays, OverlaysResult } from '../../agent/task-overlays.ts'
+import type { EngineNetworks } from '../../containers/engine-networks.ts'
+import { dnsPort } from '../../model/network.ts'
+import type { NetworkStatus } from '../../model/observed.ts'
+import type { TaskView } from '../../model/task.ts'
+import type { NetworkTable } from '../../routing/network-table.ts'
+import type { NetworkFailure } from './engine-plan.ts'
+import { runCommand } from './host-command.ts'
+import { HostNetworks } from './host-networks.ts'
+
+/** What `TaskNetworks` needs from the daemon. */
+export interface TaskNetworksDeps {
+  readonly node: { readonly self: NodeId }
+  readonly engine: EngineNetworks
+  readonly tables: { onNetworks(listener: (table: NetworkTable) => void): () => void }
+  /** Resolves with whether a TCP connection to `host:port` is accepted. */
+  readonly probe: (address: string) => Promise<boolean>
+  readonly clock: Clock
+  readonly log: Log
+}
+
+/** After this time, a task whose networks are not usable fails, so that another node can run it. */
+const prepareTimeoutMs = 30_000
+const prepareRetryMs = 100
+
+/** The agent's side of overlay networks: it runs `HostNetworks`, and serves each task's life cycle. */
+export class TaskNetworks implements TaskOverlays {
+  readonly #deps: TaskNetworksDeps
+  readonly #host: HostNetworks
+  #onStatus: (status: NetworkStatus) => void = () => {}
+  #unsubscribe = (): void => {}
+
+  constructor(deps: TaskNetworksDeps) {
+    this.#deps = deps
+    this.#host = new HostNetworks({
+      ...deps,
+      self: deps.node.self,
+      run: runCommand,
+      onStatus: (status) => this.#onStatus(status),
+      onApplied: () => {},
+    })
+  }
+
+  start(onStatus: (status: NetworkStatus) => void): void {
+    this.#onStatus = onStatus
+    this.#unsubscribe = this.#deps.tables.onNetworks((table) => this.#host.setTable(table))
+    this.#host.start()
+  }
+
+  async prepare(task: TaskView, signal: AbortSignal): Promise<OverlaysResult> {
+    const { clock } = this.#deps
+    const deadlineMs = clock.monotonicMs() + prepareTimeoutMs
+    for (;;) {
+      const result = await this.#tryPrepare(task)
+      if ('overlays' in result) return result
+      if (!result.isTransient || signal.aborted || clock.monotonicMs() >= deadlineMs) {
+        return { kind: 'failed', reason: `cannot attach to its networks: ${result.reason}` }
+      }
+      await sleep(clock, prepareRetryMs, signal)
+    }
+  }
+
+  leave(): Promise<void> {
+    return this.#host.leave()
+  }
+
+  close(): void {
+    this.#unsubscribe()
+    this.#host[Symbol.dispose]()
+  }
+
+  async #tryPrepare(
+    task: TaskView,
+  ): Promise<(OverlaysResult & { kind: 'ready' }) | NetworkFailure> {
+    const found = (this.#host.table?.networks ?? []).flatMap((network) => {
+      const endpoint = network.endpoints.find(({ id }) => id === task.id)
+      return endpoint === undefined ? [] : { network, address: endpoint.address }
+    })
+    if (found.length < (task.body.Addresses?.length ?? 0)) {
+      return { reason: 'one of them was removed', isTransient: true }
+    }
+    const failure = await this.#host.ensure(found.map(({ network }) => network))
+    if (failure !== null) return failure
+    for (const { network } of found) {
+      const server = `${network.gateway}:${dnsPort}`
+      if (await this.#deps.probe(server)) continue
+      const reason = `the DNS server does not listen on ${server} (try: read the node's log)`
+      return { reason, isTransient: true }
+    }
+    const overlays = found.map(
+      ({ network: { id, name, subnet, gateway, isInternal }, address }) => {
+        return { id, name, subnet, gateway, isInternal, address }
+      },
+    )
+    return { kind: 'ready', overlays }
+  }
+}
