@@ -1,5 +1,5 @@
 import type { RunCommand } from './host-command.ts'
-import { nftCheck, nftScript, type Ruleset } from './nft-script.ts'
+import { nftScript, sampleChains, type Ruleset } from './nft-script.ts'
 
 /**
  * Keeps some nftables tables equal to a `Ruleset`, and leaves all other tables alone. Calls must
@@ -37,12 +37,14 @@ export class Firewall {
    * @returns Whether they are intact.
    */
   async verify(): Promise<boolean> {
-    const { script, ruleCount } = nftCheck(this.#applied)
-    if (script === '') return true
-    const { output, error } = await this.#run('nft', ['--handle', '--terse', '-f', '-'], script)
-    // Tables and chains have a handle too, which follows an opening brace.
-    const isIntact = error === null && output.match(/[^{] # handle \d+$/gm)?.length === ruleCount
-    if (!isIntact) this.#applied = {}
-    return isIntact
+    // One run for each: in a script, nft 1.0.6 finds only the table of the last `list chain`.
+    for (const { chain, ruleCount } of sampleChains(this.#applied)) {
+      const { output } = await this.#run('nft', ['--handle', '--terse', `list chain ${chain}`])
+      // Tables and chains have a handle too, which follows an opening brace.
+      if (output.match(/[^{] # handle \d+$/gm)?.length === ruleCount) continue
+      this.#applied = {}
+      return false
+    }
+    return true
   }
 }

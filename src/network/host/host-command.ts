@@ -45,7 +45,7 @@ export const runCommand: RunCommand = (program, args, input = '') =>
     child.stdout.setEncoding('latin1').on('data', (text: string) => {
       if (output.length < maxOutputLength) output += text
     })
-    child.stderr.setEncoding('latin1').on('data', (text: string) => {
+    child.stderr.setEncoding('utf8').on('data', (text: string) => {
       if (errors.length < maxOutputLength) errors += text
     })
     child.stdin.on('error', () => {}).end(input)

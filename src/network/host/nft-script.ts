@@ -83,17 +83,14 @@ function changeTable(table: string, current: NftTable, next: NftTable): string[]
 }
 
 /**
- * Returns a script that lists the base chains, and the number of rules that it must print. Listing
+ * Picks one base chain of each table, which shows whether the table was flushed or deleted. Listing
  * whole tables would cost in proportion to the number of services.
  */
-export function nftCheck(ruleset: Ruleset): { script: string; ruleCount: number } {
-  const chains = Object.entries(ruleset).flatMap(([table, content]) =>
+export function sampleChains(ruleset: Ruleset): { chain: string; ruleCount: number }[] {
+  return Object.entries(ruleset).flatMap(([table, content]) =>
     Object.entries(content?.chains ?? {})
-      .filter(([, { hook }]) => hook !== undefined)
-      .map(([name, { rules }]) => ({ line: `list chain ${table} ${name}\n`, rules })),
+      .filter(([, { hook, rules }]) => hook !== undefined && rules.length > 0)
+      .map(([name, { rules }]) => ({ chain: `${table} ${name}`, ruleCount: rules.length }))
+      .slice(0, 1),
   )
-  return {
-    script: chains.map(({ line }) => line).join(''),
-    ruleCount: chains.reduce((sum, { rules }) => sum + rules.length, 0),
-  }
 }
