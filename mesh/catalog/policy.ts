@@ -114,4 +114,6 @@ export interface MeshPolicy {
   isKeyExpiring(catalog: CatalogReader, nowMs: number): boolean
   /** Returns the objects that a worker may see, with their bodies reduced to the allowed fields. */
   project(catalog: CatalogReader, worker: NodeId): readonly StoredObject[]
+  /** The kinds that a worker keeps only in memory, and leaves out of its saved projection. */
+  readonly unsavedKinds: readonly string[]
 }

@@ -2,6 +2,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { StoredObject } from '../../mesh/catalog/types.ts'
 import type { ContainerEngine, ContainerSummary } from '../containers/container-engine.ts'
+import { templateContext } from '../model/container-template.ts'
 import { portsOfTask } from '../model/task-ports.ts'
 import { taskView } from '../model/task.ts'
 import { containerRequest } from './container-request.ts'
@@ -9,6 +10,7 @@ import { EngineMonitor } from './engine-monitor.ts'
 import type { TlsInfo } from '../model/docker.ts'
 import type { IngressStatus } from '../model/observed.ts'
 import { NodeStatusReporter } from './node-status.ts'
+import type { SecretsDir } from './secrets-dir.ts'
 import { TaskController, type Publish, type TaskServices } from './task-controller.ts'
 
 /** Identifies the node that an `Agent` runs on. */
@@ -25,10 +27,13 @@ export interface AgentOptions {
 /** The agent's connections to the engine, gossip and the ingress. */
 export interface AgentDeps extends TaskServices {
   readonly engine: ContainerEngine
+  /** Absent if the node takes no tasks with secrets or configs. */
+  readonly secrets?: Pick<SecretsDir, 'check' | 'deliver' | 'prune'>
 }
 
 /** Stop grace period of an orphan, whose spec is no longer known. */
 const orphanGraceMs = 10_000
+const secretsRetryMs = 30_000
 
 /**
  * Runs the tasks that are assigned to this node and publishes their status, like SwarmKit's agent.
@@ -54,6 +59,7 @@ export class Agent {
   #unwatch = (): void => {}
   #isStopping = false
   #isRetiring = false
+  #secretsCheckDueMs = 0
   #waiter: { readonly condition: () => boolean; readonly resolve: () => void } | null = null
 
   constructor(options: AgentOptions, deps: AgentDeps) {
@@ -61,8 +67,14 @@ export class Agent {
     this.#deps = deps
     this.#status = new NodeStatusReporter({ ...options, runtime: deps.engine.kind }, deps.publish)
     this.#monitor = new EngineMonitor(deps, {
-      onHealthy: (description) => this.#status.setEngineReady(description),
-      onUnhealthy: (reason) => this.#status.setEngineDown(reason),
+      onHealthy: (description) => {
+        this.#status.setEngineReady(description)
+        void this.#checkSecretsDir()
+      },
+      onUnhealthy: (reason) => {
+        this.#status.setEngineDown(reason)
+        this.#secretsCheckDueMs = 0
+      },
       onListed: (containers) => this.#onListed(containers),
     })
   }
@@ -141,6 +153,7 @@ export class Agent {
     this.#isStopping = true
     await this.#waitUntil(() => this.#controllers.size === 0 && this.#removing.size === 0)
     await this.#deps.overlays?.leave()
+    await this.#deps.secrets?.prune(() => true)
     const result = await this.#monitor.call(async (engine) => engine.leave?.())
     if (result.kind !== 'done') {
       this.#deps.log.warn({ reason: result.reason }, 'cannot remove the task network')
@@ -159,6 +172,11 @@ export class Agent {
         const { platform } = this.#status
         return containerRequest(task, { cluster, node, hostname, platform, targetPorts, overlays })
       },
+      deliverFiles: async (request) => {
+        const context = templateContext(task, { node, hostname, platform: this.#status.platform })
+        return (await this.#deps.secrets?.deliver(request, context)) ?? request
+      },
+      deleteFiles: () => void this.#deps.secrets?.prune((id) => id === task.id),
       nodeName: hostname,
       monitor: this.#monitor,
       publish: (key, value) => this.#publish(key, value),
@@ -196,7 +214,22 @@ export class Agent {
       byTask.delete(controller.id)
     }
     this.#unclaimed = byTask
+    void this.#deps.secrets?.prune(
+      (id) => this.#controllers.get(id)?.hasEnded ?? this.#tasks !== null,
+    )
     if (this.#tasks !== null && (this.#isRetiring || !this.#isStopping)) this.#removeOrphans()
+  }
+
+  /** Checks at the start, after an outage of the engine, and repeatedly while the check fails. */
+  async #checkSecretsDir(): Promise<void> {
+    const { secrets, clock, log } = this.#deps
+    if (secrets === undefined || clock.monotonicMs() < this.#secretsCheckDueMs) return
+    this.#secretsCheckDueMs = Infinity
+    const reason = await secrets.check()
+    if (reason !== '') this.#secretsCheckDueMs = clock.monotonicMs() + secretsRetryMs
+    if (this.#isStopping || !this.#status.setSecretsError(reason) || reason === '') return
+    const hint = 'set --secrets-dir to a tmpfs that the engine sees under the same path'
+    log.warn({ reason, hint }, 'this node takes no tasks with secrets or configs')
   }
 
   #removeOrphans(): void {

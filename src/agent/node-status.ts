@@ -43,6 +43,7 @@ export class NodeStatusReporter {
       },
       engineReady: false,
       message: 'the container engine has not responded yet',
+      secretsError: options.runtime === 'process' ? 'runtime process' : 'not checked yet',
       ingressReady: false,
       portConflicts: {},
     }
@@ -72,6 +73,17 @@ export class NodeStatusReporter {
   setEngineDown(reason: string): void {
     const message = `the container engine does not respond: ${reason}`.slice(0, maxMessageLength)
     this.#update({ engineReady: false, message })
+  }
+
+  /**
+   * Sets why the node takes no tasks with secrets or configs; empty if it does.
+   *
+   * @returns Whether that is a change.
+   */
+  setSecretsError(reason: string): boolean {
+    const before = this.#record.secretsError
+    this.#update({ secretsError: reason.slice(0, maxMessageLength) })
+    return this.#record.secretsError !== before
   }
 
   setIngress(status: IngressStatus): void {

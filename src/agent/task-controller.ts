@@ -5,6 +5,7 @@ import { parseHostPort } from '../../mesh/base/host-port.ts'
 import type { Json } from '../../mesh/base/json.ts'
 import type { Log } from '../../mesh/base/log.ts'
 import type {
+  ContainerRequest,
   ContainerState,
   ContainerSummary,
   OverlayAttachment,
@@ -13,7 +14,8 @@ import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import type { TaskRecord } from '../model/observed.ts'
 import { portsOfTask, type TaskPorts } from '../model/task-ports.ts'
-import type { TaskView } from '../model/task.ts'
+import { referencesOf } from '../model/secrets/data-reference.ts'
+import { hasEnded, type TaskView } from '../model/task.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
 import type { ContainerRequestResult } from './container-request.ts'
@@ -45,6 +47,9 @@ export interface TaskServices {
 export interface TaskControllerDeps extends TaskServices {
   /** Builds the container request. Called late, because templates need the engine's platform. */
   readonly request: (overlays: readonly OverlayAttachment[]) => ContainerRequestResult
+  /** Writes the task's secrets and configs unless they exist, and adds their mounts. */
+  readonly deliverFiles: (request: ContainerRequest) => Promise<ContainerRequest>
+  readonly deleteFiles: () => void
   readonly nodeName: string
   readonly monitor: EngineMonitor
   /** Called after every step of the task's state machine. */
@@ -114,6 +119,11 @@ export class TaskController {
   /** How long the task's connections may stay open once it is to stop. */
   get drainMs(): number {
     return this.#task.drainMs ?? defaultDrainMs
+  }
+
+  /** Whether the task is in a terminal state, according to this daemon or an earlier one. */
+  get hasEnded(): boolean {
+    return hasEnded(this.#record?.state ?? this.#task.state)
   }
 
   /** Whether the container is removed and the record withdrawn. */
@@ -213,6 +223,10 @@ export class TaskController {
     }
   }
 
+  get #hasFiles(): boolean {
+    return referencesOf(this.#task.spec.settings).length > 0
+  }
+
   get #key(): string {
     return `task/${this.id}`
   }
@@ -225,6 +239,7 @@ export class TaskController {
     void this.#publish()
     const { state, err } = report
     if (!isNewState) return
+    if (this.hasEnded && this.#hasFiles) this.#deps.deleteFiles()
     this.#deps.log.info({ task: this.id, state, ...(err && { err }) }, 'task state changed')
   }
 
@@ -249,7 +264,10 @@ export class TaskController {
     const built = this.#deps.request(prepared.overlays)
     if (built.kind === 'malformed') return this.#onCreateFailed(built.problem, false)
     const observer = { signal, onProgress: (text: string) => this.#onProgress(text) }
-    const result = await this.#deps.monitor.call((engine) => engine.create(built.request, observer))
+    const result = await this.#deps.monitor.call(async (engine) => {
+      const request = this.#hasFiles ? await this.#deps.deliverFiles(built.request) : built.request
+      return engine.create(request, observer)
+    })
     if (result.kind === 'no-response') return this.#retry(result.reason)
     if (result.kind === 'failed') return this.#onCreateFailed(result.reason, result.isRetryable)
     this.#containerId = result.value.id
@@ -292,7 +310,12 @@ export class TaskController {
     }
     const slow = this.#timer(slowStartMs)
     void slow.expired.then(() => this.#step({ kind: 'start-slow' }))
-    const result = await this.#deps.monitor.call((engine) => engine.start(containerId))
+    const result = await this.#deps.monitor.call(async (engine) => {
+      // A reboot since the container was created has emptied the tmpfs.
+      const built = this.#hasFiles ? this.#deps.request([]) : null
+      if (built?.kind === 'request') await this.#deps.deliverFiles(built.request)
+      await engine.start(containerId)
+    })
     slow.cancel()
     if (result.kind === 'no-response') return this.#retry(result.reason)
     if (result.kind === 'failed') return this.#step({ kind: 'start-failed', reason: result.reason })

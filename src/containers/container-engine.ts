@@ -53,6 +53,8 @@ export interface ContainerEngine {
    * @returns A function that ends the subscription.
    */
   watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void
+  /** Whether the engine finds `path` as the source of a bind mount. Absent if it has no mounts. */
+  canMount?(path: string): Promise<boolean>
   /** Removes what the engine keeps for this node besides containers, when it leaves its cluster. */
   leave?(): Promise<void>
   /** Releases the engine client. Docker containers keep running; processes are killed. */
@@ -75,6 +77,8 @@ export interface EngineDescription {
   readonly nanoCpus: number
   readonly memoryBytes: number
   readonly labels: Readonly<Record<string, string>>
+  /** The ids that a container's root has on the host. Present only with `userns-remap`. */
+  readonly idOffsets?: { readonly uid: number; readonly gid: number }
 }
 
 /** Everything that an engine needs to create the container of one task. */

@@ -12,6 +12,8 @@ export interface EngineFault extends Fault {
     | 'engine/image-missing'
     /** The image is not on the node, and the registry did not respond. A retry may succeed. */
     | 'engine/registry-silent'
+    /** A secret or config is not in this node's catalog. A retry may succeed. */
+    | 'engine/data-missing'
     | 'engine/start-failed'
     /** The engine responded with an error. */
     | 'engine/refused'
@@ -38,7 +40,8 @@ export const isUnreachable = (error: unknown): boolean =>
 
 /** Whether the same call may succeed later without any change by the operator. */
 export const isRetryable = (error: unknown): boolean =>
-  isEngineFault(error) && error.fault.code === 'engine/registry-silent'
+  isEngineFault(error) &&
+  ['engine/registry-silent', 'engine/data-missing'].includes(error.fault.code)
 
 /** Returns the text that the operator sees for a failed call. */
 export function failureReason(error: unknown): string {

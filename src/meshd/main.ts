@@ -115,6 +115,11 @@ program
     once,
   )
   .option(
+    '--secrets-dir <path>',
+    'A tmpfs for the secrets and configs of tasks (default: /run or /dev/shm)',
+    once,
+  )
+  .option(
     '--host-commands <allow|deny>',
     'Whether --runtime process may run commands other than the built-in image (default: allow)',
     once,

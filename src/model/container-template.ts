@@ -58,7 +58,7 @@ export function taskHostname(catalog: CatalogReader, task: TaskView): string | n
 /** The expanded text, or an error message that quotes the template. */
 export type ExpansionResult =
   | { readonly kind: 'text'; readonly text: string }
-  | { readonly kind: 'malformed'; readonly problem: string }
+  | { readonly kind: 'malformed'; readonly problem: string; readonly error: TemplateError }
 
 /**
  * Expands one string.
@@ -80,7 +80,8 @@ export function expandTemplate(
     return { kind: 'text', text }
   } catch (error) {
     if (!(error instanceof TemplateError)) throw error
-    return { kind: 'malformed', problem: `template ${JSON.stringify(template)}: ${error.message}` }
+    const problem = `template ${JSON.stringify(template)}: ${error.message}`
+    return { kind: 'malformed', problem, error }
   }
 }
 
@@ -90,7 +91,7 @@ export function expandContainer<Spec extends ContainerSettings & Pick<ContainerS
   context: TemplateContext,
 ):
   | { readonly kind: 'spec'; readonly spec: Spec }
-  | Extract<ExpansionResult, { kind: 'malformed' }> {
+  | { readonly kind: 'malformed'; readonly problem: string } {
   const problems: string[] = []
   const expand = (text: string): string => {
     const expanded = expandTemplate(text, context)

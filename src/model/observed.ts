@@ -114,6 +114,11 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
   /** The node accepts tasks: its container engine responds, and it is not shutting down. */
   readonly engineReady: boolean
   readonly message: string
+  /**
+   * Why the node takes no tasks with secrets or configs; empty if it does. Absent in the record of a
+   * version without them, which would start such a task without its files.
+   */
+  readonly secretsError?: string
 }
 
 /** The part of a node's record that describes its networks. */

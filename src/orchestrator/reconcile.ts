@@ -4,6 +4,7 @@ import type { Change } from '../../mesh/catalog/types.ts'
 import { reconcileVirtualIps, releaseAddresses } from '../allocator/reconcile-addresses.ts'
 import { clusterOf, defaultTaskHistoryLimit } from '../model/cluster/cluster.ts'
 import { isPresent, presenceOf, type ClusterView, type Observed } from '../model/observed.ts'
+import { deleteUnusedVersions } from '../model/secrets/unused-versions.ts'
 import type { TaskView } from '../model/task.ts'
 import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
@@ -64,7 +65,9 @@ export function reconcile({ view, nowMs, random, state }: ReconcileInput): Recon
   reapTasks(changeSet, { lost: final.lost, historyLimit })
   releaseAddresses(changeSet, final.lost)
   reconcileVirtualIps(changeSet)
-  const changes = changeSet.changes()
+  const edits = changeSet.changes()
+  // An edit can add a reference, so versions are collected only in a pass without any.
+  const changes = edits.length > 0 ? edits : deleteUnusedVersions(view.catalog)
   const next = { ...final.state, addressCursors: changeSet.allocator.cursors }
   return { changes, requeueAtMs: changeSet.requeueAtMs, state: next, explanations }
 }

@@ -4,6 +4,9 @@ import { clusterOf } from '../model/cluster/cluster.ts'
 import type { StopCause, Task } from '../model/docker.ts'
 import { privilegedLabelsIn } from '../model/labels/container-options.ts'
 import { formatPortList, type PortList } from '../model/port-list.ts'
+import type { CatalogReader } from '../../mesh/catalog/types.ts'
+import { dataById, isTemplate } from '../model/secrets/data-object.ts'
+import { referencesOf } from '../model/secrets/data-reference.ts'
 import type { ServiceView } from '../model/service.ts'
 import { portRangesOf, portsOfRecord, portsOfTask } from '../model/task-ports.ts'
 import { newestFirst, runningAtMs, type TaskView } from '../model/task.ts'
@@ -47,7 +50,7 @@ export function createTask(
     ...(startsAfter !== undefined && { StartsAfter: startsAfter.id }),
     ...(start.kind === 'after' && afterFailure(start, changeSet.nowMs)),
     ...(isUpdate && { IsUpdate: true }),
-    ...labelsForTemplates(service),
+    ...labelsForTemplates(service, changeSet.catalog),
     SpecVersion: service.body.SpecVersion,
     Generation: 0,
   }
@@ -73,8 +76,16 @@ function portsOf(service: ServiceView): Pick<Task, 'HostPorts' | 'IngressPorts'>
 }
 
 /** The labels are copied only if a template uses them, which is rare. */
-function labelsForTemplates({ body, labels }: ServiceView): Pick<Task, 'ServiceLabels'> {
-  const isUsed = JSON.stringify(body.Spec.TaskTemplate).includes('.Service.Labels')
+function labelsForTemplates(
+  { body, labels, template }: ServiceView,
+  catalog: CatalogReader,
+): Pick<Task, 'ServiceLabels'> {
+  const isUsed =
+    JSON.stringify(body.Spec.TaskTemplate).includes('.Service.Labels') ||
+    referencesOf(template.settings).some(({ kind, id }) => {
+      const version = dataById(catalog, kind, id)
+      return version !== undefined && isTemplate(version.body.Spec)
+    })
   return isUsed ? { ServiceLabels: labels } : {}
 }
 

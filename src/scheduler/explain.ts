@@ -75,6 +75,10 @@ function hintOf({ filter, reason }: ExplanationLine): string {
       return reason.endsWith('was removed')
         ? 'take the network off the service with meshctl service update --network-rm'
         : 'scale a service on that network down, or move it to a network with a larger subnet'
+    case 'secrets':
+      return reason.includes('too old')
+        ? 'upgrade meshd on these nodes'
+        : 'start meshd with --secrets-dir set to a tmpfs that the engine sees under the same path'
     case 'resources':
       return `reserve less, or ${joinHint}`
     case 'host-port':

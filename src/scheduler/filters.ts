@@ -5,6 +5,7 @@ import { findLocalOverlap } from '../allocator/subnets.ts'
 import type { NodeView } from '../model/node.ts'
 import { nodeStoppingMessage, type NodeRecord, type Presence } from '../model/observed.ts'
 import { findUnsupportedSetting } from '../model/process-runtime.ts'
+import { referencesOf } from '../model/secrets/data-reference.ts'
 import type { Platform, TaskSpecView } from '../model/task-spec.ts'
 import type { TaskView } from '../model/task.ts'
 import { findUnsatisfied, normalizeArchitecture } from './constraint.ts'
@@ -19,6 +20,7 @@ export type FilterName =
   | 'runtime'
   | 'network'
   | 'addresses'
+  | 'secrets'
   | 'resources'
   | 'host-port'
   | 'max-replicas'
@@ -68,6 +70,7 @@ export const filters: readonly Filter[] = [
   { name: 'runtime', isStatic: true, check: checkRuntime },
   { name: 'network', isStatic: false, check: checkNetworks },
   { name: 'addresses', isStatic: false, check: checkAddresses },
+  { name: 'secrets', isStatic: false, check: checkSecrets },
   { name: 'resources', isStatic: false, check: checkResources },
   { name: 'host-port', isStatic: false, check: checkHostPorts },
   { name: 'max-replicas', isStatic: false, check: checkMaxReplicas },
@@ -149,6 +152,11 @@ function checkAddresses({ allocator }: Candidate, { spec }: TaskRequirements): s
   if (full === undefined) return null
   const name = allocator?.network(full)?.Spec.Name
   return name === undefined ? `network ${full} was removed` : `network ${name} has no free address`
+}
+
+function checkSecrets({ record }: Candidate, { spec }: TaskRequirements): string | null {
+  if (record?.secretsError === '' || referencesOf(spec.settings).length === 0) return null
+  return `no secrets or configs (${record?.secretsError ?? 'meshd is too old'})`
 }
 
 function checkResources(

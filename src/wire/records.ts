@@ -98,6 +98,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   description: nodeDescription,
   engineReady: z.boolean(),
   message: text,
+  secretsError: text.exactOptional(),
   networkError: text.exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
   keepsClientAddresses: z.boolean().exactOptional(),

@@ -1,6 +1,7 @@
 import type { Disk } from '../../base/disk.ts'
 import type { NodeId } from '../../base/ids.ts'
 import { MeshError } from '../../base/mesh-error.ts'
+import type { MeshPolicy } from '../../catalog/policy.ts'
 import type { ApplyResult, CatalogDelta, CatalogReader } from '../../catalog/types.ts'
 import type { MemberRegistry } from '../member-registry.ts'
 import type { LeaderView } from '../mesh-node.ts'
@@ -11,6 +12,7 @@ import type { CatalogSource } from './catalog-source.ts'
 export interface WorkerReplicaDeps extends Omit<CatalogFollowerDeps, 'managers'> {
   readonly registry: MemberRegistry
   readonly disk: Disk
+  readonly policy: Pick<MeshPolicy, 'unsavedKinds'>
 }
 
 /**
@@ -27,7 +29,12 @@ export class WorkerReplica implements CatalogSource {
     const managers = (): NodeId[] =>
       deps.registry.members.filter(({ role }) => role === 'manager').map(({ node }) => node)
     this.follower = new CatalogFollower({ ...deps, managers }, saved)
-    this.#cache = new CatalogCache({ ...deps, snapshot: () => this.follower.snapshot() })
+    const snapshot = (): CatalogDelta => {
+      const all = this.follower.snapshot()
+      const upserts = all.upserts.filter(({ kind }) => !deps.policy.unsavedKinds.includes(kind))
+      return { ...all, upserts }
+    }
+    this.#cache = new CatalogCache({ ...deps, snapshot })
     this.#stopSaving = this.follower.watchCatalog(({ index, upserts, removals }) => {
       if (index > 0 && upserts.length + removals.length > 0) this.#cache.scheduleSave()
     })

@@ -101,7 +101,7 @@ function moveService(context: ApiContext, id: string, data: NamedData): Promise<
     if (jsonEqual(spec, old.body.Spec)) return
     const draft = draftUpdate(old, spec, { view, deps: context.deps })
     const object = { kind: 'service', id, ...draft }
-    const touches = checkReferences(object, view.catalog)
+    const touches = checkReferences(object, view)
     await context.write([{ kind: 'update', object, ifVersion: old.version }, ...touches])
   })
 }

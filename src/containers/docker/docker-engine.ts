@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto'
 import type Docker from 'dockerode'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import type { LogLine, LogQuery } from '../../model/container-status.ts'
@@ -155,6 +156,7 @@ export class DockerEngine implements ContainerEngine {
       nanoCpus: info.NCPU * 1e9,
       memoryBytes: info.MemTotal,
       labels: Object.fromEntries((info.Labels ?? []).map(splitLabel)),
+      ...idOffsetsOf(info),
     }
   }
 
@@ -264,6 +266,24 @@ export class DockerEngine implements ContainerEngine {
     const watcher = { onEvent, onReconnect }
     this.#watchers.add(watcher)
     return () => void this.#watchers.delete(watcher)
+  }
+
+  /**
+   * Requests a container of an image that does not exist. The engine validates mounts first, so the
+   * status shows whether it found the path, and nothing is created.
+   */
+  async canMount(path: string): Promise<boolean> {
+    const HostConfig = { Mounts: [{ Type: 'bind' as const, Source: path, Target: '/check' }] }
+    const options = { Image: `meshd/mount-check:${randomUUID()}`, HostConfig }
+    try {
+      await this.#calls.find((abortSignal) =>
+        this.#docker.createContainer({ ...options, abortSignal }),
+      )
+      return true
+    } catch (error) {
+      if (httpStatusOf(error) === 400) return false
+      throw error
+    }
   }
 
   async leave(): Promise<void> {
@@ -417,6 +437,15 @@ interface EngineInfo {
   readonly MemTotal: number
   readonly Labels: readonly string[] | null
   readonly LiveRestoreEnabled?: boolean
+  readonly SecurityOptions?: readonly string[] | null
+  readonly DockerRootDir?: string
+}
+
+/** With `userns-remap`, the engine's data directory is named after the ids of the remapped root. */
+function idOffsetsOf(info: EngineInfo): Pick<EngineDescription, 'idOffsets'> {
+  const ids = /\/(\d+)\.(\d+)$/.exec(info.DockerRootDir ?? '')
+  if (ids === null || info.SecurityOptions?.includes('name=userns') !== true) return {}
+  return { idOffsets: { uid: Number(ids[1]), gid: Number(ids[2]) } }
 }
 
 function splitLabel(label: string): [string, string] {

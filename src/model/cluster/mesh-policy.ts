@@ -12,6 +12,7 @@ import { formatRfc3339 } from '../../formats/rfc3339.ts'
 import { memoize, toJson, typedBody } from '../catalog-object.ts'
 import type { Cluster, Node } from '../docker.ts'
 import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } from '../node.ts'
+import { dataKinds } from '../secrets/data-object.ts'
 import { clusterCa, nextRotationStep, trustBundle } from './ca-rotation.ts'
 import { clusterClaims, withUnlockKey } from './cluster.ts'
 import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
@@ -47,6 +48,8 @@ export const meshPolicy: MeshPolicy = {
   nextKeyChangeStep,
   isKeyExpiring,
   project,
+  // A worker's storage key is never locked, so a copy of its disk would reveal the secrets.
+  unsavedKinds: dataKinds,
 }
 
 /** Docker's defaults, except for the Raft ticks, which are meshd's and last 100 ms. */

@@ -2,7 +2,9 @@ import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '../../../mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { taskHostname } from '../container-template.ts'
-import { taskView } from '../task.ts'
+import { dataById } from '../secrets/data-object.ts'
+import { referencesOf } from '../secrets/data-reference.ts'
+import { tasksOf, taskView } from '../task.ts'
 
 /**
  * Returns the part of the catalog that a worker may see: its own node and tasks in full, and of
@@ -16,7 +18,21 @@ export function project(catalog: CatalogReader, worker: NodeId): StoredObject[] 
     ...catalog.list('network'),
     ...catalog.list('service').map(reduceService),
     ...catalog.list('task').flatMap((object) => reduceTask(object, worker, catalog)),
+    ...dataOfTasks(catalog, worker),
   ]
+}
+
+/** A worker holds a secret or config only while it runs, or is about to run, a task with it. */
+function dataOfTasks(catalog: CatalogReader, worker: NodeId): StoredObject[] {
+  const live = tasksOf(catalog).filter(
+    (task) => task.node === worker && task.isRunnable && !task.hasEnded,
+  )
+  const references = live.flatMap(({ spec }) => referencesOf(spec.settings))
+  const versions = new Set(references.flatMap(({ kind, id }) => dataById(catalog, kind, id) ?? []))
+  return [...versions].map(({ object, body: { Spec } }) => {
+    const { Name, Data, Templating } = Spec
+    return withBody(object, { Spec: { Name, Data, Templating } })
+  })
 }
 
 function reduceCluster(object: StoredObject): StoredObject {

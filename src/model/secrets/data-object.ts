@@ -39,6 +39,9 @@ export interface DataView {
   readonly object: StoredObject
 }
 
+/** Whether the data is a template. As in Swarm, an unknown template driver is ignored. */
+export const isTemplate = (spec: DataSpec): boolean => spec.Templating?.Name === 'golang'
+
 /** The largest data that Swarm accepts, in bytes. */
 export const maxDataBytes: Readonly<Record<DataKind, number>> = {
   secret: 500 * 1024 - 1,
@@ -95,9 +98,9 @@ export function dataByName(
  * Builds a change that rewrites the `data-name` object of a version as it is. A transaction with
  * this change fails if the name was removed, and makes a concurrent removal fail its version check.
  */
-export function touchName({ kind, name, body }: DataView): Change {
+export function touchName({ kind, name, body }: DataView, ifVersion: number | null = null): Change {
   const object = { kind: dataNameKind, id: body.NameID, claims: [nameClaim(kind, name)], body: {} }
-  return { kind: 'update', object, ifVersion: null }
+  return { kind: 'update', object, ifVersion }
 }
 
 const namePattern = /^[a-zA-Z0-9](?:[-\w.]{0,62}[a-zA-Z0-9])?$/

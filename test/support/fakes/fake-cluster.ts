@@ -89,6 +89,7 @@ export class FakeCluster {
       description: node.Description,
       engineReady: true,
       message: '',
+      secretsError: '',
       ingressReady: true,
       portConflicts: {},
       unreachablePeers: [],

@@ -132,6 +132,7 @@ export class FakeMesh {
       description: body.Description,
       engineReady: true,
       message: '',
+      secretsError: '',
       ingressReady: true,
       ingressEngine: 'node (requested)',
       portConflicts: id === this.self ? this.portConflicts : {},

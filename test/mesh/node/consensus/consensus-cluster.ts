@@ -35,6 +35,7 @@ export const createService = (id: string): Change => ({
 
 /** A minimal policy: nodes have a role, and a worker sees all services and its own tasks. */
 export const testPolicy: MeshPolicy = {
+  unsavedKinds: [],
   roleOf: (catalog, node) => {
     const body = catalog.get('node', node)?.body as { role: NodeRole } | undefined
     return body?.role ?? null
