@@ -75,7 +75,7 @@ export class SecretsDir {
     const references = referencesByPath(request)
     if (references.size === 0) return request
     const source = { request, context, catalog: this.#options.catalog() }
-    const files = references.values().map((reference) => buildFile(reference, source))
+    const files = [...references.values()].map((reference) => () => buildFile(reference, source))
     const folder = await this.#enqueue(() => this.#write(request.taskId, files)).catch((error) => {
       if (isEngineFault(error)) throw error
       throw engineFault('engine/refused', `cannot write secrets or configs: ${errorMessage(error)}`)
@@ -142,8 +142,11 @@ export class SecretsDir {
     if (!(await isPrivateFolder(path))) throw new Error(`${path} belongs to another user`)
   }
 
-  /** The subfolder appears complete or not at all. It returns the subfolder's path. */
-  async #write(taskId: string, files: Iterable<TaskFile>): Promise<string> {
+  /**
+   * Returns the path of the task's subfolder, which appears complete or not at all. Files are built
+   * only if it is missing, because a worker has no data after a restart until a manager responds.
+   */
+  async #write(taskId: string, files: readonly (() => TaskFile)[]): Promise<string> {
     if (this.#path === null) throw new Error('this node has no usable --secrets-dir')
     const folder = join(this.#path, taskId)
     await this.#createFolder(this.#path)
@@ -152,10 +155,10 @@ export class SecretsDir {
     const { uid, gid } = this.#idOffsets
     try {
       await mkdir(partial, { mode: 0o700, recursive: true })
-      let at = 0
-      for (const file of files) {
+      for (const [at, build] of files.entries()) {
+        const file = build()
         const owner = { uid: file.uid + uid, gid: file.gid + gid }
-        await writeTaskFile(join(partial, String(at++)), { ...file, ...owner })
+        await writeTaskFile(join(partial, String(at)), { ...file, ...owner })
       }
       if (uid !== 0) await chown(partial, uid, gid)
       await rename(partial, folder)

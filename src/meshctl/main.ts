@@ -18,6 +18,7 @@ const io: CliIo = {
     process.stderr.write(prompt)
     return firstLine(createInterface({ input: process.stdin, terminal: false }))
   },
+  input: () => process.stdin,
   env: process.env,
   isTerminal: process.stdout.isTTY,
   // A terminal of unknown width reports 0.

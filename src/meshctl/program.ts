@@ -1,6 +1,15 @@
 import { Command, CommanderError, Option } from 'commander'
+import { dataKinds, type DataKind } from '../model/secrets/data-object.ts'
 import { exitCodes, formatError, toCommandError } from './command-error.ts'
 import { restoreHelp, restoreSnapshot, saveSnapshot } from './commands/cluster.ts'
+import {
+  createData,
+  inspectData,
+  listData,
+  removeData,
+  rotateData,
+  type DataSession,
+} from './commands/data.ts'
 import { showEvents } from './commands/events.ts'
 import { imageOptions } from './commands/image-pin.ts'
 import { listIngress } from './commands/ingress.ts'
@@ -87,6 +96,9 @@ function createProgram(io: CliIo): Command {
   addNodeCommands(program.command('node').description('Manage nodes'), withSession)
   addServiceCommands(program.command('service').description('Manage services'), withSession)
   addNetworkCommands(program.command('network').description('Manage networks'), withSession)
+  for (const kind of dataKinds) {
+    addDataCommands(kind, program.command(kind).description(`Manage ${kind}s`), withSession)
+  }
   addSwarmCommands(
     program.command('swarm').description('Manage membership, keys and certificates'),
     withSession,
@@ -298,6 +310,35 @@ function addNetworkCommands(network: Command, withSession: WithSession): void {
     .description('Disconnect a container on this node from a network')
     .option('-f, --force', 'Disconnect it even if the engine no longer has the container')
     .action(withSession(disconnectContainer))
+}
+
+function addDataCommands(kind: DataKind, group: Command, withSession: WithSession): void {
+  const withKind = <Rest extends unknown[]>(
+    action: (session: DataSession, ...rest: Rest) => Promise<void>,
+  ) => withSession<Rest>((session, ...rest) => action({ ...session, kind }, ...rest))
+  group
+    .command('create <name> <file>')
+    .description(`Create a ${kind} from a file, or from standard input if the file is -`)
+    .option('-l, --label <key=value>', `Add a ${kind} label`, collect)
+    .option('--template-driver <driver>', 'golang expands the data as a template for each task')
+    .action(withKind(createData))
+  withListFlags(group.command('ls').alias('list').description(`List ${kind}s`)).action(
+    withKind(listData),
+  )
+  withInspectFlags(
+    group.command(`inspect <${kind}...>`).description(`Show details of ${kind}s`),
+  ).action(withKind(inspectData))
+  withWaitFlags(group.command('rotate <name> <file>'))
+    .description(
+      `Store new data as the next version of a ${kind}, and update the services that use it`,
+    )
+    .option('--dry-run', 'Print what would change, and change nothing')
+    .action(withKind(rotateData))
+  group
+    .command(`rm <${kind}...>`)
+    .alias('remove')
+    .description(`Remove ${kind}s with all their versions`)
+    .action(withKind(removeData))
 }
 
 function addSwarmCommands(swarm: Command, withSession: WithSession): void {

@@ -1,3 +1,4 @@
+import type { Readable } from 'node:stream'
 import { isOutOfSequence } from '../client/client-error.ts'
 import { parseDaemonAddress } from '../client/http-client.ts'
 import { MeshClient } from '../client/mesh-client.ts'
@@ -92,6 +93,8 @@ export interface CliIo {
   readSecret(prompt: string): Promise<string>
   /** Prints `prompt` to standard error, and reads one line. */
   readLine(prompt: string): Promise<string>
+  /** Returns standard input. */
+  input(): Readable
   readonly env: Readonly<Record<string, string | undefined>>
   /** Progress bars are drawn only on a terminal. */
   readonly isTerminal: boolean

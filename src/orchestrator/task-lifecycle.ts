@@ -84,7 +84,8 @@ function labelsForTemplates(
     JSON.stringify(body.Spec.TaskTemplate).includes('.Service.Labels') ||
     referencesOf(template.settings).some(({ kind, id }) => {
       const version = dataById(catalog, kind, id)
-      return version !== undefined && isTemplate(version.body.Spec)
+      // A restore writes services before their secrets.
+      return version === undefined || isTemplate(version.body.Spec)
     })
   return isUsed ? { ServiceLabels: labels } : {}
 }

@@ -80,7 +80,10 @@ class WorkerFeed {
   readonly #stream: FrameStream
   readonly #deps: CatalogFeedDeps
   readonly #sent = new Map<string, StoredObject>()
-  #sendQueue: Uint8Array[] = []
+  /** The parts of the delta in progress. They are encoded only as fast as the stream takes them. */
+  #parts: Iterator<FeedMessage, undefined> | null = null
+  /** The part that the stream has refused. */
+  #frame: Uint8Array | null = null
   #sentIndex = -1
   #isBehind = false
   #progressAtMs: number
@@ -97,7 +100,7 @@ class WorkerFeed {
    * changes are coalesced.
    */
   update(): void {
-    if (this.#sendQueue.length > 0) {
+    if (this.#parts !== null) {
       this.#isBehind = true
       return
     }
@@ -113,28 +116,36 @@ class WorkerFeed {
     const delta = { index: catalog.index, reset, upserts, removals }
     this.#sentIndex = catalog.index
     if (!reset && upserts.length === 0 && removals.length === 0) return
-    this.#sendQueue = splitDelta(delta).map(feedCodec.encode)
+    this.#parts = splitDelta(delta)
     this.#progressAtMs = this.#deps.clock.monotonicMs()
     this.#flush()
   }
 
   #flush(): void {
     const nowMs = this.#deps.clock.monotonicMs()
-    for (let frame = this.#sendQueue[0]; frame !== undefined; frame = this.#sendQueue[0]) {
+    for (let frame = this.#nextFrame(); frame !== null; frame = this.#nextFrame()) {
       if (!this.#stream.send(frame)) {
         if (nowMs - this.#progressAtMs > stallTimeoutMs) this.close()
         else this.#flushLater()
         return
       }
-      this.#sendQueue.shift()
+      this.#frame = null
       this.#progressAtMs = nowMs
     }
     if (this.#isBehind) this.update()
   }
 
+  #nextFrame(): Uint8Array | null {
+    if (this.#frame !== null) return this.#frame
+    const part = this.#parts?.next().value
+    if (part === undefined) this.#parts = null
+    else this.#frame = feedCodec.encode(part)
+    return this.#frame
+  }
+
   heartbeat(): void {
     this.update()
-    if (this.#sendQueue.length > 0) return
+    if (this.#parts !== null) return
     this.#stream.send(feedCodec.encode({ kind: 'heartbeat', index: this.#sentIndex }))
   }
 
@@ -148,7 +159,8 @@ class WorkerFeed {
   close(): void {
     this.#cancelFlush?.()
     this.#cancelFlush = null
-    this.#sendQueue = []
+    this.#parts = null
+    this.#frame = null
     this.#isBehind = false
     this.#stream.close()
   }
@@ -176,23 +188,17 @@ class WorkerFeed {
 /**
  * Splits a delta into one or more parts, so that it does not delay other streams on the connection.
  */
-function splitDelta({ index, reset, upserts, removals }: CatalogDelta): FeedMessage[] {
-  const parts: { upserts: StoredObject[]; removals: readonly ObjectRef[] }[] = [
-    { upserts: [], removals },
-  ]
+function* splitDelta({ index, ...delta }: CatalogDelta): Generator<FeedMessage, undefined> {
+  let part = { ...delta, upserts: [] as StoredObject[] }
   let bytes = 0
-  for (const object of upserts) {
-    const part = parts.at(-1)
-    if (part === undefined || bytes >= targetPartBytes || part.upserts.length >= maxPartObjects) {
-      parts.push({ upserts: [object], removals: [] })
+  for (const object of delta.upserts) {
+    if (bytes >= targetPartBytes || part.upserts.length >= maxPartObjects) {
+      yield { kind: 'part', index, ...part, isLast: false }
+      part = { reset: false, upserts: [], removals: [] }
       bytes = 0
-    } else {
-      part.upserts.push(object)
     }
+    part.upserts.push(object)
     bytes += JSON.stringify(object.body).length
   }
-  return parts.map((part, at): FeedMessage => {
-    const isLast = at === parts.length - 1
-    return { kind: 'part', index, reset: reset && at === 0, ...part, isLast }
-  })
+  yield { kind: 'part', index, ...part, isLast: true }
 }

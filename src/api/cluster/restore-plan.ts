@@ -2,10 +2,11 @@ import type { Json } from '../../../mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
 import { toJson, typedBody } from '../../model/catalog-object.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
+import { dataKinds, dataNameKind } from '../../model/secrets/data-object.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
 /** The kinds that a restore creates and deletes. It never adds or removes a node. */
-export const restoredKinds = ['service', 'network', 'secret', 'config'] as const
+export const restoredKinds = ['service', 'network', dataNameKind, ...dataKinds] as const
 
 const maxBatchChanges = 256
 const maxBatchBytes = 512 * 1024
@@ -57,12 +58,17 @@ export function planRestore(
   const nodes = snapshot.objects.filter(({ kind }) => kind === 'node')
   return {
     batches: [removals, releases, updates, creations].flatMap(splitIntoBatches),
-    created: creations.length,
+    created: countVisible(creations),
     updated: updates.length,
-    removed: removals.length,
+    removed: countVisible(removals),
     missingNodes: nodes.filter(({ id }) => catalog.get('node', id) === undefined).map(nameOfNode),
   }
 }
+
+/** The operator does not see the object that holds the name of a secret or config. */
+const countVisible = (changes: readonly Change[]): number =>
+  changes.filter((one) => (one.kind === 'delete' ? one.ref : one.object).kind !== dataNameKind)
+    .length
 
 const isRestored = ({ kind }: NewObject): boolean =>
   restoredKinds.some((restored) => restored === kind)

@@ -1,16 +1,29 @@
 // The file format of `meshctl cluster snapshot`.
 import { createHash } from 'node:crypto'
+import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
 import type { JsonObject } from '../../../mesh/base/json.ts'
 import type { CatalogReader, NewObject } from '../../../mesh/catalog/types.ts'
+import { dataKinds, dataNameKind } from '../../model/secrets/data-object.ts'
 import { badRequest } from '../server/api-error.ts'
 
 const magic = 'meshd-cluster-snapshot'
 const formatVersion = 1
 const maxHeaderBytes = 200
+const chunkLength = 256 * 1024
 
-/** The kinds in a snapshot. Tasks are left out, because the orchestrator recreates them. */
-export const snapshotKinds = ['cluster', 'node', 'service', 'network', 'secret', 'config'] as const
+/**
+ * The kinds in a snapshot, in the order in which they are restored. Services precede secrets, whose
+ * earlier versions would otherwise be collected as unused. The orchestrator recreates the tasks.
+ */
+export const snapshotKinds = [
+  'cluster',
+  'node',
+  'service',
+  'network',
+  dataNameKind,
+  ...dataKinds,
+] as const
 
 /** A backup of the catalog. It is saved as JSON, so the field names are part of the file format. */
 export interface ClusterSnapshot {
@@ -52,10 +65,27 @@ export function takeSnapshot(
 
 /**
  * Encodes a header line, `<magic> <format version> <SHA-256 of the payload>`, and a JSON payload.
+ * It yields to the event loop between chunks, because configs can make the payload large.
  */
-export function encodeSnapshot(snapshot: ClusterSnapshot): Buffer {
-  const payload = Buffer.from(JSON.stringify(snapshot))
-  return Buffer.concat([Buffer.from(`${magic} ${formatVersion} ${digest(payload)}\n`), payload])
+export async function encodeSnapshot({ objects, ...metadata }: ClusterSnapshot): Promise<Buffer[]> {
+  const sha256 = createHash('sha256')
+  const chunks: Buffer[] = []
+  let text = `${JSON.stringify(metadata).slice(0, -1)},"objects":[`
+  const flush = (): void => {
+    const chunk = Buffer.from(text)
+    sha256.update(chunk)
+    chunks.push(chunk)
+    text = ''
+  }
+  for (const [at, object] of objects.entries()) {
+    text += (at === 0 ? '' : ',') + JSON.stringify(object)
+    if (text.length < chunkLength) continue
+    flush()
+    await setImmediate()
+  }
+  text += ']}'
+  flush()
+  return [Buffer.from(`${magic} ${formatVersion} ${sha256.digest('hex')}\n`), ...chunks]
 }
 
 /**

@@ -4,24 +4,29 @@ import type { ApiContext } from '../server/api-context.ts'
 import { conflict, unavailable } from '../server/api-error.ts'
 import { readBody } from '../server/request-body.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { writeChunk } from '../server/streaming.ts'
 import { planRestore, restoredKinds, type RestorePlan } from './restore-plan.ts'
 import { decodeSnapshot, encodeSnapshot, takeSnapshot } from './snapshot-file.ts'
 
-const maxSnapshotBytes = 64 * 1024 * 1024
+/** Secrets and configs can take 86 MB of this as Base64. */
+const maxSnapshotBytes = 160 * 1024 * 1024
 
 /** `GET /mesh/snapshot`: a backup of the catalog. It contains all secrets of the cluster. */
 export async function saveSnapshot(context: ApiContext, request: RequestContext): Promise<void> {
   const { catalog } = await context.linearizableView()
   const { node, clock, log } = context.deps
   const metadata = { clusterId: node.clusterId, takenAtMs: clock.nowMs() }
-  const file = encodeSnapshot(takeSnapshot(catalog, metadata))
-  log.info({ index: catalog.index, bytes: file.length }, 'saved a cluster snapshot')
+  const snapshot = takeSnapshot(catalog, metadata)
+  const chunks = await encodeSnapshot(snapshot)
+  const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0)
+  log.info({ index: snapshot.index, bytes }, 'saved a cluster snapshot')
   request.res.writeHead(200, {
     'content-type': 'application/octet-stream',
-    'content-length': file.length,
+    'content-length': bytes,
     'cache-control': 'no-store',
   })
-  request.res.end(file)
+  for (const chunk of chunks) if (!(await writeChunk(request.res, chunk))) return
+  request.res.end()
 }
 
 /**

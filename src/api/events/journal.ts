@@ -6,6 +6,7 @@ import type {
 } from '../../../mesh/catalog/types.ts'
 import { typedBody } from '../../model/catalog-object.ts'
 import type { Node, Service, Task } from '../../model/docker.ts'
+import type { DataObject } from '../../model/secrets/data-object.ts'
 import { modeView } from '../../model/service.ts'
 
 /** The attributes of an event's actor, by name. */
@@ -147,8 +148,8 @@ const attributeReaders: Readonly<Record<ObjectKind, (object: StoredObject) => Ev
   node: (object) => nodeAttributes(typedBody('node', object)),
   task: (object) => taskAttributes(object.id, typedBody('task', object)),
   network: nameAttribute,
-  secret: nameAttribute,
-  config: nameAttribute,
+  secret: dataAttributes,
+  config: dataAttributes,
 }
 
 function serviceAttributes(service: Service): EventAttributes {
@@ -194,6 +195,12 @@ function taskAttributes(id: string, task: Task): EventAttributes {
       ...(hasExit ? { exitCode: String(exitCode) } : {}),
     },
   }
+}
+
+/** A rotation creates an object with the same name, and the leader later removes the earlier one. */
+function dataAttributes({ body }: StoredObject): EventAttributes {
+  const { Spec, Revision } = body as unknown as DataObject
+  return { identity: { name: Spec.Name, version: String(Revision) }, tracked: {}, reason: {} }
 }
 
 function nameAttribute({ body }: StoredObject): EventAttributes {

@@ -50,7 +50,9 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch (error) {
-    throw badRequest('the request body is not JSON', (error as Error).message)
+    // V8 quotes the text around the error, which may be a secret.
+    const reason = (error as Error).message.replace(/, (?:\.{3})?".* is not valid JSON$/s, '')
+    throw badRequest('the request body is not JSON', reason)
   }
 }
 
@@ -60,14 +62,15 @@ function parseJson(text: string): unknown {
  * @throws ApiError 413 if it is larger than `maxBytes`.
  */
 export async function readBody(req: IncomingMessage, maxBytes = maxBodyBytes): Promise<Buffer> {
-  if (Number(req.headers['content-length'] ?? 0) > maxDiscardedBytes) throw tooLarge(maxBytes)
+  const maxReadBytes = Math.max(maxBytes, maxDiscardedBytes)
+  if (Number(req.headers['content-length'] ?? 0) > maxReadBytes) throw tooLarge(maxBytes)
   const chunks: Buffer[] = []
   let length = 0
   for await (const chunk of req.iterator({ destroyOnReturn: false })) {
     const bytes = chunk as Buffer
     length += bytes.length
     if (length <= maxBytes) chunks.push(bytes)
-    if (length > maxDiscardedBytes) break
+    if (length > maxReadBytes) break
   }
   if (length > maxBytes) throw tooLarge(maxBytes)
   return Buffer.concat(chunks)

@@ -4,6 +4,7 @@ import { isNotFound } from '../../client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '../../client/types.ts'
 import type { PortConfig } from '../../model/docker.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
+import { resolveData } from '../flags/data-flags.ts'
 import { booleanOptions, FlagValues, valueOption } from '../flags/flag-values.ts'
 import { changeNetworks } from '../flags/network-flags.ts'
 import { applyFlags, buildSpec } from '../flags/service-spec.ts'
@@ -28,7 +29,8 @@ import {
 import { converge, type WaitOptions } from './converge.ts'
 import { pinImage } from './image-pin.ts'
 
-interface WaitFlags {
+/** The values of `waitFlagOptions`. */
+export interface WaitFlags {
   readonly detach?: boolean
   readonly quiet?: boolean
   readonly timeout?: string
@@ -44,7 +46,8 @@ export const waitFlagOptions: readonly Option[] = [
   ),
 ]
 
-const waitOptions = ({ quiet, timeout }: WaitFlags): WaitOptions => ({
+/** @throws CommandError (usage) if the timeout is malformed. */
+export const waitOptions = ({ quiet, timeout }: WaitFlags): WaitOptions => ({
   isQuiet: quiet === true,
   timeoutMs: timeout === undefined ? null : parseDurationNs('--timeout', timeout) / 1e6,
 })
@@ -58,7 +61,7 @@ export async function createService(
 ): Promise<void> {
   const options = waitOptions(flags)
   const flagValues = new FlagValues(flags, session.io.env)
-  const requested = buildSpec(image, args, flagValues)
+  const requested = await resolveData(session.client, buildSpec(image, args, flagValues))
   const { spec, registryAuth } = await pinImage(session, requested, flagValues)
   const { ID, ...response } = await session.client.createService(spec, registryAuth)
   printWarnings(session, response)
@@ -258,7 +261,8 @@ export async function updateService(
     return rollBackService(session, name, flags)
   }
   await submitAndWait(session, name, flags, async ({ ID, Version, Spec }) => {
-    const spec = await changeNetworks(session.client, applyFlags(Spec, flagValues), flagValues)
+    const changed = await resolveData(session.client, applyFlags(Spec, flagValues))
+    const spec = await changeNetworks(session.client, changed, flagValues)
     // Without --image, the service keeps the digest that it runs.
     const shouldPin = flagValues.has('image') || flagValues.isOn('with-registry-auth') === true
     const change = shouldPin ? await pinImage(session, spec, flagValues) : { spec }

@@ -1,18 +1,20 @@
 import type { Command } from 'commander'
 import type { ServiceSpec } from '../../model/docker.ts'
 import { containerFlags, withDefaultTag } from './container-flags.ts'
+import { dataFlags } from './data-flags.ts'
 import { unsupportedFlags, type FlagSpec, type ServiceVerb } from './flag-specs.ts'
 import type { FlagValues } from './flag-values.ts'
 import { networkFlags } from './network-flags.ts'
 import { rolloutFlags } from './rollout-flags.ts'
 import { serviceFlags } from './service-flags.ts'
 
-const unsupportedLists = ['secret', 'config', 'generic-resource']
+const unsupportedLists = ['generic-resource']
 
 const flagSpecs: readonly FlagSpec[] = [
   ...serviceFlags,
   networkFlags,
   ...containerFlags,
+  ...dataFlags,
   ...rolloutFlags,
   unsupportedFlags('credential-spec', 'max-concurrent', ...unsupportedLists),
   unsupportedFlags(...unsupportedLists.flatMap((name) => [`${name}-add`, `${name}-rm`])),

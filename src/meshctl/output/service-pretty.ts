@@ -1,6 +1,8 @@
 import type { ApiExplanation, ApiNetwork, ApiService } from '../../client/types.ts'
 import type { UpdateConfig } from '../../model/docker.ts'
-import { humanBytes, labelLines } from './format.ts'
+import { dataKinds } from '../../model/secrets/data-object.ts'
+import { referencesOf } from '../../model/secrets/data-reference.ts'
+import { capitalize, humanBytes, labelLines } from './format.ts'
 
 interface ServiceDiagnostics {
   readonly explanation: ApiExplanation
@@ -24,6 +26,7 @@ export function prettyService(service: ApiService, diagnostics: ServiceDiagnosti
     ...configLines('UpdateConfig:', Spec.UpdateConfig),
     ...configLines('RollbackConfig:', Spec.RollbackConfig),
     ...containerLines(service),
+    ...dataLines(service),
     ...resourceLines(service),
     ...restartLines(service),
     ...networkLines(service, diagnostics.networks),
@@ -94,6 +97,16 @@ function containerLines({ Spec }: ApiService): string[] {
     ...(Env === undefined ? [] : [` Env:\t\t${Env.join(' ')}`]),
     ...labelLines(' Container Labels:', Labels),
   ]
+}
+
+function dataLines({ Spec }: ApiService): string[] {
+  const references = referencesOf(Spec.TaskTemplate.ContainerSpec)
+  return dataKinds.flatMap((kind) => {
+    const lines = references.flatMap(({ name, file, ...one }) =>
+      one.kind === kind && file ? [` Target:\t${file.Name}`, `  Source:\t${name}`] : [],
+    )
+    return lines.length === 0 ? [] : [`${capitalize(kind)}s:`, ...lines]
+  })
 }
 
 function resourceLines({ Spec }: ApiService): string[] {

@@ -1,3 +1,4 @@
+import { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { runMeshctl } from '../../../src/meshctl/program.ts'
 import type { CliIo } from '../../../src/meshctl/session.ts'
@@ -19,6 +20,8 @@ export interface FakeIoOptions {
   readonly speedup?: number
   /** What the user types at a confirmation prompt. */
   readonly line?: string
+  /** The content of standard input. */
+  readonly input?: string | Uint8Array
   readonly interrupt?: AbortSignal
 }
 
@@ -37,6 +40,7 @@ export async function meshctl(
     err: (text) => void (err += text),
     readSecret: () => Promise.resolve(options.secret ?? ''),
     readLine: () => Promise.resolve(options.line ?? ''),
+    input: () => Readable.from([Buffer.from(options.input ?? '')]),
     env: { MESH_HOST: `unix://${socketPath}`, ...env },
     isTerminal,
     columns: 80,

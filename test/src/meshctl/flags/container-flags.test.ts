@@ -43,7 +43,7 @@ for (const args of [
   })
 }
 
-const unsupported = ['secret', 'config', 'generic-resource']
+const unsupported = ['generic-resource']
 
 test('rejects unsupported flags by name', async () => {
   await using api = await RecordedApi.start()
