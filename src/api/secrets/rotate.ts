@@ -12,15 +12,16 @@ import {
   type DataView,
 } from '../../model/secrets/data-object.ts'
 import { withDataVersion } from '../../model/secrets/data-reference.ts'
-import { retryOnConflict, type ApiContext } from '../server/api-context.ts'
+import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
 import { asStored } from '../server/lookup.ts'
 import { readJson } from '../server/request-body.ts'
 import { sendJson } from '../server/request-context.ts'
 import { draftUpdate } from '../services/service-draft.ts'
+import { writeService } from '../services/services.ts'
 import { decodeDataSpec, draftVersion, relabel } from './data-draft.ts'
 import type { DataHandler } from './data-objects.ts'
-import { checkReferences, servicesUsing } from './references.ts'
+import { servicesUsing } from './references.ts'
 
 const putSchema = z.strictObject({
   Spec: z.unknown(),
@@ -92,17 +93,14 @@ const hasSameContent = (left: DataSpec, right: DataSpec): boolean =>
 
 /** Updates a service to the current version of a name. Its previous spec keeps the earlier one. */
 function moveService(context: ApiContext, id: string, data: NamedData): Promise<void> {
-  return retryOnConflict(async () => {
-    const view = await context.linearizableView()
+  return retryOnContention(context, async (view) => {
     const stored = view.catalog.get('service', id)
     if (stored === undefined) return
     const old = asStored<Service>(stored)
     const spec = withCurrentVersion(old.body.Spec, view.catalog, data)
     if (jsonEqual(spec, old.body.Spec)) return
     const draft = draftUpdate(old, spec, { view, deps: context.deps })
-    const object = { kind: 'service', id, ...draft }
-    const touches = checkReferences(object, view)
-    await context.write([{ kind: 'update', object, ifVersion: old.version }, ...touches])
+    await writeService(context, view, { id, draft, ifVersion: old.version })
   })
 }
 

@@ -103,7 +103,7 @@ interface ServiceWrite {
  *
  * @returns The warnings that Docker's clients print. Null if there are none, as in Swarm.
  */
-async function writeService(
+export async function writeService(
   context: ApiContext,
   view: ClusterView,
   { id, draft, ifVersion }: ServiceWrite,
@@ -120,7 +120,7 @@ async function writeService(
   await context.write([
     ifVersion === null ? { kind: 'create', object } : { kind: 'update', object, ifVersion },
     ...attached.changes,
-    ...checkReferences(object, view.catalog),
+    ...checkReferences(object, view),
   ])
   return warnings.length === 0 ? null : warnings
 }

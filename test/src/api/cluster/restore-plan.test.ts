@@ -36,13 +36,15 @@ const catalogWith = (...objects: NewObject[]): Catalog =>
     objects.map((object) => ({ kind: 'create', object })),
   )
 
-const snapshotOf = (catalog: Catalog) =>
-  decodeSnapshot(encodeSnapshot(takeSnapshot(catalog, { clusterId, takenAtMs: 1 })))
+const fileOf = async (catalog: Catalog): Promise<Buffer> =>
+  Buffer.concat(await encodeSnapshot(takeSnapshot(catalog, { clusterId, takenAtMs: 1 })))
+
+const snapshotOf = async (catalog: Catalog) => decodeSnapshot(await fileOf(catalog))
 
 const namesIn = (catalog: Catalog): string[] =>
   catalog.list('service').map(({ id, claims }) => `${id} ${claims[0]}`)
 
-test('restores the names of two services that have swapped them', () => {
+test('restores the names of two services that have swapped them', async () => {
   const before = catalogWith(service('a', 'one'), service('b', 'two'))
   const swapped: Change[] = [service('a', 'two'), service('b', 'one')].map((object) => ({
     kind: 'update',
@@ -50,21 +52,21 @@ test('restores the names of two services that have swapped them', () => {
     ifVersion: null,
   }))
   const now = write(before, swapped)
-  const { batches, updated } = planRestore(now, snapshotOf(before), clusterId)
+  const { batches, updated } = planRestore(now, await snapshotOf(before), clusterId)
   assert.equal(updated, 2)
   assert.deepEqual(namesIn(batches.reduce(write, now)), namesIn(before))
 })
 
-test('plans no change for an unchanged catalog', () => {
+test('plans no change for an unchanged catalog', async () => {
   const catalog = catalogWith(service('a', 'one'))
-  assert.deepEqual(planRestore(catalog, snapshotOf(catalog), clusterId).batches, [])
+  assert.deepEqual(planRestore(catalog, await snapshotOf(catalog), clusterId).batches, [])
 })
 
-test('splits a large restore into bounded transactions', () => {
+test('splits a large restore into bounded transactions', async () => {
   const many = Array.from({ length: 600 }, (_, at) => service(`s${at}`, `n${at}`, 5000))
   const { batches, created } = planRestore(
     Catalog.empty,
-    snapshotOf(catalogWith(...many)),
+    await snapshotOf(catalogWith(...many)),
     clusterId,
   )
   assert.equal(created, 600)
@@ -75,10 +77,8 @@ test('splits a large restore into bounded transactions', () => {
   assert.equal(batches.reduce(write, Catalog.empty).list('service').length, 600)
 })
 
-test('rejects a snapshot with a flipped bit or a truncation at any offset', () => {
-  const file = encodeSnapshot(
-    takeSnapshot(catalogWith(service('a', 'one')), { clusterId, takenAtMs: 1 }),
-  )
+test('rejects a snapshot with a flipped bit or a truncation at any offset', async () => {
+  const file = await fileOf(catalogWith(service('a', 'one')))
   for (let at = 0; at < file.length; at++) {
     const damaged = Buffer.from(file)
     damaged[at] = (damaged[at] ?? 0) ^ 1
