@@ -2,6 +2,7 @@ import type { NodeId } from '../../mesh/base/ids.ts'
 import type { ContainerRequest, OverlayAttachment } from '../containers/container-engine.ts'
 import { containerName, expandContainer, templateContext } from '../model/container-template.ts'
 import type { NodeDescription } from '../model/docker.ts'
+import { visibleSlot } from '../model/jobs/job.ts'
 import type { TaskView } from '../model/task.ts'
 
 /** What a container request needs besides the task. */
@@ -51,7 +52,7 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     localNetworks: localNetworksOf(task),
     identity: {
       task: task.id,
-      slot: String(task.slot),
+      slot: slotOf(task),
       node: context.node,
       service: task.serviceName,
     },
@@ -70,6 +71,8 @@ function localNetworksOf({ body }: TaskView): NonNullable<ContainerRequest['loca
     }))
 }
 
+const slotOf = ({ body }: TaskView): string => String(visibleSlot(body) ?? 0)
+
 /** The `mesh.*` labels mark ownership. Swarm's labels are set too, because tools filter by them. */
 function systemLabels(task: TaskView, { cluster, node }: NodeContext): Record<string, string> {
   return {
@@ -77,7 +80,7 @@ function systemLabels(task: TaskView, { cluster, node }: NodeContext): Record<st
     'mesh.node': node,
     'mesh.task': task.id,
     'mesh.service': task.serviceName,
-    'mesh.slot': String(task.slot),
+    'mesh.slot': slotOf(task),
     'com.docker.swarm.node.id': node,
     'com.docker.swarm.service.id': task.serviceId,
     'com.docker.swarm.service.name': task.serviceName,

@@ -28,6 +28,7 @@ import { putData } from './secrets/rotate.ts'
 import type { ApiContext } from './server/api-context.ts'
 import { notImplemented } from './server/api-error.ts'
 import type { RequestContext } from './server/request-context.ts'
+import { runJob } from './services/jobs.ts'
 import {
   createService,
   explainService,
@@ -63,6 +64,7 @@ export const routes: readonly ApiRoute[] = [
   { method: 'GET', path: '/services/{}', handle: inspectService },
   { method: 'DELETE', path: '/services/{}', handle: removeService },
   { method: 'POST', path: '/services/{}/update', handle: updateService },
+  { method: 'POST', path: '/services/{}/run', handle: runJob },
   { method: 'GET', path: '/services/{}/explanation', handle: explainService },
   { method: 'GET', path: '/services/{}/logs', handle: serviceLogs },
   ...dataKinds.flatMap(dataRoutes),

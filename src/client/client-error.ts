@@ -32,3 +32,7 @@ export const isOutOfSequence = (error: unknown): boolean =>
   error instanceof ClientError &&
   error.fault.kind === 'refused' &&
   error.fault.code === 'api/out-of-sequence'
+
+/** Whether the cluster is unavailable, which a later attempt may find resolved. */
+export const isTransient = (error: unknown): boolean =>
+  error instanceof ClientError && (error.fault.kind === 'unreachable' || error.fault.status === 503)

@@ -167,6 +167,11 @@ export class MeshClient implements Disposable {
     await this.#http.call({ method: 'DELETE', path })
   }
 
+  /** Starts a run of a job without changing its spec. */
+  runJob(id: string): Promise<unknown> {
+    return this.#http.call({ method: 'POST', path: `/services/${id}/run` })
+  }
+
   /** Returns the reasons why tasks of the service are pending. */
   explain(id: string): Promise<ApiExplanation> {
     return this.#http.call({ method: 'GET', path: `/services/${id}/explanation` })

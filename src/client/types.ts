@@ -1,6 +1,7 @@
 // The API's responses, as far as its clients read them. Specs are the types of `src/model`.
 import type {
   IpamConfig,
+  JobStatus,
   NetworkAddress,
   NetworkSpec,
   NodeSpec,
@@ -86,12 +87,27 @@ export interface ApiService extends ApiObject {
     readonly VirtualIPs?: readonly NetworkAddress[]
   }
   readonly UpdateStatus?: UpdateStatus
-  readonly ServiceStatus?: { readonly RunningTasks: number; readonly DesiredTasks: number }
+  readonly JobStatus?: JobStatus
+  readonly ServiceStatus?: {
+    readonly RunningTasks: number
+    readonly DesiredTasks: number
+    readonly CompletedTasks?: number
+  }
 }
 
 /** A task, from `GET /tasks`. */
 export type ApiTask = ApiObject &
-  Pick<Task, 'ServiceID' | 'ServiceName' | 'Slot' | 'NodeID' | 'Spec' | 'Status' | 'DesiredState'>
+  Pick<
+    Task,
+    | 'ServiceID'
+    | 'ServiceName'
+    | 'Slot'
+    | 'NodeID'
+    | 'Spec'
+    | 'Status'
+    | 'JobIteration'
+    | 'Restarts'
+  > & { readonly DesiredState: Task['DesiredState'] | 'complete' }
 
 /** A network, from `GET /networks`: an overlay (scope `swarm`), or one of the node's engine. */
 export interface ApiNetwork {

@@ -38,6 +38,7 @@ import {
   listServiceTasks,
   removeServices,
   rollBackService,
+  runJob,
   scaleServices,
   updateOptions,
   updateService,
@@ -252,6 +253,9 @@ function addServiceCommands(service: Command, withSession: WithSession): void {
   withWaitFlags(service.command('rollback <service>'))
     .description('Revert a service to its previous spec')
     .action(withSession(rollBackService))
+  withWaitFlags(service.command('run <job>'))
+    .description('Run a job now, without changing it')
+    .action(withSession(runJob))
   service
     .command('rm <service...>')
     .description('Remove services')

@@ -9,6 +9,7 @@ import {
   type TemplateFunction,
 } from '../formats/go-template.ts'
 import type { ContainerSettings, ContainerSpec, Mount } from './container-spec.ts'
+import { visibleSlot } from './jobs/job.ts'
 import { nodeById } from './node.ts'
 import { taskName, type TaskView } from './task.ts'
 
@@ -39,7 +40,7 @@ export function templateContext(
   return {
     Service: { ID, Name, Labels: body.ServiceLabels ?? {} },
     Node: { ID: host.node, Hostname: host.hostname, Platform: host.platform },
-    Task: { ID: task.id, Name: containerName(task), Slot: String(task.slot) },
+    Task: { ID: task.id, Name: containerName(task), Slot: String(visibleSlot(task.body) ?? 0) },
   }
 }
 

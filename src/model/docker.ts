@@ -50,7 +50,7 @@ export interface UpdateConfig {
 export interface ServiceMode {
   readonly Replicated?: { readonly Replicas?: number }
   readonly Global?: JsonObject
-  readonly ReplicatedJob?: JsonObject
+  readonly ReplicatedJob?: { readonly MaxConcurrent?: number; readonly TotalCompletions?: number }
   readonly GlobalJob?: JsonObject
 }
 
@@ -162,6 +162,8 @@ export interface Task {
   readonly Spec: TaskSpec
   readonly Status: TaskStatus
   readonly DesiredState: DesiredState
+  /** The run of a job that the task belongs to. */
+  readonly JobIteration?: { readonly Index: number }
   /**
    * Extension: one address for each overlay network in `Spec.Networks`, in that order. A task gets
    * them with its node, and loses them when it terminates or is stopped on a lost node. The API
@@ -240,6 +242,31 @@ export interface Service {
   readonly SpecVersion: { readonly Index: number }
   /** Absent until the orchestrator finds that a spec change requires new tasks. */
   readonly UpdateStatus?: UpdateStatus
+  /** Only a job has it. */
+  readonly JobStatus?: JobStatus
+}
+
+/** One run of a job. Times are RFC 3339. */
+export interface JobRun {
+  readonly JobIteration: { readonly Index: number }
+  /** When the run started. */
+  readonly LastExecution?: string
+  /** Extension. `scheduled`: the job has never run. `replaced`: a later run stopped this one. */
+  readonly State: 'scheduled' | 'running' | 'completed' | 'failed' | 'replaced'
+  /** Extension: why the run failed, or that it completed without one of its nodes. */
+  readonly Message?: string
+}
+
+/** The latest run of a job. The fields that it adds to a run are extensions. */
+export interface JobStatus extends JobRun {
+  /** Newest first. */
+  readonly EarlierRuns?: readonly JobRun[]
+  /** The latest request for the service started this run, so its client waits for the outcome. */
+  readonly IsRequested?: true
+  /** When the schedule is due next. */
+  readonly NextExecution?: string
+  /** How often a due run was not started, and the time and reason of the last one. */
+  readonly Skipped?: { readonly Count: number; readonly At: string; readonly Reason: string }
 }
 
 /** The phases of an update or rollback, with Swarm's names. */

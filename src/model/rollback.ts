@@ -1,9 +1,11 @@
 import type { Random } from '../../mesh/base/random.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
 import { findMissingData } from './secrets/data-reference.ts'
+import { parseRfc3339 } from '../formats/rfc3339.ts'
 import { serviceClaims } from './service.ts'
 import type { Service, UpdateStatus } from './docker.ts'
 import { overlayIdsOf } from './network.ts'
+import { isJob, jobStatusAfterChange } from './jobs/job.ts'
 import { publishPorts } from './published-ports.ts'
 
 /** The service after the rollback with its claims, or the reason why it is not possible. */
@@ -43,6 +45,7 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   const published = publishPorts({ catalog, wanted, current, random })
   if (published.kind === 'refused') return published
   const { ports } = published
+  const nowMs = parseRfc3339(status.StartedAt) ?? 0
   const body: Service = {
     ...rest,
     Spec: spec,
@@ -53,7 +56,9 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
       ...(VirtualIPs !== undefined && { VirtualIPs }),
     },
     SpecVersion: { Index: catalog.index + 1 },
-    UpdateStatus: status,
+    ...(isJob(spec.Mode)
+      ? { JobStatus: jobStatusAfterChange(spec, service, { nowMs, isRollback: true }) }
+      : { UpdateStatus: status }),
   }
   const claims = serviceClaims(body)
   const taken = claims.find((claim) => (catalog.holder(claim)?.id ?? id) !== id)

@@ -4,6 +4,7 @@ import type { CatalogReader, StoredObject } from '../../mesh/catalog/types.ts'
 import { parseRfc3339 } from '../formats/rfc3339.ts'
 import { memoize, typedBody } from './catalog-object.ts'
 import type { DesiredState, StopCause, Task, TaskState } from './docker.ts'
+import { visibleSlot } from './jobs/job.ts'
 import { withoutPrivileges, type ContainerOptions } from './labels/container-options.ts'
 import { defaultUpdateDeadlineMs, parseMeshLabels } from './labels/mesh-labels.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
@@ -79,7 +80,7 @@ export function taskById(catalog: CatalogReader, id: string): TaskView | undefin
 
 /** Returns Swarm's name for a task: `web.2`, or `agent.<node id>` for a global service. */
 export const taskName = (task: TaskView): string =>
-  `${task.serviceName}.${task.slot === 0 ? (task.node ?? '') : task.slot}`
+  `${task.serviceName}.${visibleSlot(task.body) ?? task.node ?? ''}`
 
 /** The numeric values of SwarmKit's `TaskState`. A task only moves to a higher one. */
 const stateOrder: Readonly<Record<TaskState, number>> = {

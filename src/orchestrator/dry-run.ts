@@ -6,6 +6,7 @@ import type { Explanation } from '../scheduler/explain.ts'
 import { Scheduler } from '../scheduler/scheduler.ts'
 import { ChangeSet } from './change-set.ts'
 import { reconcileGlobal, requirementsOf } from './global.ts'
+import { reconcileJob } from './jobs/reconcile-job.ts'
 import { isTaskDirty } from './task-dirty.ts'
 
 /**
@@ -53,10 +54,12 @@ export function explainPending(view: ClusterView, service: ServiceView): Explana
   const changeSet = scratchChangeSet(view)
   const scheduler = new Scheduler(changeSet, view.observed)
   if (service.mode.kind === 'global') return reconcileGlobal(changeSet, service, scheduler)
+  if (service.mode.kind === 'global-job') return reconcileJob(changeSet, service, scheduler)
   const runnable = changeSet.tasksOf(service.id).filter((task) => task.isRunnable)
   const waiting = runnable.find((task) => task.node === null)
   const slots = new Set(runnable.map((task) => task.slot))
-  if (waiting === undefined && slots.size >= service.mode.replicas) return null
+  const replicas = service.mode.kind === 'replicated' ? service.mode.replicas : 0
+  if (waiting === undefined && slots.size >= replicas) return null
   const selection =
     waiting === undefined
       ? scheduler.selectNode(requirementsOf(service))

@@ -101,7 +101,7 @@ function mustBeEmpty(node: NodeView, service: ServiceView): boolean {
 }
 
 /** Explains why no node is eligible, or returns null if at least one is. */
-function explainNoEligibleNode(
+export function explainNoEligibleNode(
   nodes: readonly NodeView[],
   service: ServiceView,
 ): Explanation | null {
@@ -110,7 +110,7 @@ function explainNoEligibleNode(
 }
 
 /** Returns why a node must not run this service, or null if it should. */
-function checkEligibility(node: NodeView, service: ServiceView): NodeRejection | null {
+export function checkEligibility(node: NodeView, service: ServiceView): NodeRejection | null {
   if (node.availability === 'drain') return { filter: 'availability', reason: 'drained' }
   return checkStaticFilters(node, requirementsOf(service))
 }

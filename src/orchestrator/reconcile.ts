@@ -11,6 +11,7 @@ import { Scheduler, scheduleTasks } from '../scheduler/scheduler.ts'
 import { ChangeSet } from './change-set.ts'
 import { enforcePlacement } from './constraint-enforcer.ts'
 import { reconcileGlobal } from './global.ts'
+import { reconcileJob } from './jobs/reconcile-job.ts'
 import { findLostNodes, type LeaderState } from './lost-nodes.ts'
 import { findNodeFaults } from './node-health.ts'
 import { updateNodes } from './node-status.ts'
@@ -100,14 +101,15 @@ function removeTasksWithoutService(changeSet: ChangeSet): void {
 
 function reconcileServices(changeSet: ChangeSet, observed: Observed): Map<string, Explanation> {
   const explanations = new Map<string, Explanation>()
-  const globals = changeSet.services().filter(({ mode }) => mode.kind === 'global')
+  const others = changeSet.services().filter(({ mode }) => mode.kind !== 'replicated')
   for (const service of changeSet.services()) {
     if (service.mode.kind === 'replicated') reconcileReplicated(changeSet, service)
   }
   // Built after the replicated slots are reconciled, so that stopped tasks no longer add load.
   const scheduler = new Scheduler(changeSet, observed)
-  for (const service of globals) {
-    const explanation = reconcileGlobal(changeSet, service, scheduler)
+  for (const service of others) {
+    const reconcileMode = service.mode.kind === 'global' ? reconcileGlobal : reconcileJob
+    const explanation = reconcileMode(changeSet, service, scheduler)
     if (explanation !== null) explanations.set(service.id, explanation)
   }
   return new Map([...explanations, ...scheduleTasks(changeSet, scheduler)])

@@ -1,7 +1,7 @@
 // Creates, stops and removes tasks in a change set.
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { clusterOf } from '../model/cluster/cluster.ts'
-import type { StopCause, Task } from '../model/docker.ts'
+import type { JobRun, StopCause, Task } from '../model/docker.ts'
 import { privilegedLabelsIn } from '../model/labels/container-options.ts'
 import { formatPortList, type PortList } from '../model/port-list.ts'
 import type { CatalogReader } from '../../mesh/catalog/types.ts'
@@ -24,6 +24,8 @@ export interface NewTaskOptions {
   readonly history?: readonly TaskView[]
   /** The running task that it replaces stop-first. */
   readonly startsAfter?: TaskView | undefined
+  /** The run of a job that it belongs to. */
+  readonly run?: JobRun
 }
 
 /**
@@ -32,7 +34,7 @@ export interface NewTaskOptions {
 export function createTask(
   changeSet: ChangeSet,
   service: ServiceView,
-  { slot, start, isUpdate = false, history = [], startsAfter }: NewTaskOptions,
+  { slot, start, isUpdate = false, history = [], startsAfter, run }: NewTaskOptions,
 ): TaskView {
   const AwaitedPorts = awaitedPorts(changeSet, history, isUpdate)
   const body: Task = {
@@ -44,6 +46,7 @@ export function createTask(
     Spec: service.body.Spec.TaskTemplate,
     Status: { Timestamp: formatRfc3339(changeSet.nowMs), State: 'new', Message: 'created' },
     DesiredState: 'ready',
+    ...(run !== undefined && { JobIteration: run.JobIteration }),
     ServiceName: service.name,
     ...portsOf(service),
     ...(AwaitedPorts !== '' && { AwaitedPorts }),

@@ -20,10 +20,17 @@ export function reapTasks(changeSet: ChangeSet, options: ReaperOptions): void {
       if (isGone(task, options.lost)) changeSet.deleteTask(task)
       continue
     }
-    const slot = `${task.serviceId} ${task.slot === 0 ? task.node : task.slot}`
+    const slot = `${task.serviceId} ${task.slot === 0 ? task.node : task.slot} ${overlappedRunOf(changeSet, task)}`
     slots.getOrInsertComputed(slot, () => []).push(task)
   }
   for (const tasks of slots.values()) reapHistory(changeSet, tasks, options)
+}
+
+/** An earlier run of a job that is still running needs a history of its own. Empty for others. */
+function overlappedRunOf(changeSet: ChangeSet, { body, serviceId }: TaskView): string {
+  const runs = changeSet.service(serviceId)?.body.JobStatus?.EarlierRuns
+  const run = runs?.find(({ JobIteration }) => JobIteration.Index === body.JobIteration?.Index)
+  return run?.State === 'running' ? String(run.JobIteration.Index) : ''
 }
 
 function reapHistory(
@@ -40,10 +47,17 @@ function reapHistory(
   const surplus = tasks.length - Math.max(historyLimit, counted)
   if (surplus <= 0) return
   // The newest task is kept, because it decides whether and when the slot is restarted.
-  const [, ...older] = newestFirst(tasks)
+  const [newest, ...older] = newestFirst(tasks)
+  // A job's slot is complete even if a lost node reported that after the task was replaced.
+  const run = newest?.body.JobIteration?.Index
+  const completion = older.find(
+    ({ state, body }) =>
+      state === 'complete' && run !== undefined && body.JobIteration?.Index === run,
+  )
   const failedAttempt = isUpdating(service) && older.find((task) => isFailedAttempt(task, service))
   const deletable = older
     .filter((task) => !task.isRunnable && isGone(task, lost) && task !== failedAttempt)
+    .filter((task) => task !== completion)
     .toReversed()
   for (const task of deletable.slice(0, surplus)) changeSet.deleteTask(task)
 }

@@ -161,6 +161,7 @@ export const pureFolders: readonly string[] = [
 
 /** Packages that pure folders may import: synchronous, with no I/O, clock or randomness. */
 export const purePackages: readonly string[] = [
+  'croner',
   'fastest-levenshtein',
   'immutable',
   'ipaddr.js',

@@ -1,6 +1,8 @@
 import type { Json } from '../../../mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
 import { toJson, typedBody } from '../../model/catalog-object.ts'
+import type { Service, ServiceSpec } from '../../model/docker.ts'
+import { scheduleOf, withNextExecution } from '../../model/jobs/job.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
 import { dataKinds, dataNameKind } from '../../model/secrets/data-object.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
@@ -39,7 +41,7 @@ export function planRestore(
   const releases: Change[] = []
   for (const object of saved) {
     const existing = catalog.get(object.kind, object.id)
-    const restored = withNewVersion(object, catalog.index + 1)
+    const restored = withNewVersion(object, existing, catalog.index + 1)
     if (existing === undefined) creations.push({ kind: 'create', object: restored })
     else if (!isSame(existing, object)) {
       updates.push(update(restored))
@@ -94,10 +96,23 @@ function isSame(existing: StoredObject, saved: NewObject): boolean {
 }
 
 /** Gives a service a new spec version. Tasks are compared by it, so it must not go backwards. */
-function withNewVersion(object: NewObject, index: number): NewObject {
+function withNewVersion(
+  object: NewObject,
+  existing: StoredObject | undefined,
+  index: number,
+): NewObject {
   if (object.kind !== 'service') return object
   const { UpdateStatus: _, ...service } = typedBody('service', object)
-  return { ...object, body: toJson({ ...service, SpecVersion: { Index: index } }) }
+  const job = existing && jobStatusOf(existing, service.Spec)
+  return { ...object, body: toJson({ ...service, ...job, SpecVersion: { Index: index } }) }
+}
+
+/** A job keeps its current runs, so that a restore repeats none of them. */
+function jobStatusOf(existing: StoredObject, spec: ServiceSpec): Pick<Service, 'JobStatus'> {
+  const { JobStatus: status } = typedBody('service', existing)
+  return status
+    ? { JobStatus: withNextExecution(status, scheduleOf(spec), existing.updatedAtMs) }
+    : {}
 }
 
 /** Returns the body of the cluster or of a node with its saved settings. Other kinds are kept. */

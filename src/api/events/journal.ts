@@ -7,6 +7,7 @@ import type {
 import { typedBody } from '../../model/catalog-object.ts'
 import type { Node, Service, Task } from '../../model/docker.ts'
 import type { DataObject } from '../../model/secrets/data-object.ts'
+import { visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
 import { modeView } from '../../model/service.ts'
 
 /** The attributes of an event's actor, by name. */
@@ -153,7 +154,7 @@ const attributeReaders: Readonly<Record<ObjectKind, (object: StoredObject) => Ev
 }
 
 function serviceAttributes(service: Service): EventAttributes {
-  const { Spec, UpdateStatus } = service
+  const { Spec, UpdateStatus, JobStatus: job } = service
   const mode = modeView(Spec.Mode)
   const replicas = mode.kind === 'replicated' ? { replicas: String(mode.replicas) } : {}
   return {
@@ -161,6 +162,10 @@ function serviceAttributes(service: Service): EventAttributes {
     tracked: {
       image: Spec.TaskTemplate?.ContainerSpec.Image ?? '',
       ...replicas,
+      ...(job !== undefined && {
+        jobiteration: String(job.JobIteration.Index),
+        jobstate: job.State,
+      }),
       updatestate: UpdateStatus?.State ?? '',
     },
     reason: {},
@@ -185,11 +190,11 @@ function taskAttributes(id: string, task: Task): EventAttributes {
   const hasExit = exitCode !== undefined && ['complete', 'failed'].includes(Status.State)
   return {
     identity: {
-      name: `${ServiceName}.${task.Slot ?? NodeID}.${id}`,
+      name: `${ServiceName}.${visibleSlot(task) ?? NodeID}.${id}`,
       'service.id': task.ServiceID,
       'service.name': ServiceName,
     },
-    tracked: { state: Status.State, desiredstate: task.DesiredState, node: NodeID },
+    tracked: { state: Status.State, desiredstate: visibleDesiredState(task), node: NodeID },
     reason: {
       ...(reason === '' ? {} : { reason }),
       ...(hasExit ? { exitCode: String(exitCode) } : {}),

@@ -32,9 +32,6 @@ const supportedIf = <T>(isSupported: (value: unknown) => boolean, error = 'is no
 /** The schema of a Docker field that meshd does not support. It accepts only Go's zero values. */
 export const unsupported = supportedIf<never>(isZeroValue)
 
-/** Like `unsupported`, for a field whose mere presence selects a feature. */
-export const unsupportedEvenIfEmpty = supportedIf<never>(() => false)
-
 /** The schema of a field of which meshd supports only some values. Go's zero values also pass. */
 export function supportedOnly<const Value extends string>(...values: Value[]): z.ZodType<Value> {
   const choices = values.map((allowed) => JSON.stringify(allowed)).join(' or ')

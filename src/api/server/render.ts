@@ -1,11 +1,15 @@
 // Renders catalog objects as Docker's JSON, adding live state and removing credentials.
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
 import { formatRfc3339 } from '../../formats/rfc3339.ts'
+import { getBody } from '../../model/catalog-object.ts'
 import type { Node, Service, Task, TaskStatus } from '../../model/docker.ts'
+import { isJob, visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
 import { nodeById } from '../../model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../../model/observed.ts'
+import { modeView } from '../../model/service.ts'
 import { dataPathWarning } from '../../orchestrator/node-health.ts'
 import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
+import { isInLatestRun, jobUpdateStatus } from '../services/jobs.ts'
 import { withoutServiceAuth, withoutTaskAuth } from '../services/registry-auth.ts'
 import { listObjects, type Stored } from './lookup.ts'
 
@@ -81,6 +85,8 @@ export function renderTask(stored: Stored<Task>, view: ClusterView): object {
     ...renderMeta(stored),
     ...body,
     ...renderAttachments(stored, view.catalog),
+    Slot: visibleSlot(stored.body),
+    DesiredState: visibleDesiredState(stored.body),
     Status: { ...Status, ...restartReason(stored.body), ...liveStatus(stored, view) },
   }
 }
@@ -108,15 +114,21 @@ export function renderService(
   status: ServiceStatus | null,
   view: ClusterView,
 ): object {
-  const counts = status === null ? {} : { ServiceStatus: status }
+  const UpdateStatus = jobUpdateStatus(stored.body, formatRfc3339(stored.updatedAtMs))
+  const statuses = {
+    ...(status !== null && { ServiceStatus: status }),
+    ...(UpdateStatus !== null && { UpdateStatus }),
+  }
   const Endpoint = renderEndpoint(stored, view.catalog)
-  return { ...renderMeta(stored), ...withoutServiceAuth(stored.body), Endpoint, ...counts }
+  return { ...renderMeta(stored), ...withoutServiceAuth(stored.body), Endpoint, ...statuses }
 }
 
 /** The task counts that `docker service ls` shows as REPLICAS. */
 export interface ServiceStatus {
   readonly RunningTasks: number
   readonly DesiredTasks: number
+  /** Only for a job. Like the other counts, it covers only the latest run. */
+  readonly CompletedTasks?: number
 }
 
 /**
@@ -125,19 +137,30 @@ export interface ServiceStatus {
 export function countServiceTasks(view: ClusterView): (service: Stored<Service>) => ServiceStatus {
   const running = new Map<string, number>()
   const desired = new Map<string, number>()
+  const completed = new Map<string, Set<unknown>>()
   for (const { body } of listObjects<Task>(view.catalog, 'task')) {
+    if (body.JobIteration !== undefined) {
+      if (!isInLatestRun(body, getBody(view.catalog, 'service', body.ServiceID))) continue
+      if (body.Status.State === 'complete') {
+        completed.getOrInsertComputed(body.ServiceID, () => new Set()).add(body.Slot ?? body.NodeID)
+      }
+    }
     if (body.DesiredState !== 'running' && body.DesiredState !== 'ready') continue
     increment(desired, body.ServiceID)
     if (body.Status.State === 'running' && isNodeUp(body.NodeID, view))
       increment(running, body.ServiceID)
   }
   return ({ id, body }) => {
-    const replicas = body.Spec.Mode?.Global === undefined ? replicasOf(body) : null
-    return { RunningTasks: running.get(id) ?? 0, DesiredTasks: replicas ?? desired.get(id) ?? 0 }
+    const { Mode } = body.Spec
+    const mode = modeView(Mode)
+    const fixed = mode.kind === 'replicated' ? mode.replicas : Mode?.ReplicatedJob?.MaxConcurrent
+    return {
+      RunningTasks: running.get(id) ?? 0,
+      DesiredTasks: fixed ?? desired.get(id) ?? 0,
+      ...(isJob(Mode) && { CompletedTasks: completed.get(id)?.size ?? 0 }),
+    }
   }
 }
-
-const replicasOf = (service: Service): number => service.Spec.Mode?.Replicated?.Replicas ?? 1
 
 function isNodeUp(id: string | undefined, view: ClusterView): boolean {
   if (id === undefined) return true

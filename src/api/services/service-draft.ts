@@ -9,13 +9,15 @@ import type {
   ServiceSpec,
   UpdateConfig,
 } from '../../model/docker.ts'
+import { isJob, jobStatusAfterChange } from '../../model/jobs/job.ts'
+import { scheduleLabel } from '../../model/jobs/schedule.ts'
 import { findIneffectiveLabel, parseMeshLabels } from '../../model/labels/mesh-labels.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { formatPortList } from '../../model/port-list.ts'
 import { hostCommandOf, whoamiImage } from '../../model/process-runtime.ts'
 import { publishPorts } from '../../model/published-ports.ts'
 import { rollBack } from '../../model/rollback.ts'
-import { serviceClaims, validateServiceName } from '../../model/service.ts'
+import { modeView, serviceClaims, validateServiceName } from '../../model/service.ts'
 import { withTaskDefaults } from '../../model/task-spec.ts'
 import { validateConstraint } from '../../scheduler/constraint.ts'
 import { validatePreference } from '../../scheduler/spread.ts'
@@ -95,6 +97,7 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
 function draft(spec: ServiceSpec, current: Service | null, context: DraftContext): ServiceDraft {
   checkSize(spec)
   checkPlacement(spec)
+  checkJob(spec)
   if (context.deps.hostCommands === 'deny') checkHostCommand(spec)
   const ports = allocatePorts(spec, current, context)
   checkPortRanges(ports)
@@ -110,6 +113,9 @@ function draft(spec: ServiceSpec, current: Service | null, context: DraftContext
       ...(VirtualIPs !== undefined && { VirtualIPs }),
     },
     SpecVersion: { Index: context.view.catalog.index + 1 },
+    ...(isJob(spec.Mode) && {
+      JobStatus: jobStatusAfterChange(spec, current, { nowMs: context.deps.clock.nowMs() }),
+    }),
   }
   return { claims: serviceClaims(body), body: toJson(body) }
 }
@@ -171,6 +177,23 @@ function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec)
   if (problem !== undefined) throw badRequest(`invalid service spec: ${problem}`)
 }
 
+function checkJob({ Mode, UpdateConfig, Labels }: ServiceSpec): void {
+  if (isJob(Mode) && UpdateConfig !== undefined) {
+    throw badRequest(
+      'jobs may not have an update config',
+      'an update runs the whole job again',
+      'remove update_config or the --update-* flags',
+    )
+  }
+  if (!isJob(Mode) && Labels?.[scheduleLabel] !== undefined) {
+    throw badRequest(
+      `label ${scheduleLabel} needs a job`,
+      undefined,
+      'use the mode replicated-job or global-job',
+    )
+  }
+}
+
 function checkHostCommand({ TaskTemplate: { ContainerSpec: container } }: ServiceSpec): void {
   const denied = hostCommandOf({
     image: container.Image,
@@ -191,7 +214,7 @@ function checkHostCommand({ TaskTemplate: { ContainerSpec: container } }: Servic
 function checkImmutableFields(current: ServiceSpec, wanted: ServiceSpec): void {
   const hint = 'create a new service, and remove this one'
   if (wanted.Name !== current.Name) throw notImplemented('renaming services is not supported', hint)
-  if ((wanted.Mode?.Global === undefined) !== (current.Mode?.Global === undefined)) {
+  if (modeView(wanted.Mode).kind !== modeView(current.Mode).kind) {
     throw notImplemented('service mode change is not allowed', hint)
   }
 }
@@ -223,7 +246,7 @@ export function withDefaults(spec: ServiceSpec): ServiceSpec {
   return {
     ...spec,
     TaskTemplate: withTaskDefaults(spec.TaskTemplate),
-    UpdateConfig: { ...defaultUpdateConfig, ...spec.UpdateConfig },
+    ...(!isJob(spec.Mode) && { UpdateConfig: { ...defaultUpdateConfig, ...spec.UpdateConfig } }),
     RollbackConfig: { ...defaultUpdateConfig, ...spec.RollbackConfig },
     EndpointSpec: { Mode: 'vip', ...spec.EndpointSpec },
   }
@@ -231,7 +254,11 @@ export function withDefaults(spec: ServiceSpec): ServiceSpec {
 
 /** The default mode is one replica. It is stored explicitly, because Docker's CLI reads it back. */
 function withDefaultMode(spec: ServiceSpec): ServiceSpec {
-  if (spec.Mode?.Global !== undefined) return spec
+  if (spec.Mode?.Global !== undefined || spec.Mode?.GlobalJob !== undefined) return spec
+  if (spec.Mode?.ReplicatedJob !== undefined) {
+    const { MaxConcurrent = 1, TotalCompletions = MaxConcurrent } = spec.Mode.ReplicatedJob
+    return { ...spec, Mode: { ReplicatedJob: { MaxConcurrent, TotalCompletions } } }
+  }
   const replicas = spec.Mode?.Replicated?.Replicas ?? 1
   return { ...spec, Mode: { Replicated: { Replicas: replicas } } }
 }

@@ -1,6 +1,4 @@
 import * as z from 'zod'
-import { containerSpecSchema, driverSchema } from './container-schema.ts'
-import { unsupported, supportedOnly, unsupportedEvenIfEmpty } from '../server/decode.ts'
 import type {
   NetworkAttachmentConfig,
   NodeSpec,
@@ -8,6 +6,8 @@ import type {
   ServiceSpec,
 } from '../../model/docker.ts'
 import { maxPortsPerService } from '../../model/port-list.ts'
+import { supportedOnly, unsupported } from '../server/decode.ts'
+import { containerSpecSchema, driverSchema } from './container-schema.ts'
 
 const count = z.int().min(0).max(Number.MAX_SAFE_INTEGER)
 const durationNs = count
@@ -115,15 +115,19 @@ const portConfig = z
     })
   }) as unknown as z.ZodType<PortConfig>
 
+const replicas = z.int().min(0).max(100_000)
+
 const mode = z
   .strictObject({
-    Replicated: z
-      .strictObject({ Replicas: z.int().min(0).max(100_000).exactOptional() })
-      .exactOptional(),
+    Replicated: z.strictObject({ Replicas: replicas.exactOptional() }).exactOptional(),
     Global: z.strictObject({}).exactOptional(),
-    // An empty object is enough to select a job mode.
-    ReplicatedJob: unsupportedEvenIfEmpty.exactOptional(),
-    GlobalJob: unsupportedEvenIfEmpty.exactOptional(),
+    ReplicatedJob: z
+      .strictObject({
+        MaxConcurrent: replicas.exactOptional(),
+        TotalCompletions: replicas.exactOptional(),
+      })
+      .exactOptional(),
+    GlobalJob: z.strictObject({}).exactOptional(),
   })
   .refine((value) => Object.keys(value).length <= 1, 'specifies more than one mode')
 

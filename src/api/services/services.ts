@@ -4,7 +4,7 @@ import type { Service, ServiceSpec } from '../../model/docker.ts'
 import { clusterOf } from '../../model/cluster/cluster.ts'
 import { privilegedLabelsIn } from '../../model/labels/container-options.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { serviceById, serviceView, type ServiceView } from '../../model/service.ts'
+import { modeView, serviceById, serviceView, type ServiceView } from '../../model/service.ts'
 import { explainPending, startFirstWarning } from '../../orchestrator/dry-run.ts'
 import { attachService, resolveServiceNetworks } from '../networks/service-networks.ts'
 import { checkReferences } from '../secrets/references.ts'
@@ -46,7 +46,7 @@ export async function listServices(context: ApiContext, request: RequestContext)
 }
 
 function matchesFilters({ id, body }: Stored<Service>, filters: Filters): boolean {
-  const mode = body.Spec.Mode?.Global === undefined ? 'replicated' : 'global'
+  const mode = modeView(body.Spec.Mode).kind
   return (
     matchesFilter(filters, 'id', (prefix) => id.startsWith(prefix)) &&
     matchesFilter(filters, 'name', (prefix) => body.Spec.Name.startsWith(prefix)) &&

@@ -1,6 +1,7 @@
 // Handlers for `/tasks`.
 import { getBody } from '../../model/catalog-object.ts'
 import type { Task } from '../../model/docker.ts'
+import { visibleDesiredState, visibleSlot } from '../../model/jobs/job.ts'
 import { nodeById } from '../../model/node.ts'
 import type { ClusterView } from '../../model/observed.ts'
 import { serviceById } from '../../model/service.ts'
@@ -14,6 +15,7 @@ import { findObject, listObjects, type Stored } from '../server/lookup.ts'
 import { renderTask } from '../server/render.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
+import { isInLatestRun } from './jobs.ts'
 import { findService } from './services.ts'
 
 const filterKeys = [
@@ -55,7 +57,7 @@ export function findTask(view: ClusterView, reference: string): Stored<Task> {
 
 /** `service.slot.id`, or `service.node.id` for a global service. */
 const taskName = ({ id, body }: Stored<Task>): string =>
-  `${body.ServiceName}.${body.Slot ?? body.NodeID ?? ''}.${id}`
+  `${body.ServiceName}.${visibleSlot(body) ?? body.NodeID ?? ''}.${id}`
 
 /** Replaces service and node names by ids. An unknown name is kept and matches nothing. */
 function resolveNames(filters: Filters, view: ClusterView, self: string): Filters {
@@ -80,7 +82,7 @@ function matchesFilters(task: Stored<Task>, filters: Filters, view: ClusterView)
     matchesFilter(filters, 'service', (service) => service === body.ServiceID) &&
     matchesFilter(filters, 'node', (node) => node === body.NodeID) &&
     matchesFilter(filters, 'name', (prefix) => taskName(task).startsWith(prefix)) &&
-    matchesFilter(filters, 'desired-state', (state) => state === body.DesiredState) &&
+    matchesFilter(filters, 'desired-state', (state) => state === visibleDesiredState(body)) &&
     matchesFilter(filters, '_up-to-date', (value) => isTrue(value) === isUpToDate(task, view)) &&
     matchesLabelFilter(filters, 'label', labelsOf(body, view))
   )
@@ -93,6 +95,12 @@ function isUpToDate({ id, body }: Stored<Task>, view: ClusterView): boolean {
   const task = taskById(view.catalog, id)
   const service = serviceById(view.catalog, body.ServiceID)
   if (task === undefined || service === undefined) return false
+  if (body.JobIteration !== undefined) {
+    // A replaced task may stay `running` on a lost node, and would hide its successor's completion.
+    return (
+      isInLatestRun(body, service.body) && (task.stopCause === null || task.state === 'complete')
+    )
+  }
   return !isTaskDirty(task, service, nodeById(view.catalog, body.NodeID ?? ''))
 }
 

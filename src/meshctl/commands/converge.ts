@@ -1,10 +1,11 @@
-import { ClientError } from '../../client/client-error.ts'
+import { isTransient } from '../../client/client-error.ts'
 import type { ApiService, ApiTask, ApiExplanation } from '../../client/types.ts'
 import { CommandError, exitCodes } from '../command-error.ts'
 import { createProgressView, type ProgressView } from '../output/progress-view.ts'
 import { progressOf, type ServiceProgress } from '../output/progress.ts'
 import { loadNodeNames } from '../output/task-listing.ts'
 import type { Session } from '../session.ts'
+import { waitForJob } from './job.ts'
 import { printUrls } from '../output/service-urls.ts'
 
 const pollMs = 200
@@ -26,6 +27,7 @@ export interface WaitOptions {
 
 /**
  * Waits until a service's tasks match its spec, and prints the progress and finally its URLs.
+ * For a job, it waits for the outcome of the run instead.
  *
  * @throws CommandError if the wait times out or is interrupted, or if the update fails.
  */
@@ -34,6 +36,8 @@ export async function converge(session: Session, id: string, options: WaitOption
   const watcher = new ConvergenceWatcher(session, id, view)
   try {
     const service = await watcher.untilStable(options.timeoutMs)
+    if (service.JobStatus !== undefined)
+      return await waitForJob(session, service, { view, ...options })
     view.end()
     if (options.isRollback !== true) failIfRolledBack(service)
     for (const warning of watcher.warnings) session.io.err(`warning: ${warning}\n`)
@@ -48,7 +52,7 @@ export async function converge(session: Session, id: string, options: WaitOption
 
 const silentView: ProgressView = { show: () => {}, printLine: () => {}, end: () => {} }
 
-/** Polls one service and its tasks until they are stable. */
+/** Polls one service and its tasks until they are stable, or until it is known to be a job. */
 class ConvergenceWatcher {
   readonly #session: Session
   readonly #id: string
@@ -76,6 +80,7 @@ class ConvergenceWatcher {
     const { io } = this.#session
     for (;;) {
       const progress = await this.#poll()
+      if (this.#service?.JobStatus !== undefined) return this.#service
       this.#watchUpdate()
       if (this.#isStable(progress) && this.#service !== null) return this.#service
       if (this.#interrupt.aborted) throw this.#interrupted()
@@ -96,6 +101,7 @@ class ConvergenceWatcher {
         client.tasks({ service: [this.#id], '_up-to-date': ['true'] }),
       ])
       this.#service = service
+      if (service.JobStatus !== undefined) return null
       this.#tasks = tasks
       await this.#loadNodeNames(tasks)
       const progress = progressOf(service, tasks, new Set(current.map(({ ID }) => ID)))
@@ -228,6 +234,3 @@ function withTaskErrors(explanation: ApiExplanation, tasks: readonly ApiTask[]):
   const waiting = tasks.filter(({ NodeID, Status }) => NodeID === undefined && Status.Err)
   return { ...explanation, Lines: [...new Set(waiting.map(({ Status }) => Status.Err ?? ''))] }
 }
-
-const isTransient = (error: unknown): boolean =>
-  error instanceof ClientError && (error.fault.kind === 'unreachable' || error.fault.status === 503)

@@ -68,7 +68,9 @@ async function findSubject({ client }: Session, reference: string): Promise<Reso
   try {
     const { ID, Spec } = await client.service(reference)
     const { TTY } = Spec.TaskTemplate.ContainerSpec
-    const padding = String(Spec.Mode?.Replicated?.Replicas ?? 0).length
+    const padding = String(
+      Spec.Mode?.Replicated?.Replicas ?? Spec.Mode?.ReplicatedJob?.TotalCompletions ?? 0,
+    ).length
     return { kind: 'service', id: ID, hasTerminal: TTY === true, padding }
   } catch (error) {
     if (!isNotFound(error)) throw error

@@ -3,13 +3,16 @@ import type { Option } from 'commander'
 import { isNotFound } from '../../client/client-error.ts'
 import type { ApiService, ApiTask, WriteResult } from '../../client/types.ts'
 import type { PortConfig } from '../../model/docker.ts'
+import { modeView } from '../../model/service.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'
 import { booleanOptions, FlagValues, valueOption } from '../flags/flag-values.ts'
 import { changeNetworks } from '../flags/network-flags.ts'
+import { withReplicas } from '../flags/service-flags.ts'
 import { applyFlags, buildSpec } from '../flags/service-spec.ts'
 import { parseCount, parseDurationNs } from '../flags/value-parsers.ts'
 import { shortId, shortImage } from '../output/format.ts'
+import { jobSummary } from '../output/job-status.ts'
 import {
   printListing,
   printObjects,
@@ -88,11 +91,11 @@ export async function listServices(session: Session, flags: ListingOptions): Pro
 function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
   const { Spec, ServiceStatus: status } = service
   const maxReplicas = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
-  const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}`
+  const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${jobSummary(service)}`
   const fields = {
     ID: hasFullId ? service.ID : shortId(service.ID),
     Name: Spec.Name,
-    Mode: Spec.Mode?.Global === undefined ? 'replicated' : 'global',
+    Mode: modeView(Spec.Mode).kind.replace('-', ' '),
     Replicas: maxReplicas === 0 ? replicas : `${replicas} (max ${maxReplicas} per node)`,
     Image: shortImage(Spec.TaskTemplate.ContainerSpec.Image),
     Ports: (service.Endpoint?.Ports ?? []).map(portText).join(', '),
@@ -136,7 +139,7 @@ export async function listServiceTasks(
 }
 
 const isWaiting = ({ NodeID, DesiredState }: ApiTask): boolean =>
-  NodeID === undefined && (DesiredState === 'running' || DesiredState === 'ready')
+  NodeID === undefined && ['running', 'ready', 'complete'].includes(DesiredState)
 
 /** `service inspect`. The services that exist are printed even if others are not found. */
 export async function inspectServices(
@@ -210,15 +213,23 @@ function parseScale(arg: string): { name: string; replicas: number } {
 async function scaleOne(session: Session, name: string, replicas: number): Promise<string> {
   return retryOutOfSequence(async () => {
     const { ID, Version, Spec } = await findService(session, name)
-    if (Spec.Mode?.Global !== undefined) {
+    const spec = withReplicas(Spec, replicas)
+    if (spec === null) {
       throw new CommandError(exitCodes.error, {
         what: `service ${name} cannot be scaled`,
         why: 'it is a global service, which runs one task on each node',
       })
     }
-    const spec = { ...Spec, Mode: { Replicated: { Replicas: replicas } } }
     await session.client.updateService(ID, Version.Index, { spec })
     return ID
+  })
+}
+
+/** `service run`: starts a run of a job, and waits for its outcome unless `--detach` is set. */
+export async function runJob(session: Session, name: string, flags: WaitFlags): Promise<void> {
+  await submitAndWait(session, name, flags, async ({ ID }) => {
+    await session.client.runJob(ID)
+    return {}
   })
 }
 

@@ -1,12 +1,12 @@
 // The flags that describe a service as a whole, as opposed to its container.
-import type { ServiceMode } from '../../model/docker.ts'
+import type { ServiceMode, ServiceSpec } from '../../model/docker.ts'
+import { modeView } from '../../model/service.ts'
 import { invalidValue, usageError } from '../command-error.ts'
 import {
   listFlag,
   mapFlag,
   onlyFor,
   textListFlag,
-  unsupportedError,
   valueAt,
   valueFlags,
   withValue,
@@ -57,30 +57,53 @@ const resourceFlags = [
   }),
 ]
 
+const modes: Readonly<Record<string, ServiceMode>> = {
+  replicated: { Replicated: {} },
+  global: { Global: {} },
+  'replicated-job': { ReplicatedJob: {} },
+  'global-job': { GlobalJob: {} },
+}
+
 const modeFlags: FlagSpec = {
   options: (verb) => [
     ...(verb === 'create'
-      ? [valueOption('--mode <mode>', 'Service mode: replicated (default) or global')]
+      ? [
+          valueOption(
+            '--mode <mode>',
+            'Service mode: replicated (default), global, replicated-job or global-job',
+          ),
+        ]
       : []),
-    valueOption('--replicas <count>', 'Number of tasks to run'),
+    valueOption('--replicas <count>', 'Number of tasks to run; for a job, to complete'),
+    valueOption('--max-concurrent <count>', 'Number of tasks of a job that run at a time'),
   ],
   apply(spec, values) {
-    const mode = values.text('mode')
-    const withMode = mode === undefined ? spec : { ...spec, Mode: parseMode(mode) }
-    const replicas = values.text('replicas')
-    if (replicas === undefined) return withMode
-    if (withMode.Mode?.Global !== undefined)
-      throw usageError('--replicas cannot be used with a global service')
-    const count = parseCount('--replicas', replicas)
-    return withValue(withMode, ['Mode', 'Replicated', 'Replicas'], count)
+    const [mode, replicas, limit] = ['mode', 'replicas', 'max-concurrent'].map((name) =>
+      values.text(name),
+    )
+    const Mode = mode === undefined ? undefined : modes[oneOf('--mode', mode, Object.keys(modes))]
+    const withMode = Mode === undefined ? spec : { ...spec, Mode }
+    const scaled =
+      replicas === undefined ? withMode : withReplicas(withMode, parseCount('--replicas', replicas))
+    if (scaled === null) throw usageError('--replicas cannot be used with a global service')
+    const job = scaled.Mode?.ReplicatedJob
+    if (job === undefined) {
+      if (limit === undefined) return scaled
+      throw usageError('--max-concurrent can only be used with --mode replicated-job')
+    }
+    // Docker's defaults: one completion, and all tasks at once.
+    const { TotalCompletions = 1, MaxConcurrent: current = TotalCompletions } = job
+    const MaxConcurrent = limit === undefined ? current : parseCount('--max-concurrent', limit)
+    return { ...scaled, Mode: { ReplicatedJob: { MaxConcurrent, TotalCompletions } } }
   },
 }
 
-function parseMode(mode: string): ServiceMode {
-  if (mode.endsWith('-job')) throw unsupportedError(`--mode ${mode}`)
-  return oneOf('--mode', mode, ['replicated', 'global']) === 'global'
-    ? { Global: {} }
-    : { Replicated: {} }
+/** Sets the replicas of a service or the completions of a job. Returns null for a global mode. */
+export function withReplicas(spec: ServiceSpec, count: number): ServiceSpec | null {
+  const { kind } = modeView(spec.Mode)
+  if (kind === 'replicated') return withValue(spec, ['Mode', 'Replicated', 'Replicas'], count)
+  if (kind !== 'replicated-job') return null
+  return withValue(spec, ['Mode', 'ReplicatedJob', 'TotalCompletions'], count)
 }
 
 /** Setting a log driver discards the options of the previous one. */

@@ -16,7 +16,7 @@ const flagSpecs: readonly FlagSpec[] = [
   ...containerFlags,
   ...dataFlags,
   ...rolloutFlags,
-  unsupportedFlags('credential-spec', 'max-concurrent', ...unsupportedLists),
+  unsupportedFlags('credential-spec', ...unsupportedLists),
   unsupportedFlags(...unsupportedLists.flatMap((name) => [`${name}-add`, `${name}-rm`])),
 ]
 

@@ -50,8 +50,23 @@ export function progressOf(
   }
 }
 
-const isLive = (task: ApiTask): boolean =>
-  task.DesiredState === 'running' || task.DesiredState === 'ready'
+/** Computes the progress of one run of a job. Its completed tasks count as `running`. */
+export function jobProgressOf({ Spec }: ApiService, tasks: readonly ApiTask[]): ServiceProgress {
+  const current = newestPerSlot(tasks).sort(bySlot)
+  const desired = Spec.Mode?.ReplicatedJob?.TotalCompletions ?? current.length
+  const completed = current.filter(({ Status }) => Status.State === 'complete').length
+  return {
+    desired,
+    running: completed,
+    tasks: current,
+    isDone: completed >= desired,
+    hasFailedPermanently: false,
+    isUnplaced: current.every((task) => task.NodeID === undefined),
+  }
+}
+
+const isLive = ({ DesiredState }: ApiTask): boolean =>
+  DesiredState !== 'shutdown' && DesiredState !== 'remove'
 
 const hasFailed = (task: ApiTask): boolean =>
   task.Status.State === 'failed' || task.Status.State === 'rejected'

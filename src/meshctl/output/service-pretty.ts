@@ -3,6 +3,7 @@ import type { UpdateConfig } from '../../model/docker.ts'
 import { dataKinds } from '../../model/secrets/data-object.ts'
 import { referencesOf } from '../../model/secrets/data-reference.ts'
 import { capitalize, humanBytes, labelLines } from './format.ts'
+import { jobLines } from './job-status.ts'
 
 interface ServiceDiagnostics {
   readonly explanation: ApiExplanation
@@ -21,7 +22,7 @@ export function prettyService(service: ApiService, diagnostics: ServiceDiagnosti
     `Name:\t\t${Spec.Name}`,
     ...labelLines('Labels:', Spec.Labels),
     ...modeLines(service),
-    ...statusLines(service),
+    ...(service.JobStatus === undefined ? statusLines(service) : jobLines(service)),
     ...placementLines(service),
     ...configLines('UpdateConfig:', Spec.UpdateConfig),
     ...configLines('RollbackConfig:', Spec.RollbackConfig),
@@ -47,6 +48,15 @@ export function waitingLines({ Lines, Hint }: ApiExplanation): string[] {
 
 function modeLines({ Spec }: ApiService): string[] {
   if (Spec.Mode?.Global !== undefined) return ['Service Mode:\tGlobal']
+  if (Spec.Mode?.GlobalJob !== undefined) return ['Service Mode:\tGlobal Job']
+  if (Spec.Mode?.ReplicatedJob !== undefined) {
+    const { MaxConcurrent, TotalCompletions } = Spec.Mode.ReplicatedJob
+    return [
+      'Service Mode:\tReplicated Job',
+      ` Completions:\t${TotalCompletions}`,
+      ` Max Concurrent:\t${MaxConcurrent}`,
+    ]
+  }
   return ['Service Mode:\tReplicated', ` Replicas:\t${Spec.Mode?.Replicated?.Replicas ?? 1}`]
 }
 

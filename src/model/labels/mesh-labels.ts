@@ -2,6 +2,7 @@
 import { closestMatch } from '../../formats/did-you-mean.ts'
 import { parseGoDuration } from '../../formats/units.ts'
 import type { PortConfig } from '../docker.ts'
+import { parseSchedule, scheduleLabels, type Schedule } from '../jobs/schedule.ts'
 import { toHostModePort } from '../task-spec.ts'
 import {
   containerLabelPrefix,
@@ -28,6 +29,7 @@ export interface MeshLabels {
    */
   readonly updateDeadlineMs: number | null
   readonly container: ContainerOptions
+  readonly schedule: Schedule | null
   /** The API rejects a spec that has any. */
   readonly problems: readonly LabelProblem[]
 }
@@ -64,7 +66,7 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
   const durations = new Map<string, number>()
   let container: ContainerOptions = {}
   for (const [label, value] of Object.entries(labels)) {
-    if (!label.startsWith(prefix)) continue
+    if (!label.startsWith(prefix) || scheduleLabels.includes(label)) continue
     const currentName = currentNameOf(label)
     if (currentName !== label) {
       const text = `${label} was renamed to ${currentName}; use the new name`
@@ -81,9 +83,11 @@ export function parseMeshLabels(labels: Readonly<Record<string, string>>): MeshL
     }
   }
   problems.push(...findProtocolMismatches(labels, ingress))
+  const { schedule, problem: invalid } = parseSchedule(labels)
+  if (invalid !== null) problems.push({ kind: 'malformed', ...invalid })
   const drainMs = durations.get(drainLabel) ?? null
   const updateDeadlineMs = durations.get(deadlineLabel) ?? null
-  return { ingress, drainMs, updateDeadlineMs, container, problems }
+  return { ingress, drainMs, updateDeadlineMs, container, schedule, problems }
 }
 
 /**
@@ -214,7 +218,7 @@ function unknownLabel(label: string): ParsedLabel {
     const portLabels = Object.keys(ingressOptions).map((option) => `mesh.ingress.${port}.${option}`)
     const valid = label.startsWith('mesh.ingress.')
       ? portLabels
-      : [...durationLabels, ...containerOptions.keys(), ...portLabels]
+      : [...durationLabels, ...containerOptions.keys(), ...scheduleLabels, ...portLabels]
     return `${label}: unknown; did you mean ${closestMatch(label, valid)}?`
   })
 }

@@ -7,6 +7,7 @@ import type { Member, MemberState } from '../../../mesh/membership/types.ts'
 import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
 import { toJson, typedBody } from '../../../src/model/catalog-object.ts'
 import type { Node, Service, ServiceSpec, TaskState } from '../../../src/model/docker.ts'
+import { isJob, jobStatusAfterChange } from '../../../src/model/jobs/job.ts'
 import { nodeById } from '../../../src/model/node.ts'
 import type {
   ClusterView,
@@ -161,6 +162,7 @@ export class FakeCluster {
       PreviousSpec: body.Spec,
       Endpoint: { Ports },
       SpecVersion,
+      ...(isJob(Spec.Mode) && { JobStatus: jobStatusAfterChange(Spec, body, this) }),
     })
   }
 

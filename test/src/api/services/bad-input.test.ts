@@ -128,10 +128,10 @@ const cases: readonly Case[] = [
     message: /PullOptions/,
   },
   {
-    name: 'a job',
-    spec: { ...webSpec, Mode: { ReplicatedJob: {} } },
-    status: 501,
-    message: /ReplicatedJob/,
+    name: 'a job with an update config',
+    spec: { ...webSpec, Mode: { ReplicatedJob: {} }, UpdateConfig: {} },
+    status: 400,
+    message: /jobs may not have an update config/,
   },
   { name: 'SCTP', spec: withPort({ Protocol: 'sctp' }), status: 501, message: /Protocol/ },
   {

@@ -47,7 +47,7 @@ const unsupported = ['generic-resource']
 
 test('rejects unsupported flags by name', async () => {
   await using api = await RecordedApi.start()
-  const names = [...unsupported, 'credential-spec', 'max-concurrent']
+  const names = [...unsupported, 'credential-spec']
   const changes = unsupported.flatMap((name) => [`${name}-add`, `${name}-rm`])
   const errorOf = async (...args: string[]): Promise<string> =>
     (await meshctl(api.socketPath, ['service', ...args])).err
@@ -65,8 +65,8 @@ test('rejects unsupported flags by name', async () => {
     )
   }
   assert.match(
-    await errorOf('create', '--mode', 'global-job', 'img'),
-    /global-job is not supported/,
+    await errorOf('create', '--mode', 'global-job', '--max-concurrent', '2', 'img'),
+    /--max-concurrent can only be used with --mode replicated-job/,
   )
   assert.deepEqual(api.posted, [])
 })

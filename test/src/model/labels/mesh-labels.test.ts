@@ -64,6 +64,7 @@ test('ignores labels without the mesh prefix', () => {
     drainMs: null,
     updateDeadlineMs: null,
     container: {},
+    schedule: null,
     problems: [],
   })
 })

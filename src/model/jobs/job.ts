@@ -1,0 +1,116 @@
+// Jobs: their stored status, how a run starts, and how Swarm's API shows their tasks.
+import { formatRfc3339, parseRfc3339 } from '../../formats/rfc3339.ts'
+import type { JobRun, JobStatus, Service, ServiceMode, ServiceSpec, Task } from '../docker.ts'
+import { jsonEqual } from '../json-equal.ts'
+import { nextRunMs, parseSchedule, type Schedule } from './schedule.ts'
+
+/** Whether a mode is `replicated-job` or `global-job`. */
+export const isJob = (mode: ServiceMode | undefined): boolean =>
+  mode?.ReplicatedJob !== undefined || mode?.GlobalJob !== undefined
+
+/** Bounds `EarlierRuns`, and with it the number of runs that may overlap. */
+export const maxEarlierRuns = 9
+
+/** Lists the runs of a job that are remembered, newest first. */
+export function runsOf(status: JobStatus): JobRun[] {
+  const { EarlierRuns = [], IsRequested: _a, NextExecution: _b, Skipped: _c, ...latest } = status
+  return latest.State === 'scheduled' ? [] : [latest, ...EarlierRuns]
+}
+
+/** Returns the status with other runs. The first one becomes the latest. */
+export function withRuns(
+  status: JobStatus,
+  [latest, ...EarlierRuns]: readonly JobRun[],
+): JobStatus {
+  if (latest === undefined) return status
+  const { IsRequested, NextExecution, Skipped } = status
+  return {
+    ...latest,
+    ...(EarlierRuns.length > 0 && { EarlierRuns }),
+    ...(IsRequested !== undefined && { IsRequested }),
+    ...(NextExecution !== undefined && { NextExecution }),
+    ...(Skipped !== undefined && { Skipped }),
+  }
+}
+
+/** Whether a run still has work to do. */
+export const isRunning = ({ State }: JobRun): boolean => State === 'running'
+
+/** Whether the schedule's policy lets a new run start beside those that are running. */
+export const mayOverlapRuns = (status: JobStatus, schedule: Schedule | null): boolean =>
+  schedule?.concurrency === 'allow' && runsOf(status).filter(isRunning).length <= maxEarlierRuns
+
+/** How a run starts. */
+export interface RunStart {
+  readonly nowMs: number
+  readonly schedule: Schedule | null
+  /** A client's request starts it, and not the schedule. */
+  readonly isRequested: boolean
+}
+
+/** Starts the next run. It replaces the running ones, unless they may overlap. */
+export function startRun(status: JobStatus, { nowMs, schedule, isRequested }: RunStart): JobStatus {
+  const mayOverlap = mayOverlapRuns(status, schedule)
+  const earlier = runsOf(status).map((run): JobRun =>
+    isRunning(run) && !mayOverlap ? { ...run, State: 'replaced' } : run,
+  )
+  const forgotten = earlier.length > maxEarlierRuns && earlier.findLast((run) => !isRunning(run))
+  const latest: JobRun = {
+    JobIteration: { Index: earlier.length === 0 ? 0 : status.JobIteration.Index + 1 },
+    LastExecution: formatRfc3339(nowMs),
+    State: 'running',
+  }
+  const { IsRequested: _former, ...rest } = status
+  const runs = [latest, ...earlier.filter((run) => run !== forgotten)]
+  return withRuns(isRequested ? { ...rest, IsRequested: true } : rest, runs)
+}
+
+/** The schedule of a spec, or null if it has none or a malformed one. */
+export const scheduleOf = (spec: ServiceSpec | undefined): Schedule | null =>
+  parseSchedule(spec?.Labels ?? {}).schedule
+
+/** Sets the next time of a schedule after `afterMs`, or removes it if there is none. */
+export function withNextExecution(
+  { NextExecution: _former, ...status }: JobStatus,
+  schedule: Schedule | null,
+  afterMs: number,
+): JobStatus {
+  const nextMs = schedule && nextRunMs(schedule, afterMs)
+  return nextMs === null ? status : { ...status, NextExecution: formatRfc3339(nextMs) }
+}
+
+/**
+ * Returns the status of a job whose spec is created or changed. As in Swarm, every change runs the
+ * job again. A job that has or had a schedule runs only if `ForceUpdate` was raised.
+ */
+export function jobStatusAfterChange(
+  spec: ServiceSpec,
+  before: Pick<Service, 'Spec' | 'JobStatus'> | null,
+  { nowMs, isRollback = false }: { readonly nowMs: number; readonly isRollback?: boolean },
+): JobStatus {
+  const [schedule, former] = [scheduleOf(spec), scheduleOf(before?.Spec)]
+  const { IsRequested: _former, ...current } = before?.JobStatus ?? neverRun
+  // Another manager's clock may have been ahead, and the same time must not be due twice.
+  const afterMs = Math.max(nowMs, parseRfc3339(current.LastExecution ?? '') ?? 0)
+  const isSameTimes = jsonEqual(timesOf(schedule), timesOf(former))
+  const status = isSameTimes ? current : withNextExecution(current, schedule, afterMs)
+  const isForced = before !== null && !isRollback && forceOf(spec) > forceOf(before.Spec)
+  if ((schedule !== null || former !== null) && !isForced) return status
+  return startRun(status, { nowMs, schedule, isRequested: true })
+}
+
+const neverRun: JobStatus = { JobIteration: { Index: 0 }, State: 'scheduled' }
+const timesOf = (schedule: Schedule | null): string[] =>
+  schedule === null ? [] : [schedule.pattern, schedule.timeZone]
+const forceOf = (spec: ServiceSpec): number => spec.TaskTemplate.ForceUpdate ?? 0
+
+/** A task's slot as users see it. Swarm numbers the slots of a job from 0; they are stored from 1. */
+export const visibleSlot = ({ Slot, JobIteration }: Task): number | undefined =>
+  Slot !== undefined && JobIteration !== undefined ? Slot - 1 : Slot
+
+/** A task's desired state as users see it. Swarm wants the task of a job to be `complete`. */
+export function visibleDesiredState({ DesiredState, JobIteration, Status }: Task): string {
+  const hasCompleted = DesiredState === 'shutdown' && Status.State === 'complete'
+  const isMeantToComplete = DesiredState === 'running' || hasCompleted
+  return JobIteration !== undefined && isMeantToComplete ? 'complete' : DesiredState
+}

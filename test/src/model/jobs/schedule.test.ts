@@ -1,0 +1,71 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { nextRunMs, parseSchedule } from '../../../../src/model/jobs/schedule.ts'
+import { parseMeshLabels } from '../../../../src/model/labels/mesh-labels.ts'
+
+/** The next `count` times in UTC, without seconds and year. */
+function timesOf(pattern: string, timeZone: string, from: string, count: number): string[] {
+  const { schedule } = parseSchedule({
+    'mesh.schedule': pattern,
+    'mesh.schedule.timezone': timeZone,
+  })
+  assert.ok(schedule, pattern)
+  let atMs = Date.parse(from)
+  return Array.from({ length: count }, () => {
+    atMs = nextRunMs(schedule, atMs) ?? 0
+    return new Date(atMs).toISOString().slice(5, 16)
+  })
+}
+
+test('runs a daily job once on the days on which the clocks change', () => {
+  assert.deepEqual(timesOf('30 2 * * *', 'Europe/Berlin', '2025-03-29T00:00Z', 3), [
+    '03-29T01:30',
+    '03-30T01:00',
+    '03-31T00:30',
+  ])
+  assert.deepEqual(timesOf('30 2 * * *', 'Europe/Berlin', '2025-10-25T00:00Z', 3), [
+    '10-25T00:30',
+    '10-26T00:30',
+    '10-27T01:30',
+  ])
+})
+
+test('gives a later time for every moment of the hour that is repeated', () => {
+  for (const pattern of ['30 2 * * *', '*/20 * * * *', '@hourly']) {
+    const labels = { 'mesh.schedule': pattern, 'mesh.schedule.timezone': 'Europe/Berlin' }
+    const { schedule } = parseSchedule(labels)
+    assert.ok(schedule)
+    for (let minute = 0; minute < 180; minute += 5) {
+      const nowMs = Date.UTC(2025, 9, 25, 23, 30 + minute)
+      assert.ok((nextRunMs(schedule, nowMs) ?? 0) > nowMs, `${pattern} at minute ${minute}`)
+    }
+  }
+})
+
+test('reads names, steps and a field for seconds', () => {
+  assert.deepEqual(timesOf('@weekly', 'UTC', '2025-01-01T00:00Z', 1), ['01-05T00:00'])
+  assert.deepEqual(timesOf('0 0/30 9 ? * MON', 'UTC', '2025-01-01T00:00Z', 2), [
+    '01-06T09:00',
+    '01-06T09:30',
+  ])
+})
+
+test('names the label that is invalid', () => {
+  const daily = { 'mesh.schedule': '@daily' }
+  const cases: [Record<string, string>, RegExp][] = [
+    [{ 'mesh.schedule': '61 * * * *' }, /^mesh.schedule=61 .*cron expression.*minute/],
+    [{ 'mesh.schedule': '' }, /cron expression/],
+    [{ 'mesh.schedule': '@reboot' }, /cron expression/],
+    [{ 'mesh.schedule': '2030-01-01T00:00:00' }, /cron expression/],
+    [{ 'mesh.schedule': '0 0 30 2 *' }, /no date matches/],
+    [{ ...daily, 'mesh.schedule.timezone': 'Mars/Olympus' }, /timezone=Mars.*time zone/],
+    [{ ...daily, 'mesh.schedule.timezone': '' }, /time zone/],
+    [{ ...daily, 'mesh.schedule.concurrency': 'queue' }, /forbid, replace or allow/],
+    [{ ...daily, 'mesh.schedule.missed': 'all' }, /run or skip/],
+    [{ 'mesh.schedule.missed': 'run' }, /no effect without mesh.schedule/],
+    [{ 'mesh.shedule': '@daily' }, /did you mean mesh.schedule\?/],
+  ]
+  for (const [labels, message] of cases) {
+    assert.match(parseMeshLabels(labels).problems[0]?.text ?? '', message)
+  }
+})
