@@ -13,6 +13,7 @@ import type {
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import type { TaskRecord } from '../model/observed.ts'
+import { formatPortList } from '../model/port-list.ts'
 import { portsOfTask, type TaskPorts } from '../model/task-ports.ts'
 import { referencesOf } from '../model/secrets/data-reference.ts'
 import { hasEnded, type TaskView } from '../model/task.ts'
@@ -65,6 +66,9 @@ const retryMs = 2_000
 const slowStartMs = 15_000
 /** Minimum time between reports of pull progress, because each one is gossiped to all nodes. */
 const progressPeriodMs = 1_000
+/** Pauses between the samples of the ports that a running task listens on. */
+const portSamplePausesMs = [0, 500, 1000, 2000, 4000, 8000, 16_000, 32_000, 64_000, 128_000]
+const maxListeningPorts = 16
 
 /**
  * Drives one `TaskMachine`, like SwarmKit's controller: performs its effects on the engine and the
@@ -75,6 +79,11 @@ export class TaskController {
   readonly #task: TaskView
   readonly #deps: TaskControllerDeps
   readonly #machine: TaskMachine
+  /** Null if the task has no overlay network. */
+  readonly #overlays: TaskOverlays | null
+  /** Aborted when the task is to stop, which ends its waits for overlay networks. */
+  readonly #wanted = new AbortController()
+  #listening: Pick<TaskRecord, 'listeningPorts'> = {}
   #ports: TaskPorts
   #isRepublishing = false
   #containerId: string | null = null
@@ -97,10 +106,12 @@ export class TaskController {
     this.#task = task
     this.#deps = deps
     this.#ports = portsOfTask(task.body)
+    this.#overlays = task.body.Addresses?.length ? (deps.overlays ?? null) : null
     this.#machine = new TaskMachine({
       desired: task.desired,
       lastState: task.state,
       hasPorts: this.#ports.targetPorts.size > 0,
+      hasOverlays: this.#overlays !== null,
       probedPorts: this.#ports.probedPorts,
       awaitedPorts: this.#ports.awaitedPorts,
       // The leader fails an update at its deadline. A node drain continues without the ports.
@@ -132,7 +143,8 @@ export class TaskController {
   }
 
   /** Follows the task's object in the catalog. */
-  update({ desired, body }: TaskView): void {
+  update({ desired, isRunnable, body }: TaskView): void {
+    if (!isRunnable) this.#wanted.abort()
     this.#step({ kind: 'desired', desired })
     const ports = portsOfTask(body)
     if (ports === this.#ports) return
@@ -146,6 +158,7 @@ export class TaskController {
 
   /** Stops and removes the task, because it was deleted from the catalog. */
   unassign(): void {
+    this.#wanted.abort()
     this.#step({ kind: 'unassigned' })
   }
 
@@ -183,6 +196,7 @@ export class TaskController {
   /** Stops controlling the task, and leaves its container as it is. */
   close(): void {
     this.#isClosed = true
+    this.#wanted.abort()
     this.#creation.abort()
     for (const cancel of this.#timers) cancel()
     this.#timers.clear()
@@ -235,10 +249,11 @@ export class TaskController {
     const isNewState = report.state !== this.#record?.state
     const at = isNewState ? formatRfc3339(this.#deps.clock.nowMs()) : (this.#record?.at ?? '')
     const { serviceId, generation } = this.#task
-    this.#record = { service: serviceId, generation, at, ...report }
+    this.#record = { service: serviceId, generation, at, ...report, ...this.#listening }
     void this.#publish()
     const { state, err } = report
     if (!isNewState) return
+    if (state === 'running' && this.#overlays !== null) void this.#watchListening()
     if (this.hasEnded && this.#hasFiles) this.#deps.deleteFiles()
     this.#deps.log.info({ task: this.id, state, ...(err && { err }) }, 'task state changed')
   }
@@ -259,7 +274,7 @@ export class TaskController {
   async #create(): Promise<void> {
     this.#creation = new AbortController()
     const { signal } = this.#creation
-    const prepared = this.#hasOverlays ? await this.#prepareOverlays(signal) : noOverlays
+    const prepared = this.#overlays === null ? noOverlays : await this.#prepare(this.#overlays)
     if (prepared.kind === 'failed') return this.#onCreateFailed(prepared.reason, false)
     const built = this.#deps.request(prepared.overlays)
     if (built.kind === 'malformed') return this.#onCreateFailed(built.problem, false)
@@ -274,15 +289,11 @@ export class TaskController {
     await this.#inspect('created')
   }
 
-  get #hasOverlays(): boolean {
-    return this.#deps.overlays !== undefined && (this.#task.body.Addresses?.length ?? 0) > 0
-  }
-
   /** Never resolves once the controller is closed, which halts the effect. */
-  async #prepareOverlays(signal: AbortSignal): Promise<OverlaysResult> {
-    const result = await this.#deps.overlays?.prepare(this.#task, signal)
+  async #prepare(overlays: TaskOverlays): Promise<OverlaysResult> {
+    const result = await overlays.prepare(this.#task, this.#wanted.signal)
     if (this.#isClosed) await this.#sleep(0)
-    return result ?? noOverlays
+    return result
   }
 
   #onCreateFailed(cause: string, isRetryable: boolean): void {
@@ -303,9 +314,9 @@ export class TaskController {
   }
 
   async #start(containerId: string): Promise<void> {
-    if (this.#hasOverlays) {
+    if (this.#overlays !== null) {
       // The networks may have been pruned since the container was created.
-      const prepared = await this.#prepareOverlays(this.#creation.signal)
+      const prepared = await this.#prepare(this.#overlays)
       if (prepared.kind === 'failed') return this.#step({ ...prepared, kind: 'start-failed' })
     }
     const slow = this.#timer(slowStartMs)
@@ -319,7 +330,36 @@ export class TaskController {
     slow.cancel()
     if (result.kind === 'no-response') return this.#retry(result.reason)
     if (result.kind === 'failed') return this.#step({ kind: 'start-failed', reason: result.reason })
+    if (this.#overlays !== null) await this.#waitForListening(this.#overlays, containerId)
     await this.#inspect('started')
+  }
+
+  /** Without a health check, only its sockets show whether a task can take its share of a VIP. */
+  async #waitForListening(overlays: TaskOverlays, containerId: string): Promise<void> {
+    const result = await this.#deps.monitor.call((engine) => engine.inspect(containerId))
+    const container = result.kind === 'done' ? result.value : null
+    if (container?.running !== true || container.health !== 'none') return
+    await overlays.waitForPorts(this.#task, container.pid, this.#wanted.signal)
+  }
+
+  async #watchListening(): Promise<void> {
+    for (const pauseMs of portSamplePausesMs) {
+      await this.#sleep(pauseMs)
+      if (this.#record?.state !== 'running') return
+      await this.#sampleListening()
+    }
+  }
+
+  async #sampleListening(): Promise<void> {
+    const ports = await this.#overlays?.listeningPorts(this.#task, this.#record?.pid ?? 0)
+    // A task that got its stop signal may have closed its ports already.
+    if (!ports || this.#record?.state !== 'running' || this.#isClosed) return
+    if (ports.length === 0 && this.#record.draining) return
+    const listeningPorts = formatPortList(ports.slice(0, maxListeningPorts))
+    if (listeningPorts === this.#listening.listeningPorts) return
+    this.#listening = { listeningPorts }
+    this.#record = { ...this.#record, listeningPorts }
+    await this.#publish()
   }
 
   /** Runs at most one probe loop, which ends when no port is left to probe. */
@@ -346,7 +386,14 @@ export class TaskController {
     const deadlineMs = this.drainMs
     const timeout = this.#timer(deadlineMs + drainMarginMs)
     try {
-      await Promise.race([this.#deps.drain(this.id, deadlineMs), timeout.expired])
+      const drains = Promise.all([
+        portsOfTask(this.#task.body).targetPorts.size > 0
+          ? this.#deps.drain(this.id, deadlineMs)
+          : null,
+        this.#overlays?.drain(this.#task, this.#record?.pid ?? 0, deadlineMs),
+        this.#sampleListening(),
+      ])
+      await Promise.race([drains, timeout.expired])
     } catch (error) {
       this.#deps.log.warn({ task: this.id, error }, 'drain failed, stopping the task anyway')
     }

@@ -13,6 +13,15 @@ export interface TaskOverlays {
   start(onStatus: (status: NetworkStatus) => void): void
   /** Waits, for a bounded time, until the task's networks, rules and DNS server are usable. */
   prepare(task: TaskView, signal: AbortSignal): Promise<OverlaysResult>
+  /** Returns the ports that the task's main process `pid` listens on, or null if that is unknown. */
+  listeningPorts(task: TaskView, pid: number): Promise<readonly number[] | null>
+  /** Waits, for a bounded time, until a new task listens where the service's other tasks do. */
+  waitForPorts(task: TaskView, pid: number, signal: AbortSignal): Promise<void>
+  /**
+   * Resolves when no node sends new connections to the task over its networks, and its open ones
+   * have ended or `timeoutMs` has passed.
+   */
+  drain(task: TaskView, pid: number, timeoutMs: number): Promise<void>
   /** Removes all networks, because the node leaves its cluster. */
   leave(): Promise<void>
   /** Stops managing the networks, and leaves them as they are. */

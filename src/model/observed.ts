@@ -80,6 +80,11 @@ export interface TaskRecord {
    * a container on the host's network.
    */
   readonly subnets?: readonly string[]
+  /**
+   * Tasks on overlay networks only: a port list of the first 16 ports that it was last seen to
+   * listen on. Its successor waits for them before it gets connections from other services.
+   */
+  readonly listeningPorts?: string
   /** The first 64 host-mode ports that the node bound, if any. */
   readonly hostPorts?: readonly HostModePort[]
 }

@@ -50,6 +50,8 @@ export interface TaskMachineOptions {
   readonly lastState: TaskState
   /** Whether the ingress dials the task, which must then be drained before it stops. */
   readonly hasPorts: boolean
+  /** Whether other containers can connect to the task, which must then be drained too. */
+  readonly hasOverlays?: boolean
   /** The TCP target ports. Each gets traffic once it has accepted a connection. */
   readonly probedPorts: readonly number[]
   /** The ports that the predecessor served. The task is not `running` until all of them accept. */
@@ -439,7 +441,8 @@ export class TaskMachine {
   /** Stops a running container. If the task gets traffic, it is drained first. */
   #drainAndStop(result: TaskResult): TaskEffect[] {
     this.#pendingResult = result
-    if (!this.#isServing || !this.#options.hasPorts) return this.#stop()
+    const { hasPorts, hasOverlays = false } = this.#options
+    if (!this.#isServing || !(hasPorts || hasOverlays)) return this.#stop()
     this.#phase = 'draining'
     return [...this.#report(this.#state, this.#message), { kind: 'drain' }]
   }

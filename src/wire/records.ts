@@ -60,6 +60,7 @@ const taskRecord: z.ZodType<TaskRecord> = z.object({
     .refine((targets) => parsePortList(Object.keys(targets).join(',')) !== null),
   subnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
   closedPorts: portList.exactOptional(),
+  listeningPorts: portList.exactOptional(),
   hostPorts: z.array(publishedPort).max(maxPorts).exactOptional(),
 })
 

@@ -1,19 +1,28 @@
 import { sleep, type Clock } from '../../../mesh/base/clock.ts'
-import type { NodeId } from '../../../mesh/base/ids.ts'
 import type { Log } from '../../../mesh/base/log.ts'
-import type { TaskOverlays, OverlaysResult } from '../../agent/task-overlays.ts'
+import type { OverlaysResult, TaskOverlays } from '../../agent/task-overlays.ts'
 import type { EngineNetworks } from '../../containers/engine-networks.ts'
 import { dnsPort } from '../../model/network.ts'
-import type { NetworkStatus } from '../../model/observed.ts'
+import type { ClusterView, NetworkStatus } from '../../model/observed.ts'
 import type { TaskView } from '../../model/task.ts'
 import type { NetworkTable } from '../../routing/network-table.ts'
+import { DrainAcks, type Gossip } from './drain-acks.ts'
 import type { NetworkFailure } from './engine-plan.ts'
 import { runCommand } from './host-command.ts'
 import { HostNetworks } from './host-networks.ts'
+import {
+  drainTask,
+  expectedPorts,
+  placesOf,
+  waitForPorts,
+  type ObservedTask,
+} from './task-handover.ts'
+import { readTaskSockets } from './task-sockets.ts'
 
 /** What `TaskNetworks` needs from the daemon. */
 export interface TaskNetworksDeps {
-  readonly node: { readonly self: NodeId }
+  readonly node: Gossip
+  readonly store: { readonly view: ClusterView }
   readonly engine: EngineNetworks
   readonly tables: { onNetworks(listener: (table: NetworkTable) => void): () => void }
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
@@ -30,17 +39,19 @@ const prepareRetryMs = 100
 export class TaskNetworks implements TaskOverlays {
   readonly #deps: TaskNetworksDeps
   readonly #host: HostNetworks
+  readonly #acks: DrainAcks
   #onStatus: (status: NetworkStatus) => void = () => {}
   #unsubscribe = (): void => {}
 
   constructor(deps: TaskNetworksDeps) {
     this.#deps = deps
+    this.#acks = new DrainAcks(deps.node)
     this.#host = new HostNetworks({
       ...deps,
       self: deps.node.self,
       run: runCommand,
       onStatus: (status) => this.#onStatus(status),
-      onApplied: () => {},
+      onApplied: (table) => this.#acks.confirm(table),
     })
   }
 
@@ -63,22 +74,45 @@ export class TaskNetworks implements TaskOverlays {
     }
   }
 
+  async listeningPorts(task: TaskView, pid: number): Promise<readonly number[] | null> {
+    return (await this.#observe(task, pid).sockets())?.ports ?? null
+  }
+
+  waitForPorts(task: TaskView, pid: number, signal: AbortSignal): Promise<void> {
+    const { store, clock } = this.#deps
+    const ports = expectedPorts(store.view.observed, task.serviceId)
+    if (ports.length === 0) return Promise.resolve()
+    return waitForPorts(this.#observe(task, pid), ports, { clock, signal })
+  }
+
+  drain(task: TaskView, pid: number, timeoutMs: number): Promise<void> {
+    return drainTask(this.#observe(task, pid), timeoutMs, {
+      clock: this.#deps.clock,
+      run: runCommand,
+      isConfirmed: (taskId, networks) => this.#acks.isConfirmed(taskId, networks),
+    })
+  }
+
   leave(): Promise<void> {
     return this.#host.leave()
   }
 
   close(): void {
     this.#unsubscribe()
+    this.#acks[Symbol.dispose]()
     this.#host[Symbol.dispose]()
+  }
+
+  #observe({ id, serviceId, body }: TaskView, pid: number): ObservedTask {
+    const address = body.Addresses?.[0]?.Addr.replace(/\/.*/, '') ?? ''
+    const places = () => placesOf(this.#host.table, id)
+    return { id, serviceId, places, sockets: () => readTaskSockets(pid, address) }
   }
 
   async #tryPrepare(
     task: TaskView,
   ): Promise<(OverlaysResult & { kind: 'ready' }) | NetworkFailure> {
-    const found = (this.#host.table?.networks ?? []).flatMap((network) => {
-      const endpoint = network.endpoints.find(({ id }) => id === task.id)
-      return endpoint === undefined ? [] : { network, address: endpoint.address }
-    })
+    const found = placesOf(this.#host.table, task.id)
     if (found.length < (task.body.Addresses?.length ?? 0)) {
       return { reason: 'one of them was removed', isTransient: true }
     }

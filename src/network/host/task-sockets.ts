@@ -1,0 +1,67 @@
+// The sockets of a task, as proc_net(5) shows them for its network namespace.
+import { createReadStream } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { endianness } from 'node:os'
+import { text } from 'node:stream/consumers'
+
+/** What a task listens on, and which clients it has. */
+export interface TaskSockets {
+  /** The TCP and UDP ports that other containers can reach, without ephemeral ones. Ascending. */
+  readonly ports: readonly number[]
+  /** TCP connections to those ports. One that is not open has ended within the last minute. */
+  readonly connections: readonly { readonly client: string; readonly isOpen: boolean }[]
+}
+
+/** Each table is read up to this size, about 7,000 sockets. Listening ones come first. */
+const maxTableBytes = 1024 * 1024
+/** The start of Linux's `ip_local_port_range`. A port above it differs from task to task. */
+const minEphemeralPort = 32_768
+/** States from the kernel's `tcp_states.h`. An unconnected UDP socket is in `TCP_CLOSE`. */
+const boundStates = new Set(['0A', '07'])
+/** `TCP_ESTABLISHED`, `TCP_SYN_RECV` and `TCP_CLOSE_WAIT`: the client may wait for a response. */
+const openStates = new Set(['01', '03', '08'])
+
+/**
+ * Reads the sockets of the process `pid`, which must have the IPv4 `address`.
+ *
+ * @returns Null if it has ended, or if the daemon does not see the engine's processes.
+ */
+export async function readTaskSockets(pid: number, address: string): Promise<TaskSockets | null> {
+  const dir = `/proc/${pid}/net`
+  const addresses = await readFile(`${dir}/fib_trie`, 'latin1').catch(() => '')
+  if (!addresses.includes(` ${address}\n`)) return null
+  const tables = ['tcp', 'tcp6', 'udp', 'udp6'].map((name) =>
+    text(createReadStream(`${dir}/${name}`, { end: maxTableBytes })).catch(() => ''),
+  )
+  const [tcp, tcp6, udp, udp6] = await Promise.all(tables)
+  return parseSockets(`${tcp}\n${tcp6}`, `${udp}\n${udp6}`)
+}
+
+/** Parses the rows of `/proc/net/tcp` and `/proc/net/udp`, of either address family. */
+export function parseSockets(tcp: string, udp: string): TaskSockets {
+  const tcpRows = rowsOf(tcp)
+  const bound = [...tcpRows, ...rowsOf(udp)]
+    .filter(({ state, port }) => boundStates.has(state) && port < minEphemeralPort)
+    .filter(({ local }) => !isLoopback(local))
+  const ports = new Set(bound.map(({ port }) => port))
+  const connections = tcpRows
+    .filter(({ state, port }) => !boundStates.has(state) && ports.has(port))
+    .map(({ remote, state }) => ({ client: ipv4Of(remote), isOpen: openStates.has(state) }))
+  return { ports: [...ports].sort((left, right) => left - right), connections }
+}
+
+function rowsOf(table: string): { local: string; port: number; remote: string; state: string }[] {
+  const rows = table.matchAll(/^ *\d+: (\w+):(\w{4}) (\w+):\w{4} (\w\w) /gm)
+  return Array.from(rows, ([, local = '', port = '', remote = '', state = '']) => {
+    return { local, port: Number.parseInt(port, 16), remote, state }
+  })
+}
+
+/** Returns the last 32 bits of an address, which are the IPv4 address if it is IPv4-mapped. */
+function ipv4Of(hexadecimal: string): string {
+  const bytes = Buffer.from(hexadecimal.slice(-8), 'hex')
+  return (endianness() === 'LE' ? bytes.reverse() : bytes).join('.')
+}
+
+/** `::1` ends in the bytes 0.0.0.1. */
+const isLoopback = (hexadecimal: string): boolean => /^127\.|^0\.0\.0\.1$/.test(ipv4Of(hexadecimal))
