@@ -49,8 +49,7 @@ const nodeFlags = ['--disable-warning=ExperimentalWarning']
  * input.
  */
 export function spawnIngress(settings: IngressSettings): IngressProcess {
-  const args = [...nodeFlags, entryScripts.ingressMain, ...formatFlags(settings)]
-  const child = spawn(process.execPath, args, {
+  const child = spawn(process.execPath, ingressArguments(settings), {
     stdio: ['pipe', 'pipe', 'inherit'],
     env: { NODE_COMPILE_CACHE: join(settings.dataDir, 'compiled'), ...process.env },
   })
@@ -91,7 +90,8 @@ export function spawnIngress(settings: IngressSettings): IngressProcess {
   }
 }
 
-function formatFlags(settings: IngressSettings): string[] {
+/** Returns the arguments with which Node runs an ingress process. */
+export function ingressArguments(settings: IngressSettings): string[] {
   const values: Record<string, string> = {
     'data-dir': settings.dataDir,
     'listen-addr': settings.listenAddr,
@@ -103,5 +103,6 @@ function formatFlags(settings: IngressSettings): string[] {
     ...(settings.logName === '' ? {} : { 'log-name': settings.logName }),
     ...(settings.workers === null ? {} : { workers: String(settings.workers) }),
   }
-  return Object.entries(values).flatMap(([flag, value]) => [`--${flag}`, value])
+  const flags = Object.entries(values).flatMap(([flag, value]) => [`--${flag}`, value])
+  return [...nodeFlags, entryScripts.ingressMain, ...flags]
 }

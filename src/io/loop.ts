@@ -1,5 +1,7 @@
 import { parseHostPort, plainHost, type HostPort } from '../../mesh/base/host-port.ts'
 import type { ListenSpec, TransparentSource } from '../kernel/sockets.ts'
+import type { TapQueue } from '../kernel/tap.ts'
+import type { TapHandler, TapReader } from './tap-reader.ts'
 import { exhaustionByErrno, type ResourceExhaustion } from './resource-exhaustion.ts'
 
 export type { ListenSpec, TransparentSource }
@@ -32,6 +34,8 @@ export interface Loop {
     timeoutMs: number,
     source?: TransparentSource,
   ): Conn
+  /** Takes ownership of a TAP queue, and delivers its frames until the reader is closed. */
+  readTap(queue: TapQueue, handler: TapHandler): TapReader
   /** Returns the memory of a slab. It is valid until the slab is sent or released. */
   bytesOf(slab: Slab): Uint8Array
   release(slab: Slab): void
@@ -93,7 +97,7 @@ export interface Loop {
    * busy `RingLoop` yields only at intervals.
    */
   yieldToNode(): void
-  /** Resets every connection and closes every listener. */
+  /** Resets every connection and closes every listener and TAP queue. */
   stop(): void
 }
 

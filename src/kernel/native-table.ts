@@ -40,6 +40,15 @@ export const nativeFunctions = {
     __errno_location: { return: 'pointer', arguments: [] },
   },
 
+  /** `read` and `write` return a `ssize_t`, which fits 32 bits here and then needs no BigInt. */
+  tap: {
+    if_nametoindex: { return: 'uint32', arguments: ['pointer'] },
+    open: { return: 'int32', arguments: ['pointer', 'int32', 'uint32'] },
+    ioctl: { return: 'int32', arguments: ['int32', 'uint64', 'pointer'] },
+    read: { return: 'int32', arguments: ['int32', 'pointer', 'uint32'] },
+    write: { return: 'int32', arguments: ['int32', 'pointer', 'uint32'] },
+  },
+
   // glibc has no wrappers for these. Each signature of syscall(2) needs its own library handle.
   io_uring_setup: { syscall: { return: 'int32', arguments: ['int32', 'uint32', 'pointer'] } },
   io_uring_register: {
@@ -70,6 +79,7 @@ export const nativeFunctions = {
     SSL_CTX_set_alpn_select_cb: { return: 'void', arguments: ['pointer', 'pointer', 'pointer'] },
     SSL_new: { return: 'pointer', arguments: ['pointer'] },
     SSL_free: { return: 'void', arguments: ['pointer'] },
+    SSL_set_alpn_protos: { return: 'int32', arguments: ['pointer', 'pointer', 'uint32'] },
     SSL_set_bio: { return: 'void', arguments: ['pointer', 'pointer', 'pointer'] },
     SSL_set_accept_state: { return: 'void', arguments: ['pointer'] },
     SSL_set_connect_state: { return: 'void', arguments: ['pointer'] },

@@ -7,7 +7,14 @@ import * as z from 'zod'
 export const othersId = 'others'
 
 /** The maximum number of series in each list. It bounds the cost of scraping one node. */
-export const maxSeries = { ports: 512, tasks: 512, http: 256, httpTasks: 256, peers: 256 } as const
+export const maxSeries = {
+  ports: 512,
+  tasks: 512,
+  http: 256,
+  httpTasks: 256,
+  peers: 256,
+  networks: 256,
+} as const
 
 /** Upper bounds of the latency histogram, in milliseconds; the last bucket has none. */
 export const latencyBoundsMs: readonly number[] = [
@@ -57,6 +64,29 @@ export type DnsResult = (typeof dnsResults)[number]
 export type DnsCounts = Readonly<Record<string, number>>
 
 /**
+ * Why an overlay packet was dropped. The order is part of the wire format, and the strings are
+ * values of the metric label `reason`. `docs/networks.md` explains them.
+ */
+export const dropReasons = [
+  'unsupported',
+  'malformed',
+  'no-route',
+  'endpoint-down',
+  'wrong-source',
+  'wrong-destination',
+  'unknown-network',
+  'no-connection',
+  'queue-full',
+  'no-device',
+] as const
+
+/** One of `dropReasons`. */
+export type DropReason = (typeof dropReasons)[number]
+
+/** The id of the series for packets of no known network. It is not a valid network name. */
+export const unknownNetworkId = '(unknown)'
+
+/**
  * Identifies a listener. It includes the service, so counters restart when a port changes hands.
  */
 export interface ListenerKey {
@@ -72,6 +102,9 @@ export const listenerKey = ({ serviceId, protocol, port }: ListenerKey): string 
 /** Formats the id of the series of one task behind a listener: `<listener key>/<task id>`. */
 export const listenerTaskKey = (listener: ListenerKey, task: string): string =>
   `${listenerKey(listener)}/${task}`
+
+/** Formats the id of a network's series: its name, within the limit on ids. */
+export const networkKey = (name: string): string => name.slice(0, 256)
 
 /** The inverse of `listenerKey` and `listenerTaskKey`. Returns null for `othersId`. */
 export function parseListenerKey(
@@ -128,6 +161,19 @@ const peerCount = z.object({
   latePings: count,
 })
 
+const networkCount = z.object({
+  /** From and to other nodes. A TCP packet of up to 64 KiB that the kernel segments counts once. */
+  packetsIn: count,
+  packetsOut: count,
+  /** The size of the IP packets. */
+  bytesIn: count,
+  bytesOut: count,
+  /** In the order of `dropReasons`. */
+  drops: counts(dropReasons.length),
+})
+
+/** Counters of the packets of one overlay network. */
+export type NetworkCount = Readonly<z.infer<typeof networkCount>>
 /** Counters of TCP connections or UDP flows. */
 export type TrafficCount = Readonly<z.infer<typeof trafficCount>>
 /** Counters of HTTP requests. */
@@ -160,6 +206,8 @@ export const ingressCountsSchema = z.object({
   peers: seriesList(peerCount.extend({ id }), maxSeries.peers),
   /** Absent if the ingress is of a build without DNS. */
   dns: z.record(id, count).readonly().exactOptional(),
+  /** Overlay packets, by the name of the network. Absent if there is none. */
+  networks: seriesList(networkCount.extend({ id }), maxSeries.networks).exactOptional(),
 })
 
 /**

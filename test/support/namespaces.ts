@@ -50,7 +50,7 @@ export class Lan implements Disposable {
   constructor(label: string, addresses: readonly (readonly string[])[]) {
     const prefix = `meshd-${process.pid}-${label}`
     try {
-      this.wire = this.#addHost(`${prefix}-wire`)
+      this.wire = this.addNamespace(`${prefix}-wire`)
       ip('-n', this.wire.name, 'link', 'add', 'br0', 'type', 'bridge')
       ip('-n', this.wire.name, 'link', 'set', 'br0', 'up')
       this.hosts = addresses.map((hostAddresses, at) =>
@@ -73,7 +73,8 @@ export class Lan implements Disposable {
     ip('-n', this.wire.name, 'link', 'set', port, isPlugged ? 'up' : 'down')
   }
 
-  #addHost(name: string): LanHost {
+  /** Creates a namespace that is not on the LAN, and is deleted with it. */
+  addNamespace(name: string): LanHost {
     ip('netns', 'add', name)
     this.#namespaces.push(name)
     ip('-n', name, 'link', 'set', 'lo', 'up')
@@ -81,7 +82,7 @@ export class Lan implements Disposable {
   }
 
   #attachHost(name: string, addresses: readonly string[]): LanHost {
-    const host = this.#addHost(name)
+    const host = this.addNamespace(name)
     const port = `port${this.#namespaces.length}`
     const wire = this.wire.name
     ip('-n', wire, 'link', 'add', port, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', name)

@@ -109,6 +109,8 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'mesh/base',
     'src/agent',
     'src/containers',
+    'src/io',
+    'src/kernel',
     'src/model',
     'src/routing',
     'src/runtime',

@@ -5,6 +5,7 @@ import { serviceById } from '../../model/service.ts'
 import { taskById } from '../../model/task.ts'
 import {
   dnsResults,
+  dropReasons,
   failureKinds,
   latencyBoundsMs,
   othersId,
@@ -13,6 +14,7 @@ import {
   type DrainCounts,
   type HttpCount,
   type IngressCounts,
+  type NetworkCount,
   type PeerCount,
   type FailoverCounts,
   type TrafficCount,
@@ -37,6 +39,7 @@ export function ingressMetrics(stats: IngressStats, view: ClusterView): Metric[]
     ...metricsOf('meshd_http_task_', httpSpecs, counts.httpTasks, labels.listener),
     ...metricsOf('meshd_tunnel_', peerSpecs, counts.peers, labels.peer),
     tunnelUpMetric(view, labels),
+    ...metricsOf('meshd_network_', networkSpecs, counts.networks ?? [], (network) => ({ network })),
     scalar(
       'gauge',
       'meshd_ingress_draining_tasks',
@@ -150,6 +153,23 @@ const peerSpecs: readonly MetricSpec<PeerCount>[] = [
   counter('sent_bytes', 'Plaintext bytes sent to a peer.', 'bytesOut'),
   counter('pings', 'Pings sent to a peer.', 'pings'),
   counter('late_pings', 'Pings without a timely reply.', 'latePings'),
+]
+
+const networkSpecs: readonly MetricSpec<NetworkCount>[] = [
+  counter('received_packets', 'Overlay packets received from other nodes.', 'packetsIn'),
+  counter('sent_packets', 'Overlay packets sent to other nodes.', 'packetsOut'),
+  counter('received_bytes', 'Bytes of overlay packets received from other nodes.', 'bytesIn'),
+  counter('sent_bytes', 'Bytes of overlay packets sent to other nodes.', 'bytesOut'),
+  {
+    name: 'dropped_packets_total',
+    type: 'counter',
+    help: 'Overlay packets dropped, by reason.',
+    samples: ({ drops }, labels) =>
+      dropReasons.map((reason, index) => ({
+        labels: { ...labels, reason },
+        value: drops[index] ?? 0,
+      })),
+  },
 ]
 
 const drainSpecs: readonly MetricSpec<DrainCount>[] = [

@@ -5,6 +5,7 @@ import type { Random } from '../../../mesh/base/random.ts'
 import { LogThrottle } from '../../../mesh/base/rate-limit.ts'
 import type { Loop } from '../../io/loop.ts'
 import { exhaustionAdvice, type ResourceExhaustion } from '../../io/resource-exhaustion.ts'
+import { Overlay } from '../../network/overlay/overlay.ts'
 import { applyRouteDelta } from '../../routing/route-delta.ts'
 import type { RouteTable } from '../../routing/route-table.ts'
 import { listenerKey } from '../../wire/ingress-counts.ts'
@@ -23,7 +24,7 @@ import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import { ListenerManager } from '../listener/listener-manager.ts'
 import { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { TcpListener } from '../tcp/tcp-listener.ts'
-import type { SecureChannels } from '../tls/secure-channel.ts'
+import { packetProtocol, type SecureChannels } from '../tls/secure-channel.ts'
 import { WindowPool } from '../tunnel/flow-control.ts'
 import { TunnelPool } from '../tunnel/tunnel-pool.ts'
 import { TunnelServer } from '../tunnel/tunnel-server.ts'
@@ -53,8 +54,8 @@ const countersIntervalMs = 1000
 const finishPollMs = 20
 
 /**
- * The data plane of one worker thread. It wires the listeners, the HTTP proxy, the dialers and both
- * directions of the tunnels together, and applies the messages of the main thread to them.
+ * The data plane of one worker thread. It wires the listeners, the HTTP proxy, the dialers, the
+ * tunnels and the overlay together, and applies the messages of the main thread to them.
  */
 export class IngressWorker {
   readonly #options: IngressWorkerOptions
@@ -67,6 +68,7 @@ export class IngressWorker {
   readonly #http: HttpConnectionManager
   readonly #tunnelServer: TunnelServer
   readonly #tunnelPool: TunnelPool
+  readonly #overlay: Overlay
   readonly #drains: DrainTracker
   readonly #accessLog: AccessLog
   readonly #warningThrottle: LogThrottle
@@ -116,6 +118,7 @@ export class IngressWorker {
       onRefused: (remote, reason) => this.#warn('refused on the data path', remote, reason),
       onPeerConnected: (peer) => this.#tunnelPool.notifyInbound(peer),
     })
+    this.#overlay = this.#createOverlay()
     const dialer = new ClusterDialer({
       loop,
       clock,
@@ -153,7 +156,7 @@ export class IngressWorker {
       case 'routes-changed':
         return this.#setRoutes(applyRouteDelta(this.#routes.table, message.change))
       case 'networks':
-        return
+        return this.#overlay.setNetworks(message.table)
       case 'ports':
         return this.#applyBindChange(message)
       case 'drain':
@@ -177,6 +180,7 @@ export class IngressWorker {
       tasks: this.#taskStats.counts(),
       ...this.#http.counts(),
       peers: this.#peerStats.counts(),
+      networks: this.#overlay.counts(),
     }
     this.#deps.send({ kind: 'counters', counts })
   }
@@ -188,10 +192,32 @@ export class IngressWorker {
     this.#http.stop()
     this.#listeners.stop()
     this.#tunnelPool.stop()
+    this.#overlay.stop()
     this.#tunnelServer.destroyAll()
     this.#deps.channels.unlisten()
     this.#deps.loop.stop()
     this.#deps.datagrams.stop()
+  }
+
+  #createOverlay(): Overlay {
+    const { loop, clock, random, channels, send } = this.#deps
+    return new Overlay({
+      loop,
+      clock,
+      random,
+      connect: (to, node, lane) => channels.connect(to, node, lane, packetProtocol),
+      onPeerFailed: (node, reason) =>
+        this.#warn('cannot send overlay packets to a peer', node, reason),
+      onTapFailed: (device, code) => {
+        if (!this.#warningThrottle.shouldLog(`${device} ${code}`)) return
+        const tip = 'meshd needs root and /dev/net/tun for overlay networks'
+        send({
+          kind: 'warning',
+          message: 'cannot open a TAP device',
+          fields: { device, code, tip },
+        })
+      },
+    })
   }
 
   #createListenerManager(dialer: Dialer): ListenerManager {
@@ -224,7 +250,10 @@ export class IngressWorker {
     this.#identity = identity
     this.#deps.channels.setIdentity(identity)
     this.#listenForPeers()
-    if (isNew) this.#tunnelPool.renew()
+    if (isNew) {
+      this.#tunnelPool.renew()
+      this.#overlay.renew()
+    }
     this.#dialPeers()
   }
 
@@ -280,7 +309,13 @@ export class IngressWorker {
     if (this.#identity === null || this.#dataPath === null || this.#isListeningForPeers) return
     this.#isListeningForPeers = true
     const spec = { ...this.#dataPath, reusePort: this.#options.isShared }
-    this.#deps.channels.listen(spec, this.#tunnelServer)
+    const tunnels = this.#tunnelServer
+    this.#deps.channels.listen(spec, {
+      onListenFailed: (code) => tunnels.onListenFailed(code),
+      onRefused: (remote, reason) => tunnels.onRefused(remote, reason),
+      onAccept: (channel, peer, protocol) =>
+        (protocol === packetProtocol ? this.#overlay : tunnels).onAccept(channel, peer),
+    })
   }
 
   #stopListeningForPeers(): void {
@@ -290,7 +325,9 @@ export class IngressWorker {
 
   #dialPeers(): void {
     const { table } = this.#routes
-    if (this.#identity !== null && table !== null) this.#tunnelPool.setPeers(table.peers)
+    if (this.#identity === null || table === null) return
+    this.#tunnelPool.setPeers(table.peers)
+    this.#overlay.setPeers(table)
   }
 
   #isDataPath(address: BindAddress): boolean {

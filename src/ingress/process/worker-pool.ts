@@ -143,6 +143,7 @@ export class WorkerPool {
 
   setNetworks(table: NetworkTable): void {
     this.#networks = table
+    this.#stats.setNetworks(table)
     this.#broadcast({ kind: 'networks', table })
   }
 

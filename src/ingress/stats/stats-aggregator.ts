@@ -1,14 +1,17 @@
+import type { NetworkTable } from '../../routing/network-table.ts'
 import type { RouteTable } from '../../routing/route-table.ts'
 import {
   maxSeries,
   listenerKey,
   listenerTaskKey,
+  networkKey,
+  unknownNetworkId,
   type IngressCounts,
 } from '../../wire/ingress-counts.ts'
 import { CardinalityLimiter } from './cardinality-limiter.ts'
 import { zeroGauges, sumById, type Series } from './sum-counts.ts'
 
-type SeriesOf<List extends keyof typeof maxSeries> = IngressCounts[List][number]
+type SeriesOf<List extends keyof typeof maxSeries> = NonNullable<IngressCounts[List]>[number]
 
 /** Sums the counters of all workers, including the last reports of workers that have died. */
 export class StatsAggregator {
@@ -17,7 +20,9 @@ export class StatsAggregator {
   readonly #http = new SeriesAggregator<SeriesOf<'http'>>(maxSeries.http)
   readonly #httpTasks = new SeriesAggregator<SeriesOf<'httpTasks'>>(maxSeries.httpTasks)
   readonly #peers = new SeriesAggregator<SeriesOf<'peers'>>(maxSeries.peers)
+  readonly #networks = new SeriesAggregator<SeriesOf<'networks'>>(maxSeries.networks)
 
+  /** The lists whose series belong to the route table. */
   readonly #aggregators = [this.#ports, this.#tasks, this.#http, this.#httpTasks, this.#peers]
 
   /** Replaces the previous report of `worker`, which is any object that identifies it. */
@@ -27,11 +32,13 @@ export class StatsAggregator {
     this.#http.report(worker, counts.http)
     this.#httpTasks.report(worker, counts.httpTasks)
     this.#peers.report(worker, counts.peers)
+    this.#networks.report(worker, counts.networks ?? [])
   }
 
   /** Keeps a dead worker's counters and zeroes its gauges. */
   retire(worker: object): void {
     for (const aggregator of this.#aggregators) aggregator.retire(worker)
+    this.#networks.retire(worker)
   }
 
   /** Drops dead workers' counters once their series leave the routes, and not before. */
@@ -41,13 +48,22 @@ export class StatsAggregator {
     for (const aggregator of this.#aggregators) aggregator.retain(routedIds)
   }
 
+  /** Like `setRoutes`, for the counters of networks. */
+  setNetworks({ networks }: NetworkTable): void {
+    this.#networks.retain(
+      new Set([unknownNetworkId, ...networks.map(({ name }) => networkKey(name))]),
+    )
+  }
+
   sum(): IngressCounts {
+    const networks = this.#networks.sum()
     return {
       ports: this.#ports.sum(),
       tasks: this.#tasks.sum(),
       http: this.#http.sum(),
       httpTasks: this.#httpTasks.sum(),
       peers: this.#peers.sum(),
+      ...(networks.length > 0 && { networks }),
     }
   }
 }

@@ -22,6 +22,8 @@ import { keepAliveSeconds } from '../../kernel/sockets.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import {
   acceptTimeoutMs,
+  channelProtocolOf,
+  channelProtocols,
   handshakeRefusals,
   maxInboundConnections,
   openTimeoutMs,
@@ -29,11 +31,10 @@ import {
   wrongNodePrefix,
   type ChannelAcceptor,
   type ChannelHandler,
+  type ChannelProtocol,
   type SecureChannel,
   type SecureChannels,
 } from './secure-channel.ts'
-
-const alpn = [tunnelProtocol]
 
 /** `SecureChannels` on `node:tls`, for the `node` engine. */
 export class NodeTlsChannels implements SecureChannels {
@@ -86,8 +87,14 @@ export class NodeTlsChannels implements SecureChannels {
     this.#server = null
   }
 
-  connect(to: Address, expected: NodeId, handler: ChannelHandler): SecureChannel {
+  connect(
+    to: Address,
+    expected: NodeId,
+    handler: ChannelHandler,
+    protocol: ChannelProtocol = tunnelProtocol,
+  ): SecureChannel {
     const { host, port } = to
+    const alpn = [protocol]
     const socket = connect({ ...clientTlsOptions(this.#requireIdentity(), { alpn }), host, port })
     const channel = new NodeTlsChannel(socket)
     const cancelTimeout = this.#clock.after(openTimeoutMs, () => {
@@ -141,19 +148,27 @@ export class NodeTlsChannels implements SecureChannels {
       return
     }
     const channel = new NodeTlsChannel(socket)
-    const handler = acceptor.onAccept(channel, peer)
+    const handler = acceptor.onAccept(
+      channel,
+      peer,
+      channelProtocolOf(socket.alpnProtocol) ?? tunnelProtocol,
+    )
     if (handler === null) channel.destroy()
     else channel.start(handler)
   }
 
   #authenticate(socket: TLSSocket): PeerIdentity | PeerRefused {
-    if (socket.alpnProtocol !== alpn[0]) return { refused: 'does not support the tunnel protocol' }
+    if (channelProtocolOf(socket.alpnProtocol) === null)
+      return { refused: 'does not support the tunnel protocol' }
     return authenticatePeer(socket, trustOf(this.#requireIdentity(), this.#clock.nowMs()))
   }
 
   #serverOptions() {
     // The peer is verified after the handshake, because Node would close without giving a reason.
-    return { ...serverTlsOptions(this.#requireIdentity(), { alpn }), rejectUnauthorized: false }
+    return {
+      ...serverTlsOptions(this.#requireIdentity(), { alpn: channelProtocols }),
+      rejectUnauthorized: false,
+    }
   }
 
   #requireIdentity(): NodeIdentity {

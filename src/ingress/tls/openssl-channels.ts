@@ -26,6 +26,8 @@ import { TlsSession } from '../../kernel/tls/tls-session.ts'
 import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 import {
   acceptTimeoutMs,
+  channelProtocolOf,
+  channelProtocols,
   handshakeRefusals,
   maxInboundConnections,
   openTimeoutMs,
@@ -33,6 +35,7 @@ import {
   wrongNodePrefix,
   type ChannelAcceptor,
   type ChannelHandler,
+  type ChannelProtocol,
   type SecureChannel,
   type SecureChannels,
 } from './secure-channel.ts'
@@ -66,7 +69,7 @@ export class OpenSslChannels implements SecureChannels {
     this.#context = new TlsContext({
       certificatesPem: certificateChain(identity),
       keyPem: identity.tlsKeyPem,
-      protocol: tunnelProtocol,
+      protocols: channelProtocols,
     })
   }
 
@@ -87,9 +90,14 @@ export class OpenSslChannels implements SecureChannels {
     this.#listener = null
   }
 
-  connect(to: Address, expected: NodeId, handler: ChannelHandler): SecureChannel {
+  connect(
+    to: Address,
+    expected: NodeId,
+    handler: ChannelHandler,
+    protocol: ChannelProtocol = tunnelProtocol,
+  ): SecureChannel {
     const channel = this.#open(handler, {
-      isServer: false,
+      offered: protocol,
       timeoutMs: openTimeoutMs,
       onClosed: () => {},
       onPeer: (peer) => {
@@ -125,16 +133,16 @@ export class OpenSslChannels implements SecureChannels {
       },
     }
     const channel = this.#open(handshakeHandler, {
-      isServer: true,
+      offered: null,
       timeoutMs: acceptTimeoutMs,
       onClosed: () => {
         endHandshake()
         this.#inboundCount -= 1
       },
-      onPeer: (peer) => {
+      onPeer: (peer, protocol) => {
         endHandshake()
         if ('refused' in peer) acceptor.onRefused(remote, peer.refused)
-        const handler = 'refused' in peer ? null : acceptor.onAccept(channel, peer)
+        const handler = 'refused' in peer ? null : acceptor.onAccept(channel, peer, protocol)
         if (handler === null) channel.destroy()
         else channel.setHandler(handler)
       },
@@ -147,18 +155,23 @@ export class OpenSslChannels implements SecureChannels {
   #open(
     handler: ChannelHandler,
     options: {
-      readonly isServer: boolean
+      /** The protocol that a client offers. Null for a server. */
+      readonly offered: ChannelProtocol | null
       readonly timeoutMs: number
-      readonly onPeer: (peer: PeerIdentity | PeerRefused) => void
+      readonly onPeer: (peer: PeerIdentity | PeerRefused, protocol: ChannelProtocol) => void
       readonly onClosed: () => void
     },
   ): OpenSslChannel {
     assert(this.#context !== null, 'channels need an identity')
-    const session = new TlsSession(this.#context, options.isServer)
+    const session = new TlsSession(this.#context, options.offered === null)
+    if (options.offered !== null) session.offerProtocol(options.offered)
     const channel = new OpenSslChannel(this.#loop, session, handler, {
       onHandshake: () => {
         cancelTimeout()
-        options.onPeer(this.#authenticate(session))
+        options.onPeer(
+          this.#authenticate(session),
+          channelProtocolOf(session.protocol) ?? tunnelProtocol,
+        )
       },
       onClosed: () => {
         cancelTimeout()
@@ -171,7 +184,7 @@ export class OpenSslChannels implements SecureChannels {
 
   #authenticate(session: TlsSession): PeerIdentity | PeerRefused {
     assert(this.#identity !== null, 'channels need an identity')
-    if (!session.hasProtocol) return { refused: 'does not support the tunnel protocol' }
+    if (session.protocol === null) return { refused: 'does not support the tunnel protocol' }
     const [leaf, ...intermediates] = session.peerCertificates
     const trust = trustOf(this.#identity, this.#clock.nowMs())
     const chain = intermediates.map(readCertificate).filter((certificate) => certificate !== null)

@@ -5,6 +5,12 @@ import type { TunnelIdentity } from '../../wire/ingress-message.ts'
 
 /** The ALPN id of the tunnel protocol. */
 export const tunnelProtocol = 'mesh-tunnel/3'
+/** The ALPN id of the protocol for overlay packets. */
+export const packetProtocol = 'mesh-packet/1'
+/** The protocols that the data path accepts. A dialer offers exactly one of them. */
+export const channelProtocols = [tunnelProtocol, packetProtocol] as const
+/** One of `channelProtocols`. */
+export type ChannelProtocol = (typeof channelProtocols)[number]
 /** The time limit for an outbound connection and its handshake. */
 export const openTimeoutMs = 2000
 /** The time limit for the handshake of an inbound connection. */
@@ -53,7 +59,11 @@ export interface ChannelAcceptor {
   onListening?(): void
   onListenFailed(code: string): void
   /** The peer is authenticated. Returning null refuses it. */
-  onAccept(channel: SecureChannel, peer: PeerIdentity): ChannelHandler | null
+  onAccept(
+    channel: SecureChannel,
+    peer: PeerIdentity,
+    protocol: ChannelProtocol,
+  ): ChannelHandler | null
   /** A connection was closed before its peer was authenticated. */
   onRefused(remote: string, reason: string): void
 }
@@ -65,9 +75,22 @@ export interface SecureChannels {
   /** Requires an identity. */
   listen(spec: ListenSpec, acceptor: ChannelAcceptor): void
   unlisten(): void
-  /** Requires an identity. The channel fails unless the peer is the node `expected`. */
-  connect(to: Address, expected: NodeId, handler: ChannelHandler): SecureChannel
+  /**
+   * Requires an identity. The channel fails unless the peer is the node `expected`.
+   *
+   * @param protocol - Default: `tunnelProtocol`.
+   */
+  connect(
+    to: Address,
+    expected: NodeId,
+    handler: ChannelHandler,
+    protocol?: ChannelProtocol,
+  ): SecureChannel
 }
 
 /** The start of the close reason if another member answered the dial. Its node id follows. */
 export const wrongNodePrefix = 'reached the wrong node: '
+
+/** Returns the protocol that ALPN selected, or null if it is none of `channelProtocols`. */
+export const channelProtocolOf = (selected: unknown): ChannelProtocol | null =>
+  channelProtocols.find((protocol) => protocol === selected) ?? null

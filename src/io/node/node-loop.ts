@@ -1,6 +1,7 @@
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { Fifo } from '../../../mesh/base/fifo.ts'
 import { headroom, slabBytes } from '../../kernel/arena.ts'
+import type { TapQueue } from '../../kernel/tap.ts'
 import { ConnectionTable } from '../connection-table.ts'
 import { DeferredKeepalive, runDeferred } from '../deferred.ts'
 import {
@@ -23,11 +24,18 @@ import {
 import { BufferPool } from '../object-pool.ts'
 import { DescriptorReserve } from '../resource-exhaustion.ts'
 import { SlabTable } from '../slab-table.ts'
+import { tapBuffer, TapReader, type TapHandler } from '../tap-reader.ts'
 import { NodeConnection, type NodeConnectionHost } from './node-connection.ts'
 import { NodeListeners, type ConnectionHandoff } from './node-listeners.ts'
 import { openTransparent } from './node-socket.ts'
 import { ReadBufferPool } from './read-buffer-pool.ts'
-import { connectHandle, createHandle, openHandle, type TcpHandle } from './tcp-handle.ts'
+import {
+  attachReader,
+  connectHandle,
+  createHandle,
+  openHandle,
+  type TcpHandle,
+} from './tcp-handle.ts'
 
 /** `node:tls` delivers each TLS record, of at most this size, in a separate event. */
 const tlsRecordBytes = 16 * 1024
@@ -41,6 +49,7 @@ export class NodeLoop implements Loop {
   readonly #connections: ConnectionTable<NodeConnection>
   readonly #slabs = new SlabTable()
   readonly #listeners: NodeListeners
+  readonly #taps = new Set<TapReader>()
   readonly #keepalive: DeferredKeepalive
   readonly #readBuffers = new ReadBufferPool()
   /** For `allocate`, 4 MiB at most. */
@@ -104,6 +113,26 @@ export class NodeLoop implements Loop {
     // A local task has usually accepted by then, which saves the timer.
     this.defer(() => connection.startConnectTimeout(timeoutMs))
     return connection.conn
+  }
+
+  /** libuv reads any descriptor as a stream, one frame at a time. The rest of a batch skips it. */
+  readTap(queue: TapQueue, handler: TapHandler): TapReader {
+    const handle = openHandle(queue.fd)
+    const reader = new TapReader(queue, handler, () => {
+      this.#taps.delete(reader)
+      handle.close()
+    })
+    attachReader(handle, tapBuffer, {
+      onRead: (length) => {
+        handler.onFrame(tapBuffer, length)
+        reader.readBatch()
+        return undefined
+      },
+      onReadEnd: (code) => reader.fail(code),
+    })
+    handle.readStart()
+    this.#taps.add(reader)
+    return reader
   }
 
   bytesOf(slab: Slab): Uint8Array {
@@ -206,6 +235,7 @@ export class NodeLoop implements Loop {
 
   stop(): void {
     this.#listeners.closeAll()
+    for (const reader of this.#taps) reader.close()
     for (const connection of this.#connections.all()) connection.reset()
   }
 

@@ -1,6 +1,7 @@
 import { assert } from '../../../mesh/base/assert.ts'
 import type { Clock } from '../../../mesh/base/clock.ts'
 import { Sockets } from '../../kernel/sockets.ts'
+import type { TapQueue } from '../../kernel/tap.ts'
 import { POLLOUT } from '../../kernel/uring/opcodes.ts'
 import {
   Ring,
@@ -28,12 +29,14 @@ import {
   type Slab,
   type SlabOwner,
 } from '../loop.ts'
+import type { TapHandler, TapReader } from '../tap-reader.ts'
 import { Receiver } from './receiver.ts'
 import { RingCloser } from './ring-close.ts'
 import { RingConnection } from './ring-connection.ts'
 import { BufferWaitQueue, type RingContext } from './ring-context.ts'
 import { RingListeners } from './ring-listeners.ts'
 import { RingScheduler } from './ring-scheduler.ts'
+import { RingTaps } from './ring-taps.ts'
 import { SendBatcher, Sender } from './sender.ts'
 import { SlabAllocator } from './slab-allocator.ts'
 import { Splicer } from './splicer.ts'
@@ -50,6 +53,7 @@ export class RingLoop implements Loop, RingEvents {
   readonly #slabs: SlabAllocator
   readonly #connections: ConnectionTable<RingConnection>
   readonly #listeners: RingListeners
+  readonly #taps: RingTaps
   readonly #batcher: SendBatcher
   readonly #sender: Sender
   readonly #splicer: Splicer
@@ -112,6 +116,7 @@ export class RingLoop implements Loop, RingEvents {
       resumeReceiving: (connection) => this.#receiver.resume(connection),
       stopSplice: (connection) => this.#splicer.stop(connection),
     })
+    this.#taps = new RingTaps(context)
     this.#listeners = new RingListeners({
       ...context,
       balancer,
@@ -159,6 +164,10 @@ export class RingLoop implements Loop, RingEvents {
     connection.isNagleOn = true
     this.#sender.awaitWritable(connection)
     return connection.conn
+  }
+
+  readTap(queue: TapQueue, handler: TapHandler): TapReader {
+    return this.#taps.add(queue, handler)
   }
 
   bytesOf(slab: Slab): Uint8Array {
@@ -270,6 +279,7 @@ export class RingLoop implements Loop, RingEvents {
   stop(): void {
     if (this.#scheduler.isStopped) return
     this.#listeners.closeAll()
+    this.#taps.closeAll()
     for (const connection of this.#connections.all()) this.#closer.reset(connection)
     this.#scheduler.stop()
     this.#splicer.close()
@@ -310,6 +320,10 @@ export class RingLoop implements Loop, RingEvents {
     const connection = this.#connectionAt(slot, generation)
     this.#splicer.onReady(connection)
     this.#closer.freeIfIdle(connection)
+  }
+
+  onTapReadable(generation: number): void {
+    this.#taps.onReadable(generation)
   }
 
   #poll(mayWait: boolean): NextIteration {

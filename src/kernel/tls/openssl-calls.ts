@@ -52,28 +52,32 @@ function bindOpenSsl(binder: NativeBinder) {
     /** For `SSL_CTX_set_cert_verify_callback`. The caller verifies the peer after the handshake. */
     acceptAnyCertificate: binder.bindCallback('verifyCertificate', () => 1),
     /**
-     * For `SSL_CTX_set_alpn_select_cb`. Its last argument points to the only supported protocol.
+     * For `SSL_CTX_set_alpn_select_cb`. Its last argument points to the supported protocols, as an
+     * ALPN list that is preceded by its length in one byte.
      */
     selectAlpn: binder.bindCallback(
       'selectProtocol',
-      (_session, chosen, chosenLength, offered, length, wanted) => {
-        const name = read(wanted, 1 + ffi.getUint8(wanted))
-        const at = findProtocol(read(offered, length), name)
-        if (at < 0) return SSL_TLSEXT_ERR_ALERT_FATAL
-        ffi.setUint64(chosen, 0, offered + BigInt(at + 1))
-        ffi.setUint8(chosenLength, 0, name.length - 1)
+      (_session, chosen, chosenLength, offered, length, supported) => {
+        const names = splitProtocols(read(supported + 1n, ffi.getUint8(supported)))
+        const match = splitProtocols(read(offered, length)).find(({ name }) =>
+          names.some((each) => each.name === name),
+        )
+        if (match === undefined) return SSL_TLSEXT_ERR_ALERT_FATAL
+        ffi.setUint64(chosen, 0, offered + BigInt(match.at))
+        ffi.setUint8(chosenLength, 0, match.name.length)
         return 0
       },
     ),
   }
 }
 
-/** Returns the offset of `name` in an ALPN list of length-prefixed names (RFC 7301 §3.1), or -1. */
-function findProtocol(names: Buffer, name: Buffer): number {
-  for (let at = 0; at < names.length; at += 1 + (names[at] ?? 0)) {
-    if (name.equals(names.subarray(at, at + name.length))) return at
+/** Splits an ALPN list of length-prefixed names (RFC 7301 §3.1) into names and their offsets. */
+function splitProtocols(list: Buffer): { readonly name: string; readonly at: number }[] {
+  const names = []
+  for (let at = 1; at <= list.length; at += 1 + (list[at - 1] ?? 0)) {
+    names.push({ name: list.toString('latin1', at, at + (list[at - 1] ?? 0)), at })
   }
-  return -1
+  return names
 }
 
 const SSL_TLSEXT_ERR_ALERT_FATAL = 2

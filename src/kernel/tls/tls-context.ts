@@ -8,13 +8,13 @@ const TLS1_3_VERSION = 0x304n
 const SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER = 2n
 const SSL_VERIFY_PEER = 1
 
-/** The credentials and the protocol of a `TlsContext`. */
+/** The credentials and the protocols of a `TlsContext`. */
 export interface TlsOptions {
   /** This node's certificate, followed by its chain towards the CA. */
   readonly certificatesPem: string
   readonly keyPem: string
-  /** The only ALPN protocol that is offered and accepted. */
-  readonly protocol: string
+  /** The ALPN protocols that a server accepts. A client offers the first, by default. */
+  readonly protocols: readonly string[]
 }
 
 /**
@@ -27,11 +27,12 @@ export class TlsContext {
   #context: bigint | null
 
   /** @throws Error if the key cannot be parsed or does not match the certificate. */
-  constructor({ certificatesPem, keyPem, protocol }: TlsOptions) {
+  constructor({ certificatesPem, keyPem, protocols }: TlsOptions) {
     const calls = getOpenSsl()
     assert(calls !== null, 'node:ffi is available wherever io_uring is used')
     this.calls = calls
-    const name = protocolName(protocol)
+    const offered = protocolList(protocols.slice(0, 1)).subarray(1)
+    const accepted = protocolList(protocols)
     const context = calls.SSL_CTX_new(calls.TLS_method())
     this.#context = context
     calls.SSL_CTX_ctrl(context, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_3_VERSION, 0n)
@@ -39,8 +40,12 @@ export class TlsContext {
     calls.SSL_CTX_set_num_tickets(context, 0n)
     calls.SSL_CTX_set_verify(context, SSL_VERIFY_PEER, 0n)
     calls.SSL_CTX_set_cert_verify_callback(context, calls.acceptAnyCertificate, 0n)
-    calls.SSL_CTX_set_alpn_protos(context, name, name.length)
-    calls.SSL_CTX_set_alpn_select_cb(context, calls.selectAlpn, calls.address(name, 0, name.length))
+    calls.SSL_CTX_set_alpn_protos(context, offered, offered.length)
+    calls.SSL_CTX_set_alpn_select_cb(
+      context,
+      calls.selectAlpn,
+      calls.address(accepted, 0, accepted.length),
+    )
     this.#useCertificates(context, certificatesPem)
     this.#useKey(context, keyPem)
   }
@@ -99,16 +104,15 @@ export class TlsContext {
 }
 
 /** OpenSSL reads these buffers in every handshake, so they are never freed. */
-const protocolNames = new Map<string, Buffer>()
+const protocolLists = new Map<string, Buffer>()
 
-/** Returns the length-prefixed ALPN name. */
-function protocolName(protocol: string): Buffer {
-  const cached = protocolNames.get(protocol)
-  if (cached !== undefined) return cached
-  const name = Buffer.from(`${String.fromCharCode(protocol.length)}${protocol}`, 'latin1')
-  protocolNames.set(protocol, name)
-  return name
+/** Returns the ALPN list of `protocols` (RFC 7301 §3.1), preceded by its length in one byte. */
+export function protocolList(protocols: readonly string[]): Buffer {
+  const list = withLength(protocols.map(withLength).join(''))
+  return protocolLists.getOrInsertComputed(list, () => Buffer.from(list, 'latin1'))
 }
+
+const withLength = (text: string): string => String.fromCharCode(text.length) + text
 
 /** Returns the reason of the oldest error in OpenSSL's error queue, and clears the queue. */
 export function takeError(calls: OpenSsl): string {

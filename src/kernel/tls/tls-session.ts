@@ -1,6 +1,6 @@
 import { assert } from '../../../mesh/base/assert.ts'
 import type { OpenSsl } from './openssl-calls.ts'
-import { takeError, type TlsContext } from './tls-context.ts'
+import { protocolList, takeError, type TlsContext } from './tls-context.ts'
 
 const SSL_ERROR_WANT_READ = 2
 const SSL_ERROR_ZERO_RETURN = 6
@@ -33,6 +33,12 @@ export class TlsSession {
     calls.SSL_set_bio(session, this.#readBio.bio, this.#writeBio)
     if (isServer) calls.SSL_set_accept_state(session)
     else calls.SSL_set_connect_state(session)
+  }
+
+  /** Makes a client offer only this ALPN protocol. Call it before the handshake. */
+  offerProtocol(protocol: string): void {
+    const list = protocolList([protocol]).subarray(1)
+    this.#calls.SSL_set_alpn_protos(this.#ssl(), list, list.length)
   }
 
   /**
@@ -87,12 +93,13 @@ export class TlsSession {
     if (count !== length) this.error ??= takeError(this.#calls)
   }
 
-  /** Whether ALPN selected the protocol. */
-  get hasProtocol(): boolean {
+  /** The protocol that ALPN selected, or null. */
+  get protocol(): string | null {
     const name = new BigUint64Array(1)
     const length = new Uint32Array(1)
     this.#calls.SSL_get0_alpn_selected(this.#ssl(), name, length)
-    return length[0] !== 0
+    if (length[0] === 0) return null
+    return Buffer.from(this.#calls.view(name[0] ?? 0n, length[0] ?? 0)).toString('latin1')
   }
 
   /** The peer's certificates in DER, leaf first. They are not verified. */

@@ -9,9 +9,10 @@ export const opKind = {
   ready: 4,
   handoff: 5,
   handoffFailed: 6,
-  nodeEvent: 7,
-  tick: 8,
-  ignored: 9,
+  tap: 7,
+  nodeEvent: 8,
+  tick: 9,
+  ignored: 10,
 } as const
 
 /** Each round drains a full queue. 64 of them hold more CQEs than a process has descriptors. */

@@ -163,8 +163,8 @@ export class Ring {
     else this.#sqes[sqe + 6] = maxBytes
   }
 
-  /** Cancels a multishot receive or accept, which then posts a last CQE. */
-  cancelMultishot(target: OpTarget, kind: 'receive' | 'accept' = 'receive'): void {
+  /** Cancels a multishot receive or accept, or the poll of a TAP, which then posts a last CQE. */
+  cancelMultishot(target: OpTarget, kind: 'receive' | 'accept' | 'tap' = 'receive'): void {
     this.#cancel(target.slot | (opKind[kind] << 20), target.generation)
   }
 
@@ -200,9 +200,9 @@ export class Ring {
     this.#sqes[this.#poll(target, opKind[reportAs], POLLOUT) + 6] = IORING_POLL_ADD_MULTI
   }
 
-  /** Waits for data or EOF, and then calls `onReady`. */
-  pollReadable(target: OpTarget): void {
-    this.#poll(target, opKind.ready, POLLIN)
+  /** Waits for data or EOF, and then calls `onReady` or `onTapReadable`. */
+  pollReadable(target: OpTarget, reportAs: 'ready' | 'tap' = 'ready'): void {
+    this.#poll(target, opKind[reportAs], POLLIN)
   }
 
   /** Closes `fd` after the operations that were queued before. */
@@ -348,6 +348,7 @@ export class Ring {
     }
     if (kind === opKind.writable) return this.#events.onWritable(slot, generation, result)
     if (kind === opKind.ready) return this.#events.onReady(slot, generation)
+    if (kind === opKind.tap) return this.#events.onTapReadable(generation)
     if (kind === opKind.handoff) return this.#events.onHandoff(result, true)
     // The target ring no longer exists.
     if (kind === opKind.handoffFailed) return this.#events.onHandoff(generation, false)
@@ -441,6 +442,8 @@ export interface RingEvents {
   onSent(slot: number, generation: number, result: number): void
   onWritable(slot: number, generation: number, result: number): void
   onReady(slot: number, generation: number): void
+  /** `generation` identifies the TAP queue. It is also called for a cancelled poll. */
+  onTapReadable(generation: number): void
   /** CQEs are waiting: call `Ring.runOnce`. */
   onWake(): void
 }
@@ -454,6 +457,7 @@ export const noopRingEvents: RingEvents = {
   onSent: noop,
   onWritable: noop,
   onReady: noop,
+  onTapReadable: noop,
   onHandoff: noop,
   onWake: noop,
 }

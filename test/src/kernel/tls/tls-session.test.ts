@@ -14,7 +14,7 @@ const contextOf = (identity: NodeIdentity, protocol = 'mesh-test/1'): TlsContext
   new TlsContext({
     certificatesPem: [identity.certificatePem, ...identity.caCertificatesPem].join(''),
     keyPem: identity.tlsKeyPem,
-    protocol,
+    protocols: [protocol],
   })
 
 interface Pair {
@@ -65,7 +65,7 @@ test('two members exchange certificates and data', { skip }, async () => {
   const ca = cluster.ca.caCertificatePem
   assert.deepEqual(peerChain(pair.client), [serverNode.certificatePem, ca].map(normalize))
   assert.deepEqual(peerChain(pair.server), [clientNode.certificatePem, ca].map(normalize))
-  assert.deepEqual([pair.client.hasProtocol, pair.server.hasProtocol], [true, true])
+  assert.deepEqual([pair.client.protocol, pair.server.protocol], ['mesh-test/1', 'mesh-test/1'])
   const sent = Buffer.alloc(300_000, 'many records of something; ')
   pair.client.write(sent, 0, sent.length)
   const received = Buffer.alloc(400_000)
