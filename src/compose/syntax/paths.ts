@@ -1,0 +1,29 @@
+// POSIX paths. `node:path` is not used, because it reads the working directory of the process.
+
+/** Removes `.`, `..`, repeated slashes and a trailing slash from an absolute path. */
+export function cleanPath(path: string): string {
+  if (!path.startsWith('/')) return path
+  const segments: string[] = []
+  for (const segment of path.split('/')) {
+    if (segment === '..') segments.pop()
+    else if (segment !== '' && segment !== '.') segments.push(segment)
+  }
+  return `/${segments.join('/')}`
+}
+
+/** What relative paths and `~` refer to. */
+export interface PathBase {
+  /** An absolute path. */
+  readonly directory: string
+  readonly home: string
+}
+
+/** Makes a path absolute. One that already is stays as written, as in Docker's tools. */
+export function resolvePath(path: string, { directory, home }: PathBase): string {
+  if (path.startsWith('/')) return path
+  const isInHome = path === '~' || path.startsWith('~/')
+  return cleanPath(isInHome ? `${home}/${path.slice(1)}` : `${directory}/${path}`)
+}
+
+/** Returns the folder that contains an absolute path. */
+export const directoryOf = (path: string): string => cleanPath(`${path}/..`)

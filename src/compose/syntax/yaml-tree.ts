@@ -1,0 +1,213 @@
+// Parses YAML into a tree with positions. Plain scalars get the types that Go's YAML library gives
+// them, which are neither those of YAML 1.1 nor those of 1.2.
+import {
+  isAlias,
+  isMap,
+  isNode,
+  isScalar,
+  isSeq,
+  LineCounter,
+  parseAllDocuments,
+  visit,
+  type Alias,
+  type Document,
+  type Node,
+  type Scalar,
+  type YAMLError,
+  type YAMLMap,
+} from 'yaml'
+import { reject, type SourcePosition } from './diagnostics.ts'
+
+/** A position, with the tag that controls how the value is merged over an earlier one. */
+export interface TaggedPosition extends SourcePosition {
+  readonly tag?: '!reset' | '!override'
+}
+
+/** A scalar, after interpolation. */
+export interface YamlScalar {
+  readonly kind: 'string' | 'integer' | 'float' | 'boolean' | 'null'
+  /** The value as Go prints it: `0x10` is `16`. */
+  readonly text: string
+  /** The text as it was written, without quotes. */
+  readonly source: string
+  readonly at: TaggedPosition
+}
+
+/** A value with its aliases and merge keys resolved. */
+export type YamlValue =
+  | YamlScalar
+  | { readonly kind: 'list'; readonly items: readonly YamlValue[]; readonly at: TaggedPosition }
+  | {
+      readonly kind: 'mapping'
+      readonly entries: ReadonlyMap<string, YamlValue>
+      readonly at: TaggedPosition
+    }
+
+/** Replaces the text of a string value. */
+type Interpolator = (text: string, at: SourcePosition) => string
+
+/**
+ * Parses the documents of a file.
+ *
+ * @throws InvalidValueError if it is not valid YAML, or expands to too many values.
+ */
+export function parseYaml(file: string, text: string, interpolate: Interpolator): YamlValue[] {
+  const first = parse(text)
+  const { documents, lines, error } = first.error === undefined ? first : (reindent(text) ?? first)
+  if (error !== undefined) {
+    const message = error.code === 'DUPLICATE_KEY' ? 'this key is already set' : error.message
+    reject({ file, line: lines.linePos(error.pos[0]).line, key: '' }, `invalid YAML: ${message}`)
+  }
+  return documents.map((document) =>
+    new TreeBuilder(document, lines, interpolate).build(document.contents, {
+      file,
+      line: 1,
+      key: '',
+    }),
+  )
+}
+
+interface ParsedFile {
+  readonly documents: readonly Document[]
+  readonly lines: LineCounter
+  readonly error: YAMLError | undefined
+}
+
+function parse(text: string): ParsedFile {
+  const lines = new LineCounter()
+  const options = { schema: 'failsafe', lineCounter: lines, prettyErrors: false }
+  const documents = [...parseAllDocuments(text, options)]
+  // Go accepts a comment directly after a quote or a bracket.
+  const error = documents
+    .flatMap(({ errors }) => errors)
+    .find(({ message }) => !message.startsWith('Comments must be separated'))
+  return { documents, lines, error }
+}
+
+const maxReindentedLines = 200
+
+/**
+ * Go accepts any indentation inside brackets and quotes, and YAML does not. This indents such lines,
+ * which changes neither values nor line numbers. Returns null if that does not help.
+ */
+function reindent(original: string): ParsedFile | null {
+  let text = original
+  for (let attempt = 0; attempt < maxReindentedLines; attempt++) {
+    const parsed = parse(text)
+    if (parsed.error === undefined) return parsed
+    const { message, pos } = parsed.error
+    const isQuote = /^Missing closing .quote/.test(message)
+    if (!isQuote && !message.includes('must be sufficiently indented')) return null
+    const start = isQuote
+      ? pos[0] + text.slice(pos[0]).search(/(?<=\n) *\S|$/)
+      : text.lastIndexOf('\n', pos[0] - 1) + 1
+    if (start >= text.length) return null
+    text = `${text.slice(0, start)}${' '.repeat(16)}${text.slice(start)}`
+  }
+  return null
+}
+
+const maxValues = 500_000
+const maxDepth = 64
+
+class TreeBuilder {
+  readonly #targets = new Map<Alias, Node | undefined>()
+  readonly #lines: LineCounter
+  readonly #interpolate: Interpolator
+  #valueCount = 0
+
+  constructor(document: Document, lines: LineCounter, interpolate: Interpolator) {
+    this.#lines = lines
+    this.#interpolate = interpolate
+    const anchors = new Map<string, Node>()
+    visit(document, {
+      Node: (_key, node) => {
+        if (isAlias(node)) this.#targets.set(node, anchors.get(node.source))
+        else if (node.anchor !== undefined) anchors.set(node.anchor, node)
+      },
+    })
+  }
+
+  build(written: unknown, position: SourcePosition, depth = 0): YamlValue {
+    if (++this.#valueCount > maxValues) reject(position, `more than ${maxValues} values`)
+    if (depth > maxDepth) reject(position, 'nested too deeply; does an anchor contain itself?')
+    const node = this.#resolve(written, position)
+    const tag = isNode(node) ? node.tag : undefined
+    const at = tag === '!reset' || tag === '!override' ? ({ ...position, tag } as const) : position
+    if (isMap(node)) return { kind: 'mapping', entries: this.#entries(node, position, depth), at }
+    if (isSeq(node)) {
+      const items = node.items.map((item, index) =>
+        this.build(item, this.#positionOf(item, position, `${at.key}[${index}]`), depth + 1),
+      )
+      return { kind: 'list', items, at }
+    }
+    return isScalar(node) ? this.#scalar(node, at) : { kind: 'null', text: '', source: '', at }
+  }
+
+  #resolve(node: unknown, at: SourcePosition): unknown {
+    if (!isAlias(node)) return node
+    return this.#targets.get(node) ?? reject(at, `the anchor &${node.source} is not defined above`)
+  }
+
+  /** The mapping's own keys win over merged ones, and an earlier merged mapping over a later one. */
+  #entries(node: YAMLMap, parent: SourcePosition, depth: number): Map<string, YamlValue> {
+    const entries = new Map<string, YamlValue>()
+    for (const pair of node.items) {
+      const key = this.#resolve(pair.key, parent)
+      if (!isScalar(key)) reject(parent, 'a key must be text; put quotes around a "{{…}}" template')
+      const name = key.source ?? ''
+      if (name !== '<<' || key.type !== 'PLAIN') {
+        const at = this.#positionOf(pair.key, parent, parent.key ? `${parent.key}.${name}` : name)
+        entries.set(name, this.build(pair.value, at, depth + 1))
+        continue
+      }
+      const at = this.#positionOf(pair.key, parent, parent.key)
+      const value = this.#resolve(pair.value, at)
+      for (const item of isSeq(value) ? value.items : [value]) {
+        const merged = this.build(item, at, depth + 1)
+        if (merged.kind !== 'mapping') reject(at, '"<<" needs a mapping or a list of mappings')
+        for (const [mergedName, entry] of merged.entries) entries.getOrInsert(mergedName, entry)
+      }
+    }
+    return entries
+  }
+
+  #scalar(node: Scalar, at: TaggedPosition): YamlScalar {
+    const source = node.source ?? ''
+    const isPlain = node.type === 'PLAIN' && node.tag !== 'tag:yaml.org,2002:str'
+    const typed = isPlain ? resolvePlain(source) : null
+    return { ...(typed ?? { kind: 'string', text: this.#interpolate(source, at) }), source, at }
+  }
+
+  #positionOf(node: unknown, parent: SourcePosition, key: string): SourcePosition {
+    const offset = isNode(node) ? node.range?.[0] : undefined
+    const line = offset === undefined ? parent.line : this.#lines.linePos(offset).line
+    return { file: parent.file, line, key }
+  }
+}
+
+const integerPattern = /^([-+]?)(0x[\da-f]+|0b[01]+|0o?[0-7]+|0|[1-9]\d*)$/i
+const floatPattern = /^[-+]?(?:\.\d+|\d+(?:\.\d*)?)(?:e[-+]?\d+)?$/i
+
+/** Returns null for a string. Dates are strings too. */
+function resolvePlain(source: string): Pick<YamlScalar, 'kind' | 'text'> | null {
+  if (/^(?:|~|null|Null|NULL)$/.test(source)) return { kind: 'null', text: '' }
+  if (/^(?:true|True|TRUE|false|False|FALSE)$/.test(source))
+    return { kind: 'boolean', text: source.toLowerCase() }
+  if (!/^[-+.\d]/.test(source)) return null
+  const plain = source.replaceAll('_', '')
+  const [, sign, digits] = integerPattern.exec(plain) ?? []
+  if (digits !== undefined) {
+    const value = BigInt(digits.replace(/^0(?=\d)/, '0o')) * (sign === '-' ? -1n : 1n)
+    if (value >= -(2n ** 63n) && value < 2n ** 64n) return { kind: 'integer', text: String(value) }
+  }
+  const isFloat = floatPattern.test(plain) && Number.isFinite(Number(plain))
+  return isFloat ? { kind: 'float', text: formatFloat(Number(plain)) } : null
+}
+
+/** Go's `%v`. */
+function formatFloat(value: number): string {
+  const [mantissa, exponent = ''] = value.toExponential().split('e')
+  if (Number(exponent) >= -4 && Number(exponent) < 6) return String(value)
+  return `${mantissa}e${exponent.charAt(0)}${exponent.slice(1).padStart(2, '0')}`
+}
