@@ -56,6 +56,13 @@ import {
 } from './commands/swarm.ts'
 import { booleanOptions } from './flags/flag-values.ts'
 import { withSpecFlags } from './flags/service-spec.ts'
+import {
+  configOptions,
+  deployOptions,
+  fileOptions,
+  planOptions,
+  removeOptions,
+} from './flags/stack-flags.ts'
 import { defaultHost, openClient, type CliIo, type Session } from './session.ts'
 
 /** Runs one meshctl command line, and resolves with its exit code. */
@@ -96,6 +103,7 @@ function createProgram(io: CliIo): Command {
     }
   addNodeCommands(program.command('node').description('Manage nodes'), withSession)
   addServiceCommands(program.command('service').description('Manage services'), withSession)
+  addStackCommands(program.command('stack').description('Deploy Compose files'), withSession)
   addNetworkCommands(program.command('network').description('Manage networks'), withSession)
   for (const kind of dataKinds) {
     addDataCommands(kind, program.command(kind).description(`Manage ${kind}s`), withSession)
@@ -343,6 +351,47 @@ function addDataCommands(kind: DataKind, group: Command, withSession: WithSessio
     .alias('remove')
     .description(`Remove ${kind}s with all their versions`)
     .action(withKind(removeData))
+}
+
+/** The actions are imported on demand, so that other commands do not pay for loading the parser. */
+function addStackCommands(stack: Command, withSession: WithSession): void {
+  const lazy = <Rest extends unknown[]>(load: () => Promise<Action<Rest>>) =>
+    withSession(async (session, ...rest: Rest) => (await load())(session, ...rest))
+  const withFiles = (usage: string, description: string, options: readonly Option[]): Command =>
+    withOptions(stack.command(usage).description(description), [...fileOptions, ...options])
+  withFiles('deploy [stack]', 'Create or update a stack', [
+    ...planOptions,
+    ...deployOptions,
+    ...waitFlagOptions,
+  ])
+    .alias('up')
+    .addHelpText(
+      'after',
+      '\nExample:\n  meshctl stack deploy -c compose.yaml -c production.yaml shop',
+    )
+    .action(lazy(async () => (await import('./stack/deploy.ts')).deployStack))
+  withFiles('diff [stack]', 'Show what a deployment would change', planOptions).action(
+    lazy(async () => (await import('./stack/deploy.ts')).diffStack),
+  )
+  withFiles('config [stack]', 'Print the merged and interpolated files', configOptions).action(
+    lazy(async () => (await import('./stack/stack-files.ts')).showConfig),
+  )
+  stack
+    .command('ls')
+    .alias('list')
+    .description('List stacks')
+    .option('--format <format>', listFormatHelp)
+    .action(lazy(async () => (await import('./stack/stacks.ts')).listStacks))
+  withListFlags(
+    stack.command('services <stack>').description('List the services of a stack'),
+  ).action(lazy(async () => (await import('./stack/stacks.ts')).listStackServices))
+  withPsFlags(stack.command('ps <stack>').description('List the tasks of a stack')).action(
+    lazy(async () => (await import('./stack/stacks.ts')).listStackTasks),
+  )
+  withOptions(stack.command('rm <stack...>'), removeOptions)
+    .aliases(['remove', 'down'])
+    .description('Remove the services, networks, secrets and configs of stacks')
+    .action(lazy(async () => (await import('./stack/stacks.ts')).removeStacks))
 }
 
 function addSwarmCommands(swarm: Command, withSession: WithSession): void {

@@ -188,7 +188,7 @@ function normalize(spec: TaskSpec): Json {
 }
 
 /** Docker's CLI adds `:latest` when it updates a service that was created without a tag. */
-function withDefaultTag(image: string): string {
+export function withDefaultTag(image: string): string {
   const isTagged = image.includes('@') || image.lastIndexOf(':') > image.lastIndexOf('/')
   return isTagged ? image : `${image}:latest`
 }

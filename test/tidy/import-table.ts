@@ -46,6 +46,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
     'src/wire',
   ],
   'src/client': ['mesh/base', 'src/formats', 'src/model'],
+  'src/compose': ['mesh/base', 'src/formats', 'src/model', 'src/scheduler'],
   'src/config': [
     'mesh/base',
     'mesh/catalog',
@@ -84,7 +85,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   'src/io': ['mesh/base', 'src/kernel'],
   'src/kernel': ['mesh/base'],
   'src/leader': ['mesh/base', 'mesh/node', 'src/model', 'src/orchestrator', 'src/scheduler'],
-  'src/meshctl': ['mesh/base', 'src/client', 'src/formats', 'src/model'],
+  'src/meshctl': ['mesh/base', 'src/client', 'src/compose', 'src/formats', 'src/model'],
   'src/meshd': [
     'mesh/base',
     'mesh/identity',
@@ -153,6 +154,7 @@ export const pureFolders: readonly string[] = [
   'mesh/catalog',
   'mesh/discovery',
   'src/allocator',
+  'src/compose',
   'src/formats',
   'src/model',
   'src/orchestrator',
@@ -168,4 +170,5 @@ export const purePackages: readonly string[] = [
   'immutable',
   'ipaddr.js',
   'quick-lru',
+  'yaml',
 ]

@@ -28,6 +28,8 @@ export interface DeployedNetwork {
 export interface DeployedData {
   readonly kind: DataKind
   readonly name: string
+  /** Names are found without regard to case, but a reference must have the stored one. */
+  readonly storedName: string
   /** The version that services are to use. Empty if it is not created yet. */
   readonly id: string
   readonly outcome: 'created' | 'rotated' | 'relabelled' | 'unchanged'
@@ -183,17 +185,17 @@ function withReferences(
   data: readonly DeployedData[],
   ForceUpdate = 0,
 ): ServiceSpec {
-  const idOf = (kind: DataKind, name: string): string =>
-    data.find((each) => each.kind === kind && each.name === name)?.id ?? ''
+  const find = (kind: DataKind, name: string) =>
+    data.find((each) => each.kind === kind && each.name === name) ?? { id: '', storedName: name }
   const container = spec.TaskTemplate.ContainerSpec
-  const Secrets = container.Secrets?.map((each) => ({
-    ...each,
-    SecretID: idOf('secret', each.SecretName),
-  }))
-  const Configs = container.Configs?.map((each) => ({
-    ...each,
-    ConfigID: idOf('config', each.ConfigName),
-  }))
+  const Secrets = container.Secrets?.map((each) => {
+    const { id, storedName } = find('secret', each.SecretName)
+    return { ...each, SecretID: id, SecretName: storedName }
+  })
+  const Configs = container.Configs?.map((each) => {
+    const { id, storedName } = find('config', each.ConfigName)
+    return { ...each, ConfigID: id, ConfigName: storedName }
+  })
   const ContainerSpec = { ...container, ...(Secrets && { Secrets }), ...(Configs && { Configs }) }
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec, ForceUpdate } }
 }

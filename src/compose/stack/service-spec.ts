@@ -181,8 +181,11 @@ function toRestartPolicy(
     /^(no|always|unless-stopped|on-failure)(?::(\d{1,9}))?$/.exec(service.restart) ??
     reject(at, 'must be no, always, unless-stopped, on-failure or on-failure:ATTEMPTS')
   if (name !== 'no') {
-    const Condition = name === 'on-failure' ? name : 'any'
-    return compact({ Condition, MaxAttempts: Number(attempts) || undefined })
+    const Condition = name === 'on-failure' ? name : ('any' as const)
+    return compact<NonNullable<TaskSpec['RestartPolicy']>>({
+      Condition,
+      MaxAttempts: Number(attempts) || undefined,
+    })
   }
   if (isAwaited) return { Condition: 'none' }
   if (project.isSwarmCompatible) return undefined

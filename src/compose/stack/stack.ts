@@ -151,7 +151,7 @@ function toNetwork(
 function toDataObjects(kind: DataKind, context: ConversionContext): StackData[] {
   const { project, diagnostics } = context
   const used = usedKeys(Object.entries(project.services), `${kind}s`)
-  return Object.entries(project[`${kind}s`]).flatMap(([key, entry]) => {
+  return Object.entries(project[`${kind}s`]).flatMap(([key, entry]): StackData[] => {
     const base = { kind, name: entry.name, at: positionOf(entry) }
     if (entry.external) return used.has(key) ? [{ ...base, spec: null }] : []
     const own = used.has(key) ? diagnostics : new Diagnostics()

@@ -10,7 +10,7 @@ import { printUrls } from '../output/service-urls.ts'
 
 const pollMs = 200
 /** How long all tasks must stay up before the service counts as converged. */
-const stableMs = 1_000
+export const stableMs = 1_000
 const explainAfterMs = 2_000
 const defaultTimeoutMs = 600_000
 /** The shorter default timeout while no task can be placed, which waiting is unlikely to change. */
@@ -39,7 +39,8 @@ export async function converge(session: Session, id: string, options: WaitOption
     if (service.JobStatus !== undefined)
       return await waitForJob(session, service, { view, ...options })
     view.end()
-    if (options.isRollback !== true) failIfRolledBack(service)
+    const rolledBack = options.isRollback === true ? null : rolledBackError(service, [])
+    if (rolledBack !== null) throw rolledBack
     for (const warning of watcher.warnings) session.io.err(`warning: ${warning}\n`)
     if (options.isQuiet) return
     session.io.out(`service ${service.Spec.Name} converged\n`)
@@ -84,7 +85,8 @@ class ConvergenceWatcher {
       this.#watchUpdate()
       if (this.#isStable(progress) && this.#service !== null) return this.#service
       if (this.#interrupt.aborted) throw this.#interrupted()
-      if (progress?.hasFailedPermanently === true && !this.#isUpdating) throw this.#failed(progress)
+      if (progress?.hasFailedPermanently === true && !this.#isUpdating)
+        throw restartError(this.#name, progress)
       const deadlineMs = timeoutMs ?? defaultTimeoutFor(progress)
       if (io.nowMs() - this.#startedMs >= deadlineMs) throw this.#timedOut(deadlineMs, progress)
       await io.sleep(pollMs)
@@ -134,13 +136,8 @@ class ConvergenceWatcher {
   /** Reports a rollback when it starts, and throws if the update or rollback is paused. */
   #watchUpdate(): void {
     const { State = '', Message = '' } = this.#service?.UpdateStatus ?? {}
-    if (State.endsWith('paused')) {
-      throw new CommandError(exitCodes.error, {
-        what: `the ${State === 'paused' ? 'update' : 'rollback'} of service ${this.#name} is paused`,
-        why: withTaskError(Message, this.#tasks),
-        hint: `find the cause with \`meshctl service ps ${this.#name}\`, then update it again or run \`meshctl service rollback ${this.#name}\``,
-      })
-    }
+    const paused = this.#service && pausedError(this.#service, this.#tasks)
+    if (paused !== null) throw paused
     if (State !== 'rollback_started' || this.#lastUpdateMessage === Message) return
     this.#lastUpdateMessage = Message
     this.#view.printLine(withTaskError(Message, this.#tasks))
@@ -179,15 +176,6 @@ class ConvergenceWatcher {
     })
   }
 
-  #failed({ tasks }: ServiceProgress): CommandError {
-    const errors = tasks.flatMap(({ Status }) => (Status.Err ? [Status.Err] : []))
-    return new CommandError(exitCodes.notConverged, {
-      what: `tasks of service ${this.#name} failed and will not be restarted`,
-      why: [...new Set(errors)].join('; '),
-      hint: `meshctl service ps --no-trunc ${this.#name}`,
-    })
-  }
-
   #timedOut(deadlineMs: number, progress: ServiceProgress | null): CommandError {
     const state =
       progress === null
@@ -204,18 +192,44 @@ class ConvergenceWatcher {
   }
 }
 
-/** A service that was rolled back has converged, but not to the requested spec. */
-function failIfRolledBack({ Spec, UpdateStatus: status }: ApiService): void {
-  if (status?.State !== 'rollback_completed') return
-  throw new CommandError(exitCodes.rolledBack, {
+/** The error for a service that was rolled back: it has converged, but not to the requested spec. */
+export function rolledBackError(
+  { Spec, UpdateStatus: status }: ApiService,
+  tasks: readonly ApiTask[],
+): CommandError | null {
+  if (status?.State !== 'rollback_completed') return null
+  return new CommandError(exitCodes.rolledBack, {
     what: `service ${Spec.Name} was rolled back`,
-    why: status.Message ?? '',
+    why: withTaskError(status.Message, tasks),
     hint: `see what failed with \`meshctl service ps --no-trunc ${Spec.Name}\``,
   })
 }
 
+/** The error for a service whose update or rollback is paused. */
+export function pausedError(
+  { Spec: { Name }, UpdateStatus: status }: ApiService,
+  tasks: readonly ApiTask[],
+): CommandError | null {
+  if (status?.State.endsWith('paused') !== true) return null
+  return new CommandError(exitCodes.error, {
+    what: `the ${status.State === 'paused' ? 'update' : 'rollback'} of service ${Name} is paused`,
+    why: withTaskError(status.Message, tasks),
+    hint: `find the cause with \`meshctl service ps ${Name}\`, then update it again or run \`meshctl service rollback ${Name}\``,
+  })
+}
+
+/** The error for a service whose restart policy does not replace its failed tasks. */
+export function restartError(name: string, { tasks }: ServiceProgress): CommandError {
+  const errors = tasks.flatMap(({ Status }) => (Status.Err ? [Status.Err] : []))
+  return new CommandError(exitCodes.notConverged, {
+    what: `tasks of service ${name} failed and will not be restarted`,
+    why: [...new Set(errors)].join('; '),
+    hint: `meshctl service ps --no-trunc ${name}`,
+  })
+}
+
 /** Swarm's message names only the id of the task that failed an update. This adds its error. */
-function withTaskError(message: string, tasks: readonly ApiTask[]): string {
+function withTaskError(message: string = '', tasks: readonly ApiTask[]): string {
   const err = tasks.find(({ ID }) => message.endsWith(`task ${ID}`))?.Status.Err
   return err ? `${message}: ${err}` : message
 }
@@ -225,7 +239,8 @@ function warningsOf({ tasks }: ServiceProgress): string[] {
   return [...new Set(running.flatMap(({ Status }) => Status.Err || []))]
 }
 
-const defaultTimeoutFor = (progress: ServiceProgress | null): number =>
+/** The time to wait if the user sets none. */
+export const defaultTimeoutFor = (progress: Pick<ServiceProgress, 'isUnplaced'> | null): number =>
   progress?.isUnplaced === true ? unplacedTimeoutMs : defaultTimeoutMs
 
 /** Falls back to the errors of the pending tasks if the leader has no explanation. */

@@ -5,6 +5,7 @@ import type { Option } from 'commander'
 import { ClientError } from '../../client/client-error.ts'
 import type { ImageDistribution } from '../../client/types.ts'
 import type { ServiceSpec } from '../../model/docker.ts'
+import { withDefaultTag } from '../../model/task-spec.ts'
 import { booleanOptions, type FlagValues } from '../flags/flag-values.ts'
 import type { Session } from '../session.ts'
 
@@ -31,15 +32,30 @@ export interface PinnedSpec {
  * Adds the digest to the spec's image, as Docker's CLI does, so that every node runs the same
  * image. If the registry cannot be queried, it keeps the name.
  */
-export async function pinImage(
+export function pinImage(
   session: Session,
   spec: ServiceSpec,
   flags: FlagValues,
 ): Promise<PinnedSpec> {
+  return resolveImage(session, spec, {
+    sendsAuth: flags.isOn('with-registry-auth') === true,
+    queriesRegistry: flags.isOn('no-resolve-image') !== true,
+  })
+}
+
+/** Like `pinImage`, for a command with other flags. */
+export async function resolveImage(
+  session: Session,
+  spec: ServiceSpec,
+  {
+    sendsAuth,
+    queriesRegistry,
+  }: { readonly sendsAuth: boolean; readonly queriesRegistry: boolean },
+): Promise<PinnedSpec> {
   const { Image } = spec.TaskTemplate.ContainerSpec
-  const login = registryLogin(Image, session.io.env)
-  const registryAuth = flags.isOn('with-registry-auth') === true ? login : null
-  if (flags.isOn('no-resolve-image') === true || Image.includes('@')) return { spec, registryAuth }
+  const login = sendsAuth || queriesRegistry ? registryLogin(Image, session.io.env) : null
+  const registryAuth = sendsAuth ? login : null
+  if (!queriesRegistry || Image.includes('@')) return { spec, registryAuth }
   try {
     const { Descriptor, Platforms } = await session.client.distribution(Image, login)
     return { spec: withPinnedImage(spec, `${Image}@${Descriptor.digest}`, Platforms), registryAuth }
@@ -54,6 +70,13 @@ export async function pinImage(
     }
     return { spec, registryAuth }
   }
+}
+
+/** Returns a reference as Docker's CLI submits it: with a tag, and without the default registry. */
+export function normalizeImage(image: string): string {
+  const hasDefaultHost = registryOf(image) === dockerHub && /^[^/]*\.[^/]*\//.test(image)
+  const path = hasDefaultHost ? image.slice(image.indexOf('/') + 1) : image
+  return withDefaultTag(path.replace(/^library\/(?=[^/]+$)/, ''))
 }
 
 function withPinnedImage(

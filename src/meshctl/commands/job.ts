@@ -78,7 +78,7 @@ export async function waitForJob(
 }
 
 /** A task that fails quickly and is restarted for ever must not keep the command waiting. */
-const isFirstAttemptRunning = ({ Status, Restarts }: ApiTask): boolean =>
+export const isFirstAttemptRunning = ({ Status, Restarts }: ApiTask): boolean =>
   Status.State === 'running' && Restarts === undefined
 
 /** Reads one run of a job and shows its progress. */

@@ -47,8 +47,8 @@ class LinesView implements ProgressView {
 const maxBars = 20
 const barWidth = 30
 
-/** For a terminal: one bar per task, redrawn in place. */
-class BarsView implements ProgressView {
+/** Lines at the bottom of a terminal that are redrawn in place. */
+export class LiveLines {
   readonly #io: CliIo
   #lineCount = 0
   #lastText = ''
@@ -57,21 +57,16 @@ class BarsView implements ProgressView {
     this.#io = io
   }
 
-  show(progress: ServiceProgress, nodes: ReadonlyMap<string, string>): void {
-    const { running, desired, tasks } = progress
-    const visible = tasks.slice(0, maxBars)
-    const width = Math.max(0, ...visible.map((task) => taskName(task).length))
-    const lines = [
-      `overall progress: ${running} out of ${desired} tasks`,
-      ...visible.map((task) => barLine(task, width, nodes)),
-    ].map((line) => truncate(line, Math.max(20, this.#io.columns - 1)))
-    const text = lines.map((line) => `${line}\x1b[K\n`).join('')
+  draw(lines: readonly string[]): void {
+    const width = Math.max(20, this.#io.columns - 1)
+    const text = lines.map((line) => `${truncate(line, width)}\x1b[K\n`).join('')
     if (text === this.#lastText) return
     this.#io.out(`${this.#cursorToTop()}\x1b[J${text}`)
     this.#lineCount = lines.length
     this.#lastText = text
   }
 
+  /** Prints a permanent line above them. */
   printLine(line: string): void {
     this.#io.out(`${this.#cursorToTop()}\x1b[J${line}\n${this.#lastText}`)
   }
@@ -83,6 +78,19 @@ class BarsView implements ProgressView {
 
   #cursorToTop(): string {
     return this.#lineCount === 0 ? '' : `\x1b[${this.#lineCount}A\r`
+  }
+}
+
+/** For a terminal: one bar per task. */
+class BarsView extends LiveLines implements ProgressView {
+  show(progress: ServiceProgress, nodes: ReadonlyMap<string, string>): void {
+    const { running, desired, tasks } = progress
+    const visible = tasks.slice(0, maxBars)
+    const width = Math.max(0, ...visible.map((task) => taskName(task).length))
+    this.draw([
+      `overall progress: ${running} out of ${desired} tasks`,
+      ...visible.map((task) => barLine(task, width, nodes)),
+    ])
   }
 }
 

@@ -1,0 +1,44 @@
+// The flags of the `stack` commands.
+import type { Option } from 'commander'
+import { booleanOptions, repeatedOption, valueOption } from './flag-values.ts'
+
+/** The flags of the commands that read Compose files. */
+export const fileOptions: readonly Option[] = [
+  repeatedOption(
+    '-c, --compose-file <file>',
+    'Compose file, or - for standard input; later files override earlier ones (default compose.yaml)',
+  ),
+  repeatedOption('--env-file <file>', 'Read variables from this file instead of .env'),
+  repeatedOption('--profile <name>', 'Include the services of this profile'),
+  valueOption('--compat <tool>', 'With swarm, read the files as docker stack does'),
+]
+
+/** The flags that only `stack config` has. */
+export const configOptions: readonly Option[] = [
+  valueOption('--format <format>', 'Output format: yaml or json (default yaml)'),
+  ...booleanOptions('--skip-interpolation', 'Leave variables as they are written'),
+]
+
+/** The flags that affect the plan. */
+export const planOptions: readonly Option[] = [
+  ...booleanOptions('--prune', 'Remove the services that the files no longer define'),
+  valueOption(
+    '--resolve-image <when>',
+    'When to look up image digests in the registry: always, changed or never (default always)',
+  ),
+]
+
+/** The flags that only `stack deploy` has. */
+export const deployOptions: readonly Option[] = [
+  ...booleanOptions('--dry-run', 'Print the plan and change nothing'),
+  ...booleanOptions(
+    '--with-registry-auth',
+    'Pass your registry credentials to the nodes that pull the images',
+  ),
+]
+
+/** The flags of `stack rm`. */
+export const removeOptions: readonly Option[] = [
+  ...booleanOptions('-d, --detach', 'Return without waiting for the tasks to stop'),
+  valueOption('--timeout <duration>', 'Maximum time to wait for the tasks (default 10m)'),
+]

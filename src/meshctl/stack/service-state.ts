@@ -1,0 +1,106 @@
+// How far one service of a stack has come, from one poll.
+import type { ApiService, ApiTask } from '../../client/types.ts'
+import { taskStates } from '../../model/docker.ts'
+import { CommandError, exitCodes } from '../command-error.ts'
+import { pausedError, restartError, rolledBackError } from '../commands/converge.ts'
+import { isFirstAttemptRunning, jobFailure } from '../commands/job.ts'
+import { jobProgressOf, progressOf } from '../output/progress.ts'
+
+/** The state of a service that was submitted. */
+export interface StackServiceState {
+  /** One line for the user. */
+  readonly text: string
+  /** Whether a task of the current spec has been started, healthy or not. */
+  readonly hasStarted: boolean
+  /** Whether all tasks run, or the job has completed or is scheduled. */
+  readonly isDone: boolean
+  /** Whether no task has a node. */
+  readonly isUnplaced: boolean
+  /** Whether a job's task is running. The default timeout does not count that time. */
+  readonly isWorking?: boolean
+  /** Set if waiting is of no use. */
+  readonly failure: CommandError | null
+}
+
+/**
+ * Evaluates a service.
+ *
+ * @param upToDate - The ids of the tasks that match the current spec.
+ * @param wasChanged - If not, a rollback is that of an earlier deployment, and is no failure.
+ */
+export function stateOf(
+  service: ApiService,
+  tasks: readonly ApiTask[],
+  upToDate: ReadonlySet<string>,
+  wasChanged: boolean,
+): StackServiceState {
+  const { JobStatus: job, UpdateStatus: update } = service
+  const current = tasks.filter(({ ID, JobIteration }) =>
+    job === undefined ? upToDate.has(ID) : JobIteration?.Index === job.JobIteration.Index,
+  )
+  const progress = job ? jobProgressOf(service, current) : progressOf(service, tasks, upToDate)
+  const hasStarted = current.some(
+    ({ Status }) => taskStates.indexOf(Status.State) >= taskStates.indexOf('starting'),
+  )
+  const error = progress.tasks.find(({ Status }) => Status.Err)?.Status.Err
+  const withError = (text: string): string => (error ? `${text}: ${error.split('\n')[0]}` : text)
+  if (job !== undefined) {
+    const isScheduled = service.Spec.Labels?.['mesh.schedule'] !== undefined
+    const isDone = isScheduled || job.State === 'completed'
+    const next = job.NextExecution === undefined ? '' : `, next run at ${job.NextExecution}`
+    return {
+      text: isScheduled ? `scheduled${next}` : isDone ? job.State : withError(job.State),
+      hasStarted: hasStarted || isDone,
+      isDone,
+      isUnplaced: progress.isUnplaced,
+      isWorking: current.some(isFirstAttemptRunning),
+      failure: isScheduled ? null : jobFailure(service),
+    }
+  }
+  const phase = phases[update?.State ?? '']
+  const isUpdating = update?.State === 'updating' || update?.State === 'rollback_started'
+  const isDone = progress.isDone && !isUpdating
+  const failure =
+    pausedError(service, tasks) ??
+    (wasChanged ? rolledBackError(service, tasks) : null) ??
+    (progress.hasFailedPermanently && !isUpdating
+      ? restartError(service.Spec.Name, progress)
+      : null)
+  const counts = `${progress.running}/${progress.desired} running`
+  const isPhaseShown = phase !== undefined && (isUpdating || failure !== null)
+  return {
+    text: withError(isPhaseShown ? `${phase}, ${counts}` : counts),
+    hasStarted: hasStarted || isDone,
+    isDone,
+    isUnplaced: progress.isUnplaced,
+    failure,
+  }
+}
+
+const phases: Readonly<Record<string, string>> = {
+  updating: 'updating',
+  paused: 'update paused',
+  rollback_started: 'rolling back',
+  rollback_paused: 'rollback paused',
+  rollback_completed: 'rolled back',
+}
+
+/** The state of a service that failed without the cluster's involvement. */
+export const failedState = (text: string, failure: CommandError): StackServiceState => ({
+  text,
+  hasStarted: false,
+  isDone: false,
+  isUnplaced: false,
+  failure,
+})
+
+/** The state of a service that did not converge in time. */
+export const timedOutState = (name: string, last: string, timeoutMs: number): StackServiceState =>
+  failedState(
+    `timed out, ${last}`,
+    new CommandError(exitCodes.notConverged, {
+      what: `service ${name} did not converge within ${timeoutMs / 1000} s`,
+      why: last,
+      hint: `meshctl service ps --no-trunc ${name}`,
+    }),
+  )
