@@ -38,7 +38,7 @@ export function withNodeRanges(
   for (const [at, { id }] of waiting.entries()) {
     const used = taken.filter((block) => blocksOverlap(block, shared))
     const free = used.reduce((rest, { size }) => rest - size, shared.size)
-    const range = highestFree(shared, rangeSize(free, waiting.length - at), isFree)
+    const range = highestFree(shared, rangeSize(shared, free, waiting.length - at), isFree)
     if (range === null) break
     ranges.set(id, formatIpv4Block(range))
     taken.push(range)
@@ -48,8 +48,11 @@ export function withNodeRanges(
 }
 
 /** A /20 starts with ranges of 128 addresses and a /24 with 16. They shrink as the space fills. */
-function rangeSize(free: number, waitingNodes: number): number {
-  const preferred = Math.max(preferredMinRangeSize, free / freeSpaceDivisor)
+function rangeSize(shared: Ipv4Block, free: number, waitingNodes: number): number {
+  const preferred = Math.max(
+    free > shared.size / 4 ? preferredMinRangeSize : 0,
+    free / freeSpaceDivisor,
+  )
   const size = Math.min(preferred, maxRangeSize, free / (waitingNodes + 1))
   return 2 ** Math.floor(Math.log2(Math.max(minRangeSize, size)))
 }

@@ -89,8 +89,13 @@ function retireTasks(changeSet: ChangeSet, observed: Observed, lost: ReadonlySet
     if (!task.isRunnable) continue
     if (task.state === 'orphaned' || mustMove(task)) stopTask(changeSet, task, 'node-lost')
     else if (task.hasEnded) changeSet.patchTask(task, { DesiredState: 'shutdown' })
+    else if (lacksAddresses(task)) stopTask(changeSet, task, 'updated')
   }
 }
+
+/** During an upgrade, a leader without overlay networks assigns tasks and gives them no address. */
+const lacksAddresses = ({ node, spec, body }: TaskView): boolean =>
+  node !== null && spec.overlayIds.length > 0 && body.Addresses === undefined
 
 function removeTasksWithoutService(changeSet: ChangeSet): void {
   for (const id of changeSet.serviceIds()) {

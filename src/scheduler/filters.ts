@@ -138,6 +138,7 @@ function checkNetworks(
   if (spec.overlayIds.length === 0 || node.runtime === 'process' || record === undefined)
     return null
   if (record.networkError !== undefined) return `no overlay networks (${record.networkError})`
+  if (record.localSubnets === undefined) return 'overlay networks not set up'
   for (const id of spec.overlayIds) {
     const network = allocator?.network(id)
     const local = network && findLocalOverlap(record, addressSpaceOf(network).subnet)

@@ -1,10 +1,11 @@
 import type { Json } from '../../../mesh/base/json.ts'
 import type { CatalogReader, Change, NewObject, StoredObject } from '../../../mesh/catalog/types.ts'
-import { toJson, typedBody } from '../../model/catalog-object.ts'
+import { getBody, toJson, typedBody } from '../../model/catalog-object.ts'
 import type { Service, ServiceSpec } from '../../model/docker.ts'
 import { scheduleOf, withNextExecution } from '../../model/jobs/job.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
 import { dataKinds, dataNameKind } from '../../model/secrets/data-object.ts'
+import { serviceClaims } from '../../model/service.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
 /** The kinds that a restore creates and deletes. It never adds or removes a node. */
@@ -33,7 +34,7 @@ export function planRestore(
   snapshot: ClusterSnapshot,
   clusterId: string,
 ): RestorePlan {
-  const saved = snapshot.objects.filter(isRestored)
+  const saved = snapshot.objects.filter(isRestored).map((one) => withCurrentAddresses(one, catalog))
   const isSameCluster = snapshot.clusterId === clusterId
   const removals = restoredKinds.flatMap((kind) => removalsOf(kind, catalog, saved))
   const creations: Change[] = []
@@ -74,6 +75,24 @@ const countVisible = (changes: readonly Change[]): number =>
 
 const isRestored = ({ kind }: NewObject): boolean =>
   restoredKinds.some((restored) => restored === kind)
+
+/**
+ * The virtual IPs and node ranges in a snapshot may have gone to others since. An object that still
+ * exists keeps its current ones, and the leader allocates the rest.
+ */
+function withCurrentAddresses(saved: NewObject, catalog: CatalogReader): NewObject {
+  if (saved.kind === 'network') {
+    const { NodeRanges: _saved, ...network } = typedBody('network', saved)
+    return { ...saved, body: toJson(getBody(catalog, 'network', saved.id) ?? network) }
+  }
+  if (saved.kind !== 'service') return saved
+  const service = typedBody('service', saved)
+  const { VirtualIPs: savedIps, ...endpoint } = service.Endpoint
+  const VirtualIPs = getBody(catalog, 'service', saved.id)?.Endpoint.VirtualIPs
+  if (savedIps === undefined && VirtualIPs === undefined) return saved
+  const body = { ...service, Endpoint: { ...endpoint, ...(VirtualIPs && { VirtualIPs }) } }
+  return { ...saved, claims: serviceClaims(body), body: toJson(body) }
+}
 
 function removalsOf(kind: string, catalog: CatalogReader, saved: readonly NewObject[]): Change[] {
   const savedIds = new Set(saved.filter((object) => object.kind === kind).map(({ id }) => id))

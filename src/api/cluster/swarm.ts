@@ -6,6 +6,7 @@ import type { Change } from '../../../mesh/catalog/types.ts'
 import { caDigest, formatJoinToken } from '../../../mesh/identity/join-token.ts'
 import { generateUnlockKey } from '../../../mesh/identity/keys.ts'
 import { issuerOf } from '../../../mesh/identity/node-identity.ts'
+import { defaultAddressPools, defaultPrefixLength } from '../../allocator/subnets.ts'
 import { toJson } from '../../model/catalog-object.ts'
 import { withUnlockKey } from '../../model/cluster/cluster.ts'
 import { beginKeyChange } from '../../model/cluster/keyring.ts'
@@ -39,8 +40,8 @@ export function renderCluster(stored: Stored<Cluster>, deps: ApiDeps): object {
     Spec: { Name: 'default', ...stored.body.Spec },
     TLSInfo: renderTlsInfo(stored.body),
     RootRotationInProgress: stored.body.CaRotation !== undefined,
-    DefaultAddrPool: null,
-    SubnetSize: 0,
+    DefaultAddrPool: defaultAddressPools,
+    SubnetSize: defaultPrefixLength,
     DataPathPort: deps.dataPathPort,
   }
 }

@@ -90,6 +90,8 @@ export class EventJournal {
     const before = this.#objects.get(keyOf(object))
     this.#objects.set(keyOf(object), { version: object.version, attributes })
     if (before?.version === object.version) return []
+    // A network's spec never changes. Its updates are the allocator's bookkeeping.
+    if (before !== undefined && object.kind === 'network') return []
     const { identity, tracked, reason } = attributes
     if (before === undefined) {
       const initial = object.kind === 'task' ? { ...identity, ...tracked, ...reason } : identity

@@ -1,10 +1,17 @@
+import { capacityOf } from '../../allocator/address-space.ts'
+import { countUsedAddresses } from '../../allocator/usage.ts'
+import { networksOf, type NetworkView } from '../../model/network.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import type { RequestContext } from '../server/request-context.ts'
 import { formatMetrics, expositionContentType, scalar, type Metric } from './exposition.ts'
 
 /** `GET /metrics`: this node's Prometheus metrics. Every node serves it, also without a leader. */
 export function getMetrics(context: ApiContext, { res }: RequestContext): void {
-  const text = formatMetrics([...daemonGauges(context), ...context.deps.ingressMetrics()])
+  const text = formatMetrics([
+    ...daemonGauges(context),
+    ...addressGauges(context),
+    ...context.deps.ingressMetrics(),
+  ])
   res.writeHead(200, {
     'content-type': expositionContentType,
     'content-length': Buffer.byteLength(text),
@@ -42,6 +49,29 @@ function daemonGauges(context: ApiContext): Metric[] {
       'meshd_task_records',
       'Gossiped task records held by this node.',
       [...observed.tasks.values()].reduce((sum, records) => sum + records.size, 0),
+    ),
+  ]
+}
+
+function addressGauges(context: ApiContext): Metric[] {
+  const { catalog } = context.localView()
+  const networks = networksOf(catalog).filter(({ isIngress }) => !isIngress)
+  if (networks.length === 0) return []
+  const used = countUsedAddresses(catalog)
+  const byNetwork = (name: string, help: string, read: (one: NetworkView) => number): Metric => {
+    const samples = networks.map((one) => ({ labels: { network: one.name }, value: read(one) }))
+    return { name, help, type: 'gauge', samples }
+  }
+  return [
+    byNetwork(
+      'meshd_network_addresses_used',
+      'Addresses of an overlay network that tasks and virtual IPs hold.',
+      ({ id }) => used.get(id) ?? 0,
+    ),
+    byNetwork(
+      'meshd_network_addresses_capacity',
+      'Addresses that an overlay network has for tasks and virtual IPs, used or free.',
+      ({ body }) => capacityOf(body),
     ),
   ]
 }

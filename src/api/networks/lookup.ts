@@ -45,6 +45,7 @@ export function findNetworkByPrefix(
 export interface EngineNetworkSummary {
   readonly Id: string
   readonly Name: string
+  readonly Driver: string
   readonly Labels?: Readonly<Record<string, string>> | null
 }
 

@@ -7,7 +7,13 @@ import type { ClusterView } from '../../model/observed.ts'
 import { tasksOf } from '../../model/task.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, notFound } from '../server/api-error.ts'
-import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
+import {
+  formatFilters,
+  matchesFilter,
+  matchesLabelFilter,
+  parseFilters,
+  type Filters,
+} from '../server/filters.ts'
 import type { Stored } from '../server/lookup.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
@@ -17,6 +23,7 @@ import {
   findNetwork,
   findNetworkByPrefix,
   listEngineNetworks,
+  type EngineNetworkSummary,
 } from './lookup.ts'
 import { inUseError } from './network-users.ts'
 import { renderNetwork, renderNetworkDetails } from './render-network.ts'
@@ -45,7 +52,7 @@ export async function listNetworks(context: ApiContext, request: RequestContext)
 }
 
 /** As in Swarm, networks can be read on a worker and without a quorum. */
-export async function readView(context: ApiContext): Promise<ClusterView> {
+async function readView(context: ApiContext): Promise<ClusterView> {
   if (!context.isManager) return context.localView()
   try {
     return await context.linearizableView()
@@ -99,10 +106,11 @@ function matchesPattern(text: string, pattern: string): boolean {
   })
 }
 
-/** A network of the cluster, or the name of one of the engine's. */
+/** A network of the cluster, or a reference that the engine must resolve. */
 export type ResolvedNetwork =
   | { readonly kind: 'cluster'; readonly network: Stored<Network>; readonly view: ClusterView }
-  | { readonly kind: 'engine'; readonly name: string }
+  /** Without `network`, the engine did not list it. */
+  | { readonly kind: 'engine'; readonly network: EngineNetworkSummary | undefined }
 
 /**
  * Resolves a name, an id or an id prefix. The engine's networks are found without a quorum, and the
@@ -116,17 +124,15 @@ export async function resolveNetwork(
 ): Promise<ResolvedNetwork> {
   const isKnown = findNetwork(context.localView(), reference) !== undefined
   const local = isKnown ? [] : await listEngineNetworks(context)
-  if (local?.some(({ Name, Id }) => Name === reference || Id === reference)) {
-    return { kind: 'engine', name: findEngineNetwork(local, reference)?.Name ?? reference }
-  }
+  const own = findEngineNetwork(local, reference)
+  if (own?.Name === reference || own?.Id === reference) return { kind: 'engine', network: own }
   const view = await readView(context)
   const network = findNetwork(view, reference) ?? findNetworkByPrefix(view, reference)
   if (network !== undefined) return { kind: 'cluster', network, view }
-  // A container's `NetworkID` is the id of the engine's bridge, which the listing hides.
+  // The engine reports that it is down, and knows the ids of the bridges that the listing hides.
   const isBridgeId = context.engine !== null && /^[0-9a-f]{12,64}$/.test(reference)
-  const name = findEngineNetwork(local, reference)?.Name ?? (isBridgeId ? reference : null)
-  if (name === null) throw notFound('network', reference)
-  return { kind: 'engine', name }
+  if (own !== undefined || local === null || isBridgeId) return { kind: 'engine', network: own }
+  throw notFound('network', reference)
 }
 
 /**
@@ -137,7 +143,7 @@ export async function resolveNetwork(
 export async function inspectNetwork(context: ApiContext, request: RequestContext): Promise<void> {
   const { req, res, query, reference } = request
   const scope = query.get('scope') ?? ''
-  const sendNodeLocal = (Name: string, Driver = ''): void =>
+  const sendNodeLocal = (Name: string, Driver: string): void =>
     sendJson(request, 200, { Name, Id: Name, Scope: 'swarm', Driver, Labels: {}, Options: {} })
   if (scope === 'swarm' && predefinedNetworks.includes(reference)) {
     return sendNodeLocal(reference, reference)
@@ -149,7 +155,9 @@ export async function inspectNetwork(context: ApiContext, request: RequestContex
   }
   const found = await resolveNetwork(context, reference)
   if (found.kind === 'engine') {
-    return scope === 'swarm' ? sendNodeLocal(found.name) : context.engine?.forward(req, res)
+    if (scope !== 'swarm') return context.engine?.forward(req, res)
+    if (found.network === undefined) throw notFound('network', reference)
+    return sendNodeLocal(found.network.Name, found.network.Driver)
   }
   const { network, view } = found
   sendJson(request, 200, {
@@ -161,7 +169,7 @@ export async function inspectNetwork(context: ApiContext, request: RequestContex
 
 /** As in Swarm, `Containers` has only those of this node. */
 async function localContainers({ engine }: ApiContext, { id }: Stored<Network>): Promise<unknown> {
-  const filters = encodeURIComponent(JSON.stringify({ label: [`${overlayLabel}=${id}`] }))
+  const filters = formatFilters(new Map([['label', [`${overlayLabel}=${id}`]]]))
   const bridges: unknown = await engine?.optionalJson(`/networks?filters=${filters}`)
   const [bridge] = Array.isArray(bridges) ? (bridges as { readonly Id: string }[]) : []
   const details = bridge && (await engine?.optionalJson(`/networks/${bridge.Id}`))

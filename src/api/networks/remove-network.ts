@@ -11,7 +11,7 @@ import { tasksOf } from '../../model/task.ts'
 import type { JsonFields } from '../engine/local-engine.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { badRequest, hasStatus, notFound } from '../server/api-error.ts'
-import { matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
+import { formatFilters, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { ingressTombstone } from './ingress-network.ts'
@@ -24,11 +24,7 @@ const stoppingTasksTimeoutMs = 15_000
 /** The record of a container that was just removed may still be on its way. */
 const containerRecordTimeoutMs = 3_000
 
-/**
- * Removes a network. `docker stack rm` calls it right after it has removed the services, so it
- * first waits for their tasks: they keep the network while they shut down, and a network of the
- * same name can be created as soon as it returns.
- */
+/** Removes a network of the cluster, or passes the request to the engine. */
 export async function removeNetwork(context: ApiContext, request: RequestContext): Promise<void> {
   const found = await resolveNetwork(context, request.reference)
   if (found.kind === 'engine') return context.engine?.forward(request.req, request.res)
@@ -36,11 +32,6 @@ export async function removeNetwork(context: ApiContext, request: RequestContext
   const { network } = found
   const { id } = network
   await waitFor(context, containerRecordTimeoutMs, (view) => containersOn(view, id).length === 0)
-  await waitFor(
-    context,
-    stoppingTasksTimeoutMs,
-    (view) => inUseError(network, view) !== null || !hasTasks(view, id),
-  )
   await deleteUnused(context, network)
   request.res.writeHead(204).end()
 }
@@ -61,11 +52,19 @@ async function waitFor(
 }
 
 /**
+ * `docker stack rm` removes networks right after their services, so this first waits for the tasks.
+ * They keep the network while they shut down, and its name and subnet are free when this returns.
  * Attaching a service changes the network's version, so the check and the removal are atomic.
  *
  * @throws ApiError 400 if the network is in use, or 404 if it is gone.
  */
-function deleteUnused(context: ApiContext, { id, body }: Stored<Network>): Promise<void> {
+async function deleteUnused(context: ApiContext, found: Stored<Network>): Promise<void> {
+  const { id, body } = found
+  await waitFor(
+    context,
+    stoppingTasksTimeoutMs,
+    (view) => !hasTasks(view, id) || inUseError(found, view) !== null,
+  )
   return retryOnContention(context, async (view) => {
     const network = findNetwork(view, id)
     if (network === undefined) throw notFound('network', body.Spec.Name)
@@ -108,8 +107,7 @@ export async function pruneNetworks(context: ApiContext, request: RequestContext
  * networks can be excluded only if the client excludes nothing. Otherwise the daemon restores them.
  */
 async function pruneEngine(context: ApiContext, filters: Filters): Promise<string[]> {
-  const all = JSON.stringify({ 'label!': [overlayLabel], ...Object.fromEntries(filters) })
-  const url = `/networks/prune?filters=${encodeURIComponent(all)}`
+  const url = `/networks/prune?filters=${formatFilters(new Map([['label!', [overlayLabel]], ...filters]))}`
   const response = ((await context.engine?.json(url, 'POST')) ?? {}) as JsonFields
   const names = (response['NetworksDeleted'] ?? []) as string[]
   return names.filter((name) => findNetwork(context.localView(), name) === undefined)

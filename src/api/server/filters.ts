@@ -23,6 +23,15 @@ export function parseFilters(query: URLSearchParams, allowedKeys: readonly strin
   return new Map(Object.entries(parsed).map(([key, value]) => [key, valuesOf(key, value)]))
 }
 
+/** The inverse of `parseFilters`, percent-encoded for a query. */
+export function formatFilters(filters: Filters): string {
+  const entries = [...filters].map(([key, values]) => [
+    key,
+    Object.fromEntries(values.map((value) => [value, true])),
+  ])
+  return encodeURIComponent(JSON.stringify(Object.fromEntries(entries)))
+}
+
 function valuesOf(key: string, value: unknown): readonly string[] {
   if (Array.isArray(value) && value.every((item) => typeof item === 'string')) return value
   if (typeof value === 'object' && value !== null && !Array.isArray(value)) {

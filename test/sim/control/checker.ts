@@ -68,6 +68,7 @@ export class ControlChecker {
     if (changes.length >= maxChangesPerPass) return
     this.#checkAssignments(readCatalog, catalog)
     this.#checkNodes(catalog)
+    this.#checkAddresses(catalog)
     for (const service of servicesOf(catalog)) {
       this.#checkService(service, catalog, leader)
       this.#checkHistory(service, catalog)
@@ -124,6 +125,19 @@ export class ControlChecker {
       if (task.node === null || taskById(before, task.id)?.node === task.node) continue
       const reason = checkPlacement(task, after)
       if (reason !== null) this.#report('fits its node', `${describeTask(task)}: ${reason}`)
+    }
+  }
+
+  #checkAddresses(catalog: Catalog): void {
+    const held = new Set<string>()
+    for (const task of tasksOf(catalog)) {
+      const addresses = (task.body.Addresses ?? []).map(({ Addr }) => Addr)
+      const needed = task.node === null || task.hasEnded ? 0 : task.spec.overlayIds.length
+      const isWrong = task.isRunnable ? addresses.length !== needed : addresses.length > needed
+      if (isWrong || addresses.some((address) => held.has(address))) {
+        this.#report('addresses', `${describeTask(task)} has [${addresses.join()}]`)
+      }
+      for (const address of addresses) held.add(address)
     }
   }
 

@@ -3,6 +3,7 @@ import type { NodeId, NodeRole } from '../../../mesh/base/ids.ts'
 import { silentLog } from '../../../mesh/base/log.ts'
 import type { Random } from '../../../mesh/base/random.ts'
 import type { ApplyResult, Change } from '../../../mesh/catalog/types.ts'
+import { isJsonObject } from '../../../src/model/json-equal.ts'
 import { Agent } from '../../../src/agent/agent.ts'
 import { Leader } from '../../../src/leader/leader.ts'
 import { feedAgent } from '../../../src/state/agent-feed.ts'
@@ -151,7 +152,10 @@ export class ControlMachine {
         clock,
         log: silentLog,
         publish: (key, value) => {
-          if (this.#incarnation?.session === session) gossip.publish(id, key, value)
+          // The simulated engine ignores networks, so nothing else reports that it supports them.
+          const isStatus = key === 'node/status' && isJsonObject(value)
+          const record = isStatus ? { ...value, localSubnets: [] } : value
+          if (this.#incarnation?.session === session) gossip.publish(id, key, record)
           return null
         },
         drain: (_task, deadlineMs) => sleep(clock, random.below(deadlineMs)),

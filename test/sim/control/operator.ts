@@ -3,7 +3,7 @@ import { generateId } from '../../../mesh/base/ids.ts'
 import type { Change, StoredObject } from '../../../mesh/catalog/types.ts'
 import { typedBody } from '../../../src/model/catalog-object.ts'
 import type { ServiceSpec } from '../../../src/model/docker.ts'
-import { createService, specs, updateNode, updateService } from './services.ts'
+import { createNetwork, createService, specs, updateNode, updateService } from './services.ts'
 import type { ControlWorld } from './world.ts'
 
 const images = ['good-1', 'good-2', 'good-3', 'slow-1', 'crash-1', 'missing-1']
@@ -31,6 +31,7 @@ export class Operator {
   }
 
   start(): void {
+    this.#write(createNetwork)
     for (const spec of specs) this.#create(spec)
     this.#scheduleNext()
   }

@@ -5,6 +5,20 @@ import { serviceClaims } from '../../../src/model/service.ts'
 
 const second = 1e9
 
+const networkId = 'network'.padEnd(25, '0')
+const Networks = [{ Target: networkId }]
+
+/** Creates a network that is small enough for the allocation to wrap around in one run. */
+export const createNetwork: Change = {
+  kind: 'create',
+  object: {
+    kind: 'network',
+    id: networkId,
+    claims: [],
+    body: { Spec: { Name: 'back' }, Subnet: '10.9.0.0/26', Gateway: '10.9.0.1' },
+  },
+}
+
 /** One service of each kind that the orchestrator treats differently. */
 export const specs: readonly ServiceSpec[] = [
   {
@@ -13,6 +27,7 @@ export const specs: readonly ServiceSpec[] = [
       ContainerSpec: { Image: 'good-1' },
       RestartPolicy: { Delay: second },
       Placement: { Constraints: ['node.labels.zone!=c'] },
+      Networks,
     },
     Mode: { Replicated: { Replicas: 5 } },
     UpdateConfig: { Order: 'start-first', Parallelism: 2, FailureAction: 'rollback' },
@@ -32,7 +47,11 @@ export const specs: readonly ServiceSpec[] = [
   },
   {
     Name: 'agent',
-    TaskTemplate: { ContainerSpec: { Image: 'good-1' }, RestartPolicy: { Delay: second } },
+    TaskTemplate: {
+      ContainerSpec: { Image: 'good-1' },
+      RestartPolicy: { Delay: second },
+      Networks,
+    },
     Mode: { Global: {} },
     UpdateConfig: { Order: 'stop-first', Parallelism: 2, FailureAction: 'continue' },
     RollbackConfig: { Order: 'stop-first' },
@@ -90,7 +109,7 @@ export function updateService(
     ...before,
     Spec,
     PreviousSpec: before.Spec,
-    Endpoint: { Ports: Spec.EndpointSpec?.Ports ?? [] },
+    Endpoint: { ...before.Endpoint, Ports: Spec.EndpointSpec?.Ports ?? [] },
     SpecVersion: { Index: catalog.index + 1 },
   }
   const { kind, id, version } = object

@@ -19,6 +19,8 @@ class FakeEngineApi implements AsyncDisposable {
   readonly requests: { readonly req: IncomingMessage; readonly body: string }[] = []
   range = { min: '1.24', max: '1.51' }
   isHung = false
+  /** Responses by `METHOD /path`, without the version and the query. */
+  readonly responses = new Map<string, unknown>()
   readonly #directory: string
   readonly #eventTimesMs: number[] = []
   readonly #followers = new Set<ServerResponse>()
@@ -46,6 +48,8 @@ class FakeEngineApi implements AsyncDisposable {
     const { pathname, searchParams } = new URL(`http://docker${req.url}`)
     const { min, max } = this.range
     const route = pathname.replace(/^\/v[\d.]+\//, '/')
+    const response = this.responses.get(`${req.method} ${route}`)
+    if (response !== undefined) return this.#record(req, () => res.end(JSON.stringify(response)))
     switch (route) {
       case '/_ping':
         return void res.writeHead(200, { 'api-version': max, 'builder-version': '2' }).end('OK')

@@ -1,4 +1,5 @@
 import { nodeId, type NodeId } from '../../../mesh/base/ids.ts'
+import { formatIpv4, parseIpv4Block } from '../../../mesh/base/ipv4.ts'
 import { SeededRandom } from '../../../mesh/base/random.ts'
 import { applyTransaction } from '../../../mesh/catalog/apply-transaction.ts'
 import { Catalog } from '../../../mesh/catalog/catalog.ts'
@@ -6,7 +7,14 @@ import type { Change } from '../../../mesh/catalog/types.ts'
 import type { Member, MemberState } from '../../../mesh/membership/types.ts'
 import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
 import { toJson, typedBody } from '../../../src/model/catalog-object.ts'
-import type { Node, Service, ServiceSpec, TaskState } from '../../../src/model/docker.ts'
+import type {
+  Network,
+  NetworkSpec,
+  Node,
+  Service,
+  ServiceSpec,
+  TaskState,
+} from '../../../src/model/docker.ts'
 import { isJob, jobStatusAfterChange } from '../../../src/model/jobs/job.ts'
 import { nodeById } from '../../../src/model/node.ts'
 import type {
@@ -94,6 +102,7 @@ export class FakeCluster {
       ingressReady: true,
       portConflicts: {},
       unreachablePeers: [],
+      localSubnets: [],
     })
     this.setMember(name, 'alive')
     return id
@@ -125,6 +134,14 @@ export class FakeCluster {
       ...node,
       Spec: { ...node.Spec, Availability: availability },
     }))
+  }
+
+  /** Creates an overlay network whose gateway is the first address of its subnet. */
+  addNetwork(name: string, Subnet: string, spec: Partial<NetworkSpec> = {}): string {
+    const id = `network${name}`.padEnd(25, '0')
+    const Gateway = formatIpv4((parseIpv4Block(Subnet)?.first ?? 0) + 1)
+    this.apply([create('network', id, { Spec: { Name: name, ...spec }, Subnet, Gateway })])
+    return id
   }
 
   addService(name: string, spec: Partial<ServiceSpec> = {}): string {
@@ -160,7 +177,7 @@ export class FakeCluster {
       ...rest,
       Spec,
       PreviousSpec: body.Spec,
-      Endpoint: { Ports },
+      Endpoint: { ...body.Endpoint, Ports },
       SpecVersion,
       ...(isJob(Spec.Mode) && { JobStatus: jobStatusAfterChange(Spec, body, this) }),
     })
@@ -306,7 +323,7 @@ function nodeBody(name: string, options: FakeNodeOptions): Node {
   }
 }
 
-const create = (kind: string, id: string, body: Node): Change => ({
+const create = (kind: string, id: string, body: Node | Network): Change => ({
   kind: 'create',
   object: { kind, id, claims: [], body: toJson(body) },
 })

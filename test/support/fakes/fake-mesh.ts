@@ -20,7 +20,12 @@ import { formatRfc3339 } from '../../../src/formats/rfc3339.ts'
 import { meshPolicy } from '../../../src/model/cluster/mesh-policy.ts'
 import type { Node, Service, Task } from '../../../src/model/docker.ts'
 import { nodesOf, type NodeView } from '../../../src/model/node.ts'
-import type { ClusterView, NodeContact, NodeRecord } from '../../../src/model/observed.ts'
+import type {
+  ClusterView,
+  ContainerRecord,
+  NodeContact,
+  NodeRecord,
+} from '../../../src/model/observed.ts'
 
 /**
  * An in-memory cluster for API tests, seen from its first node. It uses the real catalog and model,
@@ -39,6 +44,9 @@ export class FakeMesh {
   readonly pendingServices = new Map<string, string>()
   /** Ports that the first node could not bind, with the reason. */
   readonly portConflicts: Record<string, string> = {}
+  readonly containers = new Map<NodeId, Map<string, ContainerRecord>>()
+  /** What every node reports as `localSubnets`. */
+  localSubnets: readonly string[] = []
   readonly contacts = new Map<NodeId, NodeContact>()
   readonly #random = new SeededRandom(7)
   readonly #clock: Clock
@@ -69,7 +77,7 @@ export class FakeMesh {
     observed: {
       members: this.#members,
       tasks: new Map(),
-      containers: new Map(),
+      containers: this.containers,
       nodes: new Map(nodesOf(this.#catalog).map((node) => [node.id, this.#recordOf(node)])),
       dataPath: new Map(),
       contacts: this.contacts,
@@ -135,6 +143,7 @@ export class FakeMesh {
       secretsError: '',
       ingressReady: true,
       ingressEngine: 'node (requested)',
+      localSubnets: this.localSubnets,
       portConflicts: id === this.self ? this.portConflicts : {},
     }
   }

@@ -332,7 +332,7 @@ test('a worker serves the system endpoints, and names the managers for all other
   const { Swarm } = json as { Swarm: { ControlAvailable: boolean; Cluster?: object } }
   assert.equal(Swarm.ControlAvailable, false)
   assert.equal(Swarm.Cluster, undefined)
-  for (const path of ['/services', '/nodes', '/tasks', '/swarm', '/networks']) {
+  for (const path of ['/services', '/nodes', '/tasks', '/swarm']) {
     const response = await server.call('GET', path)
     assert.equal(response.status, 503, path)
     const message = messageOf(response.json)

@@ -144,7 +144,7 @@ test('rejects an upgrade on a cluster path', async () => {
 test('everything but Swarm objects reaches the engine, on managers and workers', async () => {
   await using engine = await startEngine()
   await using server = await startApi({ engine: dockerAt(engine.socketPath) })
-  const paths = `/build?t=a//b /auth /commit /system/df /plugins /networks /networks/prune
+  const paths = `/build?t=a//b /auth /commit /system/df /plugins /networks
     /networks/create /distribution/a/json /added/in/a/later/release`.split(/\s+/)
   for (const role of ['manager', 'worker'] as const) {
     server.mesh.role = role
@@ -165,7 +165,7 @@ test("never proxies to the engine's own Swarm API", async () => {
     assert.ok((await server.call('POST', path)).status >= 400, path)
   }
   for (const network of [{ Driver: 'overlay' }, { scope: 'swarm' }]) {
-    assert.equal((await server.call('POST', '/networks/create', network)).status, 501)
+    assert.equal((await server.call('POST', '/networks/create', network)).status, 400)
   }
   assert.equal((await server.call('GET', '/secrets/a')).status, 404)
   assert.equal(engine.requests.length, 0)
