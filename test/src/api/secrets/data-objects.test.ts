@@ -1,0 +1,276 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { maxTransactionBytes } from '../../../../mesh/wire/transaction.ts'
+import { MeshClient } from '../../../../src/client/mesh-client.ts'
+import type { ApiData } from '../../../../src/client/types.ts'
+import type { ContainerSpec } from '../../../../src/model/container-spec.ts'
+import { dataKinds, type DataKind } from '../../../../src/model/secrets/data-object.ts'
+import { startApi, type ApiReply, type ApiServer } from '../../../support/api-server.ts'
+
+const bytes = (length: number, fill = 'x'): string => Buffer.alloc(length, fill).toString('base64')
+const statusOf = ({ status, json }: ApiReply): string =>
+  `${status} ${(json as { message?: string } | null)?.message ?? ''}`.trim()
+const clientOf = ({ socketPath: path }: ApiServer) => new MeshClient({ kind: 'unix', path })
+
+async function create(server: ApiServer, kind: DataKind, Name: string, Data = btoa('one')) {
+  const reply = await server.call('POST', `/${kind}s/create`, { Name, Data })
+  assert.equal(reply.status, 201, reply.text)
+  return (reply.json as { ID: string }).ID
+}
+
+const fileAt = (Name: string) => ({ Name, UID: '0', GID: '0', Mode: 0o444 })
+const secretAt = (SecretID: string, SecretName: string, target = SecretName) => ({
+  SecretID,
+  SecretName,
+  File: fileAt(target),
+})
+const serviceWith = (Name: string, settings: Partial<ContainerSpec>) => ({
+  Name,
+  TaskTemplate: { ContainerSpec: { Image: 'img', ...settings } },
+})
+
+test("enforces Swarm's size limits", async () => {
+  await using server = await startApi()
+  for (const [kind, max] of [
+    ['secret', 511_999],
+    ['config', 1_023_999],
+  ] as const) {
+    for (const [size, status] of [
+      [0, 400],
+      [1, 201],
+      [max, 201],
+      [max + 1, 400],
+    ] as const) {
+      const reply = await server.call('POST', `/${kind}s/create`, {
+        Name: `n${size}`,
+        Data: bytes(size),
+      })
+      assert.equal(reply.status, status, `${kind} ${size}`)
+    }
+  }
+})
+
+test('limits the data of the whole cluster', async () => {
+  await using server = await startApi()
+  const Data = bytes(1_023_999)
+  for (let at = 0; at < 65; at++) await create(server, 'config', `c${at}`, Data)
+  const reply = await server.call('POST', '/configs/create', { Name: 'last', Data })
+  assert.match(statusOf(reply), /^413 .* 64 MB in total/)
+})
+
+test('names follow Swarm, and ignore case', async () => {
+  await using server = await startApi()
+  const post = (Name: string) => server.call('POST', '/secrets/create', { Name, Data: 'eA==' })
+  for (const name of ['', '-a', 'a_', 'a.', 'a b', 'a/b', 'é', 'a'.repeat(65)]) {
+    assert.equal((await post(name)).status, 400, name)
+  }
+  for (const name of ['a', 'A.b-c_d', 'b'.repeat(64)]) assert.equal((await post(name)).status, 201)
+  assert.match(statusOf(await post('a.B-C_D')), /^409 secret a.B-C_D already exists/)
+  assert.equal(
+    ((await server.call('GET', '/secrets/a.b-c_D')).json as ApiData).Spec.Name,
+    'A.b-c_d',
+  )
+  await create(server, 'config', 'a')
+  using client = clientOf(server)
+  assert.equal((await client.listData('secret', { name: ['a'] })).length, 2)
+  assert.equal((await client.listData('secret', { names: ['A'] })).length, 1)
+})
+
+test('returns the data of a config, and never that of a secret', async () => {
+  await using server = await startApi()
+  const Data = btoa('hunter2')
+  for (const kind of dataKinds) {
+    const id = await create(server, kind, 'pw', Data)
+    for (const path of [`/${kind}s`, `/${kind}s/pw`, `/${kind}s/${id.slice(0, 5)}`]) {
+      assert.equal((await server.call('GET', path)).text.includes(Data), kind === 'config', path)
+    }
+  }
+  for (const body of ['{"Data": hunter2}', { Name: 'a', Data: 'hunter2!' }]) {
+    const { status, text } = await server.call('POST', '/secrets/create', body)
+    assert.equal(status, 400)
+    assert.doesNotMatch(text, /hunter2/)
+  }
+  const withDriver = await server.call('POST', '/secrets/create', {
+    Name: 'a',
+    Driver: { Name: 'x' },
+  })
+  assert.match(statusOf(withDriver), /^501 Driver/)
+})
+
+test('an update changes only labels, and no service', async () => {
+  await using server = await startApi()
+  using client = clientOf(server)
+  const id = await create(server, 'secret', 'pw')
+  await client.createService(serviceWith('web', { Secrets: [secretAt(id, 'pw')] }))
+  const before = await client.service('web')
+  const update = async (spec: object, version?: number): Promise<string> => {
+    const index = version ?? (await client.data('secret', 'pw')).Version.Index
+    return statusOf(await server.call('POST', `/secrets/${id}/update?version=${index}`, spec))
+  }
+  assert.equal(await update({ Name: 'pw', Data: btoa('one') }), '200')
+  assert.equal(await update({ Name: 'pw', Labels: { a: 'b' } }), '200')
+  assert.match(await update({ Name: 'pw', Data: btoa('two') }), /^400 only updates to Labels/)
+  assert.match(await update({ Name: 'other' }), /^400 only updates to Labels/)
+  assert.match(await update({ Name: 'pw' }, 1), /out of sequence/)
+  assert.equal((await client.listData('secret', { label: ['a=b'] })).length, 1)
+  assert.deepEqual(await client.service('web'), before)
+})
+
+test('validates references', async () => {
+  await using server = await startApi()
+  const [a, b] = [await create(server, 'secret', 'a'), await create(server, 'secret', 'b')]
+  const config = {
+    ConfigID: await create(server, 'config', 'c'),
+    ConfigName: 'c',
+    File: fileAt('/x'),
+  }
+  const cases: readonly (readonly [Partial<ContainerSpec>, RegExp])[] = [
+    [{ Secrets: [secretAt('', 'a')] }, /^400 .*SecretID/],
+    [{ Secrets: [secretAt(a, '', 'x')] }, /^400 .*SecretName/],
+    [{ Secrets: [secretAt(a, 'b')] }, /^400 secret not found: b/],
+    [{ Secrets: [secretAt(config.ConfigID, 'c')] }, /^400 secret not found: c/],
+    [{ Secrets: [secretAt(a, 'a', '/')] }, /^400 .*over \//],
+    [
+      { Secrets: [secretAt(a, 'a'), secretAt(b, 'b', '/run/secrets/a')] },
+      /^400 .*conflicting target/,
+    ],
+    [{ Configs: [config, config] }, /^400 .*conflicting target/],
+    [{ Secrets: [secretAt(a, 'a', '/x'), secretAt(a, 'a')], Configs: [config] }, /^201/],
+    [{ Secrets: [{ ...secretAt(a, 'a'), File: { Name: 'a', UID: 'www' } }] }, /^201/],
+  ]
+  for (const [at, [settings, expected]] of cases.entries()) {
+    const reply = await server.call('POST', '/services/create', serviceWith(`s${at}`, settings))
+    assert.match(statusOf(reply), expected)
+  }
+})
+
+test('refuses to remove a secret in use, and to roll back to a removed one', async () => {
+  await using server = await startApi()
+  using client = clientOf(server)
+  const Secrets = [secretAt(await create(server, 'secret', 'pw'), 'pw')]
+  for (const name of ['a', 'b']) await client.createService(serviceWith(name, { Secrets }))
+  const refused = await server.call('DELETE', '/secrets/pw')
+  assert.match(
+    statusOf(refused),
+    /^400 secret 'pw' is in use by the following services: (a, b|b, a)/,
+  )
+  await client.removeService('a')
+  const { ID, Version } = await client.service('b')
+  await client.updateService(ID, Version.Index, { spec: serviceWith('b', {}) })
+  assert.equal((await server.call('DELETE', '/secrets/pw')).status, 204)
+  const updated = await client.service('b')
+  const rollback = `/services/b/update?rollback=previous&version=${updated.Version.Index}`
+  assert.match(
+    statusOf(await server.call('POST', rollback, {})),
+    /^409 .*secret pw, which was removed/,
+  )
+})
+
+test('a removal and a service that needs the secret never both succeed', async () => {
+  for (const first of ['removal', 'service']) {
+    await using server = await startApi()
+    const spec = serviceWith('web', {
+      Secrets: [secretAt(await create(server, 'secret', 'pw'), 'pw')],
+    })
+    const remove = () => server.call('DELETE', '/secrets/pw')
+    const use = () => server.call('POST', '/services/create', spec)
+    const [overtaking, overtaken] = first === 'removal' ? [remove, use] : [use, remove]
+    const propose = server.mesh.propose.bind(server.mesh)
+    server.mesh.propose = async (changes, request) => {
+      server.mesh.propose = propose
+      assert.ok((await overtaking()).status < 300)
+      return propose(changes, request)
+    }
+    assert.ok((await overtaken()).status >= 400, first)
+  }
+})
+
+test('a rotation adds a version under the same name, and updates its users', async () => {
+  await using server = await startApi()
+  using client = clientOf(server)
+  const first = await create(server, 'secret', 'pw')
+  const Secrets = [secretAt(first, 'pw')]
+  for (const name of ['web', 'kept']) await client.createService(serviceWith(name, { Secrets }))
+  const idIn = async (name: string) =>
+    (await client.service(name)).Spec.TaskTemplate.ContainerSpec.Secrets?.[0]?.SecretID
+  const spec = { Name: 'PW', Data: btoa('two') }
+  const expected = { Name: 'pw', Revision: 2, Outcome: 'rotated', Services: ['web'], Errors: [] }
+  const { index } = server.mesh.view().catalog
+  const planned = await client.putData('secret', spec, { isDryRun: true, skipServices: ['kept'] })
+  assert.deepEqual(planned, { ...expected, ID: '' })
+  assert.equal(server.mesh.view().catalog.index, index)
+
+  const { ID, ...result } = await client.putData('secret', spec, { skipServices: ['kept'] })
+  assert.deepEqual(result, expected)
+  assert.deepEqual([await idIn('web'), await idIn('kept')], [ID, first])
+  assert.deepEqual(
+    (await client.listData('secret')).map((one) => one.ID),
+    [ID],
+  )
+  assert.equal((await client.data('secret', first)).Mesh?.Revision, 1)
+  await assert.rejects(client.removeData('secret', first), /earlier version/)
+
+  const repeated = await client.putData('secret', spec)
+  assert.deepEqual([repeated.Outcome, repeated.Services], ['unchanged', ['kept']])
+  assert.equal(
+    (await client.putData('secret', { ...spec, Labels: { a: '' } })).Outcome,
+    'relabelled',
+  )
+  for (const name of ['web', 'kept']) await client.removeService(name)
+  await client.removeData('secret', 'pw')
+  assert.deepEqual(server.mesh.view().catalog.list('secret'), [])
+  assert.equal((await client.putData('secret', spec)).Outcome, 'created')
+})
+
+test('the largest config rotates within the size of a Raft entry', async () => {
+  await using server = await startApi()
+  using client = clientOf(server)
+  const propose = server.mesh.propose.bind(server.mesh)
+  server.mesh.propose = (changes, request) => {
+    assert.ok(JSON.stringify(changes).length < maxTransactionBytes)
+    return propose(changes, request)
+  }
+  const Labels = { padding: 'x'.repeat(250_000) }
+  for (const fill of 'ab')
+    await client.putData('config', { Name: 'c', Labels, Data: bytes(1_023_999, fill) })
+  assert.equal((await client.data('config', 'c')).Spec.Data, bytes(1_023_999, 'b'))
+})
+
+test('a restore brings back removed and earlier versions', async () => {
+  await using server = await startApi()
+  using client = clientOf(server)
+  await create(server, 'config', 'rotated')
+  await create(server, 'config', 'removed')
+  const file = await client.saveSnapshot()
+  await client.putData('config', { Name: 'rotated', Data: btoa('two') })
+  await client.removeData('config', 'removed')
+  await create(server, 'config', 'removed', btoa('another'))
+  const { Created, Removed } = await client.restoreSnapshot(file, false)
+  assert.deepEqual([Created, Removed], [1, 2])
+  for (const name of ['rotated', 'removed']) {
+    assert.equal((await client.data('config', name)).Spec.Data, btoa('one'))
+  }
+})
+
+test('emits events with the name and version only', async () => {
+  await using server = await startApi()
+  using client = clientOf(server)
+  await create(server, 'secret', 'pw')
+  await client.putData('secret', { Name: 'pw', Data: btoa('one'), Labels: { a: 'b' } })
+  await client.putData('secret', { Name: 'pw', Data: btoa('two') })
+  await client.removeData('secret', 'pw')
+  const seen: string[] = []
+  for await (const { Action, Actor } of client.events({
+    since: '1',
+    filters: { secret: ['pw'] },
+  })) {
+    if (seen.push(`${Action} ${Object.values(Actor.Attributes).join(' ')}`) === 5) break
+  }
+  assert.deepEqual(seen, [
+    'create pw 1',
+    'update pw 1',
+    'create pw 2',
+    'remove pw 2',
+    'remove pw 1',
+  ])
+})

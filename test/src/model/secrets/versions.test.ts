@@ -1,0 +1,106 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '../../../../mesh/base/random.ts'
+import { draftVersion } from '../../../../src/api/secrets/data-draft.ts'
+import { checkReferences } from '../../../../src/api/secrets/references.ts'
+import { project } from '../../../../src/model/cluster/projection.ts'
+import { dataByName } from '../../../../src/model/secrets/data-object.ts'
+import { targetPath } from '../../../../src/model/secrets/data-reference.ts'
+import { FakeCluster, idOf } from '../../../support/fakes/fake-cluster.ts'
+
+const random = new SeededRandom(99)
+
+/** Stores the next version of the secret `pw`, and returns a task template that uses it. */
+function store(cluster: FakeCluster, Data: string, Constraints: string[] = []) {
+  const { catalog } = cluster
+  const current = dataByName(catalog, 'secret', 'pw')
+  const spec = { Name: 'pw', Data, Labels: { a: 'b' } }
+  const { id, changes } = draftVersion(spec, { kind: 'secret', catalog, random, current })
+  cluster.apply(changes)
+  const Secrets = [{ SecretID: id, SecretName: 'pw', File: { Name: 'pw' } }]
+  return { TaskTemplate: { ContainerSpec: { Image: 'a', Secrets }, Placement: { Constraints } } }
+}
+
+function makeOutdated(cluster: FakeCluster, name: string): void {
+  const { secretsError: _, ...record } = cluster.nodeRecords.get(idOf(name)) ?? assert.fail()
+  cluster.nodeRecords.set(idOf(name), record)
+}
+
+test('resolves targets as Swarm does', () => {
+  assert.equal(targetPath('secret', 'a/b'), '/run/secrets/a/b')
+  assert.equal(targetPath('secret', '/etc//a/'), '/etc/a')
+  assert.equal(targetPath('secret', '../../../a'), '/a')
+  assert.equal(targetPath('config', './a/b'), '/a/b')
+})
+
+test('a worker holds the data only while it has a live task with it', () => {
+  const cluster = new FakeCluster()
+  for (const name of ['n1', 'n2']) cluster.addNode(name, { role: 'worker' })
+  const held = (node: string) =>
+    project(cluster.catalog, idOf(node)).flatMap(({ kind, body }) =>
+      kind === 'secret' ? [body] : [],
+    )
+  store(cluster, 'AAAA')
+  cluster.addService('web', store(cluster, 'BBBB', ['node.hostname==n1']))
+  assert.deepEqual(held('n1'), [])
+  cluster.converge()
+  assert.equal(JSON.stringify(held('n1')), '[{"Spec":{"Name":"pw","Data":"BBBB"}}]')
+  assert.deepEqual(held('n2'), [])
+  cluster.scale('web', 0)
+  cluster.converge()
+  assert.deepEqual(held('n1'), [])
+})
+
+test('an earlier version is kept for a rollback, and then collected', () => {
+  const cluster = new FakeCluster()
+  cluster.addNode('n1')
+  const stored = (): string[] => {
+    for (let round = 0; round < 3; round++) {
+      cluster.converge()
+      cluster.advance(10_000)
+    }
+    return (
+      JSON.stringify(cluster.catalog.list('secret')).match(/(?<="Data":")\w+/g) ?? []
+    ).toSorted()
+  }
+  cluster.addService('web', store(cluster, 'AAAA'))
+  assert.deepEqual(stored(), ['AAAA'])
+  cluster.patchSpec('web', store(cluster, 'BBBB'))
+  assert.deepEqual(stored(), ['AAAA', 'BBBB'])
+  cluster.patchSpec('web', store(cluster, 'CCCC'))
+  assert.deepEqual(stored(), ['BBBB', 'CCCC'])
+  cluster.remove('service', cluster.service('web').id)
+  assert.deepEqual(stored(), ['CCCC'])
+})
+
+test('nodes that cannot deliver files take no such task, and the task names the reasons', () => {
+  const cluster = new FakeCluster()
+  for (const name of ['old', 'disk']) cluster.addNode(name, { role: 'worker' })
+  cluster.addNode('proc', { runtime: 'process' })
+  makeOutdated(cluster, 'old')
+  const record = cluster.nodeRecords.get(idOf('disk')) ?? assert.fail()
+  cluster.nodeRecords.set(idOf('disk'), { ...record, secretsError: '/x is not a tmpfs' })
+  const {
+    TaskTemplate: { ContainerSpec },
+  } = store(cluster, 'AAAA')
+  cluster.addService('web', { TaskTemplate: { ContainerSpec: { ...ContainerSpec, Args: ['x'] } } })
+  cluster.converge()
+  const err = cluster.tasks[0]?.body.Status.Err ?? ''
+  for (const reason of [/process has no Secrets/, /\/x is not a tmpfs/, /too old/])
+    assert.match(err, reason)
+  cluster.nodeRecords.set(idOf('disk'), record)
+  cluster.converge()
+  assert.deepEqual(
+    cluster.running.map(({ node }) => node),
+    [idOf('disk')],
+  )
+})
+
+test('references are refused while a manager of an earlier version could become the leader', () => {
+  const cluster = new FakeCluster()
+  cluster.addNode('old', { role: 'manager' })
+  makeOutdated(cluster, 'old')
+  const id = cluster.addService('web', store(cluster, 'AAAA'))
+  const object = cluster.catalog.get('service', id) ?? assert.fail()
+  assert.throws(() => checkReferences(object, cluster.view), /old\. Upgrade all managers/)
+})
