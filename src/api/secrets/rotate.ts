@@ -2,6 +2,7 @@
 import * as z from 'zod'
 import { errorMessage } from '../../../mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '../../../mesh/catalog/types.ts'
+import { toJson } from '../../model/catalog-object.ts'
 import type { Service } from '../../model/docker.ts'
 import { jsonEqual } from '../../model/json-equal.ts'
 import {
@@ -99,7 +100,11 @@ function moveService(context: ApiContext, id: string, data: NamedData): Promise<
     const old = asStored<Service>(stored)
     const spec = withCurrentVersion(old.body.Spec, view.catalog, data)
     if (jsonEqual(spec, old.body.Spec)) return
-    const draft = draftUpdate(old, spec, { view, deps: context.deps })
+    const updated = draftUpdate(old, spec, { view, deps: context.deps })
+    // With its former status, a job such as a migration does not run again.
+    const { JobStatus } = old.body
+    const body = toJson({ ...(updated.body as object), ...(JobStatus && { JobStatus }) })
+    const draft = { ...updated, body }
     await writeService(context, view, { id, draft, ifVersion: old.version })
   })
 }

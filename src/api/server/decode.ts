@@ -80,7 +80,7 @@ function pathOf(issue: z.core.$ZodIssue): string {
   return issue.path.map(String).join('.')
 }
 
-/** Recursively renames keys to the schema's capitalisation, and drops nulls. */
+/** Recursively renames keys to the schema's capitalisation, and drops nulls and unset choices. */
 function normalizeKeys(schema: z.core.$ZodType, input: unknown): unknown {
   const inner = unwrap(schema)
   if (input === null || typeof input !== 'object') return input ?? undefined
@@ -94,9 +94,16 @@ function normalizeKeys(schema: z.core.$ZodType, input: unknown): unknown {
     if (value === null) return []
     const name = canonicalNames.get(key.toLowerCase()) ?? key
     const field = shape[name]
+    if (value === '' && field !== undefined && isUnsetChoice(field)) return []
     return [[name, field === undefined ? value : normalizeKeys(field, value)]]
   })
   return Object.fromEntries(entries)
+}
+
+/** Go clients send an empty string for a choice that is not set, such as `UpdateConfig.Order`. */
+function isUnsetChoice(field: z.core.$ZodType): boolean {
+  const inner = unwrap(field)
+  return inner !== field && inner instanceof z.ZodEnum && !inner.options.includes('')
 }
 
 function unwrap(schema: z.core.$ZodType): z.core.$ZodType {

@@ -61,7 +61,7 @@ async function readAtMost(stream: Readable, maxBytes: number): Promise<Buffer | 
 }
 
 /**
- * `secret rotate`. It waits for every service that it updated, also after one has failed.
+ * `secret rotate`. It waits for every updated service except jobs, also after one has failed.
  *
  * @throws CommandError if a service could not be updated, or did not converge.
  */
@@ -87,7 +87,8 @@ export async function rotateData(
     throw new CommandError(exitCodes.error, { what, hint })
   })
   const waits = Services.map((service) => async () => {
-    await converge(session, (await client.service(service)).ID, options)
+    const { ID, JobStatus } = await client.service(service)
+    if (JobStatus === undefined) await converge(session, ID, options)
   })
   const steps = isDryRun || flags.detach === true ? failures : [...failures, ...waits]
   await forEachItem(steps, session, (step) => step())

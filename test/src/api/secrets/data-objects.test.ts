@@ -222,6 +222,21 @@ test('a rotation adds a version under the same name, and updates its users', asy
   assert.equal((await client.putData('secret', spec)).Outcome, 'created')
 })
 
+test('a rotation updates a job without running it again', async () => {
+  await using server = await startApi()
+  using client = clientOf(server)
+  const Secrets = [secretAt(await create(server, 'secret', 'pw'), 'pw')]
+  await client.createService({
+    ...serviceWith('migrate', { Secrets }),
+    Mode: { ReplicatedJob: {} },
+  })
+  const before = await client.service('migrate')
+  const { ID } = await client.putData('secret', { Name: 'pw', Data: btoa('two') })
+  const { Spec, JobStatus } = await client.service('migrate')
+  assert.equal(Spec.TaskTemplate.ContainerSpec.Secrets?.[0]?.SecretID, ID)
+  assert.deepEqual(JobStatus?.JobIteration, before.JobStatus?.JobIteration ?? assert.fail())
+})
+
 test('the largest config rotates within the size of a Raft entry', async () => {
   await using server = await startApi()
   using client = clientOf(server)
