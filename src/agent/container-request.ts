@@ -34,7 +34,7 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     image: spec.image,
     command: spec.command,
     args: spec.args,
-    env: Env,
+    env: [...Env, ...resourceEnv(task)],
     labels: { ...spec.containerLabels, ...systemLabels(task, context) },
     nanoCpus,
     memoryBytes,
@@ -69,6 +69,17 @@ function localNetworksOf({ body }: TaskView): NonNullable<ContainerRequest['loca
       ...(aliases?.length && { aliases }),
       ...(driverOpts && { driverOpts }),
     }))
+}
+
+/** Swarm's variables, such as `DOCKER_RESOURCE_GPU=a,b`, which NVIDIA's runtime reads. */
+function resourceEnv({ body }: TaskView): string[] {
+  const held = (body.GenericResources ?? []).flatMap(
+    ({ NamedResourceSpec, DiscreteResourceSpec }) =>
+      NamedResourceSpec ?? DiscreteResourceSpec ?? [],
+  )
+  return [...Map.groupBy(held, ({ Kind }) => Kind.toUpperCase())].map(
+    ([kind, units]) => `DOCKER_RESOURCE_${kind}=${units.map(({ Value }) => Value).join(',')}`,
+  )
 }
 
 const slotOf = ({ body }: TaskView): string => String(visibleSlot(body) ?? 0)

@@ -3,6 +3,7 @@ import type { EngineDescription } from '../containers/container-engine.ts'
 import type { NodeDescription, TlsInfo } from '../model/docker.ts'
 import { jsonEqual } from '../model/json-equal.ts'
 import {
+  maxGenericResources,
   nodeStoppingMessage,
   type IngressStatus,
   type NetworkStatus,
@@ -55,10 +56,15 @@ export class NodeStatusReporter {
   }
 
   setEngineReady(engine: EngineDescription): void {
+    const GenericResources = engine.genericResources?.slice(0, maxGenericResources)
     const description: NodeDescription = {
       ...this.#record.description,
       Platform: { Architecture: engine.architecture, OS: engine.os },
-      Resources: { NanoCPUs: engine.nanoCpus, MemoryBytes: engine.memoryBytes },
+      Resources: {
+        NanoCPUs: engine.nanoCpus,
+        MemoryBytes: engine.memoryBytes,
+        ...(GenericResources && { GenericResources }),
+      },
       Engine: { EngineVersion: engine.version, Labels: { ...engine.labels, ...this.#labels } },
     }
     this.#update({ description, engineReady: true, message: '' })

@@ -4,6 +4,7 @@ import type {
   JobStatus,
   NetworkAddress,
   NetworkSpec,
+  NodeDescription,
   NodeSpec,
   PortConfig,
   ServiceSpec,
@@ -28,7 +29,7 @@ export interface ApiNode extends ApiObject {
   readonly Description: {
     readonly Hostname: string
     readonly Platform: { readonly Architecture: string; readonly OS: string }
-    readonly Resources?: { readonly NanoCPUs?: number; readonly MemoryBytes?: number }
+    readonly Resources?: Partial<NodeDescription['Resources']>
     readonly Engine?: { readonly EngineVersion?: string; readonly Labels?: Labels }
     readonly Runtime?: string
   }

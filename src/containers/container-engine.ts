@@ -1,6 +1,6 @@
 import type { ContainerSettings, Driver } from '../model/container-spec.ts'
 import type { ContainerStatus, LogLine, LogQuery } from '../model/container-status.ts'
-import type { HostModePort } from '../model/docker.ts'
+import type { GenericResource, HostModePort } from '../model/docker.ts'
 import type { ContainerOptions } from '../model/labels/container-options.ts'
 import type { EngineNetworks } from './engine-networks.ts'
 
@@ -76,6 +76,7 @@ export interface EngineDescription {
   readonly os: string
   readonly nanoCpus: number
   readonly memoryBytes: number
+  readonly genericResources?: readonly GenericResource[]
   readonly labels: Readonly<Record<string, string>>
   /** The ids that a container's root has on the host. Present only with `userns-remap`. */
   readonly idOffsets?: { readonly uid: number; readonly gid: number }

@@ -40,6 +40,8 @@ export interface ContainerSettings {
   readonly CapabilityDrop?: readonly string[]
   readonly Ulimits?: readonly Ulimit[]
   readonly OomScoreAdj?: number
+  /** `default`, or a technology that only Windows has. */
+  readonly Isolation?: string
   readonly Secrets?: readonly SecretReference[]
   readonly Configs?: readonly ConfigReference[]
 }
@@ -72,7 +74,7 @@ export interface ConfigReference {
 
 /** A bind mount, volume or tmpfs of a container. */
 export interface Mount {
-  readonly Type?: 'bind' | 'volume' | 'tmpfs'
+  readonly Type?: 'bind' | 'volume' | 'tmpfs' | 'npipe'
   /** A path on the node or a volume name. Empty for an anonymous volume and for tmpfs. */
   readonly Source?: string
   readonly Target: string
@@ -132,6 +134,12 @@ export interface Ulimit {
 
 /** The security options of a container. */
 export interface Privileges {
+  /** Only for Windows. It is stored and otherwise ignored. */
+  readonly CredentialSpec?: {
+    readonly Config?: string
+    readonly File?: string
+    readonly Registry?: string
+  }
   readonly NoNewPrivileges?: boolean
   readonly Seccomp?: {
     readonly Mode?: 'default' | 'unconfined' | 'custom'

@@ -63,7 +63,11 @@ export interface TaskSpec {
       readonly MemoryBytes?: number
       readonly Pids?: number
     }
-    readonly Reservations?: { readonly NanoCPUs?: number; readonly MemoryBytes?: number }
+    readonly Reservations?: {
+      readonly NanoCPUs?: number
+      readonly MemoryBytes?: number
+      readonly GenericResources?: readonly GenericResource[]
+    }
     /** Swap in addition to the memory limit. -1 means unlimited. */
     readonly SwapBytes?: number
     readonly MemorySwappiness?: number
@@ -84,6 +88,12 @@ export interface TaskSpec {
   readonly ForceUpdate?: number
   readonly Runtime?: string
   readonly LogDriver?: Driver
+}
+
+/** A number of units of a user-defined resource, or one unit with a name. One field is set. */
+export interface GenericResource {
+  readonly DiscreteResourceSpec?: { readonly Kind: string; readonly Value: number }
+  readonly NamedResourceSpec?: { readonly Kind: string; readonly Value: string }
 }
 
 /** The ports that a service asks to publish. */
@@ -162,6 +172,8 @@ export interface Task {
   readonly Spec: TaskSpec
   readonly Status: TaskStatus
   readonly DesiredState: DesiredState
+  /** The generic resources that the task holds on its node. */
+  readonly GenericResources?: readonly GenericResource[]
   /** The run of a job that the task belongs to. */
   readonly JobIteration?: { readonly Index: number }
   /**
@@ -344,7 +356,11 @@ export interface TlsInfo {
 export interface NodeDescription {
   readonly Hostname: string
   readonly Platform: { readonly Architecture: string; readonly OS: string }
-  readonly Resources: { readonly NanoCPUs: number; readonly MemoryBytes: number }
+  readonly Resources: {
+    readonly NanoCPUs: number
+    readonly MemoryBytes: number
+    readonly GenericResources?: readonly GenericResource[]
+  }
   readonly Engine: {
     readonly EngineVersion: string
     readonly Labels?: Readonly<Record<string, string>>

@@ -181,3 +181,6 @@ export interface IngressPort {
   /** Why the port is closed on some or all addresses, each with a remedy. */
   readonly errors: readonly string[]
 }
+
+/** The number of generic resources that a node reports, so that its record stays small. */
+export const maxGenericResources = 64

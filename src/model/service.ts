@@ -63,7 +63,7 @@ function buildServiceView(object: StoredObject): ServiceView {
     mode: modeView(body.Spec.Mode),
     template: taskSpecView(body.Spec.TaskTemplate, body.Endpoint.Ports),
     specVersion: body.SpecVersion.Index,
-    rollout: rolloutView(isRollback(body) ? body.Spec.RollbackConfig : body.Spec.UpdateConfig),
+    rollout: rolloutView(isRollback(body) ? rollbackConfigOf(body) : body.Spec.UpdateConfig),
     updateStatus: body.UpdateStatus ?? null,
     ports: (body.Endpoint.Ports ?? []).map(portView),
     mesh: parseMeshLabels(labels),
@@ -73,6 +73,12 @@ function buildServiceView(object: StoredObject): ServiceView {
 
 const isRollback = ({ UpdateStatus: status }: Service): boolean =>
   status?.State.startsWith('rollback_') === true
+
+/** As in Swarm, a failed rollback is never rolled back: that action pauses it. */
+const rollbackConfigOf = ({
+  Spec: { RollbackConfig: config },
+}: Service): UpdateConfig | undefined =>
+  config?.FailureAction === 'rollback' ? { ...config, FailureAction: 'pause' } : config
 
 /** Lists all services in order of creation. */
 export const servicesOf = (catalog: CatalogReader): ServiceView[] =>

@@ -46,6 +46,8 @@ export interface TaskSpecView {
   readonly registryAuth: string | null
   readonly limits: ResourceLimits
   readonly reservations: ResourceAmounts
+  /** The number of units to reserve, by kind of generic resource. */
+  readonly genericResources: ReadonlyMap<string, number>
   readonly restart: RestartPolicy
   readonly constraints: readonly string[]
   /** The labels of the spread preferences, such as `node.labels.zone`, outermost first. */
@@ -90,10 +92,11 @@ export function taskSpecView(
     stopSignal: container.StopSignal || null,
     stopGraceMs: nsToMs(container.StopGracePeriod ?? defaultStopGraceNs),
     settings: container,
-    logDriver: spec?.LogDriver?.Name === undefined ? null : spec.LogDriver,
+    logDriver: logDriverOf(spec?.LogDriver),
     registryAuth: container.PullOptions?.RegistryAuth || null,
     limits: limitsOf(spec?.Resources),
     reservations: amountsOf(spec?.Resources?.Reservations),
+    genericResources: genericResourcesOf(spec?.Resources),
     restart: restartPolicyOf(spec?.RestartPolicy),
     constraints: placement?.Constraints ?? [],
     spreadDescriptors: (placement?.Preferences ?? []).flatMap(
@@ -116,6 +119,18 @@ export const toHostModePort = (port: PortConfig): HostModePort => ({
   targetPort: port.TargetPort,
   publishedPort: port.PublishedPort ?? 0,
 })
+
+/** Options without a name apply to the engine's default driver. */
+const logDriverOf = (driver: Driver = {}): Driver | null =>
+  driver.Name || Object.keys(driver.Options ?? {}).length > 0 ? driver : null
+
+function genericResourcesOf(resources: TaskSpec['Resources']): Map<string, number> {
+  const counts = new Map<string, number>()
+  for (const { DiscreteResourceSpec: one } of resources?.Reservations?.GenericResources ?? []) {
+    if (one?.Value) counts.set(one.Kind, (counts.get(one.Kind) ?? 0) + one.Value)
+  }
+  return counts
+}
 
 function limitsOf(resources: TaskSpec['Resources']): ResourceLimits {
   return {
@@ -146,10 +161,10 @@ const nsToMs = (nanoseconds: number): number => nanoseconds / 1e6
 
 /** Fills in the defaults that Swarm applies to a task spec. */
 export function withTaskDefaults(task: TaskSpec): TaskSpec {
+  const stored = withStoredDefaults(task)
   return {
-    Runtime: 'container',
-    ...task,
-    ContainerSpec: containerDefaults(task.ContainerSpec),
+    ...stored,
+    ContainerSpec: { StopGracePeriod: defaultStopGraceNs, ...stored.ContainerSpec },
     Resources: { Limits: {}, Reservations: {}, ...task.Resources },
     RestartPolicy: {
       Condition: 'any',
@@ -161,11 +176,12 @@ export function withTaskDefaults(task: TaskSpec): TaskSpec {
   }
 }
 
-/** `Isolation` matters only on Windows and is not in `ContainerSpec`, so `defaults` is untyped. */
-function containerDefaults(spec: ContainerSpec): ContainerSpec {
-  const defaults = { StopGracePeriod: defaultStopGraceNs, Isolation: 'default' }
-  return { ...defaults, ...spec }
-}
+/** Fills in the defaults that Swarm also stores, and that clients therefore expect to read back. */
+export const withStoredDefaults = (task: TaskSpec): TaskSpec => ({
+  ...task,
+  Runtime: task.Runtime || 'container',
+  ContainerSpec: { ...task.ContainerSpec, Isolation: task.ContainerSpec.Isolation || 'default' },
+})
 
 const comparisonCache = new WeakMap<TaskSpec, WeakMap<TaskSpec, boolean>>()
 

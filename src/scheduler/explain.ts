@@ -80,6 +80,8 @@ function hintOf({ filter, reason }: ExplanationLine): string {
         ? 'upgrade meshd on these nodes'
         : 'start meshd with --secrets-dir set to a tmpfs that the engine sees under the same path'
     case 'resources':
+      if (reason.includes('generic'))
+        return "reserve less, or add it to node-generic-resources in an engine's daemon.json"
       return `reserve less, or ${joinHint}`
     case 'host-port':
       return 'publish another port, or use ingress mode, in which tasks on one node can share a port'

@@ -9,6 +9,7 @@ import { referencesOf } from '../model/secrets/data-reference.ts'
 import type { Platform, TaskSpecView } from '../model/task-spec.ts'
 import type { TaskView } from '../model/task.ts'
 import { findUnsatisfied, normalizeArchitecture } from './constraint.ts'
+import { claimGenericResources, type GenericClaim } from './generic-resources.ts'
 import type { NodeInfo } from './node-info.ts'
 
 /** These names appear in API responses. */
@@ -173,8 +174,22 @@ function checkResources(
   if (memoryBytes > 0 && reserved.memoryBytes + memoryBytes > resources.memoryBytes) {
     return 'insufficient memory'
   }
-  return null
+  if (spec.genericResources.size === 0) return null
+  const claim = claimOnNode({ node, info }, spec, replaces)
+  return claim.kind === 'short' ? `insufficient generic resource ${claim.resource}` : null
 }
+
+/** Picks the generic resources of a task on a node. Those of `replaces` count as free. */
+export const claimOnNode = (
+  { node, info }: Pick<Candidate, 'node' | 'info'>,
+  spec: TaskSpecView,
+  replaces: TaskView | undefined,
+): GenericClaim =>
+  claimGenericResources(
+    spec.genericResources,
+    node.body.Description.Resources.GenericResources ?? [],
+    info.genericWithout(replaces),
+  )
 
 /** A task that is shutting down still holds its ports. */
 function checkHostPorts({ info }: Candidate, { spec, replaces }: TaskRequirements): string | null {

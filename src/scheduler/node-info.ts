@@ -1,4 +1,4 @@
-import type { HostModePort } from '../model/docker.ts'
+import type { GenericResource, HostModePort } from '../model/docker.ts'
 import { portKey } from '../model/task-ports.ts'
 import type { ResourceAmounts } from '../model/task-spec.ts'
 import { endedAtMs, type TaskView } from '../model/task.ts'
@@ -15,6 +15,8 @@ export class NodeInfo {
   readonly #live = new Set<string>()
   /** Ids of the tasks that hold each port. */
   readonly #hostPorts = new Map<string, readonly string[]>()
+  /** The generic resources of the live tasks that have any, by task id. */
+  readonly #generic = new Map<string, readonly GenericResource[]>()
   readonly #slotsByService = new Map<string, Set<number>>()
   readonly #failuresByService = new Map<string, number>()
 
@@ -25,6 +27,11 @@ export class NodeInfo {
       nanoCpus: this.#nanoCpus - freed.nanoCpus,
       memoryBytes: this.#memoryBytes - freed.memoryBytes,
     }
+  }
+
+  /** The generic resources of all tasks but `except`. */
+  genericWithout(except: TaskView | undefined): GenericResource[] {
+    return [...this.#generic].flatMap(([id, resources]) => (id === except?.id ? [] : resources))
   }
 
   /** The number of runnable tasks other than `except`. */
@@ -68,6 +75,7 @@ export class NodeInfo {
       return
     }
     this.#live.add(task.id)
+    if (task.body.GenericResources) this.#generic.set(task.id, task.body.GenericResources)
     this.#nanoCpus += task.spec.reservations.nanoCpus
     this.#memoryBytes += task.spec.reservations.memoryBytes
     for (const port of task.spec.hostPorts) {

@@ -7,7 +7,13 @@ import type { NodeView } from '../model/node.ts'
 import { presenceOf, type Observed } from '../model/observed.ts'
 import type { TaskView } from '../model/task.ts'
 import { explain, formatPendingError, type Explanation, type NodeRejection } from './explain.ts'
-import { filters, type Candidate, type Filter, type TaskRequirements } from './filters.ts'
+import {
+  claimOnNode,
+  filters,
+  type Candidate,
+  type Filter,
+  type TaskRequirements,
+} from './filters.ts'
 import { NodeInfo } from './node-info.ts'
 import { applySpreadPreferences } from './spread.ts'
 
@@ -111,6 +117,7 @@ export class Scheduler {
     )
     const assigned = this.#store.patchTask(task, {
       NodeID: node,
+      ...this.#claimGenericResources(task, node),
       ...(Addresses.length > 0 && { Addresses }),
       Generation: this.#store.catalog.index + 1,
       Status: {
@@ -121,6 +128,14 @@ export class Scheduler {
     })
     this.#addLoad(assigned)
     return assigned
+  }
+
+  #claimGenericResources({ id, spec }: TaskView, node: NodeId): Pick<Task, 'GenericResources'> {
+    const [candidate, task] = [this.#candidates.get(node), this.#store.task(id)]
+    if (candidate === undefined || spec.genericResources.size === 0) return {}
+    const predecessor = task?.desired === 'ready' ? task.body.StartsAfter : undefined
+    const claim = claimOnNode(candidate, spec, this.#store.task(predecessor ?? ''))
+    return claim.kind === 'claimed' ? { GenericResources: claim.resources } : {}
   }
 
   #addLoad(task: TaskView): void {

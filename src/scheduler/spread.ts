@@ -30,8 +30,6 @@ export function applySpreadPreferences(
   return chosen
 }
 
-/** Returns an error message if a spread descriptor does not name a label, or else null. */
-export function validatePreference(descriptor: string): string | null {
-  if (/^(?:node|engine)\.labels\..+$/i.test(descriptor)) return null
-  return `placement preference spread=${descriptor} must name node.labels.KEY or engine.labels.KEY`
-}
+/** Whether a spread descriptor names a label. As in Swarm, any other has no effect. */
+export const isLabelDescriptor = (descriptor: string): boolean =>
+  /^(?:node|engine)\.labels\..+$/i.test(descriptor)

@@ -9,7 +9,12 @@ import {
   type NodeDescription,
   type TlsInfo,
 } from '../model/docker.ts'
-import type { ContainerRecord, NodeRecord, TaskRecord } from '../model/observed.ts'
+import {
+  maxGenericResources,
+  type ContainerRecord,
+  type NodeRecord,
+  type TaskRecord,
+} from '../model/observed.ts'
 import { parsePortList } from '../model/port-list.ts'
 
 const maxTextLength = 1024
@@ -82,10 +87,19 @@ const tlsInfo: z.ZodType<TlsInfo> = z.object({
   CertIssuerPublicKey: text,
 })
 
+const genericResource = z.object({
+  DiscreteResourceSpec: z.object({ Kind: text, Value: count.default(0) }).exactOptional(),
+  NamedResourceSpec: z.object({ Kind: text, Value: text.default('') }).exactOptional(),
+})
+
 const nodeDescription: z.ZodType<NodeDescription> = z.object({
   Hostname: text,
   Platform: z.object({ Architecture: text, OS: text }),
-  Resources: z.object({ NanoCPUs: count, MemoryBytes: count }),
+  Resources: z.object({
+    NanoCPUs: count,
+    MemoryBytes: count,
+    GenericResources: z.array(genericResource).max(maxGenericResources).exactOptional(),
+  }),
   Engine: z.object({
     EngineVersion: text,
     Labels: boundedRecord(text, text, maxLabels).exactOptional(),

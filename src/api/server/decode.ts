@@ -4,7 +4,7 @@ import { ApiError, badRequest, notImplemented } from './api-error.ts'
 
 /**
  * Validates untrusted JSON against a schema. As in Go's `encoding/json`, keys match in any case and
- * null counts as absent.
+ * null counts as absent. So does the empty string for an enum, which Go clients send if it is unset.
  *
  * @param subject - Names the input in error messages, such as `service spec`.
  * @throws ApiError 501 if the only problems are fields that meshd does not support, else 400.
@@ -14,6 +14,17 @@ export function decode<T>(schema: z.ZodType<T>, input: unknown, subject: string)
   if (parsed.success) return parsed.data
   throw toApiError(parsed.error.issues, subject)
 }
+
+/**
+ * The schema of Go's `int64`. Stack files use huge durations and limits to mean "never". A double
+ * would round the largest ones up beyond that type, so they are capped.
+ */
+export const int64 = (min: number): z.ZodNumber =>
+  z
+    .number()
+    .min(min)
+    .refine(Number.isInteger, 'must be an integer')
+    .overwrite((value) => Math.min(value, 9e18))
 
 /** Parses a JSON object. Returns null for malformed text and for any other JSON value. */
 export function parseJsonObject(text: string): Readonly<Record<string, unknown>> | null {
@@ -94,6 +105,7 @@ function normalizeKeys(schema: z.core.$ZodType, input: unknown): unknown {
     if (value === null) return []
     const name = canonicalNames.get(key.toLowerCase()) ?? key
     const field = shape[name]
+    if (value === '' && field !== undefined && isEnumWithoutEmpty(unwrap(field))) return []
     if (value === '' && field !== undefined && isUnsetChoice(field)) return []
     return [[name, field === undefined ? value : normalizeKeys(field, value)]]
   })
@@ -105,6 +117,9 @@ function isUnsetChoice(field: z.core.$ZodType): boolean {
   const inner = unwrap(field)
   return inner !== field && inner instanceof z.ZodEnum && !inner.options.includes('')
 }
+
+const isEnumWithoutEmpty = (schema: z.core.$ZodType): boolean =>
+  schema instanceof z.ZodEnum && !schema.options.includes('')
 
 function unwrap(schema: z.core.$ZodType): z.core.$ZodType {
   if (schema instanceof z.ZodOptional || schema instanceof z.ZodExactOptional) {

@@ -5,13 +5,13 @@ import { validateImageReference } from '../../formats/image-reference.ts'
 import type { ContainerSpec } from '../../model/container-spec.ts'
 import { validateTemplate } from '../../model/container-template.ts'
 import { configReferences, secretReferences } from '../secrets/references.ts'
-import { supportedOnly, unsupported } from '../server/decode.ts'
+import { int64, supportedOnly, unsupported } from '../server/decode.ts'
 
 const text = z.string().max(64 * 1024)
 const texts = z.array(text).max(10_000)
 const shortText = z.string().max(4096)
 const textMap = z.record(z.string().min(1, 'needs a name'), text)
-const durationNs = z.int().min(0).max(Number.MAX_SAFE_INTEGER)
+const durationNs = int64(0)
 const count = durationNs
 
 /** A field in which Swarm expands templates. A bad one is rejected before a task fails on it. */
@@ -20,7 +20,8 @@ const template = text.superRefine((value, context) => {
   if (problem !== null) context.addIssue({ code: 'custom', message: problem })
 })
 
-const isPath = (value: string): boolean => value.startsWith('/') || value.startsWith('{{')
+/** An absolute path of Linux or Windows, or a template that may expand to one. */
+const isPath = (value: string): boolean => /^(?:\/|\{\{|[a-z]:[\\/]|\\\\)/i.test(value)
 
 const bindOptions = z.strictObject({
   Propagation: z
@@ -52,17 +53,17 @@ const volumeOptions = z.strictObject({
 
 const tmpfsOptions = z.strictObject({
   SizeBytes: count.exactOptional(),
-  Mode: z.int().min(0).max(0o7777).exactOptional(),
+  Mode: z.uint32().exactOptional(),
   Options: z.array(z.array(shortText).min(1).max(2)).max(100).exactOptional(),
 })
 
 const mount = z
   .strictObject({
-    Type: supportedOnly('bind', 'volume', 'tmpfs').exactOptional(),
+    Type: supportedOnly('bind', 'volume', 'tmpfs', 'npipe').exactOptional(),
     Source: template.exactOptional(),
     Target: template.refine(isPath, 'must be an absolute path'),
     ReadOnly: z.boolean().exactOptional(),
-    Consistency: z.enum(['', 'default', 'consistent', 'cached', 'delegated']).exactOptional(),
+    Consistency: shortText.exactOptional(),
     BindOptions: bindOptions.exactOptional(),
     VolumeOptions: volumeOptions.exactOptional(),
     TmpfsOptions: tmpfsOptions.exactOptional(),
@@ -109,8 +110,8 @@ interface MountFields {
 }
 
 function mountProblem(value: MountFields): string | null {
-  const { Type = '', Source = '' } = value
-  if (Type === '') return 'needs a Type: bind, volume or tmpfs'
+  const { Source = '' } = value
+  const Type = value.Type || 'bind'
   if (Type === 'bind' && !isPath(Source)) return 'a bind mount needs an absolute path as its Source'
   if (Type === 'tmpfs' && Source !== '') return 'a tmpfs mount takes no Source'
   if (Type === 'volume' && Source.startsWith('/'))
@@ -128,12 +129,7 @@ const interval = durationNs.refine(
 )
 
 const healthcheck = z.strictObject({
-  Test: texts
-    .refine(
-      ([kind]) => kind === undefined || ['NONE', 'CMD', 'CMD-SHELL', ''].includes(kind),
-      'must begin with NONE, CMD or CMD-SHELL',
-    )
-    .exactOptional(),
+  Test: texts.exactOptional(),
   Interval: interval.exactOptional(),
   Timeout: interval.exactOptional(),
   StartPeriod: interval.exactOptional(),
@@ -151,7 +147,13 @@ const dnsConfig = z.strictObject({
 })
 
 const privileges = z.strictObject({
-  CredentialSpec: unsupported.exactOptional(),
+  CredentialSpec: z
+    .strictObject({
+      Config: shortText.exactOptional(),
+      File: shortText.exactOptional(),
+      Registry: shortText.exactOptional(),
+    })
+    .exactOptional(),
   NoNewPrivileges: z.boolean().exactOptional(),
   Seccomp: z
     .strictObject({
@@ -178,13 +180,14 @@ const privileges = z.strictObject({
 
 const ulimit = z.strictObject({
   Name: z.string().min(1, 'a ulimit needs a name').max(64),
-  Soft: z.int().min(-1).exactOptional(),
-  Hard: z.int().min(-1).exactOptional(),
+  Soft: int64(-1).exactOptional(),
+  Hard: int64(-1).exactOptional(),
 })
 
+/** As in Swarm, a line without names is ignored. The engine resolves `host-gateway`. */
 const isHostLine = (line: string): boolean => {
   const [address = '', ...names] = line.trim().split(/\s+/)
-  return isIP(address) !== 0 && names.length > 0
+  return isIP(address) !== 0 || address === 'host-gateway' || names.length === 0
 }
 
 const capabilities = z
@@ -223,7 +226,7 @@ export const containerSpecSchema: z.ZodType<ContainerSpec> = z.strictObject({
   DNSConfig: dnsConfig.exactOptional(),
   Secrets: secretReferences.exactOptional(),
   Configs: configReferences.exactOptional(),
-  Isolation: supportedOnly('default').exactOptional(),
+  Isolation: z.enum(['default', 'process', 'hyperv']).exactOptional(),
   Init: z.boolean().exactOptional(),
   Sysctls: textMap.exactOptional(),
   CapabilityAdd: capabilities.exactOptional(),

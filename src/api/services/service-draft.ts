@@ -18,9 +18,8 @@ import { hostCommandOf, whoamiImage } from '../../model/process-runtime.ts'
 import { publishPorts } from '../../model/published-ports.ts'
 import { rollBack } from '../../model/rollback.ts'
 import { modeView, serviceClaims, validateServiceName } from '../../model/service.ts'
-import { withTaskDefaults } from '../../model/task-spec.ts'
+import { withStoredDefaults, withTaskDefaults } from '../../model/task-spec.ts'
 import { validateConstraint } from '../../scheduler/constraint.ts'
-import { validatePreference } from '../../scheduler/spread.ts'
 import { ApiError, badRequest, conflict, notImplemented } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
@@ -45,7 +44,7 @@ interface DraftContext {
 export function draftService(spec: ServiceSpec, context: DraftContext): ServiceDraft {
   const problem = validateServiceName(spec.Name)
   if (problem !== null) throw badRequest(problem)
-  return draft(withDefaultMode(spec), null, context)
+  return draft(asStored(spec), null, context)
 }
 
 /**
@@ -59,7 +58,7 @@ export function draftUpdate(
   context: DraftContext,
 ): ServiceDraft {
   const current = old.body.Spec
-  const spec = withDefaultMode({ ...submitted, Name: submitted.Name ?? current.Name })
+  const spec = asStored({ ...submitted, Name: submitted.Name ?? current.Name })
   checkImmutableFields(current, spec)
   return draft(spec, old.body, context)
 }
@@ -168,11 +167,7 @@ function checkLabels(
 }
 
 function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec): void {
-  const { Constraints = [], Preferences = [] } = placement ?? {}
-  const problems = [
-    ...Constraints.map(validateConstraint),
-    ...Preferences.map(({ Spread }) => validatePreference(Spread?.SpreadDescriptor ?? '')),
-  ]
+  const problems = (placement?.Constraints ?? []).map(validateConstraint)
   const problem = problems.find((candidate) => candidate !== null)
   if (problem !== undefined) throw badRequest(`invalid service spec: ${problem}`)
 }
@@ -251,6 +246,9 @@ export function withDefaults(spec: ServiceSpec): ServiceSpec {
     EndpointSpec: { Mode: 'vip', ...spec.EndpointSpec },
   }
 }
+
+const asStored = (spec: ServiceSpec): ServiceSpec =>
+  withDefaultMode({ ...spec, TaskTemplate: withStoredDefaults(spec.TaskTemplate) })
 
 /** The default mode is one replica. It is stored explicitly, because Docker's CLI reads it back. */
 function withDefaultMode(spec: ServiceSpec): ServiceSpec {

@@ -6,10 +6,10 @@ import type {
   ServiceSpec,
 } from '../../model/docker.ts'
 import { maxPortsPerService } from '../../model/port-list.ts'
-import { supportedOnly, unsupported } from '../server/decode.ts'
+import { int64, supportedOnly, unsupported } from '../server/decode.ts'
 import { containerSpecSchema, driverSchema } from './container-schema.ts'
 
-const count = z.int().min(0).max(Number.MAX_SAFE_INTEGER)
+const count = int64(0)
 const durationNs = count
 const nanoCpus = count.refine((value) => value === 0 || value >= 1e6, 'must be at least 0.001 CPUs')
 const memoryBytes = count.refine(
@@ -30,14 +30,20 @@ const updateConfig = z.strictObject({
   Order: z.enum(['stop-first', 'start-first']).exactOptional(),
 })
 
-/** A failed rollback cannot itself be rolled back. */
-const rollbackConfig = updateConfig.extend({
-  FailureAction: z.enum(['pause', 'continue']).exactOptional(),
+/** Swarm's services request only numbers. Names are for what a node offers. */
+const genericResource = z.strictObject({
+  DiscreteResourceSpec: z.strictObject({
+    Kind: z.string().min(1).max(256),
+    Value: count.default(0),
+  }),
 })
 
 const quantities = { NanoCPUs: nanoCpus.exactOptional(), MemoryBytes: memoryBytes.exactOptional() }
-const limits = z.strictObject({ ...quantities, Pids: z.int().min(-1).exactOptional() })
-const reserved = z.strictObject({ ...quantities, GenericResources: unsupported.exactOptional() })
+const limits = z.strictObject({ ...quantities, Pids: int64(-1).exactOptional() })
+const reserved = z.strictObject({
+  ...quantities,
+  GenericResources: z.array(genericResource).max(100).exactOptional(),
+})
 
 const resources = z
   .strictObject({
@@ -58,7 +64,7 @@ const restartPolicy = z.strictObject({
   Window: durationNs.exactOptional(),
 })
 
-const spread = z.strictObject({ SpreadDescriptor: z.string().max(4096) })
+const spread = z.strictObject({ SpreadDescriptor: z.string().max(4096).exactOptional() })
 const preference = z.strictObject({ Spread: spread.exactOptional() })
 
 const platform = z.strictObject({
@@ -145,7 +151,7 @@ export const serviceSpecSchema: z.ZodType<SubmittedSpec> = z.strictObject({
   TaskTemplate: taskSpec,
   Mode: mode.exactOptional(),
   UpdateConfig: updateConfig.exactOptional(),
-  RollbackConfig: rollbackConfig.exactOptional(),
+  RollbackConfig: updateConfig.exactOptional(),
   Networks: networks.exactOptional(),
   EndpointSpec: z
     .strictObject({

@@ -1,10 +1,8 @@
 // Handlers for `/services`.
 import { generateId } from '../../../mesh/base/ids.ts'
 import type { Service, ServiceSpec } from '../../model/docker.ts'
-import { clusterOf } from '../../model/cluster/cluster.ts'
-import { privilegedLabelsIn } from '../../model/labels/container-options.ts'
 import type { ClusterView } from '../../model/observed.ts'
-import { modeView, serviceById, serviceView, type ServiceView } from '../../model/service.ts'
+import { modeView, serviceById, serviceView } from '../../model/service.ts'
 import { explainPending, startFirstWarning } from '../../orchestrator/dry-run.ts'
 import { attachService, resolveServiceNetworks } from '../networks/service-networks.ts'
 import { checkReferences } from '../secrets/references.ts'
@@ -31,6 +29,7 @@ import {
   type ServiceDraft,
 } from './service-draft.ts'
 import { serviceSpecSchema } from './service-schema.ts'
+import { specWarnings } from './spec-warnings.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
 
@@ -114,7 +113,7 @@ export async function writeService(
   const object = { kind: 'service', id, ...attached.draft }
   const warnings = [
     startFirstWarning(view, service) ?? [],
-    privilegeWarnings(view, service),
+    specWarnings(view, service),
     attached.warnings,
   ].flat()
   await context.write([
@@ -123,14 +122,6 @@ export async function writeService(
     ...checkReferences(object, view),
   ])
   return warnings.length === 0 ? null : warnings
-}
-
-function privilegeWarnings({ catalog }: ClusterView, { labels }: ServiceView): string[] {
-  if (clusterOf(catalog)?.allowsPrivileged === true) return []
-  return privilegedLabelsIn(labels).map(
-    (label) =>
-      `${label} is ignored, because the cluster does not allow it; run \`meshctl swarm update --allow-privileged\`, then update the service with --force`,
-  )
 }
 
 const maxPortAttempts = 3

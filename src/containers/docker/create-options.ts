@@ -86,6 +86,8 @@ function hostSettings(settings: ContainerSettings): object {
     ...(settings.CapabilityDrop !== undefined && { CapDrop: settings.CapabilityDrop }),
     ...(settings.Ulimits !== undefined && { Ulimits: settings.Ulimits }),
     ...(settings.OomScoreAdj !== undefined && { OomScoreAdj: settings.OomScoreAdj }),
+    ...(settings.Isolation &&
+      settings.Isolation !== 'default' && { Isolation: settings.Isolation }),
     ...(settings.Hosts !== undefined && { ExtraHosts: settings.Hosts.flatMap(extraHosts) }),
     ...(dns?.Nameservers !== undefined && { Dns: dns.Nameservers }),
     ...(dns?.Search !== undefined && { DnsSearch: dns.Search }),
@@ -114,8 +116,12 @@ function security(privileges: Privileges = {}, added: readonly string[] = []): o
   }
 }
 
-/** A container's mount has the shape of a service's mount, but an empty `Source` is omitted. */
-const toMount = ({ Source, ...rest }: Mount): object => ({ ...rest, ...(Source && { Source }) })
+/** A container's mount has the shape of a service's mount, but a `Type` and no empty `Source`. */
+const toMount = ({ Source, ...rest }: Mount): object => ({
+  ...rest,
+  Type: rest.Type || 'bind',
+  ...(Source && { Source }),
+})
 
 /** Docker takes absent or zero values from the image, and also the test if it is omitted. */
 const toHealthcheck = ({ Test, ...timings }: Healthcheck): object => ({

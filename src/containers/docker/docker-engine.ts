@@ -155,6 +155,7 @@ export class DockerEngine implements ContainerEngine {
       os: info.OSType,
       nanoCpus: info.NCPU * 1e9,
       memoryBytes: info.MemTotal,
+      ...(info.GenericResources?.length && { genericResources: info.GenericResources }),
       labels: Object.fromEntries((info.Labels ?? []).map(splitLabel)),
       ...idOffsetsOf(info),
     }
@@ -435,6 +436,7 @@ interface EngineInfo {
   readonly OSType: string
   readonly NCPU: number
   readonly MemTotal: number
+  readonly GenericResources?: EngineDescription['genericResources'] | null
   readonly Labels: readonly string[] | null
   readonly LiveRestoreEnabled?: boolean
   readonly SecurityOptions?: readonly string[] | null

@@ -2,7 +2,7 @@
 import type { ApiNode } from '../../client/types.ts'
 import type { NodeSpec } from '../../model/docker.ts'
 import { oneOf, parsePairs } from '../flags/value-parsers.ts'
-import { capitalize, humanBytes, labelLines } from '../output/format.ts'
+import { capitalize, genericResourceLines, humanBytes, labelLines } from '../output/format.ts'
 import {
   printListing,
   printObjects,
@@ -103,6 +103,7 @@ function prettyNode(node: ApiNode): string {
     'Resources:',
     ` CPUs:\t\t\t${(description.Resources?.NanoCPUs ?? 0) / 1e9}`,
     ` Memory:\t\t${humanBytes(description.Resources?.MemoryBytes ?? 0)}`,
+    ...genericResourceLines(' Generic:\t\t', description.Resources?.GenericResources),
     `Runtime:\t\t${description.Runtime ?? ''}`,
     `Engine Version:\t\t${description.Engine?.EngineVersion ?? ''}`,
     ...labelLines('Engine Labels:', description.Engine?.Labels),

@@ -3,6 +3,7 @@ import { isIP } from 'node:net'
 import type { Ulimit } from '../../model/container-spec.ts'
 import type { ServiceSpec } from '../../model/docker.ts'
 import { invalidValue } from '../command-error.ts'
+import { capitalize } from '../output/format.ts'
 import { envFlags } from './env-flags.ts'
 import {
   asText,
@@ -72,7 +73,8 @@ const hostFlag: FlagSpec = listFlag<string>('--host <name:ip>', 'an /etc/hosts e
   removeArgument: '<name[:ip]>',
   parse: (flag, text) => {
     const { name, address } = parseHost(text)
-    if (name !== '' && isIP(address) !== 0) return [`${address} ${name}`]
+    if (name !== '' && (isIP(address) !== 0 || address === 'host-gateway'))
+      return [`${address} ${name}`]
     throw invalidValue(flag, text, 'write it as db:10.0.0.5')
   },
   merge: mergeHosts,
@@ -126,7 +128,14 @@ export const containerFlags: readonly FlagSpec[] = [
       'Time from the stop signal until the container is killed (default 10s)',
       parseDurationNs,
     ],
-    Isolation: ['--isolation <mode>', 'Isolation technology (only "default" is supported)'],
+    Isolation: ['--isolation <mode>', 'Isolation technology on Windows'],
+  }),
+  ...valueFlags(containerPath('Privileges'), {
+    CredentialSpec: [
+      '--credential-spec <source>',
+      'Credentials of a Windows service account',
+      parseCredentialSpec,
+    ],
   }),
   envFlags,
   mapFlag('--container-label <key=value>', 'a container label', containerPath('Labels')),
@@ -194,6 +203,13 @@ function parseUlimit(flag: string, text: string): Ulimit {
 function uniqueByName(limits: readonly Ulimit[]): readonly Ulimit[] {
   const byName = new Map(limits.map((limit) => [limit.Name, limit]))
   return [...byName.values()].toSorted((left, right) => (left.Name < right.Name ? -1 : 1))
+}
+
+function parseCredentialSpec(flag: string, text: string): object | undefined {
+  const [, scheme = '', value] = /^(config|file|registry):\/\/(.+)$/.exec(text) ?? []
+  if (value !== undefined) return { [capitalize(scheme)]: value }
+  if (text === '') return undefined
+  throw invalidValue(flag, text, 'begin it with config://, file:// or registry://')
 }
 
 function parseOomScore(flag: string, text: string): number {

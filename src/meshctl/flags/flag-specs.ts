@@ -1,6 +1,5 @@
 import type { Option } from 'commander'
 import type { ServiceSpec } from '../../model/docker.ts'
-import { CommandError, exitCodes } from '../command-error.ts'
 import { booleanOptions, repeatedOption, valueOption, type FlagValues } from './flag-values.ts'
 import { parsePairs, without } from './value-parsers.ts'
 
@@ -136,24 +135,6 @@ export function mapFlag(flags: string, noun: string, path: SpecPath): FlagSpec {
 
 const pairsOf = (flag: string, values: FlagValues): Readonly<Record<string, string>> =>
   parsePairs(`--${flag}`, values.texts(flag) ?? [])
-
-/**
- * Defines hidden flags that docker has and meshd does not support. They fail with a clear error.
- */
-export function unsupportedFlags(...names: readonly string[]): FlagSpec {
-  return {
-    options: () => names.map((name) => repeatedOption(`--${name} <value>`, '').hideHelp()),
-    apply(spec, values) {
-      const name = names.find((candidate) => values.has(candidate))
-      if (name === undefined) return spec
-      throw unsupportedError(`--${name}`)
-    },
-  }
-}
-
-/** Creates the error for a flag or value that docker has and meshd does not support yet. */
-export const unsupportedError = (what: string): CommandError =>
-  new CommandError(exitCodes.error, { what: `${what} is not supported yet` })
 
 function listOptions(
   verb: ServiceVerb,

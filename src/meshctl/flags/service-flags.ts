@@ -1,5 +1,6 @@
 // The flags that describe a service as a whole, as opposed to its container.
-import type { ServiceMode, ServiceSpec } from '../../model/docker.ts'
+import type { GenericResource, ServiceMode, ServiceSpec } from '../../model/docker.ts'
+import { scheduleLabel } from '../../model/jobs/schedule.ts'
 import { modeView } from '../../model/service.ts'
 import { invalidValue, usageError } from '../command-error.ts'
 import {
@@ -10,6 +11,7 @@ import {
   valueAt,
   valueFlags,
   withValue,
+  type FlagParser,
   type FlagSpec,
 } from './flag-specs.ts'
 import { booleanOptions, repeatedOption, valueOption } from './flag-values.ts'
@@ -55,7 +57,44 @@ const resourceFlags = [
     NanoCPUs: ['--reserve-cpu <cpus>', 'CPUs to reserve for each task', parseNanoCpus],
     MemoryBytes: ['--reserve-memory <bytes>', 'Memory to reserve for each task', parseSizeBytes],
   }),
+  ...valueFlags(['TaskTemplate', 'Resources'], {
+    SwapBytes: [
+      '--memory-swap <bytes>',
+      'Swap in addition to the memory limit, or -1 for no limit',
+      orMinusOne(parseSizeBytes),
+    ],
+    MemorySwappiness: [
+      '--memory-swappiness <percent>',
+      "From 0 to 100, or -1 for the engine's default",
+      orMinusOne(parseCount),
+    ],
+  }),
+  listFlag<GenericResource>(
+    '--generic-resource <kind=count>',
+    'a generic resource, such as gpu=1',
+    {
+      path: ['TaskTemplate', 'Resources', 'Reservations', 'GenericResources'],
+      removeArgument: '<kind>',
+      parse: (flag, text) => text.split(',').map((item) => parseGenericResource(flag, item)),
+      merge: ({ before, added, removed }) => {
+        const replaced = [...removed, ...added.map(kindOf)]
+        return [...before.filter((resource) => !replaced.includes(kindOf(resource))), ...added]
+      },
+    },
+  ),
 ]
+
+function orMinusOne(parse: FlagParser<number>): FlagParser<number> {
+  return (flag, text) => (text === '-1' ? -1 : parse(flag, text))
+}
+
+const kindOf = (resource: GenericResource): string => resource.DiscreteResourceSpec?.Kind ?? ''
+
+function parseGenericResource(flag: string, text: string): GenericResource {
+  const [, Kind, count] = /^([^=]+)=(\d{1,9})$/.exec(text) ?? []
+  if (Kind === undefined) throw invalidValue(flag, text, 'write it as gpu=2')
+  return { DiscreteResourceSpec: { Kind, Value: Number(count) } }
+}
 
 const modes: Readonly<Record<string, ServiceMode>> = {
   replicated: { Replicated: {} },
@@ -139,6 +178,13 @@ export const serviceFlags: readonly FlagSpec[] = [
   ...onlyFor('create', valueFlags([], { Name: ['--name <name>', 'Name of the service'] })),
   modeFlags,
   mapFlag('-l, --label <key=value>', 'a service label', ['Labels']),
+  ...valueFlags(['Labels'], {
+    [scheduleLabel]: [
+      '--schedule <cron>',
+      'When to run a job, such as "30 2 * * *"; empty to remove it',
+      (_flag, text) => text || undefined,
+    ],
+  }),
   listFlag('-p, --publish <port>', 'a published port: 8080:80, or published=8080,target=80', {
     path: ['EndpointSpec', 'Ports'],
     removeArgument: '<target>',

@@ -2,13 +2,11 @@ import type { Command } from 'commander'
 import type { ServiceSpec } from '../../model/docker.ts'
 import { containerFlags, withDefaultTag } from './container-flags.ts'
 import { dataFlags } from './data-flags.ts'
-import { unsupportedFlags, type FlagSpec, type ServiceVerb } from './flag-specs.ts'
+import type { FlagSpec, ServiceVerb } from './flag-specs.ts'
 import type { FlagValues } from './flag-values.ts'
 import { networkFlags } from './network-flags.ts'
 import { rolloutFlags } from './rollout-flags.ts'
 import { serviceFlags } from './service-flags.ts'
-
-const unsupportedLists = ['generic-resource']
 
 const flagSpecs: readonly FlagSpec[] = [
   ...serviceFlags,
@@ -16,8 +14,6 @@ const flagSpecs: readonly FlagSpec[] = [
   ...containerFlags,
   ...dataFlags,
   ...rolloutFlags,
-  unsupportedFlags('credential-spec', ...unsupportedLists),
-  unsupportedFlags(...unsupportedLists.flatMap((name) => [`${name}-add`, `${name}-rm`])),
 ]
 
 /** Adds all flags that set fields of a service spec to `command`. */

@@ -1,4 +1,5 @@
 // Formats durations, sizes, ids and tables in the style of Docker's CLI.
+import type { GenericResource } from '../../model/docker.ts'
 
 const second = 1000
 const minute = 60 * second
@@ -78,3 +79,14 @@ const pad = (cell: string, width: number): string =>
   cell + ' '.repeat(Math.max(0, width - displayWidth(cell)))
 
 const displayWidth = (text: string): number => Array.from(text).length
+
+/** Formats generic resources as one line, `gpu=a gpu=b ssd=2`, or as none if there are none. */
+export function genericResourceLines(
+  title: string,
+  resources: readonly GenericResource[] = [],
+): string[] {
+  const units = resources.flatMap((one) => one.NamedResourceSpec ?? one.DiscreteResourceSpec ?? [])
+  return units.length === 0
+    ? []
+    : [title + units.map(({ Kind, Value }) => `${Kind}=${Value}`).join(' ')]
+}

@@ -2,7 +2,7 @@ import type { ApiExplanation, ApiNetwork, ApiService } from '../../client/types.
 import type { UpdateConfig } from '../../model/docker.ts'
 import { dataKinds } from '../../model/secrets/data-object.ts'
 import { referencesOf } from '../../model/secrets/data-reference.ts'
-import { capitalize, humanBytes, labelLines } from './format.ts'
+import { capitalize, genericResourceLines, humanBytes, labelLines } from './format.ts'
 import { jobLines } from './job-status.ts'
 
 interface ServiceDiagnostics {
@@ -124,6 +124,7 @@ function resourceLines({ Spec }: ApiService): string[] {
   const lines = [
     ...quantityLines(' Reservations:', Reservations),
     ...quantityLines(' Limits:', Limits),
+    ...genericResourceLines(' Generic:\t', Reservations.GenericResources),
   ]
   return lines.length === 0 ? [] : ['Resources:', ...lines]
 }

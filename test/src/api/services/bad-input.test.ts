@@ -197,7 +197,10 @@ test('matches keys in any case and treats null as absent, as Go does', async () 
   const { Spec } = json as { Spec: unknown }
   assert.deepEqual(Spec, {
     Name: 'web',
-    TaskTemplate: { ContainerSpec: { Image: 'img', Labels: { KeepCase: 'X' } } },
+    TaskTemplate: {
+      ContainerSpec: { Image: 'img', Labels: { KeepCase: 'X' }, Isolation: 'default' },
+      Runtime: 'container',
+    },
     Mode: { Replicated: { Replicas: 2 } },
   })
 })

@@ -55,10 +55,7 @@ test('accepts the supported container fields', () => {
 
 test('rejects unsupported fields by name with 501', () => {
   const cases: readonly (readonly [object, RegExp])[] = [
-    [{ Mounts: [{ Type: 'npipe', Source: 'a', Target: '/b' }] }, /^501 Mounts\.0\.Type/],
     [{ Mounts: [{ Type: 'cluster', Source: 'a', Target: '/b' }] }, /^501 Mounts\.0\.Type/],
-    [{ Isolation: 'hyperv' }, /^501 Isolation/],
-    [{ Privileges: { CredentialSpec: { File: 'x' } } }, /^501 Privileges\.CredentialSpec/],
     [{ PullOptions: { RegistryAuth: 'x' } }, /^501 PullOptions/],
   ]
   for (const [input, pattern] of cases) assert.match(decodeContainer(input), pattern)
@@ -66,7 +63,7 @@ test('rejects unsupported fields by name with 501', () => {
 
 test('rejects invalid values with 400 and names the field', () => {
   const cases: readonly (readonly [object, RegExp])[] = [
-    [{ Mounts: [{ Source: 'a', Target: '/b' }] }, /^400 .*needs a Type/],
+    [{ Mounts: [{ Source: 'a', Target: '/b' }] }, /^400 .*bind mount needs an absolute path/],
     [{ Mounts: [{ Type: 'bind', Source: 'a', Target: '/b' }] }, /^400 .*absolute path/],
     [{ Mounts: [{ Type: 'bind', Source: '/a', Target: 'b' }] }, /^400 .*Mounts\.0\.Target/],
     [{ Mounts: [{ Type: 'tmpfs', Source: '/a', Target: '/b' }] }, /^400 .*no Source/],
@@ -80,9 +77,8 @@ test('rejects invalid values with 400 and names the field', () => {
     [{ Image: 'https://example.org/web' }, /^400 .*not a valid repository/],
     [{ Image: 'web:' }, /^400 .*tag is malformed/],
     [{ Image: 'web@sha256:12' }, /^400 .*digest is malformed/],
-    [{ Healthcheck: { Test: ['curl'] } }, /^400 .*CMD-SHELL/],
     [{ Healthcheck: { Interval: 1000 } }, /^400 .*1 ms/],
-    [{ Hosts: ['db'] }, /^400 .*Hosts\.0/],
+    [{ Hosts: ['db.example db'] }, /^400 .*Hosts\.0/],
     [{ DNSConfig: { Nameservers: ['one'] } }, /^400 .*IP address/],
     [{ Env: ['A={{.Nothing}}'] }, /^400 .*uses an unknown field or function/],
     [{ Hostname: '{{' }, /^400 .*not closed/],

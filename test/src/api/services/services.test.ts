@@ -19,12 +19,17 @@ async function inspect(server: ApiServer, reference: string): Promise<RenderedSe
 
 const messageOf = (json: unknown): string => (json as { message: string }).message
 
-test('returns a service as it was submitted, with its task counts', async () => {
+test("returns a service as it was submitted, with Swarm's defaults and its task counts", async () => {
   await using server = await startApi()
   const id = await create(server, fullSpec)
   const service = await inspect(server, 'full')
   assert.equal(service.ID, id)
-  assert.deepEqual(service.Spec, fullSpec)
+  const { TaskTemplate: task } = fullSpec
+  const ContainerSpec = { ...task.ContainerSpec, Isolation: 'default' }
+  assert.deepEqual(service.Spec, {
+    ...fullSpec,
+    TaskTemplate: { ...task, ContainerSpec, Runtime: 'container' },
+  })
   assert.deepEqual(service.ServiceStatus, { RunningTasks: 2, DesiredTasks: 2 })
 })
 

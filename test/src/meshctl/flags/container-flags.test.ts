@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import type { ServiceSpec } from '../../../../src/model/docker.ts'
 import { registryLogin, registryOf } from '../../../../src/meshctl/commands/image-pin.ts'
 import { meshctl } from '../../../support/fakes/fake-io.ts'
 import { RecordedApi } from '../../../support/recorded-api.ts'
@@ -43,32 +44,41 @@ for (const args of [
   })
 }
 
-const unsupported = ['generic-resource']
-
-test('rejects unsupported flags by name', async () => {
+test('sets the fields of jobs, generic resources and swap', async () => {
   await using api = await RecordedApi.start()
-  const names = [...unsupported, 'credential-spec']
-  const changes = unsupported.flatMap((name) => [`${name}-add`, `${name}-rm`])
-  const errorOf = async (...args: string[]): Promise<string> =>
-    (await meshctl(api.socketPath, ['service', ...args])).err
-  for (const name of names) {
-    assert.equal(
-      await errorOf('create', `--${name}`, '1', 'img'),
-      `error: --${name} is not supported yet\n`,
-    )
+  const specOf = async (verb: string, flags: string, subject: string): Promise<ServiceSpec> => {
+    const args = ['service', verb, '-d', '--no-resolve-image', ...flags.split(' '), subject]
+    const { code, err } = await meshctl(api.socketPath, args)
+    assert.equal(code, 0, err)
+    return api.posted.at(-1) as ServiceSpec
   }
-  api.spec = { Name: 'web', TaskTemplate: { ContainerSpec: { Image: 'i' } }, Mode: {} }
-  for (const name of changes) {
-    assert.match(
-      await errorOf('update', `--${name}=1`, 'web'),
-      new RegExp(`--${name} is not supported`),
-    )
-  }
-  assert.match(
-    await errorOf('create', '--mode', 'global-job', '--max-concurrent', '2', 'img'),
-    /--max-concurrent can only be used with --mode replicated-job/,
+  const modeOf = async (flags: string) =>
+    (await specOf('create', `--mode replicated-job${flags}`, 'i')).Mode?.ReplicatedJob
+  assert.deepEqual(await modeOf(''), { MaxConcurrent: 1, TotalCompletions: 1 })
+  assert.deepEqual(await modeOf(' --replicas 3'), { MaxConcurrent: 3, TotalCompletions: 3 })
+  assert.deepEqual(await modeOf(' --replicas 3 --max-concurrent 2'), {
+    MaxConcurrent: 2,
+    TotalCompletions: 3,
+  })
+  const flags =
+    '--generic-resource gpu=1,ssd=2 --memory-swap -1 --host h:host-gateway --credential-spec file://a --schedule @daily'
+  const created = await specOf('create', flags, 'i')
+  const { ContainerSpec: container, Resources } = created.TaskTemplate
+  assert.deepEqual(
+    [container.Hosts, container.Privileges, Resources?.SwapBytes, created.Labels],
+    [['host-gateway h'], { CredentialSpec: { File: 'a' } }, -1, { 'mesh.schedule': '@daily' }],
   )
-  assert.deepEqual(api.posted, [])
+  api.spec = { ...created, Name: 'web' }
+  const updated = await specOf(
+    'update',
+    '--generic-resource-add gpu=2 --generic-resource-rm ssd',
+    'web',
+  )
+  assert.deepEqual(updated.TaskTemplate.Resources?.Reservations?.GenericResources, [
+    { DiscreteResourceSpec: { Kind: 'gpu', Value: 2 } },
+  ])
+  const { err } = await meshctl(api.socketPath, ['service', 'create', '--max-concurrent', '2', 'i'])
+  assert.match(err, /--max-concurrent can only be used with --mode replicated-job/)
 })
 
 test("finds the credentials of docker login by the image's registry", (t) => {

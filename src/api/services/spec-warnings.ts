@@ -1,0 +1,51 @@
+// Warnings for settings that Swarm accepts, but that have no effect or not the intended one.
+import { clusterOf } from '../../model/cluster/cluster.ts'
+import type { ContainerSpec } from '../../model/container-spec.ts'
+import { privilegedLabelsIn } from '../../model/labels/container-options.ts'
+import type { ClusterView } from '../../model/observed.ts'
+import type { ServiceView } from '../../model/service.ts'
+import { isLabelDescriptor } from '../../scheduler/spread.ts'
+import { isZeroValue } from '../server/decode.ts'
+
+/** Returns the warnings that clients print after they have created or updated a service. */
+export function specWarnings({ catalog }: ClusterView, service: ServiceView): string[] {
+  const denied = clusterOf(catalog)?.allowsPrivileged ? [] : privilegedLabelsIn(service.labels)
+  const spreads = service.template.spreadDescriptors.filter((key) => !isLabelDescriptor(key))
+  return [
+    ...denied.map(
+      (label) =>
+        `${label} is ignored, because the cluster does not allow it; run \`meshctl swarm update --allow-privileged\`, then update the service with --force`,
+    ),
+    ...spreads.map(
+      (key) =>
+        `the preference spread=${key} is ignored, because it names neither node.labels.KEY nor engine.labels.KEY; tasks are spread over the nodes anyway`,
+    ),
+    ...containerWarnings(service.body.Spec.TaskTemplate.ContainerSpec),
+  ]
+}
+
+function containerWarnings(spec: ContainerSpec): string[] {
+  const { Healthcheck, Hosts = [], Privileges, Isolation = 'default', Mounts = [] } = spec
+  const [test = ''] = Healthcheck?.Test ?? []
+  const warnings = Hosts.filter((line) => !/\S\s+\S/.test(line)).map(
+    (line) =>
+      `the hosts entry ${JSON.stringify(line)} is ignored, because it needs an address and a name`,
+  )
+  if (!['NONE', 'CMD', 'CMD-SHELL', ''].includes(test)) {
+    warnings.push(
+      'the health check is ignored, because its test does not begin with CMD or CMD-SHELL',
+    )
+  }
+  if (!isZeroValue(Privileges?.CredentialSpec)) {
+    warnings.push('CredentialSpec is ignored, because it applies only to Windows')
+  }
+  const isWindowsMount = Mounts.some(
+    ({ Type, Target }) => Type === 'npipe' || /^(?:\w:|\\)/.test(Target),
+  )
+  if (Isolation !== 'default' || isWindowsMount) {
+    warnings.push(
+      `its ${isWindowsMount ? 'mounts need' : 'isolation needs'} Windows, so Linux nodes reject its tasks`,
+    )
+  }
+  return warnings
+}
