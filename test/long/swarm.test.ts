@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test, type TestContext } from 'node:test'
+import { acceptedSpecOf, acceptedSpecs } from '../support/docker/accepted-specs.ts'
 import { DaemonCluster, waitUntilUp, type Daemon } from '../support/daemon.ts'
 import { SwarmApi } from '../support/docker/swarm-api.ts'
 import {
@@ -46,6 +47,15 @@ describe('comparison with Docker Swarm', { skip: swarmUnavailable() ?? false }, 
           return unexpected(scenario.name, swarm, mesh)
         }),
       )
+    }
+  })
+
+  test('both accept the unusual specs', async () => {
+    for (const accepted of Object.values(acceptedSpecs)) {
+      await both(async ({ api }) => {
+        await api.call('POST', '/services/create', acceptedSpecOf('unusual', accepted))
+        await api.removeService('unusual')
+      })
     }
   })
 

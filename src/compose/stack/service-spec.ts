@@ -19,7 +19,6 @@ import {
 } from '../../model/labels/write-labels.ts'
 import { validateServiceName } from '../../model/service.ts'
 import { validateConstraint } from '../../scheduler/constraint.ts'
-import { validatePreference } from '../../scheduler/spread.ts'
 import { networkKeysOf, type ComposeProject, type ReadFile } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
@@ -324,8 +323,6 @@ function checkSpec(spec: ServiceSpec, service: ComposeService, diagnostics: Diag
   }
   for (const constraint of placement.constraints ?? [])
     check(positionOf(placement, 'constraints'), validateConstraint(constraint))
-  for (const preference of placement.preferences ?? [])
-    check(positionOf(preference), validatePreference(preference.spread ?? ''))
   for (const { label, text, kind } of parseMeshLabels(spec.Labels ?? {}).problems) {
     const at = Object.hasOwn(labels, label) ? positionOf(labels, label) : positionOf(service)
     if (kind !== 'renamed') check(at, text)

@@ -1,9 +1,10 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
+import { jobNodeScenarios, jobScenarios } from './job-scenarios.ts'
 import { secretNodeScenarios, secretScenarios } from './secret-scenarios.ts'
 import { socketFailureScenarios, socketScenarios } from './socket-scenarios.ts'
 
 /** The scenarios for stacks, secrets and jobs. */
 export const stackSuite: ScenarioSuite = {
-  concurrent: [...secretScenarios, ...socketScenarios],
-  exclusive: [...secretNodeScenarios, ...socketFailureScenarios],
+  concurrent: [...jobScenarios, ...secretScenarios, ...socketScenarios],
+  exclusive: [...jobNodeScenarios, ...secretNodeScenarios, ...socketFailureScenarios],
 }

@@ -469,3 +469,22 @@ for (const mode of ['replicated', 'global'] as const) {
     assert.equal(state(cluster), 'paused')
   })
 }
+
+test('a failed rollback pauses, also if its failure action is rollback', () => {
+  const cluster = new FakeCluster()
+  cluster.addNode('n1')
+  const [UpdateConfig, RollbackConfig] = [
+    { FailureAction: 'rollback' },
+    { FailureAction: 'rollback' },
+  ] as const
+  cluster.addService('web', { UpdateConfig, RollbackConfig })
+  cluster.converge()
+  cluster.failingImages.add('nginx').add('broken')
+  cluster.setImage('web', 'broken')
+  for (let step = 0; step < 30; step++) {
+    cluster.advance(1000)
+    cluster.converge()
+  }
+  const { updateStatus, template } = cluster.service('web')
+  assert.deepEqual([updateStatus?.State, template.image], ['rollback_paused', 'nginx'])
+})

@@ -100,6 +100,7 @@ export class EngineFixture implements AsyncDisposable {
       // Without forwarding, host-mode ports would be reachable only from the machine itself.
       const flags = [`--bip=198.18.${81 + at}.1/24`, '--live-restore', '--ip-forward=true']
       flags.push(`--insecure-registry=${net}.0/24`)
+      if (at === 1) flags.push('--node-generic-resource=gpu=a', '--node-generic-resource=gpu=b')
       return new LanEngine({ name, host, dir: join(dir, name), flags, kind })
     })
     scope.defer(async () => void (await Promise.all(engines.map((engine) => engine.stop()))))

@@ -104,7 +104,7 @@ test('numbers slots from 0, wants tasks complete, and counts them as Swarm does'
     tasks.map(({ Slot, DesiredState, Status }) => `${Slot} ${DesiredState} ${Status.State}`).sort(),
     ['0 complete complete', '1 complete complete', '2 complete running'],
   )
-  const node = { ID: '', Hostname: '', Platform: { Architecture: '', OS: '' } }
+  const node = { node: '', hostname: '', platform: { Architecture: '', OS: '' } }
   assert.deepEqual(cluster.tasks.map((task) => templateContext(task, node).Task.Slot).sort(), [
     '0',
     '1',

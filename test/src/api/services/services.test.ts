@@ -158,7 +158,7 @@ test('rejects an impossible rollback, a rename, a mode change and invalid update
     },
     {
       query: '',
-      change: { RollbackConfig: { FailureAction: 'rollback' } },
+      change: { RollbackConfig: { FailureAction: 'retry' } },
       status: 400,
       message: /FailureAction/,
     },

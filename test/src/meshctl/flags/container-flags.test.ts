@@ -50,7 +50,7 @@ test('sets the fields of jobs, generic resources and swap', async () => {
     const args = ['service', verb, '-d', '--no-resolve-image', ...flags.split(' '), subject]
     const { code, err } = await meshctl(api.socketPath, args)
     assert.equal(code, 0, err)
-    return api.posted.at(-1) as ServiceSpec
+    return api.posted.at(-1)?.body as ServiceSpec
   }
   const modeOf = async (flags: string) =>
     (await specOf('create', `--mode replicated-job${flags}`, 'i')).Mode?.ReplicatedJob
